@@ -50,10 +50,6 @@ EXECUTE send('d6', '[1, 2]', NULL);
 DEALLOCATE send;
 SELECT * FROM show('d%');
 
--- Types that are not among the variants need a cast.
-SELECT outbox.enqueue('orders', 42);
-\echo :SQLSTATE
-
 -- The id: UUIDv7 of 36 lower-case characters, whose time is the clock's and rises.
 CREATE TABLE ids (n integer, id uuid);
 BEGIN;

@@ -70,7 +70,7 @@ ROLLBACK;
 -- An error that does not name the topic has it in its context, also one of the server.
 \set SHOW_CONTEXT errors
 SELECT outbox.enqueue('orders', 'payload', headers => '{"id": "mine"}');
-SELECT outbox.enqueue('orders', 'payload', headers => '{"version": 1}');
+SELECT outbox.enqueue('orders', 'payload', headers => '{"version": {}}');
 SELECT outbox.enqueue('orders', 'payload', publish_at => '2100-01-01');
 SELECT outbox.enqueue(repeat('x', 300), 'payload');
 INSERT INTO outbox.messages (topic, payload, payload_bytes) VALUES ('orders', 'p', '\x70');

@@ -53,19 +53,19 @@ DROP OWNED BY CURRENT_USER;
 \echo :SQLSTATE
 SELECT payload, state FROM outbox.messages ORDER BY payload;
 
--- Through what it depends on, too: the schema it was created in, and the extension it requires.
-SELECT extnamespace::regnamespace AS home FROM pg_extension WHERE extname = 'outbox' \gset
-BEGIN;
-DROP SCHEMA :home CASCADE;
-\echo :SQLSTATE
-ROLLBACK;
+-- Through the extension that it requires, too.
 BEGIN;
 DROP EXTENSION plpgsql CASCADE;
 \echo :SQLSTATE
 ROLLBACK;
 SELECT count(*) FROM outbox.messages;
 
--- Other objects can be dropped.
+-- Other objects can be dropped, also the schema that CREATE EXTENSION found first in the search_path.
+BEGIN;
+SET LOCAL client_min_messages = warning;
+DROP SCHEMA public CASCADE;
+SELECT count(*) FROM outbox.messages;
+ROLLBACK;
 CREATE SCHEMA regress_outbox_other;
 DROP SCHEMA regress_outbox_other;
 DROP OWNED BY regress_outbox_nobody;

@@ -1,4 +1,4 @@
--- Headers: an object of strings, nulls and arrays of these.
+-- Headers: an object of strings, numbers, booleans, nulls and arrays of these.
 \set SHOW_CONTEXT never
 CREATE EXTENSION outbox;
 SELECT outbox.enqueue('a1', 'p', headers => '{}') IS NOT NULL AS ok;
@@ -10,6 +10,10 @@ SELECT outbox.enqueue('a6', 'p', headers => '{"größe": "ü"}') IS NOT NULL AS 
 -- close to reserved names, and not reserved
 SELECT outbox.enqueue('a7', 'p', headers => '{"outbox": "v", "id2": "v", "my-outbox-id": "v", "idempotency": "v"}') IS NOT NULL AS ok;
 SELECT outbox.enqueue('a8', '\x00'::bytea, '\x00'::bytea, '{"h": "v"}') IS NOT NULL AS ok;
+SELECT outbox.enqueue('b1', 'p', headers => '{"version": 1, "flag": true, "list": ["a", 1.50, false]}') IS NOT NULL AS ok;
+-- JSON's null is no headers
+SELECT outbox.enqueue('b2', 'p', headers => 'null') IS NOT NULL AS ok;
+INSERT INTO outbox.messages (topic, headers) VALUES ('b3', 'null');
 SELECT topic, headers FROM outbox.messages ORDER BY topic COLLATE "C";
 
 -- Not an object.
@@ -17,23 +21,17 @@ SELECT outbox.enqueue('orders', 'p', headers => '["trace", "abc"]');
 \echo :SQLSTATE
 SELECT outbox.enqueue('orders', 'p', headers => '"trace"');
 \echo :SQLSTATE
-SELECT outbox.enqueue('orders', 'p', headers => 'null');
+
+-- A number counts with its digits.
+SELECT outbox.enqueue('orders', repeat('p', 900000), headers => '{"large": 1e100000}');
 \echo :SQLSTATE
 
--- Values that are neither string nor null.
-SELECT outbox.enqueue('orders', 'p', headers => '{"version": 1}');
-\echo :SQLSTATE
-SELECT outbox.enqueue('orders', 'p', headers => '{"flag": true}');
-\echo :SQLSTATE
+-- Nested values.
 SELECT outbox.enqueue('orders', 'p', headers => '{"nested": {"a": "b"}}');
-\echo :SQLSTATE
-SELECT outbox.enqueue('orders', 'p', headers => '{"list": ["a", 1]}');
 \echo :SQLSTATE
 SELECT outbox.enqueue('orders', 'p', headers => '{"list": ["a", ["b"]]}');
 \echo :SQLSTATE
 SELECT outbox.enqueue('orders', 'p', headers => '{"list": ["a", {"b": "c"}]}');
-\echo :SQLSTATE
-SELECT outbox.enqueue('orders', 'p', headers => '{"good": "a", "list": [false]}');
 \echo :SQLSTATE
 
 -- Names of ours.

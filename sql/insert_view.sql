@@ -7,6 +7,11 @@ INSERT INTO outbox.messages (topic, key, payload, headers) VALUES ('a1', 'k', '{
 SELECT topic, key, payload, headers, lane, state FROM outbox.messages WHERE message_id = :'first_id';
 SELECT :'first_id' ~ '^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$' AS version_7;
 
+-- RETURNING shows what the extension has filled in.
+INSERT INTO outbox.messages (topic, payload) VALUES ('a2', 'p') RETURNING * \gset new_
+SELECT (payload, enqueued_at, lane, state) = (:'new_payload', :'new_enqueued_at', :new_lane, :'new_state') AS same
+FROM outbox.get_message(:'new_message_id');
+
 -- Several rows, their ids in RETURNING, the same as in the log.
 CREATE TABLE ids (n serial, id uuid);
 WITH inserted AS (

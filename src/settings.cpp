@@ -48,8 +48,9 @@ void define_reloadable() {
                           nullptr, nullptr);
   DefineCustomBoolVariable(
       "outbox.allow_data_loss",
-      "Allows to drop the extension while messages are unpublished, and to change rows of its tables.", nullptr,
-      &allow_data_loss, false, PGC_SUSET, 0, nullptr, nullptr, nullptr);
+      "Allows to drop the extension while messages are unpublished, and to change rows of its tables.",
+      "It also lets producers call outbox.reset_for_tests().", &allow_data_loss, false, PGC_SUSET, 0, nullptr, nullptr,
+      nullptr);
   DefineCustomIntVariable("outbox.workers_per_database", "Workers that publish for each database.",
                           "They share the database's lanes. No more than outbox.max_workers_per_database are started.",
                           &workers_per_database, 1, 1, 64, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);

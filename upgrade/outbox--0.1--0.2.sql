@@ -43,9 +43,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._revoke_function(regprocedure) IS 'leaves a new function to its owner alone, whatever the owner''s default privileges are';
 
-SELECT outbox._revoke_function(f)
-FROM unnest(ARRAY['outbox._grant_new_rights(text[], text[])', 'outbox._revoke_function(regprocedure)']::regprocedure[]) f;
-
 -- ---- a Kafka server names the database that publishes to it
 
 CREATE FUNCTION outbox._adopt_servers() RETURNS void
@@ -113,8 +110,6 @@ BEGIN
 END
 $$;
 
-SELECT outbox._revoke_function('outbox._adopt_servers()');
-
 -- ---- how many messages are parked and dead
 
 CREATE VIEW outbox.failures AS
@@ -138,6 +133,115 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
     'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
 $$;
+
+-- ---- DROP SCHEMA public CASCADE leaves the extension alone
+
+UPDATE pg_extension SET extnamespace = 'pg_catalog'::regnamespace WHERE extname = 'outbox';
+DELETE FROM pg_depend d USING pg_extension e
+WHERE e.extname = 'outbox' AND d.classid = 'pg_extension'::regclass AND d.objid = e.oid AND d.refclassid = 'pg_namespace'::regclass;
+
+-- ---- enqueue takes any type
+
+CREATE TYPE outbox._headers;
+CREATE FUNCTION outbox._headers_in(cstring) RETURNS outbox._headers LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_in';
+CREATE FUNCTION outbox._headers_out(outbox._headers) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_out';
+CREATE FUNCTION outbox._headers_recv(internal) RETURNS outbox._headers LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_recv';
+CREATE TYPE outbox._headers (INPUT = outbox._headers_in, OUTPUT = outbox._headers_out, RECEIVE = outbox._headers_recv, LIKE = jsonb);
+COMMENT ON TYPE outbox._headers IS 'headers of a message, given as jsonb, json or text';
+COMMENT ON FUNCTION outbox._headers_in(cstring) IS 'reads headers as jsonb does';
+COMMENT ON FUNCTION outbox._headers_recv(internal) IS 'reads headers in binary format as jsonb does';
+COMMENT ON FUNCTION outbox._headers_out(outbox._headers) IS 'writes headers as jsonb does';
+
+CREATE CAST (jsonb AS outbox._headers) WITHOUT FUNCTION AS IMPLICIT;
+CREATE CAST (json AS outbox._headers) WITH INOUT AS IMPLICIT;
+CREATE CAST (text AS outbox._headers) WITH INOUT AS IMPLICIT;
+CREATE CAST (varchar AS outbox._headers) WITH INOUT AS IMPLICIT;
+COMMENT ON CAST (jsonb AS outbox._headers) IS 'lets outbox.enqueue() take headers as jsonb';
+COMMENT ON CAST (json AS outbox._headers) IS 'lets outbox.enqueue() take headers as json';
+COMMENT ON CAST (text AS outbox._headers) IS 'lets outbox.enqueue() take headers as text';
+COMMENT ON CAST (varchar AS outbox._headers) IS 'lets outbox.enqueue() take headers as varchar';
+
+CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key text DEFAULT NULL, headers outbox._headers DEFAULT NULL,
+                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
+CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key "any", headers outbox._headers DEFAULT NULL,
+                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
+COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text) IS
+  'enqueues a message for a Kafka topic in the current transaction and returns its id; a row is published as its JSON, bytea byte for byte, all else as its text';
+COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text) IS
+  'enqueues a message for a Kafka topic in the current transaction and returns its id; a key of type bytea is published byte for byte, any other as its text';
+
+-- ---- test suites
+
+CREATE FUNCTION outbox.reset_for_tests() RETURNS void
+LANGUAGE c VOLATILE PARALLEL UNSAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '10s'
+AS 'MODULE_PATHNAME', 'outbox_reset_for_tests';
+COMMENT ON FUNCTION outbox.reset_for_tests() IS 'removes all messages, published or not; only where a superuser has set outbox.allow_data_loss';
+
+-- ---- what producers and operators may do
+
+CREATE FUNCTION outbox._view_rights() RETURNS text[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT ARRAY[
+    'SELECT ON TABLE outbox.messages',
+    'EXECUTE ON FUNCTION outbox._text(bytea)',
+    'EXECUTE ON FUNCTION outbox._message_state(integer, integer, xid8, bigint)',
+    'EXECUTE ON FUNCTION outbox._kafka_partition(integer, integer, xid8, bigint)',
+    'EXECUTE ON FUNCTION outbox._kafka_offset(integer, integer, xid8, bigint)']
+$$;
+COMMENT ON FUNCTION outbox._view_rights() IS 'what it takes to select from outbox.messages; to see rows there takes SELECT on outbox._located_message';
+
+CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._view_rights() || ARRAY[
+    'USAGE ON SCHEMA outbox',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, text, text, jsonb, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, json, text, jsonb, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, jsonb, text, jsonb, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, text, jsonb, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox._headers_in(cstring)', 'EXECUTE ON FUNCTION outbox.reset_for_tests()',
+    'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
+    'SELECT (message_id) ON TABLE outbox.messages']
+$$;
+COMMENT ON FUNCTION outbox._producer_rights() IS 'what outbox.grant_producer() grants';
+
+CREATE OR REPLACE FUNCTION outbox._operator_rights() RETURNS text[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._monitor_rights() || outbox._view_rights() || ARRAY[
+    'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
+    'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
+    'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
+    'EXECUTE ON FUNCTION outbox._find_id(uuid, text)',
+    'EXECUTE ON FUNCTION outbox.get_message(uuid)',
+    'EXECUTE ON FUNCTION outbox.explain(uuid)',
+    'EXECUTE ON FUNCTION outbox.wait_published(uuid, interval)',
+    'EXECUTE ON FUNCTION outbox.drain(interval)',
+    'EXECUTE ON FUNCTION outbox.pause()', 'EXECUTE ON FUNCTION outbox.resume()',
+    'EXECUTE ON FUNCTION outbox.roll()', 'EXECUTE ON FUNCTION outbox.set_lanes(integer, name)',
+    'EXECUTE ON FUNCTION outbox.set_topic(text, integer, interval, interval, text, boolean, integer, name, text, text)',
+    'EXECUTE ON FUNCTION outbox.reset_topic(text)',
+    'EXECUTE ON FUNCTION outbox._rule(text)',
+    'EXECUTE ON FUNCTION outbox.set_archive_function(regprocedure)',
+    'EXECUTE ON FUNCTION outbox.adopt()',
+    'EXECUTE ON FUNCTION outbox.resend(uuid, jsonb)',
+    'EXECUTE ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer)',
+    'EXECUTE ON FUNCTION outbox.discard(uuid, text)',
+    'EXECUTE ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.reset_counters()']
+$$;
+COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';
+
+COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an application enqueue messages; of outbox.messages it sees only what its INSERT ... RETURNING returns';
+
+-- The functions that are new.
+SELECT outbox._revoke_function(p.oid) FROM pg_proc p
+WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_any' OR p.proname IN (
+  '_grant_new_rights', '_revoke_function', '_adopt_servers', '_headers_in', '_headers_out', '_headers_recv', 'reset_for_tests',
+  '_view_rights'));
 
 -- ---- views that cannot be updated need no trigger that says so
 
@@ -163,3 +267,13 @@ DROP TRIGGER refuse_change ON outbox.workers;
 DROP TRIGGER refuse_change ON outbox.segments;
 DROP TRIGGER refuse_change ON outbox.parked_messages;
 DROP TRIGGER refuse_change ON outbox.messages;
+
+-- ---- outbox.messages
+
+CREATE OR REPLACE VIEW outbox.messages WITH (security_barrier) AS
+SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
+       l.kafka_partition, l.kafka_offset
+FROM outbox._located_message l
+WHERE has_table_privilege('outbox._located_message'::regclass, 'SELECT');
+COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
+COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';

@@ -80,7 +80,7 @@ struct Reader {
   }
 
   std::string_view utf8(const JsonbValue& value) {
-    const pg::Bytes text = pg::to_utf8(value.val.string.val, value.val.string.len, "header");
+    const pg::Bytes text = enqueue::header_value(value);
     return batch.arena.copy(text.data, static_cast<std::size_t>(text.size));
   }
 
@@ -95,7 +95,7 @@ struct Reader {
 
   void add_header(std::string_view name, const JsonbValue& value) {
     publish::Header header{name, std::nullopt};
-    if (value.type == jbvString) header.value = utf8(value);
+    if (value.type != jbvNull && value.type != jbvBinary) header.value = utf8(value);
     batch.headers.push_back(header);
   }
 

@@ -13,7 +13,7 @@ struct Level {
   int nesting;
   Level* outer;
   bool wake;  // the launcher too
-  bool use;   // the extension was created
+  bool use;   // the extension was created or emptied
   TimestampTz first;
   int64 total;
   int64 awaiting_adoption;
@@ -45,7 +45,7 @@ void add_to_counters(shared::Database* database, pg_atomic_uint64 shared::Lane::
 void before_commit() {
   shared::Database* database = shared::find(MyDatabaseId);
   if (!innermost || !database) return;
-  // Created anew. Its worker was sent away with the old extension, and the next one counts for itself.
+  // The worker was sent away with the old messages, and the next one counts for itself.
   if (innermost->use) shared::forget_backlog(database);
   for (int i = 0; i < settings::max_lanes; i++) {
     if (innermost->messages[i] == 0) continue;

@@ -3,7 +3,6 @@
 
 #include "enqueue/message.hpp"
 #include "pg/error.hpp"
-#include "pg/text.hpp"
 
 namespace outbox::enqueue {
 
@@ -21,62 +20,30 @@ void refuse_later_arguments(FunctionCallInfo fcinfo) {
   }
 }
 
-Datum finish(FunctionCallInfo fcinfo, Field payload, Field key) {
-  refuse_later_arguments(fcinfo);
-  Message message;
-  message.topic = PG_GETARG_DATUM(topic_arg);
-  message.payload = payload;
-  message.key = key;
-  if (!PG_ARGISNULL(headers_arg)) message.headers = {PG_GETARG_DATUM(headers_arg), false};
-  check(message);
-  PG_RETURN_UUID_P(insert(message));
-}
-
-Field text_argument(FunctionCallInfo fcinfo, int argument, const char* what) {
-  if (PG_ARGISNULL(argument)) return {};
-  return {pg::utf8_bytea(PG_GETARG_DATUM(argument), what), false};
-}
-
-Field bytea_argument(FunctionCallInfo fcinfo, int argument) {
-  if (PG_ARGISNULL(argument)) return {};
-  return {PG_GETARG_DATUM(argument), false};
-}
-
-template <class F>
-Datum naming_topic(FunctionCallInfo fcinfo, F&& f) {
+Datum enqueue(FunctionCallInfo fcinfo, Oid payload_type, Oid key_type) {
   if (PG_ARGISNULL(topic_arg)) refuse_null_topic();
-  return with_topic_named(PG_GETARG_DATUM(topic_arg), f);
-}
-
-Datum enqueue_text(PG_FUNCTION_ARGS) {
-  return naming_topic(fcinfo, [fcinfo] {
-    return finish(fcinfo, text_argument(fcinfo, payload_arg, "payload"), text_argument(fcinfo, key_arg, "key"));
+  return with_topic_named(PG_GETARG_DATUM(topic_arg), [=] {
+    const Message message{.topic = PG_GETARG_DATUM(topic_arg),
+                          .key = key_bytes(argument(fcinfo, key_arg), key_type),
+                          .payload = payload_bytes(argument(fcinfo, payload_arg), payload_type),
+                          .headers = given_headers(argument(fcinfo, headers_arg))};
+    refuse_later_arguments(fcinfo);
+    check(message);
+    return UUIDPGetDatum(insert(message).message_id);
   });
 }
 
-Field jsonb_argument(FunctionCallInfo fcinfo) {
-  if (PG_ARGISNULL(payload_arg)) return {};
-  Jsonb* value = PG_GETARG_JSONB_P(payload_arg);
-  char* written = JsonbToCString(nullptr, &value->root, static_cast<int>(VARSIZE(value)));
-  return {pg::utf8_bytea(PointerGetDatum(cstring_to_text(written)), "payload"), false};
+Oid type_of(FunctionCallInfo fcinfo, Argument which) {
+  const Oid type = get_fn_expr_argtype(fcinfo->flinfo, which);
+  if (!OidIsValid(type)) elog(ERROR, "could not determine the type of an argument of outbox.enqueue()");
+  return type_is_rowtype(type) ? RECORDOID : getBaseType(type);
 }
 
-Datum enqueue_jsonb(PG_FUNCTION_ARGS) {
-  return naming_topic(
-      fcinfo, [fcinfo] { return finish(fcinfo, jsonb_argument(fcinfo), text_argument(fcinfo, key_arg, "key")); });
-}
-
-Datum enqueue_bytea(PG_FUNCTION_ARGS) {
-  return naming_topic(fcinfo, [fcinfo] {
-    return finish(fcinfo, bytea_argument(fcinfo, payload_arg), text_argument(fcinfo, key_arg, "key"));
-  });
-}
-
-Datum enqueue_bytea_key(PG_FUNCTION_ARGS) {
-  return naming_topic(fcinfo, [fcinfo] {
-    return finish(fcinfo, bytea_argument(fcinfo, payload_arg), bytea_argument(fcinfo, key_arg));
-  });
-}
+Datum enqueue_text(PG_FUNCTION_ARGS) { return enqueue(fcinfo, TEXTOID, TEXTOID); }
+Datum enqueue_jsonb(PG_FUNCTION_ARGS) { return enqueue(fcinfo, JSONBOID, TEXTOID); }
+Datum enqueue_bytea(PG_FUNCTION_ARGS) { return enqueue(fcinfo, BYTEAOID, TEXTOID); }
+Datum enqueue_bytea_key(PG_FUNCTION_ARGS) { return enqueue(fcinfo, BYTEAOID, BYTEAOID); }
+Datum enqueue_any(PG_FUNCTION_ARGS) { return enqueue(fcinfo, type_of(fcinfo, payload_arg), type_of(fcinfo, key_arg)); }
 
 }  // namespace
 }  // namespace outbox::enqueue
@@ -85,3 +52,4 @@ OUTBOX_SERVER_FUNCTION(outbox_enqueue_text, outbox::enqueue::enqueue_text);
 OUTBOX_SERVER_FUNCTION(outbox_enqueue_jsonb, outbox::enqueue::enqueue_jsonb);
 OUTBOX_SERVER_FUNCTION(outbox_enqueue_bytea, outbox::enqueue::enqueue_bytea);
 OUTBOX_SERVER_FUNCTION(outbox_enqueue_bytea_key, outbox::enqueue::enqueue_bytea_key);
+OUTBOX_SERVER_FUNCTION(outbox_enqueue_any, outbox::enqueue::enqueue_any);

@@ -1,6 +1,7 @@
-// Headers as the caller gives them: a JSON object of strings, nulls and arrays of these. Server code.
+// Headers as the caller gives them: a JSON object of strings, numbers, booleans, nulls and arrays of these. Server code.
 #include "enqueue/message.hpp"
 #include "pg/text.hpp"
+#include "settings.hpp"
 
 namespace outbox::enqueue {
 
@@ -12,10 +13,11 @@ constexpr int64 each_header = 8;
 constexpr const char* text_only = "Headers are text in UTF-8.";
 
 [[noreturn]] void refuse(const char* message, const char* detail) {
-  ereport(ERROR,
-          (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s", message), errdetail("%s", detail),
-           errhint("Headers are a JSON object: a string is a header, null a null header, an array of strings and nulls "
-                   "a repeated header.")));
+  ereport(
+      ERROR,
+      (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s", message), errdetail("%s", detail),
+       errhint("Headers are a JSON object: a string, number or boolean is a header, null a null header, an array of "
+               "these a repeated header.")));
   pg_unreachable();
 }
 
@@ -33,43 +35,42 @@ int64 check_name(const JsonbValue& name) {
   return utf8.size;
 }
 
-const char* kind_of(const JsonbValue& value) {
-  switch (value.type) {
-    case jbvNumeric:
-      return "number";
-    case jbvBool:
-      return "boolean";
-    case jbvArray:
-      return "array";
-    case jbvObject:
-      return "object";
-    case jbvBinary:
-      return JsonContainerIsArray(value.val.binary.data) ? "array" : "object";
-    default:
-      return "value";
-  }
-}
-
 int64 check_value(const JsonbValue& name, const JsonbValue& value) {
   if (value.type == jbvNull) return 0;
-  if (value.type == jbvString)
-    return pg::to_utf8(value.val.string.val, value.val.string.len, "header value", text_only).size;
-  refuse(psprintf("header \"%.*s\" has a value that is neither a string nor null", name.val.string.len,
-                  name.val.string.val),
-         psprintf("The value is a JSON %s.", kind_of(value)));
+  if (value.type != jbvBinary) return header_value(value).size;
+  refuse(psprintf("header \"%.*s\" has a nested value", name.val.string.len, name.val.string.val),
+         psprintf("The value is a JSON %s.", JsonContainerIsArray(value.val.binary.data) ? "array" : "object"));
 }
+
+// 1e100000 is short as JSON and long as a header: thousands of them are not written out only to be refused.
+bool is_worth_counting(int64 size) { return size <= int64{10} * settings::max_message_bytes; }
 
 int64 check_repeated(const JsonbValue& name, JsonbContainer* array, int64 name_size) {
   int64 size = 0;
   JsonbIterator* it = JsonbIteratorInit(array);
   JsonbValue value;
   JsonbIteratorToken token;
-  while ((token = JsonbIteratorNext(&it, &value, true)) != WJB_DONE)
+  while (is_worth_counting(size) && (token = JsonbIteratorNext(&it, &value, true)) != WJB_DONE)
     if (token == WJB_ELEM) size += each_header + name_size + check_value(name, value);
   return size;
 }
 
 }  // namespace
+
+pg::Bytes header_value(const JsonbValue& value) {
+  if (value.type == jbvString)
+    return pg::to_utf8(value.val.string.val, value.val.string.len, "header value", text_only);
+  if (value.type == jbvBool) return value.val.boolean ? pg::Bytes{"true", 4} : pg::Bytes{"false", 5};
+  const char* number = DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(value.val.numeric)));
+  return {number, static_cast<int>(strlen(number))};
+}
+
+Field given_headers(Field headers) {
+  if (headers.null) return headers;
+  Jsonb* given = DatumGetJsonbP(headers.value);
+  JsonbValue scalar;
+  return {JsonbPGetDatum(given), JsonbExtractScalar(&given->root, &scalar) && scalar.type == jbvNull};
+}
 
 int64 check_headers(Jsonb* headers) {
   if (!JB_ROOT_IS_OBJECT(headers)) {
@@ -82,7 +83,8 @@ int64 check_headers(Jsonb* headers) {
   JsonbValue name;
   JsonbValue value;
   JsonbIteratorToken token = JsonbIteratorNext(&it, &value, true);
-  while ((token = JsonbIteratorNext(&it, token == WJB_KEY ? &value : &name, true)) != WJB_DONE) {
+  while (is_worth_counting(size) &&
+         (token = JsonbIteratorNext(&it, token == WJB_KEY ? &value : &name, true)) != WJB_DONE) {
     if (token == WJB_KEY) {
       name_size = check_name(name);
     } else if (token == WJB_VALUE) {

@@ -83,7 +83,7 @@ int32 lane_of(const Message& message, int64 id, int32 lanes) {
   return static_cast<int32>(hash_field(message.key, hash) % static_cast<uint32>(lanes));
 }
 
-pg_uuid_t* insert(const Message& message, const Kept* kept, int64* new_id, int32* new_lane) {
+Place insert(const Message& message, const Kept* kept) {
   if (settings::backlog_limit > 0) check_backlog(topic_of(message), kept ? kept->refusal : Refusal::possible);
   OpenSegment chosen;
   Relation leaf = open_leaf(message, server_of(message), &chosen);
@@ -124,9 +124,7 @@ pg_uuid_t* insert(const Message& message, const Kept* kept, int64* new_id, int32
   table_close(leaf, NoLock);
 
   count_at_commit(lane_number, enqueued);
-  if (new_id) *new_id = number;
-  if (new_lane) *new_lane = lane_number;
-  return uuid;
+  return {uuid, number, chosen.segment, lane_number, enqueued};
 }
 
 namespace {

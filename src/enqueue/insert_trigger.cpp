@@ -1,9 +1,8 @@
-// INSERT INTO outbox.messages, for ORMs: the row becomes a message, and RETURNING shows its message_id. Server code.
+// INSERT INTO outbox.messages, for ORMs: the row becomes a message, and RETURNING shows what was filled in. Server code.
 #include <initializer_list>
 
 #include "enqueue/message.hpp"
 #include "pg/error.hpp"
-#include "pg/text.hpp"
 
 namespace outbox::enqueue {
 
@@ -26,7 +25,7 @@ struct NewRow {
   }
 };
 
-Field text_or_bytes(const NewRow& row, const char* text_name, const char* bytes_name) {
+Field text_or_bytes(const NewRow& row, const char* text_name, const char* bytes_name, Field (*to_bytes)(Field, Oid)) {
   Field as_text = row.field(text_name);
   Field as_bytes = row.field(bytes_name);
   if (as_text.null) return as_bytes;
@@ -34,8 +33,7 @@ Field text_or_bytes(const NewRow& row, const char* text_name, const char* bytes_
     ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                     errmsg("columns \"%s\" and \"%s\" are both given", text_name, bytes_name),
                     errdetail("Both are forms of one value."), errhint("Give the text or the bytes.")));
-  as_text.value = pg::utf8_bytea(as_text.value, text_name);
-  return as_text;
+  return to_bytes(as_text, TEXTOID);
 }
 
 void refuse_columns_of_ours(const NewRow& row) {
@@ -48,15 +46,23 @@ void refuse_columns_of_ours(const NewRow& row) {
   }
 }
 
+HeapTuple filled_in(const NewRow& row, const Place& place) {
+  int columns[] = {row.column("message_id"), row.column("enqueued_at"), row.column("lane"), row.column("state")};
+  Datum values[] = {UUIDPGetDatum(place.message_id), TimestampTzGetDatum(place.enqueued_at), Int32GetDatum(place.lane),
+                    CStringGetTextDatum("pending")};
+  bool nulls[lengthof(columns)] = {};
+  return heap_modify_tuple_by_cols(row.tuple, row.desc, lengthof(columns), columns, values, nulls);
+}
+
 Datum insert_row(const NewRow& row, Datum topic) {
   refuse_columns_of_ours(row);
   Message message;
   message.topic = topic;
-  message.key = text_or_bytes(row, "key", "key_bytes");
-  message.payload = text_or_bytes(row, "payload", "payload_bytes");
-  message.headers = row.field("headers");
+  message.key = text_or_bytes(row, "key", "key_bytes", key_bytes);
+  message.payload = text_or_bytes(row, "payload", "payload_bytes", payload_bytes);
+  message.headers = given_headers(row.field("headers"));
   check(message);
-  return UUIDPGetDatum(insert(message));
+  return PointerGetDatum(filled_in(row, insert(message)));
 }
 
 Datum insert_message(PG_FUNCTION_ARGS) {
@@ -68,10 +74,7 @@ Datum insert_message(PG_FUNCTION_ARGS) {
 
   Field topic = row.field("topic");
   if (topic.null) refuse_null_topic();
-  Datum value = with_topic_named(topic.value, [&row, topic] { return insert_row(row, topic.value); });
-  int replaced = row.column("message_id");
-  bool null = false;
-  return PointerGetDatum(heap_modify_tuple_by_cols(row.tuple, row.desc, 1, &replaced, &value, &null));
+  return with_topic_named(topic.value, [&row, topic] { return insert_row(row, topic.value); });
 }
 
 }  // namespace

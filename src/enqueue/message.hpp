@@ -5,6 +5,7 @@
 
 #include "log/segment.hpp"
 #include "pg/error.hpp"
+#include "pg/text.hpp"
 
 namespace outbox::enqueue {
 
@@ -33,6 +34,14 @@ struct Field {
   bool null = true;
 };
 
+inline Field argument(FunctionCallInfo fcinfo, int number) { return {PG_GETARG_DATUM(number), PG_ARGISNULL(number)}; }
+
+// The bytes for Kafka of a value of any type. `type`: no domain, and RECORDOID for every row.
+Field key_bytes(Field key, Oid type);
+Field payload_bytes(Field payload, Oid type);
+// NULL for JSON's null, which is how some ORMs say that there are no headers.
+Field given_headers(Field headers);
+
 struct Message {
   Datum topic = 0;  // text
   Field key;        // bytea
@@ -52,6 +61,8 @@ void check_transaction(const char* function);
 [[noreturn]] void refuse_null_topic();
 // Bytes of names and values.
 int64 check_headers(Jsonb* headers);
+// The value of a header in UTF-8; it is a string, a number or a boolean.
+pg::Bytes header_value(const JsonbValue& value);
 
 // What is reported in `f` names the topic in its context, also what the server itself reports. `topic`: text.
 void name_topic(void* topic);
@@ -82,21 +93,28 @@ int32 lane_of(const Message& message, int64 id, int32 lanes);
 enum class Refusal : bool { possible, never };
 void check_backlog(std::string_view topic, Refusal refusal);
 
-// Writes one message; returns its message_id. `kept`: of a message that is sent again.
+// A message that is sent again keeps these.
 struct Kept {
   const pg_uuid_t* message_id;  // nullptr: a new one
   TimestampTz enqueued_at;
   Refusal refusal = Refusal::possible;
 };
-pg_uuid_t* insert(const Message& message, const Kept* kept = nullptr, int64* new_id = nullptr,
-                  int32* new_lane = nullptr);
+// The columns of a message's row that the extension fills.
+struct Place {
+  pg_uuid_t* message_id;
+  int64 id;
+  int32 segment;
+  int32 lane;
+  TimestampTz enqueued_at;
+};
+Place insert(const Message& message, const Kept* kept = nullptr);
 
 // The counters and the wake-up at commit.
 void count_at_commit(int32 lane, TimestampTz enqueued_at);  // lane -1: awaiting outbox.adopt()
 // By this transaction, without what its savepoints have rolled back.
 int64 enqueued_so_far();
 void wake_at_commit();
-// CREATE EXTENSION: at commit the database gets its place in shared memory.
+// The extension is created or emptied: at commit the database gets its place in shared memory, with nothing pending.
 void use_at_commit();
 void define_commit_callbacks();
 

@@ -1,31 +1,3 @@
-CREATE FUNCTION outbox.enqueue(topic text, payload text, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
-LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_text';
-CREATE FUNCTION outbox.enqueue(topic text, payload json, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
-LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_text';
-CREATE FUNCTION outbox.enqueue(topic text, payload jsonb, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
-LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_jsonb';
-CREATE FUNCTION outbox.enqueue(topic text, payload bytea, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
-LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_bytea';
--- The key has no default here: with one, enqueue(topic, bytea) would fit two functions.
-CREATE FUNCTION outbox.enqueue(topic text, payload bytea, key bytea, headers jsonb DEFAULT NULL,
-                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
-LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_bytea_key';
-
-COMMENT ON FUNCTION outbox.enqueue(text, text, text, jsonb, timestamptz, text) IS
-  'enqueues a message for a Kafka topic in the current transaction and returns its id; text is published as UTF-8, a NULL payload is a tombstone';
-COMMENT ON FUNCTION outbox.enqueue(text, json, text, jsonb, timestamptz, text) IS
-  'enqueues a message for a Kafka topic in the current transaction and returns its id; json is published as written';
-COMMENT ON FUNCTION outbox.enqueue(text, jsonb, text, jsonb, timestamptz, text) IS
-  'enqueues a message for a Kafka topic in the current transaction and returns its id; jsonb is published in PostgreSQL''s normalised form';
-COMMENT ON FUNCTION outbox.enqueue(text, bytea, text, jsonb, timestamptz, text) IS
-  'enqueues a message for a Kafka topic in the current transaction and returns its id; bytea is published byte for byte';
-COMMENT ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text) IS
-  'enqueues a message for a Kafka topic in the current transaction and returns its id; payload and key are published byte for byte';
-
 CREATE FUNCTION outbox._message_state(segment integer, lane integer, xid xid8, id bigint) RETURNS text
 LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_message_state';
 COMMENT ON FUNCTION outbox._message_state(integer, integer, xid8, bigint) IS
@@ -67,18 +39,21 @@ FROM outbox._parked_message m
 WHERE to_regclass(format('outbox._message_%s', m.segment)) IS NULL;
 COMMENT ON VIEW outbox._located_message IS 'messages with the place of their row';
 
-CREATE VIEW outbox.messages AS
+-- Producers may select from it, as INSERT ... RETURNING needs, and see no row. Without the barrier the planner would hand values from
+-- the statistics of the log to their operators.
+CREATE VIEW outbox.messages WITH (security_barrier) AS
 SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
        l.kafka_partition, l.kafka_offset
-FROM outbox._located_message l;
-COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are parked; INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
+FROM outbox._located_message l
+WHERE has_table_privilege('outbox._located_message'::regclass, 'SELECT');
+COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.message_id IS 'UUIDv7, the same as in the record header "id"; a copy that outbox.replay() made has that of the message';
 COMMENT ON COLUMN outbox.messages.key IS 'key as text, NULL where it is not text; the bytes are in key_bytes';
 COMMENT ON COLUMN outbox.messages.payload IS 'payload as text, NULL where it is not text; the bytes are in payload_bytes';
 COMMENT ON COLUMN outbox.messages.topic IS 'Kafka topic';
 COMMENT ON COLUMN outbox.messages.key_bytes IS 'key byte for byte';
 COMMENT ON COLUMN outbox.messages.payload_bytes IS 'payload byte for byte; NULL is a tombstone';
-COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, null, or an array of these for a repeated header';
+COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';
 COMMENT ON COLUMN outbox.messages.enqueued_at IS 'when outbox.enqueue() was called; the timestamp of the record';
 COMMENT ON COLUMN outbox.messages.lane IS 'lane that publishes the message; -1: enqueued before outbox.adopt()';
 COMMENT ON COLUMN outbox.messages.state IS 'pending, parked, published or dead';

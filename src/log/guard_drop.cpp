@@ -20,7 +20,7 @@ bool names(List* objects, const char* name) {
   return false;
 }
 
-// The extension stands in two schemas: its own, and the one that CREATE EXTENSION recorded (usually public), which
+// Version 0.1 stands in two schemas: its own, and the one that CREATE EXTENSION recorded (usually public), which
 // contains nothing of it but takes it along when it is dropped.
 bool drops_schema_of_ours(const DropStmt* drop) {
   if (names(drop->objects, "outbox")) return true;

@@ -19,6 +19,12 @@ $$;
 CREATE SCHEMA outbox;
 COMMENT ON SCHEMA outbox IS 'transactional outbox: messages are enqueued in the caller''s transaction and published to Kafka';
 
+-- CREATE EXTENSION records a schema, usually public, in which nothing of ours stands, and DROP SCHEMA public CASCADE would take the
+-- extension along. A schema in the control file would refuse the dumps of 0.1, which name public.
+UPDATE pg_extension SET extnamespace = 'pg_catalog'::regnamespace WHERE extname = 'outbox';
+DELETE FROM pg_depend d USING pg_extension e
+WHERE e.extname = 'outbox' AND d.classid = 'pg_extension'::regclass AND d.objid = e.oid AND d.refclassid = 'pg_namespace'::regclass;
+
 -- CACHE 1: ids are drawn in the order of the calls, so of two writers that hold one lock the later has the larger id.
 CREATE SEQUENCE outbox._message_id AS bigint CACHE 1 NO CYCLE;
 COMMENT ON SEQUENCE outbox._message_id IS 'ids of messages';

@@ -19,15 +19,30 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._unpublished() IS 'messages that are pending, parked, or dead and not discarded';
 
-CREATE FUNCTION outbox._producer_rights() RETURNS text[]
+CREATE FUNCTION outbox._view_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT ARRAY[
+    'SELECT ON TABLE outbox.messages',
+    'EXECUTE ON FUNCTION outbox._text(bytea)',
+    'EXECUTE ON FUNCTION outbox._message_state(integer, integer, xid8, bigint)',
+    'EXECUTE ON FUNCTION outbox._kafka_partition(integer, integer, xid8, bigint)',
+    'EXECUTE ON FUNCTION outbox._kafka_offset(integer, integer, xid8, bigint)']
+$$;
+COMMENT ON FUNCTION outbox._view_rights() IS 'what it takes to select from outbox.messages; to see rows there takes SELECT on outbox._located_message';
+
+-- The right on the column message_id is one that producers of 0.1 have: so all producers have the same.
+CREATE FUNCTION outbox._producer_rights() RETURNS text[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._view_rights() || ARRAY[
     'USAGE ON SCHEMA outbox',
     'EXECUTE ON FUNCTION outbox.enqueue(text, text, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, json, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, jsonb, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox._headers_in(cstring)', 'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
     'SELECT (message_id) ON TABLE outbox.messages']
 $$;
@@ -46,14 +61,10 @@ COMMENT ON FUNCTION outbox._monitor_rights() IS 'what pg_monitor may read';
 
 CREATE FUNCTION outbox._operator_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._monitor_rights() || ARRAY[
-    'SELECT ON TABLE outbox.messages', 'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
+  SELECT outbox._monitor_rights() || outbox._view_rights() || ARRAY[
+    'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
     'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
     'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
-    'EXECUTE ON FUNCTION outbox._text(bytea)',
-    'EXECUTE ON FUNCTION outbox._message_state(integer, integer, xid8, bigint)',
-    'EXECUTE ON FUNCTION outbox._kafka_partition(integer, integer, xid8, bigint)',
-    'EXECUTE ON FUNCTION outbox._kafka_offset(integer, integer, xid8, bigint)',
     'EXECUTE ON FUNCTION outbox._find_id(uuid, text)',
     'EXECUTE ON FUNCTION outbox.get_message(uuid)',
     'EXECUTE ON FUNCTION outbox.explain(uuid)',
@@ -119,7 +130,7 @@ COMMENT ON FUNCTION outbox._revoke(text[], regrole) IS 'revokes rights, except t
 
 CREATE FUNCTION outbox.grant_producer(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._change_rights(outbox._producer_rights(), $1, true)';
-COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets a role enqueue messages, and nothing else; of outbox.messages it can see what INSERT ... RETURNING message_id returns';
+COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an application enqueue messages; of outbox.messages it sees only what its INSERT ... RETURNING returns';
 CREATE FUNCTION outbox.revoke_producer(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._producer_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_producer(regrole) IS 'takes back what outbox.grant_producer() granted';

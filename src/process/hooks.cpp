@@ -128,17 +128,6 @@ void let_back(ResourceReleasePhase phase, bool, bool is_top_level, void*) {
   shared::wake_launcher();
 }
 
-void take_alone(Oid oid) {
-  databases_touched = true;
-  shared::Database* database = OidIsValid(oid) ? shared::find(oid) : nullptr;
-  if (!database) return;
-  MemoryContext before = MemoryContextSwitchTo(TopMemoryContext);
-  wanted = lappend(wanted, database);
-  MemoryContextSwitchTo(before);
-  pg_atomic_fetch_add_u32(&database->evictions, 1);
-  send_away(database);
-}
-
 // Whoever may not do it learns that from the statement, and takes no lock here.
 bool concerns_all_of_ours(Node* statement) {
   const bool may = IsA(statement, DropStmt) || IsA(statement, DropOwnedStmt) || IsA(statement, ReassignOwnedStmt);
@@ -191,6 +180,17 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
 }
 
 }  // namespace
+
+void take_alone(Oid oid) {
+  databases_touched = true;
+  shared::Database* database = OidIsValid(oid) ? shared::find(oid) : nullptr;
+  if (!database) return;
+  MemoryContext before = MemoryContextSwitchTo(TopMemoryContext);
+  wanted = lappend(wanted, database);
+  MemoryContextSwitchTo(before);
+  pg_atomic_fetch_add_u32(&database->evictions, 1);
+  send_away(database);
+}
 
 void define_hooks() {
   previous = ProcessUtility_hook;

@@ -192,10 +192,7 @@ Letter take(Datum message_id, const char* verb) {
   return read_letter(locked[0]);
 }
 
-struct Place {
-  int64 id;
-  int32 lane;
-};
+using enqueue::Place;
 
 // The header outbox-resent tells how often. An operator who mends things is not stopped by what is to be mended: the message is
 // on the disk already.
@@ -206,9 +203,7 @@ Place send(const Letter& letter) {
   message.headers = {message.headers.null ? header : DirectFunctionCall2(jsonb_concat, message.headers.value, header),
                      false};
   const enqueue::Kept kept{DatumGetUUIDP(letter.message_id), letter.enqueued_at, enqueue::Refusal::never};
-  Place place;
-  enqueue::insert(message, &kept, &place.id, &place.lane);
-  return place;
+  return enqueue::insert(message, &kept);
 }
 
 struct Sent {

@@ -5,7 +5,8 @@ released, so it is not adapted when outbox changes. Later versions may have more
 default, columns, settings.
 
 Three SQLSTATEs of the reference are left out: 0A000 is for arguments that a later version may take, XX001 needs a restore that
-was not complete, and 40P01 a rare coincidence.
+was not complete, and 40P01 a rare coincidence. So are two refusals that 0.2 has lifted: of numbers in headers, and of a
+service that selects from outbox.messages, where it sees no row.
 """
 
 import psycopg
@@ -100,6 +101,7 @@ SETTINGS = {
 # Who may do it, and who may not. The service has grant_producer, the operator grant_operator, the monitor pg_monitor; what shows
 # no messages a later version may open to the monitor.
 RIGHTS = [
+    ("operator", "monitor stranger", ["SELECT * FROM outbox.messages"]),
     (
         "service",
         "operator monitor stranger",
@@ -116,7 +118,6 @@ RIGHTS = [
         "operator",
         "service monitor stranger",
         [
-            "SELECT * FROM outbox.messages",
             "SELECT * FROM outbox.dead_letters",
             "SELECT * FROM outbox.settled_dead_letters",
             "SELECT * FROM outbox.get_message(gen_random_uuid())",
@@ -175,7 +176,7 @@ REFUSED_TO_THE_SERVICE = [
     ("22004", "SELECT outbox.enqueue(NULL, 'x')"),
     ("22023", "SELECT outbox.enqueue('or/ders', 'x')"),
     ("22023", "SELECT outbox.enqueue('orders', 'x', headers => '[]')"),
-    ("22023", "SELECT outbox.enqueue('orders', 'x', headers => '{\"total\": 5}')"),
+    ("22023", "SELECT outbox.enqueue('orders', 'x', headers => '{\"total\": {}}')"),
     ("22023", "SELECT outbox.enqueue('orders', 'x', headers => '{\"id\": \"5\"}')"),
     ("22023", "SELECT outbox.enqueue('orders', 'x', headers => '{\"outbox-total\": \"5\"}')"),
     ("54000", "SELECT outbox.enqueue('orders', repeat('x', 1000001))"),

@@ -32,6 +32,7 @@ SELECT set_eq(
 SELECT set_eq(
   $$SELECT DISTINCT proname::text FROM ours WHERE proname NOT LIKE '\_%'$$,
   ARRAY['enqueue', 'get_message', 'version', 'pause', 'resume', 'wait_published', 'drain', 'roll', 'set_lanes', 'adopt', 'resend', 'resend_all', 'discard', 'explain', 'replay', 'reset_counters', 'set_archive_function', 'set_topic', 'reset_topic',
+        'reset_for_tests',
         'grant_producer', 'grant_operator', 'revoke_producer', 'revoke_operator'], 'users meet these functions');
 
 -- ---- comments
@@ -51,12 +52,15 @@ SELECT isnt(obj_description(oid, 'pg_extension'), NULL, 'the extension has a com
 
 -- ---- functions
 
-SELECT is((SELECT count(*) FROM ours WHERE proname = 'enqueue'), 5::bigint, 'enqueue has five variants');
+SELECT is((SELECT count(*) FROM ours WHERE proname = 'enqueue'), 7::bigint, 'enqueue has seven variants');
 SELECT set_eq(
   $$SELECT signature FROM ours WHERE proname = 'enqueue'$$,
   ARRAY['outbox.enqueue(text,text,text,jsonb,timestamp with time zone,text)', 'outbox.enqueue(text,json,text,jsonb,timestamp with time zone,text)',
         'outbox.enqueue(text,jsonb,text,jsonb,timestamp with time zone,text)', 'outbox.enqueue(text,bytea,text,jsonb,timestamp with time zone,text)',
-        'outbox.enqueue(text,bytea,bytea,jsonb,timestamp with time zone,text)'], 'enqueue takes text, json, jsonb and bytea, and a bytea key with bytea');
+        'outbox.enqueue(text,bytea,bytea,jsonb,timestamp with time zone,text)',
+        'outbox.enqueue(text,anycompatible,text,outbox._headers,timestamp with time zone,text)',
+        'outbox.enqueue(text,anycompatible,"any",outbox._headers,timestamp with time zone,text)'],
+  'enqueue takes text, json, jsonb and bytea, a bytea key with bytea, and any other type');
 SELECT is_empty(
   $$SELECT signature FROM ours WHERE proname = 'enqueue'
     AND (provolatile <> 'v' OR proparallel <> 'u' OR proisstrict OR prosecdef OR proretset OR prorettype <> 'uuid'::regtype)$$,
@@ -65,8 +69,8 @@ SELECT is_empty(
   $$SELECT signature, proargnames FROM ours WHERE proname = 'enqueue' AND proargnames <> ARRAY['topic', 'payload', 'key', 'headers', 'publish_at', 'dedup_key']$$,
   'the arguments of enqueue have their names');
 SELECT is_empty(
-  $$SELECT signature, pronargdefaults FROM ours WHERE proname = 'enqueue' AND pronargdefaults <> CASE WHEN signature LIKE '%(text,bytea,bytea,%' THEN 3 ELSE 4 END$$,
-  'key and what follows have defaults, but not a key of type bytea');
+  $$SELECT signature, pronargdefaults FROM ours WHERE proname = 'enqueue' AND pronargdefaults <> CASE WHEN proargtypes[2] = 'text'::regtype THEN 4 ELSE 3 END$$,
+  'key and what follows have defaults, but not a key of another type than text');
 SELECT is_empty(
   $$SELECT signature FROM ours WHERE proname ~ '^(pause|resume|wait_published|drain|roll|set_topic|reset_topic|adopt|resend|resend_all|discard|replay|reset_counters|grant_|revoke_)' AND (provolatile <> 'v' OR proparallel <> 'u')$$,
   'what changes or awaits something is volatile and parallel unsafe');

@@ -64,9 +64,10 @@ RESET ROLE;
 
 -- ---- producers
 
-SELECT bag_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
-  ARRAY['USAGE on schema', 'INSERT on messages', 'SELECT on messages.message_id', 'EXECUTE on enqueue', 'EXECUTE on enqueue', 'EXECUTE on enqueue',
-        'EXECUTE on enqueue', 'EXECUTE on enqueue', 'EXECUTE on _refuse_as_replica'], 'a producer can enqueue, insert into messages, read message_id, and nothing else');
+SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
+  ARRAY['USAGE on schema', 'INSERT on messages', 'SELECT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
+        'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
+        'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset'], 'a producer has what an application needs, and nothing else');
 SET ROLE tap_producer;
 SELECT lives_ok($$SELECT outbox.enqueue('orders', 'p')$$, 'a producer enqueues text');
 SELECT lives_ok($$SELECT outbox.enqueue('orders', '{}'::json)$$, 'json');
@@ -74,8 +75,9 @@ SELECT lives_ok($$SELECT outbox.enqueue('orders', '{}'::jsonb)$$, 'jsonb');
 SELECT lives_ok($$SELECT outbox.enqueue('orders', '\x00'::bytea)$$, 'bytea');
 SELECT lives_ok($$SELECT outbox.enqueue('orders', '\x00'::bytea, '\x00'::bytea)$$, 'bytea with a bytea key');
 SELECT lives_ok($$INSERT INTO outbox.messages (topic, payload) VALUES ('orders', 'p') RETURNING message_id$$, 'a producer inserts and gets the id');
-SELECT throws_ok($$INSERT INTO outbox.messages (topic, payload) VALUES ('orders', 'p') RETURNING payload$$, '42501', NULL, 'a producer does not read payloads by RETURNING');
-SELECT throws_ok($$SELECT payload FROM outbox.messages$$, '42501', NULL, 'a producer does not read payloads');
+SELECT lives_ok($$INSERT INTO outbox.messages (topic, payload) VALUES ('orders', 'p') RETURNING *$$, 'a producer reads back what it inserts');
+SELECT is_empty($$SELECT * FROM outbox.messages$$, 'a producer sees no message');
+SELECT throws_ok($$SELECT outbox.reset_for_tests()$$, '55000', NULL, 'a producer removes no message without outbox.allow_data_loss');
 SELECT throws_ok($$SELECT count(*) FROM outbox._message$$, '42501', NULL, 'a producer does not read the log');
 SELECT throws_ok($$SELECT count(*) FROM outbox._message_1$$, '42501', NULL, 'a producer does not read a segment');
 SELECT throws_ok($$SELECT nextval('outbox._message_id')$$, '42501', NULL, 'a producer does not draw ids');
@@ -182,9 +184,8 @@ SELECT is_empty($$SELECT w FROM outbox.workers w WHERE w::text LIKE '%do-not-sho
 
 -- ---- taking back
 
-SELECT bag_eq($$SELECT pg_temp.rights_of('tap_both')$$,
-  $$SELECT pg_temp.rights_of('tap_operator') UNION ALL
-    SELECT r FROM pg_temp.rights_of('tap_producer') r WHERE r NOT IN ('USAGE on schema', 'SELECT on messages.message_id')$$, 'producer and operator: the rights of both');
+SELECT set_eq($$SELECT pg_temp.rights_of('tap_both')$$,
+  $$SELECT pg_temp.rights_of('tap_operator') UNION SELECT pg_temp.rights_of('tap_producer')$$, 'producer and operator: the rights of both');
 SELECT outbox.revoke_producer('tap_both') \g /dev/null
 SELECT bag_eq($$SELECT pg_temp.rights_of('tap_both')$$, $$SELECT pg_temp.rights_of('tap_operator')$$, 'revoke_producer leaves an operator an operator');
 SELECT outbox.grant_producer('tap_both') \g /dev/null

@@ -20,7 +20,11 @@ acl AS (
 
 _QUERIES = {
     "extension": """
-        SELECT e.extversion, e.extrelocatable, e.extowner::regrole, obj_description(e.oid, 'pg_extension') FROM extension e""",
+        SELECT e.extversion, e.extrelocatable, e.extowner::regrole, e.extnamespace::regnamespace, obj_description(e.oid, 'pg_extension')
+        FROM extension e""",
+    "goes with": """
+        SELECT pg_describe_object(d.refclassid, d.refobjid, 0)
+        FROM pg_depend d, extension e WHERE d.classid = 'pg_extension'::regclass AND d.objid = e.oid""",
     "rows in a dump": """
         SELECT c.oid::regclass, c.condition FROM extension e, unnest(e.extconfig, e.extcondition) c (oid, condition)""",
     "object": "SELECT m.name, obj_description(m.objid, m.classid::regclass::name) FROM member m",

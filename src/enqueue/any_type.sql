@@ -1,0 +1,36 @@
+-- outbox.enqueue() for the calls that fit none of the variants in enqueue.sql: a row as payload, a number as key, headers as json.
+-- Where one of those variants fits, PostgreSQL prefers it, so a parameter without a type is text or jsonb.
+
+-- Headers are jsonb under a name of ours, to which json and text can be cast implicitly. With a variant of enqueue for each of
+-- these types, a literal would fit several.
+CREATE TYPE outbox._headers;
+CREATE FUNCTION outbox._headers_in(cstring) RETURNS outbox._headers LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_in';
+CREATE FUNCTION outbox._headers_out(outbox._headers) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_out';
+CREATE FUNCTION outbox._headers_recv(internal) RETURNS outbox._headers LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_recv';
+CREATE TYPE outbox._headers (INPUT = outbox._headers_in, OUTPUT = outbox._headers_out, RECEIVE = outbox._headers_recv, LIKE = jsonb);
+COMMENT ON TYPE outbox._headers IS 'headers of a message, given as jsonb, json or text';
+COMMENT ON FUNCTION outbox._headers_in(cstring) IS 'reads headers as jsonb does';
+COMMENT ON FUNCTION outbox._headers_recv(internal) IS 'reads headers in binary format as jsonb does';
+COMMENT ON FUNCTION outbox._headers_out(outbox._headers) IS 'writes headers as jsonb does';
+
+CREATE CAST (jsonb AS outbox._headers) WITHOUT FUNCTION AS IMPLICIT;
+CREATE CAST (json AS outbox._headers) WITH INOUT AS IMPLICIT;
+CREATE CAST (text AS outbox._headers) WITH INOUT AS IMPLICIT;
+CREATE CAST (varchar AS outbox._headers) WITH INOUT AS IMPLICIT;
+COMMENT ON CAST (jsonb AS outbox._headers) IS 'lets outbox.enqueue() take headers as jsonb';
+COMMENT ON CAST (json AS outbox._headers) IS 'lets outbox.enqueue() take headers as json';
+COMMENT ON CAST (text AS outbox._headers) IS 'lets outbox.enqueue() take headers as text';
+COMMENT ON CAST (varchar AS outbox._headers) IS 'lets outbox.enqueue() take headers as varchar';
+
+-- Drivers such as psycopg send numbers with a type and strings without one. "any" refuses a parameter without a type; anycompatible
+-- makes it text, but two such arguments would have to be of one type. So a key without a type has a variant of its own.
+CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key text DEFAULT NULL, headers outbox._headers DEFAULT NULL,
+                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
+CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key "any", headers outbox._headers DEFAULT NULL,
+                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
+COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text) IS
+  'enqueues a message for a Kafka topic in the current transaction and returns its id; a row is published as its JSON, bytea byte for byte, all else as its text';
+COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text) IS
+  'enqueues a message for a Kafka topic in the current transaction and returns its id; a key of type bytea is published byte for byte, any other as its text';
