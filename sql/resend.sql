@@ -30,10 +30,8 @@ SELECT topic, key, payload, attempts, resends, blocks_key, corrected, original_t
 SELECT * FROM outbox.failures;
 
 -- Corrections that make no sense change nothing.
-\set SHOW_CONTEXT errors
 SELECT outbox.resend(:'dead', '[]');
 \echo :SQLSTATE
-\set SHOW_CONTEXT never
 SELECT outbox.resend(:'dead', 'null');
 SELECT outbox.resend(:'dead', '{"topci": "x"}');
 \echo :SQLSTATE

@@ -179,6 +179,343 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE SECURITY DEFINER SET search_path = pg_catalo
 AS 'MODULE_PATHNAME', 'outbox_reset_for_tests';
 COMMENT ON FUNCTION outbox.reset_for_tests() IS 'removes all messages, published or not; only where a superuser has set outbox.allow_data_loss';
 
+-- ---- resend, discard and replay are SQL
+
+CREATE FUNCTION outbox._append(topic text, key bytea, payload bytea, headers jsonb, message_id uuid, enqueued_at timestamptz,
+                               may_be_refused boolean DEFAULT false, OUT id bigint, OUT segment integer, OUT lane integer)
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_append';
+COMMENT ON FUNCTION outbox._append(text, bytea, bytea, jsonb, uuid, timestamptz, boolean) IS 'writes a message that was checked before into the log, with the message_id that it has; may_be_refused: by outbox.backlog_limit';
+
+CREATE FUNCTION outbox._check_message(topic text, key bytea, payload bytea, headers jsonb) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_check_message';
+COMMENT ON FUNCTION outbox._check_message(text, bytea, bytea, jsonb) IS 'the error of outbox.enqueue() for this message, if there is one';
+
+CREATE FUNCTION outbox._require_read_write(function text) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF current_setting('transaction_read_only')::boolean THEN
+    RAISE read_only_sql_transaction USING
+      MESSAGE = format('cannot execute %s in a read-only transaction', $1),
+      DETAIL = 'It writes in the caller''s transaction.',
+      HINT = 'Call it in a READ WRITE transaction, on the primary.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_read_write(text) IS 'an error that names the function, in a read-only transaction';
+
+CREATE FUNCTION outbox._refuse_corrections(message text, detail text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RAISE invalid_parameter_value USING MESSAGE = $1, DETAIL = $2,
+    HINT = 'Members are topic, key or key_base64, and payload or payload_base64; each is a string, or null for NULL.';
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_corrections(text, text) IS 'the error for corrections that make no sense';
+
+CREATE FUNCTION outbox._check_corrections(corrections jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  member text;
+  kind text := jsonb_typeof(corrections);
+BEGIN
+  IF kind <> 'object' THEN
+    PERFORM outbox._refuse_corrections('corrections must be a JSON object',
+                                       format('They are a JSON %s.', CASE kind WHEN 'array' THEN kind ELSE 'scalar' END));
+  END IF;
+  FOR member, kind IN SELECT e.key, jsonb_typeof(e.value) FROM jsonb_each(corrections) e LOOP
+    IF member NOT IN ('topic', 'key', 'key_base64', 'payload', 'payload_base64') THEN
+      PERFORM outbox._refuse_corrections(format('corrections have an unknown member "%s"', member), 'Nothing else of a message can be changed.');
+    ELSIF kind NOT IN ('string', 'null') THEN
+      PERFORM outbox._refuse_corrections(format('member "%s" of corrections is neither a string nor null', member), format('It is a JSON %s.', kind));
+    ELSIF member <> 'topic' AND corrections ? (member || '_base64') THEN
+      PERFORM outbox._refuse_corrections(format('corrections have both "%1$s" and "%1$s_base64"', member), 'Only one of them can be meant.');
+    END IF;
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_corrections(jsonb) IS 'an error unless corrections have known members with strings or nulls';
+
+CREATE FUNCTION outbox._corrected_bytes(corrections jsonb, member text, present bytea) RETURNS bytea
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN CASE WHEN corrections ? member THEN convert_to(corrections ->> member, 'UTF8')
+              WHEN corrections ? (member || '_base64') THEN decode(corrections ->> (member || '_base64'), 'base64')
+              ELSE present END;
+EXCEPTION WHEN invalid_parameter_value THEN
+  PERFORM outbox._refuse_corrections(format('member "%s_base64" of corrections is not base64', member),
+                                     'It has a character that base64 does not use, or its end is missing.');
+END
+$$;
+COMMENT ON FUNCTION outbox._corrected_bytes(jsonb, text, bytea) IS 'key or payload as corrections give it, else as it is';
+
+CREATE FUNCTION outbox._corrected(letter outbox._dead_letter, corrections jsonb) RETURNS outbox._dead_letter
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  corrected outbox._dead_letter := letter;
+  -- A replay or an earlier resend may have given it headers that enqueue refuses.
+  ours text[] := ARRAY(SELECT name FROM jsonb_object_keys(letter.headers) name WHERE name LIKE 'outbox-%');
+  why text;
+  advice text;
+BEGIN
+  PERFORM outbox._check_corrections(corrections);
+  corrected.topic := CASE WHEN corrections ? 'topic' THEN corrections ->> 'topic' ELSE letter.topic END;
+  corrected.key := outbox._corrected_bytes(corrections, 'key', letter.key);
+  corrected.payload := outbox._corrected_bytes(corrections, 'payload', letter.payload);
+  PERFORM outbox._check_message(corrected.topic, corrected.key, corrected.payload, letter.headers - ours);
+  RETURN corrected;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+  -- One statement may correct many.
+  GET STACKED DIAGNOSTICS why = PG_EXCEPTION_DETAIL, advice = PG_EXCEPTION_HINT;
+  RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM, HINT = advice,
+    DETAIL = ltrim(format('%s The dead letter is "%s" of topic "%s".', why, letter.message_id, letter.topic));
+END
+$$;
+COMMENT ON FUNCTION outbox._corrected(outbox._dead_letter, jsonb) IS 'a dead letter with other topic, key or payload, checked as a new message is';
+
+CREATE FUNCTION outbox._refuse_no_dead_letter(message_id uuid, verb text) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  only_dead text := format('Only dead letters can be %s.', verb);
+  letter record;
+  other record;
+BEGIN
+  SELECT max(d.topic) AS topic, bool_or(d.discarded_at IS NOT NULL) AS discarded INTO letter
+  FROM outbox._dead_letter d WHERE d.message_id = $1;
+  SELECT x.topic, x.state, x.waits_for INTO other FROM outbox.explain($1) x WHERE letter.topic IS NULL;
+  IF other.topic IS NOT NULL THEN
+    RAISE no_data_found USING
+      MESSAGE = format('message "%s" of topic "%s" is %s and no dead letter', $1, other.topic, other.state),
+      DETAIL = concat(only_dead, CASE
+        WHEN other.waits_for IS NOT NULL THEN ' It is sent when the dead letter of its key that it waits for is resent or discarded.'
+        WHEN other.state = 'parked' THEN ' It is sent when its topic works.' END),
+      HINT = format('See outbox.explain(%L).%s', $1, CASE
+        WHEN other.state = 'parked' AND other.waits_for IS NULL THEN ' It is a dead letter sooner with fewer attempts of outbox.set_topic().' END);
+  END IF;
+  RAISE no_data_found USING
+    MESSAGE = format('there is no dead letter with message_id "%s"', $1),
+    DETAIL = concat(only_dead, ' This one, of topic "' || letter.topic || '", was ' || CASE WHEN letter.discarded THEN 'discarded.' ELSE 'resent.' END),
+    HINT = CASE WHEN letter.discarded THEN 'What is in outbox.settled_dead_letters can be enqueued anew.'
+                ELSE format('See outbox.explain(%L) and outbox.dead_letters.', $1) END;
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_no_dead_letter(uuid, text) IS 'the error for an id that is no dead letter, with what it is instead';
+
+CREATE FUNCTION outbox._lock_dead_letter(message_id uuid, replayed text, topic text, OUT letter outbox._dead_letter)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  waits boolean := pg_current_xact_id_if_assigned() IS NULL;
+BEGIN
+  IF waits THEN
+    BEGIN
+      SELECT * INTO letter FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = $2 FOR UPDATE;
+    EXCEPTION WHEN lock_not_available THEN
+      RAISE lock_not_available USING
+        MESSAGE = format('the dead letter "%s" of topic "%s" is locked', $1, $3),
+        DETAIL = format('Another session is about to resend or discard it, or has locked outbox._dead_letter; lock_timeout is %s.',
+                        current_setting('lock_timeout')),
+        HINT = 'Repeat it when that one has ended, or raise lock_timeout.';
+    END;
+    RETURN;
+  END IF;
+  -- To catch the error of NOWAIT would take a subtransaction for each dead letter.
+  SELECT * INTO letter FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = $2 FOR UPDATE SKIP LOCKED;
+  IF NOT FOUND THEN
+    RAISE lock_not_available USING
+      MESSAGE = format('another session is about to resend or discard the dead letter "%s" of topic "%s"', $1, $3),
+      DETAIL = 'This transaction has written something already, so it does not wait for a dead letter.',
+      HINT = 'Take each in a transaction of its own, or use outbox.resend_all().';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._lock_dead_letter(uuid, text, text) IS 'locks the row of a dead letter and returns it as it is then';
+
+CREATE FUNCTION outbox._take_dead_letter(message_id uuid, verb text, OUT letter outbox._dead_letter)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  oldest record;
+BEGIN
+  IF $1 IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'message_id must not be null', DETAIL = 'A dead letter is found by its message_id.', HINT = 'See outbox.dead_letters.';
+  END IF;
+  SELECT d.replayed, d.topic INTO oldest FROM outbox._dead_letter d
+  WHERE d.message_id = $1 AND coalesce(d.resent_at, d.discarded_at) IS NULL ORDER BY d.replayed LIMIT 1;
+  IF FOUND THEN
+    letter := outbox._lock_dead_letter($1, oldest.replayed, oldest.topic);
+    IF letter.message_id IS NOT NULL AND letter.resent_at IS NULL AND letter.discarded_at IS NULL THEN
+      RETURN;
+    ELSIF EXISTS (SELECT FROM outbox.dead_letters d WHERE d.message_id = $1) THEN
+      RAISE no_data_found USING
+        MESSAGE = format('another session has just resent or discarded the dead letter "%s" of topic "%s"', $1, oldest.topic),
+        DETAIL = 'There are more with this message_id, replayed copies; the oldest comes first.',
+        HINT = 'Call it again for the next one.';
+    END IF;
+  END IF;
+  PERFORM outbox._refuse_no_dead_letter($1, verb);
+END
+$$;
+COMMENT ON FUNCTION outbox._take_dead_letter(uuid, text) IS 'the oldest dead letter with this id, locked; an error if there is none';
+
+CREATE FUNCTION outbox._send_again(letter outbox._dead_letter) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  header jsonb := jsonb_build_object('outbox-resent', (letter.resends + 1)::text);
+  place record := outbox._append(letter.topic, letter.key, letter.payload, coalesce(letter.headers, '{}') || header,
+                                 letter.message_id, letter.enqueued_at);
+BEGIN
+  UPDATE outbox._dead_letter d
+  SET id = place.id, lane = place.lane, resent_at = clock_timestamp(), resent_by = session_user, resends = d.resends + 1, blocks = false
+  WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
+END
+$$;
+COMMENT ON FUNCTION outbox._send_again(outbox._dead_letter) IS 'appends a locked dead letter to the log, and notes where';
+
+CREATE OR REPLACE FUNCTION outbox.resend(message_id uuid, corrections jsonb DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+DECLARE
+  letter outbox._dead_letter;
+BEGIN
+  PERFORM outbox._require_read_write('outbox.resend()');
+  letter := outbox._take_dead_letter($1, 'sent again');
+  IF corrections <> '{}' THEN
+    letter := outbox._corrected(letter, corrections);
+    -- The first correction keeps what was enqueued.
+    UPDATE outbox._dead_letter d
+    SET topic = letter.topic, key = letter.key, payload = letter.payload, corrected = true,
+        original_topic = CASE WHEN d.corrected THEN d.original_topic ELSE d.topic END,
+        original_key = CASE WHEN d.corrected THEN d.original_key ELSE d.key END,
+        original_payload = CASE WHEN d.corrected THEN d.original_payload ELSE d.payload END
+    WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
+  END IF;
+  PERFORM outbox._send_again(letter);
+END
+$$;
+COMMENT ON FUNCTION outbox.resend(uuid, jsonb) IS 'sends a dead letter again, behind the present messages of its key, with the same message_id; of several with this id (replayed copies) the oldest; corrections change its topic, key or payload before';
+
+CREATE FUNCTION outbox._lock_free_dead_letters(first_ids bigint[], OUT locked bigint[])
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  half integer := cardinality(first_ids) / 2;
+  too_late boolean;
+BEGIN
+  SELECT array_agg(l.first_id), bool_or(l.too_late) INTO locked, too_late
+  FROM (SELECT d.first_id, d.resent_at IS NOT NULL OR d.discarded_at IS NOT NULL AS too_late
+        FROM outbox._dead_letter seen JOIN outbox._dead_letter d USING (message_id, replayed)
+        WHERE seen.first_id = ANY (first_ids) AND seen.resent_at IS NULL AND seen.discarded_at IS NULL
+        FOR UPDATE OF d SKIP LOCKED) l;
+  IF too_late THEN
+    RAISE serialization_failure;
+  END IF;
+EXCEPTION WHEN serialization_failure THEN
+  locked := CASE WHEN half > 0 THEN outbox._lock_free_dead_letters(first_ids[:half]) || outbox._lock_free_dead_letters(first_ids[half + 1:]) END;
+END
+$$;
+COMMENT ON FUNCTION outbox._lock_free_dead_letters(bigint[]) IS 'locks those of these dead letters that no other session has or has dealt with';
+
+CREATE OR REPLACE FUNCTION outbox.resend_all(topic text DEFAULT NULL, failed_since timestamptz DEFAULT NULL, failed_until timestamptz DEFAULT NULL,
+                                  error_code integer DEFAULT NULL, max_messages integer DEFAULT NULL) RETURNS bigint
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off
+AS $$
+DECLARE
+  batch bigint[];
+  last_id bigint := -1;
+  sent bigint := 0;
+BEGIN
+  IF max_messages < 0 THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('max_messages cannot be %s', max_messages),
+      DETAIL = 'It is the largest number of dead letters to be sent again.', HINT = 'NULL is without a limit.';
+  ELSIF topic ~ '[*%]' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('topic "%s" is not the name of a topic', topic), DETAIL = 'outbox.resend_all() takes one topic, no prefix.',
+      HINT = 'SELECT outbox.resend_all(d.topic) FROM (SELECT DISTINCT topic FROM outbox.dead_letters WHERE topic LIKE ...) d';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.resend_all()');
+  LOOP
+    batch := ARRAY(
+      SELECT d.first_id FROM outbox._dead_letter d
+      WHERE d.resent_at IS NULL AND d.discarded_at IS NULL AND d.first_id > last_id
+        AND ($1 IS NULL OR d.topic = $1) AND ($4 IS NULL OR d.error_code = $4)
+        AND ($2 IS NULL OR d.last_failed_at >= $2) AND ($3 IS NULL OR d.last_failed_at < $3)
+      ORDER BY d.first_id LIMIT least(1000, max_messages - sent));
+    EXIT WHEN batch = '{}';
+    last_id := batch[cardinality(batch)];
+    batch := outbox._lock_free_dead_letters(batch);
+    PERFORM outbox._send_again(d) FROM outbox._dead_letter d
+    WHERE d.first_id = ANY (batch) AND d.resent_at IS NULL AND d.discarded_at IS NULL ORDER BY d.first_id;
+    sent := sent + coalesce(cardinality(batch), 0);
+  END LOOP;
+  RETURN sent;
+END
+$$;
+COMMENT ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer) IS 'sends dead letters again, in the order in which they were enqueued: of a topic, that failed last at or after failed_since and before failed_until, with an error code, at most max_messages; NULL: no restriction. Leaves out those that another session is about to resend or discard. Returns how many';
+
+CREATE OR REPLACE FUNCTION outbox.discard(message_id uuid, reason text) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+DECLARE
+  letter outbox._dead_letter;
+BEGIN
+  IF $1 IS NOT NULL AND btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
+    RAISE USING
+      ERRCODE = CASE WHEN reason IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
+      MESSAGE = format('reason for discarding message "%s" must not be %s', $1, CASE WHEN reason IS NULL THEN 'null' ELSE 'empty' END),
+      DETAIL = 'A message that is discarded is never sent.', HINT = 'Say why, for those who look for it later.';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.discard()');
+  letter := outbox._take_dead_letter($1, 'discarded');
+  UPDATE outbox._dead_letter d SET discarded_at = clock_timestamp(), discarded_by = session_user, discard_reason = $2, blocks = false
+  WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
+END
+$$;
+COMMENT ON FUNCTION outbox.discard(uuid, text) IS 'gives a dead letter up: it is never sent; who did it, when and why is kept in outbox.settled_dead_letters. Of several with this id (replayed copies) the oldest';
+
+CREATE FUNCTION outbox._replay_time() RETURNS timestamptz
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_replay_time';
+COMMENT ON FUNCTION outbox._replay_time() IS 'the present time, and another one for each call';
+
+CREATE OR REPLACE FUNCTION outbox.replay(topic text, since timestamptz, until timestamptz, target_topic text DEFAULT NULL) RETURNS bigint
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET plan_cache_mode = force_custom_plan SET jit = off SET row_security = off
+AS $$
+DECLARE
+  header jsonb := jsonb_build_object('outbox-replayed', to_char(outbox._replay_time() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'));
+  first_segment integer;
+BEGIN
+  IF topic IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'topic must not be null', DETAIL = 'The messages of one topic are published again.', HINT = 'Pass the name of a topic.';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.replay()'), outbox._check_topic(topic), outbox._check_topic(target_topic);
+  since := coalesce(since, '-infinity');
+  -- A segment whose last writer had ended before `since` has nothing younger. When a segment was opened says nothing: copies,
+  -- resent and adopted messages have their old time.
+  SELECT min(s.segment) INTO first_segment FROM outbox._log s WHERE s.quiet_at IS NULL OR s.quiet_at + interval '1 minute' >= since;
+  RETURN (
+    SELECT count(outbox._append(coalesce(target_topic, $1), m.key_bytes, m.payload_bytes, coalesce(m.headers, '{}') || header,
+                                m.message_id, m.enqueued_at, may_be_refused => true))
+    FROM (SELECT l.key_bytes, l.payload_bytes, l.headers, l.message_id, l.enqueued_at
+          FROM outbox._located_message l
+          WHERE l.segment >= first_segment AND l.topic = $1 AND l.enqueued_at >= since AND l.enqueued_at < coalesce(until, 'infinity')
+            AND l.state = 'published' AND (l.headers ? 'outbox-replayed') IS NOT TRUE
+          ORDER BY l.id) m);
+END
+$$;
+COMMENT ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text) IS
+  'publishes again what was published of a topic, enqueued from since until before until (NULL: no bound), as far as the log still has it: in order, with its message_id and the header outbox-replayed, to target_topic if given. Returns how many messages';
+
 -- ---- what producers and operators may do
 
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
@@ -241,6 +578,8 @@ COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an appli
 SELECT outbox._revoke_function(p.oid) FROM pg_proc p
 WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_any' OR p.proname IN (
   '_grant_new_rights', '_revoke_function', '_adopt_servers', '_headers_in', '_headers_out', '_headers_recv', 'reset_for_tests',
+  '_append', '_check_message', '_require_read_write', '_refuse_corrections', '_check_corrections', '_corrected_bytes', '_corrected',
+  '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter', '_send_again', '_lock_free_dead_letters', '_replay_time',
   '_view_rights'));
 
 -- ---- views that cannot be updated need no trigger that says so

@@ -34,7 +34,6 @@ extern "C" {
 #include "catalog/pg_foreign_data_wrapper.h"
 #include "catalog/pg_foreign_server.h"
 #include "catalog/pg_namespace.h"
-#include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "catalog/pg_user_mapping.h"
@@ -45,7 +44,6 @@ extern "C" {
 #include "commands/sequence.h"
 #include "commands/trigger.h"
 #include "commands/vacuum.h"
-#include "common/base64.h"
 #include "common/hashfn.h"
 #include "executor/executor.h"
 #include "executor/spi.h"
@@ -97,7 +95,6 @@ extern "C" {
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
-#include "utils/tuplesort.h"
 #include "utils/uuid.h"
 #include "utils/wait_event.h"
 #include "utils/xid8.h"
@@ -137,12 +134,6 @@ inline uint64 widen(TransactionId xid) {
   if (xid > XidFromFullTransactionId(next)) epoch--;
   return (epoch << 32) | xid;
 }
-
-#if PG_VERSION_NUM >= 180000
-using Base64Byte = uint8;
-#else
-using Base64Byte = char;
-#endif
 
 #if PG_VERSION_NUM >= 160000
 using RelFile = RelFileNumber;

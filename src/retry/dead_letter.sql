@@ -142,19 +142,3 @@ BEGIN
   END LOOP;
 END
 $$;
-
-CREATE FUNCTION outbox.resend(message_id uuid, corrections jsonb DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE PARALLEL UNSAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS 'MODULE_PATHNAME', 'outbox_resend';
-COMMENT ON FUNCTION outbox.resend(uuid, jsonb) IS 'sends a dead letter again, behind the present messages of its key, with the same message_id; of several with this id (replayed copies) the oldest; corrections change its topic, key or payload before';
-
-CREATE FUNCTION outbox.resend_all(topic text DEFAULT NULL, failed_since timestamptz DEFAULT NULL, failed_until timestamptz DEFAULT NULL,
-                                  error_code integer DEFAULT NULL, max_messages integer DEFAULT NULL) RETURNS bigint
-LANGUAGE c VOLATILE PARALLEL UNSAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS 'MODULE_PATHNAME', 'outbox_resend_all';
-COMMENT ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer) IS 'sends dead letters again, in the order in which they were enqueued: of a topic, that failed last at or after failed_since and before failed_until, with an error code, at most max_messages; NULL: no restriction. Leaves out those that another session is about to resend or discard. Returns how many';
-
-CREATE FUNCTION outbox.discard(message_id uuid, reason text) RETURNS void
-LANGUAGE c VOLATILE PARALLEL UNSAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS 'MODULE_PATHNAME', 'outbox_discard';
-COMMENT ON FUNCTION outbox.discard(uuid, text) IS 'gives a dead letter up: it is never sent; who did it, when and why is kept in outbox.settled_dead_letters. Of several with this id (replayed copies) the oldest';

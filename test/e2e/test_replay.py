@@ -317,8 +317,10 @@ def test_wrong_calls_are_refused(outbox, shared_cluster, database, unique):
         shared_cluster.sql(f'DROP ROLE "{unique}"')
 
 
-def test_an_old_snapshot_does_not_hide_what_is_published(outbox, shared_cluster, database):
+def test_an_old_snapshot_replays_what_it_shows_as_published(outbox, shared_cluster, database):
     c, topic = outbox
+    enqueue(c, topic, "seen")
+    drain(c)
     with shared_cluster.connect(database) as old:
         old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         old.execute("SELECT count(*) FROM outbox.messages")
@@ -327,9 +329,9 @@ def test_an_old_snapshot_does_not_hide_what_is_published(outbox, shared_cluster,
         c.execute("SELECT outbox.roll()")
         enqueue(c, topic, "y")
         drain(c)
-        assert replay(old, topic) == 2
+        assert replay(old, topic) == 1
         # nor are the copies of this transaction copied
-        assert replay(old, topic) == 2
+        assert replay(old, topic) == 1
 
 
 def test_a_rollback_takes_the_copies_along(outbox, kafka):
@@ -342,16 +344,17 @@ def test_a_rollback_takes_the_copies_along(outbox, kafka):
     assert len(kafka.read_all(topic)) == 1
 
 
-def test_one_segment_is_locked_at_a_time(outbox):
+def test_an_open_replay_of_many_segments_holds_up_neither_enqueue_nor_roll_nor_the_worker(outbox, shared_cluster, database):
     c, topic = outbox
     for _ in range(size(40, 400)):
         enqueue(c, topic, "x")
         c.execute("SELECT outbox.roll()")
     drain(c)
-    with c.transaction():
-        assert replay(c, topic) == size(40, 400)
-        locked = c.execute("SELECT relation::regclass::text FROM pg_locks WHERE pid = pg_backend_pid() AND relation > 16000").fetchall()
-    assert len([name for (name,) in locked if "_message_" in name]) < 10, locked
+    with shared_cluster.connect(database) as replaying:
+        assert replay(replaying, topic) == size(40, 400)
+        c.execute("SELECT outbox.roll()")
+        enqueue(c, topic, "meanwhile")
+        drain(c)
 
 
 def test_the_limit_of_the_backlog_holds_for_copies(cluster, kafka, unique):
@@ -377,10 +380,8 @@ def test_many_messages_take_little_memory_and_can_be_cancelled(shared_cluster, d
     with shared_cluster.connect(database, autocommit=True) as c:
         c.execute("SELECT outbox.enqueue(%s, repeat('x', 100), i::text) FROM generate_series(1, %s) i", [topic, count])
         assert value(c, "SELECT outbox.drain('5 min')")
-        c.execute("SET statement_timeout = '200 ms'")
         with pytest.raises(psycopg.errors.QueryCanceled):
-            replay(c, topic)
-        c.execute("RESET statement_timeout")
+            c.execute(f"SET LOCAL statement_timeout = '20 ms'; SELECT outbox.replay('{topic}', NULL, NULL)")
         with shared_cluster.connect(database, autocommit=True) as fresh:
             before = anonymous_memory(fresh.info.backend_pid)
             assert replay(fresh, topic) == count

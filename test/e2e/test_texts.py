@@ -81,7 +81,6 @@ def test_a_dead_letter_that_another_session_has_is_named(call, shared_cluster, d
         assert waited.value.diag.message_primary == f'the dead letter "{DEAD}1" of topic "orders" is locked'
         assert "lock_timeout is 50ms" in waited.value.diag.message_detail
         assert "raise lock_timeout" in waited.value.diag.message_hint
-        assert f'the dead letter "{DEAD}1" of topic "orders"' in waited.value.diag.context
         second.rollback()
         second.execute("SELECT outbox.resend(%s)", [DEAD + "2"])
         with pytest.raises(psycopg.errors.LockNotAvailable) as refused:

@@ -146,6 +146,8 @@ def test_without_auto_update_the_released_extension_goes_on_until_it_is_updated_
     assert f"version {RELEASED} of the extension is installed" in reason
     assert "ALTER EXTENSION outbox UPDATE" in reason
     assert old.value(VERSION) == RELEASED
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="ALTER EXTENSION outbox UPDATE"):
+        old.sql("SELECT outbox.resend_all()")
     # pg_upgrade looks for each of them
     assert old.value("SELECT count(fmgr_c_validator(oid)) FROM pg_proc WHERE probin = '$libdir/outbox'") > 30
     with Load(old, "load", writers=4, pause_s=0.01) as load:

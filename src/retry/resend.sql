@@ -1,0 +1,216 @@
+-- outbox.resend(), outbox.resend_all() and outbox.discard(): what operators do with dead letters.
+--
+-- A dead letter that is resent becomes a new row of the log, so it takes the present end of its key; its own row stays and tells where
+-- it went. The lock of that row makes sure that it goes only once. Calls in any order do not deadlock over these rows: only a
+-- transaction that has neither locked nor written a row waits for one.
+
+CREATE FUNCTION outbox._refuse_no_dead_letter(message_id uuid, verb text) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  only_dead text := format('Only dead letters can be %s.', verb);
+  letter record;
+  other record;
+BEGIN
+  SELECT max(d.topic) AS topic, bool_or(d.discarded_at IS NOT NULL) AS discarded INTO letter
+  FROM outbox._dead_letter d WHERE d.message_id = $1;
+  SELECT x.topic, x.state, x.waits_for INTO other FROM outbox.explain($1) x WHERE letter.topic IS NULL;
+  IF other.topic IS NOT NULL THEN
+    RAISE no_data_found USING
+      MESSAGE = format('message "%s" of topic "%s" is %s and no dead letter', $1, other.topic, other.state),
+      DETAIL = concat(only_dead, CASE
+        WHEN other.waits_for IS NOT NULL THEN ' It is sent when the dead letter of its key that it waits for is resent or discarded.'
+        WHEN other.state = 'parked' THEN ' It is sent when its topic works.' END),
+      HINT = format('See outbox.explain(%L).%s', $1, CASE
+        WHEN other.state = 'parked' AND other.waits_for IS NULL THEN ' It is a dead letter sooner with fewer attempts of outbox.set_topic().' END);
+  END IF;
+  RAISE no_data_found USING
+    MESSAGE = format('there is no dead letter with message_id "%s"', $1),
+    DETAIL = concat(only_dead, ' This one, of topic "' || letter.topic || '", was ' || CASE WHEN letter.discarded THEN 'discarded.' ELSE 'resent.' END),
+    HINT = CASE WHEN letter.discarded THEN 'What is in outbox.settled_dead_letters can be enqueued anew.'
+                ELSE format('See outbox.explain(%L) and outbox.dead_letters.', $1) END;
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_no_dead_letter(uuid, text) IS 'the error for an id that is no dead letter, with what it is instead';
+
+CREATE FUNCTION outbox._lock_dead_letter(message_id uuid, replayed text, topic text, OUT letter outbox._dead_letter)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  waits boolean := pg_current_xact_id_if_assigned() IS NULL;
+BEGIN
+  IF waits THEN
+    BEGIN
+      SELECT * INTO letter FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = $2 FOR UPDATE;
+    EXCEPTION WHEN lock_not_available THEN
+      RAISE lock_not_available USING
+        MESSAGE = format('the dead letter "%s" of topic "%s" is locked', $1, $3),
+        DETAIL = format('Another session is about to resend or discard it, or has locked outbox._dead_letter; lock_timeout is %s.',
+                        current_setting('lock_timeout')),
+        HINT = 'Repeat it when that one has ended, or raise lock_timeout.';
+    END;
+    RETURN;
+  END IF;
+  -- To catch the error of NOWAIT would take a subtransaction for each dead letter.
+  SELECT * INTO letter FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = $2 FOR UPDATE SKIP LOCKED;
+  IF NOT FOUND THEN
+    RAISE lock_not_available USING
+      MESSAGE = format('another session is about to resend or discard the dead letter "%s" of topic "%s"', $1, $3),
+      DETAIL = 'This transaction has written something already, so it does not wait for a dead letter.',
+      HINT = 'Take each in a transaction of its own, or use outbox.resend_all().';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._lock_dead_letter(uuid, text, text) IS 'locks the row of a dead letter and returns it as it is then';
+
+-- A caller that was too late does not go on to the next copy: it would keep the lock of this one, and the worker would wait for it
+-- when that message fails again.
+CREATE FUNCTION outbox._take_dead_letter(message_id uuid, verb text, OUT letter outbox._dead_letter)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  oldest record;
+BEGIN
+  IF $1 IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'message_id must not be null', DETAIL = 'A dead letter is found by its message_id.', HINT = 'See outbox.dead_letters.';
+  END IF;
+  SELECT d.replayed, d.topic INTO oldest FROM outbox._dead_letter d
+  WHERE d.message_id = $1 AND coalesce(d.resent_at, d.discarded_at) IS NULL ORDER BY d.replayed LIMIT 1;
+  IF FOUND THEN
+    letter := outbox._lock_dead_letter($1, oldest.replayed, oldest.topic);
+    IF letter.message_id IS NOT NULL AND letter.resent_at IS NULL AND letter.discarded_at IS NULL THEN
+      RETURN;
+    ELSIF EXISTS (SELECT FROM outbox.dead_letters d WHERE d.message_id = $1) THEN
+      RAISE no_data_found USING
+        MESSAGE = format('another session has just resent or discarded the dead letter "%s" of topic "%s"', $1, oldest.topic),
+        DETAIL = 'There are more with this message_id, replayed copies; the oldest comes first.',
+        HINT = 'Call it again for the next one.';
+    END IF;
+  END IF;
+  PERFORM outbox._refuse_no_dead_letter($1, verb);
+END
+$$;
+COMMENT ON FUNCTION outbox._take_dead_letter(uuid, text) IS 'the oldest dead letter with this id, locked; an error if there is none';
+
+-- outbox.backlog_limit does not stop an operator who mends things: the message is on the disk already.
+CREATE FUNCTION outbox._send_again(letter outbox._dead_letter) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  header jsonb := jsonb_build_object('outbox-resent', (letter.resends + 1)::text);
+  place record := outbox._append(letter.topic, letter.key, letter.payload, coalesce(letter.headers, '{}') || header,
+                                 letter.message_id, letter.enqueued_at);
+BEGIN
+  UPDATE outbox._dead_letter d
+  SET id = place.id, lane = place.lane, resent_at = clock_timestamp(), resent_by = session_user, resends = d.resends + 1, blocks = false
+  WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
+END
+$$;
+COMMENT ON FUNCTION outbox._send_again(outbox._dead_letter) IS 'appends a locked dead letter to the log, and notes where';
+
+CREATE FUNCTION outbox.resend(message_id uuid, corrections jsonb DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+DECLARE
+  letter outbox._dead_letter;
+BEGIN
+  PERFORM outbox._require_read_write('outbox.resend()');
+  letter := outbox._take_dead_letter($1, 'sent again');
+  IF corrections <> '{}' THEN
+    letter := outbox._corrected(letter, corrections);
+    -- The first correction keeps what was enqueued.
+    UPDATE outbox._dead_letter d
+    SET topic = letter.topic, key = letter.key, payload = letter.payload, corrected = true,
+        original_topic = CASE WHEN d.corrected THEN d.original_topic ELSE d.topic END,
+        original_key = CASE WHEN d.corrected THEN d.original_key ELSE d.key END,
+        original_payload = CASE WHEN d.corrected THEN d.original_payload ELSE d.payload END
+    WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
+  END IF;
+  PERFORM outbox._send_again(letter);
+END
+$$;
+COMMENT ON FUNCTION outbox.resend(uuid, jsonb) IS 'sends a dead letter again, behind the present messages of its key, with the same message_id; of several with this id (replayed copies) the oldest; corrections change its topic, key or payload before';
+
+-- SKIP LOCKED also locks a row that another session has resent since it was read, or raises 40001 for it in REPEATABLE READ. The worker
+-- would wait for that lock when the message fails again. So the locks are rolled back then, and each half is tried by itself.
+CREATE FUNCTION outbox._lock_free_dead_letters(first_ids bigint[], OUT locked bigint[])
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  half integer := cardinality(first_ids) / 2;
+  too_late boolean;
+BEGIN
+  SELECT array_agg(l.first_id), bool_or(l.too_late) INTO locked, too_late
+  FROM (SELECT d.first_id, d.resent_at IS NOT NULL OR d.discarded_at IS NOT NULL AS too_late
+        FROM outbox._dead_letter seen JOIN outbox._dead_letter d USING (message_id, replayed)
+        WHERE seen.first_id = ANY (first_ids) AND seen.resent_at IS NULL AND seen.discarded_at IS NULL
+        FOR UPDATE OF d SKIP LOCKED) l;
+  IF too_late THEN
+    RAISE serialization_failure;
+  END IF;
+EXCEPTION WHEN serialization_failure THEN
+  locked := CASE WHEN half > 0 THEN outbox._lock_free_dead_letters(first_ids[:half]) || outbox._lock_free_dead_letters(first_ids[half + 1:]) END;
+END
+$$;
+COMMENT ON FUNCTION outbox._lock_free_dead_letters(bigint[]) IS 'locks those of these dead letters that no other session has or has dealt with';
+
+-- Dead letters come by the thousand, long before the table has statistics: the planner is left the indexes only.
+CREATE FUNCTION outbox.resend_all(topic text DEFAULT NULL, failed_since timestamptz DEFAULT NULL, failed_until timestamptz DEFAULT NULL,
+                                  error_code integer DEFAULT NULL, max_messages integer DEFAULT NULL) RETURNS bigint
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off
+AS $$
+DECLARE
+  batch bigint[];
+  last_id bigint := -1;
+  sent bigint := 0;
+BEGIN
+  IF max_messages < 0 THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('max_messages cannot be %s', max_messages),
+      DETAIL = 'It is the largest number of dead letters to be sent again.', HINT = 'NULL is without a limit.';
+  ELSIF topic ~ '[*%]' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('topic "%s" is not the name of a topic', topic), DETAIL = 'outbox.resend_all() takes one topic, no prefix.',
+      HINT = 'SELECT outbox.resend_all(d.topic) FROM (SELECT DISTINCT topic FROM outbox.dead_letters WHERE topic LIKE ...) d';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.resend_all()');
+  LOOP
+    batch := ARRAY(
+      SELECT d.first_id FROM outbox._dead_letter d
+      WHERE d.resent_at IS NULL AND d.discarded_at IS NULL AND d.first_id > last_id
+        AND ($1 IS NULL OR d.topic = $1) AND ($4 IS NULL OR d.error_code = $4)
+        AND ($2 IS NULL OR d.last_failed_at >= $2) AND ($3 IS NULL OR d.last_failed_at < $3)
+      ORDER BY d.first_id LIMIT least(1000, max_messages - sent));
+    EXIT WHEN batch = '{}';
+    last_id := batch[cardinality(batch)];
+    batch := outbox._lock_free_dead_letters(batch);
+    PERFORM outbox._send_again(d) FROM outbox._dead_letter d
+    WHERE d.first_id = ANY (batch) AND d.resent_at IS NULL AND d.discarded_at IS NULL ORDER BY d.first_id;
+    sent := sent + coalesce(cardinality(batch), 0);
+  END LOOP;
+  RETURN sent;
+END
+$$;
+COMMENT ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer) IS 'sends dead letters again, in the order in which they were enqueued: of a topic, that failed last at or after failed_since and before failed_until, with an error code, at most max_messages; NULL: no restriction. Leaves out those that another session is about to resend or discard. Returns how many';
+
+CREATE FUNCTION outbox.discard(message_id uuid, reason text) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+DECLARE
+  letter outbox._dead_letter;
+BEGIN
+  IF $1 IS NOT NULL AND btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
+    RAISE USING
+      ERRCODE = CASE WHEN reason IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
+      MESSAGE = format('reason for discarding message "%s" must not be %s', $1, CASE WHEN reason IS NULL THEN 'null' ELSE 'empty' END),
+      DETAIL = 'A message that is discarded is never sent.', HINT = 'Say why, for those who look for it later.';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.discard()');
+  letter := outbox._take_dead_letter($1, 'discarded');
+  UPDATE outbox._dead_letter d SET discarded_at = clock_timestamp(), discarded_by = session_user, discard_reason = $2, blocks = false
+  WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
+END
+$$;
+COMMENT ON FUNCTION outbox.discard(uuid, text) IS 'gives a dead letter up: it is never sent; who did it, when and why is kept in outbox.settled_dead_letters. Of several with this id (replayed copies) the oldest';
