@@ -49,14 +49,6 @@ SELECT outbox.enqueue('orders', body) FROM documents;
 \echo :SQLSTATE
 DROP TABLE documents;
 
--- Arguments whose time has not come.
-SELECT outbox.enqueue('orders', 'payload', publish_at => '2100-01-01');
-\echo :SQLSTATE
-SELECT outbox.enqueue('orders', 'payload', dedup_key => 'once');
-\echo :SQLSTATE
-SELECT outbox.enqueue('orders', '\x00'::bytea, '\x00'::bytea, NULL, '2100-01-01');
-\echo :SQLSTATE
-
 -- Read-only transactions.
 BEGIN READ ONLY;
 SELECT outbox.enqueue('orders', 'payload');
@@ -71,7 +63,7 @@ ROLLBACK;
 \set SHOW_CONTEXT errors
 SELECT outbox.enqueue('orders', 'payload', headers => '{"id": "mine"}');
 SELECT outbox.enqueue('orders', 'payload', headers => '{"version": {}}');
-SELECT outbox.enqueue('orders', 'payload', publish_at => '2100-01-01');
+SELECT outbox.enqueue('orders', 'payload', dedup_key => '');
 SELECT outbox.enqueue(repeat('x', 300), 'payload');
 INSERT INTO outbox.messages (topic, payload, payload_bytes) VALUES ('orders', 'p', '\x70');
 \set SHOW_CONTEXT never

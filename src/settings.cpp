@@ -18,11 +18,15 @@ int workers_per_database = 1;
 int segment_max_age = 24 * 60 * 60;
 int segment_max_size = 1024 * 1024;
 int retention = 7 * 24 * 60 * 60;
+int dedup_retention = 24 * 60 * 60;
+int inbox_retention = 7 * 24 * 60 * 60;
 int archive_mode = archive_keep;
 int topic_stall_timeout = 30'000;
 bool check_topic_limits = true;
 
 namespace {
+
+constexpr int for_years = 2'000'000'000;
 
 const config_enum_entry archive_modes[] = {{"keep", archive_keep, false},
                                            {"detach", archive_detach, false},
@@ -57,7 +61,6 @@ void define_reloadable() {
 }
 
 void define_life_of_segments() {
-  constexpr int for_years = 2'000'000'000;
   DefineCustomIntVariable("outbox.segment_max_age", "Age at which a segment of the message log is closed.",
                           "A segment without messages stays open.", &segment_max_age, segment_max_age, 1, for_years,
                           PGC_SIGHUP, GUC_UNIT_S, nullptr, nullptr, nullptr);
@@ -72,6 +75,16 @@ void define_life_of_segments() {
                            "schema outbox_archive then. function: outbox.set_archive_function() names a function that "
                            "must have taken them before they are dropped.",
                            &archive_mode, archive_keep, archive_modes, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
+}
+
+// For the whole server: a session with a shorter time of its own would delete what others rely on.
+void define_deduplication() {
+  DefineCustomIntVariable("outbox.dedup_retention", "How long a dedup_key of outbox.enqueue() is remembered.", nullptr,
+                          &dedup_retention, dedup_retention, 1, for_years, PGC_SIGHUP, GUC_UNIT_S, nullptr, nullptr,
+                          nullptr);
+  DefineCustomIntVariable("outbox.inbox_retention", "How long outbox.consume_once() remembers a message.", nullptr,
+                          &inbox_retention, inbox_retention, 1, for_years, PGC_SIGHUP, GUC_UNIT_S, nullptr, nullptr,
+                          nullptr);
 }
 
 void define_topics() {
@@ -114,6 +127,7 @@ void define() {
   define_reloadable();
   define_topics();
   define_backlog();
+  define_deduplication();
   define_life_of_segments();
   // Settings of the postmaster can only be defined while shared_preload_libraries are loaded.
   if (process_shared_preload_libraries_in_progress) define_at_start();

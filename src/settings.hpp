@@ -15,6 +15,8 @@ extern int workers_per_database;
 extern int segment_max_age;   // s
 extern int segment_max_size;  // kB
 extern int retention;         // s; -1: for ever
+extern int dedup_retention;   // s
+extern int inbox_retention;   // s
 
 extern int topic_stall_timeout;  // ms
 extern bool check_topic_limits;

@@ -102,6 +102,8 @@ BEGIN
      ORDER BY m.id', new_segment)
   USING new_segment, new_layout, old_generation, old_segments;
   GET DIAGNOSTICS copied = ROW_COUNT;
+  UPDATE outbox._released r SET segment = new_segment
+  FROM outbox._message m WHERE m.segment = new_segment AND m.message_id = r.message_id AND m.id = r.id;
 
   INSERT INTO outbox._segment_event (segment, event, at)
   SELECT s.segment, 'drained', clock_timestamp() FROM outbox._log s
@@ -109,6 +111,7 @@ BEGIN
   RETURN copied;
 END
 $$;
+COMMENT ON FUNCTION outbox.adopt() IS 'after a restore, a copy or a clone: from now on this database publishes; copies what is unpublished into a new segment and returns how many messages. Waits (10 s at most) for writers that are still open; enqueue waits while it copies';
 
 -- ---- how many messages are parked and dead
 
@@ -177,7 +180,7 @@ COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, 
 CREATE FUNCTION outbox.reset_for_tests() RETURNS void
 LANGUAGE c VOLATILE PARALLEL UNSAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '10s'
 AS 'MODULE_PATHNAME', 'outbox_reset_for_tests';
-COMMENT ON FUNCTION outbox.reset_for_tests() IS 'removes all messages, published or not; only where a superuser has set outbox.allow_data_loss';
+COMMENT ON FUNCTION outbox.reset_for_tests() IS 'removes all messages, published or not, and what deduplication remembers; only where a superuser has set outbox.allow_data_loss';
 
 -- ---- resend, discard and replay are SQL
 
@@ -516,6 +519,333 @@ $$;
 COMMENT ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text) IS
   'publishes again what was published of a topic, enqueued from since until before until (NULL: no bound), as far as the log still has it: in order, with its message_id and the header outbox-replayed, to target_topic if given. Returns how many messages';
 
+-- ---- deduplication
+
+CREATE TABLE outbox._seen (
+  seen_at    timestamptz NOT NULL,
+  kind       "char"      NOT NULL,
+  scope      text        COLLATE "C" NOT NULL,
+  key        text        COLLATE "C" NOT NULL,
+  message_id uuid,
+  PRIMARY KEY (kind, scope, key)
+) WITH (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0.02);
+CREATE INDEX _seen_oldest ON outbox._seen (kind, seen_at) WHERE seen_at < 'infinity';
+COMMENT ON TABLE outbox._seen IS 'kind d: a topic (scope) and a dedup_key, with the message that has them; kind c: a consumer (scope) and the id of a message that it has consumed';
+
+CREATE FUNCTION outbox._remember(kind "char", scope text, key text, message_id uuid, since timestamptz, OUT is_new boolean, OUT earlier uuid)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  seen record;
+BEGIN
+  LOOP
+    -- This waits for a transaction that has inserted the same key, and goes on if that one rolls back.
+    INSERT INTO outbox._seen VALUES (clock_timestamp(), $1, $2, $3, $4) ON CONFLICT DO NOTHING;
+    is_new := FOUND;
+    EXIT WHEN is_new;
+    SELECT s.message_id, s.seen_at, s.ctid AS place INTO seen FROM outbox._seen s WHERE s.kind = $1 AND s.scope = $2 AND s.key = $3;
+    earlier := seen.message_id;
+    EXIT WHEN seen.seen_at >= since;
+    DELETE FROM outbox._seen s WHERE s.ctid = seen.place;
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._remember("char", text, text, uuid, timestamptz) IS 'stores a key unless it was stored at or after `since`; else tells with which message';
+
+CREATE FUNCTION outbox.consume_once(consumer text, message_id text) RETURNS boolean
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_consume_once';
+COMMENT ON FUNCTION outbox.consume_once(text, text) IS 'true once for each consumer and message, in the current transaction, for outbox.inbox_retention: act on the message if it is true';
+
+-- ---- scheduled messages
+
+CREATE TABLE outbox._scheduled (
+  publish_at  timestamptz NOT NULL,
+  id          bigint      NOT NULL,
+  xid         xid8        NOT NULL,
+  enqueued_at timestamptz NOT NULL,
+  message_id  uuid        PRIMARY KEY,
+  topic       text        COLLATE "C" NOT NULL,
+  key         bytea,
+  payload     bytea,
+  headers     jsonb,
+  dedup_key   text        COLLATE "C"
+) WITH (vacuum_truncate = off);
+CREATE INDEX _scheduled_order ON outbox._scheduled (publish_at, id);
+COMMENT ON TABLE outbox._scheduled IS 'messages that wait for their publish_at; id is the order of the calls';
+
+CREATE TABLE outbox._released (
+  message_id uuid    PRIMARY KEY,
+  id         bigint  NOT NULL,
+  segment    integer NOT NULL
+);
+CREATE INDEX _released_segment ON outbox._released (segment);
+COMMENT ON TABLE outbox._released IS 'the id in the log of messages that were scheduled, which is not the one in their message_id; kept as long as the message';
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY ARRAY['_scheduled', '_released'] LOOP
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT ON outbox.%1$s FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON outbox.%1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+       COMMENT ON TRIGGER ignore_replicated ON outbox.%1$s IS ''leaves out what a subscription brings from another server'';
+       COMMENT ON TRIGGER guard_truncate ON outbox.%1$s IS ''refuses TRUNCATE'';', name);
+  END LOOP;
+END
+$$;
+
+CREATE VIEW outbox.scheduled_messages AS
+SELECT s.message_id, s.topic, outbox._text(s.key) AS key, outbox._text(s.payload) AS payload, s.key AS key_bytes,
+       s.payload AS payload_bytes, s.headers, s.enqueued_at, s.publish_at, s.dedup_key
+FROM (SELECT * FROM outbox._scheduled) s;
+COMMENT ON VIEW outbox.scheduled_messages IS 'messages that wait for their publish_at; outbox.cancel() and outbox.reschedule() change them';
+COMMENT ON COLUMN outbox.scheduled_messages.message_id IS 'id of the message, as outbox.enqueue() returned it';
+COMMENT ON COLUMN outbox.scheduled_messages.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.scheduled_messages.key IS 'key as text, NULL where it is not text; the bytes are in key_bytes';
+COMMENT ON COLUMN outbox.scheduled_messages.payload IS 'payload as text, NULL where it is not text; the bytes are in payload_bytes';
+COMMENT ON COLUMN outbox.scheduled_messages.key_bytes IS 'key byte for byte';
+COMMENT ON COLUMN outbox.scheduled_messages.payload_bytes IS 'payload byte for byte; NULL is a tombstone';
+COMMENT ON COLUMN outbox.scheduled_messages.headers IS 'headers as enqueued';
+COMMENT ON COLUMN outbox.scheduled_messages.enqueued_at IS 'when outbox.enqueue() was called';
+COMMENT ON COLUMN outbox.scheduled_messages.publish_at IS 'it is not published before this time';
+COMMENT ON COLUMN outbox.scheduled_messages.dedup_key IS 'its dedup_key, if it has one';
+
+CREATE FUNCTION outbox._release_due(INOUT first_at timestamptz, INOUT first_id bigint, OUT more boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  moment timestamptz := clock_timestamp();
+BEGIN
+  WITH due AS (
+    SELECT s.message_id, s.publish_at, s.id, coalesce(octet_length(s.payload), 0) AS bytes FROM outbox._scheduled s
+    WHERE (s.publish_at, s.id) >= (first_at, first_id) AND s.publish_at <= moment
+    ORDER BY s.publish_at, s.id LIMIT 1000 FOR UPDATE SKIP LOCKED),
+  summed AS (SELECT d.message_id, sum(d.bytes) OVER (ORDER BY d.publish_at, d.id) - d.bytes AS bytes_before FROM due d),
+  taken AS (
+    DELETE FROM outbox._scheduled s WHERE s.message_id = ANY (ARRAY(SELECT u.message_id FROM summed u WHERE u.bytes_before < 8000000))
+    RETURNING s.*),
+  appended AS (
+    SELECT t.message_id, outbox._append(t.topic, t.key, t.payload, t.headers, t.message_id, moment) AS place
+    FROM taken t ORDER BY t.publish_at, t.id)
+  INSERT INTO outbox._released SELECT a.message_id, (a.place).id, (a.place).segment FROM appended a;
+  more := FOUND;
+  SELECT s.publish_at, s.id INTO first_at, first_id FROM outbox._scheduled s
+  WHERE (s.publish_at, s.id) >= (first_at, first_id) ORDER BY s.publish_at, s.id LIMIT 1;
+  more := more AND first_at <= moment;
+END
+$$;
+COMMENT ON FUNCTION outbox._release_due(timestamptz, bigint) IS 'moves some due messages into the log, from a place in their order on; returns the place of the first one that is left, and whether to go on at once';
+
+CREATE FUNCTION outbox._announce_due(publish_at timestamptz) RETURNS void
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_announce_due';
+COMMENT ON FUNCTION outbox._announce_due(timestamptz) IS 'tells the worker at commit that a message is due at this time';
+
+CREATE FUNCTION outbox.cancel(message_id uuid) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  cancelled record;
+BEGIN
+  IF $1 IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'message_id must not be null', DETAIL = 'A scheduled message is found by its message_id.', HINT = 'See outbox.scheduled_messages.';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.cancel()');
+  DELETE FROM outbox._scheduled s WHERE s.message_id = $1 RETURNING s.topic, s.dedup_key INTO cancelled;
+  IF cancelled.dedup_key IS NOT NULL THEN
+    DELETE FROM outbox._seen s WHERE s.kind = 'd' AND s.scope = cancelled.topic AND s.key = cancelled.dedup_key AND s.message_id = $1;
+  END IF;
+  RETURN cancelled.topic IS NOT NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox.cancel(uuid) IS 'removes a scheduled message and frees its dedup_key; false if it is not scheduled, or not any more';
+
+CREATE FUNCTION outbox.reschedule(message_id uuid, publish_at timestamptz) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+BEGIN
+  IF $1 IS NULL OR $2 IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = format('%s must not be null', CASE WHEN $1 IS NULL THEN 'message_id' ELSE 'publish_at' END),
+      DETAIL = 'A scheduled message is found by its message_id, and gets another time.', HINT = 'With now() it is published at once.';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.reschedule()'), outbox._announce_due($2);
+  UPDATE outbox._scheduled s SET publish_at = $2 WHERE s.message_id = $1;
+  RETURN FOUND;
+END
+$$;
+COMMENT ON FUNCTION outbox.reschedule(uuid, timestamptz) IS 'gives a scheduled message another publish_at; false if it is not scheduled, or not any more';
+
+CREATE OR REPLACE FUNCTION outbox._find_id(message_id uuid, replayed text DEFAULT '', OUT found_segment integer, OUT found_id bigint,
+                                OUT found_lane integer, OUT found_xid xid8)
+LANGUAGE plpgsql STABLE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_indexscan = off SET enable_indexonlyscan = off
+SET max_parallel_workers_per_gather = 0 SET jit = off
+SET row_security = off
+AS $$
+DECLARE
+  hex text := replace($1::text, '-', '');
+  enqueued timestamptz := to_timestamp(('x0000' || substr(hex, 1, 12))::bit(64)::bigint / 1000.0);
+  low_bits bigint := ('x00000000' || substr(hex, 25, 8))::bit(64)::bigint;
+  newest_id bigint;
+  ids bigint[];
+  candidate record;
+BEGIN
+  SELECT s.last_value INTO newest_id FROM outbox._message_id s;
+  SELECT ARRAY[d.id] INTO ids FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = $2;
+  IF ids IS NULL THEN
+    SELECT ARRAY[r.id] INTO ids FROM outbox._released r WHERE r.message_id = $1;
+  END IF;
+  IF ids IS NULL THEN
+    ids := ARRAY(SELECT low_bits + (n << 32) FROM generate_series(newest_id >> 32, 0, -1) n);
+  END IF;
+  -- A segment that was open at the time in the id is asked first; a clock that was set back does not hide a message.
+  FOR candidate IN
+    SELECT s.segment
+    FROM outbox._log s
+    ORDER BY (enqueued BETWEEN s.opened_at - interval '1 minute' AND coalesce(s.rolled_at, 'infinity') + interval '1 minute') DESC,
+             s.segment DESC
+  LOOP
+    BEGIN
+      EXECUTE format('SELECT m.id, m.lane, m.xid FROM outbox._message_%s m WHERE m.id = ANY ($1) AND m.message_id = $2',
+                     candidate.segment)
+      INTO found_id, found_lane, found_xid USING ids, $1;
+    EXCEPTION WHEN undefined_table THEN
+      CONTINUE;  -- it was dropped just now
+    END;
+    IF found_id IS NOT NULL THEN
+      found_segment := candidate.segment;
+      RETURN;
+    END IF;
+  END LOOP;
+  -- Parked, and its segment is gone.
+  SELECT m.segment, m.id, m.lane, m.xid INTO found_segment, found_id, found_lane, found_xid
+  FROM outbox._parked_message m WHERE m.id = ANY (ids) AND m.message_id = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox._find_id(uuid, text) IS 'where the row of a message is, or that of a replayed copy which has become a dead letter; the time and the low bits of the id are in the UUID';
+
+CREATE OR REPLACE FUNCTION outbox.get_message(message_id uuid) RETURNS SETOF outbox.messages
+LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER ROWS 1
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_indexscan = on SET enable_indexonlyscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+SET max_parallel_workers_per_gather = 0 SET jit = off
+AS $$
+DECLARE
+  place record;
+BEGIN
+  RETURN QUERY
+  SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL::integer, 'scheduled',
+         NULL::integer, NULL::bigint
+  FROM outbox.scheduled_messages s WHERE s.message_id = $1;
+  IF FOUND THEN
+    RETURN;
+  END IF;
+  SELECT * INTO place FROM outbox._find_id($1);
+  IF place.found_id IS NULL THEN
+    RETURN;
+  END IF;
+  -- Whole keys of the index that publishing uses: by the id alone the planner might walk all of it.
+  RETURN QUERY EXECUTE format(
+    'SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
+            l.kafka_partition, l.kafka_offset
+     FROM outbox._located_message l WHERE l.segment = %s AND l.lane = %s AND l.xid = %L::xid8 AND l.id = %s',
+    place.found_segment, place.found_lane, place.found_xid, place.found_id);
+END
+$$;
+COMMENT ON FUNCTION outbox.get_message(uuid) IS 'one message by its id, in milliseconds however long the log is; no row if there is none';
+
+CREATE FUNCTION outbox._explain_scheduled(message_id uuid, publish_at timestamptz) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT format('scheduled for %s', outbox._time($2)) || CASE
+    WHEN $2 > statement_timestamp() THEN format('; outbox.reschedule(%1$L, time) moves it, outbox.cancel(%1$L) removes it', $1)
+    ELSE ' and due: worker 1 puts it into the log, unless an open transaction has enqueued, cancelled or rescheduled it'
+         || coalesce((SELECT '; that worker is ' || w.state || coalesce(': ' || w.reason, '') FROM outbox._workers() w WHERE w.worker = 1), '')
+    END
+$$;
+COMMENT ON FUNCTION outbox._explain_scheduled(uuid, timestamptz) IS 'what a scheduled message waits for, in words';
+
+CREATE OR REPLACE FUNCTION outbox._explain_missing(message_id uuid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT CASE
+    WHEN h.hex IS NULL THEN 'no message has the id NULL'
+    WHEN h.hex !~ '^.{12}7' THEN 'no message has such an id: it is not one that outbox.enqueue() returns'
+    ELSE format('unknown or not committed: its transaction is still open or was rolled back, it was cancelled, or retention has removed it. The id is of %s',
+                outbox._time(to_timestamp(('x0000' || substr(h.hex, 1, 12))::bit(64)::bigint / 1000.0)))
+    END
+  FROM (SELECT replace($1::text, '-', '') AS hex) h
+$$;
+COMMENT ON FUNCTION outbox._explain_missing(uuid) IS 'why no message is found, in words';
+
+CREATE OR REPLACE FUNCTION outbox.explain(
+  message_id uuid, OUT state text, OUT explanation text, OUT topic text, OUT key text, OUT lane integer, OUT enqueued_at timestamptz,
+  OUT messages_before bigint, OUT attempts integer, OUT next_attempt_at timestamptz, OUT error_code integer, OUT reason text,
+  OUT waits_for uuid, OUT kafka_partition integer, OUT kafka_offset bigint, OUT published_at timestamptz)
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  place record;
+  letter outbox._dead_letter;
+BEGIN
+  SELECT * INTO letter FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = '';
+  SELECT m.state, m.topic, m.key, m.lane, m.enqueued_at, m.kafka_partition, m.kafka_offset
+  INTO state, topic, key, lane, enqueued_at, kafka_partition, kafka_offset FROM outbox.get_message($1) m;
+  SELECT * INTO place FROM outbox._find_id($1);
+  IF letter.message_id IS NOT NULL AND letter.resent_at IS NULL THEN
+    SELECT 'dead', outbox._explain_dead(letter), letter.topic, outbox._text(letter.key), letter.lane, letter.enqueued_at
+    INTO state, explanation, topic, key, lane, enqueued_at;
+    attempts := letter.attempts;
+    error_code := letter.error_code;
+    reason := letter.reason;
+  ELSIF state = 'scheduled' THEN
+    SELECT s.publish_at, outbox._explain_scheduled($1, s.publish_at) INTO next_attempt_at, explanation
+    FROM outbox._scheduled s WHERE s.message_id = $1;
+  ELSIF state = 'parked' THEN
+    SELECT p.lane, p.attempts, p.next_attempt_at, p.error_code, p.reason, p.waits_for, outbox._explain_parked(place.found_id)
+    INTO lane, attempts, next_attempt_at, error_code, reason, waits_for, explanation
+    FROM outbox._parked_row p WHERE p.id = place.found_id;
+  ELSIF state = 'pending' THEN
+    SELECT e.messages_before, e.explanation INTO messages_before, explanation
+    FROM outbox._explain_pending(place.found_segment, place.found_lane, place.found_xid, place.found_id) e;
+  ELSIF state = 'published' THEN
+    published_at := outbox._published_at(place.found_segment, place.found_lane, place.found_xid, place.found_id);
+    explanation := outbox._explain_published(topic, kafka_partition, kafka_offset, published_at);
+  ELSIF letter.message_id IS NOT NULL THEN
+    state := 'published';
+    explanation := 'published, and removed since by retention';
+  ELSE
+    state := 'unknown';
+    explanation := outbox._explain_missing($1);
+  END IF;
+  IF letter.resent_at IS NOT NULL THEN
+    explanation := explanation || format('; it was a dead letter, resent by %s at %s', letter.resent_by, outbox._time(letter.resent_at))
+                               || CASE WHEN letter.corrected THEN ' with corrections, see outbox.settled_dead_letters' ELSE '' END;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.explain(uuid) IS 'why a message is not in Kafka, or where it is: always one row; explanation says it in words';
+
+CREATE OR REPLACE FUNCTION outbox._unpublished() RETURNS bigint
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT (SELECT count(*) FROM outbox._message m WHERE outbox._message_state(m.segment, m.lane, m.xid, m.id) = 'pending')
+       + (SELECT count(*) FROM outbox._scheduled s) + (SELECT count(*) FROM outbox._parked p)
+       + (SELECT count(*) FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL)
+$$;
+COMMENT ON FUNCTION outbox._unpublished() IS 'messages that are scheduled, pending, parked, or dead and not discarded';
+
+COMMENT ON FUNCTION outbox.drain(interval) IS 'waits until everything committed before the call is published or a dead letter, but not for scheduled messages that are not due; false when the time is over';
+
+SELECT outbox._revoke_all(t), pg_extension_config_dump(t, '')
+FROM unnest(ARRAY['outbox._seen', 'outbox._scheduled', 'outbox._released']::regclass[]) t;
+SELECT outbox._revoke_all('outbox.scheduled_messages');
+
 -- ---- what producers and operators may do
 
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
@@ -541,6 +871,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox._headers_in(cstring)', 'EXECUTE ON FUNCTION outbox.reset_for_tests()',
+    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
+    'EXECUTE ON FUNCTION outbox.consume_once(text, text)',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
     'SELECT (message_id) ON TABLE outbox.messages']
 $$;
@@ -552,6 +884,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
     'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
     'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
+    'SELECT ON TABLE outbox.scheduled_messages',
+    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox._find_id(uuid, text)',
     'EXECUTE ON FUNCTION outbox.get_message(uuid)',
     'EXECUTE ON FUNCTION outbox.explain(uuid)',
@@ -572,7 +906,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';
 
-COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an application enqueue messages; of outbox.messages it sees only what its INSERT ... RETURNING returns';
+COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an application enqueue, cancel, reschedule and consume messages; of outbox.messages it sees only what its INSERT ... RETURNING returns';
 
 -- The functions that are new.
 SELECT outbox._revoke_function(p.oid) FROM pg_proc p
@@ -580,7 +914,7 @@ WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_an
   '_grant_new_rights', '_revoke_function', '_adopt_servers', '_headers_in', '_headers_out', '_headers_recv', 'reset_for_tests',
   '_append', '_check_message', '_require_read_write', '_refuse_corrections', '_check_corrections', '_corrected_bytes', '_corrected',
   '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter', '_send_again', '_lock_free_dead_letters', '_replay_time',
-  '_view_rights'));
+  '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel', 'reschedule', '_explain_scheduled', '_view_rights'));
 
 -- ---- views that cannot be updated need no trigger that says so
 
@@ -610,9 +944,16 @@ DROP TRIGGER refuse_change ON outbox.messages;
 -- ---- outbox.messages
 
 CREATE OR REPLACE VIEW outbox.messages WITH (security_barrier) AS
-SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
-       l.kafka_partition, l.kafka_offset
-FROM outbox._located_message l
+SELECT m.*
+FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
+             l.kafka_partition, l.kafka_offset
+      FROM outbox._located_message l
+      UNION ALL
+      SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
+      FROM outbox.scheduled_messages s) m
 WHERE has_table_privilege('outbox._located_message'::regclass, 'SELECT');
-COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
+COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';
+COMMENT ON COLUMN outbox.messages.enqueued_at IS 'when outbox.enqueue() was called, or when a scheduled message entered the log; the timestamp of the record';
+COMMENT ON COLUMN outbox.messages.lane IS 'lane that publishes the message; -1: enqueued before outbox.adopt(); NULL: scheduled';
+COMMENT ON COLUMN outbox.messages.state IS 'scheduled, pending, parked, published or dead';

@@ -5,6 +5,7 @@
 #include "deliver/worker.hpp"
 #include "pg/lookup.hpp"
 #include "process/transaction.hpp"
+#include "settings.hpp"
 #include "topic/rule.hpp"
 
 namespace outbox::deliver {
@@ -40,6 +41,9 @@ void Worker::look() {
     pg_atomic_write_u64(&place_.database->awaiting_adoption, 0);
   const bool holds =
       found.extension && (situation_.state == WorkerState::running || situation_.state == WorkerState::paused);
+  // Also during outbox.pause(), so that a due message is in the log before those that are enqueued later.
+  schedule_.begin_anew(place_.process == 0 && holds && outbox::settings::enabled &&
+                       situation_.earlier_version.empty() && found.verdict != identity::Verdict::none_yet);
   const bool same_log = log_.is_of(found.extension_oid, found.generation);
   const bool next_layout =
       same_log && holds && !log_.look(pg::call([] { return GetActiveSnapshot(); }), !lanes_.empty());

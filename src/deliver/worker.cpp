@@ -22,6 +22,7 @@ long ms_until(std::chrono::steady_clock::time_point when) {
 Worker::Worker(const process::Place& place)
     : place_(place),
       lanes_(place, &dead_keys_),
+      schedule_(place.database),
       reader_(place, log_, lanes_, in_flight_, servers_),
       parked_(dead_keys_, lanes_, in_flight_, servers_),
       progress_(place, log_, lanes_),
@@ -48,6 +49,7 @@ long Worker::sleep_ms() const {
   if (retry_at_ > now) return ms_until(std::min(wake, retry_at_));
   if (process::control_changed || next_look_ <= now) return 0;
   at(next_look_);
+  at(schedule_.next());
   if (reader_.is_wanted() && may_read()) at(reader_.next());
   at(progress_.next());
   if (may_send_parked()) at(parked_.next(now));
@@ -63,6 +65,7 @@ bool Worker::turn(bool woken) {
     // What we held is forgotten, now look at what is there.
     if (process::control_changed && !situation_.extension_gone) look();
     if (situation_.extension_gone) return false;
+    schedule_.release_if_due();
     read();
   }
   if (retry_at_ <= Clock::now() && may_send_parked() && parked_.send(reader_.is_wanted())) reader_.want();

@@ -15,6 +15,7 @@
 #include "deliver/log_view.hpp"
 #include "deliver/parked_sender.hpp"
 #include "deliver/progress_writer.hpp"
+#include "deliver/schedule.hpp"
 #include "deliver/status.hpp"
 #include "log/situation.hpp"
 #include "process/job.hpp"
@@ -69,6 +70,7 @@ class Worker final : public process::Job {
   LaneShare lanes_;
   InFlight in_flight_;
   KafkaServers servers_;  // they end before what is in flight, as their publishers hold records of it
+  Schedule schedule_;
   LogReader reader_;
   ParkedSender parked_;
   ProgressWriter progress_;

@@ -15,6 +15,7 @@ struct Level {
   bool wake;  // the launcher too
   bool use;   // the extension was created or emptied
   TimestampTz first;
+  TimestampTz due;  // the earliest publish_at
   int64 total;
   int64 awaiting_adoption;
   int64 messages[FLEXIBLE_ARRAY_MEMBER];  // by lane
@@ -30,6 +31,7 @@ Level* level_here() {
   auto* level = static_cast<Level*>(
       MemoryContextAllocZero(TopTransactionContext, offsetof(Level, messages) + sizeof(int64) * settings::max_lanes));
   level->nesting = nesting;
+  level->due = DT_NOEND;
   level->outer = innermost;
   innermost = level;
   return level;
@@ -63,6 +65,7 @@ void before_commit() {
 void wake_workers(shared::Database* database) {
   for (int i = 0; i < settings::max_lanes; i++)
     if (innermost->messages[i] != 0) shared::wake_worker_for_commit(database, i);
+  if (innermost->due != DT_NOEND) shared::announce_due(database, innermost->due);
   shared::wake_maintenance(database, shared::told_of_messages);
 }
 
@@ -121,6 +124,7 @@ void merge_into_outer(Level* inner) {
   innermost->awaiting_adoption += inner->awaiting_adoption;
   innermost->wake |= inner->wake;
   innermost->use |= inner->use;
+  innermost->due = Min(innermost->due, inner->due);
   if (innermost->first == 0) innermost->first = inner->first;
   pfree(inner);
 }
@@ -161,6 +165,12 @@ int64 enqueued_so_far() {
 
 void wake_at_commit() {
   if (shared::get()) level_here()->wake = true;
+}
+
+void schedule_at_commit(TimestampTz publish_at) {
+  if (!shared::get()) return;
+  Level* level = level_here();
+  level->due = Min(level->due, publish_at);
 }
 
 void use_at_commit() {

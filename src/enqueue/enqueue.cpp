@@ -1,6 +1,4 @@
 // outbox.enqueue(): turns SQL arguments into a message and inserts it. Server code.
-#include <initializer_list>
-
 #include "enqueue/message.hpp"
 #include "pg/error.hpp"
 
@@ -10,14 +8,20 @@ namespace {
 
 enum Argument : int { topic_arg, payload_arg, key_arg, headers_arg, publish_at_arg, dedup_key_arg };
 
-void refuse_later_arguments(FunctionCallInfo fcinfo) {
-  for (int argument : {publish_at_arg, dedup_key_arg}) {
-    if (PG_ARGISNULL(argument)) continue;
-    ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-                    errmsg("%s is not supported yet", argument == publish_at_arg ? "publish_at" : "dedup_key"),
-                    errdetail("This version publishes every message as soon as its transaction commits."),
-                    errhint("Leave the argument out.")));
+// A scheduled message reserves a place in the log, too: its id gives the order of the calls, and with the first segment the database
+// gets the identity by which a copy is told from it.
+pg_uuid_t* store(const Message& message, Field publish_at, Field dedup_key) {
+  const Reserved reserved = reserve(message);
+  pg_uuid_t* earlier =
+      dedup_key.null ? nullptr : deduplicate(message.topic, dedup_key.value, reserved.place.message_id);
+  if (!earlier) {
+    if (publish_at.null)
+      write(message, reserved, Refusal::possible);
+    else
+      schedule(message, reserved.place, DatumGetTimestampTz(publish_at.value), dedup_key);
   }
+  table_close(reserved.leaf, NoLock);
+  return earlier ? earlier : reserved.place.message_id;
 }
 
 Datum enqueue(FunctionCallInfo fcinfo, Oid payload_type, Oid key_type) {
@@ -27,9 +31,8 @@ Datum enqueue(FunctionCallInfo fcinfo, Oid payload_type, Oid key_type) {
                           .key = key_bytes(argument(fcinfo, key_arg), key_type),
                           .payload = payload_bytes(argument(fcinfo, payload_arg), payload_type),
                           .headers = given_headers(argument(fcinfo, headers_arg))};
-    refuse_later_arguments(fcinfo);
     check(message);
-    return UUIDPGetDatum(insert(message).message_id);
+    return UUIDPGetDatum(store(message, argument(fcinfo, publish_at_arg), argument(fcinfo, dedup_key_arg)));
   });
 }
 

@@ -83,48 +83,57 @@ int32 lane_of(const Message& message, int64 id, int32 lanes) {
   return static_cast<int32>(hash_field(message.key, hash) % static_cast<uint32>(lanes));
 }
 
-Place insert(const Message& message, const Kept* kept) {
-  if (settings::backlog_limit > 0) check_backlog(topic_of(message), kept ? kept->refusal : Refusal::possible);
+void insert_row(Relation table, std::initializer_list<Field> fields) {
+  const int natts = RelationGetNumberOfAttributes(table);
+  Assert(natts >= std::ssize(fields));
+  auto* values = static_cast<Datum*>(palloc0(sizeof(Datum) * natts));
+  auto* nulls = static_cast<bool*>(palloc(sizeof(bool) * natts));
+  memset(nulls, true, sizeof(bool) * natts);
+  for (int i = 0; const Field& field : fields) {
+    values[i] = field.value;
+    nulls[i++] = field.null;
+  }
+  HeapTuple tuple = heap_form_tuple(RelationGetDescr(table), values, nulls);
+  tuple->t_tableOid = RelationGetRelid(table);
+  heap_insert(table, tuple, GetCurrentCommandId(true), 0, nullptr);
+  pg::insert_index_entries(table, tuple);
+  heap_freetuple(tuple);
+  pfree(values);
+  pfree(nulls);
+}
+
+Reserved reserve(const Message& message, const Kept* kept) {
   OpenSegment chosen;
   Relation leaf = open_leaf(message, server_of(message), &chosen);
-  const TimestampTz now = GetCurrentTimestamp();
-  const TimestampTz enqueued = kept ? kept->enqueued_at : now;
+  const TimestampTz enqueued = kept ? kept->enqueued_at : GetCurrentTimestamp();
   const int64 number = nextval_internal(chosen.sequence, false);
   const int32 lane_number = chosen.adopted ? chosen.lanes.lanes[lane_of(message, number, chosen.lanes.count)] : -1;
   pg_uuid_t* uuid = new_message_id(enqueued, number);
   if (kept && kept->message_id) *uuid = *kept->message_id;
+  return {leaf, {uuid, number, chosen.segment, lane_number, enqueued}};
+}
 
-  // A column added by a newer version of the SQL script is left NULL.
-  const int natts = RelationGetNumberOfAttributes(leaf);
-  auto* values = static_cast<Datum*>(palloc0(sizeof(Datum) * natts));
-  auto* nulls = static_cast<bool*>(palloc(sizeof(bool) * natts));
-  memset(nulls, true, sizeof(bool) * natts);
-  auto set = [&](Column column, Datum value, bool null = false) {
-    values[column - 1] = value;
-    nulls[column - 1] = null;
-  };
-  set(Column::id, Int64GetDatum(number));
-  set(Column::xid, FullTransactionIdGetDatum(GetTopFullTransactionId()));
-  set(Column::enqueued_at, TimestampTzGetDatum(enqueued));
-  set(Column::message_id, UUIDPGetDatum(uuid));
-  set(Column::segment, Int32GetDatum(chosen.segment));
-  set(Column::lane, Int32GetDatum(lane_number));
-  set(Column::topic, message.topic);
-  set(Column::key, message.key.value, message.key.null);
-  set(Column::payload, message.payload.value, message.payload.null);
-  set(Column::headers, message.headers.value, message.headers.null);
+void write(const Message& message, const Reserved& reserved, Refusal refusal) {
+  if (settings::backlog_limit > 0) check_backlog(topic_of(message), refusal);
+  const Place& place = reserved.place;
+  insert_row(reserved.leaf, {{Int64GetDatum(place.id), false},
+                             {FullTransactionIdGetDatum(GetTopFullTransactionId()), false},
+                             {TimestampTzGetDatum(place.enqueued_at), false},
+                             {UUIDPGetDatum(place.message_id), false},
+                             {Int32GetDatum(place.segment), false},
+                             {Int32GetDatum(place.lane), false},
+                             {message.topic, false},
+                             message.key,
+                             message.payload,
+                             message.headers});
+  count_at_commit(place.lane, place.enqueued_at);
+}
 
-  HeapTuple tuple = heap_form_tuple(RelationGetDescr(leaf), values, nulls);
-  tuple->t_tableOid = RelationGetRelid(leaf);
-  heap_insert(leaf, tuple, GetCurrentCommandId(true), 0, nullptr);
-  pg::insert_index_entries(leaf, tuple);
-  heap_freetuple(tuple);
-  pfree(values);
-  pfree(nulls);
-  table_close(leaf, NoLock);
-
-  count_at_commit(lane_number, enqueued);
-  return {uuid, number, chosen.segment, lane_number, enqueued};
+Place insert(const Message& message, const Kept* kept) {
+  const Reserved reserved = reserve(message, kept);
+  write(message, reserved, kept ? kept->refusal : Refusal::possible);
+  table_close(reserved.leaf, NoLock);
+  return reserved.place;
 }
 
 namespace {

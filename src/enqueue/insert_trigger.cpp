@@ -54,7 +54,7 @@ HeapTuple filled_in(const NewRow& row, const Place& place) {
   return heap_modify_tuple_by_cols(row.tuple, row.desc, lengthof(columns), columns, values, nulls);
 }
 
-Datum insert_row(const NewRow& row, Datum topic) {
+Datum enqueue_row(const NewRow& row, Datum topic) {
   refuse_columns_of_ours(row);
   Message message;
   message.topic = topic;
@@ -74,7 +74,7 @@ Datum insert_message(PG_FUNCTION_ARGS) {
 
   Field topic = row.field("topic");
   if (topic.null) refuse_null_topic();
-  return with_topic_named(topic.value, [&row, topic] { return insert_row(row, topic.value); });
+  return with_topic_named(topic.value, [&row, topic] { return enqueue_row(row, topic.value); });
 }
 
 }  // namespace

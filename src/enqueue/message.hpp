@@ -1,6 +1,7 @@
 // A message on its way from the caller's arguments into the log. Server code: datums, no destructors.
 #pragma once
 
+#include <initializer_list>
 #include <string_view>
 
 #include "log/segment.hpp"
@@ -108,12 +109,28 @@ struct Place {
   TimestampTz enqueued_at;
 };
 Place insert(const Message& message, const Kept* kept = nullptr);
+// The two halves of insert(), for a caller that needs the message_id to decide. It closes the leaf with NoLock.
+struct Reserved {
+  Relation leaf;
+  Place place;
+};
+Reserved reserve(const Message& message, const Kept* kept = nullptr);
+void write(const Message& message, const Reserved& reserved, Refusal refusal);
+// Further columns of the table are left NULL.
+void insert_row(Relation table, std::initializer_list<Field> fields);
+
+// The message_id of an earlier message with this topic and dedup_key (both text). nullptr: `message_id` has the key from now on.
+pg_uuid_t* deduplicate(Datum topic, Datum dedup_key, pg_uuid_t* message_id);
+// Writes the message into outbox._scheduled in place of the log.
+void schedule(const Message& message, const Place& place, TimestampTz publish_at, Field dedup_key);
 
 // The counters and the wake-up at commit.
 void count_at_commit(int32 lane, TimestampTz enqueued_at);  // lane -1: awaiting outbox.adopt()
 // By this transaction, without what its savepoints have rolled back.
 int64 enqueued_so_far();
 void wake_at_commit();
+// The worker hears at commit that a scheduled message is due at that time.
+void schedule_at_commit(TimestampTz publish_at);
 // The extension is created or emptied: at commit the database gets its place in shared memory, with nothing pending.
 void use_at_commit();
 void define_commit_callbacks();

@@ -42,11 +42,15 @@ COMMENT ON VIEW outbox._located_message IS 'messages with the place of their row
 -- Producers may select from it, as INSERT ... RETURNING needs, and see no row. Without the barrier the planner would hand values from
 -- the statistics of the log to their operators.
 CREATE VIEW outbox.messages WITH (security_barrier) AS
-SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
-       l.kafka_partition, l.kafka_offset
-FROM outbox._located_message l
+SELECT m.*
+FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
+             l.kafka_partition, l.kafka_offset
+      FROM outbox._located_message l
+      UNION ALL
+      SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
+      FROM outbox.scheduled_messages s) m
 WHERE has_table_privilege('outbox._located_message'::regclass, 'SELECT');
-COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
+COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.message_id IS 'UUIDv7, the same as in the record header "id"; a copy that outbox.replay() made has that of the message';
 COMMENT ON COLUMN outbox.messages.key IS 'key as text, NULL where it is not text; the bytes are in key_bytes';
 COMMENT ON COLUMN outbox.messages.payload IS 'payload as text, NULL where it is not text; the bytes are in payload_bytes';
@@ -54,9 +58,9 @@ COMMENT ON COLUMN outbox.messages.topic IS 'Kafka topic';
 COMMENT ON COLUMN outbox.messages.key_bytes IS 'key byte for byte';
 COMMENT ON COLUMN outbox.messages.payload_bytes IS 'payload byte for byte; NULL is a tombstone';
 COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';
-COMMENT ON COLUMN outbox.messages.enqueued_at IS 'when outbox.enqueue() was called; the timestamp of the record';
-COMMENT ON COLUMN outbox.messages.lane IS 'lane that publishes the message; -1: enqueued before outbox.adopt()';
-COMMENT ON COLUMN outbox.messages.state IS 'pending, parked, published or dead';
+COMMENT ON COLUMN outbox.messages.enqueued_at IS 'when outbox.enqueue() was called, or when a scheduled message entered the log; the timestamp of the record';
+COMMENT ON COLUMN outbox.messages.lane IS 'lane that publishes the message; -1: enqueued before outbox.adopt(); NULL: scheduled';
+COMMENT ON COLUMN outbox.messages.state IS 'scheduled, pending, parked, published or dead';
 COMMENT ON COLUMN outbox.messages.kafka_partition IS 'partition of the record, once published';
 COMMENT ON COLUMN outbox.messages.kafka_offset IS 'offset of the record, once published; NULL also if Kafka did not tell';
 
@@ -105,6 +109,9 @@ BEGIN
   SELECT s.last_value INTO newest_id FROM outbox._message_id s;
   SELECT ARRAY[d.id] INTO ids FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = $2;
   IF ids IS NULL THEN
+    SELECT ARRAY[r.id] INTO ids FROM outbox._released r WHERE r.message_id = $1;
+  END IF;
+  IF ids IS NULL THEN
     ids := ARRAY(SELECT low_bits + (n << 32) FROM generate_series(newest_id >> 32, 0, -1) n);
   END IF;
   -- A segment that was open at the time in the id is asked first; a clock that was set back does not hide a message.
@@ -134,7 +141,7 @@ $$;
 COMMENT ON FUNCTION outbox._find_id(uuid, text) IS 'where the row of a message is, or that of a replayed copy which has become a dead letter; the time and the low bits of the id are in the UUID';
 
 CREATE FUNCTION outbox.get_message(message_id uuid) RETURNS SETOF outbox.messages
-LANGUAGE plpgsql STABLE STRICT ROWS 1
+LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER ROWS 1
 SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_indexscan = on SET enable_indexonlyscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 SET max_parallel_workers_per_gather = 0 SET jit = off
@@ -142,6 +149,13 @@ AS $$
 DECLARE
   place record;
 BEGIN
+  RETURN QUERY
+  SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL::integer, 'scheduled',
+         NULL::integer, NULL::bigint
+  FROM outbox.scheduled_messages s WHERE s.message_id = $1;
+  IF FOUND THEN
+    RETURN;
+  END IF;
   SELECT * INTO place FROM outbox._find_id($1);
   IF place.found_id IS NULL THEN
     RETURN;

@@ -65,6 +65,8 @@ BEGIN
      ORDER BY m.id', new_segment)
   USING new_segment, new_layout, old_generation, old_segments;
   GET DIAGNOSTICS copied = ROW_COUNT;
+  UPDATE outbox._released r SET segment = new_segment
+  FROM outbox._message m WHERE m.segment = new_segment AND m.message_id = r.message_id AND m.id = r.id;
 
   INSERT INTO outbox._segment_event (segment, event, at)
   SELECT s.segment, 'drained', clock_timestamp() FROM outbox._log s

@@ -81,9 +81,10 @@ void refuse_loss() {
                     errmsg_plural("cannot drop extension \"outbox\": %lld message is not published",
                                   "cannot drop extension \"outbox\": %lld messages are not published", count,
                                   (long long)count),
-                    errdetail_plural("It is pending, parked or a dead letter and would be lost.",
-                                     "They are pending, parked or dead letters and would be lost.", count),
-                    errhint("Wait with outbox.drain() and see outbox.parked_messages and outbox.dead_letters, or set "
+                    errdetail_plural("It is scheduled, pending, parked or a dead letter and would be lost.",
+                                     "They are scheduled, pending, parked or dead letters and would be lost.", count),
+                    errhint("Wait with outbox.drain() and see outbox.scheduled_messages, outbox.parked_messages and "
+                            "outbox.dead_letters, or set "
                             "outbox.allow_data_loss = on.")));
 }
 

@@ -207,13 +207,7 @@ Lanes read_lanes_of_all(int32 layout, Snapshot snapshot) {
 
 void open_next() {
   // outbox._open_segment() is SECURITY DEFINER, so it needs the right to be called only: we call it as its owner.
-  Oid user;
-  int security_context;
-  GetUserIdAndSecContext(&user, &security_context);
-  SetUserIdAndSecContext(pg::extension_owner(),
-                         security_context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
-  pg::sql("SELECT outbox._open_segment()");
-  SetUserIdAndSecContext(user, security_context);
+  pg::as_owner([] { return pg::sql("SELECT outbox._open_segment()"); });
 }
 
 }  // namespace outbox::log

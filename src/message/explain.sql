@@ -99,6 +99,17 @@ END
 $$;
 COMMENT ON FUNCTION outbox._explain_pending(integer, integer, xid8, bigint) IS 'why a message is pending, in words';
 
+CREATE FUNCTION outbox._explain_scheduled(message_id uuid, publish_at timestamptz) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT format('scheduled for %s', outbox._time($2)) || CASE
+    WHEN $2 > statement_timestamp() THEN format('; outbox.reschedule(%1$L, time) moves it, outbox.cancel(%1$L) removes it', $1)
+    ELSE ' and due: worker 1 puts it into the log, unless an open transaction has enqueued, cancelled or rescheduled it'
+         || coalesce((SELECT '; that worker is ' || w.state || coalesce(': ' || w.reason, '') FROM outbox._workers() w WHERE w.worker = 1), '')
+    END
+$$;
+COMMENT ON FUNCTION outbox._explain_scheduled(uuid, timestamptz) IS 'what a scheduled message waits for, in words';
+
 -- A key that waits for a dead letter waits for nothing else.
 CREATE FUNCTION outbox._explain_parked(id bigint) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
@@ -179,7 +190,7 @@ AS $$
   SELECT CASE
     WHEN h.hex IS NULL THEN 'no message has the id NULL'
     WHEN h.hex !~ '^.{12}7' THEN 'no message has such an id: it is not one that outbox.enqueue() returns'
-    ELSE format('unknown or not committed: its transaction is still open or was rolled back, or retention has removed it. The id is of %s',
+    ELSE format('unknown or not committed: its transaction is still open or was rolled back, it was cancelled, or retention has removed it. The id is of %s',
                 outbox._time(to_timestamp(('x0000' || substr(h.hex, 1, 12))::bit(64)::bigint / 1000.0)))
     END
   FROM (SELECT replace($1::text, '-', '') AS hex) h
@@ -207,6 +218,9 @@ BEGIN
     attempts := letter.attempts;
     error_code := letter.error_code;
     reason := letter.reason;
+  ELSIF state = 'scheduled' THEN
+    SELECT s.publish_at, outbox._explain_scheduled($1, s.publish_at) INTO next_attempt_at, explanation
+    FROM outbox._scheduled s WHERE s.message_id = $1;
   ELSIF state = 'parked' THEN
     SELECT p.lane, p.attempts, p.next_attempt_at, p.error_code, p.reason, p.waits_for, outbox._explain_parked(place.found_id)
     INTO lane, attempts, next_attempt_at, error_code, reason, waits_for, explanation

@@ -1,6 +1,7 @@
 // Waiting for Kafka in a client's session: outbox.wait_published() and outbox.drain(). Mostly C++ code.
 #include "message/state.hpp"
 #include "pg/error.hpp"
+#include "pg/lookup.hpp"
 #include "pg/sql.hpp"
 #include "retry/source.hpp"
 #include "shared/shared.hpp"
@@ -86,10 +87,11 @@ enum class Stage : std::uint8_t { pending, parked, passed };
 
 // Server code.
 Place find_place(Datum message_id) {
-  const pg::Row found = pg::sql(
-      "SELECT f.found_segment, f.found_id, f.found_lane, f.found_xid, "
-      "EXISTS (SELECT FROM outbox._parked p WHERE p.id = f.found_id) FROM outbox._find_id($1) f",
-      pg::Value(UUIDOID, message_id))[0];
+  const pg::Row found =
+      pg::sql(GetLatestSnapshot(),
+              "SELECT f.found_segment, f.found_id, f.found_lane, f.found_xid, "
+              "EXISTS (SELECT FROM outbox._parked p WHERE p.id = f.found_id) FROM outbox._find_id($1) f",
+              pg::Value(UUIDOID, message_id))[0];
   if (found.is_null(1)) return {};
   return {true, found.int4(1), found.int8(2), found.int4(3), DatumGetUInt64(found.datum(4)), found.boolean(5)};
 }
@@ -114,24 +116,42 @@ int64 refuse_dead(Datum message_id) {
                                       shown, shown)));
 }
 
+// Server code.
+void refuse_own(Datum message_id, uint64 xid) {
+  if (xid == U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
+    ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                    errmsg("message \"%s\" was enqueued by the current transaction",
+                           DatumGetCString(DirectFunctionCall1(uuid_out, message_id))),
+                    errdetail("A message is published after the commit."),
+                    errhint("Call outbox.wait_published() after the COMMIT.")));
+}
+
+// Server code. The SQL of 0.1 has no scheduled messages.
+bool can_schedule() { return OidIsValid(pg::relation_oid("_scheduled")); }
+
+bool is_scheduled(Datum message_id) {
+  return pg::call([message_id] {
+    if (!can_schedule()) return false;
+    const pg::Result found =
+        pg::sql(GetLatestSnapshot(), "SELECT s.xid FROM outbox._scheduled s WHERE s.message_id = $1",
+                pg::Value(UUIDOID, message_id));
+    if (found.count > 0) refuse_own(message_id, DatumGetUInt64(found[0].datum(1)));
+    return found.count > 0;
+  });
+}
+
 // Not found: it was resent, is published, and retention has removed it.
 Place require_place(Datum message_id) {
   const Place place = pg::call([message_id] { return find_place(message_id); });
   pg::call([&] {
     if (!place.found && refuse_dead(message_id) != 0) return;
     if (!place.found)
-      ereport(
-          ERROR,
-          (errcode(ERRCODE_NO_DATA_FOUND),
-           errmsg("there is no message \"%s\"", DatumGetCString(DirectFunctionCall1(uuid_out, message_id))),
-           errdetail("Its transaction is not committed, was rolled back, or the message is older than what is kept."),
-           errhint("Wait after the COMMIT.")));
-    if (place.xid == U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
-      ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                      errmsg("message \"%s\" was enqueued by the current transaction",
-                             DatumGetCString(DirectFunctionCall1(uuid_out, message_id))),
-                      errdetail("A message is published after the commit."),
-                      errhint("Call outbox.wait_published() after the COMMIT.")));
+      ereport(ERROR, (errcode(ERRCODE_NO_DATA_FOUND),
+                      errmsg("there is no message \"%s\"", DatumGetCString(DirectFunctionCall1(uuid_out, message_id))),
+                      errdetail("Its transaction is not committed, was rolled back, or the message was cancelled or is "
+                                "older than what is kept."),
+                      errhint("Wait after the COMMIT.")));
+    refuse_own(message_id, place.xid);
   });
   return place;
 }
@@ -174,6 +194,10 @@ Datum wait_published(PG_FUNCTION_ARGS) {
   if (PG_ARGISNULL(0)) PG_RETURN_NULL();
   Datum message_id = PG_GETARG_DATUM(0);
   const Deadline deadline(fcinfo, 1);
+  pg::call([] { CommandCounterIncrement(); });  // this very statement may have enqueued it
+  if (is_scheduled(message_id) &&
+      !wait_until(require_worker(deadline), deadline, [&] { return !is_scheduled(message_id); }))
+    PG_RETURN_BOOL(false);
   Place place = require_place(message_id);
   if (!is_done(place, message_id)) {
     const bool done = wait_until(require_worker(deadline), deadline, [&] { return is_done(place, message_id); });
@@ -204,9 +228,22 @@ bool none_parked(int64 last) {
   return !some;
 }
 
+// What this transaction has scheduled is not committed, and not waited for.
+bool none_due(TimestampTz at) {
+  return pg::call([at] {
+    const char* sql =
+        "SELECT FROM outbox._scheduled s WHERE s.publish_at <= $1 AND s.xid <> $2 ORDER BY s.publish_at DESC LIMIT 1";
+    return !can_schedule() || pg::sql(GetLatestSnapshot(), sql, pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(at)),
+                                      U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
+                                      .count == 0;
+  });
+}
+
 Datum drain(PG_FUNCTION_ARGS) {
   const Deadline deadline(fcinfo, 0);
   shared::Database* database = require_worker(deadline);
+  const TimestampTz called_at = GetCurrentTimestamp();
+  if (!wait_until(database, deadline, [called_at] { return none_due(called_at); })) PG_RETURN_BOOL(false);
   const int64 last =
       pg::call([] { return pg::sql(GetActiveSnapshot(), "SELECT s.last_value FROM outbox._message_id s")[0].int8(1); });
   // The worker takes a snapshot after it has read this number, and says so when everything in the snapshot is done.

@@ -6,4 +6,4 @@ COMMENT ON FUNCTION outbox.wait_published(uuid, interval) IS 'waits until Kafka 
 CREATE FUNCTION outbox.drain(timeout interval DEFAULT '1 minute') RETURNS boolean
 LANGUAGE c VOLATILE PARALLEL UNSAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS 'MODULE_PATHNAME', 'outbox_drain';
-COMMENT ON FUNCTION outbox.drain(interval) IS 'waits until everything committed before the call is published or a dead letter; false when the time is over';
+COMMENT ON FUNCTION outbox.drain(interval) IS 'waits until everything committed before the call is published or a dead letter, but not for scheduled messages that are not due; false when the time is over';

@@ -14,10 +14,10 @@ CREATE FUNCTION outbox._unpublished() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT (SELECT count(*) FROM outbox._message m WHERE outbox._message_state(m.segment, m.lane, m.xid, m.id) = 'pending')
-       + (SELECT count(*) FROM outbox._parked p)
+       + (SELECT count(*) FROM outbox._scheduled s) + (SELECT count(*) FROM outbox._parked p)
        + (SELECT count(*) FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL)
 $$;
-COMMENT ON FUNCTION outbox._unpublished() IS 'messages that are pending, parked, or dead and not discarded';
+COMMENT ON FUNCTION outbox._unpublished() IS 'messages that are scheduled, pending, parked, or dead and not discarded';
 
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -43,6 +43,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox._headers_in(cstring)', 'EXECUTE ON FUNCTION outbox.reset_for_tests()',
+    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
+    'EXECUTE ON FUNCTION outbox.consume_once(text, text)',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
     'SELECT (message_id) ON TABLE outbox.messages']
 $$;
@@ -65,6 +67,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
     'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
     'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
+    'SELECT ON TABLE outbox.scheduled_messages',
+    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox._find_id(uuid, text)',
     'EXECUTE ON FUNCTION outbox.get_message(uuid)',
     'EXECUTE ON FUNCTION outbox.explain(uuid)',
@@ -130,7 +134,7 @@ COMMENT ON FUNCTION outbox._revoke(text[], regrole) IS 'revokes rights, except t
 
 CREATE FUNCTION outbox.grant_producer(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._change_rights(outbox._producer_rights(), $1, true)';
-COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an application enqueue messages; of outbox.messages it sees only what its INSERT ... RETURNING returns';
+COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an application enqueue, cancel, reschedule and consume messages; of outbox.messages it sees only what its INSERT ... RETURNING returns';
 CREATE FUNCTION outbox.revoke_producer(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._producer_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_producer(regrole) IS 'takes back what outbox.grant_producer() granted';
@@ -212,3 +216,6 @@ SELECT pg_catalog.pg_extension_config_dump('outbox._overtaken', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._pause', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._topic', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._message_id', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._seen', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._scheduled', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._released', '');

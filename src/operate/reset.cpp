@@ -26,7 +26,7 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
   // The progress log stays: a cursor is a snapshot, which holds whatever the messages are.
   pg::sql(
       "TRUNCATE outbox._message, outbox._parked, outbox._parked_message, outbox._held_topic, outbox._overtaken, "
-      "outbox._dead_letter");
+      "outbox._dead_letter, outbox._scheduled, outbox._released, outbox._seen");
   PG_RETURN_VOID();
 }
 

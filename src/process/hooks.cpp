@@ -174,7 +174,10 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
   // What PREPARE TRANSACTION left behind became visible just now, without a commit callback of its own session.
   if (commit_prepared && shared::get()) {
     if (!shared::find(MyDatabaseId) && OidIsValid(pg::extension_oid())) (void)shared::claim(MyDatabaseId);
-    if (shared::Database* here = shared::find(MyDatabaseId)) shared::wake_worker(here);
+    if (shared::Database* here = shared::find(MyDatabaseId)) {
+      shared::announce_due(here, DT_NOBEGIN);
+      shared::wake_worker(here);
+    }
     shared::wake_launcher();
   }
 }

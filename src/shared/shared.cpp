@@ -62,6 +62,7 @@ void initialize_database(Database* database) {
   pg_atomic_init_u32(&database->lanes_used, 0);
   pg_atomic_init_u64(&database->awaiting_adoption, 0);
   pg_atomic_init_u64(&database->backlog_warned_at, 0);
+  pg_atomic_init_u64(&database->announced_due, DT_NOEND);
   ConditionVariableInit(&database->moved);
   for (int i = 0; i < processes_each(); i++) {
     Worker* worker = worker_at(database, i);
@@ -277,6 +278,16 @@ void wake_worker_for_commit(Database* database, int lane) {
   if (pg_atomic_exchange_u32(&worker->told, 1) != 0) return;
   Latch* latch = worker->latch;
   if (latch) SetLatch(latch);
+}
+
+void announce_due(Database* database, TimestampTz publish_at) {
+  // Pairs with the exchange in Schedule::release(): either that snapshot sees our commit, or our time stays for the next one.
+  pg_memory_barrier();
+  uint64 known = pg_atomic_read_u64(&database->announced_due);
+  do {
+    if (static_cast<TimestampTz>(known) <= publish_at) return;
+  } while (!pg_atomic_compare_exchange_u64(&database->announced_due, &known, static_cast<uint64>(publish_at)));
+  if (Latch* latch = worker_at(database, 0)->latch) SetLatch(latch);
 }
 
 void share_lanes_anew(Database* database) {

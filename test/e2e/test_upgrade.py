@@ -125,6 +125,9 @@ def test_the_worker_updates_the_extension_by_itself(old, brokers):
     everything_arrives_once(old, brokers)
     assert old.value("SELECT outbox.drain('2 min')")
     check(load, brokers[0].read_all("load"))
+    old.sql("SELECT outbox.enqueue('new', n, n, publish_at => now(), dedup_key => 'once') FROM generate_series(1, 2) n", user="app")
+    assert old.value("SELECT outbox.drain('2 min')")
+    assert [record.value for record in brokers[0].read_all("new")] == [b"1"]
     is_the_same_as_a_new_one(old)
 
 
@@ -146,8 +149,9 @@ def test_without_auto_update_the_released_extension_goes_on_until_it_is_updated_
     assert f"version {RELEASED} of the extension is installed" in reason
     assert "ALTER EXTENSION outbox UPDATE" in reason
     assert old.value(VERSION) == RELEASED
-    with pytest.raises(psycopg.errors.FeatureNotSupported, match="ALTER EXTENSION outbox UPDATE"):
-        old.sql("SELECT outbox.resend_all()")
+    for call in ("resend_all()", "enqueue('t', 'x', publish_at => now())", "enqueue('t', 'x', dedup_key => 'k')"):
+        with pytest.raises(psycopg.errors.FeatureNotSupported, match="ALTER EXTENSION outbox UPDATE"):
+            old.sql(f"SELECT outbox.{call}")
     # pg_upgrade looks for each of them
     assert old.value("SELECT count(fmgr_c_validator(oid)) FROM pg_proc WHERE probin = '$libdir/outbox'") > 30
     with Load(old, "load", writers=4, pause_s=0.01) as load:
@@ -166,7 +170,7 @@ def test_a_dump_of_the_released_extension_is_restored_into_the_present_one(old, 
     cluster.restore(old.dump(), "postgres")
     assert cluster.value(VERSION) != RELEASED
     old.stop()
-    assert states(cluster) == BEFORE
+    assert states(cluster) == dict(cluster.sql(STATES, user="ops")) == BEFORE
     assert cluster.value("SELECT outbox.adopt()") == BEFORE["pending"]
     everything_arrives_once(cluster, brokers)
 

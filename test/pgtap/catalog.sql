@@ -28,11 +28,11 @@ SELECT is_empty(
 SELECT set_eq(
   $$SELECT c.relname::text FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND c.relname NOT LIKE '\_%'$$,
   ARRAY['messages', 'lanes', 'workers', 'segments', 'failures',
-        'dead_letters', 'settled_dead_letters', 'parked_messages', 'topics'], 'users meet these views and no table');
+        'dead_letters', 'settled_dead_letters', 'parked_messages', 'scheduled_messages', 'topics'], 'users meet these views and no table');
 SELECT set_eq(
   $$SELECT DISTINCT proname::text FROM ours WHERE proname NOT LIKE '\_%'$$,
   ARRAY['enqueue', 'get_message', 'version', 'pause', 'resume', 'wait_published', 'drain', 'roll', 'set_lanes', 'adopt', 'resend', 'resend_all', 'discard', 'explain', 'replay', 'reset_counters', 'set_archive_function', 'set_topic', 'reset_topic',
-        'reset_for_tests',
+        'reset_for_tests', 'cancel', 'reschedule', 'consume_once',
         'grant_producer', 'grant_operator', 'revoke_producer', 'revoke_operator'], 'users meet these functions');
 
 -- ---- comments
@@ -140,6 +140,7 @@ SELECT is_empty(
 SELECT set_eq($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%'$$,
   ARRAY['outbox.enabled', 'outbox.auto_update', 'outbox.server', 'outbox.max_message_bytes', 'outbox.max_databases', 'outbox.max_workers_per_database', 'outbox.max_lanes',
         'outbox.allow_data_loss', 'outbox.backlog_limit', 'outbox.backlog_limit_action', 'outbox.workers_per_database', 'outbox.segment_max_age',
+        'outbox.dedup_retention', 'outbox.inbox_retention',
         'outbox.segment_max_size', 'outbox.retention', 'outbox.archive_mode', 'outbox.topic_stall_timeout', 'outbox.check_topic_limits'], 'these are the settings');
 SELECT is_empty($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%' AND coalesce(short_desc, '') = ''$$, 'every setting has a description');
 SELECT is((SELECT vartype || ' ' || context || ' ' || coalesce(unit, '-') || ' ' || boot_val FROM pg_settings WHERE name = 'outbox.' || s), declared, s)
@@ -147,6 +148,7 @@ FROM (VALUES ('enabled', 'bool sighup - on'), ('auto_update', 'bool sighup - on'
              ('allow_data_loss', 'bool superuser - off'), ('backlog_limit', 'integer sighup - 0'), ('backlog_limit_action', 'enum sighup - warn'),
              ('workers_per_database', 'integer sighup - 1'), ('segment_max_age', 'integer sighup s 86400'),
              ('segment_max_size', 'integer sighup kB 1048576'), ('retention', 'integer sighup s 604800'), ('archive_mode', 'enum sighup - keep'),
+             ('dedup_retention', 'integer sighup s 86400'), ('inbox_retention', 'integer sighup s 604800'),
              ('topic_stall_timeout', 'integer sighup ms 30000'), ('check_topic_limits', 'bool sighup - on')) v (s, declared);
 SELECT is((SELECT vartype || ' ' || context FROM pg_settings WHERE name = 'outbox.' || s), 'integer postmaster', s)
 FROM unnest(ARRAY['max_databases', 'max_workers_per_database', 'max_lanes']) s;

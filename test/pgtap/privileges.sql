@@ -66,6 +66,7 @@ RESET ROLE;
 
 SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
   ARRAY['USAGE on schema', 'INSERT on messages', 'SELECT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
+        'EXECUTE on cancel', 'EXECUTE on reschedule', 'EXECUTE on consume_once',
         'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
         'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset'], 'a producer has what an application needs, and nothing else');
 SET ROLE tap_producer;
@@ -131,6 +132,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
   ARRAY['USAGE on schema', 'SELECT on lanes', 'SELECT on workers', 'SELECT on segments', 'SELECT on failures', 'SELECT on messages', 'EXECUTE on version',
         'SELECT on dead_letters', 'SELECT on topics', 'SELECT on settled_dead_letters', 'DELETE on settled_dead_letters', 'SELECT on parked_messages', 'UPDATE on parked_messages.next_attempt_at',
         'EXECUTE on get_message', 'EXECUTE on wait_published', 'EXECUTE on drain', 'EXECUTE on pause', 'EXECUTE on resume', 'EXECUTE on roll', 'EXECUTE on set_lanes', 'EXECUTE on set_archive_function', 'EXECUTE on set_topic', 'EXECUTE on reset_topic', 'EXECUTE on adopt',
+        'SELECT on scheduled_messages', 'EXECUTE on cancel', 'EXECUTE on reschedule',
         'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
              AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters')$$,

@@ -1,0 +1,83 @@
+"""dedup_key and outbox.consume_once() with many sessions."""
+
+import concurrent.futures
+import itertools
+
+import psycopg
+import pytest
+from harness import install_outbox, segments, wait_until
+
+WAITING = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'"
+
+
+def race(cluster, database, sessions, statement, rollbacks):
+    """All sessions wait for a first one. The first `rollbacks` that get an answer roll back; returns their answers, and the others'."""
+    turns = itertools.count(1)
+
+    def call():
+        with cluster.connect(database) as c:
+            (answer,) = c.execute(statement).fetchone()
+            if (turn := next(turns)) < rollbacks:
+                c.rollback()
+            return turn, answer
+
+    with concurrent.futures.ThreadPoolExecutor(sessions) as pool, cluster.connect(database) as first:
+        answers = [*first.execute(statement).fetchone()]
+        calls = [pool.submit(call) for _ in range(sessions - 1)]
+        wait_until(lambda: cluster.value(WAITING, dbname=database) == sessions - 1, message="all wait for the first")
+        if rollbacks:
+            first.rollback()
+    answers += [answer for _, answer in sorted(call.result() for call in calls)]
+    return answers[:rollbacks], answers[rollbacks:]
+
+
+def test_20_sessions_with_one_dedup_key_make_one_message_and_after_retention_a_new_one(cluster, embedded):
+    install_outbox(cluster, embedded)
+    cluster.sql("SELECT outbox.roll()")
+    statement = "SELECT outbox.enqueue('orders', 'x', 'k', dedup_key => 'order 42')"
+    rolled_back, committed = race(cluster, "postgres", 20, statement, rollbacks=5)
+    (first,) = set(committed)
+    assert len({first, *rolled_back}) == 6
+    segments.configure(cluster, dedup_retention="1s")
+    (second,) = wait_until(lambda: {cluster.value(statement)} - {first})
+    assert cluster.value("SELECT outbox.drain('2 min')")
+    assert [record.id for record in embedded.read_all("orders")] == [str(first), str(second)]
+
+
+def test_of_50_consumers_one_acts_and_if_it_rolls_back_one_other_without_a_preloaded_library(make_cluster):
+    cluster = make_cluster({"shared_preload_libraries": ""})
+    cluster.sql("CREATE EXTENSION outbox")
+    assert race(cluster, "postgres", 50, "SELECT outbox.consume_once('mail', 'a')", rollbacks=0) == ([], [True] + [False] * 49)
+    assert race(cluster, "postgres", 50, "SELECT outbox.consume_once('mail', 'b')", rollbacks=1) == ([True], [True] + [False] * 48)
+    cluster.configure(**{"outbox.inbox_retention": "1s"})
+    cluster.reload()
+    wait_until(lambda: cluster.value("SELECT outbox.consume_once('mail', 'b')"))
+    assert cluster.sql("SELECT key FROM outbox._seen") == [("b",)]
+
+
+@pytest.mark.majors
+@pytest.mark.parametrize("isolation", ["REPEATABLE READ", "SERIALIZABLE"])
+def test_only_the_same_key_is_a_conflict_while_all_delete_old_keys(shared_cluster, database, isolation):
+    old = "INSERT INTO outbox._seen SELECT now() - interval '1 year', 'c', 'old', n FROM generate_series(1, 12) n"
+    shared_cluster.psql(f"CREATE EXTENSION outbox; {old}", database)
+    a, b, c, late = sessions = [shared_cluster.connect(database) for _ in range(4)]
+    for session in sessions:
+        session.execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}; SELECT 1")
+    consume = "SELECT outbox.consume_once('mail', %s)"
+    assert a.execute(consume, ["a"]).fetchone() == b.execute(consume, ["b"]).fetchone() == (True,)
+    a.commit()
+    assert c.execute(consume, ["c"]).fetchone() == (True,)
+    b.commit()
+    c.commit()
+    with pytest.raises(psycopg.errors.SerializationFailure):
+        late.execute(consume, ["a"])
+    assert shared_cluster.sql("SELECT key FROM outbox._seen ORDER BY key", dbname=database) == [("a",), ("b",), ("c",)]
+
+
+def test_a_call_reads_a_few_index_entries_however_many_its_transaction_has_made(shared_cluster, database):
+    old = "INSERT INTO outbox._seen SELECT now() - n * interval '8 days', 'c', 'mail', -n FROM generate_series(1, 4000) n"
+    shared_cluster.psql(f"CREATE EXTENSION outbox; VACUUM ANALYZE outbox._seen; {old}", database)
+    with shared_cluster.connect(database) as c:
+        assert c.execute("SELECT sum(outbox.consume_once('mail', (n / 2)::text)::int) FROM generate_series(0, 3999) n").fetchone() == (2000,)
+        read = "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname LIKE '_seen%'"
+        assert 4000 < c.execute(read).fetchone()[0] < 40_000
