@@ -14,10 +14,10 @@ DECLARE
   granted record;
 BEGIN
   FOR granted IN
-    SELECT a.grantee::regrole AS role, n.rights
-    FROM (VALUES
-      ('outbox._refuse_as_replica()'::regprocedure, ARRAY(SELECT unnest(outbox._producer_rights()) EXCEPT SELECT unnest($1))),
-      ('outbox._rule(text)', ARRAY(SELECT unnest(outbox._operator_rights()) EXCEPT SELECT unnest($2)))) n (given, rights)
+    SELECT a.grantee::regrole AS role,
+           ARRAY(SELECT r FROM unnest(n.has) r WHERE r <> ALL (n.had) OR starts_with(r, 'EXECUTE ON FUNCTION outbox._')) AS rights
+    FROM (VALUES ('outbox._refuse_as_replica()'::regprocedure, outbox._producer_rights(), $1),
+                 ('outbox._rule(text)', outbox._operator_rights(), $2)) n (given, has, had)
     JOIN pg_proc p ON p.oid = n.given, aclexplode(p.proacl) a
     WHERE a.grantee NOT IN (0, p.proowner)
   LOOP
@@ -846,6 +846,254 @@ SELECT outbox._revoke_all(t), pg_extension_config_dump(t, '')
 FROM unnest(ARRAY['outbox._seen', 'outbox._scheduled', 'outbox._released']::regclass[]) t;
 SELECT outbox._revoke_all('outbox.scheduled_messages');
 
+-- ---- a code beside each reason; a function gets more columns only by being made anew
+
+ALTER FUNCTION outbox._workers() RENAME TO _workers_0_1;
+ALTER FUNCTION outbox._lane_counters() RENAME TO _lane_counters_0_1;
+ALTER FUNCTION outbox._segment_waits() RENAME TO _segment_waits_0_1;
+
+CREATE FUNCTION outbox._workers(
+  OUT process text, OUT worker integer, OUT pid integer, OUT state text, OUT reason text, OUT since timestamptz, OUT lanes integer[],
+  OUT code text, OUT segment integer)
+RETURNS SETOF record
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_workers';
+COMMENT ON FUNCTION outbox._workers() IS 'what this database''s processes do, from shared memory';
+
+CREATE FUNCTION outbox._lane_counters(
+  OUT lane integer, OUT pending bigint, OUT oldest_pending_at timestamptz, OUT published bigint, OUT bytes bigint,
+  OUT failures bigint, OUT counted_since timestamptz, OUT last_published_at timestamptz, OUT last_error text,
+  OUT last_error_since timestamptz, OUT worker_pid integer, OUT trouble text, OUT code text)
+RETURNS SETOF record
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_lane_counters';
+COMMENT ON FUNCTION outbox._lane_counters() IS 'shared counters of this database''s lanes';
+
+CREATE FUNCTION outbox._segment_waits(OUT segment integer, OUT waits_for text, OUT code text) RETURNS SETOF record
+LANGUAGE sql VOLATILE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+SET row_security = off SET jit = off
+AS $$
+  WITH setting AS MATERIALIZED (
+    SELECT current_setting('outbox.archive_mode', true) AS mode,
+           current_setting('outbox.retention', true)::interval AS retention,
+           (SELECT oid FROM pg_database WHERE datname = current_database()) AS database,
+           (SELECT max(i.generation) FROM outbox._identity i) AS generation,
+           EXISTS (SELECT FROM outbox._archive_function f) AS has_function
+  ), step AS MATERIALIZED (
+    SELECT l.segment, l.generation, l.layout, l.archive_failures, l.archive_error,
+           to_regclass('outbox._message_' || l.segment) AS messages,
+           to_regclass('outbox._progress_' || l.segment) AS progress,
+           CASE WHEN l.state = 'rolled' AND l.quiet_at IS NULL THEN 'writers'
+                WHEN l.state = 'rolled' THEN 'lanes'
+                WHEN s.mode = 'function' AND l.taken_at IS NULL THEN 'function'
+                WHEN s.mode = 'detach' AND l.kept_at IS NULL THEN 'snapshots'
+                WHEN s.retention >= interval '0' AND clock_timestamp() >= l.drained_at + s.retention THEN 'locks'
+                WHEN l.kept_at IS NULL THEN 'snapshots' END AS needs
+    FROM outbox._log l, setting s
+    WHERE l.state <> 'open' AND (l.state = 'drained' OR l.generation = s.generation)
+  ), any_lock AS MATERIALIZED (
+    SELECT l.locktype, l.database, l.relation, l.transactionid, l.virtualtransaction, l.mode, l.pid
+    FROM pg_locks l
+    WHERE EXISTS (SELECT FROM step WHERE needs IN ('writers', 'locks', 'snapshots')) AND l.granted AND l.locktype IN ('relation', 'transactionid')
+  ), lock AS MATERIALIZED (
+    -- a prepared transaction has no pid, but a lock on its own xid
+    SELECT l.relation, l.mode, coalesce('pid ' || l.pid, format('prepared transaction "%s"', p.gid)) AS holder,
+           coalesce(a.backend_type, '') = 'outbox archive' AS is_archive
+    FROM setting s, any_lock l
+    LEFT JOIN any_lock x ON l.pid IS NULL AND x.pid IS NULL AND x.locktype = 'transactionid' AND x.virtualtransaction = l.virtualtransaction
+    LEFT JOIN pg_prepared_xacts p ON p.transaction = x.transactionid
+    LEFT JOIN pg_stat_activity a ON a.pid = l.pid
+    WHERE l.locktype = 'relation' AND l.database = s.database AND coalesce(a.backend_type, '') <> 'outbox maintenance'
+  ), own_table AS MATERIALIZED (
+    SELECT s.segment, s.needs, c.oid AS relation, c.reltoastrelid AS toast
+    FROM step s JOIN pg_class c ON c.oid = ANY (ARRAY[s.messages::oid, s.progress::oid])
+    WHERE s.needs = 'locks' OR s.needs = 'snapshots' AND c.oid = s.messages
+  ), part AS MATERIALIZED (
+    -- what the step locks: for a drop all there is, to be archived the messages and the index that goes
+    SELECT t.segment, t.relation FROM own_table t
+    UNION ALL
+    SELECT t.segment, t.toast FROM own_table t WHERE t.needs = 'locks'
+    UNION ALL
+    SELECT t.segment, i.indexrelid
+    FROM own_table t
+    JOIN pg_index i ON i.indrelid = ANY (ARRAY[t.relation, t.toast])
+    JOIN pg_attribute a ON a.attrelid = i.indexrelid AND a.attnum = 1
+    WHERE t.needs = 'locks' OR i.indrelid = t.relation AND a.attname = 'lane'
+    UNION ALL
+    SELECT s.segment, p.relation
+    FROM step s CROSS JOIN (VALUES ('outbox._message'::regclass), ('outbox._progress')) p (relation)
+    WHERE s.needs = 'locks'
+  ), said AS MATERIALIZED (
+    -- what only maintenance knows
+    SELECT w.code, w.segment, w.reason FROM outbox._workers() w
+    WHERE w.process = 'outbox maintenance' AND w.pid <> pg_backend_pid() AND EXISTS (SELECT FROM step)
+  ), held AS MATERIALIZED (
+    SELECT greatest(age(a.backend_xid), age(a.backend_xmin)) AS age, 'pid ' || a.pid AS holder
+    FROM pg_stat_activity a, setting s
+    WHERE EXISTS (SELECT FROM step WHERE needs = 'snapshots') AND a.datid = s.database AND a.pid <> pg_backend_pid()
+      AND coalesce(a.backend_xid, a.backend_xmin) IS NOT NULL
+    UNION ALL
+    SELECT age(p.transaction), format('prepared transaction "%s"', p.gid)
+    FROM pg_prepared_xacts p
+    WHERE EXISTS (SELECT FROM step WHERE needs = 'snapshots') AND p.database = current_database()
+    UNION ALL
+    SELECT age(r.xmin), format('replication slot "%s"', r.slot_name)
+    FROM pg_replication_slots r
+    WHERE EXISTS (SELECT FROM step WHERE needs = 'snapshots') AND r.xmin IS NOT NULL
+  ), cursor AS MATERIALIZED (
+    SELECT c.generation, c.layout, c.lane, c.completed FROM outbox._cursors() c WHERE EXISTS (SELECT FROM step WHERE needs = 'lanes')
+  )
+  -- of several things that are in the way the first one is named
+  SELECT s.segment, w.waits_for, w.code
+  FROM step s, LATERAL (
+    SELECT * FROM (
+      SELECT 1, 'writers', 'writers: ' || string_agg(DISTINCT k.holder, ', ') FROM lock k
+      WHERE s.needs = 'writers' AND k.relation = s.messages AND k.mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareLock')
+      UNION ALL
+      SELECT 2, 'not_published', 'not published: lane ' || string_agg(n::text, ', ' ORDER BY n) || ', see outbox.lanes and outbox.workers'
+      FROM outbox._layout y
+      CROSS JOIN unnest(y.lanes) n
+      CROSS JOIN outbox._segment_event q
+      LEFT JOIN cursor c ON c.generation = s.generation AND c.layout = s.layout AND c.lane = n
+      WHERE s.needs = 'lanes' AND y.layout = s.layout AND q.segment = s.segment AND q.event = 'quiet'
+        AND (c.lane IS NULL OR NOT outbox._is_past(c.completed, q.moment))
+      UNION ALL
+      SELECT 3, 'no_archive_function', 'an archive function: SELECT outbox.set_archive_function(...)' FROM setting
+      WHERE s.needs = 'function' AND NOT has_function
+      UNION ALL
+      SELECT 4, 'archive_failed', 'the archive function, which has failed ' || nullif(s.archive_failures, 0)
+                                  || CASE s.archive_failures WHEN 1 THEN ' time: ' ELSE ' times: ' END || s.archive_error
+      WHERE s.needs = 'function'
+      UNION ALL
+      SELECT 5, d.code, regexp_replace(d.reason, '^segment [0-9]+ ', '') FROM said d
+      WHERE s.needs = 'locks' AND d.code = 'cannot_drop' AND d.segment = s.segment
+      UNION ALL
+      SELECT 6, 'snapshots', 'snapshots: ' || string_agg(DISTINCT h.holder, ', ')
+      FROM held h JOIN outbox._segment_event d ON d.segment = s.segment AND d.event = 'drained'
+      WHERE s.needs = 'snapshots' AND h.age > age(d.xmin)
+      UNION ALL
+      SELECT 7, d.code, d.reason FROM said d WHERE s.needs IN ('function', 'snapshots') AND d.code = 'no_process_slot'
+      UNION ALL
+      SELECT 8, 'locks', 'locks: ' || string_agg(DISTINCT k.holder, ', ') FROM lock k JOIN part p ON p.relation = k.relation
+      WHERE s.needs IN ('locks', 'snapshots') AND p.segment = s.segment AND (s.needs = 'locks' OR NOT k.is_archive)
+    ) found (rank, code, waits_for)
+    WHERE found.waits_for IS NOT NULL ORDER BY found.rank LIMIT 1) w
+$$;
+COMMENT ON FUNCTION outbox._segment_waits() IS 'what the next step of each segment waits for just now';
+
+CREATE OR REPLACE FUNCTION outbox.set_lanes(n integer, server name DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '1s'
+AS $$
+DECLARE
+  name_of_server text := CASE WHEN $2 = outbox._default_server() THEN '' ELSE coalesce($2, '') END;
+  most integer := current_setting('outbox.max_lanes', true)::integer;
+  current_layout integer;
+  present integer[];
+  chosen integer[];
+  waits text;
+BEGIN
+  IF n IS NULL OR n < 0 OR n = 0 AND name_of_server = '' OR n > most THEN
+    RAISE EXCEPTION USING
+      ERRCODE = 'invalid_parameter_value',
+      MESSAGE = format('Kafka server "%s" cannot have %s lanes', coalesce($2, outbox._default_server()), coalesce(n::text, 'NULL')),
+      DETAIL = format('The default server has at least 1 lane; the lanes of a database are at most outbox.max_lanes, which is %s.', most),
+      HINT = 'Choose another number, or raise outbox.max_lanes and restart the server.';
+  END IF;
+  IF n > 0 AND name_of_server <> '' THEN
+    PERFORM outbox._check_server($2);
+  END IF;
+  PERFORM outbox._require_read_committed('outbox.set_lanes()', 'not show what the lanes are now');
+  IF n = 0 THEN
+    -- No rule may come to name the server while it loses its lanes.
+    PERFORM outbox._lock('_topic', 'the rules of topics are', 'has called outbox.set_topic() or outbox.reset_topic()');
+  END IF;
+  PERFORM outbox._lock_log();
+  IF n = 0 THEN
+    PERFORM outbox._refuse_used_server(name_of_server);
+  END IF;
+
+  SELECT max(l.layout) INTO current_layout FROM outbox._layout l;
+  SELECT l.lanes INTO present FROM outbox._layout l WHERE l.layout = current_layout AND l.server = name_of_server;
+  IF current_layout IS NULL THEN
+    current_layout := 0;
+    present := CASE WHEN name_of_server = '' THEN '{0}'::integer[] END;
+    INSERT INTO outbox._layout (layout, server, lanes) VALUES (0, '', '{0}');
+  END IF;
+  IF coalesce(cardinality(present), 0) = n THEN
+    RETURN;
+  END IF;
+  -- A lane number that another server uses in a segment that is not drained is not free.
+  chosen := present[:n] || ARRAY(
+    SELECT free.lane FROM generate_series(0, most - 1) AS free (lane)
+    WHERE free.lane <> ALL (coalesce(present, '{}'))
+      AND NOT EXISTS (
+        SELECT FROM outbox._layout l
+        WHERE free.lane = ANY (l.lanes) AND l.server <> name_of_server
+          AND (l.layout = current_layout OR l.layout IN (SELECT g.layout FROM outbox._log g WHERE g.state <> 'drained')))
+    ORDER BY free.lane
+    LIMIT greatest(n - coalesce(cardinality(present), 0), 0));
+  IF coalesce(cardinality(chosen), 0) < n THEN
+    RAISE EXCEPTION USING
+      ERRCODE = 'configuration_limit_exceeded',
+      MESSAGE = format('there are not enough lanes for %s more of Kafka server "%s"', n - coalesce(cardinality(present), 0),
+                       coalesce($2, outbox._default_server())),
+      DETAIL = format('The lanes of all servers are at most outbox.max_lanes, which is %s.', most),
+      HINT = 'Raise outbox.max_lanes and restart the server.';
+  END IF;
+
+  INSERT INTO outbox._layout (layout, server, lanes)
+  SELECT current_layout + 1, name_of_server, chosen WHERE n > 0
+  UNION ALL
+  SELECT current_layout + 1, l.server, l.lanes FROM outbox._layout l WHERE l.layout = current_layout AND l.server <> name_of_server;
+  IF EXISTS (SELECT FROM outbox._segment s) THEN
+    PERFORM outbox._open_segment();
+    SELECT string_agg(DISTINCT w.waits_for, '; ') INTO waits FROM outbox._segment_waits() w WHERE w.code = 'writers';
+    IF waits IS NOT NULL THEN
+      RAISE NOTICE USING
+        MESSAGE = 'messages that are enqueued from now on wait until earlier transactions have ended',
+        DETAIL = format('The segments before wait for %s.', waits),
+        HINT = 'See waits_for in outbox.segments.';
+    END IF;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.set_lanes(integer, name) IS 'spreads new messages of a Kafka server over n lanes; by key, so that order per key is kept. 0: the server, which is not the default one, is not used any more. Rolls; what is enqueued from then on is published when all earlier segments are drained, outbox.segments tells what they wait for';
+
+CREATE OR REPLACE VIEW outbox.workers AS
+SELECT w.process, w.worker, w.pid, w.state, w.reason, w.since, w.lanes, w.code FROM outbox._workers() w;
+COMMENT ON COLUMN outbox.workers.code IS 'reason in a word, for programs';
+
+CREATE OR REPLACE VIEW outbox.lanes AS
+SELECT l.lane, coalesce(nullif(l.server, ''), outbox._default_server()) AS server,
+       c.pending, clock_timestamp() - c.oldest_pending_at AS oldest_pending_age,
+       c.published, c.bytes, c.failures, c.counted_since, c.last_published_at, c.last_error, c.last_error_since, c.worker_pid, c.code
+FROM (SELECT DISTINCT u.server, unnest(u.lanes) AS lane
+      FROM outbox._layout u
+      WHERE u.layout = (SELECT max(newest.layout) FROM outbox._layout newest)
+         OR u.layout IN (SELECT g.layout FROM outbox._log g WHERE g.state <> 'drained')) l
+LEFT JOIN outbox._lane_counters() c ON c.lane = l.lane;
+COMMENT ON COLUMN outbox.lanes.code IS 'last_error in a word, for programs';
+
+CREATE OR REPLACE VIEW outbox.segments AS
+SELECT s.segment,
+       CASE WHEN s.generation < (SELECT max(i.generation) FROM outbox._identity i) THEN 'foreign'
+            WHEN a.archived_at IS NOT NULL THEN 'archived' ELSE s.state END AS state,
+       (SELECT sum(cardinality(l.lanes))::integer FROM outbox._layout l WHERE l.layout = s.layout) AS lanes,
+       s.opened_at, s.rolled_at, s.drained_at, a.archived_at,
+       to_regclass('outbox._message_' || s.segment) AS message_table,
+       to_regclass('outbox._progress_' || s.segment) AS progress_table,
+       outbox._bytes(to_regclass('outbox._message_' || s.segment)) AS message_bytes,
+       outbox._bytes(to_regclass('outbox._progress_' || s.segment)) AS progress_bytes,
+       w.waits_for, w.code
+FROM outbox._log s
+CROSS JOIN LATERAL (
+  SELECT CASE current_setting('outbox.archive_mode', true) WHEN 'function' THEN s.taken_at ELSE s.kept_at END AS archived_at) a
+LEFT JOIN outbox._segment_waits() w ON w.segment = s.segment;
+COMMENT ON COLUMN outbox.segments.code IS 'waits_for in a word, for programs';
+
+DROP FUNCTION outbox._workers_0_1(), outbox._lane_counters_0_1(), outbox._segment_waits_0_1();
+
 -- ---- what producers and operators may do
 
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
@@ -914,7 +1162,9 @@ WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_an
   '_grant_new_rights', '_revoke_function', '_adopt_servers', '_headers_in', '_headers_out', '_headers_recv', 'reset_for_tests',
   '_append', '_check_message', '_require_read_write', '_refuse_corrections', '_check_corrections', '_corrected_bytes', '_corrected',
   '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter', '_send_again', '_lock_free_dead_letters', '_replay_time',
-  '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel', 'reschedule', '_explain_scheduled', '_view_rights'));
+  '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel', 'reschedule', '_explain_scheduled', '_workers',
+  '_lane_counters', '_segment_waits', '_view_rights'));
+GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits() TO pg_monitor;
 
 -- ---- views that cannot be updated need no trigger that says so
 

@@ -19,7 +19,7 @@ bool same(const publish::Settings& a, const publish::Settings& b) {
 }  // namespace
 
 bool Connection::configure(KafkaServer found) {
-  unconfigured_reason = found.reason;
+  without_publisher = {kafka::Health::State::unconfigured, found.code, found.reason};
   if (found.settings && configured && publisher && same(*found.settings, *configured) && found.files == files)
     return false;
   if (!found.settings && !publisher) return false;
@@ -46,8 +46,7 @@ void Connection::close(std::chrono::milliseconds limit) {
 }
 
 kafka::Health Connection::health() const {
-  kafka::Health health =
-      publisher ? publisher->health() : kafka::Health{kafka::Health::State::unconfigured, unconfigured_reason};
+  kafka::Health health = publisher ? publisher->health() : without_publisher;
   health.reason = with_name(health.reason);
   return health;
 }

@@ -21,7 +21,7 @@ struct Connection {
   std::unique_ptr<publish::Publisher> publisher;
   std::optional<publish::Settings> configured;
   std::string files;
-  std::string unconfigured_reason;
+  kafka::Health without_publisher;
   std::deque<claim::Batch*> waiting;  // not wholly handed over, by ticket
   std::vector<publish::Outcome> outcomes;
 

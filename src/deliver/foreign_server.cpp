@@ -45,6 +45,7 @@ bool uses_our_wrapper(Oid wrapper) { return strcmp(GetForeignDataWrapper(wrapper
 // Server code. Everything read_kafka_server() needs from the catalogs.
 struct Found {
   const char* problem = nullptr;
+  Code code = Code::no_server;
   bool names_database = true;
   bool superuser = false;
   List* options = NIL;  // DefElem
@@ -90,6 +91,7 @@ Found find_server(const char* name) {
   const char* database = database_of(server->options);
   found.names_database = database != nullptr;
   if (database && strcmp(database, this_database()) != 0) {
+    found.code = Code::copy;
     found.problem = psprintf(
         "foreign server \"%s\" comes from another database (a restored dump or a template): "
         "to publish from here, SELECT outbox.adopt()",
@@ -147,6 +149,7 @@ KafkaServer read_kafka_server(const char* name) {
   const Found found = pg::call([name] { return find_server(name); });
   result.names_database = found.names_database;
   if (found.problem) {
+    result.code = found.code;
     result.reason = found.problem;
     return result;
   }

@@ -11,6 +11,7 @@ namespace outbox::deliver {
 
 struct KafkaServer {
   std::optional<publish::Settings> settings;  // nullopt: unconfigured, for `reason`
+  Code code = Code::bad_options;
   std::string reason;
   bool names_database = true;  // false: see name_database()
   std::string files;           // changes when a file does that an option names: librdkafka reads them only once

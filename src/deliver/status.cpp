@@ -20,12 +20,13 @@ bool is_bad(std::optional<WorkerState> state) {
 
 }  // namespace
 
-void Status::show_failure(const char* text, const Which& of) const {
+void Status::show_failure(Code code, const char* text, const Which& of) const {
   LWLockAcquire(shared::get()->lock, LW_EXCLUSIVE);
   for (const auto& lane : lanes_) {
     if (!of(*lane)) continue;
     shared::Lane* counters = shared::lane_at(place_.database, lane->number);
     if (strcmp(counters->last_error, text) != 0) counters->last_error_since = GetCurrentTimestamp();
+    counters->last_error_code = code;
     pg::copy_text(counters->last_error, text, sizeof counters->last_error);
   }
   LWLockRelease(shared::get()->lock);
@@ -34,9 +35,10 @@ void Status::show_failure(const char* text, const Which& of) const {
 // Only a dead letter is about one message: a topic that refuses everything does so for thousands.
 void Status::show_failure(const claim::Batch& batch, const publish::Outcome& outcome) const {
   const auto its_lane = [&batch](const Lane& lane) { return lane.number == batch.lane; };
-  if (outcome.kind != publish::Outcome::Kind::refused) return show_failure(outcome.reason.c_str(), its_lane);
+  if (outcome.kind != publish::Outcome::Kind::refused)
+    return show_failure(Code::topic_refusing, outcome.reason.c_str(), its_lane);
   const auto& id = batch.origins[outcome.ticket - batch.first_ticket].message_id;
-  show_failure(("message \"" + retry::id_text(id) + "\": " + outcome.reason).c_str(), its_lane);
+  show_failure(Code::message_refused, ("message \"" + retry::id_text(id) + "\": " + outcome.reason).c_str(), its_lane);
 }
 
 bool Status::backs_off_since(const char* why) const { return state_ == WorkerState::backing_off && reason_ == why; }
@@ -45,8 +47,8 @@ void Status::back_off(const char* why) {
   state_ = WorkerState::backing_off;
   reason_ = why;
   trouble_told_ = true;
-  shared::set_worker_state(place_.slot, WorkerState::backing_off, why);
-  show_failure(why, [](const Lane&) { return true; });
+  shared::set_worker_state(place_.slot, WorkerState::backing_off, Code::error, why);
+  show_failure(Code::error, why, [](const Lane&) { return true; });
 }
 
 std::optional<Status::Clock::time_point> Status::next() const {
@@ -84,12 +86,13 @@ void Status::show(const Now& now) {
   if (state_ == now.state && reason_ == now.reason) return;
   if (is_bad(now.state)) {
     if (now.of_lanes)
-      show_failure(now.reason.c_str(), [&now](const Lane& lane) { return !now.server || lane.server == *now.server; });
+      show_failure(now.code, now.reason.c_str(),
+                   [&now](const Lane& lane) { return !now.server || lane.server == *now.server; });
     log(now);
   }
   state_ = now.state;
   reason_ = now.reason;
-  shared::set_worker_state(place_.slot, now.state, now.reason.c_str());
+  shared::set_worker_state(place_.slot, now.state, now.code, now.reason.c_str());
 }
 
 }  // namespace outbox::deliver

@@ -21,6 +21,7 @@ class Status {
 
   struct Now {
     shared::WorkerState state;
+    Code code;
     std::string reason;
     // The lanes that the reason is about: those of a Kafka server in trouble, all of them without one, or none.
     std::optional<std::string> server{};
@@ -36,7 +37,7 @@ class Status {
 
  private:
   using Which = std::function<bool(const Lane&)>;
-  void show_failure(const char* text, const Which& of) const;
+  void show_failure(Code code, const char* text, const Which& of) const;
   void say_that_trouble_is_over(bool good);
   void log(const Now& now);
 

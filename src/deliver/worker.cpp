@@ -125,12 +125,17 @@ void Worker::give_back_memory() {
 }
 
 Status::Now Worker::state_now() const {
-  if (!situation_.may_publish()) return {situation_.state, situation_.reason};
+  if (!situation_.may_publish()) return {situation_.state, situation_.code, situation_.reason};
   const auto [health, server] = servers_.show_health(lanes_);
-  if (health.state == kafka::Health::State::unconfigured) return {WorkerState::unconfigured, health.reason, server};
-  if (health.state == kafka::Health::State::backing_off) return {WorkerState::backing_off, health.reason, server};
-  if (!lanes_.out_of_reach().empty()) return {WorkerState::backing_off, lanes_.out_of_reach(), std::nullopt, false};
-  return {idle() ? WorkerState::idle : WorkerState::running, health.reason.empty() ? situation_.reason : health.reason};
+  if (health.state == kafka::Health::State::unconfigured)
+    return {WorkerState::unconfigured, health.code, health.reason, server};
+  if (health.state == kafka::Health::State::backing_off)
+    return {WorkerState::backing_off, health.code, health.reason, server};
+  if (!lanes_.out_of_reach().empty())
+    return {WorkerState::backing_off, Code::max_lanes, lanes_.out_of_reach(), std::nullopt, false};
+  const WorkerState state = idle() ? WorkerState::idle : WorkerState::running;
+  if (health.reason.empty()) return {state, situation_.code, situation_.reason};
+  return {state, health.code, health.reason};
 }
 
 }  // namespace outbox::deliver

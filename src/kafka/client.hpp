@@ -6,6 +6,8 @@
 #include <string>
 #include <utility>
 
+#include "code.hpp"
+
 namespace outbox::kafka {
 
 using Clock = std::chrono::steady_clock;
@@ -17,6 +19,7 @@ using Property = std::pair<std::string, std::string>;
 struct Health {
   enum class State : std::uint8_t { ok, backing_off, unconfigured };
   State state = State::ok;
+  Code code = Code::none;
   std::string reason;  // never contains a secret
 };
 

@@ -8,6 +8,7 @@ namespace outbox::kafka {
 
 void HealthWatch::unconfigured(std::string reason) {
   state_ = Health::State::unconfigured;
+  code_ = Code::bad_options;
   trouble_ = std::move(reason);
 }
 
@@ -19,7 +20,7 @@ void HealthWatch::error(rd_kafka_resp_err_t code, const std::string& text, Clock
         text;
     if (code == RD_KAFKA_RESP_ERR__AUTHENTICATION || code == RD_KAFKA_RESP_ERR_SASL_AUTHENTICATION_FAILED)
       trouble_ += "; see sasl.username and sasl.password of the user mapping, and sasl.mechanism of the foreign server";
-    all_down_ = false;
+    code_ = code == RD_KAFKA_RESP_ERR__SSL ? Code::tls_failed : Code::login_refused;
     refused_entry_ = true;
     refused_at_ = now;
     no_write_since_.reset();
@@ -34,17 +35,17 @@ void HealthWatch::error(rd_kafka_resp_err_t code, const std::string& text, Clock
   if (is_throttled(now)) return;
   refused_entry_ = false;
   no_write_since_.reset();
-  all_down_ = true;
+  code_ = Code::brokers_down;
   trouble_ = "all brokers are down";
 }
 
 void HealthWatch::producer_failed(std::string text) {
-  all_down_ = false;
+  code_ = Code::producer_failed;
   trouble_ = "the producer failed and is replaced: " + std::move(text);
 }
 
 void HealthWatch::may_not_write(std::string text, Clock::time_point now) {
-  all_down_ = false;
+  code_ = Code::may_not_write;
   trouble_ = std::move(text);
   no_write_since_ = now;
 }
@@ -62,7 +63,7 @@ void HealthWatch::forget_trouble() {
   if (!configured()) return;
   trouble_.clear();
   hint_.clear();
-  all_down_ = false;
+  code_ = Code::none;
   refused_entry_ = false;
   no_write_since_.reset();
 }
@@ -81,17 +82,17 @@ void HealthWatch::waiting(bool any, Clock::time_point now) {
 }
 
 Health HealthWatch::get(Clock::time_point now) const {
-  if (!configured()) return {state_, trouble_};
-  if (all_down_) return {Health::State::backing_off, all_down_reason()};
-  if (in_trouble()) return {Health::State::backing_off, trouble_};
+  if (!configured()) return {state_, code_, trouble_};
+  if (code_ == Code::brokers_down) return {Health::State::backing_off, code_, all_down_reason()};
+  if (in_trouble()) return {Health::State::backing_off, code_, trouble_};
   if (waiting_since_ && is_throttled(now))
-    return {Health::State::ok,
+    return {Health::State::ok, Code::throttled,
             "Kafka throttles this client, so messages wait: it is above the quota producer_byte_rate (or "
             "request_percentage) that the brokers have for its user or client.id; see kafka-configs.sh"};
   if (!waiting_since_ || now - *waiting_since_ < silence_limit) return {};
   std::string reason = "Kafka has acknowledged nothing for more than " + std::to_string(silence_limit.count()) + " s";
   if (!hint_.empty()) reason += ": " + hint_;
-  return {Health::State::backing_off, std::move(reason)};
+  return {Health::State::backing_off, Code::no_acknowledgement, std::move(reason)};
 }
 
 std::string HealthWatch::all_down_reason() const {

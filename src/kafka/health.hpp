@@ -46,8 +46,8 @@ class HealthWatch {
 
   Health::State state_ = Health::State::ok;
   std::string trouble_;
-  std::string hint_;  // last error of a single broker
-  bool all_down_ = false;
+  std::string hint_;        // last error of a single broker
+  Code code_ = Code::none;  // of trouble_
   bool refused_entry_ =
       false;  // trouble_ is about authentication or certificates: more telling than "all brokers are down"
   Clock::time_point refused_at_{};

@@ -32,10 +32,10 @@ LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_bytes';
 COMMENT ON FUNCTION outbox._bytes(regclass) IS 'size of a table with indexes and TOAST; NULL, instead of waiting, while somebody has locked it';
 
 -- Of pg_locks, pg_stat_activity and the like only what some segment waits for is read.
-CREATE FUNCTION outbox._segment_waits(OUT segment integer, OUT waits_for text) RETURNS SETOF record
+CREATE FUNCTION outbox._segment_waits(OUT segment integer, OUT waits_for text, OUT code text) RETURNS SETOF record
 LANGUAGE sql VOLATILE SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp
-SET row_security = off
+SET row_security = off SET jit = off
 AS $$
   WITH setting AS MATERIALIZED (
     SELECT current_setting('outbox.archive_mode', true) AS mode,
@@ -89,10 +89,8 @@ AS $$
     WHERE s.needs = 'locks'
   ), said AS MATERIALIZED (
     -- what only maintenance knows
-    SELECT w.reason FROM outbox._workers() w
+    SELECT w.code, w.segment, w.reason FROM outbox._workers() w
     WHERE w.process = 'outbox maintenance' AND w.pid <> pg_backend_pid() AND EXISTS (SELECT FROM step)
-  ), no_process AS MATERIALIZED (
-    SELECT d.reason FROM said d WHERE starts_with(d.reason, 'the archive process cannot start')
   ), held AS MATERIALIZED (
     SELECT greatest(age(a.backend_xid), age(a.backend_xmin)) AS age, 'pid ' || a.pid AS holder
     FROM pg_stat_activity a, setting s
@@ -109,40 +107,41 @@ AS $$
   ), cursor AS MATERIALIZED (
     SELECT c.generation, c.layout, c.lane, c.completed FROM outbox._cursors() c WHERE EXISTS (SELECT FROM step WHERE needs = 'lanes')
   )
-  SELECT s.segment,
-         CASE s.needs
-         WHEN 'writers' THEN
-           (SELECT 'writers: ' || string_agg(DISTINCT k.holder, ', ') FROM lock k
-            WHERE k.relation = s.messages AND k.mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareLock'))
-         WHEN 'lanes' THEN
-           (SELECT 'not published: lane ' || string_agg(n::text, ', ' ORDER BY n) || ', see outbox.lanes and outbox.workers'
-            FROM outbox._layout y
-            CROSS JOIN unnest(y.lanes) n
-            CROSS JOIN outbox._segment_event q
-            LEFT JOIN cursor c ON c.generation = s.generation AND c.layout = s.layout AND c.lane = n
-            WHERE y.layout = s.layout AND q.segment = s.segment AND q.event = 'quiet'
-              AND (c.lane IS NULL OR NOT outbox._is_past(c.completed, q.moment)))
-         WHEN 'function' THEN
-           CASE WHEN NOT (SELECT has_function FROM setting) THEN 'an archive function: SELECT outbox.set_archive_function(...)'
-                ELSE coalesce('the archive function, which has failed ' || nullif(s.archive_failures, 0)
-                                || CASE s.archive_failures WHEN 1 THEN ' time: ' ELSE ' times: ' END || s.archive_error,
-                              (SELECT reason FROM no_process)) END
-         WHEN 'locks' THEN
-           coalesce(
-             (SELECT substr(d.reason, strpos(d.reason, 'cannot be dropped'))
-              FROM said d WHERE starts_with(d.reason, format('segment %s cannot be dropped: ', s.segment))),
-             (SELECT 'locks: ' || string_agg(DISTINCT k.holder, ', ')
-              FROM lock k JOIN part p ON p.relation = k.relation WHERE p.segment = s.segment))
-         WHEN 'snapshots' THEN
-           coalesce(
-             (SELECT 'snapshots: ' || string_agg(DISTINCT h.holder, ', ')
-              FROM held h JOIN outbox._segment_event d ON d.segment = s.segment AND d.event = 'drained'
-              WHERE h.age > age(d.xmin)),
-             (SELECT reason FROM no_process),
-             (SELECT 'locks: ' || string_agg(DISTINCT k.holder, ', ')
-              FROM lock k JOIN part p ON p.relation = k.relation WHERE p.segment = s.segment AND NOT k.is_archive))
-         END
-  FROM step s
+  -- of several things that are in the way the first one is named
+  SELECT s.segment, w.waits_for, w.code
+  FROM step s, LATERAL (
+    SELECT * FROM (
+      SELECT 1, 'writers', 'writers: ' || string_agg(DISTINCT k.holder, ', ') FROM lock k
+      WHERE s.needs = 'writers' AND k.relation = s.messages AND k.mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareLock')
+      UNION ALL
+      SELECT 2, 'not_published', 'not published: lane ' || string_agg(n::text, ', ' ORDER BY n) || ', see outbox.lanes and outbox.workers'
+      FROM outbox._layout y
+      CROSS JOIN unnest(y.lanes) n
+      CROSS JOIN outbox._segment_event q
+      LEFT JOIN cursor c ON c.generation = s.generation AND c.layout = s.layout AND c.lane = n
+      WHERE s.needs = 'lanes' AND y.layout = s.layout AND q.segment = s.segment AND q.event = 'quiet'
+        AND (c.lane IS NULL OR NOT outbox._is_past(c.completed, q.moment))
+      UNION ALL
+      SELECT 3, 'no_archive_function', 'an archive function: SELECT outbox.set_archive_function(...)' FROM setting
+      WHERE s.needs = 'function' AND NOT has_function
+      UNION ALL
+      SELECT 4, 'archive_failed', 'the archive function, which has failed ' || nullif(s.archive_failures, 0)
+                                  || CASE s.archive_failures WHEN 1 THEN ' time: ' ELSE ' times: ' END || s.archive_error
+      WHERE s.needs = 'function'
+      UNION ALL
+      SELECT 5, d.code, regexp_replace(d.reason, '^segment [0-9]+ ', '') FROM said d
+      WHERE s.needs = 'locks' AND d.code = 'cannot_drop' AND d.segment = s.segment
+      UNION ALL
+      SELECT 6, 'snapshots', 'snapshots: ' || string_agg(DISTINCT h.holder, ', ')
+      FROM held h JOIN outbox._segment_event d ON d.segment = s.segment AND d.event = 'drained'
+      WHERE s.needs = 'snapshots' AND h.age > age(d.xmin)
+      UNION ALL
+      SELECT 7, d.code, d.reason FROM said d WHERE s.needs IN ('function', 'snapshots') AND d.code = 'no_process_slot'
+      UNION ALL
+      SELECT 8, 'locks', 'locks: ' || string_agg(DISTINCT k.holder, ', ') FROM lock k JOIN part p ON p.relation = k.relation
+      WHERE s.needs IN ('locks', 'snapshots') AND p.segment = s.segment AND (s.needs = 'locks' OR NOT k.is_archive)
+    ) found (rank, code, waits_for)
+    WHERE found.waits_for IS NOT NULL ORDER BY found.rank LIMIT 1) w
 $$;
 COMMENT ON FUNCTION outbox._segment_waits() IS 'what the next step of each segment waits for just now';
 
@@ -156,7 +155,7 @@ SELECT s.segment,
        to_regclass('outbox._progress_' || s.segment) AS progress_table,
        outbox._bytes(to_regclass('outbox._message_' || s.segment)) AS message_bytes,
        outbox._bytes(to_regclass('outbox._progress_' || s.segment)) AS progress_bytes,
-       w.waits_for
+       w.waits_for, w.code
 FROM outbox._log s
 CROSS JOIN LATERAL (
   SELECT CASE current_setting('outbox.archive_mode', true) WHEN 'function' THEN s.taken_at ELSE s.kept_at END AS archived_at) a
@@ -174,3 +173,4 @@ COMMENT ON COLUMN outbox.segments.lanes IS 'how many lanes the messages of this 
 COMMENT ON COLUMN outbox.segments.message_bytes IS 'size of the segment''s messages with indexes and TOAST, in bytes; NULL while the table is locked';
 COMMENT ON COLUMN outbox.segments.progress_bytes IS 'size of the segment''s progress log with indexes, in bytes; NULL while the table is locked';
 COMMENT ON COLUMN outbox.segments.waits_for IS 'who or what holds up its next step just now: writers, lanes that have not published it, the archive function, snapshots (before it is frozen), locks (before it is archived or dropped), a process that cannot start, an error; with pid, or name of the prepared transaction';
+COMMENT ON COLUMN outbox.segments.code IS 'waits_for in a word, for programs';

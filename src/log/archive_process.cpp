@@ -110,7 +110,7 @@ void Archive::call_function(std::int32_t segment) {
 }
 
 void Archive::show(const char* what) const {
-  shared::set_worker_state(self_, WorkerState::running, what);
+  shared::set_worker_state(self_, WorkerState::running, Code::none, what);
   pg::call([what] { pgstat_report_activity(STATE_RUNNING, what); });
 }
 

@@ -59,16 +59,13 @@ void ArchiveStart::note_changes(const Overview& log) {
 }
 
 void ArchiveStart::start() {
-  process_ = process::start_process({.function = "outbox_archive_main",
-                                     .type = process::archive_type,
-                                     .database = MyDatabaseId,
-                                     .slot = process::given().slot,
-                                     .process = shared::archive_index()});
+  process_ = process::start_process(MyDatabaseId, process::given().slot, shared::place_of(shared::Role::archive));
   blocked_ = !process_;
 }
 
 bool ArchiveStart::is_running() const {
-  return process_ || pg_atomic_read_u32(&shared::worker_at(database_, shared::archive_index())->pid) != 0;
+  return process_ ||
+         pg_atomic_read_u32(&shared::worker_at(database_, shared::place_of(shared::Role::archive))->pid) != 0;
 }
 
 }  // namespace outbox::log

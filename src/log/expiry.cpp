@@ -74,12 +74,15 @@ bool Expiry::drop(std::int32_t segment, const std::string& known_error) {
     }
     process::Transaction::abort();
     if (blocked_ == 0) blocked_ = segment;
-    if (result == Dropped::behind)
+    if (result == Dropped::behind) {
+      error_segment_ = segment;
       error_ = "the progress log does not say that segment " + std::to_string(segment) + " is published";
+    }
     return result != Dropped::parents_locked;
   } catch (const pg::ErrorInFlight&) {
     char why[512];
     pg::error_message(why, sizeof why, nullptr);
+    error_segment_ = segment;
     error_ = "segment " + std::to_string(segment) + " cannot be dropped: " + why;
     pg::recover(error_ != known_error);
     return true;

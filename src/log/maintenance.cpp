@@ -122,7 +122,7 @@ void Maintenance::back_off(const char* why) {
   process::control_changed = true;
   shown_state_ = WorkerState::backing_off;
   shown_reason_ = why;
-  shared::set_worker_state(self_, WorkerState::backing_off, why);
+  shared::set_worker_state(self_, WorkerState::backing_off, Code::error, why);
 }
 
 bool Maintenance::says(const char* why) const {
@@ -131,9 +131,11 @@ bool Maintenance::says(const char* why) const {
 
 void Maintenance::show_state() {
   WorkerState state = situation_.state;
+  Code code = situation_.code;
   std::string reason = situation_.reason;
   if (may_work()) {
     reason = waits_for_.reason();
+    code = reason.empty() ? Code::none : waits_for_.code();
     const bool at_rest =
         !log_.any(&Overview::is_rolled) && !log_.any(&Overview::is_quiet) && !log_.first_to_freeze() && reason.empty();
     state = waits_for_.is_trouble() ? WorkerState::backing_off : at_rest ? WorkerState::idle : WorkerState::running;
@@ -143,7 +145,7 @@ void Maintenance::show_state() {
     pg::call([] { ereport(LOG, (errmsg("outbox maintenance goes on"))); });
   shown_state_ = state;
   shown_reason_ = reason;
-  shared::set_worker_state(self_, state, reason.c_str());
+  shared::set_worker_state(self_, state, code, reason.c_str(), code == Code::cannot_drop ? expiry_.error_segment() : 0);
 }
 
 }  // namespace

@@ -96,6 +96,7 @@ class Expiry {
   Clock::time_point turn(const Overview& log);
   // Why a segment could not be dropped; empty: nothing is wrong.
   [[nodiscard]] const std::string& error() const { return error_; }
+  [[nodiscard]] std::int32_t error_segment() const { return error_segment_; }
   // The first expired segment that somebody uses; 0: none.
   [[nodiscard]] std::int32_t blocked() const { return blocked_; }
 
@@ -108,6 +109,7 @@ class Expiry {
 
   std::int32_t blocked_ = 0;
   std::string error_;
+  std::int32_t error_segment_ = 0;
   struct {
     std::int32_t segment = 0;
     std::int64_t upto = 0;  // the last parked message that was looked at
@@ -167,15 +169,18 @@ class WaitsFor {
   Clock::time_point turn(const Overview& log, const Closing& closing, const Expiry& expiry, ArchiveStart& archive);
   // Empty: nothing is in the way.
   [[nodiscard]] const std::string& reason() const { return reason_; }
+  [[nodiscard]] Code code() const { return code_; }
   // Something is wrong that does not pass by itself.
-  [[nodiscard]] bool is_trouble() const { return trouble_; }
+  [[nodiscard]] bool is_trouble() const {
+    return code_ != Code::none && code_ != Code::segment_waits && code_ != Code::log_locked;
+  }
 
  private:
-  Clock::time_point say(std::string reason, bool trouble);
-  Clock::time_point look_up(std::int32_t segment, bool trouble);
+  Clock::time_point say(std::string reason, Code code);
+  Clock::time_point look_up(std::int32_t segment, Code code);
 
   std::string reason_;
-  bool trouble_ = false;
+  Code code_ = Code::none;
   Clock::time_point next_{};  // not each time: it takes a query
 };
 

@@ -100,7 +100,7 @@ BEGIN
   SELECT current_layout + 1, l.server, l.lanes FROM outbox._layout l WHERE l.layout = current_layout AND l.server <> name_of_server;
   IF EXISTS (SELECT FROM outbox._segment s) THEN
     PERFORM outbox._open_segment();
-    SELECT string_agg(DISTINCT w.waits_for, '; ') INTO waits FROM outbox._segment_waits() w WHERE w.waits_for LIKE 'writers: %';
+    SELECT string_agg(DISTINCT w.waits_for, '; ') INTO waits FROM outbox._segment_waits() w WHERE w.code = 'writers';
     IF waits IS NOT NULL THEN
       RAISE NOTICE USING
         MESSAGE = 'messages that are enqueued from now on wait until earlier transactions have ended',

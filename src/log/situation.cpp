@@ -57,23 +57,25 @@ bool is_earlier(const char* version) {
 }
 
 Situation judge(const Look& found) {
-  if (!found.extension) return {WorkerState::running, "", true};
+  if (!found.extension) return {WorkerState::running, Code::none, "", true};
   if (found.missing)
-    return {WorkerState::incompatible,
+    return {WorkerState::incompatible, Code::part_missing,
             std::string("outbox.") + found.missing +
                 " is missing: restore it, or give up what is in the outbox with SET outbox.allow_data_loss = on; "
                 "DROP EXTENSION outbox CASCADE; and create it again"};
   if (strcmp(found.version, sql_version) != 0 && !is_earlier(found.version))
-    return {WorkerState::incompatible, std::string("the library is version ") + library_version +
-                                           " and does not know version " + found.version +
-                                           " of the extension, which this database has: install the matching library "
-                                           "and restart the server"};
+    return {WorkerState::incompatible, Code::unknown_version,
+            std::string("the library is version ") + library_version + " and does not know version " + found.version +
+                " of the extension, which this database has: install the matching library "
+                "and restart the server"};
   if (found.verdict == identity::Verdict::foreign)
-    return {WorkerState::awaiting_adoption, std::string(found.why) + ": to publish from here, SELECT outbox.adopt()"};
-  if (found.paused) return {WorkerState::paused, "outbox.pause() was called: SELECT outbox.resume()"};
+    return {WorkerState::awaiting_adoption, Code::copy,
+            std::string(found.why) + ": to publish from here, SELECT outbox.adopt()"};
+  if (found.paused) return {WorkerState::paused, Code::paused, "outbox.pause() was called: SELECT outbox.resume()"};
   if (!settings::enabled)
-    return {WorkerState::paused, "outbox.enabled is off: set it on and reload the configuration to publish"};
-  return {WorkerState::running, ""};
+    return {WorkerState::paused, Code::disabled,
+            "outbox.enabled is off: set it on and reload the configuration to publish"};
+  return {WorkerState::running, Code::none, ""};
 }
 
 }  // namespace
@@ -82,9 +84,10 @@ Situation situation_of(const Look& found) {
   Situation its = judge(found);
   if (!found.extension || its.state == WorkerState::incompatible || !is_earlier(found.version)) return its;
   its.earlier_version = found.version;
-  if (its.state == WorkerState::running)
-    its.reason = std::string("version ") + found.version + " of the extension is installed, the library is version " +
-                 library_version + ": ALTER EXTENSION outbox UPDATE";
+  if (its.state != WorkerState::running) return its;
+  its.code = Code::update_needed;
+  its.reason = std::string("version ") + found.version + " of the extension is installed, the library is version " +
+               library_version + ": ALTER EXTENSION outbox UPDATE";
   return its;
 }
 

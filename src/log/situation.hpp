@@ -25,6 +25,7 @@ Look look_at_catalogs();
 // What a look at the catalogs found.
 struct Situation {
   shared::WorkerState state = shared::WorkerState::not_running;
+  Code code = Code::none;
   std::string reason;
   bool extension_gone = false;
   std::string earlier_version{};  // of the SQL, which the library works with until the extension is updated; else empty

@@ -146,17 +146,18 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._r
 COMMENT ON FUNCTION outbox.revoke_operator(regrole) IS 'takes back what outbox.grant_operator() granted';
 
 -- What ALTER EXTENSION outbox UPDATE ends with. Producers and operators are those to whom outbox.grant_producer() and
--- outbox.grant_operator() gave a private function, which nobody grants by hand.
+-- outbox.grant_operator() gave a private function, which nobody grants by hand. Nobody revokes one either, so all private
+-- functions are granted again: an update may have made one anew.
 CREATE FUNCTION outbox._grant_new_rights(producers_had text[], operators_had text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   granted record;
 BEGIN
   FOR granted IN
-    SELECT a.grantee::regrole AS role, n.rights
-    FROM (VALUES
-      ('outbox._refuse_as_replica()'::regprocedure, ARRAY(SELECT unnest(outbox._producer_rights()) EXCEPT SELECT unnest($1))),
-      ('outbox._rule(text)', ARRAY(SELECT unnest(outbox._operator_rights()) EXCEPT SELECT unnest($2)))) n (given, rights)
+    SELECT a.grantee::regrole AS role,
+           ARRAY(SELECT r FROM unnest(n.has) r WHERE r <> ALL (n.had) OR starts_with(r, 'EXECUTE ON FUNCTION outbox._')) AS rights
+    FROM (VALUES ('outbox._refuse_as_replica()'::regprocedure, outbox._producer_rights(), $1),
+                 ('outbox._rule(text)', outbox._operator_rights(), $2)) n (given, has, had)
     JOIN pg_proc p ON p.oid = n.given, aclexplode(p.proacl) a
     WHERE a.grantee NOT IN (0, p.proowner)
   LOOP

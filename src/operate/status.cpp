@@ -3,7 +3,6 @@
 #include "kafka/library.hpp"
 #include "pg/error.hpp"
 #include "pg/lookup.hpp"
-#include "process/process.hpp"
 #include "settings.hpp"
 #include "shared/shared.hpp"
 #include "version.hpp"
@@ -17,17 +16,27 @@ ReturnSetInfo* begin_set(FunctionCallInfo fcinfo) {
   return reinterpret_cast<ReturnSetInfo*>(fcinfo->resultinfo);
 }
 
-// `number` 0: a process of which there is one.
-void add_process(ReturnSetInfo* result, const char* process, int number, int pid, const char* state, const char* reason,
+struct Reason {
+  Code code;
+  const char* text;
+  int32 segment = 0;
+};
+
+// The SQL of 0.1 takes the columns up to `lanes`.
+void add_process(ReturnSetInfo* result, int process, int pid, shared::WorkerState state, const Reason& reason,
                  TimestampTz since, Datum lanes) {
-  Datum values[] = {CStringGetTextDatum(process),
-                    Int32GetDatum(number),
+  Datum values[] = {CStringGetTextDatum(shared::role_at(process).type),
+                    Int32GetDatum(process + 1),
                     Int32GetDatum(pid),
-                    CStringGetTextDatum(state),
-                    CStringGetTextDatum(reason),
+                    CStringGetTextDatum(shared::state_name(state)),
+                    CStringGetTextDatum(reason.text),
                     TimestampTzGetDatum(since),
-                    lanes};
-  bool nulls[] = {false, number == 0, pid == 0, false, reason[0] == '\0', since == 0, lanes == 0};
+                    lanes,
+                    CStringGetTextDatum(name_of(reason.code)),
+                    Int32GetDatum(reason.segment)};
+  bool nulls[] = {
+      false,      process >= shared::workers_each(), pid == 0,           false, reason.text[0] == '\0', since == 0,
+      lanes == 0, reason.code == Code::none,         reason.segment == 0};
   tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
 }
 
@@ -40,46 +49,38 @@ Datum lanes_of(shared::Database* database, int pid) {
   return PointerGetDatum(construct_array(lanes, count, INT4OID, sizeof(int32), true, TYPALIGN_INT));
 }
 
-const char* const no_launcher =
-    "the outbox launcher is not running: raise max_worker_processes and restart the server, or see the server log";
+constexpr Reason no_launcher{
+    Code::no_launcher,
+    "the outbox launcher is not running: raise max_worker_processes and restart the server, or see the server log"};
 
-const char* why_no_worker() {
+Reason why_no_worker() {
   if (!shared::get())
-    return "the library is not loaded at server start: add outbox to shared_preload_libraries and restart the server";
-  if (RecoveryInProgress()) return "the server is a standby: the worker starts after promotion";
+    return {Code::not_preloaded,
+            "the library is not loaded at server start: add outbox to shared_preload_libraries and restart the server"};
+  if (RecoveryInProgress()) return {Code::standby, "the server is a standby: the worker starts after promotion"};
   if (pg_atomic_read_u32(&shared::get()->launcher_pid) == 0) return no_launcher;
-  if (pg::is_template_database(MyDatabaseId)) return "this is a template database: templates publish nothing";
+  if (pg::is_template_database(MyDatabaseId))
+    return {Code::template_database, "this is a template database: templates publish nothing"};
   for (int i = 0; i < shared::get()->databases; i++)
     if (pg_atomic_read_u32(&shared::database_at(i)->oid) == InvalidOid)
-      return "the launcher has not found this database yet";
-  return "all slots are in use: raise outbox.max_databases and restart the server";
-}
-
-const char* type_of(int process) {
-  if (process < shared::workers_each()) return process::worker_type;
-  return process == shared::maintenance_index() ? process::maintenance_type : process::archive_type;
-}
-
-// Whether there should be one all the time.
-bool is_expected(int process) {
-  return process < settings::workers_per_database ? process < shared::workers_each()
-                                                  : process == shared::maintenance_index();
+      return {Code::starting, "the launcher has not found this database yet"};
+  return {Code::max_databases, "all slots are in use: raise outbox.max_databases and restart the server"};
 }
 
 void show_process(ReturnSetInfo* result, shared::Database* database, int process) {
   shared::Worker* worker = shared::worker_at(database, process);
-  char reason[sizeof worker->reason];
+  char text[sizeof worker->reason];
   LWLockAcquire(shared::get()->lock, LW_SHARED);
   const auto pid = static_cast<int>(pg_atomic_read_u32(&worker->pid));
   const shared::WorkerState state = worker->state;
   const TimestampTz since = worker->since;
-  strlcpy(reason, worker->reason, sizeof reason);
+  strlcpy(text, worker->reason, sizeof text);
+  Reason reason{worker->code, text, worker->segment};
   LWLockRelease(shared::get()->lock);
-  if (pid == 0 && !is_expected(process)) return;
-  if (pid == 0 && pg_atomic_read_u32(&shared::get()->launcher_pid) == 0) strlcpy(reason, no_launcher, sizeof reason);
-  const bool publishes = process < shared::workers_each();
-  add_process(result, type_of(process), publishes ? process + 1 : 0, pid, shared::state_name(state), reason, since,
-              publishes ? lanes_of(database, pid) : 0);
+  if (pid == 0 && !shared::is_expected(process)) return;
+  if (pid == 0 && pg_atomic_read_u32(&shared::get()->launcher_pid) == 0) reason = no_launcher;
+  add_process(result, process, pid, state, reason, since,
+              process < shared::workers_each() ? lanes_of(database, pid) : 0);
 }
 
 Datum workers(PG_FUNCTION_ARGS) {
@@ -88,9 +89,8 @@ Datum workers(PG_FUNCTION_ARGS) {
     for (int process = 0; process < shared::processes_each(); process++) show_process(result, database, process);
     PG_RETURN_NULL();
   }
-  const char* state = shared::state_name(shared::WorkerState::not_running);
-  add_process(result, process::worker_type, 1, 0, state, why_no_worker(), 0, 0);
-  add_process(result, process::maintenance_type, 0, 0, state, why_no_worker(), 0, 0);
+  for (const shared::Role role : {shared::Role::worker, shared::Role::maintenance})
+    add_process(result, shared::place_of(role), 0, shared::WorkerState::not_running, why_no_worker(), 0, 0);
   PG_RETURN_NULL();
 }
 
@@ -105,6 +105,7 @@ void add_lane(ReturnSetInfo* result, shared::Database* database, int number) {
   char trouble[sizeof lane->trouble];
   LWLockAcquire(shared::get()->lock, LW_SHARED);
   const TimestampTz error_since = lane->last_error_since;
+  const Code code = lane->last_error_code;
   strlcpy(error, lane->last_error, sizeof error);
   strlcpy(trouble, lane->trouble, sizeof trouble);
   LWLockRelease(shared::get()->lock);
@@ -120,8 +121,8 @@ void add_lane(ReturnSetInfo* result, shared::Database* database, int number) {
   pg_read_barrier();
   const uint64 oldest = pg_atomic_read_u64(&lane->oldest);
 
-  Datum values[12];
-  bool nulls[12] = {};
+  Datum values[13];
+  bool nulls[lengthof(values)] = {};
   values[0] = Int32GetDatum(number);
   values[1] = Int64GetDatum(pending);
   nulls[1] = !counted;
@@ -139,6 +140,8 @@ void add_lane(ReturnSetInfo* result, shared::Database* database, int number) {
   nulls[10] = pid == 0;
   values[11] = CStringGetTextDatum(trouble);
   nulls[11] = pid == 0 || trouble[0] == '\0';
+  values[12] = CStringGetTextDatum(name_of(code));
+  nulls[12] = error[0] == '\0';
   tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
 }
 

@@ -16,7 +16,7 @@ COMMENT ON FUNCTION outbox._default_server() IS 'the setting outbox.server';
 CREATE FUNCTION outbox._lane_counters(
   OUT lane integer, OUT pending bigint, OUT oldest_pending_at timestamptz, OUT published bigint, OUT bytes bigint,
   OUT failures bigint, OUT counted_since timestamptz, OUT last_published_at timestamptz, OUT last_error text,
-  OUT last_error_since timestamptz, OUT worker_pid integer, OUT trouble text)
+  OUT last_error_since timestamptz, OUT worker_pid integer, OUT trouble text, OUT code text)
 RETURNS SETOF record
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_lane_counters';
 COMMENT ON FUNCTION outbox._lane_counters() IS 'shared counters of this database''s lanes';
@@ -24,7 +24,7 @@ COMMENT ON FUNCTION outbox._lane_counters() IS 'shared counters of this database
 CREATE VIEW outbox.lanes AS
 SELECT l.lane, coalesce(nullif(l.server, ''), outbox._default_server()) AS server,
        c.pending, clock_timestamp() - c.oldest_pending_at AS oldest_pending_age,
-       c.published, c.bytes, c.failures, c.counted_since, c.last_published_at, c.last_error, c.last_error_since, c.worker_pid
+       c.published, c.bytes, c.failures, c.counted_since, c.last_published_at, c.last_error, c.last_error_since, c.worker_pid, c.code
 FROM (SELECT DISTINCT u.server, unnest(u.lanes) AS lane
       FROM outbox._layout u
       WHERE u.layout = (SELECT max(newest.layout) FROM outbox._layout newest)
@@ -35,6 +35,7 @@ COMMENT ON COLUMN outbox.lanes.lane IS 'number of the lane';
 COMMENT ON COLUMN outbox.lanes.server IS 'foreign server the lane publishes to';
 COMMENT ON COLUMN outbox.lanes.last_published_at IS 'when progress with acknowledged messages was last written';
 COMMENT ON COLUMN outbox.lanes.last_error_since IS 'since when last_error is the newest failure';
+COMMENT ON COLUMN outbox.lanes.code IS 'last_error in a word, for programs';
 COMMENT ON COLUMN outbox.lanes.worker_pid IS 'process that has claimed the lane';
 COMMENT ON COLUMN outbox.lanes.pending IS 'committed messages that Kafka has not acknowledged; NULL until counted after a start, or without a worker';
 COMMENT ON COLUMN outbox.lanes.oldest_pending_age IS 'age of the oldest pending message; NULL if none is pending or the first one is just being committed';
@@ -49,13 +50,14 @@ LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_reset_counters';
 COMMENT ON FUNCTION outbox.reset_counters() IS 'sets the counters published, bytes and failures of outbox.lanes to zero';
 
 CREATE FUNCTION outbox._workers(
-  OUT process text, OUT worker integer, OUT pid integer, OUT state text, OUT reason text, OUT since timestamptz, OUT lanes integer[])
+  OUT process text, OUT worker integer, OUT pid integer, OUT state text, OUT reason text, OUT since timestamptz, OUT lanes integer[],
+  OUT code text, OUT segment integer)
 RETURNS SETOF record
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_workers';
 COMMENT ON FUNCTION outbox._workers() IS 'what this database''s processes do, from shared memory';
 
 CREATE VIEW outbox.workers AS
-SELECT w.process, w.worker, w.pid, w.state, w.reason, w.since, w.lanes FROM outbox._workers() w;
+SELECT w.process, w.worker, w.pid, w.state, w.reason, w.since, w.lanes, w.code FROM outbox._workers() w;
 COMMENT ON VIEW outbox.workers IS 'the processes of this database: what they do and why; those that publish come first';
 COMMENT ON COLUMN outbox.workers.process IS '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox archive" is there while segments are archived';
 COMMENT ON COLUMN outbox.workers.worker IS 'number of a process that publishes, within this database; NULL for the others';
@@ -63,6 +65,7 @@ COMMENT ON COLUMN outbox.workers.pid IS 'process id; NULL if none is running';
 COMMENT ON COLUMN outbox.workers.since IS 'since when it is in this state';
 COMMENT ON COLUMN outbox.workers.lanes IS 'lanes it has claimed; NULL for processes that publish none';
 COMMENT ON COLUMN outbox.workers.state IS 'running, idle, backing_off, paused, unconfigured, awaiting_adoption, incompatible or not_running';
+COMMENT ON COLUMN outbox.workers.code IS 'reason in a word, for programs';
 COMMENT ON COLUMN outbox.workers.reason IS 'why it is in this state, and what to do, in words';
 
 CREATE VIEW outbox.failures AS

@@ -24,7 +24,8 @@ void leave_place(int, Datum) {
   LWLockRelease(shared::get()->lock);
   ConditionVariableBroadcast(&mine.database->moved);
   if (mine.process < shared::workers_each()) shared::share_lanes_anew(mine.database);
-  if (mine.process == shared::archive_index()) shared::wake_maintenance(mine.database, shared::told_of_archive);
+  if (mine.process == shared::place_of(shared::Role::archive))
+    shared::wake_maintenance(mine.database, shared::told_of_archive);
   shared::wake_launcher();
 }
 
@@ -96,7 +97,7 @@ void fix_settings() {
   set("jit", "off");
   set("client_min_messages", "error");
   // It would log each statement of ours. An archive function is somebody else's.
-  if (mine.process != shared::archive_index() && GetConfigOption("pgaudit.log", true, false))
+  if (mine.process != shared::place_of(shared::Role::archive) && GetConfigOption("pgaudit.log", true, false))
     set("pgaudit.log", "none");
 }
 

@@ -43,15 +43,12 @@ pid_t pid_of(shared::Database* database, int process) {
   return static_cast<pid_t>(pg_atomic_read_u32(&shared::worker_at(database, process)->pid));
 }
 
-bool is_maintenance(int process) { return process == shared::maintenance_index(); }
-
-bool is_wanted(int process) { return is_maintenance(process) || process < settings::workers_per_database; }
-
 // Lifetime: the launcher process, which owns it.
 class Launcher {
  public:
   Launcher() : served_(static_cast<std::size_t>(settings::max_databases)) {
-    for (Served& each : served_) each.children.resize(static_cast<std::size_t>(shared::maintenance_index()) + 1);
+    for (Served& each : served_)
+      each.children.resize(static_cast<std::size_t>(shared::place_of(shared::Role::maintenance)) + 1);
     // After a crash of the server: should a worker be the cause, sessions have some time between two crashes.
     constexpr long start_up_ms = 10'000;
     if (TimestampDifferenceMilliseconds(PgStartTime, shared::get()->initialized_at) > start_up_ms)
@@ -107,9 +104,9 @@ class Launcher {
     const bool all = gone || abandoned || of.database != oid;
     bool any = false;
     // The highest number first: the lowest keep what they have.
-    for (int process = shared::maintenance_index(); process >= 0; process--) {
+    for (int process = shared::place_of(shared::Role::maintenance); process >= 0; process--) {
       Child& its = of.children[static_cast<std::size_t>(process)];
-      const bool unwanted = all || !is_wanted(process);
+      const bool unwanted = all || !shared::is_expected(process);
       if (!is_running(its.handle)) {
         if (its.handle) ended(its, database, process, of.database == oid);
       } else {
@@ -134,7 +131,7 @@ class Launcher {
   // What an earlier launcher or a maintenance process started is not ours to wait for, but it wakes us when it leaves.
   static void end_strangers(shared::Database* database, bool all) {
     for (int process = shared::processes_each() - 1; process >= 0; process--) {
-      const bool unwanted = all || (process < shared::workers_each() && !is_wanted(process));
+      const bool unwanted = all || (process < shared::workers_each() && !shared::is_expected(process));
       const pid_t pid = pid_of(database, process);
       if (unwanted && pid != 0) kill(pid, SIGTERM);
     }
@@ -163,7 +160,7 @@ class Launcher {
   // After the start of the server databases are found one after the other, and each may need its first worker: until all were looked
   // into only first workers are started, but for a limited time, as there may be thousands, or one that is locked.
   [[nodiscard]] int last_to_start() const {
-    return probes_.is_looking() && Clock::now() < first_look_until_ ? 0 : shared::maintenance_index();
+    return probes_.is_looking() && Clock::now() < first_look_until_ ? 0 : shared::place_of(shared::Role::maintenance);
   }
 
   // What lacks a slot is tried again after a while, and when a process of ours has ended.
@@ -176,8 +173,8 @@ class Launcher {
     // While somebody needs the database alone, its end wakes us.
     const bool alone = pg_atomic_read_u32(&database->evictions) != 0 || pg_atomic_read_u32(&database->abandoned) != 0;
     return OidIsValid(oid) && !alone && served_[static_cast<std::size_t>(index)].database == oid &&
-           is_wanted(process) && !is_running(child(index, process).handle) && pid_of(database, process) == 0 &&
-           !is_gone(oid);
+           shared::is_expected(process) && !is_running(child(index, process).handle) &&
+           pid_of(database, process) == 0 && !is_gone(oid);
   }
 
   [[nodiscard]] Clock::time_point start_at(int index, int process) const {
@@ -187,17 +184,12 @@ class Launcher {
   void start_if_due(int index, int process) {
     if (!is_missing(index, process) || Clock::now() < start_at(index, process)) return;
     if (!lacks_slot()) {
-      const bool maintenance = is_maintenance(process);
       Child& its = served(index).children[static_cast<std::size_t>(process)];
-      its.handle = start_process({.function = maintenance ? "outbox_maintenance_main" : "outbox_worker_main",
-                                  .type = maintenance ? maintenance_type : worker_type,
-                                  .database = served(index).database,
-                                  .slot = index,
-                                  .process = process});
+      its.handle = start_process(served(index).database, index, process);
       if (its.handle) return;
       note_no_slot();
     }
-    show(shared::database_at(index), process, no_process_slot);
+    show(shared::database_at(index), process, Code::no_process_slot, no_process_slot);
   }
 
   // A process that ends before it has done anything is started again later and later; one that was terminated, at once.
@@ -209,12 +201,13 @@ class Launcher {
       child.start.at_once();
     else
       child.start.later();
-    if (served) show(database, process, "the process has ended and will be started again, see the server log");
+    if (served)
+      show(database, process, Code::ended, "the process has ended and will be started again, see the server log");
   }
 
-  static void show(shared::Database* database, int process, const char* reason) {
+  static void show(shared::Database* database, int process, Code code, const char* reason) {
     pg::call([=] {
-      shared::set_worker_state(shared::worker_at(database, process), shared::WorkerState::not_running, reason);
+      shared::set_worker_state(shared::worker_at(database, process), shared::WorkerState::not_running, code, reason);
     });
   }
 

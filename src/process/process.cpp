@@ -85,6 +85,11 @@ BackgroundWorkerHandle* start_process(const Start& start) {
   });
 }
 
+BackgroundWorkerHandle* start_process(Oid database, int32 slot, int32 process) {
+  const shared::RoleInfo& role = shared::role_at(process);
+  return start_process({role.function, role.type, database, slot, process});
+}
+
 bool is_running(BackgroundWorkerHandle* handle) {
   pid_t pid;
   if (!handle) return false;

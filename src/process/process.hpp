@@ -20,11 +20,6 @@ void take_signals();
 // set. Serializable, read-only and deferrable ones would wait for others. Server code.
 void fix_transactions();
 
-// As pg_stat_activity and outbox.workers show them.
-constexpr const char* worker_type = "outbox worker";
-constexpr const char* maintenance_type = "outbox maintenance";
-constexpr const char* archive_type = "outbox archive";
-
 struct Start {
   const char* function;
   const char* type;
@@ -42,6 +37,8 @@ Given given();
 constexpr const char* no_process_slot = "all slots of max_worker_processes are in use: raise it and restart the server";
 // Null, and a warning now and then, if max_worker_processes is used up. C++ code.
 BackgroundWorkerHandle* start_process(const Start& start);
+// The same for the process of a place in shared memory.
+BackgroundWorkerHandle* start_process(Oid database, int32 slot, int32 process);
 // Also when it is only about to start. False for null.
 bool is_running(BackgroundWorkerHandle* handle);
 

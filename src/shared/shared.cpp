@@ -163,6 +163,7 @@ Database* claim(Oid database) {
         worker->latch = nullptr;
         worker->state = WorkerState::not_running;
         worker->since = GetCurrentTimestamp();
+        worker->code = Code::starting;
         strlcpy(worker->reason, "the process is being started", sizeof worker->reason);
       }
       clear_counters(slot);
@@ -196,11 +197,6 @@ bool release_abandoned(Database* database) {
   LWLockRelease(instance->lock);
   return abandoned;
 }
-
-int workers_each() { return settings::max_workers_per_database; }
-int maintenance_index() { return workers_each(); }
-int archive_index() { return workers_each() + 1; }
-int processes_each() { return workers_each() + 2; }
 
 bool someone_there(Database* database) {
   for (int i = 0; i < processes_each(); i++)
@@ -302,7 +298,7 @@ void ask_for_progress(Database* database) {
 }
 
 void wake_maintenance(Database* database, uint32 of) {
-  Worker* maintenance = worker_at(database, maintenance_index());
+  Worker* maintenance = worker_at(database, place_of(Role::maintenance));
   if ((pg_atomic_read_u32(&maintenance->told) & of) != 0) return;
   if ((pg_atomic_fetch_or_u32(&maintenance->told, of) & of) != 0) return;
   Latch* latch = maintenance->latch;
@@ -339,11 +335,13 @@ void set_lane_trouble(Lane* lane, const char* trouble) {
   LWLockRelease(instance->lock);
 }
 
-void set_worker_state(Worker* worker, WorkerState state, const char* reason) {
+void set_worker_state(Worker* worker, WorkerState state, Code code, const char* reason, int32 segment) {
   LWLockAcquire(instance->lock, LW_EXCLUSIVE);
   if (worker->state != state || strcmp(worker->reason, reason) != 0) {
     if (worker->state != state) worker->since = GetCurrentTimestamp();
     worker->state = state;
+    worker->code = code;
+    worker->segment = segment;
     pg::copy_text(worker->reason, reason, sizeof worker->reason);
   }
   LWLockRelease(instance->lock);

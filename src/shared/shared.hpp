@@ -5,7 +5,9 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "code.hpp"
 #include "pg/postgres.hpp"
+#include "shared/roles.hpp"
 
 namespace outbox::shared {
 
@@ -34,6 +36,7 @@ struct Lane {
   pg_atomic_uint64 completed_sync;  // the newest Database::requested_sync that this lane has fulfilled
   // Under Shared::lock.
   TimestampTz last_error_since;
+  Code last_error_code;
   char last_error[512];
   char server[NAMEDATALEN];  // to which it goes; empty: the default one
   char trouble[512];         // why that takes nothing now; empty: it does
@@ -60,6 +63,8 @@ struct Worker {
   // Under Shared::lock.
   WorkerState state;
   TimestampTz since;
+  Code code;
+  int32 segment;  // that the reason is about; 0: none
   char reason[512];
 };
 
@@ -110,11 +115,6 @@ void release(Database* database);
 // Unless the extension was created again meanwhile. True: it is free now.
 bool release_abandoned(Database* database);
 
-// The publishing workers come first, then one process of each other kind.
-int workers_each();
-int maintenance_index();
-int archive_index();
-int processes_each();
 Worker* worker_at(Database* database, int index);
 // A process has its place and may still be about to leave it.
 bool someone_there(Database* database);
@@ -156,7 +156,7 @@ void reset_counters(Lane* lane);
 void begin_lane(Lane* lane, const char* server);
 void set_lane_trouble(Lane* lane, const char* trouble);
 
-void set_worker_state(Worker* worker, WorkerState state, const char* reason);
+void set_worker_state(Worker* worker, WorkerState state, Code code, const char* reason, int32 segment = 0);
 
 // True once the postmaster has started as a standby: then a changed identity is a promotion, not a copy.
 bool started_as_standby();

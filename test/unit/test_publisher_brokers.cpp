@@ -16,6 +16,7 @@ TEST(PublisherBrokers, ABrokerThatIsDownAtStartBacksOffAndRecovers) {
   for (int i = 0; i < 10; ++i) driver.submit({"t", "k", std::to_string(i)});
   ASSERT_TRUE(driver.poll_until([&] { return driver.publisher().health().state == Health::State::backing_off; }));
   EXPECT_NE(driver.publisher().health().reason.find("all brokers are down"), std::string::npos);
+  EXPECT_STREQ(name_of(driver.publisher().health().code), "brokers_down");
   EXPECT_EQ(driver.refused(), 0U);
   kafka.up();
   ASSERT_TRUE(driver.poll_until_all_done());

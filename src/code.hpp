@@ -1,0 +1,31 @@
+// The column `code` of outbox.workers and outbox.lanes: a reason in a word that programs can compare. Its sentence may change, a
+// released code does not; docs/operations.md lists them. No server header.
+#pragma once
+
+#include <cstdint>
+
+namespace outbox {
+
+// clang-format off
+#define OUTBOX_CODES(X) \
+  X(starting) X(ended) X(no_process_slot) X(not_preloaded) X(standby) X(no_launcher) X(template_database) \
+  X(max_databases) \
+  X(part_missing) X(unknown_version) X(update_needed) X(copy) X(paused) X(disabled) X(error) \
+  X(no_server) X(bad_options) X(brokers_down) X(tls_failed) X(login_refused) X(may_not_write) X(producer_failed) \
+  X(no_acknowledgement) X(throttled) X(max_lanes) \
+  X(message_refused) X(topic_refusing) \
+  X(cannot_drop) X(unknown_segment) X(no_archive_function) X(archive_failed) X(segment_waits) X(log_locked)
+// clang-format on
+
+#define OUTBOX_ENUMERATOR(name) name,
+enum class Code : std::uint8_t { none, OUTBOX_CODES(OUTBOX_ENUMERATOR) };
+#undef OUTBOX_ENUMERATOR
+
+inline const char* name_of(Code code) {
+#define OUTBOX_NAME(name) #name,
+  static constexpr const char* names[] = {"", OUTBOX_CODES(OUTBOX_NAME)};
+#undef OUTBOX_NAME
+  return names[static_cast<int>(code)];
+}
+
+}  // namespace outbox
