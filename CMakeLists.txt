@@ -54,6 +54,7 @@ execute_process(COMMAND ${PG_CONFIG} --includedir-server
 
 add_library(outbox MODULE ${sources})
 set_target_properties(outbox PROPERTIES PREFIX "")
-target_link_libraries(outbox PRIVATE publish)
+pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)
+target_link_libraries(outbox PRIVATE publish PkgConfig::CURL)
 target_include_directories(outbox SYSTEM PRIVATE ${server_include})
 target_compile_definitions(outbox PRIVATE "PGDLLEXPORT=__attribute__((visibility(\"default\")))")

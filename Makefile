@@ -91,7 +91,10 @@ EXTRA_CLEAN = $(BUILD)
 KAFKA_CFLAGS := $(shell $(PKG_CONFIG) --cflags rdkafka)
 KAFKA_LIBS := $(shell $(PKG_CONFIG) --libs rdkafka)
 $(if $(KAFKA_LIBS),,$(error $(PKG_CONFIG) does not find rdkafka (Debian: pkg-config, librdkafka-dev)))
-SHLIB_LINK = -Wl,--version-script=src/exports.map $(KAFKA_LIBS) -lstdc++
+CURL_CFLAGS := $(shell $(PKG_CONFIG) --cflags libcurl)
+CURL_LIBS := $(shell $(PKG_CONFIG) --libs libcurl)
+$(if $(CURL_LIBS),,$(error $(PKG_CONFIG) does not find libcurl (Debian: libcurl4-openssl-dev)))
+SHLIB_LINK = -Wl,--version-script=src/exports.map $(KAFKA_LIBS) $(CURL_LIBS) -lstdc++
 # Newer headers of librdkafka have warnings of their own.
 KAFKA_SYSTEM = $(patsubst -I%,-isystem %,$(KAFKA_CFLAGS))
 
@@ -130,7 +133,7 @@ endif
 
 $(SERVER_OBJS): $(BUILD)/obj/%.o: src/%.cpp $(BUILD)/flags
 	@$(MKDIR_P) $(@D)
-	$(CXX) $(OUTBOX_CXXFLAGS) $(QUICK_SERVER) -MMD -MP $(SERVER_FLAGS) -c -o $@ $<
+	$(CXX) $(OUTBOX_CXXFLAGS) $(QUICK_SERVER) -MMD -MP $(SERVER_FLAGS) $(CURL_CFLAGS) -c -o $@ $<
 
 # Without the server's headers, so that it stays testable without a server.
 $(PUBLISH_OBJS): $(PUBLISH_BUILD)/obj/%.o: src/%.cpp $(PUBLISH_BUILD)/publish-flags

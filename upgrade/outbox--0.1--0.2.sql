@@ -127,16 +127,6 @@ COMMENT ON COLUMN outbox.failures.dead IS 'messages in outbox.dead_letters';
 SELECT outbox._revoke_all('outbox.failures');
 GRANT SELECT ON outbox.failures TO pg_monitor;
 
-CREATE OR REPLACE FUNCTION outbox._monitor_rights() RETURNS text[]
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT ARRAY[
-    'USAGE ON SCHEMA outbox',
-    'SELECT ON TABLE outbox.lanes', 'SELECT ON TABLE outbox.workers', 'SELECT ON TABLE outbox.segments',
-    'SELECT ON TABLE outbox.failures',
-    'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
-    'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
-$$;
-
 -- ---- DROP SCHEMA public CASCADE leaves the extension alone
 
 UPDATE pg_extension SET extnamespace = 'pg_catalog'::regnamespace WHERE extname = 'outbox';
@@ -862,7 +852,8 @@ COMMENT ON FUNCTION outbox._workers() IS 'what this database''s processes do, fr
 CREATE FUNCTION outbox._lane_counters(
   OUT lane integer, OUT pending bigint, OUT oldest_pending_at timestamptz, OUT published bigint, OUT bytes bigint,
   OUT failures bigint, OUT counted_since timestamptz, OUT last_published_at timestamptz, OUT last_error text,
-  OUT last_error_since timestamptz, OUT worker_pid integer, OUT trouble text, OUT code text)
+  OUT last_error_since timestamptz, OUT worker_pid integer, OUT trouble text, OUT code text, OUT repeated bigint, OUT parked bigint,
+  OUT oldest_committed_at timestamptz)
 RETURNS SETOF record
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_lane_counters';
 COMMENT ON FUNCTION outbox._lane_counters() IS 'shared counters of this database''s lanes';
@@ -1094,6 +1085,519 @@ COMMENT ON COLUMN outbox.segments.code IS 'waits_for in a word, for programs';
 
 DROP FUNCTION outbox._workers_0_1(), outbox._lane_counters_0_1(), outbox._segment_waits_0_1();
 
+-- ---- alerts and metrics
+
+CREATE TABLE outbox._alert_rule (
+  code         text PRIMARY KEY,
+  enabled      boolean,
+  after        interval,
+  threshold    numeric,
+  repeat_after interval
+);
+COMMENT ON TABLE outbox._alert_rule IS 'what outbox.set_alert() has set; NULL: the default';
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OR DELETE ON outbox._alert_rule FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._alert_rule ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._alert_rule IS 'tells maintenance about changes';
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._alert_rule FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._alert_rule ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._alert_rule IS 'leaves out what a subscription brings from another server';
+
+CREATE VIEW outbox.alert_rules AS
+SELECT d.code, coalesce(r.enabled, true) AS enabled, coalesce(r.after, d.after) AS after, coalesce(r.threshold, d.threshold) AS threshold,
+       coalesce(r.repeat_after, '1 hour') AS repeat_after
+FROM (VALUES ('dead_letters', interval '0', 1), ('topic_refusing', '10 s', NULL), ('pending_age', '1 min', NULL),
+             ('worker_missing', '1 min', NULL), ('worker_unconfigured', '1 min', NULL), ('awaiting_adoption', '1 min', NULL),
+             ('worker_backing_off', '1 min', NULL), ('log_not_cleaned', '1 hour', NULL), ('backlog_limit', NULL, 0.8),
+             ('webhook_failing', '0', NULL)) d (code, after, threshold)
+LEFT JOIN outbox._alert_rule r ON r.code = d.code;
+COMMENT ON VIEW outbox.alert_rules IS 'when a problem is an alert; outbox.set_alert() changes it';
+COMMENT ON COLUMN outbox.alert_rules.code IS 'the kind of problem';
+COMMENT ON COLUMN outbox.alert_rules.enabled IS 'false: it is never an alert';
+COMMENT ON COLUMN outbox.alert_rules.after IS 'how long it must have lasted; NULL: the rule has no such time';
+COMMENT ON COLUMN outbox.alert_rules.threshold IS 'dead_letters: how many of a topic; backlog_limit: which part of outbox.backlog_limit';
+COMMENT ON COLUMN outbox.alert_rules.repeat_after IS 'when it is told again';
+
+CREATE FUNCTION outbox.set_alert(code text, enabled boolean DEFAULT NULL, after interval DEFAULT NULL, threshold numeric DEFAULT NULL,
+                                 repeat_after interval DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  rule outbox.alert_rules := (SELECT r FROM outbox.alert_rules r WHERE r.code = $1);
+  wrong text := CASE
+    WHEN rule.code IS NULL THEN format('The codes are %s.', (SELECT string_agg(r.code, ', ' ORDER BY r.code COLLATE "C") FROM outbox.alert_rules r))
+    WHEN after IS NOT NULL AND rule.after IS NULL THEN 'This rule has a threshold, and no "after".'
+    WHEN threshold IS NOT NULL AND rule.threshold IS NULL THEN 'This rule has no threshold: "after" says how long its problem must last.'
+    WHEN after NOT BETWEEN '0' AND '10 years' THEN '"after" is between 0 and 10 years.'
+    WHEN repeat_after NOT BETWEEN '1 s' AND '10 years' THEN '"repeat_after" is between 1 second and 10 years.'
+    WHEN code = 'backlog_limit' AND threshold NOT BETWEEN 0.01 AND 1 THEN 'The threshold is a part of outbox.backlog_limit, from 0.01 to 1.'
+    WHEN code = 'dead_letters' AND threshold NOT BETWEEN 1 AND 1e9 THEN 'The threshold is a number of dead letters, from 1 to 1000000000.' END;
+BEGIN
+  IF wrong IS NOT NULL THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('cannot set alert "%s"', code), DETAIL = wrong, HINT = 'See outbox.alert_rules.';
+  END IF;
+  INSERT INTO outbox._alert_rule AS r VALUES ($1, $2, $3, $4, $5) ON CONFLICT ON CONSTRAINT _alert_rule_pkey DO UPDATE
+  SET enabled = coalesce($2, r.enabled), after = coalesce($3, r.after), threshold = coalesce($4, r.threshold), repeat_after = coalesce($5, r.repeat_after);
+END
+$$;
+COMMENT ON FUNCTION outbox.set_alert(text, boolean, interval, numeric, interval) IS 'changes a rule of outbox.alert_rules, or turns it off; NULL leaves what is set';
+
+CREATE FUNCTION outbox._event(id uuid, status text, code text, subject text, since timestamptz, words text) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT jsonb_build_object(
+    'id', id, 'status', status, 'code', code, 'subject', subject, 'since', t.iso, 'text', words, 'database', current_database(),
+    'message', format('outbox alert %s (%s) in database "%s"%s %s: %s', code, subject, current_database(),
+                      ' of ' || nullif(current_setting('cluster_name'), ''),
+                      CASE status WHEN 'over' THEN 'is over; it was' WHEN 'repeated' THEN 'still, since ' || t.iso ELSE 'since ' || t.iso END, words))
+  FROM to_char(since AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"') t (iso)
+$$;
+COMMENT ON FUNCTION outbox._event(uuid, text, text, text, timestamptz, text) IS 'what is told of an alert; status is new, repeated or over, and message has it all in a line';
+
+CREATE FUNCTION outbox._hmac_sha256(key bytea, data bytea) RETURNS bytea
+LANGUAGE c IMMUTABLE STRICT AS 'MODULE_PATHNAME', 'outbox_hmac_sha256';
+COMMENT ON FUNCTION outbox._hmac_sha256(bytea, bytea) IS 'HMAC with SHA-256';
+
+CREATE FUNCTION outbox._fill_template(template text, event jsonb) RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT string_agg(coalesce(left(substr((event -> m.part[2])::text, 2), -1), m.part[1]), '' ORDER BY m.n)
+  FROM regexp_matches(template, '([{][{]([a-z]+)[}][}]|[^{]+|[{])', 'g') WITH ORDINALITY m (part, n)
+$$;
+COMMENT ON FUNCTION outbox._fill_template(text, jsonb) IS 'replaces each {{name}} in the strings of a JSON text by that member of the event';
+
+CREATE FUNCTION outbox._webhook_request(format text, INOUT url text, secret text, event jsonb, at timestamptz,
+                                        OUT body bytea, OUT header text, OUT pause_ms integer)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  message text := event ->> 'message';
+  stamp text := floor(extract(epoch FROM at) * CASE format WHEN 'dingtalk' THEN 1000 ELSE 1 END);
+  stamped bytea := convert_to(stamp || E'\n' || secret, 'UTF8');
+  key bytea := convert_to(secret, 'UTF8');
+BEGIN
+  body := convert_to(CASE format
+    WHEN 'dingtalk' THEN jsonb_build_object('msgtype', 'text', 'text', jsonb_build_object('content', message))::text
+    WHEN 'feishu' THEN jsonb_strip_nulls(jsonb_build_object(
+      'msg_type', 'text', 'content', jsonb_build_object('text', replace(message, '<', '< ')),
+      'timestamp', CASE WHEN secret IS NOT NULL THEN stamp END, 'sign', encode(outbox._hmac_sha256(stamped, ''), 'base64')))::text
+    WHEN 'slack' THEN jsonb_build_object('mrkdwn', false, 'text', replace(replace(replace(message, '&', '&amp;'), '<', '&lt;'), '>', '&gt;'))::text
+    WHEN 'json' THEN event::text
+    ELSE outbox._fill_template(format, event || jsonb_build_object('secret', coalesce(secret, ''))) END, 'UTF8');
+  IF format = 'dingtalk' AND secret IS NOT NULL THEN
+    url := url || CASE WHEN url LIKE '%?%' THEN '&' ELSE '?' END || 'timestamp=' || stamp || '&sign='
+           || replace(replace(replace(encode(outbox._hmac_sha256(key, stamped), 'base64'), '+', '%2B'), '/', '%2F'), '=', '%3D');
+  ELSIF format <> 'feishu' THEN
+    header := 'X-Outbox-Signature: sha256=' || encode(outbox._hmac_sha256(key, body), 'hex');
+  END IF;
+  pause_ms := CASE format WHEN 'dingtalk' THEN 3200 WHEN 'json' THEN 0 ELSE 1000 END;
+END
+$$;
+COMMENT ON FUNCTION outbox._webhook_request(text, text, text, jsonb, timestamptz) IS 'what is posted for an event, and how long the next one must wait';
+
+CREATE FUNCTION outbox._webhook_refusal(format text, status integer, answer text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  said jsonb;
+  code text;
+BEGIN
+  IF status NOT BETWEEN 200 AND 299 THEN
+    RETURN 'HTTP status ' || status;
+  ELSIF format NOT IN ('dingtalk', 'feishu') THEN
+    RETURN NULL;
+  END IF;
+  said := answer::jsonb;
+  code := coalesce(said ->> 'errcode', said ->> 'code', said ->> 'StatusCode', 'no code');
+  RETURN CASE WHEN code <> '0' THEN left(concat('the robot answers ', code, ': ' || coalesce(said ->> 'errmsg', said ->> 'msg')), 300) END;
+EXCEPTION WHEN data_exception OR feature_not_supported THEN
+  RETURN 'the answer is not that of a robot of ' || format;
+END
+$$;
+COMMENT ON FUNCTION outbox._webhook_refusal(text, integer, text) IS 'why an answer says that the event has not arrived; NULL: it has';
+
+CREATE FOREIGN DATA WRAPPER outbox_webhook;
+COMMENT ON FOREIGN DATA WRAPPER outbox_webhook IS 'receivers of alerts; outbox.set_webhook() makes its servers';
+
+CREATE FUNCTION outbox._this_database() RETURNS text
+LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'outbox_this_database';
+COMMENT ON FUNCTION outbox._this_database() IS 'the option outbox.database of foreign servers that are this database''s own';
+
+CREATE VIEW outbox._webhook AS
+SELECT substr(s.srvname, length('outbox_webhook_') + 1) COLLATE "default" AS name, s.oid AS server, o.format, o.database
+FROM pg_foreign_server s JOIN pg_foreign_data_wrapper w ON w.oid = s.srvfdw, LATERAL (
+  SELECT max(t.option_value) FILTER (WHERE t.option_name = 'format') AS format,
+         max(t.option_value) FILTER (WHERE t.option_name = 'outbox.database') AS database
+  FROM pg_options_to_table(s.srvoptions) t) o
+WHERE w.fdwname = 'outbox_webhook';
+COMMENT ON VIEW outbox._webhook IS 'webhooks, without their secrets';
+
+CREATE VIEW outbox._adopted_webhook AS
+SELECT w.name, w.server, w.format FROM outbox._webhook w WHERE w.database = outbox._this_database() AND outbox._is_adopted();
+COMMENT ON VIEW outbox._adopted_webhook IS 'webhooks to which this database may send: in a copy none before outbox.adopt()';
+
+CREATE TABLE outbox._webhook_event (
+  id              uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
+  webhook         text        NOT NULL,
+  event           jsonb       NOT NULL,
+  told_at         timestamptz NOT NULL DEFAULT clock_timestamp(),
+  attempts        integer     NOT NULL DEFAULT 0,
+  next_attempt_at timestamptz NOT NULL DEFAULT '-infinity',
+  error           text
+);
+CREATE INDEX _webhook_event_order ON outbox._webhook_event (webhook, told_at);
+COMMENT ON TABLE outbox._webhook_event IS 'events that a webhook has not taken yet; they are sent in the order of told_at';
+CREATE TRIGGER announce AFTER INSERT ON outbox._webhook_event FOR EACH ROW WHEN (NEW.event ->> 'code' = 'test') EXECUTE FUNCTION outbox._announce();
+COMMENT ON TRIGGER announce ON outbox._webhook_event IS 'tells maintenance of an event that it has not written itself';
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._webhook_event FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._webhook_event ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._webhook_event IS 'leaves out what a subscription brings from another server';
+
+CREATE VIEW outbox._next_webhook_event AS
+SELECT w.server, w.format, e.*
+FROM outbox._adopted_webhook w, LATERAL (SELECT * FROM outbox._webhook_event e WHERE e.webhook = w.name ORDER BY e.told_at LIMIT 1) e;
+COMMENT ON VIEW outbox._next_webhook_event IS 'the oldest event of each webhook';
+
+CREATE VIEW outbox.webhooks AS
+SELECT w.name, w.format, count(e.id) AS waiting, max(e.error) AS last_error, nullif(max(e.next_attempt_at), '-infinity') AS next_attempt_at
+FROM outbox._webhook w LEFT JOIN outbox._webhook_event e ON e.webhook = w.name GROUP BY w.name, w.format;
+COMMENT ON VIEW outbox.webhooks IS 'the receivers of alerts, without URL and secret';
+COMMENT ON COLUMN outbox.webhooks.name IS 'as given to outbox.set_webhook()';
+COMMENT ON COLUMN outbox.webhooks.format IS 'json, slack, dingtalk, feishu or a template';
+COMMENT ON COLUMN outbox.webhooks.waiting IS 'events that it has not taken yet';
+COMMENT ON COLUMN outbox.webhooks.last_error IS 'why it has not taken the oldest of them';
+COMMENT ON COLUMN outbox.webhooks.next_attempt_at IS 'when that one is tried again';
+
+CREATE FUNCTION outbox._note_webhook_answer(id uuid, error text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  DELETE FROM outbox._webhook_event e WHERE e.id = $1 AND $2 IS NULL;
+  UPDATE outbox._webhook_event e
+  SET error = $2, attempts = e.attempts + 1, next_attempt_at = clock_timestamp() + interval '2 s' * 2 ^ least(e.attempts, 7) WHERE e.id = $1;
+$$;
+COMMENT ON FUNCTION outbox._note_webhook_answer(uuid, text) IS 'removes an event that has arrived, or sets its next attempt';
+
+CREATE FUNCTION outbox._check_webhook(name text, url text, format text, secret text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  members jsonb := outbox._event(NULL, '', '', '', NULL, '') || '{"secret": ""}';
+  wrong text := CASE
+    WHEN coalesce(name, '') COLLATE "C" !~ '^[a-zA-Z0-9._-]{1,40}$' THEN 'A name has 1 to 40 of the characters a-z, A-Z, 0-9, ".", "_" and "-".'
+    WHEN coalesce(url, '') COLLATE "C" !~* '^https?://[!"$-~]+$' THEN 'The URL begins with https:// or http:// and is ASCII, without spaces and "#".'
+    WHEN greatest(octet_length(url), octet_length(format), octet_length(secret)) > 10000 THEN 'URL, format and secret may have 10000 bytes each.'
+    WHEN secret = '' THEN 'The secret is empty; without one, pass NULL.'
+    WHEN format = 'slack' AND secret IS NOT NULL THEN 'A webhook of Slack has no secret beside its URL.'
+    WHEN format IN ('json', 'slack', 'dingtalk', 'feishu') THEN NULL
+    WHEN coalesce(format, '') !~ '^[[:space:]]*[[{]' THEN 'The format is json, slack, dingtalk, feishu, or a template: a JSON object or array.'
+    ELSE (SELECT 'The template has the unknown placeholder {{' || min(m[1]) || '}}.'
+          FROM regexp_matches(format, '[{][{]([^{}]*)[}][}]', 'g') m WHERE NOT members ? m[1]) END;
+BEGIN
+  IF wrong IS NULL AND format ~ '[[{]' THEN
+    BEGIN
+      PERFORM format::json;
+    EXCEPTION WHEN invalid_text_representation THEN
+      wrong := 'The template is no JSON. Placeholders stand inside of its strings.';
+    END;
+  END IF;
+  IF wrong IS NOT NULL THEN
+    RAISE invalid_parameter_value USING MESSAGE = 'cannot set this webhook', DETAIL = wrong,
+      HINT = 'For example: outbox.set_webhook(''ops'', ''https://...'', ''{"text": "{{message}}"}'').';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_webhook(text, text, text, text) IS 'an error for wrong arguments of outbox.set_webhook(); it repeats none of them, as they may be secret';
+
+CREATE FUNCTION outbox.set_webhook(name text, url text, format text DEFAULT 'json', secret text DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET client_min_messages = warning
+AS $$
+BEGIN
+  IF NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'only a superuser can set a webhook', DETAIL = 'The database server sends requests to its URL.', HINT = 'Ask one to call it.';
+  END IF;
+  PERFORM outbox._require_read_write('outbox.set_webhook()'), outbox._check_webhook(name, url, format, secret);
+  EXECUTE format('DROP SERVER IF EXISTS %1$I CASCADE; CREATE SERVER %1$I FOREIGN DATA WRAPPER outbox_webhook OPTIONS (format %2$L, "outbox.database" %3$L)',
+                 'outbox_webhook_' || name, format, outbox._this_database());
+  EXECUTE format('CREATE USER MAPPING FOR PUBLIC SERVER %I OPTIONS (url %L%s)', 'outbox_webhook_' || name, url, ', secret ' || quote_literal(secret));
+  UPDATE outbox._webhook_event e SET next_attempt_at = now(), attempts = 0 WHERE e.webhook = name AND e.attempts > 0;
+END
+$$;
+COMMENT ON FUNCTION outbox.set_webhook(text, text, text, text) IS 'adds or replaces a receiver of alerts; format is json, slack, dingtalk, feishu or a JSON template. For superusers';
+
+CREATE FUNCTION outbox._require_webhook(name text) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF NOT EXISTS (SELECT FROM outbox._webhook w WHERE w.name = $1) THEN
+    RAISE undefined_object USING
+      MESSAGE = format('there is no webhook "%s"', $1), DETAIL = 'A webhook has the name that outbox.set_webhook() got.', HINT = 'See outbox.webhooks.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_webhook(text) IS 'an error unless there is a webhook of this name';
+
+CREATE FUNCTION outbox.drop_webhook(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET client_min_messages = warning
+AS $$
+BEGIN
+  PERFORM outbox._require_webhook(name);
+  EXECUTE format('DROP SERVER %I CASCADE', 'outbox_webhook_' || name);
+  DELETE FROM outbox._webhook_event e WHERE e.webhook = name;
+END
+$$;
+COMMENT ON FUNCTION outbox.drop_webhook(text) IS 'removes a receiver of alerts, with the events that wait for it. For superusers';
+
+CREATE FUNCTION outbox.test_webhook(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._require_webhook(name);
+  INSERT INTO outbox._webhook_event (webhook, event)
+  VALUES (name, outbox._event(gen_random_uuid(), 'new', 'test', name, now(), format('nothing is wrong, %s tries this webhook', session_user)));
+END
+$$;
+COMMENT ON FUNCTION outbox.test_webhook(text) IS 'sends a webhook an event with the code test, after the commit; outbox.webhooks shows whether it has arrived';
+
+CREATE TABLE outbox._alert (
+  id         uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
+  code       text        NOT NULL,
+  subject    text        NOT NULL,
+  since      timestamptz NOT NULL,
+  ended_at   timestamptz,
+  text       text        NOT NULL,
+  told_at    timestamptz NOT NULL DEFAULT now(),
+  times_told integer     NOT NULL DEFAULT 1
+);
+CREATE INDEX _alert_ended ON outbox._alert (ended_at);
+COMMENT ON TABLE outbox._alert IS 'alerts that were told, until 30 days after their end';
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._alert FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._alert ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._alert IS 'leaves out what a subscription brings from another server';
+
+CREATE VIEW outbox._problems (code, subject, since, text) AS
+SELECT 'dead_letters', d.topic COLLATE "default", min(d.last_failed_at),
+       format('%s, see outbox.dead_letters: %s', outbox._plural(count(*), 'dead letter'), max(d.reason COLLATE "C")) COLLATE "default"
+FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL
+GROUP BY d.topic HAVING count(*) >= (SELECT r.threshold FROM outbox.alert_rules r WHERE r.code = 'dead_letters')
+UNION ALL
+SELECT 'topic_refusing', h.topic COLLATE "default", min(h.first_failed_at), 'its messages are parked: ' || max(h.reason)
+FROM outbox._held_topic h GROUP BY h.topic
+UNION ALL
+SELECT 'pending_age', l.server COLLATE "default", min(c.oldest_committed_at),
+       'messages wait for this Kafka server; ' || (outbox._explain_lane((array_agg(l.lane ORDER BY c.oldest_committed_at))[1])).explanation
+FROM outbox.lanes l JOIN outbox._lane_counters() c USING (lane) WHERE c.oldest_committed_at IS NOT NULL GROUP BY l.server
+UNION ALL
+SELECT CASE WHEN w.code = 'copy' THEN 'awaiting_adoption' WHEN w.state IN ('unconfigured', 'backing_off') THEN 'worker_' || w.state
+            ELSE 'worker_missing' END,
+       concat_ws(' ', w.process, w.worker), coalesce(w.since, pg_postmaster_start_time()), coalesce(w.reason, w.state)
+FROM outbox._workers() w
+WHERE w.state NOT IN ('running', 'idle', 'paused') AND w.code NOT IN ('standby', 'template_database')
+  AND (w.worker IS NOT NULL OR w.process = 'outbox maintenance' AND w.state <> 'awaiting_adoption')
+UNION ALL
+SELECT 'log_not_cleaned', 'log', s.since,
+       format('segment %s is %s and waits for %s', s.segment, s.state, coalesce(
+         (SELECT w.waits_for FROM outbox._segment_waits() w WHERE w.segment = s.segment), 'maintenance, see outbox.workers'))
+FROM (SELECT l.segment, l.state, o.since
+      FROM outbox._log l, LATERAL (
+        SELECT CASE l.state WHEN 'rolled' THEN l.rolled_at
+                            ELSE l.drained_at + nullif(current_setting('outbox.retention', true), '-1')::interval END) o (since)
+      -- To ask what it waits for takes a look at all locks.
+      WHERE o.since <= now() - (SELECT r.after FROM outbox.alert_rules r WHERE r.code = 'log_not_cleaned')
+      ORDER BY o.since LIMIT 1) s
+UNION ALL
+SELECT r.code, 'backlog', now(), format('%s messages wait for Kafka, and outbox.backlog_limit is %s', b.pending, b.most)
+FROM outbox.alert_rules r,
+     (SELECT sum(c.pending), nullif(current_setting('outbox.backlog_limit', true), '0')::bigint FROM outbox._lane_counters() c) b (pending, most)
+WHERE r.code = 'backlog_limit' AND b.pending >= b.most * r.threshold
+      * CASE WHEN EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL AND a.code = r.code) THEN 0.9 ELSE 1 END
+UNION ALL
+SELECT 'webhook_failing', e.webhook, e.told_at,
+       'alerts do not arrive: ' || coalesce(e.error, 'they wait to be sent; is there a free slot of max_worker_processes?')
+FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min';
+COMMENT ON VIEW outbox._problems IS 'what is wrong now, and since when';
+
+CREATE VIEW outbox._ruled_problems AS
+SELECT p.code, CASE WHEN p.n <= 10 THEN p.subject ELSE '*' END AS subject, min(p.since) AS since,
+       CASE WHEN min(p.n) <= 10 THEN min(p.text) ELSE format('%s more, such as %s', count(*), min(p.subject)) END AS text,
+       coalesce(min(p.since) <= clock_timestamp() - r.after, true) AS is_alert, r.repeat_after
+FROM (SELECT q.*, row_number() OVER (PARTITION BY q.code ORDER BY q.since, q.subject) AS n FROM outbox._problems q) p
+JOIN outbox.alert_rules r ON r.code = p.code AND r.enabled
+GROUP BY 1, 2, r.after, r.repeat_after;
+COMMENT ON VIEW outbox._ruled_problems IS 'problems whose rule is on, of each code the oldest ten and one for the rest; is_alert: it has lasted long enough';
+
+CREATE FUNCTION outbox._tell(alert outbox._alert, OUT event jsonb)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  event := outbox._event(alert.id, CASE WHEN alert.ended_at IS NOT NULL THEN 'over' WHEN alert.times_told > 1 THEN 'repeated' ELSE 'new' END,
+                         alert.code, alert.subject, alert.since, alert.text);
+  PERFORM pg_notify('outbox_alert', (event - 'text' - 'message')::text);
+  -- A webhook that is behind needs no reminder of what it has not heard yet, and no news of itself.
+  INSERT INTO outbox._webhook_event (webhook, event)
+  SELECT w.name, _tell.event FROM outbox._adopted_webhook w
+  WHERE (alert.code, alert.subject) <> ('webhook_failing', w.name)
+    AND (alert.ended_at IS NOT NULL
+         OR NOT EXISTS (SELECT FROM outbox._webhook_event e WHERE e.webhook = w.name AND e.event ->> 'id' = alert.id::text));
+END
+$$;
+COMMENT ON FUNCTION outbox._tell(outbox._alert) IS 'notifies, and hands the event to the webhooks';
+
+CREATE FUNCTION outbox._compare_alerts(OUT told jsonb[], OUT again boolean, OUT send boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  problems outbox._ruled_problems[] := ARRAY(SELECT p FROM outbox._ruled_problems p);
+BEGIN
+  -- After a start of the server a worker's trouble has a new time, and what is pending is not counted yet: neither is over for that.
+  WITH ended AS (
+    UPDATE outbox._alert a SET ended_at = now()
+    WHERE a.ended_at IS NULL AND (a.told_at > pg_postmaster_start_time() OR now() > pg_postmaster_start_time() + interval '10 s')
+      AND NOT EXISTS (SELECT FROM unnest(problems) p WHERE (p.code, p.subject) = (a.code, a.subject)
+                      AND (p.is_alert OR a.since < pg_postmaster_start_time() AND a.code <> 'pending_age'))
+    RETURNING a),
+  repeated AS (
+    UPDATE outbox._alert a SET text = p.text, told_at = now(), times_told = a.times_told + 1 FROM unnest(problems) p
+    WHERE a.ended_at IS NULL AND (p.code, p.subject) = (a.code, a.subject) AND p.is_alert AND a.told_at <= now() - p.repeat_after
+    RETURNING a),
+  begun AS (
+    INSERT INTO outbox._alert AS a (code, subject, since, text)
+    SELECT p.code, p.subject, p.since, p.text FROM unnest(problems) p
+    WHERE p.is_alert AND NOT EXISTS (SELECT FROM outbox._alert o WHERE o.ended_at IS NULL AND (o.code, o.subject) = (p.code, p.subject))
+    RETURNING a)
+  SELECT array_agg(outbox._tell(c.a)) INTO told FROM (TABLE ended UNION ALL TABLE repeated UNION ALL TABLE begun) c;
+  DELETE FROM outbox._alert a WHERE a.ended_at < now() - interval '30 days';
+  DELETE FROM outbox._webhook_event e WHERE e.told_at < now() - interval '1 day';
+  SELECT count(*) > 0, coalesce(min(e.next_attempt_at) <= now(), false) INTO again, send FROM outbox._next_webhook_event e;
+  again := again OR cardinality(problems) > 0 OR EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL);
+END
+$$;
+COMMENT ON FUNCTION outbox._compare_alerts() IS 'tells the alerts that are new, due again or over; again: something has to be watched; send: an event is due for a webhook';
+
+CREATE FUNCTION outbox._open_alerts() RETURNS SETOF outbox._alert
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT a.id, code, subject, coalesce(a.since, p.since), a.ended_at, coalesce(p.text, a.text), a.told_at, coalesce(a.times_told, 0)
+  FROM (SELECT * FROM outbox._alert o WHERE o.ended_at IS NULL) a
+  FULL JOIN (SELECT * FROM outbox._ruled_problems r WHERE r.is_alert) p USING (code, subject);
+END
+$$;
+COMMENT ON FUNCTION outbox._open_alerts() IS 'alerts that are not over, told or not';
+
+CREATE VIEW outbox.alerts AS
+SELECT * FROM outbox._open_alerts() UNION ALL SELECT * FROM outbox._alert a WHERE a.ended_at IS NOT NULL;
+COMMENT ON VIEW outbox.alerts IS 'what is wrong now and since when, and what was in the last 30 days';
+COMMENT ON COLUMN outbox.alerts.id IS 'the same in all that is told of this alert; NULL: not told yet';
+COMMENT ON COLUMN outbox.alerts.code IS 'its rule in outbox.alert_rules';
+COMMENT ON COLUMN outbox.alerts.subject IS 'the topic, Kafka server, process or webhook; *: all beyond the first ten';
+COMMENT ON COLUMN outbox.alerts.since IS 'when the problem began';
+COMMENT ON COLUMN outbox.alerts.ended_at IS 'when it was seen to be over; NULL: it is not';
+COMMENT ON COLUMN outbox.alerts.text IS 'what is wrong, in words';
+COMMENT ON COLUMN outbox.alerts.told_at IS 'when it was told last, not counting its end';
+COMMENT ON COLUMN outbox.alerts.times_told IS 'how often, not counting its end';
+
+CREATE FUNCTION outbox._database_counters(OUT enqueued bigint, OUT bounds bigint[], OUT buckets bigint[], OUT microseconds bigint)
+RETURNS SETOF record
+LANGUAGE c VOLATILE STRICT ROWS 1 AS 'MODULE_PATHNAME', 'outbox_database_counters';
+COMMENT ON FUNCTION outbox._database_counters() IS 'shared counters of this database: messages enqueued, and the histogram of times from commit to acknowledgement';
+
+CREATE FUNCTION outbox._counter_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT 'outbox_messages_enqueued_total', '{}'::jsonb, 'counter', c.enqueued::numeric,
+         'Messages that have entered the log, resent and replayed ones included.'
+  FROM outbox._database_counters() c;
+  RETURN QUERY
+  SELECT m.name, jsonb_build_object('lane', l.lane::text, 'server', l.server), m.type, m.value, m.help
+  FROM outbox.lanes l JOIN outbox._lane_counters() c USING (lane), LATERAL (VALUES
+    ('outbox_messages_published_total', 'counter', c.published, 'Messages that Kafka has acknowledged.'),
+    ('outbox_published_bytes_total', 'counter', c.bytes, 'Bytes of keys and payloads that Kafka has acknowledged.'),
+    ('outbox_messages_repeated_total', 'counter', c.repeated, 'Times that a message was sent again after a failure.'),
+    ('outbox_messages_parked_total', 'counter', c.parked, 'Messages that were parked.'),
+    ('outbox_messages_dead_total', 'counter', c.failures, 'Messages that became dead letters.'),
+    ('outbox_pending_messages', 'gauge', c.pending, 'Committed messages that Kafka has not acknowledged and that are not parked.'),
+    ('outbox_oldest_pending_age_seconds', 'gauge',
+     CASE WHEN c.pending IS NOT NULL THEN greatest(extract(epoch FROM clock_timestamp() - c.oldest_committed_at), 0) END,
+     'Time since the commit of the oldest pending message.')) m (name, type, value, help)
+  WHERE m.value IS NOT NULL ORDER BY m.name, l.lane;
+  RETURN QUERY
+  SELECT 'outbox_publish_latency_seconds_' || m.part, m.labels, 'histogram', m.value, 'Time from the commit of a message to its acknowledgement.'
+  FROM outbox._database_counters() c, LATERAL (
+    SELECT 'bucket', b.n, jsonb_build_object('le', coalesce(trim_scale(b.bound / 1e6)::text, '+Inf')), sum(b.messages) OVER (ORDER BY b.n)
+    FROM unnest(c.bounds, c.buckets) WITH ORDINALITY b (bound, messages, n)
+    UNION ALL SELECT 'count', 0, '{}', sum(b) FROM unnest(c.buckets) b
+    UNION ALL SELECT 'sum', 0, '{}', c.microseconds / 1e6) m (part, n, labels, value)
+  ORDER BY m.part, m.n;
+END
+$$;
+COMMENT ON FUNCTION outbox._counter_metrics() IS 'the rows of outbox.metrics about messages on their way';
+
+CREATE FUNCTION outbox._state_metrics() RETURNS TABLE (name text, labels jsonb, value bigint, help text)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT m.name, jsonb_build_object('topic', f.topic), m.value, m.help
+  FROM outbox.failures f, LATERAL (VALUES
+    ('outbox_parked_messages', f.parked, 'Messages that are parked now.'),
+    ('outbox_dead_letters', f.dead, 'Dead letters that nobody has resent or discarded.')) m (name, value, help)
+  ORDER BY m.name, f.topic;
+  RETURN QUERY
+  SELECT 'outbox_process_state', jsonb_build_object('process', w.process, 'worker', coalesce(w.worker::text, ''), 'state', s),
+         (w.state = s)::integer::bigint, '1 for the state that a process is in, 0 for the others.'
+  FROM outbox.workers w, unnest('{running,idle,backing_off,paused,unconfigured,awaiting_adoption,incompatible,not_running}'::text[]) s;
+  RETURN QUERY
+  SELECT 'outbox_backlog_limit_messages', '{}'::jsonb, current_setting('outbox.backlog_limit')::bigint, 'outbox.backlog_limit; 0: there is none.';
+  RETURN QUERY
+  WITH segment AS MATERIALIZED (SELECT g.state, g.message_bytes + g.progress_bytes AS bytes FROM outbox.segments g)
+  SELECT 'outbox_segments', jsonb_build_object('state', s), (SELECT count(*) FROM segment g WHERE g.state = s), 'Segments of the log.'
+  FROM unnest('{open,rolled,drained,archived,foreign}'::text[]) s
+  UNION ALL
+  SELECT 'outbox_log_size_bytes', '{}', coalesce(sum(g.bytes), 0)::bigint, 'Disk that the segments take.' FROM segment g;
+  RETURN QUERY
+  SELECT 'outbox_alerts', jsonb_build_object('code', r.code), count(a.code), 'Alerts that are not over.'
+  FROM outbox.alert_rules r LEFT JOIN outbox.alerts a ON a.code = r.code AND a.ended_at IS NULL GROUP BY r.code ORDER BY r.code;
+END
+$$;
+COMMENT ON FUNCTION outbox._state_metrics() IS 'the rows of outbox.metrics about failures, processes, segments and alerts';
+
+CREATE VIEW outbox.metrics AS
+SELECT m.name, m.labels, m.type, m.value::double precision AS value, m.help FROM outbox._counter_metrics() m
+UNION ALL
+SELECT m.name, m.labels, 'gauge', m.value, m.help FROM outbox._state_metrics() m;
+COMMENT ON VIEW outbox.metrics IS 'a row for each sample, as OpenMetrics names it; counters begin at 0 with the server';
+COMMENT ON COLUMN outbox.metrics.name IS 'name of the sample, with its unit';
+COMMENT ON COLUMN outbox.metrics.labels IS 'an object of strings';
+COMMENT ON COLUMN outbox.metrics.type IS 'counter, gauge or histogram';
+COMMENT ON COLUMN outbox.metrics.value IS 'its value now';
+COMMENT ON COLUMN outbox.metrics.help IS 'what it measures';
+
+COMMENT ON FUNCTION outbox.reset_counters() IS 'sets the counters published, bytes and failures of outbox.lanes, and those of outbox.metrics, to zero';
+COMMENT ON COLUMN outbox.workers.process IS '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox archive" is there while segments are archived, "outbox webhook" while alerts are sent';
+
+SELECT outbox._revoke_all(t), pg_extension_config_dump(t, '')
+FROM unnest(ARRAY['outbox._alert_rule', 'outbox._alert', 'outbox._webhook_event']::regclass[]) t;
+SELECT outbox._revoke_all(v)
+FROM unnest(ARRAY['outbox.alert_rules', 'outbox._webhook', 'outbox._adopted_webhook', 'outbox._next_webhook_event', 'outbox.webhooks',
+                  'outbox._problems', 'outbox._ruled_problems', 'outbox.alerts', 'outbox.metrics']::regclass[]) v;
+GRANT SELECT ON outbox.alert_rules, outbox.webhooks, outbox.alerts, outbox.metrics TO pg_monitor;
+
+CREATE OR REPLACE FUNCTION outbox._monitor_rights() RETURNS text[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT ARRAY[
+    'USAGE ON SCHEMA outbox',
+    'SELECT ON TABLE outbox.lanes', 'SELECT ON TABLE outbox.workers', 'SELECT ON TABLE outbox.segments',
+    'SELECT ON TABLE outbox.failures', 'SELECT ON TABLE outbox.metrics', 'SELECT ON TABLE outbox.alerts',
+    'SELECT ON TABLE outbox.alert_rules', 'SELECT ON TABLE outbox.webhooks',
+    'EXECUTE ON FUNCTION outbox._counter_metrics()', 'EXECUTE ON FUNCTION outbox._state_metrics()', 'EXECUTE ON FUNCTION outbox._open_alerts()',
+    'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
+    'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
+$$;
+COMMENT ON FUNCTION outbox._monitor_rights() IS 'what pg_monitor may read';
+
 -- ---- what producers and operators may do
 
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
@@ -1146,6 +1650,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox._rule(text)',
     'EXECUTE ON FUNCTION outbox.set_archive_function(regprocedure)',
     'EXECUTE ON FUNCTION outbox.adopt()',
+    'EXECUTE ON FUNCTION outbox.set_alert(text, boolean, interval, numeric, interval)', 'EXECUTE ON FUNCTION outbox.test_webhook(text)',
     'EXECUTE ON FUNCTION outbox.resend(uuid, jsonb)',
     'EXECUTE ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer)',
     'EXECUTE ON FUNCTION outbox.discard(uuid, text)',
@@ -1163,8 +1668,11 @@ WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_an
   '_append', '_check_message', '_require_read_write', '_refuse_corrections', '_check_corrections', '_corrected_bytes', '_corrected',
   '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter', '_send_again', '_lock_free_dead_letters', '_replay_time',
   '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel', 'reschedule', '_explain_scheduled', '_workers',
-  '_lane_counters', '_segment_waits', '_view_rights'));
-GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits() TO pg_monitor;
+  '_lane_counters', '_segment_waits', 'set_alert', '_event', '_hmac_sha256', '_fill_template', '_webhook_request', '_webhook_refusal',
+  '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook', '_require_webhook', 'drop_webhook', 'test_webhook',
+  '_tell', '_compare_alerts', '_open_alerts', '_database_counters', '_counter_metrics', '_state_metrics', '_view_rights'));
+GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits(), outbox._counter_metrics(),
+  outbox._state_metrics(), outbox._open_alerts() TO pg_monitor;
 
 -- ---- views that cannot be updated need no trigger that says so
 

@@ -35,6 +35,7 @@ struct Batch {
   std::vector<publish::Record> records;
   std::vector<Origin> origins;  // parallel to records
   std::uint64_t first_ticket = 0;
+  std::int64_t committed_from = 0;  // TimestampTz: none of its messages was committed earlier
   std::int32_t lane = 0;
   bool again = false;    // of parked messages, not of a window
   bool flushed = false;  // the commits of its messages are on disk
@@ -64,6 +65,7 @@ struct Batch {
     origins.clear();
     again = flushed = false;
     submitted = settled = 0;
+    committed_from = 0;
   }
 };
 

@@ -26,21 +26,14 @@ constexpr const char* database_option = "outbox.database";
 // Server code.
 const char* this_database() { return psprintf(UINT64_FORMAT "/%u", GetSystemIdentifier(), MyDatabaseId); }
 
-// Server code. nullptr: the option is not there.
-const char* database_of(List* options) {
-  ListCell* cell;
-  foreach (cell, options)
-    if (strcmp(lfirst_node(DefElem, cell)->defname, database_option) == 0)
-      return defGetString(lfirst_node(DefElem, cell));
-  return nullptr;
-}
-
 bool is_checked(const char* option, Place place) {
   return place != Place::server || strcmp(option, database_option) != 0;
 }
 
 // Server code.
-bool uses_our_wrapper(Oid wrapper) { return strcmp(GetForeignDataWrapper(wrapper)->fdwname, "outbox_kafka") == 0; }
+bool uses_wrapper(const ForeignServer* server, const char* name) {
+  return strcmp(GetForeignDataWrapper(server->fdwid)->fdwname, name) == 0;
+}
 
 // Server code. Everything read_kafka_server() needs from the catalogs.
 struct Found {
@@ -76,7 +69,7 @@ Found find_server(const char* name) {
         name, quote_identifier(name));
     return found;
   }
-  if (!uses_our_wrapper(server->fdwid)) {
+  if (!uses_wrapper(server, "outbox_kafka")) {
     found.problem = psprintf("foreign server \"%s\" does not use the foreign data wrapper outbox_kafka", name);
     return found;
   }
@@ -88,7 +81,7 @@ Found find_server(const char* name) {
         name, GetUserNameFromId(server->owner, false), quote_identifier(name));
     return found;
   }
-  const char* database = database_of(server->options);
+  const char* database = pg::option_value(server->options, database_option);
   found.names_database = database != nullptr;
   if (database && strcmp(database, this_database()) != 0) {
     found.code = Code::copy;
@@ -257,12 +250,17 @@ void adopt_if(F&& wanted) {
   HeapTuple tuple;
   while (HeapTupleIsValid(tuple = systable_getnext(scan))) {
     ForeignServer* server = GetForeignServer(reinterpret_cast<Form_pg_foreign_server>(GETSTRUCT(tuple))->oid);
-    if (!uses_our_wrapper(server->fdwid)) continue;
-    const char* database = database_of(server->options);
+    if (!uses_wrapper(server, "outbox_kafka") && !uses_wrapper(server, "outbox_webhook")) continue;
+    const char* database = pg::option_value(server->options, database_option);
     if (wanted(tuple, database)) adopt(catalog, tuple, database != nullptr);
   }
   systable_endscan(scan);
   table_close(catalog, RowExclusiveLock);
+}
+
+Datum this_database_sql(PG_FUNCTION_ARGS) {
+  (void)fcinfo;
+  return CStringGetTextDatum(this_database());
 }
 
 Datum adopt_servers(PG_FUNCTION_ARGS) {
@@ -284,3 +282,4 @@ void name_database() {
 
 OUTBOX_FUNCTION(outbox_kafka_options, outbox::deliver::kafka_options);
 OUTBOX_SERVER_FUNCTION(outbox_adopt_servers, outbox::deliver::adopt_servers);
+OUTBOX_SERVER_FUNCTION(outbox_this_database, outbox::deliver::this_database_sql);

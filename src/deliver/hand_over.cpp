@@ -74,6 +74,7 @@ void Worker::take_reports() {
 
 void Worker::apply_outcomes() {
   claim::Batch* batch = nullptr;
+  const TimestampTz now = GetCurrentTimestamp();
   bool any = std::exchange(parked_on_the_way_, false);
   for (const auto& connection : servers_) {
     for (publish::Outcome& outcome : connection->outcomes) {
@@ -83,6 +84,9 @@ void Worker::apply_outcomes() {
         batch = in_flight_.find(outcome.ticket);
       if (!batch) continue;
       if (Lane* of = lanes_.find(batch->lane)) of->take(*batch, outcome);
+      if (outcome.kind == publish::Outcome::Kind::published)
+        place_.database->latency.add(
+            now - std::max(batch->committed_from, batch->origins[outcome.ticket - batch->first_ticket].enqueued_at));
       if (!outcome.reason.empty()) status_.show_failure(*batch, outcome);
     }
     any |= !connection->outcomes.empty();

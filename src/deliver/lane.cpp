@@ -23,6 +23,8 @@ Lane::Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, sha
   // The lane's last owner has counted, and that still tells how much waits, until we have counted ourselves.
   pg_atomic_write_u32(&counters_->counted, 0);
   pg_atomic_write_u64(&counters_->oldest, 0);
+  pg_atomic_fetch_add_u64(&counters_->repeated,
+                          static_cast<std::int64_t>(pg_atomic_exchange_u64(&counters_->unwritten, 0)));
   pg_atomic_write_u32(&counters_->worker_pid, static_cast<std::uint32_t>(MyProcPid));
   pg_atomic_write_u32(&counters_->worker, worker);
   pg_memory_barrier();
@@ -61,9 +63,11 @@ void Lane::take(claim::Batch& batch, const publish::Outcome& outcome) {
   origin.partition = outcome.partition;
   origin.offset = outcome.offset;
   if (outcome.overtaken_by > 0) progress_.changes().overtaken[std::string(record.topic)] += outcome.overtaken_by;
+  if (outcome.repeats > 0) pg_atomic_fetch_add_u64(&counters_->repeated, outcome.repeats);
   if (outcome.kind == Kind::published) {
     origin.fate = claim::Origin::Fate::published;
     pg_atomic_fetch_add_u64(&counters_->published, 1);
+    pg_atomic_fetch_add_u64(&counters_->unwritten, 1);
     pg_atomic_fetch_add_u64(&counters_->bytes, origin.bytes);
   } else if (outcome.kind == Kind::refused) {
     origin.fate = claim::Origin::Fate::dead;
@@ -120,9 +124,11 @@ void Lane::advance() {
 
 void Lane::written(std::int64_t seq, const retry::Settled& settled) {
   windows_.written(seq);
-  if (progress_.has_receipts())
+  pg_atomic_fetch_sub_u64(&counters_->unwritten, progress_.receipts());
+  if (progress_.receipts() > 0)
     pg_atomic_write_u64(&counters_->last_published_at, static_cast<std::uint64_t>(GetCurrentTimestamp()));
   const retry::Changes& changes = progress_.changes();
+  pg_atomic_fetch_add_u64(&counters_->parked, std::ssize(changes.parked));
   if (!changes.held.empty() || !changes.failed.empty() || settled.held_back) parking_.schedule_wanted = true;
   for (const std::string& topic : settled.tired) parking_.set_exhausted(topic, true);
   add_dead(settled);

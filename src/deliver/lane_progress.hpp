@@ -43,7 +43,7 @@ class LaneProgress {
   void written();
   retry::Changes& changes() { return changes_; }
   [[nodiscard]] const retry::Changes& changes() const { return changes_; }
-  [[nodiscard]] bool has_receipts() const { return receipts_.count() + again_.count() > 0; }
+  [[nodiscard]] std::int64_t receipts() const { return static_cast<std::int64_t>(receipts_.count() + again_.count()); }
 
   // Keys that wait for a message that has used up its attempts.
   void add_dead(const std::vector<retry::Key>& blocked) {

@@ -27,6 +27,7 @@ bool ProgressWriter::write_lane(Lane& lane) {
     });
     return false;
   }
+  if (!lane.progress().changes().empty()) shared::wake_maintenance(place_.database, shared::told_of_failures);
   lane.written_at = Clock::now();
   lane.written(advance.to.seq, settled);
   ConditionVariableBroadcast(&place_.database->moved);

@@ -52,6 +52,20 @@ void WindowReader::recount(std::int64_t more, std::uint64_t finished) {
   pg_atomic_fetch_add_u32(&counters_->recounts, 1);
 }
 
+// When the first transaction of the window that is being opened has committed, see shared::Lane.
+std::uint64_t WindowReader::take_first_commit(const Moment& moment) {
+  constexpr std::uint64_t unknown = 1;  // before every enqueued_at
+  const bool has_older = pg_atomic_read_u32(&counters_->counted) == 0 || counted_behind_ > 0;  // from before the claim
+  const std::uint64_t first = has_older ? unknown : std::max(pg_atomic_read_u64(&counters_->next_window_from), unknown);
+  if (windows_.empty()) pg_atomic_write_u64(&counters_->oldest_window_from, first);
+  (void)pg_atomic_exchange_u64(&counters_->next_window_from, 0);
+  // A commit that the snapshot does not show has left no time of its own.
+  if (pg_atomic_read_u64(&counters_->started) != moment.finished)
+    pg_atomic_write_u64(&counters_->next_window_from,
+                        static_cast<std::uint64_t>(GetCurrentTransactionStartTimestamp()));
+  return first;
+}
+
 void WindowReader::open_window(const Moment& moment) {
   Window window;
   window.number = next_window_;
@@ -66,6 +80,7 @@ void WindowReader::open_window(const Moment& moment) {
   const std::uint64_t waiting = count_waiting(moment);
   if (!resumed) window.unread = counted_behind_;
   const std::int64_t more = walk(window, newest_end(), moment);
+  window.committed_from = take_first_commit(moment);
   recount(more + static_cast<std::int64_t>(behind + waiting), moment.finished);
   counted_behind_ = behind;
   waiting_counted_ = moment.now;
@@ -113,6 +128,7 @@ std::unique_ptr<claim::Batch> WindowReader::read_window(Window& window, const Mo
   }
   auto batch = moment.spare.take();
   batch->lane = lane_;
+  batch->committed_from = static_cast<std::int64_t>(window.committed_from);
   const std::span<const claim::Candidate> rest = std::span(window.list).subspan(window.next);
   const claim::Fetched fetched =
       claim::fetch(rest, window.leaves, moment.snapshot, lane_, window.number, budget, *batch);
@@ -160,6 +176,7 @@ void WindowReader::end_oldest_window() {
   cursor_.completed = std::move(windows_.front().upto);
   sync_reached_ = std::max(sync_reached_, windows_.front().sync);
   windows_.pop_front();
+  pg_atomic_write_u64(&counters_->oldest_window_from, windows_.empty() ? 0 : windows_.front().committed_from);
 }
 
 void WindowReader::pass(const claim::Origin& origin) {

@@ -67,6 +67,7 @@ class WindowReader {
     std::uint64_t unread = 0;     // candidates not handed out, as counted in `unacknowledged`
     std::uint64_t unsettled = 0;  // records handed out that the cursor has not passed
     std::uint64_t sync = 0;
+    std::uint64_t committed_from = 0;
     [[nodiscard]] bool read_out() const { return unread == 0; }
     void forget_candidates() {
       list = {};
@@ -79,6 +80,7 @@ class WindowReader {
   [[nodiscard]] const claim::TransactionSnapshot& newest_end() const;
   std::int64_t walk(Window& window, const claim::TransactionSnapshot& from, const Moment& moment) const;
   void recount(std::int64_t more, std::uint64_t finished);
+  std::uint64_t take_first_commit(const Moment& moment);
   void open_window(const Moment& moment);
   [[nodiscard]] std::uint64_t count_waiting(const Moment& moment) const;
   [[nodiscard]] std::uint64_t count(const std::vector<claim::Leaf>& leaves, const claim::TransactionSnapshot& from,

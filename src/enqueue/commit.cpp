@@ -37,10 +37,10 @@ Level* level_here() {
   return level;
 }
 
-void add_to_counters(shared::Database* database, pg_atomic_uint64 shared::Lane::*counter) {
+void count_finished(shared::Database* database) {
   for (int i = 0; i < settings::max_lanes; i++)
     if (innermost->messages[i] != 0)
-      pg_atomic_fetch_add_u64(&(shared::lane_at(database, i)->*counter), innermost->messages[i]);
+      pg_atomic_fetch_add_u64(&shared::lane_at(database, i)->finished, innermost->messages[i]);
 }
 
 // Before the commit can be seen: a reader of `pending` may count a message early, never late.
@@ -52,14 +52,21 @@ void before_commit() {
   for (int i = 0; i < settings::max_lanes; i++) {
     if (innermost->messages[i] == 0) continue;
     shared::use_lane(database, i);
+    shared::Lane* lane = shared::lane_at(database, i);
     uint64 none = 0;
-    pg_atomic_compare_exchange_u64(&shared::lane_at(database, i)->first_waiting, &none,
-                                   static_cast<uint64>(innermost->first));
+    pg_atomic_compare_exchange_u64(&lane->first_waiting, &none, static_cast<uint64>(innermost->first));
+    pg_atomic_fetch_add_u64(&lane->started, innermost->messages[i]);
+    if (pg_atomic_read_u64(&lane->next_window_from) == 0)
+      pg_atomic_write_u64(&lane->next_window_from, static_cast<uint64>(GetCurrentTimestamp()));
   }
-  add_to_counters(database, &shared::Lane::started);
   if (innermost->awaiting_adoption > 0)
     pg_atomic_fetch_add_u64(&database->awaiting_adoption, innermost->awaiting_adoption);
   announced = true;
+}
+
+void count_enqueued() {
+  if (shared::Database* database = innermost ? shared::find(MyDatabaseId) : nullptr)
+    pg_atomic_fetch_add_u64(&database->enqueued, innermost->total);
 }
 
 void wake_workers(shared::Database* database) {
@@ -75,7 +82,7 @@ void after_end(bool committed) {
                       errdetail("All %d slots of outbox.max_databases are in use.", settings::max_databases),
                       errhint("Raise outbox.max_databases and restart the server.")));
   shared::Database* database = innermost ? shared::find(MyDatabaseId) : nullptr;
-  if (database && announced) add_to_counters(database, &shared::Lane::finished);
+  if (database && announced) count_finished(database);
   if (database && announced && !committed && innermost->awaiting_adoption > 0)
     pg_atomic_fetch_sub_u64(&database->awaiting_adoption, innermost->awaiting_adoption);
   // Also after a commit that failed late: the worker alone takes its messages out of the count.
@@ -91,13 +98,15 @@ void transaction_event(XactEvent event, void*) {
       before_commit();
       break;
     case XACT_EVENT_COMMIT:
+      count_enqueued();
       after_end(true);
       break;
     case XACT_EVENT_ABORT:
       after_end(false);
       break;
     case XACT_EVENT_PREPARE:
-      innermost = nullptr;  // counted when the worker reads it, see shared::Lane
+      count_enqueued();
+      innermost = nullptr;  // pending when the worker reads it, see shared::Lane
       break;
     default:
       break;

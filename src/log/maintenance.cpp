@@ -1,10 +1,11 @@
-// The maintenance process of one database: looks at the log, gives each object of maintenance.hpp its turn, and shows the state.
-// It publishes nothing, so whatever holds it up holds up no message. What takes long it leaves to the archive process. C++ code.
+// The maintenance process of one database: looks at the log, gives each object of maintenance.hpp its turn, shows the state
+// and tells alerts. It publishes nothing, so whatever holds it up holds up no message. What takes long it leaves to the archive process. C++ code.
 #include "log/maintenance.hpp"
 
 #include <algorithm>
 #include <optional>
 
+#include "alert/watch.hpp"
 #include "log/situation.hpp"
 #include "pg/lookup.hpp"
 #include "process/job.hpp"
@@ -25,7 +26,11 @@ constexpr std::chrono::minutes look_interval{5};
 class Maintenance final : public process::Job {
  public:
   explicit Maintenance(const process::Place& place)
-      : self_(place.slot), draining_(place.database), archive_(place.database), summaries_(place.slot) {}
+      : self_(place.slot),
+        draining_(place.database),
+        archive_(place.database),
+        summaries_(place.slot),
+        alerts_(place.database) {}
 
   bool turn(bool woken) override;
   [[nodiscard]] long sleep_ms() const override;
@@ -38,6 +43,10 @@ class Maintenance final : public process::Job {
   void work();
   void show_state();
   [[nodiscard]] bool may_work() const { return situation_.state == WorkerState::running; }
+  [[nodiscard]] bool tells_alerts() const {
+    return (may_work() || situation_.state == WorkerState::awaiting_adoption) && settings::enabled &&
+           situation_.earlier_version.empty();
+  }
 
   shared::Worker* self_;
   Situation situation_;
@@ -49,6 +58,7 @@ class Maintenance final : public process::Job {
   ArchiveStart archive_;
   Summaries summaries_;
   WaitsFor waits_for_;
+  alert::Watch alerts_;
 
   Clock::time_point next_work_{};
   Clock::time_point next_look_{};
@@ -59,6 +69,7 @@ class Maintenance final : public process::Job {
 };
 
 bool Maintenance::turn(bool) {
+  if (tells_alerts()) alerts_.turn();
   if (retry_at_ > Clock::now()) return true;
   hear();
   if (process::control_changed || next_look_ <= Clock::now()) look();
@@ -76,6 +87,7 @@ void Maintenance::hear() {
     summaries_.look_again();
   }
   if ((told & shared::told_of_progress) != 0) draining_.note_progress();
+  if ((told & shared::told_of_failures) != 0) alerts_.look_again();
   if ((told & shared::told_of_archive) != 0) process::control_changed = true;
 }
 
@@ -96,6 +108,7 @@ void Maintenance::look() {
   transaction.commit();
   closing_.measure_again();
   draining_.look_again();
+  alerts_.look_again();
 }
 
 void Maintenance::work() {
@@ -112,6 +125,7 @@ long Maintenance::sleep_ms() const {
     wake = now;
   else if (may_work())
     wake = std::min(wake, next_work_);
+  if (tells_alerts()) wake = std::min(wake, alerts_.next());
   return std::max<long>(std::chrono::ceil<std::chrono::milliseconds>(wake - now).count(), 0);
 }
 

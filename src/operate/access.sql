@@ -55,7 +55,9 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT ARRAY[
     'USAGE ON SCHEMA outbox',
     'SELECT ON TABLE outbox.lanes', 'SELECT ON TABLE outbox.workers', 'SELECT ON TABLE outbox.segments',
-    'SELECT ON TABLE outbox.failures',
+    'SELECT ON TABLE outbox.failures', 'SELECT ON TABLE outbox.metrics', 'SELECT ON TABLE outbox.alerts',
+    'SELECT ON TABLE outbox.alert_rules', 'SELECT ON TABLE outbox.webhooks',
+    'EXECUTE ON FUNCTION outbox._counter_metrics()', 'EXECUTE ON FUNCTION outbox._state_metrics()', 'EXECUTE ON FUNCTION outbox._open_alerts()',
     'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
     'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
 $$;
@@ -81,6 +83,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox._rule(text)',
     'EXECUTE ON FUNCTION outbox.set_archive_function(regprocedure)',
     'EXECUTE ON FUNCTION outbox.adopt()',
+    'EXECUTE ON FUNCTION outbox.set_alert(text, boolean, interval, numeric, interval)', 'EXECUTE ON FUNCTION outbox.test_webhook(text)',
     'EXECUTE ON FUNCTION outbox.resend(uuid, jsonb)',
     'EXECUTE ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer)',
     'EXECUTE ON FUNCTION outbox.discard(uuid, text)',
@@ -220,3 +223,6 @@ SELECT pg_catalog.pg_extension_config_dump('outbox._message_id', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._seen', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._scheduled', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._released', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._alert_rule', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._alert', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._webhook_event', '');

@@ -1,4 +1,4 @@
-// What operators read and call: outbox.workers, outbox.lanes, outbox.version(), … Server code unless said.
+// What operators read and call: outbox.workers, outbox.version(), … Server code unless said.
 #include "enqueue/message.hpp"
 #include "kafka/library.hpp"
 #include "pg/error.hpp"
@@ -10,11 +10,6 @@
 namespace outbox::operate {
 
 namespace {
-
-ReturnSetInfo* begin_set(FunctionCallInfo fcinfo) {
-  pg::begin_result_set(fcinfo);
-  return reinterpret_cast<ReturnSetInfo*>(fcinfo->resultinfo);
-}
 
 struct Reason {
   Code code;
@@ -84,7 +79,8 @@ void show_process(ReturnSetInfo* result, shared::Database* database, int process
 }
 
 Datum workers(PG_FUNCTION_ARGS) {
-  ReturnSetInfo* result = begin_set(fcinfo);
+  pg::begin_result_set(fcinfo);
+  auto* result = reinterpret_cast<ReturnSetInfo*>(fcinfo->resultinfo);
   if (shared::Database* database = shared::find(MyDatabaseId)) {
     for (int process = 0; process < shared::processes_each(); process++) show_process(result, database, process);
     PG_RETURN_NULL();
@@ -92,82 +88,6 @@ Datum workers(PG_FUNCTION_ARGS) {
   for (const shared::Role role : {shared::Role::worker, shared::Role::maintenance})
     add_process(result, shared::place_of(role), 0, shared::WorkerState::not_running, why_no_worker(), 0, 0);
   PG_RETURN_NULL();
-}
-
-Datum timestamp_or_null(uint64 value, bool* null) {
-  *null = value == 0;
-  return TimestampTzGetDatum(static_cast<TimestampTz>(value));
-}
-
-void add_lane(ReturnSetInfo* result, shared::Database* database, int number) {
-  shared::Lane* lane = shared::lane_at(database, number);
-  char error[sizeof lane->last_error];
-  char trouble[sizeof lane->trouble];
-  LWLockAcquire(shared::get()->lock, LW_SHARED);
-  const TimestampTz error_since = lane->last_error_since;
-  const Code code = lane->last_error_code;
-  strlcpy(error, lane->last_error, sizeof error);
-  strlcpy(trouble, lane->trouble, sizeof trouble);
-  LWLockRelease(shared::get()->lock);
-
-  // `seen` first: it only grows, and what it leaves out is in the other two.
-  const bool counted = pg_atomic_read_u32(&lane->counted) != 0;
-  const auto seen = static_cast<int64>(pg_atomic_read_u64(&lane->seen));
-  pg_read_barrier();
-  const auto unacknowledged = static_cast<int64>(pg_atomic_read_u64(&lane->unacknowledged));
-  const auto started = static_cast<int64>(pg_atomic_read_u64(&lane->started));
-  const int64 pending = Max(unacknowledged + started - seen, 0);
-  const uint64 waiting = pg_atomic_read_u64(&lane->first_waiting);
-  pg_read_barrier();
-  const uint64 oldest = pg_atomic_read_u64(&lane->oldest);
-
-  Datum values[13];
-  bool nulls[lengthof(values)] = {};
-  values[0] = Int32GetDatum(number);
-  values[1] = Int64GetDatum(pending);
-  nulls[1] = !counted;
-  values[2] = timestamp_or_null(pending == 0 ? 0 : oldest != 0 ? oldest : waiting, &nulls[2]);
-  values[3] = Int64GetDatum(static_cast<int64>(pg_atomic_read_u64(&lane->published)));
-  values[4] = Int64GetDatum(static_cast<int64>(pg_atomic_read_u64(&lane->bytes)));
-  values[5] = Int64GetDatum(static_cast<int64>(pg_atomic_read_u64(&lane->failures)));
-  values[6] = timestamp_or_null(pg_atomic_read_u64(&database->counted_since), &nulls[6]);
-  values[7] = timestamp_or_null(pg_atomic_read_u64(&lane->last_published_at), &nulls[7]);
-  values[8] = CStringGetTextDatum(error);
-  nulls[8] = error[0] == '\0';
-  values[9] = timestamp_or_null(static_cast<uint64>(error_since), &nulls[9]);
-  const auto pid = static_cast<int>(pg_atomic_read_u32(&lane->worker_pid));
-  values[10] = Int32GetDatum(pid);
-  nulls[10] = pid == 0;
-  values[11] = CStringGetTextDatum(trouble);
-  nulls[11] = pid == 0 || trouble[0] == '\0';
-  values[12] = CStringGetTextDatum(name_of(code));
-  nulls[12] = error[0] == '\0';
-  tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
-}
-
-Datum lane_counters(PG_FUNCTION_ARGS) {
-  ReturnSetInfo* result = begin_set(fcinfo);
-  shared::Database* database = shared::find(MyDatabaseId);
-  if (database)
-    for (int i = 0; i < shared::get()->lanes_each; i++) {
-      shared::Lane* lane = shared::lane_at(database, i);
-      if (pg_atomic_read_u32(&lane->worker_pid) != 0 || pg_atomic_read_u64(&lane->started) != 0)
-        add_lane(result, database, i);
-    }
-  PG_RETURN_NULL();
-}
-
-Datum reset_counters(PG_FUNCTION_ARGS) {
-  (void)fcinfo;
-  shared::Database* database = shared::find(MyDatabaseId);
-  if (!database) PG_RETURN_VOID();
-  LWLockAcquire(shared::get()->lock, LW_EXCLUSIVE);
-  for (int i = 0; i < shared::get()->lanes_each; i++) {
-    shared::reset_counters(shared::lane_at(database, i));
-  }
-  pg_atomic_write_u64(&database->counted_since, static_cast<uint64>(GetCurrentTimestamp()));
-  LWLockRelease(shared::get()->lock);
-  PG_RETURN_VOID();
 }
 
 Datum default_server(PG_FUNCTION_ARGS) {
@@ -214,8 +134,6 @@ Datum version(PG_FUNCTION_ARGS) {
 }  // namespace outbox::operate
 
 OUTBOX_SERVER_FUNCTION(outbox_workers, outbox::operate::workers);
-OUTBOX_SERVER_FUNCTION(outbox_lane_counters, outbox::operate::lane_counters);
-OUTBOX_SERVER_FUNCTION(outbox_reset_counters, outbox::operate::reset_counters);
 OUTBOX_SERVER_FUNCTION(outbox_default_server, outbox::operate::default_server);
 OUTBOX_SERVER_FUNCTION(outbox_announce, outbox::operate::announce);
 OUTBOX_FUNCTION(outbox_version, outbox::operate::version);

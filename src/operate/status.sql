@@ -16,7 +16,8 @@ COMMENT ON FUNCTION outbox._default_server() IS 'the setting outbox.server';
 CREATE FUNCTION outbox._lane_counters(
   OUT lane integer, OUT pending bigint, OUT oldest_pending_at timestamptz, OUT published bigint, OUT bytes bigint,
   OUT failures bigint, OUT counted_since timestamptz, OUT last_published_at timestamptz, OUT last_error text,
-  OUT last_error_since timestamptz, OUT worker_pid integer, OUT trouble text, OUT code text)
+  OUT last_error_since timestamptz, OUT worker_pid integer, OUT trouble text, OUT code text, OUT repeated bigint, OUT parked bigint,
+  OUT oldest_committed_at timestamptz)
 RETURNS SETOF record
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_lane_counters';
 COMMENT ON FUNCTION outbox._lane_counters() IS 'shared counters of this database''s lanes';
@@ -47,7 +48,7 @@ COMMENT ON COLUMN outbox.lanes.last_error IS 'the newest failure, kept until the
 
 CREATE FUNCTION outbox.reset_counters() RETURNS void
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_reset_counters';
-COMMENT ON FUNCTION outbox.reset_counters() IS 'sets the counters published, bytes and failures of outbox.lanes to zero';
+COMMENT ON FUNCTION outbox.reset_counters() IS 'sets the counters published, bytes and failures of outbox.lanes, and those of outbox.metrics, to zero';
 
 CREATE FUNCTION outbox._workers(
   OUT process text, OUT worker integer, OUT pid integer, OUT state text, OUT reason text, OUT since timestamptz, OUT lanes integer[],
@@ -59,7 +60,7 @@ COMMENT ON FUNCTION outbox._workers() IS 'what this database''s processes do, fr
 CREATE VIEW outbox.workers AS
 SELECT w.process, w.worker, w.pid, w.state, w.reason, w.since, w.lanes, w.code FROM outbox._workers() w;
 COMMENT ON VIEW outbox.workers IS 'the processes of this database: what they do and why; those that publish come first';
-COMMENT ON COLUMN outbox.workers.process IS '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox archive" is there while segments are archived';
+COMMENT ON COLUMN outbox.workers.process IS '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox archive" is there while segments are archived, "outbox webhook" while alerts are sent';
 COMMENT ON COLUMN outbox.workers.worker IS 'number of a process that publishes, within this database; NULL for the others';
 COMMENT ON COLUMN outbox.workers.pid IS 'process id; NULL if none is running';
 COMMENT ON COLUMN outbox.workers.since IS 'since when it is in this state';

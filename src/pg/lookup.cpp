@@ -89,6 +89,13 @@ bool is_template_database(Oid database) {
   return answer;
 }
 
+const char* option_value(List* options, const char* name) {
+  ListCell* cell;
+  foreach (cell, options)
+    if (strcmp(lfirst_node(DefElem, cell)->defname, name) == 0) return defGetString(lfirst_node(DefElem, cell));
+  return nullptr;
+}
+
 Oid relation_oid(const char* name) {
   Oid schema = schema_oid();
   return OidIsValid(schema) ? get_relname_relid(name, schema) : InvalidOid;

@@ -35,6 +35,8 @@ char* extension_version();
 [[noreturn]] void refuse_before_update(const char* what);
 
 bool is_template_database(Oid database);
+// An option of a foreign server or user mapping; nullptr if it is not there.
+const char* option_value(List* options, const char* name);
 
 // An object of the schema outbox by name; InvalidOid if there is none.
 Oid relation_oid(const char* name);

@@ -45,6 +45,8 @@ extern "C" {
 #include "commands/trigger.h"
 #include "commands/vacuum.h"
 #include "common/hashfn.h"
+#include "common/hmac.h"
+#include "common/sha2.h"
 #include "executor/executor.h"
 #include "executor/spi.h"
 #include "executor/tuptable.h"

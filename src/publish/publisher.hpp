@@ -54,8 +54,9 @@ struct Outcome {
   int error_code = 0;  // Kafka's, or librdkafka's (negative)
   // Later records of its key that were acknowledged before it was: they were on their way when it failed.
   std::uint32_t overtaken_by = 0;
-  std::string reason;    // in words, with topic and limit where there is one; empty when published
-  bool untried = false;  // held: since its topic was held already
+  std::string reason;         // in words, with topic and limit where there is one; empty when published
+  bool untried = false;       // held: since its topic was held already
+  std::uint32_t repeats = 0;  // how often librdkafka got it after a failure
 };
 
 // What is done with the records of a topic.

@@ -66,6 +66,7 @@ void Records::collect_waiting(Topic& topic) {
 void Records::finish(SlotId id, Outcome&& outcome) {
   const Slot& slot = slots_[id];
   if (slot.trailing) outcome.overtaken_by = slot.topic->keys.trails.ended(*slot.record.key, outcome.ticket);
+  outcome.repeats = slot.record.again || slot.sends == 0 ? slot.sends : slot.sends - 1;
   ready_.push_back(std::move(outcome));
   leave_key(id);
   slots_.release(id);

@@ -43,6 +43,7 @@ class Records {
   // librdkafka has it. True: it had nothing else.
   bool sent(SlotId id) {
     slots_[id].where = Slot::Where::in_flight;
+    ++slots_[id].sends;
     ++slots_[id].topic->sent.in_flight;
     return in_flight_++ == 0;
   }

@@ -26,6 +26,7 @@ struct Slot {
   SlotId next = 0;              // in the line of its key, see StrictKeys
   std::int32_t first_of = -1;   // on its way as the first one of this partition, see Partitions
   std::int32_t partition = -1;  // where it was, by its last report
+  std::uint32_t sends = 0;
 };
 
 // Memory is that of the most records there ever were at a time; nothing is allocated per record after that.

@@ -10,7 +10,7 @@
 
 namespace outbox::shared {
 
-enum class Role : std::uint8_t { worker, maintenance, archive };
+enum class Role : std::uint8_t { worker, maintenance, archive, webhook };
 
 struct RoleInfo {
   const char* type;  // as pg_stat_activity and outbox.workers show it
@@ -21,6 +21,7 @@ inline constexpr RoleInfo roles[] = {
     {"outbox worker", "outbox_worker_main", false},
     {"outbox maintenance", "outbox_maintenance_main", false},
     {"outbox archive", "outbox_archive_main", true},
+    {"outbox webhook", "outbox_webhook_main", true},
 };
 
 inline int workers_each() { return settings::max_workers_per_database; }

@@ -31,10 +31,14 @@ void request_memory() {
 }
 
 using Counter = pg_atomic_uint64 Lane::*;
-constexpr Counter counters_of_a_lane[] = {
-    &Lane::started,       &Lane::finished,  &Lane::first_waiting, &Lane::seen,     &Lane::unacknowledged,
-    &Lane::oldest,        &Lane::published, &Lane::bytes,         &Lane::failures, &Lane::last_published_at,
-    &Lane::completed_sync};
+constexpr Counter counters_of_a_lane[] = {&Lane::started,          &Lane::finished,
+                                          &Lane::first_waiting,    &Lane::seen,
+                                          &Lane::unacknowledged,   &Lane::oldest,
+                                          &Lane::published,        &Lane::bytes,
+                                          &Lane::failures,         &Lane::last_published_at,
+                                          &Lane::completed_sync,   &Lane::repeated,
+                                          &Lane::parked,           &Lane::unwritten,
+                                          &Lane::next_window_from, &Lane::oldest_window_from};
 
 void clear_counters(Database* database) {
   for (int i = 0; i < settings::max_lanes; i++) {
@@ -47,6 +51,13 @@ void clear_counters(Database* database) {
     lane->last_error_since = 0;
     lane->last_error[0] = lane->server[0] = lane->trouble[0] = '\0';
   }
+}
+
+void reset_lane(Lane* lane) {
+  for (Counter counter : {&Lane::published, &Lane::bytes, &Lane::failures, &Lane::repeated, &Lane::parked})
+    pg_atomic_write_u64(&(lane->*counter), 0);
+  lane->last_error[0] = '\0';
+  lane->last_error_since = 0;
 }
 
 void initialize_database(Database* database) {
@@ -63,6 +74,9 @@ void initialize_database(Database* database) {
   pg_atomic_init_u64(&database->awaiting_adoption, 0);
   pg_atomic_init_u64(&database->backlog_warned_at, 0);
   pg_atomic_init_u64(&database->announced_due, DT_NOEND);
+  pg_atomic_init_u64(&database->enqueued, 0);
+  pg_atomic_init_u64(&database->latency.sum, 0);
+  for (pg_atomic_uint64& bucket : database->latency.messages) pg_atomic_init_u64(&bucket, 0);
   ConditionVariableInit(&database->moved);
   for (int i = 0; i < processes_each(); i++) {
     Worker* worker = worker_at(database, i);
@@ -169,7 +183,7 @@ Database* claim(Oid database) {
       clear_counters(slot);
       pg_atomic_write_u64(&slot->requested_sync, 0);
       pg_atomic_write_u64(&slot->completed_sync, 0);
-      pg_atomic_write_u64(&slot->counted_since, static_cast<uint64>(GetCurrentTimestamp()));
+      reset_counters(slot);
       pg_atomic_write_u32(&slot->segment_wanted, 0);
       pg_atomic_write_u32(&slot->lanes_used, 0);
       pg_atomic_write_u64(&slot->awaiting_adoption, 0);
@@ -310,19 +324,19 @@ void wake_launcher() {
   if (instance && instance->launcher) SetLatch(instance->launcher);
 }
 
-void reset_counters(Lane* lane) {
-  pg_atomic_write_u64(&lane->published, 0);
-  pg_atomic_write_u64(&lane->bytes, 0);
-  pg_atomic_write_u64(&lane->failures, 0);
-  lane->last_error[0] = '\0';
-  lane->last_error_since = 0;
+void reset_counters(Database* database) {
+  for (int i = 0; i < instance->lanes_each; i++) reset_lane(lane_at(database, i));
+  pg_atomic_write_u64(&database->enqueued, 0);
+  pg_atomic_write_u64(&database->latency.sum, 0);
+  for (pg_atomic_uint64& bucket : database->latency.messages) pg_atomic_write_u64(&bucket, 0);
+  pg_atomic_write_u64(&database->counted_since, static_cast<uint64>(GetCurrentTimestamp()));
 }
 
 void begin_lane(Lane* lane, const char* server) {
   LWLockAcquire(instance->lock, LW_EXCLUSIVE);
   lane->trouble[0] = '\0';
   if (strcmp(lane->server, server) != 0) {
-    reset_counters(lane);
+    reset_lane(lane);
     pg_atomic_write_u64(&lane->last_published_at, 0);
     strlcpy(lane->server, server, sizeof lane->server);
   }

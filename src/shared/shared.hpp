@@ -32,6 +32,13 @@ struct Lane {
   pg_atomic_uint64 published;
   pg_atomic_uint64 bytes;
   pg_atomic_uint64 failures;
+  pg_atomic_uint64 repeated;
+  pg_atomic_uint64 parked;
+  pg_atomic_uint64
+      unwritten;  // acknowledged, and not in the progress log: the next worker of the lane would repeat them
+  // A message does not say when it was committed. That was not before its enqueued_at, nor before the first commit of its window.
+  pg_atomic_uint64 next_window_from;    // the first commit since a window was opened; 0: none
+  pg_atomic_uint64 oldest_window_from;  // the same of the oldest open window; 0: there is none
   pg_atomic_uint64 last_published_at;
   pg_atomic_uint64 completed_sync;  // the newest Database::requested_sync that this lane has fulfilled
   // Under Shared::lock.
@@ -68,6 +75,20 @@ struct Worker {
   char reason[512];
 };
 
+// Times from commit to acknowledgement, in microseconds.
+struct Latency {
+  static constexpr int64 bounds[] = {1'000,     2'500,     5'000,      10'000,     25'000,
+                                     50'000,    100'000,   250'000,    500'000,    1'000'000,
+                                     2'500'000, 5'000'000, 10'000'000, 60'000'000, 600'000'000};
+  pg_atomic_uint64 messages[std::size(bounds) + 1];  // above the bound before, up to this one
+  pg_atomic_uint64 sum;
+
+  void add(int64 took) {
+    pg_atomic_fetch_add_u64(&messages[std::ranges::lower_bound(bounds, took) - std::begin(bounds)], 1);
+    pg_atomic_fetch_add_u64(&sum, std::max<int64>(took, 0));
+  }
+};
+
 // A database that has the extension. Not moved while the server runs; the oid says whether the slot is in use.
 struct Database {
   pg_atomic_uint32 oid;
@@ -81,6 +102,8 @@ struct Database {
   pg_atomic_uint64 requested_sync;  // outbox.drain() raises it
   pg_atomic_uint64 completed_sync;  // fulfilled while there was no lane at all
   pg_atomic_uint64 counted_since;
+  pg_atomic_uint64 enqueued;
+  Latency latency;
   pg_atomic_uint32 lanes_used;         // lanes below this number may have something pending
   pg_atomic_uint64 awaiting_adoption;  // messages in lane -1 since the start of the server
   pg_atomic_uint64 backlog_warned_at;  // outbox.backlog_limit_action = warn; 0: never
@@ -143,15 +166,16 @@ void share_lanes_anew(Database* database);
 // For maintenance: raises Database::progress_wanted.
 void ask_for_progress(Database* database);
 // What Worker::told of maintenance says: something was enqueued; progress that it had asked for was written; the archive
-// process has ended.
+// process has ended; messages are parked or dead.
 constexpr uint32 told_of_messages = 1;
 constexpr uint32 told_of_progress = 2;
 constexpr uint32 told_of_archive = 4;
+constexpr uint32 told_of_failures = 8;
 // Cheap when many come at a time.
 void wake_maintenance(Database* database, uint32 of);
 void wake_launcher();
-// What it has published and what failed. Under Shared::lock.
-void reset_counters(Lane* lane);
+// The numbers of messages that were enqueued, published or have failed. Under Shared::lock.
+void reset_counters(Database* database);
 // A worker has claimed it, and its number may have been that of a lane of another server.
 void begin_lane(Lane* lane, const char* server);
 void set_lane_trouble(Lane* lane, const char* trouble);

@@ -1,0 +1,79 @@
+-- An event is what is told of an alert: a JSON object of strings. Here it becomes a request as its receiver wants it, and the answer is judged.
+
+CREATE FUNCTION outbox._event(id uuid, status text, code text, subject text, since timestamptz, words text) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT jsonb_build_object(
+    'id', id, 'status', status, 'code', code, 'subject', subject, 'since', t.iso, 'text', words, 'database', current_database(),
+    'message', format('outbox alert %s (%s) in database "%s"%s %s: %s', code, subject, current_database(),
+                      ' of ' || nullif(current_setting('cluster_name'), ''),
+                      CASE status WHEN 'over' THEN 'is over; it was' WHEN 'repeated' THEN 'still, since ' || t.iso ELSE 'since ' || t.iso END, words))
+  FROM to_char(since AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"') t (iso)
+$$;
+COMMENT ON FUNCTION outbox._event(uuid, text, text, text, timestamptz, text) IS 'what is told of an alert; status is new, repeated or over, and message has it all in a line';
+
+CREATE FUNCTION outbox._hmac_sha256(key bytea, data bytea) RETURNS bytea
+LANGUAGE c IMMUTABLE STRICT AS 'MODULE_PATHNAME', 'outbox_hmac_sha256';
+COMMENT ON FUNCTION outbox._hmac_sha256(bytea, bytea) IS 'HMAC with SHA-256';
+
+-- In one pass, so that a value with braces stays what it is.
+CREATE FUNCTION outbox._fill_template(template text, event jsonb) RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT string_agg(coalesce(left(substr((event -> m.part[2])::text, 2), -1), m.part[1]), '' ORDER BY m.n)
+  FROM regexp_matches(template, '([{][{]([a-z]+)[}][}]|[^{]+|[{])', 'g') WITH ORDINALITY m (part, n)
+$$;
+COMMENT ON FUNCTION outbox._fill_template(text, jsonb) IS 'replaces each {{name}} in the strings of a JSON text by that member of the event';
+
+-- DingTalk signs "milliseconds, newline, secret" with the secret; Feishu signs nothing, with "seconds, newline, secret" as the key.
+-- Slack and Feishu take <...> for mentions and links. A robot of DingTalk takes 20 messages a minute, Feishu's 100, Slack one a second.
+CREATE FUNCTION outbox._webhook_request(format text, INOUT url text, secret text, event jsonb, at timestamptz,
+                                        OUT body bytea, OUT header text, OUT pause_ms integer)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  message text := event ->> 'message';
+  stamp text := floor(extract(epoch FROM at) * CASE format WHEN 'dingtalk' THEN 1000 ELSE 1 END);
+  stamped bytea := convert_to(stamp || E'\n' || secret, 'UTF8');
+  key bytea := convert_to(secret, 'UTF8');
+BEGIN
+  body := convert_to(CASE format
+    WHEN 'dingtalk' THEN jsonb_build_object('msgtype', 'text', 'text', jsonb_build_object('content', message))::text
+    WHEN 'feishu' THEN jsonb_strip_nulls(jsonb_build_object(
+      'msg_type', 'text', 'content', jsonb_build_object('text', replace(message, '<', '< ')),
+      'timestamp', CASE WHEN secret IS NOT NULL THEN stamp END, 'sign', encode(outbox._hmac_sha256(stamped, ''), 'base64')))::text
+    WHEN 'slack' THEN jsonb_build_object('mrkdwn', false, 'text', replace(replace(replace(message, '&', '&amp;'), '<', '&lt;'), '>', '&gt;'))::text
+    WHEN 'json' THEN event::text
+    ELSE outbox._fill_template(format, event || jsonb_build_object('secret', coalesce(secret, ''))) END, 'UTF8');
+  IF format = 'dingtalk' AND secret IS NOT NULL THEN
+    url := url || CASE WHEN url LIKE '%?%' THEN '&' ELSE '?' END || 'timestamp=' || stamp || '&sign='
+           || replace(replace(replace(encode(outbox._hmac_sha256(key, stamped), 'base64'), '+', '%2B'), '/', '%2F'), '=', '%3D');
+  ELSIF format <> 'feishu' THEN
+    header := 'X-Outbox-Signature: sha256=' || encode(outbox._hmac_sha256(key, body), 'hex');
+  END IF;
+  pause_ms := CASE format WHEN 'dingtalk' THEN 3200 WHEN 'json' THEN 0 ELSE 1000 END;
+END
+$$;
+COMMENT ON FUNCTION outbox._webhook_request(text, text, text, jsonb, timestamptz) IS 'what is posted for an event, and how long the next one must wait';
+
+-- The robots answer 200 when they refuse. Of other answers the text is not kept: it may repeat the URL.
+CREATE FUNCTION outbox._webhook_refusal(format text, status integer, answer text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  said jsonb;
+  code text;
+BEGIN
+  IF status NOT BETWEEN 200 AND 299 THEN
+    RETURN 'HTTP status ' || status;
+  ELSIF format NOT IN ('dingtalk', 'feishu') THEN
+    RETURN NULL;
+  END IF;
+  said := answer::jsonb;
+  code := coalesce(said ->> 'errcode', said ->> 'code', said ->> 'StatusCode', 'no code');
+  RETURN CASE WHEN code <> '0' THEN left(concat('the robot answers ', code, ': ' || coalesce(said ->> 'errmsg', said ->> 'msg')), 300) END;
+EXCEPTION WHEN data_exception OR feature_not_supported THEN
+  RETURN 'the answer is not that of a robot of ' || format;
+END
+$$;
+COMMENT ON FUNCTION outbox._webhook_refusal(text, integer, text) IS 'why an answer says that the event has not arrived; NULL: it has';

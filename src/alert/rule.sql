@@ -1,0 +1,55 @@
+-- The rules of alerts: their defaults, and what operators have changed.
+
+CREATE TABLE outbox._alert_rule (
+  code         text PRIMARY KEY,
+  enabled      boolean,
+  after        interval,
+  threshold    numeric,
+  repeat_after interval
+);
+COMMENT ON TABLE outbox._alert_rule IS 'what outbox.set_alert() has set; NULL: the default';
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OR DELETE ON outbox._alert_rule FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._alert_rule ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._alert_rule IS 'tells maintenance about changes';
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._alert_rule FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._alert_rule ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._alert_rule IS 'leaves out what a subscription brings from another server';
+
+CREATE VIEW outbox.alert_rules AS
+SELECT d.code, coalesce(r.enabled, true) AS enabled, coalesce(r.after, d.after) AS after, coalesce(r.threshold, d.threshold) AS threshold,
+       coalesce(r.repeat_after, '1 hour') AS repeat_after
+FROM (VALUES ('dead_letters', interval '0', 1), ('topic_refusing', '10 s', NULL), ('pending_age', '1 min', NULL),
+             ('worker_missing', '1 min', NULL), ('worker_unconfigured', '1 min', NULL), ('awaiting_adoption', '1 min', NULL),
+             ('worker_backing_off', '1 min', NULL), ('log_not_cleaned', '1 hour', NULL), ('backlog_limit', NULL, 0.8),
+             ('webhook_failing', '0', NULL)) d (code, after, threshold)
+LEFT JOIN outbox._alert_rule r ON r.code = d.code;
+COMMENT ON VIEW outbox.alert_rules IS 'when a problem is an alert; outbox.set_alert() changes it';
+COMMENT ON COLUMN outbox.alert_rules.code IS 'the kind of problem';
+COMMENT ON COLUMN outbox.alert_rules.enabled IS 'false: it is never an alert';
+COMMENT ON COLUMN outbox.alert_rules.after IS 'how long it must have lasted; NULL: the rule has no such time';
+COMMENT ON COLUMN outbox.alert_rules.threshold IS 'dead_letters: how many of a topic; backlog_limit: which part of outbox.backlog_limit';
+COMMENT ON COLUMN outbox.alert_rules.repeat_after IS 'when it is told again';
+
+CREATE FUNCTION outbox.set_alert(code text, enabled boolean DEFAULT NULL, after interval DEFAULT NULL, threshold numeric DEFAULT NULL,
+                                 repeat_after interval DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  rule outbox.alert_rules := (SELECT r FROM outbox.alert_rules r WHERE r.code = $1);
+  wrong text := CASE
+    WHEN rule.code IS NULL THEN format('The codes are %s.', (SELECT string_agg(r.code, ', ' ORDER BY r.code COLLATE "C") FROM outbox.alert_rules r))
+    WHEN after IS NOT NULL AND rule.after IS NULL THEN 'This rule has a threshold, and no "after".'
+    WHEN threshold IS NOT NULL AND rule.threshold IS NULL THEN 'This rule has no threshold: "after" says how long its problem must last.'
+    WHEN after NOT BETWEEN '0' AND '10 years' THEN '"after" is between 0 and 10 years.'
+    WHEN repeat_after NOT BETWEEN '1 s' AND '10 years' THEN '"repeat_after" is between 1 second and 10 years.'
+    WHEN code = 'backlog_limit' AND threshold NOT BETWEEN 0.01 AND 1 THEN 'The threshold is a part of outbox.backlog_limit, from 0.01 to 1.'
+    WHEN code = 'dead_letters' AND threshold NOT BETWEEN 1 AND 1e9 THEN 'The threshold is a number of dead letters, from 1 to 1000000000.' END;
+BEGIN
+  IF wrong IS NOT NULL THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('cannot set alert "%s"', code), DETAIL = wrong, HINT = 'See outbox.alert_rules.';
+  END IF;
+  INSERT INTO outbox._alert_rule AS r VALUES ($1, $2, $3, $4, $5) ON CONFLICT ON CONSTRAINT _alert_rule_pkey DO UPDATE
+  SET enabled = coalesce($2, r.enabled), after = coalesce($3, r.after), threshold = coalesce($4, r.threshold), repeat_after = coalesce($5, r.repeat_after);
+END
+$$;
+COMMENT ON FUNCTION outbox.set_alert(text, boolean, interval, numeric, interval) IS 'changes a rule of outbox.alert_rules, or turns it off; NULL leaves what is set';

@@ -1,0 +1,88 @@
+#include "alert/watch.hpp"
+
+#include <algorithm>
+
+#include "pg/sql.hpp"
+#include "process/process.hpp"
+#include "process/transaction.hpp"
+#include "settings.hpp"
+
+namespace outbox::alert {
+
+using namespace std::chrono_literals;
+using shared::WorkerState;
+
+namespace {
+
+constexpr int sqlstate_alert = MAKE_SQLSTATE('O', 'X', '0', '0', '1');
+constexpr int sqlstate_over = MAKE_SQLSTATE('O', 'X', '0', '0', '2');
+
+}  // namespace
+
+bool Watch::looks_well() const {
+  const shared::Backlog backlog = shared::backlog_of(database_);
+  constexpr int on_its_way_ms = 500;
+  if (backlog.oldest != 0 && TimestampDifferenceExceeds(backlog.oldest, GetCurrentTimestamp(), on_its_way_ms))
+    return false;
+  if (settings::backlog_limit > 0 && backlog.messages > 0) return false;
+  bool well = true;
+  LWLockAcquire(shared::get()->lock, LW_SHARED);
+  for (int process = 0; process < shared::processes_each(); process++) {
+    const WorkerState state = shared::worker_at(database_, process)->state;
+    // Maintenance is `running` as long as a segment waits for something.
+    const bool publishes = state == WorkerState::running && process < shared::workers_each();
+    well &= !shared::is_expected(process) || publishes || state == WorkerState::idle || state == WorkerState::paused;
+  }
+  LWLockRelease(shared::get()->lock);
+  return well;
+}
+
+void Watch::turn() {
+  const auto began = Clock::now();
+  if (began < next_) return;
+  try {
+    if (again_ || !looks_well()) compare();
+    error_.clear();
+  } catch (const pg::ErrorInFlight&) {
+    char text[512];
+    pg::error_message(text, sizeof text, nullptr);
+    pg::recover(error_ != text);
+    error_ = text;
+    again_ = true;
+  }
+  // A million dead letters take a while to count.
+  const auto now = Clock::now();
+  next_ = now + std::clamp<Clock::duration>((now - began) * 20, 1s, 10s);
+}
+
+void Watch::compare() {
+  const process::Transaction transaction(true);
+  const bool send = pg::call([this] {
+    static pg::Statement statement{
+        "SELECT c.again, c.send, e ->> 'status' = 'over', e ->> 'message' "
+        "FROM outbox._compare_alerts() c LEFT JOIN unnest(c.told) e ON true"};
+    const pg::Result rows = statement();
+    for (const pg::Row& row : rows) {
+      if (row.is_null(3)) continue;
+      const bool over = row.boolean(3);
+      ereport(over ? LOG : WARNING, (errcode(over ? sqlstate_over : sqlstate_alert), errmsg("%s", row.text(4))));
+    }
+    again_ = rows[0].boolean(1);
+    return rows[0].boolean(2);
+  });
+  transaction.commit();
+  if (send)
+    start_webhooks();
+  else
+    start_.at_once();
+}
+
+void Watch::start_webhooks() {
+  const int place = shared::place_of(shared::Role::webhook);
+  if (!start_.due() || pg_atomic_read_u32(&shared::worker_at(database_, place)->pid) != 0) return;
+  start_.later();
+  if (BackgroundWorkerHandle* handle = process::start_process(MyDatabaseId, process::given().slot, place))
+    pfree(handle);
+}
+
+}  // namespace outbox::alert

@@ -1,0 +1,96 @@
+// The counters in shared memory, for outbox.lanes and outbox.metrics. Server code.
+#include "pg/error.hpp"
+#include "pg/sql.hpp"
+#include "shared/shared.hpp"
+
+namespace outbox::operate {
+
+namespace {
+
+int64 read(pg_atomic_uint64& counter) { return static_cast<int64>(pg_atomic_read_u64(&counter)); }
+pg::Value time_or_null(TimestampTz time) { return {TIMESTAMPTZOID, TimestampTzGetDatum(time), time == 0}; }
+
+// The SQL of an earlier version may take fewer columns.
+template <std::size_t columns>
+void add_row(FunctionCallInfo fcinfo, const pg::Value (&row)[columns]) {
+  Datum values[columns];
+  bool nulls[columns];
+  for (std::size_t i = 0; i < columns; i++) {
+    values[i] = row[i].datum;
+    nulls[i] = row[i].null;
+  }
+  auto* result = reinterpret_cast<ReturnSetInfo*>(fcinfo->resultinfo);
+  tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+}
+
+// The worker moves a time from the first to the second, so it is found in one of them.
+TimestampTz read_older(pg_atomic_uint64& of_unread, pg_atomic_uint64& of_read) {
+  const TimestampTz unread = read(of_unread);
+  pg_read_barrier();
+  const TimestampTz older = read(of_read);
+  return older != 0 ? older : unread;
+}
+
+void add_lane(FunctionCallInfo fcinfo, shared::Database* database, int32 number) {
+  shared::Lane* lane = shared::lane_at(database, number);
+  LWLockAcquire(shared::get()->lock, LW_SHARED);
+  const TimestampTz error_since = lane->last_error_since;
+  const char* error = lane->last_error[0] ? pstrdup(lane->last_error) : nullptr;
+  const char* code = error ? name_of(lane->last_error_code) : nullptr;
+  const char* trouble = lane->trouble[0] ? pstrdup(lane->trouble) : nullptr;
+  LWLockRelease(shared::get()->lock);
+
+  // `seen` first: it only grows, and what it leaves out is in the other two.
+  const bool counted = pg_atomic_read_u32(&lane->counted) != 0;
+  const int64 seen = read(lane->seen);
+  pg_read_barrier();
+  const int64 pending = std::max<int64>(read(lane->unacknowledged) + read(lane->started) - seen, 0);
+  const TimestampTz enqueued = pending == 0 ? 0 : read_older(lane->first_waiting, lane->oldest);
+  const TimestampTz committed =
+      enqueued == 0 ? 0 : std::max(enqueued, read_older(lane->next_window_from, lane->oldest_window_from));
+  const auto pid = static_cast<int32>(pg_atomic_read_u32(&lane->worker_pid));
+  add_row(fcinfo,
+          {number, pg::Value(INT8OID, Int64GetDatum(pending), !counted), time_or_null(enqueued), read(lane->published),
+           read(lane->bytes), read(lane->failures), time_or_null(read(database->counted_since)),
+           time_or_null(read(lane->last_published_at)), error, time_or_null(error_since),
+           pg::Value(INT4OID, Int32GetDatum(pid), pid == 0), pid == 0 ? nullptr : trouble, code, read(lane->repeated),
+           read(lane->parked), time_or_null(committed)});
+}
+
+Datum lane_counters(PG_FUNCTION_ARGS) {
+  pg::begin_result_set(fcinfo);
+  if (shared::Database* database = shared::find(MyDatabaseId))
+    for (int i = 0; i < shared::get()->lanes_each; i++) {
+      shared::Lane* lane = shared::lane_at(database, i);
+      if (pg_atomic_read_u32(&lane->worker_pid) != 0 || read(lane->started) != 0) add_lane(fcinfo, database, i);
+    }
+  PG_RETURN_NULL();
+}
+
+Datum database_counters(PG_FUNCTION_ARGS) {
+  pg::begin_result_set(fcinfo);
+  shared::Database* database = shared::find(MyDatabaseId);
+  if (!database) PG_RETURN_NULL();
+  int64 buckets[lengthof(database->latency.messages)];
+  std::ranges::transform(database->latency.messages, buckets, read);
+  add_row(fcinfo, {read(database->enqueued), pg::array(shared::Latency::bounds), pg::array(buckets),
+                   read(database->latency.sum)});
+  PG_RETURN_NULL();
+}
+
+Datum reset_counters(PG_FUNCTION_ARGS) {
+  (void)fcinfo;
+  shared::Database* database = shared::find(MyDatabaseId);
+  if (!database) PG_RETURN_VOID();
+  LWLockAcquire(shared::get()->lock, LW_EXCLUSIVE);
+  shared::reset_counters(database);
+  LWLockRelease(shared::get()->lock);
+  PG_RETURN_VOID();
+}
+
+}  // namespace
+}  // namespace outbox::operate
+
+OUTBOX_SERVER_FUNCTION(outbox_database_counters, outbox::operate::database_counters);
+OUTBOX_SERVER_FUNCTION(outbox_lane_counters, outbox::operate::lane_counters);
+OUTBOX_SERVER_FUNCTION(outbox_reset_counters, outbox::operate::reset_counters);

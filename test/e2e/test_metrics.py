@@ -1,0 +1,59 @@
+"""outbox.metrics counts what has happened."""
+
+import pytest
+from harness import install_outbox, wait_until
+
+
+@pytest.fixture
+def c(shared_cluster, database, embedded):
+    install_outbox(shared_cluster, embedded, database)
+    with shared_cluster.connect(database, autocommit=True) as connection:
+        yield connection
+
+
+def metrics(c):
+    return dict(c.execute("SELECT substr(name, length('outbox_') + 1), sum(value) FROM outbox.metrics GROUP BY name").fetchall())
+
+
+def wait_for(c, **expected):
+    wait_until(lambda: expected.items() <= metrics(c).items(), message=lambda: metrics(c))
+
+
+@pytest.mark.majors
+def test_a_known_workload_is_counted_and_the_counts_outlast_the_worker(c, shared_cluster, database, embedded):
+    for topic in ("missing", "dead"):
+        embedded.topic_error(topic, "UNKNOWN_TOPIC_OR_PART")
+    c.execute("SELECT outbox.set_topic('dead', attempts => 1), outbox.set_lanes(2)")
+    enqueue = "SELECT outbox.enqueue(%s, 'abcd', n %% 10) FROM generate_series(1, %s) n"
+    with c.transaction(force_rollback=True):
+        c.execute(enqueue, ["good", 1000])
+    c.execute(enqueue, ["good", 100])
+    wait_for(c, messages_enqueued_total=100, messages_published_total=100, published_bytes_total=500, pending_messages=0)
+    c.execute(enqueue, ["missing", 5])
+    wait_for(c, messages_parked_total=5, parked_messages=5)
+    c.execute(enqueue, ["dead", 3])
+    wait_for(c, dead_letters=3, messages_dead_total=3)
+    c.execute("SELECT pg_terminate_backend(%s)", [worker := shared_cluster.wait_worker(database)])
+    shared_cluster.wait_worker(database, other_than=[worker])
+    embedded.topic_error("missing", "NO_ERROR")
+    wait_for(c, messages_enqueued_total=108, messages_published_total=105, publish_latency_seconds_count=105, messages_dead_total=3)
+    wait_for(c, parked_messages=0, segments=1, process_state=2, alerts=1)
+    assert metrics(c)["messages_repeated_total"] >= 5 and metrics(c)["log_size_bytes"] > 0
+
+    buckets = c.execute("SELECT (labels ->> 'le')::float8, value FROM outbox.metrics WHERE name LIKE '%bucket'").fetchall()
+    assert buckets == sorted(buckets) == sorted(buckets, key=lambda its: its[1]) and buckets[-1] == (float("inf"), 105)
+    assert dict(buckets)[0.25] <= 100, "a topic is looked for half a second before its messages are parked"
+    c.execute("SELECT outbox.reset_counters()")
+    assert c.execute("SELECT max(value) FROM outbox.metrics WHERE type <> 'gauge'").fetchone() == (0,)
+
+
+def test_times_count_from_the_commit_and_not_from_the_call(c):
+    """As for a long transaction, a resend or a replay."""
+    c.execute("SELECT outbox.roll(), outbox.pause()")
+    wait_for(c, pending_messages=0)
+    c.execute("SELECT outbox._append('t', NULL, 'x', NULL, gen_random_uuid(), now() - interval '1 day')")
+    assert wait_until(lambda: (age := metrics(c)["oldest_pending_age_seconds"]) > 0.5 and age) < 3600
+    assert c.execute("SELECT oldest_pending_age > '23 hours' FROM outbox.lanes").fetchone() == (True,)
+    c.execute("SELECT outbox.resume()")
+    wait_for(c, publish_latency_seconds_count=1, oldest_pending_age_seconds=0)
+    assert 0.5 < metrics(c)["publish_latency_seconds_sum"] < 3600

@@ -1,0 +1,90 @@
+"""Alerts reach HTTP servers: in each format, in order, whatever another one does, and not from a copy."""
+
+import base64
+import hmac
+import time
+
+import pytest
+from harness import install_outbox, wait_until
+from harness.receiver import Receiver
+
+SECRET = "SEC" + "0123456789abcdef" * 4  # as long as DingTalk's: longer than a block of SHA-256
+# A database without a Kafka server has this alert at once.
+PROVOKE = "SELECT outbox.set_alert('worker_unconfigured', after => '0')"
+WAITING = "SELECT sum(waiting) FROM outbox.webhooks"
+
+
+def signed(key, text):
+    return base64.b64encode(hmac.digest(key.encode(), text.encode(), "sha256")).decode()
+
+
+@pytest.mark.majors
+def test_each_format_is_as_its_receiver_wants_it(shared_cluster, database, closing):
+    template = '{"key": "{{secret}}", "alert": {"title": "{{code}} {{status}} – größer", "body": "{{message}}"}}'
+    answers = {"dingtalk": '{"errcode":0,"errmsg":"ok"}', "feishu": '{"code":0,"msg":"success"}', "slack": "ok", "json": "", template: ""}
+    receivers = [closing(Receiver(answer)) for answer in answers.values()]
+    with shared_cluster.connect(database) as c:
+        c.execute(f"CREATE EXTENSION outbox; {PROVOKE}")
+        for n, (its, receiver) in enumerate(zip(answers, receivers, strict=True)):
+            url, secret = f"{receiver.url}?access_token=t", None if its == "slack" else SECRET
+            c.execute("SELECT outbox.set_webhook(%s, %s, %s, %s)", [str(n), url, its, secret])
+    wait_until(lambda: all(receiver.posts for receiver in receivers) and shared_cluster.value(WAITING, dbname=database) == 0)
+    dingtalk, feishu, slack, plain, filled = (receiver.posts[0] for receiver in receivers)
+
+    message = plain.json["message"]
+    assert message == f'outbox alert worker_unconfigured (outbox worker 1) in database "{database}" since {{since}}: {{text}}'.format(
+        **plain.json
+    )
+    assert plain.headers["X-Outbox-Signature"] == "sha256=" + hmac.digest(SECRET.encode(), plain.body, "sha256").hex()
+    assert plain.headers["Content-Type"] == "application/json; charset=utf-8"
+    assert filled.json == {"key": SECRET, "alert": {"title": "worker_unconfigured new – größer", "body": message}}
+    assert slack.json == {"text": message, "mrkdwn": False}
+
+    milliseconds, seconds = dingtalk.query["timestamp"], feishu.json["timestamp"]
+    assert abs(int(milliseconds) / 1000 - time.time()) < 3600 > abs(int(seconds) - time.time())
+    assert dingtalk.query == {"access_token": "t", "timestamp": milliseconds, "sign": signed(SECRET, f"{milliseconds}\n{SECRET}")}
+    assert dingtalk.json == {"msgtype": "text", "text": {"content": message}}
+    sign = signed(f"{seconds}\n{SECRET}", "")
+    assert feishu.json == {"timestamp": seconds, "sign": sign, "msg_type": "text", "content": {"text": message}}
+    wait_until(lambda: not shared_cluster.backends("outbox webhook", database), message="the process ends")
+
+
+@pytest.mark.long
+def test_a_receiver_that_hangs_delays_nothing_and_gets_all_in_order_later(cluster, embedded, closing):
+    hanging, good = closing(Receiver()), closing(Receiver())
+    hanging.answers.clear()
+    cluster.sql("CREATE EXTENSION outbox")
+    cluster.sql("SELECT outbox.set_webhook('hanging', %s), outbox.set_webhook('good', %s)", [hanging.url, good.url])
+    cluster.sql(PROVOKE)
+
+    def got(receiver, code):
+        return [*dict.fromkeys(post.json["status"] for post in receiver.posts if post.json["code"] == code)]
+
+    wait_until(lambda: hanging.posts)
+    install_outbox(cluster, embedded)
+    assert cluster.value("SELECT outbox.wait_published(%s, '2 min')", [cluster.value("SELECT outbox.enqueue('orders', 'x')")])
+    wait_until(lambda: got(good, "worker_unconfigured") == ["new", "over"] and got(good, "webhook_failing"))
+    assert cluster.value("SELECT text FROM outbox.alerts WHERE subject = 'hanging'") == "alerts do not arrive: Timeout was reached"
+    wait_until(lambda: len(hanging.posts) > 1)
+    cluster.restart()
+    hanging.answers.set()
+    wait_until(lambda: got(hanging, "worker_unconfigured") == ["new", "over"])
+    assert "secret-path" not in cluster.log
+
+
+@pytest.mark.parametrize("way", ["dump", "dump without data", "base backup"])
+def test_a_copy_is_silent_before_adopt(way, cluster, closing):
+    receiver = closing(Receiver())
+    cluster.psql("CREATE EXTENSION outbox; SELECT outbox.roll(); SELECT outbox.set_alert(code, false) FROM outbox.alert_rules")
+    cluster.sql("SELECT outbox.set_webhook('ops', %s)", [receiver.url])
+    if way == "base backup":
+        copy = closing(cluster.base_backup()).connect(autocommit=True)
+    else:
+        cluster.restore(cluster.dump(*([] if way == "dump" else ["--schema-only"])), cluster.createdb("copy"))
+        copy = cluster.connect("copy", autocommit=True)
+    copy.execute("SELECT outbox.test_webhook('ops')")
+    copy.execute("SELECT outbox.set_alert(c, true, '0', NULL, '1 s') FROM unnest(ARRAY['awaiting_adoption', 'worker_unconfigured']) c")
+    wait_until(lambda: copy.execute("SELECT 1 FROM outbox.alerts WHERE times_told > 1").fetchall())
+    assert receiver.posts == [] and copy.execute(WAITING).fetchone() == (1,)
+    copy.execute("SELECT outbox.adopt()")
+    assert wait_until(lambda: receiver.posts)[0].json["code"] == "test"
