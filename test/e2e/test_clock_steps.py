@@ -1,4 +1,4 @@
-"""The server's clock is set, forth and back, while messages are parked: they are tried again neither at once for ever nor never."""
+"""The server's clock is set, forth and back: what is planned for later happens neither at once for ever nor never."""
 
 import ctypes
 import mmap
@@ -93,3 +93,18 @@ def drain_topic(cluster, kafka, topic):
     left = "SELECT count(*) FROM outbox.parked_messages"
     state = "SELECT h.*, clock_timestamp() FROM outbox._held_topic h"
     wait_until(lambda: cluster.value(left) == 0, 30, lambda: f"{cluster.value(left)} parked, {cluster.sql(state)}")
+
+
+def test_a_clock_that_is_set_back_does_not_put_off_the_start_of_a_worker(stepped, clock):
+    stepped.sql("CREATE EXTENSION outbox", dbname=stepped.createdb("shop"))
+    worker = stepped.wait_worker("shop")
+    began = stepped.value("SELECT clock_timestamp()")
+    with stepped.connect() as c:
+        c.execute("ALTER DATABASE shop RENAME TO store")  # ends the worker; the next one may start after the commit
+        wait_until(lambda: not pathlib.Path(f"/proc/{worker}").exists(), message="the worker has ended")
+        # A launcher that starts a worker for another database has seen that end, and has planned the next start.
+        stepped.sql("CREATE EXTENSION outbox")
+        stepped.wait_worker()
+        clock.step(-86_400)
+    assert stepped.value("SELECT clock_timestamp()") < began, "the server's clock was not set"
+    stepped.wait_worker("store")
