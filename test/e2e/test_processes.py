@@ -6,7 +6,7 @@ import re
 import subprocess
 
 import pytest
-from harness import install_outbox
+from harness import install_outbox, segments
 from harness.cluster import pg_config
 
 SIGNALS = [n for n in range(1, 65) if n not in (9, 19, 32, 33)]  # KILL and STOP cannot be blocked, 32 and 33 are glibc's
@@ -105,3 +105,24 @@ def test_python_in_a_backend_and_librdkafka_in_the_worker_do_not_meet(shared_clu
         c.execute("SELECT announce(%s)", [topic])
     shared_cluster.sql("SELECT outbox.drain('2 min')", dbname=database)
     assert [r.value for r in kafka.read_all(topic)] == [b"from python"]
+
+
+def test_pgaudit_logs_sessions_and_the_archive_function_but_not_worker_and_maintenance(cluster, embedded):
+    if not cluster.sql("SELECT 1 FROM pg_available_extensions WHERE name = 'pgaudit'"):
+        pytest.skip("this PostgreSQL has no pgaudit")
+    cluster.configure(shared_preload_libraries="pgaudit,outbox", log_line_prefix="%b: ", **{"pgaudit.log": "all"})
+    cluster.restart()
+    install_outbox(cluster, embedded)
+    cluster.psql("""
+        CREATE EXTENSION pgaudit;
+        CREATE TABLE taken (segment text);
+        CREATE FUNCTION take(segment regclass) RETURNS void LANGUAGE sql AS 'INSERT INTO public.taken VALUES (segment)';
+        SELECT outbox.set_archive_function('take(regclass)');
+    """)
+    segments.configure(cluster, archive_mode="function", retention="0")
+    cluster.sql("SELECT outbox.enqueue(%s, 'x')", [embedded.create_topic("t")])
+    assert cluster.value("SELECT outbox.drain('2 min')")
+    segments.wait_dropped(cluster, segments.roll(cluster) - 1)
+    audited = re.findall(r"^([\w ]+): LOG:  AUDIT: (.*)", cluster.log, re.MULTILINE)
+    assert {process for process, _ in audited} == {"client backend", "outbox archive"}
+    assert any(process == "outbox archive" and "INSERT INTO public.taken" in line for process, line in audited)
