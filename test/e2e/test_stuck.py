@@ -161,20 +161,27 @@ def test_only_the_keys_of_partitions_without_leader_wait(make_cluster, make_embe
             assert got == list(range(1, count + 1)), key
 
 
-def test_a_client_above_its_quota_is_told_so_and_repeats_nothing(make_cluster, own_kafka, unique):
+@pytest.mark.long
+def test_a_client_above_its_quota_is_told_so_and_repeats_nothing(make_cluster, make_real_kafka, unique):
+    """One topic waits beyond topic_stall_timeout while the other is acknowledged, as if it were stuck."""
+    own_kafka = make_real_kafka(size({"quota.window.num": "2"}, {}))  # pauses shorter than the timeout
     cluster = make_cluster({"outbox.topic_stall_timeout": size("1s", "30s")})
     topics = [f"{unique}-{n}" for n in range(2)]
     for topic in topics:
-        own_kafka.create_topic(topic, partitions=1)
-    install_outbox(cluster, own_kafka, options={"client.id": unique, "batch.size": size(50_000, 1_000_000)})
+        own_kafka.create_topic(topic, partitions=size(20, 1))
+    install_outbox(cluster, own_kafka, options={"client.id": unique, "batch.size": size(1500, 1_000_000)})
     own_kafka.tool("kafka.admin.ConfigCommand", "--bootstrap-server", own_kafka.bootstrap, "--alter", "--entity-type", "clients",
-               "--entity-name", unique, "--add-config", f"producer_byte_rate={size(20_000, 200_000)}")  # fmt: skip
+               "--entity-name", unique, "--add-config", f"producer_byte_rate={size(10_000, 200_000)}")  # fmt: skip
     sent, states = 0, set()
 
-    def enqueue():
+    def is_published():
+        return not cluster.value("SELECT sum(pending) FROM outbox.lanes")
+
+    def keep_busy():
         nonlocal sent
         query = "SELECT count(outbox.enqueue(t, repeat('x', 1000), n::text)) FROM unnest(%s::text[]) t, generate_series(1, %s) n"
-        sent += cluster.value(query, [topics, size(5, 1000)])
+        if is_published():
+            sent += cluster.value(query, [topics, size(30, 5000)])
         return True
 
     def is_told():
@@ -183,8 +190,9 @@ def test_a_client_above_its_quota_is_told_so_and_repeats_nothing(make_cluster, o
         return any("quota" in (reason or "") for _, reason in found)
 
     # the broker begins to keep the quota some time after it was set
-    wait_until(lambda: enqueue() and is_told(), interval=0.1)
-    wait_until(lambda: not is_told() and cluster.value("SELECT sum(pending) FROM outbox.lanes") == 0, 300, interval=0.1)
+    wait_until(lambda: keep_busy() and is_told(), interval=0.1)
+    wait_until(lambda: not is_told() and is_published(), 300, interval=0.1)
+    assert "is stuck" not in cluster.log
     assert states <= {"running", "idle"}
     assert cluster.value("SELECT count(*) FROM outbox.parked_messages") == 0
     assert sum(len(own_kafka.read_all(topic)) for topic in topics) == sent
