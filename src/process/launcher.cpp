@@ -227,11 +227,12 @@ void leave(int, Datum) {
 
 void run_launcher() {
   Launcher launcher;
-  for (bool failed = false;;) {
+  Retry after_error{1s, 1s};
+  for (;;) {
     try {
-      if (!failed) launcher.turn();
-      const long sleep = failed ? 1000 : launcher.sleep_ms();
-      failed = false;
+      const bool pauses = !after_error.due();
+      if (!pauses) launcher.turn();
+      const long sleep = pauses ? 100 : launcher.sleep_ms();
       pg::call([sleep] {
         (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep, PG_WAIT_EXTENSION);
         ResetLatch(MyLatch);
@@ -243,7 +244,7 @@ void run_launcher() {
       });
     } catch (const pg::ErrorInFlight&) {
       pg::recover();
-      failed = true;
+      after_error.later();
     }
   }
 }
@@ -263,6 +264,8 @@ void outbox_launcher_main(Datum) {
     process::run_launcher();
   } catch (const std::exception& e) {
     elog(LOG, "outbox launcher: %s", e.what());
+  } catch (...) {  // what leaves this function aborts the process, and with it every session
+    elog(LOG, "outbox launcher ends after an error");
   }
   proc_exit(1);
 }
