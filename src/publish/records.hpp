@@ -16,6 +16,7 @@
 namespace outbox::publish {
 
 // Decides what an outcome means for those behind it in the line of a key or a partition. Owner: the publisher, as long as it lives.
+// It has many small methods, as it alone changes where a record is: one for each such step.
 class Records {
  public:
   Records(Topics& topics, const kafka::Scrubber& scrub) : topics_(topics), scrub_(scrub) {}

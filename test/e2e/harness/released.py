@@ -50,7 +50,7 @@ def _build(version, compile_for, folder):
 def copy_server():
     """(pg_config, folder to remove) of a copy of the PostgreSQL under test with its outbox."""
     folder = processes.make_folder("pg-copy-")
-    installed = pathlib.Path(pg_config()).parents[1]
+    installed = pathlib.Path(shutil.which(pg_config())).parents[1]
     if (installed / "conda-meta").exists():
         return _install_again(installed, folder), folder
     # It finds its folders relative to its programs.
