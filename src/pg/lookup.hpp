@@ -31,7 +31,7 @@ Oid extension_schema();
 bool extension_is_committed();
 // The version that CREATE EXTENSION installed, palloc'd; nullptr without the extension.
 char* extension_version();
-// The error for a function or an argument that the installed version of the SQL cannot serve.
+// The error for an argument that the installed version of the SQL cannot serve.
 [[noreturn]] void refuse_before_update(const char* what);
 
 bool is_template_database(Oid database);

@@ -80,17 +80,4 @@ void after_statement(const UpdateStatement& update) {
   enqueue::forget_open_segment();  // every process of ours looks at the catalogs again
 }
 
-namespace {
-
-Datum refuse_before_update(PG_FUNCTION_ARGS) {
-  pg::refuse_before_update(psprintf("outbox.%s()", get_func_name(fcinfo->flinfo->fn_oid)));
-}
-
-}  // namespace
 }  // namespace outbox::process
-
-// The script of 0.1 names these, and pg_upgrade looks for them. Since 0.2 the functions are written in SQL.
-OUTBOX_SERVER_FUNCTION(outbox_resend, outbox::process::refuse_before_update);
-OUTBOX_SERVER_FUNCTION(outbox_resend_all, outbox::process::refuse_before_update);
-OUTBOX_SERVER_FUNCTION(outbox_discard, outbox::process::refuse_before_update);
-OUTBOX_SERVER_FUNCTION(outbox_replay, outbox::process::refuse_before_update);

@@ -6,6 +6,7 @@ from harness import cache, install_outbox, processes, released, wait_until
 from harness.catalog import describe
 from harness.install import pg_upgrade
 from harness.load import Load, check
+from test_program_for_0_1 import use_everything_of_0_1
 
 # the first test may have to compile the released version
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.twice]
@@ -149,7 +150,7 @@ def test_without_auto_update_the_released_extension_goes_on_until_it_is_updated_
     assert f"version {RELEASED} of the extension is installed" in reason
     assert "ALTER EXTENSION outbox UPDATE" in reason
     assert old.value(VERSION) == RELEASED
-    for call in ("resend_all()", "enqueue('t', 'x', publish_at => now())", "enqueue('t', 'x', dedup_key => 'k')"):
+    for call in ("enqueue('t', 'x', publish_at => now())", "enqueue('t', 'x', dedup_key => 'k')"):
         with pytest.raises(psycopg.errors.FeatureNotSupported, match="ALTER EXTENSION outbox UPDATE"):
             old.sql(f"SELECT outbox.{call}")
     # pg_upgrade looks for each of them
@@ -163,6 +164,14 @@ def test_without_auto_update_the_released_extension_goes_on_until_it_is_updated_
     assert old.value("SELECT outbox.drain('2 min')")
     check(load, [record for record in brokers[0].read_all("load") if record.id != str(last)])
     is_the_same_as_a_new_one(old)
+
+
+def test_a_program_for_the_released_version_runs_before_the_update(released_pg_config, make_cluster, kafka, unique):
+    cluster = make_cluster(pg_config=released_pg_config)
+    install_outbox(cluster, kafka)
+    with_present_library(cluster, **{"outbox.auto_update": "off"})
+    use_everything_of_0_1(cluster, kafka, unique)
+    assert cluster.value(VERSION) == RELEASED
 
 
 def test_a_dump_of_the_released_extension_is_restored_into_the_present_one(old, brokers, cluster):
