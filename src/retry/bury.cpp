@@ -82,13 +82,14 @@ constexpr auto code_of = [](const auto& one) { return one.cause.error_code; };
 constexpr auto blocks = [](const auto& one) { return blocks_key(one.topic); };
 constexpr auto copied = [](const auto& one) { return has_copy(one.topic); };
 
-// Server code.
+// Server code. OFFSET 0: with the statistics of a young segment the planner would read all of the lane.
 Buried bury_in(int32 segment, int32 lane, std::span<const Refused> refused) {
   const bool copies = std::ranges::any_of(refused, copied);
   const char* sql = psprintf(
       "%s1, pg_catalog.clock_timestamp(), pg_catalog.clock_timestamp() "
       "FROM unnest($2, $3, $4, $5, $6) WITH ORDINALITY AS u (id, xid, reason, error_code, blocks, place) "
-      "JOIN outbox._message_%d m ON m.lane = $1 AND m.xid = u.xid AND m.id = u.id%s%s",
+      "CROSS JOIN LATERAL (SELECT * FROM outbox._message_%d w WHERE w.lane = $1 AND w.xid = u.xid AND w.id = u.id "
+      "OFFSET 0) m%s%s",
       insert, segment, conflict, copies ? returning_copy : returning);
   const pg::Result buried =
       pg::sql(sql, lane, pg::array(refused, &Refused::id), pg::array(refused, &Refused::xid),

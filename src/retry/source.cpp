@@ -30,7 +30,10 @@ const char* source_of(int32 segment, const Ids& ids) {
     return psprintf("(SELECT * FROM outbox._message_%d w WHERE w.id BETWEEN " INT64_FORMAT " AND " INT64_FORMAT
                     " OFFSET 0) m ON m.lane = p.row_lane AND m.xid = p.row_xid AND m.id = p.id",
                     segment, ids.first, ids.last);
-  return psprintf("outbox._message_%d m ON m.lane = p.row_lane AND m.xid = p.row_xid AND m.id = p.id", segment);
+  return psprintf(
+      "LATERAL (SELECT * FROM outbox._message_%d w WHERE w.lane = p.row_lane AND w.xid = p.row_xid AND w.id = p.id "
+      "OFFSET 0) m ON true",
+      segment);
 }
 
 void delete_parked(const pg::Value& ids) {

@@ -21,6 +21,23 @@ def left_alone(make_cluster):
     return make_cluster({"autovacuum": "off", "shared_buffers": "256MB", "max_wal_size": "4GB"})
 
 
+def test_dead_letters_are_fetched_by_their_keys_although_the_statistics_know_one_message(left_alone, kafka, unique):
+    topic = kafka.create_topic(unique, partitions=1, config={"cleanup.policy": "compact"})
+    install_outbox(left_alone, kafka)
+    enqueue = "SELECT count(outbox.enqueue(%s, 'x', %s::text)) FROM generate_series(1, %s)"
+    left_alone.sql(enqueue, [topic, "key", 1])
+    left_alone.sql("VACUUM ANALYZE")
+    left_alone.sql(enqueue, [topic, "key", 2000])
+    drain(left_alone)
+    left_alone.restart()  # the worker hands in its statistics
+    left_alone.sql("SELECT pg_stat_reset()")
+    left_alone.sql(enqueue, [topic, None, 100])
+    drain(left_alone)
+    left_alone.restart()
+    assert left_alone.sql("SELECT dead FROM outbox.failures") == [(100,)]
+    assert 100 <= left_alone.value("SELECT idx_tup_fetch FROM pg_stat_all_tables WHERE relname = '_message_1'") < 2000
+
+
 # ---- how fast a poll is
 
 
