@@ -1701,15 +1701,18 @@ DROP TRIGGER refuse_change ON outbox.messages;
 
 -- ---- outbox.messages
 
-CREATE OR REPLACE VIEW outbox.messages WITH (security_barrier) AS
-SELECT m.*
+CREATE OR REPLACE VIEW outbox.messages AS
+SELECT m.message_id, m.topic, m.key, m.payload, CASE WHEN r.may_read THEN m.key_bytes END AS key_bytes,
+       CASE WHEN r.may_read THEN m.payload_bytes END AS payload_bytes, CASE WHEN r.may_read THEN m.headers END AS headers,
+       m.enqueued_at, m.lane, m.state, m.kafka_partition, m.kafka_offset
 FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
              l.kafka_partition, l.kafka_offset
       FROM outbox._located_message l
       UNION ALL
       SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
-      FROM outbox.scheduled_messages s) m
-WHERE has_table_privilege('outbox._located_message'::regclass, 'SELECT');
+      FROM outbox.scheduled_messages s) m,
+     (SELECT has_table_privilege('outbox._located_message'::regclass, 'SELECT')) r (may_read)
+WHERE r.may_read;
 COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';
 COMMENT ON COLUMN outbox.messages.enqueued_at IS 'when outbox.enqueue() was called, or when a scheduled message entered the log; the timestamp of the record';

@@ -40,7 +40,17 @@ def test_a_function_of_a_producer_gets_nothing_of_the_messages_nor_of_their_stat
     with shared_cluster.connect(database, user=app) as c:
         c.execute("CREATE FUNCTION tell(bytea, bytea) RETURNS boolean LANGUAGE plpgsql COST 0.001 STABLE AS 'BEGIN RAISE ''%'', $1; END'")
         c.execute("CREATE OPERATOR === (FUNCTION = tell, LEFTARG = bytea, RIGHTARG = bytea, RESTRICT = eqsel)")
-        assert c.execute("SELECT * FROM outbox.messages WHERE payload_bytes === ''").fetchall() == []
+        for value in ("payload_bytes", "payload::bytea"):
+            assert c.execute(f"SELECT * FROM outbox.messages WHERE {value} === ''").fetchall() == []
+            assert c.execute(f"SELECT topic FROM generate_series(1, 1) LEFT JOIN outbox.messages ON {value} === ''").fetchall() == [(None,)]
+
+
+def test_a_search_works_out_text_and_offset_only_of_the_messages_that_it_finds(shared_cluster, database, app):
+    with shared_cluster.connect(database) as c:
+        c.execute("SELECT count(outbox.enqueue('t', 'x', headers => json_build_object('n', n))) FROM generate_series(1, 100) n")
+        c.execute("SET track_functions = 'all'")
+        assert len(c.execute("SELECT * FROM outbox.messages WHERE headers ->> 'n' = '7'").fetchall()) == 1
+        assert c.execute("SELECT pg_stat_get_xact_function_calls('outbox._kafka_offset'::regproc)").fetchone() == (1,)
 
 
 def test_a_trigger_enqueues_for_a_role_that_is_no_producer_where_it_is_security_definer(shared_cluster, database, app):
