@@ -44,6 +44,8 @@ void Schedule::release_if_due() {
 bool Schedule::release() {
   const auto announced = static_cast<TimestampTz>(pg_atomic_exchange_u64(&database_->announced_due, DT_NOEND));
   first_ = std::min(first_, {announced, 0});
+  // Our snapshot may not show a transaction that is still committing, so its time stays for the next release.
+  if (pg_atomic_read_u32(&database_->scheduling) > 0) shared::announce_due(database_, announced);
   struct Left {
     TimestampTz publish_at;
     std::int64_t id;
@@ -55,6 +57,12 @@ bool Schedule::release() {
     const pg::Row row = release_due(pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(first_.first)), first_.second)[0];
     return Left{row.is_null(1) ? DT_NOEND : row.int8(1), row.int8(2), row.boolean(3)};
   });
+  // Or it shows one that has announced an earlier time meanwhile: its later messages would pass those that were left out.
+  if (decltype(first_){pg_atomic_read_u64(&database_->announced_due), 0} < first_) {
+    process::Transaction::abort();
+    first_ = {DT_NOBEGIN, 0};
+    return true;
+  }
   transaction.commit();
   first_ = {left.publish_at, left.id};
   return left.more;

@@ -22,8 +22,9 @@ struct Level {
 };
 
 Level* innermost = nullptr;
-bool announced = false;  // `started` was raised, so `finished` must be, whatever comes
-bool wake_late = false;  // once the transaction's invalidations are sent
+bool announced = false;                     // `started` was raised, so `finished` must be, whatever comes
+bool wake_late = false;                     // once the transaction's invalidations are sent
+shared::Database* scheduling_in = nullptr;  // its `scheduling` counts this transaction
 
 Level* level_here() {
   const int nesting = GetCurrentTransactionNestLevel();
@@ -61,6 +62,7 @@ void before_commit() {
   }
   if (innermost->awaiting_adoption > 0)
     pg_atomic_fetch_add_u64(&database->awaiting_adoption, innermost->awaiting_adoption);
+  if (innermost->due != DT_NOEND) announce_due_now(innermost->due);
   announced = true;
 }
 
@@ -72,11 +74,12 @@ void count_enqueued() {
 void wake_workers(shared::Database* database) {
   for (int i = 0; i < settings::max_lanes; i++)
     if (innermost->messages[i] != 0) shared::wake_worker_for_commit(database, i);
-  if (innermost->due != DT_NOEND) shared::announce_due(database, innermost->due);
   shared::wake_maintenance(database, shared::told_of_messages);
 }
 
 void after_end(bool committed) {
+  if (scheduling_in) pg_atomic_fetch_sub_u32(&scheduling_in->scheduling, 1);
+  scheduling_in = nullptr;
   if (innermost && innermost->use && committed && !shared::claim(MyDatabaseId))
     ereport(WARNING, (errmsg("messages of this database will not be published"),
                       errdetail("All %d slots of outbox.max_databases are in use.", settings::max_databases),
@@ -180,6 +183,14 @@ void schedule_at_commit(TimestampTz publish_at) {
   if (!shared::get()) return;
   Level* level = level_here();
   level->due = Min(level->due, publish_at);
+}
+
+void announce_due_now(TimestampTz publish_at) {
+  shared::Database* database = shared::find(MyDatabaseId);
+  if (!database) return;
+  if (!scheduling_in) pg_atomic_fetch_add_u32(&database->scheduling, 1);
+  scheduling_in = database;
+  shared::announce_due(database, publish_at);
 }
 
 void use_at_commit() {

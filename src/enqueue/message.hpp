@@ -131,6 +131,8 @@ int64 enqueued_so_far();
 void wake_at_commit();
 // The worker hears at commit that a scheduled message is due at that time.
 void schedule_at_commit(TimestampTz publish_at);
+// The same for a commit that is about to be seen.
+void announce_due_now(TimestampTz publish_at);
 // The extension is created or emptied: at commit the database gets its place in shared memory, with nothing pending.
 void use_at_commit();
 void define_commit_callbacks();

@@ -165,6 +165,8 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
     take_alone(OidIsValid(oid) && will_be_allowed(statement, oid) ? oid : InvalidOid);
   }
   if (concerns_all_of_ours(statement)) lock_all_of_ours(statement);
+  // A prepared transaction may have scheduled messages, for any time.
+  if (commit_prepared && !IsTransactionBlock()) enqueue::announce_due_now(DT_NOBEGIN);
   const UpdateStatement update = before_statement(statement);
   run(pstmt, text, read_only_tree, context, params, environment, destination, completion);
 
@@ -174,10 +176,7 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
   // What PREPARE TRANSACTION left behind became visible just now, without a commit callback of its own session.
   if (commit_prepared && shared::get()) {
     if (!shared::find(MyDatabaseId) && OidIsValid(pg::extension_oid())) (void)shared::claim(MyDatabaseId);
-    if (shared::Database* here = shared::find(MyDatabaseId)) {
-      shared::announce_due(here, DT_NOBEGIN);
-      shared::wake_worker(here);
-    }
+    if (shared::Database* here = shared::find(MyDatabaseId)) shared::wake_worker(here);
     shared::wake_launcher();
   }
 }

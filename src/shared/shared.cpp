@@ -74,6 +74,7 @@ void initialize_database(Database* database) {
   pg_atomic_init_u64(&database->awaiting_adoption, 0);
   pg_atomic_init_u64(&database->backlog_warned_at, 0);
   pg_atomic_init_u64(&database->announced_due, DT_NOEND);
+  pg_atomic_init_u32(&database->scheduling, 0);
   pg_atomic_init_u64(&database->enqueued, 0);
   pg_atomic_init_u64(&database->latency.sum, 0);
   for (pg_atomic_uint64& bucket : database->latency.messages) pg_atomic_init_u64(&bucket, 0);
@@ -291,8 +292,6 @@ void wake_worker_for_commit(Database* database, int lane) {
 }
 
 void announce_due(Database* database, TimestampTz publish_at) {
-  // Pairs with the exchange in Schedule::release(): either that snapshot sees our commit, or our time stays for the next one.
-  pg_memory_barrier();
   uint64 known = pg_atomic_read_u64(&database->announced_due);
   do {
     if (static_cast<TimestampTz>(known) <= publish_at) return;

@@ -108,6 +108,7 @@ struct Database {
   pg_atomic_uint64 awaiting_adoption;  // messages in lane -1 since the start of the server
   pg_atomic_uint64 backlog_warned_at;  // outbox.backlog_limit_action = warn; 0: never
   pg_atomic_uint64 announced_due;      // the earliest publish_at of commits since the last release; DT_NOEND: none
+  pg_atomic_uint32 scheduling;         // transactions that have announced a time and not ended
   ConditionVariable moved;             // broadcast when progress was made or a segment opened
 };
 
@@ -159,7 +160,7 @@ void forget_backlog(Database* database);
 void wake_worker(Database* database);
 // The worker that has the lane, for a commit; cheap when many come at a time.
 void wake_worker_for_commit(Database* database, int lane);
-// A scheduled message was committed. The first worker is woken only for a time earlier than those announced so far.
+// Before a scheduled message can be seen. The first worker is woken only for a time earlier than those announced so far.
 void announce_due(Database* database, TimestampTz publish_at);
 // A worker came or left, or gave a lane up.
 void share_lanes_anew(Database* database);

@@ -47,6 +47,21 @@ def test_the_time_decides_then_the_call_and_none_is_early(outbox, kafka):
     assert len(published(c, kafka, topic)) == count
 
 
+def test_the_messages_of_a_transaction_that_commits_during_a_release_keep_their_order(outbox, shared_cluster, database):
+    """The worker has chosen from which time on it reads, and waits for the table; then an earlier time is committed."""
+    c, topic = outbox
+    for _ in range(2):  # after its first message the worker looks at the catalogs, and reads from the beginning
+        assert value(c, "SELECT outbox.wait_published(%s, '2 min')", schedule(c, topic, "x", "0"))
+    with shared_cluster.connect(database) as late:
+        due = value(c, "SELECT t FROM (SELECT now() + '1 s') n (t), outbox.enqueue(%s, 'wakes the worker', publish_at => t)", topic)
+        late.execute("LOCK outbox._released")
+        wait_until(lambda: value(c, "SELECT count(*) FROM pg_locks WHERE relation = 'outbox._released'::regclass AND NOT granted"))
+        late.execute("SELECT outbox.enqueue(%s, 'first', 'late', publish_at => '2000-01-01')", [topic])
+        late.execute("SELECT outbox.enqueue(%s, 'second', 'late', publish_at => %s)", [topic, due])
+    assert value(c, "SELECT outbox.drain('2 min')")
+    assert value(c, "SELECT array_agg(payload ORDER BY kafka_offset) FROM outbox.messages WHERE key = 'late'") == ["first", "second"]
+
+
 def test_drain_waits_for_what_is_due_and_for_nothing_else(outbox, kafka):
     c, topic = outbox
     schedule(c, topic, "next year", "1 year")
