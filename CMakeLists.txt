@@ -58,3 +58,16 @@ pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)
 target_link_libraries(outbox PRIVATE publish PkgConfig::CURL)
 target_include_directories(outbox SYSTEM PRIVATE ${server_include})
 target_compile_definitions(outbox PRIVATE "PGDLLEXPORT=__attribute__((visibility(\"default\")))")
+
+# ---- outbox-console, where its libraries are installed
+
+pkg_check_modules(CONSOLE IMPORTED_TARGET libpq cpp-httplib)
+if(CONSOLE_FOUND)
+  file(GLOB console_sources CONFIGURE_DEPENDS console/*.cpp)
+  file(GLOB page_files CONFIGURE_DEPENDS console/page/*)
+  add_executable(outbox-console EXCLUDE_FROM_ALL ${console_sources})
+  target_link_libraries(outbox-console PRIVATE PkgConfig::CONSOLE)
+  # The assembler embeds the files of the page, and looks for them on the include path.
+  target_include_directories(outbox-console PRIVATE .)
+  set_source_files_properties(console/page.cpp PROPERTIES OBJECT_DEPENDS "${page_files}")
+endif()

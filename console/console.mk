@@ -1,0 +1,28 @@
+# make console, make install-console: outbox-console, which needs libpq and cpp-httplib, and neither PGXS nor librdkafka.
+
+PREFIX ?= /usr/local
+WERROR ?= -Werror
+CONSOLE_PACKAGES = libpq cpp-httplib
+CONSOLE_OBJS = $(patsubst %.cpp,build/%.o,$(wildcard console/*.cpp))
+
+DEVELOPMENT += console install-console
+.PHONY: console install-console console-packages
+
+console: build/outbox-console
+
+install-console: build/outbox-console
+	install -D -m 755 $< '$(DESTDIR)$(PREFIX)/bin/outbox-console'
+	install -D -m 644 console/prometheus-rules.yml '$(DESTDIR)$(PREFIX)/share/outbox/prometheus-rules.yml'
+
+console-packages:
+	@$(PKG_CONFIG) --exists $(CONSOLE_PACKAGES) || \
+	  { echo 'outbox-console needs libpq and cpp-httplib (Debian: pkg-config, libpq-dev, libcpp-httplib-dev)' >&2; exit 1; }
+
+build/outbox-console: $(CONSOLE_OBJS)
+	$(CXX) -o $@ $^ $$($(PKG_CONFIG) --libs $(CONSOLE_PACKAGES)) -pthread
+
+build/console/%.o: console/%.cpp $(wildcard console/*.hpp) | console-packages
+	@mkdir -p $(@D)
+	$(CXX) -std=c++20 -O2 -Wall -Wextra $(WERROR) $$($(PKG_CONFIG) --cflags $(CONSOLE_PACKAGES)) -c -o $@ $<
+
+build/console/page.o: $(wildcard console/page/*)

@@ -1,0 +1,70 @@
+#include "guard.hpp"
+
+#include <optional>
+#include <string_view>
+
+namespace outbox::console {
+
+namespace {
+
+constexpr size_t max_request_bytes = 8 << 20;
+
+struct Refusal {
+  int status;
+  const char* text;
+};
+
+// A site can make its own name resolve to 127.0.0.1 (DNS rebinding); the browser then sends that name as Host. The port is
+// not compared, because an ssh tunnel may have another one.
+bool is_loopback(std::string_view host) {
+  const size_t colon = host.find_last_not_of("0123456789");
+  if (colon != std::string_view::npos && host[colon] == ':') host = host.substr(0, colon);
+  return host == "127.0.0.1" || host == "localhost" || host == "[::1]";
+}
+
+// A browser lets another origin send a custom header only after a CORS preflight, which the console never grants. Reading
+// needs the header too, since a search is expensive. Browsers add Origin to each POST, and no page can forge it.
+bool is_from_own_page(const httplib::Request& request) {
+  if (!request.has_header("Outbox-Console")) return false;
+  return request.method == "GET" || request.get_header_value("Origin") == "http://" + request.get_header_value("Host");
+}
+
+std::optional<Refusal> refusal_of(const httplib::Request& request) {
+  if (!is_loopback(request.get_header_value("Host")))
+    return Refusal{403, "outbox-console answers only as 127.0.0.1, localhost or [::1]\n"};
+  const bool reads = request.method == "GET" || request.method == "HEAD";
+  if ((!reads || request.path.starts_with("/api/")) && !is_from_own_page(request))
+    return Refusal{403, "the request does not come from the console's own page\n"};
+  // cpp-httplib 0.11 compares only Content-Length with the size limit.
+  if (!reads && (!request.has_header("Content-Length") || request.has_header("Transfer-Encoding") ||
+                 request.has_header("Content-Encoding")))
+    return Refusal{411, "the body must have a Content-Length, and be neither chunked nor compressed\n"};
+  return std::nullopt;
+}
+
+}  // namespace
+
+void guard(httplib::Server& server) {
+  server.set_default_headers({
+      {"Content-Security-Policy",
+       "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; "
+       "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"},
+      {"Cross-Origin-Opener-Policy", "same-origin"},
+      {"Cross-Origin-Resource-Policy", "same-origin"},
+      {"X-Content-Type-Options", "nosniff"},
+      {"Cache-Control", "no-store"},
+  });
+  server.set_payload_max_length(max_request_bytes);
+  // The body of a refused request stays unread. On a connection that is kept open it would be taken for the next request,
+  // with headers that the other site has written.
+  server.set_keep_alive_max_count(1);
+  server.set_pre_routing_handler([](const httplib::Request& request, httplib::Response& response) {
+    const std::optional<Refusal> refusal = refusal_of(request);
+    if (!refusal) return httplib::Server::HandlerResponse::Unhandled;
+    response.status = refusal->status;
+    response.set_content(refusal->text, "text/plain; charset=utf-8");
+    return httplib::Server::HandlerResponse::Handled;
+  });
+}
+
+}  // namespace outbox::console

@@ -1,0 +1,70 @@
+// outbox-console serves a page and Prometheus' metrics for one database. It keeps no state, so any signal may end it.
+#include <cerrno>
+#include <iostream>
+#include <system_error>
+
+#include "guard.hpp"
+#include "options.hpp"
+#include "routes.hpp"
+
+namespace outbox::console {
+
+namespace {
+
+constexpr const char* address = "127.0.0.1";
+
+int bind_port(httplib::Server& server, int port) {
+  // cpp-httplib's default is SO_REUSEPORT, with which the consoles of two databases would share a port without an error.
+  server.set_socket_options([](int socket) {
+    const int on = 1;
+    setsockopt(socket, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
+  });
+  const int bound = port == 0 ? server.bind_to_any_port(address) : server.bind_to_port(address, port) ? port : -1;
+  const int error = errno;
+  if (bound < 0)
+    throw std::system_error(error, std::generic_category(), "cannot listen on port " + std::to_string(port));
+  return bound;
+}
+
+// A failure does not end the console: it may have been started before its database.
+void check_database(Session& session) {
+  try {
+    session.run("SELECT FROM outbox.metrics LIMIT 0");
+  } catch (const DatabaseError& error) {
+    std::cerr << "outbox-console: cannot read the extension outbox, and tries again with each request: " << error.what()
+              << '\n';
+  }
+}
+
+int serve(const Options& options) {
+  Sessions sessions(options.conninfo);
+  httplib::Server server;
+  // Threads remain for the files of the page when every session has its most callers.
+  server.new_task_queue = [] { return new httplib::ThreadPool((Sessions::count + 1) * Session::max_callers); };
+  guard(server);
+  add_routes(server, sessions);
+  const int port = bind_port(server, options.port);
+  check_database(sessions.metrics);
+  std::cout << "outbox-console: listening on http://" << address << ':' << port << "/\n" << std::flush;
+  return server.listen_after_bind() ? 0 : 1;
+}
+
+}  // namespace
+
+}  // namespace outbox::console
+
+int main(int argc, char** argv) {
+  namespace console = outbox::console;
+  try {
+    const console::Options options = console::parse_options({argv + 1, argv + argc});
+    if (!options.help) return console::serve(options);
+    std::cout << console::usage;
+    return 0;
+  } catch (const std::invalid_argument& error) {
+    std::cerr << "outbox-console: " << error.what() << "\nTry \"outbox-console --help\".\n";
+    return 2;
+  } catch (const std::exception& error) {
+    std::cerr << "outbox-console: " << error.what() << '\n';
+    return 1;
+  }
+}

@@ -1,0 +1,41 @@
+#include "page.hpp"
+
+// C++20 has no #embed, so the assembler reads the file and ends it with a zero byte.
+#define EMBED(symbol, file)                                                                          \
+  asm(".pushsection .rodata\n" #symbol ": .incbin \"console/page/" file "\"\n.byte 0\n.popsection"); \
+  extern "C" __attribute__((visibility("hidden"))) const char symbol[]  // NOLINT(bugprone-macro-parentheses)
+
+EMBED(index_html, "index.html");
+EMBED(style_css, "style.css");
+EMBED(api_js, "api.js");
+EMBED(bytes_js, "bytes.js");
+EMBED(charts_js, "charts.js");
+EMBED(dead_letters_js, "dead_letters.js");
+EMBED(dom_js, "dom.js");
+EMBED(editor_js, "editor.js");
+EMBED(main_js, "main.js");
+EMBED(problems_js, "problems.js");
+EMBED(search_js, "search.js");
+EMBED(tables_js, "tables.js");
+
+namespace outbox::console {
+
+std::vector<PageFile> page_files() {
+  constexpr const char* script = "text/javascript; charset=utf-8";
+  return {
+      {"/", "text/html; charset=utf-8", index_html},
+      {"/style.css", "text/css; charset=utf-8", style_css},
+      {"/api.js", script, api_js},
+      {"/bytes.js", script, bytes_js},
+      {"/charts.js", script, charts_js},
+      {"/dead_letters.js", script, dead_letters_js},
+      {"/dom.js", script, dom_js},
+      {"/editor.js", script, editor_js},
+      {"/main.js", script, main_js},
+      {"/problems.js", script, problems_js},
+      {"/search.js", script, search_js},
+      {"/tables.js", script, tables_js},
+  };
+}
+
+}  // namespace outbox::console

@@ -1,0 +1,17 @@
+// Requests to outbox-console. A failure is an Error with PostgreSQL's text, and with `status` if the console has answered.
+
+const TIMEOUT_MS = 30000;
+
+async function request(path, options) {
+  const headers = {"Outbox-Console": "1", "Content-Type": "application/json"};
+  const response = await fetch(`api/${path}`, {headers, signal: AbortSignal.timeout(TIMEOUT_MS), ...options}).catch(() => {
+    throw new Error("The request got no answer. Is outbox-console running, and the tunnel to it open?");
+  });
+  if (response.ok) return response.json();
+  const text = (await response.text()).trim() || response.statusText;
+  throw Object.assign(new Error(text), {status: response.status});
+}
+
+export const get = (path, parameters = {}) => request(`${path}?${new URLSearchParams(parameters)}`);
+
+export const post = (path, body) => request(path, {method: "POST", body: JSON.stringify(body)});

@@ -1,0 +1,28 @@
+// Keys and payloads are bytes. The page holds them as base64, and shows them as text where that loses nothing.
+
+function decode(base64) {
+  try {
+    return atob(base64);
+  } catch {
+    throw new Error("This is not valid base64.");
+  }
+}
+
+// Removes line breaks and adds padding, so that equal bytes are equal strings.
+export const canonical = (base64) => btoa(decode(base64));
+
+export const sizeOf = (base64) => decode(base64).length;
+
+export const fromText = (text) => btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
+
+// Null for bytes that are not UTF-8 or have control characters: a text area hides those, and turns CR into LF. Shortened bytes
+// may end inside a character.
+export function toText(base64, shortened = false) {
+  const bytes = Uint8Array.from(decode(base64), (character) => character.charCodeAt(0));
+  try {
+    const text = new TextDecoder("utf-8", {fatal: true, ignoreBOM: true}).decode(bytes, {stream: shortened});
+    return /[\x00-\x08\x0b-\x1f\x7f]/.test(text) ? null : text;
+  } catch {
+    return null;
+  }
+}

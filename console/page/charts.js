@@ -1,0 +1,85 @@
+// The curves. The database has counters and no history, so the page keeps its own samples of the last minutes.
+
+import {byId, duration, element, number, show} from "./dom.js";
+
+const MIN_SPAN_S = 30;
+const MAX_SPAN_S = 300;
+const CHARTS = [
+  {title: "Messages a second", series: ["published", "enqueued"], format: number, leastTop: 1},
+  {title: "Backlog", series: ["pending", "parked"], format: number, leastTop: 1},
+  {title: "Latency to Kafka", series: ["median", "p99"], format: duration, leastTop: 0.001},
+];
+
+let previous = null;
+let points = [];
+
+export const metric = (overview, name, le) => overview.metrics.find((m) => m.name === name && (!le || m.le === le))?.value;
+
+// Interpolates within a bucket, as Prometheus' histogram_quantile() does. `buckets` are cumulative and ascending.
+function quantile(share, buckets) {
+  const rank = share * buckets.at(-1)?.count;
+  if (!(rank > 0) || buckets.some((bucket) => bucket.count < 0)) return null;
+  const index = buckets.findIndex((bucket) => bucket.count >= rank);
+  const [lower, upper] = [buckets[index - 1] ?? {bound: 0, count: 0}, buckets[index]];
+  if (upper.bound === Infinity) return lower.bound;
+  return lower.bound + ((upper.bound - lower.bound) * (rank - lower.count)) / (upper.count - lower.count);
+}
+
+// A value that is not known, as after a reset of the counters, is null and leaves a gap in its curve.
+export function pointOf(now, before) {
+  const increase = (name, le) => (before ? (metric(now, name, le) ?? 0) - (metric(before, name, le) ?? 0) : NaN);
+  const rate = (name) => (increase(name) >= 0 && now.time > before.time ? increase(name) / (now.time - before.time) : null);
+  const buckets = now.metrics
+    .filter(({name}) => name === "outbox_publish_latency_seconds_bucket")
+    .map(({name, le}) => ({bound: le === "+Inf" ? Infinity : Number(le), count: increase(name, le)}))
+    .sort((a, b) => a.bound - b.bound);
+  return {
+    time: now.time,
+    published: rate("outbox_messages_published_total"),
+    enqueued: rate("outbox_messages_enqueued_total"),
+    pending: metric(now, "outbox_pending_messages") ?? (now.lanes.length ? null : 0),
+    parked: metric(now, "outbox_parked_messages") ?? 0,
+    median: quantile(0.5, buckets),
+    p99: quantile(0.99, buckets),
+  };
+}
+
+function curve(name, top, span) {
+  return points.map((point, index) => {
+    if (point[name] == null) return "";
+    const place = `${1 - (points.at(-1).time - point.time) / span} ${1 - point[name] / top}`;
+    return points[index - 1]?.[name] == null ? `M${place}h0` : `L${place}`;
+  }).join("");
+}
+
+function roundUp(value) {
+  const power = 10 ** Math.floor(Math.log10(value));
+  return power * ([1, 2, 5].find((factor) => factor * power >= value) ?? 10);
+}
+
+function figure({title, series, format, leastTop}) {
+  const top = roundUp(Math.max(leastTop, ...points.flatMap((point) => series.map((name) => point[name] ?? 0))));
+  const span = Math.max(MIN_SPAN_S, points.at(-1).time - points[0].time);
+  const legend = (name, index) =>
+    element("span", {class: `series-${index}`}, element("b", {}, format(points.at(-1)[name]) ?? "–"), ` ${name}`);
+  return element("figure", {},
+    element("h2", {}, title),
+    element("div", {class: "legend"}, ...series.map(legend)),
+    element("div", {class: "axis"}, format(top)),
+    element("svg", {viewBox: "0 0 1 1", preserveAspectRatio: "none", "aria-hidden": true},
+      ...series.map((name, index) => element("path", {class: `series-${index}`, d: curve(name, top, span)}))),
+    element("div", {class: "axis"}, element("span", {}, `${duration(span)} ago`), "now"));
+}
+
+export function showCharts(overview) {
+  points = points.filter((point) => point.time > overview.time - MAX_SPAN_S && point.time < overview.time);
+  points.push(pointOf(overview, previous));
+  previous = overview;
+  show(byId("charts"), ...CHARTS.map(figure));
+}
+
+// Leaves a gap for the time in which the page takes no samples.
+export function interruptCharts() {
+  if (previous) points.push({time: previous.time});
+  previous = null;
+}

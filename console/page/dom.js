@@ -1,0 +1,83 @@
+// Builds and updates elements. Strings only ever become text nodes; the Content-Security-Policy forbids innerHTML.
+
+export const byId = (id) => document.getElementById(id);
+
+// Attributes that are functions become listeners. `data-key` identifies an element among its siblings for show().
+export function element(tag, attributes = {}, ...children) {
+  const node = ["svg", "path"].includes(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (typeof value === "function") node.addEventListener(name, value);
+    else node.setAttribute(name, value);
+  }
+  node.append(...children.filter((child) => child != null));
+  return node;
+}
+
+const keyOf = (node, index) => `${node.nodeName} ${node.dataset?.key ?? index}`;
+
+// Makes the children of `parent` look like `nodes`. Nodes that are there already are updated in place, so a refresh keeps the
+// focus, ticked boxes and marked text.
+export function show(parent, ...nodes) {
+  const present = new Map([...parent.childNodes].map((node, index) => [keyOf(node, index), node]));
+  const wanted = nodes.map((node, index) => update(present.get(keyOf(node, index)), node));
+  for (const node of [...parent.childNodes]) if (!wanted.includes(node)) node.remove();
+  wanted.forEach((node, index) => {
+    if (parent.childNodes[index] !== node) parent.insertBefore(node, parent.childNodes[index] ?? null);
+  });
+}
+
+function update(node, model) {
+  if (node?.isEqualNode(model)) return node;
+  if (!(node instanceof Element)) return model;
+  for (const {name} of [...node.attributes]) if (!model.hasAttribute(name)) node.removeAttribute(name);
+  for (const {name, value} of model.attributes) node.setAttribute(name, value);
+  show(node, ...model.childNodes);
+  return node;
+}
+
+// `columns` maps each heading to a function that makes the cell of a row.
+export function table({rows, key, columns, empty}) {
+  if (!rows.length) return element("p", {class: "muted"}, empty);
+  const wrap = (content) => (typeof content === "string" ? element("span", {}, content) : content);
+  const cells = (row) => Object.entries(columns).map(([label, cell]) => element("td", {"data-label": label}, wrap(cell(row))));
+  return element("table", {},
+    element("thead", {}, element("tr", {}, ...Object.keys(columns).map((label) => element("th", {}, label)))),
+    element("tbody", {}, ...rows.map((row) => element("tr", {"data-key": key(row)}, ...cells(row)))));
+}
+
+// Runs `work` and writes what it returns, or its error, into `outcome`. A second press of a button meanwhile does nothing.
+export async function attempt(outcome, work) {
+  if (outcome.ariaBusy === "true") return;
+  Object.assign(outcome, {ariaBusy: "true", className: "muted", textContent: "Waiting for the database…"});
+  try {
+    outcome.textContent = (await work()) ?? "";
+  } catch (error) {
+    Object.assign(outcome, {className: "error", textContent: error.message});
+  }
+  outcome.ariaBusy = "false";
+}
+
+export function onSubmit(form, outcome, work) {
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    attempt(outcome, work);
+  };
+}
+
+export const badge = (tone, text) => element("span", {class: `badge ${tone}`}, text);
+
+export const button = (text, click, attributes = {}) => element("button", {type: "button", click, ...attributes}, text);
+
+export const number = (value) => value?.toLocaleString("en", {maximumFractionDigits: value < 10 ? 1 : 0});
+
+export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+// The Swedish format is that of ISO 8601, in the browser's time zone.
+export const time = (iso) => iso && element("time", {title: iso}, new Date(iso).toLocaleString("sv"));
+
+export function duration(seconds) {
+  if (seconds == null) return null;
+  if (seconds < 1) return `${number(seconds * 1000)} ms`;
+  if (seconds < 120) return `${number(seconds)} s`;
+  return seconds < 7200 ? `${number(seconds / 60)} min` : `${number(seconds / 3600)} h`;
+}

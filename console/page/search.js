@@ -1,0 +1,39 @@
+// Finds messages by id or key, and shows what outbox.explain() says of each.
+
+import {get} from "./api.js";
+import {canonical, fromText} from "./bytes.js";
+import {actions} from "./dead_letters.js";
+import {badge, byId, count, element, onSubmit, show, table, time} from "./dom.js";
+
+const TONES = {published: "good", dead: "bad"};
+const COLUMNS = {
+  "Message id": (message) => element("code", {}, message.id),
+  "State": (message) => badge(TONES[message.state] ?? "warning", message.state),
+  "Enqueued": (message) => time(message.enqueued_at),
+  "Explanation": (message) => element("div", {}, message.explanation, message.unsettled ? actions(message.id) : null),
+};
+
+async function idsOfKey(key) {
+  try {
+    return await get("search", {key});
+  } catch (error) {
+    if (error.status === 504) error.message += "\nA search by key reads the whole log. A search by message id does not.";
+    throw error;
+  }
+}
+
+async function search() {
+  const [by, text] = [byId("search-by").value, byId("search-text").value];
+  show(byId("found"));
+  const ids = by === "id" ? [text.trim()] : await idsOfKey(by === "text" ? fromText(text) : canonical(text));
+  const rows = [];
+  // Behind a large backlog one explanation takes a second, so each is shown as it comes.
+  for (const id of ids) {
+    rows.push({id, ...(await get("explain", {id}))});
+    show(byId("found"), table({rows, key: (message) => message.id, columns: COLUMNS}));
+  }
+  if (by === "id") return "";
+  return ids.length ? `The newest ${count(ids.length, "message")} of this key.` : "No message in the log has this key.";
+}
+
+export const enableSearch = () => onSubmit(byId("search"), byId("search-outcome"), search);

@@ -1,0 +1,37 @@
+# Alert rules for a scrape job named "outbox". The thresholds are those of the database: outbox.set_alert() changes them for
+# the server log, the webhooks and Prometheus alike.
+groups:
+  - name: outbox
+    rules:
+      - alert: OutboxUnreachable
+        expr: up{job="outbox"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: outbox-console at {{ $labels.instance }} is down, or cannot read its database
+
+      # This rule does not rely on outbox.alerts, because the process that raises alerts may be the missing one.
+      - alert: OutboxProcessDown
+        expr: outbox_process_state{state=~"not_running|incompatible"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.process }} is {{ $labels.state }}; outbox.workers says why"
+
+      - alert: OutboxNotPublishing
+        expr: outbox_alerts{code=~"pending_age|worker_.*|awaiting_adoption|backlog_limit"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Messages do not reach Kafka in time ({{ $labels.code }}); outbox.alerts says why
+
+      - alert: OutboxDeadLetters
+        expr: outbox_dead_letters > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Dead letters of topic {{ $labels.topic }} wait to be resent or discarded: {{ $value }}"
+
+      - alert: OutboxNeedsAttention
+        expr: outbox_alerts{code!~"pending_age|worker_.*|awaiting_adoption|backlog_limit|dead_letters"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The alert {{ $labels.code }} is open; outbox.alerts says why

@@ -1,0 +1,106 @@
+#include "session.hpp"
+
+namespace outbox::console {
+
+namespace {
+
+constexpr const char* connection_failure = "08006";
+constexpr const char* character_not_in_repertoire = "22021";
+constexpr const char* insufficient_resources = "53000";
+
+// SET LOCAL leaves nothing behind on a connection that a pooler hands to another client.
+constexpr const char* begin_sql =
+    "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s'; SET LOCAL jit = off; "
+    "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL extra_float_digits = 1";
+
+// Counts a thread for as long as it uses a session or waits for it.
+class Caller {
+ public:
+  explicit Caller(std::atomic<int>& callers) : callers_(callers) {
+    if (++callers_ <= Session::max_callers) return;
+    --callers_;
+    throw DatabaseError(insufficient_resources, "too many requests are waiting for the database\nHINT: Try again.");
+  }
+  Caller(const Caller&) = delete;
+  Caller& operator=(const Caller&) = delete;
+  ~Caller() { --callers_; }
+
+ private:
+  std::atomic<int>& callers_;
+};
+
+DatabaseError error_of(const PGresult* result, const PGconn* connection) {
+  const char* sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
+  const char* message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
+  if (sqlstate == nullptr || message == nullptr || PQstatus(connection) != CONNECTION_OK)
+    return {connection_failure, PQerrorMessage(connection)};
+  std::string text = message;
+  if (const char* detail = PQresultErrorField(result, PG_DIAG_MESSAGE_DETAIL)) text.append("\nDETAIL: ").append(detail);
+  if (const char* hint = PQresultErrorField(result, PG_DIAG_MESSAGE_HINT)) text.append("\nHINT: ").append(hint);
+  return {sqlstate, text};
+}
+
+std::vector<const char*> values_of(const std::vector<std::string>& parameters) {
+  std::vector<const char*> values;
+  for (const std::string& parameter : parameters) {
+    // libpq would silently cut the text at this byte.
+    if (parameter.find('\0') != std::string::npos)
+      throw DatabaseError(character_not_in_repertoire, "the request contains a zero byte");
+    values.push_back(parameter.c_str());
+  }
+  return values;
+}
+
+Rows rows_of(const PGresult* result) {
+  Rows rows(PQntuples(result));
+  for (int row = 0; row < PQntuples(result); row++)
+    for (int column = 0; column < PQnfields(result); column++) rows[row].emplace_back(PQgetvalue(result, row, column));
+  return rows;
+}
+
+}  // namespace
+
+Rows Session::run(const char* sql, const std::vector<std::string>& parameters) {
+  const std::vector<const char*> values = values_of(parameters);
+  const Caller caller(callers_);
+  const std::lock_guard turn(turn_);
+  begin();
+  const Result result = checked(PQexecParams(connection_.get(), sql, static_cast<int>(values.size()), nullptr,
+                                             values.data(), nullptr, nullptr, 0));
+  checked(PQexec(connection_.get(), "COMMIT"));
+  return rows_of(result.get());
+}
+
+// The user's connection string overrides the keywords before "dbname", and not the one after it.
+void Session::connect() {
+  const char* keywords[] = {"fallback_application_name",
+                            "connect_timeout",
+                            "keepalives_idle",
+                            "tcp_user_timeout",
+                            "dbname",
+                            "client_encoding",
+                            nullptr};
+  const char* values[] = {"outbox-console", "10", "10", "20000", conninfo_.c_str(), "UTF8", nullptr};
+  connection_.reset(PQconnectdbParams(keywords, values, 1));
+  if (PQstatus(connection_.get()) != CONNECTION_OK) throw error_of(nullptr, connection_.get());
+}
+
+// libpq notices a restart of the server only when the connection is used, and BEGIN is safe to repeat.
+void Session::begin() {
+  if (connection_) {
+    const Result begun(PQexec(connection_.get(), begin_sql), PQclear);
+    if (PQresultStatus(begun.get()) == PGRES_COMMAND_OK) return;
+  }
+  connect();
+  checked(PQexec(connection_.get(), begin_sql));
+}
+
+Session::Result Session::checked(PGresult* answer) {
+  Result result(answer, PQclear);
+  const ExecStatusType status = PQresultStatus(answer);
+  if (status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK) return result;
+  if (PQtransactionStatus(connection_.get()) == PQTRANS_INERROR) PQclear(PQexec(connection_.get(), "ROLLBACK"));
+  throw error_of(answer, connection_.get());
+}
+
+}  // namespace outbox::console

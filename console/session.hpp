@@ -1,0 +1,47 @@
+// Runs the console's statements in PostgreSQL, each in a transaction of its own.
+#pragma once
+
+#include <libpq-fe.h>
+
+#include <atomic>
+#include <memory>
+#include <mutex>
+#include <stdexcept>
+#include <string>
+#include <vector>
+
+namespace outbox::console {
+
+using Rows = std::vector<std::vector<std::string>>;  // NULL is an empty string
+
+// what() has the message, and DETAIL and HINT on lines of their own.
+struct DatabaseError : std::runtime_error {
+  DatabaseError(std::string code, const std::string& text) : std::runtime_error(text), sqlstate(std::move(code)) {}
+  std::string sqlstate;
+};
+
+// One connection, opened on first use and again after it was lost. The threads of the HTTP server take turns on it.
+class Session {
+ public:
+  // Further callers are refused, so that a slow session cannot occupy all threads of the HTTP server.
+  static constexpr int max_callers = 8;
+
+  explicit Session(std::string conninfo) : conninfo_(std::move(conninfo)) {}
+
+  // Throws DatabaseError. A statement is never repeated: after a lost connection nobody knows whether it was committed.
+  Rows run(const char* sql, const std::vector<std::string>& parameters = {});
+
+ private:
+  using Result = std::unique_ptr<PGresult, decltype(&PQclear)>;
+
+  void connect();
+  void begin();
+  Result checked(PGresult* answer);
+
+  std::string conninfo_;
+  std::atomic<int> callers_ = 0;
+  std::mutex turn_;
+  std::unique_ptr<PGconn, decltype(&PQfinish)> connection_{nullptr, PQfinish};
+};
+
+}  // namespace outbox::console
