@@ -17,6 +17,8 @@ DEVELOPMENT := setup demo test test-more unit soak memcheck bench bench-peers fo
   lint-tidy compile-commands
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
+include console/console.mk
+
 setup:
 	@test/setup
 
@@ -27,6 +29,7 @@ test:
 	@test/run
 
 test-more:
+	@test/setup more
 	@test/run more
 
 unit:
@@ -44,7 +47,7 @@ bench:
 bench-peers:
 	@bench/run peers
 
-CXX_FILES = $(sort $(shell find src demo test/unit test/e2e/harness bench -name '*.cpp' -o -name '*.hpp'))
+CXX_FILES = $(sort $(shell find src console demo test/unit test/e2e/harness bench -name '*.cpp' -o -name '*.hpp'))
 
 format:
 	clang-format -i $(CXX_FILES)
