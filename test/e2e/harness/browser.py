@@ -1,0 +1,86 @@
+"""Chromium without a window, driven through Selenium. A test is skipped where one of them is missing."""
+
+import os
+import pathlib
+import shutil
+
+import pytest
+
+from . import processes
+from .resources import Resource
+from .waiting import limit, wait_until
+
+TAB, ENTER, ESCAPE, SELECT_ALL = "\ue004", "\ue007", "\ue00c", "\ue009a\ue000"  # WebDriver's codes of keys
+FLAGS = [
+    *("--headless", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--hide-scrollbars", "--disable-lcd-text"),
+    # The browser talks to nothing but the servers of the test.
+    *("--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-proxy-server"),
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+]
+
+
+class Browser(Resource):
+    """Elements are named by CSS selectors."""
+
+    def __init__(self):
+        webdriver = pytest.importorskip("selenium.webdriver", reason="there is no Selenium (Debian: python3-selenium)")
+        chromium, driver = shutil.which("chromium"), shutil.which("chromedriver")
+        if not chromium or not driver:
+            pytest.skip("there is no chromium with chromedriver (Debian: chromium, chromium-driver)")
+        self._folder = processes.make_folder("chromium-")
+        options = webdriver.ChromeOptions()
+        options.binary_location = chromium
+        options.ignore_local_proxy_environment_variables()
+        as_root = ["--no-sandbox"] if os.geteuid() == 0 else []  # Chromium does not start as root otherwise
+        for flag in (*FLAGS, *as_root, f"--user-data-dir={self._folder}"):
+            options.add_argument(flag)
+        self.driver = webdriver.Chrome(service=webdriver.chrome.service.Service(driver), options=options)
+        self.driver.set_script_timeout(limit(30))
+        self.register()
+
+    def open(self, url):
+        self.resize(1200, 860)
+        self.driver.get(url)
+
+    def resize(self, width, height):
+        screen = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600}
+        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
+
+    def evaluate(self, expression, *arguments):
+        return self.driver.execute_script(f"return {expression}", *arguments)
+
+    def find(self, selector):
+        return wait_until(lambda: self.evaluate("document.querySelector(arguments[0])", selector), message=selector)
+
+    def text(self, selector):
+        return self.find(selector).get_property("innerText")
+
+    def wait_text(self, selector, *parts):
+        wait_until(lambda: all(part in self.text(selector) for part in parts), message=lambda: f"{parts} in {self.text(selector)!r}")
+
+    def press(self, *keys):
+        self.driver.switch_to.active_element.send_keys(*keys)
+
+    def has_focus(self, selector):
+        return self.evaluate("document.activeElement.matches(arguments[0])", selector)
+
+    def tab_to(self, selector):
+        self.find(selector)
+        for _ in range(40):
+            if self.has_focus(selector):
+                return
+            self.press(TAB)
+        raise AssertionError(f"the Tab key does not reach {selector}")
+
+    def picture(self, name):
+        """Saves a screenshot if OUTBOX_PICTURES names a folder."""
+        if folder := os.environ.get("OUTBOX_PICTURES"):
+            (pathlib.Path(folder) / f"{name}.png").write_bytes(self.driver.get_screenshot_as_png())
+
+    def log_sections(self):
+        return [("log of the browser", "\n".join(entry["message"] for entry in self.driver.get_log("browser")))]
+
+    def close(self):
+        self.unregister()
+        self.driver.quit()
+        processes.remove_folder(self._folder)

@@ -1,0 +1,63 @@
+"""outbox-console on a free port, and requests as its page sends them."""
+
+import contextlib
+import fcntl
+import functools
+import http.client
+import json
+import subprocess
+import urllib.parse
+
+from .embedded_kafka import ROOT
+from .resources import Resource
+from .waiting import limit
+
+
+@functools.cache
+def program():
+    """Builds the console of this checkout; tests that run at once take turns."""
+    (ROOT / "build").mkdir(exist_ok=True)
+    with open(ROOT / "build" / "console.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        subprocess.run(["make", "-s", "-C", ROOT, "console"], check=True)
+    return ROOT / "build" / "outbox-console"
+
+
+def request(port, method, path, body=None, headers=None):
+    """One request to 127.0.0.1. The response has its body in `text`."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=limit(30))) as connection:
+        connection.request(method, path, body, headers or {})
+        response = connection.getresponse()
+        response.text = response.read().decode()
+        return response
+
+
+class Console(Resource):
+    """One process; close() ends it."""
+
+    def __init__(self, cluster, dbname="postgres", user="postgres"):
+        conninfo = f"host={cluster.host} port={cluster.port} dbname={dbname} user={user}"
+        self._process = subprocess.Popen([program(), "--port", "0", conninfo], stdout=subprocess.PIPE, text=True)
+        self.url = self._process.stdout.readline().split()[-1]
+        self.port = urllib.parse.urlsplit(self.url).port
+
+    def request(self, method, path, body=None, headers=None):
+        """Sends the headers of the page; `headers` replaces some, and None leaves one out."""
+        given = {"Outbox-Console": "1", "Origin": self.url.rstrip("/")} | (headers or {})
+        return request(self.port, method, path, body, {name: value for name, value in given.items() if value is not None})
+
+    def get(self, name, **parameters):
+        """The JSON of an answer that must succeed."""
+        response = self.request("GET", f"/api/{name}?{urllib.parse.urlencode(parameters)}")
+        assert response.status == 200, response.text
+        return json.loads(response.text)
+
+    def post(self, name, headers=None, **body):
+        return self.request("POST", f"/api/{name}", json.dumps(body), headers)
+
+    def metrics(self):
+        return request(self.port, "GET", "/metrics")
+
+    def close(self):
+        with self._process:
+            self._process.terminate()

@@ -1,0 +1,72 @@
+"""Debian's Prometheus. Its package is unpacked into the user's cache, because installing it would start a service."""
+
+import json
+import shutil
+import subprocess
+import urllib.parse
+
+import pytest
+
+from . import cache, processes
+from .console import request
+from .embedded_kafka import ROOT
+from .resources import Resource
+
+RULES = ROOT / "console" / "prometheus-rules.yml"
+
+
+def _unpack(folder):
+    with cache.scratch() as downloads:
+        cache.run("apt-get", "download", "prometheus", cwd=downloads)
+        cache.run("dpkg-deb", "--extract", *downloads.glob("*.deb"), folder)
+
+
+def program(name):
+    """prometheus or promtool: an installed one, or else Debian's. The test is skipped without it."""
+    try:
+        found = shutil.which(name) or shutil.which(name, path=cache.cached("prometheus", _unpack) / "usr" / "bin")
+    except cache.Unavailable as reason:
+        pytest.skip(f"there is no {name}: {reason}")
+    return found or pytest.skip(f"there is no {name}")
+
+
+def promtool(*arguments, input=""):
+    done = subprocess.run([program("promtool"), *arguments], input=input, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+class Prometheus(Resource):
+    """Scrapes one console and evaluates the shipped rules. A scrape may take no longer than its interval."""
+
+    def __init__(self, console):
+        self.port = processes.free_port()
+        command = [program("prometheus"), "--config.file=config.yml", "--storage.tsdb.path=data"]
+        command.append(f"--web.listen-address=127.0.0.1:{self.port}")
+        self._folder = processes.make_folder("prometheus-")
+        config = {
+            "global": {"scrape_interval": "3s", "evaluation_interval": "1s"},
+            "rule_files": [str(RULES)],
+            "scrape_configs": [{"job_name": "outbox", "static_configs": [{"targets": [f"127.0.0.1:{console.port}"]}]}],
+        }
+        (self._folder / "config.yml").write_text(json.dumps(config))
+        with open(self._folder / "log", "w") as log:
+            self._process = subprocess.Popen(command, cwd=self._folder, stdout=log, stderr=log)
+        self.register()
+
+    def sum(self, query):
+        """The sum over the series of a query; None if there is no series, or Prometheus is still starting."""
+        try:
+            response = request(self.port, "GET", "/api/v1/query?" + urllib.parse.urlencode({"query": f"sum({query})"}))
+        except ConnectionError:
+            return None
+        series = json.loads(response.text)["data"]["result"] if response.status != 503 else []
+        return float(series[0]["value"][1]) if series else None
+
+    def log_sections(self):
+        return [("log of Prometheus", processes.tail(self._folder / "log"))]
+
+    def close(self):
+        self.unregister()
+        self._process.kill()
+        self._process.wait()
+        processes.remove_folder(self._folder)

@@ -1,0 +1,140 @@
+"""outbox-console over HTTP: what it answers, what it changes, and whom it refuses."""
+
+import base64
+import concurrent.futures
+import subprocess
+
+import pytest
+from harness import install_outbox, limit, wait_until
+from harness.console import Console, program
+from harness.console_stage import TOO_LARGE, Stage
+
+# These tests stay in one process, so that only one waits for the compiler.
+pytestmark = [pytest.mark.xdist_group("console"), pytest.mark.long]
+
+
+@pytest.fixture
+def stage(shared_cluster, database, kafka, closing, unique):
+    return Stage(shared_cluster, database, kafka, closing, topic=unique, role=unique)
+
+
+def encoded(data):
+    return base64.b64encode(data).decode()
+
+
+def run(*arguments):
+    done = subprocess.run([program(), *arguments], capture_output=True, text=True, timeout=limit(10))
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_the_command_line_says_what_is_wrong(shared_cluster, closing):
+    taken = closing(Console(shared_cluster)).port
+    for arguments, expected, words in [
+        (["--help"], 0, "Usage:"),
+        (["--port", "65536"], 2, '"65536" is not a number'),
+        (["--port"], 2, "is not a number"),
+        (["--listen"], 2, 'unknown option "--listen"'),
+        (["user=a"], 2, "in quotes"),
+        ([f"--port={taken}"], 1, "Address already in use"),
+    ]:
+        status, text = run(f"host={shared_cluster.host}", *arguments)
+        assert status == expected and words in text, text
+
+
+def test_a_dead_letter_is_found_by_its_key_and_corrected_byte_for_byte(stage):
+    key, payload = b"\xfb\xff\x00'", bytes(range(256)) * 12
+    message_id = stage.dead_letter(payload, key)
+    stage.dead_letter(key=b"other")
+    assert stage.console.get("search", key=encoded(key)) == [message_id]
+    assert stage.console.get("explain", id=message_id)["unsettled"]
+    assert base64.b64decode(stage.console.get("dead-letter", id=message_id)["payload"]) == payload
+
+    assert stage.console.post("correct", id=message_id, corrections={"payload_base64": encoded(payload[:256])}).status == 200
+    (record,) = stage.kafka.consume(stage.topic, until=1)
+    assert (record.id, record.key, record.value) == (message_id, key, payload[:256])
+    assert stage.console.get("dead-letter", id=message_id) is None
+
+
+def test_the_oldest_dead_letters_are_listed_and_a_selection_changes_as_a_whole(stage):
+    ids = stage.enqueue_many(101, TOO_LARGE)
+    wait_until(lambda: stage.dead_ids() == set(ids))
+    assert [letter["message_id"] for letter in stage.console.get("dead-letters")] == ids[:100]
+    assert stage.console.get("dead-letters", topic="' OR true --") == []
+
+    assert stage.console.post("discard", ids=ids[:2], reason="it's 旧").text == "2"
+    assert stage.sql("SELECT settled_by, discard_reason FROM outbox.settled_dead_letters") == [(stage.role, "it's 旧")] * 2
+    assert stage.console.post("discard", ids=[ids[2], ids[0]], reason="again").status == 409
+    assert stage.dead_ids() == set(ids[2:])
+    assert stage.console.post("resend", ids=ids[2:5]).text == "3"
+    wait_until(lambda: stage.sql("SELECT sum(resends) FROM outbox.dead_letters") == [(3,)])
+
+
+def test_a_wrong_request_changes_nothing_and_gets_detail_and_hint(stage):
+    message_id, console = stage.dead_letter(), stage.console
+    refused = console.post("correct", id=message_id, corrections={"colour": "red"})
+    assert refused.status == 400 and all(part in refused.text for part in ('"colour"', "\nDETAIL: ", "\nHINT: "))
+    assert console.post("discard", ids=[message_id], reason="").status == 400
+    assert console.request("GET", "/api/explain?id=42").status == 400
+    for body in ("", "{", "{}", '{"ids": [null]}', '{"ids": []}\0', b"\xff"):
+        assert console.request("POST", "/api/resend", body).status == 400, body
+    assert console.post("discard", ids=[message_id], reason="x" * (8 << 20)).status == 413
+    for header in ({"Transfer-Encoding": "chunked"}, {"Content-Encoding": "gzip"}):
+        assert console.request("POST", "/api/resend", headers=header).status == 411
+    assert stage.dead_ids() == {message_id}
+
+
+def test_only_the_own_page_is_served_also_through_a_tunnel(stage):
+    message_id, console = stage.dead_letter(), stage.console
+    for host in ("shop.example", "localhost.example:80", "127.0.0.1.example", "127.0.0.11", ""):
+        assert console.request("GET", "/metrics", headers={"Host": host}).status == 403
+    for headers in ({"Origin": None}, {"Origin": "null"}, {"Origin": "http://127.0.0.1:1"}, {"Outbox-Console": None}):
+        refused = console.post("discard", headers, ids=[message_id], reason="foreign")
+        assert (refused.status, refused.headers["Connection"]) == (403, "close")
+    assert console.request("GET", "/api/search", headers={"Outbox-Console": None}).status == 403
+    assert console.request("GET", "/api/discard").status == 404
+    assert "frame-ancestors 'none'" in console.request("GET", "/").headers["Content-Security-Policy"]
+
+    tunnel = {"Host": "localhost:9000", "Origin": "http://localhost:9000"}
+    assert console.post("discard", tunnel, ids=[message_id], reason="own").text == "1"
+
+
+def test_a_monitor_gets_counts_and_no_messages(stage):
+    message_id, console = stage.dead_letter(), stage.console_of_monitor()
+    overview = console.get("overview")
+    assert not overview["operator"] and [(row["topic"], row["dead"]) for row in overview["failures"]] == [(stage.topic, 1)]
+    assert f'\noutbox_dead_letters{{topic="{stage.topic}"}} 1\n' in console.metrics().text
+    for path in ("dead-letters", f"dead-letter?id={message_id}", f"explain?id={message_id}", "search?key="):
+        assert console.request("GET", f"/api/{path}").status == 403
+    assert console.post("resend", ids=[message_id]).status == 403
+
+
+def test_metrics_describe_each_family_once_and_escape_labels(stage):
+    install_outbox(stage.cluster, stage.kafka, stage.database, server='a"b\\c\nd')
+    stage.sql("SELECT outbox.set_topic(%s, server => %s)", stage.topic, 'a"b\\c\nd')
+    stage.enqueue(b"hello")
+    wait_until(lambda: r'server="a\"b\\c\nd"} 1' in stage.console.metrics().text)
+    types = [line for line in stage.console.metrics().text.splitlines() if line.startswith("# TYPE")]
+    assert "# TYPE outbox_publish_latency_seconds histogram" in types and len(types) == len(set(types))
+
+
+def test_searches_that_wait_hold_up_neither_metrics_nor_the_page(stage):
+    with concurrent.futures.ThreadPoolExecutor(12) as threads, stage.cluster.connect(stage.database) as locker:
+        locker.execute("ALTER VIEW outbox.messages RENAME TO locked")  # LOCK would take the tables of the view as well
+        searches = [threads.submit(stage.console.request, "GET", "/api/search?key=") for _ in range(12)]
+        wait_until(lambda: any(search.done() and search.result().status == 429 for search in searches))
+        assert stage.console.metrics().status == 200
+        assert stage.console.get("overview")["operator"]
+        assert not all(search.done() for search in searches)
+        locker.rollback()
+
+
+def test_the_console_outlives_its_database(cluster, closing):
+    cluster.sql("CREATE EXTENSION outbox")
+    cluster.stop()
+    console = closing(Console(cluster))
+    away = console.metrics()
+    assert away.status == 503 and "Is the server running" in away.text
+    cluster.start()
+    assert console.metrics().status == 200
+    cluster.restart()
+    assert console.metrics().status == 200

@@ -1,0 +1,256 @@
+"""The page of outbox-console in Chromium. With OUTBOX_PICTURES=folder the tests leave screenshots there."""
+
+import functools
+import http.server
+import json
+import math
+import os
+import threading
+
+import pytest
+from harness import install_outbox, wait_until
+from harness.browser import ENTER, ESCAPE, SELECT_ALL, Browser
+from harness.console import Console
+from harness.console_stage import TOO_LARGE, Stage
+
+pytestmark = pytest.mark.more
+
+CORRECT = "#dead-letters button"
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with Browser() as browser:
+        yield browser
+
+
+@pytest.fixture
+def browser(chromium):
+    yield chromium
+    chromium.open("about:blank")  # a page left open would keep asking a port that is no longer its console's
+
+
+@pytest.fixture
+def stage(shared_cluster, database, kafka, closing, unique):
+    return Stage(shared_cluster, database, kafka, closing, topic=unique, role=unique)
+
+
+def wait_refreshed(browser):
+    curves = browser.find("#charts").get_property("innerHTML")
+    wait_until(lambda: browser.find("#charts").get_property("innerHTML") != curves, message="the curves move")
+
+
+def open_editor(browser, message_id):
+    browser.find(f'#dead-letters [data-key="{message_id}"] button').click()
+    browser.find("#editor[open]")
+
+
+def resend_to(browser, topic):
+    browser.find("#editor-topic").send_keys(SELECT_ALL, topic, ENTER)
+    browser.wait_text("#dead-letters", "There are no dead letters")
+
+
+def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(browser, cluster, kafka, closing):
+    stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="shop.orders", role="ops")
+    browser.open(stage.console.url)
+    browser.wait_text("#problems", "All is well")
+    order = json.dumps({"id": 42, "status": "placed", "note": "Please ring twice. " * 150}, indent=2)
+    message_id = stage.dead_letter(order.encode(), b"42", '{"type": "OrderPlaced"}')
+    browser.wait_text("#problems", "1 dead letter", "max.message.bytes")
+    busy_topic = kafka.create_topic("shop.payments")
+    for step in range(30 if "OUTBOX_PICTURES" in os.environ else 2):
+        stage.enqueue_many(int(300 + 90 * math.sin(step / 3)), topic=busy_topic)
+        wait_refreshed(browser)
+    browser.picture("console")
+
+    browser.tab_to(CORRECT)
+    browser.press(ENTER)
+    browser.tab_to("#editor-payload")
+    assert browser.find("#editor-payload").get_property("value") == order
+    browser.picture("console-correct")
+    browser.press(SELECT_ALL, '{"id": 42, ')
+    wait_refreshed(browser)
+    browser.press('"note": "größer"}')
+    browser.tab_to("#editor-resend")
+    browser.press(ENTER)
+    (record,) = kafka.consume(stage.topic, until=1)
+    assert (record.id, record.key, record.value.decode()) == (message_id, b"42", '{"id": 42, "note": "größer"}')
+
+    wait_until(lambda: stage.console.get("explain", id=message_id)["state"] == "published")
+    browser.wait_text("#dead-outcome", "Resent 1 message")
+    browser.tab_to("#search-text")
+    browser.press(message_id, ENTER)
+    browser.wait_text("#found", 'published to topic "shop.orders"')
+
+
+def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
+    roomy = stage.kafka.create_topic(f"{stage.topic}.roomy", partitions=1)
+    browser.open(stage.console.url)
+    untouched = [(b"\xff\x00", bytes(range(256)) * 12), (b"", b"a\r\n" * 999), (None, b"\xef\xbb\xbf\n" + TOO_LARGE), (TOO_LARGE, None)]
+    for key, payload in untouched:
+        open_editor(browser, stage.dead_letter(payload, key))
+        resend_to(browser, roomy)
+    open_editor(browser, stage.dead_letter(key=b"abc"))
+    browser.find("#editor-key-format").send_keys("base64")
+    browser.find("#editor-key").send_keys("AP8=")
+    browser.find("#editor-payload-format").send_keys("tombstone")
+    resend_to(browser, roomy)
+    assert [(record.key, record.value) for record in stage.kafka.consume(roomy, until=5)] == [*untouched, (b"abc\x00\xff", None)]
+
+
+def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, kafka, closing, unique):
+    stage = Stage(make_cluster({"outbox.max_message_bytes": 4000000}), "postgres", kafka, closing, topic=unique, role="ops")
+    message_id = stage.dead_letter(b"x" * 3000000)
+    browser.open(stage.console.url)
+    open_editor(browser, message_id)
+    browser.wait_text("#editor", "only the beginning is shown")
+    browser.find("#editor-resend").click()
+    wait_until(lambda: stage.sql("SELECT resends, corrected, length(payload_bytes) FROM outbox.dead_letters") == [(1, False, 3000000)])
+
+    browser.open(stage.console.url)
+    open_editor(browser, message_id)
+    browser.find("#editor-payload-replace").click()
+    browser.press("short")
+    browser.find("#editor-topic").send_keys("?", ENTER)
+    browser.wait_text("#editor-outcome", f"{unique}?")
+    resend_to(browser, unique)
+    assert kafka.consume(unique, until=1)[0].value == b"short"
+
+
+def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded(browser, stage):
+    ids = [stage.dead_letter() for _ in range(3)]
+    browser.open(stage.console.url)
+    browser.find(CORRECT)
+    browser.find("#select-all").click()
+    browser.tab_to(f'[value="{ids[1]}"]')
+    browser.evaluate("getSelection().selectAllChildren(arguments[0])", browser.find(f'[data-key="{ids[1]}"] [data-label=Topic] span'))
+    stage.sql("SELECT outbox.discard(%s, 'elsewhere')", ids[0])
+    late = stage.dead_letter()
+    browser.find(f'[value="{late}"]')
+    assert browser.has_focus(f'[value="{ids[1]}"]') and browser.evaluate("String(getSelection())") == stage.topic
+
+    browser.find("#discard-selected").click()
+    browser.press("test orders", ENTER)
+    browser.wait_text("#dead-outcome", "Discarded 2 messages")
+    assert stage.dead_ids() == {late}
+    browser.wait_text("#dead-count", "1 of 1")
+    browser.find("#select-all").click()
+    browser.find("#resend-selected").click()
+    wait_until(lambda: stage.sql("SELECT resends FROM outbox.dead_letters") == [(1,)])
+
+
+def test_markup_stays_text(browser, stage):
+    markup = "</textarea><img src=x><i>slanted</i>"
+    message_id = stage.dead_letter(markup.encode() + TOO_LARGE, markup.encode(), json.dumps({markup: markup}))
+    browser.open(stage.console.url)
+    browser.wait_text("#dead-letters", markup)
+    open_editor(browser, message_id)
+    browser.wait_text("#editor-facts", markup)
+    browser.press(ESCAPE)
+    browser.find("#search-text").send_keys(markup, ENTER)
+    browser.wait_text("#search-outcome", "invalid input", markup)
+    stage.sql("SELECT outbox.discard(%s, %s)", message_id, markup)
+    browser.find("#search-by").send_keys("Key")
+    browser.find("#search-text").send_keys(ENTER)
+    browser.wait_text("#found", message_id, markup)
+    assert browser.evaluate("document.querySelector('img, i')") is None
+
+
+@pytest.fixture
+def other_site(tmp_path):
+    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+
+
+def test_a_page_of_another_origin_can_neither_press_buttons_nor_frame_them(browser, stage, other_site):
+    message_id = stage.dead_letter()
+    discard = """Promise.allSettled(["cors", "no-cors"].map((mode) =>
+        fetch(arguments[0] + "api/discard", {mode, method: "POST", headers: {"Outbox-Console": "1"}, body: arguments[1]}))).then(() => 0)"""
+    body = json.dumps({"ids": [message_id], "reason": "by script"})
+    browser.open(other_site)
+    browser.evaluate(discard, stage.console.url, body)
+    assert stage.dead_ids() == {message_id}
+    frame = """new Promise((onload) =>
+        document.body.append(Object.assign(document.createElement("iframe"), {src: arguments[0], onload}))).then(() => 0)"""
+    browser.evaluate(frame, stage.console.url)
+    browser.driver.switch_to.frame(0)
+    assert browser.evaluate("document.querySelector('#problems')") is None
+
+    browser.open(stage.console.url)
+    browser.evaluate(discard, stage.console.url, body)
+    assert stage.dead_ids() == set(), "the same script works on the console's own page"
+
+
+def test_the_page_fits_a_phone(browser, stage):
+    message_id = stage.dead_letter(key=b"k" * 200)
+    browser.open(stage.console.url)
+    browser.resize(360, 1700)
+    browser.find(CORRECT)
+    browser.picture("phone")
+    assert browser.evaluate("document.documentElement.scrollWidth") == 360
+    open_editor(browser, message_id)
+    assert browser.evaluate("arguments[0].scrollWidth <= arguments[0].clientWidth", browser.find("#editor"))
+
+
+def test_a_monitor_is_told_what_it_may_not_see(browser, stage):
+    stage.dead_letter()
+    browser.open(stage.console_of_monitor().url)
+    browser.wait_text("main", "1 dead letter", "may not read or change messages", "may not search", "outbox worker")
+    browser.wait_text("#alerts", "dead_letters", "still open")
+    assert not browser.find("#search").is_displayed()
+
+
+def test_the_curves_are_rates_and_quantiles_between_two_samples(browser, stage):
+    def sample(time, *counts):
+        bounds = zip(("2", "10", "+Inf"), counts, strict=True)
+        metrics = [{"name": "outbox_publish_latency_seconds_bucket", "le": le, "value": count} for le, count in sorted(bounds)]
+        return {"time": time, "lanes": [], "metrics": [*metrics, {"name": "outbox_messages_published_total", "value": counts[-1]}]}
+
+    def point(now):
+        found = browser.evaluate("import('/charts.js').then((charts) => charts.pointOf(...arguments))", now, sample(10, 50, 50, 50))
+        return [found.get(name) for name in ("published", "median", "p99")]
+
+    browser.open(stage.console.url)
+    assert point(sample(12, 75, 125, 150)) == [50, 6, 10]
+    assert point(sample(12, 50, 50, 50)) == [0, None, None]
+    assert point(sample(12, 1, 1, 1)) == [None, None, None], "the counters were reset"
+
+
+def test_the_page_says_when_the_database_or_the_console_is_away(browser, cluster, embedded, closing):
+    console = closing(Console(cluster))
+    browser.open(console.url)
+    browser.wait_text("#problems", "is the extension installed")
+    install_outbox(cluster, embedded)
+    cluster.stop()
+    browser.wait_text("#problems", "The database cannot be reached")
+    cluster.start()
+    browser.wait_text("#problems", "All is well")
+    console.close()
+    browser.wait_text("#problems", "outbox-console does not answer")
+
+
+# How each fault is provoked, and the words that name it.
+FAULTS = {
+    "missing-topic": (lambda stage: stage.enqueue(b"{}", topic="invoices"), ['Topic "invoices" is held up', "unknown to Kafka"]),
+    "too-large": (lambda stage: stage.enqueue(TOO_LARGE), ["1 dead letter", "max.message.bytes"]),
+    "paused": (lambda stage: stage.sql("SELECT outbox.pause()"), ["Publishing is paused"]),
+    "no-server": (lambda stage: stage.sql("DROP SERVER kafka"), ["is not set up", 'no foreign server "kafka"']),
+    "broker-down": (lambda stage: stage.kafka.kill(), ["Publishing to Kafka fails", "all brokers are down"]),
+}
+
+
+def test_the_top_of_the_page_names_each_fault_and_no_other(browser, cluster, own_kafka, closing):
+    for number, (fault, (provoke, words)) in enumerate(FAULTS.items()):
+        stage = Stage(cluster, cluster.createdb(f"shop{number}"), own_kafka, closing, topic=f"orders{number}", role=f"ops{number}")
+        stage.enqueue_many(20)
+        own_kafka.consume(stage.topic, until=20)
+        browser.open(stage.console.url)
+        browser.wait_text("#problems", "All is well")
+        provoke(stage)
+        stage.enqueue_many(20)
+        browser.wait_text("#problems", *words)
+        assert [name for name, (_, its) in FAULTS.items() if its[-1] in browser.text("#problems")] == [fault]
+        browser.picture(f"fault-{fault}")
