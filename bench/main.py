@@ -16,7 +16,8 @@ ROOT = BENCH.parent
 sys.path.insert(0, str(ROOT / "test" / "e2e"))
 
 BUILD = os.environ.get("BUILD", "build")
-MEASURES = ["drain", "transactions", "latency", "idle", "backlog", "dead_tuples", "maintenance", "parking", "order", "watching", "scheduled"]
+MEASURES = ["drain", "transactions", "latency", "idle", "backlog", "dead_tuples", "maintenance", "parking", "order"]
+MEASURES += ["watching", "scheduled"]
 
 
 def install(tmp):

@@ -52,12 +52,19 @@ void WindowReader::recount(std::int64_t more, std::uint64_t finished) {
   pg_atomic_fetch_add_u32(&counters_->recounts, 1);
 }
 
+// Messages that wait for their layout are in no window.
+void WindowReader::show_oldest_commit(std::uint64_t of_windows) {
+  const auto waiting = static_cast<std::uint64_t>(waiting_since_);
+  const bool waiting_is_older = waiting != 0 && (of_windows == 0 || waiting < of_windows);
+  pg_atomic_write_u64(&counters_->oldest_window_from, waiting_is_older ? waiting : of_windows);
+}
+
 // When the first transaction of the window that is being opened has committed, see shared::Lane.
 std::uint64_t WindowReader::take_first_commit(const Moment& moment) {
   constexpr std::uint64_t unknown = 1;  // before every enqueued_at
   const bool has_older = pg_atomic_read_u32(&counters_->counted) == 0 || counted_behind_ > 0;  // from before the claim
   const std::uint64_t first = has_older ? unknown : std::max(pg_atomic_read_u64(&counters_->next_window_from), unknown);
-  if (windows_.empty()) pg_atomic_write_u64(&counters_->oldest_window_from, first);
+  if (windows_.empty()) show_oldest_commit(first);
   (void)pg_atomic_exchange_u64(&counters_->next_window_from, 0);
   // A commit that the snapshot does not show has left no time of its own.
   if (pg_atomic_read_u64(&counters_->started) != moment.finished)
@@ -80,6 +87,7 @@ void WindowReader::open_window(const Moment& moment) {
   const std::uint64_t waiting = count_waiting(moment);
   if (!resumed) window.unread = counted_behind_;
   const std::int64_t more = walk(window, newest_end(), moment);
+  if (waiting > 0 && waiting_since_ == 0) waiting_since_ = GetCurrentTimestamp();
   window.committed_from = take_first_commit(moment);
   recount(more + static_cast<std::int64_t>(behind + waiting), moment.finished);
   counted_behind_ = behind;
@@ -176,7 +184,7 @@ void WindowReader::end_oldest_window() {
   cursor_.completed = std::move(windows_.front().upto);
   sync_reached_ = std::max(sync_reached_, windows_.front().sync);
   windows_.pop_front();
-  pg_atomic_write_u64(&counters_->oldest_window_from, windows_.empty() ? 0 : windows_.front().committed_from);
+  show_oldest_commit(windows_.empty() ? 0 : windows_.front().committed_from);
 }
 
 void WindowReader::pass(const claim::Origin& origin) {

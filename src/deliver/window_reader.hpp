@@ -43,7 +43,7 @@ class WindowReader {
   // The next window is one that was under way when its last worker ended.
   [[nodiscard]] bool will_resume() const { return windows_.empty() && cursor_.window_end.has_value(); }
   // When the oldest message was enqueued that is counted and not read; 0: there is none, or it is not known.
-  [[nodiscard]] std::int64_t oldest_unread() const { return oldest_unread_; }
+  [[nodiscard]] std::int64_t oldest_unread() const { return oldest_unread_ != 0 ? oldest_unread_ : waiting_since_; }
 
   // The next message in order has an outcome, or is parked: the cursor moves past it.
   void pass(const claim::Origin& origin);
@@ -88,6 +88,7 @@ class WindowReader {
   std::unique_ptr<claim::Batch> read_window(Window& window, const Moment& moment, const claim::Budget& budget);
   void look_at_unread(const Moment& moment);
   void end_oldest_window();
+  void show_oldest_commit(std::uint64_t of_windows);
 
   std::int32_t lane_;
   shared::Lane* counters_;
@@ -96,6 +97,7 @@ class WindowReader {
   std::uint32_t next_window_ = 1;
   std::uint64_t counted_behind_ = 0;            // behind a resumed window, in `unacknowledged` already
   claim::TransactionSnapshot waiting_counted_;  // up to here what waits for its layout is in `unacknowledged`
+  std::int64_t waiting_since_ = 0;              // when the first of these was counted; 0: there is none
   std::int64_t oldest_unread_ = 0;
   std::uint64_t sync_reached_ = 0;
 };

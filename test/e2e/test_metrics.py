@@ -57,3 +57,13 @@ def test_times_count_from_the_commit_and_not_from_the_call(c):
     c.execute("SELECT outbox.resume()")
     wait_for(c, publish_latency_seconds_count=1, oldest_pending_age_seconds=0)
     assert 0.5 < metrics(c)["publish_latency_seconds_sum"] < 3600
+
+
+def test_messages_that_wait_for_their_new_lanes_have_an_age(c, shared_cluster, database):
+    with shared_cluster.connect(database) as writer:
+        c.execute("SELECT outbox.roll()")
+        writer.execute("SELECT outbox.enqueue('t', 'keeps the old lanes')")
+        c.execute("SELECT outbox.set_lanes(2)")
+        c.execute("SELECT outbox.enqueue('t', 'waits')")
+        wait_until(lambda: metrics(c).get("oldest_pending_age_seconds", 0) > 2, message=lambda: metrics(c))
+    wait_for(c, messages_published_total=2, oldest_pending_age_seconds=0)

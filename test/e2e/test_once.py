@@ -78,6 +78,7 @@ def test_a_call_reads_a_few_index_entries_however_many_its_transaction_has_made(
     old = "INSERT INTO outbox._seen SELECT now() - n * interval '8 days', 'c', 'mail', -n FROM generate_series(1, 4000) n"
     shared_cluster.psql(f"CREATE EXTENSION outbox; VACUUM ANALYZE outbox._seen; {old}", database)
     with shared_cluster.connect(database) as c:
-        assert c.execute("SELECT sum(outbox.consume_once('mail', (n / 2)::text)::int) FROM generate_series(0, 3999) n").fetchone() == (2000,)
+        each_twice = "SELECT sum(outbox.consume_once('mail', (n / 2)::text)::int) FROM generate_series(0, 3999) n"
+        assert c.execute(each_twice).fetchone() == (2000,)
         read = "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname LIKE '_seen%'"
         assert 4000 < c.execute(read).fetchone()[0] < 40_000
