@@ -10,37 +10,39 @@ CREATE TABLE outbox._alert (
   ended_at   timestamptz,
   text       text        NOT NULL,
   told_at    timestamptz NOT NULL DEFAULT now(),
-  times_told integer     NOT NULL DEFAULT 1
+  times_told integer     NOT NULL DEFAULT 1,
+  gone_at    timestamptz
 );
 CREATE INDEX _alert_ended ON outbox._alert (ended_at);
-COMMENT ON TABLE outbox._alert IS 'alerts that were told, until 30 days after their end';
+COMMENT ON TABLE outbox._alert IS 'alerts that were told, until 30 days after their end; gone_at: since when its problem is not seen';
 CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._alert FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
 ALTER TABLE outbox._alert ENABLE ALWAYS TRIGGER ignore_replicated;
 COMMENT ON TRIGGER ignore_replicated ON outbox._alert IS 'leaves out what a subscription brings from another server';
 
-CREATE VIEW outbox._problems (code, subject, since, text) AS
+CREATE VIEW outbox._problems (code, subject, since, text, worse_at) AS
 SELECT 'dead_letters', d.topic COLLATE "default", min(d.last_failed_at),
-       format('%s, see outbox.dead_letters: %s', outbox._plural(count(*), 'dead letter'), max(d.reason COLLATE "C")) COLLATE "default"
+       format('%s, see outbox.dead_letters: %s', outbox._plural(count(*), 'dead letter'), max(d.reason COLLATE "C")) COLLATE "default",
+       max(d.last_failed_at)
 FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL
 GROUP BY d.topic HAVING count(*) >= (SELECT r.threshold FROM outbox.alert_rules r WHERE r.code = 'dead_letters')
 UNION ALL
-SELECT 'topic_refusing', h.topic COLLATE "default", min(h.first_failed_at), 'its messages are parked: ' || max(h.reason)
+SELECT 'topic_refusing', h.topic COLLATE "default", min(h.first_failed_at), 'its messages are parked: ' || max(h.reason), NULL
 FROM outbox._held_topic h GROUP BY h.topic
 UNION ALL
 SELECT 'pending_age', l.server COLLATE "default", min(c.oldest_committed_at),
-       'messages wait for this Kafka server; ' || (outbox._explain_lane((array_agg(l.lane ORDER BY c.oldest_committed_at))[1])).explanation
+       'messages wait for this Kafka server; ' || (outbox._explain_lane((array_agg(l.lane ORDER BY c.oldest_committed_at))[1])).explanation, NULL
 FROM outbox.lanes l JOIN outbox._lane_counters() c USING (lane) WHERE c.oldest_committed_at IS NOT NULL GROUP BY l.server
 UNION ALL
 SELECT CASE WHEN w.code = 'copy' THEN 'awaiting_adoption' WHEN w.state IN ('unconfigured', 'backing_off') THEN 'worker_' || w.state
             ELSE 'worker_missing' END,
-       concat_ws(' ', w.process, w.worker), coalesce(w.since, pg_postmaster_start_time()), coalesce(w.reason, w.state)
+       concat_ws(' ', w.process, w.worker), coalesce(w.since, pg_postmaster_start_time()), coalesce(w.reason, w.state), NULL
 FROM outbox._workers() w
 WHERE w.state NOT IN ('running', 'idle', 'paused') AND w.code NOT IN ('standby', 'template_database')
   AND (w.worker IS NOT NULL OR w.process = 'outbox maintenance' AND w.state <> 'awaiting_adoption')
 UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
-       format('segment %s is %s and waits for %s', s.segment, s.state, coalesce(
-         (SELECT w.waits_for FROM outbox._segment_waits() w WHERE w.segment = s.segment), 'maintenance, see outbox.workers'))
+       format('segment %s is %s and held up by this: %s', s.segment, s.state, coalesce(
+         (SELECT w.waits_for FROM outbox._segment_waits() w WHERE w.segment = s.segment), 'maintenance, see outbox.workers')), NULL
 FROM (SELECT l.segment, l.state, o.since
       FROM outbox._log l, LATERAL (
         SELECT CASE l.state WHEN 'rolled' THEN l.rolled_at
@@ -49,23 +51,21 @@ FROM (SELECT l.segment, l.state, o.since
       WHERE o.since <= now() - (SELECT r.after FROM outbox.alert_rules r WHERE r.code = 'log_not_cleaned')
       ORDER BY o.since LIMIT 1) s
 UNION ALL
--- It is over a tenth below the threshold, so that a backlog near that is not told again and again.
-SELECT r.code, 'backlog', now(), format('%s messages wait for Kafka, and outbox.backlog_limit is %s', b.pending, b.most)
+SELECT r.code, 'backlog', now(), format('%s messages wait for Kafka, and outbox.backlog_limit is %s', b.pending, b.most), NULL
 FROM outbox.alert_rules r,
      (SELECT sum(c.pending), nullif(current_setting('outbox.backlog_limit', true), '0')::bigint FROM outbox._lane_counters() c) b (pending, most)
 WHERE r.code = 'backlog_limit' AND b.pending >= b.most * r.threshold
-      * CASE WHEN EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL AND a.code = r.code) THEN 0.9 ELSE 1 END
 UNION ALL
-SELECT 'webhook_failing', e.webhook, e.told_at,
-       'alerts do not arrive: ' || coalesce(e.error, 'they wait to be sent; is there a free slot of max_worker_processes?')
+SELECT 'webhook_failing', e.webhook, CASE WHEN e.told_at < now() - interval '5 min' THEN e.told_at ELSE e.first_failed_at END,
+       'alerts do not arrive: ' || coalesce(e.error, 'they wait to be sent; is there a free slot of max_worker_processes?'), NULL
 FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min';
-COMMENT ON VIEW outbox._problems IS 'what is wrong now, and since when';
+COMMENT ON VIEW outbox._problems IS 'what is wrong now, since when, and when there was more of it last';
 
 -- A thousand missing topics are not a thousand messages in a chat.
 CREATE VIEW outbox._ruled_problems AS
 SELECT p.code, CASE WHEN p.n <= 10 THEN p.subject ELSE '*' END AS subject, min(p.since) AS since,
        CASE WHEN min(p.n) <= 10 THEN min(p.text) ELSE format('%s more, such as %s', count(*), min(p.subject)) END AS text,
-       coalesce(min(p.since) <= clock_timestamp() - r.after, true) AS is_alert, r.repeat_after
+       coalesce(min(p.since) <= clock_timestamp() - r.after, true) AS is_alert, r.repeat_after, max(p.worse_at) AS worse_at
 FROM (SELECT q.*, row_number() OVER (PARTITION BY q.code ORDER BY q.since, q.subject) AS n FROM outbox._problems q) p
 JOIN outbox.alert_rules r ON r.code = p.code AND r.enabled
 GROUP BY 1, 2, r.after, r.repeat_after;
@@ -95,16 +95,19 @@ AS $$
 DECLARE
   problems outbox._ruled_problems[] := ARRAY(SELECT p FROM outbox._ruled_problems p);
 BEGIN
-  -- After a start of the server a worker's trouble has a new time, and what is pending is not counted yet: neither is over for that.
+  -- A worker that starts anew seems well for a moment, and then its trouble has a new time: the alert lasts through both. Messages are
+  -- pending all the time, so there only their age counts.
+  UPDATE outbox._alert a SET gone_at = CASE WHEN a.gone_at IS NULL THEN now() END
+  WHERE a.ended_at IS NULL AND (a.gone_at IS NOT NULL) = EXISTS (
+    SELECT FROM unnest(problems) p WHERE (p.code, p.subject) = (a.code, a.subject) AND (p.is_alert OR p.code <> 'pending_age'));
   WITH ended AS (
-    UPDATE outbox._alert a SET ended_at = now()
-    WHERE a.ended_at IS NULL AND (a.told_at > pg_postmaster_start_time() OR now() > pg_postmaster_start_time() + interval '10 s')
-      AND NOT EXISTS (SELECT FROM unnest(problems) p WHERE (p.code, p.subject) = (a.code, a.subject)
-                      AND (p.is_alert OR a.since < pg_postmaster_start_time() AND a.code <> 'pending_age'))
+    UPDATE outbox._alert a SET ended_at = a.gone_at FROM outbox.alert_rules r
+    WHERE a.ended_at IS NULL AND r.code = a.code AND a.gone_at <= now() - least(r.after, '10 s')
     RETURNING a),
   repeated AS (
     UPDATE outbox._alert a SET text = p.text, told_at = now(), times_told = a.times_told + 1 FROM unnest(problems) p
-    WHERE a.ended_at IS NULL AND (p.code, p.subject) = (a.code, a.subject) AND p.is_alert AND a.told_at <= now() - p.repeat_after
+    WHERE a.ended_at IS NULL AND (p.code, p.subject) = (a.code, a.subject) AND a.gone_at IS NULL
+      AND a.told_at <= now() - least(p.repeat_after, CASE WHEN p.worse_at > a.told_at THEN a.times_told * interval '1 min' END)
     RETURNING a),
   begun AS (
     INSERT INTO outbox._alert AS a (code, subject, since, text)
@@ -126,7 +129,7 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp S
 AS $$
 BEGIN
   RETURN QUERY
-  SELECT a.id, code, subject, coalesce(a.since, p.since), a.ended_at, coalesce(p.text, a.text), a.told_at, coalesce(a.times_told, 0)
+  SELECT a.id, code, subject, coalesce(a.since, p.since), a.ended_at, coalesce(p.text, a.text), a.told_at, coalesce(a.times_told, 0), a.gone_at
   FROM (SELECT * FROM outbox._alert o WHERE o.ended_at IS NULL) a
   FULL JOIN (SELECT * FROM outbox._ruled_problems r WHERE r.is_alert) p USING (code, subject);
 END
@@ -134,7 +137,8 @@ $$;
 COMMENT ON FUNCTION outbox._open_alerts() IS 'alerts that are not over, told or not';
 
 CREATE VIEW outbox.alerts AS
-SELECT * FROM outbox._open_alerts() UNION ALL SELECT * FROM outbox._alert a WHERE a.ended_at IS NOT NULL;
+SELECT a.id, a.code, a.subject, a.since, a.ended_at, a.text, a.told_at, a.times_told
+FROM (SELECT * FROM outbox._open_alerts() UNION ALL SELECT * FROM outbox._alert e WHERE e.ended_at IS NOT NULL) a;
 COMMENT ON VIEW outbox.alerts IS 'what is wrong now and since when, and what was in the last 30 days';
 COMMENT ON COLUMN outbox.alerts.id IS 'the same in all that is told of this alert; NULL: not told yet';
 COMMENT ON COLUMN outbox.alerts.code IS 'its rule in outbox.alert_rules';

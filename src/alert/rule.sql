@@ -15,13 +15,14 @@ CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._al
 ALTER TABLE outbox._alert_rule ENABLE ALWAYS TRIGGER ignore_replicated;
 COMMENT ON TRIGGER ignore_replicated ON outbox._alert_rule IS 'leaves out what a subscription brings from another server';
 
+-- A single failure of a webhook is no alert: two that fail now and then would tell each other of it without end.
 CREATE VIEW outbox.alert_rules AS
 SELECT d.code, coalesce(r.enabled, true) AS enabled, coalesce(r.after, d.after) AS after, coalesce(r.threshold, d.threshold) AS threshold,
        coalesce(r.repeat_after, '1 hour') AS repeat_after
 FROM (VALUES ('dead_letters', interval '0', 1), ('topic_refusing', '10 s', NULL), ('pending_age', '1 min', NULL),
              ('worker_missing', '1 min', NULL), ('worker_unconfigured', '1 min', NULL), ('awaiting_adoption', '1 min', NULL),
              ('worker_backing_off', '1 min', NULL), ('log_not_cleaned', '1 hour', NULL), ('backlog_limit', NULL, 0.8),
-             ('webhook_failing', '0', NULL)) d (code, after, threshold)
+             ('webhook_failing', '30 s', NULL)) d (code, after, threshold)
 LEFT JOIN outbox._alert_rule r ON r.code = d.code;
 COMMENT ON VIEW outbox.alert_rules IS 'when a problem is an alert; outbox.set_alert() changes it';
 COMMENT ON COLUMN outbox.alert_rules.code IS 'the kind of problem';

@@ -28,6 +28,7 @@ CREATE TABLE outbox._webhook_event (
   told_at         timestamptz NOT NULL DEFAULT clock_timestamp(),
   attempts        integer     NOT NULL DEFAULT 0,
   next_attempt_at timestamptz NOT NULL DEFAULT '-infinity',
+  first_failed_at timestamptz,
   error           text
 );
 CREATE INDEX _webhook_event_order ON outbox._webhook_event (webhook, told_at);
@@ -58,7 +59,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
   DELETE FROM outbox._webhook_event e WHERE e.id = $1 AND $2 IS NULL;
   UPDATE outbox._webhook_event e
-  SET error = $2, attempts = e.attempts + 1, next_attempt_at = clock_timestamp() + interval '2 s' * 2 ^ least(e.attempts, 7) WHERE e.id = $1;
+  SET error = $2, attempts = e.attempts + 1, first_failed_at = coalesce(e.first_failed_at, now()),
+      next_attempt_at = clock_timestamp() + interval '2 s' * 2 ^ least(e.attempts, 7) WHERE e.id = $1;
 $$;
 COMMENT ON FUNCTION outbox._note_webhook_answer(uuid, text) IS 'removes an event that has arrived, or sets its next attempt';
 

@@ -122,7 +122,8 @@ def test_a_problem_is_told_once_and_again_and_when_it_is_over(problem, make_clus
             return [event["status"] for event in events() if event["id"] == alert]
 
         assert wait_until(told) == ["new"]
-        assert cluster.value("SELECT count(*) FROM outbox._compare_alerts(), unnest(told) e WHERE e ->> 'id' = %s", [alert]) == 0
+        with cluster.connect() as c, c.transaction(force_rollback=True):
+            assert c.execute("SELECT e FROM outbox._compare_alerts(), unnest(told) e WHERE e ->> 'id' = %s", [alert]).fetchall() == []
         cluster.sql("SELECT outbox.set_alert(%s, repeat_after => '1 s')", [code])
         wait_until(lambda: "repeated" in told())
     wait_until(lambda: "over" in told())
@@ -134,16 +135,34 @@ def test_a_problem_is_told_once_and_again_and_when_it_is_over(problem, make_clus
     assert "secret" not in cluster.log
 
 
-def test_a_problem_is_no_alert_before_its_time_and_a_restart_does_not_tell_it_anew(cluster):
+@pytest.mark.parametrize("restart", ["server", "worker"])
+def test_a_problem_is_no_alert_before_its_time_and_a_restart_does_not_tell_it_anew(restart, cluster):
     cluster.psql("CREATE EXTENSION outbox; SELECT outbox.set_alert('worker_unconfigured', after => '2 s')")
     alerts = "SELECT id, told_at >= since + '1.9 s', times_told, ended_at FROM outbox.alerts WHERE code = 'worker_unconfigured'"
     wait_until(lambda: cluster.value(alerts))
     (before,) = cluster.sql(alerts)
     assert before[1:] == (True, 1, None)
-    cluster.restart()
+    cluster.sql("SELECT outbox.set_alert('worker_unconfigured', after => '1 hour')")
+    if restart == "server":
+        cluster.restart()
+    else:
+        cluster.sql("SELECT pg_terminate_backend(%s, 120000)", [cluster.wait_worker()])
     cluster.psql(f"SELECT outbox.set_alert('pending_age', after => '0'); {ENQUEUE}")
     wait_until(lambda: cluster.value("SELECT told_at FROM outbox.alerts WHERE code = 'pending_age'"))
     assert cluster.sql(alerts) == [before]
+
+
+def test_more_dead_letters_are_told_before_the_hour_is_over(cluster, embedded):
+    install_outbox(cluster, embedded)
+    embedded.inject("Produce", "INVALID_RECORD", 100)
+    told = "SELECT times_told, left(text, 6) FROM outbox._alert WHERE code = 'dead_letters'"
+    cluster.sql("SELECT outbox.enqueue('orders', 'x')")
+    wait_until(lambda: cluster.sql(told) == [(1, "1 dead")])
+    cluster.sql("UPDATE outbox._dead_letter SET last_failed_at = '2000-01-01'")
+    cluster.sql("UPDATE outbox._alert SET told_at = told_at - interval '1 min'")
+    assert cluster.value("SELECT told FROM outbox._compare_alerts()") is None
+    cluster.sql("SELECT outbox.enqueue('orders', 'x')")
+    wait_until(lambda: cluster.sql(told) == [(2, "2 dead")])
 
 
 def test_without_any_process_the_view_says_so(make_cluster):

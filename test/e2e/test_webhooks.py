@@ -55,7 +55,7 @@ def test_a_receiver_that_hangs_delays_nothing_and_gets_all_in_order_later(cluste
     hanging.answers.clear()
     cluster.sql("CREATE EXTENSION outbox")
     cluster.sql("SELECT outbox.set_webhook('hanging', %s), outbox.set_webhook('good', %s)", [hanging.url, good.url])
-    cluster.sql(PROVOKE)
+    cluster.sql(f"{PROVOKE}, outbox.set_alert('webhook_failing', after => '0')")
 
     def got(receiver, code):
         return [*dict.fromkeys(post.json["status"] for post in receiver.posts if post.json["code"] == code)]
