@@ -46,6 +46,8 @@ class TopicLookups {
 
   [[nodiscard]] std::chrono::milliseconds timeout() const { return patience_.timeout(); }
   [[nodiscard]] bool unanswered() const { return unanswered_ > 0; }
+  // Kafka has acknowledged a record, so it is there: nobody may have a reason to ask again.
+  void acknowledged() { unanswered_ = 0; }
   // When a topic that is due may be asked for.
   [[nodiscard]] Clock::time_point next_question() const {
     // Those that wait for a place in the set are not asked for before somebody leaves it.

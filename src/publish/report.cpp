@@ -101,7 +101,9 @@ void Publisher::Impl::on_reports(const kafka::EventHandle& event, Route route) {
     }
   }
   on_failures(failed, others_are_valid, route);
-  if (any_good) health.acknowledged(now);
+  if (!any_good) return;
+  health.acknowledged(now);
+  lookups.acknowledged();
 }
 
 }  // namespace outbox::publish

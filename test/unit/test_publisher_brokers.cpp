@@ -68,6 +68,21 @@ TEST(PublisherBrokers, AnIdlePublisherNoticesThatTheBrokerIsBack) {
   ASSERT_TRUE(driver.poll_until([&] { return driver.publisher().health().state == Health::State::ok; }));
 }
 
+TEST(PublisherBrokers, AQuestionThatHadNoAnswerDuringAnOutageIsNoSilenceAfterIt) {
+  MockKafka kafka;
+  kafka.create_topic("t", 1);
+  Driver driver({{"bootstrap.servers", kafka.bootstrap()}});
+  const auto in_trouble = [&] { return driver.publisher().health().state != Health::State::ok; };
+  driver.submit({"t", "k", "x"});
+  ASSERT_TRUE(driver.poll_until_all_done());
+  kafka.down();
+  driver.poll_until(in_trouble, 2s);  // where librdkafka reports it, the idle publisher asks in vain
+  driver.submit({"t", "k", "y"});
+  kafka.up();
+  ASSERT_TRUE(driver.poll_until_all_done());
+  EXPECT_FALSE(driver.poll_until([&] { return driver.publisher().health().code == Code::no_acknowledgement; }, 6s));
+}
+
 TEST(PublisherBrokers, SilenceWithoutAnErrorIsTroubleToo) {
   MockKafka kafka;
   kafka.create_topic("t", 1);
