@@ -1355,7 +1355,7 @@ AS $$
 BEGIN
   PERFORM outbox._require_webhook(name);
   INSERT INTO outbox._webhook_event (webhook, event)
-  VALUES (name, outbox._event(gen_random_uuid(), 'new', 'test', name, now(), format('nothing is wrong, %s tries this webhook', session_user)));
+  VALUES (name, outbox._event(gen_random_uuid(), 'new', 'test', name, now(), format('a test, sent by role %s', session_user)));
 END
 $$;
 COMMENT ON FUNCTION outbox.test_webhook(text) IS 'sends a webhook an event with the code test, after the commit; outbox.webhooks shows whether it has arrived';
