@@ -17,7 +17,7 @@ DEVELOPMENT := setup demo test test-more unit soak memcheck bench bench-peers fo
   lint-tidy compile-commands
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
-include console/console.mk
+include $(dir $(firstword $(MAKEFILE_LIST)))console/console.mk
 
 setup:
 	@test/setup

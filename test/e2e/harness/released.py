@@ -42,7 +42,7 @@ def _build(version, compile_for, folder):
         cache.run("tar", "-xf", work / "source.tar", "-C", source)
         # the present Makefile, as it knows the quick way
         settings = (f"PG_CONFIG={compile_for}", "CC=gcc", "CXX=g++", "QUICK=yes", "BUILD=build", f"VERSION={version}")
-        cache.run("make", "-s", f"-j{os.cpu_count()}", "-C", source, "-f", _ROOT / "Makefile", *settings, "all", timeout=1800)
+        subprocess.run(["make", "-s", f"-j{os.cpu_count()}", "-C", source, "-f", _ROOT / "Makefile", *settings, "all"], check=True)
         for file in (source / "outbox.so", source / "outbox.control", source / f"build/outbox--{version}.sql"):
             shutil.copy(file, folder)
 
