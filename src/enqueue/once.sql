@@ -1,4 +1,4 @@
--- What must not happen twice: a message with a dedup_key, and what a consumer does about a message. See once.cpp.
+-- The keys of deduplication: those of messages with a dedup_key, and the ids that consumers have acted on. See once.cpp.
 
 -- A subscription brings these rows along, unlike those of our other tables: they belong to the data of their transaction.
 CREATE TABLE outbox._seen (

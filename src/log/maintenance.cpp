@@ -1,5 +1,6 @@
 // The maintenance process of one database: looks at the log, gives each object of maintenance.hpp its turn, shows the state
-// and tells alerts. It publishes nothing, so whatever holds it up holds up no message. What takes long it leaves to the archive process. C++ code.
+// and tells alerts. It publishes nothing, so whatever holds it up holds up no message. Long work is left to the archive
+// process. C++ code.
 #include "log/maintenance.hpp"
 
 #include <algorithm>

@@ -228,7 +228,7 @@ bool none_parked(int64 last) {
   return !some;
 }
 
-// What this transaction has scheduled is not committed, and not waited for.
+// Messages that this transaction has scheduled are not committed, and not waited for.
 bool none_due(TimestampTz at) {
   return pg::call([at] {
     const char* sql =

@@ -1,4 +1,4 @@
-// What operators read and call: outbox.workers, outbox.version(), … Server code unless said.
+// Functions that operators read and call: outbox.workers, outbox.version(), … Server code unless said.
 #include "enqueue/message.hpp"
 #include "kafka/library.hpp"
 #include "pg/error.hpp"

@@ -73,6 +73,7 @@ def test_a_trigger_enqueues_for_a_role_that_is_no_producer_where_it_is_security_
 def test_the_owner_of_a_database_dumps_it_with_pg_read_all_data(shared_cluster, database, app):
     shared_cluster.sql("SELECT outbox.enqueue('orders', 'in the dump')", dbname=database, user=app)
     assert "permission denied" in shared_cluster.run("pg_dump", "-U", app, database, check=False).stderr
+    assert "CREATE EXTENSION" in shared_cluster.dump("-U", app, "-N", "outbox", dbname=database)
     shared_cluster.sql(f"GRANT pg_read_all_data TO {app}")
     assert b"in the dump".hex() in shared_cluster.dump("-U", app, dbname=database)
 

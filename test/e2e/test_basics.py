@@ -38,6 +38,11 @@ def test_each_step_of_a_message(cluster, kafka, unique):
     drain(cluster)
     assert cluster.value("SELECT state FROM outbox.get_message(%s)", [large]) == "published"
 
+    once = "SELECT DISTINCT outbox.enqueue(%s, ROW(n), n, '{\"n\": 1}'::json, now(), 'once') FROM generate_series(1, 2) n"
+    ((scheduled,),) = cluster.sql(once, [topic])
+    drain(cluster)
+    assert cluster.value("SELECT state FROM outbox.get_message(%s)", [scheduled]) == "published"
+
     missing = f"{unique}.missing"
     cluster.sql("SELECT outbox.set_topic(%s, backoff => '1 s', backoff_cap => '1 s')", [missing])
     cluster.sql("SELECT outbox.enqueue(%s, i::text, 'k') FROM generate_series(1, 5) i", [missing])
