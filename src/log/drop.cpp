@@ -190,6 +190,10 @@ Dropped lock_tables(std::int32_t segment) {
 bool save_some(std::int32_t segment, std::int64_t* after) {
   constexpr int some = 32;  // of any size: the worker waits for rows that are locked here
   if (!OidIsValid(pg::leaf_oid("_message", segment))) return false;
+  // Mostly nothing is parked, and then nobody who has locked the segment is waited for.
+  if (pg::sql("SELECT FROM outbox._parked p WHERE p.segment = $1 AND p.id > $2 ORDER BY p.id LIMIT 1", segment, *after)
+          .count == 0)
+    return false;
   const char* sql = psprintf(
       "WITH batch AS (SELECT p.id FROM outbox._parked p WHERE p.segment = $1 AND p.id > $2 "
       "AND NOT EXISTS (SELECT FROM outbox._parked_message s WHERE s.id = p.id) ORDER BY p.id LIMIT %d "

@@ -168,6 +168,21 @@ def test_a_reader_of_all_segments_holds_up_drops_only_and_is_named(cluster, kafk
     assert_nothing_is_left(cluster)
 
 
+def test_maintenance_does_not_queue_for_an_expired_segment_that_is_locked(cluster, kafka, unique):
+    """The archive process holds such a lock for a moment, VACUUM FULL for long."""
+    install_outbox(cluster, kafka)
+    cluster.sql("SELECT outbox.enqueue(%s, 'one')", [kafka.create_topic(unique)])
+    (first,) = tables(cluster)
+    cluster.sql("SELECT outbox.roll()")
+    wait_states(cluster, lambda s: s[first] == "archived", 30, "archived")
+    reason = "SELECT reason FROM outbox.workers WHERE process = 'outbox maintenance'"
+    with transaction(cluster, f"LOCK TABLE outbox._message_{first}"), LockWaits(cluster) as waits:
+        configure(cluster, retention="0")
+        wait_until(lambda: f"segment {first} " in (cluster.value(reason) or ""), 60, "maintenance has tried to drop it")
+    assert of_sessions(waits.others_than()) == {}
+    wait_states(cluster, lambda s: first not in s, 30, "dropped when the lock has gone")
+
+
 @pytest.mark.parametrize("isolation", ["REPEATABLE READ", *size([], ["SERIALIZABLE"])])
 def test_an_old_snapshot_without_locks_holds_up_neither_rolls_nor_publishing_nor_drops(cluster, kafka, unique, isolation):
     topic = kafka.create_topic(unique, partitions=3)
