@@ -1,4 +1,5 @@
 // The counters in shared memory, for outbox.lanes and outbox.metrics. Server code.
+#include "operate/rows.hpp"
 #include "pg/error.hpp"
 #include "pg/sql.hpp"
 #include "shared/shared.hpp"
@@ -8,20 +9,6 @@ namespace outbox::operate {
 namespace {
 
 int64 read(pg_atomic_uint64& counter) { return static_cast<int64>(pg_atomic_read_u64(&counter)); }
-pg::Value time_or_null(TimestampTz time) { return {TIMESTAMPTZOID, TimestampTzGetDatum(time), time == 0}; }
-
-// The SQL of an earlier version may take fewer columns.
-template <std::size_t columns>
-void add_row(FunctionCallInfo fcinfo, const pg::Value (&row)[columns]) {
-  Datum values[columns];
-  bool nulls[columns];
-  for (std::size_t i = 0; i < columns; i++) {
-    values[i] = row[i].datum;
-    nulls[i] = row[i].null;
-  }
-  auto* result = reinterpret_cast<ReturnSetInfo*>(fcinfo->resultinfo);
-  tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
-}
 
 // The worker moves a time from the first to the second, so it is found in one of them.
 TimestampTz read_older(pg_atomic_uint64& of_unread, pg_atomic_uint64& of_read) {
@@ -52,9 +39,8 @@ void add_lane(FunctionCallInfo fcinfo, shared::Database* database, int32 number)
   add_row(fcinfo,
           {number, pg::Value(INT8OID, Int64GetDatum(pending), !counted), time_or_null(enqueued), read(lane->published),
            read(lane->bytes), read(lane->failures), time_or_null(read(database->counted_since)),
-           time_or_null(read(lane->last_published_at)), error, time_or_null(error_since),
-           pg::Value(INT4OID, Int32GetDatum(pid), pid == 0), pid == 0 ? nullptr : trouble, code, read(lane->repeated),
-           read(lane->parked), time_or_null(committed)});
+           time_or_null(read(lane->last_published_at)), error, time_or_null(error_since), number_or_null(pid),
+           pid == 0 ? nullptr : trouble, code, read(lane->repeated), read(lane->parked), time_or_null(committed)});
 }
 
 Datum lane_counters(PG_FUNCTION_ARGS) {

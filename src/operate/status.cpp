@@ -1,6 +1,7 @@
 // Functions that operators read and call: outbox.workers, outbox.version(), … Server code unless said.
 #include "enqueue/message.hpp"
 #include "kafka/library.hpp"
+#include "operate/rows.hpp"
 #include "pg/error.hpp"
 #include "pg/lookup.hpp"
 #include "settings.hpp"
@@ -18,21 +19,12 @@ struct Reason {
 };
 
 // The SQL of 0.1 takes the columns up to `lanes`.
-void add_process(ReturnSetInfo* result, int process, int pid, shared::WorkerState state, const Reason& reason,
+void add_process(FunctionCallInfo fcinfo, int process, int pid, shared::WorkerState state, const Reason& reason,
                  TimestampTz since, Datum lanes) {
-  Datum values[] = {CStringGetTextDatum(shared::role_at(process).type),
-                    Int32GetDatum(process + 1),
-                    Int32GetDatum(pid),
-                    CStringGetTextDatum(shared::state_name(state)),
-                    CStringGetTextDatum(reason.text),
-                    TimestampTzGetDatum(since),
-                    lanes,
-                    CStringGetTextDatum(name_of(reason.code)),
-                    Int32GetDatum(reason.segment)};
-  bool nulls[] = {
-      false,      process >= shared::workers_each(), pid == 0,           false, reason.text[0] == '\0', since == 0,
-      lanes == 0, reason.code == Code::none,         reason.segment == 0};
-  tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+  add_row(fcinfo, {shared::role_at(process).type, number_or_null(process < shared::workers_each() ? process + 1 : 0),
+                   number_or_null(pid), shared::state_name(state), reason.text[0] ? reason.text : nullptr,
+                   time_or_null(since), pg::Value(INT4ARRAYOID, lanes, lanes == 0),
+                   reason.code == Code::none ? nullptr : name_of(reason.code), number_or_null(reason.segment)});
 }
 
 Datum lanes_of(shared::Database* database, int pid) {
@@ -62,7 +54,7 @@ Reason why_no_worker() {
   return {Code::max_databases, "all slots are in use: raise outbox.max_databases and restart the server"};
 }
 
-void show_process(ReturnSetInfo* result, shared::Database* database, int process) {
+void show_process(FunctionCallInfo fcinfo, shared::Database* database, int process) {
   shared::Worker* worker = shared::worker_at(database, process);
   char text[sizeof worker->reason];
   LWLockAcquire(shared::get()->lock, LW_SHARED);
@@ -74,19 +66,18 @@ void show_process(ReturnSetInfo* result, shared::Database* database, int process
   LWLockRelease(shared::get()->lock);
   if (pid == 0 && !shared::is_expected(process)) return;
   if (pid == 0 && pg_atomic_read_u32(&shared::get()->launcher_pid) == 0) reason = no_launcher;
-  add_process(result, process, pid, state, reason, since,
+  add_process(fcinfo, process, pid, state, reason, since,
               process < shared::workers_each() ? lanes_of(database, pid) : 0);
 }
 
 Datum workers(PG_FUNCTION_ARGS) {
   pg::begin_result_set(fcinfo);
-  auto* result = reinterpret_cast<ReturnSetInfo*>(fcinfo->resultinfo);
   if (shared::Database* database = shared::find(MyDatabaseId)) {
-    for (int process = 0; process < shared::processes_each(); process++) show_process(result, database, process);
+    for (int process = 0; process < shared::processes_each(); process++) show_process(fcinfo, database, process);
     PG_RETURN_NULL();
   }
   for (const shared::Role role : {shared::Role::worker, shared::Role::maintenance})
-    add_process(result, shared::place_of(role), 0, shared::WorkerState::not_running, why_no_worker(), 0, 0);
+    add_process(fcinfo, shared::place_of(role), 0, shared::WorkerState::not_running, why_no_worker(), 0, 0);
   PG_RETURN_NULL();
 }
 
