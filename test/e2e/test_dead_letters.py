@@ -211,6 +211,8 @@ def test_a_discarded_message_is_never_sent_and_says_why(shared_cluster, database
 
 def test_explain_follows_a_message_to_kafka(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
+    # The second attempt comes when the test asks for it, however slow the machine is.
+    shared_cluster.sql("SELECT outbox.set_topic(%s, backoff => '1 day', backoff_cap => '1 day')", [unique], dbname=database)
     shared_cluster.sql("SELECT outbox.pause()", dbname=database)
     with shared_cluster.connect(database) as c:
         first, second = enqueue(c, unique, "1", "k"), enqueue(c, unique, "2", "k")
