@@ -120,6 +120,9 @@ void Parking::take(const publish::Record& record, std::int64_t id, std::int32_t 
     changes.given_up.push_back({id, segment, at->first, {outcome.error_code, outcome.reason}});
   } else if (record.key) {
     add_key(topic, retry::key_hash(*record.key));
+    // The publisher keeps back all that follows a refused record. A dead letter blocks only what was enqueued after it, so a
+    // message that was enqueued earlier and committed later is free, and has been passed over.
+    if (outcome.kind == Kind::behind && !is_behind_dead(record, id)) topic.anew = true;
   }
   if (outcome.kind == Kind::published || outcome.kind == Kind::refused) {
     changes.worked.insert(at->first);
@@ -147,6 +150,8 @@ void Parking::settle(ByText<Topic>::iterator at, retry::Changes& changes) {
     schedule_wanted = true;
   } else if (topic.state == State::probing) {  // it stands behind a dead letter
     enter(topic, State::feeding);
+  } else if (topic.state == State::waiting && topic.anew) {
+    feed_from_now_on(topic);
   } else if (topic.state == State::waiting && topic.due == Clock::time_point::max() && topic.keys.empty() &&
              !topic.all_keys) {
     topics_.erase(at);  // was forgotten while its last messages were on their way

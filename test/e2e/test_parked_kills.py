@@ -249,3 +249,19 @@ def test_a_dead_letter_that_blocks_its_key_does_not_keep_back_what_came_before_i
         wait_until(lambda: cluster.sql(parked) == [(sent[-1], sent[-2])], 30, lambda: cluster.sql(parked))
         records = [r.value for r in kafka.read_all(topic)]
         assert list(dict.fromkeys(records)) == [str(n).encode() for n in range(6)]
+
+
+def test_a_message_that_was_enqueued_before_a_dead_letter_and_committed_after_it_goes_out(cluster, kafka, unique):
+    topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
+    install_outbox(cluster, kafka)
+    cluster.sql("SELECT outbox.set_topic(%s, order_on_failure => 'block_key')", [topic])
+    enqueue, parked = "SELECT outbox.enqueue(%s, %s::text, 'k')", "SELECT count(*) FROM outbox.parked_messages"
+    first = cluster.value(enqueue, [topic, TOO_MUCH])
+    with cluster.connect("postgres") as slow:
+        slow.execute(enqueue, [topic, "slow"])
+        cluster.sql(enqueue, [topic, TOO_MUCH])
+        wait_until(lambda: cluster.value(parked) == 1, 30)
+    wait_until(lambda: cluster.value(parked) == 2, 30)
+    cluster.sql("SELECT outbox.discard(%s, 'no longer wanted')", [first])
+    wait_until(lambda: cluster.value(parked) == 0, 15, lambda: cluster.sql("TABLE outbox.parked_messages"))
+    assert [r.value for r in kafka.read_all(topic)] == [b"slow"]

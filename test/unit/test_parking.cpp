@@ -312,6 +312,19 @@ TEST_F(ParkingTest, OfADeadLetterThatIsResentAllIsReadAnewWhenNothingIsOnItsWay)
   EXPECT_EQ(again->fed, 0);
 }
 
+TEST_F(ParkingTest, WhatThePublisherKeptBackAndNoDeadLetterBlocksIsReadAgain) {
+  parking.load("t", retry::key_hash("k"));
+  parking.schedule({}, true, now);
+  feed(2, true);
+  feed(0, true);
+  dead.add("t", "k", id);
+  parking.take(record("k"), id, 1, outcome(Kind::refused), changes);
+  take(Kind::behind);
+  const Parking::Topic* next = step();
+  ASSERT_NE(next, nullptr);
+  EXPECT_EQ(next->fed, 0);
+}
+
 TEST_F(ParkingTest, WhatIsOnItsWayOrNotDeletedYetDoesNotSetOutAgain) {
   hold_and_let_it_be_due();
   EXPECT_TRUE(parking.sets_out(1));
