@@ -55,6 +55,23 @@ SELECT outbox.enqueue('refused', ROW(repeat('x', 1000000)), 1);
 RESET ROLE;
 SELECT topic, key, payload, headers FROM outbox._located_message ORDER BY id;
 
+-- A type with an implicit cast to text goes through that cast, whatever the topic's type is.
+BEGIN;
+CREATE FUNCTION shout(mood) RETURNS text LANGUAGE sql AS $$ SELECT 'CAST' $$;
+CREATE CAST (mood AS text) WITH FUNCTION shout AS IMPLICIT;
+SELECT num_nonnulls(outbox.enqueue('CAST', m), outbox.enqueue('CAST', m, 'k'), outbox.enqueue('CAST'::text, m, 'k'::text, '{}'),
+                    outbox.enqueue('CAST'::varchar, m, m), outbox.enqueue('CAST'::name, m), outbox.enqueue(m, m, m),
+                    outbox.enqueue('CAST', 'c'::"char"), outbox.enqueue('CAST', 'c'::"char", 'k'), outbox.enqueue('CAST'::name, 1, 2))
+FROM enum_first(NULL::mood) m;
+SELECT payload, count(*) FROM outbox.messages WHERE topic = 'CAST' GROUP BY payload ORDER BY 2;
+ROLLBACK;
+
+-- A producer that is granted the view itself sees its rows.
+GRANT SELECT ON outbox.messages TO regress_outbox_app;
+SET ROLE regress_outbox_app;
+SELECT count(*) > 0 AS sees FROM outbox.messages;
+RESET ROLE;
+
 -- Bytes that a driver has turned into text are enqueued as they came, with one warning a statement.
 SELECT count(outbox.enqueue('hex', '\x7b7D')) FROM generate_series(1, 3);
 \set VERBOSITY terse

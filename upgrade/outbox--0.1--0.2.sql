@@ -135,6 +135,24 @@ WHERE e.extname = 'outbox' AND d.classid = 'pg_extension'::regclass AND d.objid 
 
 -- ---- enqueue takes any type
 
+CREATE TYPE outbox._topic_name;
+CREATE FUNCTION outbox._topic_name_in(cstring) RETURNS outbox._topic_name LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'textin';
+CREATE FUNCTION outbox._topic_name_out(outbox._topic_name) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'textout';
+CREATE FUNCTION outbox._topic_name_recv(internal) RETURNS outbox._topic_name LANGUAGE internal STABLE STRICT PARALLEL SAFE AS 'textrecv';
+CREATE TYPE outbox._topic_name (
+  INPUT = outbox._topic_name_in, OUTPUT = outbox._topic_name_out, RECEIVE = outbox._topic_name_recv, LIKE = text, CATEGORY = 'S');
+COMMENT ON TYPE outbox._topic_name IS 'name of a topic, given as text, varchar or name';
+COMMENT ON FUNCTION outbox._topic_name_in(cstring) IS 'reads a topic as text does';
+COMMENT ON FUNCTION outbox._topic_name_recv(internal) IS 'reads a topic in binary format as text does';
+COMMENT ON FUNCTION outbox._topic_name_out(outbox._topic_name) IS 'writes a topic as text does';
+
+CREATE CAST (text AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
+CREATE CAST (varchar AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
+CREATE CAST (name AS outbox._topic_name) WITH FUNCTION pg_catalog.text(name) AS IMPLICIT;
+COMMENT ON CAST (text AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as text';
+COMMENT ON CAST (varchar AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as varchar';
+COMMENT ON CAST (name AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as name, such as TG_TABLE_NAME';
+
 CREATE TYPE outbox._headers;
 CREATE FUNCTION outbox._headers_in(cstring) RETURNS outbox._headers LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_in';
 CREATE FUNCTION outbox._headers_out(outbox._headers) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'jsonb_out';
@@ -154,15 +172,15 @@ COMMENT ON CAST (json AS outbox._headers) IS 'lets outbox.enqueue() take headers
 COMMENT ON CAST (text AS outbox._headers) IS 'lets outbox.enqueue() take headers as text';
 COMMENT ON CAST (varchar AS outbox._headers) IS 'lets outbox.enqueue() take headers as varchar';
 
-CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key text DEFAULT NULL, headers outbox._headers DEFAULT NULL,
+CREATE FUNCTION outbox.enqueue(topic outbox._topic_name, payload anycompatible, key text DEFAULT NULL, headers outbox._headers DEFAULT NULL,
                                publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
 LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
-CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key "any", headers outbox._headers DEFAULT NULL,
+CREATE FUNCTION outbox.enqueue(topic outbox._topic_name, payload anycompatible, key "any", headers outbox._headers DEFAULT NULL,
                                publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
 LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
-COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text) IS
+COMMENT ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text) IS
   'enqueues a message for a Kafka topic in the current transaction and returns its id; a row is published as its JSON, bytea byte for byte, all else as its text';
-COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text) IS
+COMMENT ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text) IS
   'enqueues a message for a Kafka topic in the current transaction and returns its id; a key of type bytea is published byte for byte, any other as its text';
 
 -- ---- test suites
@@ -1610,13 +1628,12 @@ COMMENT ON FUNCTION outbox._monitor_rights() IS 'what pg_monitor may read';
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT ARRAY[
-    'SELECT ON TABLE outbox.messages',
     'EXECUTE ON FUNCTION outbox._text(bytea)',
     'EXECUTE ON FUNCTION outbox._message_state(integer, integer, xid8, bigint)',
     'EXECUTE ON FUNCTION outbox._kafka_partition(integer, integer, xid8, bigint)',
     'EXECUTE ON FUNCTION outbox._kafka_offset(integer, integer, xid8, bigint)']
 $$;
-COMMENT ON FUNCTION outbox._view_rights() IS 'what it takes to select from outbox.messages; to see rows there takes SELECT on outbox._located_message';
+COMMENT ON FUNCTION outbox._view_rights() IS 'the functions that outbox.messages calls';
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -1627,20 +1644,21 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, jsonb, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox._headers_in(cstring)', 'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox.consume_once(text, text)',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
-    'SELECT (message_id) ON TABLE outbox.messages']
+    'SELECT (message_id) ON TABLE outbox.messages',
+    'SELECT (topic, key, payload, key_bytes, payload_bytes, headers, enqueued_at, lane, state, kafka_partition, kafka_offset) ON TABLE outbox.messages']
 $$;
 COMMENT ON FUNCTION outbox._producer_rights() IS 'what outbox.grant_producer() grants';
 
 CREATE OR REPLACE FUNCTION outbox._operator_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._monitor_rights() || outbox._view_rights() || ARRAY[
-    'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
+    'SELECT ON TABLE outbox.messages', 'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
     'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
     'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
     'SELECT ON TABLE outbox.scheduled_messages',
@@ -1671,13 +1689,14 @@ COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an appli
 -- The functions that are new.
 SELECT outbox._revoke_function(p.oid) FROM pg_proc p
 WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_any' OR p.proname IN (
-  '_grant_new_rights', '_revoke_function', '_adopt_servers', '_headers_in', '_headers_out', '_headers_recv', 'reset_for_tests',
-  '_append', '_check_message', '_require_read_write', '_refuse_corrections', '_check_corrections', '_corrected_bytes', '_corrected',
-  '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter', '_send_again', '_lock_free_dead_letters', '_replay_time',
-  '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel', 'reschedule', '_explain_scheduled', '_workers',
-  '_lane_counters', '_segment_waits', 'set_alert', '_event', '_hmac_sha256', '_fill_template', '_webhook_request', '_webhook_refusal',
-  '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook', '_require_webhook', 'drop_webhook', 'test_webhook',
-  '_tell', '_compare_alerts', '_open_alerts', '_database_counters', '_counter_metrics', '_state_metrics', '_view_rights'));
+  '_grant_new_rights', '_revoke_function', '_adopt_servers', '_topic_name_in', '_topic_name_out', '_topic_name_recv', '_headers_in',
+  '_headers_out', '_headers_recv', 'reset_for_tests', '_append', '_check_message', '_require_read_write', '_refuse_corrections',
+  '_check_corrections', '_corrected_bytes', '_corrected', '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter',
+  '_send_again', '_lock_free_dead_letters', '_replay_time', '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel',
+  'reschedule', '_explain_scheduled', '_workers', '_lane_counters', '_segment_waits', 'set_alert', '_event', '_hmac_sha256',
+  '_fill_template', '_webhook_request', '_webhook_refusal', '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook',
+  '_require_webhook', 'drop_webhook', 'test_webhook', '_tell', '_compare_alerts', '_open_alerts', '_database_counters',
+  '_counter_metrics', '_state_metrics', '_view_rights'));
 GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits(), outbox._counter_metrics(),
   outbox._state_metrics(), outbox._open_alerts() TO pg_monitor;
 
@@ -1718,7 +1737,7 @@ FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_byt
       UNION ALL
       SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
       FROM outbox.scheduled_messages s) m,
-     (SELECT has_table_privilege('outbox._located_message'::regclass, 'SELECT')) r (may_read)
+     (SELECT has_table_privilege('outbox.messages'::text, 'SELECT')) r (may_read)
 WHERE r.may_read;
 COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';

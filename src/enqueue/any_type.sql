@@ -1,5 +1,24 @@
 -- outbox.enqueue() for the calls that fit none of the variants in enqueue.sql: a row as payload, a number as key, headers as json.
--- Where one of those variants fits, PostgreSQL prefers it, so a parameter without a type is text or jsonb.
+
+-- The topic is text under a name of ours. PostgreSQL prefers text to it, so a variant of enqueue.sql wins wherever one fits, also
+-- through an implicit cast that a user has made.
+CREATE TYPE outbox._topic_name;
+CREATE FUNCTION outbox._topic_name_in(cstring) RETURNS outbox._topic_name LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'textin';
+CREATE FUNCTION outbox._topic_name_out(outbox._topic_name) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'textout';
+CREATE FUNCTION outbox._topic_name_recv(internal) RETURNS outbox._topic_name LANGUAGE internal STABLE STRICT PARALLEL SAFE AS 'textrecv';
+CREATE TYPE outbox._topic_name (
+  INPUT = outbox._topic_name_in, OUTPUT = outbox._topic_name_out, RECEIVE = outbox._topic_name_recv, LIKE = text, CATEGORY = 'S');
+COMMENT ON TYPE outbox._topic_name IS 'name of a topic, given as text, varchar or name';
+COMMENT ON FUNCTION outbox._topic_name_in(cstring) IS 'reads a topic as text does';
+COMMENT ON FUNCTION outbox._topic_name_recv(internal) IS 'reads a topic in binary format as text does';
+COMMENT ON FUNCTION outbox._topic_name_out(outbox._topic_name) IS 'writes a topic as text does';
+
+CREATE CAST (text AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
+CREATE CAST (varchar AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
+CREATE CAST (name AS outbox._topic_name) WITH FUNCTION pg_catalog.text(name) AS IMPLICIT;
+COMMENT ON CAST (text AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as text';
+COMMENT ON CAST (varchar AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as varchar';
+COMMENT ON CAST (name AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as name, such as TG_TABLE_NAME';
 
 -- Headers are jsonb under a name of ours, to which json and text can be cast implicitly. With a variant of enqueue for each of
 -- these types, a literal would fit several.
@@ -24,13 +43,13 @@ COMMENT ON CAST (varchar AS outbox._headers) IS 'lets outbox.enqueue() take head
 
 -- Drivers such as psycopg send numbers with a type and strings without one. "any" refuses a parameter without a type; anycompatible
 -- makes it text, but two such arguments would have to be of one type. So a key without a type has a variant of its own.
-CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key text DEFAULT NULL, headers outbox._headers DEFAULT NULL,
+CREATE FUNCTION outbox.enqueue(topic outbox._topic_name, payload anycompatible, key text DEFAULT NULL, headers outbox._headers DEFAULT NULL,
                                publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
 LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
-CREATE FUNCTION outbox.enqueue(topic text, payload anycompatible, key "any", headers outbox._headers DEFAULT NULL,
+CREATE FUNCTION outbox.enqueue(topic outbox._topic_name, payload anycompatible, key "any", headers outbox._headers DEFAULT NULL,
                                publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
 LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_any';
-COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text) IS
+COMMENT ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text) IS
   'enqueues a message for a Kafka topic in the current transaction and returns its id; a row is published as its JSON, bytea byte for byte, all else as its text';
-COMMENT ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text) IS
+COMMENT ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text) IS
   'enqueues a message for a Kafka topic in the current transaction and returns its id; a key of type bytea is published byte for byte, any other as its text';

@@ -39,7 +39,7 @@ FROM outbox._parked_message m
 WHERE to_regclass(format('outbox._message_%s', m.segment)) IS NULL;
 COMMENT ON VIEW outbox._located_message IS 'messages with the place of their row';
 
--- Producers may select from it, as INSERT ... RETURNING needs, and see no row. The CASEs keep the planner from handing values
+-- Producers may select its columns, as INSERT ... RETURNING needs, and see no row. The CASEs keep the planner from handing values
 -- out of the statistics of the log to an operator that a producer has made. A security barrier would, too, but make searches 20 times slower.
 CREATE VIEW outbox.messages AS
 SELECT m.message_id, m.topic, m.key, m.payload, CASE WHEN r.may_read THEN m.key_bytes END AS key_bytes,
@@ -51,7 +51,7 @@ FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_byt
       UNION ALL
       SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
       FROM outbox.scheduled_messages s) m,
-     (SELECT has_table_privilege('outbox._located_message'::regclass, 'SELECT')) r (may_read)
+     (SELECT has_table_privilege('outbox.messages'::text, 'SELECT')) r (may_read)
 WHERE r.may_read;
 COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.message_id IS 'UUIDv7, the same as in the record header "id"; a copy that outbox.replay() made has that of the message';

@@ -22,15 +22,14 @@ COMMENT ON FUNCTION outbox._unpublished() IS 'messages that are scheduled, pendi
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT ARRAY[
-    'SELECT ON TABLE outbox.messages',
     'EXECUTE ON FUNCTION outbox._text(bytea)',
     'EXECUTE ON FUNCTION outbox._message_state(integer, integer, xid8, bigint)',
     'EXECUTE ON FUNCTION outbox._kafka_partition(integer, integer, xid8, bigint)',
     'EXECUTE ON FUNCTION outbox._kafka_offset(integer, integer, xid8, bigint)']
 $$;
-COMMENT ON FUNCTION outbox._view_rights() IS 'what it takes to select from outbox.messages; to see rows there takes SELECT on outbox._located_message';
+COMMENT ON FUNCTION outbox._view_rights() IS 'the functions that outbox.messages calls';
 
--- The right on the column message_id is one that producers of 0.1 have: so all producers have the same.
+-- Rights on the columns of outbox.messages are enough for INSERT ... RETURNING, and show no row.
 CREATE FUNCTION outbox._producer_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._view_rights() || ARRAY[
@@ -40,13 +39,14 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, jsonb, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, text, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, text, outbox._headers, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, anycompatible, "any", outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox._headers_in(cstring)', 'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox.consume_once(text, text)',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
-    'SELECT (message_id) ON TABLE outbox.messages']
+    'SELECT (message_id) ON TABLE outbox.messages',
+    'SELECT (topic, key, payload, key_bytes, payload_bytes, headers, enqueued_at, lane, state, kafka_partition, kafka_offset) ON TABLE outbox.messages']
 $$;
 COMMENT ON FUNCTION outbox._producer_rights() IS 'what outbox.grant_producer() grants';
 
@@ -66,7 +66,7 @@ COMMENT ON FUNCTION outbox._monitor_rights() IS 'what pg_monitor may read';
 CREATE FUNCTION outbox._operator_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._monitor_rights() || outbox._view_rights() || ARRAY[
-    'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
+    'SELECT ON TABLE outbox.messages', 'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
     'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
     'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
     'SELECT ON TABLE outbox.scheduled_messages',

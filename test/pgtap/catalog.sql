@@ -58,8 +58,8 @@ SELECT set_eq(
   ARRAY['outbox.enqueue(text,text,text,jsonb,timestamp with time zone,text)', 'outbox.enqueue(text,json,text,jsonb,timestamp with time zone,text)',
         'outbox.enqueue(text,jsonb,text,jsonb,timestamp with time zone,text)', 'outbox.enqueue(text,bytea,text,jsonb,timestamp with time zone,text)',
         'outbox.enqueue(text,bytea,bytea,jsonb,timestamp with time zone,text)',
-        'outbox.enqueue(text,anycompatible,text,outbox._headers,timestamp with time zone,text)',
-        'outbox.enqueue(text,anycompatible,"any",outbox._headers,timestamp with time zone,text)'],
+        'outbox.enqueue(outbox._topic_name,anycompatible,text,outbox._headers,timestamp with time zone,text)',
+        'outbox.enqueue(outbox._topic_name,anycompatible,"any",outbox._headers,timestamp with time zone,text)'],
   'enqueue takes text, json, jsonb and bytea, a bytea key with bytea, and any other type');
 SELECT is_empty(
   $$SELECT signature FROM ours WHERE proname = 'enqueue'

@@ -65,10 +65,12 @@ RESET ROLE;
 -- ---- producers
 
 SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
-  ARRAY['USAGE on schema', 'INSERT on messages', 'SELECT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
+  ARRAY['USAGE on schema', 'INSERT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
         'EXECUTE on cancel', 'EXECUTE on reschedule', 'EXECUTE on consume_once',
         'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
-        'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset'], 'a producer has what an application needs, and nothing else');
+        'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset']
+  || ARRAY(SELECT 'SELECT on messages.' || attname COLLATE "default" FROM pg_attribute WHERE attrelid = 'outbox.messages'::regclass),
+  'a producer has what an application needs, and nothing else');
 SET ROLE tap_producer;
 SELECT lives_ok($$SELECT outbox.enqueue('orders', 'p')$$, 'a producer enqueues text');
 SELECT lives_ok($$SELECT outbox.enqueue('orders', '{}'::json)$$, 'json');
@@ -190,7 +192,8 @@ SELECT is_empty($$SELECT w FROM outbox.workers w WHERE w::text LIKE '%do-not-sho
 -- ---- taking back
 
 SELECT set_eq($$SELECT pg_temp.rights_of('tap_both')$$,
-  $$SELECT pg_temp.rights_of('tap_operator') UNION SELECT pg_temp.rights_of('tap_producer')$$, 'producer and operator: the rights of both');
+  $$SELECT pg_temp.rights_of('tap_operator') UNION SELECT r FROM pg_temp.rights_of('tap_producer') r WHERE r NOT LIKE 'SELECT on messages.%'$$,
+  'producer and operator: the rights of both');
 SELECT outbox.revoke_producer('tap_both') \g /dev/null
 SELECT bag_eq($$SELECT pg_temp.rights_of('tap_both')$$, $$SELECT pg_temp.rights_of('tap_operator')$$, 'revoke_producer leaves an operator an operator');
 SELECT outbox.grant_producer('tap_both') \g /dev/null
