@@ -72,6 +72,16 @@ SET ROLE regress_outbox_app;
 SELECT count(*) > 0 AS sees FROM outbox.messages;
 RESET ROLE;
 
+-- So does a role that is no producer and reads through a view of somebody else.
+BEGIN;
+CREATE ROLE regress_outbox_support;
+CREATE VIEW topics_used AS SELECT topic FROM outbox.messages;
+GRANT SELECT ON topics_used TO regress_outbox_support;
+GRANT EXECUTE ON FUNCTION outbox._message_state, outbox._text, outbox._kafka_partition, outbox._kafka_offset TO regress_outbox_support;
+SET ROLE regress_outbox_support;
+SELECT count(*) > 0 AS sees FROM topics_used;
+ROLLBACK;
+
 -- Bytes that a driver has turned into text are enqueued as they came, with one warning a statement.
 SELECT count(outbox.enqueue('hex', '\x7b7D')) FROM generate_series(1, 3);
 \set VERBOSITY terse

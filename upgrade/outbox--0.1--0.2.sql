@@ -148,7 +148,7 @@ COMMENT ON FUNCTION outbox._topic_name_out(outbox._topic_name) IS 'writes a topi
 
 CREATE CAST (text AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
 CREATE CAST (varchar AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
-CREATE CAST (name AS outbox._topic_name) WITH FUNCTION pg_catalog.text(name) AS IMPLICIT;
+CREATE CAST (name AS outbox._topic_name) WITH INOUT AS IMPLICIT;
 COMMENT ON CAST (text AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as text';
 COMMENT ON CAST (varchar AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as varchar';
 COMMENT ON CAST (name AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as name, such as TG_TABLE_NAME';
@@ -1646,7 +1646,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox._headers_in(cstring)', 'EXECUTE ON FUNCTION outbox.reset_for_tests()',
+    'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)', 'EXECUTE ON FUNCTION outbox._headers_in(cstring)',
+    'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox.consume_once(text, text)',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
@@ -1737,7 +1738,9 @@ FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_byt
       UNION ALL
       SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
       FROM outbox.scheduled_messages s) m,
-     (SELECT has_table_privilege('outbox.messages'::text, 'SELECT')) r (may_read)
+     -- Only producers have this private function. Any other role has come here by a right that somebody gave it on purpose.
+     (SELECT CASE WHEN has_function_privilege('outbox._headers_in'::regproc, 'EXECUTE')
+                  THEN has_table_privilege('outbox.messages'::text, 'SELECT') ELSE true END) r (may_read)
 WHERE r.may_read;
 COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';

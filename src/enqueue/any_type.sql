@@ -15,7 +15,7 @@ COMMENT ON FUNCTION outbox._topic_name_out(outbox._topic_name) IS 'writes a topi
 
 CREATE CAST (text AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
 CREATE CAST (varchar AS outbox._topic_name) WITHOUT FUNCTION AS IMPLICIT;
-CREATE CAST (name AS outbox._topic_name) WITH FUNCTION pg_catalog.text(name) AS IMPLICIT;
+CREATE CAST (name AS outbox._topic_name) WITH INOUT AS IMPLICIT;
 COMMENT ON CAST (text AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as text';
 COMMENT ON CAST (varchar AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as varchar';
 COMMENT ON CAST (name AS outbox._topic_name) IS 'lets outbox.enqueue() take a topic as name, such as TG_TABLE_NAME';

@@ -51,7 +51,9 @@ FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_byt
       UNION ALL
       SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
       FROM outbox.scheduled_messages s) m,
-     (SELECT has_table_privilege('outbox.messages'::text, 'SELECT')) r (may_read)
+     -- Only producers have this private function. Any other role has come here by a right that somebody gave it on purpose.
+     (SELECT CASE WHEN has_function_privilege('outbox._headers_in'::regproc, 'EXECUTE')
+                  THEN has_table_privilege('outbox.messages'::text, 'SELECT') ELSE true END) r (may_read)
 WHERE r.may_read;
 COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.message_id IS 'UUIDv7, the same as in the record header "id"; a copy that outbox.replay() made has that of the message';

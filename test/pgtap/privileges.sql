@@ -67,7 +67,7 @@ RESET ROLE;
 SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
   ARRAY['USAGE on schema', 'INSERT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
         'EXECUTE on cancel', 'EXECUTE on reschedule', 'EXECUTE on consume_once',
-        'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
+        'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _topic_name_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
         'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset']
   || ARRAY(SELECT 'SELECT on messages.' || attname COLLATE "default" FROM pg_attribute WHERE attrelid = 'outbox.messages'::regclass),
   'a producer has what an application needs, and nothing else');
