@@ -1,4 +1,4 @@
-// The column `code` of outbox.workers and outbox.lanes: a reason in a word that programs can compare. Its sentence may change, a
+// The column `code` of outbox.workers, lanes and subscriptions: a reason in a word that programs can compare. Its sentence may change, a
 // released code does not; docs/operations.md lists them. No server header.
 #pragma once
 
@@ -13,7 +13,7 @@ namespace outbox {
   X(part_missing) X(unknown_version) X(update_needed) X(copy) X(paused) X(disabled) X(error) \
   X(no_server) X(bad_options) X(brokers_down) X(tls_failed) X(login_refused) X(may_not_write) X(producer_failed) \
   X(no_acknowledgement) X(throttled) X(max_lanes) \
-  X(message_refused) X(topic_refusing) \
+  X(message_refused) X(topic_refusing) X(topic_missing) X(may_not_read) X(cannot_read) \
   X(cannot_drop) X(unknown_segment) X(no_archive_function) X(archive_failed) X(segment_waits) X(log_locked)
 // clang-format on
 

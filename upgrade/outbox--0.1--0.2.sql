@@ -687,9 +687,77 @@ END
 $$;
 COMMENT ON FUNCTION outbox.reschedule(uuid, timestamptz) IS 'gives a scheduled message another publish_at; false if it is not scheduled, or not any more';
 
-CREATE OR REPLACE FUNCTION outbox._find_id(message_id uuid, replayed text DEFAULT '', OUT found_segment integer, OUT found_id bigint,
-                                OUT found_lane integer, OUT found_xid xid8)
-LANGUAGE plpgsql STABLE SECURITY DEFINER
+-- ---- the states delivered and acked
+
+CREATE TABLE outbox._watched_group (
+  topic      text COLLATE "C" NOT NULL,
+  name       text NOT NULL,
+  version    uuid NOT NULL DEFAULT gen_random_uuid(),
+  committed  bigint[],
+  end_offset bigint[],
+  error      text,
+  PRIMARY KEY (topic, name)
+) WITH (fillfactor = 50);
+COMMENT ON TABLE outbox._watched_group IS 'what outbox.watch_group() has set, with the offsets that Kafka told last; element 1 is partition 0';
+
+CREATE TABLE outbox._expected_ack (
+  topic         text COLLATE "C" NOT NULL,
+  consumer      text NOT NULL,
+  timeout       interval,
+  from_id       bigint NOT NULL,
+  awaited       uuid,
+  awaited_since timestamptz,
+  settled_id    bigint NOT NULL,
+  drawn_id      bigint NOT NULL,
+  drawn_at      timestamptz NOT NULL,
+  PRIMARY KEY (topic, consumer)
+) WITH (fillfactor = 50);
+COMMENT ON TABLE outbox._expected_ack IS 'what outbox.expect_ack() has set. Messages before from_id need no acknowledgement any more; awaited is the first that does. No message up to settled_id can still be committed; drawn_id was the newest id at drawn_at';
+
+CREATE TABLE outbox._ack (
+  acked_at   timestamptz NOT NULL,
+  message_id uuid        NOT NULL,
+  segment    integer     NOT NULL,
+  consumer   text        NOT NULL,
+  result     jsonb,
+  PRIMARY KEY (message_id, consumer)
+);
+CREATE INDEX _ack_segment ON outbox._ack (segment);
+COMMENT ON TABLE outbox._ack IS 'the first acknowledgement of each message and consumer; kept as long as the segment of the message';
+
+CREATE VIEW outbox.consumer_groups AS
+SELECT g.topic COLLATE "default" AS topic, g.name AS "group", (o.n - 1)::integer AS partition, o.committed AS committed_offset, o.end_offset,
+       o.end_offset - o.committed AS lag, g.error AS last_error
+FROM outbox._watched_group g LEFT JOIN LATERAL unnest(g.committed, g.end_offset) WITH ORDINALITY o (committed, end_offset, n) ON true;
+COMMENT ON VIEW outbox.consumer_groups IS 'a row for each partition of the groups of outbox.watch_group(); Kafka is asked about once a second';
+COMMENT ON COLUMN outbox.consumer_groups.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.consumer_groups."group" IS 'group.id of the consumers';
+COMMENT ON COLUMN outbox.consumer_groups.partition IS 'NULL until Kafka has answered';
+COMMENT ON COLUMN outbox.consumer_groups.committed_offset IS 'the next offset that the group reads; NULL: it has committed none';
+COMMENT ON COLUMN outbox.consumer_groups.end_offset IS 'the next offset that is written';
+COMMENT ON COLUMN outbox.consumer_groups.lag IS 'end_offset less committed_offset, as kafka-consumer-groups.sh shows it';
+COMMENT ON COLUMN outbox.consumer_groups.last_error IS 'why the offsets are not current; NULL: Kafka has answered';
+
+CREATE VIEW outbox._tracked_message AS
+SELECT l.segment, l.id, l.xid, l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane,
+       CASE WHEN e.topic IS NULL AND g.topic IS NULL OR l.state <> 'published' THEN l.state
+            WHEN a.consumers @> e.consumers THEN 'acked'
+            WHEN g.topic IS NOT NULL AND l.kafka_offset < g.committed[l.kafka_partition + 1] THEN 'delivered'
+            ELSE 'published' END AS state,
+       l.kafka_partition, l.kafka_offset
+FROM outbox._located_message l
+LEFT JOIN (SELECT x.topic, array_agg(x.consumer) AS consumers FROM outbox._expected_ack x GROUP BY x.topic) e ON e.topic = l.topic
+LEFT JOIN (SELECT x.message_id, array_agg(x.consumer) AS consumers FROM outbox._ack x GROUP BY x.message_id) a ON a.message_id = l.message_id
+LEFT JOIN (SELECT p.topic, array_agg(p.committed ORDER BY p.n) AS committed
+           FROM (SELECT x.topic, o.n, min(coalesce(y.committed[o.n], 0)) AS committed
+                 FROM outbox._watched_group x JOIN outbox._watched_group y USING (topic), unnest(x.committed) WITH ORDINALITY o (committed, n)
+                 GROUP BY x.topic, o.n) p
+           GROUP BY p.topic) g ON g.topic = l.topic;
+COMMENT ON VIEW outbox._tracked_message IS 'messages with the states beyond published: delivered to all watched groups, acked by all who are expected to';
+
+CREATE FUNCTION outbox._find_row(message_id uuid, replayed text, OUT found_segment integer, OUT found_id bigint, OUT found_lane integer,
+                                 OUT found_xid xid8, OUT found_topic text)
+LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_indexscan = off SET enable_indexonlyscan = off
 SET max_parallel_workers_per_gather = 0 SET jit = off
@@ -719,9 +787,9 @@ BEGIN
              s.segment DESC
   LOOP
     BEGIN
-      EXECUTE format('SELECT m.id, m.lane, m.xid FROM outbox._message_%s m WHERE m.id = ANY ($1) AND m.message_id = $2',
+      EXECUTE format('SELECT m.id, m.lane, m.xid, m.topic FROM outbox._message_%s m WHERE m.id = ANY ($1) AND m.message_id = $2',
                      candidate.segment)
-      INTO found_id, found_lane, found_xid USING ids, $1;
+      INTO found_id, found_lane, found_xid, found_topic USING ids, $1;
     EXCEPTION WHEN undefined_table THEN
       CONTINUE;  -- it was dropped just now
     END;
@@ -731,11 +799,43 @@ BEGIN
     END IF;
   END LOOP;
   -- Parked, and its segment is gone.
-  SELECT m.segment, m.id, m.lane, m.xid INTO found_segment, found_id, found_lane, found_xid
+  SELECT m.segment, m.id, m.lane, m.xid, m.topic INTO found_segment, found_id, found_lane, found_xid, found_topic
   FROM outbox._parked_message m WHERE m.id = ANY (ids) AND m.message_id = $1;
 END
 $$;
-COMMENT ON FUNCTION outbox._find_id(uuid, text) IS 'where the row of a message is, or that of a replayed copy which has become a dead letter; the time and the low bits of the id are in the UUID';
+COMMENT ON FUNCTION outbox._find_row(uuid, text) IS 'where the row of a message is, or that of a replayed copy which has become a dead letter; the time and the low bits of the id are in the UUID';
+
+CREATE OR REPLACE FUNCTION outbox._find_id(message_id uuid, replayed text DEFAULT '', OUT found_segment integer, OUT found_id bigint,
+                                OUT found_lane integer, OUT found_xid xid8)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT f.found_segment, f.found_id, f.found_lane, f.found_xid FROM outbox._find_row($1, $2) f $$;
+COMMENT ON FUNCTION outbox._find_id(uuid, text) IS 'outbox._find_row() for operators';
+
+CREATE FUNCTION outbox._state_of(message_id uuid, OUT state text, OUT segment integer, OUT id bigint, OUT lane integer, OUT xid xid8)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  dead boolean;  -- false: it was resent
+BEGIN
+  SELECT 'scheduled', s.xid INTO state, xid FROM outbox._scheduled s WHERE s.message_id = $1;
+  IF FOUND THEN
+    RETURN;
+  END IF;
+  SELECT f.found_segment, f.found_id, f.found_lane, f.found_xid INTO segment, id, lane, xid FROM outbox._find_row($1, '') f;
+  SELECT d.resent_at IS NULL INTO dead FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = '';
+  state := CASE
+    WHEN dead THEN 'dead'
+    WHEN id IS NULL THEN CASE WHEN NOT dead THEN 'published' ELSE 'unknown' END
+    WHEN EXISTS (SELECT FROM outbox._parked p WHERE p.id = _state_of.id) THEN 'parked'
+    ELSE outbox._message_state(segment, lane, xid, id) END;
+  IF state IS NULL THEN  -- outbox.adopt() has copied the row
+    SELECT m.segment, m.lane, m.xid, outbox._message_state(m.segment, m.lane, m.xid, m.id) INTO segment, lane, xid, state
+    FROM outbox._message m WHERE m.id = _state_of.id ORDER BY m.segment DESC LIMIT 1;
+    state := coalesce(state, 'unknown');
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._state_of(uuid) IS 'how far a message is on its way to Kafka (unknown, scheduled, pending, parked, dead or published), and where its row is if the log has one';
 
 CREATE OR REPLACE FUNCTION outbox.get_message(message_id uuid) RETURNS SETOF outbox.messages
 LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER ROWS 1
@@ -744,28 +844,42 @@ SET enable_seqscan = off SET enable_indexscan = on SET enable_indexonlyscan = of
 SET max_parallel_workers_per_gather = 0 SET jit = off
 AS $$
 DECLARE
-  place record;
+  place record := outbox._state_of($1);
 BEGIN
-  RETURN QUERY
-  SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL::integer, 'scheduled',
-         NULL::integer, NULL::bigint
-  FROM outbox.scheduled_messages s WHERE s.message_id = $1;
-  IF FOUND THEN
-    RETURN;
+  IF place.state = 'scheduled' THEN
+    RETURN QUERY
+    SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL::integer, place.state,
+           NULL::integer, NULL::bigint
+    FROM outbox.scheduled_messages s WHERE s.message_id = $1;
+  ELSIF place.id IS NOT NULL THEN
+    -- Whole keys of the index that publishing uses: by the id alone the planner might walk all of it.
+    RETURN QUERY EXECUTE
+      'SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
+              l.kafka_partition, l.kafka_offset
+       FROM outbox._tracked_message l WHERE l.message_id = $1 AND l.segment = $2 AND l.lane = $3 AND l.xid = $4 AND l.id = $5'
+    USING $1, place.segment, place.lane, place.xid, place.id;
   END IF;
-  SELECT * INTO place FROM outbox._find_id($1);
-  IF place.found_id IS NULL THEN
-    RETURN;
-  END IF;
-  -- Whole keys of the index that publishing uses: by the id alone the planner might walk all of it.
-  RETURN QUERY EXECUTE format(
-    'SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
-            l.kafka_partition, l.kafka_offset
-     FROM outbox._located_message l WHERE l.segment = %s AND l.lane = %s AND l.xid = %L::xid8 AND l.id = %s',
-    place.found_segment, place.found_lane, place.found_xid, place.found_id);
 END
 $$;
 COMMENT ON FUNCTION outbox.get_message(uuid) IS 'one message by its id, in milliseconds however long the log is; no row if there is none';
+
+CREATE FUNCTION outbox.deliveries(message_id uuid)
+RETURNS TABLE (consumer text, state text, watched boolean, expected boolean, due_at timestamptz, acked_at timestamptz, result jsonb)
+LANGUAGE sql STABLE STRICT SECURITY DEFINER ROWS 3 SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT c.consumer, CASE WHEN c.acked_at IS NOT NULL THEN 'acked' WHEN c.passed THEN 'delivered' ELSE 'waiting' END,
+         coalesce(c.watched, false), coalesce(c.expected, false), c.due_at, c.acked_at, c.result
+  FROM outbox.get_message($1) m, LATERAL (
+    SELECT *
+    FROM (SELECT g.name AS consumer, true AS watched, m.kafka_offset < g.committed[m.kafka_partition + 1] AS passed
+          FROM outbox._watched_group g WHERE g.topic = m.topic) g
+    FULL JOIN (SELECT e.consumer, true AS expected, CASE WHEN m.state <> 'scheduled' THEN m.enqueued_at + e.timeout END AS due_at
+               FROM outbox._expected_ack e WHERE e.topic = m.topic) e USING (consumer)
+    FULL JOIN (SELECT a.consumer, a.acked_at, a.result FROM outbox._ack a WHERE a.message_id = $1) a USING (consumer)
+    OFFSET 0) c
+  ORDER BY c.consumer
+$$;
+COMMENT ON FUNCTION outbox.deliveries(uuid) IS 'a row for each watched group and each consumer that has acknowledged the message or is expected to: waiting, delivered or acked';
 
 CREATE FUNCTION outbox._explain_scheduled(message_id uuid, publish_at timestamptz) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
@@ -798,16 +912,16 @@ CREATE OR REPLACE FUNCTION outbox.explain(
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  place record;
+  place record := outbox._state_of($1);
   letter outbox._dead_letter;
 BEGIN
   SELECT * INTO letter FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = '';
   SELECT m.state, m.topic, m.key, m.lane, m.enqueued_at, m.kafka_partition, m.kafka_offset
   INTO state, topic, key, lane, enqueued_at, kafka_partition, kafka_offset FROM outbox.get_message($1) m;
-  SELECT * INTO place FROM outbox._find_id($1);
-  IF letter.message_id IS NOT NULL AND letter.resent_at IS NULL THEN
-    SELECT 'dead', outbox._explain_dead(letter), letter.topic, outbox._text(letter.key), letter.lane, letter.enqueued_at
-    INTO state, explanation, topic, key, lane, enqueued_at;
+  state := coalesce(state, place.state);
+  IF state = 'dead' THEN
+    SELECT outbox._explain_dead(letter), letter.topic, outbox._text(letter.key), letter.lane, letter.enqueued_at
+    INTO explanation, topic, key, lane, enqueued_at;
     attempts := letter.attempts;
     error_code := letter.error_code;
     reason := letter.reason;
@@ -815,21 +929,20 @@ BEGIN
     SELECT s.publish_at, outbox._explain_scheduled($1, s.publish_at) INTO next_attempt_at, explanation
     FROM outbox._scheduled s WHERE s.message_id = $1;
   ELSIF state = 'parked' THEN
-    SELECT p.lane, p.attempts, p.next_attempt_at, p.error_code, p.reason, p.waits_for, outbox._explain_parked(place.found_id)
+    SELECT p.lane, p.attempts, p.next_attempt_at, p.error_code, p.reason, p.waits_for, outbox._explain_parked(place.id)
     INTO lane, attempts, next_attempt_at, error_code, reason, waits_for, explanation
-    FROM outbox._parked_row p WHERE p.id = place.found_id;
+    FROM outbox._parked_row p WHERE p.id = place.id;
   ELSIF state = 'pending' THEN
     SELECT e.messages_before, e.explanation INTO messages_before, explanation
-    FROM outbox._explain_pending(place.found_segment, place.found_lane, place.found_xid, place.found_id) e;
-  ELSIF state = 'published' THEN
-    published_at := outbox._published_at(place.found_segment, place.found_lane, place.found_xid, place.found_id);
-    explanation := outbox._explain_published(topic, kafka_partition, kafka_offset, published_at);
-  ELSIF letter.message_id IS NOT NULL THEN
-    state := 'published';
+    FROM outbox._explain_pending(place.segment, place.lane, place.xid, place.id) e;
+  ELSIF state = 'unknown' THEN
+    explanation := outbox._explain_missing($1);
+  ELSIF place.id IS NULL THEN
     explanation := 'published, and removed since by retention';
   ELSE
-    state := 'unknown';
-    explanation := outbox._explain_missing($1);
+    published_at := outbox._published_at(place.segment, place.lane, place.xid, place.id);
+    explanation := concat(outbox._explain_published(topic, kafka_partition, kafka_offset, published_at),
+                          (SELECT string_agg(format('; consumer "%s": %s', d.consumer, d.state), '') FROM outbox.deliveries($1) d));
   END IF;
   IF letter.resent_at IS NOT NULL THEN
     explanation := explanation || format('; it was a dead letter, resent by %s at %s', letter.resent_by, outbox._time(letter.resent_at))
@@ -1103,6 +1216,839 @@ COMMENT ON COLUMN outbox.segments.code IS 'waits_for in a word, for programs';
 
 DROP FUNCTION outbox._workers_0_1(), outbox._lane_counters_0_1(), outbox._segment_waits_0_1();
 
+-- ---- subscriptions, watched groups and acknowledgements
+
+CREATE FUNCTION outbox._check_name(what text, name text) RETURNS void
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF coalesce(octet_length(name), 0) NOT BETWEEN 1 AND 255 THEN
+    RAISE USING
+      ERRCODE = CASE WHEN name IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
+      MESSAGE = format('%s must not be %s', what, CASE WHEN name IS NULL THEN 'null' WHEN name = '' THEN 'empty' ELSE 'so long' END),
+      DETAIL = 'A name has 1 to 255 bytes.', HINT = 'The name of the service is a good one.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_name(text, text) IS 'an error unless this can be the name of a subscription, a group or a consumer';
+
+CREATE FUNCTION outbox._check_topic_name(topic text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox._check_message($1, NULL, NULL, NULL) $$;
+COMMENT ON FUNCTION outbox._check_topic_name(text) IS 'an error unless Kafka takes this as the name of a topic';
+
+CREATE TYPE outbox._handler AS (function text, role text, owner text, search_path text);
+COMMENT ON TYPE outbox._handler IS 'a function, the role that it runs as, who owned it when it was registered, and the search_path at that time';
+
+CREATE FUNCTION outbox._check_handler(function oid) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF EXISTS (SELECT FROM pg_proc p WHERE p.oid = $1 AND (p.prokind <> 'f' OR p.proretset OR p.proisstrict)) THEN
+    RAISE invalid_function_definition USING
+      MESSAGE = format('function %s cannot be called by outbox', $1::regproc),
+      DETAIL = 'It is a procedure or an aggregate, returns a set, or is STRICT and would be left out where an argument is null.',
+      HINT = 'CREATE FUNCTION ... RETURNS void, without STRICT';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_handler(oid) IS 'an error unless this is a plain function that is called with nulls, too';
+
+CREATE FUNCTION outbox._make_handler(function regproc, arguments text, role text, search_path text, OUT made outbox._handler)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  SELECT p.oid::regprocedure, role, pg_get_userbyid(p.proowner), concat_ws(', ', nullif(btrim(search_path), ''), 'pg_temp') INTO made
+  FROM pg_proc p
+  WHERE p.oid = $1
+    AND ARRAY(SELECT unnest(p.proargtypes)) = ARRAY(SELECT split_part(a, ' ', 2)::regtype::oid FROM string_to_table(arguments, ', ') a);
+  IF NOT FOUND THEN
+    RAISE invalid_function_definition USING
+      MESSAGE = format('function %s has the wrong arguments', coalesce($1::regprocedure::text, 'NULL')),
+      DETAIL = format('It is called with (%s).', arguments), HINT = 'The types must be these; the names are yours.';
+  ELSIF NOT has_function_privilege(role, $1, 'EXECUTE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('permission denied for function %s', $1), DETAIL = format('It would run as "%s".', role),
+      HINT = format('GRANT EXECUTE ON FUNCTION %s TO %I', $1, role);
+  END IF;
+  PERFORM outbox._check_handler($1);
+END
+$$;
+COMMENT ON FUNCTION outbox._make_handler(regproc, text, text, text) IS 'checks a function against the arguments that it is to be called with';
+
+CREATE FUNCTION outbox._call_handler(handler outbox._handler, VARIADIC arguments "any") RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_call_handler';
+COMMENT ON FUNCTION outbox._call_handler(outbox._handler, "any") IS 'calls a handler as its role, in the current transaction';
+
+CREATE TABLE outbox._subscription (
+  name          text        COLLATE "C" PRIMARY KEY,
+  topic         text        NOT NULL,
+  handler       outbox._handler NOT NULL,
+  start_at      timestamptz NOT NULL,
+  attempts      integer     NOT NULL,
+  backoff       interval    NOT NULL,
+  backoff_cap   interval    NOT NULL,
+  batch_size    integer     NOT NULL,
+  timeout       interval    NOT NULL,
+  deduplicate   boolean     NOT NULL,
+  version       uuid        NOT NULL DEFAULT gen_random_uuid(),
+  paused        boolean     NOT NULL DEFAULT false,
+  stopped       boolean     NOT NULL DEFAULT false,
+  code          text,
+  reason        text,
+  since         timestamptz,
+  last_error    text,
+  last_error_at timestamptz,
+  consumed      bigint      NOT NULL DEFAULT 0,
+  rate          real        NOT NULL DEFAULT 0,
+  rated         bigint      NOT NULL DEFAULT 0,
+  rated_at      timestamptz
+) WITH (fillfactor = 20);
+COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
+
+CREATE TABLE outbox._position (
+  subscription    text    COLLATE "C" NOT NULL,
+  partition       integer NOT NULL,
+  next            bigint,
+  start_at        timestamptz,
+  end_offset      bigint,
+  began_before_ms bigint,
+  attempts        integer NOT NULL DEFAULT 0,
+  first_failed_at timestamptz,
+  next_attempt_at timestamptz,
+  PRIMARY KEY (subscription, partition)
+) WITH (fillfactor = 20);
+COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record; began_before_ms: see position.sql';
+
+CREATE FUNCTION outbox._start_at(start text) RETURNS timestamptz
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN CASE start WHEN 'earliest' THEN '-infinity' WHEN 'latest' THEN 'infinity' ELSE coalesce(start, '') END::timestamptz;
+EXCEPTION WHEN data_exception THEN
+  RAISE invalid_parameter_value USING
+    MESSAGE = format('a subscription cannot start at %L', start), DETAIL = 'It starts at ''earliest'', ''latest'' or a time.',
+    HINT = 'An offset needs a partition: outbox.seek(name, offset, partition).';
+END
+$$;
+COMMENT ON FUNCTION outbox._start_at(text) IS 'earliest, latest or a time, as a time';
+
+CREATE FUNCTION outbox._subscribe(role text, search_path text, name text, topic text, function regproc, start anycompatible, attempts integer,
+                                  backoff interval, backoff_cap interval, batch_size integer, timeout interval, deduplicate boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  arguments constant text := 'topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz';
+  wrong text := CASE
+    WHEN num_nulls(function, attempts, backoff, backoff_cap, batch_size, timeout, deduplicate) > 0 THEN 'No argument may be null.'
+    WHEN attempts < 1 THEN '"attempts" is 1 or more.'
+    WHEN backoff NOT BETWEEN '1 ms' AND backoff_cap OR backoff_cap > '1 day' THEN '"backoff" is from 1 ms to "backoff_cap", which is 1 day at most.'
+    WHEN batch_size NOT BETWEEN 1 AND 1000 THEN '"batch_size" is from 1 to 1000.'
+    WHEN timeout NOT BETWEEN '1 ms' AND '1 day' THEN '"timeout" is from 1 ms to 1 day.' END;
+BEGIN
+  PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic);
+  IF wrong IS NOT NULL THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
+  END IF;
+  INSERT INTO outbox._subscription AS s
+  VALUES (name, topic, outbox._make_handler(function, arguments, role, search_path), outbox._start_at(to_json(start) #>> '{}'),
+          attempts, backoff, backoff_cap, batch_size, timeout, deduplicate)
+  ON CONFLICT ON CONSTRAINT _subscription_pkey DO UPDATE
+  SET handler = excluded.handler, attempts = excluded.attempts, backoff = excluded.backoff, backoff_cap = excluded.backoff_cap,
+      batch_size = excluded.batch_size, timeout = excluded.timeout, deduplicate = excluded.deduplicate, version = DEFAULT
+  WHERE s.topic = excluded.topic;
+  IF NOT FOUND THEN
+    RAISE duplicate_object USING
+      MESSAGE = format('subscription "%s" exists for another topic', name), DETAIL = 'Its positions mean nothing in this one.',
+      HINT = format('Take another name, or call outbox.unsubscribe(%L) first.', name);
+  END IF;
+  -- The identity, by which a copy knows that it is one, is stored with the first segment.
+  PERFORM outbox._open_segment() WHERE NOT EXISTS (SELECT FROM outbox._identity) AND outbox._is_adopted();
+END
+$$;
+COMMENT ON FUNCTION outbox._subscribe IS 'outbox.subscribe() for a role and its search_path';
+
+CREATE FUNCTION outbox.subscribe(name text, topic text, function regproc, start anycompatible DEFAULT 'earliest'::text,
+                                 attempts integer DEFAULT 10, backoff interval DEFAULT '1 s', backoff_cap interval DEFAULT '1 min',
+                                 batch_size integer DEFAULT 1000, timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe';
+COMMENT ON FUNCTION outbox.subscribe IS 'has the function called once for each record of the topic, as the current role, in the transaction that moves the position. Called again, it replaces function and options and keeps the positions';
+
+CREATE FUNCTION outbox._change_subscription(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  UPDATE outbox._subscription s SET version = DEFAULT WHERE s.name = $1;
+  IF NOT FOUND THEN
+    RAISE undefined_object USING
+      MESSAGE = format('there is no subscription "%s"', $1), DETAIL = 'A subscription is found by its name.', HINT = 'See outbox.subscriptions.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._change_subscription(text) IS 'waits for the batch that is under way and gives the subscription a new version';
+
+CREATE FUNCTION outbox.unsubscribe(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._change_subscription($1);
+  IF EXISTS (SELECT FROM outbox.dead_records d WHERE d.subscription = $1) THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('subscription "%s" has dead records', $1), DETAIL = 'Its function has not acted on them.',
+      HINT = 'See outbox.dead_records; outbox.resend_record() tries one again, outbox.discard_record() gives it up.';
+  END IF;
+  DELETE FROM outbox._consumed_id i WHERE i.subscription = $1;
+  DELETE FROM outbox._position p WHERE p.subscription = $1;
+  DELETE FROM outbox._subscription s WHERE s.name = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox.unsubscribe(text) IS 'removes a subscription with its positions; an error while it has dead records';
+
+CREATE FUNCTION outbox.pause_subscription(name text) RETURNS void
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._change_subscription($1);
+  UPDATE outbox._subscription s SET paused = true WHERE s.name = $1;
+$$;
+COMMENT ON FUNCTION outbox.pause_subscription(text) IS 'its function is not called from now on; waits for the batch that is under way';
+
+CREATE FUNCTION outbox.resume_subscription(name text) RETURNS void
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._change_subscription($1);
+  UPDATE outbox._subscription s SET paused = false, stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
+  UPDATE outbox._position p SET next_attempt_at = NULL WHERE p.subscription = $1;
+$$;
+COMMENT ON FUNCTION outbox.resume_subscription(text) IS 'ends a pause, tries failed records at once, and has a stopped subscription checked again';
+
+CREATE FUNCTION outbox.seek(name text, start anycompatible, partition integer DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  place text := to_json(start) #>> '{}';
+  to_offset bigint := substring(place FROM '^[0-9]{1,18}$');
+  to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
+BEGIN
+  PERFORM outbox._change_subscription($1);
+  IF $3 IS NULL AND to_offset IS NULL THEN
+    DELETE FROM outbox._position p WHERE p.subscription = $1;
+    UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;
+  ELSE
+    DELETE FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3;
+    IF NOT FOUND THEN
+      RAISE invalid_parameter_value USING
+        MESSAGE = format('subscription "%s" has no partition %s', $1, coalesce($3::text, 'NULL')),
+        DETAIL = 'An offset needs a partition, and partitions are known once Kafka has answered.', HINT = 'See position in outbox.subscriptions.';
+    END IF;
+    INSERT INTO outbox._position VALUES ($1, $3, to_offset, to_time);
+  END IF;
+  UPDATE outbox._subscription s SET stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox.seek IS 'moves all partitions, or one, to earliest, latest, a time or an offset; the function is called again for records that it has had';
+
+CREATE TABLE outbox._consumed_id (
+  consumed_at  timestamptz NOT NULL,
+  "offset"     bigint      NOT NULL,
+  partition    integer     NOT NULL,
+  subscription text        COLLATE "C" NOT NULL,
+  id           bytea       NOT NULL,
+  PRIMARY KEY (subscription, id)
+) WITH (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0.02);
+CREATE INDEX _consumed_id_oldest ON outbox._consumed_id (consumed_at);
+COMMENT ON TABLE outbox._consumed_id IS 'the headers id that each subscription has consumed, and where; for outbox.inbox_retention';
+
+CREATE VIEW outbox._question AS
+SELECT p.subscription, p.partition, p.next, p.began_before_ms IS NOT NULL AS had_begun,
+       CASE WHEN p.next IS NULL AND isfinite(p.start_at) THEN greatest(floor(extract(epoch FROM p.start_at) * 1000), 0)
+            ELSE coalesce(p.began_before_ms, floor(extract(epoch FROM now()) * 1000)) END::bigint AS time_ms
+FROM outbox._position p;
+COMMENT ON VIEW outbox._question IS 'the time for which Kafka is asked an offset, with the position before the question';
+
+CREATE TYPE outbox._answer AS (partition integer, first_offset bigint, end_offset bigint, at_time bigint, committed bigint);
+COMMENT ON TYPE outbox._answer IS 'what Kafka has told of a partition';
+
+CREATE FUNCTION outbox._lost_position(name text, asked jsonb, answer jsonb, OUT code text, OUT reason text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  SELECT CASE WHEN x.anew THEN 'topic_recreated' ELSE 'offsets_expired' END,
+         CASE WHEN x.anew THEN format('partition %s is not the one that was read up to offset %s: the topic was made anew or has lost its end; '
+                                      'outbox.seek(%L, ''earliest'') reads all of the topic', p.partition, q.next, $1)
+              ELSE format('Kafka has deleted offsets %s to %s of partition %s before they were consumed; '
+                          'outbox.seek(%L, ''earliest'', %3$s) goes on without them', p.next, a.first_offset - 1, p.partition, $1) END
+  INTO code, reason
+  FROM outbox._position p JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (subscription, partition)
+  LEFT JOIN jsonb_populate_recordset(NULL::outbox._answer, answer) a USING (partition),
+  LATERAL (SELECT q.next > a.end_offset OR q.had_begun AND (a.at_time = 0 OR a.partition IS NULL)) x (anew)
+  WHERE p.subscription = $1 AND answer <> '[]' AND (x.anew OR p.next < a.first_offset)
+  ORDER BY p.partition LIMIT 1;
+END
+$$;
+COMMENT ON FUNCTION outbox._lost_position IS 'why a subscription cannot go on without leaving records out; NULL: it can';
+
+CREATE FUNCTION outbox._place_partitions(name text, start_at timestamptz, asked jsonb, answer jsonb, OUT any_new boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  INSERT INTO outbox._position (subscription, partition, start_at)
+  SELECT $1, n, CASE WHEN asked = '[]' THEN $2 ELSE '-infinity' END
+  FROM generate_series(jsonb_array_length(asked), jsonb_array_length(answer) - 1) n;
+  any_new := FOUND;
+  UPDATE outbox._position p
+  SET end_offset = a.end_offset,
+      next = coalesce(p.next, CASE p.start_at WHEN '-infinity' THEN a.first_offset WHEN 'infinity' THEN a.end_offset ELSE a.at_time END),
+      began_before_ms = coalesce(p.began_before_ms, CASE WHEN a.at_time > 0 AND q.next IS NOT NULL THEN q.time_ms END)
+  FROM jsonb_populate_recordset(NULL::outbox._answer, answer) a
+  LEFT JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (partition)
+  WHERE p.subscription = $1 AND p.partition = a.partition AND a.end_offset IS NOT NULL
+    AND (p.next IS NULL OR p.end_offset IS DISTINCT FROM a.end_offset OR p.began_before_ms IS NULL AND a.at_time > 0);
+END
+$$;
+COMMENT ON FUNCTION outbox._place_partitions IS 'gives new partitions a position, and notes the ends';
+
+CREATE FUNCTION outbox._note_offsets(version uuid, asked jsonb, answer jsonb, code text, reason text, OUT checked boolean, OUT ask_again boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped);
+  lost record := outbox._lost_position(its.name, asked, answer);
+BEGIN
+  checked := its.name IS NOT NULL AND answer <> '[]' AND lost.code IS NULL;
+  code := coalesce(lost.code, nullif(code, ''));
+  reason := coalesce(lost.reason, nullif(reason, ''));
+  IF its.reason IS NOT DISTINCT FROM reason AND its.rated = its.consumed AND its.rate = 0 AND NOT EXISTS (
+    SELECT FROM jsonb_populate_recordset(NULL::outbox._answer, answer) a
+    LEFT JOIN outbox._position p ON p.subscription = its.name AND p.partition = a.partition
+    WHERE p.next IS NULL OR p.end_offset IS DISTINCT FROM a.end_offset OR p.began_before_ms IS NULL AND a.at_time > 0) THEN
+    RETURN;
+  END IF;
+  PERFORM FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped FOR NO KEY UPDATE SKIP LOCKED;
+  IF NOT FOUND THEN
+    RETURN;
+  ELSIF lost.code IS NULL THEN
+    ask_again := outbox._place_partitions(its.name, its.start_at, asked, answer);
+  ELSE
+    RAISE WARNING 'outbox: subscription "%" is stopped: %', its.name, reason;
+    PERFORM outbox._change_subscription(its.name);
+  END IF;
+  UPDATE outbox._subscription s
+  SET stopped = lost.code IS NOT NULL, code = $4, reason = $5, since = CASE WHEN $4 IS NOT NULL THEN coalesce(s.since, now()) END,
+      start_at = CASE WHEN $4 = 'topic_missing' AND s.start_at = 'infinity' THEN '-infinity' ELSE s.start_at END,
+      rate = (s.consumed - s.rated) / greatest(extract(epoch FROM now() - s.rated_at), 1),
+      rated = s.consumed, rated_at = CASE WHEN s.consumed > s.rated THEN now() END
+  WHERE s.name = its.name;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_offsets IS 'takes Kafka''s answer and the trouble of the client; checked: the positions exist; ask_again: there are new partitions';
+
+CREATE VIEW outbox._to_fetch AS
+SELECT s.version, p.partition, p.next,
+       CASE WHEN p.next_attempt_at <= now() + s.backoff_cap THEN ceil(extract(epoch FROM p.next_attempt_at - now()) * 1000)::bigint END AS wait_ms
+FROM outbox._subscription s JOIN outbox._position p ON p.subscription = s.name
+WHERE p.next IS NOT NULL AND NOT s.paused;
+COMMENT ON VIEW outbox._to_fetch IS 'from where partitions are fetched, and after how long where a record has failed';
+
+CREATE FUNCTION outbox._begin_batch(version uuid)
+RETURNS TABLE (handler outbox._handler, timeout_ms integer, deduplicate boolean, batch_size integer, partition integer, next bigint)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT s.handler, (extract(epoch FROM s.timeout) * 1000)::integer, s.deduplicate, s.batch_size, p.partition, p.next
+  FROM outbox._subscription s JOIN outbox._position p ON p.subscription = s.name
+  WHERE s.version = $1 AND p.next IS NOT NULL FOR NO KEY UPDATE OF s SKIP LOCKED;
+END
+$$;
+COMMENT ON FUNCTION outbox._begin_batch IS 'locks a subscription and returns its positions; none where it is being changed, or was';
+
+CREATE FUNCTION outbox._find_consumed_ids(name text, ids bytea[]) RETURNS TABLE (n bigint, partition integer, "offset" bigint)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT u.n, c.partition, c."offset"
+  FROM unnest(ids) WITH ORDINALITY u (id, n), LATERAL (SELECT * FROM outbox._consumed_id i WHERE i.subscription = $1 AND i.id = u.id OFFSET 0) c;
+END
+$$;
+COMMENT ON FUNCTION outbox._find_consumed_ids IS 'which of these ids, by their place in the array, a subscription has consumed, and where';
+
+CREATE FUNCTION outbox._note_first_record(name text, partition integer, timestamp_ms bigint) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$ UPDATE outbox._position p SET began_before_ms = $3 + 1 WHERE p.subscription = $1 AND p.partition = $2 AND $3 BETWEEN 0 AND 1e18 $$;
+COMMENT ON FUNCTION outbox._note_first_record IS 'notes the time of offset 0';
+
+CREATE FUNCTION outbox._end_batch(name text, partitions integer[], nexts bigint[], calls bigint) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  UPDATE outbox._position p SET next = u.next, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL
+  FROM unnest(partitions, nexts) u (partition, next) WHERE p.subscription = $1 AND p.partition = u.partition AND p.next < u.next;
+  UPDATE outbox._subscription s SET consumed = s.consumed + calls WHERE s.name = $1 AND calls > 0;
+END
+$$;
+COMMENT ON FUNCTION outbox._end_batch IS 'moves the positions, in the transaction of the calls';
+
+CREATE FUNCTION outbox._forget_consumed(OUT more boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  most constant integer := 10000;
+  oldest tid[] := ARRAY(SELECT i.ctid FROM outbox._consumed_id i WHERE i.consumed_at < now() - current_setting('outbox.inbox_retention')::interval
+                        ORDER BY i.consumed_at LIMIT most FOR UPDATE SKIP LOCKED);
+BEGIN
+  DELETE FROM outbox._consumed_id i WHERE i.ctid = ANY (oldest);
+  more := cardinality(oldest) = most;
+END
+$$;
+COMMENT ON FUNCTION outbox._forget_consumed() IS 'deletes some ids that are older than outbox.inbox_retention';
+
+CREATE TABLE outbox._dead_record (
+  subscription    text        COLLATE "C" NOT NULL,
+  topic           text        NOT NULL,
+  partition       integer     NOT NULL,
+  "offset"        bigint      NOT NULL,
+  key             bytea,
+  payload         bytea,
+  headers         jsonb       NOT NULL,
+  "timestamp"     timestamptz,
+  error_code      text        NOT NULL,
+  reason          text        NOT NULL,
+  attempts        integer     NOT NULL,
+  first_failed_at timestamptz NOT NULL,
+  last_failed_at  timestamptz NOT NULL DEFAULT now(),
+  record_id       uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
+  settled_at      timestamptz,
+  settled_by      text,
+  discard_reason  text
+);
+COMMENT ON TABLE outbox._dead_record IS 'records that have used up their attempts; settled_at: when an operator has resent or discarded it';
+
+CREATE FUNCTION outbox._note_failed_record(version uuid, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb,
+                                           "timestamp" timestamptz, error_code text, reason text, OUT dead boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.version = $1 FOR NO KEY UPDATE SKIP LOCKED);
+  place outbox._position;
+BEGIN
+  UPDATE outbox._subscription s SET last_error = format('partition %s, offset %s: %s', $2, $3, $9), last_error_at = now() WHERE s.name = its.name;
+  UPDATE outbox._position p
+  SET next = $3, attempts = p.attempts + 1, first_failed_at = coalesce(p.first_failed_at, now()),
+      next_attempt_at = now() + least(its.backoff * 2 ^ least(p.attempts, 26), its.backoff_cap)
+  WHERE p.subscription = its.name AND p.partition = $2 AND p.next <= $3 RETURNING * INTO place;
+  dead := FOUND AND place.attempts >= its.attempts;
+  IF dead THEN
+    INSERT INTO outbox._dead_record VALUES (its.name, its.topic, $2, $3, $4, $5, $6, $7, $8, $9, place.attempts, place.first_failed_at);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_failed_record IS 'counts an attempt, and makes a dead record after the last one; nothing where the subscription was changed meanwhile';
+
+CREATE VIEW outbox.dead_records AS
+SELECT d.record_id, d.subscription, d.topic, d.partition, d."offset", outbox._text(d.key) AS key, outbox._text(d.payload) AS payload,
+       d.key AS key_bytes, d.payload AS payload_bytes, d.headers, d."timestamp", d.attempts, d.first_failed_at, d.last_failed_at, d.error_code,
+       d.reason
+FROM (SELECT * FROM outbox._dead_record) d WHERE d.settled_at IS NULL;
+COMMENT ON VIEW outbox.dead_records IS 'records for which the function of a subscription has failed in all attempts, until they are resent or discarded';
+COMMENT ON COLUMN outbox.dead_records.record_id IS 'what outbox.resend_record() and outbox.discard_record() take';
+COMMENT ON COLUMN outbox.dead_records.subscription IS 'name of the subscription';
+COMMENT ON COLUMN outbox.dead_records.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.dead_records.partition IS 'partition of the record';
+COMMENT ON COLUMN outbox.dead_records."offset" IS 'offset of the record';
+COMMENT ON COLUMN outbox.dead_records.key IS 'key as text, NULL where it is not text; the bytes are in key_bytes';
+COMMENT ON COLUMN outbox.dead_records.payload IS 'payload as text, NULL where it is not text; the bytes are in payload_bytes';
+COMMENT ON COLUMN outbox.dead_records.key_bytes IS 'key byte for byte';
+COMMENT ON COLUMN outbox.dead_records.payload_bytes IS 'payload byte for byte; NULL is a tombstone';
+COMMENT ON COLUMN outbox.dead_records.headers IS 'headers as the function gets them';
+COMMENT ON COLUMN outbox.dead_records."timestamp" IS 'timestamp of the record';
+COMMENT ON COLUMN outbox.dead_records.attempts IS 'how often it was tried';
+COMMENT ON COLUMN outbox.dead_records.first_failed_at IS 'when it failed first';
+COMMENT ON COLUMN outbox.dead_records.last_failed_at IS 'when it failed last';
+COMMENT ON COLUMN outbox.dead_records.error_code IS 'SQLSTATE of the last error';
+COMMENT ON COLUMN outbox.dead_records.reason IS 'the last error, in words';
+
+CREATE VIEW outbox.settled_dead_records AS
+SELECT d.record_id, d.subscription, d.partition, d."offset", d.key AS key_bytes, d.payload AS payload_bytes, d.headers, d.reason,
+       CASE WHEN d.discard_reason IS NULL THEN 'resent' ELSE 'discarded' END AS outcome, d.settled_at, d.settled_by, d.discard_reason
+FROM outbox._dead_record d WHERE d.settled_at IS NOT NULL;
+COMMENT ON VIEW outbox.settled_dead_records IS 'dead records that an operator has resent or discarded, until they are deleted here';
+COMMENT ON COLUMN outbox.settled_dead_records.record_id IS 'its id in outbox.dead_records';
+COMMENT ON COLUMN outbox.settled_dead_records.subscription IS 'name of the subscription';
+COMMENT ON COLUMN outbox.settled_dead_records.partition IS 'partition of the record';
+COMMENT ON COLUMN outbox.settled_dead_records."offset" IS 'offset of the record';
+COMMENT ON COLUMN outbox.settled_dead_records.key_bytes IS 'key byte for byte';
+COMMENT ON COLUMN outbox.settled_dead_records.payload_bytes IS 'payload byte for byte; NULL is a tombstone';
+COMMENT ON COLUMN outbox.settled_dead_records.headers IS 'headers as the function gets them';
+COMMENT ON COLUMN outbox.settled_dead_records.reason IS 'the last error, in words';
+COMMENT ON COLUMN outbox.settled_dead_records.outcome IS 'resent or discarded';
+COMMENT ON COLUMN outbox.settled_dead_records.settled_at IS 'when it was resent or discarded';
+COMMENT ON COLUMN outbox.settled_dead_records.settled_by IS 'who did it';
+COMMENT ON COLUMN outbox.settled_dead_records.discard_reason IS 'why it was discarded, in the words of who did it';
+
+CREATE FUNCTION outbox._take_dead_record(record_id uuid, discard_reason text, OUT taken outbox._dead_record)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  UPDATE outbox._dead_record d SET settled_at = clock_timestamp(), settled_by = session_user, discard_reason = $2
+  WHERE d.record_id = $1 AND d.settled_at IS NULL RETURNING * INTO taken;
+  IF NOT FOUND THEN
+    RAISE no_data_found USING
+      MESSAGE = format('there is no dead record "%s"', $1), DETAIL = 'It may have been resent or discarded already.',
+      HINT = 'See record_id in outbox.dead_records and outbox.settled_dead_records.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._take_dead_record IS 'marks a dead record as settled and returns it; of two sessions one gets it';
+
+CREATE FUNCTION outbox.resend_record(record_id uuid) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  d outbox._dead_record := outbox._take_dead_record($1, NULL);
+  handler outbox._handler := (SELECT s.handler FROM outbox._subscription s WHERE s.name = d.subscription);
+BEGIN
+  PERFORM outbox._call_handler(handler, d.topic, d.partition, d."offset", d.key, d.payload, d.headers, d."timestamp");
+END
+$$;
+COMMENT ON FUNCTION outbox.resend_record(uuid) IS 'calls the function of its subscription for a dead record, in the current transaction; after an error it is still dead';
+
+CREATE FUNCTION outbox.discard_record(record_id uuid, reason text) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('reason for discarding record "%s" must not be null or empty', $1),
+      DETAIL = 'The function never acts on a record that is discarded.', HINT = 'Say why, for those who look for it later.';
+  END IF;
+  PERFORM outbox._take_dead_record($1, $2);
+END
+$$;
+COMMENT ON FUNCTION outbox.discard_record(uuid, text) IS 'gives a dead record up; who did it, when and why is kept in outbox.settled_dead_records';
+
+CREATE FUNCTION outbox.watch_group(topic text, "group" text) RETURNS void
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._check_topic_name($1), outbox._check_name('group', $2);
+  INSERT INTO outbox._watched_group (topic, name) VALUES ($1, $2) ON CONFLICT DO NOTHING;
+$$;
+COMMENT ON FUNCTION outbox.watch_group(text, text) IS 'messages below the committed offsets of this consumer group are delivered to it; outbox.consumer_groups shows its lag';
+
+CREATE FUNCTION outbox.unwatch_group(topic text, "group" text) RETURNS boolean
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ WITH gone AS (DELETE FROM outbox._watched_group g WHERE g.topic = $1 AND g.name = $2 RETURNING 1) SELECT EXISTS (TABLE gone) $$;
+COMMENT ON FUNCTION outbox.unwatch_group(text, text) IS 'takes outbox.watch_group() back; false if the group was not watched';
+
+CREATE FUNCTION outbox._note_group(version uuid, answer jsonb, error text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its outbox._watched_group := (SELECT g FROM outbox._watched_group g WHERE g.version = $1);
+BEGIN
+  its.error := nullif($3, '');
+  IF answer <> '[]' THEN
+    SELECT array_agg(CASE WHEN a.end_offset IS NULL THEN its.committed[a.partition + 1] ELSE a.committed END ORDER BY a.partition),
+           array_agg(coalesce(a.end_offset, its.end_offset[a.partition + 1]) ORDER BY a.partition)
+    INTO its.committed, its.end_offset FROM jsonb_populate_recordset(NULL::outbox._answer, answer) a;
+  END IF;
+  PERFORM FROM outbox._watched_group g WHERE g.version = $1 AND g IS DISTINCT FROM its FOR NO KEY UPDATE SKIP LOCKED;
+  IF FOUND THEN
+    UPDATE outbox._watched_group g SET committed = its.committed, end_offset = its.end_offset, error = its.error WHERE g.version = $1;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_group IS 'stores what Kafka has told of a group, if that is new';
+
+CREATE TABLE outbox._ack_handler (
+  topic   text COLLATE "C" PRIMARY KEY,
+  handler outbox._handler NOT NULL
+);
+COMMENT ON TABLE outbox._ack_handler IS 'what outbox.on_ack() has set';
+
+CREATE FUNCTION outbox._on_ack(role text, search_path text, topic text, function regproc) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._check_topic_name($3);
+  DELETE FROM outbox._ack_handler h WHERE h.topic = $3 AND $4 IS NULL;
+  INSERT INTO outbox._ack_handler SELECT $3, outbox._make_handler($4, 'message_id uuid, consumer text, result jsonb', $1, $2) WHERE $4 IS NOT NULL
+  ON CONFLICT ON CONSTRAINT _ack_handler_pkey DO UPDATE SET handler = excluded.handler;
+$$;
+COMMENT ON FUNCTION outbox._on_ack IS 'outbox.on_ack() for a role and its search_path';
+
+CREATE FUNCTION outbox.on_ack(topic text, function regproc) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_on_ack';
+COMMENT ON FUNCTION outbox.on_ack(text, regproc) IS 'has the function called with (message_id, consumer, result) in the transaction that records an acknowledgement for this topic, as the current role; NULL: none';
+
+CREATE FUNCTION outbox._count_ignored_ack() RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_count_ignored_ack';
+COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of a message that is not in the log';
+
+CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  message record;
+BEGIN
+  IF $1 IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'message_id must not be null', DETAIL = 'It says which message is acknowledged.', HINT = 'Pass the header "id" of the record.';
+  END IF;
+  PERFORM outbox._check_name('consumer', $2);
+  message := outbox._find_row($1, '');
+  IF message.found_id IS NULL THEN
+    PERFORM outbox._count_ignored_ack();
+    RETURN false;
+  END IF;
+  INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, message.found_segment, $2, $3) ON CONFLICT DO NOTHING;
+  IF NOT FOUND THEN
+    RETURN false;
+  END IF;
+  PERFORM outbox._call_handler(h.handler, $1, $2, $3) FROM outbox._ack_handler h WHERE h.topic = message.found_topic;
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS 'records that a consumer has done its part; false if it has said so before, or if the message is not in the log';
+
+CREATE FUNCTION outbox._ack_record(topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz)
+RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF (encode(key, 'escape') ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$') IS NOT TRUE THEN
+    PERFORM outbox._count_ignored_ack();
+    RETURN;
+  END IF;
+  PERFORM outbox._check_name('header "consumer"', headers ->> 'consumer');
+  PERFORM outbox.ack(encode(key, 'escape')::uuid, headers ->> 'consumer', convert_from(nullif(payload, ''), 'UTF8')::jsonb);
+END
+$$;
+COMMENT ON FUNCTION outbox._ack_record IS 'the function of the subscription outbox.acks';
+
+CREATE FUNCTION outbox.set_ack_topic(topic text, attempts integer DEFAULT 10) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox.unsubscribe(s.name) FROM outbox.subscriptions s WHERE s.name = 'outbox.acks' AND s.topic IS DISTINCT FROM $1;
+  PERFORM outbox.subscribe('outbox.acks', $1, 'outbox._ack_record', attempts => $2, deduplicate => false) WHERE $1 IS NOT NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox.set_ack_topic(text, integer) IS 'subscribes to a topic of acknowledgements: the key is the message id, the header consumer says whose it is, the payload is the result; NULL: none';
+
+CREATE FUNCTION outbox.expect_ack(topic text, consumer text, timeout interval DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._check_topic_name($1), outbox._check_name('consumer', $2);
+  IF $3 NOT BETWEEN '1 ms' AND '10 years' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('timeout cannot be %s', $3), DETAIL = 'It is from 1 ms to 10 years.', HINT = 'With NULL nothing is ever late.';
+  END IF;
+  INSERT INTO outbox._expected_ack (topic, consumer, timeout, from_id, settled_id, drawn_id, drawn_at)
+  SELECT $1, $2, $3, n + 1, n, n, clock_timestamp() FROM outbox._newest_id() n
+  ON CONFLICT ON CONSTRAINT _expected_ack_pkey DO UPDATE SET timeout = $3;
+END
+$$;
+COMMENT ON FUNCTION outbox.expect_ack(text, text, interval) IS 'a message of the topic is acked when this consumer, too, has acknowledged it; an alert if one that is enqueued from now on is not within the timeout';
+
+CREATE FUNCTION outbox.unexpect_ack(topic text, consumer text) RETURNS boolean
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ WITH gone AS (DELETE FROM outbox._expected_ack e WHERE e.topic = $1 AND e.consumer = $2 RETURNING 1) SELECT EXISTS (TABLE gone) $$;
+COMMENT ON FUNCTION outbox.unexpect_ack(text, text) IS 'takes outbox.expect_ack() back; false if the consumer was not expected';
+
+CREATE VIEW outbox.expected_acks AS
+SELECT e.topic COLLATE "default" AS topic, e.consumer, e.timeout, CASE WHEN e.timeout IS NOT NULL THEN e.awaited END AS oldest_unacked,
+       e.awaited_since + e.timeout AS due_at, (h.handler).function AS on_ack
+FROM outbox._expected_ack e LEFT JOIN outbox._ack_handler h USING (topic);
+COMMENT ON VIEW outbox.expected_acks IS 'what outbox.expect_ack() has set';
+COMMENT ON COLUMN outbox.expected_acks.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.expected_acks.consumer IS 'who is to acknowledge its messages';
+COMMENT ON COLUMN outbox.expected_acks.timeout IS 'within which time of their enqueued_at; NULL: any';
+COMMENT ON COLUMN outbox.expected_acks.oldest_unacked IS 'the first message that waits for it, as of a second ago; only with a timeout';
+COMMENT ON COLUMN outbox.expected_acks.due_at IS 'when that message is late';
+COMMENT ON COLUMN outbox.expected_acks.on_ack IS 'the function of outbox.on_ack() for the topic';
+
+CREATE FUNCTION outbox._newest_id() RETURNS bigint
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END FROM outbox._message_id s $$;
+COMMENT ON FUNCTION outbox._newest_id() IS 'the id that was drawn last';
+
+CREATE FUNCTION outbox._first_unacked(topic text, consumer text, from_id bigint, to_id bigint,
+                                      OUT id bigint, OUT message_id uuid, OUT enqueued_at timestamptz)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET max_parallel_workers_per_gather = 0
+AS $$
+BEGIN
+  SELECT m.* INTO id, message_id, enqueued_at
+  FROM (SELECT l.id, l.message_id, l.enqueued_at FROM outbox._message l
+        WHERE l.id BETWEEN $3 AND $4 AND l.topic = $1 AND (l.headers ? 'outbox-replayed') IS NOT TRUE ORDER BY l.id OFFSET 0) m
+  WHERE NOT EXISTS (SELECT FROM outbox._ack a WHERE a.message_id = m.message_id AND a.consumer = $2 OFFSET 0)
+    AND NOT EXISTS (SELECT FROM outbox._dead_letter d
+                    WHERE d.message_id = m.message_id AND d.replayed = '' AND (d.resent_at IS NULL OR d.id <> m.id) OFFSET 0)
+  ORDER BY m.id LIMIT 1;
+END
+$$;
+COMMENT ON FUNCTION outbox._first_unacked IS 'the first message in a range of ids that a consumer has still to acknowledge';
+
+CREATE FUNCTION outbox._walk_to_unacked(INOUT its outbox._expected_ack, writers_since timestamptz)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  newest bigint := outbox._newest_id();
+  until timestamptz := clock_timestamp() + interval '200 ms';
+  to_id bigint := its.from_id - 1;
+  first record;
+BEGIN
+  IF its.drawn_at < writers_since AND its.settled_id < newest THEN
+    SELECT its.drawn_id, newest, clock_timestamp() INTO its.settled_id, its.drawn_id, its.drawn_at;
+  END IF;
+  WHILE to_id < newest AND clock_timestamp() < until LOOP
+    -- Longer and longer steps: mostly the walk rests where it was.
+    first := outbox._first_unacked(its.topic, its.consumer, to_id + 1, 2 * to_id - its.from_id + 1000);
+    to_id := coalesce(first.id - 1, 2 * to_id - its.from_id + 1000);
+    its.awaited := first.message_id;
+    its.awaited_since := first.enqueued_at;
+    EXIT WHEN first.id IS NOT NULL;
+  END LOOP;
+  its.from_id := least(to_id, its.settled_id) + 1;
+END
+$$;
+COMMENT ON FUNCTION outbox._walk_to_unacked IS 'moves on, for a limited time, to the first message that is not acknowledged';
+
+CREATE FUNCTION outbox._look_for_late_acks() RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its outbox._expected_ack;
+  writers_since timestamptz;
+BEGIN
+  FOR its IN SELECT * FROM outbox._expected_ack e WHERE e.timeout IS NOT NULL LOOP
+    -- A prepared transaction does not tell when it began.
+    writers_since := coalesce(writers_since, least(
+      now(), (SELECT min(a.xact_start) FROM pg_stat_activity a WHERE a.datname = current_database() AND a.backend_xid IS NOT NULL),
+      (SELECT '-infinity'::timestamptz FROM pg_prepared_xacts p WHERE p.database = current_database() LIMIT 1)));
+    its := outbox._walk_to_unacked(its, writers_since);
+    UPDATE outbox._expected_ack e
+    SET from_id = its.from_id, awaited = its.awaited, awaited_since = its.awaited_since, settled_id = its.settled_id,
+        drawn_id = its.drawn_id, drawn_at = its.drawn_at
+    WHERE (e.topic, e.consumer) = (
+      SELECT o.topic, o.consumer FROM outbox._expected_ack o
+      WHERE (o.topic, o.consumer) = (its.topic, its.consumer) AND o.from_id <= its.from_id AND o IS DISTINCT FROM its FOR NO KEY UPDATE SKIP LOCKED);
+  END LOOP;
+  RETURN FOUND;
+END
+$$;
+COMMENT ON FUNCTION outbox._look_for_late_acks() IS 'finds the oldest message that each consumer has not acknowledged; false: nobody has a timeout';
+
+CREATE VIEW outbox._sources AS
+SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), outbox._default_server()) AS server
+FROM (SELECT version, name, topic, false AS is_group FROM outbox._subscription WHERE NOT stopped
+      UNION ALL
+      SELECT version, name, topic, true FROM outbox._watched_group) s;
+COMMENT ON VIEW outbox._sources IS 'subscriptions and watched groups, with the foreign server of their topic';
+
+CREATE VIEW outbox.subscriptions AS
+SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
+       CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused' WHEN w.state IS NOT NULL THEN w.state
+            WHEN s.code IS NOT NULL OR p.failing THEN 'backing_off' WHEN p.lag IS NULL THEN 'starting' ELSE 'running' END AS state,
+       coalesce(w.code, s.code, CASE WHEN p.failing THEN 'record_failed' END) AS code,
+       coalesce(w.reason, s.reason, CASE WHEN p.failing THEN s.last_error END) AS reason,
+       p.position, p.lag, CASE WHEN w.state IS NULL AND NOT s.stopped THEN round(s.rate::numeric, 1) ELSE 0 END AS rate, s.consumed,
+       (SELECT count(*) FROM outbox.dead_records d WHERE d.subscription = s.name) AS dead,
+       s.last_error, s.last_error_at, p.next_attempt_at, s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate
+FROM outbox._subscription s
+LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
+                  CASE WHEN every(q.end_offset - q.next IS NOT NULL) THEN sum(greatest(q.end_offset - q.next, 0))::bigint END AS lag,
+                  min(q.next_attempt_at) AS next_attempt_at
+           FROM outbox._position q GROUP BY q.subscription) p ON p.subscription = s.name
+LEFT JOIN (SELECT * FROM outbox._workers() v WHERE v.process IN ('outbox consumer', 'outbox maintenance') ORDER BY v.process LIMIT 1) w
+  ON w.state NOT IN ('running', 'idle') AND NOT s.stopped;
+COMMENT ON VIEW outbox.subscriptions IS 'a row for each subscription: how far it is, and what is in its way';
+COMMENT ON COLUMN outbox.subscriptions.name IS 'name of the subscription';
+COMMENT ON COLUMN outbox.subscriptions.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.subscriptions.function IS 'what is called for each record';
+COMMENT ON COLUMN outbox.subscriptions.role IS 'as whom it is called';
+COMMENT ON COLUMN outbox.subscriptions.state IS 'starting, running, backing_off, paused or stopped; or why its process does not work, as in outbox.workers';
+COMMENT ON COLUMN outbox.subscriptions.code IS 'the reason in a word, for programs';
+COMMENT ON COLUMN outbox.subscriptions.reason IS 'what is in its way now';
+COMMENT ON COLUMN outbox.subscriptions.position IS 'the next offset of each partition';
+COMMENT ON COLUMN outbox.subscriptions.lag IS 'offsets between the positions and the ends that Kafka told last';
+COMMENT ON COLUMN outbox.subscriptions.rate IS 'records a second, in the last second or two';
+COMMENT ON COLUMN outbox.subscriptions.consumed IS 'records for which the function has succeeded';
+COMMENT ON COLUMN outbox.subscriptions.dead IS 'its rows in outbox.dead_records';
+COMMENT ON COLUMN outbox.subscriptions.last_error IS 'the newest error of its function';
+COMMENT ON COLUMN outbox.subscriptions.last_error_at IS 'when that was';
+COMMENT ON COLUMN outbox.subscriptions.next_attempt_at IS 'when a record that has failed is tried again';
+COMMENT ON COLUMN outbox.subscriptions.attempts IS 'how often a record is tried';
+COMMENT ON COLUMN outbox.subscriptions.backoff IS 'the pause after the first attempt; it doubles with each';
+COMMENT ON COLUMN outbox.subscriptions.backoff_cap IS 'the longest pause';
+COMMENT ON COLUMN outbox.subscriptions.batch_size IS 'the most records in one transaction';
+COMMENT ON COLUMN outbox.subscriptions.timeout IS 'how long one call may take';
+COMMENT ON COLUMN outbox.subscriptions.deduplicate IS 'whether a record with a repeated header id is left out';
+
+CREATE VIEW outbox._consumer_problems (code, subject, since, text, worse_at) AS
+SELECT 'dead_records', d.subscription COLLATE "default", min(d.last_failed_at),
+       outbox._plural(count(*), 'dead record') || ', see outbox.dead_records', max(d.last_failed_at)
+FROM outbox.dead_records d GROUP BY d.subscription
+UNION ALL
+SELECT CASE WHEN s.stopped THEN 'subscription_stopped' ELSE 'subscription_failing' END, s.name COLLATE "default", least(s.since, p.since),
+       coalesce(s.reason, 'its function fails for a record, see last_error in outbox.subscriptions'), NULL
+FROM outbox._subscription s, LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
+WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused)
+UNION ALL
+SELECT 'ack_late', e.topic || ' ' || e.consumer, e.due_at,
+       format('"%s" has not acknowledged message %s within %s, see outbox.expected_acks', e.consumer, e.oldest_unacked, e.timeout), NULL
+FROM outbox.expected_acks e WHERE e.due_at < now();
+COMMENT ON VIEW outbox._consumer_problems IS 'the rows of outbox._problems about subscriptions and acknowledgements';
+
+CREATE FUNCTION outbox._consumer_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT m.name, jsonb_build_object('subscription', s.name), m.type, m.value::numeric, m.help
+  FROM outbox.subscriptions s, LATERAL (VALUES
+    ('outbox_records_consumed_total', 'counter', s.consumed, 'Records for which the function of a subscription has succeeded.'),
+    ('outbox_subscription_lag_records', 'gauge', s.lag, 'Offsets that a subscription is behind its topic.'),
+    ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
+  WHERE m.value IS NOT NULL ORDER BY m.name, s.name;
+  RETURN QUERY
+  SELECT 'outbox_group_lag_records', jsonb_build_object('topic', g.topic, 'group', g."group"), 'gauge', sum(g.lag),
+         'Offsets that a watched consumer group is behind its topic.'
+  FROM outbox.consumer_groups g WHERE g.lag IS NOT NULL GROUP BY g.topic, g."group";
+  RETURN QUERY
+  SELECT 'outbox_acks_ignored_total', '{}'::jsonb, 'counter', c.acks_ignored::numeric, 'Acknowledgements of messages that are not in the log.'
+  FROM outbox._database_counters() c;
+END
+$$;
+COMMENT ON FUNCTION outbox._consumer_metrics() IS 'the rows of outbox.metrics about subscriptions, groups and acknowledgements';
+
+DO $$
+DECLARE
+  its record;
+BEGIN
+  FOR its IN SELECT * FROM (VALUES ('_subscription', 'version'), ('_watched_group', 'version'), ('_expected_ack', 'timeout'), ('_position', NULL),
+                                   ('_consumed_id', NULL), ('_dead_record', NULL), ('_ack', NULL), ('_ack_handler', NULL)) t (name, announced) LOOP
+    PERFORM pg_extension_config_dump(format('outbox.%s', its.name)::regclass, '');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON outbox.%1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+       COMMENT ON TRIGGER ignore_replicated ON outbox.%1$s IS ''leaves out what logical replication brings from another server'';
+       COMMENT ON TRIGGER guard_truncate ON outbox.%1$s IS ''refuses TRUNCATE'';', its.name);
+    CONTINUE WHEN its.announced IS NULL;
+    EXECUTE format(
+      'CREATE TRIGGER announce AFTER INSERT OR UPDATE OF %2$s OR DELETE ON outbox.%1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER announce;
+       COMMENT ON TRIGGER announce ON outbox.%1$s IS ''tells maintenance and the consumer process about changes'';', its.name, its.announced);
+  END LOOP;
+END
+$$;
+
+SELECT outbox._revoke_all(r) FROM unnest(ARRAY[
+  'outbox._watched_group', 'outbox._expected_ack', 'outbox._ack', 'outbox.consumer_groups', 'outbox._tracked_message',
+  'outbox._subscription', 'outbox._position', 'outbox._consumed_id', 'outbox._question', 'outbox._to_fetch', 'outbox._dead_record',
+  'outbox.dead_records', 'outbox.settled_dead_records', 'outbox._ack_handler', 'outbox.expected_acks', 'outbox._sources',
+  'outbox.subscriptions', 'outbox._consumer_problems']::regclass[]) r;
+
 -- ---- alerts and metrics
 
 CREATE TABLE outbox._alert_rule (
@@ -1126,7 +2072,8 @@ SELECT d.code, coalesce(r.enabled, true) AS enabled, coalesce(r.after, d.after) 
 FROM (VALUES ('dead_letters', interval '0', 1), ('topic_refusing', '10 s', NULL), ('pending_age', '1 min', NULL),
              ('worker_missing', '1 min', NULL), ('worker_unconfigured', '1 min', NULL), ('awaiting_adoption', '1 min', NULL),
              ('worker_backing_off', '1 min', NULL), ('log_not_cleaned', '1 hour', NULL), ('backlog_limit', NULL, 0.8),
-             ('webhook_failing', '30 s', NULL)) d (code, after, threshold)
+             ('webhook_failing', '30 s', NULL), ('dead_records', '0', NULL), ('subscription_stopped', '0', NULL),
+             ('subscription_failing', '1 min', NULL), ('ack_late', '0', NULL)) d (code, after, threshold)
 LEFT JOIN outbox._alert_rule r ON r.code = d.code;
 COMMENT ON VIEW outbox.alert_rules IS 'when a problem is an alert; outbox.set_alert() changes it';
 COMMENT ON COLUMN outbox.alert_rules.code IS 'the kind of problem';
@@ -1414,7 +2361,7 @@ SELECT CASE WHEN w.code = 'copy' THEN 'awaiting_adoption' WHEN w.state IN ('unco
        concat_ws(' ', w.process, w.worker), coalesce(w.since, pg_postmaster_start_time()), coalesce(w.reason, w.state), NULL
 FROM outbox._workers() w
 WHERE w.state NOT IN ('running', 'idle', 'paused') AND w.code NOT IN ('standby', 'template_database')
-  AND (w.worker IS NOT NULL OR w.process = 'outbox maintenance' AND w.state <> 'awaiting_adoption')
+  AND (w.worker IS NOT NULL OR w.process IN ('outbox maintenance', 'outbox consumer') AND w.state <> 'awaiting_adoption')
 UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
        format('segment %s is %s and held up by this: %s', s.segment, s.state, coalesce(
@@ -1434,7 +2381,9 @@ WHERE r.code = 'backlog_limit' AND b.pending >= b.most * r.threshold
 UNION ALL
 SELECT 'webhook_failing', e.webhook, CASE WHEN e.told_at < now() - interval '5 min' THEN e.told_at ELSE e.first_failed_at END,
        'alerts do not arrive: ' || coalesce(e.error, 'they wait to be sent; is there a free slot of max_worker_processes?'), NULL
-FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min';
+FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min'
+UNION ALL
+TABLE outbox._consumer_problems;
 COMMENT ON VIEW outbox._problems IS 'what is wrong now, since when, and when there was more of it last';
 
 CREATE VIEW outbox._ruled_problems AS
@@ -1467,6 +2416,7 @@ CREATE FUNCTION outbox._compare_alerts(OUT told jsonb[], OUT again boolean, OUT 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
+  awaits_acks boolean := outbox._look_for_late_acks();
   problems outbox._ruled_problems[] := ARRAY(SELECT p FROM outbox._ruled_problems p);
 BEGIN
   -- A worker that starts anew seems well for a moment, and then its trouble has a new time: the alert lasts through both. Messages are
@@ -1492,7 +2442,7 @@ BEGIN
   DELETE FROM outbox._alert a WHERE a.ended_at < now() - interval '30 days';
   DELETE FROM outbox._webhook_event e WHERE e.told_at < now() - interval '1 day';
   SELECT count(*) > 0, coalesce(min(e.next_attempt_at) <= now(), false) INTO again, send FROM outbox._next_webhook_event e;
-  again := again OR cardinality(problems) > 0 OR EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL);
+  again := again OR awaits_acks OR cardinality(problems) > 0 OR EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL);
 END
 $$;
 COMMENT ON FUNCTION outbox._compare_alerts() IS 'tells the alerts that are new, due again or over; again: something has to be watched; send: an event is due for a webhook';
@@ -1515,14 +2465,15 @@ FROM (SELECT * FROM outbox._open_alerts() UNION ALL SELECT * FROM outbox._alert 
 COMMENT ON VIEW outbox.alerts IS 'what is wrong now and since when, and what was in the last 30 days';
 COMMENT ON COLUMN outbox.alerts.id IS 'the same in all that is told of this alert; NULL: not told yet';
 COMMENT ON COLUMN outbox.alerts.code IS 'its rule in outbox.alert_rules';
-COMMENT ON COLUMN outbox.alerts.subject IS 'the topic, Kafka server, process or webhook; *: all beyond the first ten';
+COMMENT ON COLUMN outbox.alerts.subject IS 'the topic, Kafka server, process, webhook or subscription, or a topic and its consumer; *: all beyond the first ten';
 COMMENT ON COLUMN outbox.alerts.since IS 'when the problem began';
 COMMENT ON COLUMN outbox.alerts.ended_at IS 'when it was seen to be over; NULL: it is not';
 COMMENT ON COLUMN outbox.alerts.text IS 'what is wrong, in words';
 COMMENT ON COLUMN outbox.alerts.told_at IS 'when it was told last, not counting its end';
 COMMENT ON COLUMN outbox.alerts.times_told IS 'how often, not counting its end';
 
-CREATE FUNCTION outbox._database_counters(OUT enqueued bigint, OUT bounds bigint[], OUT buckets bigint[], OUT microseconds bigint)
+CREATE FUNCTION outbox._database_counters(OUT enqueued bigint, OUT bounds bigint[], OUT buckets bigint[], OUT microseconds bigint,
+                                          OUT acks_ignored bigint)
 RETURNS SETOF record
 LANGUAGE c VOLATILE STRICT ROWS 1 AS 'MODULE_PATHNAME', 'outbox_database_counters';
 COMMENT ON FUNCTION outbox._database_counters() IS 'shared counters of this database: messages enqueued, and the histogram of times from commit to acknowledgement';
@@ -1592,7 +2543,9 @@ COMMENT ON FUNCTION outbox._state_metrics() IS 'the rows of outbox.metrics about
 CREATE VIEW outbox.metrics AS
 SELECT m.name, m.labels, m.type, m.value::double precision AS value, m.help FROM outbox._counter_metrics() m
 UNION ALL
-SELECT m.name, m.labels, 'gauge', m.value, m.help FROM outbox._state_metrics() m;
+SELECT m.name, m.labels, 'gauge', m.value, m.help FROM outbox._state_metrics() m
+UNION ALL
+SELECT m.name, m.labels, m.type, m.value, m.help FROM outbox._consumer_metrics() m;
 COMMENT ON VIEW outbox.metrics IS 'a row for each sample, as OpenMetrics names it; counters begin at 0 with the server';
 COMMENT ON COLUMN outbox.metrics.name IS 'name of the sample, with its unit';
 COMMENT ON COLUMN outbox.metrics.labels IS 'an object of strings';
@@ -1601,7 +2554,7 @@ COMMENT ON COLUMN outbox.metrics.value IS 'its value now';
 COMMENT ON COLUMN outbox.metrics.help IS 'what it measures';
 
 COMMENT ON FUNCTION outbox.reset_counters() IS 'sets the counters published, bytes and failures of outbox.lanes, and those of outbox.metrics, to zero';
-COMMENT ON COLUMN outbox.workers.process IS '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox archive" is there while segments are archived, "outbox webhook" while alerts are sent';
+COMMENT ON COLUMN outbox.workers.process IS '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox consumer" runs subscriptions and watches groups; "outbox archive" is there while segments are archived, "outbox webhook" while alerts are sent';
 
 SELECT outbox._revoke_all(t), pg_extension_config_dump(t, '')
 FROM unnest(ARRAY['outbox._alert_rule', 'outbox._alert', 'outbox._webhook_event']::regclass[]) t;
@@ -1618,7 +2571,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.failures', 'SELECT ON TABLE outbox.metrics', 'SELECT ON TABLE outbox.alerts',
     'SELECT ON TABLE outbox.alert_rules', 'SELECT ON TABLE outbox.webhooks',
     'EXECUTE ON FUNCTION outbox._counter_metrics()', 'EXECUTE ON FUNCTION outbox._state_metrics()', 'EXECUTE ON FUNCTION outbox._open_alerts()',
-    'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
+    'EXECUTE ON FUNCTION outbox._consumer_metrics()', 'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
     'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
 $$;
 COMMENT ON FUNCTION outbox._monitor_rights() IS 'what pg_monitor may read';
@@ -1649,7 +2602,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)', 'EXECUTE ON FUNCTION outbox._headers_in(cstring)',
     'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
-    'EXECUTE ON FUNCTION outbox.consume_once(text, text)',
+    'EXECUTE ON FUNCTION outbox.consume_once(text, text)', 'EXECUTE ON FUNCTION outbox.ack',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
     'SELECT (message_id) ON TABLE outbox.messages',
     'SELECT (topic, key, payload, key_bytes, payload_bytes, headers, enqueued_at, lane, state, kafka_partition, kafka_offset) ON TABLE outbox.messages']
@@ -1681,7 +2634,13 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer)',
     'EXECUTE ON FUNCTION outbox.discard(uuid, text)',
     'EXECUTE ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.reset_counters()']
+    'EXECUTE ON FUNCTION outbox.reset_counters()',
+    'SELECT ON TABLE outbox.subscriptions, outbox.dead_records, outbox.consumer_groups, outbox.expected_acks',
+    'SELECT, DELETE ON TABLE outbox.settled_dead_records',
+    'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
+    'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record, outbox.watch_group, outbox.unwatch_group, outbox.deliveries',
+    'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack, outbox.unexpect_ack, outbox.set_ack_topic',
+    'EXECUTE ON FUNCTION outbox._ack_record']
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';
 
@@ -1694,12 +2653,18 @@ WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_an
   '_headers_out', '_headers_recv', 'reset_for_tests', '_append', '_check_message', '_require_read_write', '_refuse_corrections',
   '_check_corrections', '_corrected_bytes', '_corrected', '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter',
   '_send_again', '_lock_free_dead_letters', '_replay_time', '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel',
-  'reschedule', '_explain_scheduled', '_workers', '_lane_counters', '_segment_waits', 'set_alert', '_event', '_hmac_sha256',
-  '_fill_template', '_webhook_request', '_webhook_refusal', '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook',
+  'reschedule', '_find_row', '_state_of', 'deliveries', '_explain_scheduled', '_workers', '_lane_counters', '_segment_waits',
+  '_check_name', '_check_topic_name', '_check_handler', '_make_handler', '_call_handler', '_start_at', '_subscribe', 'subscribe',
+  '_change_subscription', 'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', '_lost_position', '_place_partitions',
+  '_note_offsets', '_begin_batch', '_find_consumed_ids', '_note_first_record', '_end_batch', '_forget_consumed', '_note_failed_record',
+  '_take_dead_record', 'resend_record', 'discard_record', 'watch_group', 'unwatch_group', '_note_group', '_on_ack', 'on_ack',
+  '_count_ignored_ack', 'ack', '_ack_record', 'set_ack_topic', 'expect_ack', 'unexpect_ack', '_newest_id', '_first_unacked',
+  '_walk_to_unacked', '_look_for_late_acks', '_consumer_metrics', 'set_alert', '_event', '_hmac_sha256', '_fill_template',
+  '_webhook_request', '_webhook_refusal', '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook',
   '_require_webhook', 'drop_webhook', 'test_webhook', '_tell', '_compare_alerts', '_open_alerts', '_database_counters',
   '_counter_metrics', '_state_metrics', '_view_rights'));
-GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits(), outbox._counter_metrics(),
-  outbox._state_metrics(), outbox._open_alerts() TO pg_monitor;
+GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits(), outbox._consumer_metrics(),
+  outbox._counter_metrics(), outbox._state_metrics(), outbox._open_alerts() TO pg_monitor;
 
 -- ---- views that cannot be updated need no trigger that says so
 
@@ -1734,7 +2699,7 @@ SELECT m.message_id, m.topic, m.key, m.payload, CASE WHEN r.may_read THEN m.key_
        m.enqueued_at, m.lane, m.state, m.kafka_partition, m.kafka_offset
 FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
              l.kafka_partition, l.kafka_offset
-      FROM outbox._located_message l
+      FROM outbox._tracked_message l
       UNION ALL
       SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
       FROM outbox.scheduled_messages s) m,
@@ -1746,4 +2711,4 @@ COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and t
 COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';
 COMMENT ON COLUMN outbox.messages.enqueued_at IS 'when outbox.enqueue() was called, or when a scheduled message entered the log; the timestamp of the record';
 COMMENT ON COLUMN outbox.messages.lane IS 'lane that publishes the message; -1: enqueued before outbox.adopt(); NULL: scheduled';
-COMMENT ON COLUMN outbox.messages.state IS 'scheduled, pending, parked, published or dead';
+COMMENT ON COLUMN outbox.messages.state IS 'scheduled, pending, parked, dead or published; then delivered and acked, where outbox.watch_group() and outbox.expect_ack() ask for them';

@@ -38,7 +38,7 @@ SELECT CASE WHEN w.code = 'copy' THEN 'awaiting_adoption' WHEN w.state IN ('unco
        concat_ws(' ', w.process, w.worker), coalesce(w.since, pg_postmaster_start_time()), coalesce(w.reason, w.state), NULL
 FROM outbox._workers() w
 WHERE w.state NOT IN ('running', 'idle', 'paused') AND w.code NOT IN ('standby', 'template_database')
-  AND (w.worker IS NOT NULL OR w.process = 'outbox maintenance' AND w.state <> 'awaiting_adoption')
+  AND (w.worker IS NOT NULL OR w.process IN ('outbox maintenance', 'outbox consumer') AND w.state <> 'awaiting_adoption')
 UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
        format('segment %s is %s and held up by this: %s', s.segment, s.state, coalesce(
@@ -58,7 +58,9 @@ WHERE r.code = 'backlog_limit' AND b.pending >= b.most * r.threshold
 UNION ALL
 SELECT 'webhook_failing', e.webhook, CASE WHEN e.told_at < now() - interval '5 min' THEN e.told_at ELSE e.first_failed_at END,
        'alerts do not arrive: ' || coalesce(e.error, 'they wait to be sent; is there a free slot of max_worker_processes?'), NULL
-FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min';
+FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min'
+UNION ALL
+TABLE outbox._consumer_problems;
 COMMENT ON VIEW outbox._problems IS 'what is wrong now, since when, and when there was more of it last';
 
 -- A thousand missing topics are not a thousand messages in a chat.
@@ -93,6 +95,7 @@ CREATE FUNCTION outbox._compare_alerts(OUT told jsonb[], OUT again boolean, OUT 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
+  awaits_acks boolean := outbox._look_for_late_acks();
   problems outbox._ruled_problems[] := ARRAY(SELECT p FROM outbox._ruled_problems p);
 BEGIN
   -- A worker that starts anew seems well for a moment, and then its trouble has a new time: the alert lasts through both. Messages are
@@ -118,7 +121,7 @@ BEGIN
   DELETE FROM outbox._alert a WHERE a.ended_at < now() - interval '30 days';
   DELETE FROM outbox._webhook_event e WHERE e.told_at < now() - interval '1 day';
   SELECT count(*) > 0, coalesce(min(e.next_attempt_at) <= now(), false) INTO again, send FROM outbox._next_webhook_event e;
-  again := again OR cardinality(problems) > 0 OR EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL);
+  again := again OR awaits_acks OR cardinality(problems) > 0 OR EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL);
 END
 $$;
 COMMENT ON FUNCTION outbox._compare_alerts() IS 'tells the alerts that are new, due again or over; again: something has to be watched; send: an event is due for a webhook';
@@ -142,7 +145,7 @@ FROM (SELECT * FROM outbox._open_alerts() UNION ALL SELECT * FROM outbox._alert 
 COMMENT ON VIEW outbox.alerts IS 'what is wrong now and since when, and what was in the last 30 days';
 COMMENT ON COLUMN outbox.alerts.id IS 'the same in all that is told of this alert; NULL: not told yet';
 COMMENT ON COLUMN outbox.alerts.code IS 'its rule in outbox.alert_rules';
-COMMENT ON COLUMN outbox.alerts.subject IS 'the topic, Kafka server, process or webhook; *: all beyond the first ten';
+COMMENT ON COLUMN outbox.alerts.subject IS 'the topic, Kafka server, process, webhook or subscription, or a topic and its consumer; *: all beyond the first ten';
 COMMENT ON COLUMN outbox.alerts.since IS 'when the problem began';
 COMMENT ON COLUMN outbox.alerts.ended_at IS 'when it was seen to be over; NULL: it is not';
 COMMENT ON COLUMN outbox.alerts.text IS 'what is wrong, in words';

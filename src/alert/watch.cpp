@@ -30,8 +30,9 @@ bool Watch::looks_well() const {
   for (int process = 0; process < shared::processes_each(); process++) {
     const WorkerState state = shared::worker_at(database_, process)->state;
     // Maintenance is `running` as long as a segment waits for something.
-    const bool publishes = state == WorkerState::running && process < shared::workers_each();
-    well &= !shared::is_expected(process) || publishes || state == WorkerState::idle || state == WorkerState::paused;
+    const bool works = state == WorkerState::running && process != shared::place_of(shared::Role::maintenance);
+    well &=
+        !shared::is_expected(database_, process) || works || state == WorkerState::idle || state == WorkerState::paused;
   }
   LWLockRelease(shared::get()->lock);
   return well;

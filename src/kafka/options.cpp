@@ -205,7 +205,7 @@ std::optional<Verdict> check_guarantee(std::string_view name, std::string_view v
     return refuse("it replaces Kafka by a test double, and messages would be gone", "Leave it out.");
   }
   if (contains(consumer_properties, name))
-    return refuse("it is a consumer's property, and outbox only produces", "Leave it out.");
+    return refuse("it is a consumer's property, and outbox sets those itself", "Leave it out.");
   if (name == "max.in.flight" || name == "max.in.flight.requests.per.connection") {
     int number = 0;
     std::from_chars(value.data(), value.data() + value.size(), number);

@@ -1,6 +1,7 @@
 #include "log/archive.hpp"
 
 #include "enqueue/message.hpp"
+#include "pg/callee.hpp"
 #include "pg/error.hpp"
 #include "pg/lookup.hpp"
 #include "pg/sql.hpp"
@@ -94,60 +95,7 @@ enum FunctionColumn : int { function_column = 2, role_column, owner_column, regi
 
 constexpr const char* set_again = "SELECT outbox.set_archive_function(...)";
 
-struct Callee {
-  Oid role;
-  Oid function;
-};
-
-Oid owner_of(Oid function) {
-  HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-  if (!HeapTupleIsValid(tuple))
-    ereport(ERROR, (errcode(ERRCODE_UNDEFINED_FUNCTION), errmsg("function with OID %u does not exist", function)));
-  const Oid owner = reinterpret_cast<Form_pg_proc>(GETSTRUCT(tuple))->proowner;
-  ReleaseSysCache(tuple);
-  return owner;
-}
-
-// The function is known by its name. Where it was dropped, whoever may create in its schema can give that name to another one,
-// which would run as the role that has registered the first. A superuser needs no such way.
-void check_owner(const ArchiveFunction& registered, const Callee& callee) {
-  const Oid owner = owner_of(callee.function);
-  if (owner == callee.role || superuser_arg(owner)) return;
-  const char* name = GetUserNameFromId(owner, false);
-  if (strcmp(name, registered.owner) == 0) return;
-  ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                  errmsg("archive function %s belongs to \"%s\" now, to \"%s\" when it was registered", registered.name,
-                         name, registered.owner),
-                  errhint("Look at it, then %s", set_again)));
-}
-
-Callee look_up(const ArchiveFunction& registered) {
-  const Oid role = get_role_oid(registered.role, true);
-  if (!OidIsValid(role))
-    ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-                    errmsg("role \"%s\", which has registered the archive function, does not exist", registered.role),
-                    errhint("%s", set_again)));
-  const pg::Row found = pg::sql(GetActiveSnapshot(),
-                                "SELECT pg_catalog.to_regprocedure($1)::pg_catalog.oid, "
-                                "'outbox.set_archive_function(regprocedure)'::pg_catalog.regprocedure::pg_catalog.oid",
-                                registered.name)[0];
-  const Oid function = DatumGetObjectId(found.datum(1));
-  const Oid setter = DatumGetObjectId(found.datum(2));
-  if (!OidIsValid(function))
-    ereport(ERROR, (errcode(ERRCODE_UNDEFINED_FUNCTION), errmsg("archive function %s does not exist", registered.name),
-                    errhint("%s", set_again)));
-  check_owner(registered, {role, function});
-  if (!pg::may_execute(function, role))
-    ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                    errmsg("role \"%s\" may not execute the archive function %s", registered.role, registered.name),
-                    errhint("GRANT EXECUTE ON FUNCTION %s TO %s", registered.name, quote_identifier(registered.role))));
-  // Messages are shown to no one who was an operator once.
-  if (!pg::may_execute(setter, role))
-    ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                    errmsg("role \"%s\", which has registered the archive function, is no operator", registered.role),
-                    errhint("SELECT outbox.grant_operator('%s')", quote_identifier(registered.role))));
-  return {role, function};
-}
+constexpr pg::Purpose archiving{"archive function", "outbox.set_archive_function(regprocedure)", set_again};
 
 struct Setting {
   const char* name;
@@ -176,7 +124,7 @@ void use_our_settings() {
 }
 
 // As the role, which can become nobody else: neither by SET ROLE, nor by a deferred trigger at the commit.
-void call_as(const Callee& callee, Oid table) {
+void call_as(const pg::Callee& callee, Oid table) {
   SetUserIdAndSecContext(callee.role, SECURITY_LOCAL_USERID_CHANGE);
   const int guc_level = NewGUCNestLevel();
   char* schema = get_namespace_name(get_func_namespace(callee.function));
@@ -235,7 +183,7 @@ void call_archive_function(std::int32_t segment) {
   const Oid table = pg::leaf_oid("_message", segment);
   // Before the function: after it nothing of ours is done in this session but what needs no trust in it.
   add_event(segment, "archived", 0, psprintf("function %s", registered.name));
-  const Callee callee = look_up(registered);
+  const pg::Callee callee = pg::look_up({registered.name, registered.role, registered.owner}, archiving);
   const bool grants = pg_class_aclcheck(table, callee.role, ACL_SELECT) != ACLCHECK_OK;
   const char* role = quote_identifier(registered.role);
   if (grants) pg::sql(psprintf("GRANT SELECT ON outbox._message_%d TO %s", segment, role));
@@ -294,7 +242,7 @@ Datum set_archive_function(PG_FUNCTION_ARGS) {
   int security_context;
   GetUserIdAndSecContext(&user, &security_context);
   const char* name = PG_ARGISNULL(0) ? nullptr : check_archive_function(PG_GETARG_OID(0), user);
-  const char* owner = name ? GetUserNameFromId(owner_of(PG_GETARG_OID(0)), false) : nullptr;
+  const char* owner = name ? GetUserNameFromId(pg::function_owner(PG_GETARG_OID(0)), false) : nullptr;
   SetUserIdAndSecContext(pg::extension_owner(),
                          security_context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
   store_archive_function(name, user, owner);

@@ -10,7 +10,11 @@ namespace outbox::log {
 
 namespace {
 
-bool is_our_process() { return MyBgworkerEntry && strcmp(MyBgworkerEntry->bgw_library_name, "outbox") == 0; }
+// The consumer process runs functions of the users, and is guarded as their sessions are.
+bool is_our_process() {
+  return MyBgworkerEntry && strcmp(MyBgworkerEntry->bgw_library_name, "outbox") == 0 &&
+         strcmp(MyBgworkerEntry->bgw_type, "outbox consumer") != 0;
+}
 
 bool may_change_anything() {
   return settings::allow_data_loss || is_our_process() || creating_extension || IsBinaryUpgrade;

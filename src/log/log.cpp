@@ -144,12 +144,14 @@ void add_event(int32 segment, const char* event, Datum moment, const char* note)
 }
 
 void forget(const Log& log) {
-  // A parked message outlives its segment. The SQL of 0.1 has no such table.
-  if (log.count > 0 && OidIsValid(pg::relation_oid("_released")))
+  // A parked message outlives its segment. The SQL of 0.1 has neither table.
+  if (log.count > 0 && OidIsValid(pg::relation_oid("_released"))) {
     pg::sql(
         "DELETE FROM outbox._released r WHERE r.segment < $1 "
         "AND NOT EXISTS (SELECT FROM outbox._parked p WHERE p.id = r.id OFFSET 0)",
         log.entries[0].row.segment);
+    pg::sql("DELETE FROM outbox._ack a WHERE a.segment < $1", log.entries[0].row.segment);
+  }
   const pg::Value numbers = pg::array(std::span(log.gone, log.gone_count));
   pg::sql("DELETE FROM outbox._segment WHERE segment = ANY ($1)", numbers);
   pg::sql("DELETE FROM outbox._segment_event WHERE segment = ANY ($1)", numbers);

@@ -27,7 +27,8 @@ constexpr std::chrono::minutes look_interval{5};
 class Maintenance final : public process::Job {
  public:
   explicit Maintenance(const process::Place& place)
-      : self_(place.slot),
+      : database_(place.database),
+        self_(place.slot),
         draining_(place.database),
         archive_(place.database),
         summaries_(place.slot),
@@ -49,6 +50,7 @@ class Maintenance final : public process::Job {
            situation_.earlier_version.empty();
   }
 
+  shared::Database* database_;
   shared::Worker* self_;
   Situation situation_;
   Overview log_;
@@ -106,7 +108,9 @@ void Maintenance::look() {
   if (may_work() && !situation_.extension_gone) log_ = read_overview(found.generation);
   if (log_.unknown != 0)
     next_look_ = Clock::now() + std::chrono::seconds(10);  // nobody tells that its table was dropped
+  const uint32 consumes = found.extension && may_work() && pg::call([] { return needs_consumer(); }) ? 1 : 0;
   transaction.commit();
+  if (pg_atomic_exchange_u32(&database_->consumer_wanted, consumes) != consumes) shared::wake_launcher();
   closing_.measure_again();
   draining_.look_again();
   alerts_.look_again();

@@ -35,6 +35,8 @@ const char* missing_part() {
 
 }  // namespace
 
+bool needs_consumer() { return table_has_row("_subscription") || table_has_row("_watched_group"); }
+
 Look look_at_catalogs() {
   Look found;
   const char* version = pg::extension_version();

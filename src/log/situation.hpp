@@ -21,6 +21,8 @@ struct Look {
   char why[256] = "";
 };
 Look look_at_catalogs();
+// Server code. Whether there is a subscription or a watched group.
+bool needs_consumer();
 
 // What a look at the catalogs found.
 struct Situation {

@@ -205,16 +205,16 @@ CREATE FUNCTION outbox.explain(
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  place record;
+  place record := outbox._state_of($1);
   letter outbox._dead_letter;
 BEGIN
   SELECT * INTO letter FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = '';
   SELECT m.state, m.topic, m.key, m.lane, m.enqueued_at, m.kafka_partition, m.kafka_offset
   INTO state, topic, key, lane, enqueued_at, kafka_partition, kafka_offset FROM outbox.get_message($1) m;
-  SELECT * INTO place FROM outbox._find_id($1);
-  IF letter.message_id IS NOT NULL AND letter.resent_at IS NULL THEN
-    SELECT 'dead', outbox._explain_dead(letter), letter.topic, outbox._text(letter.key), letter.lane, letter.enqueued_at
-    INTO state, explanation, topic, key, lane, enqueued_at;
+  state := coalesce(state, place.state);
+  IF state = 'dead' THEN
+    SELECT outbox._explain_dead(letter), letter.topic, outbox._text(letter.key), letter.lane, letter.enqueued_at
+    INTO explanation, topic, key, lane, enqueued_at;
     attempts := letter.attempts;
     error_code := letter.error_code;
     reason := letter.reason;
@@ -222,21 +222,20 @@ BEGIN
     SELECT s.publish_at, outbox._explain_scheduled($1, s.publish_at) INTO next_attempt_at, explanation
     FROM outbox._scheduled s WHERE s.message_id = $1;
   ELSIF state = 'parked' THEN
-    SELECT p.lane, p.attempts, p.next_attempt_at, p.error_code, p.reason, p.waits_for, outbox._explain_parked(place.found_id)
+    SELECT p.lane, p.attempts, p.next_attempt_at, p.error_code, p.reason, p.waits_for, outbox._explain_parked(place.id)
     INTO lane, attempts, next_attempt_at, error_code, reason, waits_for, explanation
-    FROM outbox._parked_row p WHERE p.id = place.found_id;
+    FROM outbox._parked_row p WHERE p.id = place.id;
   ELSIF state = 'pending' THEN
     SELECT e.messages_before, e.explanation INTO messages_before, explanation
-    FROM outbox._explain_pending(place.found_segment, place.found_lane, place.found_xid, place.found_id) e;
-  ELSIF state = 'published' THEN
-    published_at := outbox._published_at(place.found_segment, place.found_lane, place.found_xid, place.found_id);
-    explanation := outbox._explain_published(topic, kafka_partition, kafka_offset, published_at);
-  ELSIF letter.message_id IS NOT NULL THEN
-    state := 'published';
+    FROM outbox._explain_pending(place.segment, place.lane, place.xid, place.id) e;
+  ELSIF state = 'unknown' THEN
+    explanation := outbox._explain_missing($1);
+  ELSIF place.id IS NULL THEN
     explanation := 'published, and removed since by retention';
   ELSE
-    state := 'unknown';
-    explanation := outbox._explain_missing($1);
+    published_at := outbox._published_at(place.segment, place.lane, place.xid, place.id);
+    explanation := concat(outbox._explain_published(topic, kafka_partition, kafka_offset, published_at),
+                          (SELECT string_agg(format('; consumer "%s": %s', d.consumer, d.state), '') FROM outbox.deliveries($1) d));
   END IF;
   IF letter.resent_at IS NOT NULL THEN
     explanation := explanation || format('; it was a dead letter, resent by %s at %s', letter.resent_by, outbox._time(letter.resent_at))

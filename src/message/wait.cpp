@@ -74,37 +74,37 @@ bool wait_until(shared::Database* database, const Deadline& deadline, Condition 
   return done;
 }
 
+// A row of outbox._state_of().
 struct Place {
-  bool found = false;
+  char state[16] = "";
   int32 segment = 0;
   int64 id = 0;
   int32 lane = 0;
   uint64 xid = 0;
-  bool parked = false;  // it was, when it was looked at last. Its segment may be gone, and its lane be another one now
+  [[nodiscard]] bool is(const char* name) const { return strcmp(state, name) == 0; }
 };
 
-enum class Stage : std::uint8_t { pending, parked, passed };
+// Server code. The SQL of 0.1 has no scheduled messages, and tells a state only through outbox.explain().
+bool is_updated() { return OidIsValid(pg::relation_oid("_scheduled")); }
 
 // Server code.
 Place find_place(Datum message_id) {
-  const pg::Row found =
-      pg::sql(GetLatestSnapshot(),
-              "SELECT f.found_segment, f.found_id, f.found_lane, f.found_xid, "
-              "EXISTS (SELECT FROM outbox._parked p WHERE p.id = f.found_id) FROM outbox._find_id($1) f",
-              pg::Value(UUIDOID, message_id))[0];
-  if (found.is_null(1)) return {};
-  return {true, found.int4(1), found.int8(2), found.int4(3), DatumGetUInt64(found.datum(4)), found.boolean(5)};
+  const char* sql = is_updated() ? "SELECT s.state, s.segment, s.id, s.lane, s.xid FROM outbox._state_of($1) s"
+                                 : "SELECT e.state, f.* FROM outbox.explain($1) e, outbox._find_id($1) f";
+  const pg::Row found = pg::sql(GetLatestSnapshot(), sql, pg::Value(UUIDOID, message_id))[0];
+  Place place{"", found.int4(2), found.int8(3), found.int4(4), DatumGetUInt64(found.datum(5))};
+  strlcpy(place.state, found.text(1), sizeof place.state);
+  return place;
 }
 
-// Server code. The id under which it went on, where it was a dead letter and was resent; else 0.
-int64 refuse_dead(Datum message_id) {
+// Server code. Returns where it was resent just now.
+void refuse_dead(Datum message_id) {
   const pg::Result dead = pg::sql(GetLatestSnapshot(),
-                                  "SELECT d.reason, d.discarded_at IS NOT NULL, d.topic, d.resent_at IS NOT NULL, d.id "
-                                  "FROM outbox._dead_letter d WHERE d.message_id = $1 AND d.replayed = ''",
+                                  "SELECT d.reason, d.discarded_at IS NOT NULL, d.topic FROM outbox._dead_letter d "
+                                  "WHERE d.message_id = $1 AND d.replayed = '' AND d.resent_at IS NULL",
                                   pg::Value(UUIDOID, message_id));
-  if (dead.count == 0) return 0;
+  if (dead.count == 0) return;
   const pg::Row& letter = dead[0];
-  if (letter.boolean(4)) return letter.int8(5);
   const bool discarded = letter.boolean(2);
   const char* shown = DatumGetCString(DirectFunctionCall1(uuid_out, message_id));
   ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -126,33 +126,16 @@ void refuse_own(Datum message_id, uint64 xid) {
                     errhint("Call outbox.wait_published() after the COMMIT.")));
 }
 
-// Server code. The SQL of 0.1 has no scheduled messages.
-bool can_schedule() { return OidIsValid(pg::relation_oid("_scheduled")); }
-
-bool is_scheduled(Datum message_id) {
-  return pg::call([message_id] {
-    if (!can_schedule()) return false;
-    const pg::Result found =
-        pg::sql(GetLatestSnapshot(), "SELECT s.xid FROM outbox._scheduled s WHERE s.message_id = $1",
-                pg::Value(UUIDOID, message_id));
-    if (found.count > 0) refuse_own(message_id, DatumGetUInt64(found[0].datum(1)));
-    return found.count > 0;
-  });
-}
-
-// Not found: it was resent, is published, and retention has removed it.
+// Server code.
 Place require_place(Datum message_id) {
-  const Place place = pg::call([message_id] { return find_place(message_id); });
-  pg::call([&] {
-    if (!place.found && refuse_dead(message_id) != 0) return;
-    if (!place.found)
-      ereport(ERROR, (errcode(ERRCODE_NO_DATA_FOUND),
-                      errmsg("there is no message \"%s\"", DatumGetCString(DirectFunctionCall1(uuid_out, message_id))),
-                      errdetail("Its transaction is not committed, was rolled back, or the message was cancelled or is "
-                                "older than what is kept."),
-                      errhint("Wait after the COMMIT.")));
-    refuse_own(message_id, place.xid);
-  });
+  const Place place = find_place(message_id);
+  if (place.is("unknown"))
+    ereport(ERROR, (errcode(ERRCODE_NO_DATA_FOUND),
+                    errmsg("there is no message \"%s\"", DatumGetCString(DirectFunctionCall1(uuid_out, message_id))),
+                    errdetail("Its transaction is not committed, was rolled back, or the message was cancelled or is "
+                              "older than what is kept."),
+                    errhint("Wait after the COMMIT.")));
+  if (place.xid != 0) refuse_own(message_id, place.xid);
   return place;
 }
 
@@ -160,34 +143,26 @@ Snapshot take_snapshot() {
   return pg::call([] { return RegisterSnapshot(GetLatestSnapshot()); });
 }
 
-// The lane's cursor is past what is parked.
-Stage stage_of(const Place& place) {
+// Every progress of any lane wakes those who wait, and to find a message by its id takes far longer than this.
+bool is_unchanged(const Place& place) {
   Snapshot snapshot = take_snapshot();
-  const bool passed = place.parked || Progress(snapshot).state(place.segment, place.lane, place.xid, place.id) ==
-                                          Progress::State::published;
-  const bool parked = passed && pg::call([&] {
-                        return pg::sql(snapshot, "SELECT FROM outbox._parked p WHERE p.id = $1", place.id).count > 0;
-                      });
+  bool same = false;
+  if (place.is("pending"))
+    same = Progress(snapshot).state(place.segment, place.lane, place.xid, place.id) == Progress::State::pending;
+  else if (place.is("parked"))
+    same =
+        pg::call([&] { return pg::sql(snapshot, "SELECT FROM outbox._parked p WHERE p.id = $1", place.id).count > 0; });
   pg::call([snapshot] { UnregisterSnapshot(snapshot); });
-  if (parked) return Stage::parked;
-  return passed ? Stage::passed : Stage::pending;
+  return same;
 }
 
-// What leaves the log or the parked messages is published, unless it goes on in another row: outbox.adopt() makes it pending again,
-// and a dead letter may have been resent before anybody looked.
+// A scheduled message that is gone was cancelled. Any other was published, and its segment dropped.
 bool is_done(Place& place, Datum message_id) {
-  if (place.lane < 0) place = require_place(message_id);
-  if (!place.found) return true;
-  for (;;) {
-    const Stage stage = stage_of(place);
-    place.parked = place.parked || stage == Stage::parked;
-    if (stage != Stage::passed) return false;
-    const int64 resent = pg::call([message_id] { return refuse_dead(message_id); });
-    if (!place.parked && (resent == 0 || resent == place.id)) return true;
-    const Place now = pg::call([message_id] { return find_place(message_id); });
-    if (!now.found || (!place.parked && now.id == place.id)) return true;  // its segment was dropped meanwhile
-    place = now;
-  }
+  if (place.is("published")) return true;
+  if (is_unchanged(place)) return false;
+  place = pg::call([&] { return place.is("scheduled") ? require_place(message_id) : find_place(message_id); });
+  if (place.is("dead")) pg::call([message_id] { refuse_dead(message_id); });
+  return place.is("published") || place.is("unknown");
 }
 
 Datum wait_published(PG_FUNCTION_ARGS) {
@@ -195,15 +170,9 @@ Datum wait_published(PG_FUNCTION_ARGS) {
   Datum message_id = PG_GETARG_DATUM(0);
   const Deadline deadline(fcinfo, 1);
   pg::call([] { CommandCounterIncrement(); });  // this very statement may have enqueued it
-  if (is_scheduled(message_id) &&
-      !wait_until(require_worker(deadline), deadline, [&] { return !is_scheduled(message_id); }))
-    PG_RETURN_BOOL(false);
-  Place place = require_place(message_id);
-  if (!is_done(place, message_id)) {
-    const bool done = wait_until(require_worker(deadline), deadline, [&] { return is_done(place, message_id); });
-    if (!done) PG_RETURN_BOOL(false);
-  }
-  PG_RETURN_BOOL(true);
+  Place place = pg::call([message_id] { return require_place(message_id); });
+  const auto done = [&] { return is_done(place, message_id); };
+  PG_RETURN_BOOL(done() || wait_until(require_worker(deadline), deadline, done));
 }
 
 bool all_passed(shared::Database* database, uint64 wanted) {
@@ -233,9 +202,9 @@ bool none_due(TimestampTz at) {
   return pg::call([at] {
     const char* sql =
         "SELECT FROM outbox._scheduled s WHERE s.publish_at <= $1 AND s.xid <> $2 ORDER BY s.publish_at DESC LIMIT 1";
-    return !can_schedule() || pg::sql(GetLatestSnapshot(), sql, pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(at)),
-                                      U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
-                                      .count == 0;
+    return !is_updated() || pg::sql(GetLatestSnapshot(), sql, pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(at)),
+                                    U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
+                                    .count == 0;
   });
 }
 

@@ -44,7 +44,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)', 'EXECUTE ON FUNCTION outbox._headers_in(cstring)',
     'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
-    'EXECUTE ON FUNCTION outbox.consume_once(text, text)',
+    'EXECUTE ON FUNCTION outbox.consume_once(text, text)', 'EXECUTE ON FUNCTION outbox.ack',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
     'SELECT (message_id) ON TABLE outbox.messages',
     'SELECT (topic, key, payload, key_bytes, payload_bytes, headers, enqueued_at, lane, state, kafka_partition, kafka_offset) ON TABLE outbox.messages']
@@ -59,7 +59,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.failures', 'SELECT ON TABLE outbox.metrics', 'SELECT ON TABLE outbox.alerts',
     'SELECT ON TABLE outbox.alert_rules', 'SELECT ON TABLE outbox.webhooks',
     'EXECUTE ON FUNCTION outbox._counter_metrics()', 'EXECUTE ON FUNCTION outbox._state_metrics()', 'EXECUTE ON FUNCTION outbox._open_alerts()',
-    'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
+    'EXECUTE ON FUNCTION outbox._consumer_metrics()', 'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
     'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
 $$;
 COMMENT ON FUNCTION outbox._monitor_rights() IS 'what pg_monitor may read';
@@ -89,7 +89,13 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer)',
     'EXECUTE ON FUNCTION outbox.discard(uuid, text)',
     'EXECUTE ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.reset_counters()']
+    'EXECUTE ON FUNCTION outbox.reset_counters()',
+    'SELECT ON TABLE outbox.subscriptions, outbox.dead_records, outbox.consumer_groups, outbox.expected_acks',
+    'SELECT, DELETE ON TABLE outbox.settled_dead_records',
+    'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
+    'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record, outbox.watch_group, outbox.unwatch_group, outbox.deliveries',
+    'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack, outbox.unexpect_ack, outbox.set_ack_topic',
+    'EXECUTE ON FUNCTION outbox._ack_record']
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';
 

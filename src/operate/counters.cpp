@@ -60,8 +60,14 @@ Datum database_counters(PG_FUNCTION_ARGS) {
   int64 buckets[lengthof(database->latency.messages)];
   std::ranges::transform(database->latency.messages, buckets, read);
   add_row(fcinfo, {read(database->enqueued), pg::array(shared::Latency::bounds), pg::array(buckets),
-                   read(database->latency.sum)});
+                   read(database->latency.sum), read(database->acks_ignored)});
   PG_RETURN_NULL();
+}
+
+Datum count_ignored_ack(PG_FUNCTION_ARGS) {
+  (void)fcinfo;
+  if (shared::Database* database = shared::find(MyDatabaseId)) pg_atomic_fetch_add_u64(&database->acks_ignored, 1);
+  PG_RETURN_VOID();
 }
 
 Datum reset_counters(PG_FUNCTION_ARGS) {
@@ -80,3 +86,4 @@ Datum reset_counters(PG_FUNCTION_ARGS) {
 OUTBOX_SERVER_FUNCTION(outbox_database_counters, outbox::operate::database_counters);
 OUTBOX_SERVER_FUNCTION(outbox_lane_counters, outbox::operate::lane_counters);
 OUTBOX_SERVER_FUNCTION(outbox_reset_counters, outbox::operate::reset_counters);
+OUTBOX_SERVER_FUNCTION(outbox_count_ignored_ack, outbox::operate::count_ignored_ack);

@@ -1,4 +1,5 @@
-CREATE FUNCTION outbox._database_counters(OUT enqueued bigint, OUT bounds bigint[], OUT buckets bigint[], OUT microseconds bigint)
+CREATE FUNCTION outbox._database_counters(OUT enqueued bigint, OUT bounds bigint[], OUT buckets bigint[], OUT microseconds bigint,
+                                          OUT acks_ignored bigint)
 RETURNS SETOF record
 LANGUAGE c VOLATILE STRICT ROWS 1 AS 'MODULE_PATHNAME', 'outbox_database_counters';
 COMMENT ON FUNCTION outbox._database_counters() IS 'shared counters of this database: messages enqueued, and the histogram of times from commit to acknowledgement';
@@ -69,7 +70,9 @@ COMMENT ON FUNCTION outbox._state_metrics() IS 'the rows of outbox.metrics about
 CREATE VIEW outbox.metrics AS
 SELECT m.name, m.labels, m.type, m.value::double precision AS value, m.help FROM outbox._counter_metrics() m
 UNION ALL
-SELECT m.name, m.labels, 'gauge', m.value, m.help FROM outbox._state_metrics() m;
+SELECT m.name, m.labels, 'gauge', m.value, m.help FROM outbox._state_metrics() m
+UNION ALL
+SELECT m.name, m.labels, m.type, m.value, m.help FROM outbox._consumer_metrics() m;
 COMMENT ON VIEW outbox.metrics IS 'a row for each sample, as OpenMetrics names it; counters begin at 0 with the server';
 COMMENT ON COLUMN outbox.metrics.name IS 'name of the sample, with its unit';
 COMMENT ON COLUMN outbox.metrics.labels IS 'an object of strings';

@@ -26,7 +26,8 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
   // The progress log stays: a cursor is a snapshot, which holds whatever the messages are.
   pg::sql(
       "TRUNCATE outbox._message, outbox._parked, outbox._parked_message, outbox._held_topic, outbox._overtaken, "
-      "outbox._dead_letter, outbox._scheduled, outbox._released, outbox._seen");
+      "outbox._dead_letter, outbox._scheduled, outbox._released, outbox._seen, outbox._ack, outbox._consumed_id, "
+      "outbox._dead_record");
   PG_RETURN_VOID();
 }
 

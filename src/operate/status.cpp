@@ -64,7 +64,7 @@ void show_process(FunctionCallInfo fcinfo, shared::Database* database, int proce
   strlcpy(text, worker->reason, sizeof text);
   Reason reason{worker->code, text, worker->segment};
   LWLockRelease(shared::get()->lock);
-  if (pid == 0 && !shared::is_expected(process)) return;
+  if (pid == 0 && !shared::is_expected(database, process)) return;
   if (pid == 0 && pg_atomic_read_u32(&shared::get()->launcher_pid) == 0) reason = no_launcher;
   add_process(fcinfo, process, pid, state, reason, since,
               process < shared::workers_each() ? lanes_of(database, pid) : 0);

@@ -80,8 +80,13 @@ void fix_settings() {
   set("role", "none");
   set("search_path", "pg_catalog, pg_temp");
   set("statement_timeout", "0");
-  set("lock_timeout", "1s");
   set("idle_in_transaction_session_timeout", "0");
+  set("transform_null_equals", "off");
+  set("exit_on_error", "off");
+  set("client_min_messages", "error");
+  // Functions of the users expect the settings of their database.
+  if (mine.process == shared::place_of(shared::Role::consumer)) return;
+  set("lock_timeout", "1s");
   set("row_security", "off");
   // No trigger of a user runs in the process that holds lanes; our own are ENABLE ALWAYS.
   set("session_replication_role", "replica");
@@ -92,10 +97,7 @@ void fix_settings() {
   set("enable_mergejoin", "off");
   set("default_tablespace", "");
   set("default_table_access_method", "heap");
-  set("transform_null_equals", "off");
-  set("exit_on_error", "off");
   set("jit", "off");
-  set("client_min_messages", "error");
   // It would log each statement of ours. An archive function is somebody else's.
   if (mine.process != shared::place_of(shared::Role::archive) && GetConfigOption("pgaudit.log", true, false))
     set("pgaudit.log", "none");

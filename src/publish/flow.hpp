@@ -7,12 +7,12 @@
 #include <string_view>
 
 #include "kafka/health.hpp"
+#include "kafka/wake.hpp"
 #include "publish/limits_reader.hpp"
 #include "publish/producers.hpp"
 #include "publish/records.hpp"
 #include "publish/refusing.hpp"
 #include "publish/silence.hpp"
-#include "publish/wake.hpp"
 
 namespace outbox::publish {
 
@@ -21,7 +21,7 @@ namespace outbox::publish {
 class Flow {
  public:
   Flow(Producers& producers, Records& records, LimitsReader& limits, SilenceWatch& silence, RefusingTopics& refusing,
-       kafka::HealthWatch& health, const WakePipe& pipe, std::int64_t max_message_bytes)
+       kafka::HealthWatch& health, const kafka::WakePipe& pipe, std::int64_t max_message_bytes)
       : producers_(producers),
         records_(records),
         limits_(limits),
@@ -60,7 +60,7 @@ class Flow {
   SilenceWatch& silence_;
   RefusingTopics& refusing_;
   kafka::HealthWatch& health_;
-  const WakePipe& pipe_;
+  const kafka::WakePipe& pipe_;
   std::int64_t max_message_bytes_;
 };
 

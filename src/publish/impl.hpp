@@ -16,6 +16,7 @@
 #include "kafka/handles.hpp"
 #include "kafka/health.hpp"
 #include "kafka/log.hpp"
+#include "kafka/wake.hpp"
 #include "publish/absent.hpp"
 #include "publish/flow.hpp"
 #include "publish/limits_reader.hpp"
@@ -26,7 +27,6 @@
 #include "publish/refusing.hpp"
 #include "publish/silence.hpp"
 #include "publish/topic.hpp"
-#include "publish/wake.hpp"
 
 namespace outbox::publish {
 
@@ -71,7 +71,7 @@ struct Publisher::Impl {
   kafka::Scrubber scrub{settings.properties};
   kafka::Log log;
   kafka::HealthWatch health;
-  WakePipe pipe;
+  kafka::WakePipe pipe;
   Producers producers{settings, scrub, log, health, pipe};
   Topics topics;
   Records records{topics, scrub};

@@ -5,6 +5,7 @@
 #include <span>
 #include <string>
 
+#include "kafka/conf.hpp"
 #include "publish/limits.hpp"
 
 namespace outbox::publish {
@@ -57,16 +58,10 @@ rd_kafka_resp_err_t topic_error(const rd_kafka_metadata_topic_t& topic) {
 
 std::unique_ptr<Producer> Producer::create(kafka::ConfHandle conf, kafka::HealthWatch& health, int wake_fd,
                                            std::string& error) {
-  std::array<char, 512> text{};
-  const kafka::SignalsBlocked no_signals;
   auto callbacks = std::make_unique<kafka::Callbacks>(health);
   callbacks->use_in(conf.get());
-  kafka::KafkaHandle kafka(rd_kafka_new(RD_KAFKA_PRODUCER, conf.get(), text.data(), text.size()));
-  if (!kafka) {
-    error = text.data();
-    return nullptr;
-  }
-  (void)conf.release();  // NOLINT(bugprone-unused-return-value): rd_kafka_new owns it when it succeeds
+  kafka::KafkaHandle kafka = kafka::make_client(RD_KAFKA_PRODUCER, std::move(conf), error);
+  if (!kafka) return nullptr;
   return std::unique_ptr<Producer>(new Producer(std::move(callbacks), std::move(kafka), wake_fd));
 }
 

@@ -9,10 +9,10 @@
 
 #include "kafka/health.hpp"
 #include "kafka/log.hpp"
+#include "kafka/wake.hpp"
 #include "publish/config.hpp"
 #include "publish/producer.hpp"
 #include "publish/renewals.hpp"
-#include "publish/wake.hpp"
 
 namespace outbox::publish {
 
@@ -22,7 +22,7 @@ class Producers {
   using Routes = std::span<const Route>;
 
   Producers(const Settings& settings, const kafka::Scrubber& scrub, kafka::Log& log, kafka::HealthWatch& health,
-            const WakePipe& pipe)
+            const kafka::WakePipe& pipe)
       : settings_(settings), scrub_(scrub), log_(log), health_(health), pipe_(pipe) {}
 
   // The one for batches, without which there is no other. False: not now, and health says why.
@@ -59,7 +59,7 @@ class Producers {
   const kafka::Scrubber& scrub_;
   kafka::Log& log_;
   kafka::HealthWatch& health_;
-  const WakePipe& pipe_;
+  const kafka::WakePipe& pipe_;
 
   std::array<std::unique_ptr<Producer>, route_count> producers_;  // by Route
   Config config_;                                                 // of the one for batches, without its handle

@@ -10,7 +10,7 @@
 
 namespace outbox::shared {
 
-enum class Role : std::uint8_t { worker, maintenance, archive, webhook };
+enum class Role : std::uint8_t { worker, maintenance, consumer, archive, webhook };
 
 struct RoleInfo {
   const char* type;  // as pg_stat_activity and outbox.workers show it
@@ -18,9 +18,8 @@ struct RoleInfo {
   bool on_demand;  // maintenance starts it when there is something to do; else the launcher keeps it running
 };
 inline constexpr RoleInfo roles[] = {
-    {"outbox worker", "outbox_worker_main", false},
-    {"outbox maintenance", "outbox_maintenance_main", false},
-    {"outbox archive", "outbox_archive_main", true},
+    {"outbox worker", "outbox_worker_main", false},     {"outbox maintenance", "outbox_maintenance_main", false},
+    {"outbox consumer", "outbox_consumer_main", false}, {"outbox archive", "outbox_archive_main", true},
     {"outbox webhook", "outbox_webhook_main", true},
 };
 
@@ -29,9 +28,5 @@ inline int processes_each() { return workers_each() + static_cast<int>(std::size
 // The place of the role's first process.
 inline int place_of(Role role) { return role == Role::worker ? 0 : workers_each() + static_cast<int>(role) - 1; }
 inline const RoleInfo& role_at(int process) { return roles[std::max(process - workers_each() + 1, 0)]; }
-// Whether the place should have a process all the time.
-inline bool is_expected(int process) {
-  return process < workers_each() ? process < settings::workers_per_database : !role_at(process).on_demand;
-}
 
 }  // namespace outbox::shared

@@ -65,6 +65,7 @@ void initialize_database(Database* database) {
   pg_atomic_init_u32(&database->evictions, 0);
   pg_atomic_init_u32(&database->abandoned, 0);
   pg_atomic_init_u32(&database->segment_wanted, 0);
+  pg_atomic_init_u32(&database->consumer_wanted, 0);
   pg_atomic_init_u32(&database->workers_changed, 0);
   pg_atomic_init_u32(&database->progress_wanted, 0);
   pg_atomic_init_u64(&database->requested_sync, 0);
@@ -76,6 +77,7 @@ void initialize_database(Database* database) {
   pg_atomic_init_u64(&database->announced_due, DT_NOEND);
   pg_atomic_init_u32(&database->scheduling, 0);
   pg_atomic_init_u64(&database->enqueued, 0);
+  pg_atomic_init_u64(&database->acks_ignored, 0);
   pg_atomic_init_u64(&database->latency.sum, 0);
   for (pg_atomic_uint64& bucket : database->latency.messages) pg_atomic_init_u64(&bucket, 0);
   ConditionVariableInit(&database->moved);
@@ -186,6 +188,7 @@ Database* claim(Oid database) {
       pg_atomic_write_u64(&slot->completed_sync, 0);
       reset_counters(slot);
       pg_atomic_write_u32(&slot->segment_wanted, 0);
+      pg_atomic_write_u32(&slot->consumer_wanted, 0);
       pg_atomic_write_u32(&slot->lanes_used, 0);
       pg_atomic_write_u64(&slot->awaiting_adoption, 0);
       pg_atomic_write_u64(&slot->backlog_warned_at, 0);
@@ -326,6 +329,7 @@ void wake_launcher() {
 void reset_counters(Database* database) {
   for (int i = 0; i < instance->lanes_each; i++) reset_lane(lane_at(database, i));
   pg_atomic_write_u64(&database->enqueued, 0);
+  pg_atomic_write_u64(&database->acks_ignored, 0);
   pg_atomic_write_u64(&database->latency.sum, 0);
   for (pg_atomic_uint64& bucket : database->latency.messages) pg_atomic_write_u64(&bucket, 0);
   pg_atomic_write_u64(&database->counted_since, static_cast<uint64>(GetCurrentTimestamp()));

@@ -91,9 +91,10 @@ struct Latency {
 // A database that has the extension. Not moved while the server runs; the oid says whether the slot is in use.
 struct Database {
   pg_atomic_uint32 oid;
-  pg_atomic_uint32 evictions;       // > 0: somebody needs the database without our processes (DROP, RENAME, TEMPLATE)
-  pg_atomic_uint32 abandoned;       // a process of ours found no extension: to be released when all have left
-  pg_atomic_uint32 segment_wanted;  // an enqueuer waits for the first segment
+  pg_atomic_uint32 evictions;        // > 0: somebody needs the database without our processes (DROP, RENAME, TEMPLATE)
+  pg_atomic_uint32 abandoned;        // a process of ours found no extension: to be released when all have left
+  pg_atomic_uint32 consumer_wanted;  // maintenance has found subscriptions or watched groups
+  pg_atomic_uint32 segment_wanted;   // an enqueuer waits for the first segment
   pg_atomic_uint32
       workers_changed;  // raised when a worker comes, leaves, or gives a lane up: lanes are shared out anew
   // Maintenance raises it: each publishing worker shall write down how far its lanes are, though nothing was published.
@@ -102,6 +103,7 @@ struct Database {
   pg_atomic_uint64 completed_sync;  // fulfilled while there was no lane at all
   pg_atomic_uint64 counted_since;
   pg_atomic_uint64 enqueued;
+  pg_atomic_uint64 acks_ignored;
   Latency latency;
   pg_atomic_uint32 lanes_used;         // lanes below this number may have something pending
   pg_atomic_uint64 awaiting_adoption;  // messages in lane -1 since the start of the server
@@ -138,6 +140,12 @@ void release(Database* database);
 // Unless the extension was created again meanwhile. True: it is free now.
 bool release_abandoned(Database* database);
 
+// Whether the place should have a process all the time.
+inline bool is_expected(Database* database, int process) {
+  if (process < workers_each()) return process < settings::workers_per_database;
+  if (process == place_of(Role::consumer)) return pg_atomic_read_u32(&database->consumer_wanted) != 0;
+  return !role_at(process).on_demand;
+}
 Worker* worker_at(Database* database, int index);
 // A process has its place and may still be about to leave it.
 bool someone_there(Database* database);

@@ -6,6 +6,7 @@ import os
 
 import pytest
 from harness import SEED, Cluster, EmbeddedKafka, RealKafka, resources
+from harness.subscriber import Subscriber
 from harness.topics import Topics
 
 _numbers = itertools.count(1)
@@ -106,6 +107,12 @@ def own_kafka(make_real_kafka):
 def embedded(make_embedded):
     """An embedded Kafka of this test's own."""
     return make_embedded()
+
+
+@pytest.fixture
+def subscriber(cluster, kafka, unique):
+    """`cluster` with a function for a topic of two partitions; it has not subscribed yet."""
+    return Subscriber(cluster, kafka, kafka.create_topic(unique, partitions=2))
 
 
 @pytest.fixture

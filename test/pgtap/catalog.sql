@@ -28,11 +28,14 @@ SELECT is_empty(
 SELECT set_eq(
   $$SELECT c.relname::text FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND c.relname NOT LIKE '\_%'$$,
   ARRAY['messages', 'lanes', 'workers', 'segments', 'failures', 'metrics', 'alerts', 'alert_rules', 'webhooks',
+        'subscriptions', 'dead_records', 'settled_dead_records', 'consumer_groups', 'expected_acks',
         'dead_letters', 'settled_dead_letters', 'parked_messages', 'scheduled_messages', 'topics'], 'users meet these views and no table');
 SELECT set_eq(
   $$SELECT DISTINCT proname::text FROM ours WHERE proname NOT LIKE '\_%'$$,
   ARRAY['enqueue', 'get_message', 'version', 'pause', 'resume', 'wait_published', 'drain', 'roll', 'set_lanes', 'adopt', 'resend', 'resend_all', 'discard', 'explain', 'replay', 'reset_counters', 'set_archive_function', 'set_topic', 'reset_topic',
         'reset_for_tests', 'cancel', 'reschedule', 'consume_once', 'set_alert', 'set_webhook', 'drop_webhook', 'test_webhook',
+        'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',
+        'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', 'resend_record', 'discard_record',
         'grant_producer', 'grant_operator', 'revoke_producer', 'revoke_operator'], 'users meet these functions');
 
 -- ---- comments

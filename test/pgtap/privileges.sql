@@ -66,7 +66,7 @@ RESET ROLE;
 
 SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
   ARRAY['USAGE on schema', 'INSERT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
-        'EXECUTE on cancel', 'EXECUTE on reschedule', 'EXECUTE on consume_once',
+        'EXECUTE on cancel', 'EXECUTE on reschedule', 'EXECUTE on consume_once', 'EXECUTE on ack',
         'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _topic_name_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
         'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset']
   || ARRAY(SELECT 'SELECT on messages.' || attname COLLATE "default" FROM pg_attribute WHERE attrelid = 'outbox.messages'::regclass),
@@ -138,9 +138,14 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'SELECT on dead_letters', 'SELECT on topics', 'SELECT on settled_dead_letters', 'DELETE on settled_dead_letters', 'SELECT on parked_messages', 'UPDATE on parked_messages.next_attempt_at',
         'EXECUTE on get_message', 'EXECUTE on wait_published', 'EXECUTE on drain', 'EXECUTE on pause', 'EXECUTE on resume', 'EXECUTE on roll', 'EXECUTE on set_lanes', 'EXECUTE on set_archive_function', 'EXECUTE on set_topic', 'EXECUTE on reset_topic', 'EXECUTE on adopt',
         'EXECUTE on set_alert', 'EXECUTE on test_webhook', 'SELECT on scheduled_messages', 'EXECUTE on cancel', 'EXECUTE on reschedule',
+        'EXECUTE on ack', 'EXECUTE on on_ack', 'EXECUTE on expect_ack', 'EXECUTE on unexpect_ack', 'EXECUTE on set_ack_topic',
+        'EXECUTE on deliveries', 'EXECUTE on watch_group', 'EXECUTE on unwatch_group', 'EXECUTE on subscribe',
+        'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription', 'EXECUTE on seek',
+        'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
+        'SELECT on settled_dead_records', 'SELECT on consumer_groups', 'SELECT on expected_acks', 'DELETE on settled_dead_records',
         'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
-             AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters')$$,
+             AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters', 'DELETE on settled_dead_records')$$,
   'an operator writes to no table');
 SET ROLE tap_operator;
 SELECT results_eq($$SELECT payload, key FROM outbox.messages WHERE key = 'key'$$, $$VALUES ('the payload', 'key')$$, 'an operator reads payloads');

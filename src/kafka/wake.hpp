@@ -1,4 +1,4 @@
-// How the publisher says that it wants to be called: the end of a pipe that poll(2) can wait for.
+// How clients say that they want to be called: the end of a pipe that poll(2) can wait for.
 #pragma once
 
 #include <fcntl.h>
@@ -8,16 +8,16 @@
 
 #include "kafka/handles.hpp"
 
-namespace outbox::publish {
+namespace outbox::kafka {
 
-// Owner: the publisher. It outlives the producers: their threads write into it until they are destroyed.
+// Owner: whoever owns the clients. It outlives them: their threads write into it until they are destroyed.
 class WakePipe {
  public:
   WakePipe() {
     std::array<int, 2> ends{-1, -1};
     if (::pipe2(ends.data(), O_NONBLOCK | O_CLOEXEC) != 0) return;
-    read_ = kafka::FileDescriptor(ends[0]);
-    write_ = kafka::FileDescriptor(ends[1]);
+    read_ = FileDescriptor(ends[0]);
+    write_ = FileDescriptor(ends[1]);
   }
   [[nodiscard]] int read_end() const { return read_.get(); }  // -1: there is no pipe
   [[nodiscard]] int write_end() const { return write_.get(); }
@@ -32,8 +32,8 @@ class WakePipe {
   }
 
  private:
-  kafka::FileDescriptor read_;
-  kafka::FileDescriptor write_;
+  FileDescriptor read_;
+  FileDescriptor write_;
 };
 
-}  // namespace outbox::publish
+}  // namespace outbox::kafka

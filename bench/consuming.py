@@ -1,0 +1,112 @@
+"""Kafka to SQL beside a Python consumer, and what watched groups and acknowledgements cost the drain."""
+
+import time
+
+import confluent_kafka
+import drain
+from harness import wait_until
+from report import Line
+from stage import PARTITIONS, Stage, median
+
+RECORDS = drain.MESSAGES // 2
+ACKS = drain.MESSAGES // 25
+TABLES = """
+CREATE TABLE bench_got (partition integer, "offset" bigint, key bytea, payload bytea, at timestamptz DEFAULT clock_timestamp(),
+                        PRIMARY KEY (partition, "offset"));
+CREATE TABLE bench_position (partition integer PRIMARY KEY, next bigint);
+CREATE TABLE bench_seen (id bytea PRIMARY KEY, at timestamptz DEFAULT now());
+CREATE INDEX ON bench_seen (at);
+CREATE FUNCTION bench_take(text, integer, bigint, bytea, bytea, jsonb, timestamptz) RETURNS void LANGUAGE plpgsql
+AS 'BEGIN INSERT INTO bench_got VALUES ($2, $3, $4, $5); END';
+CREATE FUNCTION bench_acked(uuid, text, jsonb) RETURNS void LANGUAGE plpgsql AS 'BEGIN END'
+"""
+NEW_IDS = "INSERT INTO bench_seen SELECT unnest(%b) ON CONFLICT DO NOTHING RETURNING id"
+MOVE = "INSERT INTO bench_position SELECT unnest(%s::int[]), unnest(%s::int8[]) ON CONFLICT (partition) DO UPDATE SET next = excluded.next"
+
+
+def rate_of_rows(stage: Stage) -> float:
+    ((rows, seconds),) = stage.sql("SELECT count(*), extract(epoch FROM max(at) - min(at))::float8 FROM bench_got")
+    assert rows == RECORDS + 1
+    stage.cluster.psql("TRUNCATE bench_got, bench_seen; VACUUM outbox._consumed_id; CHECKPOINT")
+    return float(rows / seconds)
+
+
+def wait_consumed(stage: Stage, records: int) -> None:
+    wait_until(lambda: stage.value("SELECT consumed FROM outbox.subscriptions") >= records, 600, interval=0.5)
+
+
+def by_subscription(stage: Stage, topic: str, deduplicate: bool) -> float:
+    stage.sql("SELECT outbox.subscribe('bench', %s, 'bench_take', deduplicate => %s)", [topic, deduplicate])
+    wait_consumed(stage, RECORDS + 1)
+    stage.sql("SELECT outbox.unsubscribe('bench')")
+    return rate_of_rows(stage)
+
+
+def by_python(stage: Stage, topic: str, deduplicate: bool) -> float:
+    consumer = confluent_kafka.Consumer({"bootstrap.servers": stage.kafka.bootstrap, "group.id": "bench", "enable.auto.commit": False})
+    consumer.assign([confluent_kafka.TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
+    left = RECORDS + 1
+    with stage.cluster.connect() as db:
+        while left and (records := consumer.consume(min(left, 1000), 60)):
+            left -= len(records)
+            positions = {record.partition(): record.offset() + 1 for record in records}
+            if deduplicate:
+                by_id = {dict(record.headers())["id"]: record for record in records}
+                records = [by_id[new] for (new,) in db.execute(NEW_IDS, [[*by_id]], binary=True).fetchall()]
+            with db.cursor().copy('COPY bench_got (partition, "offset", key, payload) FROM STDIN (FORMAT binary)') as copy:
+                copy.set_types(["int4", "int8", "bytea", "bytea"])
+                for record in records:
+                    copy.write_row((record.partition(), record.offset(), record.key(), record.value()))
+            db.execute(MOVE, [[*positions], [*positions.values()]])
+            db.commit()
+    consumer.close()
+    return rate_of_rows(stage)
+
+
+def drain_rate(stage: Stage, acks: str | None) -> float:
+    topic = stage.topic()
+    stage.sql("SELECT outbox.set_ack_topic(%s)", [acks])
+    if acks:
+        stage.sql("SELECT outbox.watch_group(%s, n::text) FROM generate_series(1, 3) n", [topic])
+        stage.sql("SELECT outbox.expect_ack(%s, 'bench', '1 hour'), outbox.on_ack(%s, 'bench_acked')", [topic, topic])
+    stage.sql("SELECT outbox.pause()")  # outbox.enabled = off would end the consumer process
+    with stage.session() as session:
+        stage.fill(session, topic, drain.MESSAGES)
+        session.execute("CHECKPOINT")
+        started = time.perf_counter()
+        session.execute("SELECT outbox.resume()")
+        stage.drain()
+        seconds = time.perf_counter() - started
+    stage.sql('SELECT outbox.unwatch_group(topic, "group"), outbox.unexpect_ack(topic, %s) FROM outbox.consumer_groups', ["bench"])
+    stage.kafka.delete_topic(topic)
+    return float(drain.MESSAGES / seconds)
+
+
+def ack_rate(stage: Stage, topic: str) -> float:
+    acks = stage.kafka.create_topic(f"{topic}-acks")
+    enqueue = """SELECT outbox.enqueue(%s, NULL, message_id, '{"consumer": "bench"}') FROM outbox.messages WHERE topic = %s LIMIT %s"""
+    stage.sql(enqueue, [acks, topic, ACKS])
+    stage.sql("SELECT outbox.set_ack_topic(%s)", [acks])
+    wait_consumed(stage, ACKS)
+    stage.sql("SELECT outbox.set_ack_topic(NULL)")
+    return float(stage.value("SELECT count(*) / extract(epoch FROM max(acked_at) - min(acked_at)) FROM outbox._ack"))
+
+
+def compared(what: str, turns: list[tuple[float, float]], least: float) -> Line:
+    ours, other = map(median, zip(*turns, strict=True))
+    return Line(what, f"{ours / other:.2f} ({ours:,.0f}/s / {other:,.0f}/s)", str(least), ours / other >= least)
+
+
+def measure(stage: Stage) -> list[Line]:
+    stage.sql(TABLES)
+    topic, acks = stage.topic(), stage.topic()
+    with stage.session() as session:
+        stage.fill(session, topic, RECORDS)
+    stage.drain()
+    lines = [
+        compared(what, [(by_subscription(stage, topic, once), by_python(stage, topic, once)) for _ in range(3)], 0.5)
+        for what, once in (("a subscription / a Python consumer that writes batches", True), ("the same without deduplication", False))
+    ]
+    lines.append(Line("acknowledgements through a topic", f"{ack_rate(stage, topic):,.0f}/s"))
+    turns = [(drain_rate(stage, acks), drain_rate(stage, None)) for _ in range(7)]
+    return [*lines, compared("drain with watched groups and expected acknowledgements / without", turns, 0.9)]

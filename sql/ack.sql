@@ -1,0 +1,37 @@
+-- Acknowledgements by a call.
+CREATE EXTENSION outbox;
+\set SHOW_CONTEXT never
+CREATE ROLE regress_outbox_shop;
+CREATE ROLE regress_outbox_payment;
+SELECT outbox.grant_operator('regress_outbox_shop'), outbox.grant_producer('regress_outbox_payment');
+CREATE TABLE paid (consumer text, amount integer CHECK (amount > 0), role name DEFAULT current_user);
+GRANT INSERT ON paid TO regress_outbox_shop;
+CREATE FUNCTION mark_paid(uuid, text, jsonb) RETURNS void LANGUAGE sql AS $$ INSERT INTO paid VALUES ($2, $3::integer) $$;
+SELECT outbox.enqueue('orders', 'p') AS id \gset
+
+SET ROLE regress_outbox_shop;
+SELECT outbox.on_ack('orders', 'mark_paid'), outbox.expect_ack('orders', 'payment'), outbox.expect_ack('orders', 'mail');
+SELECT outbox.expect_ack('orders', 'payment', '-1 s');
+SELECT outbox.on_ack('orders', 'now');
+
+-- An error of the function records nothing. The first acknowledgement counts. A temporary table of the caller is not taken for ours.
+SET ROLE regress_outbox_payment;
+CREATE TEMP TABLE paid ();
+SELECT outbox.ack(:'id', 'payment', '-1');
+SELECT outbox.ack(:'id', 'payment', '5') AS first, outbox.ack(:'id', 'payment', '6') AS again, outbox.ack(gen_random_uuid(), 'payment') AS unknown;
+SELECT outbox.ack(NULL, 'payment');
+SELECT outbox.ack(:'id', '');
+DROP TABLE pg_temp.paid;
+RESET ROLE;
+
+SELECT outbox.on_ack('orders', NULL), outbox.ack(:'id', 'audit', '7');
+TABLE paid;
+SELECT consumer, state, watched, expected, result FROM outbox.deliveries(:'id');
+SELECT outbox.unexpect_ack('orders', 'mail');
+TABLE outbox.expected_acks;
+
+SET outbox.allow_data_loss = on;
+DROP EXTENSION outbox;
+DROP TABLE paid;
+DROP FUNCTION mark_paid;
+DROP ROLE regress_outbox_shop, regress_outbox_payment;

@@ -1,0 +1,78 @@
+-- Acknowledgements of consumers: by a call, or through a topic, for which a subscription makes that call.
+
+CREATE TABLE outbox._ack_handler (
+  topic   text COLLATE "C" PRIMARY KEY,
+  handler outbox._handler NOT NULL
+);
+COMMENT ON TABLE outbox._ack_handler IS 'what outbox.on_ack() has set';
+
+CREATE FUNCTION outbox._on_ack(role text, search_path text, topic text, function regproc) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._check_topic_name($3);
+  DELETE FROM outbox._ack_handler h WHERE h.topic = $3 AND $4 IS NULL;
+  INSERT INTO outbox._ack_handler SELECT $3, outbox._make_handler($4, 'message_id uuid, consumer text, result jsonb', $1, $2) WHERE $4 IS NOT NULL
+  ON CONFLICT ON CONSTRAINT _ack_handler_pkey DO UPDATE SET handler = excluded.handler;
+$$;
+COMMENT ON FUNCTION outbox._on_ack IS 'outbox.on_ack() for a role and its search_path';
+
+CREATE FUNCTION outbox.on_ack(topic text, function regproc) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_on_ack';
+COMMENT ON FUNCTION outbox.on_ack(text, regproc) IS 'has the function called with (message_id, consumer, result) in the transaction that records an acknowledgement for this topic, as the current role; NULL: none';
+
+CREATE FUNCTION outbox._count_ignored_ack() RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_count_ignored_ack';
+COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of a message that is not in the log';
+
+-- A consumer may be faster than the worker's receipt, so the message need not be published yet.
+CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  message record;
+BEGIN
+  IF $1 IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'message_id must not be null', DETAIL = 'It says which message is acknowledged.', HINT = 'Pass the header "id" of the record.';
+  END IF;
+  PERFORM outbox._check_name('consumer', $2);
+  message := outbox._find_row($1, '');
+  IF message.found_id IS NULL THEN
+    PERFORM outbox._count_ignored_ack();
+    RETURN false;
+  END IF;
+  INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, message.found_segment, $2, $3) ON CONFLICT DO NOTHING;
+  IF NOT FOUND THEN
+    RETURN false;
+  END IF;
+  PERFORM outbox._call_handler(h.handler, $1, $2, $3) FROM outbox._ack_handler h WHERE h.topic = message.found_topic;
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS 'records that a consumer has done its part; false if it has said so before, or if the message is not in the log';
+
+CREATE FUNCTION outbox._ack_record(topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz)
+RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF (encode(key, 'escape') ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$') IS NOT TRUE THEN
+    PERFORM outbox._count_ignored_ack();
+    RETURN;
+  END IF;
+  PERFORM outbox._check_name('header "consumer"', headers ->> 'consumer');
+  PERFORM outbox.ack(encode(key, 'escape')::uuid, headers ->> 'consumer', convert_from(nullif(payload, ''), 'UTF8')::jsonb);
+END
+$$;
+COMMENT ON FUNCTION outbox._ack_record IS 'the function of the subscription outbox.acks';
+
+-- Without deduplication: repeats change nothing anyway, and two consumers may both copy the header id of the message.
+CREATE FUNCTION outbox.set_ack_topic(topic text, attempts integer DEFAULT 10) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox.unsubscribe(s.name) FROM outbox.subscriptions s WHERE s.name = 'outbox.acks' AND s.topic IS DISTINCT FROM $1;
+  PERFORM outbox.subscribe('outbox.acks', $1, 'outbox._ack_record', attempts => $2, deduplicate => false) WHERE $1 IS NOT NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox.set_ack_topic(text, integer) IS 'subscribes to a topic of acknowledgements: the key is the message id, the header consumer says whose it is, the payload is the result; NULL: none';

@@ -1,0 +1,19 @@
+// A record of Kafka as values of SQL.
+#pragma once
+
+#include <array>
+
+#include "kafka/consumer.hpp"
+#include "pg/sql.hpp"
+
+namespace outbox::consume {
+
+// Server code. Topic, partition, offset, key, payload, headers and timestamp.
+std::array<pg::Value, 7> arguments_of(const std::string& topic, const kafka::Fetched& record);
+// Server code.
+pg::Value bytea_of(std::optional<std::string_view> bytes);
+
+// The last header `id`; empty where there is none, or one that is too long for an index.
+std::string_view id_of(const kafka::Fetched& record);
+
+}  // namespace outbox::consume

@@ -1,0 +1,60 @@
+// One transaction of a subscription: calls its function for the first records that wait, and moves the positions past them.
+// C++ code.
+//
+// A subtransaction for each record would cost more than most functions do, and overflow the cache that other sessions' snapshots
+// need. So an error rolls back the whole batch. The next batch ends before the record that failed, and an error counts as an attempt
+// only where its record is the first.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <unordered_set>
+
+#include "consume/handler.hpp"
+#include "consume/source.hpp"
+
+namespace outbox::consume {
+
+class Batch {
+ public:
+  enum class End : std::uint8_t {
+    committed,  // `count` records are done with
+    failed,     // the next batch is to have `count` records at most
+    waits,      // the first record is to be tried again later
+    locked      // an operator is changing the subscription, or it is stopped
+  };
+  struct Outcome {
+    End end;
+    std::size_t count = 0;
+  };
+
+  Batch(const Definition& subscription, const std::deque<kafka::Fetched>& records, std::size_t most)
+      : subscription_(subscription), records_(records), most_(std::min(most, records.size())) {}
+  // An error that is not the function's is thrown.
+  Outcome run();
+
+ private:
+  std::optional<Handler> lock();
+  void find_repeats();
+  void call_for_each(Handler& handler);
+  bool is_new(const kafka::Fetched& record);
+  void store();
+  Outcome fail();
+  Outcome count_attempt(const char* reason, int sqlstate);
+
+  const Definition& subscription_;
+  const std::deque<kafka::Fetched>& records_;
+  std::size_t most_;
+  int timeout_ms_ = 0;
+  bool deduplicates_ = false;
+  std::map<std::int32_t, std::int64_t> next_;          // by partition
+  std::unordered_set<const kafka::Fetched*> repeats_;  // their id was consumed at another offset
+  std::unordered_set<std::string_view> stored_ids_;
+  std::unordered_set<std::string_view> ids_;  // of this batch
+  std::vector<const kafka::Fetched*> with_new_id_;
+  std::size_t done_ = 0;
+  std::int64_t called_ = 0;
+  bool all_called_ = false;
+};
+
+}  // namespace outbox::consume

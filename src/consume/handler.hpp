@@ -1,0 +1,32 @@
+// Calls a handler: the function of a subscription or of outbox.on_ack(). Server code.
+#pragma once
+
+#include <span>
+
+#include "pg/callee.hpp"
+#include "pg/sql.hpp"
+
+namespace outbox::consume {
+
+// Lifetime: the memory context in which it is made, within one transaction.
+class Handler {
+ public:
+  // `stored`: a value of type outbox._handler. As the extension's owner.
+  explicit Handler(Datum stored);
+
+  // As the role, with the search_path that it had; settings that the function changes are put back.
+  void call(std::span<const pg::Value> arguments);
+  // In the consumer process, before the commit: runs deferred triggers as the role, and removes what the function has left in the
+  // session, where functions of other roles would meet it.
+  void finish() const;
+
+ private:
+  template <class F>
+  void as_role(F body) const;
+
+  pg::Callee callee_{};
+  const char* search_path_;
+  FmgrInfo function_{};
+};
+
+}  // namespace outbox::consume

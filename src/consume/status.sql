@@ -1,0 +1,109 @@
+-- What the consumer process is to do, and how operators and alerts see it.
+
+CREATE VIEW outbox._sources AS
+SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), outbox._default_server()) AS server
+FROM (SELECT version, name, topic, false AS is_group FROM outbox._subscription WHERE NOT stopped
+      UNION ALL
+      SELECT version, name, topic, true FROM outbox._watched_group) s;
+COMMENT ON VIEW outbox._sources IS 'subscriptions and watched groups, with the foreign server of their topic';
+
+-- Maintenance asks for the consumer process, so it knows why there is none.
+CREATE VIEW outbox.subscriptions AS
+SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
+       CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused' WHEN w.state IS NOT NULL THEN w.state
+            WHEN s.code IS NOT NULL OR p.failing THEN 'backing_off' WHEN p.lag IS NULL THEN 'starting' ELSE 'running' END AS state,
+       coalesce(w.code, s.code, CASE WHEN p.failing THEN 'record_failed' END) AS code,
+       coalesce(w.reason, s.reason, CASE WHEN p.failing THEN s.last_error END) AS reason,
+       p.position, p.lag, CASE WHEN w.state IS NULL AND NOT s.stopped THEN round(s.rate::numeric, 1) ELSE 0 END AS rate, s.consumed,
+       (SELECT count(*) FROM outbox.dead_records d WHERE d.subscription = s.name) AS dead,
+       s.last_error, s.last_error_at, p.next_attempt_at, s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate
+FROM outbox._subscription s
+LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
+                  CASE WHEN every(q.end_offset - q.next IS NOT NULL) THEN sum(greatest(q.end_offset - q.next, 0))::bigint END AS lag,
+                  min(q.next_attempt_at) AS next_attempt_at
+           FROM outbox._position q GROUP BY q.subscription) p ON p.subscription = s.name
+LEFT JOIN (SELECT * FROM outbox._workers() v WHERE v.process IN ('outbox consumer', 'outbox maintenance') ORDER BY v.process LIMIT 1) w
+  ON w.state NOT IN ('running', 'idle') AND NOT s.stopped;
+COMMENT ON VIEW outbox.subscriptions IS 'a row for each subscription: how far it is, and what is in its way';
+COMMENT ON COLUMN outbox.subscriptions.name IS 'name of the subscription';
+COMMENT ON COLUMN outbox.subscriptions.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.subscriptions.function IS 'what is called for each record';
+COMMENT ON COLUMN outbox.subscriptions.role IS 'as whom it is called';
+COMMENT ON COLUMN outbox.subscriptions.state IS 'starting, running, backing_off, paused or stopped; or why its process does not work, as in outbox.workers';
+COMMENT ON COLUMN outbox.subscriptions.code IS 'the reason in a word, for programs';
+COMMENT ON COLUMN outbox.subscriptions.reason IS 'what is in its way now';
+COMMENT ON COLUMN outbox.subscriptions.position IS 'the next offset of each partition';
+COMMENT ON COLUMN outbox.subscriptions.lag IS 'offsets between the positions and the ends that Kafka told last';
+COMMENT ON COLUMN outbox.subscriptions.rate IS 'records a second, in the last second or two';
+COMMENT ON COLUMN outbox.subscriptions.consumed IS 'records for which the function has succeeded';
+COMMENT ON COLUMN outbox.subscriptions.dead IS 'its rows in outbox.dead_records';
+COMMENT ON COLUMN outbox.subscriptions.last_error IS 'the newest error of its function';
+COMMENT ON COLUMN outbox.subscriptions.last_error_at IS 'when that was';
+COMMENT ON COLUMN outbox.subscriptions.next_attempt_at IS 'when a record that has failed is tried again';
+COMMENT ON COLUMN outbox.subscriptions.attempts IS 'how often a record is tried';
+COMMENT ON COLUMN outbox.subscriptions.backoff IS 'the pause after the first attempt; it doubles with each';
+COMMENT ON COLUMN outbox.subscriptions.backoff_cap IS 'the longest pause';
+COMMENT ON COLUMN outbox.subscriptions.batch_size IS 'the most records in one transaction';
+COMMENT ON COLUMN outbox.subscriptions.timeout IS 'how long one call may take';
+COMMENT ON COLUMN outbox.subscriptions.deduplicate IS 'whether a record with a repeated header id is left out';
+
+-- The error of a function may quote a payload, so alerts go without it.
+CREATE VIEW outbox._consumer_problems (code, subject, since, text, worse_at) AS
+SELECT 'dead_records', d.subscription COLLATE "default", min(d.last_failed_at),
+       outbox._plural(count(*), 'dead record') || ', see outbox.dead_records', max(d.last_failed_at)
+FROM outbox.dead_records d GROUP BY d.subscription
+UNION ALL
+SELECT CASE WHEN s.stopped THEN 'subscription_stopped' ELSE 'subscription_failing' END, s.name COLLATE "default", least(s.since, p.since),
+       coalesce(s.reason, 'its function fails for a record, see last_error in outbox.subscriptions'), NULL
+FROM outbox._subscription s, LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
+WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused)
+UNION ALL
+SELECT 'ack_late', e.topic || ' ' || e.consumer, e.due_at,
+       format('"%s" has not acknowledged message %s within %s, see outbox.expected_acks', e.consumer, e.oldest_unacked, e.timeout), NULL
+FROM outbox.expected_acks e WHERE e.due_at < now();
+COMMENT ON VIEW outbox._consumer_problems IS 'the rows of outbox._problems about subscriptions and acknowledgements';
+
+CREATE FUNCTION outbox._consumer_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT m.name, jsonb_build_object('subscription', s.name), m.type, m.value::numeric, m.help
+  FROM outbox.subscriptions s, LATERAL (VALUES
+    ('outbox_records_consumed_total', 'counter', s.consumed, 'Records for which the function of a subscription has succeeded.'),
+    ('outbox_subscription_lag_records', 'gauge', s.lag, 'Offsets that a subscription is behind its topic.'),
+    ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
+  WHERE m.value IS NOT NULL ORDER BY m.name, s.name;
+  RETURN QUERY
+  SELECT 'outbox_group_lag_records', jsonb_build_object('topic', g.topic, 'group', g."group"), 'gauge', sum(g.lag),
+         'Offsets that a watched consumer group is behind its topic.'
+  FROM outbox.consumer_groups g WHERE g.lag IS NOT NULL GROUP BY g.topic, g."group";
+  RETURN QUERY
+  SELECT 'outbox_acks_ignored_total', '{}'::jsonb, 'counter', c.acks_ignored::numeric, 'Acknowledgements of messages that are not in the log.'
+  FROM outbox._database_counters() c;
+END
+$$;
+COMMENT ON FUNCTION outbox._consumer_metrics() IS 'the rows of outbox.metrics about subscriptions, groups and acknowledgements';
+
+-- The second column: a change of it is one that our processes must hear of.
+DO $$
+DECLARE
+  its record;
+BEGIN
+  FOR its IN SELECT * FROM (VALUES ('_subscription', 'version'), ('_watched_group', 'version'), ('_expected_ack', 'timeout'), ('_position', NULL),
+                                   ('_consumed_id', NULL), ('_dead_record', NULL), ('_ack', NULL), ('_ack_handler', NULL)) t (name, announced) LOOP
+    PERFORM pg_extension_config_dump(format('outbox.%s', its.name)::regclass, '');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON outbox.%1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+       COMMENT ON TRIGGER ignore_replicated ON outbox.%1$s IS ''leaves out what logical replication brings from another server'';
+       COMMENT ON TRIGGER guard_truncate ON outbox.%1$s IS ''refuses TRUNCATE'';', its.name);
+    CONTINUE WHEN its.announced IS NULL;
+    EXECUTE format(
+      'CREATE TRIGGER announce AFTER INSERT OR UPDATE OF %2$s OR DELETE ON outbox.%1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER announce;
+       COMMENT ON TRIGGER announce ON outbox.%1$s IS ''tells maintenance and the consumer process about changes'';', its.name, its.announced);
+  END LOOP;
+END
+$$;

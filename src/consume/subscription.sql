@@ -1,0 +1,169 @@
+-- Subscriptions as operators make, change and see them. A batch holds the lock of its subscription's row, so a change comes between two
+-- batches; it gives the row a new version, and the consumer process drops all that it has fetched for the old one.
+
+CREATE TABLE outbox._subscription (
+  name          text        COLLATE "C" PRIMARY KEY,
+  topic         text        NOT NULL,
+  handler       outbox._handler NOT NULL,
+  start_at      timestamptz NOT NULL,
+  attempts      integer     NOT NULL,
+  backoff       interval    NOT NULL,
+  backoff_cap   interval    NOT NULL,
+  batch_size    integer     NOT NULL,
+  timeout       interval    NOT NULL,
+  deduplicate   boolean     NOT NULL,
+  version       uuid        NOT NULL DEFAULT gen_random_uuid(),
+  paused        boolean     NOT NULL DEFAULT false,
+  stopped       boolean     NOT NULL DEFAULT false,
+  code          text,
+  reason        text,
+  since         timestamptz,
+  last_error    text,
+  last_error_at timestamptz,
+  consumed      bigint      NOT NULL DEFAULT 0,
+  rate          real        NOT NULL DEFAULT 0,
+  rated         bigint      NOT NULL DEFAULT 0,
+  rated_at      timestamptz
+) WITH (fillfactor = 20);
+COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
+
+CREATE TABLE outbox._position (
+  subscription    text    COLLATE "C" NOT NULL,
+  partition       integer NOT NULL,
+  next            bigint,
+  start_at        timestamptz,
+  end_offset      bigint,
+  began_before_ms bigint,
+  attempts        integer NOT NULL DEFAULT 0,
+  first_failed_at timestamptz,
+  next_attempt_at timestamptz,
+  PRIMARY KEY (subscription, partition)
+) WITH (fillfactor = 20);
+COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record; began_before_ms: see position.sql';
+
+CREATE FUNCTION outbox._start_at(start text) RETURNS timestamptz
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN CASE start WHEN 'earliest' THEN '-infinity' WHEN 'latest' THEN 'infinity' ELSE coalesce(start, '') END::timestamptz;
+EXCEPTION WHEN data_exception THEN
+  RAISE invalid_parameter_value USING
+    MESSAGE = format('a subscription cannot start at %L', start), DETAIL = 'It starts at ''earliest'', ''latest'' or a time.',
+    HINT = 'An offset needs a partition: outbox.seek(name, offset, partition).';
+END
+$$;
+COMMENT ON FUNCTION outbox._start_at(text) IS 'earliest, latest or a time, as a time';
+
+CREATE FUNCTION outbox._subscribe(role text, search_path text, name text, topic text, function regproc, start anycompatible, attempts integer,
+                                  backoff interval, backoff_cap interval, batch_size integer, timeout interval, deduplicate boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  arguments constant text := 'topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz';
+  wrong text := CASE
+    WHEN num_nulls(function, attempts, backoff, backoff_cap, batch_size, timeout, deduplicate) > 0 THEN 'No argument may be null.'
+    WHEN attempts < 1 THEN '"attempts" is 1 or more.'
+    WHEN backoff NOT BETWEEN '1 ms' AND backoff_cap OR backoff_cap > '1 day' THEN '"backoff" is from 1 ms to "backoff_cap", which is 1 day at most.'
+    WHEN batch_size NOT BETWEEN 1 AND 1000 THEN '"batch_size" is from 1 to 1000.'
+    WHEN timeout NOT BETWEEN '1 ms' AND '1 day' THEN '"timeout" is from 1 ms to 1 day.' END;
+BEGIN
+  PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic);
+  IF wrong IS NOT NULL THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
+  END IF;
+  INSERT INTO outbox._subscription AS s
+  VALUES (name, topic, outbox._make_handler(function, arguments, role, search_path), outbox._start_at(to_json(start) #>> '{}'),
+          attempts, backoff, backoff_cap, batch_size, timeout, deduplicate)
+  ON CONFLICT ON CONSTRAINT _subscription_pkey DO UPDATE
+  SET handler = excluded.handler, attempts = excluded.attempts, backoff = excluded.backoff, backoff_cap = excluded.backoff_cap,
+      batch_size = excluded.batch_size, timeout = excluded.timeout, deduplicate = excluded.deduplicate, version = DEFAULT
+  WHERE s.topic = excluded.topic;
+  IF NOT FOUND THEN
+    RAISE duplicate_object USING
+      MESSAGE = format('subscription "%s" exists for another topic', name), DETAIL = 'Its positions mean nothing in this one.',
+      HINT = format('Take another name, or call outbox.unsubscribe(%L) first.', name);
+  END IF;
+  -- The identity, by which a copy knows that it is one, is stored with the first segment.
+  PERFORM outbox._open_segment() WHERE NOT EXISTS (SELECT FROM outbox._identity) AND outbox._is_adopted();
+END
+$$;
+COMMENT ON FUNCTION outbox._subscribe IS 'outbox.subscribe() for a role and its search_path';
+
+CREATE FUNCTION outbox.subscribe(name text, topic text, function regproc, start anycompatible DEFAULT 'earliest'::text,
+                                 attempts integer DEFAULT 10, backoff interval DEFAULT '1 s', backoff_cap interval DEFAULT '1 min',
+                                 batch_size integer DEFAULT 1000, timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe';
+COMMENT ON FUNCTION outbox.subscribe IS 'has the function called once for each record of the topic, as the current role, in the transaction that moves the position. Called again, it replaces function and options and keeps the positions';
+
+CREATE FUNCTION outbox._change_subscription(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  UPDATE outbox._subscription s SET version = DEFAULT WHERE s.name = $1;
+  IF NOT FOUND THEN
+    RAISE undefined_object USING
+      MESSAGE = format('there is no subscription "%s"', $1), DETAIL = 'A subscription is found by its name.', HINT = 'See outbox.subscriptions.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._change_subscription(text) IS 'waits for the batch that is under way and gives the subscription a new version';
+
+CREATE FUNCTION outbox.unsubscribe(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._change_subscription($1);
+  IF EXISTS (SELECT FROM outbox.dead_records d WHERE d.subscription = $1) THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('subscription "%s" has dead records', $1), DETAIL = 'Its function has not acted on them.',
+      HINT = 'See outbox.dead_records; outbox.resend_record() tries one again, outbox.discard_record() gives it up.';
+  END IF;
+  DELETE FROM outbox._consumed_id i WHERE i.subscription = $1;
+  DELETE FROM outbox._position p WHERE p.subscription = $1;
+  DELETE FROM outbox._subscription s WHERE s.name = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox.unsubscribe(text) IS 'removes a subscription with its positions; an error while it has dead records';
+
+CREATE FUNCTION outbox.pause_subscription(name text) RETURNS void
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._change_subscription($1);
+  UPDATE outbox._subscription s SET paused = true WHERE s.name = $1;
+$$;
+COMMENT ON FUNCTION outbox.pause_subscription(text) IS 'its function is not called from now on; waits for the batch that is under way';
+
+CREATE FUNCTION outbox.resume_subscription(name text) RETURNS void
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._change_subscription($1);
+  UPDATE outbox._subscription s SET paused = false, stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
+  UPDATE outbox._position p SET next_attempt_at = NULL WHERE p.subscription = $1;
+$$;
+COMMENT ON FUNCTION outbox.resume_subscription(text) IS 'ends a pause, tries failed records at once, and has a stopped subscription checked again';
+
+CREATE FUNCTION outbox.seek(name text, start anycompatible, partition integer DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  place text := to_json(start) #>> '{}';
+  to_offset bigint := substring(place FROM '^[0-9]{1,18}$');
+  to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
+BEGIN
+  PERFORM outbox._change_subscription($1);
+  IF $3 IS NULL AND to_offset IS NULL THEN
+    DELETE FROM outbox._position p WHERE p.subscription = $1;
+    UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;
+  ELSE
+    DELETE FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3;
+    IF NOT FOUND THEN
+      RAISE invalid_parameter_value USING
+        MESSAGE = format('subscription "%s" has no partition %s', $1, coalesce($3::text, 'NULL')),
+        DETAIL = 'An offset needs a partition, and partitions are known once Kafka has answered.', HINT = 'See position in outbox.subscriptions.';
+    END IF;
+    INSERT INTO outbox._position VALUES ($1, $3, to_offset, to_time);
+  END IF;
+  UPDATE outbox._subscription s SET stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox.seek IS 'moves all partitions, or one, to earliest, latest, a time or an offset; the function is called again for records that it has had';

@@ -1,0 +1,67 @@
+#include "kafka/conf.hpp"
+
+#include <array>
+#include <charconv>
+
+#include "kafka/options.hpp"
+
+namespace outbox::kafka {
+
+Conf::Conf(const std::vector<Property>& defaults, const std::vector<Property>& properties) {
+  set({
+      {"socket.timeout.ms", "10000"},
+      {"socket.connection.setup.timeout.ms", "10000"},
+      {"socket.keepalive.enable", "true"},
+      {"topic.metadata.refresh.interval.ms", "60000"},
+      {"reconnect.backoff.max.ms", "2000"},  // a broker that is back is noticed soon
+      {"log.queue", "true"},
+  });
+  set(defaults);
+  // Superuser questions were settled when the options were set; here only what would make a promise of ours untrue.
+  for (const auto& [name, value] : properties) {
+    const Verdict verdict = check_option(name, value, is_secret(name) ? Place::user_mapping : Place::server, true);
+    if (verdict.kind != Verdict::Kind::ok && error_.empty()) error_ = verdict.message;
+  }
+  set(properties);
+  // librdkafka refuses a first pause that is longer than the longest one, also where that is our default.
+  if (number("reconnect.backoff.ms") > number("reconnect.backoff.max.ms"))
+    set({{"reconnect.backoff.max.ms", get("reconnect.backoff.ms")}});
+  if (error_.empty() && get("bootstrap.servers").empty())
+    error_ =
+        "option \"bootstrap.servers\" of the foreign server is empty: set it to the addresses of the Kafka brokers";
+}
+
+void Conf::set(const std::vector<Property>& properties) {
+  std::array<char, 512> text{};
+  for (const auto& [name, value] : properties)
+    if (error_.empty() &&
+        rd_kafka_conf_set(handle_.get(), name.c_str(), value.c_str(), text.data(), text.size()) != RD_KAFKA_CONF_OK)
+      error_ = text.data();
+}
+
+std::string Conf::get(const char* name) const {
+  std::array<char, 512> value{};
+  std::size_t size = value.size();
+  if (rd_kafka_conf_get(handle_.get(), name, value.data(), &size) != RD_KAFKA_CONF_OK) return {};
+  return value.data();
+}
+
+std::int64_t Conf::number(const char* name) const {
+  const std::string text = get(name);
+  std::int64_t value = 0;
+  std::from_chars(text.data(), text.data() + text.size(), value);
+  return value;
+}
+
+KafkaHandle make_client(rd_kafka_type_t type, ConfHandle conf, std::string& error) {
+  std::array<char, 512> text{};
+  const SignalsBlocked no_signals;
+  KafkaHandle client(rd_kafka_new(type, conf.get(), text.data(), text.size()));
+  if (client)
+    (void)conf.release();  // NOLINT(bugprone-unused-return-value): rd_kafka_new owns it when it succeeds
+  else
+    error = text.data();
+  return client;
+}
+
+}  // namespace outbox::kafka

@@ -1,0 +1,79 @@
+#include "kafka/offsets.hpp"
+
+#include <algorithm>
+#include <span>
+
+#include "kafka/handles.hpp"
+
+namespace outbox::kafka {
+
+namespace {
+
+constexpr int timeout_ms = 3000;  // also how long the end of the process may wait
+
+using Request = rd_kafka_resp_err_t (*)(rd_kafka_t*, rd_kafka_topic_partition_list_t*, int);
+
+// The requests of one read_offsets(). After the first error none is sent.
+struct Inquiry {
+  rd_kafka_t* client;
+  rd_kafka_topic_t* topic;
+  Offsets found{};
+  std::vector<std::int32_t> with_leader{};
+
+  void list_partitions() {
+    const rd_kafka_metadata_t* raw = nullptr;
+    found.error = rd_kafka_metadata(client, 0, topic, &raw, timeout_ms);
+    if (found.error) return;
+    const MetadataHandle metadata(raw);
+    found.error = raw->topic_cnt == 1 ? raw->topics[0].err : RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
+    if (found.error) return;
+    const rd_kafka_metadata_topic_t& its = raw->topics[0];
+    for (std::int32_t i = 0; i < its.partition_cnt; i++) {
+      found.partitions.push_back({i});
+      if (its.partitions[i].leader >= 0) with_leader.push_back(its.partitions[i].id);
+    }
+  }
+
+  // For the partitions that have a leader and a time.
+  void ask(Request request, const Times& times, std::int64_t PartitionOffsets::*into) {
+    const PartitionsHandle list(rd_kafka_topic_partition_list_new(static_cast<int>(with_leader.size())));
+    for (const std::int32_t partition : with_leader)
+      if (times.contains(partition))
+        rd_kafka_topic_partition_list_add(list.get(), rd_kafka_topic_name(topic), partition)->offset =
+            times.at(partition);
+    if (found.error || list->cnt == 0) return;
+    found.error = request(client, list.get(), timeout_ms);
+    for (const auto& answer : std::span(list->elems, static_cast<std::size_t>(list->cnt))) {
+      if (!found.error) found.error = answer.err;
+      found.partitions.at(static_cast<std::size_t>(answer.partition)).*into = answer.offset;
+    }
+  }
+
+  [[nodiscard]] Times all(std::int64_t time) const {
+    Times times;
+    for (const std::int32_t partition : with_leader) times[partition] = time;
+    return times;
+  }
+};
+
+}  // namespace
+
+// In this order neither the committed nor the first offset is beyond the end, and no record lies between the end and `at_time`.
+Offsets read_offsets(rd_kafka_t* client, rd_kafka_topic_t* topic, const Times& times, bool of_group) {
+  Inquiry inquiry{client, topic};
+  inquiry.list_partitions();
+  if (of_group)
+    inquiry.ask(rd_kafka_committed, inquiry.all(RD_KAFKA_OFFSET_INVALID), &PartitionOffsets::committed);
+  else
+    inquiry.ask(rd_kafka_offsets_for_times, inquiry.all(RD_KAFKA_OFFSET_BEGINNING), &PartitionOffsets::first);
+  inquiry.ask(rd_kafka_offsets_for_times, inquiry.all(RD_KAFKA_OFFSET_END), &PartitionOffsets::end);
+  inquiry.ask(rd_kafka_offsets_for_times, times, &PartitionOffsets::at_time);
+  Offsets& found = inquiry.found;
+  if (found.error) return {found.error, {}};
+  for (PartitionOffsets& its : found.partitions)
+    if (times.contains(its.partition)) its.at_time = its.at_time < 0 ? its.end : std::min(its.at_time, its.end);
+  if (inquiry.with_leader.size() < found.partitions.size()) found.error = RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE;
+  return found;
+}
+
+}  // namespace outbox::kafka

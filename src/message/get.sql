@@ -1,0 +1,45 @@
+-- One message by its id, and what its consumers have done with it.
+
+CREATE FUNCTION outbox.get_message(message_id uuid) RETURNS SETOF outbox.messages
+LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER ROWS 1
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_indexscan = on SET enable_indexonlyscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+SET max_parallel_workers_per_gather = 0 SET jit = off
+AS $$
+DECLARE
+  place record := outbox._state_of($1);
+BEGIN
+  IF place.state = 'scheduled' THEN
+    RETURN QUERY
+    SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL::integer, place.state,
+           NULL::integer, NULL::bigint
+    FROM outbox.scheduled_messages s WHERE s.message_id = $1;
+  ELSIF place.id IS NOT NULL THEN
+    -- Whole keys of the index that publishing uses: by the id alone the planner might walk all of it.
+    RETURN QUERY EXECUTE
+      'SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
+              l.kafka_partition, l.kafka_offset
+       FROM outbox._tracked_message l WHERE l.message_id = $1 AND l.segment = $2 AND l.lane = $3 AND l.xid = $4 AND l.id = $5'
+    USING $1, place.segment, place.lane, place.xid, place.id;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.get_message(uuid) IS 'one message by its id, in milliseconds however long the log is; no row if there is none';
+
+CREATE FUNCTION outbox.deliveries(message_id uuid)
+RETURNS TABLE (consumer text, state text, watched boolean, expected boolean, due_at timestamptz, acked_at timestamptz, result jsonb)
+LANGUAGE sql STABLE STRICT SECURITY DEFINER ROWS 3 SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT c.consumer, CASE WHEN c.acked_at IS NOT NULL THEN 'acked' WHEN c.passed THEN 'delivered' ELSE 'waiting' END,
+         coalesce(c.watched, false), coalesce(c.expected, false), c.due_at, c.acked_at, c.result
+  FROM outbox.get_message($1) m, LATERAL (
+    SELECT *
+    FROM (SELECT g.name AS consumer, true AS watched, m.kafka_offset < g.committed[m.kafka_partition + 1] AS passed
+          FROM outbox._watched_group g WHERE g.topic = m.topic) g
+    FULL JOIN (SELECT e.consumer, true AS expected, CASE WHEN m.state <> 'scheduled' THEN m.enqueued_at + e.timeout END AS due_at
+               FROM outbox._expected_ack e WHERE e.topic = m.topic) e USING (consumer)
+    FULL JOIN (SELECT a.consumer, a.acked_at, a.result FROM outbox._ack a WHERE a.message_id = $1) a USING (consumer)
+    OFFSET 0) c
+  ORDER BY c.consumer
+$$;
+COMMENT ON FUNCTION outbox.deliveries(uuid) IS 'a row for each watched group and each consumer that has acknowledged the message or is expected to: waiting, delivered or acked';

@@ -1,0 +1,31 @@
+// A function of the users that runs as the role that has registered it. Both are stored by name, so that a dump can carry them.
+// Server code.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+namespace outbox::pg {
+
+struct Registered {
+  const char* name;  // with schema and argument types
+  const char* role;
+  const char* owner;  // of the function, when it was registered
+};
+
+// What a function is registered for.
+struct Purpose {
+  const char* what;       // "archive function"
+  const char* registrar;  // our function that registers it, with argument types
+  const char* hint;       // how to register it again
+};
+
+struct Callee {
+  Oid role;
+  Oid function;
+};
+
+Oid function_owner(Oid function);
+// An error unless the role could register this function now.
+Callee look_up(const Registered& registered, const Purpose& purpose);
+
+}  // namespace outbox::pg

@@ -1,0 +1,105 @@
+"""A function that fails, and positions that Kafka does not have any more."""
+
+import json
+
+import psycopg
+import pytest
+from harness import wait_until
+from harness.subscriber import Subscriber
+
+FAILS_FOR_X = "IF payload = 'x' THEN RAISE 'no x please'; END IF;"
+
+
+def test_a_record_that_fails_holds_up_its_partition_only(subscriber, cluster):
+    cluster.sql("SELECT outbox.set_alert('subscription_failing', after => '0')")
+    subscriber.define(FAILS_FOR_X)
+    subscriber.produce("abxc")
+    subscriber.subscribe("backoff => '1 hour', backoff_cap => '1 hour'")
+    subscriber.wait("code = 'record_failed' AND next_attempt_at > now() + interval '50 min'")
+    assert subscriber.shown("last_error") == "partition 0, offset 2: no x please"
+    subscriber.produce("1", partition=1)
+    subscriber.wait_got("ab1")
+    subscriber.wait_alerts("subscription_failing")
+    subscriber.define()
+    cluster.sql("SELECT outbox.resume_subscription('s')")
+    subscriber.wait_got("ab1xc")
+    subscriber.wait_alerts()
+
+
+def test_after_its_attempts_it_is_dead_and_can_be_resent_or_discarded(subscriber, cluster):
+    subscriber.define(FAILS_FOR_X)
+    subscriber.produce("xx", headers={"id": "1"})
+    subscriber.produce("axb")
+    subscriber.subscribe("attempts => 3, backoff => '1 ms'")
+    subscriber.wait_got("ab")
+    first, second = cluster.sql('SELECT record_id, "offset", attempts, reason FROM outbox.dead_records ORDER BY 2')
+    assert (first[1:], second[1]) == ((0, 3, "no x please"), 3)
+    subscriber.wait_alerts("dead_records")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
+        cluster.sql("SELECT outbox.unsubscribe('s')")
+    with pytest.raises(psycopg.errors.RaiseException):
+        cluster.sql("SELECT outbox.resend_record(%s)", first[:1])
+    subscriber.define()
+    cluster.sql("SELECT outbox.resend_record(%s), outbox.discard_record(%s, 'junk')", [first[0], second[0]])
+    with pytest.raises(psycopg.errors.NoDataFound):
+        cluster.sql("SELECT outbox.resend_record(%s)", first[:1])
+    assert subscriber.got() == "abx"
+    assert cluster.sql('SELECT outcome FROM outbox.settled_dead_records ORDER BY "offset"') == [("resent",), ("discarded",)]
+    subscriber.wait_alerts()
+
+
+@pytest.mark.majors
+def test_a_deferred_constraint_is_blamed_on_the_right_record(subscriber, cluster):
+    cluster.sql("ALTER TABLE got ADD UNIQUE (payload) DEFERRABLE INITIALLY DEFERRED")
+    subscriber.produce("abcdefbghi")
+    subscriber.subscribe("attempts => 1")
+    subscriber.wait_got("abcdefghi")
+    assert cluster.sql('SELECT "offset", error_code FROM outbox.dead_records') == [(6, "23505")]
+
+
+def test_a_call_that_hangs_is_ended(subscriber, cluster):
+    subscriber.define("PERFORM pg_sleep(3600);")
+    subscriber.produce("a")
+    subscriber.subscribe("attempts => 1, timeout => '100 ms'")
+    subscriber.wait("dead = 1")
+    assert cluster.value("SELECT error_code FROM outbox.dead_records") == "57014"
+
+
+@pytest.mark.parametrize("records", ["1", "12345"], ids=["shorter", "longer"])
+def test_a_topic_that_was_made_anew_stops_it(subscriber, cluster, kafka, records):
+    subscriber.produce("abc")
+    subscriber.subscribe()
+    subscriber.wait_got("abc")
+    kafka.delete_topic(subscriber.topic)
+    subscriber.wait("code = 'topic_missing'")
+    cluster.stop()
+    kafka.create_topic(subscriber.topic, partitions=2)
+    subscriber.produce(records)
+    cluster.start()
+    subscriber.wait("state = 'stopped' AND code = 'topic_recreated'")
+    subscriber.wait_alerts("subscription_stopped")
+    cluster.sql("SELECT outbox.seek('s', 'earliest')")
+    subscriber.wait_got("abc" + records)
+
+
+@pytest.mark.long
+def test_it_waits_for_a_topic_and_a_broker_and_is_stopped_by_offsets_that_expired(cluster, own_kafka):
+    subscriber = Subscriber(cluster, own_kafka, "t")
+    subscriber.subscribe("start => 'latest'")
+    subscriber.wait("code = 'topic_missing'")
+    own_kafka.create_topic("t")
+    subscriber.produce("a")
+    subscriber.wait_got("a")
+    cluster.sql("SELECT outbox.pause_subscription('s')")
+    subscriber.produce("bcd")
+    order = own_kafka.folder / "delete.json"
+    order.write_text(json.dumps({"version": 1, "partitions": [{"topic": "t", "partition": 0, "offset": 3}]}))
+    own_kafka.tool("org.apache.kafka.tools.DeleteRecordsCommand", "--bootstrap-server", own_kafka.bootstrap, "--offset-json-file", order)
+    cluster.sql("SELECT outbox.resume_subscription('s')")
+    subscriber.wait("code = 'offsets_expired' AND reason ~ 'offsets 1 to 2 of partition 0'")
+    cluster.sql("SELECT outbox.seek('s', 'earliest', 0)")
+    subscriber.wait_got("ad")
+    own_kafka.kill()
+    subscriber.wait("code = 'brokers_down'")
+    no_snapshot = "SELECT xact_start IS NULL AND backend_xmin IS NULL FROM pg_stat_activity WHERE backend_type = 'outbox consumer'"
+    wait_until(lambda: cluster.value(no_snapshot), 10)

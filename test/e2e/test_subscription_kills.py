@@ -1,0 +1,82 @@
+"""The effects of a subscription happen once and in order, whatever is killed; only the original database consumes."""
+
+import contextlib
+import itertools
+import os
+import signal
+import time
+
+import psycopg
+import pytest
+from harness import size, wait_until
+
+CONSUMER = "SELECT (SELECT pid FROM pg_stat_activity WHERE backend_type = 'outbox consumer'), count(*) FROM got"
+OUT_OF_ORDER = """
+SELECT * FROM (SELECT "offset", row_number() OVER (PARTITION BY partition ORDER BY n) - 1 AS place FROM got) g WHERE "offset" <> place
+"""
+
+
+@pytest.mark.long
+def test_effects_happen_once_and_in_order_while_the_process_is_ended_and_killed(subscriber, cluster):
+    records, pause, ends_per_kill = 20_000, size(0.3, 2), size(3, 7)
+    subscriber.define(f'IF "offset" % 10 = 0 THEN PERFORM pg_sleep({size(0.001, 0.025)}); END IF;')
+    for partition in (0, 1):
+        subscriber.produce(range(records // 2), partition)
+    subscriber.subscribe()
+    pid, done = None, 0
+
+    def next_process():
+        with contextlib.suppress(psycopg.OperationalError):
+            (found,) = cluster.sql(CONSUMER)
+            return found[0] not in (None, pid) and (found[1] > done or done == records) and found
+
+    for turn in itertools.count(1):
+        pid, done = wait_until(next_process, 30)
+        if done >= records:
+            break
+        time.sleep(pause)  # not for anything: the process works meanwhile
+        if turn % ends_per_kill == 1:
+            cluster.kill9(pid)
+        else:
+            os.kill(pid, signal.SIGTERM)
+    subscriber.wait("lag = 0")
+    assert cluster.sql(OUT_OF_ORDER) == []
+    assert cluster.value("SELECT count(*) FROM got") == subscriber.shown("consumed") == records
+    assert cluster.value("SELECT count(DISTINCT xid) FROM got") < records / 2, "several records a transaction"
+
+
+def test_a_standby_that_was_behind_goes_on_from_its_own_position(subscriber, cluster, closing):
+    subscriber.subscribe()
+    subscriber.produce("ab")
+    subscriber.wait_got("ab")
+    standby = closing(cluster.standby())
+    standby.stop()
+    subscriber.produce("cd")
+    subscriber.wait_got("abcd")
+    cluster.crash()
+    standby.start()
+    subscriber.cluster = standby
+    assert (subscriber.got(), subscriber.shown("code")) == ("ab", "standby")
+    standby.promote()
+    subscriber.produce("e")
+    subscriber.wait_got("abcde")
+
+
+@pytest.mark.parametrize("way", ["dump", "base_backup"])
+def test_a_copy_consumes_only_after_adopt(subscriber, cluster, make_cluster, closing, way):
+    subscriber.subscribe()
+    subscriber.produce("a", headers={"id": "1"})
+    subscriber.wait_got("a")
+    if way == "dump":
+        copy = make_cluster()
+        copy.psql(cluster.dump())
+    else:
+        copy = closing(cluster.base_backup())
+    subscriber.produce("A", headers={"id": "1"})
+    subscriber.produce("b")
+    subscriber.wait_got("ab")
+    subscriber.cluster = copy
+    subscriber.wait("state = 'awaiting_adoption'")
+    assert (subscriber.got(), copy.backends("outbox consumer")) == ("a", [])
+    copy.sql("SELECT outbox.adopt()")
+    subscriber.wait_got("ab")
