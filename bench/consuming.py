@@ -5,8 +5,8 @@ import time
 import confluent_kafka
 import drain
 from harness import wait_until
-from report import Line
-from stage import PARTITIONS, Stage, median
+from report import Line, compared
+from stage import PARTITIONS, Stage
 
 RECORDS = drain.MESSAGES // 2
 ACKS = drain.MESSAGES // 25
@@ -73,6 +73,8 @@ def drain_rate(stage: Stage, acks: str | None) -> float:
     with stage.session() as session:
         stage.fill(session, topic, drain.MESSAGES)
         session.execute("CHECKPOINT")
+        session.execute("SELECT outbox.seek(name, 'earliest') FROM outbox.subscriptions")
+        wait_until(lambda: not stage.sql("SELECT FROM outbox.subscriptions WHERE state <> 'running'"), 60)
         started = time.perf_counter()
         session.execute("SELECT outbox.resume()")
         stage.drain()
@@ -92,11 +94,6 @@ def ack_rate(stage: Stage, topic: str) -> float:
     return float(stage.value("SELECT count(*) / extract(epoch FROM max(acked_at) - min(acked_at)) FROM outbox._ack"))
 
 
-def compared(what: str, turns: list[tuple[float, float]], least: float) -> Line:
-    ours, other = map(median, zip(*turns, strict=True))
-    return Line(what, f"{ours / other:.2f} ({ours:,.0f}/s / {other:,.0f}/s)", str(least), ours / other >= least)
-
-
 def measure(stage: Stage) -> list[Line]:
     stage.sql(TABLES)
     topic, acks = stage.topic(), stage.topic()
@@ -108,5 +105,7 @@ def measure(stage: Stage) -> list[Line]:
         for what, once in (("a subscription / a Python consumer that writes batches", True), ("the same without deduplication", False))
     ]
     lines.append(Line("acknowledgements through a topic", f"{ack_rate(stage, topic):,.0f}/s"))
-    turns = [(drain_rate(stage, acks), drain_rate(stage, None)) for _ in range(7)]
-    return [*lines, compared("drain with watched groups and expected acknowledgements / without", turns, 0.9)]
+    turns = [(drain_rate(stage, acks), drain_rate(stage, f"{topic}-acks"), drain_rate(stage, None)) for _ in range(7)]
+    busy = compared("the same while a backlog of acknowledgements takes a core", [turn[1:] for turn in turns], 0)
+    lines.append(compared("drain with watched groups and expected acknowledgements / without", [turn[::2] for turn in turns], 0.9))
+    return [*lines, Line(busy.measure, busy.result)]

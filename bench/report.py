@@ -9,7 +9,7 @@ import subprocess
 import textwrap
 
 from harness import kafka_jars
-from stage import PARTITIONS, bare_producer
+from stage import PARTITIONS, bare_producer, median
 
 SETTINGS = (
     "fsync", "synchronous_commit", "wal_sync_method", "full_page_writes", "shared_buffers", "max_wal_size",
@@ -25,8 +25,13 @@ class Line:
     held: bool | None = None  # None: only reported
 
 
-def table(lines):
-    yield "| measure | result | at least | held |"
+def compared(what: str, turns: list[tuple[float, float]], least: float) -> Line:
+    ours, other = map(median, zip(*turns, strict=True))
+    return Line(what, f"{ours / other:.2f} ({ours:,.0f}/s / {other:,.0f}/s)", str(least), ours / other >= least)
+
+
+def table(lines, title="measure"):
+    yield f"| {title} | result | at least | held |"
     yield "|---|---|---|---|"
     for line in lines:
         held = {True: "yes", False: "**no**", None: ""}[line.held]

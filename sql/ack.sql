@@ -24,6 +24,13 @@ SELECT outbox.ack(:'id', '');
 DROP TABLE pg_temp.paid;
 RESET ROLE;
 
+-- A deferred trigger would run as the superuser who commits.
+BEGIN;
+CREATE FUNCTION later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+CREATE CONSTRAINT TRIGGER later AFTER INSERT ON paid INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION later();
+SELECT outbox.ack(:'id', 'mail', '1');
+ROLLBACK;
+
 SELECT outbox.on_ack('orders', NULL), outbox.ack(:'id', 'audit', '7');
 TABLE paid;
 SELECT consumer, state, watched, expected, result FROM outbox.deliveries(:'id');

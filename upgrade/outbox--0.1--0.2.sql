@@ -1429,17 +1429,15 @@ DECLARE
   to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
 BEGIN
   PERFORM outbox._change_subscription($1);
+  UPDATE outbox._position p
+  SET next = to_offset, start_at = to_time, began_before_ms = NULL, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL
+  WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);
   IF $3 IS NULL AND to_offset IS NULL THEN
-    DELETE FROM outbox._position p WHERE p.subscription = $1;
     UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;
-  ELSE
-    DELETE FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3;
-    IF NOT FOUND THEN
-      RAISE invalid_parameter_value USING
-        MESSAGE = format('subscription "%s" has no partition %s', $1, coalesce($3::text, 'NULL')),
-        DETAIL = 'An offset needs a partition, and partitions are known once Kafka has answered.', HINT = 'See position in outbox.subscriptions.';
-    END IF;
-    INSERT INTO outbox._position VALUES ($1, $3, to_offset, to_time);
+  ELSIF NOT FOUND THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = CASE WHEN $3 IS NULL THEN 'an offset needs a partition' ELSE format('subscription "%s" has no partition %s', $1, $3) END,
+      DETAIL = 'Partitions are known once Kafka has answered.', HINT = 'See position in outbox.subscriptions.';
   END IF;
   UPDATE outbox._subscription s SET stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
 END
@@ -1494,6 +1492,10 @@ BEGIN
   SELECT $1, n, CASE WHEN asked = '[]' THEN $2 ELSE '-infinity' END
   FROM generate_series(jsonb_array_length(asked), jsonb_array_length(answer) - 1) n;
   any_new := FOUND;
+  -- A topic that was made anew may have fewer.
+  DELETE FROM outbox._position p
+  WHERE p.subscription = $1 AND p.partition >= nullif(jsonb_array_length(answer), 0) AND EXISTS (
+    SELECT FROM outbox._position o WHERE o.subscription = $1 HAVING every(o.next IS NULL));
   UPDATE outbox._position p
   SET end_offset = a.end_offset,
       next = coalesce(p.next, CASE p.start_at WHEN '-infinity' THEN a.first_offset WHEN 'infinity' THEN a.end_offset ELSE a.at_time END),
@@ -1513,6 +1515,11 @@ DECLARE
   its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped);
   lost record := outbox._lost_position(its.name, asked, answer);
 BEGIN
+  -- Not at once: a broker that has just started may not know the topic yet.
+  IF code = 'topic_missing' AND its.code = code AND its.since < now() - interval '30 s' AND asked @? '$[*] ? (@.next > 0)' THEN
+    lost.code := 'topic_deleted';
+    lost.reason := format('the topic was deleted; outbox.seek(%L, ''earliest'') reads all of a new one', its.name);
+  END IF;
   checked := its.name IS NOT NULL AND answer <> '[]' AND lost.code IS NULL;
   code := coalesce(lost.code, nullif(code, ''));
   reason := coalesce(lost.reason, nullif(reason, ''));
@@ -1532,7 +1539,8 @@ BEGIN
     PERFORM outbox._change_subscription(its.name);
   END IF;
   UPDATE outbox._subscription s
-  SET stopped = lost.code IS NOT NULL, code = $4, reason = $5, since = CASE WHEN $4 IS NOT NULL THEN coalesce(s.since, now()) END,
+  SET stopped = lost.code IS NOT NULL, code = $4, reason = $5,
+      since = CASE WHEN $4 = 'topic_missing' AND s.code <> $4 THEN now() WHEN $4 IS NOT NULL THEN coalesce(s.since, now()) END,
       start_at = CASE WHEN $4 = 'topic_missing' AND s.start_at = 'infinity' THEN '-infinity' ELSE s.start_at END,
       rate = (s.consumed - s.rated) / greatest(extract(epoch FROM now() - s.rated_at), 1),
       rated = s.consumed, rated_at = CASE WHEN s.consumed > s.rated THEN now() END
@@ -1783,6 +1791,20 @@ CREATE FUNCTION outbox._count_ignored_ack() RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_count_ignored_ack';
 COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of a message that is not in the log';
 
+CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, $4, $2, $3) ON CONFLICT DO NOTHING;
+  IF NOT FOUND THEN
+    RETURN false;
+  END IF;
+  PERFORM outbox._call_handler(h.handler, $1, $2, $3) FROM outbox._ack_handler h WHERE h.topic = $5;
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox._store_ack IS 'records an acknowledgement of a message that was found, and calls the function of its topic; false for a repeat';
+
 CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -1799,12 +1821,7 @@ BEGIN
     PERFORM outbox._count_ignored_ack();
     RETURN false;
   END IF;
-  INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, message.found_segment, $2, $3) ON CONFLICT DO NOTHING;
-  IF NOT FOUND THEN
-    RETURN false;
-  END IF;
-  PERFORM outbox._call_handler(h.handler, $1, $2, $3) FROM outbox._ack_handler h WHERE h.topic = message.found_topic;
-  RETURN true;
+  RETURN outbox._store_ack($1, $2, $3, message.found_segment, message.found_topic);
 END
 $$;
 COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS 'records that a consumer has done its part; false if it has said so before, or if the message is not in the log';
@@ -1813,13 +1830,17 @@ CREATE FUNCTION outbox._ack_record(topic text, partition integer, "offset" bigin
 RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  id uuid := substring(encode(key, 'escape') FROM '(?i)^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$');
+  message record := outbox._find_row(id, '');
 BEGIN
-  IF (encode(key, 'escape') ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$') IS NOT TRUE THEN
+  -- Before the record is checked: that of another database must not hold up this one.
+  IF message.found_id IS NULL THEN
     PERFORM outbox._count_ignored_ack();
     RETURN;
   END IF;
   PERFORM outbox._check_name('header "consumer"', headers ->> 'consumer');
-  PERFORM outbox.ack(encode(key, 'escape')::uuid, headers ->> 'consumer', convert_from(nullif(payload, ''), 'UTF8')::jsonb);
+  PERFORM outbox._store_ack(id, headers ->> 'consumer', convert_from(nullif(payload, ''), 'UTF8')::jsonb, message.found_segment, message.found_topic);
 END
 $$;
 COMMENT ON FUNCTION outbox._ack_record IS 'the function of the subscription outbox.acks';
@@ -2546,7 +2567,7 @@ UNION ALL
 SELECT m.name, m.labels, 'gauge', m.value, m.help FROM outbox._state_metrics() m
 UNION ALL
 SELECT m.name, m.labels, m.type, m.value, m.help FROM outbox._consumer_metrics() m;
-COMMENT ON VIEW outbox.metrics IS 'a row for each sample, as OpenMetrics names it; counters begin at 0 with the server';
+COMMENT ON VIEW outbox.metrics IS 'a row for each sample, as OpenMetrics names it; counters of messages begin at 0 with the server';
 COMMENT ON COLUMN outbox.metrics.name IS 'name of the sample, with its unit';
 COMMENT ON COLUMN outbox.metrics.labels IS 'an object of strings';
 COMMENT ON COLUMN outbox.metrics.type IS 'counter, gauge or histogram';
@@ -2658,9 +2679,9 @@ WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_an
   '_change_subscription', 'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', '_lost_position', '_place_partitions',
   '_note_offsets', '_begin_batch', '_find_consumed_ids', '_note_first_record', '_end_batch', '_forget_consumed', '_note_failed_record',
   '_take_dead_record', 'resend_record', 'discard_record', 'watch_group', 'unwatch_group', '_note_group', '_on_ack', 'on_ack',
-  '_count_ignored_ack', 'ack', '_ack_record', 'set_ack_topic', 'expect_ack', 'unexpect_ack', '_newest_id', '_first_unacked',
-  '_walk_to_unacked', '_look_for_late_acks', '_consumer_metrics', 'set_alert', '_event', '_hmac_sha256', '_fill_template',
-  '_webhook_request', '_webhook_refusal', '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook',
+  '_count_ignored_ack', '_store_ack', 'ack', '_ack_record', 'set_ack_topic', 'expect_ack', 'unexpect_ack', '_newest_id',
+  '_first_unacked', '_walk_to_unacked', '_look_for_late_acks', '_consumer_metrics', 'set_alert', '_event', '_hmac_sha256',
+  '_fill_template', '_webhook_request', '_webhook_refusal', '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook',
   '_require_webhook', 'drop_webhook', 'test_webhook', '_tell', '_compare_alerts', '_open_alerts', '_database_counters',
   '_counter_metrics', '_state_metrics', '_view_rights'));
 GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits(), outbox._consumer_metrics(),

@@ -24,6 +24,20 @@ CREATE FUNCTION outbox._count_ignored_ack() RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_count_ignored_ack';
 COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of a message that is not in the log';
 
+CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, $4, $2, $3) ON CONFLICT DO NOTHING;
+  IF NOT FOUND THEN
+    RETURN false;
+  END IF;
+  PERFORM outbox._call_handler(h.handler, $1, $2, $3) FROM outbox._ack_handler h WHERE h.topic = $5;
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox._store_ack IS 'records an acknowledgement of a message that was found, and calls the function of its topic; false for a repeat';
+
 -- A consumer may be faster than the worker's receipt, so the message need not be published yet.
 CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -41,12 +55,7 @@ BEGIN
     PERFORM outbox._count_ignored_ack();
     RETURN false;
   END IF;
-  INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, message.found_segment, $2, $3) ON CONFLICT DO NOTHING;
-  IF NOT FOUND THEN
-    RETURN false;
-  END IF;
-  PERFORM outbox._call_handler(h.handler, $1, $2, $3) FROM outbox._ack_handler h WHERE h.topic = message.found_topic;
-  RETURN true;
+  RETURN outbox._store_ack($1, $2, $3, message.found_segment, message.found_topic);
 END
 $$;
 COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS 'records that a consumer has done its part; false if it has said so before, or if the message is not in the log';
@@ -55,13 +64,17 @@ CREATE FUNCTION outbox._ack_record(topic text, partition integer, "offset" bigin
 RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  id uuid := substring(encode(key, 'escape') FROM '(?i)^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$');
+  message record := outbox._find_row(id, '');
 BEGIN
-  IF (encode(key, 'escape') ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$') IS NOT TRUE THEN
+  -- Before the record is checked: that of another database must not hold up this one.
+  IF message.found_id IS NULL THEN
     PERFORM outbox._count_ignored_ack();
     RETURN;
   END IF;
   PERFORM outbox._check_name('header "consumer"', headers ->> 'consumer');
-  PERFORM outbox.ack(encode(key, 'escape')::uuid, headers ->> 'consumer', convert_from(nullif(payload, ''), 'UTF8')::jsonb);
+  PERFORM outbox._store_ack(id, headers ->> 'consumer', convert_from(nullif(payload, ''), 'UTF8')::jsonb, message.found_segment, message.found_topic);
 END
 $$;
 COMMENT ON FUNCTION outbox._ack_record IS 'the function of the subscription outbox.acks';

@@ -86,6 +86,7 @@ bool Batch::is_new(const Fetched& record) {
 }
 
 void Batch::call_for_each(Handler& handler) {
+  handler.begin();
   MemoryContext of_call = pg::call([this] {
     pgstat_report_activity(STATE_RUNNING, psprintf("subscription \"%s\"", subscription_.name.c_str()));
     SetUserIdAndSecContext(GetUserId(), SECURITY_LOCAL_USERID_CHANGE);

@@ -12,6 +12,9 @@ constexpr int most_arguments = 7;
 constexpr pg::Purpose handling{"function", "outbox.on_ack(text, regproc)",
                                "register it again with outbox.subscribe() or outbox.on_ack()"};
 
+// In the consumer process: as whom the deferred triggers of this transaction run.
+Oid finishing_role = InvalidOid;
+
 const char* field(Datum stored, const char* name) {
   bool null = false;
   const Datum value = GetAttributeByName(DatumGetHeapTupleHeader(stored), name, &null);
@@ -29,13 +32,19 @@ Handler::Handler(Datum stored)
   fmgr_info(callee_.function, &function_);
 }
 
-// The role can become nobody else. It is no "restricted operation", which would refuse deferred foreign keys.
+void Handler::begin() const { finishing_role = callee_.role; }
+
+// The role can become nobody else. Deferred triggers, temporary tables and held cursors would run its code as whoever ends the
+// transaction. A "restricted operation" refuses them, but deferred foreign keys too, so it is one only where that role has other rights.
 template <class F>
 void Handler::as_role(F body) const {
   Oid user = InvalidOid;
   int security_context = 0;
   GetUserIdAndSecContext(&user, &security_context);
-  SetUserIdAndSecContext(callee_.role, security_context | SECURITY_LOCAL_USERID_CHANGE);
+  const bool trusted =
+      has_privs_of_role(callee_.role, OidIsValid(finishing_role) ? finishing_role : GetSessionUserId());
+  SetUserIdAndSecContext(
+      callee_.role, security_context | SECURITY_LOCAL_USERID_CHANGE | (trusted ? 0 : SECURITY_RESTRICTED_OPERATION));
   const int guc_level = NewGUCNestLevel();
   (void)set_config_option("search_path", search_path_, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
   body();

@@ -14,6 +14,8 @@ class Handler {
   // `stored`: a value of type outbox._handler. As the extension's owner.
   explicit Handler(Datum stored);
 
+  // In the consumer process: this handler will finish() the transaction.
+  void begin() const;
   // As the role, with the search_path that it had; settings that the function changes are put back.
   void call(std::span<const pg::Value> arguments);
   // In the consumer process, before the commit: runs deferred triggers as the role, and removes what the function has left in the

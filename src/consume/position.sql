@@ -54,6 +54,10 @@ BEGIN
   SELECT $1, n, CASE WHEN asked = '[]' THEN $2 ELSE '-infinity' END
   FROM generate_series(jsonb_array_length(asked), jsonb_array_length(answer) - 1) n;
   any_new := FOUND;
+  -- A topic that was made anew may have fewer.
+  DELETE FROM outbox._position p
+  WHERE p.subscription = $1 AND p.partition >= nullif(jsonb_array_length(answer), 0) AND EXISTS (
+    SELECT FROM outbox._position o WHERE o.subscription = $1 HAVING every(o.next IS NULL));
   UPDATE outbox._position p
   SET end_offset = a.end_offset,
       next = coalesce(p.next, CASE p.start_at WHEN '-infinity' THEN a.first_offset WHEN 'infinity' THEN a.end_offset ELSE a.at_time END),
@@ -74,6 +78,11 @@ DECLARE
   its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped);
   lost record := outbox._lost_position(its.name, asked, answer);
 BEGIN
+  -- Not at once: a broker that has just started may not know the topic yet.
+  IF code = 'topic_missing' AND its.code = code AND its.since < now() - interval '30 s' AND asked @? '$[*] ? (@.next > 0)' THEN
+    lost.code := 'topic_deleted';
+    lost.reason := format('the topic was deleted; outbox.seek(%L, ''earliest'') reads all of a new one', its.name);
+  END IF;
   checked := its.name IS NOT NULL AND answer <> '[]' AND lost.code IS NULL;
   code := coalesce(lost.code, nullif(code, ''));
   reason := coalesce(lost.reason, nullif(reason, ''));
@@ -93,7 +102,8 @@ BEGIN
     PERFORM outbox._change_subscription(its.name);
   END IF;
   UPDATE outbox._subscription s
-  SET stopped = lost.code IS NOT NULL, code = $4, reason = $5, since = CASE WHEN $4 IS NOT NULL THEN coalesce(s.since, now()) END,
+  SET stopped = lost.code IS NOT NULL, code = $4, reason = $5,
+      since = CASE WHEN $4 = 'topic_missing' AND s.code <> $4 THEN now() WHEN $4 IS NOT NULL THEN coalesce(s.since, now()) END,
       start_at = CASE WHEN $4 = 'topic_missing' AND s.start_at = 'infinity' THEN '-infinity' ELSE s.start_at END,
       rate = (s.consumed - s.rated) / greatest(extract(epoch FROM now() - s.rated_at), 1),
       rated = s.consumed, rated_at = CASE WHEN s.consumed > s.rated THEN now() END

@@ -151,17 +151,15 @@ DECLARE
   to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
 BEGIN
   PERFORM outbox._change_subscription($1);
+  UPDATE outbox._position p
+  SET next = to_offset, start_at = to_time, began_before_ms = NULL, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL
+  WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);
   IF $3 IS NULL AND to_offset IS NULL THEN
-    DELETE FROM outbox._position p WHERE p.subscription = $1;
     UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;
-  ELSE
-    DELETE FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3;
-    IF NOT FOUND THEN
-      RAISE invalid_parameter_value USING
-        MESSAGE = format('subscription "%s" has no partition %s', $1, coalesce($3::text, 'NULL')),
-        DETAIL = 'An offset needs a partition, and partitions are known once Kafka has answered.', HINT = 'See position in outbox.subscriptions.';
-    END IF;
-    INSERT INTO outbox._position VALUES ($1, $3, to_offset, to_time);
+  ELSIF NOT FOUND THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = CASE WHEN $3 IS NULL THEN 'an offset needs a partition' ELSE format('subscription "%s" has no partition %s', $1, $3) END,
+      DETAIL = 'Partitions are known once Kafka has answered.', HINT = 'See position in outbox.subscriptions.';
   END IF;
   UPDATE outbox._subscription s SET stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
 END

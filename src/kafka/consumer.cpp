@@ -27,6 +27,10 @@ Conf configure(const std::vector<Property>& properties, const std::string& group
       {"queued.max.messages.kbytes", "32768"},
       {"fetch.wait.max.ms", "250"},  // a broker answers in order, so every other request may wait for so long
       {"isolation.level", "read_committed"},
+      // librdkafka would go on at the old offset in a topic that is deleted and created again. With these it reports the topic as
+      // missing at once, and waits for longer than it takes to ask for the offsets.
+      {"topic.metadata.propagation.max.ms", "0"},
+      {"fetch.error.backoff.ms", "2000"},
   });
   // Since 2.2; by default a full queue is not filled up for a second.
   if (!conf.get("fetch.queue.backoff.ms").empty()) conf.set({{"fetch.queue.backoff.ms", "20"}});
@@ -187,7 +191,9 @@ std::vector<LogLine> Consumer::poll() {
 
 Health Consumer::health() const {
   if (impl_->health.in_trouble()) return impl_->health.get(Clock::now());
-  if (impl_->answer_error) return trouble(impl_->answer_error, "Kafka does not tell the offsets");
+  // Without the right librdkafka finds no coordinator, and goes on looking for one.
+  const std::string hint = impl_->of_group ? " (is there an ACL for Describe on the group?)" : "";
+  if (impl_->answer_error) return trouble(impl_->answer_error, "Kafka does not tell the offsets" + hint);
   if (impl_->fetch_errors.empty()) return {};
   const auto [partition, error] = *impl_->fetch_errors.begin();
   return trouble(error, "partition " + std::to_string(partition) + " cannot be fetched");

@@ -30,7 +30,9 @@ void recover(bool loud) {
 }
 
 void error_message(char* buffer, size_t size, int* sqlstate) {
-  MemoryContext before = MemoryContextSwitchTo(TopMemoryContext);
+  // FreeErrorData() leaves some of the strings that CopyErrorData() makes.
+  MemoryContext copy = AllocSetContextCreate(TopMemoryContext, "outbox error", ALLOCSET_SMALL_SIZES);
+  MemoryContext before = MemoryContextSwitchTo(copy);
   ErrorData* error = CopyErrorData();
   // Which objects depend on it is in the detail; the hint would have the reader drop them, or the segment, by hand.
   const bool depends = error->sqlerrcode == ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST;
@@ -39,8 +41,8 @@ void error_message(char* buffer, size_t size, int* sqlstate) {
       pg_snprintf(buffer, size, "%s%s%s", error->message ? error->message : "", more ? ": " : "", more ? more : "");
   end_at_character(buffer, size, length);
   if (sqlstate) *sqlstate = error->sqlerrcode;
-  FreeErrorData(error);
   MemoryContextSwitchTo(before);
+  MemoryContextDelete(copy);
 }
 
 }  // namespace outbox::pg

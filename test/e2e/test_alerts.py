@@ -7,6 +7,8 @@ import pytest
 from harness import install_outbox, segments, wait_until
 from harness.receiver import Receiver
 
+# test_subscription_failures.py and test_deliveries.py provoke these
+OF_CONSUMERS = {"dead_records", "subscription_failing", "subscription_stopped", "ack_late"}
 ONLY = "SELECT outbox.set_alert(code, code = %s, after * 0) FROM outbox.alert_rules"
 WORKER = "SELECT state, code FROM outbox.workers WHERE worker = 1"
 ENQUEUE = "SELECT count(outbox.enqueue('orders', 'secret payload')) FROM generate_series(1, 8)"
@@ -111,7 +113,7 @@ def test_a_problem_is_told_once_and_again_and_when_it_is_over(problem, make_clus
     install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.roll()")
     wait_until(lambda: cluster.sql("SELECT state, lanes FROM outbox.workers") == [("idle", [0]), ("idle", None)])
-    assert {rule for (rule,) in cluster.sql("SELECT code FROM outbox.alert_rules")} == {its.__name__ for its in PROBLEMS}
+    assert {rule for (rule,) in cluster.sql("SELECT code FROM outbox.alert_rules")} == {its.__name__ for its in PROBLEMS} | OF_CONSUMERS
     events = listen(cluster)
     cluster.sql(ONLY, [code])
     with contextlib.contextmanager(problem)(cluster, embedded) as (subject, words):

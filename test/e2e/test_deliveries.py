@@ -46,7 +46,7 @@ def test_a_message_is_delivered_to_all_groups_and_then_acked_by_all_consumers(cl
     assert cluster.value("SELECT outbox.ack(%s, %s)", [ids[0], first])
     wait_states(cluster, "delivered", "delivered", "published")
     for key in (str(uuid.uuid4()), b"\xff"):
-        produce(kafka, acks, [None], key=key, headers={"consumer": second})
+        produce(kafka, acks, ["no JSON"], key=key)
     produce(kafka, acks, ["no JSON", '{"paid": 1}', '{"paid": 2}'], key=str(ids[0]), headers={"consumer": second})
     wait_until(lambda: cluster.sql("SELECT consumed, dead FROM outbox.subscriptions") == [(4, 1)], 10)
     wait_states(cluster, "acked", "delivered", "published")

@@ -73,13 +73,37 @@ def test_a_topic_that_was_made_anew_stops_it(subscriber, cluster, kafka, records
     kafka.delete_topic(subscriber.topic)
     subscriber.wait("code = 'topic_missing'")
     cluster.stop()
-    kafka.create_topic(subscriber.topic, partitions=2)
+    kafka.create_topic(subscriber.topic, partitions=1)
     subscriber.produce(records)
     cluster.start()
     subscriber.wait("state = 'stopped' AND code = 'topic_recreated'")
     subscriber.wait_alerts("subscription_stopped")
     cluster.sql("SELECT outbox.seek('s', 'earliest')")
     subscriber.wait_got("abc" + records)
+    subscriber.wait("lag = 0")
+
+
+def test_a_topic_that_stays_deleted_stops_it(subscriber, cluster, kafka):
+    subscriber.produce("a")
+    subscriber.subscribe()
+    subscriber.wait_got("a")
+    kafka.delete_topic(subscriber.topic)
+    subscriber.wait("code IN ('topic_missing', 'topic_deleted')")
+    cluster.sql("UPDATE outbox._subscription SET since = since - interval '1 min'")
+    subscriber.wait("state = 'stopped' AND code = 'topic_deleted'")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("_turn", range(4))
+def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_position(subscriber, kafka, _turn):
+    subscriber.produce("abc")
+    subscriber.subscribe()
+    subscriber.wait_got("abc")
+    kafka.delete_topic(subscriber.topic)
+    kafka.create_topic(subscriber.topic, partitions=2)
+    subscriber.produce("12345")
+    subscriber.wait("code = 'topic_recreated'")
+    assert subscriber.got() == "abc"
 
 
 @pytest.mark.long
