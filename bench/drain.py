@@ -10,7 +10,7 @@ import usage
 from report import Line
 from stage import median, number
 
-RUNS = 3
+RUNS = 5
 MESSAGES = number("BENCH_MESSAGES", 500_000)
 
 
@@ -88,8 +88,8 @@ def lines(bare, alone, beside):
         Line(
             f"drain of {MESSAGES:,} committed messages / bare librdkafka",
             f"{ratio:.2f} ({MESSAGES / seconds:,.0f}/s / {MESSAGES / seconds_bare:,.0f}/s)",
-            "0.7",
-            ratio >= 0.7,
+            "0.75",
+            ratio >= 0.75,
         ),
         Line(
             "the same beside an open transaction that has written / without",
@@ -107,6 +107,8 @@ def lines(bare, alone, beside):
             "CPU seconds a million messages, drain: worker; rest of the server",
             f"{of('cpu_worker', million):.1f}; {of('cpu_others', million):.2f}"
             f" (bare librdkafka {median(run.cpu for run in bare) * million / MESSAGES:.1f})",
+            "worker ≤ 1.25 × bare",
+            of("cpu_worker", MESSAGES) <= 1.25 * median(run.cpu for run in bare),
         ),
         Line("CPU seconds a million messages, enqueue: whole server", f"{of('cpu_enqueue', million):.1f}"),
     ]

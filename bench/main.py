@@ -17,7 +17,7 @@ sys.path.insert(0, str(ROOT / "test" / "e2e"))
 
 BUILD = os.environ.get("BUILD", "build")
 MEASURES = ["drain", "transactions", "latency", "idle", "backlog", "dead_tuples", "maintenance", "parking", "order"]
-MEASURES += ["watching", "scheduled", "consuming"]
+MEASURES += ["watching", "scheduled", "consuming", "distance"]
 
 
 def install(tmp):
@@ -38,10 +38,18 @@ def measure(names):
     started = time.monotonic()
     with Stage() as stage:
         stage.warm_up()
-        table = [*(peers_table(stage) if names == ["peers"] else report.table(measure_all(stage, names)))]
+        table = [*(peers_table(stage) if names == ["peers"] else tables(stage, names))]
         text = "\n".join([*table, "", *report.conditions(stage), ""])
     print(f"\n{text}\nlines that do not hold: {text.count('**no**')}; {time.monotonic() - started:.0f} s")
     return text
+
+
+def tables(stage: object, names: list[str]) -> list[str]:
+    import report
+
+    near, far = [name for name in names if name != "distance"], [name for name in names if name == "distance"]
+    parts = ((near, "measure"), (far, "with a broker 5 ms away"))
+    return [row for its, title in parts if its for row in (*report.table(measure_all(stage, its), title), "")][:-1]
 
 
 def measure_all(stage, names):

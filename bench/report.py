@@ -13,7 +13,7 @@ from stage import PARTITIONS, bare_producer, median
 
 SETTINGS = (
     "fsync", "synchronous_commit", "wal_sync_method", "full_page_writes", "shared_buffers", "max_wal_size",
-    "checkpoint_timeout", "autovacuum_naptime",
+    "checkpoint_timeout", "autovacuum_naptime", "outbox.segment_max_size",
 )  # fmt: skip
 
 

@@ -21,6 +21,7 @@ SETTINGS = {
     "max_wal_size": "4GB",  # no checkpoint by itself within a measure
     "checkpoint_timeout": "1h",
     "autovacuum_naptime": "1h",  # nor a vacuum
+    "outbox.segment_max_size": "100GB",  # nor a segment that is frozen
     "log_checkpoints": "off",
 }
 
@@ -45,6 +46,7 @@ class Stage:
 
     def __init__(self):
         self.kafka = RealKafka()
+        self.bootstrap = self.kafka.bootstrap  # as outbox and the yardstick reach it
         self.cluster = None
         self._topics = 0
         try:
@@ -138,7 +140,7 @@ class Stage:
     def bare(self, topic, messages, rate=None):
         """librdkafka alone."""
         rate = [] if rate is None else [rate]
-        return Bare(*map(float, bare_producer(self.kafka.bootstrap, topic, messages, *rate).split()))
+        return Bare(*map(float, bare_producer(self.bootstrap, topic, messages, *rate).split()))
 
 
 @dataclasses.dataclass

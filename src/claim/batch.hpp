@@ -33,12 +33,14 @@ struct Batch {
   std::vector<publish::Header> headers;   // of all records, one after another
   std::vector<std::size_t> header_begin;  // where each record's begin
   std::vector<publish::Record> records;
-  std::vector<Origin> origins;  // parallel to records
+  std::vector<Origin> origins;       // parallel to records
+  std::vector<std::uint32_t> order;  // indexes of the records in the order of their tickets; empty: as they stand
   std::uint64_t first_ticket = 0;
   std::int64_t committed_from = 0;  // TimestampTz: none of its messages was committed earlier
   std::int32_t lane = 0;
-  bool again = false;    // of parked messages, not of a window
-  bool flushed = false;  // the commits of its messages are on disk
+  bool again = false;     // of parked messages, not of a window
+  bool flushed = false;   // the commits of its messages are on disk
+  bool answered = false;  // Kafka has acknowledged one of its messages
   std::size_t submitted = 0;
   std::size_t settled = 0;  // records taken into progress
 
@@ -47,6 +49,9 @@ struct Batch {
     constexpr std::size_t each_header = 160;
     constexpr std::size_t each_record = 300;
     return arena.bytes() + headers.size() * each_header + records.size() * each_record;
+  }
+  [[nodiscard]] std::size_t index_of(std::uint64_t ticket) const {
+    return order.empty() ? ticket - first_ticket : order[ticket - first_ticket];
   }
   [[nodiscard]] bool done() const { return settled == records.size(); }
 
@@ -63,7 +68,8 @@ struct Batch {
     header_begin.clear();
     records.clear();
     origins.clear();
-    again = flushed = false;
+    order.clear();
+    again = flushed = answered = false;
     submitted = settled = 0;
     committed_from = 0;
   }
@@ -79,7 +85,7 @@ class SpareBatches {
     return batch;
   }
   void put(std::unique_ptr<Batch> batch) {
-    constexpr std::size_t most = 16;
+    constexpr std::size_t most = 32;  // more than are on their way in a rush, whose reports come in bursts
     if (batches_.size() == most) return;
     batch->clear();
     batches_.push_back(std::move(batch));

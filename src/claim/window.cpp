@@ -17,7 +17,7 @@ void check_for_end() {
   if (ShutdownRequestPending) ereport(ERROR, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("reading ends with the process"));
 }
 
-bool smaller_id(const Candidate& a, const Candidate& b) { return a.id < b.id; }
+constexpr auto smaller_id = [](const Candidate& a, const Candidate& b) { return a.id < b.id; };
 
 // Keeps the smallest; memory stays below twice `keep`.
 class Smallest {
@@ -41,7 +41,9 @@ class Smallest {
 
   void finish() {
     if (walk_.smallest.size() > keep_) cut();
-    std::sort(walk_.smallest.begin(), walk_.smallest.end(), smaller_id);
+    // Mostly the order of the index is that of the ids.
+    if (!std::ranges::is_sorted(walk_.smallest, {}, &Candidate::id))
+      std::sort(walk_.smallest.begin(), walk_.smallest.end(), smaller_id);
   }
 
  private:

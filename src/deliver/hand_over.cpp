@@ -1,11 +1,37 @@
 // Messages that were read go to the publishers, and their outcomes come back.
 #include <algorithm>
+#include <numeric>
 #include <utility>
 
 #include "deliver/flush.hpp"
 #include "deliver/worker.hpp"
 
 namespace outbox::deliver {
+
+namespace {
+
+// librdkafka allocates four blocks for each record, and sends and frees them by partition. Handed over by partition, they lie side by
+// side for that. The records of a partition keep their order.
+void group_by_partition(claim::Batch& batch, publish::Publisher& publisher) {
+  constexpr std::size_t worth_it = 1000;
+  constexpr std::size_t groups = 256;
+  if (batch.again || batch.records.size() < worth_it) return;
+  std::vector<std::uint8_t> group(batch.records.size());
+  std::array<std::uint32_t, groups> next{};
+  for (std::size_t i = 0; i < group.size(); i++) {
+    group[i] = static_cast<std::uint8_t>(publisher.likely_partition(batch.records[i]));
+    next[group[i]]++;
+  }
+  std::exclusive_scan(next.begin(), next.end(), next.begin(), 0U);
+  batch.order.resize(group.size());
+  for (std::uint32_t i = 0; i < group.size(); i++) {
+    const std::uint32_t place = next[group[i]]++;
+    batch.order[place] = i;
+    batch.records[i].ticket = batch.first_ticket + place;
+  }
+}
+
+}  // namespace
 
 void Worker::hand_over() {
   room_made_ = false;
@@ -14,7 +40,10 @@ void Worker::hand_over() {
     if (!connection->publisher) continue;
     while (!connection->waiting.empty()) {
       claim::Batch& batch = *connection->waiting.front();
-      if (!batch.flushed) flush_commits_of(batch);
+      if (!batch.flushed) {
+        flush_commits_of(batch);
+        group_by_partition(batch, *connection->publisher);
+      }
       batch.flushed = true;
       if (!hand_over(*connection, batch)) break;
       connection->waiting.pop_front();
@@ -26,11 +55,12 @@ void Worker::hand_over() {
 bool Worker::hand_over(Connection& connection, claim::Batch& batch) {
   Lane* its = lanes_.find(batch.lane);
   for (; batch.submitted < batch.records.size(); batch.submitted++) {
-    if (batch.origins[batch.submitted].fate != claim::Origin::Fate::open) continue;
-    const publish::Record& record = batch.records[batch.submitted];
-    const std::int64_t id = batch.origins[batch.submitted].id;
+    const std::size_t index = batch.index_of(batch.first_ticket + batch.submitted);
+    if (batch.origins[index].fate != claim::Origin::Fate::open) continue;
+    const publish::Record& record = batch.records[index];
+    const std::int64_t id = batch.origins[index].id;
     if (its && !batch.again && its->parking().blocks(record, id)) {
-      its->park(batch, batch.submitted);
+      its->park(batch, index);
       parked_on_the_way_ = true;
     } else if (its && batch.again && its->parking().is_behind_dead(record, id)) {
       // Refused since it was read from the tables, or that is not written yet.
@@ -75,6 +105,7 @@ void Worker::take_reports() {
 void Worker::apply_outcomes() {
   claim::Batch* batch = nullptr;
   const TimestampTz now = GetCurrentTimestamp();
+  shared::Latency::Part latency;
   bool any = std::exchange(parked_on_the_way_, false);
   for (const auto& connection : servers_) {
     for (publish::Outcome& outcome : connection->outcomes) {
@@ -85,14 +116,14 @@ void Worker::apply_outcomes() {
       if (!batch) continue;
       if (Lane* of = lanes_.find(batch->lane)) of->take(*batch, outcome);
       if (outcome.kind == publish::Outcome::Kind::published)
-        place_.database->latency.add(
-            now - std::max(batch->committed_from, batch->origins[outcome.ticket - batch->first_ticket].enqueued_at));
+        latency.add(now - std::max(batch->committed_from, batch->origins[batch->index_of(outcome.ticket)].enqueued_at));
       if (!outcome.reason.empty()) status_.show_failure(*batch, outcome);
     }
     any |= !connection->outcomes.empty();
     connection->outcomes.clear();
   }
   if (!any) return;
+  place_.database->latency.add(latency);
   for (const auto& lane : lanes_) lane->advance();
   reader_.go_on();
   in_flight_.forget_done();

@@ -8,6 +8,9 @@ namespace {
 
 // Over all lanes. What Kafka's queue takes is bounded by librdkafka's settings.
 constexpr Load most{50'000, std::size_t{64} * 1024 * 1024};
+// Where the newest messages are acknowledged and the oldest are not, one broker is slow. Its messages keep all batches in memory, and
+// those for other brokers go on only if more is read.
+constexpr Load most_past_slow{300'000, std::size_t{256} * 1024 * 1024};
 
 bool is_below(const Load& load, std::size_t part) {
   return load.records < most.records / part && load.cost < most.cost / part;
@@ -41,7 +44,9 @@ bool InFlight::has_room(const Lane& lane, std::size_t lanes) const {
   if (is_below(load, lanes)) return true;
   Load all;
   for (const auto& batch : batches_) all.add(*batch);
-  return is_below(all, 1) && is_below(load, 2);
+  if (is_below(all, 1) && is_below(load, 2)) return true;
+  return all.records < most_past_slow.records && all.cost < most_past_slow.cost &&
+         is_below(lane.unanswered(), 8 * lanes);
 }
 
 claim::Budget InFlight::budget(std::size_t lanes) {

@@ -25,7 +25,7 @@ class InFlight {
   claim::SpareBatches& spare() { return spare_; }
 
   // Each lane has a part of the room for itself, so that one whose messages wait for Kafka's answer does not hold up others; of
-  // what they leave it may take half. `lanes`: how many this worker has.
+  // what they leave it may take half, and more to get past a slow broker. `lanes`: how many this worker has.
   [[nodiscard]] bool has_room(const Lane& lane, std::size_t lanes) const;
   // A lane reads no more at a time than fits into its part.
   [[nodiscard]] static claim::Budget budget(std::size_t lanes);

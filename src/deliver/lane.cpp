@@ -56,7 +56,7 @@ void Lane::expect(claim::Batch* batch) {
 
 void Lane::take(claim::Batch& batch, const publish::Outcome& outcome) {
   using Kind = publish::Outcome::Kind;
-  const std::size_t index = outcome.ticket - batch.first_ticket;
+  const std::size_t index = batch.index_of(outcome.ticket);
   const publish::Record& record = batch.records[index];
   claim::Origin& origin = batch.origins[index];
   if (origin.fate != claim::Origin::Fate::open) return;
@@ -66,9 +66,9 @@ void Lane::take(claim::Batch& batch, const publish::Outcome& outcome) {
   if (outcome.repeats > 0) pg_atomic_fetch_add_u64(&counters_->repeated, outcome.repeats);
   if (outcome.kind == Kind::published) {
     origin.fate = claim::Origin::Fate::published;
-    pg_atomic_fetch_add_u64(&counters_->published, 1);
-    pg_atomic_fetch_add_u64(&counters_->unwritten, 1);
-    pg_atomic_fetch_add_u64(&counters_->bytes, origin.bytes);
+    batch.answered = true;
+    uncounted_.published++;
+    uncounted_.bytes += origin.bytes;
   } else if (outcome.kind == Kind::refused) {
     origin.fate = claim::Origin::Fate::dead;
     pg_atomic_fetch_add_u64(&counters_->failures, 1);
@@ -81,7 +81,7 @@ void Lane::take(claim::Batch& batch, const publish::Outcome& outcome) {
     if (outcome.kind == Kind::held) progress_.note_refusing(record, outcome);
     return park(batch, index);
   }
-  pg_atomic_fetch_sub_u64(&counters_->unacknowledged, 1);
+  uncounted_.outcomes++;
 }
 
 // A batch of parked messages is done when all have an outcome: what became of them stands in the changes.
@@ -103,10 +103,19 @@ void Lane::park(claim::Batch& batch, std::size_t index) {
   const std::int64_t id = batch.origins[index].id;
   parking_.park(record, id);
   if (parking_.is_behind_dead(record, id)) progress_.note_behind_dead(id, record);
-  pg_atomic_fetch_sub_u64(&counters_->unacknowledged, 1);
+  uncounted_.outcomes++;
+}
+
+void Lane::count() {
+  const Uncounted its = std::exchange(uncounted_, {});
+  pg_atomic_fetch_add_u64(&counters_->published, its.published);
+  pg_atomic_fetch_add_u64(&counters_->unwritten, its.published);
+  pg_atomic_fetch_add_u64(&counters_->bytes, its.bytes);
+  pg_atomic_fetch_sub_u64(&counters_->unacknowledged, its.outcomes);
 }
 
 void Lane::advance() {
+  count();
   while (!sent_.empty()) {
     claim::Batch& batch = *sent_.front();
     while (!batch.done() && batch.origins[batch.settled].fate != claim::Origin::Fate::open) {
@@ -145,6 +154,13 @@ void Lane::add_dead(const retry::Settled& settled) {
 Load Lane::load() const {
   Load load;
   for (const claim::Batch* batch : sent_) load.add(*batch);
+  for (const claim::Batch* batch : sent_again_) load.add(*batch);
+  return load;
+}
+
+Load Lane::unanswered() const {
+  Load load;
+  for (auto at = sent_.rbegin(); at != sent_.rend() && !(*at)->answered; ++at) load.add(**at);
   for (const claim::Batch* batch : sent_again_) load.add(*batch);
   return load;
 }

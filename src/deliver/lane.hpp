@@ -68,6 +68,8 @@ class Lane {
   [[nodiscard]] bool left() const { return leaving && quiet() && parking_.outstanding() == 0; }
   // Read and not yet passed by the cursor, or parked and on its way again.
   [[nodiscard]] Load load() const;
+  // The part of it that is younger than the newest batch of which Kafka has acknowledged something.
+  [[nodiscard]] Load unanswered() const;
   // Nothing that was read can still be parked, or is and that is not written.
   [[nodiscard]] bool all_parked_is_written() const { return sent_.empty() && progress_.changes().parked.empty(); }
   // Topics with messages that are read and not yet written as published or parked.
@@ -81,10 +83,17 @@ class Lane {
 
  private:
   void take_again(claim::Batch& batch, std::size_t index, const publish::Outcome& outcome);
+  void count();
   void show_oldest();
   void tell_sync();
 
   shared::Lane* counters_;
+  // Added to the shared counters by advance(), as an atomic addition for each message shows in a profile.
+  struct Uncounted {
+    std::int64_t published = 0;
+    std::int64_t bytes = 0;
+    std::int64_t outcomes = 0;
+  } uncounted_;
   WindowReader windows_;
   LaneProgress progress_;
   Parking parking_;

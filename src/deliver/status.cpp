@@ -37,7 +37,7 @@ void Status::show_failure(const claim::Batch& batch, const publish::Outcome& out
   const auto its_lane = [&batch](const Lane& lane) { return lane.number == batch.lane; };
   if (outcome.kind != publish::Outcome::Kind::refused)
     return show_failure(Code::topic_refusing, outcome.reason.c_str(), its_lane);
-  const auto& id = batch.origins[outcome.ticket - batch.first_ticket].message_id;
+  const auto& id = batch.origins[batch.index_of(outcome.ticket)].message_id;
   show_failure(Code::message_refused, ("message \"" + retry::id_text(id) + "\": " + outcome.reason).c_str(), its_lane);
 }
 

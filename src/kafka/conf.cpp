@@ -11,6 +11,7 @@ Conf::Conf(const std::vector<Property>& defaults, const std::vector<Property>& p
   set({
       {"socket.timeout.ms", "10000"},
       {"socket.connection.setup.timeout.ms", "10000"},
+      {"socket.nagle.disable", "true"},  // else a small request waits until TCP has acknowledged the one before
       {"socket.keepalive.enable", "true"},
       {"topic.metadata.refresh.interval.ms", "60000"},
       {"reconnect.backoff.max.ms", "2000"},  // a broker that is back is noticed soon

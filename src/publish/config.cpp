@@ -23,7 +23,23 @@ void set_sizes(kafka::Conf& conf, const Settings& settings) {
 
 }  // namespace
 
-Config make_config(const Settings& settings, Route route) {
+void BatchSizes::usual_is(std::int64_t bytes) {
+  bytes_[static_cast<std::size_t>(Route::batches)] = bytes;
+  bytes_[static_cast<std::size_t>(Route::tiny)] = std::min<std::int64_t>(bytes, 2000);
+}
+
+Route BatchSizes::route_for(std::optional<std::int64_t> max_message_bytes) {
+  const std::int64_t limit = max_message_bytes.value_or(of(Route::batches));
+  Route best = Route::alone;
+  for (const Route route : all_routes)
+    if (of(route) <= limit && of(route) > of(best)) best = route;
+  const auto free = static_cast<Route>(std::ranges::find(bytes_, 0) - bytes_.begin());
+  if (best == Route::batches || best == Route::alone || of(best) >= limit - limit / 8 || sends_alone(free)) return best;
+  bytes_[static_cast<std::size_t>(free)] = limit;
+  return free;
+}
+
+Config make_config(const Settings& settings, Route route, const BatchSizes& sizes) {
   const std::vector<kafka::Property> defaults = {
       {"client.id", settings.client_id},
       {"linger.ms", "0"},  // what is waiting is the batch
@@ -31,13 +47,15 @@ Config make_config(const Settings& settings, Route route) {
       {"queue.buffering.max.kbytes", "65536"},
   };
   kafka::Conf conf(defaults, settings.properties);
-  if (route != Route::batches) conf.set({{"batch.num.messages", "1"}, {"linger.ms", "0"}});
+  if (sends_alone(route)) conf.set({{"batch.num.messages", "1"}, {"linger.ms", "0"}});
+  if (sizes.of(route) > 0) conf.set({{"batch.size", std::to_string(sizes.of(route))}});
   set_sizes(conf, settings);
   conf.set({{"enable.idempotence", "true"}, {"acks", "all"}, {"message.timeout.ms", "0"}});
   Config config;
   config.error = conf.error();
   if (!config.error.empty()) return config;
   config.batch_bytes = std::min(conf.number("batch.size"), conf.number("message.max.bytes"));
+  config.batch_messages = static_cast<std::size_t>(conf.number("batch.num.messages"));
   config.queue_messages = static_cast<std::size_t>(conf.number("queue.buffering.max.messages"));
   const auto codec = conf.get("compression.codec");
   config.compressed = !codec.empty() && codec != "none";

@@ -39,16 +39,50 @@ bool Flow::submit(Topic& topic, const Record& record) {
 void Flow::pump(Topic& topic) {
   Line& line = topic.line;
   while (topic.state == Topic::State::open) {
-    const bool past_alone = line.waiting.empty() || records_[line.waiting.front()].record.ticket > line.alone_until;
-    if (line.alone_until && past_alone && topic.sent.in_flight == 0) line.alone_until.reset();
-    if (line.empty()) return;
-    auto& from = line.freed.empty() ? line.waiting : line.freed;
-    const SlotId id = from.front();
-    from.pop_front();
-    if (step(topic, id) == Step::done) continue;
-    from.push_front(id);
-    return;
+    if (line.search && topic.sent.in_flight > 0) return;
+    if (line.search && (line.waiting.empty() || records_[line.waiting.front()].record.ticket > line.search->until))
+      line.search.reset();
+    if (line.empty() || !(line.search ? send_group(topic) : send_next(topic))) return;
   }
+}
+
+// False: it has to wait.
+bool Flow::send_next(Topic& topic) {
+  auto& from = topic.line.next();
+  const SlotId id = from.front();
+  from.pop_front();
+  if (step(topic, id) == Step::done) return true;
+  from.push_front(id);
+  return false;
+}
+
+bool Flow::send_group(Topic& topic) {
+  Line& line = topic.line;
+  Search& search = *line.search;
+  search.next_group();
+  Slot& first = records_[line.next().front()];
+  first.suspect |= search.group == 1;
+  const Route route = topic.route(first);
+  Producer* by = sends_alone(route) ? nullptr : producers_.get(route);
+  if (by == nullptr) {
+    search.last_group = search.group == 1 ? 1 : 0;  // a suspect says nothing about the size of groups
+    return send_next(topic);
+  }
+  const Config& config = producers_.config();
+  std::int64_t room = producers_.sizes().of(route) / 2;  // librdkafka counts the request's header, too
+  const auto fits = [&](const Slot& slot) {
+    room -= static_cast<std::int64_t>(batch_bytes(slot.record, true));
+    return topic.sent.in_flight == 0 ||
+           (room >= 0 && topic.sent.in_flight < std::min(search.group, config.batch_messages));
+  };
+  const Producer::Gathering one_batch(*by, topic.name, std::max(topic.sent.partitions.count(), 1));
+  search.gathering = true;
+  bool goes_on = true;
+  while (goes_on && !line.empty() && !records_[line.next().front()].suspect && fits(records_[line.next().front()]))
+    goes_on = send_next(topic);
+  search.gathering = false;
+  search.last_group = topic.sent.in_flight;
+  return goes_on;
 }
 
 Flow::Step Flow::step(Topic& topic, SlotId id) {
@@ -57,7 +91,7 @@ Flow::Step Flow::step(Topic& topic, SlotId id) {
     records_.put_behind(id);
     return Step::done;
   }
-  const Route route = topic.route(slot.record.ticket);
+  const Route route = topic.route(slot);
   if (producers_.batches() == nullptr || !topic.may_send(route)) return Step::later;
   if (topic.policy->strict && !records_.owns_key(id)) return Step::done;
   if (auto refused = refusal(slot)) {
@@ -68,8 +102,9 @@ Flow::Step Flow::step(Topic& topic, SlotId id) {
       return Step::done;
     }
   }
-  // In a strict topic nothing of its key is on its way anyway.
-  if (!topic.policy->strict && topic.sent.in_flight > 0 && topic.sent.partitions.waits(slot.record.key, route, id))
+  // In a strict topic nothing of its key is on its way anyway, and a group is one batch.
+  if (!topic.policy->strict && !topic.line.gathers() && topic.sent.in_flight > 0 &&
+      topic.sent.partitions.waits(slot.record.key, route, id))
     return Step::done;
   const auto error = give(topic, id, route);
   if (kafka::classify(error) == kafka::Failure::backpressure) return Step::full;
@@ -159,7 +194,9 @@ void Flow::not_acknowledged(SlotId id, rd_kafka_resp_err_t error, std::string_vi
   Topic& topic = *slot.topic;
   records_.first_reported(id, false);
   const kafka::Failure failure = kafka::classify(error);
+  if (failure == kafka::Failure::record && topic.line.search) topic.line.search->refused();
   if (failure == kafka::Failure::record && alone) {
+    slot.suspect = true;
     // Kafka has judged it on its own merits, so the topic takes records.
     if (topic.hold && slot.where == Slot::Where::in_flight) refusing_.end(topic);
     if (!must_judge_anew(slot) && !retime(slot, error))
@@ -167,7 +204,8 @@ void Flow::not_acknowledged(SlotId id, rd_kafka_resp_err_t error, std::string_vi
   }
   records_.send_again(id);
   if (failure == kafka::Failure::record) {
-    topic.line.alone_until = std::max(topic.line.alone_until.value_or(0), slot.record.ticket);
+    Search& search = topic.line.search ? *topic.line.search : topic.line.search.emplace();
+    search.until = std::max(search.until, slot.record.ticket);
   } else if (failure == kafka::Failure::topic) {
     topic.error = error;
     if (!topic.failing_since) topic.failing_since = Clock::now();

@@ -46,6 +46,8 @@ class Flow {
     later,  // the topic takes none now
     full    // librdkafka does not
   };
+  bool send_next(Topic& topic);
+  bool send_group(Topic& topic);
   Step step(Topic& topic, SlotId id);
   rd_kafka_resp_err_t give(Topic& topic, SlotId id, Route route);
   [[nodiscard]] std::optional<Refusal> refusal(const Slot& slot) const;

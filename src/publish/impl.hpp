@@ -3,7 +3,7 @@
 //
 //   publisher.cpp  submit, poll: what happens in which order
 //   report.cpp     what comes back from librdkafka
-//   renew.cpp      producers: start, replace after a fatal error or for topics that are stuck or absent, end
+//   renew.cpp      producers: start, replace after a fatal error or for topics that are stuck, absent or idle, end
 //
 // Each object below has the state of one thing and uses only those that stand before it.
 #pragma once
@@ -62,6 +62,7 @@ struct Publisher::Impl {
   void end_producers(Routes routes);
   void part_from_silent(Clock::time_point now);
   void hold_silent(const SilenceWatch::Silent& silent, Clock::time_point now);
+  void forget_idle(Clock::time_point now);
   void forget_absent(Clock::time_point now);
   [[nodiscard]] std::optional<Clock::time_point> forget_at() const;
   void send_rest(Clock::time_point deadline);
@@ -82,6 +83,8 @@ struct Publisher::Impl {
   TopicLookups lookups{producers, topics, records, refusing, absent, limits, health};
   Flow flow{producers, records, limits, silence, refusing, health, pipe, settings.max_message_bytes};
 
+  static constexpr std::size_t many_topics = 500;
+  Clock::time_point look_for_idle_at{};
   bool closing = false;  // takes no more
   bool closed = false;
   bool more_events = false;

@@ -57,7 +57,7 @@ void LimitsReader::request(Producer& producer) {
   producer.request_limits(names, brokers_tell_, timeout);
 }
 
-void LimitsReader::answered(const kafka::EventHandle& event, std::int64_t batch_bytes) {
+void LimitsReader::answered(const kafka::EventHandle& event, BatchSizes& sizes) {
   const auto now = Clock::now();
   const auto error = rd_kafka_event_error(event.get());
   under_way_ = false;
@@ -74,7 +74,7 @@ void LimitsReader::answered(const kafka::EventHandle& event, std::int64_t batch_
     topic->limits.known = known;
     topic->limits.known.request_bytes = answer.request_bytes;
     topic->limits.outdated = false;
-    topic->limits.small = known.max_message_bytes && *known.max_message_bytes < batch_bytes;
+    topic->limits.route = sizes.route_for(known.max_message_bytes);
   }
   topics_.for_each([&](Topic& topic) {
     if (!std::exchange(topic.limits.asked, false)) return;
@@ -82,7 +82,7 @@ void LimitsReader::answered(const kafka::EventHandle& event, std::int64_t batch_
     if (topic.whole != nullptr) {
       const TopicLimits& its = topic.whole->limits;
       topic.limits.known = its.known;
-      topic.limits.small = its.small;
+      topic.limits.route = its.route;
       topic.limits.outdated = its.outdated;
     }
     topic.limits.wanted = topic.limits.wanted && readable_;

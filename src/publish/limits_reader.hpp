@@ -23,7 +23,7 @@ class LimitsReader {
   void open_if_read(Topic& topic, Clock::time_point now) const;
 
   void request(Producer& producer);
-  void answered(const kafka::EventHandle& event, std::int64_t batch_bytes);
+  void answered(const kafka::EventHandle& event, BatchSizes& sizes);
   void refresh(Clock::time_point now);
   // The question goes through the controller, and would wait for it.
   void controller_known(bool known) { readable_ = supported_ && known; }

@@ -234,7 +234,7 @@ void TopicLookups::refuse_name(Topic& topic, Clock::time_point now) {
   if (topic.hold) refusing_.end(topic);
   topic.state = Topic::State::unknown;
   topic.lookup.next_try = now + recheck_after;
-  topic.line.alone_until.reset();
+  topic.line.search.reset();
   topic.failing_since.reset();
   absent_.add(topic);
 }

@@ -75,6 +75,7 @@ class Partitions {
   std::int32_t count_ = 0;  // as librdkafka knows it; there may have been more
   std::int32_t count_before_ = 0;
   std::int32_t stuck_ = 0;  // of them
+  bool any_first_ = false;  // may be on its way; mostly none is, which saves a second hash of each key
 };
 
 // Records with a key go where Java clients send them, others anywhere.

@@ -106,6 +106,18 @@ rd_kafka_resp_err_t Producer::send(rd_kafka_topic_t* topic, const Record& record
   return RD_KAFKA_RESP_ERR_NO_ERROR;
 }
 
+Producer::Gathering::Gathering(Producer& producer, const std::string& topic, std::int32_t partitions)
+    : kafka_(producer.kafka_.get()), partitions_(rd_kafka_topic_partition_list_new(partitions)) {
+  rd_kafka_topic_partition_list_add_range(partitions_.get(), topic.c_str(), 0, partitions - 1);
+  rd_kafka_pause_partitions(kafka_, partitions_.get());
+}
+
+// To resume wakes no thread of a broker; a flush does.
+Producer::Gathering::~Gathering() {
+  rd_kafka_resume_partitions(kafka_, partitions_.get());
+  rd_kafka_flush(kafka_, 0);
+}
+
 kafka::EventHandle Producer::next_event(std::chrono::milliseconds wait) {
   if (kafka::EventHandle event{rd_kafka_queue_poll(admin_.get(), 0)}) return event;
   return kafka::EventHandle(rd_kafka_queue_poll(events_.get(), static_cast<int>(wait.count())));

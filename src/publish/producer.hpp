@@ -34,6 +34,19 @@ class Producer {
   rd_kafka_resp_err_t send(rd_kafka_topic_t* topic, const Record& record, void* opaque,
                            std::optional<std::int64_t> timestamp_ms, std::int32_t partition);
 
+  // While it lives nothing of the topic is sent, so that what send() gets meanwhile is one batch a partition if it fits.
+  class Gathering {
+   public:
+    Gathering(Producer& producer, const std::string& topic, std::int32_t partitions);
+    ~Gathering();
+    Gathering(const Gathering&) = delete;
+    Gathering& operator=(const Gathering&) = delete;
+
+   private:
+    rd_kafka_t* kafka_;
+    kafka::PartitionsHandle partitions_;
+  };
+
   // Null when there is none; never waits longer than `wait`.
   kafka::EventHandle next_event(std::chrono::milliseconds wait = std::chrono::milliseconds(0));
 

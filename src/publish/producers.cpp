@@ -15,6 +15,7 @@ bool Producers::start(Clock::time_point now) {
   std::string error = config.error;
   if (config.handle) {
     config_ = std::move(config);
+    sizes_.usual_is(config_.batch_bytes);
     producer = Producer::create(std::move(config_.handle), health_, pipe_.write_end(), error);
   }
   if (!producer && !known_good_) {
@@ -32,7 +33,7 @@ bool Producers::start(Clock::time_point now) {
 }
 
 Producer* Producers::make(Route route) {
-  Config config = make_config(settings_, route);
+  Config config = make_config(settings_, route, sizes_);
   if (!config.handle) return nullptr;
   std::string error;
   auto& producer = producers_[static_cast<std::size_t>(route)];

@@ -51,6 +51,7 @@ class Producers {
   [[nodiscard]] Clock::time_point started_at() const { return renewals_.started_at(); }
   [[nodiscard]] Clock::time_point start_after() const { return start_after_; }
   [[nodiscard]] const Config& config() const { return config_; }
+  BatchSizes& sizes() { return sizes_; }
 
  private:
   Producer* make(Route route);
@@ -65,6 +66,7 @@ class Producers {
   Config config_;                                                 // of the one for batches, without its handle
   bool known_good_ = false;                                       // there was a producer with it
   std::optional<Producer::Fatal> fatal_;
+  BatchSizes sizes_;
   Renewals renewals_;
   Clock::time_point start_after_{};
 };

@@ -22,6 +22,10 @@ bool Publisher::submit(const Record& record) {
   return taken;
 }
 
+std::int32_t Publisher::likely_partition(const Record& record) {
+  return record.key ? std::max(impl_->topics.get(record.topic).sent.partitions.of_key(*record.key), 0) : 0;
+}
+
 void Publisher::poll(std::vector<Outcome>& outcomes) { impl_->poll(outcomes); }
 
 int Publisher::wake_fd() const { return impl_->pipe.read_end(); }
@@ -91,6 +95,7 @@ void Publisher::Impl::poll(std::vector<Outcome>& outcomes) {
       tend_topics(now, std::max(lookups_each, lookups.timeout()));
       lookups.probe_brokers(now);
       forget_absent(now);
+      forget_idle(now);
     }
     health.waiting(records.in_flight() > 0 || lookups.unanswered(), now);
   }
@@ -130,7 +135,7 @@ void Publisher::Impl::drained(Topic& topic, Clock::time_point now) {
     lookups.refuse_name(topic, now);
   } else if (topic_error && (topic.hold || grace_is_over)) {
     refusing.begin(topic, Hold::Source::reports, now);
-  } else if (!topic_error && topic.line.alone_until) {
+  } else if (!topic_error && topic.line.search) {
     limits.read_anew(topic, now);
   } else {
     topic.state = Topic::State::looking_up;
@@ -153,6 +158,7 @@ std::optional<Clock::time_point> Publisher::Impl::next_poll() const {
   }
   earlier(refusing.next_look());
   earlier(forget_at());
+  if (topics.size() >= many_topics) earlier(look_for_idle_at);
   earlier(limits.next_refresh());
   if (health.in_trouble() && records.in_flight() == 0) earlier(lookups.next_probe());
   if (records.in_flight() > 0) earlier(silence.next_check());

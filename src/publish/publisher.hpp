@@ -1,7 +1,7 @@
 // publish/: gets records as plain values, hands on one outcome a record. Knows librdkafka, knows no PostgreSQL.
 //
 // Whatever happens between submit() and the outcome is decided here: looking a topic up before its first produce, reading
-// its limits, the batching and the one-at-a-time producer, resending a refused batch record by record, replacing a
+// its limits, choosing a producer whose batches fit, finding the record for which a batch was refused, replacing a
 // producer after a fatal error. A record leaves through exactly one Outcome, or not at all while the broker is away.
 #pragma once
 
@@ -74,6 +74,7 @@ struct Settings {
   bool check_limits = true;                                   // outbox.check_topic_limits
   std::int64_t max_message_bytes = 1'000'000;  // outbox.max_message_bytes; raises librdkafka's own limit with it
   std::string client_id = "outbox";            // unless set as a property
+  std::chrono::milliseconds idle_after = std::chrono::minutes(10);  // a topic without records may be forgotten
 };
 
 // Owner: the worker process. Thread: the one that calls; librdkafka's threads never enter our code.
@@ -89,6 +90,8 @@ class Publisher {
 
   // False: the queue is full or the publisher is unconfigured; try again after the next poll(). Never blocks.
   bool submit(const Record& record);
+  // The same for all records of a key, until another method is called. 0 where it is not known.
+  std::int32_t likely_partition(const Record& record);
 
   // Takes what has happened since the last call, appends the outcomes. Does not wait for the broker, but for looking up
   // a topic that is not known yet (bounded, and only while a broker is connected).

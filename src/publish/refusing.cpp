@@ -26,7 +26,7 @@ void RefusingTopics::begin(Topic& topic, Hold::Source source, Clock::time_point 
   topic.hold->asked = asked;
   if (topic.whole != nullptr) topic.whole->sent.partitions.set_stuck(topic.partition, true);
   topic.state = Topic::State::held;
-  topic.line.alone_until.reset();
+  topic.line.search.reset();
   topic.sent.acknowledged = topic.proving = false;
   topic.limits.read_at.reset();
   topic.hold->looked(now);

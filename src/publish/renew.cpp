@@ -1,5 +1,7 @@
 // Producers begin and end here. After a fatal error of librdkafka: what was reported counts, the rest goes back to its
 // topics and is sent again by a new producer, in ticket order.
+#include <malloc.h>
+
 #include <algorithm>
 #include <cstdint>
 #include <optional>
@@ -47,10 +49,26 @@ void Publisher::Impl::forget_absent(Clock::time_point now) {
   end_producers(all_routes);
   if (topics.size() > many)
     topics.forget_if([](const Topic& topic) {
-      const bool at_rest = topic.state == Topic::State::held || topic.state == Topic::State::unknown;
-      return at_rest && !topic.busy && !topic.keys.blocking && topic.has_nothing() &&
-             !(topic.hold && topic.hold->listed);
+      return (topic.state == Topic::State::held || topic.state == Topic::State::unknown) && topic.is_at_rest();
     });
+}
+
+// librdkafka keeps some 10 kB for each topic that it has ever had, and asks for all of them every minute. Only a new producer has
+// forgotten them, which costs the other topics up to a second, so most topics must be idle.
+void Publisher::Impl::forget_idle(Clock::time_point now) {
+  constexpr int info = 6;
+  if (topics.size() < many_topics || now < look_for_idle_at) return;
+  look_for_idle_at = now + settings.idle_after;
+  const auto is_idle = [since = now - settings.idle_after](const Topic& topic) { return topic.is_idle_since(since); };
+  std::size_t idle = 0;
+  topics.for_each([&](const Topic& topic) { idle += is_idle(topic) ? 1 : 0; });
+  if (idle <= topics.size() / 2 || health.in_trouble()) return;
+  collect(all_routes, now + std::chrono::seconds(1));
+  if (topics.in_flight(all_routes) > 0) return;
+  log.add(info, "the producer is replaced: " + std::to_string(idle) + " topics are idle", now);
+  end_producers(all_routes);
+  topics.forget_if(is_idle);
+  malloc_trim(0);
 }
 
 std::optional<Clock::time_point> Publisher::Impl::forget_at() const {
@@ -111,7 +129,8 @@ void Publisher::Impl::part_from_silent(Clock::time_point now) {
   const auto is_apart = [](const SilenceWatch::Silent& one) { return one.topic->sent.last_route == Route::apart; };
   std::vector<Route> routes;
   if (std::ranges::any_of(silent, is_apart)) routes.push_back(Route::apart);
-  if (!std::ranges::all_of(silent, is_apart)) routes.insert(routes.end(), {Route::batches, Route::alone});
+  if (!std::ranges::all_of(silent, is_apart))
+    std::ranges::remove_copy(all_routes, std::back_inserter(routes), Route::apart);
   for (const SilenceWatch::Silent& one : silent)
     log.add(notice, "the producer is replaced: topic \"" + one.topic->name + "\" is stuck", now);
   settle(routes, std::chrono::seconds(1));

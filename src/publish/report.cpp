@@ -56,7 +56,7 @@ void Publisher::Impl::on_event(const kafka::EventHandle& event, Route route) {
     case RD_KAFKA_EVENT_LOG:
       return producers.on_log(event);
     case RD_KAFKA_EVENT_DESCRIBECONFIGS_RESULT:
-      return limits.answered(event, producers.config().batch_bytes);
+      return limits.answered(event, producers.sizes());
     default:
       return;
   }
@@ -64,13 +64,18 @@ void Publisher::Impl::on_event(const kafka::EventHandle& event, Route route) {
 
 // Of one batch.
 void Publisher::Impl::on_failures(const Messages& failed, bool others_are_valid, Route route) {
+  if (failed.empty()) return;
+  const auto* likeliest = std::ranges::max(
+      failed, {}, [this](const auto* message) { return suspicion(records[id_of(*message)].record, message->err); });
   for (const rd_kafka_message_t* message : failed) {
     const SlotId id = id_of(*message);
+    if (kafka::classify(message->err) == kafka::Failure::record && (others_are_valid || message == likeliest))
+      records[id].suspect = true;
     const auto error = message->err == RD_KAFKA_RESP_ERR_NO_ERROR ? RD_KAFKA_RESP_ERR__TIMED_OUT : message->err;
     // Of several librdkafka says INVALID_RECORD, whatever is wrong with each. One that has a key may only be too old: it is
     // sent alone to learn it.
     const bool named = others_are_valid && (error != RD_KAFKA_RESP_ERR_INVALID_RECORD || !records[id].record.key);
-    flow.not_acknowledged(id, error, report_detail(*message), named || route != Route::batches);
+    flow.not_acknowledged(id, error, report_detail(*message), named || sends_alone(route));
   }
 }
 
@@ -82,6 +87,13 @@ void Publisher::Impl::on_reports(const kafka::EventHandle& event, Route route) {
   const auto now = Clock::now();
   std::array<const rd_kafka_message_t*, 256> messages{};
   while (const auto count = rd_kafka_event_message_array(event.get(), messages.data(), messages.size())) {
+    // The slots of one partition's records lie scattered, and have left the processor's cache since they were sent.
+    for (std::size_t i = 0; i < count; ++i) {
+      const Slot& slot = records[id_of(*messages[i])];
+      __builtin_prefetch(&slot.record);
+      __builtin_prefetch(&slot.topic);
+      __builtin_prefetch(&slot.sends);
+    }
     for (std::size_t i = 0; i < count; ++i) {
       const auto& message = *messages[i];
       // One event is one batch, whose offsets librdkafka counts up from that of the first, also where Kafka told none: -1, 0, 1 …

@@ -19,6 +19,7 @@ struct Slot {
   Topic* topic = nullptr;
   Where where = Where::free;
   bool trailing = false;        // it failed, so that later ones of its key may pass it
+  bool suspect = false;         // to be sent alone, see search.hpp
   bool retimed = false;         // to be sent with the present time
   bool judged_anew = false;     // after Kafka has refused it against the limits that were known
   std::uint32_t given_in = 0;   // the round of looking for silent topics in which librdkafka got it

@@ -24,14 +24,13 @@ Topic::Topic(Topic& topic, std::int32_t stuck)
 bool Topic::may_send(Route route) const {
   if (state != State::open) return false;
   if (route != sent.last_route && sent.in_flight > 0) return false;  // two producers do not keep an order between them
-  if (line.alone_until || failing_since || hold || proving || sent.unplaced) return sent.in_flight == 0;
+  if ((line.search && !line.gathers()) || failing_since || hold || proving || sent.unplaced) return sent.in_flight == 0;
   return sent.acknowledged || sent.in_flight < unproven_window;
 }
 
-Route Topic::route(std::uint64_t ticket) const {
+Route Topic::route(const Slot& slot) const {
   if (hold && hold->source == Hold::Source::silence) return Route::apart;
-  const bool alone = limits.small || hold || (line.alone_until && ticket <= *line.alone_until);
-  return alone ? Route::alone : Route::batches;
+  return hold || slot.suspect ? Route::alone : limits.route;
 }
 
 void TopicLookup::back_off(Clock::time_point now) {

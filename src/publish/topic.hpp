@@ -9,7 +9,7 @@
 //
 // Kafka refuses batches and librdkafka goes on behind one (design: "Kafka, exactly"). So after a report that is no
 // acknowledgement nothing more of the topic is sent until all of it was reported (draining); what failed goes back in
-// front of what waited, by ticket, and up to `alone_until` each record is sent alone and awaited.
+// front of what waited, by ticket, and the record that Kafka means is searched for (search.hpp).
 //
 // While `hold` is set the topic refuses everything: ordinary records are given back at once, without a request. A record
 // that is tried again goes the way above all the same; its error renews the hold, its acknowledgement ends it. A hold ends
@@ -37,6 +37,7 @@
 #include "publish/limits.hpp"
 #include "publish/order.hpp"
 #include "publish/partitions.hpp"
+#include "publish/search.hpp"
 #include "publish/slots.hpp"
 
 namespace outbox::publish {
@@ -79,8 +80,10 @@ struct Line {
   // Were waiting for the first one of their partition; in a strict topic for that of their key, which each of them owns now.
   std::deque<SlotId> freed;
   std::vector<SlotId> failed;  // reported without acknowledgement, to be sent again
-  std::optional<std::uint64_t> alone_until;
+  std::optional<Search> search;
 
+  std::deque<SlotId>& next() { return freed.empty() ? waiting : freed; }
+  [[nodiscard]] bool gathers() const { return search && search->gathering; }
   [[nodiscard]] bool empty() const { return waiting.empty() && freed.empty(); }
 };
 
@@ -102,10 +105,10 @@ struct TopicLimits {
 
   Limits known;
   std::optional<Clock::time_point> read_at;
-  bool small = false;     // a full batch could exceed the topic's limit
-  bool wanted = false;    // to be asked for
-  bool asked = false;     // in the request under way
-  bool outdated = false;  // Kafka was asked again and did not answer: it judges itself
+  Route route = Route::batches;  // whose batches the topic takes
+  bool wanted = false;           // to be asked for
+  bool asked = false;            // in the request under way
+  bool outdated = false;         // Kafka was asked again and did not answer: it judges itself
   Clock::time_point deadline{};
   bool used = false;  // since they were last refreshed
 
@@ -142,11 +145,16 @@ struct Topic {
 
   // May one more be given to librdkafka now, by this route?
   [[nodiscard]] bool may_send(Route route) const;
-  [[nodiscard]] Route route(std::uint64_t ticket) const;
+  [[nodiscard]] Route route(const Slot& slot) const;
   [[nodiscard]] bool looks_up() const { return state == State::looking_up; }
   [[nodiscard]] bool has_handle() const { return sent.handles[static_cast<std::size_t>(Route::batches)] != nullptr; }
   [[nodiscard]] bool has_nothing() const {
     return line.empty() && line.failed.empty() && keys.strict.empty() && sent.in_flight == 0;
+  }
+  // Nothing refers to it, and nothing of it needs to be remembered.
+  [[nodiscard]] bool is_at_rest() const { return !busy && !keys.blocking && has_nothing() && !(hold && hold->listed); }
+  [[nodiscard]] bool is_idle_since(Clock::time_point time) const {
+    return state == State::open && !hold && sent.busy_since < time && is_at_rest();
   }
   // Where a record goes that has no key; -1: librdkafka chooses.
   [[nodiscard]] std::int32_t partition_without_key(std::uint64_t ticket) const {

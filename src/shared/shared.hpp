@@ -82,9 +82,19 @@ struct Latency {
   pg_atomic_uint64 messages[std::size(bounds) + 1];  // above the bound before, up to this one
   pg_atomic_uint64 sum;
 
-  void add(int64 took) {
-    pg_atomic_fetch_add_u64(&messages[std::ranges::lower_bound(bounds, took) - std::begin(bounds)], 1);
-    pg_atomic_fetch_add_u64(&sum, std::max<int64>(took, 0));
+  // Of one turn of a worker, so that there is no atomic addition for each message.
+  struct Part {
+    int64 messages[std::size(bounds) + 1] = {};
+    int64 sum = 0;
+    void add(int64 took) {
+      messages[std::ranges::lower_bound(bounds, took) - std::begin(bounds)]++;
+      sum += std::max<int64>(took, 0);
+    }
+  };
+  void add(const Part& part) {
+    for (std::size_t i = 0; i < std::size(messages); i++)
+      if (part.messages[i] > 0) pg_atomic_fetch_add_u64(&messages[i], part.messages[i]);
+    pg_atomic_fetch_add_u64(&sum, part.sum);
   }
 };
 

@@ -23,6 +23,18 @@ class PartitionsTest : public testing::Test {
   Partitions partitions;
 };
 
+TEST(BatchSizes, TheFirstFourLimitsGetTheirOwnAndOthersTheLargestThatFits) {
+  BatchSizes sizes;
+  sizes.usual_is(1'000'000);
+  EXPECT_EQ(sizes.route_for(std::nullopt), Route::batches);
+  EXPECT_EQ(sizes.route_for(8'000'000), Route::batches);
+  EXPECT_EQ(sizes.route_for(1000), Route::alone);
+  for (const std::int64_t limit : {900'000, 10'000, 900'000, 100'000, 500'000})
+    EXPECT_EQ(sizes.of(sizes.route_for(limit)), limit);
+  EXPECT_EQ(sizes.of(sizes.route_for(300'000)), 100'000);
+  EXPECT_EQ(sizes.route_for(5000), Route::tiny);
+}
+
 TEST_F(PartitionsTest, OthersWaitUntilTheFirstOneIsReported) {
   const auto first = placed("a", 1);
   EXPECT_FALSE(partitions.waits("a", route, 1));

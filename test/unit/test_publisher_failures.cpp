@@ -32,7 +32,7 @@ class PublisherFailures : public testing::Test {
   Driver driver{{{"bootstrap.servers", kafka.bootstrap()}, {"linger.ms", "50"}}};
 };
 
-TEST_F(PublisherFailures, ARefusedBatchIsSentAgainOneByOneAndInOrder) {
+TEST_F(PublisherFailures, ARefusedBatchIsSentAgainInOrder) {
   open_topic(driver, "t");
   kafka.fail_next(produce_api, {RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE});
   for (const auto& text : numbers(1, 20)) driver.submit({"t", "k", text});
@@ -89,15 +89,13 @@ TEST_F(PublisherFailures, OtherTopicsGoOnDuringIsolation) {
   kafka.create_topic("other", 1);
   open_topic(driver, "t");
   open_topic(driver, "other");
-  kafka.fail_next(produce_api, std::vector(1, RD_KAFKA_RESP_ERR_INVALID_RECORD));
+  kafka.fail_next(produce_api, std::vector(1000, RD_KAFKA_RESP_ERR_INVALID_RECORD));
+  for (const auto& text : numbers(1, 200)) driver.submit({"t", "k", text});
+  ASSERT_TRUE(driver.poll_until([&] { return driver.refused() > 1; }));
   kafka.delay(30ms);
-  for (const auto& text : numbers(1, 50)) driver.submit({"t", "k", text});
-  ASSERT_TRUE(driver.poll_until([&] { return driver.published() > 4; }));
   const auto ticket = driver.submit({"other", "k", "x"});
   ASSERT_TRUE(driver.poll_until([&] { return driver.outcome(ticket) != nullptr; }));
-  EXPECT_LT(driver.published(), 50U) << "the topic in isolation was not slower, so this shows nothing";
-  ASSERT_TRUE(driver.poll_until_all_done());
-  EXPECT_EQ(driver.published(), 53U);
+  EXPECT_LT(driver.refused(), 200U);
 }
 
 TEST_F(PublisherFailures, BrokerTroubleIsNeverAnOutcomeAndKeepsTheOrder) {

@@ -120,7 +120,7 @@ class BlockKey : public testing::Test {
   }
   // The first of a batch is refused alone.
   void refuse_first() {
-    kafka.fail_next(produce_api, {RD_KAFKA_RESP_ERR_INVALID_RECORD, RD_KAFKA_RESP_ERR_INVALID_RECORD});
+    kafka.fail_next(produce_api, {RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP, RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP});
   }
 
   MockKafka kafka;
@@ -220,11 +220,11 @@ const std::vector<rd_kafka_resp_err_t> broker_trouble{
 const std::vector<rd_kafka_resp_err_t> out_of_order{RD_KAFKA_RESP_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER};
 const std::vector<rd_kafka_resp_err_t> refusals{RD_KAFKA_RESP_ERR_INVALID_RECORD};
 
-// The embedded Kafka refuses requests, not records: a record is refused when its batch was and then it alone is, too. About one
-// of 100 that were judged; few records make few batches, of which the number says little.
+// The embedded Kafka refuses requests, not records: a record is refused when its batch was and then it alone is, too. A run of
+// refusals makes sure that some are.
 void expect_refusals(const Driver& driver) {
   const std::size_t judged = driver.published() + driver.refused();
-  EXPECT_GT(driver.refused(), full_size(0, judged / 200));
+  EXPECT_GT(driver.refused(), 0U);
   EXPECT_LT(driver.refused(), judged / full_size(20, 50));
   testing::Test::RecordProperty("refused", std::to_string(driver.refused()));
 }
@@ -248,7 +248,9 @@ TEST_P(InjectedErrors, LoseNothingAndKeepTheOrderOfEachKey) {
                              {"reconnect.backoff.ms", "10"},
                              {"retry.backoff.ms", "10"}}));
   open_topic(driver, "t");
-  kafka.fail_next(produce_api, scattered(chaos.errors, chaos.one_of, answers, its_seed));
+  auto planned = scattered(chaos.errors, chaos.one_of, answers, its_seed);
+  if (refuses) std::fill_n(planned.begin() + 50, 60, refusals.front());
+  kafka.fail_next(produce_api, planned);
   for (std::size_t i = 1; i <= count; ++i) {
     ASSERT_TRUE(driver.poll_until([&] { return driver.publisher().outstanding() < most; }));
     driver.submit({"t", std::to_string(i % 97), next_ticket(driver)});

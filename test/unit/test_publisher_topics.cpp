@@ -195,6 +195,23 @@ TEST(PublisherTopics, ATopicThatLibrdkafkaLosesBetweenTwoRecordsIsHeldAndNothing
 }
 
 // librdkafka would ask for them for ever.
+TEST(PublisherTopics, ManyIdleTopicsAreForgottenAndWorkWhenTheyAreUsedAgain) {
+  MockKafka kafka;
+  Settings settings;
+  settings.properties = {{"bootstrap.servers", kafka.bootstrap()}};
+  settings.idle_after = 200ms;
+  Driver driver(std::move(settings));
+  for (int i = 0; i < 500; ++i) driver.submit({"t" + std::to_string(i), "k", "x"});
+  ASSERT_TRUE(driver.poll_until([&] {
+    const auto lines = driver.publisher().take_log();
+    return std::ranges::any_of(lines, [](const LogLine& line) { return line.text.ends_with(" topics are idle"); });
+  }));
+  driver.submit({"t0", "k", "y"});
+  ASSERT_TRUE(driver.poll_until_all_done());
+  EXPECT_EQ(driver.published(), 501U);
+  EXPECT_EQ(consume_all(kafka.bootstrap(), "t0").size(), 2U);
+}
+
 TEST(PublisherTopics, ManyTopicsThatDoNotExistAreForgottenWithTheProducerThatWasAskedForThem) {
   constexpr int count = 250;
   MockKafka kafka;
