@@ -82,18 +82,20 @@ def with_slow_broker(stage: Stage) -> Line:
         all_fast = BEHIND_SLOW / median(rate(stage, "slow", BEHIND_SLOW) for _ in range(3))
         slow = median(past_broker(stage, kafka, SLOW_MS) for _ in range(3))
     what = f"one of three brokers answers after {SLOW_MS // 1000} s: until the others have their part of {BEHIND_SLOW:,} messages"
-    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "≤ 2 × without", slow <= 2 * all_fast)
+    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "≤ without", slow <= all_fast)
 
 
 def measure(stage: Stage) -> list[Line]:
     with DistantKafka(stage.kafka, ROUND_TRIP) as far, through(stage, far.bootstrap):
         turns = [(drain.MESSAGES / drain.outbox_once(stage).seconds, drain.MESSAGES / drain.bare_once(stage).seconds) for _ in range(RUNS)]
         late = latency.measure(stage)[0]
+        again = with_refusals(stage, "90,000 messages, one in 3,000 refused by Kafka itself / none", 90_000, known=False)
         lines = [
             compared(f"drain of {drain.MESSAGES:,} committed messages / bare librdkafka", turns, 0.8),
             Line(late.measure, late.result),
             with_refusals(stage, "90,000 messages, one in 3,000 against the topic's limits / none", 90_000, known=True),
             with_refusals(stage, "3,000 messages, one refused by Kafka itself (limits not read) / none", 3000, known=False),
+            Line(again.measure, again.result),
             with_limit(stage, 900_000),
             with_limit(stage, 100_000),
         ]

@@ -38,9 +38,9 @@ struct Batch {
   std::uint64_t first_ticket = 0;
   std::int64_t committed_from = 0;  // TimestampTz: none of its messages was committed earlier
   std::int32_t lane = 0;
-  bool again = false;     // of parked messages, not of a window
-  bool flushed = false;   // the commits of its messages are on disk
-  bool answered = false;  // Kafka has acknowledged one of its messages
+  bool again = false;    // of parked messages, not of a window
+  bool flushed = false;  // the commits of its messages are on disk
+  std::size_t acknowledged = 0;
   std::size_t submitted = 0;
   std::size_t settled = 0;  // records taken into progress
 
@@ -69,8 +69,8 @@ struct Batch {
     records.clear();
     origins.clear();
     order.clear();
-    again = flushed = answered = false;
-    submitted = settled = 0;
+    again = flushed = false;
+    acknowledged = submitted = settled = 0;
     committed_from = 0;
   }
 };

@@ -206,6 +206,8 @@ void Flow::not_acknowledged(SlotId id, rd_kafka_resp_err_t error, std::string_vi
   if (failure == kafka::Failure::record) {
     Search& search = topic.line.search ? *topic.line.search : topic.line.search.emplace();
     search.until = std::max(search.until, slot.record.ticket);
+  } else if (failure == kafka::Failure::neighbour && !topic.line.search) {
+    topic.line.search.emplace();  // with nothing to find: the topic goes on without a pause and a look-up
   } else if (failure == kafka::Failure::topic) {
     topic.error = error;
     if (!topic.failing_since) topic.failing_since = Clock::now();
