@@ -7,6 +7,7 @@ import pathlib
 import re
 import subprocess
 import textwrap
+from collections.abc import Iterator
 
 from harness import kafka_jars
 from stage import PARTITIONS, bare_producer, median
@@ -30,7 +31,7 @@ def compared(what: str, turns: list[tuple[float, float]], least: float) -> Line:
     return Line(what, f"{ours / other:.2f} ({ours:,.0f}/s / {other:,.0f}/s)", str(least), ours / other >= least)
 
 
-def table(lines, title="measure"):
+def table(lines: list[Line], title: str = "measure") -> Iterator[str]:
     yield f"| {title} | result | at least | held |"
     yield "|---|---|---|---|"
     for line in lines:

@@ -47,7 +47,6 @@ class Stage:
     def __init__(self):
         self.kafka = RealKafka()
         self.bootstrap = self.kafka.bootstrap  # as outbox and the yardstick reach it
-        self.cluster = None
         self._topics = 0
         try:
             self.cluster = Cluster(SETTINGS)
@@ -59,7 +58,7 @@ class Stage:
             raise
 
     def close(self):
-        if self.cluster:
+        if hasattr(self, "cluster"):
             self.cluster.close()
         self.kafka.close()
 

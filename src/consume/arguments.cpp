@@ -70,7 +70,7 @@ std::array<pg::Value, 7> arguments_of(const std::string& topic, const kafka::Fet
 
 std::string_view id_of(const kafka::Fetched& record) {
   constexpr std::size_t longest = 2000;
-  std::string_view id = "";
+  std::string_view id;
   for (const Header& header : record.headers)
     if (header.name == "id") id = header.value.value_or("");
   return id.size() <= longest ? id : "";
