@@ -1,0 +1,1 @@
+// snippet: clients.md#node-postgres

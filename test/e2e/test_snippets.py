@@ -1,0 +1,241 @@
+"""The code in docs/clients.md and docs/testing.md runs as it is written there, as a role that is only a producer.
+
+The pages name a role, databases and topics, so this module has a cluster and a broker of its own.
+"""
+
+import json
+import os
+import pathlib
+import re
+import subprocess
+import uuid
+
+import psycopg
+import pytest
+from harness import Cluster, RealKafka, cache, catalog, install_outbox, snippets, wait_until
+from harness.cluster import bindir
+from harness.snippets import go, java, node, python, ruby, rust, snippet
+
+TOPICS = ["orders", "reminders", "outbox.event.order"]
+ORDER = {"id": 7, "status": "placed"}
+
+
+def soak(*values):
+    return pytest.param(*values, marks=pytest.mark.soak)
+
+
+@pytest.fixture(scope="module")
+def server():
+    with Cluster({"fsync": "off"}) as cluster:
+        cluster.sql("CREATE ROLE app LOGIN")
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with RealKafka() as kafka:
+        for topic in TOPICS:
+            kafka.create_topic(topic, partitions=1)
+        yield kafka
+
+
+@pytest.fixture
+def shop(server, broker):
+    server.sql("CREATE DATABASE shop OWNER app")
+    install_outbox(server, broker, "shop")
+    server.psql(snippet("clients.md#a-row-and-its-message"), "shop")
+    yield
+    server.dropdb("shop")
+
+
+@pytest.fixture
+def published(server, broker, shop):
+    """published(topic): the records of this test's messages."""
+
+    def read(topic="orders"):
+        wait_until(lambda: server.value("SELECT outbox.drain('1 s')", dbname="shop"), 30, "all messages are published")
+        ids = server.value("SELECT ARRAY(SELECT message_id::text FROM outbox.messages)", dbname="shop")
+        return [record for record in broker.read_all(topic) if record.id in ids]
+
+    return read
+
+
+@pytest.fixture
+def as_app(server, shop):
+    return lambda script, dbname="shop": server.psql(f"\\connect - app\n{script}", dbname)
+
+
+@pytest.fixture
+def run(server, shop, tmp_path):
+    """run(language, program) runs one of test/clients, with change=(file, old, new) an altered one. CalledProcessError has its output."""
+    address = f"127.0.0.1:{server.port}/shop"
+    environment = server.environment() | {
+        "PGUSER": "app",
+        "PGDATABASE": "shop",
+        "DATABASE_URL": f"postgresql://app@{address}",
+        "SPRING_DATASOURCE_URL": f"jdbc:postgresql://{address}?user=app",
+    }
+
+    def run_program(language, program, change=None):
+        snippets.copy_programs(language.__name__, tmp_path)
+        if change:
+            file, old, new = change
+            (tmp_path / file).write_text((tmp_path / file).read_text().replace(old, new))
+        try:
+            command = language(tmp_path, program)
+        except cache.Unavailable as reason:
+            pytest.skip(f"{program}: {reason}")
+        done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        print(done.stdout)
+        done.check_returncode()
+
+    return run_program
+
+
+def test_each_snippet_of_the_two_pages_has_a_test():
+    tests = "".join(file.read_text() for file in [pathlib.Path(__file__), *snippets.PROGRAMS.glob("*/*")])
+    assert {*snippets.of_page("clients.md"), *snippets.of_page("testing.md")} == set(re.findall(r"\w+\.md#[\w-]+", tests))
+
+
+# ---- clients.md
+
+
+@pytest.mark.parametrize(
+    ("language", "program"),
+    [
+        *((python, program) for program in ("psycopg", "asyncpg", "sqlalchemy", "django")),
+        (java, "Jdbc"),
+        (java, "Spring"),
+        soak(node, "pg"),
+        soak(node, "prisma"),
+        soak(go, "pgx"),
+        soak(go, "gorm"),
+        soak(rust, "sqlx"),
+        soak(ruby, "activerecord"),
+    ],
+)
+def test_a_client_writes_a_row_and_then_its_message_in_one_transaction(language, program, run, server, published):
+    run(language, program)
+    (record,) = published()
+    assert (record.key, json.loads(record.value)) == (b"7", ORDER)
+    written = "SELECT to_json(o), o.xmin = m.xmin, o.cmin::text::int < m.cmin::text::int FROM orders o, outbox._message m"
+    assert server.sql(written, dbname="shop") == [(ORDER, True, True)]
+
+
+def test_parameters_without_a_type_are_text_unless_they_are_cast(as_app, published):
+    for statement in snippets.of_page("clients.md")["clients.md#parameters"]:
+        as_app(f"""PREPARE call AS {statement}; EXECUTE call('orders', 'a\\000', '042', '{{"n": 1}}')""")
+    assert [(r.key, r.value, r.header("n")) for r in published()] == [(b"042", rb"a\000", b"1"), (b"42", b"a\0", b"1")]
+
+
+def test_an_insert_into_the_view_returns_the_id_of_the_record(as_app, published):
+    returned = as_app(snippet("clients.md#an-entity-of-an-orm"))
+    (record,) = published()
+    assert (record.key, record.value) == (b"42", b'{"id": 42}')
+    assert record.id in returned
+
+
+def test_the_trigger_announces_what_is_committed(server, as_app, published):
+    grant, rest = snippet("clients.md#a-trigger").split("\n", 1)
+    server.psql(grant, "shop")
+    as_app(rest)
+    as_app("INSERT INTO orders VALUES (7, 'placed'); BEGIN; UPDATE orders SET status = 'lost'; ROLLBACK; UPDATE orders SET status = 'paid'")
+    records = [(r.key, json.loads(r.value), r.header("operation")) for r in published()]
+    assert records == [(b"7", ORDER, b"INSERT"), (b"7", ORDER | {"status": "paid"}, b"UPDATE")]
+
+
+def test_a_repeated_request_is_one_record(as_app, published):
+    ids = as_app(snippet("clients.md#enqueue-once") * 2).split()
+    (record,) = published()
+    assert ids == [record.id] * 2
+
+
+def test_a_message_for_later_is_rescheduled_and_cancelled(as_app, published):
+    assert as_app(snippet("clients.md#publish-later")).split() == ["t", "t"]
+    assert published("reminders") == []
+
+
+def test_a_cloudevent_has_the_headers_of_binary_mode_whatever_the_style_of_dates(as_app, published):
+    as_app("SET DateStyle = German; SET TimeZone = 'Asia/Tokyo';" + snippet("clients.md#cloudevents"))
+    (record,) = published()
+    headers = {name: value.decode() for name, value in record.headers}
+    assert uuid.UUID(headers.pop("ce_id")) != uuid.UUID(headers.pop("id"))
+    assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?\+09:00", headers.pop("ce_time"))
+    assert (headers.pop("content-type"), record.value) == ("application/json", b'{"id": 42}')
+    assert headers == {"ce_specversion": "1.0", "ce_source": "/shop/orders", "ce_type": "com.example.order.placed"}
+
+
+def test_the_context_of_the_current_span_reaches_the_topic(run, published):
+    run(python, "opentelemetry")
+    (record,) = published()
+    assert (record.header("traceparent"), record.header("tracestate")) == (b"00-%032x-%016x-01" % (0xABC, 0xDEF), b"shop=1")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "key", "value"),
+    [
+        pytest.param("NEW.payload, NEW.aggregateid", b"7", b'{"id": 7}', id="StringConverter"),
+        pytest.param("to_json(NEW.payload::text), to_json(NEW.aggregateid)", b'"7"', rb'"{\"id\": 7}"', id="JsonConverter"),
+    ],
+)
+def test_a_row_of_debeziums_table_keeps_topic_key_and_value_and_gets_another_id(arguments, key, value, as_app, published):
+    event = uuid.uuid4()
+    as_app("CREATE TABLE outboxevent (id uuid, aggregatetype varchar(255), aggregateid varchar(255), type varchar(255), payload jsonb)")
+    as_app(snippet("clients.md#from-debeziums-outbox-table").replace("NEW.payload, NEW.aggregateid", arguments))
+    as_app(f"""BEGIN; INSERT INTO outboxevent VALUES ('{event}', 'order', '7', 'Placed', '{{"id":7}}'); DELETE FROM outboxevent; COMMIT""")
+    (record,) = published("outbox.event.order")
+    assert (record.key, record.value, record.header("type"), record.header("event_id").decode()) == (key, value, b"Placed", str(event))
+    assert uuid.UUID(record.id) != event
+
+
+def test_a_header_id_of_the_caller_is_refused(server, shop):
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match='header name "id" is reserved'):
+        server.sql("""SELECT outbox.enqueue('orders', 'x', headers => '{"id": "mine"}')""", dbname="shop", user="app")
+
+
+# ---- testing.md
+
+
+def check_database_for_tests(cluster):
+    def as_app(script):
+        return cluster.psql(f"\\connect - app\n{script}", "shop_test").splitlines()
+
+    assert as_app(snippet("testing.md#tests-that-roll-back"))[1:] == ['orders|42|{"id": 42}']
+    assert as_app("SELECT outbox.enqueue('orders', 'x'); SELECT payload, state FROM outbox.messages")[1:] == ["x|pending"]
+    as_app(snippet("testing.md#tests-that-commit"))
+    assert as_app("TABLE outbox.messages") == []
+
+
+def test_a_suite_reads_and_removes_messages_without_kafka(make_cluster):
+    cluster = make_cluster({"shared_preload_libraries": ""})
+    cluster.psql("CREATE ROLE app LOGIN; CREATE DATABASE shop_test")
+    cluster.psql(snippet("testing.md#testing-an-application"), "shop_test")
+    check_database_for_tests(cluster)
+
+
+def test_a_database_for_tests_is_made_from_a_dump(server, as_app):
+    as_app("SELECT outbox.enqueue('orders', 'of production')")
+    environment = server.environment() | {"PATH": f"{bindir(server.pg_config)}:{os.environ['PATH']}"}
+    subprocess.run(["bash", "-e", "-o", "pipefail", "-c", snippet("testing.md#dumps")], env=environment, check=True)
+    server.psql(snippet("testing.md#testing-an-application").split("\n", 1)[1], "shop_test")
+    assert as_app("TABLE orders; TABLE pg_foreign_server", "shop_test") == ""
+    check_database_for_tests(server)
+
+
+@pytest.mark.parametrize(
+    ("language", "program", "without", "complaint"),
+    [
+        (python, "alembic", ("env.py", ", include_object=not_outbox", ""), "add_table.*'messages'.*remove_table"),
+        soak(node, "prisma-migrate", ("schema.prisma", '["public"]', '["public", "outbox"]'), 'DROP TABLE "outbox"'),
+        soak(go, "automigrate", ("main.go", "(&Order{})", "(&OutboxMessage{})"), 'CREATE TABLE "outbox"'),
+        soak(node, "typeorm", ("typeorm.js", "synchronize: false,", ""), '"messages" is not a table'),
+    ],
+    ids=["alembic", "prisma", "gorm", "typeorm"],
+)
+def test_a_migration_tool_leaves_outbox_alone_only_with_the_setting(language, program, without, complaint, run, server):
+    before = catalog.describe(server, "shop")
+    run(language, program)
+    assert catalog.describe(server, "shop") == before
+    with pytest.raises(subprocess.CalledProcessError) as failure:
+        run(language, program, without)
+    assert re.search(complaint, failure.value.output)
