@@ -1,9 +1,12 @@
 # make, make install, make installcheck: for users (PGXS; PG_CONFIG=… names the PostgreSQL to build for).
+# make deb, make dist: Debian packages and the PGXN archive, in build/; see docs/install.md.
 # make demo, make test and the rest: for a look at it and for development; see CONTRIBUTING.md.
 
 EXTENSION = outbox
 MODULE_big = outbox
 VERSION = 0.2
+# Of the packages, as in META.json: PGXN wants three numbers.
+RELEASE := $(VERSION).0
 
 PG_CONFIG ?= pg_config
 PKG_CONFIG ?= pkg-config
@@ -14,7 +17,7 @@ PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
 DEVELOPMENT := setup demo test test-more unit soak memcheck bench bench-peers format lint lint-changes lint-format lint-includes \
-  lint-tidy compile-commands
+  lint-tidy compile-commands deb dist test-packages
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
 include $(dir $(firstword $(MAKEFILE_LIST)))console/console.mk
@@ -25,12 +28,24 @@ setup:
 demo:
 	@KEEP=$(KEEP) demo/run
 
+deb:
+	@PG_CONFIG='$(PG_CONFIG)' debian/build $(RELEASE)
+
+dist:
+	@git grep -qF '"version": "$(RELEASE)"' HEAD -- META.json || \
+	  { echo 'make dist needs a git clone whose last commit has version $(RELEASE) in META.json' >&2; exit 1; }
+	@mkdir -p build
+	git archive --prefix=outbox-$(RELEASE)/ -o build/outbox-$(RELEASE).zip HEAD
+
 test:
 	@test/run
 
 test-more:
 	@test/setup more
 	@test/run more
+
+test-packages:
+	@test/packages
 
 unit:
 	@test/run unit
