@@ -52,7 +52,7 @@ void define_reloadable() {
                           nullptr, nullptr);
   DefineCustomBoolVariable(
       "outbox.allow_data_loss",
-      "Allows to drop the extension while messages are unpublished, and to change rows of its tables.",
+      "Allows dropping the extension while messages are unpublished, and changing rows of its tables.",
       "It also lets producers call outbox.reset_for_tests().", &allow_data_loss, false, PGC_SUSET, 0, nullptr, nullptr,
       nullptr);
   DefineCustomIntVariable("outbox.workers_per_database", "Workers that publish for each database.",
