@@ -32,7 +32,7 @@ def compared(what: str, turns: list[tuple[float, float]], least: float) -> Line:
 
 
 def table(lines: list[Line], title: str = "measure") -> Iterator[str]:
-    yield f"| {title} | result | at least | held |"
+    yield f"| {title} | result | target | held |"
     yield "|---|---|---|---|"
     for line in lines:
         held = {True: "yes", False: "**no**", None: ""}[line.held]
