@@ -59,7 +59,7 @@ std::int32_t Partitions::not_stuck(std::uint64_t ticket) const {
 }
 
 bool Partitions::waits(const std::optional<std::string_view>& key, Route route, SlotId id) {
-  if (!any_first_) return false;
+  if (firsts_ == 0) return false;
   // Where partitions were added, earlier ones of the key may still stand in the line of the partition that it had.
   for (const std::int32_t count : {count_before_, count_}) {
     if (count == 0 || (!key && count > 1)) continue;
@@ -82,15 +82,14 @@ std::int32_t Partitions::sent(const Placed& placed, Route route, Clock::time_poi
   First& first = its.first_by(route);
   if (first == First::sent || (first == First::acknowledged && its.at + pause > busy_since)) return -1;
   first = First::sent;
-  any_first_ = true;
+  ++firsts_;
   return placed.partition;
 }
 
 std::vector<SlotId> Partitions::first_reported(std::int32_t partition, Route route, bool acknowledged) {
   Partition& its = at(partition);
+  if (its.first_by(route) == First::sent) --firsts_;
   its.first_by(route) = acknowledged ? First::acknowledged : First::wanted;
-  any_first_ = std::ranges::any_of(partitions_,
-                                   [](const Partition& one) { return std::ranges::count(one.first, First::sent) > 0; });
   std::vector<SlotId> line = std::exchange(its.line, {});
   if (count_before_ > 0 && std::ranges::all_of(partitions_, &std::vector<SlotId>::empty, &Partition::line))
     count_before_ = 0;

@@ -74,8 +74,8 @@ class Partitions {
   std::vector<Partition> partitions_;
   std::int32_t count_ = 0;  // as librdkafka knows it; there may have been more
   std::int32_t count_before_ = 0;
-  std::int32_t stuck_ = 0;  // of them
-  bool any_first_ = false;  // may be on its way; mostly none is, which saves a second hash of each key
+  std::int32_t stuck_ = 0;   // of them
+  std::int32_t firsts_ = 0;  // first records on their way; mostly none is, which saves a second hash of each key
 };
 
 // Records with a key go where Java clients send them, others anywhere.
