@@ -1,4 +1,4 @@
--- What subscriptions, watched groups and acknowledgements share: checks of arguments, and handlers. A handler is a function of the users
+-- Subscriptions, watched groups and acknowledgements share these checks of arguments, and handlers. A handler is a function of the users
 -- with the role that it runs as (handler.hpp).
 
 CREATE FUNCTION outbox._check_name(what text, name text) RETURNS void

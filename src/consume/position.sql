@@ -1,4 +1,4 @@
--- What the consumer process reads and writes of a subscription: where partitions start, whether their positions still exist, and how a
+-- The consumer process keeps the positions of subscriptions here: where partitions start, whether their positions still exist, and how a
 -- batch moves them.
 --
 -- librdkafka 2.0 knows no topic ids, so a topic that was deleted and created again is told by time. began_before_ms is a time at which

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "process/kafka_log.hpp"
 #include "process/transaction.hpp"
 #include "shared/shared.hpp"
 
@@ -39,10 +40,7 @@ Source::Source(Definition its, int wake_fd)
       client_(definition.properties, definition.topic, definition.is_group ? definition.name : "", wake_fd) {}
 
 void Source::turn() {
-  for (const kafka::LogLine& line : client_.poll())
-    pg::call([&line] {
-      ereport(line.severity <= 4 ? LOG : DEBUG1, (errmsg_internal("librdkafka: %s", line.text.c_str())));
-    });
+  process::write_kafka_log(client_.poll());
   try {
     ask_and_note();
     if (retry_at_ > Clock::now()) return;

@@ -1,4 +1,4 @@
-// What a subscription and a watched group have in common: a client for one topic, which is asked for the topic's offsets again and
+// A source is a subscription or a watched group. It has a client for one topic, which is asked for the topic's offsets again and
 // again. Owner: the consumer process, until the definition changes. C++ code.
 #pragma once
 

@@ -1,4 +1,4 @@
--- What the consumer process is to do, and how operators and alerts see it.
+-- These views give the consumer process its work, and show its state to operators and alerts.
 
 CREATE VIEW outbox._sources AS
 SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), outbox._default_server()) AS server

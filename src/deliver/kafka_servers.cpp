@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "pg/error.hpp"
+#include "process/kafka_log.hpp"
 #include "settings.hpp"
 #include "topic/rule.hpp"
 
@@ -96,14 +96,8 @@ std::pair<kafka::Health, std::string> KafkaServers::show_health(const LaneShare&
 }
 
 void KafkaServers::write_log() {
-  for (const auto& connection : connections_) {
-    if (!connection->publisher) continue;
-    for (const kafka::LogLine& line : connection->publisher->take_log()) {
-      const char* text = line.text.c_str();
-      const int level = line.severity <= 4 ? LOG : DEBUG1;
-      pg::call([=] { ereport(level, (errmsg_internal("librdkafka: %s", text))); });
-    }
-  }
+  for (const auto& connection : connections_)
+    if (connection->publisher) process::write_kafka_log(connection->publisher->take_log());
 }
 
 }  // namespace outbox::deliver

@@ -1,4 +1,4 @@
--- What is known of a message beyond Kafka: how far consumer groups are, and who has acknowledged it. consume/ writes these tables.
+-- These tables say how far consumer groups are, and who has acknowledged a message. consume/ writes them.
 
 CREATE TABLE outbox._watched_group (
   topic      text COLLATE "C" NOT NULL,
