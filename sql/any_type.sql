@@ -66,6 +66,17 @@ FROM enum_first(NULL::mood) m;
 SELECT payload, count(*) FROM outbox.messages WHERE topic = 'CAST' GROUP BY payload ORDER BY 2;
 ROLLBACK;
 
+-- A key with an implicit cast to bytea goes through that cast, and a payload without a type is bytea beside it.
+BEGIN;
+CREATE CAST (uuid AS bytea) WITH FUNCTION uuid_send AS IMPLICIT;
+SET LOCAL ROLE regress_outbox_app;
+PREPARE cast_key (unknown, unknown, uuid) AS SELECT count(outbox.enqueue($1, $2, $3));
+EXECUTE cast_key('cast', '\x00ff', '00000000-0000-0000-0000-000000000001');
+SELECT count(outbox.enqueue('cast', '\x00ff', '00000000-0000-0000-0000-000000000001'::uuid));
+RESET ROLE;
+SELECT key_bytes, payload_bytes FROM outbox.messages WHERE topic = 'cast';
+ROLLBACK;
+
 -- A producer that is granted the view itself sees its rows.
 GRANT SELECT ON outbox.messages TO regress_outbox_app;
 SET ROLE regress_outbox_app;

@@ -183,6 +183,26 @@ COMMENT ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outb
 COMMENT ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text) IS
   'enqueues a message for a Kafka topic in the current transaction and returns its id; a key of type bytea is published byte for byte, any other as its text';
 
+CREATE TYPE outbox._bytes;
+CREATE FUNCTION outbox._bytes_in(cstring) RETURNS outbox._bytes LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'byteain';
+CREATE FUNCTION outbox._bytes_out(outbox._bytes) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'byteaout';
+CREATE FUNCTION outbox._bytes_recv(internal) RETURNS outbox._bytes LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'bytearecv';
+CREATE TYPE outbox._bytes (
+  INPUT = outbox._bytes_in, OUTPUT = outbox._bytes_out, RECEIVE = outbox._bytes_recv, LIKE = bytea, CATEGORY = 'S');
+COMMENT ON TYPE outbox._bytes IS 'payload without a type that is read as bytea';
+COMMENT ON FUNCTION outbox._bytes_in(cstring) IS 'reads a payload as bytea does';
+COMMENT ON FUNCTION outbox._bytes_recv(internal) IS 'reads a payload in binary format as bytea does';
+COMMENT ON FUNCTION outbox._bytes_out(outbox._bytes) IS 'writes a payload as bytea does';
+
+CREATE DOMAIN outbox._cast_key AS bytea;
+COMMENT ON DOMAIN outbox._cast_key IS 'key of a type that has an implicit cast to bytea';
+
+CREATE FUNCTION outbox.enqueue(topic text, payload outbox._bytes, key outbox._cast_key, headers jsonb DEFAULT NULL,
+                               publish_at timestamptz DEFAULT NULL, dedup_key text DEFAULT NULL) RETURNS uuid
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_enqueue_bytea_key';
+COMMENT ON FUNCTION outbox.enqueue(text, outbox._bytes, outbox._cast_key, jsonb, timestamptz, text) IS
+  'the same as the variant for a payload and a key of type bytea, for a key that is cast to bytea implicitly';
+
 -- ---- test suites
 
 CREATE FUNCTION outbox.reset_for_tests() RETURNS void
@@ -2620,6 +2640,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, outbox._bytes, outbox._cast_key, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)', 'EXECUTE ON FUNCTION outbox._headers_in(cstring)',
     'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
@@ -2669,21 +2690,22 @@ COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an appli
 
 -- The functions that are new.
 SELECT outbox._revoke_function(p.oid) FROM pg_proc p
-WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_any' OR p.proname IN (
+WHERE p.pronamespace = 'outbox'::regnamespace AND (p.prosrc = 'outbox_enqueue_any' OR p.proargtypes[1] = 'outbox._bytes'::regtype
+  OR p.proname IN (
   '_grant_new_rights', '_revoke_function', '_adopt_servers', '_topic_name_in', '_topic_name_out', '_topic_name_recv', '_headers_in',
-  '_headers_out', '_headers_recv', 'reset_for_tests', '_append', '_check_message', '_require_read_write', '_refuse_corrections',
-  '_check_corrections', '_corrected_bytes', '_corrected', '_refuse_no_dead_letter', '_lock_dead_letter', '_take_dead_letter',
-  '_send_again', '_lock_free_dead_letters', '_replay_time', '_remember', 'consume_once', '_release_due', '_announce_due', 'cancel',
-  'reschedule', '_find_row', '_state_of', 'deliveries', '_explain_scheduled', '_workers', '_lane_counters', '_segment_waits',
-  '_check_name', '_check_topic_name', '_check_handler', '_make_handler', '_call_handler', '_start_at', '_subscribe', 'subscribe',
-  '_change_subscription', 'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', '_lost_position', '_place_partitions',
-  '_note_offsets', '_begin_batch', '_find_consumed_ids', '_note_first_record', '_end_batch', '_forget_consumed', '_note_failed_record',
-  '_take_dead_record', 'resend_record', 'discard_record', 'watch_group', 'unwatch_group', '_note_group', '_on_ack', 'on_ack',
-  '_count_ignored_ack', '_store_ack', 'ack', '_ack_record', 'set_ack_topic', 'expect_ack', 'unexpect_ack', '_newest_id',
-  '_first_unacked', '_walk_to_unacked', '_look_for_late_acks', '_consumer_metrics', 'set_alert', '_event', '_hmac_sha256',
-  '_fill_template', '_webhook_request', '_webhook_refusal', '_this_database', '_note_webhook_answer', '_check_webhook', 'set_webhook',
-  '_require_webhook', 'drop_webhook', 'test_webhook', '_tell', '_compare_alerts', '_open_alerts', '_database_counters',
-  '_counter_metrics', '_state_metrics', '_view_rights'));
+  '_headers_out', '_headers_recv', '_bytes_in', '_bytes_out', '_bytes_recv', 'reset_for_tests', '_append', '_check_message',
+  '_require_read_write', '_refuse_corrections', '_check_corrections', '_corrected_bytes', '_corrected', '_refuse_no_dead_letter',
+  '_lock_dead_letter', '_take_dead_letter', '_send_again', '_lock_free_dead_letters', '_replay_time', '_remember', 'consume_once',
+  '_release_due', '_announce_due', 'cancel', 'reschedule', '_find_row', '_state_of', 'deliveries', '_explain_scheduled', '_workers',
+  '_lane_counters', '_segment_waits', '_check_name', '_check_topic_name', '_check_handler', '_make_handler', '_call_handler',
+  '_start_at', '_subscribe', 'subscribe', '_change_subscription', 'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek',
+  '_lost_position', '_place_partitions', '_note_offsets', '_begin_batch', '_find_consumed_ids', '_note_first_record', '_end_batch',
+  '_forget_consumed', '_note_failed_record', '_take_dead_record', 'resend_record', 'discard_record', 'watch_group', 'unwatch_group',
+  '_note_group', '_on_ack', 'on_ack', '_count_ignored_ack', '_store_ack', 'ack', '_ack_record', 'set_ack_topic', 'expect_ack',
+  'unexpect_ack', '_newest_id', '_first_unacked', '_walk_to_unacked', '_look_for_late_acks', '_consumer_metrics', 'set_alert',
+  '_event', '_hmac_sha256', '_fill_template', '_webhook_request', '_webhook_refusal', '_this_database', '_note_webhook_answer',
+  '_check_webhook', 'set_webhook', '_require_webhook', 'drop_webhook', 'test_webhook', '_tell', '_compare_alerts', '_open_alerts',
+  '_database_counters', '_counter_metrics', '_state_metrics', '_view_rights'));
 GRANT EXECUTE ON FUNCTION outbox._workers(), outbox._lane_counters(), outbox._segment_waits(), outbox._consumer_metrics(),
   outbox._counter_metrics(), outbox._state_metrics(), outbox._open_alerts() TO pg_monitor;
 

@@ -41,6 +41,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text)',
+    'EXECUTE ON FUNCTION outbox.enqueue(text, outbox._bytes, outbox._cast_key, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)', 'EXECUTE ON FUNCTION outbox._headers_in(cstring)',
     'EXECUTE ON FUNCTION outbox.reset_for_tests()',
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',

@@ -55,12 +55,13 @@ SELECT isnt(obj_description(oid, 'pg_extension'), NULL, 'the extension has a com
 
 -- ---- functions
 
-SELECT is((SELECT count(*) FROM ours WHERE proname = 'enqueue'), 7::bigint, 'enqueue has seven variants');
+SELECT is((SELECT count(*) FROM ours WHERE proname = 'enqueue'), 8::bigint, 'enqueue has eight variants');
 SELECT set_eq(
   $$SELECT signature FROM ours WHERE proname = 'enqueue'$$,
   ARRAY['outbox.enqueue(text,text,text,jsonb,timestamp with time zone,text)', 'outbox.enqueue(text,json,text,jsonb,timestamp with time zone,text)',
         'outbox.enqueue(text,jsonb,text,jsonb,timestamp with time zone,text)', 'outbox.enqueue(text,bytea,text,jsonb,timestamp with time zone,text)',
         'outbox.enqueue(text,bytea,bytea,jsonb,timestamp with time zone,text)',
+        'outbox.enqueue(text,outbox._bytes,outbox._cast_key,jsonb,timestamp with time zone,text)',
         'outbox.enqueue(outbox._topic_name,anycompatible,text,outbox._headers,timestamp with time zone,text)',
         'outbox.enqueue(outbox._topic_name,anycompatible,"any",outbox._headers,timestamp with time zone,text)'],
   'enqueue takes text, json, jsonb and bytea, a bytea key with bytea, and any other type');
