@@ -43,8 +43,9 @@ Config make_config(const Settings& settings, Route route, const BatchSizes& size
   const std::vector<kafka::Property> defaults = {
       {"client.id", settings.client_id},
       {"linger.ms", "0"},  // what is waiting is the batch
-      {"queue.buffering.max.messages", "100000"},
-      {"queue.buffering.max.kbytes", "65536"},
+      // All brokers share the queue, so it has room for more than the worker ever reads (deliver/in_flight.cpp).
+      {"queue.buffering.max.messages", "500000"},
+      {"queue.buffering.max.kbytes", "524288"},
   };
   kafka::Conf conf(defaults, settings.properties);
   if (sends_alone(route)) conf.set({{"batch.num.messages", "1"}, {"linger.ms", "0"}});

@@ -40,10 +40,16 @@ void Flow::pump(Topic& topic) {
   Line& line = topic.line;
   while (topic.state == Topic::State::open) {
     if (line.search && topic.sent.in_flight > 0) return;
-    if (line.search && (line.waiting.empty() || records_[line.waiting.front()].record.ticket > line.search->until))
-      line.search.reset();
+    if (!line.aside.empty() && topic.sent.in_flight == 0 &&
+        (line.empty() || line.aside.is_due() || has_searched_all(line)))
+      records_.return_aside(topic);
+    if (has_searched_all(line)) line.search.reset();
     if (line.empty() || !(line.search ? send_group(topic) : send_next(topic))) return;
   }
+}
+
+bool Flow::has_searched_all(const Line& line) const {
+  return line.search && (line.waiting.empty() || records_[line.waiting.front()].record.ticket > line.search->until);
 }
 
 // False: it has to wait.
@@ -66,22 +72,29 @@ bool Flow::send_group(Topic& topic) {
   Producer* by = sends_alone(route) ? nullptr : producers_.get(route);
   if (by == nullptr) {
     search.last_group = search.group == 1 ? 1 : 0;  // a suspect says nothing about the size of groups
-    return send_next(topic);
+    // Records that have stood aside are all of different keys.
+    return first.stood_aside ? gather(topic, [](const Slot& slot) { return slot.stood_aside; }) : send_next(topic);
   }
-  const Config& config = producers_.config();
-  std::int64_t room = producers_.sizes().of(route) / 2;  // librdkafka counts the request's header, too
-  const auto fits = [&](const Slot& slot) {
-    room -= static_cast<std::int64_t>(batch_bytes(slot.record, true));
-    return topic.sent.in_flight == 0 ||
-           (room >= 0 && topic.sent.in_flight < std::min(search.group, config.batch_messages));
-  };
-  const Producer::Gathering one_batch(*by, topic.name, std::max(topic.sent.partitions.count(), 1));
-  search.gathering = true;
-  bool goes_on = true;
-  while (goes_on && !line.empty() && !records_[line.next().front()].suspect && fits(records_[line.next().front()]))
-    goes_on = send_next(topic);
-  search.gathering = false;
+  const Partitions& partitions = topic.sent.partitions;
+  const std::size_t most = std::min(search.group, producers_.config().batch_messages);
+  GroupRoom room(producers_.sizes().of(route));
+  const Producer::Gathering one_batch(*by, topic.name, std::max(partitions.count(), 1));
+  const bool goes_on = gather(topic, [&](const Slot& slot) {
+    if (topic.sets_aside(slot)) return true;
+    if (topic.route(slot) != route) return false;
+    const bool fits = room.take(slot.record, slot.record.key ? partitions.of_key(*slot.record.key) : -1);
+    return topic.sent.in_flight == 0 || (fits && topic.sent.in_flight < most);
+  });
   search.last_group = topic.sent.in_flight;
+  return goes_on;
+}
+
+bool Flow::gather(Topic& topic, const std::function<bool(const Slot&)>& belongs) {
+  Line& line = topic.line;
+  line.search->gathering = true;
+  bool goes_on = true;
+  while (goes_on && !line.empty() && belongs(records_[line.next().front()])) goes_on = send_next(topic);
+  line.search->gathering = false;
   return goes_on;
 }
 
@@ -91,6 +104,15 @@ Flow::Step Flow::step(Topic& topic, SlotId id) {
     records_.put_behind(id);
     return Step::done;
   }
+  if (topic.line.aside.is_due()) {
+    if (topic.sent.in_flight == 0) pipe_.wake();  // no report will
+    return Step::later;
+  }
+  if (topic.sets_aside(slot)) {
+    if (topic.line.aside.empty()) pipe_.wake();
+    records_.set_aside(id);
+    return Step::done;
+  }
   const Route route = topic.route(slot);
   if (producers_.batches() == nullptr || !topic.may_send(route)) return Step::later;
   if (topic.policy->strict && !records_.owns_key(id)) return Step::done;
@@ -98,6 +120,7 @@ Flow::Step Flow::step(Topic& topic, SlotId id) {
     if (must_read_limits(topic)) return Step::later;
     if (retime(slot, refused->error_code)) refused = refusal(slot);
     if (refused && !topic.limits.outdated) {
+      topic.limits.verdicts = {};  // the limits tell it without a pause
       records_.refuse(id, *refused);
       return Step::done;
     }
@@ -185,6 +208,7 @@ void Flow::acknowledged(SlotId id, std::int32_t partition, std::int64_t offset, 
   }
   topic.lookup.tries = 0;
   const Record& record = slot.record;
+  topic.limits.verdicts.taken(record);
   if (!topic.keys.trails.empty() && record.key) topic.keys.trails.acknowledged(*record.key, record.ticket);
   records_.finish(id, {record.ticket, Outcome::Kind::published, partition, offset, 0, 0, {}});
 }
@@ -197,6 +221,7 @@ void Flow::not_acknowledged(SlotId id, rd_kafka_resp_err_t error, std::string_vi
   if (failure == kafka::Failure::record && topic.line.search) topic.line.search->refused();
   if (failure == kafka::Failure::record && alone) {
     slot.suspect = true;
+    if (slot.where == Slot::Where::in_flight) topic.limits.verdicts.refused(slot.record, error);
     // Kafka has judged it on its own merits, so the topic takes records.
     if (topic.hold && slot.where == Slot::Where::in_flight) refusing_.end(topic);
     if (!must_judge_anew(slot) && !retime(slot, error))

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -48,6 +49,8 @@ class Flow {
   };
   bool send_next(Topic& topic);
   bool send_group(Topic& topic);
+  bool gather(Topic& topic, const std::function<bool(const Slot&)>& belongs);
+  [[nodiscard]] bool has_searched_all(const Line& line) const;
   Step step(Topic& topic, SlotId id);
   rd_kafka_resp_err_t give(Topic& topic, SlotId id, Route route);
   [[nodiscard]] std::optional<Refusal> refusal(const Slot& slot) const;

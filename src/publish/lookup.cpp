@@ -48,6 +48,7 @@ bool TopicLookups::answered(const Producer::Lookup& answer, Clock::time_point be
   budget_ -= std::chrono::ceil<milliseconds>(now - before);
   if (answer.request == RD_KAFKA_RESP_ERR_NO_ERROR) {
     unanswered_ = 0;
+    brokers_ = answer.brokers;
     health_.answered(now);
     patience_.answered(now - before);
     limits_.controller_known(answer.controller_known);
@@ -55,7 +56,7 @@ bool TopicLookups::answered(const Producer::Lookup& answer, Clock::time_point be
   }
   not_answered(answer.request, now);
   if (answer.request == RD_KAFKA_RESP_ERR__TIMED_OUT)
-    patience_.silent(now - before, now);
+    patience_.silent(now - before, now, brokers_);
   else
     patience_.nobody_connected(now);
   budget_ = milliseconds(0);

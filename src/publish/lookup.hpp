@@ -45,6 +45,7 @@ class TopicLookups {
   void probe_brokers(Clock::time_point now);
 
   [[nodiscard]] std::chrono::milliseconds timeout() const { return patience_.timeout(); }
+  [[nodiscard]] std::size_t brokers() const { return brokers_; }
   [[nodiscard]] bool unanswered() const { return unanswered_ > 0; }
   // Kafka has acknowledged a record, so it is there: nobody may have a reason to ask again.
   void acknowledged() { unanswered_ = 0; }
@@ -84,6 +85,7 @@ class TopicLookups {
   Patience patience_;
   std::chrono::milliseconds budget_{0};  // what is left of this poll's
   int unanswered_ = 0;                   // questions without an answer since the last one with
+  std::size_t brokers_ = 0;              // in the last answer
   Clock::time_point next_probe_{};
 
   bool many_ = false;  // more topics wait than are asked for singly

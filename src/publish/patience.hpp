@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <cstddef>
 #include <utility>
 
 namespace outbox::publish {
@@ -19,10 +20,12 @@ class Patience {
   static constexpr milliseconds to_see{5};
   static constexpr milliseconds pause{300};
   static constexpr int share = 10;  // of the time, at most one part is waited for a broker that is connected and silent
+  static constexpr int draws = 4;
 
   void answered(Clock::duration took) {
     connected_ = true;
     silent_ = false;
+    drawn_again_ = 0;
     timeout_ = std::clamp(2 * std::chrono::ceil<milliseconds>(took), usual, most);
     next_ = {};
   }
@@ -31,8 +34,13 @@ class Patience {
     timeout_ = to_see;
     next_ = now + pause;
   }
-  void silent(Clock::duration waited, Clock::time_point now) {
+  // librdkafka draws a broker for each question. Where there are several, the next one may not be the slow one.
+  void silent(Clock::duration waited, Clock::time_point now, std::size_t brokers = 1) {
     connected_ = true;
+    if (brokers > 1 && timeout_ == usual && drawn_again_ < draws) {
+      ++drawn_again_;
+      return;
+    }
     timeout_ = std::clamp(2 * timeout_, usual, most);
     const bool once = !std::exchange(silent_, true);
     next_ = now + (once ? pause : std::max<Clock::duration>(pause, (share - 1) * waited));
@@ -48,6 +56,7 @@ class Patience {
  private:
   bool connected_ = true;  // or not yet known
   bool silent_ = false;    // more than once may be a broker that is not there, once is a broker that is slow to begin
+  int drawn_again_ = 0;
   milliseconds timeout_ = usual;
   Clock::time_point next_{};
 };

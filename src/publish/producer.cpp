@@ -142,6 +142,7 @@ Producer::Lookup Producer::ask(bool all, rd_kafka_topic_t* topic, std::chrono::m
     for (const auto& one : topics) lookup.topics.emplace(one.topic, topic_error(one));
   const auto controller = rd_kafka_controllerid(kafka_.get(), 0);
   const std::span brokers(metadata->brokers, static_cast<std::size_t>(metadata->broker_cnt));
+  lookup.brokers = brokers.size();
   lookup.controller_known = std::ranges::find(brokers, controller, &rd_kafka_metadata_broker_t::id) != brokers.end();
   return lookup;
 }

@@ -54,6 +54,7 @@ class Producer {
     rd_kafka_resp_err_t request = RD_KAFKA_RESP_ERR_NO_ERROR;     // of asking
     rd_kafka_resp_err_t topic = RD_KAFKA_RESP_ERR_NO_ERROR;       // of the topic, when an answer came
     std::unordered_map<std::string, rd_kafka_resp_err_t> topics;  // when all were asked for
+    std::size_t brokers = 0;
     bool controller_known = false;  // request_limits() goes through it and would wait for it
   };
   // Asks for the topic's metadata; a broker that creates topics by itself creates it. Null: asks for all

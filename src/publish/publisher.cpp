@@ -34,6 +34,10 @@ std::optional<Clock::time_point> Publisher::next_poll() const { return impl_->ne
 
 kafka::Health Publisher::health() const { return impl_->health.get(Clock::now()); }
 
+bool Publisher::others_may_answer() const {
+  return impl_->lookups.brokers() > 1 && !impl_->health.in_trouble() && !impl_->health.is_throttled(Clock::now());
+}
+
 std::vector<kafka::LogLine> Publisher::take_log() { return impl_->log.take(); }
 
 void Publisher::policies_changed() { impl_->policies_changed(); }
@@ -109,7 +113,7 @@ void Publisher::Impl::tend_topics(Clock::time_point now, std::chrono::millisecon
   for (std::size_t i = 0; i < busy.size(); ++i) tend_topic(*busy[i], now);  // NOLINT(modernize-loop-convert)
   std::erase_if(busy, [](Topic* topic) {
     const bool at_rest = topic->state == Topic::State::held || topic->state == Topic::State::unknown ||
-                         (topic->state == Topic::State::open && topic->line.empty());
+                         (topic->state == Topic::State::open && topic->line.empty() && topic->line.aside.empty());
     if (at_rest) topic->busy = false;
     return at_rest;
   });

@@ -111,6 +111,8 @@ class Publisher {
   void watch(std::string_view topic, int error_code);
 
   [[nodiscard]] kafka::Health health() const;
+  // Where records get no answer, that may be down to one broker of several.
+  [[nodiscard]] bool others_may_answer() const;
   // librdkafka's own log since the last call, at most a bounded number of lines, without secrets.
   std::vector<kafka::LogLine> take_log();
   // Records submitted that have no outcome yet.

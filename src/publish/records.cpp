@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <iterator>
+#include <unordered_set>
 #include <utility>
 
 #include "publish/reason.hpp"
@@ -18,6 +19,31 @@ void Records::keep_waiting(SlotId id) {
   Topic& topic = *slots_[id].topic;
   topic.line.waiting.push_back(id);
   topics_.mark_busy(topic);
+}
+
+void Records::set_aside(SlotId id) {
+  Topic& topic = *slots_[id].topic;
+  topic.line.aside.add(id, slots_[id].record);
+  topics_.mark_busy(topic);
+}
+
+void Records::return_aside(Topic& topic) {
+  Line& line = topic.line;
+  std::vector<SlotId> all = line.aside.take();
+  std::ranges::copy(std::exchange(line.freed, {}), std::back_inserter(all));  // these may be older
+  sort(all);
+  std::unordered_set<std::string_view> keys;
+  std::vector<SlotId> others;
+  for (const SlotId id : all) {
+    Slot& slot = slots_[id];
+    const bool is_first = !slot.record.key || keys.insert(*slot.record.key).second;
+    slot.stood_aside = is_first && topic.limits.verdicts.doubt(slot.record);
+    if (slot.stood_aside)
+      line.freed.push_back(id);
+    else
+      others.push_back(id);
+  }
+  line.waiting.insert(line.waiting.begin(), others.begin(), others.end());
 }
 
 bool Records::owns_key(SlotId id) {
@@ -57,7 +83,8 @@ void Records::return_failed(Topic& topic) {
 
 void Records::collect_waiting(Topic& topic) {
   Line& line = topic.line;
-  if (topic.keys.strict.empty() && line.freed.empty()) return;
+  if (topic.keys.strict.empty() && line.freed.empty() && line.aside.empty()) return;
+  std::ranges::copy(line.aside.take(), std::back_inserter(line.waiting));
   std::ranges::copy(std::exchange(line.freed, {}), std::back_inserter(line.waiting));
   std::ranges::copy(topic.keys.strict.disband(slots_), std::back_inserter(line.waiting));
   sort(line.waiting);

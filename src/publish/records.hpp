@@ -39,6 +39,9 @@ class Records {
   [[nodiscard]] std::size_t in_flight() const { return in_flight_; }
 
   void keep_waiting(SlotId id);
+  void set_aside(SlotId id);
+  // With nothing of the topic on its way: the first record of each key goes next if it is doubted, and the others wait in front.
+  void return_aside(Topic& topic);
   // In a strict topic. False: it stands in the line of its key now.
   bool owns_key(SlotId id);
   // librdkafka has it. True: it had nothing else.
@@ -58,7 +61,7 @@ class Records {
   void send_again(SlotId id);
   // Those that have failed stand in front again.
   void return_failed(Topic& topic);
-  // Those in the lines of their keys, too: in ticket order in front of what is sent when it is its turn.
+  // Records that stand aside or in the lines of their keys join those that wait, in ticket order.
   void collect_waiting(Topic& topic);
 
   // By ticket.

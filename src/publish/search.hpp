@@ -10,6 +10,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <unordered_map>
 
 #include "publish/limits.hpp"
 
@@ -34,10 +35,35 @@ struct Search {
   }
 };
 
+// The room in a group of at most one batch a partition.
+class GroupRoom {
+ public:
+  explicit GroupRoom(std::int64_t batch_size) : each_(batch_size - std::min(batch_size / 2, request_header)) {}
+
+  // `partition`: -1 where it may be any.
+  bool take(const Record& record, std::int32_t partition) {
+    std::int64_t& used = partition < 0 ? anywhere_ : used_[partition];
+    used += static_cast<std::int64_t>(batch_bytes(record, true));
+    if (partition >= 0) fullest_ = std::max(fullest_, used);
+    return fullest_ + anywhere_ <= each_;
+  }
+
+ private:
+  static constexpr std::int64_t request_header = 2000;  // librdkafka counts it as part of the batch
+
+  std::int64_t each_;
+  std::unordered_map<std::int32_t, std::int64_t> used_;
+  std::int64_t fullest_ = 0;
+  std::int64_t anywhere_ = 0;
+};
+
+inline bool is_about_size(rd_kafka_resp_err_t error) {
+  return error == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE || error == RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE;
+}
+
 // The larger, the more likely it is this record for which its batch has got this error.
 inline std::int64_t suspicion(const Record& record, rd_kafka_resp_err_t error) {
-  if (error == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE || error == RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE)
-    return static_cast<std::int64_t>(batch_bytes(record));
+  if (is_about_size(error)) return static_cast<std::int64_t>(batch_bytes(record));
   if (error == RD_KAFKA_RESP_ERR_INVALID_RECORD && !record.key) return INT64_MAX;  // of a compacted topic
   return -record.timestamp_ms;
 }

@@ -20,6 +20,7 @@ struct Slot {
   Where where = Where::free;
   bool trailing = false;        // it failed, so that later ones of its key may pass it
   bool suspect = false;         // to be sent alone, see search.hpp
+  bool stood_aside = false;     // it is doubted and has had its wait, see doubt.hpp
   bool retimed = false;         // to be sent with the present time
   bool judged_anew = false;     // after Kafka has refused it against the limits that were known
   std::uint32_t given_in = 0;   // the round of looking for silent topics in which librdkafka got it

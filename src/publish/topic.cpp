@@ -30,7 +30,13 @@ bool Topic::may_send(Route route) const {
 
 Route Topic::route(const Slot& slot) const {
   if (hold && hold->source == Hold::Source::silence) return Route::apart;
-  return hold || slot.suspect ? Route::alone : limits.route;
+  return hold || slot.suspect || limits.verdicts.doubt(slot.record) ? Route::alone : limits.route;
+}
+
+// Where there is one partition people see the order of all keys, and a strict topic has its own lines for them.
+bool Topic::sets_aside(const Slot& slot) const {
+  if (line.aside.has_key_of(slot.record)) return true;
+  return limits.verdicts.doubt(slot.record) && !slot.stood_aside && sent.partitions.count() > 1 && !policy->strict;
 }
 
 void TopicLookup::back_off(Clock::time_point now) {

@@ -34,6 +34,7 @@
 
 #include "kafka/handles.hpp"
 #include "publish/config.hpp"
+#include "publish/doubt.hpp"
 #include "publish/limits.hpp"
 #include "publish/order.hpp"
 #include "publish/partitions.hpp"
@@ -77,13 +78,16 @@ struct Sent {
 // The records that librdkafka does not have.
 struct Line {
   std::deque<SlotId> waiting;  // by ticket
-  // Were waiting for the first one of their partition; in a strict topic for that of their key, which each of them owns now.
+  // Were waiting for the first one of their partition; in a strict topic for that of their key, which each of them owns now. Or have
+  // stood aside, as the first one of their key.
   std::deque<SlotId> freed;
   std::vector<SlotId> failed;  // reported without acknowledgement, to be sent again
+  Aside aside;
   std::optional<Search> search;
 
   std::deque<SlotId>& next() { return freed.empty() ? waiting : freed; }
   [[nodiscard]] bool gathers() const { return search && search->gathering; }
+  // Records that stand aside are in nobody's way.
   [[nodiscard]] bool empty() const { return waiting.empty() && freed.empty(); }
 };
 
@@ -104,6 +108,7 @@ struct TopicLimits {
   static constexpr std::chrono::seconds trusted_for{1};  // how old a limit may be for which a record is refused
 
   Limits known;
+  Verdicts verdicts;
   std::optional<Clock::time_point> read_at;
   Route route = Route::batches;  // whose batches the topic takes
   bool wanted = false;           // to be asked for
@@ -146,10 +151,11 @@ struct Topic {
   // May one more be given to librdkafka now, by this route?
   [[nodiscard]] bool may_send(Route route) const;
   [[nodiscard]] Route route(const Slot& slot) const;
+  [[nodiscard]] bool sets_aside(const Slot& slot) const;
   [[nodiscard]] bool looks_up() const { return state == State::looking_up; }
   [[nodiscard]] bool has_handle() const { return sent.handles[static_cast<std::size_t>(Route::batches)] != nullptr; }
   [[nodiscard]] bool has_nothing() const {
-    return line.empty() && line.failed.empty() && keys.strict.empty() && sent.in_flight == 0;
+    return line.empty() && line.aside.empty() && line.failed.empty() && keys.strict.empty() && sent.in_flight == 0;
   }
   // Nothing refers to it, and nothing of it needs to be remembered.
   [[nodiscard]] bool is_at_rest() const { return !busy && !keys.blocking && has_nothing() && !(hold && hold->listed); }

@@ -24,6 +24,18 @@ double part_waited(Patience& patience, Ask ask) {
   return std::chrono::duration<double>(waited) / 60s;
 }
 
+TEST(Patience, OneSilentBrokerOfSeveralCausesNoPauseButAllDo) {
+  Patience patience;
+  const Clock::time_point now{1h};
+  for (int round = 0; round < 2; ++round) {
+    for (int i = 0; i < Patience::draws; ++i) patience.silent(Patience::usual, now, 3);
+    EXPECT_LE(patience.next(), now);
+    patience.silent(Patience::usual, now, 3);
+    EXPECT_GT(patience.next(), now);
+    patience.answered(1ms);
+  }
+}
+
 TEST(Patience, AServerThatIsNotThereCostsLittle) {
   Patience patience;
   EXPECT_LE(part_waited(patience,

@@ -1,0 +1,53 @@
+// What a refusal tells of later records, and how many records a group of the search takes.
+#include <gtest/gtest.h>
+
+#include <string>
+
+#include "publish/doubt.hpp"
+
+namespace outbox::publish {
+namespace {
+
+Record sized(std::size_t bytes, std::optional<std::string_view> key = "k") {
+  static const std::string filling(10'000, 'x');
+  Record record;
+  record.key = key;
+  record.payload = std::string_view(filling).substr(0, bytes);
+  return record;
+}
+
+TEST(Verdicts, DoubtWhatIsAsLargeAsARefusedRecordUntilOneIsTaken) {
+  Verdicts verdicts;
+  verdicts.refused(sized(500), RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE);
+  verdicts.taken(sized(499));
+  EXPECT_TRUE(verdicts.doubt(sized(500)));
+  EXPECT_FALSE(verdicts.doubt(sized(499, std::nullopt)));
+  verdicts.taken(sized(600));
+  verdicts.refused(sized(600), RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE);
+  EXPECT_FALSE(verdicts.doubt(sized(700)));
+}
+
+TEST(Verdicts, DoubtRecordsWithoutAKeyOnlyWhereNoneWasTaken) {
+  const Record keyless = sized(1, std::nullopt);
+  Verdicts verdicts;
+  verdicts.refused(sized(1), RD_KAFKA_RESP_ERR_INVALID_RECORD);
+  verdicts.refused(keyless, RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP);
+  EXPECT_FALSE(verdicts.doubt(keyless));
+  verdicts.refused(keyless, RD_KAFKA_RESP_ERR_INVALID_RECORD);
+  EXPECT_TRUE(verdicts.doubt(keyless));
+  EXPECT_FALSE(verdicts.doubt(sized(1)));
+  verdicts.taken(keyless);
+  verdicts.refused(keyless, RD_KAFKA_RESP_ERR_INVALID_RECORD);
+  EXPECT_FALSE(verdicts.doubt(keyless));
+}
+
+TEST(GroupRoom, IsOneBatchForEachPartition) {
+  GroupRoom room(10'000);
+  EXPECT_TRUE(room.take(sized(6000), 0));
+  EXPECT_TRUE(room.take(sized(6000), 1));
+  EXPECT_FALSE(GroupRoom(room).take(sized(6000), 1));
+  EXPECT_FALSE(room.take(sized(6000, std::nullopt), -1));
+}
+
+}  // namespace
+}  // namespace outbox::publish
