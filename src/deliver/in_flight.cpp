@@ -6,13 +6,11 @@ namespace outbox::deliver {
 
 namespace {
 
-// Over all lanes. What Kafka's queue takes is bounded by librdkafka's settings.
+// Over all lanes.
 constexpr Load most{50'000, std::size_t{64} * 1024 * 1024};
-// Where the newest messages are acknowledged and the oldest are not, one broker is slow. Its messages keep all batches in memory, and
-// those for other brokers go on only if more is read.
+// One broker is slow where the newest messages are acknowledged and the oldest are not, and may be where a lane is stalled. Its
+// messages keep all batches in memory, and those for other brokers go on only if more is read. A crash repeats as many.
 constexpr Load most_past_slow{300'000, std::size_t{256} * 1024 * 1024};
-// Not acknowledged of these. The rest of librdkafka's queue is left to other lanes.
-constexpr Load most_for_slow{60'000, std::size_t{48} * 1024 * 1024};
 
 bool is_below(const Load& load, const Load& limit) { return load.records < limit.records && load.cost < limit.cost; }
 bool is_below(const Load& load, std::size_t part) { return is_below(load, {most.records / part, most.cost / part}); }
@@ -44,15 +42,9 @@ bool InFlight::has_room(const Lane& lane, std::size_t lanes) const {
   const Load load = lane.load();
   if (is_below(load, lanes)) return true;
   Load all;
-  Load open;
-  for (const auto& batch : batches_) {
-    all.add(*batch);
-    const std::size_t left = batch->records.size() - batch->acknowledged;
-    open.records += left;
-    open.cost += batch->cost() * left / batch->records.size();
-  }
+  for (const auto& batch : batches_) all.add(*batch);
   if (is_below(all, 1) && is_below(load, 2)) return true;
-  return is_below(all, most_past_slow) && is_below(open, most_for_slow) && is_below(lane.unanswered(), 8);
+  return is_below(all, most_past_slow) && (lane.stall.is_stalled() || is_below(lane.unanswered(), 8));
 }
 
 claim::Budget InFlight::budget(std::size_t lanes) {

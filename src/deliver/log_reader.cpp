@@ -22,6 +22,16 @@ void LogReader::go_on() {
   starved_ = false;
 }
 
+void LogReader::check_stalls() {
+  const auto now = Clock::now();
+  for (const auto& lane : lanes_) {
+    if (!lane->stall.is_due(now)) continue;
+    const Connection* to = servers_.find(lane->server);
+    lane->stall.check(to != nullptr && to->publisher && to->publisher->others_may_answer(), now);
+    if (lane->stall.is_stalled()) go_on();
+  }
+}
+
 void LogReader::read(bool count_only) {
   wanted_ = false;
   (void)pg_atomic_exchange_u32(&place_.slot->told, 0);

@@ -1,10 +1,13 @@
 """What costs a round trip for each message is slow with a broker that is far away. Requests are counted, not timed."""
 
+import random
+
 import pytest
 from harness import install_outbox, wait_until
 from harness.troubled_kafka import TroubledKafka
 
 MESSAGES = 3000
+REPEATED = "SELECT value FROM outbox.metrics WHERE name = 'outbox_messages_repeated_total'"
 
 
 def publish(cluster, kafka, topic, payload="i", key="'k'", options=None):
@@ -15,6 +18,22 @@ def publish(cluster, kafka, topic, payload="i", key="'k'", options=None):
         cluster.sql(f"SELECT count(outbox.enqueue('{topic}', {payload}, {key})) FROM generate_series(1, {MESSAGES}) i")
         assert cluster.value("SELECT outbox.drain('5 min')")
     return len(requests)
+
+
+def enqueue_sized(cluster, topic, messages):
+    """`messages`: (key, size). Payloads are numbered from 0. Returns when each is published, parked or dead."""
+    cluster.sql(
+        "SELECT count(outbox.enqueue(%s, rpad((n - 1)::text, size), key)) FROM unnest(%s::text[], %s::int[]) WITH ORDINALITY m (key, size, n)",
+        [topic, [key for key, _ in messages], [size for _, size in messages]],
+    )
+    wait_until(lambda: not cluster.value("SELECT count(*) FROM outbox.messages WHERE state = 'pending'"))
+
+
+def numbers_by_key(kafka, topic):
+    numbers = {}
+    for record in kafka.read_all(topic):
+        numbers.setdefault(record.key.decode(), []).append(int(record.value))
+    return numbers
 
 
 def numbers_on(kafka, topic):
@@ -39,26 +58,70 @@ def test_it_is_found_by_halving_where_others_look_more_likely(make_cluster, kafk
     assert sorted(numbers_on(kafka, topic)) == [n for n in range(1, MESSAGES + 1) if n != 1500]
 
 
+@pytest.mark.twice
+@pytest.mark.parametrize(
+    ("partitions", "order", "strict"), [(6, "until_dead", False), (6, "block_key", False), (6, "until_dead", True), (1, "until_dead", False)]
+)
+def test_records_like_a_refused_one_take_no_others_along_and_keys_keep_their_order(make_cluster, kafka, unique, partitions, order, strict):
+    cluster = make_cluster({"outbox.check_topic_limits": "off"})
+    topic = kafka.create_topic(unique, partitions=partitions, config={"cleanup.policy": "compact", "max.message.bytes": 20_000})
+    install_outbox(cluster, kafka, options={"batch.size": 16_000})
+    cluster.sql("SELECT outbox.set_topic(%s, order_on_failure => %s, strict => %s)", [topic, order, strict])
+    for key, size in (("first", 30_000), (None, 10)):
+        enqueue_sized(cluster, topic, [(key, size)])
+    before = cluster.value(REPEATED)
+
+    chance = random.Random(1)
+    messages = [(f"k{chance.randrange(200)}" if chance.random() > 0.01 else None, chance.choice([10] * 49 + [30_000])) for _ in range(MESSAGES)]
+    enqueue_sized(cluster, topic, messages)
+    published, dead, blocked = {}, 0, set()
+    for n, (key, size) in enumerate(messages):
+        if key and key in blocked and order == "block_key":
+            continue
+        if key and size == 10:
+            published.setdefault(key, []).append(n)
+        else:
+            dead += 1
+            blocked.add(key)
+    assert numbers_by_key(kafka, topic) == published
+    assert cluster.value("SELECT count(*) FROM outbox.dead_letters") == 2 + dead
+    assert cluster.value(REPEATED) == before
+
+
+@pytest.mark.parametrize("partitions", [1, 6])
+def test_records_like_a_refused_one_are_published_in_order_if_kafka_takes_them(make_cluster, kafka, unique, partitions):
+    cluster = make_cluster({"outbox.check_topic_limits": "off"})
+    topic = kafka.create_topic(unique, partitions=partitions, config={"max.message.bytes": 20_000})
+    install_outbox(cluster, kafka, options={"batch.size": 16_000, "compression.codec": "gzip"})
+    cluster.sql("SELECT outbox.enqueue(%s, %s, 'noise')", [topic, random.Random(1).randbytes(30_000)])
+    assert cluster.value("SELECT outbox.drain('5 min')")
+    enqueue_sized(cluster, topic, [(f"k{n % 30}", 40_000 if n % 101 == 50 else 10) for n in range(MESSAGES)])
+    assert cluster.value("SELECT count(*) FROM outbox.dead_letters") == 1
+    assert numbers_by_key(kafka, topic) == {f"k{key}": [*range(key, MESSAGES, 30)] for key in range(30)}
+    assert partitions > 1 or numbers_on(kafka, topic) == [*range(MESSAGES)]
+
+
 @pytest.mark.parametrize("limit", [900_000, 8000, 2000])
 def test_a_topic_with_a_small_limit_gets_batches_that_fit(cluster, kafka, unique, limit):
     topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": limit})
     assert publish(cluster, kafka, topic) < 300
     assert numbers_on(kafka, topic) == [*range(1, MESSAGES + 1)]
-    assert cluster.value("SELECT value FROM outbox.metrics WHERE name = 'outbox_messages_repeated_total'") == 0
+    assert cluster.value(REPEATED) == 0
 
 
-def test_messages_for_other_brokers_pass_those_for_a_slow_one(make_cluster, make_embedded):
+@pytest.mark.parametrize(("is_slow", "fast"), [("i %% 3 = 0", 100_000), ("i %% 10 <> 1", 15_000), ("i BETWEEN 2 AND 149999", 2)])
+def test_messages_for_other_brokers_pass_those_for_a_slow_one(make_cluster, make_embedded, is_slow, fast):
     cluster = make_cluster({"outbox.topic_stall_timeout": "1h"})
     kafka = make_embedded(brokers=2, topics={"slow": 1, "fast": 1})
     kafka.set_leader("fast", 0, 1)
     kafka.set_leader("slow", 0, 2)
     install_outbox(cluster, kafka)
-    enqueue = "SELECT count(outbox.enqueue(CASE WHEN i %% 3 = 0 THEN 'slow' ELSE 'fast' END, i, 'k')) FROM generate_series(1, %s) i"
+    enqueue = f"SELECT count(outbox.enqueue(CASE WHEN {is_slow} THEN 'slow' ELSE 'fast' END, i, 'k')) FROM generate_series(1, %s) i"
     cluster.sql(enqueue, [3])
     assert cluster.value("SELECT outbox.drain()")
     kafka.down(2)
     cluster.sql(enqueue, [150_000])
-    wait_until(lambda: cluster.value("SELECT published FROM outbox.lanes") == 3 + 100_000, 30, lambda: cluster.sql("TABLE outbox.lanes"))
+    wait_until(lambda: cluster.value("SELECT published FROM outbox.lanes") == 3 + fast, 30, lambda: cluster.sql("TABLE outbox.lanes"))
     kafka.up(2)
     assert cluster.value("SELECT outbox.drain('5 min')")
     assert cluster.value("SELECT published FROM outbox.lanes") == 3 + 150_000
