@@ -11,7 +11,7 @@ from harness.distant_kafka import DistantKafka
 from report import Line, compared
 from stage import KEY, PARTITIONS, PAYLOAD, Stage, median
 
-ROUND_TRIP = 0.005
+ROUND_TRIP_MS = 5
 RUNS = 5
 SLOW_MS = 4000
 BEHIND_SLOW = 150_000
@@ -43,10 +43,13 @@ def rate(stage: Stage, topic: str, messages: int, refusals: bool = False) -> flo
 
 def with_refusals(stage: Stage, what: str, messages: int, known: bool) -> Line:
     stage.cluster.psql(f"ALTER SYSTEM SET outbox.check_topic_limits = {known}; SELECT pg_reload_conf()")
-    topic = stage.topic({"cleanup.policy": "compact"})
-    turns = [(rate(stage, topic, messages, True), rate(stage, topic, messages)) for _ in range(3 * RUNS if messages <= 3000 else RUNS)]
+    turns = []
+    for _ in range(3 * RUNS if messages <= 3000 else RUNS):
+        topic = stage.topic({"cleanup.policy": "compact"})  # a new one, as the worker remembers what a topic has refused
+        rate(stage, topic, 100)
+        turns.append((rate(stage, topic, messages, True), rate(stage, topic, messages)))
+        stage.kafka.delete_topic(topic)
     stage.cluster.psql("ALTER SYSTEM RESET outbox.check_topic_limits; SELECT pg_reload_conf()")
-    stage.kafka.delete_topic(topic)
     return compared(what, turns, 0.5)
 
 
@@ -56,47 +59,63 @@ def with_limit(stage: Stage, limit: int) -> Line:
     return compared(f"a topic with max.message.bytes = {limit:,} / the default", turns, 0.7)
 
 
-def past_broker(stage: Stage, kafka: EmbeddedKafka, delay_ms: int) -> float:
-    """Seconds until Kafka has acknowledged all that is not for the third broker."""
+def beside_bare(stage: Stage, limit: int) -> Line:
+    topic, messages = stage.topic({"max.message.bytes": limit}), drain.MESSAGES // 5
+    turns = [(rate(stage, topic, messages), messages / stage.bare(topic, messages, batch_size=limit).seconds) for _ in range(RUNS)]
+    return compared("the same topic / bare librdkafka with batches that fit it", turns, 0.7)
+
+
+def past_broker(stage: Stage, kafka: EmbeddedKafka, topic: str, others: int) -> float:
+    """Seconds until Kafka has acknowledged the `others` that are not for the third broker, and one message of another topic."""
     published = "SELECT sum(published) FROM outbox.lanes"
-    others = stage.value("SELECT count(*) FROM outbox.messages WHERE topic = 'counted' AND kafka_partition % 3 <> 2")
-    enough = stage.value(published) + others
-    kafka.delay(delay_ms, 3)
+    enough = stage.value(published) + others + 1
+    kafka.delay(SLOW_MS, 3)
     with stage.session() as session:
-        stage.fill(session, "slow", BEHIND_SLOW, BEHIND_SLOW)
+        stage.fill(session, topic, BEHIND_SLOW, BEHIND_SLOW)
         started = time.perf_counter()
+        stage.fill(session, "other", 1, 1)
         wait_until(lambda: session.execute(published).fetchone()[0] >= enough, 600, interval=0.02)
         seconds = time.perf_counter() - started
-    kafka.delay(0, 3)
+    kafka.delay(ROUND_TRIP_MS, 3)
     stage.drain()
     return seconds
 
 
-def with_slow_broker(stage: Stage) -> Line:
-    topics = dict.fromkeys(("counted", "slow"), PARTITIONS)
-    with EmbeddedKafka(brokers=3, topics=topics) as kafka, through(stage, kafka.bootstrap):
+def with_slow_broker(stage: Stage, kafka: EmbeddedKafka, topic: str, what: str) -> Line:
+    runs = 3
+    all_fast = BEHIND_SLOW / median(rate(stage, topic, BEHIND_SLOW) for _ in range(runs))
+    others = stage.value("SELECT count(*) FROM outbox.messages WHERE topic = %s AND kafka_partition %% 3 <> 0", [topic]) // runs
+    slow = median(past_broker(stage, kafka, topic, others) for _ in range(runs))
+    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "before it answers", slow < SLOW_MS / 1000)
+
+
+def with_three_brokers(stage: Stage) -> list[Line]:
+    with EmbeddedKafka(brokers=3, topics={"spread": PARTITIONS, "single": 1, "other": 1}) as kafka, through(stage, kafka.bootstrap):
         for partition in range(PARTITIONS):
-            kafka.set_leader("slow", partition, partition % 3 + 1)
-        with stage.session() as session:
-            stage.fill(session, "counted", BEHIND_SLOW)  # the same keys go to the same partitions
-        all_fast = BEHIND_SLOW / median(rate(stage, "slow", BEHIND_SLOW) for _ in range(3))
-        slow = median(past_broker(stage, kafka, SLOW_MS) for _ in range(3))
-    what = f"one of three brokers answers after {SLOW_MS // 1000} s: until the others have their part of {BEHIND_SLOW:,} messages"
-    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "≤ without", slow <= all_fast)
+            kafka.set_leader("spread", partition, 3 - partition % 3)
+        kafka.set_leader("single", 0, 3)
+        kafka.set_leader("other", 0, 1)
+        kafka.delay(ROUND_TRIP_MS)
+        rate(stage, "other", 1)
+        what = f"one of three brokers answers after {SLOW_MS // 1000} s: until the others have their part of {BEHIND_SLOW:,} messages"
+        return [
+            with_slow_broker(stage, kafka, "spread", what),
+            with_slow_broker(stage, kafka, "single", "the same, all for that broker: until another has one message behind them"),
+        ]
 
 
 def measure(stage: Stage) -> list[Line]:
-    with DistantKafka(stage.kafka, ROUND_TRIP) as far, through(stage, far.bootstrap):
+    with DistantKafka(stage.kafka, ROUND_TRIP_MS / 1000) as far, through(stage, far.bootstrap):
         turns = [(drain.MESSAGES / drain.outbox_once(stage).seconds, drain.MESSAGES / drain.bare_once(stage).seconds) for _ in range(RUNS)]
         late = latency.measure(stage)[0]
-        again = with_refusals(stage, "90,000 messages, one in 3,000 refused by Kafka itself / none", 90_000, known=False)
         lines = [
             compared(f"drain of {drain.MESSAGES:,} committed messages / bare librdkafka", turns, 0.8),
             Line(late.measure, late.result),
             with_refusals(stage, "90,000 messages, one in 3,000 against the topic's limits / none", 90_000, known=True),
             with_refusals(stage, "3,000 messages, one refused by Kafka itself (limits not read) / none", 3000, known=False),
-            Line(again.measure, again.result),
+            with_refusals(stage, "90,000 messages, one in 3,000 refused by Kafka itself / none", 90_000, known=False),
             with_limit(stage, 900_000),
             with_limit(stage, 100_000),
+            beside_bare(stage, 100_000),
         ]
-    return [*lines, with_slow_broker(stage)]
+    return [*lines, *with_three_brokers(stage)]

@@ -136,10 +136,10 @@ class Stage:
         """The broker's code is compiled while it runs."""
         self.bare(self.topic(), WARM_UP)
 
-    def bare(self, topic, messages, rate=None):
+    def bare(self, topic, messages, rate=None, batch_size: int | None = None):
         """librdkafka alone."""
         rate = [] if rate is None else [rate]
-        return Bare(*map(float, bare_producer(self.bootstrap, topic, messages, *rate).split()))
+        return Bare(*map(float, bare_producer(self.bootstrap, topic, messages, *rate, batch_size=batch_size).split()))
 
 
 @dataclasses.dataclass
@@ -152,8 +152,9 @@ class Bare:
     p99_ms: float
 
 
-def bare_producer(*args):
-    return subprocess.run([str(BARE_PRODUCER), *map(str, args)], stdout=subprocess.PIPE, text=True, check=True).stdout
+def bare_producer(*args, batch_size: int | None = None):
+    env = os.environ | {"BATCH_SIZE": str(batch_size)} if batch_size else None
+    return subprocess.run([str(BARE_PRODUCER), *map(str, args)], env=env, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
 def median(values):
