@@ -88,7 +88,7 @@ class BareProducer {
     outbox::publish::Settings settings;
     // Only its queue bounds what this producer has on its way; the worker fills a larger one only behind a slow broker.
     settings.properties = {{"bootstrap.servers", bootstrap}, {"queue.buffering.max.messages", "100000"}};
-    if (const char* bytes = std::getenv("BATCH_SIZE")) settings.properties.push_back({"batch.size", bytes});
+    if (const char* bytes = std::getenv("BATCH_SIZE")) settings.properties.emplace_back("batch.size", bytes);
     auto config = outbox::publish::make_config(settings, outbox::publish::Route::batches);
     if (!config.handle) fail(config.error.c_str());
     std::array<char, 512> text{};

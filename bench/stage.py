@@ -136,10 +136,10 @@ class Stage:
         """The broker's code is compiled while it runs."""
         self.bare(self.topic(), WARM_UP)
 
-    def bare(self, topic, messages, rate=None, batch_size: int | None = None):
+    def bare(self, topic: str, messages: int, rate: float | None = None, batch_size: int | None = None) -> "Bare":
         """librdkafka alone."""
-        rate = [] if rate is None else [rate]
-        return Bare(*map(float, bare_producer(self.bootstrap, topic, messages, *rate, batch_size=batch_size).split()))
+        paced = [] if rate is None else [rate]
+        return Bare(*map(float, bare_producer(self.bootstrap, topic, messages, *paced, batch_size=batch_size).split()))
 
 
 @dataclasses.dataclass
@@ -152,7 +152,7 @@ class Bare:
     p99_ms: float
 
 
-def bare_producer(*args, batch_size: int | None = None):
+def bare_producer(*args: object, batch_size: int | None = None) -> str:
     env = os.environ | {"BATCH_SIZE": str(batch_size)} if batch_size else None
     return subprocess.run([str(BARE_PRODUCER), *map(str, args)], env=env, stdout=subprocess.PIPE, text=True, check=True).stdout
 

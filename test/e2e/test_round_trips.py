@@ -23,7 +23,8 @@ def publish(cluster, kafka, topic, payload="i", key="'k'", options=None):
 def enqueue_sized(cluster, topic, messages):
     """`messages`: (key, size). Payloads are numbered from 0. Returns when each is published, parked or dead."""
     cluster.sql(
-        "SELECT count(outbox.enqueue(%s, rpad((n - 1)::text, size), key)) FROM unnest(%s::text[], %s::int[]) WITH ORDINALITY m (key, size, n)",
+        "SELECT count(outbox.enqueue(%s, rpad((n - 1)::text, size), key))"
+        " FROM unnest(%s::text[], %s::int[]) WITH ORDINALITY m (key, size, n)",
         [topic, [key for key, _ in messages], [size for _, size in messages]],
     )
     wait_until(lambda: not cluster.value("SELECT count(*) FROM outbox.messages WHERE state = 'pending'"))
@@ -60,7 +61,8 @@ def test_it_is_found_by_halving_where_others_look_more_likely(make_cluster, kafk
 
 @pytest.mark.twice
 @pytest.mark.parametrize(
-    ("partitions", "order", "strict"), [(6, "until_dead", False), (6, "block_key", False), (6, "until_dead", True), (1, "until_dead", False)]
+    ("partitions", "order", "strict"),
+    [(6, "until_dead", False), (6, "block_key", False), (6, "until_dead", True), (1, "until_dead", False)],
 )
 def test_records_like_a_refused_one_take_no_others_along_and_keys_keep_their_order(make_cluster, kafka, unique, partitions, order, strict):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
@@ -72,7 +74,8 @@ def test_records_like_a_refused_one_take_no_others_along_and_keys_keep_their_ord
     before = cluster.value(REPEATED)
 
     chance = random.Random(1)
-    messages = [(f"k{chance.randrange(200)}" if chance.random() > 0.01 else None, chance.choice([10] * 49 + [30_000])) for _ in range(MESSAGES)]
+    sizes = [10] * 49 + [30_000]
+    messages = [(f"k{chance.randrange(200)}" if chance.random() > 0.01 else None, chance.choice(sizes)) for _ in range(MESSAGES)]
     enqueue_sized(cluster, topic, messages)
     published, dead, blocked = {}, 0, set()
     for n, (key, size) in enumerate(messages):
