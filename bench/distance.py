@@ -86,7 +86,7 @@ def with_slow_broker(stage: Stage, kafka: EmbeddedKafka, topic: str, what: str) 
     all_fast = BEHIND_SLOW / median(rate(stage, topic, BEHIND_SLOW) for _ in range(runs))
     others = stage.value("SELECT count(*) FROM outbox.messages WHERE topic = %s AND kafka_partition %% 3 <> 0", [topic]) // runs
     slow = median(past_broker(stage, kafka, topic, others) for _ in range(runs))
-    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "before it answers", slow < SLOW_MS / 1000)
+    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "≤ without", slow <= all_fast)
 
 
 def with_three_brokers(stage: Stage) -> list[Line]:
