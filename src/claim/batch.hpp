@@ -40,7 +40,7 @@ struct Batch {
   std::int32_t lane = 0;
   bool again = false;    // of parked messages, not of a window
   bool flushed = false;  // the commits of its messages are on disk
-  std::size_t acknowledged = 0;
+  bool any_acknowledged = false;
   std::size_t submitted = 0;
   std::size_t settled = 0;  // records taken into progress
 
@@ -69,8 +69,8 @@ struct Batch {
     records.clear();
     origins.clear();
     order.clear();
-    again = flushed = false;
-    acknowledged = submitted = settled = 0;
+    again = flushed = any_acknowledged = false;
+    submitted = settled = 0;
     committed_from = 0;
   }
 };

@@ -67,7 +67,7 @@ void Lane::take(claim::Batch& batch, const publish::Outcome& outcome) {
   if (outcome.repeats > 0) pg_atomic_fetch_add_u64(&counters_->repeated, outcome.repeats);
   if (outcome.kind == Kind::published) {
     origin.fate = claim::Origin::Fate::published;
-    batch.acknowledged++;
+    batch.any_acknowledged = true;
     uncounted_.published++;
     uncounted_.bytes += origin.bytes;
   } else if (outcome.kind == Kind::refused) {
@@ -165,7 +165,7 @@ Load Lane::load() const {
 
 Load Lane::unanswered() const {
   Load load;
-  for (auto at = sent_.rbegin(); at != sent_.rend() && (*at)->acknowledged == 0; ++at) load.add(**at);
+  for (auto at = sent_.rbegin(); at != sent_.rend() && !(*at)->any_acknowledged; ++at) load.add(**at);
   for (const claim::Batch* batch : sent_again_) load.add(*batch);
   return load;
 }

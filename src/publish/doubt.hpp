@@ -20,7 +20,7 @@
 
 namespace outbox::publish {
 
-// What Kafka's verdicts on a topic tell of its limits. A refusal tells nothing where such a record was taken, too.
+// Kafka's verdicts on records hint at their topic's limits. A refusal tells nothing where such a record was taken, too.
 class Verdicts {
  public:
   void taken(const Record& record) {

@@ -20,7 +20,7 @@ class Patience {
   static constexpr milliseconds to_see{5};
   static constexpr milliseconds pause{300};
   static constexpr int share = 10;  // of the time, at most one part is waited for a broker that is connected and silent
-  static constexpr int draws = 4;
+  static constexpr int draws = 4;   // so many questions are repeated without a pause, see silent()
 
   void answered(Clock::duration took) {
     connected_ = true;
