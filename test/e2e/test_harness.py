@@ -94,7 +94,7 @@ def test_a_real_broker_keeps_its_records_over_kill_and_pause(own_kafka):
     (error,) = produce(own_kafka.bootstrap, "t", [(None, b"x" * 3000, [])])
     assert error.name() == "MSG_SIZE_TOO_LARGE"
     own_kafka.alter_topic("t", {"max.message.bytes": 4000})
-    wait_until(lambda: produce(own_kafka.bootstrap, "t", [(None, b"x" * 3000, [])]) == [], 10, "the larger limit")
+    assert produce(own_kafka.bootstrap, "t", [(None, b"x" * 3000, [])]) == []
     assert [r.value for r in own_kafka.read_all("t")][:3] == [value for _, value, _ in RECORDS]
 
 

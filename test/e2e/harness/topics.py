@@ -1,5 +1,7 @@
 """The topics of a real broker: for tests that do not break it, it may be somebody else's process."""
 
+import uuid
+
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from .records import Readable
@@ -35,9 +37,18 @@ class Topics(Readable):
         self.admin.delete_topics([name], request_timeout=30)[name].result()
 
     def alter_topic(self, name, config):
-        """Set the topic's own configuration to exactly this."""
+        """Set the topic's own configuration to exactly this, and wait until the broker judges records by it."""
         resource = ConfigResource("topic", name, set_config=_texts(config))
         self.admin.alter_configs([resource], request_timeout=30)[resource].result()
+        self._catch_up()
+
+    def _catch_up(self):
+        """The answer to a change is the controller's. The broker takes changes in turns, and shows each turn's before it applies them.
+
+        The first new topic may share its turn with the change; the second cannot.
+        """
+        for _ in range(2):
+            self.delete_topic(self.create_topic(f"caught-up-{uuid.uuid4()}", partitions=1))
 
 
 def _texts(config):
