@@ -28,8 +28,7 @@ void BatchSizes::usual_is(std::int64_t bytes) {
   bytes_[static_cast<std::size_t>(Route::tiny)] = std::min<std::int64_t>(bytes, 2000);
 }
 
-Route BatchSizes::route_for(std::optional<std::int64_t> max_message_bytes) {
-  const std::int64_t limit = max_message_bytes.value_or(of(Route::batches));
+Route BatchSizes::route_for(std::int64_t limit) {
   Route best = Route::alone;
   for (const Route route : all_routes)
     if (of(route) <= limit && of(route) > of(best)) best = route;

@@ -4,7 +4,6 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
-#include <optional>
 #include <string>
 
 #include "kafka/handles.hpp"
@@ -35,7 +34,7 @@ inline bool sends_alone(Route route) { return route >= Route::alone; }
 class BatchSizes {
  public:
   void usual_is(std::int64_t bytes);
-  Route route_for(std::optional<std::int64_t> max_message_bytes);
+  Route route_for(std::int64_t limit);
   // 0: as the operator has set it.
   [[nodiscard]] std::int64_t of(Route route) const { return bytes_[static_cast<std::size_t>(route)]; }
 

@@ -20,7 +20,7 @@
 
 namespace outbox::publish {
 
-// Kafka's verdicts on records hint at their topic's limits. A refusal tells nothing where such a record was taken, too.
+// Kafka's verdicts hint at a topic's limits. A refusal tells nothing where such a record was taken, too.
 class Verdicts {
  public:
   void taken(const Record& record) {
@@ -29,12 +29,18 @@ class Verdicts {
     keyless_taken_ |= !record.key;
   }
   void refused(const Record& record, rd_kafka_resp_err_t error) {
-    if (is_about_size(error) && size(record) > largest_taken_)
-      smallest_refused_ = std::min(smallest_refused_, size(record));
+    if (is_about_size(error)) too_large(size(record));
     keyless_refused_ |= error == RD_KAFKA_RESP_ERR_INVALID_RECORD && !record.key;
   }
+  void too_large(std::size_t bytes) {
+    if (bytes > largest_taken_) smallest_refused_ = std::min(smallest_refused_, bytes);
+  }
+  // The limit lies somewhere below the refused size.
   [[nodiscard]] bool doubt(const Record& record) const {
-    return size(record) >= smallest_refused_ || (!record.key && keyless_refused_ && !keyless_taken_);
+    return size(record) > std::max(largest_taken_, smallest_refused_ / 2) || lacks_key(record);
+  }
+  [[nodiscard]] bool lacks_key(const Record& record) const {
+    return !record.key && keyless_refused_ && !keyless_taken_;
   }
 
  private:

@@ -43,7 +43,11 @@ void Flow::pump(Topic& topic) {
     if (!line.aside.empty() && topic.sent.in_flight == 0 &&
         (line.empty() || line.aside.is_due() || has_searched_all(line)))
       records_.return_aside(topic);
-    if (has_searched_all(line)) line.search.reset();
+    if (has_searched_all(line)) {
+      line.search.reset();
+      // Not during the search, whose guesses would each take a producer.
+      topic.limits.route = producers_.sizes().route_for(topic.limits.largest_batch());
+    }
     if (line.empty() || !(line.search ? send_group(topic) : send_next(topic))) return;
   }
 }
@@ -77,7 +81,7 @@ bool Flow::send_group(Topic& topic) {
   }
   const Partitions& partitions = topic.sent.partitions;
   const std::size_t most = std::min(search.group, producers_.config().batch_messages);
-  GroupRoom room(producers_.sizes().of(route));
+  GroupRoom room(std::min(producers_.sizes().of(route), topic.limits.largest_batch()));
   const Producer::Gathering one_batch(*by, topic.name, std::max(partitions.count(), 1));
   const bool goes_on = gather(topic, [&](const Slot& slot) {
     if (topic.sets_aside(slot)) return true;
@@ -125,9 +129,9 @@ Flow::Step Flow::step(Topic& topic, SlotId id) {
       return Step::done;
     }
   }
-  // In a strict topic nothing of its key is on its way anyway, and a group is one batch.
-  if (!topic.policy->strict && !topic.line.gathers() && topic.sent.in_flight > 0 &&
-      topic.sent.partitions.waits(slot.record.key, route, id))
+  // In a strict topic, or after standing aside, nothing of its key is on its way anyway; and a group is one batch.
+  if (!topic.policy->strict && !(slot.stood_aside && sends_alone(route)) && !topic.line.gathers() &&
+      topic.sent.in_flight > 0 && topic.sent.partitions.waits(slot.record.key, route, id))
     return Step::done;
   const auto error = give(topic, id, route);
   if (kafka::classify(error) == kafka::Failure::backpressure) return Step::full;
@@ -221,7 +225,9 @@ void Flow::not_acknowledged(SlotId id, rd_kafka_resp_err_t error, std::string_vi
   if (failure == kafka::Failure::record && topic.line.search) topic.line.search->refused();
   if (failure == kafka::Failure::record && alone) {
     slot.suspect = true;
-    if (slot.where == Slot::Where::in_flight) topic.limits.verdicts.refused(slot.record, error);
+    // A broker that names invalid records judges a whole batch at once, and with one partition no other batch pays for it.
+    const bool batch_is_faster = !sends_alone(topic.sent.last_route) && topic.sent.partitions.count() == 1;
+    if (slot.where == Slot::Where::in_flight && !batch_is_faster) topic.limits.verdicts.refused(slot.record, error);
     // Kafka has judged it on its own merits, so the topic takes records.
     if (topic.hold && slot.where == Slot::Where::in_flight) refusing_.end(topic);
     if (!must_judge_anew(slot) && !retime(slot, error))

@@ -10,9 +10,6 @@ namespace outbox::publish {
 
 namespace {
 
-constexpr std::size_t batch_overhead =
-    61;  // base offset to record count, in org.apache.kafka.common.record.DefaultRecordBatch
-
 constexpr std::size_t varint_bytes(std::int64_t value) {
   auto zigzag = (static_cast<std::uint64_t>(value) << 1) ^ static_cast<std::uint64_t>(value >> 63);
   std::size_t bytes = 1;

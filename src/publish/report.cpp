@@ -67,6 +67,14 @@ void Publisher::Impl::on_failures(const Messages& failed, bool others_are_valid,
   if (failed.empty()) return;
   const auto* likeliest = std::ranges::max(
       failed, {}, [this](const auto* message) { return suspicion(records[id_of(*message)].record, message->err); });
+  if (is_about_size(likeliest->err)) {
+    const auto bytes_of = [this](const auto* message) {
+      return batch_bytes(records[id_of(*message)].record) - batch_overhead;
+    };
+    std::size_t bytes = 0;
+    for (const auto* message : failed) bytes += bytes_of(message);
+    records[id_of(*likeliest)].topic->limits.batch_too_large(bytes, bytes_of(likeliest));
+  }
   for (const rd_kafka_message_t* message : failed) {
     const SlotId id = id_of(*message);
     if (kafka::classify(message->err) == kafka::Failure::record && (others_are_valid || message == likeliest))

@@ -1,6 +1,7 @@
 #include "publish/topic.hpp"
 
 #include <algorithm>
+#include <bit>
 
 namespace outbox::publish {
 
@@ -33,10 +34,19 @@ Route Topic::route(const Slot& slot) const {
   return hold || slot.suspect || limits.verdicts.doubt(slot.record) ? Route::alone : limits.route;
 }
 
-// Where there is one partition people see the order of all keys, and a strict topic has its own lines for them.
+// Where there is one partition people see the order of all keys, so only a record that Kafka will hardly take is passed. A strict
+// topic has its own lines for keys.
 bool Topic::sets_aside(const Slot& slot) const {
   if (line.aside.has_key_of(slot.record)) return true;
-  return limits.verdicts.doubt(slot.record) && !slot.stood_aside && sent.partitions.count() > 1 && !policy->strict;
+  if (!limits.verdicts.doubt(slot.record) || slot.stood_aside || policy->strict) return false;
+  return sent.partitions.count() > 1 || limits.verdicts.lacks_key(slot.record);
+}
+
+// The guess is a power of two, so that topics share their producers.
+void TopicLimits::batch_too_large(std::size_t bytes, std::size_t largest_record) {
+  if (known.max_message_bytes || largest_record > bytes / 2) return;
+  guessed_bytes = std::min(guessed_bytes, static_cast<std::int64_t>(std::bit_floor(bytes)));
+  verdicts.too_large(bytes);
 }
 
 void TopicLookup::back_off(Clock::time_point now) {

@@ -112,6 +112,19 @@ def test_a_topic_with_a_small_limit_gets_batches_that_fit(cluster, kafka, unique
     assert cluster.value(REPEATED) == 0
 
 
+@pytest.mark.twice
+def test_batches_come_to_fit_a_limit_that_is_not_read(make_cluster, kafka, unique):
+    cluster = make_cluster({"outbox.check_topic_limits": "off"})
+    topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": 20_000})
+    install_outbox(cluster, kafka, options={"linger.ms": 200})  # full batches
+    enqueue_sized(cluster, topic, [("first", 200)] * MESSAGES)
+    before = cluster.value(REPEATED)
+    enqueue_sized(cluster, topic, [("second", 200)] * MESSAGES)
+    assert cluster.value(REPEATED) == before > 0
+    numbers = numbers_by_key(kafka, topic)
+    assert sorted(numbers["first"]) == numbers["second"] == [*range(MESSAGES)]
+
+
 @pytest.mark.parametrize(("is_slow", "fast"), [("i %% 3 = 0", 100_000), ("i %% 10 <> 1", 15_000), ("i BETWEEN 2 AND 149999", 2)])
 def test_messages_for_other_brokers_pass_those_for_a_slow_one(make_cluster, make_embedded, is_slow, fast):
     cluster = make_cluster({"outbox.topic_stall_timeout": "1h"})

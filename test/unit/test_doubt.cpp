@@ -4,6 +4,7 @@
 #include <string>
 
 #include "publish/doubt.hpp"
+#include "publish/topic.hpp"
 
 namespace outbox::publish {
 namespace {
@@ -25,6 +26,35 @@ TEST(Verdicts, DoubtWhatIsAsLargeAsARefusedRecordUntilOneIsTaken) {
   verdicts.taken(sized(600));
   verdicts.refused(sized(600), RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE);
   EXPECT_FALSE(verdicts.doubt(sized(700)));
+}
+
+TEST(Verdicts, DoubtFromHalfTheRefusedSize) {
+  Verdicts verdicts;
+  verdicts.refused(sized(500), RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE);
+  EXPECT_TRUE(verdicts.doubt(sized(251)));
+  EXPECT_FALSE(verdicts.doubt(sized(250)));
+}
+
+TEST(TopicLimits, AreGuessedFromBatchesThatAreRefusedForTheirSum) {
+  TopicLimits limits;
+  limits.batch_too_large(9000, 8000);
+  EXPECT_EQ(limits.largest_batch(), INT64_MAX);
+  limits.batch_too_large(9000, 100);
+  limits.batch_too_large(90'000, 100);
+  EXPECT_EQ(limits.largest_batch(), 8192);
+  limits.known.max_message_bytes = 20'000;
+  EXPECT_EQ(limits.largest_batch(), 20'000);
+}
+
+TEST(Topic, WithOnePartitionLetsRecordsPassOnlyOneThatLacksItsKey) {
+  Topic topic("t");
+  topic.policy.emplace();
+  topic.sent.partitions.count_is(1);
+  const Slot keyless{sized(500, std::nullopt)};
+  topic.limits.verdicts.refused(keyless.record, RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE);
+  EXPECT_FALSE(topic.sets_aside(keyless));
+  topic.limits.verdicts.refused(keyless.record, RD_KAFKA_RESP_ERR_INVALID_RECORD);
+  EXPECT_TRUE(topic.sets_aside(keyless));
 }
 
 TEST(Verdicts, DoubtRecordsWithoutAKeyOnlyWhereNoneWasTaken) {

@@ -26,7 +26,7 @@ class PartitionsTest : public testing::Test {
 TEST(BatchSizes, TheFirstFourLimitsGetTheirOwnAndOthersTheLargestThatFits) {
   BatchSizes sizes;
   sizes.usual_is(1'000'000);
-  EXPECT_EQ(sizes.route_for(std::nullopt), Route::batches);
+  EXPECT_EQ(sizes.route_for(INT64_MAX), Route::batches);
   EXPECT_EQ(sizes.route_for(8'000'000), Route::batches);
   EXPECT_EQ(sizes.route_for(1000), Route::alone);
   for (const std::int64_t limit : {900'000, 10'000, 900'000, 100'000, 500'000})
