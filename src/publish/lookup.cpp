@@ -84,6 +84,7 @@ void TopicLookups::ask_for_many(Clock::time_point now, milliseconds budget) {
   look_for_missing(now);
   const auto& busy = topics_.busy();
   many_ = std::ranges::count_if(busy, [](const Topic* topic) { return topic->looks_up(); }) > few;
+  open_known(now);
   constexpr std::chrono::seconds stale{10};
   if (listed_ && now - next_list_ > stale) listed_.reset();
   if (!many_ || now < std::max(patience_.next(), next_together_) || budget_.count() <= 0) return;
@@ -101,6 +102,22 @@ void TopicLookups::ask_for_many(Clock::time_point now, milliseconds budget) {
   find_those_there(after);
   after = Clock::now();
   next_together_ = after + std::max<Clock::duration>(pause, make_handles(after) * by_itself);
+}
+
+// librdkafka asks the broker that it has used last, so each question may go to one that takes longer than the worker can wait. Its
+// own question for a new handle has no such limit.
+void TopicLookups::open_known(Clock::time_point now) {
+  if (!patience_.is_silent() || now < next_open_known_) return;
+  next_open_known_ = now + Patience::usual;
+  const auto& busy = topics_.busy();
+  for (std::size_t i = 0, seen = 0; i < busy.size() && seen < few_by_name; ++i) {
+    Topic& topic = *busy[i];
+    // What librdkafka knows may be older than an error.
+    if (!topic.looks_up() || topic.error != RD_KAFKA_RESP_ERR_NO_ERROR) continue;
+    ++seen;
+    if ((topic.has_handle() || make_handle(topic, now)) && producers_.batches()->knows(topic.name))
+      answered_for(topic, RD_KAFKA_RESP_ERR_NO_ERROR, now);
+  }
 }
 
 // All that this client may see, as it was a moment ago: the answer is long where Kafka has many topics. Null: nobody answers.

@@ -52,13 +52,15 @@ class TopicLookups {
   // When a topic that is due may be asked for.
   [[nodiscard]] Clock::time_point next_question() const {
     // Those that wait for a place in the set are not asked for before somebody leaves it.
-    return many_ ? std::max(patience_.next(), next_together_) : patience_.next();
+    const auto next = many_ ? std::max(patience_.next(), next_together_) : patience_.next();
+    return patience_.is_silent() ? std::min(next, next_open_known_) : next;
   }
   [[nodiscard]] Clock::time_point next_probe() const { return std::max(next_probe_, patience_.next()); }
 
  private:
   using Listed = std::unordered_map<std::string, rd_kafka_resp_err_t>;  // without error
 
+  void open_known(Clock::time_point now);
   void look_for_missing(Clock::time_point now);
   void ask_together(const std::vector<Topic*>& due);
   const Listed* list_topics(Clock::time_point now);
@@ -87,6 +89,7 @@ class TopicLookups {
   int unanswered_ = 0;                   // questions without an answer since the last one with
   std::size_t brokers_ = 0;              // in the last answer
   Clock::time_point next_probe_{};
+  Clock::time_point next_open_known_{};
 
   bool many_ = false;  // more topics wait than are asked for singly
   Clock::time_point next_together_{};

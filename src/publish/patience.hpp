@@ -51,6 +51,7 @@ class Patience {
   [[nodiscard]] milliseconds timeout(milliseconds budget) const {
     return connected_ ? std::max(timeout_, budget) : timeout_;
   }
+  [[nodiscard]] bool is_silent() const { return connected_ && silent_; }
   [[nodiscard]] Clock::time_point next() const { return next_; }
 
  private:

@@ -127,6 +127,14 @@ Producer::Lookup Producer::look_up(rd_kafka_topic_t* topic, std::chrono::millise
   return ask(false, topic, timeout);
 }
 
+// To resume a partition that is not paused changes nothing, and fails only if the partition is unknown.
+bool Producer::knows(const std::string& topic) {
+  const kafka::PartitionsHandle partitions(rd_kafka_topic_partition_list_new(1));
+  const auto* first = rd_kafka_topic_partition_list_add(partitions.get(), topic.c_str(), 0);
+  rd_kafka_resume_partitions(kafka_.get(), partitions.get());
+  return first->err == RD_KAFKA_RESP_ERR_NO_ERROR;
+}
+
 Producer::Lookup Producer::list(std::chrono::milliseconds timeout) { return ask(true, nullptr, timeout); }
 
 Producer::Lookup Producer::ask(bool all, rd_kafka_topic_t* topic, std::chrono::milliseconds timeout) {

@@ -60,6 +60,8 @@ class Producer {
   // Asks for the topic's metadata; a broker that creates topics by itself creates it. Null: asks for all
   // topics that have a handle, in one request; also without any, whether a broker is there.
   Lookup look_up(rd_kafka_topic_t* topic, std::chrono::milliseconds timeout);
+  // Asks nobody: librdkafka has learnt the topic's partitions, for which it asks by itself when the topic gets a handle.
+  bool knows(const std::string& topic);
   // Asks for all topics that this client may see, whatever their names; creates none.
   Lookup list(std::chrono::milliseconds timeout);
 
