@@ -27,6 +27,7 @@ class InFlight {
   // Each lane has a part of the room for itself, so that one whose messages wait for Kafka's answer does not hold up others; of
   // what they leave it may take half, and more to get past a slow broker. `lanes`: how many this worker has.
   [[nodiscard]] bool has_room(const Lane& lane, std::size_t lanes) const;
+  [[nodiscard]] static bool fills_its_part(const Lane& lane, std::size_t lanes);
   // A lane reads no more at a time than fits into its part.
   [[nodiscard]] static claim::Budget budget(std::size_t lanes);
 

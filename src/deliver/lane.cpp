@@ -50,7 +50,7 @@ void Lane::expect(claim::Batch* batch) {
     sent_again_.push_back(batch);
     return;
   }
-  if (sent_.empty()) stall.wait_anew(Stall::Clock::now());
+  if (sent_.empty()) standstill.wait_anew(Standstill::Clock::now());
   sent_.push_back(batch);
   show_oldest();
 }
@@ -116,8 +116,8 @@ void Lane::count() {
 }
 
 void Lane::advance() {
-  const auto now = Stall::Clock::now();
-  if (uncounted_.outcomes > 0) stall.answered(now);
+  const auto now = Standstill::Clock::now();
+  if (uncounted_.outcomes > 0) standstill.answered(now);
   count();
   while (!sent_.empty()) {
     claim::Batch& batch = *sent_.front();
@@ -125,12 +125,11 @@ void Lane::advance() {
       progress_.pass(batch.records[batch.settled], batch.origins[batch.settled]);
       windows_.pass(batch.origins[batch.settled]);
       batch.settled++;
-      stall.wait_anew(now);
+      standstill.wait_anew(now);
     }
     if (!batch.done()) break;
     sent_.pop_front();
   }
-  if (sent_.empty()) stall.nothing_waits();
   windows_.close_finished();
   tell_sync();
   show_oldest();

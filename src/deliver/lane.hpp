@@ -14,7 +14,7 @@
 #include "claim/batch.hpp"
 #include "deliver/lane_progress.hpp"
 #include "deliver/parking.hpp"
-#include "deliver/stall.hpp"
+#include "deliver/standstill.hpp"
 #include "deliver/window_reader.hpp"
 #include "publish/publisher.hpp"
 #include "shared/shared.hpp"
@@ -46,7 +46,7 @@ class Lane {
   // Parked messages of earlier layouts are still with another worker: nothing is read before they are here.
   bool waits_for_parked = true;
   std::chrono::steady_clock::time_point written_at{};
-  Stall stall;
+  Standstill standstill;
 
   // As WindowReader::read().
   std::unique_ptr<claim::Batch> read(const Moment& moment, const claim::Budget& budget);

@@ -22,13 +22,14 @@ void LogReader::go_on() {
   starved_ = false;
 }
 
-void LogReader::check_stalls() {
+void LogReader::check_standstills() {
   const auto now = Clock::now();
   for (const auto& lane : lanes_) {
-    if (!lane->stall.is_due(now)) continue;
+    if (now < lane->standstill.next_check() || !InFlight::fills_its_part(*lane, lanes_.size())) continue;
     const Connection* to = servers_.find(lane->server);
-    lane->stall.check(to != nullptr && to->publisher && to->publisher->others_may_answer(), now);
-    if (lane->stall.is_stalled()) go_on();
+    const auto idle = to != nullptr && to->publisher ? to->publisher->idle_broker() : publish::IdleBroker::none;
+    lane->standstill.checked(idle, now);
+    if (idle != publish::IdleBroker::none) go_on();
   }
 }
 

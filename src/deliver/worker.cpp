@@ -51,7 +51,8 @@ long Worker::sleep_ms() const {
   at(next_look_);
   at(schedule_.next());
   if (reader_.is_wanted() && may_read()) at(reader_.next());
-  for (const auto& lane : lanes_) at(lane->stall.next_check());
+  for (const auto& lane : lanes_)
+    if (InFlight::fills_its_part(*lane, lanes_.size())) at(lane->standstill.next_check());
   at(progress_.next());
   if (may_send_parked()) at(parked_.next(now));
   return ms_until(wake);
@@ -72,7 +73,7 @@ bool Worker::turn(bool woken) {
   if (retry_at_ <= Clock::now() && may_send_parked() && parked_.send(reader_.is_wanted())) reader_.want();
   hand_over();
   take_reports();
-  reader_.check_stalls();
+  reader_.check_standstills();
   if (retry_at_ <= Clock::now()) {
     write_progress(false);
     lanes_.give_up_left();

@@ -40,6 +40,15 @@ Partitions::Partition& Partitions::of(const std::optional<std::string_view>& key
 
 std::int32_t Partitions::of_key(std::string_view key) const { return count_ > 0 ? partition_of(key, count_) : -1; }
 
+std::int32_t Partitions::leader(std::int32_t partition) const {
+  const auto index = static_cast<std::size_t>(partition);
+  return index < partitions_.size() ? partitions_[index].leader : -1;
+}
+
+void Partitions::leader_is(std::int32_t partition, std::int32_t broker) {
+  if (partition >= 0) at(partition).leader = broker;
+}
+
 void Partitions::set_stuck(std::int32_t partition, bool stuck) {
   if (std::exchange(at(partition).stuck, stuck) != stuck) stuck_ += stuck ? 1 : -1;
 }

@@ -45,6 +45,9 @@ class Partitions {
   void count_is(std::int32_t count);
   // -1: not known.
   [[nodiscard]] std::int32_t of_key(std::string_view key) const;
+  // The broker that has acknowledged the partition's last batch; -1: none has.
+  [[nodiscard]] std::int32_t leader(std::int32_t partition) const;
+  void leader_is(std::int32_t partition, std::int32_t broker);
 
   // Its records go another way until it works again, see Topics::of().
   void set_stuck(std::int32_t partition, bool stuck);
@@ -65,6 +68,7 @@ class Partitions {
     Clock::time_point at{};
     std::array<First, route_count> first{};  // by Route
     std::vector<SlotId> line;
+    std::int32_t leader = -1;
     bool stuck = false;
     First& first_by(Route route) { return first[static_cast<std::size_t>(route)]; }
   };

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "publish/busy_brokers.hpp"
 #include "publish/impl.hpp"
 
 namespace outbox::publish {
@@ -34,8 +35,13 @@ std::optional<Clock::time_point> Publisher::next_poll() const { return impl_->ne
 
 kafka::Health Publisher::health() const { return impl_->health.get(Clock::now()); }
 
-bool Publisher::others_may_answer() const {
-  return impl_->lookups.brokers() > 1 && !impl_->health.in_trouble() && !impl_->health.is_throttled(Clock::now());
+IdleBroker Publisher::idle_broker() const {
+  const auto now = Clock::now();
+  const std::size_t brokers = impl_->lookups.brokers();
+  if (brokers < 2 || impl_->health.in_trouble() || impl_->health.is_throttled(now)) return IdleBroker::none;
+  BusyBrokers busy(brokers, now);
+  impl_->records.for_each_in_flight([&](SlotId, const Slot& slot) { busy.add(slot.topic->sent, slot.record); });
+  return busy.idle();
 }
 
 std::vector<kafka::LogLine> Publisher::take_log() { return impl_->log.take(); }

@@ -67,6 +67,13 @@ struct TopicPolicy {
   bool operator==(const TopicPolicy&) const = default;
 };
 
+// Whether a broker has nothing to do while records wait for another one.
+enum class IdleBroker : std::uint8_t {
+  none,
+  perhaps,  // it depends on where librdkafka has put the records without a key
+  some
+};
+
 struct Settings {
   std::vector<kafka::Property> properties;
   std::function<TopicPolicy(std::string_view topic)> policy;  // empty: all as by default
@@ -111,8 +118,8 @@ class Publisher {
   void watch(std::string_view topic, int error_code);
 
   [[nodiscard]] kafka::Health health() const;
-  // Where records get no answer, that may be down to one broker of several.
-  [[nodiscard]] bool others_may_answer() const;
+  // Looks at each record that is on its way.
+  [[nodiscard]] IdleBroker idle_broker() const;
   // librdkafka's own log since the last call, at most a bounded number of lines, without secrets.
   std::vector<kafka::LogLine> take_log();
   // Records submitted that have no outcome yet.

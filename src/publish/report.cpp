@@ -110,6 +110,8 @@ void Publisher::Impl::on_reports(const kafka::EventHandle& event, Route route) {
       records.reported(id);
       records[id].partition = message.partition;
       if (is_confirmed(message)) {
+        if (!any_good)
+          records[id].topic->sent.partitions.leader_is(message.partition, rd_kafka_message_broker_id(&message));
         flow.acknowledged(id, message.partition, *offsets_told ? message.offset : -1, now);
         any_good = true;
       } else if (kafka::classify(message.err) == kafka::Failure::neighbour) {
