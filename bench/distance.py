@@ -3,6 +3,7 @@
 import contextlib
 import time
 from collections.abc import Iterator
+from typing import NamedTuple
 
 import drain
 import latency
@@ -17,6 +18,20 @@ SLOW_MS = 4000
 BEHIND_SLOW = 150_000
 
 
+class Refusal(NamedTuple):
+    """A topic, and the payloads and keys of which it refuses one in 3,000."""
+
+    topic_config: dict[str, object]
+    arguments: str
+
+
+NO_KEY = Refusal({"cleanup.policy": "compact"}, f"{PAYLOAD}, CASE WHEN i % 3000 <> 1500 THEN {KEY} END")
+TOO_LARGE = Refusal(
+    {"max.message.bytes": 200_000},
+    f"CASE WHEN i % 3000 <> 1500 THEN {PAYLOAD} ELSE repeat('x', 210000 + abs(hashint4(i)) % 50000) END, {KEY}",
+)
+
+
 @contextlib.contextmanager
 def through(stage: Stage, bootstrap: str) -> Iterator[None]:
     def use(address: str) -> None:
@@ -28,35 +43,40 @@ def through(stage: Stage, bootstrap: str) -> Iterator[None]:
     use(stage.kafka.bootstrap)
 
 
-def rate(stage: Stage, topic: str, messages: int, refusals: bool = False) -> float:
-    """From the commit until all is acknowledged. `refusals`: one in 3,000 has no key, which a compacted topic refuses."""
-    key = f"CASE WHEN i % 3000 <> 1500 THEN {KEY} END" if refusals else KEY
+@contextlib.contextmanager
+def limits_not_read(stage: Stage) -> Iterator[None]:
+    stage.cluster.psql("ALTER SYSTEM SET outbox.check_topic_limits = off; SELECT pg_reload_conf()")
+    yield
+    stage.cluster.psql("ALTER SYSTEM RESET outbox.check_topic_limits; SELECT pg_reload_conf()")
+
+
+def rate(stage: Stage, topic: str, messages: int, refusal: Refusal | None = None) -> float:
+    """From the commit until all is acknowledged."""
+    arguments = refusal.arguments if refusal else f"{PAYLOAD}, {KEY}"
     with stage.session() as session:
-        session.execute(f"SELECT count(outbox.enqueue('{topic}', {PAYLOAD}, {key})) FROM generate_series(1, {messages}) i")
+        session.execute(f"SELECT count(outbox.enqueue('{topic}', {arguments})) FROM generate_series(1, {messages}) i")
         started = time.perf_counter()
         assert session.execute("SELECT outbox.drain('10 minutes')").fetchone() == (True,)
         seconds = time.perf_counter() - started
     refused = stage.sql("SELECT outbox.discard(message_id, 'measured') FROM outbox.dead_letters WHERE topic = %s", [topic])
-    assert len(refused) == (messages // 3000 if refusals else 0)
+    assert len(refused) == (messages // 3000 if refusal else 0)
     return messages / seconds
 
 
-def with_refusals(stage: Stage, what: str, messages: int, known: bool) -> Line:
-    stage.cluster.psql(f"ALTER SYSTEM SET outbox.check_topic_limits = {known}; SELECT pg_reload_conf()")
+def with_refusals(stage: Stage, what: str, messages: int, refusal: Refusal) -> Line:
     turns = []
     for _ in range(3 * RUNS if messages <= 3000 else RUNS):
-        topic = stage.topic({"cleanup.policy": "compact"})  # a new one, as the worker remembers what a topic has refused
-        rate(stage, topic, 100)
-        turns.append((rate(stage, topic, messages, True), rate(stage, topic, messages)))
+        topic = stage.topic(refusal.topic_config)  # a new one, as the worker remembers what a topic has refused
+        rate(stage, topic, messages)
+        turns.append((rate(stage, topic, messages, refusal), rate(stage, topic, messages)))
         stage.kafka.delete_topic(topic)
-    stage.cluster.psql("ALTER SYSTEM RESET outbox.check_topic_limits; SELECT pg_reload_conf()")
-    return compared(what, turns, 0.5)
+    return compared(f"{what} / none", turns, 0.5)
 
 
-def with_limit(stage: Stage, limit: int) -> Line:
+def with_limit(stage: Stage, limit: int, prefix: str = "") -> Line:
     topics = stage.topic({"max.message.bytes": limit}), stage.topic()
     turns = [(rate(stage, topics[0], drain.MESSAGES // 5), rate(stage, topics[1], drain.MESSAGES // 5)) for _ in range(RUNS)]
-    return compared(f"a topic with max.message.bytes = {limit:,} / the default", turns, 0.7)
+    return compared(f"{prefix}a topic with max.message.bytes = {limit:,} / the default", turns, 0.7)
 
 
 def beside_bare(stage: Stage, limit: int) -> Line:
@@ -111,11 +131,16 @@ def measure(stage: Stage) -> list[Line]:
         lines = [
             compared(f"drain of {drain.MESSAGES:,} committed messages / bare librdkafka", turns, 0.8),
             Line(late.measure, late.result),
-            with_refusals(stage, "90,000 messages, one in 3,000 against the topic's limits / none", 90_000, known=True),
-            with_refusals(stage, "3,000 messages, one refused by Kafka itself (limits not read) / none", 3000, known=False),
-            with_refusals(stage, "90,000 messages, one in 3,000 refused by Kafka itself / none", 90_000, known=False),
+            with_refusals(stage, "90,000 messages, one in 3,000 refused for having no key", 90_000, NO_KEY),
             with_limit(stage, 900_000),
             with_limit(stage, 100_000),
             beside_bare(stage, 100_000),
         ]
+        with limits_not_read(stage):
+            lines += [
+                with_refusals(stage, "limits not read: 3,000 messages, one refused for having no key", 3000, NO_KEY),
+                with_refusals(stage, "limits not read: 90,000 messages, one in 3,000 refused for having no key", 90_000, NO_KEY),
+                with_refusals(stage, "limits not read: 90,000 messages, one in 3,000 too large", 90_000, TOO_LARGE),
+                with_limit(stage, 900_000, "limits not read: "),
+            ]
     return [*lines, *with_three_brokers(stage)]
