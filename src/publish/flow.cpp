@@ -45,8 +45,7 @@ void Flow::pump(Topic& topic) {
       records_.return_aside(topic);
     if (has_searched_all(line)) {
       line.search.reset();
-      // Not during the search, whose guesses would each take a producer.
-      topic.limits.route = producers_.sizes().route_for(topic.limits.largest_batch());
+      if (const auto bytes = topic.limits.guess.safe()) topic.limits.route = producers_.sizes().route_for(*bytes);
     }
     if (line.empty() || !(line.search ? send_group(topic) : send_next(topic))) return;
   }
@@ -81,7 +80,7 @@ bool Flow::send_group(Topic& topic) {
   }
   const Partitions& partitions = topic.sent.partitions;
   const std::size_t most = std::min(search.group, producers_.config().batch_messages);
-  GroupRoom room(std::min(producers_.sizes().of(route), topic.limits.largest_batch()));
+  GroupRoom room(producers_.sizes().of(route), topic.limits.guess.to_try(), topic.policy->retime);
   const Producer::Gathering one_batch(*by, topic.name, std::max(partitions.count(), 1));
   const bool goes_on = gather(topic, [&](const Slot& slot) {
     if (topic.sets_aside(slot)) return true;

@@ -52,6 +52,7 @@ struct Publisher::Impl {
   void on_event(const kafka::EventHandle& event, Route route);
   void on_reports(const kafka::EventHandle& event, Route route);
   using Messages = std::vector<const rd_kafka_message_t*>;
+  void on_too_large(const Messages& batch);
   void on_failures(const Messages& failed, bool others_are_valid, Route route);
 
   // renew.cpp

@@ -10,6 +10,9 @@ namespace outbox::publish {
 
 namespace {
 
+constexpr std::size_t batch_overhead =
+    61;  // base offset to record count, in org.apache.kafka.common.record.DefaultRecordBatch
+
 constexpr std::size_t varint_bytes(std::int64_t value) {
   auto zigzag = (static_cast<std::uint64_t>(value) << 1) ^ static_cast<std::uint64_t>(value >> 63);
   std::size_t bytes = 1;
@@ -110,6 +113,10 @@ std::size_t batch_bytes(const Record& record, bool retimed) {
   for (const auto& header : record.headers) body += field_bytes(header.name) + field_bytes(header.value);
   if (retimed) body += field_bytes(original_timestamp) + field_bytes(std::to_string(record.timestamp_ms));
   return batch_overhead + varint_bytes(static_cast<std::int64_t>(body)) + body;
+}
+
+std::int64_t record_bytes(const Record& record, bool retimed) {
+  return static_cast<std::int64_t>(batch_bytes(record, retimed) - batch_overhead);
 }
 
 std::optional<Refusal> refuse_beforehand(const Record& record, const Limits& limits, std::int64_t now_ms,

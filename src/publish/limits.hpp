@@ -43,12 +43,11 @@ struct LimitsAnswer {
 // The header that says when a record was made that is sent with the present time.
 inline constexpr char original_timestamp[] = "outbox-original-timestamp";
 
-// Base offset to record count, in org.apache.kafka.common.record.DefaultRecordBatch.
-inline constexpr std::size_t batch_overhead = 61;
-
 // Bytes of a record batch (format 2) that holds this record alone and uncompressed: what Kafka compares with the limit.
 // `retimed`: with that header.
 std::size_t batch_bytes(const Record& record, bool retimed = false);
+// The least that it adds to a batch.
+std::int64_t record_bytes(const Record& record, bool retimed = false);
 
 struct Refusal {
   int error_code;

@@ -74,7 +74,9 @@ void LimitsReader::answered(const kafka::EventHandle& event, BatchSizes& sizes) 
     topic->limits.known = known;
     topic->limits.known.request_bytes = answer.request_bytes;
     topic->limits.outdated = false;
-    if (known.max_message_bytes) topic->limits.route = sizes.route_for(*known.max_message_bytes);
+    if (!known.max_message_bytes) continue;
+    topic->limits.route = sizes.route_for(*known.max_message_bytes);
+    topic->limits.guess = {};
   }
   topics_.for_each([&](Topic& topic) {
     if (!std::exchange(topic.limits.asked, false)) return;

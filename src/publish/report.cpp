@@ -62,19 +62,28 @@ void Publisher::Impl::on_event(const kafka::EventHandle& event, Route route) {
   }
 }
 
+void Publisher::Impl::on_too_large(const Messages& batch) {
+  constexpr int warning = 4;
+  Topic& topic = *records[id_of(*batch.front())].topic;
+  if (topic.limits.known.max_message_bytes) return;
+  std::int64_t bytes = 0;
+  for (const auto* message : batch) bytes += record_bytes(records[id_of(*message)].record);
+  topic.limits.guess.refused(bytes);
+  topic.limits.verdicts.too_large(static_cast<std::size_t>(bytes));
+  log.add(warning,
+          "topic \"" + topic.name +
+              "\" has refused a batch as too large, which can change the order of a key; "
+              "let outbox read its limits (DescribeConfigs, outbox.check_topic_limits), or set batch.size to its "
+              "max.message.bytes",
+          Clock::now());
+}
+
 // Of one batch.
 void Publisher::Impl::on_failures(const Messages& failed, bool others_are_valid, Route route) {
   if (failed.empty()) return;
   const auto* likeliest = std::ranges::max(
       failed, {}, [this](const auto* message) { return suspicion(records[id_of(*message)].record, message->err); });
-  if (is_about_size(likeliest->err)) {
-    const auto bytes_of = [this](const auto* message) {
-      return batch_bytes(records[id_of(*message)].record) - batch_overhead;
-    };
-    std::size_t bytes = 0;
-    for (const auto* message : failed) bytes += bytes_of(message);
-    records[id_of(*likeliest)].topic->limits.batch_too_large(bytes, bytes_of(likeliest));
-  }
+  if (is_about_size(likeliest->err) && failed.size() > 1) on_too_large(failed);
   for (const rd_kafka_message_t* message : failed) {
     const SlotId id = id_of(*message);
     if (kafka::classify(message->err) == kafka::Failure::record && (others_are_valid || message == likeliest))
@@ -88,7 +97,8 @@ void Publisher::Impl::on_failures(const Messages& failed, bool others_are_valid,
 }
 
 void Publisher::Impl::on_reports(const kafka::EventHandle& event, Route route) {
-  bool any_good = false;
+  Topic* taken_by = nullptr;
+  std::int64_t taken_bytes = 0;
   bool others_are_valid = false;  // the broker has named the invalid records: since librdkafka 2.4 the others tell
   Messages failed;
   std::optional<bool> offsets_told;
@@ -110,10 +120,12 @@ void Publisher::Impl::on_reports(const kafka::EventHandle& event, Route route) {
       records.reported(id);
       records[id].partition = message.partition;
       if (is_confirmed(message)) {
-        if (!any_good)
-          records[id].topic->sent.partitions.leader_is(message.partition, rd_kafka_message_broker_id(&message));
+        if (taken_by == nullptr) {
+          taken_by = records[id].topic;
+          taken_by->sent.partitions.leader_is(message.partition, rd_kafka_message_broker_id(&message));
+        }
+        if (taken_by->line.search) taken_bytes += record_bytes(records[id].record);
         flow.acknowledged(id, message.partition, *offsets_told ? message.offset : -1, now);
-        any_good = true;
       } else if (kafka::classify(message.err) == kafka::Failure::neighbour) {
         others_are_valid = true;
         flow.not_acknowledged(id, message.err, {}, false);
@@ -123,7 +135,8 @@ void Publisher::Impl::on_reports(const kafka::EventHandle& event, Route route) {
     }
   }
   on_failures(failed, others_are_valid, route);
-  if (!any_good) return;
+  if (taken_by == nullptr) return;
+  taken_by->limits.guess.taken(taken_bytes);
   health.acknowledged(now);
   lookups.acknowledged();
 }

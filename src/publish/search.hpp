@@ -38,20 +38,24 @@ struct Search {
 // The room in a group of at most one batch a partition.
 class GroupRoom {
  public:
-  explicit GroupRoom(std::int64_t batch_size) : each_(batch_size - std::min(batch_size / 2, request_header)) {}
+  // `most`: bytes of a batch's records. `retimed`: they may get a header for it.
+  explicit GroupRoom(std::int64_t batch_size, std::int64_t most = INT64_MAX, bool retimed = false)
+      : each_(std::min(most, batch_size - std::min(batch_size / 2, request_header))), retimed_(retimed) {}
 
   // `partition`: -1 where it may be any.
   bool take(const Record& record, std::int32_t partition) {
     std::int64_t& used = partition < 0 ? anywhere_ : used_[partition];
-    used += static_cast<std::int64_t>(batch_bytes(record, true));
+    used += record_bytes(record, retimed_) + deltas;
     if (partition >= 0) fullest_ = std::max(fullest_, used);
     return fullest_ + anywhere_ <= each_;
   }
 
  private:
   static constexpr std::int64_t request_header = 2000;  // librdkafka counts it as part of the batch
+  static constexpr std::int64_t deltas = 8;             // of offset and time, beyond those of a batch's first record
 
   std::int64_t each_;
+  bool retimed_;
   std::unordered_map<std::int32_t, std::int64_t> used_;
   std::int64_t fullest_ = 0;
   std::int64_t anywhere_ = 0;

@@ -1,7 +1,6 @@
 #include "publish/topic.hpp"
 
 #include <algorithm>
-#include <bit>
 
 namespace outbox::publish {
 
@@ -40,13 +39,6 @@ bool Topic::sets_aside(const Slot& slot) const {
   if (line.aside.has_key_of(slot.record)) return true;
   if (!limits.verdicts.doubt(slot.record) || slot.stood_aside || policy->strict) return false;
   return sent.partitions.count() > 1 || limits.verdicts.lacks_key(slot.record);
-}
-
-// The guess is a power of two, so that topics share their producers.
-void TopicLimits::batch_too_large(std::size_t bytes, std::size_t largest_record) {
-  if (known.max_message_bytes || largest_record > bytes / 2) return;
-  guessed_bytes = std::min(guessed_bytes, static_cast<std::int64_t>(std::bit_floor(bytes)));
-  verdicts.too_large(bytes);
 }
 
 void TopicLookup::back_off(Clock::time_point now) {

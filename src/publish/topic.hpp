@@ -39,6 +39,7 @@
 #include "publish/order.hpp"
 #include "publish/partitions.hpp"
 #include "publish/search.hpp"
+#include "publish/size_guess.hpp"
 #include "publish/slots.hpp"
 
 namespace outbox::publish {
@@ -109,7 +110,7 @@ struct TopicLimits {
 
   Limits known;
   Verdicts verdicts;
-  std::int64_t guessed_bytes = INT64_MAX;  // stands in for a max.message.bytes that is not known
+  SizeGuess guess;
   std::optional<Clock::time_point> read_at;
   Route route = Route::batches;  // whose batches the topic takes
   bool wanted = false;           // to be asked for
@@ -119,9 +120,6 @@ struct TopicLimits {
   bool used = false;  // since they were last refreshed
 
   [[nodiscard]] bool trusted(Clock::time_point now) const { return read_at && now - *read_at < trusted_for; }
-  [[nodiscard]] std::int64_t largest_batch() const { return known.max_message_bytes.value_or(guessed_bytes); }
-  // Kafka has refused a batch. Where one record is most of it, smaller batches would not help.
-  void batch_too_large(std::size_t bytes, std::size_t largest_record);
 };
 
 // Owner: Topics, for as long as the publisher has use for it.

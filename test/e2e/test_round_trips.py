@@ -125,6 +125,17 @@ def test_batches_come_to_fit_a_limit_that_is_not_read(make_cluster, kafka, uniqu
     assert sorted(numbers["first"]) == numbers["second"] == [*range(MESSAGES)]
 
 
+@pytest.mark.parametrize(("limit", "sizes"), [(100_000, range(52_000, 62_000, 700)), (3000, [30] * 80)])
+def test_a_guessed_limit_lets_no_short_batch_pass_a_full_one(make_cluster, kafka, unique, limit, sizes):
+    cluster = make_cluster({"outbox.check_topic_limits": "off"})
+    topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": limit})
+    install_outbox(cluster, kafka, options={"linger.ms": 200})
+    for key in "abcd":
+        enqueue_sized(cluster, topic, [(key, size) for size in sizes])
+    numbers = numbers_by_key(kafka, topic)
+    assert sorted(numbers["a"]) == numbers["b"] == numbers["c"] == numbers["d"] == [*range(len(sizes))]
+
+
 @pytest.mark.parametrize(("is_slow", "fast"), [("i %% 3 = 0", 100_000), ("i %% 10 <> 1", 15_000), ("i BETWEEN 2 AND 149999", 2)])
 def test_messages_for_other_brokers_pass_those_for_a_slow_one(make_cluster, make_embedded, is_slow, fast):
     cluster = make_cluster({"outbox.topic_stall_timeout": "1h"})

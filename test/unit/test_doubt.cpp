@@ -35,15 +35,22 @@ TEST(Verdicts, DoubtFromHalfTheRefusedSize) {
   EXPECT_FALSE(verdicts.doubt(sized(250)));
 }
 
-TEST(TopicLimits, AreGuessedFromBatchesThatAreRefusedForTheirSum) {
-  TopicLimits limits;
-  limits.batch_too_large(9000, 8000);
-  EXPECT_EQ(limits.largest_batch(), INT64_MAX);
-  limits.batch_too_large(9000, 100);
-  limits.batch_too_large(90'000, 100);
-  EXPECT_EQ(limits.largest_batch(), 8192);
-  limits.known.max_message_bytes = 20'000;
-  EXPECT_EQ(limits.largest_batch(), 20'000);
+TEST(SizeGuess, IsNeverAboveTheLimitAndEndsAtThePowerOfTwoBelowIt) {
+  SizeGuess guess;
+  guess.taken(500);
+  EXPECT_FALSE(guess.safe());
+  for (const std::int64_t limit : {900'000, 100'000, 20'000, 3000}) {
+    guess.refused(guess.safe().value_or(1'000'000));
+    for (int turn = 0; turn < 10; ++turn) {
+      if (const auto bytes = guess.to_try(); bytes <= limit)
+        guess.taken(bytes);
+      else
+        guess.refused(bytes);
+      EXPECT_LE(guess.safe().value_or(0), limit);
+    }
+    EXPECT_GT(guess.safe().value_or(0), limit / 2);
+    EXPECT_LE(guess.to_try(), limit);
+  }
 }
 
 TEST(Topic, WithOnePartitionLetsRecordsPassOnlyOneThatLacksItsKey) {
