@@ -106,7 +106,7 @@ def with_slow_broker(stage: Stage, kafka: EmbeddedKafka, topic: str, what: str) 
     all_fast = BEHIND_SLOW / median(rate(stage, topic, BEHIND_SLOW) for _ in range(runs))
     others = stage.value("SELECT count(*) FROM outbox.messages WHERE topic = %s AND kafka_partition %% 3 <> 0", [topic]) // runs
     slow = median(past_broker(stage, kafka, topic, others) for _ in range(runs))
-    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "≤ without", slow <= all_fast)
+    return Line(what, f"{slow:.2f} s (all, without a slow one: {all_fast:.2f} s)", "≤ without a slow one", slow <= all_fast)
 
 
 def with_three_brokers(stage: Stage) -> list[Line]:
@@ -120,7 +120,7 @@ def with_three_brokers(stage: Stage) -> list[Line]:
         what = f"one of three brokers answers after {SLOW_MS // 1000} s: until the others have their part of {BEHIND_SLOW:,} messages"
         return [
             with_slow_broker(stage, kafka, "spread", what),
-            with_slow_broker(stage, kafka, "single", "the same, all for that broker: until another has one message behind them"),
+            with_slow_broker(stage, kafka, "single", "the same, all for the slow broker: until a later message for another is acknowledged"),
         ]
 
 
@@ -131,6 +131,7 @@ def measure(stage: Stage) -> list[Line]:
         lines = [
             compared(f"drain of {drain.MESSAGES:,} committed messages / bare librdkafka", turns, 0.8),
             Line(late.measure, late.result),
+            with_refusals(stage, "3,000 messages, one refused for having no key", 3000, NO_KEY),
             with_refusals(stage, "90,000 messages, one in 3,000 refused for having no key", 90_000, NO_KEY),
             with_limit(stage, 900_000),
             with_limit(stage, 100_000),
