@@ -41,7 +41,8 @@ def maintenance(stage):
     """A segment a second, and none is kept; at the end there is nothing left to do."""
     configure(stage, segment_max_age="1s", retention="1s")
     first = stage.sql(STATES)[0][0]
-    wait_until(lambda: stage.sql(STATES)[0][0] > first, 60, "segments are dropped")
+    # The first segment has the gigabytes of the measures before, and is frozen at the pace of autovacuum.
+    wait_until(lambda: stage.sql(STATES)[0][0] > first, 600, "segments are dropped")
     yield
     configure(stage, segment_max_age=None)
     wait_until(lambda: [state for _, state in stage.sql(STATES)] == ["open"], 60, "all but the open segment are dropped")

@@ -48,6 +48,7 @@ def measure(stage):
         stage.kafka.create_topic(missing, 1)
         wait_until(lambda: not stage.value("SELECT count(*) FROM outbox.parked_messages"), 300, "nothing is parked")
         print(f"parking: {normal[-1]:.2f} s, beside a missing topic {beside[-1]:.2f} s, a known one {again[-1]:.2f} s", flush=True)
+    stage.sql("VACUUM outbox._parked")  # autovacuum sleeps here, and later measures would read the pages of all these rows
 
     def line(what, seconds):
         ratio = median(normal) / median(seconds)
