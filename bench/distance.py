@@ -120,7 +120,7 @@ def with_three_brokers(stage: Stage) -> list[Line]:
         what = f"one of three brokers answers after {SLOW_MS // 1000} s: until the others have their part of {BEHIND_SLOW:,} messages"
         return [
             with_slow_broker(stage, kafka, "spread", what),
-            with_slow_broker(stage, kafka, "single", "the same, all for the slow broker: until a later message for another is acknowledged"),
+            with_slow_broker(stage, kafka, "single", "the same, all for the slow broker: until another has taken a later message"),
         ]
 
 
