@@ -28,10 +28,13 @@ class SizeGuess {
   }
   // A power of two, so that topics share their producers. None while it may be far below the limit.
   [[nodiscard]] std::optional<std::int64_t> safe() const {
-    return taken_ >= refused_ / 2 ? std::optional(power_of_two(taken_)) : std::nullopt;
+    return taken_ >= std::max(refused_ / 2, least) ? std::optional(power_of_two(taken_)) : std::nullopt;
   }
 
  private:
+  // Below this each record would go alone, and a record that is refused alone stops none behind it.
+  static constexpr std::int64_t least = 2048;
+
   static std::int64_t power_of_two(std::int64_t bytes) {
     return static_cast<std::int64_t>(std::bit_floor(static_cast<std::uint64_t>(bytes)));
   }

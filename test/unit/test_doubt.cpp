@@ -53,6 +53,17 @@ TEST(SizeGuess, IsNeverAboveTheLimitAndEndsAtThePowerOfTwoBelowIt) {
   }
 }
 
+TEST(SizeGuess, NeverSendsEachRecordAlone) {
+  SizeGuess guess;
+  guess.refused(2100);
+  guess.taken(2047);
+  EXPECT_FALSE(guess.safe());
+  guess.taken(2048);
+  BatchSizes sizes;
+  sizes.usual_is(1'000'000);
+  EXPECT_EQ(sizes.route_for(guess.safe().value_or(0)), Route::tiny);
+}
+
 TEST(Topic, WithOnePartitionLetsRecordsPassOnlyOneThatLacksItsKey) {
   Topic topic("t");
   topic.policy.emplace();
