@@ -107,12 +107,12 @@ void TopicLookups::ask_for_many(Clock::time_point now, milliseconds budget) {
 // librdkafka asks the broker that it has used last, so each question may go to one that takes longer than the worker can wait. Its
 // own question for a new handle has no such limit.
 void TopicLookups::open_known(Clock::time_point now) {
-  if (!patience_.is_silent() || now < next_open_known_) return;
+  if (!opens_known() || now < next_open_known_) return;
   next_open_known_ = now + Patience::usual;
   const auto& busy = topics_.busy();
   for (std::size_t i = 0, seen = 0; i < busy.size() && seen < few_by_name; ++i) {
     Topic& topic = *busy[i];
-    // What librdkafka knows may be older than an error.
+    // librdkafka's partitions of a topic may be older than the topic's error.
     if (!topic.looks_up() || topic.error != RD_KAFKA_RESP_ERR_NO_ERROR) continue;
     ++seen;
     if ((topic.has_handle() || make_handle(topic, now)) && producers_.batches()->knows(topic.name))

@@ -53,13 +53,17 @@ class TopicLookups {
   [[nodiscard]] Clock::time_point next_question() const {
     // Those that wait for a place in the set are not asked for before somebody leaves it.
     const auto next = many_ ? std::max(patience_.next(), next_together_) : patience_.next();
-    return patience_.is_silent() ? std::min(next, next_open_known_) : next;
+    return opens_known() ? std::min(next, next_open_known_) : next;
   }
   [[nodiscard]] Clock::time_point next_probe() const { return std::max(next_probe_, patience_.next()); }
 
  private:
   using Listed = std::unordered_map<std::string, rd_kafka_resp_err_t>;  // without error
 
+  // Only an answer tells how many brokers there are, so the first one is awaited as long as questions can get more time.
+  [[nodiscard]] bool opens_known() const {
+    return patience_.is_silent() && (brokers_ > 0 || patience_.timeout() == Patience::most);
+  }
   void open_known(Clock::time_point now);
   void look_for_missing(Clock::time_point now);
   void ask_together(const std::vector<Topic*>& due);

@@ -75,8 +75,8 @@ class MockKafka {
     rd_kafka_mock_partition_set_leader(cluster_.get(), name.c_str(), partition, broker);
   }
   static constexpr int no_broker = -1;
-  void delay(std::chrono::milliseconds rtt) {
-    rd_kafka_mock_broker_set_rtt(cluster_.get(), 1, static_cast<int>(rtt.count()));
+  void delay(std::chrono::milliseconds rtt, int broker = 1) {
+    rd_kafka_mock_broker_set_rtt(cluster_.get(), broker, static_cast<int>(rtt.count()));
   }
 
  private:

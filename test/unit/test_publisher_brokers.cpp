@@ -59,6 +59,7 @@ TEST(PublisherBrokers, NoneIsIdleOnceEachHasARecord) {
   for (const int broker : {1, 2}) {
     kafka.create_topic(std::to_string(broker), 1);
     kafka.set_leader(std::to_string(broker), 0, broker);
+    kafka.delay(Patience::usual + 20ms, broker);  // the first lookup times out
   }
   Driver driver({{"bootstrap.servers", kafka.bootstrap()}});
   for (const char* topic : {"1", "2"}) driver.submit({topic, "k", "x"});
