@@ -7,8 +7,6 @@ namespace outbox::console {
 
 namespace {
 
-constexpr size_t max_request_bytes = 8 << 20;
-
 struct Refusal {
   int status;
   const char* text;
@@ -54,10 +52,6 @@ void guard(httplib::Server& server) {
       {"X-Content-Type-Options", "nosniff"},
       {"Cache-Control", "no-store"},
   });
-  server.set_payload_max_length(max_request_bytes);
-  // The body of a refused request stays unread. On a connection that is kept open it would be taken for the next request,
-  // with headers that the other site has written.
-  server.set_keep_alive_max_count(1);
   server.set_pre_routing_handler([](const httplib::Request& request, httplib::Response& response) {
     const std::optional<Refusal> refusal = refusal_of(request);
     if (!refusal) return httplib::Server::HandlerResponse::Unhandled;

@@ -6,6 +6,7 @@
 #include "guard.hpp"
 #include "options.hpp"
 #include "routes.hpp"
+#include "server.hpp"
 
 namespace outbox::console {
 
@@ -38,7 +39,7 @@ void check_database(Session& session) {
 
 int serve(const Options& options) {
   Sessions sessions(options.conninfo);
-  httplib::Server server;
+  Server server;
   // Threads remain for the files of the page when every session has its most callers.
   server.new_task_queue = [] { return new httplib::ThreadPool((Sessions::count + 1) * Session::max_callers); };
   guard(server);

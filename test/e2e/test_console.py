@@ -2,6 +2,7 @@
 
 import base64
 import concurrent.futures
+import socket
 import subprocess
 
 import pytest
@@ -81,6 +82,15 @@ def test_a_wrong_request_changes_nothing_and_gets_detail_and_hint(stage):
     for header in ({"Transfer-Encoding": "chunked"}, {"Content-Encoding": "gzip"}):
         assert console.request("POST", "/api/resend", headers=header).status == 411
     assert stage.dead_ids() == {message_id}
+
+
+@pytest.mark.parametrize(("start", "piece", "status"), [(b"GET /", b"x", b"414"), (b"GET / HTTP/1.1\r\n", b"a: b\r\n", b"400")])
+def test_a_head_that_does_not_end_is_refused_at_the_limit(shared_cluster, closing, start, piece, status):
+    console = closing(Console(shared_cluster))
+    with socket.create_connection(("127.0.0.1", console.port), timeout=limit(10)) as client:
+        client.sendall(start + piece * (200_000 // len(piece)))
+        assert client.makefile("rb").readline().split()[1:2] == [status]
+    assert console.request("GET", "/").status == 200
 
 
 def test_only_the_own_page_is_served_also_through_a_tunnel(stage):
