@@ -1,5 +1,11 @@
 """The harness itself, without the extension: servers start and stop, brokers take records, readers see them byte for byte."""
 
+import datetime
+import decimal
+import ipaddress
+import uuid
+
+import psycopg
 import pytest
 from confluent_kafka import Producer
 from harness import Reader, wait_until, waiting
@@ -82,6 +88,7 @@ def test_the_embedded_kafka_can_take_a_leader_away(embedded):
     assert produce(embedded.bootstrap, "t") == []
 
 
+@pytest.mark.soak
 def test_a_real_broker_keeps_its_records_over_kill_and_pause(own_kafka):
     own_kafka.create_topic("t", partitions=1, config={"max.message.bytes": 2000})
     assert produce(own_kafka.bootstrap, "t", acks="all") == []
@@ -98,6 +105,7 @@ def test_a_real_broker_keeps_its_records_over_kill_and_pause(own_kafka):
     assert [r.value for r in own_kafka.read_all("t")][:3] == [value for _, value, _ in RECORDS]
 
 
+@pytest.mark.soak
 def test_rights_count_on_the_secure_listener(make_real_kafka):
     kafka = make_real_kafka(secure=True)
     kafka.create_topic("t")
@@ -118,6 +126,7 @@ def test_rights_count_on_the_secure_listener(make_real_kafka):
         assert len(reader.read_all()) >= 3
 
 
+@pytest.mark.soak
 def test_a_cluster_survives_every_way_to_stop_it(make_cluster):
     cluster = make_cluster(WITHOUT_OUTBOX)
     cluster.sql("CREATE TABLE t AS SELECT 1 AS x")
@@ -135,6 +144,7 @@ def test_a_cluster_survives_every_way_to_stop_it(make_cluster):
     assert cluster.value("SHOW work_mem") == "9MB"
 
 
+@pytest.mark.soak
 def test_copies_standbys_and_dumps_hold_the_same_rows(make_cluster, closing):
     primary = make_cluster(WITHOUT_OUTBOX)
     primary.createdb("latin", encoding="LATIN1")
@@ -161,3 +171,10 @@ def test_a_cluster_leaves_no_process_and_no_file(make_cluster):
     cluster.close()
     assert not cluster.running
     assert not cluster.folder.exists()
+
+
+@pytest.mark.parametrize("kind", [uuid.UUID, decimal.Decimal, datetime.datetime, ipaddress.IPv4Address])
+def test_the_first_parameter_of_a_type_changes_nothing_that_threads_share(kind):
+    before = {its: dict(dumpers) for its, dumpers in psycopg.adapters._dumpers.items()}
+    assert psycopg.adapters.get_dumper(kind, psycopg.adapt.PyFormat.AUTO)
+    assert psycopg.adapters._dumpers == before

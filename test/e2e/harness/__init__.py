@@ -1,5 +1,6 @@
 """Servers, brokers and readers for the end-to-end tests. README.md in this folder is the page to read first."""
 
+from . import dumpers  # noqa: F401
 from .cluster import Cluster
 from .embedded_kafka import EmbeddedKafka
 from .install import install_outbox
