@@ -6,12 +6,14 @@ namespace outbox::enqueue {
 
 namespace {
 
-enum Argument : int { topic_arg, key_arg, payload_arg, headers_arg, message_id_arg, enqueued_at_arg, refusal_arg };
+namespace arg {
+enum : int { topic, key, payload, headers, message_id, enqueued_at, refusal };
+}
 
 Message message_of(FunctionCallInfo fcinfo) {
-  if (PG_ARGISNULL(topic_arg)) refuse_null_topic();
-  return {PG_GETARG_DATUM(topic_arg), argument(fcinfo, key_arg), argument(fcinfo, payload_arg),
-          argument(fcinfo, headers_arg)};
+  if (PG_ARGISNULL(arg::topic)) refuse_null_topic();
+  return {PG_GETARG_DATUM(arg::topic), argument(fcinfo, arg::key), argument(fcinfo, arg::payload),
+          argument(fcinfo, arg::headers)};
 }
 
 Datum check_message(PG_FUNCTION_ARGS) {
@@ -33,11 +35,11 @@ TupleDesc result_columns(FunctionCallInfo fcinfo) {
 }
 
 Datum append(PG_FUNCTION_ARGS) {
-  if (PG_ARGISNULL(message_id_arg) || PG_ARGISNULL(enqueued_at_arg))
+  if (PG_ARGISNULL(arg::message_id) || PG_ARGISNULL(arg::enqueued_at))
     elog(ERROR, "outbox._append() needs message_id and enqueued_at");
   check_transaction("outbox._append()");
-  const Kept kept{PG_GETARG_UUID_P(message_id_arg), PG_GETARG_TIMESTAMPTZ(enqueued_at_arg),
-                  PG_GETARG_BOOL(refusal_arg) ? Refusal::possible : Refusal::never};
+  const Kept kept{PG_GETARG_UUID_P(arg::message_id), PG_GETARG_TIMESTAMPTZ(arg::enqueued_at),
+                  PG_GETARG_BOOL(arg::refusal) ? Refusal::possible : Refusal::never};
   const Place place = insert(message_of(fcinfo), &kept);
   Datum values[] = {Int64GetDatum(place.id), Int32GetDatum(place.segment), Int32GetDatum(place.lane)};
   bool nulls[lengthof(values)] = {};

@@ -2,6 +2,7 @@
 
 #include <span>
 
+#include "log/columns.hpp"
 #include "pg/error.hpp"
 #include "pg/lookup.hpp"
 #include "pg/sql.hpp"
@@ -10,12 +11,7 @@ namespace outbox::log {
 
 namespace {
 
-enum Column : int { segment_column = 1, generation_column, layout_column, opened_at_column };
-enum EventColumn : int { of_column = 1, event_column, at_column, moment_column, note_column };
-
-constexpr int32 gone = -1;  // generation of an entry that is dropped or detached
-
-int by_number(const void* a, const void* b) {
+int by_segment(const void* a, const void* b) {
   return static_cast<const Entry*>(a)->row.segment - static_cast<const Entry*>(b)->row.segment;
 }
 
@@ -36,7 +32,7 @@ void read_segments(Log* log, Relation relation, Snapshot snapshot) {
     log->entries[log->count++] = entry;
   }
   systable_endscan(scan);
-  qsort(log->entries, log->count, sizeof(Entry), by_number);
+  qsort(log->entries, log->count, sizeof(Entry), by_segment);
 }
 
 void apply_archived(Entry* entry, const char* event, Datum note, bool no_note, TimestampTz at) {
@@ -86,7 +82,7 @@ void apply_events(Log* log, Relation relation, Snapshot snapshot) {
   while (HeapTupleIsValid(tuple = systable_getnext(scan))) {
     Entry wanted{};
     wanted.row.segment = DatumGetInt32(pg::not_null(tuple, of_column, desc));
-    auto* entry = static_cast<Entry*>(bsearch(&wanted, log->entries, log->count, sizeof(Entry), by_number));
+    auto* entry = static_cast<Entry*>(bsearch(&wanted, log->entries, log->count, sizeof(Entry), by_segment));
     if (entry && entry->row.generation != gone) apply_event(log, entry, tuple, desc, horizon);
   }
   systable_endscan(scan);

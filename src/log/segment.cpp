@@ -1,5 +1,6 @@
 #include "log/segment.hpp"
 
+#include "log/columns.hpp"
 #include "pg/error.hpp"
 #include "pg/lookup.hpp"
 #include "pg/sql.hpp"
@@ -8,8 +9,6 @@ namespace outbox::log {
 
 namespace {
 
-enum Column : int { segment_column = 1, generation_column, layout_column };
-enum EventColumn : int { of_column = 1, event_column };
 enum LayoutColumn : int { number_column = 1, server_column, lanes_column };
 
 Relation open_table(const char* name, std::initializer_list<Oid> columns) {
@@ -47,8 +46,6 @@ bool is(text* event, const char* name) {
   const auto size = VARSIZE_ANY_EXHDR(event);
   return size == strlen(name) && memcmp(VARDATA_ANY(event), name, size) == 0;
 }
-
-constexpr int32 gone = -1;  // generation of a row that is dropped or detached
 
 void apply_event(Segment* row, text* event, TransactionId written_by) {
   if (is(event, "dropped") || is(event, "detached")) {

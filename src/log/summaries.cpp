@@ -11,7 +11,7 @@ namespace outbox::log {
 
 namespace {
 
-constexpr std::chrono::seconds interval{5};
+constexpr std::chrono::seconds summary_interval{5};
 constexpr std::chrono::milliseconds beside_messages{250};  // some milliseconds of work each
 
 // Server code. Nothing to do where somebody holds a conflicting lock, or the index is gone.
@@ -48,7 +48,7 @@ Clock::time_point Summaries::turn(const Overview& log) {
   wanted_ = !summarize_all(log);
   next_ = Clock::now();
   if (!wanted_)
-    next_ += interval;
+    next_ += summary_interval;
   else if (pg_atomic_read_u32(&self_->told) != 0)  // messages come first
     next_ += beside_messages;
   return wanted_ ? next_ : never;

@@ -46,7 +46,7 @@ Datum varlena(std::string_view bytes) {
 }
 
 // Server code. `since`: of each, see attempts_before().
-void insert(int32 of_lane, int32 of_layout, std::span<const Parked> parked, const int32* since) {
+void insert_parked(int32 of_lane, int32 of_layout, std::span<const Parked> parked, const int32* since) {
   const Oid oid = pg::relation_oid("_parked");
   Relation table = OidIsValid(oid) ? pg::try_open(oid, RowExclusiveLock) : nullptr;
   if (!table) ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("table \"outbox._parked\" does not exist")));
@@ -102,7 +102,7 @@ void park(int32 lane, int32 layout, std::span<const Parked> parked) {
   since.reserve(parked.size());
   for (std::size_t i = 0; i < parked.size(); i++)
     since.push_back(parked[i].behind_dead ? not_held : attempts[place[i]]);
-  pg::call([&] { insert(lane, layout, parked, since.data()); });
+  pg::call([&] { insert_parked(lane, layout, parked, since.data()); });
 }
 
 }  // namespace outbox::retry
