@@ -90,9 +90,15 @@ ifneq (,$(filter-out $(DEVELOPMENT),$(or $(MAKECMDGOALS),all)))
 
 SOURCES := $(shell sed 's/\#.*//' src/sources.list)
 SQL_SOURCES := $(filter %.sql,$(SOURCES))
-SERVER_OBJS := $(patsubst src/%.cpp,$(BUILD)/obj/%.o,$(filter-out src/kafka/% src/publish/%,$(filter %.cpp,$(SOURCES))))
-PUBLISH_OBJS := $(patsubst src/%.cpp,$(PUBLISH_BUILD)/obj/%.o,$(filter src/kafka/%.cpp src/publish/%.cpp,$(SOURCES)))
-OBJS := $(SERVER_OBJS) $(PUBLISH_OBJS)
+# Each folder of src/ is compiled as one unit, since its files would each parse the same 60,000 to 90,000 lines of headers. So the
+# names in their anonymous namespaces must differ. The files that stand in src/ itself are the unit "src".
+CXX_SOURCES := $(filter %.cpp,$(SOURCES))
+unit_of = $(notdir $(patsubst %/,%,$(dir $(1))))
+UNITS := $(sort $(call unit_of,$(CXX_SOURCES)))
+PUBLISH_UNITS := publish kafka
+SERVER_OBJS := $(patsubst %,$(BUILD)/units/%.o,$(filter-out $(PUBLISH_UNITS),$(UNITS)))
+PUBLISH_OBJS := $(PUBLISH_UNITS:%=$(PUBLISH_BUILD)/units/%.o)
+OBJS := $(PUBLISH_OBJS) $(SERVER_OBJS)
 
 SCRIPT := $(BUILD)/outbox--$(VERSION).sql
 DATA_built = $(SCRIPT)
@@ -124,39 +130,28 @@ include $(PGXS)
 
 # A compiler newer than ours may warn where ours does not: make WERROR=
 WERROR = -Werror
-OPTIMIZE = -O2 -g
+# -g1 is enough for backtraces and profiles. With variables, for a debugger, it takes half as long again: make OPTIMIZE='-O2 -g'
+OPTIMIZE = -O2 -g1
 OUTBOX_CXXFLAGS = -std=c++20 $(OPTIMIZE) -fPIC -fvisibility=hidden -Wall -Wextra $(WERROR) -Isrc
 # The server's headers come last and as system headers: their warnings are not ours. Before PostgreSQL 16 they leave
 # PGDLLEXPORT empty, and -fvisibility=hidden would hide the functions that the server looks up.
 SERVER_FLAGS = -DPGDLLEXPORT='__attribute__((visibility("default")))' -isystem $(shell $(PG_CONFIG) --includedir-server)
 
-# QUICK=yes compiles in half the time, for tests: most of it goes into headers, which are precompiled then. GCC 12 warns of what is
-# in them.
-ifdef QUICK
-OPTIMIZE = -O1 -g0 -w
-STD_HEADERS = algorithm array chrono functional memory optional span string string_view unordered_map unordered_set vector
-QUICK_SERVER = -include $(BUILD)/server.hpp
-QUICK_PUBLISH = -include $(PUBLISH_BUILD)/std.hpp
-$(SERVER_OBJS): $(BUILD)/server.hpp.gch
-$(PUBLISH_OBJS): $(PUBLISH_BUILD)/std.hpp.gch
+$(OBJS:.o=.cpp): %.cpp: FORCE
+	$(call write_if_changed,$(foreach file,$(CXX_SOURCES),$(if $(filter $(*F),$(call unit_of,$(file))),$(call include_line,$(file)))))
+include_line = '\#include "$(1:src/%=%)"'
 
-$(BUILD)/server.hpp.gch: src/pg/postgres.hpp $(BUILD)/flags
-	@printf '#include %s\n' $(STD_HEADERS:%='<%>') '"pg/postgres.hpp"' > $(BUILD)/server.hpp
-	$(CXX) $(OUTBOX_CXXFLAGS) $(SERVER_FLAGS) -x c++-header -o $@ $(BUILD)/server.hpp
+# PROGRESS=yes names each unit, for make -s.
+PROGRESS_LINE = $(if $(PROGRESS),@echo 'compiling $(*F)')
 
-$(PUBLISH_BUILD)/std.hpp.gch: $(PUBLISH_BUILD)/publish-flags
-	@printf '#include %s\n' $(STD_HEADERS:%='<%>') > $(PUBLISH_BUILD)/std.hpp
-	$(CXX) $(OUTBOX_CXXFLAGS) -x c++-header -o $@ $(PUBLISH_BUILD)/std.hpp
-endif
-
-$(SERVER_OBJS): $(BUILD)/obj/%.o: src/%.cpp $(BUILD)/flags
-	@$(MKDIR_P) $(@D)
-	$(CXX) $(OUTBOX_CXXFLAGS) $(QUICK_SERVER) -MMD -MP $(SERVER_FLAGS) $(CURL_CFLAGS) -c -o $@ $<
+$(SERVER_OBJS): %.o: %.cpp $(BUILD)/flags
+	$(PROGRESS_LINE)
+	$(CXX) $(OUTBOX_CXXFLAGS) -MMD -MP $(SERVER_FLAGS) $(CURL_CFLAGS) -c -o $@ $<
 
 # Without the server's headers, so that it stays testable without a server.
-$(PUBLISH_OBJS): $(PUBLISH_BUILD)/obj/%.o: src/%.cpp $(PUBLISH_BUILD)/publish-flags
-	@$(MKDIR_P) $(@D)
-	$(CXX) $(OUTBOX_CXXFLAGS) $(QUICK_PUBLISH) -MMD -MP $(KAFKA_SYSTEM) -c -o $@ $<
+$(PUBLISH_OBJS): %.o: %.cpp $(PUBLISH_BUILD)/publish-flags
+	$(PROGRESS_LINE)
+	$(CXX) $(OUTBOX_CXXFLAGS) -MMD -MP $(KAFKA_SYSTEM) -c -o $@ $<
 
 -include $(OBJS:.o=.d)
 

@@ -3,7 +3,6 @@
 PREFIX ?= /usr/local
 WERROR ?= -Werror
 CONSOLE_PACKAGES = libpq cpp-httplib
-CONSOLE_OBJS = $(patsubst %.cpp,build/%.o,$(wildcard console/*.cpp))
 
 DEVELOPMENT += console install-console
 .PHONY: console install-console console-packages
@@ -18,11 +17,8 @@ console-packages:
 	@$(PKG_CONFIG) --exists $(CONSOLE_PACKAGES) || \
 	  { echo 'outbox-console needs libpq and cpp-httplib (Debian: pkg-config, libpq-dev, libcpp-httplib-dev)' >&2; exit 1; }
 
-build/outbox-console: $(CONSOLE_OBJS)
-	$(CXX) -o $@ $^ $$($(PKG_CONFIG) --libs $(CONSOLE_PACKAGES)) -pthread
-
-build/console/%.o: console/%.cpp $(wildcard console/*.hpp) | console-packages
+# As one unit: httplib.h takes longer to parse than any of the files.
+build/outbox-console: $(wildcard console/*.?pp console/page/*) | console-packages
 	@mkdir -p $(@D)
-	$(CXX) -std=c++20 -O2 -Wall -Wextra $(WERROR) $$($(PKG_CONFIG) --cflags $(CONSOLE_PACKAGES)) -c -o $@ $<
-
-build/console/page.o: $(wildcard console/page/*)
+	$(CXX) -std=c++20 -O2 -Wall -Wextra $(WERROR) $$($(PKG_CONFIG) --cflags $(CONSOLE_PACKAGES)) -o $@ \
+	  $(patsubst %,-include %,$(wildcard console/*.cpp)) -x c++ /dev/null $$($(PKG_CONFIG) --libs $(CONSOLE_PACKAGES)) -pthread

@@ -10,9 +10,8 @@ import shutil
 import signal
 import sys
 import tempfile
-import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import context
 import e2e
@@ -22,12 +21,13 @@ import more
 import pgtap
 import regress
 import unit
+from beside import Layer, run_beside, run_layer
 from context import TEST, Context
 from counts import Counts
 from installation import install
 from left_behind import end_left_behind
 
-LAYERS: dict[str, Callable[[Context], Counts]] = {
+LAYERS: dict[str, Layer] = {
     "sql": regress.run,
     "pgtap": pgtap.run,
     "unit": unit.run,
@@ -35,7 +35,7 @@ LAYERS: dict[str, Callable[[Context], Counts]] = {
     "memcheck": memcheck.run,
     "more": more.run,
 }
-ALL = ["sql", "pgtap", "unit", "majors", "e2e"]
+ALL = ["sql", "pgtap", "unit", "e2e"]
 
 
 def main() -> int:
@@ -46,7 +46,7 @@ def main() -> int:
     if words and not names and not words[0].startswith("-"):
         print(f"no layer {words[0]}; there are: {' '.join([*LAYERS, 'e2e'])}")
         return 2
-    folder = pathlib.Path(tempfile.mkdtemp(prefix="outbox-test-"))
+    folder = pathlib.Path(tempfile.mkdtemp(prefix="outbox-test-", dir=memory_if_large()))
     folder.chmod(0o755)
     os.environ["OUTBOX_TMP"] = str(folder)
     # Kafka's servers live for some seconds or minutes: less time for their compiler is less time for all
@@ -70,52 +70,32 @@ def main() -> int:
     return 1 if counts.failed else 0
 
 
+def memory_if_large() -> str | None:
+    """The tests copy and remove a thousand files for each server, which takes a tenth of their time on a disk."""
+    memory, enough = "/dev/shm", 8 << 30
+    if e2e.FULL or "TMPDIR" in os.environ or not os.access(memory, os.W_OK):
+        return None
+    its = os.statvfs(memory)
+    return memory if its.f_bavail * its.f_frsize >= enough and not its.f_flag & os.ST_NOEXEC else None
+
+
 def run(start: Context, names: list[str], arguments: list[str]) -> Counts:
     """The end-to-end tests mostly wait, so the other layers run beside them."""
     counts = Counts()
     with concurrent.futures.ThreadPoolExecutor() as threads:
-        installed = threads.submit(install_own, start) if names != ["unit"] else None
-        with broker(threads, names) as environment:
+        installed = threads.submit(install, start, start.folder / "postgresql") if names != ["unit"] else None
+        with broker(names) as environment:
             start = (installed.result() if installed else start).having(start.folder, **environment)
             if names == ["more"] and arguments:
-                return run_layer("more", lambda its: more.on_17(its, arguments), start)
+                return run_layer("more", lambda its: more.run_selected(its, arguments), start)
             if "e2e" not in names:
                 for name in names:
                     counts.add(run_layer(name, LAYERS[name], start), f"{name}.")
                 return counts
-            beside = [threads.submit(run_beside, start, name) for name in names if name != "e2e"]
+            beside = [threads.submit(run_beside, name, LAYERS[name], start) for name in names if name != "e2e"]
             counts.add(run_layer("e2e", lambda its: e2e.run(its, arguments), start), "e2e.")
             for layer in beside:
                 counts.add(layer.result())
-    return counts
-
-
-def install_own(start: Context) -> Context:
-    """Optimized as for users where times are measured."""
-    quick = {} if e2e.FULL else {"OUTBOX_QUICK": "yes"}
-    return install(start.having(**quick), start.folder / "postgresql").having(OUTBOX_QUICK="")
-
-
-def run_beside(start: Context, name: str) -> Counts:
-    """Shows what the layer has written when it is done."""
-    with open(start.folder / f"{name}.log", "w+") as output:
-        result = run_layer(name, LAYERS[name], Context(start.folder, start.environment, output))
-        output.seek(0)
-        start.say(output.read())
-    counts = Counts()
-    counts.add(result, f"{name}.")
-    return counts
-
-
-def run_layer(name: str, layer: Callable[[Context], Counts], its: Context) -> Counts:
-    its.say(f"---- {name}")
-    started = time.monotonic()
-    try:
-        counts = layer(its)
-    except Exception as error:  # noqa: BLE001
-        traceback.print_exc(file=its.output)
-        counts = Counts(failed=[str(error)])
-    its.say(f"---- {name}: {counts} in {time.monotonic() - started:.0f} s")
     return counts
 
 
@@ -126,18 +106,14 @@ def interrupted(number: int, _frame: object) -> None:
 
 
 @contextlib.contextmanager
-def broker(threads: concurrent.futures.Executor, names: list[str]) -> Iterator[dict[str, str]]:
-    """One real broker for all tests that do not break it; the environment that names it, empty without one.
-
-    A current librdkafka is built meanwhile, if it is not in the user's cache yet: who needs it waits for it.
-    """
+def broker(names: list[str]) -> Iterator[dict[str, str]]:
+    """One real broker for all tests that do not break it; the environment that names it, empty without one."""
     import pytest
-    from harness import RealKafka, current_librdkafka
+    from harness import RealKafka
 
     if set(names) <= {"sql", "pgtap"}:
         yield {}
         return
-    threads.submit(current_librdkafka.prefix)
     try:
         kafka = RealKafka()
     except pytest.skip.Exception as reason:

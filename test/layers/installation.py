@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import collections
 import pathlib
+import threading
 
 from context import TEST, Context, Failed
 
@@ -20,9 +22,24 @@ def install(context: Context, *folder: pathlib.Path) -> Context:
     return context.having(OUTBOX_BUILD_PG_CONFIG=context.pg_config, PG_CONFIG=pg_config.strip())
 
 
-def install_other(context: Context, version: str, librdkafka: str = "", quick: bool = True) -> Context:
-    """The same with another version, in a folder of its own; test/postgresql says which there are. Also with another librdkafka."""
-    folder = context.folder / f"postgresql-{version}"
+_others: dict[tuple[str, str], Context] = {}
+_installing: dict[tuple[str, str], threading.Lock] = collections.defaultdict(threading.Lock)
+
+
+def install_other(context: Context, version: str, librdkafka: str = "") -> Context:
+    """The same with another version, in a folder of its own; test/postgresql says which there are. Also with another librdkafka.
+
+    Layers that want the same one share it.
+    """
+    key = (version, librdkafka)
+    with _installing[key]:
+        if key not in _others:
+            _others[key] = _install_other(context, version, librdkafka)
+    return Context(_others[key].folder, _others[key].environment, context.output)
+
+
+def _install_other(context: Context, version: str, librdkafka: str) -> Context:
+    folder = context.folder / f"postgresql-{version}{librdkafka and '-' + librdkafka}"
     packages = [f"librdkafka={librdkafka}"] if librdkafka else []
     status, pg_config, errors = context.read(TEST / "postgresql", version, folder / "server", *packages)
     if status == 3:
@@ -33,6 +50,5 @@ def install_other(context: Context, version: str, librdkafka: str = "", quick: b
         "PG_CONFIG": pg_config.strip(),
         "BUILD": f"build/postgresql-{version}",
         "OUTBOX_LIBRDKAFKA": str(folder / "server") if librdkafka else "",
-        "OUTBOX_QUICK": "yes" if quick else "",
     }
     return install(context.having(folder, **settings))

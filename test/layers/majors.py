@@ -2,35 +2,36 @@
 
 from __future__ import annotations
 
+import concurrent.futures
+import functools
 import re
 
 import e2e
 import regress
-from context import Context, Failed
+from beside import run_beside
+from context import Context
 from counts import Counts
 from installation import Unavailable, install_other
 
-NEWEST = ("18",)
-EARLIER = ("14", "15", "16", "17")  # with `make test-more`
+MAJORS = ("14", "15", "16", "17", "18")
 
 
-def run(context: Context, majors: tuple[str, ...] = NEWEST) -> Counts:
-    counts = Counts()
+def run(context: Context, majors: tuple[str, ...] = MAJORS) -> Counts:
+    """Side by side: the builds take turns, and the tests of one mostly wait."""
     own = re.search(r"\d+", context.read(context.pg_config, "--version")[1])
-    for major in majors:
-        if not own or major != own[0]:
-            context.say(f"---- PostgreSQL {major}")
-            counts.add(run_one(context, major), f"{major}.")
+    others = [major for major in majors if not own or major != own[0]]
+    counts = Counts()
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        for its in threads.map(lambda major: run_beside(f"PostgreSQL {major}", functools.partial(run_one, major), context), others):
+            counts.add(its)
     return counts
 
 
-def run_one(context: Context, major: str) -> Counts:
+def run_one(major: str, context: Context) -> Counts:
     try:
         other = install_other(context, major)
     except Unavailable as reason:
         return Counts(skipped=[f"{layer}: {reason}" for layer in ("sql", "e2e")])
-    except Failed as reason:
-        return Counts(failed=[str(reason)])
     counts = Counts()
     counts.add(regress.run(other), "sql.")
     counts.add(e2e.run_pytest(other, "-q", "-m", "majors"), "e2e.")

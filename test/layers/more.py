@@ -1,29 +1,44 @@
-"""What `make test` has no time for: the versions of PostgreSQL before the newest one; tests marked `more`, and once more those marked
-`twice`, on PostgreSQL 17 with a current librdkafka."""
+"""What `make test` has no time for: the tests marked `slow`; the unit tests with a current librdkafka; the other major versions of
+PostgreSQL; and on 17, with the librdkafka of Debian 13, also the tests marked `more` and once more those marked `twice`."""
 
 from __future__ import annotations
 
+import concurrent.futures
 from collections.abc import Sequence
 
 import e2e
 import majors
+import regress
+import unit
+from beside import run_beside
 from context import Context
 from counts import Counts
 from installation import Unavailable, install_other
 
+SELECTED = "more or twice or majors" if e2e.FULL else "(more or twice or majors) and not soak"
+
 
 def run(context: Context) -> Counts:
-    counts = Counts()
-    counts.add(majors.run(context, majors.EARLIER), "majors.")
-    counts.add(on_17(context.having(context.folder / "more")))
+    others = tuple(major for major in majors.MAJORS if major != "17")
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        beside = [
+            threads.submit(run_beside, "unit with a current librdkafka", unit.run_with_current_librdkafka, context),
+            threads.submit(run_beside, "majors", lambda its: majors.run(its, others), context),
+        ]
+        counts = e2e.run_several(context, "-m", "slow and not soak")
+        counts.add(run_selected(context), "17.")
+        for layer in beside:
+            counts.add(layer.result())
     return counts
 
 
-def on_17(context: Context, arguments: Sequence[str] = ()) -> Counts:
-    """What Debian 13 has, compiled as for users."""
+def run_selected(context: Context, arguments: Sequence[str] = ()) -> Counts:
+    """On 17. With arguments, these are pytest's, and pg_regress is left out."""
     try:
-        older, newer = install_other(context, "14"), install_other(context, "17", librdkafka="2.8.0", quick=False)
+        older, newer = install_other(context, "14"), install_other(context, "17", librdkafka="2.8.0")
     except Unavailable as reason:
         return Counts(skipped=[f"all: {reason}"])
-    which = "more or twice" if e2e.FULL else "(more or twice) and not soak"
-    return e2e.run_several(newer.having(OUTBOX_OLDER_PG_CONFIG=older.pg_config), "-m", which, *arguments)
+    counts = e2e.run_several(newer.having(OUTBOX_OLDER_PG_CONFIG=older.pg_config), "-m", SELECTED, *arguments)
+    if not arguments:
+        counts.add(regress.run(newer), "sql.")
+    return counts

@@ -1,4 +1,4 @@
-"""GoogleTest under AddressSanitizer and UndefinedBehaviorSanitizer, without a server; with both librdkafka."""
+"""GoogleTest under AddressSanitizer and UndefinedBehaviorSanitizer, without a server."""
 
 from __future__ import annotations
 
@@ -9,26 +9,27 @@ import subprocess
 from context import ROOT, Context, Failed
 from counts import Counts, of_junit
 
-PARTS = 2  # at a time: most of their time is waiting
+PARTS = 4  # at a time: most of their time is waiting
 
 
 def run(context: Context) -> Counts:
+    build(context)
+    counts = Counts()
+    with concurrent.futures.ThreadPoolExecutor(PARTS) as threads:
+        for part in threads.map(lambda part: run_part(context, part), range(PARTS)):
+            counts.add(part)
+    return counts
+
+
+def run_with_current_librdkafka(context: Context) -> Counts:
+    """Its interface is stable, so the same program runs with it."""
     from harness import cache, current_librdkafka
 
-    build(context)
-    counts, programs = Counts(), {"unit": context}
     try:
-        # its interface is stable: the same program runs with it
-        programs["unit_current_librdkafka"] = context.having(
-            LD_LIBRARY_PATH=str(current_librdkafka.prefix() / "lib"), OUTBOX_TEST_LIBRDKAFKA=current_librdkafka.VERSION
-        )
+        libraries = current_librdkafka.prefix() / "lib"
     except cache.Unavailable as reason:
-        counts.skipped.append(f"unit_current_librdkafka: {reason}")
-    with concurrent.futures.ThreadPoolExecutor() as threads:
-        parts = [threads.submit(run_part, its, name, part) for name, its in programs.items() for part in range(PARTS)]
-        for part in parts:
-            counts.add(part.result())
-    return counts
+        return Counts(skipped=[f"all: {reason}"])
+    return run(context.having(LD_LIBRARY_PATH=str(libraries), OUTBOX_TEST_LIBRDKAFKA=current_librdkafka.VERSION))
 
 
 def build(context: Context) -> None:
@@ -42,13 +43,11 @@ def build(context: Context) -> None:
             raise Failed("the unit tests do not build")
 
 
-def run_part(context: Context, name: str, part: int) -> Counts:
-    report, log = (context.folder / f"{name}-{part}.{kind}" for kind in ("xml", "log"))
+def run_part(context: Context, part: int) -> Counts:
+    report, log = (context.folder / f"unit-{part}.{kind}" for kind in ("xml", "log"))
     environment = context.environment | {"GTEST_TOTAL_SHARDS": str(PARTS), "GTEST_SHARD_INDEX": str(part)}
     program = [ROOT / "build/asan/unit", "--gtest_brief=1", f"--gtest_output=xml:{report}"]
     with open(log, "w") as output:
         status = context.run(*program, cwd=context.folder, env=environment, stdout=output)
-    context.say(f"---- {name}, part {part + 1} of {PARTS}\n{log.read_text(errors='replace')}")
-    counts = Counts()
-    counts.add(of_junit(report).with_status(status, "it"), f"{name}.")
-    return counts
+    context.say(f"---- unit, part {part + 1} of {PARTS}\n{log.read_text(errors='replace')}")
+    return of_junit(report).with_status(status, f"part {part + 1}")

@@ -40,9 +40,12 @@ def _build(version, compile_for, folder):
         source = work / "source"
         source.mkdir()
         cache.run("tar", "-xf", work / "source.tar", "-C", source)
-        # the present Makefile, as it knows the quick way
-        settings = (f"PG_CONFIG={compile_for}", "CC=gcc", "CXX=g++", "QUICK=yes", "BUILD=build", f"VERSION={version}")
-        subprocess.run(["make", "-s", f"-j{os.cpu_count()}", "-C", source, "-f", _ROOT / "Makefile", *settings, "all"], check=True)
+        # Only the Makefile of 0.2 can precompile headers, and it builds 0.1, too. Nothing is measured with these builds.
+        (source / "Makefile").write_text(cache.run(*git, "show", "914248c:Makefile"))
+        (source / "console").mkdir(exist_ok=True)
+        (source / "console/console.mk").touch()
+        settings = (f"PG_CONFIG={compile_for}", "CC=gcc", "CXX=g++", "QUICK=yes", "OPTIMIZE=-O0 -w", "BUILD=build", f"VERSION={version}")
+        subprocess.run(["make", "-s", f"-j{os.cpu_count()}", "-C", source, *settings, "all"], check=True)
         for file in (source / "outbox.so", source / "outbox.control", source / f"build/outbox--{version}.sql"):
             shutil.copy(file, folder)
 
