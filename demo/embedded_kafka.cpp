@@ -85,6 +85,7 @@ struct Options {
   int partitions = 3;
   bool serve = false;
   std::vector<std::pair<std::string, std::optional<int>>> topics;
+  std::vector<std::string> missing;  // every other topic is created when a client asks for it
 };
 
 Options parse(int argc, char** argv) {
@@ -96,7 +97,8 @@ Options parse(int argc, char** argv) {
       continue;
     }
     if (i + 1 == argc)
-      throw CommandError("usage: embedded-kafka [--brokers N] [--partitions N] [--topic NAME[:N]] [--serve]");
+      throw CommandError(
+          "usage: embedded-kafka [--brokers N] [--partitions N] [--topic NAME[:N]] [--missing NAME] [--serve]");
     const std::string value = argv[++i];
     const auto colon = value.rfind(':');
     if (name == "--brokers")
@@ -107,6 +109,8 @@ Options parse(int argc, char** argv) {
       options.topics.emplace_back(value, std::nullopt);
     else if (name == "--topic")
       options.topics.emplace_back(value.substr(0, colon), to_int(value.substr(colon + 1)));
+    else if (name == "--missing")
+      options.missing.push_back(value);
     else
       throw CommandError("unknown option \"" + name + "\"");
   }
@@ -222,6 +226,8 @@ void serve(int argc, char** argv) {
   if (!cluster) throw CommandError("no mock cluster of " + std::to_string(options.brokers) + " brokers");
   for (const auto& [topic, partitions] : options.topics)
     check(rd_kafka_mock_topic_create(cluster.get(), topic.c_str(), partitions.value_or(options.partitions), 1));
+  for (const std::string& topic : options.missing)
+    rd_kafka_mock_topic_set_error(cluster.get(), topic.c_str(), RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART);
 
   std::cout << rd_kafka_mock_cluster_bootstraps(cluster.get()) << std::endl;
   if (int signal = 0; options.serve)
