@@ -122,7 +122,7 @@ def test_a_broker_that_is_down_at_the_start_holds_back_messages_and_no_transacti
     assert_nothing_is_left(cluster)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_broker_that_is_killed_under_load_loses_nothing_and_keeps_the_order(cluster, own_kafka, topic):
     install_outbox(cluster, own_kafka)
     rng = seeded("broker kills")
@@ -165,7 +165,7 @@ def test_a_broker_that_hangs_holds_back_messages_and_no_transaction(cluster, own
 LONG_SOCKET_TIMEOUT = {"socket.timeout.ms": 200_000}
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_reports_that_come_late_count(cluster, own_kafka):
     topics = {"postgres": {}, cluster.createdb("patient"): LONG_SOCKET_TIMEOUT}
     with contextlib.ExitStack() as stack:
@@ -209,6 +209,7 @@ def assert_every_message_is_counted_once(cluster, kafka, load):
     assert load.name != "patient" or unknown == 0
 
 
+@pytest.mark.soak
 def test_a_fast_shutdown_takes_less_than_5_s_while_the_broker_is_away(cluster, own_kafka, topic):
     install_outbox(cluster, own_kafka)
     loads = []

@@ -101,6 +101,7 @@ def test_nothing_is_missing_after_kills_at_random_points_under_load(cluster, own
     print(load.counts, len(records), "records, repeated:", repeated)
 
 
+@pytest.mark.soak
 def test_a_worker_that_is_terminated_again_and_again_is_back_within_5_s(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -116,7 +117,7 @@ def test_a_worker_that_is_terminated_again_and_again_is_back_within_5_s(cluster,
     assert_nothing_is_left(cluster)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_big_window_goes_on_where_it_was_left_when_the_worker_died_in_it(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka, options={"batch.num.messages": 50})  # slow enough to be met halfway

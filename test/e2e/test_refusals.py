@@ -280,6 +280,7 @@ def other_kafka():
         yield kafka
 
 
+@pytest.mark.slow
 def test_a_message_for_which_the_brokers_close_the_connection_is_dead(shared_cluster, database, other_kafka, unique):
     topic = other_kafka.create_topic(unique, partitions=1, config={"max.message.bytes": 5_000_000})
     configure(shared_cluster, max_message_bytes=4_000_000)
@@ -295,6 +296,7 @@ def test_a_message_for_which_the_brokers_close_the_connection_is_dead(shared_clu
         configure(shared_cluster, max_message_bytes=None)
 
 
+@pytest.mark.slow
 def test_a_broker_that_creates_topics_gets_the_messages(shared_cluster, database, other_kafka, unique):
     kafka = other_kafka
     install_outbox(shared_cluster, kafka, database)
@@ -353,6 +355,7 @@ def install_as_alice(cluster, kafka, database):
     install_outbox(cluster, kafka.secure_bootstrap, database, options=options, user_mapping=secrets)
 
 
+@pytest.mark.slow
 def test_without_the_right_to_read_limits_a_topic_is_not_forbidden(shared_cluster, database, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT | {"cleanup.policy": "compact"})
     secure_kafka.grant("alice", "Write", "Describe", topic=topic)
@@ -370,6 +373,7 @@ def test_without_the_right_to_read_limits_a_topic_is_not_forbidden(shared_cluste
     assert all(re.search("refused this message alone", r["reason"]) for r in rows), "the broker said so, not we"
 
 
+@pytest.mark.soak
 def test_messages_of_a_forbidden_topic_are_parked_until_it_is_granted(shared_cluster, database, secure_kafka, unique):
     allowed = secure_kafka.create_topic(unique, partitions=1)
     forbidden = secure_kafka.create_topic(unique + "_forbidden", partitions=1)

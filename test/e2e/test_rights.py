@@ -419,6 +419,7 @@ def test_a_secret_as_server_option_is_refused_without_repeating_it(option, serve
     assert list(places_of(secret, server, db, ["postgres"])) == []
 
 
+@pytest.mark.slow
 def test_a_password_that_is_wrong_or_right_is_readable_nowhere(server, db, make_real_kafka, unique, make_role):
     wrong = "wrong-5ecret-of-alice"
     kafka = make_real_kafka(secure=True)

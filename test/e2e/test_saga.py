@@ -11,7 +11,7 @@ import pytest
 from harness import seeded, size, wait_until
 
 EXAMPLE = pathlib.Path(__file__).resolve().parents[2] / "examples" / "saga"
-ORDERS = size(500, 5000)
+ORDERS = size(200, 5000)
 # In each the first never runs out, the second does on the way, and the third is empty. So all final states occur with any timing.
 STOCK = {"kettle": 3 * ORDERS, "lamp": ORDERS // 5, "piano": 0}
 MONEY = {"alice": 100 * ORDERS, "bob": 5 * ORDERS, "carol": 0}
@@ -59,12 +59,12 @@ def wait_process(cluster, process, other_than=None):
 
 
 def plan_kills(random):
-    """Every kind of kill is in each run; the seed chooses their order."""
+    """The full size has every kind of kill; the seed chooses their order, and the few of the CI size."""
     kills = [(name, process, how) for name in TABLES for process in ("worker", "consumer") for how in (signal.SIGTERM, signal.SIGKILL)]
     kills += [(name, "server", signal.SIGKILL) for name in TABLES] + [("kafka", "broker", signal.SIGKILL)]
     kills *= size(1, 3)
     random.shuffle(kills)
-    return kills
+    return size(kills[:4], kills)
 
 
 def kill(target, what, how):
@@ -122,7 +122,7 @@ def wait_all_consumed(services, kafka):
         print(f"{records[0].topic}: {len(records)} records of {len({record.id for record in records})} messages")
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_money_and_stock_add_up_and_all_is_acked_whatever_is_killed(services, own_kafka):
     random, order = seeded("saga"), services["order"]
     kills = plan_kills(random)

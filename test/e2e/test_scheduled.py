@@ -166,7 +166,7 @@ def test_a_crash_during_the_release_puts_each_message_into_the_log_once(cluster,
         assert value(c, "SELECT count(*) FROM outbox.messages") == count
 
 
-@pytest.mark.parametrize("way", ["dump", "pg_upgrade"])
+@pytest.mark.parametrize("way", ["dump", pytest.param("pg_upgrade", marks=pytest.mark.soak)])
 def test_a_copy_has_them_and_sends_them_only_after_adopt(way, make_cluster, embedded):
     original, copy = make_cluster({"outbox.enabled": "off"}), make_cluster(start=False, new_identity=True)
     install_outbox(original, embedded)

@@ -16,6 +16,8 @@ from harness import Cluster, RealKafka, cache, catalog, install_outbox, snippets
 from harness.cluster import bindir
 from harness.snippets import go, java, node, python, ruby, rust, snippet
 
+pytestmark = pytest.mark.slow
+
 TOPICS = ["orders", "reminders", "outbox.event.order"]
 ORDER = {"id": 7, "status": "placed"}
 

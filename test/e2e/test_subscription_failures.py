@@ -106,7 +106,7 @@ def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_
     assert subscriber.got() == "abc"
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_it_waits_for_a_topic_and_a_broker_and_is_stopped_by_offsets_that_expired(cluster, own_kafka):
     subscriber = Subscriber(cluster, own_kafka, "t")
     subscriber.subscribe("start => 'latest'")

@@ -17,7 +17,7 @@ def run(context: Context, arguments: list[str]) -> Counts:
     if FULL:
         return run_pytest(context, "-rP", "-m", "not more", *arguments)
     if arguments:
-        return run_pytest(context, "-rP", *arguments)
+        return run_pytest(context, "-rP", "-m", "not soak and not more", *arguments)
     return run_several(context)
 
 

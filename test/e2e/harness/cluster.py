@@ -1,10 +1,12 @@
 """A throwaway PostgreSQL cluster: its own folder, socket and port, started and stopped in every way there is."""
 
+import contextlib
 import fcntl
 import functools
 import os
 import pathlib
 import re
+import select
 import signal
 import subprocess
 
@@ -13,15 +15,19 @@ from psycopg import sql as pgsql
 
 from . import processes
 from .resources import Resource
-from .waiting import limit, poll, wait_until
+from .sizes import size
+from .waiting import kept_connections, limit, poll, wait_until
 
 DEFAULTS = {
+    # No test ends the operating system, so what a killed server has written stays.
+    "fsync": size("off", "on"),
     "listen_addresses": "127.0.0.1",
     "log_line_prefix": "%m [%p] %b %d ",
     "max_prepared_transactions": 20,
     "max_worker_processes": 32,
     "shared_buffers": "64MB",
     "shared_preload_libraries": "outbox",
+    "wal_init_zero": size("off", "on"),
     "wal_level": "replica",
 }
 
@@ -31,7 +37,12 @@ def pg_config():
 
 
 def bindir(of=None):
-    return pathlib.Path(subprocess.check_output([of or pg_config(), "--bindir"], text=True).strip())
+    return _bindir(of or pg_config())
+
+
+@functools.cache
+def _bindir(of):
+    return pathlib.Path(subprocess.check_output([of, "--bindir"], text=True).strip())
 
 
 class Cluster(Resource):
@@ -232,10 +243,22 @@ class Cluster(Resource):
         return connection
 
     def sql(self, query, params=None, dbname="postgres", **kwargs):
-        """Run one statement in a connection of its own, committed; returns the rows (a list of tuples) or None."""
-        with psycopg.connect(host=self.host, port=self.port, dbname=dbname, autocommit=True, **{"user": "postgres", **kwargs}) as c:
+        """Run one statement, committed; returns the rows (a list of tuples) or None. Outside of a wait it has a connection of its own."""
+        with self._session(**{"dbname": dbname, "user": "postgres", **kwargs}) as c:
             cursor = c.execute(query, params)
             return cursor.fetchall() if cursor.description else None
+
+    def _session(self, **settings):
+        settings |= {"host": self.host, "port": self.port, "autocommit": True, "prepare_threshold": None}
+        kept, key = kept_connections.get(), repr(settings)
+        if kept is None:
+            return psycopg.connect(**settings)
+        # An idle session has something to read only when the server has ended it.
+        if key in kept and not kept[key].closed and select.select([kept[key]], [], [], 0)[0]:
+            kept[key].close()
+        if key not in kept or kept[key].closed:
+            kept[key] = psycopg.connect(**settings)
+        return contextlib.nullcontext(kept[key])
 
     def value(self, query, params=None, dbname="postgres", **kwargs):
         """The first column of the first row, or None."""
@@ -258,7 +281,7 @@ class Cluster(Resource):
             "SELECT * FROM pg_stat_activity WHERE (%(type)s::text IS NULL OR backend_type = %(type)s)"
             " AND (%(db)s::text IS NULL OR datname = %(db)s) ORDER BY pid"
         )
-        with psycopg.connect(host=self.host, port=self.port, dbname="postgres", user="postgres", autocommit=True) as c:
+        with self._session(dbname="postgres", user="postgres") as c:
             cursor = c.cursor(row_factory=psycopg.rows.dict_row)
             return cursor.execute(query, {"type": backend_type, "db": dbname}).fetchall()
 

@@ -28,7 +28,7 @@ def _base(folder, port):
     return {
         "process.roles": "broker,controller",
         "node.id": 1,
-        "controller.quorum.bootstrap.servers": f"127.0.0.1:{port + 1}",
+        "controller.quorum.voters": f"1@127.0.0.1:{port + 1}",
         "controller.listener.names": "CONTROLLER",
         "inter.broker.listener.name": "PLAINTEXT",
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL",

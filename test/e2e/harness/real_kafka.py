@@ -18,6 +18,10 @@ from .topics import Topics
 from .waiting import wait_until
 
 
+def _new_id():
+    return base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
+
+
 class RealKafka(Resource, Topics):
     """Started by the constructor, which skips the test (pytest.skip) where Java or the jars are missing.
 
@@ -87,9 +91,16 @@ class RealKafka(Resource, Topics):
         return done.stdout
 
     def _format(self, users):
-        cluster_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
-        config = self.folder / "server.properties"
-        self.tool("kafka.tools.StorageTool", "format", "--standalone", f"--cluster-id={cluster_id}", "-c", config, *users)
+        """Kafka's tool takes as long as half a start, so it runs once: what it writes differs only in the two ids."""
+
+        def run_tool(folder):
+            self.tool("kafka.tools.StorageTool", "format", f"--cluster-id={_new_id()}", "-c", self.folder / "server.properties", *users)
+            (self.folder / "log").rename(self.folder / "formatted")
+            shutil.copy(self.folder / "formatted/bootstrap.checkpoint", folder)
+
+        formatted = cache.cached(f"{self._jars.name}-formatted-{hashlib.sha256(repr(users).encode()).hexdigest()[:12]}", run_tool)
+        shutil.copytree(formatted, self.folder / "log")
+        (self.folder / "log/meta.properties").write_text(f"version=1\nnode.id=1\ncluster.id={_new_id()}\ndirectory.id={_new_id()}\n")
 
     def start(self, timeout=120):
         """Start and wait until it answers a metadata request."""

@@ -4,11 +4,16 @@ No result of `make test` depends on how fast the machine is. `make soak` has the
 something may take.
 """
 
+import contextlib
+import contextvars
 import time
 
 from .sizes import FULL
 
 HANGS_S = 120
+
+# While a thread polls, its questions share their connections: a new session costs the server many times what a question does.
+kept_connections = contextvars.ContextVar("kept_connections", default=None)
 
 
 def limit(seconds):
@@ -24,12 +29,25 @@ def assert_fast(condition, found):
 def poll(predicate, seconds, interval=None):
     """Call predicate until it returns something true, for so many seconds; returns what it returned last.
 
-    Without an interval it asks less often the longer it waits: most questions are a connection of their own.
+    Without an interval it asks less often the longer it waits.
     """
     began = time.monotonic()
-    while not (value := predicate()) and (waited := time.monotonic() - began) < seconds:
-        time.sleep(interval or min(max(waited / 20, 0.02), 0.1))
+    with _keeping_connections():
+        while not (value := predicate()) and (waited := time.monotonic() - began) < seconds:
+            time.sleep(interval or min(max(waited / 20, 0.02), 0.1))
     return value
+
+
+@contextlib.contextmanager
+def _keeping_connections():
+    kept = {}
+    token = kept_connections.set(kept)
+    try:
+        yield
+    finally:
+        kept_connections.reset(token)
+        for connection in kept.values():
+            connection.close()
 
 
 def wait_until(predicate, timeout=30.0, message="", interval=None):
