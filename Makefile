@@ -4,7 +4,9 @@
 
 EXTENSION = outbox
 MODULE_big = outbox
-VERSION = 0.2
+VERSION = 0.3
+# Oldest first. Each has a file in upgrade/.
+RELEASED = 0.1 0.2
 # Of the packages, as in META.json: PGXN wants three numbers.
 RELEASE := $(VERSION).0
 
@@ -100,9 +102,10 @@ SERVER_OBJS := $(patsubst %,$(BUILD)/units/%.o,$(filter-out $(PUBLISH_UNITS),$(U
 PUBLISH_OBJS := $(PUBLISH_UNITS:%=$(PUBLISH_BUILD)/units/%.o)
 OBJS := $(PUBLISH_OBJS) $(SERVER_OBJS)
 
+# With ":=", since PGXS gives VERSION another value.
 SCRIPT := $(BUILD)/outbox--$(VERSION).sql
-DATA_built = $(SCRIPT)
-DATA = $(wildcard upgrade/*.sql)
+UPGRADE_SCRIPT := $(BUILD)/outbox--%--$(VERSION).sql
+DATA_built = $(SCRIPT) $(patsubst %,$(UPGRADE_SCRIPT),$(RELEASED))
 
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OUTPUT = $(BUILD)/regress
@@ -176,6 +179,11 @@ $(SCRIPT): $(SQL_SOURCES) src/sources.list
 	@$(MKDIR_P) $(@D)
 	@{ printf '%s\n' '\echo Use "CREATE EXTENSION outbox" to load this file. \quit'; \
 	   for part in $(SQL_SOURCES); do printf '\n-- %s\n\n' $$part; cat $$part; done; } > $@.$$$$ && mv $@.$$$$ $@
+
+UPGRADE_PARTS = upgrade/begin.sql $(RELEASED:%=upgrade/%.sql) $(SQL_SOURCES) upgrade/end.sql
+$(UPGRADE_SCRIPT): upgrade/script.awk $(UPGRADE_PARTS) src/sources.list
+	@$(MKDIR_P) $(@D)
+	@awk -f $< from=upgrade/$*.sql $(UPGRADE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
 
 regress-output:
 	@$(MKDIR_P) $(REGRESS_OUTPUT)

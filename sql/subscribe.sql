@@ -30,6 +30,22 @@ SELECT outbox.unsubscribe('s'), outbox.set_ack_topic('first'), outbox.set_ack_to
 SELECT name, topic FROM outbox.subscriptions;
 SELECT outbox.set_ack_topic(NULL);
 
+-- The owner of a function can replace it, so it is said if that owner has fewer rights than the role that the function will run as.
+BEGIN;
+CREATE ROLE regress_outbox_dev;
+SELECT outbox.grant_operator('regress_outbox_dev');
+CREATE FUNCTION note_ack(uuid, text, jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
+CREATE FUNCTION archive(regclass) RETURNS void LANGUAGE sql AS 'SELECT';
+ALTER FUNCTION take OWNER TO regress_outbox_dev;
+ALTER FUNCTION note_ack OWNER TO regress_outbox_dev;
+ALTER FUNCTION archive OWNER TO regress_outbox_dev;
+CREATE ROLE regress_outbox_admin SUPERUSER;
+SET LOCAL ROLE regress_outbox_admin;
+SELECT outbox.subscribe('s', 'orders', 'take'), outbox.on_ack('orders', 'note_ack'), outbox.set_archive_function('archive(regclass)');
+SET LOCAL ROLE regress_outbox_dev;
+SELECT outbox.subscribe('s', 'orders', 'take'), outbox.on_ack('orders', 'note_ack'), outbox.set_archive_function('archive(regclass)');
+ROLLBACK;
+
 BEGIN;
 SELECT outbox.watch_group('orders', 'mail'), outbox.watch_group('orders', 'mail');
 TABLE outbox.consumer_groups;

@@ -3,9 +3,9 @@
 
 namespace outbox {
 
-inline constexpr const char* library_version = "0.2.0";
-inline constexpr const char* sql_version = "0.2";
-// Released before. The library works with the SQL of each, so that applications need not wait for ALTER EXTENSION.
-inline constexpr const char* earlier_sql_versions[] = {"0.1"};
+inline constexpr const char* library_version = "0.3.0";
+inline constexpr const char* sql_version = "0.3";
+// Released before, oldest first. The library works with the SQL of each, so that applications need not wait for ALTER EXTENSION.
+inline constexpr const char* earlier_sql_versions[] = {"0.1", "0.2"};
 
 }  // namespace outbox

@@ -1,5 +1,5 @@
 -- Webhooks, and the events that wait for them. A webhook is a foreign server, as Kafka is: URL and secret stand in its user mapping,
--- which pg_read_all_data does not open, and its option outbox.database keeps a copy silent.
+-- which only superusers and members of pg_read_all_data can read, and its option outbox.database keeps a copy silent.
 
 CREATE FOREIGN DATA WRAPPER outbox_webhook;
 COMMENT ON FOREIGN DATA WRAPPER outbox_webhook IS 'receivers of alerts; outbox.set_webhook() makes its servers';
@@ -141,7 +141,7 @@ AS $$
 BEGIN
   PERFORM outbox._require_webhook(name);
   INSERT INTO outbox._webhook_event (webhook, event)
-  VALUES (name, outbox._event(gen_random_uuid(), 'new', 'test', name, now(), format('a test, sent by role %s', session_user)));
+  VALUES (name, outbox._event(gen_random_uuid(), 'new', 'test', name, now(), format('a test, sent by role %s', outbox._acting_role())));
 END
 $$;
 COMMENT ON FUNCTION outbox.test_webhook(text) IS 'sends a webhook an event with the code test, after the commit; outbox.webhooks shows whether it has arrived';

@@ -2,7 +2,8 @@
 
 CREATE TABLE outbox._ack_handler (
   topic   text COLLATE "C" PRIMARY KEY,
-  handler outbox._handler NOT NULL
+  handler outbox._handler NOT NULL,
+  role_id text  -- see registration.sql
 );
 COMMENT ON TABLE outbox._ack_handler IS 'what outbox.on_ack() has set';
 
@@ -12,7 +13,8 @@ AS $$
   SELECT outbox._check_topic_name($3);
   DELETE FROM outbox._ack_handler h WHERE h.topic = $3 AND $4 IS NULL;
   INSERT INTO outbox._ack_handler SELECT $3, outbox._make_handler($4, 'message_id uuid, consumer text, result jsonb', $1, $2) WHERE $4 IS NOT NULL
-  ON CONFLICT ON CONSTRAINT _ack_handler_pkey DO UPDATE SET handler = excluded.handler;
+  ON CONFLICT ON CONSTRAINT _ack_handler_pkey DO UPDATE SET handler = excluded.handler, role_id = NULL;
+  SELECT outbox._bind_registrations();
 $$;
 COMMENT ON FUNCTION outbox._on_ack IS 'outbox.on_ack() for a role and its search_path';
 
@@ -27,12 +29,18 @@ COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of
 CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  its outbox._ack_handler;
 BEGIN
   INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, $4, $2, $3) ON CONFLICT DO NOTHING;
   IF NOT FOUND THEN
     RETURN false;
   END IF;
-  PERFORM outbox._call_handler(h.handler, $1, $2, $3) FROM outbox._ack_handler h WHERE h.topic = $5;
+  SELECT * INTO its FROM outbox._ack_handler h WHERE h.topic = $5;
+  IF FOUND THEN
+    PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.on_ack()');
+    PERFORM outbox._call_handler(its.handler, $1, $2, $3);
+  END IF;
   RETURN true;
 END
 $$;

@@ -89,7 +89,7 @@ CREATE FUNCTION outbox._take_dead_record(record_id uuid, discard_reason text, OU
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  UPDATE outbox._dead_record d SET settled_at = clock_timestamp(), settled_by = session_user, discard_reason = $2
+  UPDATE outbox._dead_record d SET settled_at = clock_timestamp(), settled_by = outbox._acting_role(), discard_reason = $2
   WHERE d.record_id = $1 AND d.settled_at IS NULL RETURNING * INTO taken;
   IF NOT FOUND THEN
     RAISE no_data_found USING
@@ -105,9 +105,10 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   d outbox._dead_record := outbox._take_dead_record($1, NULL);
-  handler outbox._handler := (SELECT s.handler FROM outbox._subscription s WHERE s.name = d.subscription);
+  its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.name = d.subscription);
 BEGIN
-  PERFORM outbox._call_handler(handler, d.topic, d.partition, d."offset", d.key, d.payload, d.headers, d."timestamp");
+  PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.subscribe()');
+  PERFORM outbox._call_handler(its.handler, d.topic, d.partition, d."offset", d.key, d.payload, d.headers, d."timestamp");
 END
 $$;
 COMMENT ON FUNCTION outbox.resend_record(uuid) IS 'calls the function of its subscription for a dead record, in the current transaction; after an error it is still dead';

@@ -125,6 +125,8 @@ RETURNS TABLE (handler outbox._handler, timeout_ms integer, deduplicate boolean,
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
+  PERFORM outbox._check_role((s.handler).role, s.role_id, (s.handler).function, 'outbox.subscribe()')
+  FROM outbox._subscription s WHERE s.version = $1;
   RETURN QUERY
   SELECT s.handler, (extract(epoch FROM s.timeout) * 1000)::integer, s.deduplicate, s.batch_size, p.partition, p.next
   FROM outbox._subscription s JOIN outbox._position p ON p.subscription = s.name

@@ -23,7 +23,8 @@ CREATE TABLE outbox._subscription (
   consumed      bigint      NOT NULL DEFAULT 0,
   rate          real        NOT NULL DEFAULT 0,
   rated         bigint      NOT NULL DEFAULT 0,
-  rated_at      timestamptz
+  rated_at      timestamptz,
+  role_id       text  -- see registration.sql
 ) WITH (fillfactor = 20);
 COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
 
@@ -54,7 +55,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._start_at(text) IS 'earliest, latest or a time, as a time';
 
-CREATE FUNCTION outbox._subscribe(role text, search_path text, name text, topic text, function regproc, start anycompatible, attempts integer,
+CREATE FUNCTION outbox._subscribe(role text, search_path text, name text, topic text, function regproc, start text, attempts integer,
                                   backoff interval, backoff_cap interval, batch_size integer, timeout interval, deduplicate boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -72,17 +73,18 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
   END IF;
   INSERT INTO outbox._subscription AS s
-  VALUES (name, topic, outbox._make_handler(function, arguments, role, search_path), outbox._start_at(to_json(start) #>> '{}'),
+  VALUES (name, topic, outbox._make_handler(function, arguments, role, search_path), outbox._start_at(start),
           attempts, backoff, backoff_cap, batch_size, timeout, deduplicate)
   ON CONFLICT ON CONSTRAINT _subscription_pkey DO UPDATE
   SET handler = excluded.handler, attempts = excluded.attempts, backoff = excluded.backoff, backoff_cap = excluded.backoff_cap,
-      batch_size = excluded.batch_size, timeout = excluded.timeout, deduplicate = excluded.deduplicate, version = DEFAULT
+      batch_size = excluded.batch_size, timeout = excluded.timeout, deduplicate = excluded.deduplicate, version = DEFAULT, role_id = NULL
   WHERE s.topic = excluded.topic;
   IF NOT FOUND THEN
     RAISE duplicate_object USING
       MESSAGE = format('subscription "%s" exists for another topic', name), DETAIL = 'Its positions mean nothing in this one.',
       HINT = format('Take another name, or call outbox.unsubscribe(%L) first.', name);
   END IF;
+  PERFORM outbox._bind_registrations();
   -- The identity, by which a copy knows that it is one, is stored with the first segment.
   PERFORM outbox._open_segment() WHERE NOT EXISTS (SELECT FROM outbox._identity) AND outbox._is_adopted();
 END
@@ -142,11 +144,10 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox.resume_subscription(text) IS 'ends a pause, tries failed records at once, and has a stopped subscription checked again';
 
-CREATE FUNCTION outbox.seek(name text, start anycompatible, partition integer DEFAULT NULL) RETURNS void
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._seek(name text, place text, partition integer) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  place text := to_json(start) #>> '{}';
   to_offset bigint := substring(place FROM '^[0-9]{1,18}$');
   to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
 BEGIN
@@ -164,4 +165,8 @@ BEGIN
   UPDATE outbox._subscription s SET stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
 END
 $$;
+COMMENT ON FUNCTION outbox._seek IS 'outbox.seek() with its start as text';
+
+CREATE FUNCTION outbox.seek(name text, start anycompatible, partition integer DEFAULT NULL) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_seek';
 COMMENT ON FUNCTION outbox.seek IS 'moves all partitions, or one, to earliest, latest, a time or an offset; the function is called again for records that it has had';

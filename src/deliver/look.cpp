@@ -42,8 +42,8 @@ void Worker::look() {
   const bool holds =
       found.extension && (situation_.state == WorkerState::running || situation_.state == WorkerState::paused);
   // Also during outbox.pause(), so that a due message is in the log before those that are enqueued later.
-  schedule_.begin_anew(place_.process == 0 && holds && outbox::settings::enabled &&
-                       situation_.earlier_version.empty() && found.verdict != identity::Verdict::none_yet);
+  schedule_.begin_anew(place_.process == 0 && holds && outbox::settings::enabled && situation_.has_sql_of("0.2") &&
+                       found.verdict != identity::Verdict::none_yet);
   const bool same_log = log_.is_of(found.extension_oid, found.generation);
   const bool next_layout =
       same_log && holds && !log_.look(pg::call([] { return GetActiveSnapshot(); }), !lanes_.empty());
@@ -60,9 +60,9 @@ void Worker::look() {
     next_look_ = std::min(next_look_, parked_.look(log_));
     if (lanes_.is_incomplete()) next_look_ = std::min(next_look_, Clock::now() + 1s);
     settings = KafkaServers::read_settings(lanes_);
-    // Not before the extension is updated: somebody may go back to the earlier library, which does not know the option.
+    // Not with the SQL of 0.1: somebody may go back to that library, which does not know the option.
     const auto unnamed = [](const auto& server) { return !server.second.names_database; };
-    if (found.verdict == identity::Verdict::ours && situation_.earlier_version.empty() &&
+    if (found.verdict == identity::Verdict::ours && situation_.has_sql_of("0.2") &&
         std::ranges::any_of(settings, unnamed))
       pg::call([] { name_database(); });
   }

@@ -12,9 +12,12 @@ FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_byt
       UNION ALL
       SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL
       FROM outbox.scheduled_messages s) m,
-     -- Only producers have this private function. Any other role has come here by a right that somebody gave it on purpose.
+     -- The role that reads rows need not be the one whose rights were checked: a cursor outlasts SET ROLE. Only producers have the
+     -- first private function, and they need SELECT on the whole view. Any other role must be able to run the view by itself, as an
+     -- operator is, or a role that was given a view upon this one together with its functions.
      (SELECT CASE WHEN has_function_privilege('outbox._headers_in'::regproc, 'EXECUTE')
-                  THEN has_table_privilege('outbox.messages'::text, 'SELECT') ELSE true END) r (may_read)
+                  THEN has_table_privilege('outbox.messages'::text, 'SELECT')
+                  ELSE has_function_privilege('outbox._message_state'::regproc, 'EXECUTE') END) r (may_read)
 WHERE r.may_read;
 COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes)';
 COMMENT ON COLUMN outbox.messages.message_id IS 'UUIDv7, the same as in the record header "id"; a copy that outbox.replay() made has that of the message';

@@ -28,7 +28,7 @@ DECLARE
 BEGIN
   PERFORM outbox._require_read_committed('outbox.adopt()', 'be older than messages that must be kept');
   PERFORM outbox._lock_log();
-  PERFORM outbox._adopt_servers();
+  PERFORM outbox._adopt_servers(), outbox._bind_registrations();
 
   SELECT max(i.generation) INTO old_generation FROM outbox._identity i;
   IF outbox._is_adopted() THEN

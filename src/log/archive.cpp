@@ -91,7 +91,15 @@ bool keep(std::int32_t segment) {
 
 namespace {
 
-enum FunctionColumn : int { function_column = 2, role_column, owner_column, registered_at_column };
+// The SQL of 0.1 and 0.2 has the columns up to registered_at.
+enum FunctionColumn : int {
+  function_column = 2,
+  role_column,
+  owner_column,
+  registered_at_column,
+  role_id_column,
+  search_path_column
+};
 
 constexpr const char* set_again = "SELECT outbox.set_archive_function(...)";
 
@@ -99,22 +107,19 @@ constexpr pg::Purpose archiving{"archive function", "outbox.set_archive_function
 
 struct Setting {
   const char* name;
-  const char* ordinary;
-  char ours[64];  // empty: not changed yet
+  const char* ordinary;  // nullptr: the registered search_path
+  char ours[64];         // empty: not changed yet
 };
-Setting settings_of_users[] = {{"search_path", "\"$user\", public", ""},
-                               {"session_replication_role", "origin", ""},
-                               {"enable_seqscan", "on", ""},
-                               {"lock_timeout", "0", ""},
-                               {"row_security", "on", ""},
-                               {"client_min_messages", "notice", ""}};
+Setting settings_of_users[] = {{"search_path", nullptr, ""}, {"session_replication_role", "origin", ""},
+                               {"enable_seqscan", "on", ""}, {"lock_timeout", "0", ""},
+                               {"row_security", "on", ""},   {"client_min_messages", "notice", ""}};
 
 // As for a session of the role: what process/job.cpp has set for us is not what a function of the users expects, nor a trigger of
 // theirs at the commit. So these become the defaults of the process, which RESET comes back to.
-void use_ordinary_settings() {
+void use_ordinary_settings(const char* search_path) {
   for (Setting& setting : settings_of_users) {
     strlcpy(setting.ours, GetConfigOption(setting.name, false, false), sizeof setting.ours);
-    SetConfigOption(setting.name, setting.ordinary, PGC_SUSET, PGC_S_OVERRIDE);
+    SetConfigOption(setting.name, setting.ordinary ? setting.ordinary : search_path, PGC_SUSET, PGC_S_OVERRIDE);
   }
 }
 
@@ -126,11 +131,22 @@ void use_our_settings() {
 // As the role, which can become nobody else: neither by SET ROLE, nor by a deferred trigger at the commit.
 void call_as(const pg::Callee& callee, Oid table) {
   SetUserIdAndSecContext(callee.role, SECURITY_LOCAL_USERID_CHANGE);
+  pg::acting_role = callee.role;  // for good: the process ends after this call
   const int guc_level = NewGUCNestLevel();
   char* schema = get_namespace_name(get_func_namespace(callee.function));
   const char* name = quote_qualified_identifier(schema, get_func_name(callee.function));
   pg::sql(psprintf("SELECT %s($1)", name), pg::Value(REGCLASSOID, ObjectIdGetDatum(table)));
   AtEOXact_GUC(false, guc_level);  // whatever the function has set
+}
+
+// A column that an earlier version lacks.
+template <std::size_t size>
+void read_text(char (&into)[size], HeapTuple tuple, TupleDesc desc, FunctionColumn column, const char* if_missing) {
+  bool null = true;
+  const Datum value = column <= desc->natts && TupleDescAttr(desc, column - 1)->atttypid == TEXTOID
+                          ? heap_getattr(tuple, column, desc, &null)
+                          : 0;
+  strlcpy(into, null ? if_missing : TextDatumGetCString(value), size);
 }
 
 }  // namespace
@@ -150,6 +166,8 @@ ArchiveFunction read_archive_function(Snapshot snapshot) {
     strlcpy(found.role, NameStr(*DatumGetName(pg::not_null(tuple, role_column, desc))), sizeof found.role);
     strlcpy(found.owner, NameStr(*DatumGetName(pg::not_null(tuple, owner_column, desc))), sizeof found.owner);
     found.registered_at = DatumGetTimestampTz(pg::not_null(tuple, registered_at_column, desc));
+    read_text(found.role_id, tuple, desc, role_id_column, "");
+    read_text(found.search_path, tuple, desc, search_path_column, "\"$user\", public");
   }
   systable_endscan(scan);
   table_close(relation, AccessShareLock);
@@ -184,16 +202,19 @@ void call_archive_function(std::int32_t segment) {
   // Before the function: after it nothing of ours is done in this session but what needs no trust in it.
   add_event(segment, "archived", 0, psprintf("function %s", registered.name));
   const pg::Callee callee = pg::look_up({registered.name, registered.role, registered.owner}, archiving);
+  if (registered.role_id[0] != '\0')
+    pg::sql("SELECT outbox._check_role($1, $2, $3, 'outbox.set_archive_function()')", registered.role,
+            registered.role_id, registered.name);
   const bool grants = pg_class_aclcheck(table, callee.role, ACL_SELECT) != ACLCHECK_OK;
   const char* role = quote_identifier(registered.role);
   if (grants) pg::sql(psprintf("GRANT SELECT ON outbox._message_%d TO %s", segment, role));
-  use_ordinary_settings();
+  use_ordinary_settings(registered.search_path);
   call_as(callee, table);
   be_owner();
   use_our_settings();
   if (grants) pg::sql(psprintf("REVOKE SELECT ON outbox._message_%d FROM %s", segment, role));
   // Deferred triggers and the queries of held cursors run at the commit: as the role, too.
-  use_ordinary_settings();
+  use_ordinary_settings(registered.search_path);
   SetUserIdAndSecContext(callee.role, SECURITY_LOCAL_USERID_CHANGE);
   PopActiveSnapshot();
   CommitTransactionCommand();
@@ -235,6 +256,8 @@ void store_archive_function(const char* name, Oid role, const char* owner) {
       "INSERT INTO outbox._archive_function (function, role, owner, registered_at) "
       "VALUES ($1, $2, $3, pg_catalog.clock_timestamp())",
       name, GetUserNameFromId(role, false), owner);
+  if (get_attnum(pg::relation_oid("_archive_function"), "role_id") != InvalidAttrNumber)
+    pg::sql("SELECT outbox._bind_registrations()");
 }
 
 Datum set_archive_function(PG_FUNCTION_ARGS) {
@@ -247,6 +270,7 @@ Datum set_archive_function(PG_FUNCTION_ARGS) {
                          security_context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
   store_archive_function(name, user, owner);
   SetUserIdAndSecContext(user, security_context);
+  if (name) pg::warn_of_owner(PG_GETARG_OID(0));
   PG_RETURN_VOID();
 }
 

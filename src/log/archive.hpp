@@ -29,6 +29,8 @@ struct ArchiveFunction {
   char role[NAMEDATALEN];
   char owner[NAMEDATALEN];  // of the function, when it was registered
   TimestampTz registered_at;
+  char role_id[64];  // see operate/registration.sql; empty: the role is known by its name only
+  char search_path[4 * NAMEDATALEN];
 };
 // Server code.
 ArchiveFunction read_archive_function(Snapshot snapshot);

@@ -3,7 +3,9 @@ CREATE TABLE outbox._archive_function (
   function      text        NOT NULL,
   role          name        NOT NULL,
   owner         name        NOT NULL,
-  registered_at timestamptz NOT NULL
+  registered_at timestamptz NOT NULL,
+  role_id       text,  -- see registration.sql
+  search_path   text        NOT NULL DEFAULT '"$user", public'
 );
 COMMENT ON TABLE outbox._archive_function IS 'one row: the function that takes segments, the role that it runs as, and who owned the function when it was registered; by name, so that a dump can carry it';
 

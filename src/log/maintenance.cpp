@@ -47,7 +47,7 @@ class Maintenance final : public process::Job {
   [[nodiscard]] bool may_work() const { return situation_.state == WorkerState::running; }
   [[nodiscard]] bool tells_alerts() const {
     return (may_work() || situation_.state == WorkerState::awaiting_adoption) && settings::enabled &&
-           situation_.earlier_version.empty();
+           situation_.has_sql_of("0.2");
   }
 
   shared::Database* database_;

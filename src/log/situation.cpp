@@ -82,6 +82,11 @@ Situation judge(const Look& found) {
 
 }  // namespace
 
+bool Situation::has_sql_of(std::string_view version) const {
+  // The list is in the order of the releases, and the present version comes behind its end.
+  return std::ranges::find(earlier_sql_versions, earlier_version) >= std::ranges::find(earlier_sql_versions, version);
+}
+
 Situation situation_of(const Look& found) {
   Situation its = judge(found);
   if (!found.extension || its.state == WorkerState::incompatible || !is_earlier(found.version)) return its;

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <string>
+#include <string_view>
 
 #include "log/identity.hpp"
 #include "pg/postgres.hpp"
@@ -32,6 +33,8 @@ struct Situation {
   bool extension_gone = false;
   std::string earlier_version{};  // of the SQL, which the library works with until the extension is updated; else empty
   [[nodiscard]] bool may_publish() const { return state == shared::WorkerState::running; }
+  // Whether the database has the SQL of this version or of a later one.
+  [[nodiscard]] bool has_sql_of(std::string_view version) const;
 };
 Situation situation_of(const Look& found);
 

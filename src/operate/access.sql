@@ -194,23 +194,35 @@ END
 $$;
 COMMENT ON FUNCTION outbox._revoke_function(regprocedure) IS 'leaves a new function to its owner alone, whatever the owner''s default privileges are';
 
--- Not only PUBLIC: default privileges of the owner may have given rights to anybody.
+-- The last step of the extension's script and of each update. Not only PUBLIC loses its rights: default privileges of the owner may have
+-- given some to anybody. An older object is left alone, because a GRANT in a script makes all that the object has by then its initial
+-- rights, which a dump leaves out.
+CREATE FUNCTION outbox._set_first_rights(older_relations regclass[], older_functions regprocedure[]) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._revoke_all(c.oid) FROM pg_class c
+  WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'p', 'v', 'S') AND c.oid <> ALL ($1);
+  SELECT outbox._revoke_function(p.oid) FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.oid <> ALL ($2);
+  SELECT outbox._change_rights(ARRAY(
+    SELECT r FROM unnest(outbox._monitor_rights()) r
+    WHERE substring(r FROM ' ON TABLE (.*)')::regclass <> ALL ($1) OR substring(r FROM ' ON FUNCTION (.*)')::regprocedure <> ALL ($2)),
+    'pg_monitor', true);
+$$;
+COMMENT ON FUNCTION outbox._set_first_rights(regclass[], regprocedure[]) IS 'leaves all relations and functions but the older ones to their owner and pg_monitor';
+
 DO $$
 DECLARE
   granted record;
 BEGIN
-  PERFORM outbox._revoke_all(c.oid) FROM pg_catalog.pg_class c
-  WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'p', 'v', 'S');
   FOR granted IN
     SELECT DISTINCT a.grantee::regrole AS role FROM pg_catalog.pg_namespace n, pg_catalog.aclexplode(n.nspacl) a
     WHERE n.oid = 'outbox'::regnamespace AND a.grantee <> n.nspowner
   LOOP
     EXECUTE format('REVOKE ALL ON SCHEMA outbox FROM %s', CASE granted.role WHEN 0::regrole THEN 'PUBLIC' ELSE granted.role::text END);
   END LOOP;
-  PERFORM outbox._revoke_function(p.oid) FROM pg_catalog.pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace;
 END
 $$;
-SELECT outbox._change_rights(outbox._monitor_rights(), 'pg_monitor'::regrole, true);
+GRANT USAGE ON SCHEMA outbox TO pg_monitor;
+SELECT outbox._set_first_rights('{}', '{}');
 
 -- What a dump must carry. The segments themselves are ordinary tables, not members of the extension.
 SELECT pg_catalog.pg_extension_config_dump('outbox._identity', '');

@@ -98,7 +98,7 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._pause IS 'leaves out what a subs
 CREATE FUNCTION outbox.pause() RETURNS void
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-  INSERT INTO outbox._pause (paused_at, paused_by) VALUES (clock_timestamp(), session_user) ON CONFLICT DO NOTHING;
+  INSERT INTO outbox._pause (paused_at, paused_by) VALUES (clock_timestamp(), outbox._acting_role()) ON CONFLICT DO NOTHING;
 $$;
 COMMENT ON FUNCTION outbox.pause() IS 'stops publishing in this database, also over restarts, until outbox.resume(); enqueue goes on';
 

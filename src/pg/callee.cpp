@@ -1,5 +1,7 @@
 #include "pg/callee.hpp"
 
+#include "pg/error.hpp"
+#include "pg/lookup.hpp"
 #include "pg/sql.hpp"
 
 namespace outbox::pg {
@@ -56,4 +58,27 @@ Callee look_up(const Registered& registered, const Purpose& purpose) {
   return {role, function};
 }
 
+void warn_of_owner(Oid function) {
+  const Oid owner = function_owner(function);
+  if (has_privs_of_role(owner, GetUserId()) || owner == extension_owner()) return;
+  const char* name = format_procedure(function);
+  const char* its_owner = GetUserNameFromId(owner, false);
+  const char* role = GetUserNameFromId(GetUserId(), false);
+  ereport(WARNING,
+          (errmsg("function %s belongs to \"%s\" and will run as \"%s\"", name, its_owner, role),
+           errdetail("Its owner can replace it at any time, and so run code with rights that it does not have."),
+           errhint("Register it as its owner, who must be an operator, or take it over: ALTER FUNCTION %s OWNER TO %s.",
+                   name, quote_identifier(role))));
+}
+
+namespace {
+
+Datum show_acting_role(PG_FUNCTION_ARGS) {
+  (void)fcinfo;
+  return CStringGetTextDatum(GetUserNameFromId(OidIsValid(acting_role) ? acting_role : GetSessionUserId(), false));
+}
+
+}  // namespace
 }  // namespace outbox::pg
+
+OUTBOX_SERVER_FUNCTION(outbox_acting_role, outbox::pg::show_acting_role);

@@ -27,5 +27,10 @@ struct Callee {
 Oid function_owner(Oid function);
 // An error unless the role could register this function now.
 Callee look_up(const Registered& registered, const Purpose& purpose);
+// For a function that the current role has just registered: its owner can replace its body, and so act as that role.
+void warn_of_owner(Oid function);
+
+// The role whose registered function is running; InvalidOid if none is. outbox._acting_role() shows it.
+inline Oid acting_role = InvalidOid;
 
 }  // namespace outbox::pg

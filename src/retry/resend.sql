@@ -103,7 +103,8 @@ DECLARE
                                  letter.message_id, letter.enqueued_at);
 BEGIN
   UPDATE outbox._dead_letter d
-  SET id = place.id, lane = place.lane, resent_at = clock_timestamp(), resent_by = session_user, resends = d.resends + 1, blocks = false
+  SET id = place.id, lane = place.lane, resent_at = clock_timestamp(), resent_by = outbox._acting_role(),
+      resends = d.resends + 1, blocks = false
   WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
 END
 $$;
@@ -209,7 +210,7 @@ BEGIN
   END IF;
   PERFORM outbox._require_read_write('outbox.discard()');
   letter := outbox._take_dead_letter($1, 'discarded');
-  UPDATE outbox._dead_letter d SET discarded_at = clock_timestamp(), discarded_by = session_user, discard_reason = $2, blocks = false
+  UPDATE outbox._dead_letter d SET discarded_at = clock_timestamp(), discarded_by = outbox._acting_role(), discard_reason = $2, blocks = false
   WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
 END
 $$;

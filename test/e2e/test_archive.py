@@ -522,7 +522,7 @@ def test_a_deferred_trigger_and_a_function_after_reset_all_have_ordinary_setting
         c.execute("CREATE CONSTRAINT TRIGGER note AFTER INSERT ON taken DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()")
         define(c, f"SET search_path = archiver; RESET ALL; INSERT INTO seen SELECT 'reset', {seen}; INSERT INTO taken VALUES ('x');")
     wait_archived(cluster, closed_segment(cluster, messages=1))
-    ordinary = ('"$user", public', "origin", "0", "on", "on", "notice")
+    ordinary = ("archiver, public", "origin", "0", "on", "on", "notice")
     assert sorted(cluster.sql("SELECT * FROM archiver.seen")) == [("commit", *ordinary), ("reset", *ordinary)]
 
 

@@ -320,8 +320,8 @@ def use_everything_of_0_1(cluster, kafka, name, dbname="postgres"):
     published before.
     """
     shop = Shop(cluster, kafka, name, dbname)
-    check_names(shop)
-    check_rights(shop)
+    check_names(shop, FUNCTIONS, VIEWS, SETTINGS)
+    check_rights(shop, RIGHTS)
     keep_an_archive(shop)
     orders = place_orders(shop)
     look_after(shop, orders)
@@ -401,14 +401,14 @@ def assert_refused(session, expected):
     assert [(sqlstate(session, statements), statements) for _, statements in expected] == expected
 
 
-def check_names(shop):
+def check_names(shop, its_functions, its_views, its_settings):
     functions = """
         SELECT proname || '(' || replace(regexp_replace(pg_get_function_arguments(oid), '::[a-z ]+', '', 'g'),
                                          'timestamp with time zone', 'timestamptz'),
                pg_get_function_result(oid)
         FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace"""
     present = rows(shop.owner, functions)
-    for function in FUNCTIONS:
+    for function in its_functions:
         call, _, result = function.partition(" → ")
         # A later version may have more arguments at the end.
         assert any(c.startswith(call.rstrip(")")) and r.startswith(result) for c, r in present), function
@@ -416,13 +416,13 @@ def check_names(shop):
     columns = """
         SELECT attname || ' ' || replace(format_type(atttypid, atttypmod), 'timestamp with time zone', 'timestamptz')
         FROM pg_attribute WHERE attrelid = ('outbox.' || %s)::regclass"""
-    for view, documented in VIEWS.items():
+    for view, documented in its_views.items():
         assert set(documented.split(", ")) - {column for (column,) in rows(shop.owner, columns, [view])} == set(), view
 
     settings = """
         SELECT boot_val, context, min_val::numeric, max_val::numeric, enumvals
         FROM pg_settings WHERE name = 'outbox.' || %s"""
-    for setting, (default, allowed, context) in SETTINGS.items():
+    for setting, (default, allowed, context) in its_settings.items():
         ((*found, least, greatest, words),) = rows(shop.owner, settings, [setting])
         assert found == [default, context], setting
         if isinstance(allowed, tuple):
@@ -431,8 +431,8 @@ def check_names(shop):
             assert allowed <= set(words), setting
 
 
-def check_rights(shop):
-    for may, may_not, statements in RIGHTS:
+def check_rights(shop, rights):
+    for may, may_not, statements in rights:
         for statement in statements:
             refused = {who for who in (may + " " + may_not).split() if sqlstate(getattr(shop, who), statement) == "42501"}
             assert refused == set(may_not.split()), statement

@@ -1,4 +1,6 @@
-"""A database with the extension as it was released goes on with the present one, by each way that leads there."""
+"""A database with a released version of the extension goes on with the present one, by each way that leads there."""
+
+import collections
 
 import psycopg
 import pytest
@@ -6,26 +8,33 @@ from harness import cache, install_outbox, processes, released, wait_until
 from harness.catalog import describe
 from harness.install import pg_upgrade
 from harness.load import Load, check
+from harness.receiver import Receiver
+from stored_by_0_2 import StoredBy02
+from test_callers_code import SETUP, traps_that_run, ways_that_show_a_message
 from test_program_for_0_1 import use_everything_of_0_1
+from test_program_for_0_2 import use_everything_of_0_2
 
 # the first test may have to compile the released version
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.twice]
 
-RELEASED = "0.1"
-STATES = "SELECT state, count(*) FROM outbox.messages WHERE topic <> 'load' GROUP BY state"
+PROGRAMS = {"0.1": use_everything_of_0_1, "0.2": use_everything_of_0_2}
+STATES = "SELECT state, count(*) FROM outbox.messages WHERE topic <> 'load' AND topic NOT LIKE 'new.%' GROUP BY state"
 BEFORE = {"published": 14, "parked": 5, "dead": 2, "pending": 7}
 VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'outbox'"
 ROLES = "CREATE ROLE owner SUPERUSER LOGIN; CREATE ROLE anybody LOGIN; CREATE ROLE app LOGIN; CREATE ROLE ops LOGIN"
 REASON = "SELECT state, reason FROM outbox.workers WHERE worker = 1"
 
 
-@pytest.fixture(scope="module")
-def released_pg_config():
+Release = collections.namedtuple("Release", "version pg_config")
+
+
+@pytest.fixture(scope="module", params=released.COMMITS)
+def release(request):
     try:
-        pg_config, folder = released.install(RELEASED)
+        pg_config, folder = released.install(request.param)
     except cache.Unavailable as reason:
-        pytest.skip(f"no outbox {RELEASED}: {reason}")
-    yield pg_config
+        pytest.skip(f"no outbox {request.param}: {reason}")
+    yield Release(request.param, pg_config)
     processes.remove_folder(folder)
 
 
@@ -39,15 +48,23 @@ def brokers(make_embedded):
 
 
 @pytest.fixture
-def old(released_pg_config, make_cluster, brokers):
-    """A running cluster with the released extension and messages in every state; it is paused."""
-    cluster = make_cluster(pg_config=released_pg_config)
+def old(release, make_cluster, brokers, closing):
+    """A running cluster with the released extension and messages in every state; it is paused. `more`: what else it stores."""
+    cluster = make_cluster(pg_config=release.pg_config)
     fill(cluster, *brokers)
+    cluster.more = [] if release.version == "0.1" else [StoredBy02(cluster, brokers[0], closing(Receiver()))]
+    cluster.sql("SELECT outbox.pause()")
+    enqueue(cluster, "good", range(10, 15))
+    enqueue(cluster, "second.one", range(3, 5))
     return cluster
 
 
 def states(cluster):
     return dict(cluster.sql(STATES))
+
+
+def enqueue(cluster, topic, numbers):
+    return cluster.sql("SELECT outbox.enqueue(%s, i::text, 'k') FROM unnest(%s::integer[]) i", [topic, [*numbers]])
 
 
 def create(cluster, dbname="postgres"):
@@ -62,28 +79,27 @@ def fill(cluster, kafka, second):
     create(cluster)
     install_outbox(cluster, kafka)
     cluster.psql(f"CREATE SERVER second FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" '{second.bootstrap}')")
-
-    def enqueue(topic, numbers):
-        return cluster.sql("SELECT outbox.enqueue(%s, i::text, 'k') FROM unnest(%s::integer[]) i", [topic, [*numbers]])
-
-    enqueue("good", range(10))
+    enqueue(cluster, "good", range(10))
     cluster.sql("SELECT outbox.set_lanes(2)")
     cluster.sql("SELECT outbox.set_topic('second.*', server => 'second')")
-    enqueue("second.one", range(3))
+    enqueue(cluster, "second.one", range(3))
     cluster.sql("SELECT outbox.set_topic('dead', attempts => 1, backoff => '1 ms', backoff_cap => '1 ms')")
-    ids = [message for (message,) in enqueue("dead", range(3))]
+    ids = [message for (message,) in enqueue(cluster, "dead", range(3))]
     cluster.sql("SELECT outbox.roll()")
-    enqueue("missing", range(5))
+    enqueue(cluster, "missing", range(5))
     wait_until(lambda: states(cluster) == {"published": 13, "parked": 5, "dead": 3}, 60, lambda: states(cluster))
     cluster.sql("SELECT outbox.resend(%s, '{\"topic\": \"corrected\"}')", [ids[0]])
     cluster.sql("SELECT outbox.discard(%s, 'no use')", [ids[1]])
     wait_until(lambda: states(cluster) == {"published": 14, "parked": 5, "dead": 2}, 60, lambda: states(cluster))
-    cluster.sql("SELECT outbox.pause()")
-    enqueue("good", range(10, 15))
-    enqueue("second.one", range(3, 5))
 
 
-def everything_arrives_once(cluster, brokers):
+def everything_is_there(cluster, old):
+    assert states(cluster) == dict(cluster.sql(STATES, user="ops")) == BEFORE
+    for stored in old.more:
+        stored.is_all_there(cluster)
+
+
+def everything_arrives_once(cluster, old, brokers):
     first, second = brokers
     for topic in ("missing", "dead"):
         first.topic_error(topic, "NO_ERROR")
@@ -98,6 +114,8 @@ def everything_arrives_once(cluster, brokers):
     ]  # fmt: skip
     rules = cluster.sql("SELECT rule, attempts, server FROM outbox.topics WHERE topic = rule ORDER BY rule")
     assert rules == [("dead", 1, "kafka"), ("second.*", 10, "second")]
+    for stored in old.more:
+        stored.goes_on(cluster)
 
 
 def is_the_same_as_a_new_one(cluster):
@@ -114,21 +132,21 @@ def with_present_library(cluster, **settings):
     cluster.start()
 
 
-def test_the_worker_updates_the_extension_by_itself(old, brokers):
+def test_the_worker_updates_the_extension_by_itself(release, old, brokers):
     with Load(old, "load", writers=4, pause_s=0.01, through_crashes=True) as load:
         load.wait_for_more(20)
         with_present_library(old)
         load.wait_for_more(20)
-        wait_until(lambda: old.value(VERSION) != RELEASED, 120, "the extension is updated")
+        wait_until(lambda: old.value(VERSION) != release.version, 120, "the extension is updated")
         load.wait_for_more(20)
-    assert old.log.count(f"outbox has updated its extension from version {RELEASED} to ") == 1
-    assert states(old) == BEFORE
-    everything_arrives_once(old, brokers)
+    assert old.log.count(f"outbox has updated its extension from version {release.version} to ") == 1
+    everything_is_there(old, old)
+    everything_arrives_once(old, old, brokers)
     assert old.value("SELECT outbox.drain('2 min')")
     check(load, brokers[0].read_all("load"))
-    old.sql("SELECT outbox.enqueue('new', n, n, publish_at => now(), dedup_key => 'once') FROM generate_series(1, 2) n", user="app")
+    old.sql("SELECT outbox.enqueue('new.once', n, n, publish_at => now(), dedup_key => 'once') FROM generate_series(1, 2) n", user="app")
     assert old.value("SELECT outbox.drain('2 min')")
-    assert [record.value for record in brokers[0].read_all("new")] == [b"1"]
+    assert [record.value for record in brokers[0].read_all("new.once")] == [b"1"]
     is_the_same_as_a_new_one(old)
 
 
@@ -141,16 +159,16 @@ def update_by_hand(cluster):
     return True
 
 
-def test_without_auto_update_the_released_extension_goes_on_until_it_is_updated_by_hand(old, brokers):
+def test_without_auto_update_the_released_extension_goes_on_until_it_is_updated_by_hand(release, old, brokers):
     with_present_library(old, **{"outbox.auto_update": "off"})
     old.sql("SELECT outbox.resume()")
     last = old.value("SELECT outbox.enqueue('load', 'with the SQL as released')")
     assert old.value("SELECT outbox.wait_published(%s, '2 min')", [last])
     state, reason = wait_until(lambda: [row for row in old.sql(REASON) if row[0] in ("running", "idle")], 60, lambda: old.sql(REASON))[0]
-    assert f"version {RELEASED} of the extension is installed" in reason
+    assert f"version {release.version} of the extension is installed" in reason
     assert "ALTER EXTENSION outbox UPDATE" in reason
-    assert old.value(VERSION) == RELEASED
-    for call in ("enqueue('t', 'x', publish_at => now())", "enqueue('t', 'x', dedup_key => 'k')"):
+    assert old.value(VERSION) == release.version
+    for call in ("enqueue('t', 'x', publish_at => now())", "enqueue('t', 'x', dedup_key => 'k')") if release.version == "0.1" else ():
         with pytest.raises(psycopg.errors.FeatureNotSupported, match="ALTER EXTENSION outbox UPDATE"):
             old.sql(f"SELECT outbox.{call}")
     # pg_upgrade looks for each of them
@@ -160,56 +178,78 @@ def test_without_auto_update_the_released_extension_goes_on_until_it_is_updated_
         wait_until(lambda: update_by_hand(old), 120, "the extension is updated")
         load.wait_for_more(20)
     wait_until(lambda: old.sql(REASON)[0][1] is None, 60, lambda: old.sql(REASON))
-    everything_arrives_once(old, brokers)
+    everything_arrives_once(old, old, brokers)
     assert old.value("SELECT outbox.drain('2 min')")
     check(load, [record for record in brokers[0].read_all("load") if record.id != str(last)])
     is_the_same_as_a_new_one(old)
 
 
-def test_a_program_for_the_released_version_runs_before_the_update(released_pg_config, make_cluster, kafka, unique):
-    cluster = make_cluster(pg_config=released_pg_config)
+def test_a_program_for_the_released_version_runs_before_the_update(release, make_cluster, kafka, unique):
+    cluster = make_cluster(pg_config=release.pg_config)
     install_outbox(cluster, kafka)
     with_present_library(cluster, **{"outbox.auto_update": "off"})
-    use_everything_of_0_1(cluster, kafka, unique)
-    assert cluster.value(VERSION) == RELEASED
+    PROGRAMS[release.version](cluster, kafka, unique)
+    assert cluster.value(VERSION) == release.version
 
 
-def test_a_dump_of_the_released_extension_is_restored_into_the_present_one(old, brokers, cluster):
+def test_a_dump_of_the_released_extension_is_restored_into_the_present_one(release, old, brokers, cluster):
     cluster.psql(ROLES)
     cluster.restore(old.dump(), "postgres")
-    assert cluster.value(VERSION) != RELEASED
+    assert cluster.value(VERSION) != release.version
     old.stop()
-    assert states(cluster) == dict(cluster.sql(STATES, user="ops")) == BEFORE
+    everything_is_there(cluster, old)
     assert cluster.value("SELECT outbox.adopt()") == BEFORE["pending"]
-    everything_arrives_once(cluster, brokers)
+    everything_arrives_once(cluster, old, brokers)
 
 
-def test_pg_upgrade_takes_the_released_extension_to_a_server_with_the_present_one(old, brokers, make_cluster):
+def test_pg_upgrade_takes_the_released_extension_to_a_server_with_the_present_one(release, old, brokers, make_cluster):
     old.stop()
     new = make_cluster(start=False)
     pg_upgrade(old, new)
     new.start()
-    wait_until(lambda: new.value(VERSION) != RELEASED, 120, "the extension is updated")
-    assert states(new) == BEFORE
+    wait_until(lambda: new.value(VERSION) != release.version, 120, "the extension is updated")
+    everything_is_there(new, old)
     assert new.value("SELECT outbox.adopt()") == BEFORE["pending"]
-    everything_arrives_once(new, brokers)
+    everything_arrives_once(new, old, brokers)
 
 
-def test_who_uses_a_view_delays_the_update_and_nobody_else(released_pg_config, make_cluster):
-    cluster = make_cluster(pg_config=released_pg_config)
+def test_who_uses_a_view_that_changes_delays_the_update_and_nobody_else(release, make_cluster):
+    cluster = make_cluster(pg_config=release.pg_config)
     cluster.sql("CREATE EXTENSION outbox")
     with_present_library(cluster, **{"outbox.auto_update": "off"})
+    unaffected = cluster.connect()
+    unaffected.execute("SELECT outbox.enqueue('orders', 'x') FROM (SELECT count(*) FROM outbox.dead_letters) d")
     with cluster.connect() as reader:
         reader.execute("SELECT count(*) FROM outbox.messages")
         cluster.configure(**{"outbox.auto_update": "on"})
         cluster.reload()
-        why = f"outbox could not update its extension from version {RELEASED} to "
+        why = f"outbox could not update its extension from version {release.version} to "
         wait_until(lambda: why in cluster.log, 60, "the update is tried")
         cluster.sql("INSERT INTO outbox.messages (topic) VALUES ('orders')")
-        assert cluster.value(VERSION) == RELEASED
+        assert cluster.value(VERSION) == release.version
     # a commit wakes the worker
-    wait_until(lambda: cluster.sql("SELECT outbox.enqueue('orders', 'x')") and cluster.value(VERSION) != RELEASED, 120, "it is tried again")
+    wake = "SELECT outbox.enqueue('orders', 'x')"
+    wait_until(lambda: cluster.sql(wake) and cluster.value(VERSION) != release.version, 120, "it is tried again")
     assert cluster.log.count(why) == 1
+    unaffected.commit()
+
+
+@pytest.mark.parametrize("release", ["0.2"], indirect=True)
+def test_the_update_closes_the_holes_in_the_rights_of_0_2(release, make_cluster):
+    cluster = make_cluster(pg_config=release.pg_config)
+    cluster.psql(f"""{ROLES}; {SETUP}
+        SELECT outbox.grant_producer('app'), outbox.grant_operator('ops'), outbox.enqueue('s', 'secret'); GRANT anybody TO app""")
+
+    def holes():
+        as_others = {function for function, _, role in traps_that_run(cluster, "postgres", "ops") if role != "ops"}
+        return as_others | ways_that_show_a_message(cluster, "postgres", "app", "anybody")
+
+    assert holes() >= {"seek", "subscribe", "cursor"}
+    with_present_library(cluster)
+    wait_until(lambda: cluster.value(VERSION) != release.version, 120, "the extension is updated")
+    assert holes() == set()
+    bound = "SELECT (handler).search_path, outbox._is_bound(role_id) FROM outbox.{}"
+    assert cluster.sql(bound.format("_subscription")) == cluster.sql(bound.format("_ack_handler")) == [("public, pg_temp", True)]
 
 
 # ---- from the present version to the next

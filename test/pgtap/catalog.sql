@@ -81,6 +81,14 @@ SELECT is_empty(
 SELECT is_empty(
   $$SELECT signature FROM ours WHERE prosecdef AND NOT coalesce(proconfig @> ARRAY['search_path=pg_catalog, pg_temp'], false)$$,
   'every SECURITY DEFINER function sets search_path to pg_catalog, pg_temp');
+-- With an argument of any type come its casts and its output function, which the caller may have written.
+SELECT is_empty(
+  $$SELECT signature FROM ours JOIN pg_type t ON t.oid = ANY (proargtypes) WHERE prosecdef AND t.typtype = 'p'$$,
+  'no SECURITY DEFINER function takes an argument of any type');
+SELECT is_empty(
+  $$SELECT signature FROM ours JOIN pg_language l ON l.oid = prolang
+    WHERE lanname IN ('sql', 'plpgsql') AND (prosrc ~ 'session_user' OR proconfig IS NULL OR NOT proconfig @> ARRAY['search_path=pg_catalog, pg_temp'])$$,
+  'SQL functions set their search_path, and name who acts with outbox._acting_role()');
 SELECT is_empty(
   $$SELECT signature FROM ours JOIN pg_language l ON l.oid = prolang
     WHERE lanname IN ('sql', 'plpgsql') AND prosrc ~* '(from|join|into|update|table) +"?(_[a-z]+|messages|lanes|workers|segments|dead_letters|settled_dead_letters|parked_messages|topics)\M(?! *\.)'$$,

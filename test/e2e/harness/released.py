@@ -10,7 +10,7 @@ import subprocess
 from . import cache, processes
 from .cluster import pg_config
 
-COMMITS = {"0.1": "7154b25"}
+COMMITS = {"0.1": "7154b25", "0.2": "914248c"}
 _ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
@@ -41,7 +41,7 @@ def _build(version, compile_for, folder):
         source.mkdir()
         cache.run("tar", "-xf", work / "source.tar", "-C", source)
         # Only the Makefile of 0.2 can precompile headers, and it builds 0.1, too. Nothing is measured with these builds.
-        (source / "Makefile").write_text(cache.run(*git, "show", "914248c:Makefile"))
+        (source / "Makefile").write_text(cache.run(*git, "show", f"{COMMITS['0.2']}:Makefile"))
         (source / "console").mkdir(exist_ok=True)
         (source / "console/console.mk").touch()
         settings = (f"PG_CONFIG={compile_for}", "CC=gcc", "CXX=g++", "QUICK=yes", "OPTIMIZE=-O0 -w", "BUILD=build", f"VERSION={version}")

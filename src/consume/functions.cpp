@@ -1,0 +1,67 @@
+// The C functions of consume/ that SQL calls. The public ones cannot be SECURITY DEFINER: they need something of their caller's before they
+// go on with the rights of the extension's owner. Server code.
+#include "consume/handler.hpp"
+#include "pg/error.hpp"
+#include "pg/lookup.hpp"
+
+namespace outbox::consume {
+
+namespace {
+
+pg::Value argument(FunctionCallInfo fcinfo, int i) {
+  return {get_fn_expr_argtype(fcinfo->flinfo, i), PG_GETARG_DATUM(i), PG_ARGISNULL(i)};
+}
+
+// An argument of any type becomes text while the caller's rights hold: to_json() runs the casts and the output function of that type,
+// which the caller may have written. It is JSON's text, because that of a time does not depend on DateStyle.
+pg::Value as_text(const pg::Value& value) {
+  const pg::Row row = pg::sql("SELECT pg_catalog.to_json($1) OPERATOR(pg_catalog.#>>) '{}'", value)[0];
+  return {TEXTOID, row.datum(1), row.is_null(1)};
+}
+
+// Runs `sql` as the extension's owner, with the caller's role and search_path as $1 and $2, and `arguments` behind them.
+template <class... Arguments>
+Datum register_function(const pg::Value& function, const char* sql, const Arguments&... arguments) {
+  const char* role = GetUserNameFromId(GetUserId(), false);
+  const char* search_path = namespace_search_path;
+  (void)pg::as_owner([&] { return pg::sql(sql, role, search_path, arguments...); });
+  if (!function.null) pg::warn_of_owner(DatumGetObjectId(function.datum));
+  PG_RETURN_VOID();
+}
+
+Datum subscribe(PG_FUNCTION_ARGS) {
+  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
+  return register_function(at(2), "SELECT outbox._subscribe($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)", at(0),
+                           at(1), at(2), as_text(at(3)), at(4), at(5), at(6), at(7), at(8), at(9));
+}
+
+Datum on_ack(PG_FUNCTION_ARGS) {
+  const pg::Value function = argument(fcinfo, 1);
+  return register_function(function, "SELECT outbox._on_ack($1, $2, $3, $4)", argument(fcinfo, 0), function);
+}
+
+Datum seek(PG_FUNCTION_ARGS) {
+  const pg::Value start = as_text(argument(fcinfo, 1));
+  (void)pg::as_owner(
+      [&] { return pg::sql("SELECT outbox._seek($1, $2, $3)", argument(fcinfo, 0), start, argument(fcinfo, 2)); });
+  PG_RETURN_VOID();
+}
+
+Datum call_handler(PG_FUNCTION_ARGS) {
+  constexpr int most_arguments = 7;
+  const int count = PG_NARGS() - 1;
+  if (PG_ARGISNULL(0) || count > most_arguments)
+    elog(ERROR, "outbox._call_handler() takes a handler and its arguments");
+  auto* arguments = static_cast<pg::Value*>(palloc(sizeof(pg::Value) * count));
+  for (int i = 0; i < count; i++) arguments[i] = argument(fcinfo, i + 1);
+  Handler(PG_GETARG_DATUM(0)).call({arguments, arguments + count});
+  PG_RETURN_VOID();
+}
+
+}  // namespace
+}  // namespace outbox::consume
+
+OUTBOX_SERVER_FUNCTION(outbox_subscribe, outbox::consume::subscribe);
+OUTBOX_SERVER_FUNCTION(outbox_on_ack, outbox::consume::on_ack);
+OUTBOX_SERVER_FUNCTION(outbox_seek, outbox::consume::seek);
+OUTBOX_SERVER_FUNCTION(outbox_call_handler, outbox::consume::call_handler);

@@ -1,0 +1,32 @@
+\echo Use "ALTER EXTENSION outbox UPDATE" to load this file. \quit
+
+-- make has written this script from the folders upgrade/ and src/.
+--
+-- Applications go on while it runs. Whoever wants a lock that the script waits for queues behind it, so it waits only for a moment.
+SET LOCAL search_path = pg_catalog, pg_temp;
+SET LOCAL default_tablespace = '';
+SET LOCAL lock_timeout = '300ms';
+
+-- The objects that keep their rights. The table is unlogged, so that no publication sends it to a subscriber.
+CREATE UNLOGGED TABLE outbox._before_update AS
+SELECT ARRAY(SELECT c.oid::regclass FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace) AS relations,
+       ARRAY(SELECT p.oid::regprocedure FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace) AS functions;
+
+-- CREATE OR REPLACE VIEW takes ACCESS EXCLUSIVE even if it changes nothing. So the definition is first made into a view of another
+-- name, and PostgreSQL itself tells whether the two differ.
+CREATE FUNCTION outbox._update_view(name text, definition text) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+  unchanged boolean;
+BEGIN
+  EXECUTE 'CREATE VIEW outbox._candidate ' || definition;
+  SELECT pg_get_viewdef(present.oid) = pg_get_viewdef(candidate.oid) AND present.reloptions IS NOT DISTINCT FROM candidate.reloptions
+  INTO unchanged FROM pg_class present, pg_class candidate
+  WHERE present.oid = to_regclass(name) AND candidate.oid = to_regclass('outbox._candidate');
+  DROP VIEW outbox._candidate;
+  IF unchanged IS NOT TRUE THEN
+    EXECUTE format('CREATE OR REPLACE VIEW %s %s', name, definition);
+  END IF;
+END
+$$;
+

@@ -1,0 +1,5 @@
+-- Producers and operators get their new rights after the script, since what a script grants is no part of a dump (update.cpp).
+SELECT outbox._set_first_rights(b.relations, b.functions) FROM outbox._before_update b;
+
+DROP FUNCTION outbox._update_view(text, text);
+DROP TABLE outbox._before_update;
