@@ -6,6 +6,8 @@ import pytest
 from harness import install_outbox, wait_until
 from harness.troubled_kafka import TroubledKafka
 
+pytestmark = pytest.mark.slow
+
 MESSAGES = 3000
 REPEATED = "SELECT value FROM outbox.metrics WHERE name = 'outbox_messages_repeated_total'"
 

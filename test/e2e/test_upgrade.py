@@ -15,7 +15,7 @@ from test_program_for_0_1 import use_everything_of_0_1
 from test_program_for_0_2 import use_everything_of_0_2
 
 # the first test may have to compile the released version
-pytestmark = [pytest.mark.timeout(1800), pytest.mark.twice]
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.slow, pytest.mark.twice]
 
 PROGRAMS = {"0.1": use_everything_of_0_1, "0.2": use_everything_of_0_2}
 STATES = "SELECT state, count(*) FROM outbox.messages WHERE topic <> 'load' AND topic NOT LIKE 'new.%' GROUP BY state"

@@ -4,6 +4,8 @@ import pytest
 from harness import RealKafka, assert_fast, install_outbox, size, wait_until
 from harness.load import assert_nothing_is_left, drain
 
+pytestmark = pytest.mark.slow
+
 # The worker holds up to 100,000 messages in memory; what is behind them it knows by their place in the table only.
 READ_AHEAD = 100_000
 COUNT = size(200_000, 1_000_000)

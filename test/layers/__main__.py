@@ -31,6 +31,7 @@ LAYERS: dict[str, Layer] = {
     "sql": regress.run,
     "pgtap": pgtap.run,
     "unit": unit.run,
+    "asan": unit.run_sanitized,
     "majors": majors.run,
     "memcheck": memcheck.run,
     "more": more.run,
@@ -83,7 +84,7 @@ def run(start: Context, names: list[str], arguments: list[str]) -> Counts:
     """The end-to-end tests mostly wait, so the other layers run beside them."""
     counts = Counts()
     with concurrent.futures.ThreadPoolExecutor() as threads:
-        installed = threads.submit(install, start, start.folder / "postgresql") if names != ["unit"] else None
+        installed = threads.submit(install, start, start.folder / "postgresql") if set(names) - {"unit", "asan"} else None
         with broker(names) as environment:
             start = (installed.result() if installed else start).having(start.folder, **environment)
             if names == ["more"] and arguments:

@@ -1,4 +1,4 @@
-"""GoogleTest under AddressSanitizer and UndefinedBehaviorSanitizer, without a server."""
+"""GoogleTest, without a server."""
 
 from __future__ import annotations
 
@@ -12,42 +12,45 @@ from counts import Counts, of_junit
 PARTS = 4  # at a time: most of their time is waiting
 
 
-def run(context: Context) -> Counts:
-    build(context)
+def run(context: Context, preset: str = "unit") -> Counts:
+    build(context, preset)
     counts = Counts()
     with concurrent.futures.ThreadPoolExecutor(PARTS) as threads:
-        for part in threads.map(lambda part: run_part(context, part), range(PARTS)):
+        for part in threads.map(lambda part: run_part(context, preset, part), range(PARTS)):
             counts.add(part)
     return counts
 
 
-def run_with_current_librdkafka(context: Context) -> Counts:
-    """Its interface is stable, so the same program runs with it."""
+def run_sanitized(context: Context) -> Counts:
+    """Under AddressSanitizer and UndefinedBehaviorSanitizer, and with a current librdkafka: its interface is stable."""
     from harness import cache, current_librdkafka
 
+    counts = Counts()
     try:
         libraries = current_librdkafka.prefix() / "lib"
+        context = context.having(LD_LIBRARY_PATH=str(libraries), OUTBOX_TEST_LIBRDKAFKA=current_librdkafka.VERSION)
     except cache.Unavailable as reason:
-        return Counts(skipped=[f"all: {reason}"])
-    return run(context.having(LD_LIBRARY_PATH=str(libraries), OUTBOX_TEST_LIBRDKAFKA=current_librdkafka.VERSION))
+        counts.skipped.append(f"with a current librdkafka: {reason}")
+    counts.add(run(context, "asan"))
+    return counts
 
 
-def build(context: Context) -> None:
+def build(context: Context, preset: str) -> None:
     (ROOT / "build").mkdir(exist_ok=True)
-    with open(ROOT / "build" / "unit.lock", "w") as lock:  # two runs in one checkout share the folder
+    with open(ROOT / "build" / f"{preset}.lock", "w") as lock:  # two runs in one checkout share the folder
         fcntl.flock(lock, fcntl.LOCK_EX)
-        configure = ["cmake", "--preset", "asan", "-Wno-dev", "--log-level=WARNING", f"-DPG_CONFIG={context.build_pg_config}"]
+        configure = ["cmake", "--preset", preset, "-Wno-dev", "--log-level=WARNING", f"-DPG_CONFIG={context.build_pg_config}"]
         if context.run(*configure, cwd=ROOT, stdout=subprocess.DEVNULL) or context.run(
-            "cmake", "--build", "--preset", "unit", "--", "--quiet", cwd=ROOT
+            "cmake", "--build", "--preset", preset, "--target", "unit", "--", "--quiet", cwd=ROOT
         ):
             raise Failed("the unit tests do not build")
 
 
-def run_part(context: Context, part: int) -> Counts:
-    report, log = (context.folder / f"unit-{part}.{kind}" for kind in ("xml", "log"))
+def run_part(context: Context, preset: str, part: int) -> Counts:
+    report, log = (context.folder / f"{preset}-{part}.{kind}" for kind in ("xml", "log"))
     environment = context.environment | {"GTEST_TOTAL_SHARDS": str(PARTS), "GTEST_SHARD_INDEX": str(part)}
-    program = [ROOT / "build/asan/unit", "--gtest_brief=1", f"--gtest_output=xml:{report}"]
+    program = [ROOT / f"build/{preset}/unit", "--gtest_brief=1", f"--gtest_output=xml:{report}"]
     with open(log, "w") as output:
         status = context.run(*program, cwd=context.folder, env=environment, stdout=output)
-    context.say(f"---- unit, part {part + 1} of {PARTS}\n{log.read_text(errors='replace')}")
+    context.say(f"---- {preset}, part {part + 1} of {PARTS}\n{log.read_text(errors='replace')}")
     return of_junit(report).with_status(status, f"part {part + 1}")
