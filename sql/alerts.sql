@@ -53,7 +53,7 @@ SELECT convert_from(r.body, 'UTF8')
 FROM unnest(ARRAY['slack', 'feishu', 'dingtalk', '{"a": {"b": "{{code}}: {{message}}"}}']) f,
      outbox._webhook_request(f, '', NULL, '{"code": "c", "message": "<!here> & \"{{code}}\"\n\\"}', now()) r;
 SELECT f, status, answer, outbox._webhook_refusal(f, status, answer)
-FROM (VALUES ('json', 204, ''), ('json', 302, ''), ('slack', 404, 'no /secret/path'), ('dingtalk', 200, '{"errcode": 0}'), ('feishu', 200, '{"code": 0}'),
+FROM (VALUES ('json', 204, ''), ('json', 302, ''), ('slack', 404, 'no_such_service'), ('dingtalk', 200, '{"errcode": 0}'), ('feishu', 200, '{"code": 0}'),
              ('dingtalk', 200, '{"errcode": 310000, "errmsg": "sign"}'), ('feishu', 200, '{"code": 19021, "msg": "sign"}'),
              ('feishu', 200, '{}'), ('dingtalk', 200, '<html>')) v (f, status, answer);
 ROLLBACK;

@@ -56,7 +56,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._webhook_request(text, text, text, jsonb, timestamptz) IS 'what is posted for an event, and how long the next one must wait';
 
--- The robots answer 200 when they refuse. Of other answers the text is not kept: it may repeat the URL.
+-- The robots answer 200 when they refuse. Other answers may repeat the URL: the webhook process has taken that out of them.
 CREATE FUNCTION outbox._webhook_refusal(format text, status integer, answer text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -65,7 +65,7 @@ DECLARE
   code text;
 BEGIN
   IF status NOT BETWEEN 200 AND 299 THEN
-    RETURN 'HTTP status ' || status;
+    RETURN concat('HTTP status ' || status, ': ' || nullif(left(btrim(regexp_replace(answer, '[[:space:][:cntrl:]]+', ' ', 'g')), 200), ''));
   ELSIF format NOT IN ('dingtalk', 'feishu') THEN
     RETURN NULL;
   END IF;

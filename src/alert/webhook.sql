@@ -39,13 +39,20 @@ CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._we
 ALTER TABLE outbox._webhook_event ENABLE ALWAYS TRIGGER ignore_replicated;
 COMMENT ON TRIGGER ignore_replicated ON outbox._webhook_event IS 'leaves out what a subscription brings from another server';
 
+-- An answer that finds fault with the event itself says nothing of the next one. So later events pass while such a one waits for its next
+-- attempt. After any other failure the receiver is taken to be away, and they all wait.
 CREATE VIEW outbox._next_webhook_event AS
 SELECT w.server, w.format, e.*
-FROM outbox._adopted_webhook w, LATERAL (SELECT * FROM outbox._webhook_event e WHERE e.webhook = w.name ORDER BY e.told_at LIMIT 1) e;
-COMMENT ON VIEW outbox._next_webhook_event IS 'the oldest event of each webhook';
+FROM outbox._adopted_webhook w, LATERAL (
+  SELECT * FROM outbox._webhook_event e WHERE e.webhook = w.name
+  ORDER BY CASE WHEN e.next_attempt_at > now() AND e.error ~ '^(HTTP status (400|413|422)|the robot answers)' THEN e.next_attempt_at END NULLS FIRST,
+           e.told_at
+  LIMIT 1) e;
+COMMENT ON VIEW outbox._next_webhook_event IS 'the event of each webhook that is to be sent next';
 
 CREATE VIEW outbox.webhooks AS
-SELECT w.name, w.format, count(e.id) AS waiting, max(e.error) AS last_error, nullif(max(e.next_attempt_at), '-infinity') AS next_attempt_at
+SELECT w.name, w.format, count(e.id) AS waiting, (array_agg(e.error ORDER BY e.told_at))[1] AS last_error,
+       nullif((array_agg(e.next_attempt_at ORDER BY e.told_at))[1], '-infinity') AS next_attempt_at
 FROM outbox._webhook w LEFT JOIN outbox._webhook_event e ON e.webhook = w.name GROUP BY w.name, w.format;
 COMMENT ON VIEW outbox.webhooks IS 'the receivers of alerts, without URL and secret';
 COMMENT ON COLUMN outbox.webhooks.name IS 'as given to outbox.set_webhook()';
@@ -57,12 +64,15 @@ COMMENT ON COLUMN outbox.webhooks.next_attempt_at IS 'when that one is tried aga
 CREATE FUNCTION outbox._note_webhook_answer(id uuid, error text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-  DELETE FROM outbox._webhook_event e WHERE e.id = $1 AND $2 IS NULL;
+  -- A refused event of the same alert must not arrive after this one.
+  DELETE FROM outbox._webhook_event e USING outbox._webhook_event taken
+  WHERE taken.id = $1 AND $2 IS NULL AND e.webhook = taken.webhook AND e.told_at <= taken.told_at
+    AND (e.id = taken.id OR e.event -> 'id' = taken.event -> 'id');
   UPDATE outbox._webhook_event e
   SET error = $2, attempts = e.attempts + 1, first_failed_at = coalesce(e.first_failed_at, now()),
       next_attempt_at = clock_timestamp() + interval '2 s' * 2 ^ least(e.attempts, 7) WHERE e.id = $1;
 $$;
-COMMENT ON FUNCTION outbox._note_webhook_answer(uuid, text) IS 'removes an event that has arrived, or sets its next attempt';
+COMMENT ON FUNCTION outbox._note_webhook_answer(uuid, text) IS 'removes an event that has arrived, with earlier ones of its alert, or sets its next attempt';
 
 CREATE FUNCTION outbox._check_webhook(name text, url text, format text, secret text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -34,6 +34,7 @@ struct Request {
   std::string_view body{};
   const char* header = nullptr;
   int32 pause_ms = 0;
+  const char* secret = nullptr;
 };
 
 // Server code.
@@ -45,10 +46,24 @@ Request request_for(const pg::Row& due) {
             "its foreign server is not complete, or not a superuser's: call outbox.set_webhook() again");
     return {};
   }
+  const char* secret = secret_option(server, "secret");
   const pg::Row made = pg::sql("SELECT url, body, header, pause_ms FROM outbox._webhook_request($1, $2, $3, $4, now())",
-                               due.text(format_column), url, secret_option(server, "secret"),
-                               pg::Value(JSONBOID, due.datum(event_column)))[0];
-  return {made.text(1), made.bytes(2), made.text(3), made.int4(4)};
+                               due.text(format_column), url, secret, pg::Value(JSONBOID, due.datum(event_column)))[0];
+  return {made.text(1), made.bytes(2), made.text(3), made.int4(4), secret};
+}
+
+// An error page may repeat the URL or the request, and outbox.webhooks shows its start to pg_monitor. Any part of a URL may be a
+// token, and the page may have escaped the characters between the parts. So each longer run of letters and digits is taken out.
+std::string without_secrets(std::string answer, const std::string& secrets) {
+  constexpr const char* alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
+  constexpr std::size_t shortest = 4;
+  for (std::size_t from = 0, size = 0; from < secrets.size(); from += size + 1) {
+    size = strspn(secrets.c_str() + from, alphanumeric);
+    if (size < shortest) continue;
+    const std::string_view part(secrets.c_str() + from, size);
+    for (std::size_t at = 0; (at = answer.find(part, at)) != std::string::npos;) answer.replace(at, size, "***");
+  }
+  return answer;
 }
 
 // Lifetime: the process.
@@ -68,6 +83,7 @@ class Webhooks final : public process::Job {
   struct Busy {
     std::string event;
     std::chrono::milliseconds pause;
+    std::string secrets;  // its URL and its secret
     Clock::time_point until = Clock::time_point::max();
   };
   std::map<std::string, Busy> busy_;
@@ -97,7 +113,8 @@ void Webhooks::start_due() {
     if (busy_.contains(webhook)) continue;
     const Request request = pg::call([&due] { return request_for(due); });
     if (!request.url) continue;
-    busy_[webhook] = {pg::call([&due] { return due.text(id_column); }), std::chrono::milliseconds(request.pause_ms)};
+    busy_[webhook] = {pg::call([&due] { return due.text(id_column); }), std::chrono::milliseconds(request.pause_ms),
+                      std::string(request.url) + ' ' + (request.secret ? request.secret : "")};
     posts_.start(webhook, request.url, request.body, request.header);
   }
   transaction.commit();
@@ -106,14 +123,15 @@ void Webhooks::start_due() {
 void Webhooks::note(const Answer& answer) {
   Busy& busy = busy_.at(answer.webhook);
   busy.until = Clock::now() + busy.pause;
+  const std::string said = answer.status / 100 == 2 ? answer.text : without_secrets(answer.text, busy.secrets);
   const process::Transaction transaction(true);
   pg::call([&] {
-    text* readable = pg::from_utf8(answer.text.data(), static_cast<int>(answer.text.size()));
+    text* readable = pg::from_utf8(said.data(), static_cast<int>(said.size()));
     pg::sql(
         "SELECT outbox._note_webhook_answer($2::uuid, coalesce($3, outbox._webhook_refusal(w.format, $4, $5))) "
         "FROM outbox._webhook w WHERE w.name = $1",
         answer.webhook.c_str(), busy.event.c_str(), answer.error, static_cast<int32>(answer.status),
-        readable ? pg::Value(TEXTOID, PointerGetDatum(readable)) : pg::Value(std::string_view(answer.text)));
+        readable ? pg::Value(TEXTOID, PointerGetDatum(readable)) : pg::Value(std::string_view(said)));
   });
   transaction.commit();
 }

@@ -88,3 +88,19 @@ def test_a_copy_is_silent_before_adopt(way, cluster, closing):
     assert receiver.posts == [] and copy.execute(WAITING).fetchone() == (1,)
     copy.execute("SELECT outbox.adopt()")
     assert wait_until(lambda: receiver.posts)[0].json["code"] == "test"
+
+
+def test_later_events_pass_one_that_is_refused_and_the_answer_is_shown_without_secrets(shared_cluster, database, closing):
+    receiver = closing(Receiver("<p>text not allowed\r\nfor %2Fsecret-path with T0ps3cret</p>"))
+    receiver.status = 400
+    with shared_cluster.connect(database, autocommit=True) as c:
+        c.execute("CREATE EXTENSION outbox; SELECT outbox.set_alert(code, false) FROM outbox.alert_rules")
+        c.execute("SELECT outbox.set_webhook('ops', %s, secret => 'T0ps3cret'), outbox.test_webhook('ops')", [receiver.url])
+        error = wait_until(lambda: c.execute("SELECT last_error FROM outbox.webhooks").fetchone()[0])
+        assert error == "HTTP status 400: <p>text not allowed for %2F***-*** with ***</p>"
+        # Its next attempt but one is minutes away.
+        c.execute("UPDATE outbox._webhook_event SET attempts = 7")
+        wait_until(lambda: c.execute("SELECT 1 FROM outbox._webhook_event WHERE attempts > 7").fetchone())
+        receiver.status = 200
+        c.execute("SELECT outbox.test_webhook('ops')")
+        wait_until(lambda: len({post.json["id"] for post in receiver.posts}) == 2 and c.execute(WAITING).fetchone() == (1,))
