@@ -35,7 +35,18 @@ SELECT outbox.on_ack('orders', NULL), outbox.ack(:'id', 'audit', '7');
 TABLE paid;
 SELECT consumer, state, watched, expected, result FROM outbox.deliveries(:'id');
 SELECT outbox.unexpect_ack('orders', 'mail');
-TABLE outbox.expected_acks;
+SELECT outbox.on_ack('refunds', 'mark_paid');
+SELECT * FROM outbox.expected_acks ORDER BY topic;
+
+-- With headers, only messages that have them are expected. A call without headers keeps them.
+SELECT outbox.enqueue('events', 'p', headers => '{"type": "Placed", "n": 1}') AS placed, outbox.enqueue('events', 'p') AS plain \gset
+SET ROLE regress_outbox_shop;
+SELECT outbox.expect_ack('events', 'payment', headers => '{"type": "Placed"}');
+SELECT outbox.expect_ack('events'::name, 'mail', NULL, '{"type": "Shipped"}'), outbox.expect_ack('events', 'payment', NULL);
+SELECT outbox.expect_ack('events', 'payment', headers => '"Placed"');
+SELECT consumer, expected FROM outbox.deliveries(:'placed');
+SELECT consumer, expected FROM outbox.deliveries(:'plain');
+RESET ROLE;
 
 SET outbox.allow_data_loss = on;
 DROP EXTENSION outbox;

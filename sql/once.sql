@@ -19,6 +19,10 @@ SELECT outbox.enqueue('orders', 'kept', dedup_key => 'b') IS NOT NULL AS enqueue
 COMMIT;
 -- A consumer may have the name of a topic.
 SELECT outbox.consume_once('orders', 'a') AS first, outbox.consume_once('orders', 'a') AS again, outbox.consume_once('mail', 'a') AS other;
+-- A uuid counts as its text in lower case, which is what the header id has.
+SELECT outbox.consume_once('mail', 'A0000000-0000-0000-0000-00000000000B'::uuid) AS first,
+       outbox.consume_once('mail', 'a0000000-0000-0000-0000-00000000000b'::uuid) AS again,
+       outbox.consume_once('mail', 'a0000000-0000-0000-0000-00000000000b') AS as_text;
 
 -- The longest there are, and what is refused.
 SELECT string_agg(md5(n::text), '') AS long FROM generate_series(1, 100) n \gset
@@ -44,19 +48,16 @@ SELECT outbox.enqueue('orders', 'plain') IS NOT NULL AS enqueued;
 SELECT relation::regclass FROM pg_locks WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '_(seen|scheduled)';
 ROLLBACK;
 
--- Each kind has its own retention. A call deletes a few keys that are older.
+-- Each kind has its own retention.
 UPDATE outbox._seen SET seen_at = now() - interval '23 hours';
 \c
 SELECT outbox.enqueue('orders', 'x', dedup_key => 'a') = :'first' AS remembered;
-SELECT kind, count(*) FROM outbox._seen GROUP BY kind ORDER BY kind;
 UPDATE outbox._seen SET seen_at = now() - interval '25 hours';
 \c
 SELECT outbox.enqueue('orders', 'x', dedup_key => 'a') = :'first' AS remembered, outbox.consume_once('orders', 'a');
-SELECT kind, count(*) FROM outbox._seen GROUP BY kind ORDER BY kind;
 UPDATE outbox._seen SET seen_at = now() - interval '8 days' WHERE kind = 'c';
 \c
 SELECT outbox.consume_once('orders', 'a') AS first, outbox.consume_once('orders', 'a') AS again;
-SELECT kind, count(*) FROM outbox._seen GROUP BY kind ORDER BY kind;
 
 SET outbox.allow_data_loss = on;
 SELECT outbox.reset_for_tests();

@@ -23,6 +23,12 @@ SELECT state FROM outbox.explain(:'id');
 SELECT outbox.cancel(outbox.enqueue('reminders', 'anew', dedup_key => 'order 42'));
 SELECT payload, state FROM outbox.messages;
 
+-- With keep_dedup_key a repeated request does not bring the message back.
+SELECT outbox.enqueue('reminders', 'pay', publish_at => '2200-01-01', dedup_key => 'order 43') AS id \gset
+SELECT outbox.cancel(:'id', keep_dedup_key => true);
+SELECT outbox.enqueue('reminders', 'pay', publish_at => '2200-01-01', dedup_key => 'order 43') = :'id' AS same;
+SELECT count(*) FROM outbox.scheduled_messages;
+
 -- A key that another message has got since its retention was over stays that one's.
 SELECT outbox.enqueue('reminders', 'old', publish_at => '2200-01-01', dedup_key => 'k') AS id \gset
 UPDATE outbox._seen SET seen_at = now() - interval '2 days';

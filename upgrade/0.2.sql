@@ -3,8 +3,15 @@
 ALTER TABLE outbox._subscription ADD role_id text;
 ALTER TABLE outbox._ack_handler ADD role_id text;
 ALTER TABLE outbox._archive_function ADD role_id text, ADD search_path text NOT NULL DEFAULT '"$user", public';
+ALTER TABLE outbox._expected_ack ADD headers jsonb NOT NULL DEFAULT '{}', ADD walked_id bigint;
+
+CREATE UNLOGGED TABLE outbox._ack_turn (message_id uuid PRIMARY KEY) WITH (vacuum_truncate = off);
+COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes the acknowledgements of a message take turns';
+SELECT pg_extension_config_dump('outbox._ack_turn', '');
 
 DROP FUNCTION IF EXISTS outbox._subscribe(text, text, text, text, regproc, anycompatible, integer, interval, interval, integer, interval, boolean);
+DROP FUNCTION IF EXISTS outbox._first_unacked(text, text, bigint, bigint);
+DROP FUNCTION IF EXISTS outbox._walk_to_unacked(outbox._expected_ack, timestamptz);
 
 -- ==== after functions and views
 

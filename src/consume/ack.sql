@@ -7,6 +7,10 @@ CREATE TABLE outbox._ack_handler (
 );
 COMMENT ON TABLE outbox._ack_handler IS 'what outbox.on_ack() has set';
 
+CREATE UNLOGGED TABLE outbox._ack_turn (message_id uuid PRIMARY KEY) WITH (vacuum_truncate = off);
+COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes the acknowledgements of a message take turns';
+SELECT pg_extension_config_dump('outbox._ack_turn', '');
+
 CREATE FUNCTION outbox._on_ack(role text, search_path text, topic text, function regproc) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -26,6 +30,21 @@ CREATE FUNCTION outbox._count_ignored_ack() RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_count_ignored_ack';
 COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of a message that is not in the log';
 
+-- The function of outbox.on_ack() must see all acknowledgements of its message that came before: of two that come at once, neither might
+-- see the other. An INSERT waits for an open transaction that has inserted the same key, also if that one has deleted it again. Unlike an
+-- advisory lock this takes no shared memory, so a transaction can acknowledge any number of messages.
+CREATE FUNCTION outbox._take_turn(message_id uuid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  place tid;
+BEGIN
+  INSERT INTO outbox._ack_turn VALUES ($1) RETURNING ctid INTO place;
+  DELETE FROM outbox._ack_turn t WHERE t.ctid = place;
+END
+$$;
+COMMENT ON FUNCTION outbox._take_turn(uuid) IS 'waits for the other transactions that have acknowledged the message, and has later ones wait for this one';
+
 CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -38,6 +57,7 @@ BEGIN
   END IF;
   SELECT * INTO its FROM outbox._ack_handler h WHERE h.topic = $5;
   IF FOUND THEN
+    PERFORM outbox._take_turn($1);
     PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.on_ack()');
     PERFORM outbox._call_handler(its.handler, $1, $2, $3);
   END IF;

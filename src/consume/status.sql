@@ -15,13 +15,14 @@ SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
        coalesce(w.code, s.code, CASE WHEN p.failing THEN 'record_failed' END) AS code,
        coalesce(w.reason, s.reason, CASE WHEN p.failing THEN s.last_error END) AS reason,
        p.position, p.lag, CASE WHEN w.state IS NULL AND NOT s.stopped THEN round(s.rate::numeric, 1) ELSE 0 END AS rate, s.consumed,
-       (SELECT count(*) FROM outbox.dead_records d WHERE d.subscription = s.name) AS dead,
-       s.last_error, s.last_error_at, p.next_attempt_at, s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate
+       coalesce(d.records, 0) AS dead, s.last_error, s.last_error_at, p.next_attempt_at,
+       s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate
 FROM outbox._subscription s
 LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
                   CASE WHEN every(q.end_offset - q.next IS NOT NULL) THEN sum(greatest(q.end_offset - q.next, 0))::bigint END AS lag,
                   min(q.next_attempt_at) AS next_attempt_at
            FROM outbox._position q GROUP BY q.subscription) p ON p.subscription = s.name
+LEFT JOIN (SELECT r.subscription, count(*) AS records FROM outbox.dead_records r GROUP BY r.subscription) d ON d.subscription = s.name
 LEFT JOIN (SELECT * FROM outbox._workers() v WHERE v.process IN ('outbox consumer', 'outbox maintenance') ORDER BY v.process LIMIT 1) w
   ON w.state NOT IN ('running', 'idle') AND NOT s.stopped;
 COMMENT ON VIEW outbox.subscriptions IS 'a row for each subscription: how far it is, and what is in its way';

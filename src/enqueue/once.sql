@@ -36,3 +36,27 @@ COMMENT ON FUNCTION outbox._remember("char", text, text, uuid, timestamptz) IS '
 CREATE FUNCTION outbox.consume_once(consumer text, message_id text) RETURNS boolean
 LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'outbox_consume_once';
 COMMENT ON FUNCTION outbox.consume_once(text, text) IS 'true once for each consumer and message, in the current transaction, for outbox.inbox_retention: act on the message if it is true';
+
+CREATE FUNCTION outbox.consume_once(consumer text, message_id uuid) RETURNS boolean
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.consume_once($1, $2::text) $$;
+COMMENT ON FUNCTION outbox.consume_once(text, uuid) IS 'the same for an id as uuid, which counts as its text in lower case';
+
+-- Maintenance calls this for the keys that stay when no more calls come. It leaves out a key that a caller is just replacing.
+CREATE FUNCTION outbox._forget_old_keys(OUT more boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_bitmapscan = off
+AS $$
+DECLARE
+  most constant integer := 5000;
+  oldest tid[] := ARRAY(
+    SELECT expired.ctid
+    FROM (VALUES ('d'::"char", 'outbox.dedup_retention'), ('c', 'outbox.inbox_retention')) k (kind, retention), LATERAL (
+      SELECT s.ctid FROM outbox._seen s
+      WHERE s.kind = k.kind AND s.seen_at < 'infinity'
+        AND s.seen_at < now() - extract(epoch FROM current_setting(k.retention)::interval) * interval '1 s'
+      ORDER BY s.seen_at LIMIT most FOR UPDATE SKIP LOCKED) expired);
+BEGIN
+  DELETE FROM outbox._seen s WHERE s.ctid = ANY (oldest);
+  more := cardinality(oldest) >= most;
+END
+$$;
+COMMENT ON FUNCTION outbox._forget_old_keys() IS 'deletes some keys whose retention is over';

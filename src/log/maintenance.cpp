@@ -60,6 +60,7 @@ class Maintenance final : public process::Job {
   Expiry expiry_;
   ArchiveStart archive_;
   Summaries summaries_;
+  OldKeys old_keys_;
   WaitsFor waits_for_;
   alert::Watch alerts_;
 
@@ -119,6 +120,7 @@ void Maintenance::look() {
 void Maintenance::work() {
   next_work_ = std::min({closing_.turn(log_), draining_.turn(log_), expiry_.turn(log_), archive_.turn(log_),
                          summaries_.turn(log_), waits_for_.turn(log_, closing_, expiry_, archive_)});
+  if (situation_.has_sql_of("0.3")) next_work_ = std::min(next_work_, old_keys_.turn());
 }
 
 long Maintenance::sleep_ms() const {

@@ -163,6 +163,15 @@ class Summaries {
   Clock::time_point next_{};
 };
 
+// Deletes the keys of dedup_key and consume_once whose retention is over. Their calls do that too, but only a few keys each.
+class OldKeys {
+ public:
+  Clock::time_point turn();
+
+ private:
+  Clock::time_point next_{};
+};
+
 // Says in words what the others wait for, or what is wrong: the reason in outbox.workers.
 class WaitsFor {
  public:

@@ -21,6 +21,8 @@ CREATE TABLE outbox._expected_ack (
   settled_id    bigint NOT NULL,
   drawn_id      bigint NOT NULL,
   drawn_at      timestamptz NOT NULL,
+  headers       jsonb NOT NULL DEFAULT '{}',  -- only of messages that have these
+  walked_id     bigint,  -- see late_ack.sql
   PRIMARY KEY (topic, consumer)
 ) WITH (fillfactor = 50);
 COMMENT ON TABLE outbox._expected_ack IS 'what outbox.expect_ack() has set. Messages before from_id need no acknowledgement any more; awaited is the first that does. No message up to settled_id can still be committed; drawn_id was the newest id at drawn_at';

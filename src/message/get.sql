@@ -37,7 +37,7 @@ AS $$
     FROM (SELECT g.name AS consumer, true AS watched, m.kafka_offset < g.committed[m.kafka_partition + 1] AS passed
           FROM outbox._watched_group g WHERE g.topic = m.topic) g
     FULL JOIN (SELECT e.consumer, true AS expected, CASE WHEN m.state <> 'scheduled' THEN m.enqueued_at + e.timeout END AS due_at
-               FROM outbox._expected_ack e WHERE e.topic = m.topic) e USING (consumer)
+               FROM outbox._expected_ack e WHERE e.topic = m.topic AND coalesce(m.headers, '{}') @> e.headers) e USING (consumer)
     FULL JOIN (SELECT a.consumer, a.acked_at, a.result FROM outbox._ack a WHERE a.message_id = $1) a USING (consumer)
     OFFSET 0) c
   ORDER BY c.consumer

@@ -41,18 +41,19 @@ FROM outbox._parked_message m
 WHERE to_regclass(format('outbox._message_%s', m.segment)) IS NULL;
 COMMENT ON VIEW outbox._located_message IS 'messages with the place of their row';
 
--- Joins, which the planner leaves out where nobody asks for the state. A subquery for each row would have it compile every search,
--- and a function would need a right that the operators in a dump of 0.1 lack.
+-- The planner leaves the joins out where nobody asks for the state. Acknowledgements are looked up for each message, and only in topics that
+-- expect some: a join would read all of them. A function would need a right that the operators in a dump of 0.1 lack.
 CREATE VIEW outbox._tracked_message AS
 SELECT l.segment, l.id, l.xid, l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane,
        CASE WHEN e.topic IS NULL AND g.topic IS NULL OR l.state <> 'published' THEN l.state
-            WHEN a.consumers @> e.consumers THEN 'acked'
+            WHEN e.topic IS NOT NULL AND (
+              SELECT every(EXISTS (SELECT FROM outbox._ack a WHERE a.message_id = l.message_id AND a.consumer = x.consumer OFFSET 0))
+              FROM outbox._expected_ack x WHERE x.topic = l.topic AND coalesce(l.headers, '{}') @> x.headers) THEN 'acked'
             WHEN g.topic IS NOT NULL AND l.kafka_offset < g.committed[l.kafka_partition + 1] THEN 'delivered'
             ELSE 'published' END AS state,
        l.kafka_partition, l.kafka_offset
 FROM outbox._located_message l
-LEFT JOIN (SELECT x.topic, array_agg(x.consumer) AS consumers FROM outbox._expected_ack x GROUP BY x.topic) e ON e.topic = l.topic
-LEFT JOIN (SELECT x.message_id, array_agg(x.consumer) AS consumers FROM outbox._ack x GROUP BY x.message_id) a ON a.message_id = l.message_id
+LEFT JOIN (SELECT DISTINCT x.topic FROM outbox._expected_ack x) e ON e.topic = l.topic
 LEFT JOIN (SELECT p.topic, array_agg(p.committed ORDER BY p.n) AS committed
            FROM (SELECT x.topic, o.n, min(coalesce(y.committed[o.n], 0)) AS committed
                  FROM outbox._watched_group x JOIN outbox._watched_group y USING (topic), unnest(x.committed) WITH ORDINALITY o (committed, n)

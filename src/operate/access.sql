@@ -44,8 +44,10 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.enqueue(text, outbox._bytes, outbox._cast_key, jsonb, timestamptz, text)',
     'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)', 'EXECUTE ON FUNCTION outbox._headers_in(cstring)',
     'EXECUTE ON FUNCTION outbox.reset_for_tests()',
-    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
-    'EXECUTE ON FUNCTION outbox.consume_once(text, text)', 'EXECUTE ON FUNCTION outbox.ack',
+    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.cancel(uuid, boolean)',
+    'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
+    'EXECUTE ON FUNCTION outbox.consume_once(text, text)', 'EXECUTE ON FUNCTION outbox.consume_once(text, uuid)',
+    'EXECUTE ON FUNCTION outbox.ack',
     'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
     'SELECT (message_id) ON TABLE outbox.messages',
     'SELECT (topic, key, payload, key_bytes, payload_bytes, headers, enqueued_at, lane, state, kafka_partition, kafka_offset) ON TABLE outbox.messages']
@@ -72,7 +74,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
     'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
     'SELECT ON TABLE outbox.scheduled_messages',
-    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
+    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.cancel(uuid, boolean)',
+    'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox._find_id(uuid, text)',
     'EXECUTE ON FUNCTION outbox.get_message(uuid)',
     'EXECUTE ON FUNCTION outbox.explain(uuid)',
@@ -95,7 +98,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT, DELETE ON TABLE outbox.settled_dead_records',
     'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
     'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record, outbox.watch_group, outbox.unwatch_group, outbox.deliveries',
-    'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack, outbox.unexpect_ack, outbox.set_ack_topic',
+    'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack(text, text, interval), outbox.unexpect_ack, outbox.set_ack_topic',
+    'EXECUTE ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb)', 'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)',
     'EXECUTE ON FUNCTION outbox._ack_record']
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';

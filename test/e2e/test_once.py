@@ -74,11 +74,24 @@ def test_only_the_same_key_is_a_conflict_while_all_delete_old_keys(shared_cluste
     assert shared_cluster.sql("SELECT key FROM outbox._seen ORDER BY key", dbname=database) == [("a",), ("b",), ("c",)]
 
 
-def test_a_call_reads_a_few_index_entries_however_many_its_transaction_has_made(shared_cluster, database):
+def test_a_call_reads_a_few_index_entries_however_many_its_transaction_has_made(make_cluster):
+    cluster = make_cluster({"shared_preload_libraries": ""})  # maintenance would delete the old keys first
     old = "INSERT INTO outbox._seen SELECT now() - n * interval '8 days', 'c', 'mail', -n FROM generate_series(1, 4000) n"
-    shared_cluster.psql(f"CREATE EXTENSION outbox; VACUUM ANALYZE outbox._seen; {old}", database)
-    with shared_cluster.connect(database) as c:
+    cluster.psql(f"CREATE EXTENSION outbox; VACUUM ANALYZE outbox._seen; {old}")
+    with cluster.connect() as c:
         each_twice = "SELECT sum(outbox.consume_once('mail', (n / 2)::text)::int) FROM generate_series(0, 3999) n"
         assert c.execute(each_twice).fetchone() == (2000,)
         read = "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname LIKE '_seen%'"
         assert 4000 < c.execute(read).fetchone()[0] < 40_000
+
+
+def test_maintenance_deletes_the_old_keys_that_no_call_does(shared_cluster, database):
+    shared_cluster.psql(
+        """BEGIN; CREATE EXTENSION outbox;
+        INSERT INTO outbox._seen SELECT now() - interval '2 days', 'd', 'old', n FROM generate_series(1, 12000) n;
+        INSERT INTO outbox._seen VALUES (now() - interval '8 days', 'c', 'old', ''), (now() - interval '2 days', 'c', 'young', ''),
+                                        (now() - interval '23 hours', 'd', 'young', ''); COMMIT""",
+        database,
+    )
+    left = "SELECT scope, count(*) FROM outbox._seen GROUP BY scope"
+    wait_until(lambda: shared_cluster.sql(left, dbname=database) == [("young", 2)], 30, lambda: shared_cluster.sql(left, dbname=database))

@@ -132,7 +132,7 @@ RESET ROLE;
 
 -- ---- operators
 
-SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LIKE '% on \_%'$$,
+SELECT set_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LIKE '% on \_%'$$,
   ARRAY['USAGE on schema', 'SELECT on lanes', 'SELECT on workers', 'SELECT on segments', 'SELECT on failures',
         'SELECT on metrics', 'SELECT on alerts', 'SELECT on alert_rules', 'SELECT on webhooks', 'SELECT on messages', 'EXECUTE on version',
         'SELECT on dead_letters', 'SELECT on topics', 'SELECT on settled_dead_letters', 'DELETE on settled_dead_letters', 'SELECT on parked_messages', 'UPDATE on parked_messages.next_attempt_at',
