@@ -15,8 +15,10 @@ BARE_PRODUCER = ROOT / os.environ.get("BUILD", "build") / "bare-producer"
 PARTITIONS = 6
 WARM_UP = 500_000
 
-# The rest is PostgreSQL's default: fsync, synchronous_commit and full_page_writes on.
+# The rest is PostgreSQL's default: synchronous_commit and full_page_writes on.
 SETTINGS = {
+    "fsync": "on",  # the tests turn these two off
+    "wal_init_zero": "on",
     "shared_buffers": "256MB",
     "max_wal_size": "4GB",  # no checkpoint by itself within a measure
     "checkpoint_timeout": "1h",
