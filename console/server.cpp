@@ -11,8 +11,19 @@ namespace {
 constexpr size_t max_head_bytes = 64 << 10;  // the request line and all headers
 constexpr size_t max_body_bytes = 8 << 20;
 
+// A stream whose calls block is always ready. Without "override", since each version of cpp-httplib declares only some of these.
+// NOLINTBEGIN(modernize-use-override)
+struct BlockingStream : httplib::Stream {
+  [[nodiscard]] bool is_readable() const { return true; }
+  [[nodiscard]] bool is_writable() const { return true; }
+  [[nodiscard]] bool wait_readable() const { return true; }
+  [[nodiscard]] bool wait_writable() const { return true; }
+  [[nodiscard]] time_t duration() const { return 0; }
+};
+// NOLINTEND(modernize-use-override)
+
 // One accepted connection. cpp-httplib has given its socket timeouts, so no call here blocks for longer than those.
-class Connection final : public httplib::Stream {
+class Connection final : public BlockingStream {
  public:
   explicit Connection(socket_t socket) : socket_(socket) {}
   Connection(const Connection&) = delete;
@@ -30,25 +41,17 @@ class Connection final : public httplib::Stream {
 
   void begin_body() { in_head_ = false; }
 
-  // Without "override", since each version of cpp-httplib declares only some of these.
-  // NOLINTBEGIN(modernize-use-override)
-  ssize_t read(char* into, size_t size) {
+  ssize_t read(char* into, size_t size) override {
     if (!in_head_) return recv(socket_, into, size, 0);
     if (head_left_ == 0) return 0;
     const ssize_t got = recv(socket_, into, std::min(size, head_left_), 0);
     if (got > 0) head_left_ -= static_cast<size_t>(got);
     return got;
   }
-  ssize_t write(const char* from, size_t size) { return send(socket_, from, size, MSG_NOSIGNAL); }
-  [[nodiscard]] socket_t socket() const { return socket_; }
-  [[nodiscard]] bool is_readable() const { return true; }
-  void get_remote_ip_and_port(std::string&, int&) const {}
-  void get_local_ip_and_port(std::string&, int&) const {}
-  [[nodiscard]] bool is_writable() const { return true; }
-  [[nodiscard]] bool wait_readable() const { return true; }
-  [[nodiscard]] bool wait_writable() const { return true; }
-  [[nodiscard]] time_t duration() const { return 0; }
-  // NOLINTEND(modernize-use-override)
+  ssize_t write(const char* from, size_t size) override { return send(socket_, from, size, MSG_NOSIGNAL); }
+  [[nodiscard]] socket_t socket() const override { return socket_; }
+  void get_remote_ip_and_port(std::string&, int&) const override {}
+  void get_local_ip_and_port(std::string&, int&) const override {}
 
  private:
   socket_t socket_;
