@@ -85,6 +85,26 @@ def test_a_call_reads_a_few_index_entries_however_many_its_transaction_has_made(
         assert 4000 < c.execute(read).fetchone()[0] < 40_000
 
 
+def test_a_call_deletes_a_few_old_keys_and_each_kind_has_its_own_retention(make_cluster):
+    cluster = make_cluster({"shared_preload_libraries": ""})  # maintenance would delete the old keys first
+    cluster.psql(
+        """CREATE EXTENSION outbox;
+        SELECT outbox.enqueue('orders', 'x', dedup_key => k) FROM unnest('{a,b,c,d,e,f}'::text[]) k;
+        SELECT outbox.consume_once('orders', k) FROM unnest('{a,b,c,d}'::text[]) k"""
+    )
+    enqueue = "outbox.enqueue('orders', 'x', dedup_key => 'a')"
+    consume = "outbox.consume_once('orders', 'a')"
+
+    def left_after(calls, age, kinds="cd"):
+        cluster.psql(f"UPDATE outbox._seen SET seen_at = now() - interval '{age}' WHERE kind::text ~ '[{kinds}]'")
+        cluster.psql(f"SELECT {calls}")
+        return dict(cluster.sql("SELECT kind::text, count(*) FROM outbox._seen GROUP BY kind"))
+
+    assert left_after(enqueue, "23 hours") == {"c": 4, "d": 6}
+    assert left_after(f"{enqueue}, {consume}", "25 hours") == {"c": 4, "d": 2}
+    assert left_after(f"{consume}, {consume}", "8 days", kinds="c") == {"c": 1, "d": 2}
+
+
 def test_maintenance_deletes_the_old_keys_that_no_call_does(shared_cluster, database):
     shared_cluster.psql(
         """BEGIN; CREATE EXTENSION outbox;

@@ -132,7 +132,7 @@ RESET ROLE;
 
 -- ---- operators
 
-SELECT set_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LIKE '% on \_%'$$,
+SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LIKE '% on \_%'$$,
   ARRAY['USAGE on schema', 'SELECT on lanes', 'SELECT on workers', 'SELECT on segments', 'SELECT on failures',
         'SELECT on metrics', 'SELECT on alerts', 'SELECT on alert_rules', 'SELECT on webhooks', 'SELECT on messages', 'EXECUTE on version',
         'SELECT on dead_letters', 'SELECT on topics', 'SELECT on settled_dead_letters', 'DELETE on settled_dead_letters', 'SELECT on parked_messages', 'UPDATE on parked_messages.next_attempt_at',
@@ -143,7 +143,9 @@ SELECT set_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription', 'EXECUTE on seek',
         'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'SELECT on settled_dead_records', 'SELECT on consumer_groups', 'SELECT on expected_acks', 'DELETE on settled_dead_records',
-        'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters'], 'an operator sees and mends, but does not enqueue or grant');
+        'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters',
+        -- These two have a second signature.
+        'EXECUTE on cancel', 'EXECUTE on expect_ack'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
              AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters', 'DELETE on settled_dead_records')$$,
   'an operator writes to no table');
