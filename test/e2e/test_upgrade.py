@@ -217,6 +217,8 @@ def test_who_uses_a_view_that_changes_delays_the_update_and_nobody_else(release,
     cluster = make_cluster(pg_config=release.pg_config)
     cluster.sql("CREATE EXTENSION outbox")
     with_present_library(cluster, **{"outbox.auto_update": "off"})
+    # Before the launcher has found the database, the first enqueuer opens the first segment, and the others wait for its commit.
+    cluster.sql("SELECT outbox.enqueue('orders', 'first')")
     unaffected = cluster.connect()
     unaffected.execute("SELECT outbox.enqueue('orders', 'x') FROM (SELECT count(*) FROM outbox.dead_letters) d")
     with cluster.connect() as reader:
