@@ -15,6 +15,8 @@ bool allow_data_loss = false;
 int backlog_limit = 0;
 int backlog_limit_action = warn;
 int workers_per_database = 1;
+int consumers_per_database = 1;
+int consumer_memory = 128 * 1024;
 int segment_max_age = 24 * 60 * 60;
 int segment_max_size = 1024 * 1024;
 int retention = 7 * 24 * 60 * 60;
@@ -58,6 +60,15 @@ void define_reloadable() {
   DefineCustomIntVariable("outbox.workers_per_database", "Workers that publish for each database.",
                           "They share the database's lanes. No more than outbox.max_workers_per_database are started.",
                           &workers_per_database, 1, 1, 64, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
+}
+
+void define_consumers() {
+  DefineCustomIntVariable("outbox.consumers_per_database", "Processes that run the subscriptions of each database.",
+                          "They share the subscriptions and watched groups, and take over from each other.",
+                          &consumers_per_database, 1, 1, max_consumers, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
+  DefineCustomIntVariable("outbox.consumer_memory", "Memory of each consumer process for fetched records.",
+                          "A single batch of Kafka's may exceed it.", &consumer_memory, consumer_memory, 8 * 1024,
+                          MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
 }
 
 void define_life_of_segments() {
@@ -126,6 +137,7 @@ void define_at_start() {
 void define() {
   define_reloadable();
   define_topics();
+  define_consumers();
   define_backlog();
   define_deduplication();
   define_life_of_segments();

@@ -12,6 +12,9 @@ extern int max_workers_per_database;
 extern int max_lanes;
 extern bool allow_data_loss;
 extern int workers_per_database;
+constexpr int max_consumers = 8;
+extern int consumers_per_database;
+extern int consumer_memory;   // kB
 extern int segment_max_age;   // s
 extern int segment_max_size;  // kB
 extern int retention;         // s; -1: for ever

@@ -1,6 +1,9 @@
 -- What has changed since 0.2, other than functions and views.
 
-ALTER TABLE outbox._subscription ADD role_id text;
+ALTER TABLE outbox._subscription ADD role_id text, ADD deduplicated bigint NOT NULL DEFAULT 0;
+ALTER TABLE outbox._position ADD last_offset bigint, ADD last_fingerprint bigint, ADD last_ms bigint, ADD waiting_since timestamptz,
+  ADD crashed_at bigint;
+COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record';
 ALTER TABLE outbox._ack_handler ADD role_id text;
 ALTER TABLE outbox._archive_function ADD role_id text, ADD search_path text NOT NULL DEFAULT '"$user", public';
 ALTER TABLE outbox._expected_ack ADD headers jsonb NOT NULL DEFAULT '{}', ADD walked_id bigint;
@@ -10,6 +13,9 @@ COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes the acknowle
 SELECT pg_extension_config_dump('outbox._ack_turn', '');
 
 DROP FUNCTION IF EXISTS outbox._subscribe(text, text, text, text, regproc, anycompatible, integer, interval, interval, integer, interval, boolean);
+DROP FUNCTION IF EXISTS outbox._note_offsets(uuid, jsonb, jsonb, text, text);
+DROP FUNCTION IF EXISTS outbox._note_first_record(text, integer, bigint);
+DROP FUNCTION IF EXISTS outbox._end_batch(text, integer[], bigint[], bigint);
 DROP FUNCTION IF EXISTS outbox._first_unacked(text, text, bigint, bigint);
 DROP FUNCTION IF EXISTS outbox._walk_to_unacked(outbox._expected_ack, timestamptz);
 

@@ -31,6 +31,7 @@ bool Watch::looks_well() const {
     const WorkerState state = shared::worker_at(database_, process)->state;
     // Maintenance is `running` as long as a segment waits for something.
     const bool works = state == WorkerState::running && process != shared::place_of(shared::Role::maintenance);
+    well &= !shared::is_in_long_call(shared::worker_at(database_, process));
     well &=
         !shared::is_expected(database_, process) || works || state == WorkerState::idle || state == WorkerState::paused;
   }

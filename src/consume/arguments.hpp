@@ -3,7 +3,7 @@
 
 #include <array>
 
-#include "kafka/consumer.hpp"
+#include "kafka/fetcher.hpp"
 #include "pg/sql.hpp"
 
 namespace outbox::consume {

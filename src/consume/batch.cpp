@@ -1,6 +1,8 @@
 #include "consume/batch.hpp"
 
 #include "consume/arguments.hpp"
+#include "consume/crash_mark.hpp"
+#include "consume/lock_wait.hpp"
 #include "process/transaction.hpp"
 
 namespace outbox::consume {
@@ -15,6 +17,22 @@ constexpr std::chrono::milliseconds longest{100};
 // Server code.
 pg::Value id_value(const Fetched* record) { return bytea_of(id_of(*record)); }
 
+// A block with EXCEPTION that writes is a subtransaction. Beyond 64 in one transaction, the snapshots of all sessions overflow, and
+// each of them has to ask pg_subtrans.
+class Subtransactions {
+ public:
+  // Before each call: whether one more like the greediest so far fits.
+  bool have_room() {
+    const int used = MyProc->subxidStatus.count;
+    most_of_a_call_ = std::max(most_of_a_call_, used - std::exchange(used_, used));
+    return used + most_of_a_call_ <= PGPROC_MAX_CACHED_SUBXIDS;
+  }
+
+ private:
+  int used_ = 0;
+  int most_of_a_call_ = 0;
+};
+
 // Server code. What a function leaves in the session, also when it fails.
 void end_of_calls() {
   disable_timeout(STATEMENT_TIMEOUT, false);
@@ -26,23 +44,28 @@ void end_of_calls() {
 
 }  // namespace
 
-Batch::Outcome Batch::run() {
-  const process::Transaction transaction(true);
-  std::optional<Handler> handler = lock();
-  if (!handler) {
-    transaction.commit();
-    return {End::locked};
-  }
-  if (deduplicates_) find_repeats();
+Batch::Outcome Batch::run(std::chrono::milliseconds lock_wait) {
   try {
-    call_for_each(*handler);
+    return call_and_commit(lock_wait);
   } catch (const pg::ErrorInFlight&) {
-    if (called_ == 0) throw;
-    return fail();
+    crash_mark::clear();
+    if (lock_wait::was_ended() || (stage_ != Stage::ours && called_ > 0)) return fail();
+    throw;
   }
-  store();
+}
+
+Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
+  lock_wait::forget();
+  const process::Transaction transaction(true);
+  pg::call([lock_wait] { lock_wait::limit(static_cast<int>(lock_wait.count())); });
+  std::optional<Handler> handler = lock();
+  if (handler) {
+    if (deduplicates_) find_repeats();
+    call_for_each(*handler);
+    store();
+  }
   transaction.commit();
-  return {End::committed, done_};
+  return handler ? Outcome{End::committed, done_} : Outcome{End::locked};
 }
 
 std::optional<Handler> Batch::lock() {
@@ -50,10 +73,12 @@ std::optional<Handler> Batch::lock() {
   enum Column : int { handler = 1, timeout_ms, deduplicate, batch_size, partition, next };
   const pg::Result rows = pg::call([this] { return select(subscription_.version.c_str()); });
   if (rows.count == 0) return std::nullopt;
-  for (const pg::Row& row : rows) next_[row.int4(partition)] = row.int8(next);
+  for (const pg::Row& row : rows) {
+    positions_[row.int4(partition)].next = row.int8(next);
+    most_ = std::min(most_, static_cast<std::size_t>(row.int4(batch_size)));
+  }
   timeout_ms_ = rows[0].int4(timeout_ms);
   deduplicates_ = rows[0].boolean(deduplicate);
-  most_ = std::min(most_, static_cast<std::size_t>(rows[0].int4(batch_size)));
   return pg::call([&rows] { return Handler(rows[0].datum(handler)); });
 }
 
@@ -74,13 +99,17 @@ void Batch::find_repeats() {
 
 // Also moves the position. A partition that was started again after an error may bring records that have been here.
 bool Batch::is_new(const Fetched& record) {
-  std::int64_t& next = next_.at(record.partition);
-  if (record.offset < next) return false;
-  next = record.next();
+  const auto found = positions_.find(record.partition);
+  if (found == positions_.end() || record.offset < found->second.next) return false;
+  found->second.next = record.next();
   if (record.is_end) return false;
+  found->second.last = &record;
   const std::string_view id = id_of(record);
   if (!deduplicates_ || id.empty()) return true;
-  if (repeats_.contains(&record) || !ids_.insert(id).second) return false;
+  if (repeats_.contains(&record) || !ids_.insert(id).second) {
+    left_out_++;
+    return false;
+  }
   if (!stored_ids_.contains(id)) with_new_id_.push_back(&record);
   return true;
 }
@@ -92,53 +121,76 @@ void Batch::call_for_each(Handler& handler) {
     SetUserIdAndSecContext(GetUserId(), SECURITY_LOCAL_USERID_CHANGE);
     return AllocSetContextCreate(CurrentMemoryContext, "outbox record", ALLOCSET_DEFAULT_SIZES);
   });
-  for (const auto until = Clock::now() + longest; done_ < most_ && Clock::now() < until; done_++) {
+  stage_ = Stage::calls;
+  Subtransactions subtransactions;
+  const auto until = Clock::now() + longest;
+  for (; done_ < most_ && Clock::now() < until && subtransactions.have_room(); done_++) {
     if (!is_new(records_[done_])) continue;
     called_++;
+    crash_mark::set(subscription_.version, records_[done_]);
     pg::call([&] {
       enable_timeout_after(STATEMENT_TIMEOUT, timeout_ms_);
       MemoryContext before = MemoryContextSwitchTo(of_call);
       handler.call(arguments_of(subscription_.topic, records_[done_]));
       CHECK_FOR_INTERRUPTS();
+      lock_wait::raise_if_ended();
       MemoryContextSwitchTo(before);
       MemoryContextReset(of_call);
     });
   }
-  all_called_ = true;
+  stage_ = Stage::deferred_triggers;
   pg::call([&handler] {
     handler.finish();
+    lock_wait::raise_if_ended();
     end_of_calls();
   });
+  crash_mark::clear();
+  stage_ = Stage::ours;
 }
 
 void Batch::store() {
   static pg::Statement remember{
       "INSERT INTO outbox._consumed_id (consumed_at, subscription, id, partition, \"offset\") "
       "SELECT now(), $1, unnest($2), unnest($3), unnest($4)"};
-  static pg::Statement begins{"SELECT outbox._note_first_record($1, $2, $3)"};
-  static pg::Statement move{"SELECT outbox._end_batch($1, $2, $3, $4)"};
-  using Next = decltype(next_)::value_type;
+  if (!with_new_id_.empty())
+    pg::call([this] {
+      remember(subscription_.name.c_str(), pg::array(with_new_id_, id_value),
+               pg::array(with_new_id_, &Fetched::partition), pg::array(with_new_id_, &Fetched::offset));
+    });
+  move_positions();
+}
+
+void Batch::move_positions() {
+  static pg::Statement move{"SELECT outbox._end_batch($1, $2, $3, $4, $5, $6, $7, $8)"};
+  static pg::Statement move_in_0_2{"SELECT outbox._end_batch($1, $2, $3, $4)"};
   pg::call([this] {
     const char* name = subscription_.name.c_str();
-    if (!with_new_id_.empty())
-      remember(name, pg::array(with_new_id_, id_value), pg::array(with_new_id_, &Fetched::partition),
-               pg::array(with_new_id_, &Fetched::offset));
-    for (std::size_t i = 0; i < done_; i++)
-      if (records_[i].offset == 0 && !records_[i].is_end) begins(name, records_[i].partition, records_[i].timestamp_ms);
-    move(name, pg::array(next_, &Next::first), pg::array(next_, &Next::second), called_);
+    const pg::Value partitions = pg::array(positions_, [](const auto& its) { return its.first; });
+    const pg::Value nexts = pg::array(positions_, [](const auto& its) { return its.second.next; });
+    const auto of_last = [this](auto part) {
+      return pg::array(positions_, [part](const auto& its) -> std::int64_t {
+        return its.second.last ? std::invoke(part, its.second.last) : -1;
+      });
+    };
+    if (subscription_.sql_of_0_2)
+      move_in_0_2(name, partitions, nexts, called_);
+    else
+      move(name, partitions, nexts, called_, left_out_, of_last(&Fetched::offset), of_last(&Fetched::fingerprint),
+           of_last(&Fetched::timestamp_ms));
   });
 }
 
 // A deferred trigger does not tell which record it has failed for: the batch is halved until it is one.
 Batch::Outcome Batch::fail() {
-  const std::size_t good = all_called_ ? done_ / 2 : done_;
+  const std::size_t good = stage_ == Stage::calls ? done_ : stage_ == Stage::deferred_triggers ? done_ / 2 : 0;
   char reason[1024];
   int sqlstate = 0;
   pg::error_message(reason, sizeof reason, &sqlstate);
-  pg::recover(good == 0);
+  const bool gives_way = lock_wait::was_ended() || sqlstate == ERRCODE_T_R_DEADLOCK_DETECTED;
+  pg::recover(good == 0 && !gives_way);
   pg::call([] { end_of_calls(); });
   if (good > 0) return {End::failed, good};
-  return count_attempt(reason, sqlstate);
+  return gives_way ? Outcome{End::blocked} : count_attempt(reason, sqlstate);
 }
 
 Batch::Outcome Batch::count_attempt(const char* reason, int sqlstate) {

@@ -3,7 +3,7 @@
 //
 // A subtransaction for each record would cost more than most functions do, and overflow the cache that other sessions' snapshots
 // need. So an error rolls back the whole batch. The next batch ends before the record that failed, and an error counts as an attempt
-// only where its record is the first.
+// only where its record is the first. A wait for a lock ends the batch in the same way (lock_wait.hpp), and costs no attempt.
 #pragma once
 
 #include <deque>
@@ -12,6 +12,7 @@
 
 #include "consume/handler.hpp"
 #include "consume/source.hpp"
+#include "kafka/fetcher.hpp"
 
 namespace outbox::consume {
 
@@ -21,6 +22,7 @@ class Batch {
     committed,  // `count` records are done with
     failed,     // the next batch is to have `count` records at most
     waits,      // the first record is to be tried again later
+    blocked,    // the first record has met a lock of somebody else
     locked      // an operator is changing the subscription, or it is stopped
   };
   struct Outcome {
@@ -28,17 +30,21 @@ class Batch {
     std::size_t count = 0;
   };
 
+  static constexpr std::size_t largest = 1000;
+
   Batch(const Definition& subscription, const std::deque<kafka::Fetched>& records, std::size_t most)
       : subscription_(subscription), records_(records), most_(std::min(most, records.size())) {}
-  // An error that is not the function's is thrown.
-  Outcome run();
+  // `lock_wait`: how long it waits for a lock. An error that is not the function's is thrown.
+  Outcome run(std::chrono::milliseconds lock_wait);
 
  private:
+  Outcome call_and_commit(std::chrono::milliseconds lock_wait);
   std::optional<Handler> lock();
   void find_repeats();
   void call_for_each(Handler& handler);
   bool is_new(const kafka::Fetched& record);
   void store();
+  void move_positions();
   Outcome fail();
   Outcome count_attempt(const char* reason, int sqlstate);
 
@@ -47,14 +53,19 @@ class Batch {
   std::size_t most_;
   int timeout_ms_ = 0;
   bool deduplicates_ = false;
-  std::map<std::int32_t, std::int64_t> next_;          // by partition
+  struct Position {
+    std::int64_t next = 0;
+    const kafka::Fetched* last = nullptr;  // nullptr: this batch has had no record of the partition
+  };
+  std::map<std::int32_t, Position> positions_;
   std::unordered_set<const kafka::Fetched*> repeats_;  // their id was consumed at another offset
   std::unordered_set<std::string_view> stored_ids_;
   std::unordered_set<std::string_view> ids_;  // of this batch
   std::vector<const kafka::Fetched*> with_new_id_;
   std::size_t done_ = 0;
   std::int64_t called_ = 0;
-  bool all_called_ = false;
+  std::int64_t left_out_ = 0;
+  enum class Stage : std::uint8_t { ours, calls, deferred_triggers } stage_ = Stage::ours;
 };
 
 }  // namespace outbox::consume

@@ -1,8 +1,17 @@
-// The consumer process of one database: gives each subscription and each watched group its turn. It holds no lane, so a function of
-// the users holds up no message. The launcher keeps it running while maintenance says that there is work for it. C++ code.
-#include <algorithm>
+// A consumer process of one database: gives its share of the subscriptions and watched groups their turns.
+// It holds no lane, so a function of the users holds up no message. The launcher keeps it running
+// while maintenance says that there is work for it. C++ code.
+#include <sys/resource.h>
 
-#include "consume/subscription.hpp"
+#include <algorithm>
+#ifdef __GLIBC__
+#include <malloc.h>
+#endif
+
+#include "consume/crash_mark.hpp"
+#include "consume/crew.hpp"
+#include "consume/lock_wait.hpp"
+#include "consume/turns.hpp"
 #include "deliver/foreign_server.hpp"
 #include "kafka/wake.hpp"
 #include "log/situation.hpp"
@@ -28,19 +37,22 @@ class WatchedGroup final : public Source {
   using Source::Source;
 
  private:
-  void note(const std::string& offsets, const kafka::Health& health) override {
+  bool note(const Answer& offsets, const kafka::Health& health) override {
     static pg::Statement note{"SELECT outbox._note_group($1::uuid, $2::jsonb, $3)"};
-    pg::call([&] { note(definition.version.c_str(), offsets.c_str(), health.reason.c_str()); });
+    const std::string answer = to_json(offsets);
+    pg::call([&] { note(definition.version.c_str(), answer.c_str(), health.reason.c_str()); });
+    return std::ranges::any_of(offsets, [](const auto& its) { return std::max(its.committed, its.first) < its.end; });
   }
 };
 
 // In a transaction.
-std::vector<Definition> read_definitions() {
+std::vector<Definition> read_definitions(const log::Situation& situation) {
   std::vector<Definition> all;
-  for (const pg::Row& row :
-       pg::call([] { return pg::sql("SELECT version, name, topic, is_group, server FROM outbox._sources"); })) {
+  constexpr const char* select = "SELECT version, name, topic, is_group, server FROM outbox._sources ORDER BY 4, 2, 3";
+  for (const pg::Row& row : pg::call([] { return pg::sql(select); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     Definition its{text(1), text(2), text(3), row.boolean(4)};
+    its.sql_of_0_2 = !situation.has_sql_of("0.3");
     deliver::KafkaServer server = deliver::read_kafka_server(text(5));
     if (server.settings) {
       its.properties = std::move(server.settings->properties);
@@ -57,7 +69,7 @@ std::vector<Definition> read_definitions() {
 // Lifetime: the process.
 class Consumers final : public process::Job {
  public:
-  explicit Consumers(const process::Place& place) : self_(place.slot) {}
+  explicit Consumers(const process::Place& place) : place_(place), turns_(place.slot) {}
 
   bool turn(bool woken) override;
   [[nodiscard]] long sleep_ms() const override;
@@ -67,11 +79,16 @@ class Consumers final : public process::Job {
 
  private:
   void look();
+  void take_share();
+  void add(Definition its);
   void forget_old();
 
-  shared::Worker* self_;
+  process::Place place_;
   kafka::WakePipe wake_;
+  std::vector<Definition> definitions_;  // of all consumer processes
+  Crew crew_;                            // for which sources_ is the share
   std::vector<std::unique_ptr<Source>> sources_;
+  Turns turns_;
   Clock::time_point next_look_{};
   Clock::time_point forget_at_{};
   process::Retry after_error_{250ms, 30s};
@@ -82,7 +99,11 @@ bool Consumers::turn(bool) {
   wake_.drain();
   if (!after_error_.due()) return true;
   if (process::control_changed || next_look_ <= Clock::now()) look();
+  take_share();
+  turns_.share_memory();
   for (const auto& source : sources_) source->turn();
+  turns_.share_memory();
+  turns_.run_batch();
   if (!sources_.empty() && forget_at_ <= Clock::now()) forget_old();
   after_error_.at_once();
   return true;
@@ -97,18 +118,44 @@ void Consumers::look() {
   log::Look found = pg::call([] { return log::look_at_catalogs(); });
   found.paused = false;  // outbox.pause() is about publishing
   const log::Situation situation = log::situation_of(found);
-  std::vector<Definition> wanted;
-  if (found.extension && situation.may_publish()) wanted = read_definitions();
+  const bool works = found.extension && situation.may_publish();
+  definitions_ = works ? read_definitions(situation) : std::vector<Definition>{};
+  crew_ = {};
   transaction.commit();
-  std::erase_if(sources_, [&wanted](const auto& source) { return std::erase(wanted, source->definition) == 0; });
-  for (Definition& its : wanted) {
-    if (its.is_group)
-      sources_.push_back(std::make_unique<WatchedGroup>(std::move(its), wake_.write_end()));
-    else
-      sources_.push_back(std::make_unique<Subscription>(std::move(its), wake_.write_end()));
-  }
+  if (works && situation.has_sql_of("0.3")) crash_mark::note_last_crash();
   error_.clear();
-  shared::set_worker_state(self_, situation.state, situation.code, situation.reason.c_str());
+  shared::set_worker_state(place_.slot, situation.state, situation.code, situation.reason.c_str());
+}
+
+void Consumers::take_share() {
+  Crew crew(place_);
+  if (crew == crew_) return;
+  crew_ = std::move(crew);
+  std::vector<Definition> wanted = crew_.share_of(definitions_);
+  std::erase_if(sources_, [&](const auto& source) {
+    const bool goes = std::erase(wanted, source->definition) == 0;
+    if (goes) turns_.remove(source.get());
+    return goes;
+  });
+  for (Definition& its : wanted) add(std::move(its));
+}
+
+// The subscriptions of a Kafka server ask through one client. A group's name is an option of its client.
+void Consumers::add(Definition its) {
+  const auto sibling = std::ranges::find_if(sources_, [&its](const auto& source) {
+    const Definition& other = source->definition;
+    return other.is_group == its.is_group && (!its.is_group || other.name == its.name) &&
+           other.properties == its.properties && other.files == its.files;
+  });
+  auto client = sibling != sources_.end() ? (*sibling)->asking_client()
+                                          : kafka::make_asking_client(its.properties, its.is_group ? its.name : "");
+  if (its.is_group) {
+    sources_.push_back(std::make_unique<WatchedGroup>(std::move(its), std::move(client), wake_.write_end()));
+    return;
+  }
+  auto subscription = std::make_unique<Subscription>(std::move(its), std::move(client), wake_.write_end());
+  turns_.add(subscription.get());
+  sources_.push_back(std::move(subscription));
 }
 
 void Consumers::forget_old() {
@@ -120,7 +167,8 @@ void Consumers::forget_old() {
 
 long Consumers::sleep_ms() const {
   const auto now = Clock::now();
-  Clock::time_point wake = process::control_changed ? now : next_look_;
+  Clock::time_point wake = process::control_changed ? now : std::min(next_look_, turns_.next());
+  if (settings::consumers_per_database > 1) wake = std::min(wake, now + 1s);  // nobody tells of a long call
   for (const auto& source : sources_) wake = std::min({wake, forget_at_, source->next()});
   return std::chrono::ceil<std::chrono::milliseconds>(std::max({wake, after_error_.at(), now}) - now).count();
 }
@@ -129,7 +177,19 @@ void Consumers::back_off(const char* why) {
   after_error_.later();
   process::control_changed = true;
   error_ = why;
-  shared::set_worker_state(self_, WorkerState::backing_off, Code::error, why);
+  shared::set_worker_state(place_.slot, WorkerState::backing_off, Code::error, why);
+}
+
+// librdkafka has a thread and three descriptors for each broker of each client. The server keeps to max_files_per_process by its own
+// count, so a higher limit changes nothing for it.
+void prepare_for_many_clients() {
+  if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) {
+    files.rlim_cur = files.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &files);
+  }
+#ifdef __GLIBC__
+  mallopt(M_ARENA_MAX, 1);  // each arena would keep the most memory that its threads have ever had
+#endif
 }
 
 }  // namespace
@@ -137,7 +197,10 @@ void Consumers::back_off(const char* why) {
 
 void outbox_consumer_main(Datum) {
   using namespace outbox;
-  process::live(process::begin(),
-                [](const process::Place& its) -> process::Job* { return new consume::Consumers(its); });
+  const process::Place place = process::begin();
+  consume::prepare_for_many_clients();
+  consume::lock_wait::take_signal();
+  consume::crash_mark::open(place.process - shared::place_of(shared::Role::consumer));
+  process::live(place, [](const process::Place& its) -> process::Job* { return new consume::Consumers(its); });
   proc_exit(0);
 }

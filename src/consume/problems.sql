@@ -24,6 +24,7 @@ BEGIN
   SELECT m.name, jsonb_build_object('subscription', s.name), m.type, m.value::numeric, m.help
   FROM outbox.subscriptions s, LATERAL (VALUES
     ('outbox_records_consumed_total', 'counter', s.consumed, 'Records for which the function of a subscription has succeeded.'),
+    ('outbox_records_deduplicated_total', 'counter', s.deduplicated, 'Records that a subscription has left out for their repeated header id.'),
     ('outbox_subscription_lag_records', 'gauge', s.lag, 'Offsets that a subscription is behind its topic.'),
     ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
   WHERE m.value IS NOT NULL ORDER BY m.name, s.name;

@@ -12,12 +12,14 @@ namespace {
 
 constexpr std::chrono::seconds interval{1};
 
-std::string json_of(const std::vector<kafka::PartitionOffsets>& partitions) {
+}  // namespace
+
+std::string to_json(const Answer& offsets) {
   std::string json;
   const auto add = [&json](const std::string& name, std::int64_t offset) {
     if (offset >= 0) json += ",\"" + name + "\":" + std::to_string(offset);
   };
-  for (const kafka::PartitionOffsets& its : partitions) {
+  for (const kafka::PartitionOffsets& its : offsets) {
     json += (json.empty() ? "{\"partition\":" : ",{\"partition\":") + std::to_string(its.partition);
     add("first_offset", its.first);
     add("end_offset", its.end);
@@ -28,56 +30,58 @@ std::string json_of(const std::vector<kafka::PartitionOffsets>& partitions) {
   return '[' + json + ']';
 }
 
-}  // namespace
-
 void tell_of_failure() {
   if (shared::Database* database = shared::find(MyDatabaseId))
     shared::wake_maintenance(database, shared::told_of_failures);
 }
 
-Source::Source(Definition its, int wake_fd)
-    : definition(std::move(its)),
-      client_(definition.properties, definition.topic, definition.is_group ? definition.name : "", wake_fd) {}
+Source::Source(Definition its, std::shared_ptr<kafka::Consumer> client, int wake_fd)
+    : definition(std::move(its)), offsets_(std::move(client), definition.topic, definition.is_group, wake_fd) {}
 
 void Source::turn() {
-  process::write_kafka_log(client_.poll());
+  process::write_kafka_log(offsets_.client()->poll());
   try {
     ask_and_note();
-    if (retry_at_ > Clock::now()) return;
-    work();
-    error_.clear();
+    if (retry_at_ <= Clock::now() && work()) forget_error();
   } catch (const pg::ErrorInFlight&) {
-    char text[512];
-    pg::error_message(text, sizeof text, nullptr);
-    pg::recover(error_ != text);
-    error_ = text;
-    retry_at_ = Clock::now() + interval;
+    back_off();
   }
+}
+
+void Source::back_off() {
+  char text[512];
+  pg::error_message(text, sizeof text, nullptr);
+  pg::recover(error_ != text);
+  error_ = text;
+  retry_at_ = Clock::now() + interval;
 }
 
 Clock::time_point Source::next() const { return std::min(ask_at_, std::max(next_work(), retry_at_)); }
 
 void Source::ask_and_note() {
-  const auto answer = client_.answer();
+  const auto answer = offsets_.answer();
   if (!answer && ask_at_ > Clock::now()) return;
   ask_at_ = Clock::now() + interval;
   const kafka::Health now = health();
   const process::Transaction transaction(true);
+  bool stalled = false;
   if (answer) {
-    note(json_of(*answer), now);
+    stalled = note(*answer, now);
   } else {
-    client_.ask(question());
+    offsets_.ask(question());
     ask_at_ = Clock::time_point::max();
   }
   transaction.commit();
-  if (now.code != Code::none) tell_of_failure();
+  if (stalled || now.code != Code::none) tell_of_failure();
 }
 
 // Our own texts are in the database's encoding, and Kafka's are made to fit any.
 kafka::Health Source::health() const {
   if (definition.code != Code::none) return {kafka::Health::State::unconfigured, definition.code, definition.reason};
   if (!error_.empty()) return {kafka::Health::State::backing_off, Code::error, error_};
-  kafka::Health its = client_.health();
+  kafka::Health its = offsets_.health();
+  if (its.code == Code::none) its = trouble_of_work();
+  if (its.code == Code::lock_wait) return its;
   std::ranges::replace_if(
       its.reason, [](char c) { return IS_HIGHBIT_SET(c); }, '?');
   return its;

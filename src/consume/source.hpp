@@ -1,16 +1,17 @@
-// A source is a subscription or a watched group. It has a client for one topic, which is asked for the topic's offsets again and
-// again. Owner: the consumer process, until the definition changes. C++ code.
+// A source is a subscription or a watched group. Kafka is asked for the offsets of its topic again and again.
+// Owner: a consumer process, until the definition changes. C++ code.
 #pragma once
 
 #include <optional>
 #include <string>
 #include <vector>
 
-#include "kafka/consumer.hpp"
+#include "kafka/offsets.hpp"
 
 namespace outbox::consume {
 
 using kafka::Clock;
+using Answer = std::vector<kafka::PartitionOffsets>;
 
 // A row of outbox._sources, with its Kafka server.
 struct Definition {
@@ -22,40 +23,51 @@ struct Definition {
   std::string files{};
   Code code = Code::none;  // why there are no properties
   std::string reason{};
+  bool sql_of_0_2 =
+      false;  // the extension is not updated yet: positions have no last record, and crashes are not noted
   bool operator==(const Definition&) const = default;
 };
 
 class Source {
  public:
-  Source(Definition its, int wake_fd);
+  // `client`: see kafka::make_asking_client().
+  Source(Definition its, std::shared_ptr<kafka::Consumer> client, int wake_fd);
   virtual ~Source() = default;
 
   // Its errors are its own: the other sources go on.
   void turn();
   [[nodiscard]] Clock::time_point next() const;
+  [[nodiscard]] const std::shared_ptr<kafka::Consumer>& asking_client() const { return offsets_.client(); }
 
   const Definition definition;
 
  protected:
   // In a transaction, before Kafka is asked.
   virtual kafka::Times question() { return {}; }
-  // In a transaction. `offsets`: the answer as JSON. `health`: with the last error of work().
-  virtual void note(const std::string& offsets, const kafka::Health& health) = 0;
-  // Outside of transactions.
-  virtual void work() {}
+  // In a transaction. True: records wait, and nobody takes them.
+  virtual bool note(const Answer& offsets, const kafka::Health& health) = 0;
+  // Outside of transactions. False: it is not known yet whether the last error is over.
+  virtual bool work() { return true; }
+  [[nodiscard]] virtual kafka::Health trouble_of_work() const { return {}; }
   [[nodiscard]] virtual Clock::time_point next_work() const { return Clock::time_point::max(); }
   void ask_soon() { ask_at_ = {}; }
-  kafka::Consumer& client() { return client_; }
+  // In a handler of pg::ErrorInFlight: shows the error, and lets work() wait for a while.
+  void back_off();
+  void forget_error() { error_.clear(); }
+  [[nodiscard]] Clock::time_point retry_at() const { return retry_at_; }
 
  private:
   void ask_and_note();
   [[nodiscard]] kafka::Health health() const;
 
-  kafka::Consumer client_;
+  kafka::OffsetReader offsets_;
   Clock::time_point ask_at_{};  // max: the answer is awaited
   Clock::time_point retry_at_{};
   std::string error_;
 };
+
+// As outbox._answer takes it.
+std::string to_json(const Answer& offsets);
 
 // Has maintenance look whether something is an alert.
 void tell_of_failure();

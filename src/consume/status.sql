@@ -7,24 +7,30 @@ FROM (SELECT version, name, topic, false AS is_group FROM outbox._subscription W
       SELECT version, name, topic, true FROM outbox._watched_group) s;
 COMMENT ON VIEW outbox._sources IS 'subscriptions and watched groups, with the foreign server of their topic';
 
--- Maintenance asks for the consumer process, so it knows why there is none.
+-- Consumer processes take over from each other, so the best of them (w) counts, except for the subscription that one is stuck in (c).
+-- Maintenance asks for them, so it knows why there is none.
 CREATE VIEW outbox.subscriptions AS
 SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
-       CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused' WHEN w.state IS NOT NULL THEN w.state
+       CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused' WHEN c.code IS NOT NULL THEN 'running'
+            WHEN w.code = 'long_call' THEN 'backing_off' WHEN w.state IS NOT NULL THEN w.state
             WHEN s.code IS NOT NULL OR p.failing THEN 'backing_off' WHEN p.lag IS NULL THEN 'starting' ELSE 'running' END AS state,
-       coalesce(w.code, s.code, CASE WHEN p.failing THEN 'record_failed' END) AS code,
-       coalesce(w.reason, s.reason, CASE WHEN p.failing THEN s.last_error END) AS reason,
-       p.position, p.lag, CASE WHEN w.state IS NULL AND NOT s.stopped THEN round(s.rate::numeric, 1) ELSE 0 END AS rate, s.consumed,
+       coalesce(c.code, w.code, s.code, CASE WHEN p.failing THEN 'record_failed' END) AS code,
+       coalesce(c.reason, w.reason, s.reason, CASE WHEN p.failing THEN s.last_error END) AS reason,
+       p.position, CASE WHEN f.fresh THEN p.lag END AS lag, CASE WHEN f.fresh THEN round(s.rate::numeric, 1) ELSE 0 END AS rate, s.consumed,
        coalesce(d.records, 0) AS dead, s.last_error, s.last_error_at, p.next_attempt_at,
-       s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate
+       s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate, s.deduplicated
 FROM outbox._subscription s
 LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
                   CASE WHEN every(q.end_offset - q.next IS NOT NULL) THEN sum(greatest(q.end_offset - q.next, 0))::bigint END AS lag,
                   min(q.next_attempt_at) AS next_attempt_at
            FROM outbox._position q GROUP BY q.subscription) p ON p.subscription = s.name
 LEFT JOIN (SELECT r.subscription, count(*) AS records FROM outbox.dead_records r GROUP BY r.subscription) d ON d.subscription = s.name
-LEFT JOIN (SELECT * FROM outbox._workers() v WHERE v.process IN ('outbox consumer', 'outbox maintenance') ORDER BY v.process LIMIT 1) w
-  ON w.state NOT IN ('running', 'idle') AND NOT s.stopped;
+LEFT JOIN (SELECT * FROM outbox._workers() v WHERE v.process IN ('outbox consumer', 'outbox maintenance')
+           ORDER BY v.process, v.state <> 'running', v.code IS NOT NULL LIMIT 1) w
+  ON (w.state NOT IN ('running', 'idle') OR w.code = 'long_call') AND NOT s.stopped
+LEFT JOIN (SELECT DISTINCT v.code, v.reason FROM outbox._workers() v WHERE v.code = 'long_call') c
+  ON starts_with(c.reason, format('subscription "%s" has been ', s.name)),
+LATERAL (SELECT w.state IS NULL AND c.code IS NULL AND NOT s.stopped) f (fresh);
 COMMENT ON VIEW outbox.subscriptions IS 'a row for each subscription: how far it is, and what is in its way';
 COMMENT ON COLUMN outbox.subscriptions.name IS 'name of the subscription';
 COMMENT ON COLUMN outbox.subscriptions.topic IS 'Kafka topic';
@@ -34,7 +40,7 @@ COMMENT ON COLUMN outbox.subscriptions.state IS 'starting, running, backing_off,
 COMMENT ON COLUMN outbox.subscriptions.code IS 'the reason in a word, for programs';
 COMMENT ON COLUMN outbox.subscriptions.reason IS 'what is in its way now';
 COMMENT ON COLUMN outbox.subscriptions.position IS 'the next offset of each partition';
-COMMENT ON COLUMN outbox.subscriptions.lag IS 'offsets between the positions and the ends that Kafka told last';
+COMMENT ON COLUMN outbox.subscriptions.lag IS 'offsets between the positions and the ends of the partitions, also behind an open transaction; NULL: not known now, see reason';
 COMMENT ON COLUMN outbox.subscriptions.rate IS 'records a second, in the last second or two';
 COMMENT ON COLUMN outbox.subscriptions.consumed IS 'records for which the function has succeeded';
 COMMENT ON COLUMN outbox.subscriptions.dead IS 'its rows in outbox.dead_records';
@@ -47,6 +53,7 @@ COMMENT ON COLUMN outbox.subscriptions.backoff_cap IS 'the longest pause';
 COMMENT ON COLUMN outbox.subscriptions.batch_size IS 'the most records in one transaction';
 COMMENT ON COLUMN outbox.subscriptions.timeout IS 'how long one call may take';
 COMMENT ON COLUMN outbox.subscriptions.deduplicate IS 'whether a record with a repeated header id is left out';
+COMMENT ON COLUMN outbox.subscriptions.deduplicated IS 'records that were left out for that';
 
 -- The second column: a change of it is one that our processes must hear of.
 DO $$

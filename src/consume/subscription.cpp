@@ -1,6 +1,6 @@
 #include "consume/subscription.hpp"
 
-#include "consume/batch.hpp"
+#include "consume/lock_wait.hpp"
 #include "process/transaction.hpp"
 
 namespace outbox::consume {
@@ -13,83 +13,140 @@ kafka::Times Subscription::question() {
   kafka::Times times;
   std::string asked;
   for (const pg::Row& row : pg::call([this] { return select(definition.name.c_str()); })) {
-    times[row.int4(1)] = row.int8(2);
+    if (!row.is_null(2)) times[row.int4(1)] = row.int8(2);
     asked.append(asked.empty() ? "" : ",").append(pg::call([&row] { return row.bytes(3); }));
   }
   asked_ = '[' + asked + ']';
   return times;
 }
 
-void Subscription::note(const std::string& offsets, const kafka::Health& health) {
-  static pg::Statement note{
-      "SELECT checked, ask_again FROM outbox._note_offsets($1::uuid, $2::jsonb, $3::jsonb, $4, $5)"};
+bool Subscription::note(const Answer& offsets, const kafka::Health& health) {
+  static pg::Statement note{"SELECT * FROM outbox._note_offsets($1::uuid, $2::jsonb, $3::jsonb, $4, $5)"};
+  enum Column : int { checked = 1, ask_again, stalled };
+  const std::string answer = to_json(offsets);
   const pg::Row noted = pg::call([&] {
-    return note(definition.version.c_str(), asked_.c_str(), offsets.c_str(), name_of(health.code),
+    return note(definition.version.c_str(), asked_.c_str(), answer.c_str(), name_of(health.code),
                 health.reason.c_str())[0];
   });
-  if (noted.boolean(1)) start_at_ = {};
-  if (noted.boolean(2)) ask_soon();
+  if (noted.boolean(checked)) {
+    start_at_ = {};
+    first_offsets_.clear();
+    for (const kafka::PartitionOffsets& its : offsets)
+      if (its.first >= 0) first_offsets_[its.partition] = its.first;
+  }
+  if (noted.boolean(ask_again)) ask_soon();
+  return !definition.sql_of_0_2 && noted.boolean(stalled);
 }
 
-void Subscription::work() {
+void Subscription::begin_fetching() {
+  may_fetch_ = true;
+  start_at_ = {};
+}
+
+void Subscription::end_fetching() {
+  may_fetch_ = false;
+  feed_.stop_all();
+}
+
+bool Subscription::work() {
+  if (!may_fetch_) return false;
+  fill();
   if (start_at_ <= Clock::now()) start_partitions();
-  fetch();
-  if (records_.empty() || batch_at_ > Clock::now()) return;
-  const Batch::Outcome outcome = Batch(definition, records_, std::exchange(most_, largest_batch)).run();
+  if (feed_.has_work()) return false;
+  blocked_.reset();  // another process has had the record
+  return true;
+}
+
+Clock::time_point Subscription::next_work() const { return may_fetch_ ? start_at_ : Clock::time_point::max(); }
+
+kafka::Health Subscription::trouble_of_work() const {
+  if (blocked_ && !blocked_->reason.empty())
+    return {kafka::Health::State::backing_off, Code::lock_wait, blocked_->reason};
+  return feed_.health();
+}
+
+void Subscription::start_partitions() {
+  static pg::Statement select{"SELECT * FROM outbox._to_fetch f WHERE f.version = $1::uuid"};
+  enum Column : int { partition = 2, next, wait_ms, last_offset, last_fingerprint };
+  const process::Transaction transaction(true);
+  const pg::Result rows = pg::call([this] { return select(definition.version.c_str()); });
+  start_at_ = Clock::time_point::max();
+  for (const pg::Row& row : rows) {
+    const std::chrono::milliseconds wait{row.int8(wait_ms)};
+    const auto first = first_offsets_.find(row.int4(partition));
+    Feed::Start start{row.int8(next), -1, 0};
+    if (!definition.sql_of_0_2 && !row.is_null(last_offset))
+      start = {start.next, row.int8(last_offset), row.int8(last_fingerprint)};
+    if (wait > 0ms)
+      start_at_ = std::min(start_at_, Clock::now() + wait);
+    else if (first != first_offsets_.end())
+      feed_.start(first->first, start, first->second);
+  }
+  transaction.commit();
+}
+
+void Subscription::fill() {
+  static pg::Statement stop{"SELECT outbox._stop_on_other_log($1::uuid, $2)"};
+  const Feed::Found found = feed_.fill(allowance_);
+  if (found.restart) end_fetching();  // after an outage all subscriptions have a backlog at once
+  if (!found.other_log) return;
+  const process::Transaction transaction(true);
+  pg::call([this, partition = *found.other_log] { stop(definition.version.c_str(), partition); });
+  transaction.commit();
+  start_at_ = Clock::time_point::max();
+  tell_of_failure();
+}
+
+Clock::time_point Subscription::batch_at() const {
+  return feed_.records().empty() ? Clock::time_point::max() : std::max(batch_at_, retry_at());
+}
+
+// A row that many want is got only by queueing for it. So the record that has met its lock waits longer, alone in its batch.
+void Subscription::run_batch() {
+  const bool queues = blocked_ && blocked_->by_row;
+  const std::size_t most = std::exchange(most_, Batch::largest);
+  try {
+    act_on(Batch(definition, feed_.records(), queues ? 1 : most).run(queues ? 200ms : 20ms));
+    forget_error();
+    fill();  // librdkafka wakes us only for a queue that was empty
+  } catch (const pg::ErrorInFlight&) {
+    back_off();
+  }
+}
+
+void Subscription::act_on(const Batch::Outcome& outcome) {
   switch (outcome.end) {
     case Batch::End::committed:
-      records_.erase(records_.begin(), records_.begin() + static_cast<std::ptrdiff_t>(outcome.count));
+      feed_.pop(outcome.count);
+      blocked_.reset();
       break;
     case Batch::End::failed:
       most_ = outcome.count;
       break;
     case Batch::End::waits:
-      stop_partition(records_.front().partition);
+      feed_.stop(feed_.records().front().partition);
       start_at_ = {};
+      blocked_.reset();
+      break;
+    case Batch::End::blocked:
+      give_way();
       break;
     case Batch::End::locked:
       batch_at_ = Clock::now() + 100ms;
       break;
   }
-  fetch();  // librdkafka wakes us only for a queue that was empty
 }
 
-Clock::time_point Subscription::next_work() const {
-  return records_.empty() ? start_at_ : std::min(start_at_, batch_at_);
-}
-
-void Subscription::fetch() {
-  constexpr std::size_t most_bytes = 8'000'000;
-  const auto bytes_of = [](const kafka::Fetched& record) { return record.payload.value_or("").size(); };
-  std::size_t bytes = 0;
-  for (const kafka::Fetched& record : records_) bytes += bytes_of(record);
-  while (records_.size() < largest_batch && bytes < most_bytes) {
-    std::optional<kafka::Fetched> record = client().take();
-    if (!record) return;
-    bytes += bytes_of(records_.emplace_back(std::move(*record)));
-  }
-}
-
-void Subscription::start_partitions() {
-  static pg::Statement select{
-      "SELECT f.partition, f.next, f.wait_ms FROM outbox._to_fetch f WHERE f.version = $1::uuid"};
-  const process::Transaction transaction(true);
-  const pg::Result rows = pg::call([this] { return select(definition.version.c_str()); });
-  start_at_ = Clock::time_point::max();
-  for (const pg::Row& row : rows) {
-    const std::chrono::milliseconds wait{row.int8(3)};
-    if (wait > 0ms)
-      start_at_ = std::min(start_at_, Clock::now() + wait);
-    else
-      client().start(row.int4(1), row.int8(2));
-  }
+// Who is in the way takes a look at all locks, so that is asked only after a second.
+void Subscription::give_way() {
+  Blocked& blocked = blocked_ ? *blocked_ : blocked_.emplace();
+  blocked.by_row = lock_wait::was_for_row();
+  blocked.retry.later();
+  batch_at_ = blocked.retry.at();
+  if (Clock::now() < blocked.since + 1s) return;
+  const process::Transaction transaction(false);
+  blocked.reason = pg::call([] { return lock_wait::describe(); });
   transaction.commit();
-}
-
-// The records behind one that failed are fetched again: kept here, they would fill the memory that other partitions need.
-void Subscription::stop_partition(std::int32_t partition) {
-  client().stop(partition);
-  std::erase_if(records_, [partition](const kafka::Fetched& record) { return record.partition == partition; });
 }
 
 }  // namespace outbox::consume

@@ -1,34 +1,61 @@
-// A subscription in the consumer process: fetches its partitions from their stored positions and hands the records to batches. The
-// tables say everything that lasts (position.sql). C++ code.
+// A subscription in a consumer process: has its partitions fetched from their stored positions, and hands the records to batches. The
+// tables say everything that lasts (position.sql, batch.sql). When it may fetch and when it has a batch is up to turns.hpp. C++ code.
 #pragma once
 
-#include <deque>
-
+#include "consume/batch.hpp"
+#include "consume/feed.hpp"
 #include "consume/source.hpp"
+#include "process/retry.hpp"
 
 namespace outbox::consume {
 
 class Subscription final : public Source {
  public:
-  using Source::Source;
+  Subscription(Definition its, std::shared_ptr<kafka::Consumer> client, int wake_fd)
+      : Source(std::move(its), std::move(client), wake_fd), feed_(definition, wake_fd) {}
+
+  // It knows that its positions exist, and may not fetch yet.
+  [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty(); }
+  [[nodiscard]] bool may_fetch() const { return may_fetch_; }
+  void begin_fetching();
+  void end_fetching();
+  // The memory that one fetch should take.
+  void allow(std::size_t memory) { allowance_ = memory; }
+  [[nodiscard]] const Feed& feed() const { return feed_; }
+
+  // When it can have a batch; max: it has no record.
+  [[nodiscard]] Clock::time_point batch_at() const;
+  void run_batch();
 
  private:
-  static constexpr std::size_t largest_batch = 1000;
-
   kafka::Times question() override;
-  void note(const std::string& offsets, const kafka::Health& health) override;
-  void work() override;
+  bool note(const Answer& offsets, const kafka::Health& health) override;
+  bool work() override;
+  [[nodiscard]] kafka::Health trouble_of_work() const override;
   [[nodiscard]] Clock::time_point next_work() const override;
   void start_partitions();
-  void stop_partition(std::int32_t partition);
-  void fetch();
+  void fill();
+  void act_on(const Batch::Outcome& outcome);
+  void give_way();
 
-  std::deque<kafka::Fetched> records_;
-  std::size_t most_ = largest_batch;  // of the next batch
-  std::string asked_;                 // the positions when Kafka was asked, as JSON
-  // Nothing is fetched before an answer has shown that the positions still exist.
+  // Since the first record has met a lock.
+  struct Blocked {
+    Clock::time_point since = Clock::now();
+    process::Retry retry{std::chrono::milliseconds{10}, std::chrono::seconds{2}};
+    bool by_row = false;
+    std::string reason;
+  };
+
+  Feed feed_;
+  bool may_fetch_ = false;
+  std::size_t allowance_ = 0;
+  std::string asked_;  // the positions when Kafka was asked, as JSON
+  // Of the partitions that had a leader, in the last answer that has shown that the positions still exist.
+  std::map<std::int32_t, std::int64_t> first_offsets_;
   Clock::time_point start_at_ = Clock::time_point::max();
+  std::size_t most_ = Batch::largest;  // of the next batch
   Clock::time_point batch_at_{};
+  std::optional<Blocked> blocked_;
 };
 
 }  // namespace outbox::consume

@@ -24,7 +24,8 @@ CREATE TABLE outbox._subscription (
   rate          real        NOT NULL DEFAULT 0,
   rated         bigint      NOT NULL DEFAULT 0,
   rated_at      timestamptz,
-  role_id       text  -- see registration.sql
+  role_id       text,  -- see registration.sql
+  deduplicated  bigint      NOT NULL DEFAULT 0
 ) WITH (fillfactor = 20);
 COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
 
@@ -34,13 +35,18 @@ CREATE TABLE outbox._position (
   next            bigint,
   start_at        timestamptz,
   end_offset      bigint,
-  began_before_ms bigint,
+  began_before_ms bigint,  -- unused: dumps of 0.2 name it
   attempts        integer NOT NULL DEFAULT 0,
   first_failed_at timestamptz,
   next_attempt_at timestamptz,
+  last_offset      bigint,  -- of the last record that was consumed, see feed.hpp; NULL after a seek
+  last_fingerprint bigint,
+  last_ms          bigint,  -- its timestamp
+  waiting_since    timestamptz,  -- since when there are records behind next, and next has not moved
+  crashed_at       bigint,  -- the offset whose call a process has died in, see batch.sql
   PRIMARY KEY (subscription, partition)
 ) WITH (fillfactor = 20);
-COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record; began_before_ms: see position.sql';
+COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record';
 
 CREATE FUNCTION outbox._start_at(start text) RETURNS timestamptz
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
@@ -153,7 +159,8 @@ DECLARE
 BEGIN
   PERFORM outbox._change_subscription($1);
   UPDATE outbox._position p
-  SET next = to_offset, start_at = to_time, began_before_ms = NULL, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL
+  SET next = to_offset, start_at = to_time, last_offset = NULL, waiting_since = NULL, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL,
+      crashed_at = NULL
   WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);
   IF $3 IS NULL AND to_offset IS NULL THEN
     UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;

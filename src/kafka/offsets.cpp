@@ -56,16 +56,12 @@ struct Inquiry {
   }
 };
 
-}  // namespace
-
 // In this order neither the committed nor the first offset is beyond the end, and no record lies between the end and `at_time`.
 Offsets read_offsets(rd_kafka_t* client, rd_kafka_topic_t* topic, const Times& times, bool of_group) {
   Inquiry inquiry{client, topic};
   inquiry.list_partitions();
-  if (of_group)
-    inquiry.ask(rd_kafka_committed, inquiry.all(RD_KAFKA_OFFSET_INVALID), &PartitionOffsets::committed);
-  else
-    inquiry.ask(rd_kafka_offsets_for_times, inquiry.all(RD_KAFKA_OFFSET_BEGINNING), &PartitionOffsets::first);
+  if (of_group) inquiry.ask(rd_kafka_committed, inquiry.all(RD_KAFKA_OFFSET_INVALID), &PartitionOffsets::committed);
+  inquiry.ask(rd_kafka_offsets_for_times, inquiry.all(RD_KAFKA_OFFSET_BEGINNING), &PartitionOffsets::first);
   inquiry.ask(rd_kafka_offsets_for_times, inquiry.all(RD_KAFKA_OFFSET_END), &PartitionOffsets::end);
   inquiry.ask(rd_kafka_offsets_for_times, times, &PartitionOffsets::at_time);
   Offsets& found = inquiry.found;
@@ -74,6 +70,44 @@ Offsets read_offsets(rd_kafka_t* client, rd_kafka_topic_t* topic, const Times& t
     if (times.contains(its.partition)) its.at_time = its.at_time < 0 ? its.end : std::min(its.at_time, its.end);
   if (inquiry.with_leader.size() < found.partitions.size()) found.error = RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE;
   return found;
+}
+
+}  // namespace
+
+// The end is the high watermark, as for kafka-consumer-groups.sh: records behind an open transaction are lag, too.
+std::shared_ptr<Consumer> make_asking_client(const std::vector<Property>& properties, const std::string& group) {
+  std::vector<Property> fixed{{"isolation.level", "read_uncommitted"}};
+  if (!group.empty()) fixed.emplace_back("group.id", group);
+  return std::make_shared<Consumer>(std::vector<Property>{}, properties, fixed);
+}
+
+void OffsetReader::ask(Times times) {
+  std::packaged_task<Offsets()> task(
+      [client = client_->handle(), topic = topic_.get(), times = std::move(times), of_group = of_group_] {
+        return topic ? read_offsets(client, topic, times, of_group) : Offsets{};
+      });
+  answer_ = task.get_future();
+  const SignalsBlocked no_signals;
+  asking_ = std::jthread([task = std::move(task), wake_fd = wake_fd_]() mutable {
+    task();
+    [[maybe_unused]] const auto written = ::write(wake_fd, "a", 1);
+  });
+}
+
+std::optional<std::vector<PartitionOffsets>> OffsetReader::answer() {
+  if (!answer_.valid() || answer_.wait_for(Clock::duration{}) != std::future_status::ready) return std::nullopt;
+  Offsets found = answer_.get();
+  error_ = found.error;
+  if (found.error >= 0) client_->health().answered(Clock::now());  // negative errors are librdkafka's own
+  return std::move(found.partitions);
+}
+
+Health OffsetReader::health() const {
+  if (client_->health().in_trouble()) return client_->health().get(Clock::now());
+  if (!error_) return {};
+  // Without the right librdkafka finds no coordinator, and goes on looking for one.
+  const std::string hint = of_group_ ? " (is there an ACL for Describe on the group?)" : "";
+  return trouble_of(error_, "Kafka does not tell the offsets" + hint);
 }
 
 }  // namespace outbox::kafka

@@ -60,9 +60,15 @@ void show_process(FunctionCallInfo fcinfo, shared::Database* database, int proce
   LWLockAcquire(shared::get()->lock, LW_SHARED);
   const auto pid = static_cast<int>(pg_atomic_read_u32(&worker->pid));
   const shared::WorkerState state = worker->state;
-  const TimestampTz since = worker->since;
+  TimestampTz since = worker->since;
   strlcpy(text, worker->reason, sizeof text);
   Reason reason{worker->code, text, worker->segment};
+  if (shared::is_in_long_call(worker)) {  // the process cannot say so itself; outbox.subscriptions reads the name
+    pg_snprintf(text, sizeof text, "subscription \"%s\" has been in one call or commit for more than %d s",
+                worker->subscription, shared::long_call_s);
+    reason.code = Code::long_call;
+    since = worker->batch_since;
+  }
   LWLockRelease(shared::get()->lock);
   if (pid == 0 && !shared::is_expected(database, process)) return;
   if (pid == 0 && pg_atomic_read_u32(&shared::get()->launcher_pid) == 0) reason = no_launcher;

@@ -59,6 +59,7 @@ bool take_place(const Given& given) {
   const bool free = pg_atomic_read_u32(&mine.slot->pid) == 0;
   if (free) {
     mine.slot->latch = MyLatch;
+    mine.slot->batch_since = 0;
     pg_atomic_write_u32(&mine.slot->pid, static_cast<uint32>(MyProcPid));
   }
   LWLockRelease(shared::get()->lock);
@@ -84,9 +85,9 @@ void fix_settings() {
   set("transform_null_equals", "off");
   set("exit_on_error", "off");
   set("client_min_messages", "error");
-  // Functions of the users expect the settings of their database.
-  if (mine.process == shared::place_of(shared::Role::consumer)) return;
   set("lock_timeout", "1s");
+  // Functions of the users expect the settings of their database.
+  if (shared::is_consumer(mine.process)) return;
   set("row_security", "off");
   // No trigger of a user runs in the process that holds lanes; our own are ENABLE ALWAYS.
   set("session_replication_role", "replica");

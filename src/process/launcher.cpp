@@ -48,7 +48,7 @@ class Launcher {
  public:
   Launcher() : served_(static_cast<std::size_t>(settings::max_databases)) {
     for (Served& each : served_)
-      each.children.resize(static_cast<std::size_t>(shared::place_of(shared::Role::consumer)) + 1);
+      each.children.resize(static_cast<std::size_t>(shared::last_consumer()) + 1);
     // After a crash of the server: should a worker be the cause, sessions have some time between two crashes.
     constexpr long start_up_ms = 10'000;
     if (TimestampDifferenceMilliseconds(PgStartTime, shared::get()->initialized_at) > start_up_ms)
@@ -104,7 +104,7 @@ class Launcher {
     const bool all = gone || abandoned || of.database != oid;
     bool any = false;
     // The highest number first: the lowest keep what they have.
-    for (int process = shared::place_of(shared::Role::consumer); process >= 0; process--) {
+    for (int process = shared::last_consumer(); process >= 0; process--) {
       Child& its = of.children[static_cast<std::size_t>(process)];
       const bool unwanted = all || !shared::is_expected(database, process);
       if (!is_running(its.handle)) {
@@ -149,7 +149,7 @@ class Launcher {
   }
 
   // In the order in which they need a slot of max_worker_processes, of which there may be too few: the first worker of each
-  // database, probes, further workers, maintenance, the consumer.
+  // database, probes, further workers, maintenance, consumers.
   void start_what_is_missing() {
     for (int i = 0; i < settings::max_databases; i++) start_if_due(i, 0);
     if (!lacks_slot() && !probes_.start_next()) note_no_slot();
@@ -160,7 +160,7 @@ class Launcher {
   // After the start of the server databases are found one after the other, and each may need its first worker: until all were looked
   // into only first workers are started, but for a limited time, as there may be thousands, or one that is locked.
   [[nodiscard]] int last_to_start() const {
-    return probes_.is_looking() && Clock::now() < first_look_until_ ? 0 : shared::place_of(shared::Role::consumer);
+    return probes_.is_looking() && Clock::now() < first_look_until_ ? 0 : shared::last_consumer();
   }
 
   // What lacks a slot is tried again after a while, and when a process of ours has ended.

@@ -1,8 +1,7 @@
-// The kinds of processes that a database has, and their places in its slot of shared memory: first the workers, then one of each
-// other kind.
+// The kinds of processes that a database has, and their places in its slot of shared memory: in the order of Role. There are
+// several workers and consumers, and one of each other kind.
 #pragma once
 
-#include <algorithm>
 #include <cstdint>
 #include <iterator>
 
@@ -24,9 +23,18 @@ inline constexpr RoleInfo roles[] = {
 };
 
 inline int workers_each() { return settings::max_workers_per_database; }
-inline int processes_each() { return workers_each() + static_cast<int>(std::size(roles)) - 1; }
 // The place of the role's first process.
-inline int place_of(Role role) { return role == Role::worker ? 0 : workers_each() + static_cast<int>(role) - 1; }
-inline const RoleInfo& role_at(int process) { return roles[std::max(process - workers_each() + 1, 0)]; }
+inline int place_of(Role role) {
+  return static_cast<int>(role) + (role > Role::worker ? workers_each() - 1 : 0) +
+         (role > Role::consumer ? settings::max_consumers - 1 : 0);
+}
+inline int processes_each() { return place_of(Role::webhook) + 1; }
+inline int last_consumer() { return place_of(Role::archive) - 1; }
+inline bool is_consumer(int process) { return place_of(Role::consumer) <= process && process <= last_consumer(); }
+inline const RoleInfo& role_at(int process) {
+  int role = static_cast<int>(std::size(roles)) - 1;
+  while (place_of(static_cast<Role>(role)) > process) role--;
+  return roles[role];
+}
 
 }  // namespace outbox::shared

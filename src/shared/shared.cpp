@@ -364,6 +364,14 @@ void set_worker_state(Worker* worker, WorkerState state, Code code, const char* 
   LWLockRelease(instance->lock);
 }
 
+void set_batch(Worker* worker, const char* subscription) {
+  const TimestampTz since = subscription ? GetCurrentTimestamp() : 0;
+  LWLockAcquire(instance->lock, LW_EXCLUSIVE);
+  worker->batch_since = since;
+  if (subscription) strlcpy(worker->subscription, subscription, sizeof worker->subscription);
+  LWLockRelease(instance->lock);
+}
+
 bool started_as_standby() { return standby; }
 void set_started_as_standby(bool value) { standby = value; }
 

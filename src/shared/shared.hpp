@@ -2,6 +2,7 @@
 // Lives in shared memory, so it starts empty after a crash; nothing that must survive is kept here.
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 
@@ -72,7 +73,16 @@ struct Worker {
   Code code;
   int32 segment;  // that the reason is about; 0: none
   char reason[512];
+  TimestampTz batch_since;  // of a consumer: when its transaction for a subscription began; 0: it has none
+  char subscription[256];
 };
+
+// Whether a consumer has been in one batch for so long that what it last wrote of any subscription is stale. Under Shared::lock.
+constexpr int long_call_s = 5;
+inline bool is_in_long_call(Worker* worker) {
+  return worker->batch_since != 0 && pg_atomic_read_u32(&worker->pid) != 0 &&
+         TimestampDifferenceExceeds(worker->batch_since, GetCurrentTimestamp(), long_call_s * 1000);
+}
 
 // Times from commit to acknowledgement, in microseconds.
 struct Latency {
@@ -153,7 +163,9 @@ bool release_abandoned(Database* database);
 // Whether the place should have a process all the time.
 inline bool is_expected(Database* database, int process) {
   if (process < workers_each()) return process < settings::workers_per_database;
-  if (process == place_of(Role::consumer)) return pg_atomic_read_u32(&database->consumer_wanted) != 0;
+  if (is_consumer(process))
+    return process - place_of(Role::consumer) < settings::consumers_per_database &&
+           pg_atomic_read_u32(&database->consumer_wanted) != 0;
   return !role_at(process).on_demand;
 }
 Worker* worker_at(Database* database, int index);
@@ -199,6 +211,8 @@ void begin_lane(Lane* lane, const char* server);
 void set_lane_trouble(Lane* lane, const char* trouble);
 
 void set_worker_state(Worker* worker, WorkerState state, Code code, const char* reason, int32 segment = 0);
+// A consumer begins a batch of this subscription; nullptr: it has ended it.
+void set_batch(Worker* worker, const char* subscription);
 
 // True once the postmaster has started as a standby: then a changed identity is a promotion, not a copy.
 bool started_as_standby();

@@ -34,7 +34,8 @@ CREATE TRIGGER note AFTER UPDATE ON {} FOR EACH ROW EXECUTE FUNCTION note();
 def services(make_cluster, own_kafka):
     for topic in ("saga.stock", "saga.payment", "saga.acks"):
         own_kafka.create_topic(topic, partitions=3)
-    made = {name: make_cluster() for name in TABLES}
+    # The first service has two consumer processes, which take over from each other.
+    made = {name: make_cluster({"outbox.consumers_per_database": 2 if n == 0 else 1}) for n, name in enumerate(TABLES)}
     for name, cluster in made.items():
         cluster.psql(f"\\set bootstrap {own_kafka.bootstrap}\n" + (EXAMPLE / f"{name}.sql").read_text())
         cluster.psql(HISTORY.format(TABLES[name]))

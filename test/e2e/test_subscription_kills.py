@@ -10,14 +10,21 @@ import psycopg
 import pytest
 from harness import size, wait_until
 
-CONSUMER = "SELECT (SELECT pid FROM pg_stat_activity WHERE backend_type = 'outbox consumer'), count(*) FROM got"
+# Of two processes the one that has had a batch last.
+CONSUMER = """
+SELECT (SELECT pid FROM pg_stat_activity WHERE backend_type = 'outbox consumer' ORDER BY query_start DESC NULLS LAST LIMIT 1), count(*)
+FROM got
+"""
 OUT_OF_ORDER = """
 SELECT * FROM (SELECT "offset", row_number() OVER (PARTITION BY partition ORDER BY n) - 1 AS place FROM got) g WHERE "offset" <> place
 """
 
 
 @pytest.mark.long
-def test_effects_happen_once_and_in_order_while_the_process_is_ended_and_killed(subscriber, cluster):
+@pytest.mark.parametrize("processes", [1, 2])
+def test_effects_happen_once_and_in_order_while_the_process_is_ended_and_killed(subscriber, cluster, processes):
+    cluster.configure(**{"outbox.consumers_per_database": processes})
+    cluster.reload()
     records, pause, ends_per_kill = 20_000, size(0.3, 2), size(3, 7)
     subscriber.define(f'IF "offset" % 10 = 0 THEN PERFORM pg_sleep({size(0.001, 0.025)}); END IF;')
     for partition in (0, 1):
@@ -43,6 +50,40 @@ def test_effects_happen_once_and_in_order_while_the_process_is_ended_and_killed(
     assert cluster.sql(OUT_OF_ORDER) == []
     assert cluster.value("SELECT count(*) FROM got") == subscriber.shown("consumed") == records
     assert cluster.value("SELECT count(DISTINCT xid) FROM got") < records / 2, "several records a transaction"
+
+
+@pytest.mark.majors
+def test_a_record_that_kills_its_process_stops_the_subscription_after_two_restarts(subscriber, cluster):
+    subscriber.define("IF payload = 'x' THEN EXECUTE format('COPY (SELECT) TO PROGRAM %L', 'kill -9 ' || pg_backend_pid()); END IF;")
+    subscriber.produce("abxc", options={"linger.ms": 500})
+    subscriber.subscribe()
+
+    def stopped():
+        with contextlib.suppress(psycopg.OperationalError):
+            return subscriber.shown("code") == "function_crashed"
+
+    wait_until(stopped, 30)
+    assert cluster.log.count("was terminated by signal 9") == 2
+    assert "partition 0, offset 2" in subscriber.shown("reason")
+    assert cluster.value("SELECT count(DISTINCT xid) FROM got") == 2, "a and b, record by record"
+    subscriber.wait_alerts("subscription_stopped")
+    cluster.sql("SELECT outbox.seek('s', 3, 0)")
+    subscriber.wait_got("abc")
+
+
+def test_a_crash_of_another_process_is_not_blamed_on_the_record(subscriber, cluster):
+    subscriber.define("PERFORM pg_sleep(3600);")
+    subscriber.produce("a")
+    subscriber.subscribe()
+
+    def sleeps():
+        with contextlib.suppress(psycopg.OperationalError):
+            return [its["pid"] for its in cluster.backends("outbox consumer") if its["wait_event"] == "PgSleep"]
+
+    before = wait_until(sleeps)
+    cluster.kill9(cluster.wait_worker())
+    wait_until(lambda: sleeps() not in (None, [], before))
+    assert subscriber.shown("last_error") is None
 
 
 def test_a_standby_that_was_behind_goes_on_from_its_own_position(subscriber, cluster, closing):

@@ -14,7 +14,8 @@ HOST = "127.0.0.1"
 class DistantKafka:
     """`with DistantKafka(kafka, 0.005) as far:` then give clients `far.bootstrap`. Each answer comes so many seconds later."""
 
-    def __init__(self, kafka, round_trip):
+    def __init__(self, kafka, round_trip, bytes_per_second=float("inf")):
+        self._bytes_per_second, self._free_at = bytes_per_second, 0
         self._port, self._round_trip = int(kafka.bootstrap.rpartition(":")[2]), round_trip
         self._server = socket.create_server((HOST, 0))
         self._own_port = self._server.getsockname()[1]
@@ -48,7 +49,8 @@ class DistantKafka:
             with broker.makefile("rb") as stream:
                 while size := stream.read(4):
                     answer = size + stream.read(int.from_bytes(size, "big")).replace(its, ours)
-                    answers.put((time.monotonic() + self._round_trip, answer))
+                    self._free_at = max(self._free_at, time.monotonic()) + len(answer) / self._bytes_per_second
+                    answers.put((self._free_at + self._round_trip, answer))
         finally:
             answers.put(None)
 

@@ -8,8 +8,8 @@ from .waiting import wait_until
 ARGUMENTS = 'topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz'
 
 
-def produce(kafka, topic, values, **more):
-    producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
+def produce(kafka, topic, values, options=None, **more):
+    producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True, **(options or {})})
     producer.list_topics(topic, timeout=60)
     for value in values:
         producer.produce(topic, value if value is None or isinstance(value, bytes) else str(value), **more)

@@ -1,0 +1,93 @@
+-- What a batch reads and writes (batch.hpp): its positions, the ids that it has consumed, and the record that a process has died of.
+
+CREATE TABLE outbox._consumed_id (
+  consumed_at  timestamptz NOT NULL,
+  "offset"     bigint      NOT NULL,
+  partition    integer     NOT NULL,
+  subscription text        COLLATE "C" NOT NULL,
+  id           bytea       NOT NULL,
+  PRIMARY KEY (subscription, id)
+) WITH (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0.02);
+CREATE INDEX _consumed_id_oldest ON outbox._consumed_id (consumed_at);
+COMMENT ON TABLE outbox._consumed_id IS 'the headers id that each subscription has consumed, and where; for outbox.inbox_retention';
+
+CREATE FUNCTION outbox._begin_batch(version uuid)
+RETURNS TABLE (handler outbox._handler, timeout_ms integer, deduplicate boolean, batch_size integer, partition integer, next bigint)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._check_role((s.handler).role, s.role_id, (s.handler).function, 'outbox.subscribe()')
+  FROM outbox._subscription s WHERE s.version = $1;
+  RETURN QUERY
+  SELECT s.handler, (extract(epoch FROM s.timeout) * 1000)::integer, s.deduplicate,
+         CASE WHEN p.next <= p.crashed_at THEN 1 ELSE s.batch_size END, p.partition, p.next
+  FROM outbox._subscription s JOIN outbox._position p ON p.subscription = s.name
+  WHERE s.version = $1 AND p.next IS NOT NULL FOR NO KEY UPDATE OF s SKIP LOCKED;
+END
+$$;
+COMMENT ON FUNCTION outbox._begin_batch IS 'locks a subscription and returns its positions; none where it is being changed, or was';
+
+CREATE FUNCTION outbox._find_consumed_ids(name text, ids bytea[]) RETURNS TABLE (n bigint, partition integer, "offset" bigint)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT u.n, c.partition, c."offset"
+  FROM unnest(ids) WITH ORDINALITY u (id, n), LATERAL (SELECT * FROM outbox._consumed_id i WHERE i.subscription = $1 AND i.id = u.id OFFSET 0) c;
+END
+$$;
+COMMENT ON FUNCTION outbox._find_consumed_ids IS 'which of these ids, by their place in the array, a subscription has consumed, and where';
+
+-- Compaction and Kafka's transactions leave gaps between offsets. A last offset of -1: only such a gap was passed.
+CREATE FUNCTION outbox._end_batch(name text, partitions integer[], nexts bigint[], calls bigint, left_out bigint,
+                                  last_offsets bigint[], last_fingerprints bigint[], last_times bigint[]) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  UPDATE outbox._position p
+  SET next = u.next, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL, waiting_since = NULL,
+      last_offset = CASE WHEN u.last < 0 THEN p.last_offset ELSE u.last END,
+      last_fingerprint = CASE WHEN u.last < 0 THEN p.last_fingerprint ELSE u.fingerprint END,
+      last_ms = CASE WHEN u.last < 0 THEN p.last_ms ELSE u.ms END
+  FROM unnest(partitions, nexts, last_offsets, last_fingerprints, last_times) u (partition, next, last, fingerprint, ms)
+  WHERE p.subscription = $1 AND p.partition = u.partition AND p.next < u.next;
+  UPDATE outbox._subscription s SET consumed = s.consumed + calls, deduplicated = s.deduplicated + left_out
+  WHERE s.name = $1 AND calls + left_out > 0;
+END
+$$;
+COMMENT ON FUNCTION outbox._end_batch IS 'moves the positions, in the transaction of the calls';
+
+-- Anything can kill a process once. So up to that record the subscription goes on record by record, and only a second death in the call
+-- for the same record stops it. The commit is flushed, because the next crash may follow at once.
+CREATE FUNCTION outbox._note_crash(version text, partition integer, "offset" bigint) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  name text := (SELECT s.name FROM outbox._subscription s WHERE s.version::text = $1 FOR NO KEY UPDATE);
+  record text := format('partition %s, offset %s', $2, $3);
+BEGIN
+  PERFORM set_config('synchronous_commit', 'local', true);
+  IF EXISTS (SELECT FROM outbox._position p WHERE p.subscription = name AND p.partition = $2 AND p.crashed_at = $3) THEN
+    PERFORM outbox._stop_subscription(name, 'function_crashed', format(
+      'its process has died twice in the call for %s; mend the function and call outbox.resume_subscription(%L), '
+      'or go on without the record: outbox.seek(%2$L, %s, %s)', record, name, $3 + 1, $2));
+  END IF;
+  UPDATE outbox._position p SET crashed_at = $3 WHERE p.subscription = name AND p.partition = $2;
+  UPDATE outbox._subscription s SET last_error = record || ': the process has died in the call', last_error_at = now() WHERE s.version::text = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_crash IS 'notes that a consumer process has died in the call for a record; the second time it stops the subscription';
+
+CREATE FUNCTION outbox._forget_consumed(OUT more boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  most constant integer := 10000;
+  oldest tid[] := ARRAY(SELECT i.ctid FROM outbox._consumed_id i WHERE i.consumed_at < now() - current_setting('outbox.inbox_retention')::interval
+                        ORDER BY i.consumed_at LIMIT most FOR UPDATE SKIP LOCKED);
+BEGIN
+  DELETE FROM outbox._consumed_id i WHERE i.ctid = ANY (oldest);
+  more := cardinality(oldest) = most;
+END
+$$;
+COMMENT ON FUNCTION outbox._forget_consumed() IS 'deletes some ids that are older than outbox.inbox_retention';

@@ -1,0 +1,80 @@
+#include "consume/feed.hpp"
+
+#include "consume/batch.hpp"
+#include "process/kafka_log.hpp"
+
+namespace outbox::consume {
+
+namespace {
+
+bool is_of_another_log(const kafka::Fetched& record, const Feed::Start& start) {
+  if (record.is_end || start.last_offset < 0 || record.offset >= start.next) return false;
+  return record.offset != start.last_offset || record.fingerprint() != start.last_fingerprint;
+}
+
+}  // namespace
+
+void Feed::start(std::int32_t partition, const Start& start, std::int64_t first) {
+  if (!fetcher_)
+    fetcher_ = std::make_unique<kafka::Fetcher>(subscription_.properties, subscription_.topic, size_.bytes(), wake_fd_);
+  if (fetcher_->is_started(partition)) return;
+  // A broker answers so when the last record is in a tiered storage that is away. That must not hold up newer records.
+  const bool readable = fetcher_->error_of(partition) != RD_KAFKA_RESP_ERR_UNKNOWN;
+  stop(partition);
+  starts_[partition] = start;
+  fetcher_->start(partition, readable && start.last_offset >= first ? start.last_offset : start.next);
+  behind_ = true;
+}
+
+void Feed::stop(std::int32_t partition) {
+  if (fetcher_) fetcher_->stop(partition);
+  for (const kafka::Fetched& record : records_)
+    if (record.partition == partition) memory_ -= record.bytes();
+  std::erase_if(records_, [partition](const kafka::Fetched& record) { return record.partition == partition; });
+}
+
+void Feed::stop_all() {
+  pop(records_.size());
+  if (fetcher_) fetcher_->stop_all();
+  behind_ = false;
+}
+
+void Feed::pop(std::size_t count) {
+  for (; count > 0; count--) {
+    memory_ -= records_.front().bytes();
+    records_.pop_front();
+  }
+}
+
+Feed::Found Feed::fill(std::size_t allowance) {
+  if (!fetcher_) return {};
+  process::write_kafka_log(fetcher_->client().poll());
+  if (records_.size() >= Batch::largest || memory_ > allowance / 4) return {};
+  Found found = take();
+  const bool resized = size_.fit(allowance);
+  found.restart |= resized;
+  if (found.restart || found.other_log) stop_all();
+  if (resized) fetcher_.reset();
+  return found;
+}
+
+Feed::Found Feed::take() {
+  std::deque<kafka::Fetched> fetched = fetcher_->take();
+  // After the records: those of a new connection come later than the news of it.
+  process::write_kafka_log(fetcher_->client().poll());
+  if (fetcher_->client().has_reconnected()) return {.restart = true};
+  if (behind_ || !fetched.empty()) behind_ = fetcher_->is_behind();
+  std::size_t memory = 0;
+  for (kafka::Fetched& record : fetched) {
+    const Start& start = starts_.at(record.partition);
+    if (is_of_another_log(record, start)) return {.other_log = record.partition};
+    if (!record.is_end) memory += record.bytes();
+    if (record.next() > start.next) memory_ += records_.emplace_back(std::move(record)).bytes();
+  }
+  if (memory == 0) return {};
+  size_.note(memory, behind_);
+  memory_of_a_fetch_ = std::max(memory, memory_of_a_fetch_ - memory_of_a_fetch_ / 4);
+  return {};
+}
+
+}  // namespace outbox::consume

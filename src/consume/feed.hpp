@@ -1,0 +1,66 @@
+// The records that wait for a subscription's function: fetched within an allowance of memory, and from the log that the positions belong
+// to. C++ code.
+//
+// An offset means something only on the log that it came from, and a topic can be made anew, lose its end, or be mirrored to another
+// cluster. So a partition is always fetched from the last record that was consumed. If another record stands there, or between there and
+// the position, it is another log. If none does, compaction or retention has removed it, and nothing is known. After a reconnect all
+// partitions are started in this way again.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <memory>
+#include <optional>
+
+#include "consume/fetch_size.hpp"
+#include "consume/source.hpp"
+#include "kafka/fetcher.hpp"
+
+namespace outbox::consume {
+
+// Owner: a subscription.
+class Feed {
+ public:
+  struct Start {
+    std::int64_t next;
+    std::int64_t last_offset;  // negative: there is no record to compare
+    std::int64_t last_fingerprint;
+  };
+  struct Found {
+    bool restart = false;                     // all partitions were stopped
+    std::optional<std::int32_t> other_log{};  // the partition that is on one
+  };
+
+  Feed(const Definition& subscription, int wake_fd) : subscription_(subscription), wake_fd_(wake_fd) {}
+
+  // Does nothing where the partition is being fetched. `first`: where its log begins.
+  void start(std::int32_t partition, const Start& start, std::int64_t first);
+  // These drop the records, too. They are fetched again, so that they take no memory meanwhile.
+  void stop(std::int32_t partition);
+  void stop_all();
+
+  // Takes what Kafka has sent, unless enough records wait.
+  Found fill(std::size_t allowance);
+  [[nodiscard]] const std::deque<kafka::Fetched>& records() const { return records_; }
+  void pop(std::size_t count);
+
+  [[nodiscard]] bool has_work() const { return !records_.empty() || behind_; }
+  // Of its recent fetches; 0: none has had a record yet.
+  [[nodiscard]] std::size_t memory_of_a_fetch() const { return memory_of_a_fetch_; }
+  [[nodiscard]] kafka::Health health() const { return fetcher_ ? fetcher_->health() : kafka::Health{}; }
+
+ private:
+  Found take();
+
+  const Definition& subscription_;
+  int wake_fd_;
+  FetchSize size_;
+  std::unique_ptr<kafka::Fetcher> fetcher_;
+  std::map<std::int32_t, Start> starts_;
+  std::deque<kafka::Fetched> records_;
+  std::size_t memory_ = 0;  // of records_
+  std::size_t memory_of_a_fetch_ = 0;
+  bool behind_ = false;
+};
+
+}  // namespace outbox::consume

@@ -1,0 +1,86 @@
+// Fetches the partitions of one topic, from where its caller says, and holds no more than one answer of each broker.
+//
+// librdkafka unpacks a whole answer at once, and its limits count only what is in its queue already. So the queue's limit is a single
+// record: the next fetch is sent when the caller has taken all of the last one. The caller chooses how large a fetch is.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string_view>
+
+#include "kafka/consumer.hpp"
+
+namespace outbox::kafka {
+
+// A record, or the end of its partition for now. It must be destroyed before its fetcher.
+struct Fetched {
+  struct Header {
+    std::string_view name;
+    std::optional<std::string_view> value;
+  };
+  std::int32_t partition = 0;
+  std::int64_t offset = 0;
+  bool is_end = false;  // no record; there may be markers of transactions between the last one and `offset`
+  std::int64_t timestamp_ms = -1;
+  std::optional<std::string_view> key;
+  std::optional<std::string_view> payload;
+  std::vector<Header> headers;  // by name; those of one name in their order
+  MessageHandle memory;
+
+  [[nodiscard]] std::int64_t next() const { return is_end ? offset : offset + 1; }
+  // The memory that it takes, here and in librdkafka.
+  [[nodiscard]] std::size_t bytes() const;
+  // Of timestamp, key and payload. It is stored, so it must never change.
+  [[nodiscard]] std::int64_t fingerprint() const;
+};
+
+// Owner: a subscription. No call waits for Kafka.
+class Fetcher {
+ public:
+  // `fetch_bytes`: what a broker sends at once, compressed; its first batch may be larger. A byte is written to `wake_fd` when there is
+  // something to take.
+  Fetcher(const std::vector<Property>& properties, const std::string& topic, std::size_t fetch_bytes, int wake_fd);
+  ~Fetcher() { stop_all(); }
+  Fetcher(const Fetcher&) = delete;
+  Fetcher& operator=(const Fetcher&) = delete;
+
+  // An error stops the partition, and shows in health().
+  void start(std::int32_t partition, std::int64_t offset);
+  void stop(std::int32_t partition);
+  void stop_all();
+  [[nodiscard]] bool is_started(std::int32_t partition) const { return started_.contains(partition); }
+
+  // All that has come.
+  std::deque<Fetched> take();
+  // Whether Kafka has more than was taken, or has not answered yet.
+  [[nodiscard]] bool is_behind() const;
+
+  [[nodiscard]] Consumer& client() { return client_; }
+  [[nodiscard]] rd_kafka_resp_err_t error_of(std::int32_t partition) const;
+  [[nodiscard]] Health health() const;
+
+ private:
+  struct Partition {
+    std::int64_t next;
+    std::int64_t read_up_to = -1;  // as `next`, but past an open transaction; negative before the first answer
+    Clock::time_point served_at = Clock::now();
+    bool paused = false;
+  };
+  void note(const Fetched& record, Clock::time_point now);
+  [[nodiscard]] std::int64_t high_watermark(std::int32_t partition) const;
+  void take_turns(Clock::time_point now);
+  void wake_brokers();
+
+  Consumer client_;
+  TopicHandle topic_;
+  QueueHandle records_;
+  std::string username_;
+  std::string password_;
+  std::map<std::int32_t, Partition> started_;
+  std::map<std::int32_t, rd_kafka_resp_err_t> errors_;
+  Clock::time_point taken_at_ = Clock::now();  // when take() last had something
+};
+
+}  // namespace outbox::kafka

@@ -1,0 +1,115 @@
+"""A position is good only on the log that it came from, and the lag beside it is true."""
+
+import re
+import time
+
+import confluent_kafka
+import pytest
+from harness import EmbeddedKafka, wait_until
+from harness.subscriber import Subscriber, produce
+
+EARLIER = int(time.time() - 3600) * 1000
+
+
+def write(kafka, topic, payloads, partition=0):
+    """A record's time follows from its letter, so that it is the same in each log."""
+    for payload in payloads:
+        produce(kafka, topic, payload, partition=partition, timestamp=EARLIER + ord(payload))
+
+
+def follow_the_hint(subscriber):
+    subscriber.wait("state = 'stopped' AND code = 'topic_recreated' AND lag IS NULL")
+    subscriber.cluster.sql("SELECT " + re.search(r"outbox\.seek\(.*?\)", subscriber.shown("reason"))[0])
+
+
+def replace_topic(subscriber, *partitions):
+    subscriber.cluster.stop()
+    subscriber.kafka.delete_topic(subscriber.topic)
+    subscriber.kafka.create_topic(subscriber.topic, partitions=len(partitions))
+    for partition, payloads in enumerate(partitions):
+        write(subscriber.kafka, subscriber.topic, payloads, partition)
+    subscriber.cluster.start()
+
+
+def test_a_partition_that_has_lost_its_end_stops_it_and_is_the_only_one_to_seek(subscriber, kafka):
+    write(kafka, subscriber.topic, "12", partition=1)
+    subscriber.subscribe()
+    subscriber.wait_got("12")
+    write(kafka, subscriber.topic, "abc")
+    subscriber.wait_got("12abc")
+    replace_topic(subscriber, "adef", "12")
+    follow_the_hint(subscriber)
+    subscriber.wait_got("12abcdef")
+    subscriber.wait("lag = 0")
+    assert subscriber.got() == "12abcdef"
+
+
+def test_a_mirror_with_other_offsets_stops_it(cluster, kafka, unique, closing):
+    first = closing(EmbeddedKafka())
+    first.create_topic(unique, 1)
+    write(first, unique, "01ab")  # the mirror has begun after the first two
+    write(kafka, kafka.create_topic(unique, partitions=1), "abcde")
+    subscriber = Subscriber(cluster, first, unique)
+    subscriber.subscribe()
+    subscriber.wait_got("01ab")
+    cluster.sql(f"""ALTER SERVER kafka OPTIONS (SET "bootstrap.servers" '{kafka.bootstrap}')""")
+    follow_the_hint(subscriber)
+    subscriber.wait_got("01abbcde")
+
+
+@pytest.mark.slow
+def test_a_log_that_is_replaced_during_an_outage_stops_it_without_a_restart(cluster, own_kafka):
+    subscriber = Subscriber(cluster, own_kafka, own_kafka.create_topic("t", partitions=1))
+    write(own_kafka, "t", "ab")
+    subscriber.subscribe()
+    subscriber.wait_got("ab")
+    cluster.sql("UPDATE outbox._position SET last_fingerprint = 1")  # as if another record had been consumed
+    own_kafka.kill()
+    subscriber.wait("code = 'brokers_down' AND lag IS NULL")
+    own_kafka.start()
+    subscriber.wait("code = 'topic_recreated'")
+
+
+def test_it_goes_on_where_the_last_record_is_unknown_or_gone_and_looks_up_no_time(subscriber, cluster, kafka):
+    producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": subscriber.topic})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce(subscriber.topic, "a", partition=0)
+    producer.commit_transaction()
+    subscriber.produce("b", partition=1)
+    subscriber.subscribe()
+    subscriber.wait("""position = '{"0": 2, "1": 1}'""")
+    assert cluster.sql("SELECT DISTINCT time_ms FROM outbox._question") == [(None,)]
+    # At the marker there is no record, as after compaction; 0.2 has stored no last record.
+    cluster.sql("UPDATE outbox._position SET last_offset = CASE partition WHEN 0 THEN 1 END, last_fingerprint = 1")
+    cluster.restart()
+    for partition in (0, 1):
+        subscriber.produce("c", partition)
+    subscriber.wait("consumed = 4 AND state = 'running'")
+
+
+def test_records_behind_an_open_transaction_are_lag_and_an_alert(subscriber, cluster, kafka):
+    cluster.sql("SELECT outbox.set_alert('subscription_stalled', after => '0')")
+    options = {"bootstrap.servers": kafka.bootstrap, "transactional.id": subscriber.topic, "transaction.timeout.ms": 600_000}
+    producer = confluent_kafka.Producer(options)
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce(subscriber.topic, "a", partition=0)
+    producer.flush()
+    subscriber.produce("bc")
+    subscriber.subscribe()
+    subscriber.wait("lag = 3 AND consumed = 0")
+    subscriber.wait_alerts("subscription_stalled")
+    producer.commit_transaction()
+    subscriber.wait_got("abc")
+    subscriber.wait_alerts()
+    cluster.sql("SELECT outbox.pause_subscription('s')")
+    subscriber.produce("d")
+    subscriber.wait_alerts("subscription_stalled")
+
+
+def test_records_that_are_left_out_for_their_id_are_counted(subscriber, cluster):
+    subscriber.produce("aaa", headers={"id": "1"})
+    subscriber.subscribe()
+    subscriber.wait("consumed = 1 AND deduplicated = 2")
+    wait_until(lambda: cluster.value("SELECT value FROM outbox.metrics WHERE name = 'outbox_records_deduplicated_total'") == 2)
