@@ -1,5 +1,5 @@
 -- A record for which the function fails holds up its partition and is tried again. When it has used up its attempts it is a dead record:
--- it is kept here for an operator, and its partition goes on.
+-- it is kept here for its subscriber or an operator, and its partition goes on.
 
 CREATE TABLE outbox._dead_record (
   subscription    text        COLLATE "C" NOT NULL,
@@ -44,11 +44,13 @@ $$;
 COMMENT ON FUNCTION outbox._note_failed_record IS 'counts an attempt, and makes a dead record after the last one; nothing where the subscription was changed meanwhile';
 
 -- The subquery keeps PostgreSQL from passing a DELETE on to the table.
-CREATE VIEW outbox.dead_records AS
+CREATE VIEW outbox.dead_records WITH (security_barrier) AS
 SELECT d.record_id, d.subscription, d.topic, d.partition, d."offset", outbox._text(d.key) AS key, outbox._text(d.payload) AS payload,
        d.key AS key_bytes, d.payload AS payload_bytes, d.headers, d."timestamp", d.attempts, d.first_failed_at, d.last_failed_at, d.error_code,
        d.reason
-FROM (SELECT * FROM outbox._dead_record) d WHERE d.settled_at IS NULL;
+FROM (SELECT * FROM outbox._dead_record) d
+WHERE d.settled_at IS NULL
+  AND ('outbox.dead_records' IN (TABLE outbox._views_shown_whole) OR d.subscription IN (TABLE outbox._own_subscriptions));
 COMMENT ON VIEW outbox.dead_records IS 'records for which the function of a subscription has failed in all attempts, until they are resent or discarded';
 COMMENT ON COLUMN outbox.dead_records.record_id IS 'what outbox.resend_record() and outbox.discard_record() take';
 COMMENT ON COLUMN outbox.dead_records.subscription IS 'name of the subscription';
@@ -67,11 +69,13 @@ COMMENT ON COLUMN outbox.dead_records.last_failed_at IS 'when it failed last';
 COMMENT ON COLUMN outbox.dead_records.error_code IS 'SQLSTATE of the last error';
 COMMENT ON COLUMN outbox.dead_records.reason IS 'the last error, in words';
 
-CREATE VIEW outbox.settled_dead_records AS
+CREATE VIEW outbox.settled_dead_records WITH (security_barrier) AS
 SELECT d.record_id, d.subscription, d.partition, d."offset", d.key AS key_bytes, d.payload AS payload_bytes, d.headers, d.reason,
        CASE WHEN d.discard_reason IS NULL THEN 'resent' ELSE 'discarded' END AS outcome, d.settled_at, d.settled_by, d.discard_reason
-FROM outbox._dead_record d WHERE d.settled_at IS NOT NULL;
-COMMENT ON VIEW outbox.settled_dead_records IS 'dead records that an operator has resent or discarded, until they are deleted here';
+FROM outbox._dead_record d
+WHERE d.settled_at IS NOT NULL
+  AND ('outbox.settled_dead_records' IN (TABLE outbox._views_shown_whole) OR d.subscription IN (TABLE outbox._own_subscriptions));
+COMMENT ON VIEW outbox.settled_dead_records IS 'dead records that were resent or discarded, until they are deleted here';
 COMMENT ON COLUMN outbox.settled_dead_records.record_id IS 'its id in outbox.dead_records';
 COMMENT ON COLUMN outbox.settled_dead_records.subscription IS 'name of the subscription';
 COMMENT ON COLUMN outbox.settled_dead_records.partition IS 'partition of the record';
@@ -100,21 +104,26 @@ END
 $$;
 COMMENT ON FUNCTION outbox._take_dead_record IS 'marks a dead record as settled and returns it; of two sessions one gets it';
 
-CREATE FUNCTION outbox.resend_record(record_id uuid) RETURNS void
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._resend_record(record_id uuid, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   d outbox._dead_record := outbox._take_dead_record($1, NULL);
   its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.name = d.subscription);
 BEGIN
+  PERFORM outbox._check_own(d.subscription, caller, 'outbox.resend_record');
   PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.subscribe()');
   PERFORM outbox._call_handler(its.handler, d.topic, d.partition, d."offset", d.key, d.payload, d.headers, d."timestamp");
 END
 $$;
+COMMENT ON FUNCTION outbox._resend_record IS 'outbox.resend_record() for a role';
+
+CREATE FUNCTION outbox.resend_record(record_id uuid) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_resend_record';
 COMMENT ON FUNCTION outbox.resend_record(uuid) IS 'calls the function of its subscription for a dead record, in the current transaction; after an error it is still dead';
 
-CREATE FUNCTION outbox.discard_record(record_id uuid, reason text) RETURNS void
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._discard_record(record_id uuid, reason text, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   IF btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
@@ -122,7 +131,11 @@ BEGIN
       MESSAGE = format('reason for discarding record "%s" must not be null or empty', $1),
       DETAIL = 'The function never acts on a record that is discarded.', HINT = 'Say why, for those who look for it later.';
   END IF;
-  PERFORM outbox._take_dead_record($1, $2);
+  PERFORM outbox._check_own(d.subscription, caller, 'outbox.discard_record') FROM outbox._take_dead_record($1, $2) d;
 END
 $$;
+COMMENT ON FUNCTION outbox._discard_record IS 'outbox.discard_record() for a role';
+
+CREATE FUNCTION outbox.discard_record(record_id uuid, reason text) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_discard_record';
 COMMENT ON FUNCTION outbox.discard_record(uuid, text) IS 'gives a dead record up; who did it, when and why is kept in outbox.settled_dead_records';

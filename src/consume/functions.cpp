@@ -19,10 +19,26 @@ pg::Value as_text(const pg::Value& value) {
   return {TEXTOID, row.datum(1), row.is_null(1)};
 }
 
+const char* caller() { return GetUserNameFromId(GetUserId(), false); }
+
+// Runs `sql` as the extension's owner, with the caller's role behind `arguments`: a SECURITY DEFINER function could not tell who has
+// called it. Unlike pg::as_owner() it is no restricted operation, in which the function of a resent record could defer no trigger.
+template <class... Arguments>
+Datum for_caller(const char* sql, const Arguments&... arguments) {
+  const char* role = caller();
+  Oid user = InvalidOid;
+  int security_context = 0;
+  GetUserIdAndSecContext(&user, &security_context);
+  SetUserIdAndSecContext(pg::extension_owner(), security_context | SECURITY_LOCAL_USERID_CHANGE);
+  (void)pg::sql(sql, arguments..., role);
+  SetUserIdAndSecContext(user, security_context);
+  PG_RETURN_VOID();
+}
+
 // Runs `sql` as the extension's owner, with the caller's role and search_path as $1 and $2, and `arguments` behind them.
 template <class... Arguments>
 Datum register_function(const pg::Value& function, const char* sql, const Arguments&... arguments) {
-  const char* role = GetUserNameFromId(GetUserId(), false);
+  const char* role = caller();
   const char* search_path = namespace_search_path;
   (void)pg::as_owner([&] { return pg::sql(sql, role, search_path, arguments...); });
   if (!function.null) pg::warn_of_owner(DatumGetObjectId(function.datum));
@@ -42,19 +58,36 @@ Datum on_ack(PG_FUNCTION_ARGS) {
 
 Datum seek(PG_FUNCTION_ARGS) {
   const pg::Value start = as_text(argument(fcinfo, 1));
-  (void)pg::as_owner(
-      [&] { return pg::sql("SELECT outbox._seek($1, $2, $3)", argument(fcinfo, 0), start, argument(fcinfo, 2)); });
-  PG_RETURN_VOID();
+  return for_caller("SELECT outbox._seek($1, $2, $3, $4)", argument(fcinfo, 0), start, argument(fcinfo, 2));
+}
+
+Datum unsubscribe(PG_FUNCTION_ARGS) { return for_caller("SELECT outbox._unsubscribe($1, $2)", argument(fcinfo, 0)); }
+
+Datum pause_subscription(PG_FUNCTION_ARGS) {
+  return for_caller("SELECT outbox._pause_subscription($1, $2)", argument(fcinfo, 0));
+}
+
+Datum resume_subscription(PG_FUNCTION_ARGS) {
+  return for_caller("SELECT outbox._resume_subscription($1, $2)", argument(fcinfo, 0));
+}
+
+Datum resend_record(PG_FUNCTION_ARGS) {
+  return for_caller("SELECT outbox._resend_record($1, $2)", argument(fcinfo, 0));
+}
+
+Datum discard_record(PG_FUNCTION_ARGS) {
+  return for_caller("SELECT outbox._discard_record($1, $2, $3)", argument(fcinfo, 0), argument(fcinfo, 1));
 }
 
 Datum call_handler(PG_FUNCTION_ARGS) {
-  constexpr int most_arguments = 7;
+  constexpr int record_arguments = 7;  // the function of on_ack has fewer
   const int count = PG_NARGS() - 1;
-  if (PG_ARGISNULL(0) || count > most_arguments)
+  if (PG_ARGISNULL(0) || count > record_arguments)
     elog(ERROR, "outbox._call_handler() takes a handler and its arguments");
   auto* arguments = static_cast<pg::Value*>(palloc(sizeof(pg::Value) * count));
   for (int i = 0; i < count; i++) arguments[i] = argument(fcinfo, i + 1);
-  Handler(PG_GETARG_DATUM(0)).call({arguments, arguments + count});
+  const Handler::Of kind = count == record_arguments ? Handler::Of::subscription : Handler::Of::acks;
+  Handler(PG_GETARG_DATUM(0), kind).call({arguments, arguments + count});
   PG_RETURN_VOID();
 }
 
@@ -64,4 +97,9 @@ Datum call_handler(PG_FUNCTION_ARGS) {
 OUTBOX_SERVER_FUNCTION(outbox_subscribe, outbox::consume::subscribe);
 OUTBOX_SERVER_FUNCTION(outbox_on_ack, outbox::consume::on_ack);
 OUTBOX_SERVER_FUNCTION(outbox_seek, outbox::consume::seek);
+OUTBOX_SERVER_FUNCTION(outbox_unsubscribe, outbox::consume::unsubscribe);
+OUTBOX_SERVER_FUNCTION(outbox_pause_subscription, outbox::consume::pause_subscription);
+OUTBOX_SERVER_FUNCTION(outbox_resume_subscription, outbox::consume::resume_subscription);
+OUTBOX_SERVER_FUNCTION(outbox_resend_record, outbox::consume::resend_record);
+OUTBOX_SERVER_FUNCTION(outbox_discard_record, outbox::consume::discard_record);
 OUTBOX_SERVER_FUNCTION(outbox_call_handler, outbox::consume::call_handler);

@@ -6,9 +6,11 @@ namespace outbox::consume {
 
 namespace {
 
-// Operators get outbox.subscribe() and outbox.on_ack() together.
-constexpr pg::Purpose handling{"function", "outbox.on_ack(text, regproc)",
-                               "register it again with outbox.subscribe() or outbox.on_ack()"};
+constexpr pg::Purpose for_records{
+    "function",
+    "outbox.subscribe(text, text, regproc, anycompatible, integer, interval, interval, integer, interval, boolean)",
+    "register it again with outbox.subscribe()", "subscriber"};
+constexpr pg::Purpose for_acks{"function", "outbox.on_ack(text, regproc)", "register it again with outbox.on_ack()"};
 
 // In the consumer process: as whom the deferred triggers of this transaction run.
 Oid finishing_role = InvalidOid;
@@ -21,8 +23,9 @@ const char* field(Datum stored, const char* name) {
 
 }  // namespace
 
-Handler::Handler(Datum stored)
-    : callee_(pg::look_up({field(stored, "function"), field(stored, "role"), field(stored, "owner")}, handling)),
+Handler::Handler(Datum stored, Of kind)
+    : callee_(pg::look_up({field(stored, "function"), field(stored, "role"), field(stored, "owner")},
+                          kind == Of::subscription ? for_records : for_acks)),
       search_path_(field(stored, "search_path")) {
   // The function may have been replaced since it was registered.
   static pg::Statement check{"SELECT outbox._check_handler($1)"};

@@ -11,8 +11,11 @@ namespace outbox::consume {
 // Lifetime: the memory context in which it is made, within one transaction.
 class Handler {
  public:
+  // Subscribers may have the function of a subscription; that of outbox.on_ack() needs an operator.
+  enum class Of : bool { subscription, acks };
+
   // `stored`: a value of type outbox._handler. As the extension's owner.
-  explicit Handler(Datum stored);
+  explicit Handler(Datum stored, Of kind = Of::subscription);
 
   // In the consumer process: this handler will finish() the transaction.
   void begin() const;

@@ -9,7 +9,7 @@ COMMENT ON VIEW outbox._sources IS 'subscriptions and watched groups, with the f
 
 -- Consumer processes take over from each other, so the best of them (w) counts, except for the subscription that one is stuck in (c).
 -- Maintenance asks for them, so it knows why there is none.
-CREATE VIEW outbox.subscriptions AS
+CREATE VIEW outbox.subscriptions WITH (security_barrier) AS
 SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
        CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused' WHEN c.code IS NOT NULL THEN 'running'
             WHEN w.code = 'long_call' THEN 'backing_off' WHEN w.state IS NOT NULL THEN w.state
@@ -24,13 +24,15 @@ LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS posit
                   CASE WHEN every(q.end_offset - q.next IS NOT NULL) THEN sum(greatest(q.end_offset - q.next, 0))::bigint END AS lag,
                   min(q.next_attempt_at) AS next_attempt_at
            FROM outbox._position q GROUP BY q.subscription) p ON p.subscription = s.name
-LEFT JOIN (SELECT r.subscription, count(*) AS records FROM outbox.dead_records r GROUP BY r.subscription) d ON d.subscription = s.name
+LEFT JOIN (SELECT r.subscription, count(*) AS records FROM outbox._dead_record r WHERE r.settled_at IS NULL GROUP BY r.subscription) d
+  ON d.subscription = s.name
 LEFT JOIN (SELECT * FROM outbox._workers() v WHERE v.process IN ('outbox consumer', 'outbox maintenance')
            ORDER BY v.process, v.state <> 'running', v.code IS NOT NULL LIMIT 1) w
   ON (w.state NOT IN ('running', 'idle') OR w.code = 'long_call') AND NOT s.stopped
 LEFT JOIN (SELECT DISTINCT v.code, v.reason FROM outbox._workers() v WHERE v.code = 'long_call') c
   ON starts_with(c.reason, format('subscription "%s" has been ', s.name)),
-LATERAL (SELECT w.state IS NULL AND c.code IS NULL AND NOT s.stopped) f (fresh);
+LATERAL (SELECT w.state IS NULL AND c.code IS NULL AND NOT s.stopped) f (fresh)
+WHERE 'outbox.subscriptions' IN (TABLE outbox._views_shown_whole) OR s.name IN (TABLE outbox._own_subscriptions);
 COMMENT ON VIEW outbox.subscriptions IS 'a row for each subscription: how far it is, and what is in its way';
 COMMENT ON COLUMN outbox.subscriptions.name IS 'name of the subscription';
 COMMENT ON COLUMN outbox.subscriptions.topic IS 'Kafka topic';

@@ -1,4 +1,4 @@
--- Subscriptions as operators make, change and see them. A batch holds the lock of its subscription's row, so a change comes between two
+-- Subscriptions as users make, change and see them. A batch holds the lock of its subscription's row, so a change comes between two
 -- batches; it gives the row a new version, and the consumer process drops all that it has fetched for the old one.
 
 CREATE TABLE outbox._subscription (
@@ -61,6 +61,53 @@ END
 $$;
 COMMENT ON FUNCTION outbox._start_at(text) IS 'earliest, latest or a time, as a time';
 
+-- Operators manage all subscriptions. A subscriber manages its own: those that run as a role whose privileges it has. The two kinds of
+-- role are told apart by a private function that only they may execute, outbox._rule() and outbox._subscriber().
+--
+-- The role that runs a query need not be the one whose rights were checked: a cursor outlasts SET ROLE. So a role of neither kind must
+-- itself have the right on the function or view, and each decision is a single CASE, within which the role cannot change.
+CREATE FUNCTION outbox._subscriber() RETURNS void
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS '';
+COMMENT ON FUNCTION outbox._subscriber() IS 'does nothing: whoever may execute it is a subscriber';
+
+-- Views, and not functions: a view calls functions with its reader's rights, and an operator from a dump of 0.2 may execute no new one.
+CREATE VIEW outbox._views_shown_whole AS
+SELECT v.name FROM unnest(ARRAY['outbox.subscriptions', 'outbox.dead_records', 'outbox.settled_dead_records']) v (name)
+WHERE CASE WHEN has_function_privilege('outbox._subscriber'::regproc, 'EXECUTE') THEN has_function_privilege('outbox._rule'::regproc, 'EXECUTE')
+           ELSE has_table_privilege(v.name, 'SELECT') END;
+COMMENT ON VIEW outbox._views_shown_whole IS 'the views in which the current role sees the rows of all subscriptions';
+
+CREATE VIEW outbox._own_subscriptions AS
+SELECT s.name FROM outbox._subscription s
+WHERE CASE WHEN s.name <> 'outbox.acks' AND has_function_privilege('outbox._subscriber'::regproc, 'EXECUTE')
+           THEN pg_has_role(to_regrole(quote_ident((s.handler).role)), 'USAGE') END;
+COMMENT ON VIEW outbox._own_subscriptions IS 'the subscriptions that the current role manages as a subscriber';
+
+CREATE FUNCTION outbox._check_own(name text, caller text, called regproc) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  is_subscriber boolean := has_function_privilege(caller, 'outbox._subscriber'::regproc, 'EXECUTE');
+  runs_as text := (SELECT (s.handler).role FROM outbox._subscription s WHERE s.name = $1);
+  why_not text := CASE
+    WHEN has_function_privilege(caller, CASE WHEN is_subscriber THEN 'outbox._rule' ELSE called END, 'EXECUTE') THEN NULL
+    WHEN NOT is_subscriber THEN format('"%s" is no subscriber.', caller)
+    WHEN $1 = 'outbox.acks' THEN 'That is the name of the subscription which reads acknowledgements.'
+    WHEN runs_as IS NULL THEN (SELECT 'An earlier subscription of this name has left rows in outbox.settled_dead_records.'
+                               FROM outbox._dead_record d WHERE d.subscription = $1 LIMIT 1)
+    WHEN pg_has_role(caller, to_regrole(quote_ident(runs_as)), 'USAGE') IS NOT TRUE
+      THEN format('It runs as a role whose privileges "%s" does not have.', caller) END;
+BEGIN
+  IF why_not IS NOT NULL THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('permission denied for subscription "%s"', $1), DETAIL = why_not,
+      HINT = 'A subscriber manages the subscriptions that it sees in outbox.subscriptions. Take another name, or ask an operator.';
+  END IF;
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_own IS 'true if the role that has called this public function may manage a subscription of this name, else an error';
+
 CREATE FUNCTION outbox._subscribe(role text, search_path text, name text, topic text, function regproc, start text, attempts integer,
                                   backoff interval, backoff_cap interval, batch_size integer, timeout interval, deduplicate boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -74,7 +121,7 @@ DECLARE
     WHEN batch_size NOT BETWEEN 1 AND 1000 THEN '"batch_size" is from 1 to 1000.'
     WHEN timeout NOT BETWEEN '1 ms' AND '1 day' THEN '"timeout" is from 1 ms to 1 day.' END;
 BEGIN
-  PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic);
+  PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic), outbox._check_own(name, role, 'outbox.subscribe');
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
   END IF;
@@ -84,7 +131,7 @@ BEGIN
   ON CONFLICT ON CONSTRAINT _subscription_pkey DO UPDATE
   SET handler = excluded.handler, attempts = excluded.attempts, backoff = excluded.backoff, backoff_cap = excluded.backoff_cap,
       batch_size = excluded.batch_size, timeout = excluded.timeout, deduplicate = excluded.deduplicate, version = DEFAULT, role_id = NULL
-  WHERE s.topic = excluded.topic;
+  WHERE outbox._check_own(s.name, $1, 'outbox.subscribe') AND s.topic = excluded.topic;  -- another role may have made it meanwhile
   IF NOT FOUND THEN
     RAISE duplicate_object USING
       MESSAGE = format('subscription "%s" exists for another topic', name), DETAIL = 'Its positions mean nothing in this one.',
@@ -116,48 +163,74 @@ END
 $$;
 COMMENT ON FUNCTION outbox._change_subscription(text) IS 'waits for the batch that is under way and gives the subscription a new version';
 
-CREATE FUNCTION outbox.unsubscribe(name text) RETURNS void
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+-- The first check keeps a stranger from waiting for the lock. The second sees whose the subscription has become meanwhile.
+CREATE FUNCTION outbox._change_own_subscription(name text, caller text, called regproc) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._check_own($1, $2, $3);
+  SELECT outbox._change_subscription($1);
+  SELECT outbox._check_own($1, $2, $3);
+$$;
+COMMENT ON FUNCTION outbox._change_own_subscription IS 'outbox._change_subscription() for the role that has called this public function';
+
+CREATE FUNCTION outbox._unsubscribe(name text, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._change_subscription($1);
+  PERFORM outbox._change_own_subscription($1, caller, 'outbox.unsubscribe');
   IF EXISTS (SELECT FROM outbox.dead_records d WHERE d.subscription = $1) THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('subscription "%s" has dead records', $1), DETAIL = 'Its function has not acted on them.',
       HINT = 'See outbox.dead_records; outbox.resend_record() tries one again, outbox.discard_record() gives it up.';
   END IF;
+  -- A subscriber would neither see what it leaves behind nor get the name again.
+  DELETE FROM outbox._dead_record d
+  WHERE d.subscription = $1 AND d.settled_at IS NOT NULL AND has_function_privilege(caller, 'outbox._subscriber'::regproc, 'EXECUTE')
+    AND NOT has_function_privilege(caller, 'outbox._rule'::regproc, 'EXECUTE');
   DELETE FROM outbox._consumed_id i WHERE i.subscription = $1;
   DELETE FROM outbox._position p WHERE p.subscription = $1;
   DELETE FROM outbox._subscription s WHERE s.name = $1;
 END
 $$;
+COMMENT ON FUNCTION outbox._unsubscribe IS 'outbox.unsubscribe() for a role';
+
+CREATE FUNCTION outbox.unsubscribe(name text) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_unsubscribe';
 COMMENT ON FUNCTION outbox.unsubscribe(text) IS 'removes a subscription with its positions; an error while it has dead records';
 
-CREATE FUNCTION outbox.pause_subscription(name text) RETURNS void
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._pause_subscription(name text, caller text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT outbox._change_subscription($1);
+  SELECT outbox._change_own_subscription($1, caller, 'outbox.pause_subscription');
   UPDATE outbox._subscription s SET paused = true WHERE s.name = $1;
 $$;
+COMMENT ON FUNCTION outbox._pause_subscription IS 'outbox.pause_subscription() for a role';
+
+CREATE FUNCTION outbox.pause_subscription(name text) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_pause_subscription';
 COMMENT ON FUNCTION outbox.pause_subscription(text) IS 'its function is not called from now on; waits for the batch that is under way';
 
-CREATE FUNCTION outbox.resume_subscription(name text) RETURNS void
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._resume_subscription(name text, caller text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT outbox._change_subscription($1);
+  SELECT outbox._change_own_subscription($1, caller, 'outbox.resume_subscription');
   UPDATE outbox._subscription s SET paused = false, stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
   UPDATE outbox._position p SET next_attempt_at = NULL WHERE p.subscription = $1;
 $$;
+COMMENT ON FUNCTION outbox._resume_subscription IS 'outbox.resume_subscription() for a role';
+
+CREATE FUNCTION outbox.resume_subscription(name text) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_resume_subscription';
 COMMENT ON FUNCTION outbox.resume_subscription(text) IS 'ends a pause, tries failed records at once, and has a stopped subscription checked again';
 
-CREATE FUNCTION outbox._seek(name text, place text, partition integer) RETURNS void
+CREATE FUNCTION outbox._seek(name text, place text, partition integer, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   to_offset bigint := substring(place FROM '^[0-9]{1,18}$');
   to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
 BEGIN
-  PERFORM outbox._change_subscription($1);
+  PERFORM outbox._change_own_subscription($1, caller, 'outbox.seek');
   UPDATE outbox._position p
   SET next = to_offset, start_at = to_time, last_offset = NULL, waiting_since = NULL, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL,
       crashed_at = NULL
@@ -172,7 +245,7 @@ BEGIN
   UPDATE outbox._subscription s SET stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
 END
 $$;
-COMMENT ON FUNCTION outbox._seek IS 'outbox.seek() with its start as text';
+COMMENT ON FUNCTION outbox._seek IS 'outbox.seek() for a role, with its start as text';
 
 CREATE FUNCTION outbox.seek(name text, start anycompatible, partition integer DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_seek';

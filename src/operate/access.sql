@@ -54,6 +54,18 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._producer_rights() IS 'what outbox.grant_producer() grants';
 
+-- The functions and views keep a subscriber to its own subscriptions (subscription.sql).
+CREATE FUNCTION outbox._subscriber_rights() RETURNS text[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT ARRAY[
+    'USAGE ON SCHEMA outbox',
+    'SELECT ON TABLE outbox.subscriptions, outbox.dead_records', 'SELECT, DELETE ON TABLE outbox.settled_dead_records',
+    'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
+    'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record',
+    'EXECUTE ON FUNCTION outbox._subscriber()', 'EXECUTE ON FUNCTION outbox._text(bytea)', 'EXECUTE ON FUNCTION outbox._workers()']
+$$;
+COMMENT ON FUNCTION outbox._subscriber_rights() IS 'what outbox.grant_subscriber() grants';
+
 CREATE FUNCTION outbox._monitor_rights() RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT ARRAY[
@@ -124,18 +136,22 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._has_direct_grant(regprocedure, regrole) IS 'whether a right was granted to the role itself';
 
--- A role can be producer and operator at once, and a REVOKE on a table takes the rights on its columns along. So what the
+-- A role can be of several kinds at once, and a REVOKE on a table takes the rights on its columns along. So what the
 -- other grants need is granted again.
 CREATE FUNCTION outbox._revoke(rights text[], role regrole) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   producer boolean := $1 <> outbox._producer_rights()
     AND outbox._has_direct_grant('outbox.enqueue(text, text, text, jsonb, timestamptz, text)', $2);
+  subscriber boolean := $1 <> outbox._subscriber_rights() AND outbox._has_direct_grant('outbox._subscriber()', $2);
   operator boolean := $1 <> outbox._operator_rights() AND outbox._has_direct_grant('outbox.pause()', $2);
 BEGIN
   PERFORM outbox._change_rights($1, $2, false);
   IF producer THEN
     PERFORM outbox._change_rights(outbox._producer_rights(), $2, true);
+  END IF;
+  IF subscriber THEN
+    PERFORM outbox._change_rights(outbox._subscriber_rights(), $2, true);
   END IF;
   IF operator THEN
     PERFORM outbox._change_rights(outbox._operator_rights(), $2, true);
@@ -153,6 +169,12 @@ COMMENT ON FUNCTION outbox.grant_producer(regrole) IS 'lets the role of an appli
 CREATE FUNCTION outbox.revoke_producer(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._producer_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_producer(regrole) IS 'takes back what outbox.grant_producer() granted';
+CREATE FUNCTION outbox.grant_subscriber(role regrole) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._change_rights(outbox._subscriber_rights(), $1, true)';
+COMMENT ON FUNCTION outbox.grant_subscriber(regrole) IS 'lets a role subscribe to any topic, and see and manage its own subscriptions and their dead records';
+CREATE FUNCTION outbox.revoke_subscriber(role regrole) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._subscriber_rights(), $1)';
+COMMENT ON FUNCTION outbox.revoke_subscriber(regrole) IS 'takes back what outbox.grant_subscriber() granted';
 CREATE FUNCTION outbox.grant_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._change_rights(outbox._operator_rights(), $1, true)';
 COMMENT ON FUNCTION outbox.grant_operator(regrole) IS 'lets a role read messages, errors and dead letters, and pause, resume, roll, set lanes and topics, drain, adopt, resend, discard and replay';
@@ -160,25 +182,24 @@ CREATE FUNCTION outbox.revoke_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._operator_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_operator(regrole) IS 'takes back what outbox.grant_operator() granted';
 
--- What ALTER EXTENSION outbox UPDATE ends with. Producers and operators are those to whom outbox.grant_producer() and
--- outbox.grant_operator() gave a private function, which nobody grants by hand. Nobody revokes one either, so all private
--- functions are granted again: an update may have made one anew.
-CREATE FUNCTION outbox._grant_new_rights(producers_had text[], operators_had text[]) RETURNS void
+-- What ALTER EXTENSION outbox UPDATE ends with. Producers, subscribers and operators are those to whom outbox.grant_producer() and its
+-- like gave a private function, which nobody grants by hand. Nobody revokes one either, so all private functions are granted again: an
+-- update may have made one anew.
+CREATE FUNCTION outbox._grant_new(given regprocedure, has text[], had text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  granted record;
+  rights text[] := ARRAY(SELECT r FROM unnest(has) r WHERE r <> ALL (had) OR starts_with(r, 'EXECUTE ON FUNCTION outbox._'));
 BEGIN
-  FOR granted IN
-    SELECT a.grantee::regrole AS role,
-           ARRAY(SELECT r FROM unnest(n.has) r WHERE r <> ALL (n.had) OR starts_with(r, 'EXECUTE ON FUNCTION outbox._')) AS rights
-    FROM (VALUES ('outbox._refuse_as_replica()'::regprocedure, outbox._producer_rights(), $1),
-                 ('outbox._rule(text)', outbox._operator_rights(), $2)) n (given, has, had)
-    JOIN pg_proc p ON p.oid = n.given, aclexplode(p.proacl) a
-    WHERE a.grantee NOT IN (0, p.proowner)
-  LOOP
-    PERFORM outbox._change_rights(granted.rights, granted.role, true);
-  END LOOP;
+  PERFORM outbox._change_rights(rights, a.grantee, true)
+  FROM pg_proc p, aclexplode(p.proacl) a WHERE p.oid = given AND a.grantee NOT IN (0, p.proowner);
 END
+$$;
+COMMENT ON FUNCTION outbox._grant_new IS 'after an update: grants those who were given this function what their kind of role did not have before';
+
+CREATE FUNCTION outbox._grant_new_rights(producers_had text[], operators_had text[]) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._grant_new('outbox._refuse_as_replica()', outbox._producer_rights(), $1);
+  SELECT outbox._grant_new('outbox._rule(text)', outbox._operator_rights(), $2);
 $$;
 COMMENT ON FUNCTION outbox._grant_new_rights(text[], text[]) IS 'after an update: grants producers and operators what they did not have before';
 

@@ -50,11 +50,12 @@ Callee look_up(const Registered& registered, const Purpose& purpose) {
     ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
                     errmsg("role \"%s\" may not execute the %s %s", registered.role, purpose.what, registered.name),
                     errhint("GRANT EXECUTE ON FUNCTION %s TO %s", registered.name, quote_identifier(registered.role))));
-  // Messages are shown to no one who was an operator once.
+  // Messages are shown to no one who had the right once.
   if (!may_execute(setter, role))
     ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                    errmsg("role \"%s\", which has registered the %s, is no operator", registered.role, purpose.what),
-                    errhint("SELECT outbox.grant_operator('%s')", quote_identifier(registered.role))));
+                    errmsg("role \"%s\", which has registered the %s, is no %s", registered.role, purpose.what,
+                           purpose.role_kind),
+                    errhint("SELECT outbox.grant_%s('%s')", purpose.role_kind, quote_identifier(registered.role))));
   return {role, function};
 }
 
@@ -67,7 +68,7 @@ void warn_of_owner(Oid function) {
   ereport(WARNING,
           (errmsg("function %s belongs to \"%s\" and will run as \"%s\"", name, its_owner, role),
            errdetail("Its owner can replace it at any time, and so run code with rights that it does not have."),
-           errhint("Register it as its owner, who must be an operator, or take it over: ALTER FUNCTION %s OWNER TO %s.",
+           errhint("Register it as its owner, if that role may do so, or take it over: ALTER FUNCTION %s OWNER TO %s.",
                    name, quote_identifier(role))));
 }
 

@@ -69,6 +69,8 @@ UpdateStatement before_statement(Node* statement) {
   // What the script grants is no part of a dump, so the rest is granted after it. The difference to what was granted before:
   // a right that somebody has taken away does not come back.
   update.granted = pg::sql("SELECT outbox._producer_rights(), outbox._operator_rights()").begin();
+  if (!pg::sql("SELECT pg_catalog.to_regprocedure('outbox._subscriber_rights()')")[0].is_null(1))
+    update.of_subscribers = pg::sql("SELECT outbox._subscriber_rights()").begin();
   return update;
 }
 
@@ -76,6 +78,9 @@ void after_statement(const UpdateStatement& update) {
   if (!update.granted) return;
   pg::sql("SELECT outbox._grant_new_rights($1, $2)", pg::Value(TEXTARRAYOID, update.granted->datum(1)),
           pg::Value(TEXTARRAYOID, update.granted->datum(2)));
+  if (update.of_subscribers)
+    pg::sql("SELECT outbox._grant_new('outbox._subscriber()', outbox._subscriber_rights(), $1)",
+            pg::Value(TEXTARRAYOID, update.of_subscribers->datum(1)));
   SetUserIdAndSecContext(update.user, update.security_context);
   enqueue::forget_open_segment();  // every process of ours looks at the catalogs again
 }

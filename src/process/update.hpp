@@ -1,5 +1,5 @@
 // ALTER EXTENSION outbox UPDATE: the worker runs it by itself after a new library was installed, and whoever runs it, what is
-// new is granted to those who are producers and operators.
+// new is granted to those who are producers, subscribers and operators.
 #pragma once
 
 #include <chrono>
@@ -25,6 +25,7 @@ class Update {
 // What a utility statement that may be ALTER EXTENSION outbox UPDATE needs before and after it. Server code.
 struct UpdateStatement {
   const pg::Row* granted = nullptr;  // what producers and operators had before it; nullptr: it is another statement
+  const pg::Row* of_subscribers = nullptr;  // what subscribers had; nullptr: that version had no subscribers
   Oid user = InvalidOid;
   int security_context = 0;
 };

@@ -117,7 +117,7 @@ def make_role(shared_cluster, database, unique):
     def make(kind):
         role = f"{kind}_{unique}"
         shared_cluster.sql(f"CREATE ROLE {role} LOGIN {'IN ROLE pg_monitor' if kind == 'monitor' else ''}")
-        if kind in ("producer", "operator"):
+        if kind in ("producer", "subscriber", "operator"):
             shared_cluster.sql(f"SELECT outbox.grant_{kind}('{role}')", dbname=database)
         return role
 
@@ -128,6 +128,7 @@ def make_role(shared_cluster, database, unique):
     ("kind", "expected"),
     [
         ("producer", {("enqueue", "cast_text"), ("enqueue", "cast_json"), ("enqueue", "output"), ("ack", "domain_check")}),
+        ("subscriber", {("seek", "cast_json"), ("subscribe", "cast_json"), ("discard_record", "domain_check")}),
         ("operator", {("seek", "cast_json"), ("subscribe", "cast_json"), ("set_topic", "domain_check")}),
         ("monitor", {("_bytes", "domain_check")}),
         ("stranger", set()),
@@ -180,7 +181,7 @@ def ways_that_show_a_message(cluster, dbname, producer, other):
     return found
 
 
-@pytest.mark.parametrize("kind", ["stranger", "monitor", "operator"])
+@pytest.mark.parametrize("kind", ["stranger", "monitor", "subscriber", "operator"])
 def test_a_producer_sees_a_message_only_as_an_operator(shared_cluster, database, make_role, kind):
     producer, other = make_role("producer"), make_role(kind)
     shared_cluster.psql(f"ALTER ROLE {producer} NOINHERIT; GRANT {other} TO {producer}")

@@ -263,7 +263,7 @@ SELECT outbox._revoke_function('outbox.news()');
 DO $$
 BEGIN
   EXECUTE string_agg(replace(pg_get_functiondef(f), 'ARRAY[', 'ARRAY[''EXECUTE ON FUNCTION outbox.news()'','), ';')
-  FROM unnest(ARRAY['outbox._producer_rights()', 'outbox._operator_rights()']::regprocedure[]) f;
+  FROM unnest(ARRAY['outbox._producer_rights()', 'outbox._subscriber_rights()', 'outbox._operator_rights()']::regprocedure[]) f;
 END
 $$;
 """
@@ -279,10 +279,11 @@ def next_pg_config():
     processes.remove_folder(folder)
 
 
-def test_producers_and_operators_are_granted_what_a_new_version_brings(next_pg_config, make_cluster):
+def test_producers_subscribers_and_operators_are_granted_what_a_new_version_brings(next_pg_config, make_cluster):
     old = make_cluster(pg_config=next_pg_config)
     old.psql(ROLES)
     create(old)
+    old.psql("CREATE ROLE shop LOGIN; SELECT outbox.grant_subscriber('shop')")
     old.sql("REVOKE EXECUTE ON FUNCTION outbox.adopt() FROM ops")
     with pytest.raises(psycopg.errors.InsufficientPrivilege, match="must be owner"):
         old.sql("ALTER EXTENSION outbox UPDATE TO 'next'", user="ops")
@@ -291,7 +292,7 @@ def test_producers_and_operators_are_granted_what_a_new_version_brings(next_pg_c
         old.sql("ALTER EXTENSION outbox UPDATE TO 'next'")
     old.sql("ALTER ROLE owner SUPERUSER")
     old.sql("ALTER EXTENSION outbox UPDATE TO 'next'")
-    for role in ("app", "ops"):
+    for role in ("app", "shop", "ops"):
         assert old.value("SELECT outbox.news()", user=role) == "none"
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
         old.sql("SELECT outbox.news()", user="anybody")

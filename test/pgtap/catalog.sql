@@ -36,7 +36,7 @@ SELECT set_eq(
         'reset_for_tests', 'cancel', 'reschedule', 'consume_once', 'set_alert', 'set_webhook', 'drop_webhook', 'test_webhook',
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',
         'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', 'resend_record', 'discard_record',
-        'grant_producer', 'grant_operator', 'revoke_producer', 'revoke_operator'], 'users meet these functions');
+        'grant_producer', 'grant_operator', 'revoke_producer', 'revoke_operator', 'grant_subscriber', 'revoke_subscriber'], 'users meet these functions');
 
 -- ---- comments
 

@@ -196,6 +196,94 @@ SELECT is_empty(
   $$SELECT p.oid::regprocedure FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosrc ILIKE '%pg_user_mapping%'$$, 'no SQL function reads user mappings');
 SELECT is_empty($$SELECT w FROM outbox.workers w WHERE w::text LIKE '%do-not-show%'$$, 'workers show no secret');
 
+-- ---- subscribers
+
+CREATE ROLE tap_subscriber;
+CREATE ROLE tap_neighbour;
+CREATE ROLE tap_login IN ROLE tap_subscriber;
+CREATE ROLE tap_on_call;
+SELECT outbox.grant_subscriber('tap_subscriber'), outbox.grant_subscriber('tap_neighbour') \g /dev/null
+SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
+  ARRAY['USAGE on schema', 'EXECUTE on subscribe', 'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription',
+        'EXECUTE on seek', 'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
+        'SELECT on settled_dead_records', 'DELETE on settled_dead_records', 'EXECUTE on _subscriber', 'EXECUTE on _text', 'EXECUTE on _workers'],
+  'a subscriber has what subscriptions need, and nothing else');
+CREATE FUNCTION take(text, integer, bigint, bytea, bytea, jsonb, timestamptz) RETURNS void LANGUAGE sql AS 'SELECT';
+SET ROLE tap_neighbour;
+SELECT outbox.subscribe('theirs', 'orders', 'take') \g /dev/null
+SET ROLE tap_subscriber;
+SELECT lives_ok($$SELECT outbox.subscribe('mine', 'orders', 'take')$$, 'a subscriber subscribes');
+SELECT throws_ok($$SELECT outbox.subscribe('outbox.acks', 'orders', 'take')$$, '42501', 'permission denied for subscription "outbox.acks"',
+  'but not under the name for acknowledgements');
+RESET ROLE;
+-- Each subscription has two dead records and a settled one.
+INSERT INTO outbox._dead_record (subscription, topic, partition, "offset", headers, error_code, reason, attempts, first_failed_at, record_id, settled_at)
+SELECT s, 'orders', 0, n, '{}', 'P0001', 'no', 1, now(), md5(s || n)::uuid, CASE n WHEN 3 THEN now() END
+FROM unnest(ARRAY['mine', 'theirs']) s, generate_series(1, 3) n;
+CREATE TEMP VIEW calls AS
+SELECT s AS subscription, format('SELECT outbox.' || c.call, s, md5(s || 1), md5(s || 2)) AS call, c.n
+FROM unnest(ARRAY['mine', 'theirs']) s,
+     unnest(ARRAY['pause_subscription(%L)', 'resume_subscription(%L)', $$seek(%L, 'latest')$$, $$subscribe(%L, 'orders', 'take', attempts => 2)$$,
+                  'resend_record(%2$L)', $$discard_record(%3$L, 'no use')$$, 'unsubscribe(%L)']) WITH ORDINALITY c (call, n);
+GRANT SELECT ON calls TO PUBLIC;
+PREPARE seen AS SELECT ARRAY[(SELECT string_agg(name || dead, ' ' ORDER BY name) FROM outbox.subscriptions),
+                             (SELECT string_agg(DISTINCT subscription, ' ') FROM outbox.dead_records),
+                             (SELECT string_agg(DISTINCT subscription, ' ') FROM outbox.settled_dead_records)]::text COLLATE "default";
+\set everything '{"mine2 theirs2","mine theirs","mine theirs"}'
+
+SET ROLE tap_operator;
+SELECT results_eq('seen', ARRAY[:'everything'], 'an operator sees all subscriptions and dead records');
+SET ROLE tap_monitor;
+SELECT is((SELECT sum(value) FROM outbox.metrics WHERE name = 'outbox_dead_records'), 4::float8, 'metrics count those of all');
+SELECT set_eq($$SELECT subject FROM outbox.alerts WHERE code = 'dead_records'$$, ARRAY['mine', 'theirs'], 'and so do alerts');
+SET ROLE tap_login;
+SELECT results_eq('seen', ARRAY['{mine2,mine,mine}'], 'a member of a subscriber sees what runs as that role');
+SELECT lives_ok($$SELECT outbox.pause_subscription('mine')$$, 'and manages it');
+SET ROLE tap_subscriber;
+SELECT results_eq('seen', ARRAY['{mine2,mine,mine}'], 'a subscriber sees only its own');
+SELECT throws_ok(call, '42501', 'permission denied for subscription "theirs"', call) FROM calls WHERE subscription = 'theirs';
+SELECT throws_ok($$SELECT outbox.pause_subscription('none')$$, '42704', NULL, 'what is not there is not there for a subscriber either');
+DELETE FROM outbox.settled_dead_records;
+SELECT is_empty($$SELECT * FROM outbox.settled_dead_records$$, 'a subscriber deletes its settled records');
+SELECT lives_ok(call, call) FROM calls WHERE subscription = 'mine' ORDER BY n;
+SELECT lives_ok($$SELECT outbox.subscribe('mine', 'other', 'take')$$, 'a subscriber gets the name again that it has given up');
+RESET ROLE;
+SELECT results_eq('seen', ARRAY['{"mine0 theirs2",theirs,theirs}'], 'the records of others are still there');
+
+CREATE FUNCTION pause_theirs() RETURNS void LANGUAGE sql SECURITY DEFINER AS $$SELECT outbox.pause_subscription('theirs')$$;
+ALTER FUNCTION pause_theirs OWNER TO tap_operator;
+GRANT USAGE ON SCHEMA outbox TO tap_on_call;
+GRANT SELECT ON outbox.settled_dead_records TO tap_on_call;
+GRANT EXECUTE ON FUNCTION outbox.resume_subscription TO tap_on_call;
+SET ROLE tap_subscriber;
+SELECT lives_ok('SELECT pause_theirs()', 'in a SECURITY DEFINER function the rights are those of its owner');
+SET ROLE tap_on_call;
+SELECT lives_ok($$SELECT outbox.resume_subscription('theirs')$$, 'a function that was granted by hand is for all subscriptions');
+SELECT isnt_empty($$SELECT * FROM outbox.settled_dead_records$$, 'and so is a view');
+SET ROLE tap_operator;
+SELECT lives_ok(call, 'an operator: ' || call) FROM calls WHERE subscription = 'theirs' ORDER BY n;
+SELECT is((SELECT count(*) FROM outbox.settled_dead_records), 3::bigint, 'settled records outlast the unsubscribe of an operator');
+SET ROLE tap_subscriber;
+SELECT throws_ok($$SELECT outbox.subscribe('theirs', 'orders', 'take')$$, '42501', NULL, 'no subscriber gets them by taking the name');
+RESET ROLE;
+
+SELECT outbox.grant_operator('tap_neighbour'), outbox.grant_producer('tap_neighbour') \g /dev/null
+SET ROLE tap_neighbour;
+SELECT outbox.set_ack_topic('acks') \g /dev/null
+SELECT set_eq('SELECT name FROM outbox.subscriptions', ARRAY['mine', 'outbox.acks'], 'a subscriber that is an operator sees all');
+RESET ROLE;
+SELECT outbox.revoke_operator('tap_neighbour'), outbox.revoke_producer('tap_neighbour') \g /dev/null
+SELECT bag_eq($$SELECT pg_temp.rights_of('tap_neighbour')$$, $$SELECT pg_temp.rights_of('tap_subscriber')$$,
+  'revoke_operator and revoke_producer leave a subscriber a subscriber');
+SET ROLE tap_neighbour;
+SELECT is_empty('SELECT * FROM outbox.subscriptions', 'outbox.acks is not its own, though it runs as this role');
+SELECT throws_ok($$SELECT outbox.unsubscribe('outbox.acks')$$, '42501', NULL, 'nor can it remove it');
+RESET ROLE;
+CREATE TEMP TABLE had AS SELECT pg_temp.rights_of('tap_both');
+SELECT outbox.grant_subscriber('tap_both'), outbox.revoke_subscriber('tap_both'), outbox.revoke_subscriber('tap_subscriber') \g /dev/null
+SELECT bag_eq($$SELECT pg_temp.rights_of('tap_both')$$, 'SELECT * FROM had', 'revoke_subscriber leaves a producer and operator what it was');
+SELECT is_empty($$SELECT pg_temp.rights_of('tap_subscriber')$$, 'revoke_subscriber takes everything back');
+
 -- ---- taking back
 
 SELECT set_eq($$SELECT pg_temp.rights_of('tap_both')$$,
