@@ -66,7 +66,7 @@ def test_a_copy_knows_the_role_by_its_name_until_it_is_adopted(cluster, topic, m
     cluster.stop()
     copy.sql("SELECT outbox.adopt()")
     all_are_called(copy, give_work(copy, topic))
-    wait_until(lambda: not copy.sql("SELECT FROM outbox.segments WHERE state IN ('rolled', 'drained')"), 30, "all is archived")
+    wait_until(lambda: not copy.sql("SELECT 1 FROM outbox.segments WHERE state IN ('rolled', 'drained')"), 30, "all is archived")
     copy.psql(f"TRUNCATE calls; {REPLACE_SHOP}")
     none_is_called(copy, give_work(copy, topic))
 
