@@ -51,12 +51,12 @@ def describe(services):
     return "\n".join(f"{name} {view}: {its.sql(f'TABLE outbox.{view}')}" for name, its in services.items() for view in views)
 
 
-def wait_process(cluster, process, other_than=None):
+def wait_process(cluster, process, other_than=()):
     def find():
         with contextlib.suppress(psycopg.OperationalError):
-            return [its["pid"] for its in cluster.backends(f"outbox {process}") if its["pid"] != other_than]
+            return [its["pid"] for its in cluster.backends(f"outbox {process}") if its["pid"] not in other_than]
 
-    return wait_until(find, 60, f"an outbox {process}")[0]
+    return wait_until(find, 60, f"an outbox {process}")
 
 
 def plan_kills(random):
@@ -76,9 +76,9 @@ def kill(target, what, how):
         target.kill9()
         target.start()
     else:
-        pid = wait_process(target, what)
-        os.kill(pid, how)
-        wait_process(target, what, other_than=pid)
+        pids = wait_process(target, what)
+        os.kill(pids[0], how)
+        wait_process(target, what, other_than=pids)
 
 
 def order_until_a_random_step(services, random, count):
