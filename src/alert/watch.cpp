@@ -17,6 +17,19 @@ namespace {
 constexpr int sqlstate_alert = MAKE_SQLSTATE('O', 'X', '0', '0', '1');
 constexpr int sqlstate_over = MAKE_SQLSTATE('O', 'X', '0', '0', '2');
 
+// It costs the events no attempt: they are due as soon as there is a slot.
+void note_no_slot() {
+  const process::Transaction transaction(true);
+  pg::call([] {
+    pg::sql(
+        "UPDATE outbox._webhook_event e SET error = $1, first_failed_at = coalesce(e.first_failed_at, now()) "
+        "FROM outbox._next_webhook_event n "
+        "WHERE e.id = n.id AND n.next_attempt_at <= now() AND n.error IS DISTINCT FROM $1",
+        process::no_process_slot);
+  });
+  transaction.commit();
+}
+
 }  // namespace
 
 bool Watch::looks_well() const {
@@ -83,8 +96,12 @@ void Watch::start_webhooks() {
   const int place = shared::place_of(shared::Role::webhook);
   if (!start_.due() || pg_atomic_read_u32(&shared::worker_at(database_, place)->pid) != 0) return;
   start_.later();
-  if (BackgroundWorkerHandle* handle = process::start_process(MyDatabaseId, process::given().slot, place))
+  if (BackgroundWorkerHandle* handle = process::start_process(MyDatabaseId, process::given().slot, place)) {
     pfree(handle);
+    return;
+  }
+  start_.at_once();  // to ask for a slot costs nothing
+  note_no_slot();
 }
 
 }  // namespace outbox::alert

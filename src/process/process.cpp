@@ -56,14 +56,31 @@ bool start_in_top_context(const Start& start, BackgroundWorkerHandle** handle) {
   return started;
 }
 
-// There is no use in one for each database and each attempt.
-void warn_no_slot() {
+// Server code, inside or outside of a transaction. Its OID if it was dropped.
+void name_database(Oid database, NameData* into) {
+  MemoryContext before = CurrentMemoryContext;
+  const bool in_transaction = IsTransactionState();
+  if (!in_transaction) StartTransactionCommand();
+  const char* name = get_database_name(database);
+  namestrcpy(into, name ? name : psprintf("%u", database));
+  if (!in_transaction) CommitTransactionCommand();
+  MemoryContextSwitchTo(before);
+}
+
+// There is no use in one for each database and each attempt. The launcher names the first process that it cannot start;
+// maintenance names each kind that it starts on demand.
+void warn_no_slot(const Start& start) {
   constexpr long interval_ms = 600'000;
-  static TimestampTz next = 0;
+  static TimestampTz next_of_role[std::size(shared::roles)] = {};
+  const shared::RoleInfo& role = shared::role_at(start.process);
+  TimestampTz& next = next_of_role[role.on_demand ? &role - shared::roles : 0];
   const TimestampTz now = GetCurrentTimestamp();
   if (now < next) return;
   next = TimestampTzPlusMilliseconds(now, interval_ms);
-  ereport(WARNING, (errmsg("outbox could not start a background worker"),
+  NameData database;
+  name_database(start.database, &database);
+  ereport(WARNING, (errmsg("outbox could not start a background worker: \"%s\" for database \"%s\"", start.type,
+                           NameStr(database)),
                     errdetail("All slots of max_worker_processes (%d) are in use.", max_worker_processes),
                     errhint("Raise max_worker_processes and restart the server.")));
 }
@@ -80,7 +97,7 @@ BackgroundWorkerHandle* start_process(const Start& start) {
   return pg::call([&start] {
     BackgroundWorkerHandle* handle = nullptr;
     if (start_in_top_context(start, &handle)) return handle;
-    warn_no_slot();
+    warn_no_slot(start);
     return static_cast<BackgroundWorkerHandle*>(nullptr);
   });
 }
