@@ -6,7 +6,9 @@ ALTER TABLE outbox._position ADD last_offset bigint, ADD last_fingerprint bigint
 COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record';
 ALTER TABLE outbox._ack_handler ADD role_id text;
 ALTER TABLE outbox._archive_function ADD role_id text, ADD search_path text NOT NULL DEFAULT '"$user", public';
-ALTER TABLE outbox._expected_ack ADD headers jsonb NOT NULL DEFAULT '{}', ADD walked_id bigint;
+ALTER TABLE outbox._expected_ack ADD headers jsonb NOT NULL DEFAULT '{}', ADD walked_id bigint, ADD late uuid, ADD late_since timestamptz;
+ALTER TABLE outbox._watched_group ADD error_since timestamptz, ADD first_offset bigint[], ADD waiting_since timestamptz[];
+ALTER TABLE outbox._alert ADD cause text, ADD cause_gone_at timestamptz;
 
 CREATE UNLOGGED TABLE outbox._ack_turn (message_id uuid PRIMARY KEY) WITH (vacuum_truncate = off);
 COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes the acknowledgements of a message take turns';

@@ -1,17 +1,23 @@
 -- From problems to alerts. outbox._problems says what is wrong now; maintenance (watch.hpp) compares that with what it has told, and
 -- tells the difference.
+--
+-- One cause is told once. A problem names what it shows to be broken, such as 'server kafka', and what it needs, the most basic first.
+-- Its cause is the first of all these that some problem shows to be broken. An alert keeps the cause with which it began, and as long as
+-- that lasts, time stands still for the other problems that need it: they are told only if they outlast it by their rule's `after`.
 
 -- No sequence and no unique subject: maintenance may write here while a dump is restored.
 CREATE TABLE outbox._alert (
-  id         uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
-  code       text        NOT NULL,
-  subject    text        NOT NULL,
-  since      timestamptz NOT NULL,
-  ended_at   timestamptz,
-  text       text        NOT NULL,
-  told_at    timestamptz NOT NULL DEFAULT now(),
-  times_told integer     NOT NULL DEFAULT 1,
-  gone_at    timestamptz
+  id            uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
+  code          text        NOT NULL,
+  subject       text        NOT NULL,
+  since         timestamptz NOT NULL,
+  ended_at      timestamptz,
+  text          text        NOT NULL,
+  told_at       timestamptz NOT NULL DEFAULT now(),
+  times_told    integer     NOT NULL DEFAULT 1,
+  gone_at       timestamptz,
+  cause         text,
+  cause_gone_at timestamptz
 );
 CREATE INDEX _alert_ended ON outbox._alert (ended_at);
 COMMENT ON TABLE outbox._alert IS 'alerts that were told, until 30 days after their end; gone_at: since when its problem is not seen';
@@ -19,30 +25,39 @@ CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._al
 ALTER TABLE outbox._alert ENABLE ALWAYS TRIGGER ignore_replicated;
 COMMENT ON TRIGGER ignore_replicated ON outbox._alert IS 'leaves out what a subscription brings from another server';
 
-CREATE VIEW outbox._problems (code, subject, since, text, worse_at) AS
+CREATE VIEW outbox._problems (code, subject, since, text, worse_at, broken, needs) AS
 SELECT 'dead_letters', d.topic COLLATE "default", min(d.last_failed_at),
        format('%s, see outbox.dead_letters: %s', outbox._plural(count(*), 'dead letter'), max(d.reason COLLATE "C")) COLLATE "default",
-       max(d.last_failed_at)
+       max(d.last_failed_at), NULL::text, NULL::text[]
 FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL
 GROUP BY d.topic HAVING count(*) >= (SELECT r.threshold FROM outbox.alert_rules r WHERE r.code = 'dead_letters')
 UNION ALL
-SELECT 'topic_refusing', h.topic COLLATE "default", min(h.first_failed_at), 'its messages are parked: ' || max(h.reason), NULL
+SELECT 'topic_refusing', h.topic COLLATE "default", min(h.first_failed_at), 'its messages are parked: ' || max(h.reason), NULL, NULL, NULL
 FROM outbox._held_topic h GROUP BY h.topic
 UNION ALL
 SELECT 'pending_age', l.server COLLATE "default", min(c.oldest_committed_at),
-       'messages wait for this Kafka server; ' || (outbox._explain_lane((array_agg(l.lane ORDER BY c.oldest_committed_at))[1])).explanation, NULL
-FROM outbox.lanes l JOIN outbox._lane_counters() c USING (lane) WHERE c.oldest_committed_at IS NOT NULL GROUP BY l.server
+       'messages wait for this Kafka server; ' || (outbox._explain_lane((array_agg(l.lane ORDER BY c.oldest_committed_at))[1])).explanation, NULL,
+       NULL, ARRAY['database', 'server ' || l.server COLLATE "default"] || array_agg(concat_ws(' ', w.process, w.worker))
+FROM outbox.lanes l JOIN outbox._lane_counters() c USING (lane) LEFT JOIN outbox._workers() w ON w.pid = c.worker_pid
+WHERE c.oldest_committed_at IS NOT NULL GROUP BY l.server
 UNION ALL
 SELECT CASE WHEN w.code = 'copy' THEN 'awaiting_adoption' WHEN w.state IN ('unconfigured', 'backing_off') THEN 'worker_' || w.state
             ELSE 'worker_missing' END,
-       concat_ws(' ', w.process, w.worker), coalesce(w.since, pg_postmaster_start_time()), coalesce(w.reason, w.state), NULL
+       concat_ws(' ', w.process, w.worker), coalesce(w.since, pg_postmaster_start_time()), coalesce(w.reason, w.state), NULL,
+       CASE WHEN w.state IN ('awaiting_adoption', 'incompatible') THEN 'database'
+            WHEN outbox._is_of_server(w.code) THEN 'server ' || coalesce(
+              (SELECT min(l.server) FROM outbox.lanes l JOIN outbox._lane_counters() c USING (lane)
+               WHERE c.worker_pid = w.pid AND starts_with(w.reason, c.trouble)), outbox._default_server()) COLLATE "default"
+            WHEN w.process = 'outbox consumer' AND EXISTS (TABLE outbox._no_consumer) THEN 'consumer process'
+            ELSE concat_ws(' ', w.process, w.worker) END, NULL
 FROM outbox._workers() w
 WHERE w.state NOT IN ('running', 'idle', 'paused') AND w.code NOT IN ('standby', 'template_database')
   AND (w.worker IS NOT NULL OR w.process IN ('outbox maintenance', 'outbox consumer') AND w.state <> 'awaiting_adoption')
 UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
        format('segment %s is %s and held up by this: %s', s.segment, s.state, coalesce(
-         (SELECT w.waits_for FROM outbox._segment_waits() w WHERE w.segment = s.segment), 'maintenance, see outbox.workers')), NULL
+         (SELECT w.waits_for FROM outbox._segment_waits() w WHERE w.segment = s.segment), 'maintenance, see outbox.workers')), NULL,
+       NULL, ARRAY(SELECT 'server ' || l.server COLLATE "default" FROM outbox.lanes l WHERE s.state = 'rolled' AND l.pending > 0)
 FROM (SELECT l.segment, l.state, o.since
       FROM outbox._log l, LATERAL (
         SELECT CASE l.state WHEN 'rolled' THEN l.rolled_at
@@ -51,24 +66,30 @@ FROM (SELECT l.segment, l.state, o.since
       WHERE o.since <= now() - (SELECT r.after FROM outbox.alert_rules r WHERE r.code = 'log_not_cleaned')
       ORDER BY o.since LIMIT 1) s
 UNION ALL
-SELECT r.code, 'backlog', now(), format('%s messages wait for Kafka, and outbox.backlog_limit is %s', b.pending, b.most), NULL
+SELECT r.code, 'backlog', now(), format('%s messages wait for Kafka, and outbox.backlog_limit is %s', b.pending, b.most), NULL, NULL, NULL
 FROM outbox.alert_rules r,
      (SELECT sum(c.pending), nullif(current_setting('outbox.backlog_limit', true), '0')::bigint FROM outbox._lane_counters() c) b (pending, most)
 WHERE r.code = 'backlog_limit' AND b.pending >= b.most * r.threshold
 UNION ALL
 SELECT 'webhook_failing', e.webhook, CASE WHEN e.told_at < now() - interval '5 min' THEN e.told_at ELSE e.first_failed_at END,
-       'alerts do not arrive: ' || coalesce(e.error, 'they wait to be sent; is there a free slot of max_worker_processes?'), NULL
+       'alerts do not arrive: ' || coalesce(e.error, 'they wait to be sent; is there a free slot of max_worker_processes?'), NULL, NULL, NULL
 FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min'
 UNION ALL
 TABLE outbox._consumer_problems;
-COMMENT ON VIEW outbox._problems IS 'what is wrong now, since when, and when there was more of it last';
+COMMENT ON VIEW outbox._problems IS 'what is wrong now, since when, when there was more of it last, what it shows to be broken, and what else may cause it';
 
--- A thousand missing topics are not a thousand messages in a chat.
+-- A thousand missing topics are not a thousand messages in a chat. The row for the rest has a cause only if they all have the same.
 CREATE VIEW outbox._ruled_problems AS
+WITH problem AS MATERIALIZED (SELECT q.*, q.needs || q.broken AS causes FROM outbox._problems q)
 SELECT p.code, CASE WHEN p.n <= 10 THEN p.subject ELSE '*' END AS subject, min(p.since) AS since,
        CASE WHEN min(p.n) <= 10 THEN min(p.text) ELSE format('%s more, such as %s', count(*), min(p.subject)) END AS text,
-       coalesce(min(p.since) <= clock_timestamp() - r.after, true) AS is_alert, r.repeat_after, max(p.worse_at) AS worse_at
-FROM (SELECT q.*, row_number() OVER (PARTITION BY q.code ORDER BY q.since, q.subject) AS n FROM outbox._problems q) p
+       coalesce(min(p.since) <= clock_timestamp() - r.after, true) AS is_alert, r.repeat_after, max(p.worse_at) AS worse_at, r.after,
+       CASE WHEN count(DISTINCT coalesce(p.cause, '')) = 1 THEN min(p.cause) END AS cause,
+       CASE WHEN count(DISTINCT coalesce(p.cause, '')) = 1 THEN min(p.causes) END AS causes, bool_or(p.broken = p.cause) AS shows_cause
+FROM (SELECT q.*, row_number() OVER (PARTITION BY q.code ORDER BY q.since, q.subject) AS n,
+             (SELECT c.name FROM unnest(q.causes) WITH ORDINALITY c (name, n)
+              WHERE c.name = ANY (ARRAY(SELECT DISTINCT b.broken FROM problem b)) ORDER BY c.n LIMIT 1) AS cause
+      FROM problem q) p
 JOIN outbox.alert_rules r ON r.code = p.code AND r.enabled
 GROUP BY 1, 2, r.after, r.repeat_after;
 COMMENT ON VIEW outbox._ruled_problems IS 'problems whose rule is on, of each code the oldest ten and one for the rest; is_alert: it has lasted long enough';
@@ -91,18 +112,47 @@ END
 $$;
 COMMENT ON FUNCTION outbox._tell(outbox._alert) IS 'notifies, and hands the event to the webhooks';
 
+-- Which problem of a cause is due first is a matter of seconds. So the one that names the cause best is told in its place, unless its rule
+-- asks for more time. What was stored before the server started says nothing of whether a position has moved since.
+CREATE FUNCTION outbox._new_alerts(problems outbox._ruled_problems[]) RETURNS SETOF outbox._ruled_problems
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  best_first constant text[] := '{awaiting_adoption, worker_missing, worker_unconfigured, worker_backing_off, pending_age,
+                                  subscription_stopped, subscription_failing, group_unreadable}';
+BEGIN
+  RETURN QUERY
+  WITH untold AS (
+    SELECT p.* FROM unnest(problems) p
+    WHERE NOT EXISTS (SELECT FROM outbox._alert a WHERE a.ended_at IS NULL AND (a.code, a.subject) = (p.code, p.subject))),
+  due AS (
+    SELECT p.* FROM untold p
+    WHERE p.is_alert AND (p.code NOT IN ('subscription_stalled', 'group_stalled') OR pg_postmaster_start_time() <= now() - p.after)
+      AND NOT EXISTS (SELECT FROM outbox._alert a
+                      WHERE a.cause = ANY (p.causes) AND least(a.cause_gone_at, a.ended_at, 'infinity') > now() - p.after))
+  SELECT DISTINCT ON (coalesce(p.cause, p.code || ' ' || p.subject)) p.*
+  FROM due d JOIN untold p ON (p.code, p.subject) = (d.code, d.subject) OR p.cause = d.cause AND p.shows_cause AND p.after <= d.after
+  ORDER BY coalesce(p.cause, p.code || ' ' || p.subject), array_position(best_first, p.code), p.since, p.subject;
+END
+$$;
+COMMENT ON FUNCTION outbox._new_alerts IS 'the problems that are to be told now: one for each cause that has no alert';
+
 CREATE FUNCTION outbox._compare_alerts(OUT told jsonb[], OUT again boolean, OUT send boolean)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off
 AS $$
 DECLARE
   awaits_acks boolean := outbox._look_for_late_acks();
   problems outbox._ruled_problems[] := ARRAY(SELECT p FROM outbox._ruled_problems p);
 BEGIN
   -- A worker that starts anew seems well for a moment, and then its trouble has a new time: the alert lasts through both. Messages are
-  -- pending all the time, so there only their age counts.
+  -- pending and records wait all the time, so there only their age counts.
   UPDATE outbox._alert a SET gone_at = CASE WHEN a.gone_at IS NULL THEN now() END
   WHERE a.ended_at IS NULL AND (a.gone_at IS NOT NULL) = EXISTS (
-    SELECT FROM unnest(problems) p WHERE (p.code, p.subject) = (a.code, a.subject) AND (p.is_alert OR p.code <> 'pending_age'));
+    SELECT FROM unnest(problems) p WHERE (p.code, p.subject) = (a.code, a.subject)
+      AND (p.is_alert OR p.code NOT IN ('pending_age', 'subscription_stalled', 'group_stalled')));
+  UPDATE outbox._alert a SET cause_gone_at = CASE WHEN a.cause_gone_at IS NULL THEN now() END
+  WHERE a.ended_at IS NULL AND a.cause IS NOT NULL
+    AND (a.cause_gone_at IS NOT NULL) = EXISTS (SELECT FROM unnest(problems) p WHERE p.cause = a.cause);
   WITH ended AS (
     UPDATE outbox._alert a SET ended_at = a.gone_at FROM outbox.alert_rules r
     WHERE a.ended_at IS NULL AND r.code = a.code AND a.gone_at <= now() - least(r.after, '10 s')
@@ -113,9 +163,8 @@ BEGIN
       AND a.told_at <= now() - least(p.repeat_after, CASE WHEN p.worse_at > a.told_at THEN a.times_told * interval '1 min' END)
     RETURNING a),
   begun AS (
-    INSERT INTO outbox._alert AS a (code, subject, since, text)
-    SELECT p.code, p.subject, p.since, p.text FROM unnest(problems) p
-    WHERE p.is_alert AND NOT EXISTS (SELECT FROM outbox._alert o WHERE o.ended_at IS NULL AND (o.code, o.subject) = (p.code, p.subject))
+    INSERT INTO outbox._alert AS a (code, subject, since, text, cause)
+    SELECT p.code, p.subject, p.since, p.text, p.cause FROM outbox._new_alerts(problems) p
     RETURNING a)
   SELECT array_agg(outbox._tell(c.a)) INTO told FROM (TABLE ended UNION ALL TABLE repeated UNION ALL TABLE begun) c;
   DELETE FROM outbox._alert a WHERE a.ended_at < now() - interval '30 days';
@@ -132,7 +181,8 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp S
 AS $$
 BEGIN
   RETURN QUERY
-  SELECT a.id, code, subject, coalesce(a.since, p.since), a.ended_at, coalesce(p.text, a.text), a.told_at, coalesce(a.times_told, 0), a.gone_at
+  SELECT a.id, code, subject, coalesce(a.since, p.since), a.ended_at, coalesce(p.text, a.text), a.told_at, coalesce(a.times_told, 0), a.gone_at,
+         a.cause, a.cause_gone_at
   FROM (SELECT * FROM outbox._alert o WHERE o.ended_at IS NULL) a
   FULL JOIN (SELECT * FROM outbox._ruled_problems r WHERE r.is_alert) p USING (code, subject);
 END
@@ -143,9 +193,9 @@ CREATE VIEW outbox.alerts AS
 SELECT a.id, a.code, a.subject, a.since, a.ended_at, a.text, a.told_at, a.times_told
 FROM (SELECT * FROM outbox._open_alerts() UNION ALL SELECT * FROM outbox._alert e WHERE e.ended_at IS NOT NULL) a;
 COMMENT ON VIEW outbox.alerts IS 'what is wrong now and since when, and what was in the last 30 days';
-COMMENT ON COLUMN outbox.alerts.id IS 'the same in all that is told of this alert; NULL: not told yet';
+COMMENT ON COLUMN outbox.alerts.id IS 'the same in all that is told of this alert; NULL: not told, or not yet; of several alerts with one cause only one is told';
 COMMENT ON COLUMN outbox.alerts.code IS 'its rule in outbox.alert_rules';
-COMMENT ON COLUMN outbox.alerts.subject IS 'the topic, Kafka server, process, webhook or subscription, or a topic and its consumer; *: all beyond the first ten';
+COMMENT ON COLUMN outbox.alerts.subject IS 'the topic, Kafka server, process, webhook or subscription, or a topic and its consumer or group; *: all beyond the first ten';
 COMMENT ON COLUMN outbox.alerts.since IS 'when the problem began';
 COMMENT ON COLUMN outbox.alerts.ended_at IS 'when it was seen to be over; NULL: it is not';
 COMMENT ON COLUMN outbox.alerts.text IS 'what is wrong, in words';

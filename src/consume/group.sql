@@ -21,15 +21,58 @@ DECLARE
   its outbox._watched_group := (SELECT g FROM outbox._watched_group g WHERE g.version = $1);
 BEGIN
   its.error := nullif($3, '');
+  its.error_since := CASE WHEN its.error IS NOT NULL THEN coalesce(its.error_since, now()) END;
   IF answer <> '[]' THEN
-    SELECT array_agg(CASE WHEN a.end_offset IS NULL THEN its.committed[a.partition + 1] ELSE a.committed END ORDER BY a.partition),
-           array_agg(coalesce(a.end_offset, its.end_offset[a.partition + 1]) ORDER BY a.partition)
-    INTO its.committed, its.end_offset FROM jsonb_populate_recordset(NULL::outbox._answer, answer) a;
+    SELECT array_agg(p.committed ORDER BY n), array_agg(p.first_offset ORDER BY n), array_agg(p.end_offset ORDER BY n),
+           array_agg(CASE WHEN p.end_offset > greatest(p.committed, p.first_offset) THEN
+                       coalesce(CASE WHEN p.committed IS NOT DISTINCT FROM its.committed[n] THEN its.waiting_since[n] END, now()) END ORDER BY n)
+    INTO its.committed, its.first_offset, its.end_offset, its.waiting_since
+    FROM jsonb_populate_recordset(NULL::outbox._answer, answer) a, LATERAL (SELECT a.partition + 1) i (n), LATERAL (
+      SELECT CASE WHEN a.end_offset IS NULL THEN its.committed[n] ELSE a.committed END AS committed,
+             coalesce(a.first_offset, its.first_offset[n]) AS first_offset, coalesce(a.end_offset, its.end_offset[n]) AS end_offset) p;
   END IF;
   PERFORM FROM outbox._watched_group g WHERE g.version = $1 AND g IS DISTINCT FROM its FOR NO KEY UPDATE SKIP LOCKED;
   IF FOUND THEN
-    UPDATE outbox._watched_group g SET committed = its.committed, end_offset = its.end_offset, error = its.error WHERE g.version = $1;
+    UPDATE outbox._watched_group g
+    SET committed = its.committed, first_offset = its.first_offset, end_offset = its.end_offset, waiting_since = its.waiting_since,
+        error = its.error, error_since = its.error_since
+    WHERE g.version = $1;
   END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._note_group IS 'stores what Kafka has told of a group, if that is new';
+
+-- Maintenance asks for the consumer process, so it knows why there is none.
+CREATE VIEW outbox._no_consumer AS
+SELECT CASE WHEN t.process IS NULL THEN 'starting' ELSE coalesce(t.code, t.state) END AS code,
+       coalesce(t.since, pg_postmaster_start_time()) AS since,
+       'no consumer process asks Kafka: ' || coalesce(t.reason, t.state, 'it has not started yet') AS reason
+FROM (SELECT) one LEFT JOIN (
+  SELECT * FROM outbox._workers() w
+  WHERE w.process = 'outbox consumer' OR w.process = 'outbox maintenance' AND w.state NOT IN ('running', 'idle')
+  ORDER BY w.process, w.since DESC NULLS LAST LIMIT 1) t ON true
+WHERE NOT EXISTS (SELECT FROM outbox._workers() w
+                  WHERE w.process = 'outbox consumer' AND w.state IN ('running', 'idle') AND w.code IS DISTINCT FROM 'long_call');
+COMMENT ON VIEW outbox._no_consumer IS 'one row while no consumer process works, with the reason';
+
+-- It is no error that a new group waits for its process to start.
+CREATE VIEW outbox._group_state AS
+SELECT g.topic COLLATE "default" AS topic, g.name, g.committed, g.first_offset, g.end_offset, g.waiting_since,
+       coalesce(n.reason, g.error) AS error, least(n.since, g.error_since) AS error_since, n.code AS process_code
+FROM outbox._watched_group g LEFT JOIN outbox._no_consumer n ON g.end_offset IS NOT NULL OR n.code NOT IN ('starting', 'ended');
+COMMENT ON VIEW outbox._group_state IS 'watched groups; error: why their offsets are not fresh';
+
+CREATE VIEW outbox.consumer_groups AS
+SELECT g.topic, g.name AS "group", (o.n - 1)::integer AS partition, o.committed AS committed_offset, f.end_offset,
+       f.end_offset - greatest(o.committed, o.first_offset) AS lag, g.error AS last_error
+FROM outbox._group_state g
+LEFT JOIN LATERAL unnest(g.committed, g.first_offset, g.end_offset) WITH ORDINALITY o (committed, first_offset, end_offset, n) ON true,
+LATERAL (SELECT CASE WHEN g.error IS NULL THEN o.end_offset END) f (end_offset);
+COMMENT ON VIEW outbox.consumer_groups IS 'a row for each partition of the groups of outbox.watch_group(); Kafka is asked about once a second';
+COMMENT ON COLUMN outbox.consumer_groups.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.consumer_groups."group" IS 'group.id of the consumers';
+COMMENT ON COLUMN outbox.consumer_groups.partition IS 'NULL until Kafka has answered';
+COMMENT ON COLUMN outbox.consumer_groups.committed_offset IS 'the next offset that the group reads, as Kafka told it last; NULL: it has committed none';
+COMMENT ON COLUMN outbox.consumer_groups.end_offset IS 'the next offset that is written; NULL while there is a last_error';
+COMMENT ON COLUMN outbox.consumer_groups.lag IS 'end_offset less committed_offset, or less the first offset if there is no commit or Kafka has deleted beyond it; NULL while there is a last_error';
+COMMENT ON COLUMN outbox.consumer_groups.last_error IS 'why the offsets are not current; NULL: Kafka has answered';

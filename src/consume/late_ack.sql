@@ -50,22 +50,41 @@ AS $$ SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END FROM outbox._mes
 COMMENT ON FUNCTION outbox._newest_id() IS 'the id that was drawn last';
 
 -- Nobody can acknowledge a dead letter; one that is resent comes again under a new id.
-CREATE FUNCTION outbox._first_unacked(topic text, consumer text, headers jsonb, from_id bigint, to_id bigint,
-                                      OUT id bigint, OUT message_id uuid, OUT enqueued_at timestamptz)
+CREATE FUNCTION outbox._first_unacked(topic text, consumer text, headers jsonb, from_id bigint, to_id bigint, only_published boolean,
+                                      OUT id bigint, OUT message_id uuid, OUT enqueued_at timestamptz, OUT published_at timestamptz)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET max_parallel_workers_per_gather = 0
 AS $$
 BEGIN
-  SELECT m.* INTO id, message_id, enqueued_at
-  FROM (SELECT l.id, l.message_id, l.enqueued_at FROM outbox._message l
+  SELECT m.id, m.message_id, m.enqueued_at, CASE WHEN $6 THEN outbox._published_at(m.segment, m.lane, m.xid, m.id) END
+  INTO id, message_id, enqueued_at, published_at
+  FROM (SELECT l.id, l.message_id, l.enqueued_at, l.segment, l.lane, l.xid FROM outbox._message l
         WHERE l.id BETWEEN $4 AND $5 AND l.topic = $1 AND coalesce(l.headers, '{}') @> $3 AND (l.headers ? 'outbox-replayed') IS NOT TRUE
         ORDER BY l.id OFFSET 0) m
   WHERE NOT EXISTS (SELECT FROM outbox._ack a WHERE a.message_id = m.message_id AND a.consumer = $2 OFFSET 0)
     AND NOT EXISTS (SELECT FROM outbox._dead_letter d
                     WHERE d.message_id = m.message_id AND d.replayed = '' AND (d.resent_at IS NULL OR d.id <> m.id) OFFSET 0)
+    AND (NOT $6 OR outbox._message_state(m.segment, m.lane, m.xid, m.id) = 'published'
+                   AND NOT EXISTS (SELECT FROM outbox._parked p WHERE p.id = m.id OFFSET 0))
   ORDER BY m.id LIMIT 1;
 END
 $$;
 COMMENT ON FUNCTION outbox._first_unacked IS 'the first message in a range of ids that a consumer has still to acknowledge';
+
+-- A consumer is not to blame for the time that a message takes to reach Kafka, so here the timeout counts from then. A message that is
+-- pending or parked does not hide the published ones after it; but they are looked for each second, and so not through a whole backlog.
+CREATE FUNCTION outbox._first_late(its outbox._expected_ack, awaited_id bigint, OUT message_id uuid, OUT since timestamptz)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF its.awaited_since + its.timeout < now() THEN
+    SELECT m.message_id, d.at INTO message_id, since
+    FROM outbox._first_unacked(its.topic, its.consumer, its.headers, awaited_id, awaited_id + 10000, true) m,
+         LATERAL (SELECT greatest(m.enqueued_at, m.published_at) + its.timeout) d (at)
+    WHERE d.at < now();
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._first_late IS 'the first published message from the awaited one on that is not acknowledged, if it is late';
 
 -- A walk that runs out of time notes in walked_id how far it has come, and goes on there with the next call. Until it ends, the result of
 -- the walk before it stands.
@@ -84,7 +103,7 @@ BEGIN
     SELECT its.drawn_id, newest, clock_timestamp() INTO its.settled_id, its.drawn_id, its.drawn_at;
   END IF;
   LOOP
-    first := outbox._first_unacked(its.topic, its.consumer, its.headers, to_id + 1, to_id + step);
+    first := outbox._first_unacked(its.topic, its.consumer, its.headers, to_id + 1, to_id + step, false);
     to_id := coalesce(first.id - 1, to_id + step);
     step := 2 * step;  -- mostly the walk rests where it was, so the first steps are short
     EXIT WHEN first.id IS NOT NULL OR to_id >= newest OR clock_timestamp() >= until;
@@ -93,6 +112,7 @@ BEGIN
   IF its.walked_id IS NULL OR EXISTS (SELECT FROM outbox._ack a WHERE a.message_id = its.awaited AND a.consumer = its.consumer) THEN
     its.awaited := first.message_id;
     its.awaited_since := first.enqueued_at;
+    SELECT l.message_id, l.since INTO its.late, its.late_since FROM outbox._first_late(its, first.id) l;
   END IF;
   its.from_id := greatest(its.from_id, least(to_id, its.settled_id) + 1);
 END
@@ -114,7 +134,7 @@ BEGIN
     its := outbox._walk_to_unacked(its, writers_since, '200 ms');
     UPDATE outbox._expected_ack e
     SET from_id = its.from_id, awaited = its.awaited, awaited_since = its.awaited_since, settled_id = its.settled_id,
-        drawn_id = its.drawn_id, drawn_at = its.drawn_at, walked_id = its.walked_id
+        drawn_id = its.drawn_id, drawn_at = its.drawn_at, walked_id = its.walked_id, late = its.late, late_since = its.late_since
     WHERE (e.topic, e.consumer) = (
       SELECT o.topic, o.consumer FROM outbox._expected_ack o
       WHERE (o.topic, o.consumer) = (its.topic, its.consumer) AND o.from_id <= its.from_id AND o IS DISTINCT FROM its FOR NO KEY UPDATE SKIP LOCKED);

@@ -1,20 +1,45 @@
 -- What alerts and metrics say about subscriptions, watched groups and acknowledgements.
 
--- The error of a function may quote a payload, so alerts go without it.
-CREATE VIEW outbox._consumer_problems (code, subject, since, text, worse_at) AS
+CREATE FUNCTION outbox._reading_needs(topic text) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT ARRAY['database', 'consumer process', 'server ' || coalesce(nullif(outbox._server_of($1), ''), outbox._default_server())] $$;
+COMMENT ON FUNCTION outbox._reading_needs(text) IS 'what must work for a topic to be read, as in outbox._problems.needs: the database, a process, the Kafka server';
+
+CREATE FUNCTION outbox._is_of_server(code text) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT $1 IN ('no_server', 'bad_options', 'brokers_down', 'tls_failed', 'login_refused', 'no_acknowledgement') $$;
+COMMENT ON FUNCTION outbox._is_of_server(text) IS 'whether a code says that a whole Kafka server cannot be used';
+
+-- The error of a function may quote a payload, so alerts go without it. A group has no code, only the words of kafka/health.cpp.
+CREATE VIEW outbox._consumer_problems (code, subject, since, text, worse_at, broken, needs) AS
 SELECT 'dead_records', d.subscription COLLATE "default", min(d.last_failed_at),
-       outbox._plural(count(*), 'dead record') || ', see outbox.dead_records', max(d.last_failed_at)
+       outbox._plural(count(*), 'dead record') || ', see outbox.dead_records', max(d.last_failed_at), NULL::text, NULL::text[]
 FROM outbox.dead_records d GROUP BY d.subscription
 UNION ALL
 SELECT CASE WHEN s.stopped THEN 'subscription_stopped' ELSE 'subscription_failing' END, s.name COLLATE "default", least(s.since, p.since),
-       coalesce(s.reason, 'its function fails for a record, see last_error in outbox.subscriptions'), NULL
-FROM outbox._subscription s, LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
+       coalesce(s.reason, 'its function fails for a record, see last_error in outbox.subscriptions'), NULL,
+       CASE WHEN outbox._is_of_server(s.code) THEN needs[3] ELSE 'subscription ' || s.name COLLATE "default" END,
+       CASE WHEN outbox._is_of_server(s.code) OR s.code = 'cannot_read' THEN needs END
+FROM outbox._subscription s, outbox._reading_needs(s.topic) needs,
+     LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
 WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused)
 UNION ALL
-SELECT 'ack_late', e.topic || ' ' || e.consumer, e.due_at,
-       format('"%s" has not acknowledged message %s within %s, see outbox.expected_acks', e.consumer, e.oldest_unacked, e.timeout), NULL
-FROM outbox.expected_acks e WHERE e.due_at < now();
-COMMENT ON VIEW outbox._consumer_problems IS 'the rows of outbox._problems about subscriptions and acknowledgements';
+SELECT p.code, g.topic || ' ' || g.name, p.since, p.text, NULL, p.broken, needs || its
+FROM outbox._group_state g, outbox._reading_needs(g.topic) needs, concat_ws(' ', 'group', g.topic, g.name) its, LATERAL (
+  SELECT 'group_unreadable', g.error_since, g.error,
+         CASE WHEN g.process_code IS NOT NULL THEN needs[2]
+              WHEN g.error ~ '^(all brokers are down|no TLS connection|Kafka does not let this client in)' THEN needs[3] ELSE its END
+  UNION ALL
+  SELECT 'group_stalled', min(w.since),
+         format('records wait in partition %s and the group does not commit, see outbox.consumer_groups', (array_agg(w.n - 1 ORDER BY w.since, w.n))[1])
+           || coalesce('; that was seen before this error: ' || g.error, ''), NULL
+  FROM unnest(g.waiting_since) WITH ORDINALITY w (since, n)) p (code, since, text, broken)
+WHERE p.since IS NOT NULL AND NOT pg_is_in_recovery()
+UNION ALL
+SELECT 'ack_late', e.topic COLLATE "default" || ' ' || e.consumer, e.late_since,
+       format('"%s" has not acknowledged message %s within %s, see outbox.expected_acks', e.consumer, e.late, e.timeout), NULL, NULL, NULL
+FROM outbox._expected_ack e WHERE e.late IS NOT NULL AND e.timeout IS NOT NULL;
+COMMENT ON VIEW outbox._consumer_problems IS 'the rows of outbox._problems about subscriptions, groups and acknowledgements';
 
 CREATE FUNCTION outbox._consumer_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
@@ -31,7 +56,7 @@ BEGIN
   RETURN QUERY
   SELECT 'outbox_group_lag_records', jsonb_build_object('topic', g.topic, 'group', g."group"), 'gauge', sum(g.lag),
          'Offsets that a watched consumer group is behind its topic.'
-  FROM outbox.consumer_groups g WHERE g.lag IS NOT NULL GROUP BY g.topic, g."group";
+  FROM outbox.consumer_groups g GROUP BY g.topic, g."group" HAVING every(g.lag IS NOT NULL);
   RETURN QUERY
   SELECT 'outbox_acks_ignored_total', '{}'::jsonb, 'counter', c.acks_ignored::numeric, 'Acknowledgements of messages that are not in the log.'
   FROM outbox._database_counters() c;

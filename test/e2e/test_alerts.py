@@ -7,8 +7,9 @@ import pytest
 from harness import install_outbox, segments, wait_until
 from harness.receiver import Receiver
 
-# test_subscription_failures.py and test_deliveries.py provoke these
-OF_CONSUMERS = {"dead_records", "subscription_failing", "subscription_stopped", "ack_late"}
+# the tests of subscriptions, test_deliveries.py and test_alert_causes.py provoke these
+OF_CONSUMERS = {"dead_records", "subscription_failing", "subscription_stopped", "subscription_stalled", "ack_late"}
+OF_CONSUMERS |= {"group_unreadable", "group_stalled"}
 ONLY = "SELECT outbox.set_alert(code, code = %s, after * 0) FROM outbox.alert_rules"
 WORKER = "SELECT state, code FROM outbox.workers WHERE worker = 1"
 ENQUEUE = "SELECT count(outbox.enqueue('orders', 'secret payload')) FROM generate_series(1, 8)"
@@ -149,8 +150,9 @@ def test_a_problem_is_no_alert_before_its_time_and_a_restart_does_not_tell_it_an
         cluster.restart()
     else:
         cluster.sql("SELECT pg_terminate_backend(%s, 120000)", [cluster.wait_worker()])
-    cluster.psql(f"SELECT outbox.set_alert('pending_age', after => '0'); {ENQUEUE}")
-    wait_until(lambda: cluster.value("SELECT told_at FROM outbox.alerts WHERE code = 'pending_age'"))
+    segments.configure(cluster, backlog_limit=10)
+    cluster.sql(ENQUEUE)
+    wait_until(lambda: cluster.value("SELECT told_at FROM outbox.alerts WHERE code = 'backlog_limit'"))
     assert cluster.sql(alerts) == [before]
 
 
