@@ -24,6 +24,18 @@ FROM outbox._subscription s, outbox._reading_needs(s.topic) needs,
      LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
 WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused)
 UNION ALL
+-- Between two batches records wait, too. A process in a long call notes nothing, so the call itself counts.
+SELECT 'subscription_stalled', s.name COLLATE "default", coalesce(c.since, p.since),
+       coalesce(c.reason, format('records wait in partition %s, and %s', p.partition, CASE WHEN s.paused THEN 'it is paused'
+         ELSE 'its position does not move: see outbox.subscriptions, and whether a producer has left a transaction open' END)), NULL,
+       CASE WHEN c.since IS NOT NULL THEN 'consumer process' END,
+       CASE WHEN c.since IS NULL AND NOT s.paused THEN outbox._reading_needs(s.topic) END || ('subscription ' || s.name COLLATE "default")
+FROM outbox._subscription s
+LEFT JOIN LATERAL (SELECT q.partition, q.waiting_since FROM outbox._position q
+                   WHERE q.subscription = s.name AND q.waiting_since < now() - interval '2 s' ORDER BY 2, 1 LIMIT 1) p (partition, since) ON true
+LEFT JOIN outbox._workers() c ON c.code = 'long_call' AND starts_with(c.reason, format('subscription "%s" has been ', s.name))
+WHERE NOT s.stopped AND coalesce(c.since, p.since) IS NOT NULL AND NOT pg_is_in_recovery()
+UNION ALL
 SELECT p.code, g.topic || ' ' || g.name, p.since, p.text, NULL, p.broken, needs || its
 FROM outbox._group_state g, outbox._reading_needs(g.topic) needs, concat_ws(' ', 'group', g.topic, g.name) its, LATERAL (
   SELECT 'group_unreadable', g.error_since, g.error,

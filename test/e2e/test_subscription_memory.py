@@ -39,6 +39,7 @@ def test_fifty_subscriptions_with_a_backlog_share_one_budget(cluster, kafka, uni
 
 
 @pytest.mark.slow
+@pytest.mark.twice
 def test_records_that_compress_a_thousandfold_in_200_partitions_keep_to_the_budget(cluster, kafka, unique):
     topic, records = kafka.create_topic(unique, partitions=200), size(40_000, 200_000)
     producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "compression.type": "zstd", "linger.ms": 100})
@@ -62,6 +63,7 @@ def test_it_catches_up_over_a_link_of_20_mbit(cluster, kafka, unique, closing):
     assert states <= {"not_running", "starting", "running"}
 
 
+@pytest.mark.twice
 def test_a_partition_does_not_wait_for_the_whole_backlog_of_another(subscriber, cluster):
     # Each record is a batch of Kafka's, and more than a fetch asks for.
     cluster.configure(**{"outbox.consumer_memory": "8MB"})
