@@ -68,7 +68,7 @@ void define_consumers() {
                           &consumers_per_database, 1, 1, max_consumers, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
   DefineCustomIntVariable("outbox.consumer_memory", "Memory of each consumer process for fetched records.",
                           "A single batch of Kafka's may exceed it.", &consumer_memory, consumer_memory, 8 * 1024,
-                          MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
+                          1024 * 1024 * 1024, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
 }
 
 void define_life_of_segments() {

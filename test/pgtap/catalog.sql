@@ -152,7 +152,7 @@ SELECT is_empty(
 SELECT set_eq($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%'$$,
   ARRAY['outbox.enabled', 'outbox.auto_update', 'outbox.server', 'outbox.max_message_bytes', 'outbox.max_databases', 'outbox.max_workers_per_database', 'outbox.max_lanes',
         'outbox.allow_data_loss', 'outbox.backlog_limit', 'outbox.backlog_limit_action', 'outbox.workers_per_database', 'outbox.segment_max_age',
-        'outbox.dedup_retention', 'outbox.inbox_retention',
+        'outbox.dedup_retention', 'outbox.inbox_retention', 'outbox.consumers_per_database', 'outbox.consumer_memory',
         'outbox.segment_max_size', 'outbox.retention', 'outbox.archive_mode', 'outbox.topic_stall_timeout', 'outbox.check_topic_limits'], 'these are the settings');
 SELECT is_empty($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%' AND coalesce(short_desc, '') = ''$$, 'every setting has a description');
 SELECT is((SELECT vartype || ' ' || context || ' ' || coalesce(unit, '-') || ' ' || boot_val FROM pg_settings WHERE name = 'outbox.' || s), declared, s)
@@ -161,6 +161,7 @@ FROM (VALUES ('enabled', 'bool sighup - on'), ('auto_update', 'bool sighup - on'
              ('workers_per_database', 'integer sighup - 1'), ('segment_max_age', 'integer sighup s 86400'),
              ('segment_max_size', 'integer sighup kB 1048576'), ('retention', 'integer sighup s 604800'), ('archive_mode', 'enum sighup - keep'),
              ('dedup_retention', 'integer sighup s 86400'), ('inbox_retention', 'integer sighup s 604800'),
+             ('consumers_per_database', 'integer sighup - 1'), ('consumer_memory', 'integer sighup kB 131072'),
              ('topic_stall_timeout', 'integer sighup ms 30000'), ('check_topic_limits', 'bool sighup - on')) v (s, declared);
 SELECT is((SELECT vartype || ' ' || context FROM pg_settings WHERE name = 'outbox.' || s), 'integer postmaster', s)
 FROM unnest(ARRAY['max_databases', 'max_workers_per_database', 'max_lanes']) s;
