@@ -78,12 +78,12 @@ BEGIN
       MESSAGE = 'message_id must not be null', DETAIL = 'It says which message is acknowledged.', HINT = 'Pass the header "id" of the record.';
   END IF;
   PERFORM outbox._check_name('consumer', $2);
-  message := outbox._find_row($1, '');
-  IF message.found_id IS NULL THEN
+  message := outbox._locate($1);
+  IF message.message_id IS NULL THEN
     PERFORM outbox._count_ignored_ack();
     RETURN false;
   END IF;
-  RETURN outbox._store_ack($1, $2, $3, message.found_segment, message.found_topic);
+  RETURN outbox._store_ack($1, $2, $3, message.segment, message.topic);
 END
 $$;
 COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS 'records that a consumer has done its part; false if it has said so before, or if the message is not in the log';
@@ -93,16 +93,26 @@ RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  id uuid := substring(encode(key, 'escape') FROM '(?i)^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$');
-  message record := outbox._find_row(id, '');
+  message record := outbox._locate_by_key(key);
+  consumer text := headers ->> 'consumer';
+  result jsonb;
 BEGIN
   -- Before the record is checked: that of another database must not hold up this one.
-  IF message.found_id IS NULL THEN
+  IF message.message_id IS NULL THEN
     PERFORM outbox._count_ignored_ack();
     RETURN;
   END IF;
-  PERFORM outbox._check_name('header "consumer"', headers ->> 'consumer');
-  PERFORM outbox._store_ack(id, headers ->> 'consumer', convert_from(nullif(payload, ''), 'UTF8')::jsonb, message.found_segment, message.found_topic);
+  -- Each call of another function would cost a tenth of the rate, so the usual record needs none.
+  IF coalesce(octet_length(consumer), 0) NOT BETWEEN 1 AND 255 THEN
+    PERFORM outbox._check_name('header "consumer"', consumer);
+  END IF;
+  result := convert_from(nullif(payload, ''), 'UTF8')::jsonb;
+  INSERT INTO outbox._ack SELECT clock_timestamp(), message.message_id, message.segment, consumer, result
+  WHERE NOT EXISTS (SELECT FROM outbox._ack_handler h WHERE h.topic = message.topic)
+  ON CONFLICT DO NOTHING;
+  IF NOT FOUND THEN  -- the topic has a function, or this is a repeat
+    PERFORM outbox._store_ack(message.message_id, consumer, result, message.segment, message.topic);
+  END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._ack_record IS 'the function of the subscription outbox.acks';

@@ -118,6 +118,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT f.found_segment, f.found_id, f.found_lane, f.found_xid FROM outbox._find_row($1, $2) f $$;
 COMMENT ON FUNCTION outbox._find_id(uuid, text) IS 'outbox._find_row() for operators';
 
+-- For acknowledgements, which come by the thousand. See locate.cpp.
+CREATE FUNCTION outbox._locate(id uuid, OUT message_id uuid, OUT segment integer, OUT topic text)
+LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'outbox_locate';
+COMMENT ON FUNCTION outbox._locate(uuid) IS 'the segment and the topic of a message; all null if it is not in the log';
+
+CREATE FUNCTION outbox._locate_by_key(key bytea, OUT message_id uuid, OUT segment integer, OUT topic text)
+LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'outbox_locate_by_key';
+COMMENT ON FUNCTION outbox._locate_by_key(bytea) IS 'outbox._locate() for the key of a record, which may be anything; it may miss a message that was committed after the statement began';
+
 -- It reads one segment and not their parent, whose lock would keep every segment for as long as the caller's transaction lasts.
 CREATE FUNCTION outbox._state_of(message_id uuid, OUT state text, OUT segment integer, OUT id bigint, OUT lane integer, OUT xid xid8)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off

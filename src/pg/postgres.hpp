@@ -5,6 +5,8 @@ extern "C" {
 #include "postgres.h"
 
 #include "access/brin.h"
+#include "access/brin_revmap.h"
+#include "access/brin_tuple.h"
 #include "access/detoast.h"
 #include "access/genam.h"
 #include "access/heapam.h"
@@ -172,6 +174,30 @@ inline IndexScanDesc begin_index_scan(Relation heap, Relation index, Snapshot sn
   return index_beginscan(heap, index, snapshot, keys, 0);
 #endif
 }
+
+inline BrinRevmap* open_brin_revmap(Relation index, BlockNumber* pages_per_range) {
+#if PG_VERSION_NUM >= 170000
+  return brinRevmapInitialize(index, pages_per_range);
+#else
+  return brinRevmapInitialize(index, pages_per_range, nullptr);
+#endif
+}
+
+// The summary of the range with this page, in `buffer`, which the caller unlocks. nullptr, and no lock, if there is none.
+inline BrinTuple* lock_brin_summary(BrinRevmap* revmap, BlockNumber page, Buffer* buffer) {
+  OffsetNumber offset = InvalidOffsetNumber;
+#if PG_VERSION_NUM >= 170000
+  return brinGetTupleForHeapBlock(revmap, page, buffer, &offset, nullptr, BUFFER_LOCK_SHARE);
+#else
+  return brinGetTupleForHeapBlock(revmap, page, buffer, &offset, nullptr, BUFFER_LOCK_SHARE, nullptr);
+#endif
+}
+
+#if PG_VERSION_NUM >= 170000
+inline LocalTransactionId local_transaction_id() { return MyProc->vxid.lxid; }
+#else
+inline LocalTransactionId local_transaction_id() { return MyProc->lxid; }
+#endif
 
 inline bool owns_database(Oid database, Oid role) {
 #if PG_VERSION_NUM >= 160000

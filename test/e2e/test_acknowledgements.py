@@ -1,6 +1,7 @@
 """Acknowledgements that come at once or in numbers, and those that are expected of some messages only."""
 
 import concurrent.futures
+import itertools
 
 import pytest
 from harness import install_outbox, wait_until
@@ -86,3 +87,91 @@ def test_dead_records_are_counted_once_for_all_subscriptions(db):
             FROM generate_series(1, 900) n""")
         assert value(db, "SELECT array_agg(dead ORDER BY name) FROM outbox.subscriptions") == [100] * 9 + [0]
         assert value(db, ROWS_READ, "^_dead_record") < 2000
+
+
+# ---- finding the message
+
+ACK_RECORD = """outbox._ack_record('acks', 0, 0, convert_to(id::text, 'UTF8'), NULL, jsonb_build_object('consumer', %s::text), now())"""
+PAGES_READ = "SELECT sum(pg_stat_get_xact_blocks_fetched(oid)) FROM pg_class WHERE relname ~ '^_message_[0-9]'"
+FILL = "SELECT count(outbox.enqueue('orders', repeat('x', %s))) FROM generate_series(1, %s)"
+
+
+def acked_by(db, consumer):
+    return value(db, "SELECT count(*) FROM outbox._ack WHERE consumer = %s", consumer)
+
+
+@pytest.mark.majors
+@pytest.mark.parametrize("known", [True, False], ids=["known", "of another database"])
+def test_an_acknowledgement_reads_a_page_or_two_of_the_log(db, known):
+    for segment in (1, 2, 3):
+        db.execute(FILL, [500, 10_000])
+        db.execute(f"SELECT brin_summarize_new_values('outbox._message_{segment}_id'), outbox.roll()")
+    # Those of another database have ids below, among and above ours.
+    others = "SELECT (left(md5(n::text), 24) || lpad(to_hex(n * 40), 8, '0'))::uuid FROM generate_series(0, 999) n"
+    ours = "SELECT message_id FROM outbox._message ORDER BY md5(id::text) LIMIT 1000"
+    db.execute(f"CREATE TABLE ids (id) AS {ours if known else others}")
+    with db.transaction():
+        before = value(db, PAGES_READ)
+        db.execute(f"SELECT {ACK_RECORD} FROM ids", ["payment"])
+        assert value(db, PAGES_READ) - before < 3 * 1000
+    assert acked_by(db, "payment") == (1000 if known else 0)
+
+
+@pytest.mark.majors
+def test_a_session_finds_every_message_however_the_log_has_changed_since_its_last_acknowledgement(db, shared_cluster, database):
+    consumers = itertools.count()
+
+    def assert_all_are_found():
+        db.execute("CREATE TEMP TABLE ids (id) AS SELECT message_id FROM outbox._message ORDER BY md5(id::text)")
+        for call in (ACK_RECORD, "outbox.ack(id, %s)"):
+            consumer = str(next(consumers))
+            db.execute(f"SELECT {call} FROM ids", [consumer])
+            assert acked_by(db, consumer) == value(db, "SELECT count(*) FROM ids")
+        db.execute("DROP TABLE ids")
+
+    with db.transaction(force_rollback=True):
+        gone = value(db, "SELECT outbox.enqueue('orders', 'rolled back')")
+        assert value(db, ACK, gone, "its own transaction")
+    assert not value(db, ACK, gone, "payment")
+    db.execute(FILL, [1700, 600])
+    db.execute("SELECT brin_summarize_new_values('outbox._message_1_id')")
+    assert_all_are_found()
+
+    db.execute("VACUUM outbox._message_1")
+    shared_cluster.sql(FILL, [1, 600], database)
+    assert value(db, "SELECT max(id) > 600 FROM outbox._message_1 WHERE ctid < '(64,0)'"), "new rows fill the room in old pages"
+    assert_all_are_found()
+
+    db.execute("VACUUM FULL outbox._message_1")
+    assert_all_are_found()
+
+    db.execute("SELECT outbox.roll(), setval('outbox._message_id', (1::bigint << 32) - 50)")
+    db.execute(FILL, [100, 2000])  # their low 32 bits are those of the first segment again
+    scheduled = value(db, "SELECT outbox.enqueue('orders', 'later', publish_at => clock_timestamp() + interval '50 ms')")
+    db.execute(FILL, [100, 10])
+    wait_until(lambda: value(db, "SELECT count(*) FROM outbox._message WHERE message_id = %s", scheduled))
+    assert_all_are_found()
+
+    db.execute("DROP INDEX outbox._message_2_id")
+    db.execute(FILL, [100, 10])
+    assert_all_are_found()
+
+
+def test_a_message_is_found_in_the_statement_that_enqueues_it_also_after_an_unknown_id(db):
+    both = "SELECT outbox.ack(gen_random_uuid(), 'c'), outbox.ack(outbox.enqueue('orders', n), 'c') FROM generate_series(1, 3) n"
+    assert db.execute(both).fetchall() == [(False, True)] * 3
+
+
+def test_a_parked_message_whose_segment_is_gone_is_found(db):
+    ids = [f"00000000-0000-7000-8000-{n:012x}" for n in (7, 8, 9)]
+    with db.transaction(force_rollback=True):
+        for message_id, number in zip(ids[:2], (7, (2 << 32) + 8), strict=True):
+            db.execute("INSERT INTO outbox._parked_message VALUES (%s, '1', now(), %s, 0, 0, 'orders')", [number, message_id])
+        assert [value(db, ACK, message_id, "payment") for message_id in ids] == [True, True, False]
+
+
+def test_the_key_of_an_acknowledgement_is_a_message_id_in_any_letter_case_and_nothing_else(db):
+    key = str(value(db, "SELECT outbox.enqueue('orders', 'x')"))
+    keys = [key.upper(), key + "\n", key[:-1], key.replace("-", "_"), "+" + key[1:], key[:-1] + "g", ""]
+    db.execute(f"SELECT {ACK_RECORD.replace('%s', 'id')} FROM unnest(%s::text[] || NULL::text) id", [keys])
+    assert db.execute("SELECT consumer FROM outbox._ack").fetchall() == [(key.upper(),)]
