@@ -1,6 +1,7 @@
 """Kafka to SQL beside a Python consumer, and what watched groups and acknowledgements cost the drain."""
 
 import time
+import uuid
 
 import confluent_kafka
 import drain
@@ -9,7 +10,7 @@ from report import Line, compared
 from stage import PARTITIONS, Stage
 
 RECORDS = drain.MESSAGES // 2
-ACKS = drain.MESSAGES // 25
+ACKS = drain.MESSAGES // 5
 TABLES = """
 CREATE TABLE bench_got (partition integer, "offset" bigint, key bytea, payload bytea, at timestamptz DEFAULT clock_timestamp(),
                         PRIMARY KEY (partition, "offset"));
@@ -24,22 +25,36 @@ NEW_IDS = "INSERT INTO bench_seen SELECT unnest(%b) ON CONFLICT DO NOTHING RETUR
 MOVE = "INSERT INTO bench_position SELECT unnest(%s::int[]), unnest(%s::int8[]) ON CONFLICT (partition) DO UPDATE SET next = excluded.next"
 
 
-def rate_of_rows(stage: Stage) -> float:
+def make_tables(stage: Stage) -> None:
+    if stage.value("SELECT to_regclass('bench_got') IS NULL"):
+        stage.sql(TABLES)
+
+
+def filled_topic(stage: Stage, records: int) -> str:
+    """It has one record more: the first of every topic."""
+    topic: str = stage.topic()
+    with stage.session() as session:
+        stage.fill(session, topic, records)
+    stage.drain()
+    return topic
+
+
+def rate_of_rows(stage: Stage, expected: int = RECORDS + 1) -> float:
     ((rows, seconds),) = stage.sql("SELECT count(*), extract(epoch FROM max(at) - min(at))::float8 FROM bench_got")
-    assert rows == RECORDS + 1
+    assert rows == expected
     stage.cluster.psql("TRUNCATE bench_got, bench_seen; VACUUM outbox._consumed_id; CHECKPOINT")
     return float(rows / seconds)
 
 
 def wait_consumed(stage: Stage, records: int) -> None:
-    wait_until(lambda: stage.value("SELECT consumed FROM outbox.subscriptions") >= records, 600, interval=0.5)
+    wait_until(lambda: stage.value("SELECT max(consumed) FROM outbox.subscriptions") >= records, 600, interval=0.5)
 
 
-def by_subscription(stage: Stage, topic: str, deduplicate: bool) -> float:
+def by_subscription(stage: Stage, topic: str, deduplicate: bool, records: int = RECORDS + 1) -> float:
     stage.sql("SELECT outbox.subscribe('bench', %s, 'bench_take', deduplicate => %s)", [topic, deduplicate])
-    wait_consumed(stage, RECORDS + 1)
+    wait_consumed(stage, records)
     stage.sql("SELECT outbox.unsubscribe('bench')")
-    return rate_of_rows(stage)
+    return rate_of_rows(stage, records)
 
 
 def by_python(stage: Stage, topic: str, deduplicate: bool) -> float:
@@ -84,28 +99,26 @@ def drain_rate(stage: Stage, acks: str | None) -> float:
     return float(drain.MESSAGES / seconds)
 
 
-def ack_rate(stage: Stage, topic: str) -> float:
-    acks = stage.kafka.create_topic(f"{topic}-acks")
-    enqueue = """SELECT outbox.enqueue(%s, NULL, message_id, '{"consumer": "bench"}') FROM outbox.messages WHERE topic = %s LIMIT %s"""
-    stage.sql(enqueue, [acks, topic, ACKS])
-    stage.sql("SELECT outbox.set_ack_topic(%s)", [acks])
-    wait_consumed(stage, ACKS)
-    stage.sql("SELECT outbox.set_ack_topic(NULL)")
-    return float(stage.value("SELECT count(*) / extract(epoch FROM max(acked_at) - min(acked_at)) FROM outbox._ack"))
+def topic_of_acks(stage: Stage, ids: str) -> str:
+    """A new topic with an acknowledgement for each row of the query `ids`."""
+    acks: str = stage.kafka.create_topic(f"bench-acks-{uuid.uuid4()}", PARTITIONS)
+    stage.sql(f"""SELECT count(outbox.enqueue(%s, NULL, id, '{{"consumer": "bench"}}')) FROM ({ids}) ids (id)""", [acks])
+    stage.drain()
+    return acks
 
 
 def measure(stage: Stage) -> list[Line]:
-    stage.sql(TABLES)
-    topic, acks = stage.topic(), stage.topic()
-    with stage.session() as session:
-        stage.fill(session, topic, RECORDS)
-    stage.drain()
+    make_tables(stage)
+    topic, acks = filled_topic(stage, RECORDS), stage.topic()
     lines = [
-        compared(what, [(by_subscription(stage, topic, once), by_python(stage, topic, once)) for _ in range(3)], 0.5)
-        for what, once in (("a subscription / a Python consumer that writes batches", True), ("the same without deduplication", False))
+        compared(what, [(by_subscription(stage, topic, once), by_python(stage, topic, once)) for _ in range(3)], least)
+        for what, once, least in (
+            ("a subscription / a Python consumer that writes batches", True, 0.9),
+            ("the same without deduplication", False, 0.5),
+        )
     ]
-    lines.append(Line("acknowledgements through a topic", f"{ack_rate(stage, topic):,.0f}/s"))
-    turns = [(drain_rate(stage, acks), drain_rate(stage, f"{topic}-acks"), drain_rate(stage, None)) for _ in range(7)]
+    backlog = topic_of_acks(stage, f"SELECT message_id FROM outbox.messages WHERE topic = '{topic}' LIMIT {ACKS}")
+    turns = [(drain_rate(stage, acks), drain_rate(stage, backlog), drain_rate(stage, None)) for _ in range(7)]
     busy = compared("the same while a backlog of acknowledgements takes a core", [turn[1:] for turn in turns], 0)
     lines.append(compared("drain with watched groups and expected acknowledgements / without", [turn[::2] for turn in turns], 0.9))
     return [*lines, Line(busy.measure, busy.result)]

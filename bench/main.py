@@ -17,7 +17,7 @@ sys.path.insert(0, str(ROOT / "test" / "e2e"))
 
 BUILD = os.environ.get("BUILD", "build")
 MEASURES = ["drain", "transactions", "latency", "idle", "backlog", "dead_tuples", "maintenance", "parking", "order"]
-MEASURES += ["watching", "scheduled", "consuming", "distance"]
+MEASURES += ["watching", "scheduled", "consuming", "neighbours", "acks", "distance"]
 
 
 def install(tmp):
