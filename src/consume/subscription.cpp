@@ -139,7 +139,7 @@ void Subscription::act_on(const Batch::Outcome& outcome) {
 
 // Who is in the way takes a look at all locks, so that is asked only after a second.
 void Subscription::give_way() {
-  Blocked& blocked = blocked_ ? *blocked_ : blocked_.emplace();
+  Blocked& blocked = blocked_ ? *blocked_ : blocked_.emplace(Blocked{});
   blocked.by_row = lock_wait::was_for_row();
   blocked.retry.later();
   batch_at_ = blocked.retry.at();

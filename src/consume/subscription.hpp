@@ -43,7 +43,7 @@ class Subscription final : public Source {
     Clock::time_point since = Clock::now();
     process::Retry retry{std::chrono::milliseconds{10}, std::chrono::seconds{2}};
     bool by_row = false;
-    std::string reason;
+    std::string reason{};
   };
 
   Feed feed_;

@@ -47,8 +47,7 @@ pid_t pid_of(shared::Database* database, int process) {
 class Launcher {
  public:
   Launcher() : served_(static_cast<std::size_t>(settings::max_databases)) {
-    for (Served& each : served_)
-      each.children.resize(static_cast<std::size_t>(shared::last_consumer()) + 1);
+    for (Served& each : served_) each.children.resize(static_cast<std::size_t>(shared::last_consumer()) + 1);
     // After a crash of the server: should a worker be the cause, sessions have some time between two crashes.
     constexpr long start_up_ms = 10'000;
     if (TimestampDifferenceMilliseconds(PgStartTime, shared::get()->initialized_at) > start_up_ms)
