@@ -35,8 +35,11 @@ void Feed::stop(std::int32_t partition) {
 
 void Feed::stop_all() {
   pop(records_.size());
-  if (fetcher_) fetcher_->stop_all();
   behind_ = false;
+  if (!fetcher_) return;
+  fetcher_->stop_all();
+  process::write_kafka_log(fetcher_->client().poll());
+  fetcher_->client().has_reconnected();  // each partition is checked when it starts again
 }
 
 void Feed::pop(std::size_t count) {
@@ -51,7 +54,10 @@ Feed::Found Feed::fill(std::size_t allowance) {
   process::write_kafka_log(fetcher_->client().poll());
   if (records_.size() >= Batch::largest || memory_ > allowance / 4) return {};
   Found found = take();
-  const bool resized = size_.fit(allowance);
+  // Once: next to large batches the size would go up and down, and each time the fetch begins before the gap.
+  constexpr std::uint64_t many = 16;
+  const bool in_gap = behind_ && fetcher_->empty_fetches() >= many && !std::exchange(has_met_gap_, true);
+  const bool resized = (in_gap && size_.pass_gap()) || size_.fit(allowance);
   found.restart |= resized;
   if (found.restart || found.other_log) stop_all();
   if (resized) fetcher_.reset();

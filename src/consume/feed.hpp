@@ -45,6 +45,7 @@ class Feed {
   void pop(std::size_t count);
 
   [[nodiscard]] bool has_work() const { return !records_.empty() || behind_; }
+  [[nodiscard]] bool is_fetching() const { return fetcher_ && fetcher_->is_fetching(); }
   // Of its recent fetches; 0: none has had a record yet.
   [[nodiscard]] std::size_t memory_of_a_fetch() const { return memory_of_a_fetch_; }
   [[nodiscard]] kafka::Health health() const { return fetcher_ ? fetcher_->health() : kafka::Health{}; }
@@ -61,6 +62,7 @@ class Feed {
   std::size_t memory_ = 0;  // of records_
   std::size_t memory_of_a_fetch_ = 0;
   bool behind_ = false;
+  bool has_met_gap_ = false;
 };
 
 }  // namespace outbox::consume

@@ -23,6 +23,16 @@ class FetchSize {
     if (full) full_fetches_++;
   }
 
+  // Fetch after fetch has had no record: aborted transactions, or batches that compaction has emptied. Nothing is learned from them, and
+  // at the smallest size they would take for ever. True: bytes() has changed.
+  bool pass_gap() {
+    constexpr std::size_t for_gaps = 64'000;
+    if (2 * bytes_ > for_gaps) return false;
+    *this = {};
+    bytes_ = for_gaps;
+    return true;
+  }
+
   // True: bytes() has changed. That costs new connections, so it takes a factor of two at least.
   bool fit(std::size_t allowance) {
     constexpr int enough_fetches = 8;

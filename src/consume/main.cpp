@@ -100,10 +100,9 @@ bool Consumers::turn(bool) {
   if (!after_error_.due()) return true;
   if (process::control_changed || next_look_ <= Clock::now()) look();
   take_share();
-  turns_.share_memory();
   for (const auto& source : sources_) source->turn();
-  turns_.share_memory();
   turns_.run_batch();
+  turns_.share_memory();  // those that it lets in start their partitions at once, in the next turn
   if (!sources_.empty() && forget_at_ <= Clock::now()) forget_old();
   after_error_.at_once();
   return true;
@@ -160,6 +159,9 @@ void Consumers::add(Definition its) {
 
 void Consumers::forget_old() {
   forget_at_ = Clock::now() + 10s;
+#ifdef __GLIBC__
+  malloc_trim(0);  // what a backlog has taken goes back to the system
+#endif
   const process::Transaction transaction(true);
   if (pg::call([] { return pg::sql("SELECT outbox._forget_consumed()")[0].boolean(1); })) forget_at_ = {};
   transaction.commit();

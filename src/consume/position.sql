@@ -121,7 +121,12 @@ BEGIN
     RETURN;
   END IF;
   PERFORM FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped FOR NO KEY UPDATE SKIP LOCKED;
-  IF NOT FOUND THEN
+  IF NOT FOUND THEN  -- an operator's change is not committed yet, and the lag grows meanwhile
+    UPDATE outbox._position p
+    SET end_offset = c.end_offset, waiting_since = CASE WHEN p.next < c.end_offset THEN coalesce(p.waiting_since, now()) END
+    FROM outbox._news_of_positions(its.name, answer) c
+    WHERE p.subscription = its.name AND p.partition = c.partition
+      AND p.partition IN (SELECT o.partition FROM outbox._position o WHERE o.subscription = its.name FOR NO KEY UPDATE SKIP LOCKED);
     RETURN;
   ELSIF lost.code IS NOT NULL THEN
     PERFORM outbox._stop_subscription(its.name, lost.code, lost.reason);

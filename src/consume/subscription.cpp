@@ -9,11 +9,12 @@ using namespace std::chrono_literals;
 
 kafka::Times Subscription::question() {
   static pg::Statement select{
-      "SELECT q.partition, q.time_ms, to_json(q) FROM outbox._question q WHERE q.subscription = $1"};
+      "SELECT q.partition, q.time_ms, to_json(q), q.next FROM outbox._question q WHERE q.subscription = $1"};
   kafka::Times times;
   std::string asked;
   for (const pg::Row& row : pg::call([this] { return select(definition.name.c_str()); })) {
     if (!row.is_null(2)) times[row.int4(1)] = row.int8(2);
+    asked_positions_[row.int4(1)] = row.int8(4);
     asked.append(asked.empty() ? "" : ",").append(pg::call([&row] { return row.bytes(3); }));
   }
   asked_ = '[' + asked + ']';
@@ -31,8 +32,10 @@ bool Subscription::note(const Answer& offsets, const kafka::Health& health) {
   if (noted.boolean(checked)) {
     start_at_ = {};
     first_offsets_.clear();
-    for (const kafka::PartitionOffsets& its : offsets)
+    for (const kafka::PartitionOffsets& its : offsets) {
       if (its.first >= 0) first_offsets_[its.partition] = its.first;
+      records_wait_ |= !may_fetch_ && asked_positions_[its.partition] < its.end;
+    }
   }
   if (noted.boolean(ask_again)) ask_soon();
   return !definition.sql_of_0_2 && noted.boolean(stalled);
@@ -40,16 +43,21 @@ bool Subscription::note(const Answer& offsets, const kafka::Health& health) {
 
 void Subscription::begin_fetching() {
   may_fetch_ = true;
+  records_wait_ = false;
   start_at_ = {};
 }
 
 void Subscription::end_fetching() {
   may_fetch_ = false;
+  records_wait_ |= feed_.has_work();
   feed_.stop_all();
 }
 
 bool Subscription::work() {
-  if (!may_fetch_) return false;
+  if (!may_fetch_) {
+    feed_.stop_all();  // an answer that was being unpacked comes into the queue after the stop
+    return false;
+  }
   fill();
   if (start_at_ <= Clock::now()) start_partitions();
   if (feed_.has_work()) return false;
@@ -88,7 +96,10 @@ void Subscription::start_partitions() {
 void Subscription::fill() {
   static pg::Statement stop{"SELECT outbox._stop_on_other_log($1::uuid, $2)"};
   const Feed::Found found = feed_.fill(allowance_);
-  if (found.restart) end_fetching();  // after an outage all subscriptions have a backlog at once
+  if (found.restart) {  // it queues again: after an outage all subscriptions have a backlog at once
+    end_fetching();
+    records_wait_ = true;
+  }
   if (!found.other_log) return;
   const process::Transaction transaction(true);
   pg::call([this, partition = *found.other_log] { stop(definition.version.c_str(), partition); });
@@ -101,9 +112,10 @@ Clock::time_point Subscription::batch_at() const {
   return feed_.records().empty() ? Clock::time_point::max() : std::max(batch_at_, retry_at());
 }
 
-// A row that many want is got only by queueing for it. So the record that has met its lock waits longer, alone in its batch.
+// A row that many want is got only by queueing for it. So the record that has met its lock waits longer, alone in its batch. Not
+// each time, as the other subscriptions wait, too.
 void Subscription::run_batch() {
-  const bool queues = blocked_ && blocked_->by_row;
+  const bool queues = blocked_ && blocked_->by_row && (blocked_->tries <= 2 || blocked_->tries % 10 == 0);
   const std::size_t most = std::exchange(most_, Batch::largest);
   try {
     act_on(Batch(definition, feed_.records(), queues ? 1 : most).run(queues ? 200ms : 20ms));
@@ -141,6 +153,7 @@ void Subscription::act_on(const Batch::Outcome& outcome) {
 void Subscription::give_way() {
   Blocked& blocked = blocked_ ? *blocked_ : blocked_.emplace(Blocked{});
   blocked.by_row = lock_wait::was_for_row();
+  blocked.tries++;
   blocked.retry.later();
   batch_at_ = blocked.retry.at();
   if (Clock::now() < blocked.since + 1s) return;

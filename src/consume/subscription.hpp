@@ -16,6 +16,8 @@ class Subscription final : public Source {
 
   // It knows that its positions exist, and may not fetch yet.
   [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty(); }
+  // Kafka has records for it, or it has had to drop some.
+  [[nodiscard]] bool needs_to_fetch() const { return wants_to_fetch() && records_wait_; }
   [[nodiscard]] bool may_fetch() const { return may_fetch_; }
   void begin_fetching();
   void end_fetching();
@@ -42,14 +44,17 @@ class Subscription final : public Source {
   struct Blocked {
     Clock::time_point since = Clock::now();
     process::Retry retry{std::chrono::milliseconds{10}, std::chrono::seconds{2}};
+    int tries = 0;
     bool by_row = false;
     std::string reason{};
   };
 
   Feed feed_;
   bool may_fetch_ = false;
+  bool records_wait_ = false;
   std::size_t allowance_ = 0;
   std::string asked_;  // the positions when Kafka was asked, as JSON
+  std::map<std::int32_t, std::int64_t> asked_positions_;
   // Of the partitions that had a leader, in the last answer that has shown that the positions still exist.
   std::map<std::int32_t, std::int64_t> first_offsets_;
   Clock::time_point start_at_ = Clock::time_point::max();

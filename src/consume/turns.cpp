@@ -1,6 +1,8 @@
 #include "consume/turns.hpp"
 
 #include <algorithm>
+#include <functional>
+#include <tuple>
 
 #include "pg/error.hpp"
 #include "settings.hpp"
@@ -15,6 +17,8 @@ std::size_t budget() { return static_cast<std::size_t>(settings::consumer_memory
 // The rest is for the clients, and for what malloc does not give back at once.
 std::size_t for_fetches() { return budget() / 8 * 5; }
 std::size_t largest_allowance() { return budget() / 16; }
+// Producers make batches of up to 1 MB, and a record of 100 bytes takes 700 here.
+constexpr std::size_t usual_batch = 6'000'000;
 
 }  // namespace
 
@@ -22,15 +26,20 @@ void Turns::remove(const Source* source) {
   queue_.remove_if([source](const Entry& entry) { return entry.subscription == source; });
 }
 
-// While it has work.
-std::size_t Turns::memory_of(const Entry& entry) {
+std::size_t Turns::memory_at_work(const Entry& entry) {
   const std::size_t seen = entry.subscription->feed().memory_of_a_fetch();
-  return 2 * (seen > 0 ? seen : largest_allowance());
+  return std::max(2 * (seen > 0 ? seen : largest_allowance()), usual_batch);
+}
+
+std::size_t Turns::memory_of(const Entry& entry) {
+  const Feed& feed = entry.subscription->feed();
+  if (feed.has_work()) return memory_at_work(entry);
+  return feed.is_fetching() ? std::max(feed.memory_of_a_fetch(), usual_batch) : 0;
 }
 
 std::size_t Turns::memory_in_use() const {
   std::size_t sum = 0;
-  for (const Entry& entry : queue_) sum += entry.subscription->feed().has_work() ? memory_of(entry) : 0;
+  for (const Entry& entry : queue_) sum += memory_of(entry);
   return sum;
 }
 
@@ -39,44 +48,59 @@ void Turns::send_to_back(Place place) {
   queue_.splice(queue_.end(), queue_, place);
 }
 
-// On a slow link the first fetch takes longer than a second, and must not be in vain.
-Turns::Place Turns::whose_time_is_up() {
-  return std::ranges::find_if(queue_, [now = Clock::now()](const Entry& entry) {
-    const bool has_had_batch = entry.last_batch_at > entry.fetching_since;
-    return entry.subscription->feed().has_work() && now > entry.fetching_since + (has_had_batch ? 1s : 30s);
+// Of those that take memory: who has been idle for longest, or else has fetched for longest. An answer that is under way is unpacked
+// all the same, so those that have records go before those that wait for some.
+Turns::Place Turns::first_to_leave() {
+  return std::ranges::min_element(queue_, {}, [](const Entry& entry) {
+    const Feed& feed = entry.subscription->feed();
+    const auto since = feed.has_work() ? entry.fetching_since : entry.last_batch_at;
+    return std::tuple(memory_of(entry) == 0, feed.has_work(), feed.records().empty(), since);
   });
 }
 
-void Turns::share_memory() {
-  const auto in_use = [](const Entry& entry) { return entry.subscription->feed().has_work() ? memory_of(entry) : 0; };
-  std::size_t used = memory_in_use();
-  while (used > for_fetches()) {
-    const auto largest = std::ranges::max_element(queue_, {}, in_use);
-    if (in_use(*largest) == used) break;  // one may always work
-    used -= in_use(*largest);
-    send_to_back(largest);
-  }
-  for (Entry& entry : queue_) entry.subscription->allow(std::min(budget() / 4 / queue_.size(), largest_allowance()));
-  for (Entry& entry : queue_) {
-    if (!entry.subscription->wants_to_fetch()) continue;
-    if (used > 0 && used + memory_of(entry) > for_fetches()) {
-      if (const auto other = whose_time_is_up(); other != queue_.end()) send_to_back(other);
-      return;
-    }
-    used += memory_of(entry);
-    entry.fetching_since = Clock::now();
-    entry.subscription->begin_fetching();
-  }
+// On a slow link the first fetch takes longer than a second, and must not be in vain.
+void Turns::make_room() {
+  auto place = first_to_leave();
+  if (memory_of(*place) == 0) return;
+  if (place->subscription->feed().has_work())
+    place = std::ranges::find_if(queue_, [now = Clock::now()](const Entry& entry) {
+      const bool has_had_batch = entry.last_batch_at > entry.fetching_since;
+      return entry.subscription->feed().has_work() && now > entry.fetching_since + (has_had_batch ? 1s : 30s);
+    });
+  if (place != queue_.end()) send_to_back(place);
 }
 
-// A slow function would take the whole moment in which a fast subscription waits for its next fetch, and a second more. So it waits.
+void Turns::share_memory() {
+  std::size_t used = memory_in_use();
+  while (used > for_fetches()) {
+    const auto place = first_to_leave();
+    if (memory_of(*place) == used) break;  // one may always work
+    used -= memory_of(*place);
+    send_to_back(place);
+  }
+  for (Entry& entry : queue_) entry.subscription->allow(std::min(budget() / 4 / queue_.size(), largest_allowance()));
+  for (const auto wants : {&Subscription::needs_to_fetch, &Subscription::wants_to_fetch})
+    for (Entry& entry : queue_) {
+      if (!std::invoke(wants, entry.subscription)) continue;
+      if (used > 0 && used + memory_at_work(entry) > for_fetches()) {
+        if (entry.subscription->needs_to_fetch()) make_room();
+        return;
+      }
+      used += memory_at_work(entry);
+      entry.fetching_since = Clock::now();
+      entry.subscription->begin_fetching();
+    }
+}
+
+// The next call of a slow function would begin while the others wait for a fetch or for Kafka's offsets, and they would wait for all of
+// it. So it leaves them a moment, and a longer one to those that have a backlog and are owed time.
 Clock::time_point Turns::batch_at(const Entry& entry) const {
-  constexpr auto moment = 100ms;
   Clock::time_point at = entry.subscription->batch_at();
-  if (entry.last_batch < 2 * moment) return at;
+  if (entry.last_batch < 200ms || queue_.size() == 1) return at;
+  at = std::max(at, entry.last_batch_at + 20ms);
   for (const Entry& other : queue_)
     if (other.used < entry.used && other.subscription->feed().has_work())
-      at = std::max(at, other.last_batch_at + moment);
+      at = std::max(at, other.last_batch_at + 100ms);
   return at;
 }
 
@@ -100,7 +124,7 @@ Clock::time_point Turns::next() const {
   Clock::time_point next = Clock::time_point::max();
   for (const Entry& entry : queue_) {
     next = std::min(next, batch_at(entry));
-    if (entry.subscription->wants_to_fetch()) next = std::min(next, Clock::now() + 20ms);
+    if (entry.subscription->needs_to_fetch()) next = std::min(next, Clock::now() + 10ms);
   }
   return next;
 }

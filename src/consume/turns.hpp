@@ -1,8 +1,9 @@
 // Shares the memory and the time of a consumer process among its subscriptions. C++ code.
 //
 // Memory. A subscription holds two fetches: one that it works on, and the next. Each gets an allowance for a fetch (fetch_size.hpp), so
-// that all together fill half of outbox.consumer_memory. But Kafka always sends a whole batch, which can be larger. Then not all
-// subscriptions with a backlog fit: the others drop what they have, and queue. Those that fetch give up their place after a second.
+// that all together fill half of outbox.consumer_memory. But Kafka always sends a whole batch, which can be larger, and can come at any
+// time to whoever has a fetch open. So only as many subscriptions fetch as fit, and the others queue when Kafka's offsets show records
+// for them. A subscription gives up its place to one of these at once if it is idle, else after a second.
 //
 // Time. The next batch goes to the subscription whose batches have taken the least time, as in a fair scheduler of a kernel.
 #pragma once
@@ -37,10 +38,12 @@ class Turns {
   };
   using Place = std::list<Entry>::iterator;
 
+  [[nodiscard]] static std::size_t memory_at_work(const Entry& entry);
   [[nodiscard]] static std::size_t memory_of(const Entry& entry);
   [[nodiscard]] std::size_t memory_in_use() const;
   void send_to_back(Place place);
-  [[nodiscard]] Place whose_time_is_up();
+  [[nodiscard]] Place first_to_leave();
+  void make_room();
   [[nodiscard]] Clock::time_point batch_at(const Entry& entry) const;
 
   shared::Worker* self_;

@@ -41,8 +41,8 @@ void Consumer::watch_connections(rd_kafka_conf_t* conf) {
     constexpr std::int16_t fetch = 1;
     constexpr std::int16_t api_versions = 18;
     auto* consumer = static_cast<Consumer*>(self);
-    if (request == fetch) consumer->fetched_ = true;
-    if (request == api_versions && broker >= 0 && consumer->fetched_) consumer->reconnected_ = true;
+    if (request == fetch) consumer->fetches_++;
+    if (request == api_versions && broker >= 0 && consumer->fetches_ > 0) consumer->reconnected_ = true;
     return RD_KAFKA_RESP_ERR_NO_ERROR;
   };
   const auto on_new = [](rd_kafka_t* client, const rd_kafka_conf_t*, void* self, char*, std::size_t) {
@@ -67,7 +67,7 @@ std::vector<LogLine> Consumer::poll() {
     if (rd_kafka_event_type(event.get()) == RD_KAFKA_EVENT_ERROR) {
       const std::string reason = scrub_(without_counts(rd_kafka_event_error_string(event.get())));
       health_.error(rd_kafka_event_error(event.get()), reason, Clock::now());
-      if (fetched_) reconnected_ = true;
+      if (fetches_ > 0) reconnected_ = true;
     } else if (rd_kafka_event_log(event.get(), &facility, &text, &severity) == 0) {
       // The foreign server has options for producers, too.
       if (std::string_view(facility) != "CONFWARN") log_.add(severity, scrub_(text), Clock::now());

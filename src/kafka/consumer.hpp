@@ -34,6 +34,8 @@ class Consumer {
   [[nodiscard]] const HealthWatch& health() const { return health_; }
   // Whether a connection has failed or was made after a fetch, since the last call. The next records may come from another log.
   bool has_reconnected() { return reconnected_.exchange(false); }
+  // How many were answered.
+  [[nodiscard]] std::uint64_t fetches() const { return fetches_; }
 
  private:
   void watch_connections(rd_kafka_conf_t* conf);
@@ -42,7 +44,7 @@ class Consumer {
   Log log_;
   HealthWatch health_;
   Callbacks callbacks_{health_};
-  std::atomic<bool> fetched_ = false;
+  std::atomic<std::uint64_t> fetches_ = 0;
   std::atomic<bool> reconnected_ = false;
   KafkaHandle client_;
   QueueHandle events_;

@@ -55,7 +55,7 @@ Fetched unpack(MessageHandle message) {
 }  // namespace
 
 std::size_t Fetched::bytes() const {
-  constexpr std::size_t of_record = 500;
+  constexpr std::size_t of_record = 600;
   constexpr std::size_t of_header = 120;
   std::size_t sum = of_record + key.value_or("").size() + payload.value_or("").size();
   // librdkafka copies the headers out of the answer.
@@ -88,6 +88,7 @@ Fetcher::Fetcher(const std::vector<Property>& properties, const std::string& top
 
 void Fetcher::start(std::int32_t partition, std::int64_t offset) {
   if (!topic_) return;
+  stopped_at_.erase(partition);
   if (rd_kafka_consume_start_queue(topic_.get(), partition, offset, records_.get()) == 0)
     started_.insert_or_assign(partition, Partition{offset});
   else
@@ -97,21 +98,43 @@ void Fetcher::start(std::int32_t partition, std::int64_t offset) {
 // librdkafka leaves out what is still in the queue of a partition that was stopped.
 void Fetcher::stop(std::int32_t partition) {
   const auto stopped = started_.extract(partition);
-  if (stopped && !stopped.mapped().paused) rd_kafka_consume_stop(topic_.get(), partition);
+  if (!stopped) return;
+  if (!stopped.mapped().paused) rd_kafka_consume_stop(topic_.get(), partition);
+  stopped_at_[partition] = Clock::now();
+}
+
+// An answer that is being unpacked during a stop ends up in a queue of the partition's own, and would stay there until its next start.
+void Fetcher::drop_late_records() {
+  const auto long_ago = Clock::now() - std::chrono::seconds{2};
+  std::erase_if(stopped_at_, [&](const auto& entry) {
+    while (MessageHandle{rd_kafka_consume(topic_.get(), entry.first, 0)}) {
+    }
+    return entry.second < long_ago;
+  });
 }
 
 void Fetcher::stop_all() {
   while (!started_.empty()) stop(started_.begin()->first);
   while (records_ && MessageHandle{rd_kafka_consume_queue(records_.get(), 0)}) {
   }
+  drop_late_records();
 }
 
+// Markers of transactions fill the queue, too, and are never returned. So does a barrier for each partition that is started or stopped.
 std::deque<Fetched> Fetcher::take() {
   std::deque<Fetched> records;
   if (!topic_) return records;
   const auto now = Clock::now();
-  // Markers of transactions fill the queue, too, and are never returned.
   const bool was_full = rd_kafka_queue_length(records_.get()) > 0;
+  drop_late_records();
+  empty_queue(records, now);
+  const bool has_changed = take_turns(now);
+  if (has_changed) empty_queue(records, now);
+  if (was_full || has_changed || !records.empty()) wake_brokers();
+  return records;
+}
+
+void Fetcher::empty_queue(std::deque<Fetched>& records, Clock::time_point now) {
   while (MessageHandle message{rd_kafka_consume_queue(records_.get(), 0)}) {
     // Kafka always sends the first batch, so nothing is too large: librdkafka says so of a batch that compaction has emptied.
     if (!is_started(message->partition) || message->err == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE) continue;
@@ -122,13 +145,10 @@ std::deque<Fetched> Fetcher::take() {
       stop(message->partition);
     }
   }
-  if (!records.empty()) {
-    taken_at_ = now;
-    client_.health().answered(now);
-  }
-  take_turns(now);
-  if (was_full || !records.empty()) wake_brokers();
-  return records;
+  if (records.empty()) return;
+  taken_at_ = now;
+  fetches_when_taken_ = client_.fetches();
+  client_.health().answered(now);
 }
 
 void Fetcher::note(const Fetched& record, Clock::time_point now) {
@@ -154,26 +174,30 @@ bool Fetcher::is_behind() const {
 }
 
 // A broker fills its answer from the first partitions of the request, and after a full queue librdkafka begins with the same ones. So
-// while a partition with records has not been served for a second, those that are served pause. That ends after a second without
-// records, as the broker of the one that waits may be away.
-void Fetcher::take_turns(Clock::time_point now) {
+// while a partition with records has not been served for a second, those that are served and have more pause. That ends after a second
+// without records, as the broker of the one that waits may be away. True: a partition was started or stopped.
+bool Fetcher::take_turns(Clock::time_point now) {
   constexpr std::chrono::seconds longest_wait{1};
-  const auto is_passed_over = [&](const auto& entry) {
-    const auto& [partition, its] = entry;
-    return !its.paused && its.served_at < now - longest_wait &&
-           std::max(its.next, its.read_up_to) < high_watermark(partition);
+  const auto has_more = [this](const auto& entry) {
+    return std::max(entry.second.next, entry.second.read_up_to) < high_watermark(entry.first);
   };
-  const bool pausing = std::ranges::any_of(started_, is_passed_over);
-  const bool in_vain = pausing && taken_at_ < now - longest_wait;
-  for (auto& [partition, its] : started_) {
-    if (pausing && !in_vain) {
-      if (its.served_at == now && !std::exchange(its.paused, true)) rd_kafka_consume_stop(topic_.get(), partition);
-    } else if (std::exchange(its.paused, false)) {
+  const bool any_waits = std::ranges::any_of(started_, [&](const auto& entry) {
+    return !entry.second.paused && entry.second.served_at < now - longest_wait && has_more(entry);
+  });
+  const bool in_vain = any_waits && taken_at_ < now - longest_wait;
+  bool has_changed = false;
+  for (auto& entry : started_) {
+    auto& [partition, its] = entry;
+    const bool pauses = any_waits && !in_vain && (its.paused || (its.served_at == now && has_more(entry)));
+    if (in_vain) its.served_at = now;
+    if (pauses == std::exchange(its.paused, pauses)) continue;
+    has_changed = true;
+    if (pauses)
+      rd_kafka_consume_stop(topic_.get(), partition);
+    else
       rd_kafka_consume_start_queue(topic_.get(), partition, its.next, records_.get());
-    } else if (in_vain) {
-      its.served_at = now;
-    }
   }
+  return has_changed;
 }
 
 // Setting the credentials that it has is the one call of librdkafka 2.0 and 2.1 that wakes all threads and sends nothing.

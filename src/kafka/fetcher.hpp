@@ -56,6 +56,9 @@ class Fetcher {
   std::deque<Fetched> take();
   // Whether Kafka has more than was taken, or has not answered yet.
   [[nodiscard]] bool is_behind() const;
+  [[nodiscard]] bool is_fetching() const { return !started_.empty(); }
+  // Since take() last had something.
+  [[nodiscard]] std::uint64_t empty_fetches() const { return client_.fetches() - fetches_when_taken_; }
 
   [[nodiscard]] Consumer& client() { return client_; }
   [[nodiscard]] rd_kafka_resp_err_t error_of(std::int32_t partition) const;
@@ -68,9 +71,11 @@ class Fetcher {
     Clock::time_point served_at = Clock::now();
     bool paused = false;
   };
+  void drop_late_records();
+  void empty_queue(std::deque<Fetched>& records, Clock::time_point now);
   void note(const Fetched& record, Clock::time_point now);
   [[nodiscard]] std::int64_t high_watermark(std::int32_t partition) const;
-  void take_turns(Clock::time_point now);
+  bool take_turns(Clock::time_point now);
   void wake_brokers();
 
   Consumer client_;
@@ -79,8 +84,10 @@ class Fetcher {
   std::string username_;
   std::string password_;
   std::map<std::int32_t, Partition> started_;
+  std::map<std::int32_t, Clock::time_point> stopped_at_;
   std::map<std::int32_t, rd_kafka_resp_err_t> errors_;
   Clock::time_point taken_at_ = Clock::now();  // when take() last had something
+  std::uint64_t fetches_when_taken_ = 0;
 };
 
 }  // namespace outbox::kafka

@@ -3,10 +3,11 @@
 import pathlib
 import re
 import resource
+import time
 
 import confluent_kafka
 import pytest
-from harness import Cluster, install_outbox, size, wait_until
+from harness import Cluster, assert_fast, install_outbox, size, wait_until
 from harness.distant_kafka import DistantKafka
 from harness.subscriber import ARGUMENTS, Subscriber, produce
 
@@ -19,10 +20,13 @@ def of_consumer(cluster, file):
     return pathlib.Path(f"/proc/{process['pid']}/{file}").read_text()
 
 
-def megabytes_to_consume(cluster, kafka, topic, subscriptions, records):
+def megabytes_to_consume(cluster, kafka, topic, subscriptions, records, when_up_to_date=None):
     install_outbox(cluster, kafka)
     cluster.sql(NOTHING)
     cluster.sql("SELECT outbox.subscribe(n::text, %s, 'nothing') FROM generate_series(1, %s) n", [topic, subscriptions])
+    if when_up_to_date:
+        wait_until(lambda: cluster.value("SELECT every(consumed = 1) FROM outbox.subscriptions"), 60)
+        when_up_to_date()
     done = "SELECT every(consumed = %s) FROM outbox.subscriptions"
     wait_until(lambda: cluster.value(done, [records]), 300, lambda: cluster.sql(STATES), interval=0.5)
     peak = int(re.search(r"VmHWM:\s*(\d+)", of_consumer(cluster, "status"))[1]) / 1000
@@ -36,6 +40,34 @@ def test_fifty_subscriptions_with_a_backlog_share_one_budget(cluster, kafka, uni
     for _ in range(3):
         produce(kafka, topic, [b"x" * 200] * (records // 3), {"linger.ms": 100})
     assert megabytes_to_consume(cluster, kafka, topic, 50, records) < 200
+
+
+@pytest.mark.slow
+def test_a_large_batch_for_fifty_subscriptions_that_are_up_to_date_keeps_to_the_budget(cluster, kafka, unique):
+    topic = kafka.create_topic(unique, partitions=1)
+    produce(kafka, topic, "a")
+
+    def burst():
+        produce(kafka, topic, [b"x" * 90] * 10_000, {"linger.ms": 1000})
+
+    assert megabytes_to_consume(cluster, kafka, topic, 50, 10_001, burst) < 200
+
+
+@pytest.mark.soak
+def test_a_long_run_of_aborted_records_is_passed_quickly(subscriber, kafka):
+    options = {"bootstrap.servers": kafka.bootstrap, "transactional.id": subscriber.topic, "batch.num.messages": 1}
+    producer = confluent_kafka.Producer(options)
+    producer.init_transactions()
+    producer.begin_transaction()
+    for _ in range(20_000):
+        producer.produce(subscriber.topic, b"x" * 600, partition=0)
+    producer.flush()
+    producer.abort_transaction()
+    subscriber.produce("a")
+    began = time.monotonic()
+    subscriber.subscribe()
+    subscriber.wait_got("a")
+    assert_fast(time.monotonic() - began < 5, time.monotonic() - began)
 
 
 @pytest.mark.slow
@@ -68,12 +100,12 @@ def test_a_partition_does_not_wait_for_the_whole_backlog_of_another(subscriber, 
     # Each record is a batch of Kafka's, and more than a fetch asks for.
     cluster.configure(**{"outbox.consumer_memory": "8MB"})
     cluster.reload()
-    subscriber.define("PERFORM pg_sleep(0.3);")
+    subscriber.define("PERFORM pg_sleep(1.1);")  # longer than a broker is waited for
     for partition in (0, 1):
-        subscriber.produce([b"x" * 300_000] * 30, partition, options={"batch.num.messages": 1})
+        subscriber.produce([b"x" * 300_000] * 12, partition, options={"batch.num.messages": 1})
     subscriber.subscribe()
     wait_until(lambda: cluster.value("SELECT count(DISTINCT partition) FROM got") == 2)
-    assert cluster.value("SELECT max(n) FROM (SELECT min(n) AS n FROM got GROUP BY partition) firsts") < 30
+    assert cluster.value("SELECT max(n) FROM (SELECT min(n) AS n FROM got GROUP BY partition) firsts") < 12
 
 
 def test_the_process_may_open_as_many_files_as_the_system_allows(kafka, closing):

@@ -22,8 +22,10 @@ def test_a_locked_table_holds_up_only_its_subscription_and_costs_no_attempt(subs
         subscriber.wait("state = 'backing_off' AND code = 'lock_wait' AND lag = 2")
         assert f'process {migration.info.backend_pid} has locked table "got"' in subscriber.shown("reason")
         wait_until(lambda: cluster.value(CONSUMED, ["other"]) == 2)
-        migration.execute("SELECT outbox.pause_subscription('s'), outbox.resume_subscription('s')")
-    subscriber.wait_got("ab")
+        migration.execute("SELECT outbox.subscribe('s', %s, 'take', attempts => 1)", [subscriber.topic])
+        subscriber.produce("c")
+        subscriber.wait("lag = 3")
+    subscriber.wait_got("abc")
     subscriber.wait("state = 'running' AND dead = 0 AND last_error IS NULL")
 
 

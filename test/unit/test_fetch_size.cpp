@@ -38,6 +38,13 @@ TEST(FetchSize, GrowsForSmallBatchesAndShrinksWhenTheyCompressBetter) {
   EXPECT_LE(size.bytes() * 100, allowance);
 }
 
+TEST(FetchSize, GrowsOnceToPassAGap) {
+  FetchSize size;
+  EXPECT_TRUE(size.pass_gap());
+  EXPECT_EQ(size.bytes(), 64'000U);
+  EXPECT_FALSE(size.pass_gap());
+}
+
 TEST(FetchSize, DoesNotGrowOnFetchesThatWereSmallBecauseKafkaHadNoMore) {
   FetchSize size;
   for (int i = 0; i < 100; i++) size.note(700, false);
