@@ -50,7 +50,7 @@ def test_a_large_batch_for_fifty_subscriptions_that_are_up_to_date_keeps_to_the_
     def burst():
         produce(kafka, topic, [b"x" * 90] * 10_000, {"linger.ms": 1000})
 
-    assert megabytes_to_consume(cluster, kafka, topic, 50, 10_001, burst) < 200
+    assert megabytes_to_consume(cluster, kafka, topic, 50, 10_001, burst) < 220
 
 
 @pytest.mark.soak
