@@ -1,4 +1,4 @@
--- What a batch reads and writes (batch.hpp): its positions, the ids that it has consumed, and the record that a process has died of.
+-- A batch (batch.hpp) locks its subscription and moves the positions here. This file also keeps the consumed ids, and notes crashes.
 
 CREATE TABLE outbox._consumed_id (
   consumed_at  timestamptz NOT NULL,

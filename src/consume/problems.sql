@@ -1,4 +1,4 @@
--- What alerts and metrics say about subscriptions, watched groups and acknowledgements.
+-- Alerts and metrics get their rows about subscriptions, watched groups and acknowledgements from here.
 
 CREATE FUNCTION outbox._reading_needs(topic text) RETURNS text[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp

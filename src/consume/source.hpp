@@ -23,8 +23,8 @@ struct Definition {
   std::string files{};
   Code code = Code::none;  // why there are no properties
   std::string reason{};
-  bool sql_of_0_2 =
-      false;  // the extension is not updated yet: positions have no last record, and crashes are not noted
+  // The extension is not updated yet: positions have no last record, and crashes are not noted.
+  bool sql_of_0_2 = false;
   bool operator==(const Definition&) const = default;
 };
 

@@ -18,7 +18,6 @@ class Subscription final : public Source {
   [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty(); }
   // Kafka has records for it, or it has had to drop some.
   [[nodiscard]] bool needs_to_fetch() const { return wants_to_fetch() && records_wait_; }
-  [[nodiscard]] bool may_fetch() const { return may_fetch_; }
   void begin_fetching();
   void end_fetching();
   // The memory that one fetch should take.

@@ -1,6 +1,7 @@
 // The check and the insert of a message, for the SQL of the extension: resend, replay, scheduled messages. Server code.
 #include "enqueue/message.hpp"
 #include "pg/error.hpp"
+#include "pg/lookup.hpp"
 
 namespace outbox::enqueue {
 
@@ -21,19 +22,6 @@ Datum check_message(PG_FUNCTION_ARGS) {
   PG_RETURN_VOID();
 }
 
-// Looked up once for all rows of a statement.
-TupleDesc result_columns(FunctionCallInfo fcinfo) {
-  if (!fcinfo->flinfo->fn_extra) {
-    MemoryContext before = MemoryContextSwitchTo(fcinfo->flinfo->fn_mcxt);
-    TupleDesc desc = nullptr;
-    if (get_call_result_type(fcinfo, nullptr, &desc) != TYPEFUNC_COMPOSITE)
-      elog(ERROR, "return type must be a row type");
-    fcinfo->flinfo->fn_extra = BlessTupleDesc(desc);
-    MemoryContextSwitchTo(before);
-  }
-  return static_cast<TupleDesc>(fcinfo->flinfo->fn_extra);
-}
-
 Datum append(PG_FUNCTION_ARGS) {
   if (PG_ARGISNULL(arg::message_id) || PG_ARGISNULL(arg::enqueued_at))
     elog(ERROR, "outbox._append() needs message_id and enqueued_at");
@@ -43,7 +31,7 @@ Datum append(PG_FUNCTION_ARGS) {
   const Place place = insert(message_of(fcinfo), &kept);
   Datum values[] = {Int64GetDatum(place.id), Int32GetDatum(place.segment), Int32GetDatum(place.lane)};
   bool nulls[lengthof(values)] = {};
-  return HeapTupleGetDatum(heap_form_tuple(result_columns(fcinfo), values, nulls));
+  return HeapTupleGetDatum(heap_form_tuple(pg::result_columns(fcinfo), values, nulls));
 }
 
 }  // namespace

@@ -63,19 +63,6 @@ Located find_in_parked(const Wanted& wanted) {
   return found;
 }
 
-// Looked up once for all calls from one place.
-TupleDesc result_columns(FunctionCallInfo fcinfo) {
-  if (!fcinfo->flinfo->fn_extra) {
-    MemoryContext before = MemoryContextSwitchTo(fcinfo->flinfo->fn_mcxt);
-    TupleDesc desc = nullptr;
-    if (get_call_result_type(fcinfo, nullptr, &desc) != TYPEFUNC_COMPOSITE)
-      elog(ERROR, "return type must be a row type");
-    fcinfo->flinfo->fn_extra = BlessTupleDesc(desc);
-    MemoryContextSwitchTo(before);
-  }
-  return static_cast<TupleDesc>(fcinfo->flinfo->fn_extra);
-}
-
 // `message_id` may be nullptr. All columns are null if there is no such message.
 Datum result_for(FunctionCallInfo fcinfo, const pg_uuid_t* message_id, bool is_older_than_statement) {
   Located found;
@@ -86,7 +73,7 @@ Datum result_for(FunctionCallInfo fcinfo, const pg_uuid_t* message_id, bool is_o
   }
   Datum values[] = {PointerGetDatum(message_id), Int32GetDatum(found.segment), PointerGetDatum(found.topic)};
   bool nulls[] = {!found.topic, !found.topic, !found.topic};
-  return HeapTupleGetDatum(heap_form_tuple(result_columns(fcinfo), values, nulls));
+  return HeapTupleGetDatum(heap_form_tuple(pg::result_columns(fcinfo), values, nulls));
 }
 
 // Takes only the form 8-4-4-4-12, in any letter case.

@@ -182,9 +182,9 @@ CREATE FUNCTION outbox.revoke_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._operator_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_operator(regrole) IS 'takes back what outbox.grant_operator() granted';
 
--- What ALTER EXTENSION outbox UPDATE ends with. Producers, subscribers and operators are those to whom outbox.grant_producer() and its
--- like gave a private function, which nobody grants by hand. Nobody revokes one either, so all private functions are granted again: an
--- update may have made one anew.
+-- ALTER EXTENSION outbox UPDATE ends with these grants. Producers, subscribers and operators are those to whom outbox.grant_producer()
+-- and its like gave a private function, which nobody grants by hand. Nobody revokes one either, so all private functions are granted
+-- again: an update may have made one anew.
 CREATE FUNCTION outbox._grant_new(given regprocedure, has text[], had text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -177,4 +177,16 @@ Datum not_null(HeapTuple tuple, int attribute, TupleDesc desc) {
   return value;
 }
 
+TupleDesc result_columns(FunctionCallInfo fcinfo) {
+  if (!fcinfo->flinfo->fn_extra) {
+    MemoryContext before = MemoryContextSwitchTo(fcinfo->flinfo->fn_mcxt);
+    TupleDesc desc = nullptr;
+    if (get_call_result_type(fcinfo, nullptr, &desc) != TYPEFUNC_COMPOSITE)
+      elog(ERROR, "return type must be a row type");
+    fcinfo->flinfo->fn_extra = BlessTupleDesc(desc);
+    MemoryContextSwitchTo(before);
+  }
+  return static_cast<TupleDesc>(fcinfo->flinfo->fn_extra);
+}
+
 }  // namespace outbox::pg

@@ -53,4 +53,7 @@ void require_columns(Relation relation, std::initializer_list<Oid> types, int no
 
 Datum not_null(HeapTuple tuple, int attribute, TupleDesc desc);
 
+// The columns of the row that the calling function returns. They are looked up once for all calls from one place, and kept in fn_extra.
+TupleDesc result_columns(FunctionCallInfo fcinfo);
+
 }  // namespace outbox::pg
