@@ -73,7 +73,7 @@ def test_a_long_run_of_aborted_records_is_passed_quickly(subscriber, kafka):
 @pytest.mark.slow
 @pytest.mark.twice
 def test_records_that_compress_a_thousandfold_in_200_partitions_keep_to_the_budget(cluster, kafka, unique):
-    topic, records = kafka.create_topic(unique, partitions=200), size(40_000, 200_000)
+    topic, records = kafka.create_topic(unique, partitions=200), 200_000
     producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "compression.type": "zstd", "linger.ms": 100})
     producer.list_topics(topic, timeout=60)
     for n in range(records):
