@@ -160,6 +160,11 @@ WERROR = -Werror
 # -g1 is enough for backtraces and profiles. With variables, for a debugger, it takes half as long again: make OPTIMIZE='-O2 -g'
 OPTIMIZE = -O2 -g1
 OUTBOX_CXXFLAGS = -std=c++20 $(OPTIMIZE) -fPIC -fvisibility=hidden -Wall -Wextra $(WERROR) -Isrc
+# For tests: make QUICK='server publish' compiles those units without optimisation, and with the standard headers precompiled.
+PRECOMPILED = build/precompiled/std.hpp
+STD_HEADERS = algorithm array atomic charconv chrono deque functional map memory optional set span string unordered_map unordered_set vector
+QUICK_FLAGS = -O0 -g0
+flags_of = $(OUTBOX_CXXFLAGS)$(if $(filter $(1),$(QUICK)), $(QUICK_FLAGS) -include $(PRECOMPILED))
 # The server's headers come last and as system headers: their warnings are not ours. Before PostgreSQL 16 they leave
 # PGDLLEXPORT empty, and -fvisibility=hidden would hide the functions that the server looks up.
 SERVER_FLAGS = -DPGDLLEXPORT='__attribute__((visibility("default")))' -isystem $(shell $(PG_CONFIG) --includedir-server) \
@@ -174,12 +179,18 @@ PROGRESS_LINE = $(if $(PROGRESS),@echo 'compiling $(*F)')
 
 $(SERVER_OBJS): %.o: %.cpp $(BUILD)/flags
 	$(PROGRESS_LINE)
-	$(CXX) $(OUTBOX_CXXFLAGS) -MMD -MP $(SERVER_FLAGS) $(CURL_CFLAGS) -c -o $@ $<
+	$(CXX) $(call flags_of,server) -MMD -MP $(SERVER_FLAGS) $(CURL_CFLAGS) -c -o $@ $<
 
 # Without the server's headers, so that it stays testable without a server.
 $(PUBLISH_OBJS): %.o: %.cpp $(PUBLISH_BUILD)/publish-flags
 	$(PROGRESS_LINE)
-	$(CXX) $(OUTBOX_CXXFLAGS) -MMD -MP $(KAFKA_SYSTEM) $(CURL_CFLAGS) $(CRYPTO_CFLAGS) $(JSON_CFLAGS) $(PROTOBUF_CFLAGS) -c -o $@ $<
+	$(CXX) $(call flags_of,publish) -MMD -MP $(KAFKA_SYSTEM) $(CURL_CFLAGS) $(CRYPTO_CFLAGS) $(JSON_CFLAGS) $(PROTOBUF_CFLAGS) -c -o $@ $<
+
+$(OBJS): | $(if $(QUICK),$(PRECOMPILED).gch)
+$(PRECOMPILED).gch: $(PRECOMPILED)
+	$(CXX) $(OUTBOX_CXXFLAGS) $(QUICK_FLAGS) -x c++-header -o $@ $<
+$(PRECOMPILED): FORCE
+	$(call write_if_changed,'// $(CXX) $(OUTBOX_CXXFLAGS)' $(STD_HEADERS:%='#include <%>'))
 
 -include $(OBJS:.o=.d)
 # The assembler embeds this file, so the compiler does not list it.
@@ -187,10 +198,10 @@ $(BUILD)/units/retry.o: src/retry/make_dead.sql
 
 # Changes when another PostgreSQL, librdkafka, compiler or flag is chosen: then what knows of it is compiled again.
 $(BUILD)/flags: FORCE
-	$(call write_if_changed,'$(shell $(PG_CONFIG) --version --includedir-server)' '$(CXX) $(OUTBOX_CXXFLAGS)')
+	$(call write_if_changed,'$(shell $(PG_CONFIG) --version --includedir-server)' '$(CXX) $(call flags_of,server)')
 
 $(PUBLISH_BUILD)/publish-flags: FORCE
-	$(call write_if_changed,'$(CXX) $(OUTBOX_CXXFLAGS) $(KAFKA_SYSTEM)')
+	$(call write_if_changed,'$(CXX) $(call flags_of,publish) $(KAFKA_SYSTEM)')
 
 # PGXS links into this folder, whatever BUILD is.
 $(shlib): build/linked src/exports.map src/sources.list

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 
-from context import TEST, Context
+from context import ROOT, TEST, Context
 from counts import Counts, of_junit
 
 FULL = os.environ.get("OUTBOX_FULL", "") not in ("", "0")
@@ -29,7 +29,8 @@ def run_several(context: Context, *arguments: object) -> Counts:
 def run_pytest(context: Context, *arguments: object) -> Counts:
     report = context.folder / "e2e.xml"
     limit = 3600 if FULL else 900  # of one test: it ends with a stack trace instead of hanging
-    status = context.run(
-        *(sys.executable, "-B", "-m", "pytest", TEST / "e2e", f"--timeout={limit}", f"--junitxml={report}", "-rs"), *arguments
+    # Without the compiled tests of an earlier run, each process of pytest spends seconds on compiling them again.
+    status = context.having(PYTHONPYCACHEPREFIX=str(ROOT / "build" / "pycache"), PYTHONDONTWRITEBYTECODE="").run(
+        *(sys.executable, "-m", "pytest", TEST / "e2e", f"--timeout={limit}", f"--junitxml={report}", "-rs"), *arguments
     )
     return of_junit(report).with_status(status, "pytest")

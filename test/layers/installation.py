@@ -6,6 +6,7 @@ import collections
 import pathlib
 import threading
 
+import e2e
 from context import TEST, Context, Failed
 
 
@@ -50,5 +51,7 @@ def _install_other(context: Context, version: str, librdkafka: str) -> Context:
         "PG_CONFIG": pg_config.strip(),
         "BUILD": f"build/postgresql-{version}",
         "OUTBOX_LIBRDKAFKA": str(folder / "server") if librdkafka else "",
+        # Valgrind is slow enough with optimised code, and the full sizes measure times.
+        "OUTBOX_QUICK": "" if version == "assert" or e2e.FULL else "yes",
     }
     return install(context.having(folder, **settings))
