@@ -102,7 +102,7 @@ def rename(cluster, name, to):
     cluster.psql(f"SET outbox.allow_data_loss = on; ALTER {kind} outbox.{name} RENAME TO {to}", dbname="broken")
 
 
-@pytest.mark.parametrize("part", size(["_segment", "_message", "_message_id", "_parked"], PARTS))
+@pytest.mark.parametrize("part", size(["_segment", "_message"], PARTS))
 def test_a_missing_part_of_the_extension_is_named_once_until_it_is_restored_or_given_up(two, embedded, topic, part):
     waiting = two.value("SELECT outbox.enqueue(%s, 'x')", [topic], dbname="broken")
     since = len(two.log)

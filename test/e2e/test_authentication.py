@@ -42,6 +42,7 @@ def test_each_statement_that_chooses_scram_warns(shared_cluster, database, old_l
         assert (severity, text[: len(warning[1])]) == warning
 
 
+@pytest.mark.soak
 def test_a_library_that_cannot_do_scram_says_so_until_the_mechanism_is_changed(
     shared_cluster, database, old_library, unique
 ):

@@ -237,7 +237,7 @@ def test_random_schemas_and_values_agree_with_fastavro_in_both_directions(shared
     install_outbox(shared_cluster, "127.0.0.1:1", database, options={"schema.registry.url": closing(Registry()).url})
     session = closing(shared_cluster.connect(database, autocommit=True))
     session.execute("SELECT outbox.pause(); SET timezone = 'UTC'")
-    for kind in LEAVES + NESTED + ["record"] * size(60, 500):
+    for kind in LEAVES + NESTED + ["record"] * size(25, 500):
         made = types.make_record(kind)
         schema = fastavro.parse_schema(made.schema)
         (schema_id,) = session.execute("SELECT outbox.set_schema('t', %s)", [json.dumps(made.schema)]).fetchone()

@@ -99,6 +99,7 @@ def memory_after(cluster, topic, count):
     return rss_anon_kb(pid), memory_contexts(cluster, pid) // 1024
 
 
+@pytest.mark.soak
 @pytest.mark.long
 def test_a_big_transaction_leaves_no_more_memory_in_use_than_a_smaller_one(cluster, kafka, topic):
     install_outbox(cluster, kafka)

@@ -100,7 +100,7 @@ def topic(own_kafka):
     return own_kafka.create_topic("t", partitions=3)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_broker_that_is_down_at_the_start_holds_back_messages_and_no_transaction(cluster, own_kafka, topic):
     own_kafka.stop()
     install_outbox(cluster, own_kafka)

@@ -66,7 +66,9 @@ def random_writer(cluster, number, rows):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("definition", [pytest.param(CUSTOMERS, id="plain"), pytest.param(PARTITIONED, id="partitioned")])
+@pytest.mark.parametrize(
+    "definition", [pytest.param(CUSTOMERS, id="plain", marks=pytest.mark.soak), pytest.param(PARTITIONED, id="partitioned")]
+)
 def test_topic_and_copy_equal_the_table_after_writes_and_kills_during_a_backfill(cluster, kafka, unique, definition):
     rows, topic = size(10_000, 200_000), kafka.create_topic(unique)
     install_outbox(cluster, kafka)

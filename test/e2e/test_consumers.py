@@ -152,7 +152,12 @@ def committed_records(group, topic):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("build", "kills"), [(python, size(len(MOMENTS), 200)), *(pytest.param(build, 3, marks=pytest.mark.more) for build in (java, go, node))]
+    ("build", "kills"),
+    [
+        (python, size(len(MOMENTS), 200)),
+        pytest.param(go, 3, marks=pytest.mark.more),
+        *(pytest.param(build, 3, marks=[pytest.mark.more, pytest.mark.soak]) for build in (java, node)),
+    ],
 )
 def test_a_consumer_that_is_killed_acts_once_for_each_message(example, kills, shared_cluster, database, kafka, topic, closing):
     producer = closing(shared_cluster.connect(database, autocommit=True))

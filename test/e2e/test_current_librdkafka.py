@@ -94,6 +94,7 @@ def test_a_wrong_ca_is_named_and_messages_go_out_once_it_is_right(shared_cluster
     check_all(shared_cluster, database, secure_kafka, topic, load)
 
 
+@pytest.mark.soak
 def test_an_expired_certificate_is_named_and_a_new_one_is_noticed(shared_cluster, database, own_secure_kafka, unique):
     topic = own_secure_kafka.create_topic(unique)
     own_secure_kafka.replace_certificate(days=-1)

@@ -68,7 +68,7 @@ def test_a_removed_payload_comes_from_kafka_and_no_other_record_is_taken_for_it(
         assert said.startswith("22000") and detail in said
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_it_tells_retention_from_compaction_and_reading_creates_no_topic_and_no_group(cluster, make_real_kafka, tmp_path):
     kafka = make_real_kafka({"log.cleaner.enable": "true", "log.cleaner.backoff.ms": "100", "auto.create.topics.enable": "true"})
     install_outbox(cluster, kafka)

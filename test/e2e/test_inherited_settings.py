@@ -129,7 +129,7 @@ def install(connection, kafka):
 
 
 @pytest.mark.parametrize(
-    "give", [by_database, *(pytest.param(its, marks=pytest.mark.slow) for its in (by_role, by_database_to_another_role))]
+    "give", [by_database, *(pytest.param(its, marks=pytest.mark.soak) for its in (by_role, by_database_to_another_role))]
 )
 def test_settings_inherited_from_database_and_role_do_not_touch_the_worker(cluster, embedded, give):
     topic = embedded.create_topic("t")

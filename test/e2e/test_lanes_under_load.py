@@ -154,6 +154,7 @@ def latencies(connection, topic, lane, key, going_on):
     return found
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("workers", size([1], [1, 2]))
 def test_a_rush_in_one_lane_does_not_slow_another(cluster, kafka, unique, workers):
     topic = kafka.create_topic(unique, partitions=6)

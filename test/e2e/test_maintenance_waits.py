@@ -111,8 +111,7 @@ def prepared_reader(cluster):
         cluster.sql(f"ROLLBACK PREPARED '{gid}'")
 
 
-EACH_OF_ITS_KIND = [parent_reader, pg_dump, prepared_reader]
-HOLDERS = size(EACH_OF_ITS_KIND, [*EACH_OF_ITS_KIND, progress_reader, view_reader, cursor])
+HOLDERS = [pg_dump, prepared_reader, *size([], [parent_reader, progress_reader, view_reader, cursor])]
 
 
 # ---- they hold up drops, nothing else

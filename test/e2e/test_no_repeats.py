@@ -105,7 +105,7 @@ def test_the_check_can_be_turned_off(forgetful, kafka, unique):
     assert len(kafka.read_all(topic)) == 20
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_it_waits_for_a_kafka_that_is_back_later_and_without_the_right_to_read_says_so_once(forgetful, make_real_kafka):
     kafka = make_real_kafka(secure=True)
     for topic in ("read", "hidden-1", "hidden-2"):
@@ -171,7 +171,7 @@ def test_kills_under_steady_load_repeat_nothing(cluster, kafka, unique):
     assert_nothing_is_left(cluster)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.long
 def test_kills_in_a_drain_repeat_nothing(cluster, kafka, unique):
     install_outbox(cluster, kafka)

@@ -1,9 +1,9 @@
 """What becomes of later messages of a key when one is refused: until_dead, block_key, lax, and strict topics."""
 
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, size, wait_until
 
-pytestmark = pytest.mark.twice
+pytestmark = size([], pytest.mark.twice)
 
 SMALL_LIMIT = {"max.message.bytes": 2000}
 TOO_MUCH = "x" * 5000
@@ -208,6 +208,7 @@ def overtakings(numbers):
     return sum(later > n for i, n in enumerate(numbers) for later in numbers[:i])
 
 
+@pytest.mark.twice
 @pytest.mark.parametrize(
     ("strict", "order", "pre_checks"),
     [(True, "until_dead", "on"), (True, "block_key", "off"), (True, "lax", "off"),

@@ -166,7 +166,7 @@ def install_as(cluster, kafka, user):
     install_outbox(cluster, kafka.secure_bootstrap, "postgres", options=options, user_mapping=secrets)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_who_may_write_nowhere_is_told_which_right_is_missing_as_long_as_it_is(cluster, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique, partitions=1)
     secure_kafka.grant("bob", "Describe", topic=topic)

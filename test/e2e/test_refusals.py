@@ -355,7 +355,7 @@ def install_as_alice(cluster, kafka, database):
     install_outbox(cluster, kafka.secure_bootstrap, database, options=options, user_mapping=secrets)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_without_the_right_to_read_limits_a_topic_is_not_forbidden(shared_cluster, database, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT | {"cleanup.policy": "compact"})
     secure_kafka.grant("alice", "Write", "Describe", topic=topic)

@@ -134,6 +134,7 @@ def test_a_row_that_fails_the_checks_is_a_dead_letter_and_blocks_nothing(source,
     wait_until(lambda: shared_cluster.value("SELECT told_at FROM outbox.alerts WHERE code = 'dead_letters'", dbname=database))
 
 
+@pytest.mark.soak
 def test_rows_that_are_larger_than_they_say_are_dead_letters_although_no_answer_holds_them_all(managed, relay, kafka, topic, unique):
     relay.configure(**{"outbox.source_timeout": "2min"})
     relay.reload()
@@ -158,7 +159,7 @@ def test_rows_that_are_larger_than_they_say_are_dead_letters_although_no_answer_
 @pytest.mark.parametrize(
     ("change", "keeps_payload"),
     [
-        ("headers = jsonb_build_object('n', array_fill(1e100000, '{2100}'))", True),
+        pytest.param("headers = jsonb_build_object('n', array_fill(1e100000, '{2100}'))", True, marks=pytest.mark.soak),
         ("payload = convert_to(repeat(repeat('x', 1000), 210000), 'UTF8')", False),
     ],
     ids=["headers", "payload"],

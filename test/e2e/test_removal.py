@@ -174,7 +174,7 @@ def test_the_removal_waits_for_a_snapshot_a_lock_and_the_archive_function_and_sa
     assert db.value("SELECT count(payload) FROM archive") == 3
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_kills_lose_no_state_and_a_standby_and_a_dump_have_the_marks(db, closing):
     random, standby, total = seeded("removal"), closing(db.standby()), 0
     is_removing = "SELECT pid FROM outbox.workers WHERE process = 'outbox archive' AND reason LIKE 'removing%'"

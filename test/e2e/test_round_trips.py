@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, size, wait_until
 from harness.troubled_kafka import TroubledKafka
 
 pytestmark = pytest.mark.slow
@@ -64,7 +64,7 @@ def test_it_is_found_by_halving_where_others_look_more_likely(make_cluster, kafk
 @pytest.mark.twice
 @pytest.mark.parametrize(
     ("partitions", "order", "strict"),
-    [(6, "until_dead", False), (6, "block_key", False), (6, "until_dead", True), (1, "until_dead", False)],
+    [(6, "until_dead", False), (6, "block_key", False), (6, "until_dead", True), *size([], [(1, "until_dead", False)])],
 )
 def test_after_one_refusal_keys_keep_their_order_through_many_more(make_cluster, kafka, unique, partitions, order, strict):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
@@ -91,7 +91,7 @@ def test_after_one_refusal_keys_keep_their_order_through_many_more(make_cluster,
     assert cluster.value("SELECT count(*) FROM outbox.dead_letters") == 2 + dead
 
 
-@pytest.mark.parametrize("partitions", [1, 6])
+@pytest.mark.parametrize("partitions", size([6], [1, 6]))
 def test_records_like_a_refused_one_are_published_in_order_if_kafka_takes_them(make_cluster, kafka, unique, partitions):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
     topic = kafka.create_topic(unique, partitions=partitions, config={"max.message.bytes": 20_000})
@@ -104,7 +104,7 @@ def test_records_like_a_refused_one_are_published_in_order_if_kafka_takes_them(m
     assert partitions > 1 or numbers_on(kafka, topic) == [*range(MESSAGES)]
 
 
-@pytest.mark.parametrize("limit", [900_000, 8000, 2000])
+@pytest.mark.parametrize("limit", size([900_000, 2000], [900_000, 8000, 2000]))
 def test_a_topic_with_a_small_limit_gets_batches_that_fit(cluster, kafka, unique, limit):
     topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": limit})
     assert publish(cluster, kafka, topic) < 300

@@ -5,7 +5,7 @@ import itertools
 
 import psycopg
 import pytest
-from harness import Cluster, wait_until
+from harness import Cluster, seeded, size, wait_until
 from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script
 from psycopg import errors
 from test_callers_code import traps_that_run
@@ -86,6 +86,12 @@ def calls_with_types():
     for types in itertools.product(PARAMETERS, [*PARAMETERS, "json", "jsonb", "bytea"], [*PARAMETERS, "bigint"], [*PARAMETERS, "jsonb"]):
         prepare = f"PREPARE call ({', '.join(types)}) AS {enqueue('$1, $2, $3, $4, $5, $6')}"
         yield [prepare, """EXECUTE call('t', '{"a" :1}', '042', '{"h": 1}', NULL, 'once')"""]
+
+
+def some_calls_with_types():
+    """A third of them, chosen by the seed; in full size all."""
+    chance = seeded("types")
+    return [call for call in calls_with_types() if chance.random() < size(1 / 3, 1)]
 
 
 def calls_with_checks():
@@ -184,7 +190,7 @@ def outcome(session, statements):
 @pytest.mark.parametrize(
     ("encoding", "calls"),
     [
-        *(("UTF8", calls) for calls in (calls_with_types, calls_with_checks, calls_for_once_and_later, inserts)),
+        *(("UTF8", calls) for calls in (some_calls_with_types, calls_with_checks, calls_for_once_and_later, inserts)),
         ("LATIN1", calls_with_encodings),
         ("SQL_ASCII", calls_with_encodings),
     ],

@@ -63,6 +63,7 @@ def test_a_shop_is_equal_in_a_mirror_after_source_and_relay_were_killed_during_t
     assert source.sql("SELECT problem FROM outbox.captures WHERE problem IS NOT NULL") == []
 
 
+@pytest.mark.soak
 def test_the_relay_creates_a_topic_before_the_broker_does(source, relay, make_real_kafka, unique):
     kafka = make_real_kafka({"auto.create.topics.enable": "true"})
     install_outbox(relay, kafka)

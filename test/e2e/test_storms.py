@@ -132,7 +132,7 @@ def drop_with_data_loss(cluster):
         c.execute("DROP EXTENSION outbox CASCADE")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_extension_dropped_with_messages_in_flight_and_created_again_publishes(cluster, own_kafka):
     own_kafka.create_topic("t", partitions=3)
     install_outbox(cluster, own_kafka)

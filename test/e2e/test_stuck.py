@@ -161,7 +161,7 @@ def test_only_the_keys_of_partitions_without_leader_wait(make_cluster, make_embe
             assert got == list(range(1, count + 1)), key
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_client_above_its_quota_is_told_so_and_repeats_nothing(make_cluster, make_real_kafka, unique):
     """One topic waits beyond topic_stall_timeout while the other is acknowledged, as if it were stuck."""
     own_kafka = make_real_kafka(size({"quota.window.num": "2"}, {}))  # pauses shorter than the timeout

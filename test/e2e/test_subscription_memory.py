@@ -70,7 +70,7 @@ def test_a_long_run_of_aborted_records_is_passed_quickly(subscriber, kafka):
     assert_fast(time.monotonic() - began < 5, time.monotonic() - began)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.twice
 def test_records_that_compress_a_thousandfold_in_200_partitions_keep_to_the_budget(cluster, kafka, unique):
     topic, records = kafka.create_topic(unique, partitions=200), 200_000

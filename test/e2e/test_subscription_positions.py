@@ -59,7 +59,7 @@ def test_a_mirror_with_other_offsets_stops_it(cluster, kafka, unique, closing):
     subscriber.wait_got("01abbcde")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_log_that_is_replaced_during_an_outage_stops_it_without_a_restart(cluster, own_kafka):
     subscriber = Subscriber(cluster, own_kafka, own_kafka.create_topic("t", partitions=1))
     write(own_kafka, "t", "ab")

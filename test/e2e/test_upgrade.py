@@ -395,6 +395,7 @@ def add_released_script(folder, version):
 
 
 @pytest.mark.twice
+@pytest.mark.newest
 @pytest.mark.parametrize("version", released.COMMITS)
 def test_the_library_has_the_functions_of_a_released_script_and_the_update_makes_it_a_new_one(version, extensions, make_cluster):
     pg_config, folder = extensions
@@ -413,6 +414,7 @@ def test_the_library_has_the_functions_of_a_released_script_and_the_update_makes
 
 
 @pytest.mark.twice
+@pytest.mark.newest
 def test_producers_subscribers_and_operators_are_granted_what_a_new_version_brings(extensions, make_cluster):
     pg_config, folder = extensions
     present = (folder / "outbox.control").read_text().partition("default_version = '")[2].partition("'")[0]

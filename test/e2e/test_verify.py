@@ -109,7 +109,7 @@ def cut_batch(path, number):
     path.write_bytes(data[:start] + data[begin:])
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_record_that_was_cut_from_the_file_is_missing_and_those_that_kafka_removed_have_expired(cluster, make_real_kafka, tmp_path):
     kafka = make_real_kafka({"log.cleaner.enable": "true", "log.cleaner.backoff.ms": "100"})
     install_outbox(cluster, kafka)

@@ -286,6 +286,7 @@ def test_a_large_transaction_does_not_hold_up_another_topic(shared_cluster, data
     assert_fast(elapsed < 60, elapsed)
 
 
+@pytest.mark.soak
 def test_a_hundred_thousand_rows_in_one_statement_arrive_once_each(outbox, kafka):
     c, topic = outbox
     count = size(100_000, 2_000_000)

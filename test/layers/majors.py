@@ -34,7 +34,8 @@ def run_one(major: str, context: Context) -> Counts:
         return Counts(skipped=[f"{layer}: {reason}" for layer in ("sql", "e2e")])
     counts = Counts()
     counts.add(regress.run(other), "sql.")
-    # 15 and 17 run many more tests than these, so the version between them runs them only at full size.
-    if major != "16" or e2e.FULL:
-        counts.add(e2e.run_pytest(other, "-q", "-m", "majors or newest" if major == MAJORS[-1] else "majors"), "e2e.")
+    # What holds on the oldest and on the newest version seldom fails between them.
+    if major in (MAJORS[0], MAJORS[-1]) or e2e.FULL:
+        marked = "majors or newest" if major == MAJORS[-1] else "majors"
+        counts.add(e2e.run_pytest(other, "-q", "-m", marked if e2e.FULL else f"({marked}) and not soak"), "e2e.")
     return counts

@@ -15,7 +15,8 @@ from context import Context
 from counts import Counts
 from installation import Unavailable, install_other
 
-SELECTED = "more or twice or majors" if e2e.FULL else "(more or twice or majors) and not soak"
+# 14 and 18 run the tests marked `majors`, and a slow test costs as much the second time.
+SELECTED = "more or twice or majors" if e2e.FULL else "(more or (twice and not slow)) and not soak"
 
 
 def run(context: Context) -> Counts:
