@@ -1,4 +1,5 @@
 // The library's entry: magic, settings, hooks, launcher. Nothing else.
+#include "citus/citus.hpp"
 #include "enqueue/message.hpp"
 #include "launcher/hooks.hpp"
 #include "log/identity.hpp"
@@ -22,6 +23,7 @@ void _PG_init(void) {
   using namespace outbox;
   settings::define(enqueue::check_headers_setting);
   enqueue::define_commit_callbacks();
+  citus::define_hooks();
   enqueue::define_open_segment_callback();
   topic::define_rules_callback();
   schema::define_catalog_callback();

@@ -2,6 +2,7 @@
 #include "capture/chunk.hpp"
 #include "capture/state.hpp"
 #include "capture/steps.hpp"
+#include "citus/citus.hpp"
 #include "pg/error.hpp"
 
 namespace outbox::capture {
@@ -46,6 +47,10 @@ class Backfill {
     const bool has_left = capture.count == 0 || !awaits_kafka_ || await_outcomes(capture[0].text(2));
     if (capture.count > 0 && warn_of_problem(DatumGetObjectId(capture[0].datum(1))))
       ereport(NOTICE, (errmsg("backfill of %s has ended after %lld rows, and the table has a problem", name_, rows)));
+    else if (citus::is_distributed(table_))
+      ereport(NOTICE, (errmsg("backfill of %s is complete with %lld rows%s", name_, rows,
+                              citus::is_coordinator() ? "" : " of the shards on this node"),
+                       errdetail("They may still wait for Kafka; see outbox.nodes at the coordinator.")));
     else
       ereport(NOTICE, (errmsg("backfill of %s is complete with %lld rows", name_, rows),
                        has_left ? 0 : errdetail("They may still wait for Kafka; see outbox.workers.")));
@@ -65,7 +70,21 @@ Datum backfill(PG_FUNCTION_ARGS) {
   PG_RETURN_VOID();
 }
 
+// The coordinator has locked the table while it waits for this call, so the call is short.
+Datum backfill_shards(PG_FUNCTION_ARGS) {
+  const Oid table = begin_steps(fcinfo, "outbox.backfill()");
+  if (PG_GETARG_BOOL(1)) call_state("SELECT outbox._forget_backfill($1)", oid_value(table));
+  const TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), 1000);
+  run_steps([&] {
+    bool finished = false;
+    if (waits_for_backlog() || waits_for_lock([&] { finished = send_chunk(table, false).finished; })) pause_steps();
+    return !finished && GetCurrentTimestamp() < end;
+  });
+  PG_RETURN_VOID();
+}
+
 }  // namespace
 }  // namespace outbox::capture
 
 OUTBOX_SERVER_FUNCTION(outbox_backfill, outbox::capture::backfill);
+OUTBOX_SERVER_FUNCTION(outbox_backfill_shards, outbox::capture::backfill_shards);

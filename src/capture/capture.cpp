@@ -105,7 +105,9 @@ Planned plan_capture(Relation table, const Arguments& given, Oid function) {
   const Remembered remembered = remembered_of(RelationGetRelid(table));
   const std::optional<Definition> present =
       triggers_of(table, function).rows ? require_own_definition(table, function) : remembered.definition;
-  return {remembered, present, given_definition(given, table, present, remembered.namesake)};
+  const Definition definition = given_definition(given, table, present, remembered.namesake);
+  refuse_for_shards(RelationGetRelid(table), definition);
+  return {remembered, present, definition};
 }
 
 // The registry is asked before the table is locked, so that no writer waits for it. A migration in between shows as a problem.

@@ -4,6 +4,7 @@
 #include "capture/send.hpp"
 #include "capture/state.hpp"
 #include "capture/steps.hpp"
+#include "citus/citus.hpp"
 
 namespace outbox::capture {
 
@@ -103,7 +104,7 @@ class Chunk {
 
 // InvalidOid after the last one.
 Oid leaf_after(Relation table, Oid done) {
-  List* members = leaves_of(table, NoLock);
+  List* members = leaves_here(table);
   Oid next = InvalidOid;
   ListCell* cell;
   foreach (cell, members) {
@@ -125,6 +126,16 @@ bool ends_leaf(Oid captured, Oid function, Position& position) {
   return ended;
 }
 
+// The workers of Citus come before the first leaf. Meanwhile the place of the last key holds a digest of where their shards are.
+bool are_workers_done(Oid table, Position& position) {
+  if (OidIsValid(position.leaf) || !citus::is_distributed(table) || !citus::is_coordinator()) return true;
+  const pg::Row row = call_state("SELECT * FROM outbox._backfill_workers($1, $2)", oid_value(table),
+                                 pg::Value(TEXTARRAYOID, PointerGetDatum(position.last_key), !position.last_key))[0];
+  position.last_key = DatumGetArrayTypeP(row.datum(1));
+  position.progress.rows = row.int8(2);
+  return row.boolean(3);
+}
+
 }  // namespace
 
 Progress send_chunk(Oid oid, bool may_begin) {
@@ -133,6 +144,7 @@ Progress send_chunk(Oid oid, bool may_begin) {
   Relation table = relation_open(oid, RowShareLock);
   const Definition definition = require_definition(table, function);
   require_key(definition);
+  refuse_for_shards(oid, definition);
   const Oid captured = definition.table;
   require_ownership(captured);
   const Oid trigger = triggers_of(table, function).rows->tgoid;
@@ -144,7 +156,7 @@ Progress send_chunk(Oid oid, bool may_begin) {
                     row.is_null(3) ? nullptr : DatumGetArrayTypeP(row.datum(3)),
                     {row.int8(4), row.boolean(5), row.int8(4) > 0}};
   if (!position.progress.finished) {
-    if (ends_leaf(captured, function, position)) {
+    if (are_workers_done(oid, position) && ends_leaf(captured, function, position)) {
       position.leaf = leaf_after(table, position.leaf);
       position.last_key = nullptr;
       position.progress.finished = !OidIsValid(position.leaf);

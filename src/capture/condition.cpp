@@ -104,8 +104,8 @@ const char* condition_text(Relation table, Node* condition, Spelled spelled) {
 
 Node* find_condition(Relation table, const Definition& definition, Oid function) {
   if (!definition.has_condition) return nullptr;
-  const Trigger* trigger = triggers_of(table, function).condition;
-  const bool is_partition = definition.table != RelationGetRelid(table);
+  const auto [rows, trigger, truncate] = triggers_of(table, function);
+  const bool is_partition = rows && rows->tgisclone;
   if (trigger && trigger->tgqual && trigger->tgisclone == is_partition)
     if (Node* condition = condition_in(trigger->tgqual); condition && exprType(condition) == BOOLOID) return condition;
   return nullptr;

@@ -5,6 +5,7 @@
 #include "capture/attempt.hpp"
 #include "capture/condition.hpp"
 #include "capture/send.hpp"
+#include "citus/citus.hpp"
 #include "pg/lookup.hpp"
 #include "pg/text.hpp"
 
@@ -29,7 +30,7 @@ CurrentRows::CurrentRows(Relation table, Oid function)
     : function_(function),
       table_(table, function),
       with_key_(MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsVirtual)),
-      oids_(leaves_of(table, NoLock)),
+      oids_(leaves_here(table)),
       leaves_(static_cast<Leaf**>(palloc0(sizeof(void*) * (list_length(oids_) + 1)))) {}
 
 void CurrentRows::close() {
@@ -173,6 +174,8 @@ const char* read_message(Relation table, Datum key, enqueue::Message* message) {
     if (content.failed.reason) outcome = "failed";
   });
   rows.close();
+  // The shard of the row may have moved to another node.
+  if (strcmp(outcome, "none") == 0 && citus::is_distributed(RelationGetRelid(table))) return "unreadable";
   return outcome;
 }
 

@@ -1,6 +1,7 @@
 #include "capture/definition.hpp"
 
 #include "capture/trigger_arguments.hpp"
+#include "citus/citus.hpp"
 #include "pg/lookup.hpp"
 
 namespace outbox::capture {
@@ -68,7 +69,17 @@ std::optional<Definition> definition_of(Relation table, Oid function) {
   // They are copied first: to read a catalog accepts invalidations, as of an ANALYZE, and these free the triggers.
   List* arguments = NIL;
   for (int i = 0; i < rows->tgnargs; i++) arguments = lappend(arguments, pstrdup(rows->tgargs[i]));
-  return from_arguments(rows->tgisclone ? table_of_first_trigger(rows->tgoid) : RelationGetRelid(table), arguments);
+  const Oid trigger = rows->tgoid;
+  const bool is_clone = rows->tgisclone;
+  const int64 shard = citus::shard_number(pstrdup(rows->tgname));
+  Oid captured = shard != 0 ? citus::table_of_shard(shard) : InvalidOid;
+  if (!OidIsValid(captured)) captured = is_clone ? table_of_first_trigger(trigger) : RelationGetRelid(table);
+  return from_arguments(captured, arguments);
+}
+
+bool is_shard(Relation table, Oid function) {
+  const Trigger* rows = triggers_of(table, function).rows;
+  return rows && citus::shard_number(pstrdup(rows->tgname)) != 0;
 }
 
 Definition require_definition(Relation table, Oid function) {
@@ -98,6 +109,17 @@ void require_key(const Definition& definition) {
                   errhint("Give it a primary key, and call outbox.capture() with keyless => false.")));
 }
 
+void refuse_for_shards(Oid table, const Definition& definition) {
+  if (citus::is_replicated(table))
+    ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                    errmsg("table %s cannot be captured, since Citus stores its rows on several nodes", name_of(table)),
+                    errdetail("Each node would publish every change, and old states would follow newer ones."),
+                    errhint("Call outbox.enqueue() in the transactions that change a reference table.")));
+  if (definition.format == Format::avro)
+    citus::refuse_distributed(table, "the format avro",
+                              "Use the format row, and give the topic a schema with outbox.set_schema().");
+}
+
 bool has_triggers(Oid table) {
   HeapTuple tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(table));
   if (!HeapTupleIsValid(tuple)) return false;
@@ -116,6 +138,15 @@ List* leaves_of(Relation table, LOCKMODE mode) {
   foreach (cell, members)
     if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_RELATION) leaves = lappend_oid(leaves, lfirst_oid(cell));
   return leaves;
+}
+
+List* leaves_here(Relation table) {
+  List* leaves = leaves_of(table, NoLock);
+  if (!citus::is_distributed(RelationGetRelid(table))) return leaves;
+  List* shards = NIL;
+  for (int i = 0; i < list_length(leaves); i++)
+    shards = list_concat(shards, citus::local_shards(list_nth_oid(leaves, i)));
+  return shards;
 }
 
 bool try_lock_leaves(Relation table, LOCKMODE mode) {

@@ -21,7 +21,7 @@ inline constexpr const char* format_names[] = {"row", "debezium", "avro"};
 std::optional<Format> format_of(const char* name);
 
 struct Definition {
-  Oid table = InvalidOid;  // the one that was captured: for a partition, an ancestor
+  Oid table = InvalidOid;  // the one that was captured: for a partition an ancestor, for a shard the distributed table
   const char* topic = nullptr;
   Format format = Format::row;
   List* key = NIL;      // names; NIL: the changes are events without a key
@@ -43,17 +43,23 @@ struct Definition {
 Oid trigger_function();
 Triggers triggers_of(Relation table, Oid function);
 std::optional<Definition> definition_of(Relation table, Oid function);
+// Whether it is a shard of a captured table that Citus distributes.
+bool is_shard(Relation table, Oid function);
 // An error if the table is not captured.
 Definition require_definition(Relation table, Oid function);
 // The same, and an error for a partition.
 Definition require_own_definition(Relation table, Oid function);
 // An error for a capture of events, whose topic has no state to send or to compare.
 void require_key(const Definition& definition);
+// An error for what cannot be published from the shards of Citus.
+void refuse_for_shards(Oid table, const Definition& definition);
 
 // False for anything that is no table. It takes no lock.
 bool has_triggers(Oid table);
 // The table itself, or the partitions that can have rows.
 List* leaves_of(Relation table, LOCKMODE mode);
+// The same without locks, but for a distributed table the shards on this node.
+List* leaves_here(Relation table);
 // False if one of them is locked by somebody else.
 bool try_lock_leaves(Relation table, LOCKMODE mode);
 bool is_listed(List* names, const char* name);

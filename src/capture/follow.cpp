@@ -3,6 +3,7 @@
 #include "capture/state.hpp"
 #include "capture/trigger_arguments.hpp"
 #include "capture/triggers.hpp"
+#include "citus/citus.hpp"
 
 #include <algorithm>
 
@@ -107,7 +108,9 @@ void before_create_trigger(const CreateTrigStmt& create) {
     // Arguments that cannot be read would fail every write, and outbox.captures.
     List* arguments = NIL;
     for (int i = 0; i < list_length(create.args); i++) arguments = lappend(arguments, strVal(list_nth(create.args, i)));
-    (void)from_arguments(table, arguments);
+    const Definition definition = from_arguments(table, arguments);
+    if (const int64 shard = citus::shard_number(create.trigname); shard != 0 && definition.key && has_state())
+      call_state("SELECT outbox._note_new_shard($1, $2, $3)", oid_value(table), shard, definition.topic);
   }
   if (!create.replace || !has_triggers(table) || pg_class_aclcheck(table, GetUserId(), ACL_TRIGGER) != ACLCHECK_OK)
     return;

@@ -73,6 +73,8 @@ SELECT x.source, x.trigger, n.name, a.given[1] COLLATE "C" AS topic, a.given[2] 
        a.given[6]::text[] || a.given[7]::text[] AS exclude, false AS is_outdated
 FROM (SELECT t.tgrelid, t.oid, t.tgargs FROM pg_catalog.pg_trigger t
       WHERE t.tgfoid = 'outbox._capture'::regproc AND t.tgnargs > 0 AND t.tgparentid = 0
+        -- Citus appends the number of a shard to its name and to those of its triggers.
+        AND NOT (t.tgname ~ '_[0-9]{6,}$' AND EXISTS (SELECT FROM pg_catalog.pg_extension e WHERE e.extname = 'citus'))
       UNION ALL
       SELECT m.source, NULL, m.arguments FROM outbox._captured m
       WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = m.source AND t.tgfoid = 'outbox._capture'::regproc AND t.tgnargs > 0)

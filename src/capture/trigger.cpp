@@ -10,6 +10,7 @@
 #include "capture/key_index.hpp"
 #include "capture/send.hpp"
 #include "capture/state.hpp"
+#include "citus/citus.hpp"
 #include "pg/error.hpp"
 
 namespace outbox::capture {
@@ -72,6 +73,8 @@ Table* table_to_send(Relation relation, Oid function) {
   if (!definition || (!is_complete(relation, *definition, function) && has_state()) ||
       is_published_by_original(*definition))
     return nullptr;
+  // Citus moves a shard by logical replication, and the node that it leaves has published these changes.
+  if (IsLogicalWorker() && is_shard(relation, function)) return nullptr;
   return new (palloc(sizeof(Table))) Table(relation, *definition, function);
 }
 
@@ -118,6 +121,13 @@ void send_removal_of_all(Relation relation, Oid function) {
 
 void capture_truncate(Relation relation, Oid function) {
   (void)may_be_overtaken();
+  // Citus gives shards no trigger for TRUNCATE. Without propagation it removes only the copies from before the table was distributed.
+  if (citus::is_distributed(RelationGetRelid(relation)) &&
+      (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA ||
+       strcmp(GetConfigOption("citus.enable_ddl_propagation", false, false), "off") == 0))
+    return;
+  citus::refuse_distributed(RelationGetRelid(relation), "TRUNCATE of a captured table",
+                            "Use DELETE, which publishes a delete for each row, or call outbox.uncapture() first.");
   List* leaves = leaves_of(relation, AccessShareLock);
   ListCell* cell;
   foreach (cell, leaves) {

@@ -1,6 +1,7 @@
 #include "capture/triggers.hpp"
 
 #include "capture/trigger_arguments.hpp"
+#include "citus/citus.hpp"
 #include "pg/sql.hpp"
 
 namespace outbox::capture {
@@ -11,13 +12,21 @@ const char* quoted_name(const Trigger* trigger) {
   return trigger ? quote_identifier(pstrdup(trigger->tgname)) : nullptr;
 }
 
+// Citus calls triggers on distributed tables unsafe, because they could write to other shards. Ours write only to their own node.
+void run(const char* statement) {
+  const int guc_level = NewGUCNestLevel();
+  if (citus::is_present()) set_for_now("citus.enable_unsafe_triggers", "on");
+  pg::sql(statement);
+  AtEOXact_GUC(true, guc_level);
+}
+
 // ALWAYS: a change is a change, also with session_replication_role = replica.
 void put_trigger(Oid table, const char* present, const char* usual, const char* events, const char* each,
                  const char* arguments = "") {
   const char* name = present ? present : usual;
-  pg::sql(psprintf("CREATE %s TRIGGER %s %s ON %s FOR EACH %s EXECUTE FUNCTION outbox._capture(%s)",
-                   present ? "OR REPLACE" : "", name, events, name_of(table), each, arguments));
-  pg::sql(psprintf("ALTER TABLE %s ENABLE ALWAYS TRIGGER %s", name_of(table), name));
+  run(psprintf("CREATE %s TRIGGER %s %s ON %s FOR EACH %s EXECUTE FUNCTION outbox._capture(%s)",
+               present ? "OR REPLACE" : "", name, events, name_of(table), each, arguments));
+  run(psprintf("ALTER TABLE %s ENABLE ALWAYS TRIGGER %s", name_of(table), name));
 }
 
 }  // namespace
@@ -46,7 +55,7 @@ void put_condition_trigger(Oid table, const char* present, const char* condition
 }
 
 void drop_trigger(Oid table, const char* name) {
-  if (name) pg::sql(psprintf("DROP TRIGGER %s ON %s", name, name_of(table)));
+  if (name) run(psprintf("DROP TRIGGER %s ON %s", name, name_of(table)));
 }
 
 }  // namespace outbox::capture

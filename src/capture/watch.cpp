@@ -5,6 +5,7 @@
 #include "capture/condition.hpp"
 #include "capture/state.hpp"
 #include "capture/trigger_arguments.hpp"
+#include "citus/citus.hpp"
 #include "pg/error.hpp"
 
 namespace outbox::capture {
@@ -13,7 +14,9 @@ namespace {
 
 Watch* current = nullptr;
 
+// The workers of Citus are not asked.
 bool leaf_has_rows(Relation leaf) {
+  if (citus::is_distributed(RelationGetRelid(leaf))) return true;
   Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
   TableScanDesc scan = table_beginscan(leaf, snapshot, 0, nullptr);
   TupleTableSlot* row = table_slot_create(leaf, nullptr);
@@ -108,7 +111,8 @@ void close_watch(Watch* watch) {
 }
 
 Before* note_capture(Relation table, Causes causes) {
-  if (!current) return nullptr;
+  // The coordinator of Citus reviews a statement, and the nodes only repeat it.
+  if (!current || citus::is_internal_session() || is_shard(table, current->function)) return nullptr;
   MemoryContext memory = MemoryContextSwitchTo(current->memory);
   Before* before = nullptr;
   if (const std::optional<Definition> definition = definition_of(table, current->function)) {

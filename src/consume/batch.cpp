@@ -1,6 +1,7 @@
 #include "consume/batch.hpp"
 
 #include "capture/copies.hpp"
+#include "citus/citus.hpp"
 #include "consume/arguments.hpp"
 #include "consume/crash_mark.hpp"
 #include "consume/lock_wait.hpp"
@@ -82,6 +83,7 @@ Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
   pg::call([lock_wait] { lock_wait::limit(static_cast<int>(lock_wait.count())); });
   std::optional<Handler> handler = lock();
   if (handler) {
+    pg::call([] { citus::begin_on_all_nodes(); });
     if (deduplicates_) find_repeats();
     if (handler->is_mirror())
       write_to_mirror(*handler);

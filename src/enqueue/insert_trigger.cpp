@@ -1,6 +1,7 @@
 // INSERT INTO outbox.messages, for ORMs: the row becomes a message, and RETURNING shows what was filled in. Server code.
 #include <initializer_list>
 
+#include "citus/citus.hpp"
 #include "enqueue/message.hpp"
 #include "pg/error.hpp"
 
@@ -68,6 +69,7 @@ Stamp insert_once(const Message& message, const pg_uuid_t* message_id) {
 
 Datum enqueue_row(const NewRow& row, Datum topic) {
   refuse_columns_of_ours(row);
+  citus::commit_with_other_nodes("outbox.enqueue()");
   Message message;
   message.topic = topic;
   message.key = text_or_bytes(row, "key", "key_bytes", key_bytes);

@@ -1,5 +1,6 @@
 // Deduplication on both sides: dedup_key of outbox.enqueue(), and outbox.consume_once(). Each stores a key in outbox._seen, in the
 // caller's transaction, and deletes a few old ones, so neither needs a worker. Server code.
+#include "citus/citus.hpp"
 #include "enqueue/message.hpp"
 #include "pg/error.hpp"
 #include "pg/lookup.hpp"
@@ -98,6 +99,7 @@ Datum consume_once(PG_FUNCTION_ARGS) {
   const Datum message_id =
       checked(argument(fcinfo, 1), "message_id", longest_key, "Pass the header \"id\" of the record.");
   PreventCommandIfReadOnly("outbox.consume_once()");
+  citus::commit_with_other_nodes("outbox.consume_once()");
   PG_RETURN_BOOL(!remember(&consumed_ids, consumer, message_id, nullptr).before);
 }
 

@@ -2,6 +2,8 @@
 // that needs a database for itself sends our processes away first. Server code.
 #include "launcher/hooks.hpp"
 #include "capture/follow.hpp"
+#include "citus/citus.hpp"
+#include "config/server_options.hpp"
 #include "enqueue/message.hpp"
 #include "launcher/update.hpp"
 #include "log/guard_change.hpp"
@@ -67,6 +69,20 @@ bool changes_what_we_read(Node* statement) {
     default:
       return false;
   }
+}
+
+// Citus passes on neither user mappings nor the rights on our functions. Every kind of role has a right on our schema.
+bool is_for_all_nodes(Node* statement) {
+  if (IsA(statement, GrantStmt)) {
+    const GrantStmt* grant = castNode(GrantStmt, statement);
+    return grant->objtype == OBJECT_SCHEMA && strcmp(strVal(linitial(grant->objects)), "outbox") == 0;
+  }
+  const char* name = IsA(statement, CreateUserMappingStmt)  ? castNode(CreateUserMappingStmt, statement)->servername
+                     : IsA(statement, AlterUserMappingStmt) ? castNode(AlterUserMappingStmt, statement)->servername
+                     : IsA(statement, DropUserMappingStmt)  ? castNode(DropUserMappingStmt, statement)->servername
+                                                            : nullptr;
+  const ForeignServer* server = name ? GetForeignServerByName(name, true) : nullptr;
+  return server && (config::uses_wrapper(server, "outbox_kafka") || config::uses_wrapper(server, "outbox_webhook"));
 }
 
 bool touches_databases(Node* statement) {
@@ -139,6 +155,7 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
                   [&] { run(pstmt, text, read_only_tree, context, params, environment, destination, completion); });
 
   after_statement(update);
+  if (is_for_all_nodes(statement)) citus::warn_that_sync_is_due();
   if (ours) enqueue::wake_at_commit();
   if (creates_extension && OidIsValid(pg::extension_oid())) enqueue::use_at_commit();
   // What PREPARE TRANSACTION left behind became visible just now, without a commit callback of its own session.

@@ -92,6 +92,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox._counter_metrics()', 'EXECUTE ON FUNCTION outbox._state_metrics()', 'EXECUTE ON FUNCTION outbox._open_alerts()',
     'EXECUTE ON FUNCTION outbox._consumer_metrics()', 'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
     'EXECUTE ON FUNCTION outbox._topic_backlog()',
+    'SELECT ON TABLE outbox.nodes', 'EXECUTE ON FUNCTION outbox._nodes()',
     'SELECT ON TABLE outbox.sources', 'EXECUTE ON FUNCTION outbox._source_states()', 'EXECUTE ON FUNCTION outbox._source_metrics()',
     'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
 $$;

@@ -1,4 +1,5 @@
 // Functions that operators read and call: outbox.workers, outbox.version(), … Server code unless said.
+#include "citus/citus.hpp"
 #include "enqueue/message.hpp"
 #include "kafka/library.hpp"
 #include "operate/rows.hpp"
@@ -107,6 +108,8 @@ Datum announce(PG_FUNCTION_ARGS) {
     enqueue::forget_open_segment();
   else
     CacheInvalidateRelcache(table);
+  for (const char* shared_with_nodes : {"_topic", "_topic_schema", "_alert_rule"})
+    if (changed == pg::relation_oid(shared_with_nodes)) citus::warn_that_sync_is_due();
   enqueue::wake_at_commit();
   return PointerGetDatum(nullptr);
 }

@@ -2,6 +2,7 @@
 #include "verify/table/differences.hpp"
 
 #include "capture/state.hpp"
+#include "citus/citus.hpp"
 #include "verify/notices.hpp"
 #include "verify/sorter.hpp"
 #include "verify/table/states.hpp"
@@ -173,8 +174,16 @@ void require_reader() {
            errhint("Run: SELECT outbox.grant_subscriber(%s);", quote_literal_cstr(quote_identifier(role)))));
 }
 
+void refuse_distributed(Oid table) {
+  citus::refuse_distributed(
+      table, "the comparison with a topic",
+      "outbox.backfill() sends every row again, but deletes no key. If that is enough, call it and "
+      "then outbox.accept_differences(). Otherwise capture the table to a new topic.");
+}
+
 int64 find_differences(Oid table, TakeDifference take, void* state) {
   capture::require_ownership(table);
+  refuse_distributed(table);
   const Oid function = capture::trigger_function();
   Relation relation = relation_open(table, AccessShareLock);
   capture::require_key(capture::require_own_definition(relation, function));

@@ -21,6 +21,8 @@ using TakeDifference = void (*)(const Difference& difference, void* state);
 
 // An error unless the current role may read topics. Producers can call our functions, so that the advice which they get leads to this hint.
 void require_reader();
+// An error for a table of Citus, whose rows this server cannot read with one snapshot.
+void refuse_distributed(Oid table);
 
 // Returns the number of rows that meet the condition. The caller must own the table.
 int64 find_differences(Oid table, TakeDifference take, void* state);

@@ -104,6 +104,7 @@ class Repair {
     Relation table = relation_open(table_, AccessShareLock);
     const capture::Definition definition = capture::require_own_definition(table, capture::trigger_function());
     capture::require_key(definition);
+    refuse_distributed(table_);
     (void)capture::require_unique_index(table, definition.key);
     relation_close(table, NoLock);
     strlcpy(topic_, definition.topic, sizeof topic_);

@@ -1,0 +1,41 @@
+// What outbox has to know of Citus. It asks Citus's catalogs and SQL functions, so it neither needs nor links it. Without Citus in the
+// database all of these return at once. Server code.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+namespace outbox::citus {
+
+// ---- catalog.cpp
+
+bool is_loaded();
+bool is_present();
+bool is_coordinator();
+// Whether another node has opened this session.
+bool is_internal_session();
+// True for every table whose rows are stored in shards, so also for reference tables and local tables that Citus manages.
+bool is_distributed(Oid table);
+// Whether several nodes store the same rows.
+bool is_replicated(Oid table);
+// The shards of a distributed table that this node stores.
+List* local_shards(Oid table);
+// Citus appends the number of a shard to its name and to those of its triggers. 0 for any other name.
+int64 shard_number(const char* name);
+// InvalidOid if this node does not know the shard yet.
+Oid table_of_shard(int64 number);
+// `what` cannot be done with a distributed table.
+void refuse_distributed(Oid table, const char* what, const char* hint);
+// Warns once in a transaction that the workers lack a change until outbox.sync_nodes() is called.
+void warn_that_sync_is_due();
+
+// ---- commit.cpp
+
+void define_hooks();
+// What the caller is about to write into our tables must commit together with what the transaction writes on other nodes. Raises an
+// error where Citus cannot do that.
+void commit_with_other_nodes(const char* function);
+// The same for a background process, before it calls a function of the user. Citus would take each statement of that function for a
+// transaction of its own.
+void begin_on_all_nodes();
+
+}  // namespace outbox::citus

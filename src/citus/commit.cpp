@@ -1,0 +1,115 @@
+// Makes a message atomic with a transaction that spans nodes. Server code.
+//
+// Citus commits in two phases only when it has itself written over several connections, and it does not see a write to our tables. So
+// after an INSERT into one shard and an enqueue at the coordinator, it would commit first the worker and then the coordinator, and a
+// crash in between would lose the message. An INSERT ... SELECT into any table of Citus turns two phases on, also if it has no rows, and
+// without them it opens no connection. The empty table outbox._two_phase is there for this statement.
+//
+// Citus never prepares a connection on which it has only read shards. It commits it after all others, and only warns if that fails. So
+// nothing can make a write from such a query atomic, and it is refused.
+#include <utility>
+
+#include "citus/citus.hpp"
+#include "pg/lookup.hpp"
+#include "pg/role.hpp"
+#include "pg/sql.hpp"
+
+namespace outbox::citus {
+
+namespace {
+
+bool is_due = false;
+bool has_written_shard = false;
+ExecutorEnd_hook_type previous_end = nullptr;
+
+// The statement that the client has sent, or nullptr. The portals of cursors have names.
+const PlannedStmt* clients_statement() {
+  if (!ActivePortal || ActivePortal->name[0] != '\0' || list_length(ActivePortal->stmts) != 1) return nullptr;
+  return linitial_node(PlannedStmt, ActivePortal->stmts);
+}
+
+// The call of a distributed function reads nothing, and any other part of a distributed query does.
+bool reads_rows(const PlannedStmt& statement) {
+  for (int i = 0; i < list_length(statement.rtable); i++) {
+    const RangeTblEntry* entry = list_nth_node(RangeTblEntry, statement.rtable, i);
+    if (entry->rtekind == RTE_RELATION || strcmp(entry->eref->aliasname, "intermediate_result") == 0) return true;
+  }
+  return false;
+}
+
+bool uses_citus_transaction() {
+  constexpr int transaction_number = 4;
+  static pg::Statement select{"SELECT * FROM pg_catalog.get_current_transaction_id()"};
+  return select()[0].int8(transaction_number) != 0;
+}
+
+void use_two_phases() {
+  static pg::Statement insert{"INSERT INTO outbox._two_phase SELECT NULL WHERE false"};
+  // A dump brings the table back as an ordinary one.
+  static Oid checked = InvalidOid;
+  const Oid table = pg::relation_oid("_two_phase");
+  if (!OidIsValid(table) || (table != checked && !is_distributed(table)))
+    ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE), errmsg("outbox is not set up for Citus"),
+                    errdetail("The transaction uses distributed tables, and its messages could not commit with them."),
+                    errhint("As a superuser at the coordinator, run: SELECT * FROM outbox.sync_nodes();")));
+  checked = table;
+  (void)pg::as_owner([] { return insert(); });
+}
+
+// A write to a shard on this node has turned two phases on already. That is the usual case in a distributed function, where our
+// INSERT would double the cost of a message.
+void end_of_statement(QueryDesc* query) {
+  if (!has_written_shard && query->operation != CMD_SELECT && query->plannedstmt->resultRelations &&
+      IsA(query->plannedstmt->planTree, ModifyTable)) {
+    const int index = linitial_int(query->plannedstmt->resultRelations) - 1;
+    const char* name = get_rel_name(list_nth_node(RangeTblEntry, query->plannedstmt->rtable, index)->relid);
+    const int64 number = name ? shard_number(name) : 0;
+    has_written_shard = number != 0 && OidIsValid(table_of_shard(number));
+  }
+  (previous_end ? previous_end : standard_ExecutorEnd)(query);
+}
+
+// Citus is the first library of the server, so its callback comes after this one.
+void transaction_event(XactEvent event, void*) {
+  const bool has_two_phases = std::exchange(has_written_shard, false);
+  if (!std::exchange(is_due, false) || event != XACT_EVENT_PRE_COMMIT || has_two_phases) return;
+  PushActiveSnapshot(GetTransactionSnapshot());
+  if (pg::as_owner(uses_citus_transaction)) use_two_phases();
+  PopActiveSnapshot();
+}
+
+}  // namespace
+
+void define_hooks() {
+  if (!is_loaded()) return;
+  RegisterXactCallback(transaction_event, nullptr);
+  previous_end = std::exchange(ExecutorEnd_hook, end_of_statement);
+}
+
+void begin_on_all_nodes() {
+  static pg::Statement any_table{"SELECT FROM pg_catalog.pg_dist_partition LIMIT 1"};
+  if (is_present() && any_table().count > 0) use_two_phases();
+}
+
+void commit_with_other_nodes(const char* function) {
+  if (!is_present()) return;
+  const PlannedStmt* statement = clients_statement();
+  const bool writes = statement && statement->commandType != CMD_UTILITY &&
+                      (statement->commandType != CMD_SELECT || statement->hasModifyingCTE);
+  if (statement && is_internal_session() && reads_rows(*statement)) {
+    if (writes) return;
+    ereport(ERROR,
+            (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+             errmsg("%s cannot be called from a SELECT that runs on the workers of Citus", function),
+             errdetail("Citus takes the query for a read, and would not commit it atomically with the transaction."),
+             errhint("Read the rows first and call it for each, as in a FOR loop of PL/pgSQL, or call it from a "
+                     "distributed function or a trigger.")));
+  }
+  // Citus evaluates the values of a write here, and would then let the worker commit it at once.
+  if (!is_due && writes && !IsTransactionBlock() && IsA(statement->planTree, CustomScan) &&
+      strncmp(castNode(CustomScan, statement->planTree)->methods->CustomName, "Citus", 5) == 0)
+    use_two_phases();
+  is_due = true;
+}
+
+}  // namespace outbox::citus
