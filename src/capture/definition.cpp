@@ -114,7 +114,8 @@ void refuse_for_shards(Oid table, const Definition& definition) {
     ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
                     errmsg("table %s cannot be captured, since Citus stores its rows on several nodes", name_of(table)),
                     errdetail("Each node would publish every change, and old states would follow newer ones."),
-                    errhint("Call outbox.enqueue() in the transactions that change a reference table.")));
+                    errhint("Call outbox.enqueue() where a reference table is changed. For outbox.capture_schema(), "
+                            "name it in exclude.")));
   if (definition.format == Format::avro)
     citus::refuse_distributed(table, "the format avro",
                               "Use the format row, and give the topic a schema with outbox.set_schema().");

@@ -67,14 +67,25 @@ struct Change {
   }
 };
 
+// No hook sees a captured table become a reference table. That gives it new shards, so a session asks once for each.
+void note_if_replicated(Oid shard, const Definition& definition) {
+  static Oid asked[251];
+  if (std::exchange(asked[shard % lengthof(asked)], shard) != shard && citus::is_replicated(definition.table))
+    note_difference(definition.topic, name_of(definition.table),
+                    "Citus stores its rows on several nodes, and each publishes every change until it is uncaptured");
+}
+
 // Null if nothing is sent. A capture that is not complete has a problem, and writes do not fail for it; 0.3's SQL could not show that.
 Table* table_to_send(Relation relation, Oid function) {
   const std::optional<Definition> definition = definition_of(relation, function);
   if (!definition || (!is_complete(relation, *definition, function) && has_state()) ||
       is_published_by_original(*definition))
     return nullptr;
-  // Citus moves a shard by logical replication, and the node that it leaves has published these changes.
-  if (IsLogicalWorker() && is_shard(relation, function)) return nullptr;
+  if (is_shard(relation, function)) {
+    // Citus moves a shard by logical replication, and the node that it leaves has published these changes.
+    if (IsLogicalWorker()) return nullptr;
+    note_if_replicated(RelationGetRelid(relation), *definition);
+  }
   return new (palloc(sizeof(Table))) Table(relation, *definition, function);
 }
 

@@ -39,7 +39,11 @@ bool is_coordinator() {
 }
 
 // Citus knows its own sessions by their names, too.
-bool is_internal_session() { return is_present() && std::string_view(application_name).starts_with("citus_"); }
+bool is_internal_session() {
+  if (!is_present()) return false;
+  const std::string_view name = application_name;
+  return name.starts_with("citus_") && name.find(" gpid=") != std::string_view::npos;
+}
 
 bool is_distributed(Oid table) {
   static pg::Statement select{"SELECT FROM pg_dist_partition WHERE logicalrelid = $1"};

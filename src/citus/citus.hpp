@@ -34,8 +34,9 @@ void define_hooks();
 // What the caller is about to write into our tables must commit together with what the transaction writes on other nodes. Raises an
 // error where Citus cannot do that.
 void commit_with_other_nodes(const char* function);
-// The same for a background process, before it calls a function of the user. Citus would take each statement of that function for a
-// transaction of its own.
+// The same for a background process, before it calls a function of the user. Outside a transaction block, Citus would let a worker
+// commit each statement of that function. The block must end before the commit; an abort ends it by itself.
 void begin_on_all_nodes();
+void end_on_all_nodes();
 
 }  // namespace outbox::citus

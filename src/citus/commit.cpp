@@ -2,8 +2,9 @@
 //
 // Citus commits in two phases only when it has itself written over several connections, and it does not see a write to our tables. So
 // after an INSERT into one shard and an enqueue at the coordinator, it would commit first the worker and then the coordinator, and a
-// crash in between would lose the message. An INSERT ... SELECT into any table of Citus turns two phases on, also if it has no rows, and
-// without them it opens no connection. The empty table outbox._two_phase is there for this statement.
+// crash in between would lose the message. A write to a shard on this node turns two phases on, and so does an INSERT ... SELECT
+// into any table of Citus. Neither needs a row or a connection. The empty table outbox._two_phase, stored at the coordinator, is there for
+// these statements.
 //
 // Citus never prepares a connection on which it has only read shards. It commits it after all others, and only warns if that fails. So
 // nothing can make a write from such a query atomic, and it is refused.
@@ -22,9 +23,11 @@ bool is_due = false;
 bool has_written_shard = false;
 ExecutorEnd_hook_type previous_end = nullptr;
 
-// The statement that the client has sent, or nullptr. The portals of cursors have names.
+// The statement that the client has sent, or nullptr. Cursors have names and are visible; EXECUTE and Citus hide their portals.
 const PlannedStmt* clients_statement() {
-  if (!ActivePortal || ActivePortal->name[0] != '\0' || list_length(ActivePortal->stmts) != 1) return nullptr;
+  if (!ActivePortal || (ActivePortal->name[0] != '\0' && ActivePortal->visible) ||
+      list_length(ActivePortal->stmts) != 1)
+    return nullptr;
   return linitial_node(PlannedStmt, ActivePortal->stmts);
 }
 
@@ -43,28 +46,44 @@ bool uses_citus_transaction() {
   return select()[0].int8(transaction_number) != 0;
 }
 
-void use_two_phases() {
+void use_two_phases(bool has_begun) {
   static pg::Statement insert{"INSERT INTO outbox._two_phase SELECT NULL WHERE false"};
+  static pg::Statement remove{"DELETE FROM outbox._two_phase"};
   // A dump brings the table back as an ordinary one.
   static Oid checked = InvalidOid;
   const Oid table = pg::relation_oid("_two_phase");
   if (!OidIsValid(table) || (table != checked && !is_distributed(table)))
     ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE), errmsg("outbox is not set up for Citus"),
                     errdetail("The transaction uses distributed tables, and its messages could not commit with them."),
-                    errhint("As a superuser at the coordinator, run: SELECT * FROM outbox.sync_nodes();")));
+                    errhint("As a superuser at the coordinator, update the extension if it is older than 0.4, and run: "
+                            "SELECT * FROM outbox.sync_nodes();")));
   checked = table;
-  (void)pg::as_owner([] { return insert(); });
+  // Only the INSERT also begins Citus's transaction, but it waits until the pool of connections has room for every node.
+  pg::Statement& write = has_begun && is_coordinator() ? remove : insert;
+  (void)pg::as_owner([&write] { return write(); });
+}
+
+// Citus shortens long names, but keeps more of their beginning than this.
+bool is_shard(Oid relation, const char* name) {
+  constexpr std::size_t kept = 30;
+  const int64 number = shard_number(name);
+  const Oid table = number != 0 ? table_of_shard(number) : InvalidOid;
+  const char* whole = OidIsValid(table) ? get_rel_name(table) : nullptr;
+  return whole && get_rel_namespace(table) == get_rel_namespace(relation) &&
+         strncmp(name, psprintf("%s_" INT64_FORMAT, whole, number), kept) == 0;
 }
 
 // A write to a shard on this node has turned two phases on already. That is the usual case in a distributed function, where our
-// INSERT would double the cost of a message.
+// INSERT would double the cost of a message. outbox.cancel() and outbox.reschedule() are SQL, so they are noticed here, too.
 void end_of_statement(QueryDesc* query) {
-  if (!has_written_shard && query->operation != CMD_SELECT && query->plannedstmt->resultRelations &&
-      IsA(query->plannedstmt->planTree, ModifyTable)) {
-    const int index = linitial_int(query->plannedstmt->resultRelations) - 1;
-    const char* name = get_rel_name(list_nth_node(RangeTblEntry, query->plannedstmt->rtable, index)->relid);
-    const int64 number = name ? shard_number(name) : 0;
-    has_written_shard = number != 0 && OidIsValid(table_of_shard(number));
+  const PlannedStmt* statement = query->plannedstmt;
+  const bool has_run = (query->estate->es_top_eflags & EXEC_FLAG_EXPLAIN_ONLY) == 0;
+  if (has_run && !has_written_shard && statement->resultRelations && is_present()) {
+    const Oid written =
+        list_nth_node(RangeTblEntry, statement->rtable, linitial_int(statement->resultRelations) - 1)->relid;
+    const char* name = get_rel_name(written);
+    has_written_shard = name && is_shard(written, name);
+    if (name && strcmp(name, "_scheduled") == 0) is_due = true;
   }
   (previous_end ? previous_end : standard_ExecutorEnd)(query);
 }
@@ -74,7 +93,7 @@ void transaction_event(XactEvent event, void*) {
   const bool has_two_phases = std::exchange(has_written_shard, false);
   if (!std::exchange(is_due, false) || event != XACT_EVENT_PRE_COMMIT || has_two_phases) return;
   PushActiveSnapshot(GetTransactionSnapshot());
-  if (pg::as_owner(uses_citus_transaction)) use_two_phases();
+  if (pg::as_owner(uses_citus_transaction)) use_two_phases(true);
   PopActiveSnapshot();
 }
 
@@ -87,9 +106,12 @@ void define_hooks() {
 }
 
 void begin_on_all_nodes() {
-  static pg::Statement any_table{"SELECT FROM pg_catalog.pg_dist_partition LIMIT 1"};
-  if (is_present() && any_table().count > 0) use_two_phases();
+  if (!is_present()) return;
+  BeginImplicitTransactionBlock();
+  is_due = true;
 }
+
+void end_on_all_nodes() { EndImplicitTransactionBlock(); }
 
 void commit_with_other_nodes(const char* function) {
   if (!is_present()) return;
@@ -108,7 +130,7 @@ void commit_with_other_nodes(const char* function) {
   // Citus evaluates the values of a write here, and would then let the worker commit it at once.
   if (!is_due && writes && !IsTransactionBlock() && IsA(statement->planTree, CustomScan) &&
       strncmp(castNode(CustomScan, statement->planTree)->methods->CustomName, "Citus", 5) == 0)
-    use_two_phases();
+    use_two_phases(false);
   is_due = true;
 }
 

@@ -31,7 +31,9 @@ BEGIN
   PERFORM set_config('citus.node_connection_timeout', '3s', true);
   RETURN QUERY
     SELECT n.nodename || ':' || n.nodeport, CASE n.groupid WHEN 0 THEN 'coordinator' ELSE 'worker' END, coalesce(s.state, 'no_answer'),
-           CASE WHEN a.answer IS NULL THEN coalesce(w.result, 'the node is not active in pg_dist_node') ELSE s.reason END,
+           CASE WHEN a.answer IS NULL THEN coalesce(w.result, 'the node is not active in pg_dist_node')
+                WHEN s.state = 'awaiting_adoption' AND s.settings <> here ->> 'settings' THEN 'the node is not set up: call outbox.sync_nodes()'
+                ELSE s.reason END,
            s.pending, s.parked, s.dead, s.alerts, s.settings = here ->> 'settings'
     FROM pg_dist_node n LEFT JOIN run_command_on_workers('SELECT outbox._node_state()') w USING (nodename, nodeport),
          LATERAL (SELECT CASE WHEN n.groupid = 0 THEN here WHEN w.success THEN w.result::jsonb END) a (answer),

@@ -145,8 +145,11 @@ BEGIN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = 'this database is a copy', DETAIL = 'Its workers would publish to the Kafka of the original.', HINT = 'If they should, call outbox.adopt() first.';
   END IF;
+  -- pg_monitor sees the beginning of each statement, so blanks push the secrets beyond track_activity_query_size.
   RETURN QUERY
-    SELECT w.node, c.* FROM outbox._on_workers(format('SELECT outbox._take_settings(%L)', (SELECT jsonb_agg(s) FROM outbox._node_settings() s))) w,
+    SELECT w.node, c.* FROM outbox._on_workers(format('SELECT outbox._take_settings(%s%L)',
+                                                      repeat(' ', pg_size_bytes(current_setting('track_activity_query_size'))::integer),
+                                                      (SELECT jsonb_agg(s) FROM outbox._node_settings() s))) w,
                             jsonb_to_recordset(w.result::jsonb) c (kind text, name text, action text);
   -- The head of commit.cpp explains this table. It is no member of the extension, since Citus would not manage one.
   IF NOT EXISTS (SELECT FROM pg_dist_partition p WHERE p.logicalrelid = to_regclass('outbox._two_phase')) THEN

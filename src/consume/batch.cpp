@@ -90,6 +90,7 @@ Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
     else
       call_for_each(*handler);
     store();
+    citus::end_on_all_nodes();
   }
   transaction.commit();
   if (has_news_) tell_of_failure();

@@ -73,6 +73,7 @@ bool changes_what_we_read(Node* statement) {
 
 // Citus passes on neither user mappings nor the rights on our functions. Every kind of role has a right on our schema.
 bool is_for_all_nodes(Node* statement) {
+  if (!citus::is_loaded()) return false;
   if (IsA(statement, GrantStmt)) {
     const GrantStmt* grant = castNode(GrantStmt, statement);
     return grant->objtype == OBJECT_SCHEMA && strcmp(strVal(linitial(grant->objects)), "outbox") == 0;
@@ -140,6 +141,7 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
   Node* statement = pstmt->utilityStmt;
   const bool commit_prepared = is_commit_prepared(statement);
   const bool ours = changes_what_we_read(statement);
+  const bool for_all_nodes = is_for_all_nodes(statement);
   const bool creates_extension = IsA(statement, CreateExtensionStmt);
   if (OidIsValid(MyDatabaseId)) log::guard_statement(statement);
   if (shared::get() && touches_databases(statement)) {
@@ -155,7 +157,7 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
                   [&] { run(pstmt, text, read_only_tree, context, params, environment, destination, completion); });
 
   after_statement(update);
-  if (is_for_all_nodes(statement)) citus::warn_that_sync_is_due();
+  if (for_all_nodes) citus::warn_that_sync_is_due();
   if (ours) enqueue::wake_at_commit();
   if (creates_extension && OidIsValid(pg::extension_oid())) enqueue::use_at_commit();
   // What PREPARE TRANSACTION left behind became visible just now, without a commit callback of its own session.

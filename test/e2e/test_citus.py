@@ -1,5 +1,7 @@
 """outbox on Citus: set-up, atomic enqueue, and the view of the nodes."""
 
+import concurrent.futures
+
 import psycopg
 import pytest
 from harness import citus as harness_citus
@@ -23,6 +25,8 @@ def citus(kafka):
                END $$;
                SELECT create_distributed_function('place(bigint, text, bigint)', 'id', colocate_with => 'orders')"""
         )
+        cluster.run("CREATE TABLE log_102010 (n int)")
+        cluster.run("PREPARE insert_order AS INSERT INTO orders VALUES (101, length(outbox.enqueue($1::text, 'x')::text))")
         yield cluster
 
 
@@ -42,6 +46,8 @@ def id_on(citus, worker):
         "BEGIN; SELECT outbox.enqueue('{topic}', 'x'); UPDATE orders SET n = 1 WHERE id = 1; COMMIT",
         "BEGIN; INSERT INTO outbox.messages (topic, payload) VALUES ('{topic}', 'x'); UPDATE orders SET n = 1 WHERE id = 1; COMMIT",
         "INSERT INTO orders VALUES (100, length(outbox.enqueue('{topic}', 'x')::text))",
+        "EXECUTE insert_order('{topic}')",
+        "BEGIN; INSERT INTO log_102010 VALUES (1); UPDATE orders SET n = 1 WHERE id = 1; SELECT outbox.enqueue('{topic}', 'x'); COMMIT",
         "DO $$ DECLARE o record; BEGIN FOR o IN UPDATE orders SET n = 2 WHERE id = 1 RETURNING id LOOP"
         " PERFORM outbox.enqueue('{topic}', 'x'); END LOOP; END $$",
     ],
@@ -53,18 +59,21 @@ def test_a_write_to_one_shard_and_a_message_at_the_coordinator_commit_in_two_pha
     assert len(kafka.consume(unique, until=1)) == 1
 
 
-def test_consume_once_commits_in_two_phases_with_a_write_to_a_shard(citus):
+@pytest.mark.parametrize("call", ["consume_once('c', 'id')", "cancel('{id}'::uuid)", "reschedule('{id}', now() + '2 days')"])
+def test_other_writes_to_our_tables_commit_in_two_phases_with_a_write_to_a_shard(citus, call):
+    scheduled = citus.run("SELECT outbox.enqueue('later', 'x', publish_at => now() + '1 day')")[0][0]
     before = prepares(citus)
-    citus.run("BEGIN; SELECT outbox.consume_once('c', 'id'); UPDATE orders SET n = 1 WHERE id = 1; COMMIT")
+    citus.run(f"BEGIN; SELECT outbox.{call.format(id=scheduled)}; UPDATE orders SET n = 1 WHERE id = 1; COMMIT")
     assert prepares(citus) - before == 1
 
 
 def test_a_subscription_commits_its_position_in_two_phases_with_a_write_to_a_shard(citus, kafka, unique):
     citus.run(
         """CREATE FUNCTION take(topic text, partition int, "offset" bigint, key bytea, payload bytea, headers jsonb, at timestamptz)
-           RETURNS void LANGUAGE plpgsql AS $$ BEGIN UPDATE public.orders SET n = 77 WHERE id = 2; END $$"""
+           RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM public.place(2, 'placed', 2); END $$"""
     )
     citus.run("SELECT outbox.enqueue(%s, 'x')", [kafka.create_topic(unique)])
+    citus.run("UPDATE orders SET n = 76 WHERE id = 2")
     before = prepares(citus)
     citus.run(f"SELECT outbox.subscribe('s', '{unique}', 'take')")
     wait_until(lambda: citus.run("SELECT n = 77 FROM orders WHERE id = 2")[0][0])
@@ -101,6 +110,11 @@ def test_a_message_after_a_with_that_writes_is_rolled_back_with_it(citus, kafka,
         assert sum(citus.enqueued(unique)) - before == count
 
 
+def test_a_mirror_into_a_distributed_table_is_refused(citus):
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="Citus"):
+        citus.run("SELECT outbox.mirror('orders')")
+
+
 @pytest.mark.parametrize("rows", ["orders", "orders WHERE id = 1", "orders WHERE id = 1 FOR UPDATE"])
 def test_enqueue_from_a_select_on_shards_is_refused(citus, unique, rows):
     with pytest.raises(psycopg.errors.FeatureNotSupported, match="FOR loop"):
@@ -130,6 +144,16 @@ def test_sync_nodes_is_due_after_each_change_and_passes_it_on(citus, kafka, uniq
         assert citus.run("SELECT bool_and(is_synced) FROM outbox.nodes") == [(True,)], statement
     assert citus.run("SELECT * FROM outbox.sync_nodes()") == []
     assert citus.workers[0].value("SELECT count(*) FROM outbox.lanes WHERE server = 'other'") == 1
+
+
+def test_a_worker_does_not_show_the_settings_that_it_is_sent(citus):
+    worker = citus.workers[0]
+    with worker.connect() as holder, concurrent.futures.ThreadPoolExecutor() as threads:
+        holder.execute("LOCK outbox._alert_rule")
+        threads.submit(citus.coordinator.sql, "SELECT outbox.sync_nodes()")
+        shown = wait_until(lambda: worker.sql("SELECT query FROM pg_stat_activity WHERE query LIKE 'SELECT outbox._take_settings%'"))
+        holder.rollback()
+    assert shown[0][0].strip() == "SELECT outbox._take_settings("
 
 
 def test_a_worker_encodes_with_the_schema_of_the_coordinator(kafka, unique):

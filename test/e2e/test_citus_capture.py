@@ -115,6 +115,15 @@ def test_a_table_that_is_distributed_after_its_capture_loses_no_row_when_its_loc
     assert problems(citus, table) == NONE
 
 
+def test_a_captured_table_that_becomes_a_reference_table_has_a_problem(citus, kafka, unique):
+    table = kafka.create_topic(unique)
+    citus.run(f"CREATE TABLE {table} (id bigint PRIMARY KEY); SELECT outbox.capture('{table}', '{table}')")
+    citus.run(f"BEGIN; SET LOCAL citus.enable_unsafe_triggers = on; SELECT create_reference_table('{table}'); COMMIT")
+    citus.run(f"INSERT INTO {table} VALUES (1)")
+    assert "several nodes" in problems(citus, table)[0][0][0]
+    citus.run(f"DROP TABLE {table}")
+
+
 def test_what_does_not_work_on_shards_is_refused(citus, table):
     citus.run(f"CREATE TABLE {table}_r (id int PRIMARY KEY); SELECT create_reference_table('{table}_r')")
     citus.run(f"SELECT outbox.capture('{table}', '{table}')")

@@ -199,6 +199,13 @@ BEGIN
       DETAIL = 'A mirror would neither update nor delete the rows that a policy hides.',
       HINT = format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', target);
   END IF;
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    IF EXISTS (SELECT FROM pg_dist_partition p WHERE p.logicalrelid = target) THEN
+      RAISE feature_not_supported USING
+        MESSAGE = format('a mirror cannot write to table %s, which Citus manages', target), DETAIL = 'Citus cannot plan the statements of a mirror.',
+        HINT = 'Mirror the topic into an ordinary table, or subscribe a function that writes to this one.';
+    END IF;
+  END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._check_target IS 'an error unless the role may have a mirror write to this table';
