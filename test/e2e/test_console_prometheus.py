@@ -13,13 +13,14 @@ from harness.subscriber import ARGUMENTS
 pytestmark = [pytest.mark.more, pytest.mark.long]
 
 
-def empty_panels(prometheus, instance):
-    """The queries of the dashboard that give no number, or lack a label that their legend shows."""
+def empty_panels(prometheus, instance, database="shop"):
+    """The queries of the dashboard that give no number, or lack the database or a label that their legend shows."""
     empty = []
     for panel in json.loads(DASHBOARD.read_text())["panels"]:
         for target in panel["targets"] if panel["type"] != "row" else []:
-            series = prometheus.series(target["expr"].replace("$instance", instance).replace("$__rate_interval", "1m"))
-            legend = set(re.findall(r"{{(\w+)}}", target.get("legendFormat", "")))
+            query = target["expr"].replace("$instance", instance).replace("$database", database)
+            series = prometheus.series(query.replace("$__rate_interval", "1m"))
+            legend = {"database"} | set(re.findall(r"{{(\w+)}}", target.get("legendFormat", "")))
             if not series or not all(legend <= labels.keys() for labels, _ in series):
                 empty.append((panel["title"], target["expr"]))
     return empty
@@ -42,6 +43,7 @@ def check_dashboard(prometheus, instance, source, topic):
         return not empty_panels(prometheus, instance)
 
     wait_until(filled, 30, lambda: empty_panels(prometheus, instance), interval=0.5)
+    assert len(empty_panels(prometheus, instance, "billing")) == DASHBOARD.read_text().count('"expr"')
 
 
 def test_prometheus_shows_the_counts_of_a_known_workload_and_fills_the_dashboard(

@@ -45,10 +45,11 @@ class Prometheus(Resource):
         command = [program("prometheus"), "--config.file=config.yml", "--storage.tsdb.path=data"]
         command.append(f"--web.listen-address=127.0.0.1:{self.port}")
         self._folder = processes.make_folder("prometheus-")
+        target = {"targets": [f"127.0.0.1:{console.port}"], "labels": {"database": "shop"}}
         config = {
             "global": {"scrape_interval": "3s", "evaluation_interval": "1s"},
             "rule_files": [str(RULES)],
-            "scrape_configs": [{"job_name": "outbox", "static_configs": [{"targets": [f"127.0.0.1:{console.port}"]}]}],
+            "scrape_configs": [{"job_name": "outbox", "static_configs": [target]}],
         }
         (self._folder / "config.yml").write_text(json.dumps(config))
         with open(self._folder / "log", "w") as log:
