@@ -31,7 +31,9 @@ def test_a_statement_warns_with_the_problem_and_an_alert_lasts_until_the_repair(
     table.run(FILL)
     assert table.run("ALTER TABLE t DETACH PARTITION p1 CONCURRENTLY") == [table.problem]
     told = "SELECT text FROM outbox._alert WHERE code = 'capture_broken' AND subject = 'public.t' AND ended_at IS NULL"
-    assert wait_until(lambda: table.session.execute(told).fetchall()) == [(table.problem,)]
+    # The statement commits twice, and maintenance may store the alert in between.
+    ((text,),) = wait_until(lambda: table.session.execute(told).fetchall())
+    assert text == table.problem or "the DETACH of partition public.p1 has begun" in text
     (warning,) = table.run("CALL outbox.repair('t')")
     assert "has 10 keys without a row" in warning
     assert "deletes => true" in table.problem
