@@ -11,7 +11,7 @@
 #include "topic/rule.hpp"
 
 #if PG_VERSION_NUM < 140001
-#error "outbox needs PostgreSQL 14.1 or later: 14.0 does not tell of every prepared transaction that holds a lock"
+#error "outbox needs PostgreSQL 14.1 or later: 14.0 does not report every prepared transaction that holds a lock"
 #endif
 
 extern "C" {

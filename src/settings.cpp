@@ -183,8 +183,8 @@ const config_enum_entry backlog_actions[] = {{"warn", warn, false}, {"reject", r
 
 void define_backlog() {
   DefineCustomIntVariable("outbox.backlog_limit", "Messages that may wait for Kafka in a database.",
-                          "0: any number. What happens at the limit says outbox.backlog_limit_action.", &backlog_limit,
-                          0, 0, INT_MAX - 1, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
+                          "0: any number. outbox.backlog_limit_action determines what happens at the limit.",
+                          &backlog_limit, 0, 0, INT_MAX - 1, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
   DefineCustomEnumVariable("outbox.backlog_limit_action", "What happens to a message beyond outbox.backlog_limit.",
                            "warn: it is enqueued, with a warning at most every 10 seconds; reject: an error.",
                            &backlog_limit_action, warn, backlog_actions, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);

@@ -46,7 +46,7 @@ DECLARE
     WHEN threshold IS NOT NULL AND rule.threshold IS NULL THEN 'This rule has no threshold: "after" says how long its problem must last.'
     WHEN after NOT BETWEEN '0' AND '10 years' THEN '"after" is between 0 and 10 years.'
     WHEN repeat_after NOT BETWEEN '1 s' AND '10 years' THEN '"repeat_after" is between 1 second and 10 years.'
-    WHEN rule.code = 'backlog_limit' AND threshold NOT BETWEEN 0.01 AND 1 THEN 'The threshold is a part of outbox.backlog_limit, from 0.01 to 1.'
+    WHEN rule.code = 'backlog_limit' AND threshold NOT BETWEEN 0.01 AND 1 THEN 'The threshold is a fraction of outbox.backlog_limit, from 0.01 to 1.'
     WHEN rule.code = 'dead_letters' AND threshold NOT BETWEEN 1 AND 1e9 THEN 'The threshold is a number of dead letters, from 1 to 1000000000.' END;
 BEGIN
   IF wrong IS NOT NULL THEN

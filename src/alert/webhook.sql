@@ -94,7 +94,7 @@ BEGIN
     BEGIN
       PERFORM format::json;
     EXCEPTION WHEN invalid_text_representation THEN
-      wrong := 'The template is no JSON. Placeholders stand inside of its strings.';
+      wrong := 'The template is not valid JSON. Placeholders must be inside JSON strings.';
     END;
   END IF;
   IF wrong IS NOT NULL THEN
@@ -111,7 +111,7 @@ AS $$
 BEGIN
   IF NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) THEN
     RAISE insufficient_privilege USING
-      MESSAGE = 'only a superuser can set a webhook', DETAIL = 'The database server sends requests to its URL.', HINT = 'Ask one to call it.';
+      MESSAGE = 'only a superuser can set a webhook', DETAIL = 'The database server sends requests to its URL.', HINT = 'Ask a superuser to call outbox.set_webhook().';
   END IF;
   -- A template is no word of ours, and stays as it is.
   IF format !~ '[[{]' THEN
@@ -132,7 +132,7 @@ AS $$
 BEGIN
   IF NOT EXISTS (SELECT FROM outbox._webhook w WHERE w.name = $1) THEN
     RAISE undefined_object USING
-      MESSAGE = format('there is no webhook "%s"', $1), DETAIL = 'A webhook has the name that outbox.set_webhook() got.', HINT = 'See outbox.webhooks.';
+      MESSAGE = format('there is no webhook "%s"', $1), DETAIL = 'A webhook is identified by the name that was passed to outbox.set_webhook().', HINT = 'See outbox.webhooks.';
   END IF;
 END
 $$;

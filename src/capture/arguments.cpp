@@ -67,7 +67,7 @@ void require_unique(Relation table, List* key) {
   if (!key)
     ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                     errmsg("table %s has no primary key", name_of(RelationGetRelid(table))),
-                    errdetail("The messages of a row need a key that tells it from the others."),
+                    errdetail("The messages of a row need a key that identifies the row."),
                     errhint("Add one, or name the columns of a unique index: key => '{id}'. To publish its changes as "
                             "events, pass keyless => true.")));
   if (OidIsValid(unique_index_on(table, key))) return;
@@ -83,11 +83,12 @@ Format format_named(const char* name) {
   if (format == Format::avro && !has_state())
     ereport(ERROR,
             (errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("the format \"avro\" needs version 0.4 of the extension"),
-             errdetail("This database has an earlier one."), errhint("Run: ALTER EXTENSION outbox UPDATE;")));
+             errdetail("This database has an earlier version of the extension."),
+             errhint("Run: ALTER EXTENSION outbox UPDATE;")));
   if (format) return *format;
   ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("unknown format \"%s\"", name),
                   errdetail("The formats are \"row\", \"debezium\" and \"avro\"."),
-                  errhint("Leave it out for the row as JSON.")));
+                  errhint("Omit the format to publish each row as JSON.")));
   pg_unreachable();
 }
 

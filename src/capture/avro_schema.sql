@@ -89,10 +89,10 @@ DECLARE
 BEGIN
   IF source IS NULL OR part IS NULL THEN
     RAISE null_value_not_allowed USING
-      MESSAGE = 'source and part must not be null', DETAIL = 'They say which schema is derived.', HINT = 'Pass a table, and ''key'' or ''value''.';
+      MESSAGE = 'source and part must not be null', DETAIL = 'They select the schema that is derived.', HINT = 'Pass a table, and ''key'' or ''value''.';
   ELSIF lower(part COLLATE "C") NOT IN ('key', 'value') THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = format('unknown part "%s"', part), DETAIL = 'The parts of a record are "key" and "value".', HINT = 'Leave it out for the value.';
+      MESSAGE = format('unknown part "%s"', part), DETAIL = 'The parts of a record are "key" and "value".', HINT = 'Omit the part to get the schema of the value.';
   ELSIF NOT EXISTS (SELECT FROM pg_class r WHERE r.oid = source AND r.relkind IN ('r', 'p')) THEN
     RAISE wrong_object_type USING
       MESSAGE = format('%s is not a table', source), DETAIL = 'A schema is derived from what outbox.capture() would publish.', HINT = 'Pass a table.';

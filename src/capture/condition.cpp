@@ -19,7 +19,8 @@ Node* raw_expression(const char* typed) {
       raw_parser(psprintf("CREATE INDEX ON t (c) %s %s", has_where ? "" : "WHERE", typed), RAW_PARSE_DEFAULT);
   if (list_length(statements) != 1)
     ereport(ERROR, (errcode(ERRCODE_SYNTAX_ERROR), errmsg("condition must be one expression"),
-                    errdetail("A statement follows it."), errhint("Give what would stand behind WHERE.")));
+                    errdetail("A statement follows it."),
+                    errhint("Pass a Boolean expression, as in a WHERE clause, without the word WHERE.")));
   return castNode(IndexStmt, linitial_node(RawStmt, statements)->stmt)->whereClause;
 }
 

@@ -63,13 +63,12 @@ void refuse_loop(const Definition& definition, const enqueue::Message& message) 
   if (*consumed->is_own) return;
   has_refused_loop = true;
   const char* name = name_of(definition.table);
-  ereport(
-      ERROR,
-      (errcode(ERRCODE_INVALID_RECURSION),
-       errmsg("table %s is captured to topic \"%s\", which this subscription copies into it", name, definition.topic),
-       errdetail(
-           "The record is from another database. Sent again, it would overwrite newer rows and come back for ever."),
-       errhint("If this table is a copy, run: SELECT outbox.uncapture(%s);", quote_literal_cstr(name))));
+  ereport(ERROR, (errcode(ERRCODE_INVALID_RECURSION),
+                  errmsg("table %s is captured to topic \"%s\", which this subscription copies into it", name,
+                         definition.topic),
+                  errdetail("The record is from another database. If it were published again, it would overwrite newer "
+                            "rows and loop between the table and the topic."),
+                  errhint("If this table is a copy, run: SELECT outbox.uncapture(%s);", quote_literal_cstr(name))));
 }
 
 }  // namespace outbox::capture

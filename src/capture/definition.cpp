@@ -105,7 +105,8 @@ void require_key(const Definition& definition) {
   if (definition.key) return;
   ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                   errmsg("table %s is captured without a key", name_of(definition.table)),
-                  errdetail("Its topic has events, so there is no backfill, no comparison and no repair."),
+                  errdetail("Its changes are published as events without a key, so the topic cannot be backfilled, "
+                            "verified or repaired."),
                   errhint("Give it a primary key, and call outbox.capture() with keyless => false.")));
 }
 

@@ -225,7 +225,7 @@ FROM (SELECT p.source, p.rank, NULL::timestamptz, p.cause COLLATE "C",
       SELECT d.source, CASE WHEN d.needs_repair THEN 11 ELSE 12 END, d.since, d.cause,
              CASE WHEN d.cause = 'it has keys without a row' THEN format(
                     'If they are to stay, call outbox.accept_differences(). To delete all of them, run: CALL outbox.repair(%L, deletes => true);', n.name)
-                  WHEN NOT n.has_key THEN 'Events cannot be sent again. When its consumers know, run: ' || n.call
+                  WHEN NOT n.has_key THEN 'Events cannot be sent again. After you have informed the consumers of the topic, run: ' || n.call
                   WHEN bool_or(d.needs_repair) OVER same THEN 'Run: ' || n.call
                   ELSE format('Run: CALL outbox.backfill(%L);', coalesce(CASE WHEN count(*) OVER same = 1 THEN p.name END, n.name)) END
       FROM outbox._capture_differences d JOIN outbox._repair_calls n USING (source)

@@ -150,7 +150,7 @@ BEGIN
     RAISE null_value_not_allowed USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are captured.', HINT = 'Pass its name, like ''public''.';
   ELSIF given.format NOT IN ('row', 'debezium', 'avro') THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = format('unknown format "%s"', $4), DETAIL = 'The formats are "row", "debezium" and "avro".', HINT = 'Leave it out for the row as JSON.';
+      MESSAGE = format('unknown format "%s"', $4), DETAIL = 'The formats are "row", "debezium" and "avro".', HINT = 'Omit the format to publish each row as JSON.';
   ELSIF given.topic_prefix COLLATE "C" !~ '^[a-zA-Z0-9._-]{0,246}$' THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('illegal prefix of topic names "%s"', left($3, 249)), DETAIL = 'It is put before schema.table in the name of each topic.',

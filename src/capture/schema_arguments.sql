@@ -43,7 +43,7 @@ BEGIN
   IF unmatched IS NOT NULL THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('no table or column of schema %s matches %s', schema, unmatched),
-      DETAIL = 'exclude has entries like users or users.password_hash, in the letter case of the catalog, with * as a wildcard. Partitions go with their parent.',
+      DETAIL = 'exclude has entries like users or users.password_hash, in the letter case of the catalog, with * as a wildcard. Partitions are included or excluded with their parent table.',
       HINT = format('Correct the entry or leave it out, and pass the whole list. It is now %L.', exclude);
   END IF;
 END

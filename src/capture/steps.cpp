@@ -19,7 +19,7 @@ Oid begin_steps(FunctionCallInfo fcinfo, const char* name) {
                     errdetail("It is the table whose rows are published."), errhint("See outbox.captures.")));
   if (!fcinfo->context || !IsA(fcinfo->context, CallContext) || castNode(CallContext, fcinfo->context)->atomic)
     ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION), errmsg("%s cannot run inside a transaction block", name),
-                    errdetail("It commits as it goes."),
+                    errdetail("The procedure commits after each batch of rows."),
                     errhint("Send the CALL by itself, with autocommit, after outbox.capture() is committed.")));
   enqueue::check_transaction(name);
   require_ownership(PG_GETARG_OID(0));

@@ -72,7 +72,7 @@ std::set<std::int32_t> check_brokers(Client& client, std::vector<Broker> brokers
     }
     report.add(
         {"broker", subject, false, fault,
-         "Kafka tells clients to use " + address.text +
+         "Kafka directs clients to " + address.text +
              " for this broker, whatever bootstrap.servers says. If the "
              "broker runs, set its advertised.listeners to an address at which the database server reaches it, or make "
              "this address work."});

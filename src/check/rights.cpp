@@ -22,7 +22,7 @@ bool add_right(const std::string& right, rd_kafka_resp_err_t error, const std::s
   else if (error == RD_KAFKA_RESP_ERR__TIMED_OUT)
     report.add({"right", right, false, no_answer_within(step_timeout), try_again});
   else
-    report.add({"right", right, std::nullopt, std::string("Kafka does not tell: ") + rd_kafka_err2str(error)});
+    report.add({"right", right, std::nullopt, std::string("Kafka does not report it: ") + rd_kafka_err2str(error)});
   return error != RD_KAFKA_RESP_ERR__TIMED_OUT;
 }
 
@@ -49,7 +49,7 @@ rd_kafka_resp_err_t try_describe_configs(Client& client, const std::string& topi
 
 Finding state_of_topic(const std::string& topic, rd_kafka_resp_err_t error, Partitions partitions) {
   if (error == RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED)
-    return {"topic", topic, std::nullopt, "without the right Describe, Kafka does not tell whether it exists"};
+    return {"topic", topic, std::nullopt, "without the right Describe, Kafka does not report whether it exists"};
   if (error == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART)
     return {
         "topic", topic, false, "the topic does not exist",

@@ -123,7 +123,7 @@ void commit_with_other_nodes(const char* function) {
     ereport(ERROR,
             (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
              errmsg("%s cannot be called from a SELECT that runs on the workers of Citus", function),
-             errdetail("Citus takes the query for a read, and would not commit it atomically with the transaction."),
+             errdetail("Citus treats the query as read-only, and would not commit it atomically with the transaction."),
              errhint("Read the rows first and call it for each, as in a FOR loop of PL/pgSQL, or call it from a "
                      "distributed function or a trigger.")));
   }

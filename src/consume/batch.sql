@@ -69,8 +69,8 @@ BEGIN
   PERFORM set_config('synchronous_commit', 'local', true);
   IF EXISTS (SELECT FROM outbox._position p WHERE p.subscription = name AND p.partition = $2 AND p.crashed_at = $3) THEN
     PERFORM outbox._stop_subscription(name, 'function_crashed', format(
-      'its process has died twice in the call for %s; mend the function and call outbox.resume_subscription(%L), '
-      'or go on without the record: outbox.seek(%2$L, %s, %s)', record, name, $3 + 1, $2));
+      'its process has died twice in the call for %s; fix the function and call outbox.resume_subscription(%L), '
+      'or skip the record: outbox.seek(%2$L, %s, %s)', record, name, $3 + 1, $2));
   END IF;
   UPDATE outbox._position p SET crashed_at = $3 WHERE p.subscription = name AND p.partition = $2;
   UPDATE outbox._subscription s SET last_error = record || ': the process has died in the call', last_error_at = now() WHERE s.version::text = $1;

@@ -137,7 +137,7 @@ BEGIN
   IF btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('reason for discarding record "%s" must not be null or empty', $1),
-      DETAIL = 'The function never acts on a record that is discarded.', HINT = 'Say why, for those who look for it later.';
+      DETAIL = 'The function never acts on a record that is discarded.', HINT = 'Pass a reason. It is stored for later reference.';
   END IF;
   PERFORM outbox._check_own(d.subscription, caller, 'outbox.discard_record') FROM outbox._take_dead_record($1, $2) d;
 END

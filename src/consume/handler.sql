@@ -9,12 +9,12 @@ BEGIN
     RAISE USING
       ERRCODE = CASE WHEN name IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
       MESSAGE = format('%s must not be %s', what, CASE WHEN name IS NULL THEN 'null' WHEN name = '' THEN 'empty' ELSE 'so long' END),
-      DETAIL = 'A name has 1 to 255 bytes.', HINT = 'The name of the service is a good one.';
+      DETAIL = 'A name has 1 to 255 bytes.', HINT = 'For example, use the name of the service.';
   END IF;
   -- Kafka allows such a name, and somebody may be using one, so this is no error.
   IF name <> btrim(name, E' \t\r\n') THEN
     RAISE WARNING USING MESSAGE = format('%s "%s" has spaces around it', what, name),
-      DETAIL = format('It is another one than "%s".', btrim(name, E' \t\r\n')), HINT = 'Leave them out, unless they are meant.';
+      DETAIL = format('It is not the same name as "%s".', btrim(name, E' \t\r\n')), HINT = 'Leave them out, unless they are meant.';
   END IF;
 END
 $$;
@@ -53,7 +53,7 @@ BEGIN
   IF NOT FOUND THEN
     RAISE invalid_function_definition USING
       MESSAGE = format('function %s has the wrong arguments', coalesce($1::regprocedure::text, 'NULL')),
-      DETAIL = format('It is called with (%s).', arguments), HINT = 'The types must be these; the names are yours.';
+      DETAIL = format('It is called with (%s).', arguments), HINT = 'Declare arguments of exactly these types. They can have any names.';
   ELSIF NOT has_function_privilege(role, $1, 'EXECUTE') THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('permission denied for function %s', $1), DETAIL = format('It would run as "%s".', role),

@@ -12,7 +12,7 @@ BEGIN
   PERFORM outbox._check_topic_name($1::text), outbox._check_name('consumer', $2);
   IF $3 NOT BETWEEN '1 ms' AND '10 years' THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = format('timeout cannot be %s', $3), DETAIL = 'It is from 1 ms to 10 years.', HINT = 'With NULL nothing is ever late.';
+      MESSAGE = format('timeout cannot be %s', $3), DETAIL = 'The timeout must be between 1 ms and 10 years.', HINT = 'Pass NULL for no timeout.';
   END IF;
   PERFORM outbox._check_message($1::text, NULL, NULL, $4);
   INSERT INTO outbox._expected_ack AS e (topic, consumer, timeout, headers, from_id, settled_id, drawn_id, drawn_at)

@@ -58,7 +58,8 @@ void limit(int ms) {
 bool was_ended() { return ended; }
 
 void raise_if_ended() {
-  if (ended) ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("the call has given way to a lock")));
+  if (ended)
+    ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("the call was canceled because of a lock conflict")));
 }
 
 bool was_for_row() {
@@ -73,7 +74,8 @@ const char* describe() {
   const char* who = !found            ? "another transaction"
                     : found->pid == 0 ? "a prepared transaction"
                                       : psprintf("process %d", found->pid);
-  return psprintf("%s has locked %s; the record is tried again, which costs no attempt", who, what_is_wanted());
+  return psprintf("%s has locked %s; the record is tried again, and this does not count as an attempt", who,
+                  what_is_wanted());
 }
 
 }  // namespace outbox::consume::lock_wait

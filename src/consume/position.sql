@@ -24,7 +24,7 @@ COMMENT ON FUNCTION outbox._stop_subscription IS 'stops a subscription until an 
 CREATE FUNCTION outbox._other_log(p outbox._position, found text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET timezone = 'UTC' SET datestyle = 'ISO'
 AS $$
-  SELECT format('partition %s is not the log that was read up to offset %s: %s. It has lost its end, or the topic was made anew or is in another '
+  SELECT format('partition %s is not the log that was read up to offset %s: %s. The partition was truncated, or the topic was recreated or is in another '
                 'cluster; outbox.seek(%L, %L, %1$s) reads this partition %6$s', p.partition, p.next, found, p.subscription,
                 coalesce(t.last::text, 'earliest'), CASE WHEN t.last IS NULL THEN 'again from its beginning' ELSE 'from the time of the last consumed record' END)
   FROM (SELECT CASE WHEN p.last_offset IS NOT NULL AND p.last_ms BETWEEN 0 AND 1e14 THEN to_timestamp(p.last_ms / 1000.0) END) t (last)
@@ -46,11 +46,11 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   SELECT CASE WHEN x.ends_before THEN 'topic_recreated' ELSE 'offsets_expired' END,
-         CASE WHEN a.partition IS NULL THEN format('the topic has no partition %s any more: it was made anew or is in another cluster; '
+         CASE WHEN a.partition IS NULL THEN format('the topic has no partition %s any more: it was recreated or is in another cluster; '
                                                    'outbox.seek(%L, ''earliest'') reads all of it', p.partition, $1)
               WHEN x.ends_before THEN outbox._other_log(p, format('it ends at offset %s', a.end_offset))
               ELSE format('Kafka has deleted offsets %s to %s of partition %s before they were consumed; '
-                          'outbox.seek(%L, ''earliest'', %3$s) goes on without them', p.next, a.first_offset - 1, p.partition, $1) END
+                          'outbox.seek(%L, ''earliest'', %3$s) skips them', p.next, a.first_offset - 1, p.partition, $1) END
   INTO code, reason
   FROM outbox._position p JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (subscription, partition)
   LEFT JOIN jsonb_populate_recordset(NULL::outbox._answer, answer) a USING (partition),

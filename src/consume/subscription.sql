@@ -134,7 +134,7 @@ BEGIN
   WHERE outbox._check_own(s.name, $1, 'outbox.subscribe') AND s.topic = excluded.topic;  -- another role may have made it meanwhile
   IF NOT FOUND THEN
     RAISE duplicate_object USING
-      MESSAGE = format('subscription "%s" exists for another topic', name), DETAIL = 'Its positions mean nothing in this one.',
+      MESSAGE = format('subscription "%s" exists for another topic', name), DETAIL = 'Its stored offsets are not valid for a different topic.',
       HINT = format('Take another name, or call outbox.unsubscribe(%L) first.', name);
   ELSIF EXISTS (SELECT FROM outbox._mirror m WHERE m.name = $3) THEN
     RAISE duplicate_object USING
@@ -185,7 +185,7 @@ BEGIN
   IF EXISTS (SELECT FROM outbox.dead_records d WHERE d.subscription = $1) THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('subscription "%s" has dead records', $1), DETAIL = 'Its function has not acted on them.',
-      HINT = 'See outbox.dead_records; outbox.resend_record() tries one again, outbox.discard_record() gives it up.';
+      HINT = 'See outbox.dead_records; outbox.resend_record() tries one again, outbox.discard_record() discards it.';
   END IF;
   -- A subscriber would neither see what it leaves behind nor get the name again.
   DELETE FROM outbox._dead_record d

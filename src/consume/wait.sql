@@ -56,7 +56,7 @@ BEGIN
       RAISE object_not_in_prerequisite_state USING
         MESSAGE = format('subscription "%s" is %s', one.name, CASE WHEN one.stopped THEN 'stopped' ELSE 'paused' END),
         DETAIL = CASE WHEN one.stopped THEN format('The reason: %s.', one.reason) ELSE 'Its topic has records that it has not consumed.' END,
-        HINT = format('It goes on after outbox.resume_subscription(%L)%s.', one.name, CASE WHEN one.stopped THEN ' or outbox.seek()' END);
+        HINT = format('It continues after outbox.resume_subscription(%L)%s.', one.name, CASE WHEN one.stopped THEN ' or outbox.seek()' END);
     ELSIF one.ends IS NULL THEN
       lacks_ends := true;
     ELSE

@@ -36,7 +36,7 @@ DECLARE
 BEGIN
   IF $1 = '00000000-0000-0000-0000-000000000000' THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = 'message_id must not be the nil UUID', DETAIL = 'Messages that have nothing to do with each other would count as the same.',
+      MESSAGE = 'message_id must not be the nil UUID', DETAIL = 'Unrelated messages would be treated as duplicates of each other.',
       HINT = 'Pass NULL to have an id generated.';
   END IF;
   seen := outbox._remember('d', '', $1::text, topic_hash, since);
@@ -54,7 +54,7 @@ BEGIN
   END IF;
   IF seen.earlier <> topic_hash AND NOT seen.is_new OR holder <> $2 THEN
     RAISE unique_violation USING
-      MESSAGE = format('message_id "%s" belongs to a message of another topic', $1), DETAIL = 'An id stands for one message.',
+      MESSAGE = format('message_id "%s" belongs to a message of another topic', $1), DETAIL = 'A message_id identifies exactly one message.',
       HINT = 'Give each message an id of its own. An id that they share can go into a header.';
   END IF;
   RETURN false;

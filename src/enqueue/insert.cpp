@@ -70,7 +70,7 @@ void require_room_for_nulls(Relation leaf) {
     ereport(ERROR, (errcode(ERRCODE_NOT_NULL_VIOLATION),
                     errmsg("column \"%s\" of outbox._message must not be null, and enqueue may write a null there",
                            NameStr(column->attname)),
-                    errdetail("The extension did not make the column so."),
+                    errdetail("The column was altered after the extension created it."),
                     errhint("ALTER TABLE outbox._message ALTER %s DROP NOT NULL",
                             quote_identifier(NameStr(column->attname)))));
   }

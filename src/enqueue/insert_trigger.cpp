@@ -33,7 +33,8 @@ Field text_or_bytes(const NewRow& row, const char* text_name, const char* bytes_
   if (!as_bytes.null)
     ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                     errmsg("columns \"%s\" and \"%s\" are both given", text_name, bytes_name),
-                    errdetail("Both are forms of one value."), errhint("Give the text or the bytes.")));
+                    errdetail("The two columns hold the same value, one as text and one as bytes."),
+                    errhint("Give the text or the bytes.")));
   return to_bytes(as_text, TEXTOID);
 }
 

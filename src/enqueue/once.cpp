@@ -82,14 +82,14 @@ Seen remember(Keys* keys, Datum scope, Datum key, pg_uuid_t* message_id) {
 Datum checked(Field given, const char* name, int longest, const char* hint) {
   const int64 size = given.null ? 0 : static_cast<int64>(toast_raw_datum_size(given.value)) - VARHDRSZ;
   if (size == 0)
-    ereport(ERROR, (errcode(given.null ? ERRCODE_NULL_VALUE_NOT_ALLOWED : ERRCODE_INVALID_PARAMETER_VALUE),
-                    errmsg("%s must not be %s", name, given.null ? "null" : "empty"),
-                    errdetail("Messages that have nothing to do with each other would count as the same."),
-                    errhint("%s", hint)));
+    ereport(ERROR,
+            (errcode(given.null ? ERRCODE_NULL_VALUE_NOT_ALLOWED : ERRCODE_INVALID_PARAMETER_VALUE),
+             errmsg("%s must not be %s", name, given.null ? "null" : "empty"),
+             errdetail("Unrelated messages would be treated as duplicates of each other."), errhint("%s", hint)));
   if (size > longest)
     ereport(ERROR,
             (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED), errmsg("%s of %lld bytes is too long", name, (long long)size),
-             errdetail("It may have %d bytes.", longest), errhint("Pass a hash of it.")));
+             errdetail("The limit is %d bytes.", longest), errhint("Pass a hash of it.")));
   return given.value;
 }
 

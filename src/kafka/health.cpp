@@ -22,7 +22,7 @@ void HealthWatch::error(rd_kafka_resp_err_t code, const std::string& text, Clock
     if (code == RD_KAFKA_RESP_ERR__AUTHENTICATION || code == RD_KAFKA_RESP_ERR_SASL_AUTHENTICATION_FAILED)
       trouble_ +=
           tokens_
-              ? "; it refuses the token, so see for whom that is made, and what the brokers expect"
+              ? "; it refuses the token, so compare its audience and issuer with what the brokers expect"
               : "; see sasl.username and sasl.password of the user mapping, and sasl.mechanism of the foreign server";
     code_ = code == RD_KAFKA_RESP_ERR__SSL ? Code::tls_failed : Code::login_refused;
     if (tokens_ && code_ == Code::login_refused) tokens_->note_refusal();

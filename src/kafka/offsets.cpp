@@ -164,7 +164,7 @@ Health OffsetReader::health() const {
   if (!error_) return {};
   // Without the right librdkafka finds no coordinator, and goes on looking for one.
   const std::string hint = client_->is_of_group() ? " (is there an ACL for Describe on the group?)" : "";
-  return trouble_of(error_, "Kafka does not tell the offsets" + hint);
+  return trouble_of(error_, "Kafka does not report the offsets" + hint);
 }
 
 }  // namespace outbox::kafka

@@ -23,11 +23,12 @@ bool may_change_anything() {
 bool in_our_schema(Oid relation) { return get_rel_namespace(relation) == pg::schema_oid(); }
 
 [[noreturn]] void refuse(const char* table, const char* what, const char* why) {
-  const char* hint = "SET outbox.allow_data_loss = on lets it through; messages can be lost by it.";
-  if (strcmp(table, "_dead_letter") == 0) hint = "outbox.discard() gives a dead letter up.";
+  const char* hint = "SET outbox.allow_data_loss = on allows the command, but messages can be lost.";
+  if (strcmp(table, "_dead_letter") == 0) hint = "outbox.discard() discards a dead letter.";
   if (strcmp(table, "_parked") == 0 || strcmp(table, "_held_topic") == 0)
     hint =
-        "outbox.set_topic(topic, attempts => 1) makes dead letters of what is parked, which outbox.discard() gives up.";
+        "outbox.set_topic(topic, attempts => 1) turns parked messages into dead letters, which outbox.discard() can "
+        "discard.";
   ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                   errmsg("%s is not possible on table \"outbox.%s\"", what, table), errdetail("%s", why),
                   errhint("%s", hint)));
@@ -90,7 +91,7 @@ void guard_trigger(const CreateTrigStmt* trigger) {
   // Our own, in a roll and in a restore.
   if (!table || (list_length(trigger->funcname) == 2 && strcmp(strVal(linitial(trigger->funcname)), "outbox") == 0))
     return;
-  refuse(table, "CREATE TRIGGER", "outbox.enqueue() writes past triggers: it would not fire.");
+  refuse(table, "CREATE TRIGGER", "outbox.enqueue() bypasses triggers, so the trigger would not fire.");
 }
 
 }  // namespace

@@ -62,11 +62,10 @@ namespace {
 int64 count_unpublished() {
   if (!OidIsValid(pg::relation_oid("_message"))) {
     if (settings::allow_data_loss) return 0;
-    ereport(
-        ERROR,
-        (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-         errmsg("cannot drop extension \"outbox\": its message log is not there, so nobody can tell what is published"),
-         errhint("Restore outbox._message, or set outbox.allow_data_loss = on.")));
+    ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                    errmsg("cannot drop extension \"outbox\": its message log is not there, so it is unknown which "
+                           "messages are published"),
+                    errhint("Restore outbox._message, or set outbox.allow_data_loss = on.")));
   }
   (void)pg::sql("LOCK TABLE outbox._message IN ACCESS EXCLUSIVE MODE");
   return settings::allow_data_loss ? 0 : pg::sql("SELECT outbox._unpublished()")[0].int8(1);

@@ -7,8 +7,8 @@ EXCEPTION WHEN lock_not_available THEN
   RAISE EXCEPTION USING
     ERRCODE = 'lock_not_available',
     MESSAGE = format('%s locked', $2),
-    DETAIL = format('Another transaction %s; it was waited for %s.', $3, current_setting('lock_timeout')),
-    HINT = format('Repeat it when that one has ended. See pg_locks, relation outbox.%s.', $1);
+    DETAIL = format('Another transaction %s; the call waited for %s.', $3, current_setting('lock_timeout')),
+    HINT = format('Try again when the other transaction has ended. See pg_locks, relation outbox.%s.', $1);
 END
 $$;
 COMMENT ON FUNCTION outbox._lock(text, text, text) IS 'locks a table of ours against changes until the end of the transaction, or says that somebody else has';

@@ -65,7 +65,7 @@ Situation judge(const Catalogs& found) {
   if (found.missing)
     return {WorkerState::incompatible, Code::part_missing,
             std::string("outbox.") + found.missing +
-                " is missing: restore it, or give up what is in the outbox with SET outbox.allow_data_loss = on; "
+                " is missing: restore it, or discard what is in the outbox with SET outbox.allow_data_loss = on; "
                 "DROP EXTENSION outbox CASCADE; and create it again"};
   if (strcmp(found.version, sql_version) != 0 && !is_earlier(found.version))
     return {WorkerState::incompatible, Code::unknown_version,

@@ -167,7 +167,7 @@ AS $$
       format('discarded by %s at %s: %s; dead letter of topic "%s" since %s because %s', letter.discarded_by, outbox._time(letter.discarded_at),
              letter.discard_reason, letter.topic, outbox._time(letter.last_failed_at), letter.reason)
     ELSE
-      format('dead letter of topic "%s" since %s after %s because %s; outbox.resend(%L) sends it again, outbox.discard(%5$L, reason) gives it up',
+      format('dead letter of topic "%s" since %s after %s because %s; outbox.resend(%L) sends it again, outbox.discard(%5$L, reason) discards it',
              letter.topic, outbox._time(letter.last_failed_at), outbox._plural(letter.attempts, 'attempt'), letter.reason, letter.message_id)
       || CASE WHEN letter.blocks THEN
            format('; it blocks its key until then (order_on_failure of outbox.set_topic() was block_key): %s of the key parked behind it',
@@ -181,8 +181,8 @@ CREATE FUNCTION outbox._explain_published(topic text, kafka_partition integer, k
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT format('published to topic "%s"', $1)
-         || CASE WHEN $2 IS NULL THEN ', Kafka did not tell where'
-                 ELSE format(', partition %s', $2) || coalesce(', offset ' || $3, ', Kafka did not tell the offset') END
+         || CASE WHEN $2 IS NULL THEN ', Kafka did not report the partition and offset'
+                 ELSE format(', partition %s', $2) || coalesce(', offset ' || $3, ', Kafka did not report the offset') END
          || coalesce(', at ' || outbox._time($4), '')
 $$;
 COMMENT ON FUNCTION outbox._explain_published(text, integer, bigint, timestamptz) IS 'where a message is in Kafka, in words';

@@ -114,7 +114,7 @@ void refuse_dead(Datum message_id) {
                             : errmsg("message \"%s\" of topic \"%s\" is a dead letter", shown, letter.text(3)),
                   errdetail("%s", letter.text(1)),
                   discarded ? errhint("See outbox.settled_dead_letters.")
-                            : errhint("outbox.resend('%s') sends it again, outbox.discard('%s', reason) gives it up.",
+                            : errhint("outbox.resend('%s') sends it again, outbox.discard('%s', reason) discards it.",
                                       shown, shown)));
 }
 

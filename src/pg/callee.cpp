@@ -27,7 +27,7 @@ void check_owner(const Registered& registered, const Purpose& purpose, const Cal
   ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
                   errmsg("%s %s belongs to \"%s\" now, to \"%s\" when it was registered", purpose.what, registered.name,
                          name, registered.owner),
-                  errhint("Look at it, then %s", purpose.hint)));
+                  errhint("Review its definition, then %s", purpose.hint)));
 }
 
 }  // namespace

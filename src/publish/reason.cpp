@@ -10,7 +10,7 @@ namespace {
 std::string in_rule(std::string_view setting) { return std::string(setting) + " of outbox.set_topic()"; }
 
 constexpr std::string_view mend_or_give_up =
-    "mend it with outbox.resend(message_id, '{\"payload\": ...}') or give it up with outbox.discard(message_id, "
+    "fix it with outbox.resend(message_id, '{\"payload\": ...}') or discard it with outbox.discard(message_id, "
     "reason)";
 
 std::string limit_text(std::string_view setting, std::optional<std::int64_t> limit) {
@@ -114,8 +114,8 @@ std::string stuck_reason(std::string_view topic, std::int32_t partition, std::in
 std::string behind_reason(std::string_view topic) {
   return quoted(topic) + ": an earlier message of the key was refused and is a dead letter, and " +
          in_rule("order_on_failure") +
-         " is block_key; outbox.resend(message_id) sends that one again, outbox.discard(message_id, reason) gives it "
-         "up";
+         " is block_key; outbox.resend(message_id) sends that one again, outbox.discard(message_id, reason) discards "
+         "it";
 }
 
 std::string size_reason(const Judged& judged) {
@@ -178,7 +178,7 @@ std::string record_reason(const Judged& judged, rd_kafka_resp_err_t error, std::
     case RD_KAFKA_RESP_ERR_INVALID_RECORD:
     case RD_KAFKA_RESP_ERR_INVALID_MSG:
       if (!judged.record.key) return text + key_reason(judged);
-      return text.append("why is in the broker's log; ").append(mend_or_give_up);
+      return text.append("the reason is in the broker's log; ").append(mend_or_give_up);
     default:
       return text.append(mend_or_give_up);
   }

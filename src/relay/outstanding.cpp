@@ -105,7 +105,8 @@ void Outstanding::look_up_slow() {
     OutstandingRow row = slow_[round_.read++];
     row.is_done |= known.state == Known::State::done;
     if (known.state == Known::State::new_or_withdrawn && !row.is_done)
-      throw Trouble(Code::error, "a fetched message has left the relay before its fate was known; it is fetched again");
+      throw Trouble(Code::error,
+                    "a fetched message has left the relay before its delivery was confirmed; it is fetched again");
     if (row.is_done && !round_.blocked_keys.contains(row.key)) {
       settled_.push_back({row.source_id, row.id_at_source, {}});
       noted_dead_ -= row.is_noted_dead ? 1 : 0;

@@ -90,7 +90,7 @@ SELECT p.id, p.message_id, p.topic, outbox._text(p.key) AS key, p.key AS key_byt
        CASE WHEN b.message_id IS NULL THEN h.next_attempt_at END AS next_attempt_at,
        CASE WHEN b.message_id IS NULL THEN h.error_code END AS error_code,
        CASE WHEN b.message_id IS NULL THEN h.reason
-            ELSE format('waits for message %1$s of the same key, a dead letter of topic "%2$s" that blocks its key (order_on_failure of outbox.set_topic() was block_key), until outbox.resend(%1$L) sends that one again or outbox.discard(%1$L, reason) gives it up',
+            ELSE format('waits for message %1$s of the same key, a dead letter of topic "%2$s" that blocks its key (order_on_failure of outbox.set_topic() was block_key), until outbox.resend(%1$L) sends that one again or outbox.discard(%1$L, reason) discards it',
                         b.message_id, p.topic) END AS reason,
        CASE WHEN p.since_attempt IS NOT NULL THEN greatest(h.first_failed_at, p.parked_at) END AS first_failed_at,
        CASE WHEN h.attempts > p.since_attempt THEN h.last_failed_at END AS last_failed_at,

@@ -22,7 +22,7 @@ BEGIN
         WHEN other.waits_for IS NOT NULL THEN ' It is sent when the dead letter of its key that it waits for is resent or discarded.'
         WHEN other.state = 'parked' THEN ' It is sent when its topic works.' END),
       HINT = format('See outbox.explain(%L).%s', $1, CASE
-        WHEN other.state = 'parked' AND other.waits_for IS NULL THEN ' It is a dead letter sooner with fewer attempts of outbox.set_topic().' END);
+        WHEN other.state = 'parked' AND other.waits_for IS NULL THEN ' To make it a dead letter sooner, lower attempts with outbox.set_topic().' END);
   END IF;
   RAISE no_data_found USING
     MESSAGE = format('there is no dead letter with message_id "%s"', $1),
@@ -47,7 +47,7 @@ BEGIN
         MESSAGE = format('the dead letter "%s" of topic "%s" is locked', $1, $3),
         DETAIL = format('Another session is about to resend or discard it, or has locked outbox._dead_letter; lock_timeout is %s.',
                         current_setting('lock_timeout')),
-        HINT = 'Repeat it when that one has ended, or raise lock_timeout.';
+        HINT = 'Try again when the other transaction has ended, or raise lock_timeout.';
     END;
     RETURN;
   END IF;
@@ -57,7 +57,7 @@ BEGIN
     RAISE lock_not_available USING
       MESSAGE = format('another session is about to resend or discard the dead letter "%s" of topic "%s"', $1, $3),
       DETAIL = 'This transaction has written something already, so it does not wait for a dead letter.',
-      HINT = 'Take each in a transaction of its own, or use outbox.resend_all().';
+      HINT = 'Handle each dead letter in a separate transaction, or use outbox.resend_all().';
   END IF;
 END
 $$;
@@ -146,7 +146,7 @@ BEGIN
   IF outcome = 'locked' THEN
     RAISE lock_not_available USING
       MESSAGE = format('the row of dead letter "%s" of topic "%s" is locked', $1, letter.topic),
-      DETAIL = 'Another transaction is changing the row or its table.', HINT = 'Repeat it when that one has ended.';
+      DETAIL = 'Another transaction is changing the row or its table.', HINT = 'Try again when the other transaction has ended.';
   ELSIF outcome = 'failed' THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('dead letter "%s" of topic "%s" has no payload that could be sent', $1, letter.topic),
@@ -197,7 +197,7 @@ BEGIN
   IF max_messages < 0 THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('max_messages cannot be %s', max_messages),
-      DETAIL = 'It is the largest number of dead letters to be sent again.', HINT = 'NULL is without a limit.';
+      DETAIL = 'It is the largest number of dead letters to be sent again.', HINT = 'Pass NULL for no limit.';
   ELSIF topic ~ '[*%]' THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('topic "%s" is not the name of a topic', topic), DETAIL = 'outbox.resend_all() takes one topic, no prefix.',
@@ -233,7 +233,7 @@ BEGIN
   IF left_over > 0 THEN
     RAISE WARNING USING
       MESSAGE = format('%s of captured tables could not be resent', outbox._plural(left_over, 'dead letter')),
-      DETAIL = 'A row is locked, far too large, or has a value without JSON.', HINT = 'outbox.resend() tells the reason of each.';
+      DETAIL = 'A row is locked, far too large, or has a value without JSON.', HINT = 'Call outbox.resend() for each one to see the reason.';
   END IF;
   RETURN sent;
 END
@@ -250,7 +250,7 @@ BEGIN
     RAISE USING
       ERRCODE = CASE WHEN reason IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
       MESSAGE = format('reason for discarding message "%s" must not be %s', $1, CASE WHEN reason IS NULL THEN 'null' ELSE 'empty' END),
-      DETAIL = 'A message that is discarded is never sent.', HINT = 'Say why, for those who look for it later.';
+      DETAIL = 'A message that is discarded is never sent.', HINT = 'Pass a reason. It is stored for later reference.';
   END IF;
   PERFORM outbox._require_read_write('outbox.discard()');
   letter := outbox._take_dead_letter($1, 'discarded');

@@ -124,7 +124,7 @@ const Stored& schema_of(std::string_view bytes) {
     ereport(ERROR,
             (errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("schema %d is not in this database", id),
              errdetail("outbox.set_schema() stores schemas, and so does a subscription before it calls its function."),
-             errhint("Has the Kafka server the option \"schema.registry.url\"?")));
+             errhint("Does the Kafka server have the option \"schema.registry.url\"?")));
   return *stored;
 }
 
@@ -147,7 +147,8 @@ const char* read_body(Datum record, F&& read) {
   const Encoded result = run_codec([&](std::string& to) { read(*stored.codec, bytes.substr(frame_size), to); });
   if (result.misfit)
     ereport(ERROR, (errcode(result.sqlstate), errmsg("the bytes cannot be decoded with schema %d", stored.id),
-                    errdetail("%s", result.misfit), errhint("Is the id one of this database's registry?")));
+                    errdetail("%s", result.misfit),
+                    errhint("Was the record written with the Schema Registry that this database uses?")));
   const int size = static_cast<int>(pg::view_of(result.bytes).size());
   char* utf8 = TextDatumGetCString(result.bytes);
   pg_verify_mbstr(PG_UTF8, utf8, size, false);

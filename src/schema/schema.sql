@@ -58,7 +58,7 @@ BEGIN
   IF NOT FOUND THEN
     RAISE duplicate_object USING
       MESSAGE = format('this database has another schema with the id %s', $1),
-      DETAIL = 'It is of another registry, or of one that was made anew. A database works with the ids of one registry.',
+      DETAIL = 'The stored schema comes from another registry, or the registry was recreated. A database works with the ids of one registry.',
       HINT = 'Call outbox.reset_schema() for the topics in outbox.schemas, DELETE FROM outbox._schema as a superuser, and set the schemas again.';
   END IF;
 END

@@ -17,7 +17,7 @@ BEGIN
         THEN 'Besides partitions and replicas it has the configurations of a topic, as Kafka names them.'
       WHEN jsonb_typeof(e.value) IN ('array', 'object') OR octet_length(e.value::text) > 10000
         THEN 'The value of a configuration is a number, a boolean, or a string of up to 10 kB.' END) g (fault),
-      LATERAL (SELECT coalesce(g.fault, CASE WHEN e.value = 'null' THEN 'Leave out what is to have its default.' END)) f (fault)
+      LATERAL (SELECT coalesce(g.fault, CASE WHEN e.value = 'null' THEN 'Omit a setting to use its default.' END)) f (fault)
     WHERE f.fault IS NOT NULL;
   END IF;
 END

@@ -55,7 +55,7 @@ BEGIN
     ERRCODE = 'lock_not_available',
     MESSAGE = format('the rule for "%s" is locked', pattern),
     DETAIL = format('Another transaction has changed it and has not ended, or has locked outbox._topic; lock_timeout is %s.', current_setting('lock_timeout')),
-    HINT = 'Repeat it when that one has ended, or raise lock_timeout.';
+    HINT = 'Try again when the other transaction has ended, or raise lock_timeout.';
 END
 $$;
 COMMENT ON FUNCTION outbox._refuse_locked_rule(text) IS 'raises an error about a rule that was waited for in vain';
@@ -238,7 +238,7 @@ CREATE VIEW outbox.topics AS
 SELECT n.topic COLLATE "default" AS topic, r.rule, r.attempts, r.backoff, r.backoff_cap, r.order_on_failure, r.strict, r.max_message_bytes, r.server,
        r.old_timestamps, r.dead_letter_topic,
        coalesce(p.messages, 0) AS parked, h.next_attempt_at,
-       coalesce(h.reason, CASE WHEN p.messages > 0 AND EXISTS (SELECT FROM outbox._dead_letter l WHERE l.blocks AND l.topic = n.topic) THEN 'messages wait for a dead letter of their key, see waits_for in outbox.parked_messages: outbox.resend() sends it again, outbox.discard() gives it up' END) AS last_error, coalesce(d.messages, 0) AS dead,
+       coalesce(h.reason, CASE WHEN p.messages > 0 AND EXISTS (SELECT FROM outbox._dead_letter l WHERE l.blocks AND l.topic = n.topic) THEN 'messages wait for a dead letter of their key, see waits_for in outbox.parked_messages: outbox.resend() sends it again, outbox.discard() discards it' END) AS last_error, coalesce(d.messages, 0) AS dead,
        coalesce(o.messages, 0) AS overtaken, (SELECT t.create_with FROM outbox._topic t WHERE t.pattern = r.rule),
        coalesce((SELECT k.keep_payload FROM outbox._payload_rules k WHERE n.topic LIKE k.topics ORDER BY k.rank DESC LIMIT 1), true) AS keep_payload
 FROM (SELECT t.pattern AS topic FROM outbox._topic t

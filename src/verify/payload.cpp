@@ -15,7 +15,7 @@ struct NoPayload {
 constexpr const char* keep_longer =
     "To have payloads for longer, let Kafka keep the records, or set keep_payload => true.";
 constexpr const char* other_log =
-    "The topic was made anew, has lost its end, or is in another cluster now; outbox.verify() shows what else it "
+    "The topic was recreated, was truncated, or is in another cluster now; outbox.verify() shows what else it "
     "lacks.";
 constexpr NoPayload by_retention{ERRCODE_NO_DATA_FOUND, "was removed by Kafka's retention",
                                  "The partition begins after", keep_longer};

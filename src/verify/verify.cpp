@@ -93,7 +93,7 @@ Datum verify(PG_FUNCTION_ARGS) {
   const bool may_be_compacted = verdict.missing.count > 0 && !reader.is_compacted();
   return pg::call([&] {
     if (may_be_compacted)
-      ereport(NOTICE, (errmsg("Kafka does not tell whether the topic is compacted, so messages that compaction has "
+      ereport(NOTICE, (errmsg("Kafka does not report whether the topic is compacted, so messages that compaction has "
                               "removed count as missing"),
                        errhint("Grant the Kafka user DescribeConfigs on the topic.")));
     return row_of(fcinfo, verdict);

@@ -21,7 +21,7 @@ constexpr JavaName java_login(std::string_view name, std::string_view advice) {
 
 constexpr std::string_view of_registry = "It is not among the options that outbox has for a Schema Registry.";
 constexpr std::string_view of_serializers = "Keys and payloads are sent as they were enqueued.";
-constexpr std::string_view of_later_library = "This version of librdkafka does without it.";
+constexpr std::string_view of_later_library = "This version of librdkafka does not use it.";
 
 constexpr std::array java_names = std::to_array<JavaName>({
     java_login("sasl.jaas.config",

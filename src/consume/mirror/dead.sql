@@ -154,7 +154,7 @@ BEGIN
   IF EXISTS (SELECT FROM outbox._mirror_dead m WHERE m.record_id = $2 AND m.key_hash IS NULL) THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('dead record "%s" might overwrite a newer row', $2),
-      DETAIL = 'Its key was not known, so later records of that key were not noted.',
+      DETAIL = 'Its key could not be determined, so the mirror may have applied later records of that key.',
       HINT = format('Discard it, and read the topic again from there: outbox.seek(%L, %s, %s).', $1, d."offset", d.partition);
   END IF;
   PERFORM outbox._take_dead_record($2, NULL);

@@ -90,7 +90,7 @@ void raise_no_registry(int32 partition, int64 offset) {
       (errcode(ERRCODE_UNDEFINED_OBJECT),
        errmsg("the record in partition %d at offset %lld needs a Schema Registry", partition,
               static_cast<long long>(offset)),
-       errhint("Give the Kafka server the option \"schema.registry.url\", or pass the record with outbox.seek().")));
+       errhint("Give the Kafka server the option \"schema.registry.url\", or skip the record with outbox.seek().")));
   pg_unreachable();
 }
 

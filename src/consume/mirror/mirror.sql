@@ -150,7 +150,7 @@ BEGIN
   WHERE s.name = $1 AND s.topic = coalesce($4, s.topic);
   IF NOT FOUND THEN
     RAISE duplicate_object USING
-      MESSAGE = format('mirror "%s" exists for another topic', $1), DETAIL = 'Its positions mean nothing in this one.',
+      MESSAGE = format('mirror "%s" exists for another topic', $1), DETAIL = 'Its stored offsets are not valid for a different topic.',
       HINT = format('Call outbox.unsubscribe(%L) first.', $1);
   END IF;
   -- The notes about the keys and versions of dead records do not hold for other columns.

@@ -138,7 +138,7 @@ BEGIN
   IF captured <> '{}' THEN
     RAISE invalid_recursion USING
       MESSAGE = format('table %s is captured to the topic that it would mirror', captured[1]),
-      DETAIL = 'Each record would be sent again, overwrite newer rows and come back for ever. A dump carries a capture into every copy.',
+      DETAIL = 'Each record would be sent again, overwrite newer rows and loop between the table and the topic. A table that is restored from a dump is still captured.',
       HINT = format('If this is a copy, run: SELECT %s;', (SELECT string_agg(format('outbox.uncapture(%L)', c), ', ') FROM unnest(captured) c));
   END IF;
 END
@@ -191,7 +191,7 @@ BEGIN
       DETAIL = 'A mirror writes with the rights of the table''s owner.', HINT = 'Call outbox.mirror() as its owner.';
   ELSIF unlogged IS NOT NULL THEN
     RAISE wrong_object_type USING
-      MESSAGE = format('a mirror cannot write to the unlogged table %s', unlogged), DETAIL = 'A crash would empty it and keep the positions.',
+      MESSAGE = format('a mirror cannot write to the unlogged table %s', unlogged), DETAIL = 'A crash would empty the table, but the mirror would keep its offsets and not read the lost rows again.',
       HINT = format('ALTER TABLE %s SET LOGGED', unlogged);
   ELSIF t.has_policies AND NOT (SELECT r.rolsuper OR r.rolbypassrls FROM pg_roles r WHERE r.oid = t.relowner) THEN
     RAISE insufficient_privilege USING
@@ -266,7 +266,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT outbox._stop_subscription($1, 'key_mismatch', format(
     'the record in partition %s at offset %s has a key other than the columns %s of its value, so a tombstone would delete the wrong row; '
-    'call outbox.mirror(%L, key => ...) with the columns that the topic is keyed by, or go on without the record: outbox.seek(%L, %s, %1$s)',
+    'call outbox.mirror(%L, key => ...) with the columns that the topic is keyed by, or skip the record: outbox.seek(%L, %s, %1$s)',
     $2, $3, m.key, m.target, $1, $3 + 1))
   FROM outbox._mirror m WHERE m.name = $1
 $$;

@@ -60,7 +60,7 @@ struct TailReader {
     const kafka::Offsets offsets = reader.offsets_of(topic, tail.since_ms);
     const bool is_missing = offsets.error == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
     if (offsets.error && !is_missing)
-      tail.problem = kafka::trouble_of(offsets.error, "Kafka does not tell the offsets").reason;
+      tail.problem = kafka::trouble_of(offsets.error, "Kafka does not report the offsets").reason;
     tail.partition_count = static_cast<std::int32_t>(offsets.partitions.size());
     std::optional<int> min_in_sync;
     std::vector<kafka::Range> ranges;

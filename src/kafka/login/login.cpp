@@ -106,7 +106,7 @@ std::string Login::error() const {
       return std::string("this login needs the option \"") + name + '"' +
              (kind_ == Kind::aws ? " in the user mapping, or another source of keys in \"aws.credentials\"" : "");
   if (kind_ == Kind::aws && aws_region().empty())
-    return "the names in \"bootstrap.servers\" do not tell the region of Amazon MSK: set the option \"aws.region\"";
+    return "the names in \"bootstrap.servers\" do not contain the region of Amazon MSK: set the option \"aws.region\"";
   const std::string& protocol = option("security.protocol");
   if (kind_ != Kind::none && !protocol.starts_with("SASL_") && !protocol.starts_with("sasl_"))
     return "a login with a token needs \"security.protocol\" 'SASL_SSL'";

@@ -36,7 +36,7 @@ std::string xml_text(std::string_view xml, std::string_view name) {
 WallClock::time_point parse_utc(const std::string& text) {
   std::tm parts{};
   if (strptime(text.c_str(), "%Y-%m-%dT%H:%M:%S", &parts) == nullptr)
-    throw LoginFailure("the keys have no time at which they end");
+    throw LoginFailure("the keys have no expiration time");
   constexpr std::time_t year_2200 = 7'258'118'400;  // the clock counts nanoseconds
   return WallClock::from_time_t(std::clamp<std::time_t>(timegm(&parts), 0, year_2200));
 }

@@ -28,7 +28,7 @@ BEGIN
   ELSIF num_nonnulls(NEW.key, NEW.key_bytes) = 2 OR num_nonnulls(NEW.payload, NEW.payload_bytes) = 2 THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('columns "%1$s" and "%1$s_bytes" are both given', CASE num_nonnulls(NEW.key, NEW.key_bytes) WHEN 2 THEN 'key' ELSE 'payload' END),
-      DETAIL = 'Both are forms of one value.', HINT = 'Give the text or the bytes.';
+      DETAIL = 'The two columns hold the same value, one as text and one as bytes.', HINT = 'Give the text or the bytes.';
   END IF;
   NEW.message_id := outbox._store(NEW.topic, coalesce(convert_to(NEW.payload, 'UTF8'), NEW.payload_bytes), NEW.payload IS NOT NULL,
                                   coalesce(convert_to(NEW.key, 'UTF8'), NEW.key_bytes), NEW.headers, NULL, NULL, NEW.message_id);

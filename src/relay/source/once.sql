@@ -8,10 +8,10 @@ BEGIN
     RAISE USING
       ERRCODE = CASE WHEN given IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
       MESSAGE = format('%s must not be %s', name, CASE WHEN given IS NULL THEN 'null' ELSE 'empty' END),
-      DETAIL = 'Messages that have nothing to do with each other would count as the same.', HINT = advice;
+      DETAIL = 'Unrelated messages would be treated as duplicates of each other.', HINT = advice;
   ELSIF octet_length(given) > longest THEN
     RAISE program_limit_exceeded USING
-      MESSAGE = format('%s of %s bytes is too long', name, octet_length(given)), DETAIL = format('It may have %s bytes.', longest),
+      MESSAGE = format('%s of %s bytes is too long', name, octet_length(given)), DETAIL = format('The limit is %s bytes.', longest),
       HINT = 'Pass a hash of it.';
   END IF;
 END
@@ -70,11 +70,11 @@ DECLARE
 BEGIN
   IF $1 = '00000000-0000-0000-0000-000000000000' THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = 'message_id must not be the nil UUID', DETAIL = 'Messages that have nothing to do with each other would count as the same.',
+      MESSAGE = 'message_id must not be the nil UUID', DETAIL = 'Unrelated messages would be treated as duplicates of each other.',
       HINT = 'Pass NULL to have an id generated.';
   ELSIF seen.earlier <> topic_hash AND NOT seen.is_new THEN
     RAISE unique_violation USING
-      MESSAGE = format('message_id "%s" belongs to a message of another topic', $1), DETAIL = 'An id stands for one message.',
+      MESSAGE = format('message_id "%s" belongs to a message of another topic', $1), DETAIL = 'A message_id identifies exactly one message.',
       HINT = 'Give each message an id of its own. An id that they share can go into a header.';
   END IF;
   RETURN seen.is_new;

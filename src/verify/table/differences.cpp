@@ -140,8 +140,8 @@ class TableComparison {
   void warn_of_split_keys() const {
     ereport(WARNING, (errmsg("%lld keys have different last records in several partitions of topic \"%s\"", split_keys_,
                              topic_.c_str()),
-                      errdetail("The topic has got more partitions. A consumer that starts from its beginning may end "
-                                "on the older record."),
+                      errdetail("Partitions were added to the topic. A consumer that reads it from the beginning may "
+                                "apply the older record last."),
                       errhint("Capture the table to a new topic, and call outbox.backfill().")));
   }
 

@@ -36,7 +36,7 @@ BEGIN
   IF EXISTS (SELECT FROM outbox._segment s WHERE s.segment >= $3 AND $3 > 0 AND to_regclass('outbox._message_' || s.segment) IS NULL) THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('messages have left the log while topic "%s" was read', $1),
-      DETAIL = 'They tell which rows have changed meanwhile.', HINT = 'Try again, or raise outbox.retention above the time that the call takes.';
+      DETAIL = 'They are needed to find the rows that changed during the comparison.', HINT = 'Try again, or raise outbox.retention above the time that the call takes.';
   END IF;
 END
 $$;
@@ -56,7 +56,7 @@ BEGIN
   END LOOP;
   RAISE object_not_in_prerequisite_state USING
     MESSAGE = format('messages of topic "%s" are not published yet', $1),
-    DETAIL = coalesce('The state of the worker is ' || stopped || '.', 'They have been waited for for a minute.'),
+    DETAIL = coalesce('The state of the worker is ' || stopped || '.', 'The call waited for them for one minute.'),
     HINT = 'See outbox.workers and outbox.failures, and try again.';
 END
 $$;

@@ -43,7 +43,7 @@ BEGIN
     key := '{}';
   ELSIF key = '{}' THEN
     RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('table %s has no primary key', source), DETAIL = 'The messages of a row need a key that tells it from the others.',
+      MESSAGE = format('table %s has no primary key', source), DETAIL = 'The messages of a row need a key that identifies the row.',
       HINT = 'Add one, or name the columns of a unique index: key => ''{id}''. To publish its changes as events, pass keyless => true.';
   ELSIF NOT EXISTS (SELECT FROM outbox._key_index(source, key)) THEN
     RAISE object_not_in_prerequisite_state USING

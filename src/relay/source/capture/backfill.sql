@@ -32,7 +32,7 @@ BEGIN
   c := outbox._require_capture(source, true);
   IF c.key = '{}' THEN
     RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('table %s is captured without a key', source), DETAIL = 'Its topic has events, so there is no backfill, no comparison and no repair.',
+      MESSAGE = format('table %s is captured without a key', source), DETAIL = 'Its changes are published as events without a key, so the topic cannot be backfilled, verified or repaired.',
       HINT = 'Give it a primary key, and call outbox.capture() with keyless => false.';
   END IF;
   PERFORM outbox._look_at(source);
@@ -121,7 +121,7 @@ BEGIN
   BEGIN EXECUTE 'DO ''BEGIN COMMIT; END'''; EXCEPTION WHEN invalid_transaction_termination THEN refusals[2] := SQLERRM; END;
   IF refusals[1] = refusals[2] THEN
     RAISE active_sql_transaction USING
-      MESSAGE = 'outbox.backfill() cannot run inside a transaction block', DETAIL = 'It commits as it goes.',
+      MESSAGE = 'outbox.backfill() cannot run inside a transaction block', DETAIL = 'The procedure commits after each batch of rows.',
       HINT = 'Send the CALL by itself, with autocommit, after outbox.capture() is committed.';
   END IF;
   COMMIT;

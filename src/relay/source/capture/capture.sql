@@ -110,7 +110,7 @@ BEGIN
     PERFORM outbox._refuse_topic(d.topic);
   ELSIF d.format NOT IN ('row', 'debezium', 'avro') THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = format('unknown format "%s"', format), DETAIL = 'The formats are "row", "debezium" and "avro".', HINT = 'Leave it out for the row as JSON.';
+      MESSAGE = format('unknown format "%s"', format), DETAIL = 'The formats are "row", "debezium" and "avro".', HINT = 'Omit the format to publish each row as JSON.';
   END IF;
   d.key := outbox._key_for(source, key, keyless, d.key);
   d.columns := CASE WHEN columns IS NULL THEN d.columns ELSE nullif(outbox._columns_named(source, columns), '{}') END;
@@ -120,7 +120,7 @@ BEGIN
   ELSIF d.condition IS NOT NULL AND to_jsonb(d.condition_columns) <> captured.definition -> 'condition_columns' THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('a column in the condition of captured table %s was renamed or dropped', source),
-      DETAIL = format('The condition was %s.', d.condition), HINT = 'Call outbox.capture() with the condition as it is to be now, which may be ''true''.';
+      DETAIL = format('The condition was %s.', d.condition), HINT = 'Call outbox.capture() with the new condition, which may be ''true''.';
   ELSIF d.condition IS NOT NULL THEN
     -- A type, label or function that it names may be gone.
     PERFORM outbox._parse_condition(source, d.condition, 'pg_catalog, pg_temp');

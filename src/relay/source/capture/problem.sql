@@ -99,7 +99,7 @@ BEGIN
     SELECT p.rank, NULL, p.cause, 'Run: ' || p.fix FROM outbox._causes(c) p
     UNION ALL
     SELECT 12 - d.needs_deletes::integer, d.since, d.cause,
-           format(CASE WHEN c.key = '{}' THEN 'Events cannot be sent again. When its consumers know, run: SELECT outbox.accept_differences(%1$L);'
+           format(CASE WHEN c.key = '{}' THEN 'Events cannot be sent again. After you have informed the consumers of the topic, run: SELECT outbox.accept_differences(%1$L);'
                        WHEN d.needs_deletes THEN 'Keys whose rows are gone, or old forms of keys, may still be on the topic. A source cannot find them, '
                                                  'and a consumer that reads the topic anew gets their rows. Capture the table to a new topic. '
                                                  'Or, if they may stay, run these one at a time: CALL outbox.backfill(%1$L); SELECT outbox.accept_differences(%1$L);'
