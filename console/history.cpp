@@ -11,11 +11,15 @@ constexpr std::chrono::seconds sample_interval{5};
 constexpr std::chrono::hours sample_lifetime{1};
 
 // The sum over all labels but "le" gives a sample the same size however many topics there are. The time is the database's, as in
-// queries::overview, with which the page continues the curves.
+// queries::overview, with which the page continues the curves. At most 257 topics have a counter of their own.
 constexpr const char* history_sample_sql = R"(
-SELECT json_build_object(
+WITH metric AS MATERIALIZED (SELECT name, labels, value FROM outbox.metrics)
+SELECT '', json_build_object(
   'time', extract(epoch FROM clock_timestamp()),
-  'metrics', ARRAY(SELECT m FROM (SELECT name, labels ->> 'le' AS le, sum(value) AS value FROM outbox.metrics GROUP BY 1, 2) m)))";
+  'metrics', ARRAY(SELECT m FROM (SELECT name, labels ->> 'le' AS le, sum(value) AS value FROM metric GROUP BY 1, 2) m))
+UNION ALL
+SELECT labels ->> 'topic', json_build_array(round(extract(epoch FROM now())::numeric, 2), value)
+FROM metric WHERE name = 'outbox_topic_messages_published_total')";
 
 }  // namespace
 
@@ -24,11 +28,12 @@ History::History(Session& session, std::string label)
       label_(std::move(label)),
       thread_([this](const std::stop_token& stop) { keep_sampling(stop); }) {}
 
-std::string History::json() {
+std::string History::json(const std::string& topic) {
   const std::lock_guard lock(mutex_);
   forget_old_samples();
   std::string text = "[";
-  for (const Sample& sample : samples_) text.append(text.size() > 1 ? "," : "").append(sample.json);
+  if (const auto found = samples_.find(topic); found != samples_.end())
+    for (const Sample& sample : found->second) text.append(text.size() > 1 ? "," : "").append(sample.json);
   text += ']';
   return text;
 }
@@ -53,13 +58,15 @@ void History::keep_sampling(const std::stop_token& stop) {
 void History::take_sample() {
   Rows rows = session_.run(history_sample_sql);
   const std::lock_guard lock(mutex_);
-  samples_.push_back({Clock::now(), std::move(rows[0][0])});
+  for (auto& row : rows) samples_[row[0]].push_back({Clock::now(), std::move(row[1])});
   forget_old_samples();
 }
 
 // The caller holds the mutex.
 void History::forget_old_samples() {
-  while (!samples_.empty() && Clock::now() - samples_.front().taken > sample_lifetime) samples_.pop_front();
+  for (auto& [topic, samples] : samples_)
+    while (!samples.empty() && Clock::now() - samples.front().taken > sample_lifetime) samples.pop_front();
+  std::erase_if(samples_, [](const auto& entry) { return entry.second.empty(); });
 }
 
 }  // namespace outbox::console

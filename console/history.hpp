@@ -3,6 +3,7 @@
 
 #include <chrono>
 #include <deque>
+#include <map>
 #include <mutex>
 #include <string>
 #include <thread>
@@ -18,7 +19,8 @@ class History {
   History(Session& session, std::string label);
 
   // A JSON array, oldest first. Any thread may call it, and it never waits for the database.
-  std::string json();
+  // It has the samples of the whole database, or for a topic pairs of a time and the count of published messages.
+  std::string json(const std::string& topic);
 
  private:
   using Clock = std::chrono::steady_clock;
@@ -34,9 +36,9 @@ class History {
 
   Session& session_;
   std::string label_;
-  std::mutex mutex_;  // guards samples_
-  std::deque<Sample> samples_;
-  std::jthread thread_;  // the last member, because the thread uses the others
+  std::mutex mutex_;                                   // guards samples_
+  std::map<std::string, std::deque<Sample>> samples_;  // by topic; the empty name is the whole database
+  std::jthread thread_;                                // the last member, because the thread uses the others
 };
 
 }  // namespace outbox::console

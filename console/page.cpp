@@ -7,20 +7,25 @@
 
 EMBED(index_html, "index.html");
 EMBED(style_css, "style.css");
+EMBED(address_js, "address.js");
 EMBED(api_js, "api.js");
+EMBED(banners_js, "banners.js");
 EMBED(bytes_js, "bytes.js");
 EMBED(charts_js, "charts.js");
 EMBED(commands_js, "commands.js");
 EMBED(consumers_js, "consumers.js");
 EMBED(counts_js, "counts.js");
 EMBED(dead_letters_js, "dead_letters.js");
-EMBED(details_js, "details.js");
 EMBED(dom_js, "dom.js");
 EMBED(editor_js, "editor.js");
+EMBED(list_js, "list.js");
 EMBED(main_js, "main.js");
+EMBED(message_js, "message.js");
 EMBED(problems_js, "problems.js");
 EMBED(search_js, "search.js");
+EMBED(system_js, "system.js");
 EMBED(tables_js, "tables.js");
+EMBED(topic_js, "topic.js");
 EMBED(topics_js, "topics.js");
 
 namespace outbox::console {
@@ -30,20 +35,25 @@ std::vector<PageFile> page_files() {
   return {
       {"/", "text/html; charset=utf-8", index_html},
       {"/style.css", "text/css; charset=utf-8", style_css},
+      {"/address.js", script, address_js},
       {"/api.js", script, api_js},
+      {"/banners.js", script, banners_js},
       {"/bytes.js", script, bytes_js},
       {"/charts.js", script, charts_js},
       {"/commands.js", script, commands_js},
       {"/consumers.js", script, consumers_js},
       {"/counts.js", script, counts_js},
       {"/dead_letters.js", script, dead_letters_js},
-      {"/details.js", script, details_js},
       {"/dom.js", script, dom_js},
       {"/editor.js", script, editor_js},
+      {"/list.js", script, list_js},
       {"/main.js", script, main_js},
+      {"/message.js", script, message_js},
       {"/problems.js", script, problems_js},
       {"/search.js", script, search_js},
+      {"/system.js", script, system_js},
       {"/tables.js", script, tables_js},
+      {"/topic.js", script, topic_js},
       {"/topics.js", script, topics_js},
   };
 }

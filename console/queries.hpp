@@ -2,9 +2,12 @@
 // console neither writes nor parses JSON. Keys and payloads travel as base64, whatever the encoding of the database.
 #pragma once
 
+#include "table_queries.hpp"
+
 namespace outbox::console::queries {
 
-// All that a member of pg_monitor may read.
+// All that a member of pg_monitor may read. Here and in `topics` and `reasons`, a $1 that is not empty asks for long lists, which the
+// page divides into pages.
 constexpr const char* overview = R"(
 WITH metric AS MATERIALIZED (SELECT name, labels, value FROM outbox.metrics)
 SELECT json_build_object(
@@ -12,14 +15,15 @@ SELECT json_build_object(
   'operator', has_table_privilege('outbox.dead_letters', 'SELECT') AND has_table_privilege('outbox.topics', 'SELECT'),
   'workers', ARRAY(SELECT w FROM outbox.workers w),
   'lanes', ARRAY(SELECT l FROM (SELECT *, extract(epoch FROM oldest_pending_age) AS age FROM outbox.lanes) l ORDER BY l.lane),
-  'failures', ARRAY(SELECT f FROM outbox.failures f ORDER BY f.parked + f.dead DESC, f.topic LIMIT 100),
-  'alerts', ARRAY(SELECT a FROM outbox.alerts a ORDER BY a.ended_at DESC NULLS FIRST, a.since DESC, a.id LIMIT 50),
+  'failures', ARRAY(SELECT f FROM outbox.failures f ORDER BY f.parked + f.dead DESC, f.topic LIMIT CASE $1 WHEN '' THEN 100 ELSE 5000 END),
+  'alerts', ARRAY(SELECT a FROM outbox.alerts a ORDER BY a.ended_at DESC NULLS FIRST, a.since DESC, a.id
+                  LIMIT CASE $1 WHEN '' THEN 50 ELSE 500 END),
   'sources', ARRAY(SELECT s FROM (SELECT *, extract(epoch FROM lag) AS age FROM outbox.sources) s ORDER BY s.name),
   'series', ARRAY(SELECT m FROM metric m WHERE m.labels ?| '{topic,subscription}' AND m.name NOT IN ('outbox_parked_messages', 'outbox_dead_letters')),
   'metrics', ARRAY(SELECT m FROM (SELECT name, labels ->> 'le' AS le, sum(value) AS value FROM metric GROUP BY 1, 2) m)))";
 
 constexpr const char* topics = R"(
-SELECT to_json(ARRAY(SELECT t FROM outbox.topics t ORDER BY t.parked + t.dead DESC, t.topic LIMIT 100)))";
+SELECT to_json(ARRAY(SELECT t FROM outbox.topics t ORDER BY t.parked + t.dead DESC, t.topic LIMIT CASE $1 WHEN '' THEN 100 ELSE 5000 END)))";
 
 // Counting reads the pending messages, so the page asks only while there are some.
 constexpr const char* backlog = R"(
@@ -46,7 +50,8 @@ SELECT to_json(v) FROM outbox.verify($1, now() - interval '1 hour') v)";
 constexpr const char* reasons = R"(
 SELECT to_json(ARRAY(SELECT r FROM (
   SELECT topic, error_code, count(*) AS dead, max(reason COLLATE "C") AS reason, max(last_failed_at) AS last_failed_at
-  FROM outbox.dead_letters GROUP BY topic, error_code ORDER BY dead DESC, topic, error_code LIMIT 20) r)))";
+  FROM outbox.dead_letters GROUP BY topic, error_code ORDER BY dead DESC, topic, error_code
+  LIMIT CASE $1 WHEN '' THEN 20 ELSE 5000 END) r)))";
 
 // $1: a topic, a topic and an error code with a space between them, or empty for all.
 // The oldest come first, so that resending list after list keeps the order of a key.
@@ -58,6 +63,39 @@ SELECT to_json(ARRAY(SELECT d FROM (
          left(outbox._try_decode(payload_bytes)::text, 72) AS payload_json
   FROM (SELECT * FROM outbox.dead_letters WHERE $1 IN ('', topic) OR $1 = topic || ' ' || error_code
         ORDER BY enqueued_at, message_id, headers ->> 'outbox-replayed' NULLS FIRST LIMIT 100) oldest) d)))";
+
+// $1: {"topic": ..., "text": ..., "offset": ..., "limit": ...}, with a topic as for `dead_letters`. Only ids are sorted, since a late
+// page would otherwise sort all payloads. Of replayed copies, which share an id, the list has the one that outbox.resend() takes.
+constexpr const char* dead_letter_page = R"(
+WITH found AS (
+  SELECT message_id, enqueued_at FROM outbox.dead_letters
+  WHERE ($1::jsonb ->> 'topic' IN ('', topic) OR $1::jsonb ->> 'topic' = topic || ' ' || error_code)
+    AND ($1::jsonb ->> 'text' = '' OR strpos(lower((topic || ' ' || reason) COLLATE "C"), lower($1::jsonb ->> 'text' COLLATE "C")) > 0
+         OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0))
+SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows', ARRAY(
+  SELECT d
+  FROM (SELECT * FROM found ORDER BY enqueued_at, message_id OFFSET ($1::jsonb ->> 'offset')::bigint LIMIT least(($1::jsonb ->> 'limit')::int, 100)) page,
+  LATERAL (SELECT message_id, topic, left(reason, 1000) AS reason, last_failed_at,
+                  length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
+                  length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 48), 'base64') AS payload,
+                  left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 48) AS payload_json
+           FROM outbox.dead_letters l WHERE l.message_id = page.message_id ORDER BY l.headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1) d
+  ORDER BY page.enqueued_at, page.message_id)))";
+
+// $1: {"text": ..., "offset": ..., "limit": ...}
+constexpr const char* dead_record_page = R"(
+WITH found AS NOT MATERIALIZED (
+  SELECT * FROM outbox.dead_records
+  WHERE $1::jsonb ->> 'text' = '' OR strpos(lower((subscription || ' ' || reason) COLLATE "C"), lower($1::jsonb ->> 'text' COLLATE "C")) > 0
+     OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0)
+SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows', ARRAY(SELECT r FROM (
+  SELECT record_id, subscription, partition, "offset", last_failed_at, left(reason, 1000) AS reason,
+         length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
+         length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 144), 'base64') AS payload,
+         left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 144) AS payload_json
+  FROM (SELECT record_id, subscription, partition, "offset", last_failed_at, reason, key_bytes, payload_bytes FROM found
+        ORDER BY first_failed_at, partition, "offset", record_id
+        OFFSET ($1::jsonb ->> 'offset')::bigint LIMIT least(($1::jsonb ->> 'limit')::int, 100)) page) r)))";
 
 // $1: a message id. Replayed copies share it; this is the copy that outbox.resend() takes. Of a key or payload beyond 2 MiB
 // the page gets the first 4 KiB.
@@ -91,7 +129,8 @@ SELECT to_json(m) FROM (
         SELECT topic, enqueued_at, headers, key_bytes, payload_bytes, false FROM outbox.dead_letters WHERE message_id = $1::uuid
         LIMIT 1) found) m)";
 
-// Only operators may read these rows about consumers and about messages that are still to come.
+// Only operators may read these rows about consumers and about messages that are still to come. A $1 that is not empty leaves out the
+// captures, which can wait for the lock of a table.
 constexpr const char* consumers = R"(
 SELECT json_build_object(
   'subscriptions', ARRAY(SELECT s FROM outbox.subscriptions s ORDER BY s.name),
@@ -109,7 +148,7 @@ SELECT json_build_object(
     FROM (SELECT * FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) oldest) r),
   'scheduled', ARRAY(SELECT s FROM (SELECT message_id, topic, publish_at FROM outbox.scheduled_messages ORDER BY publish_at LIMIT 10) s),
   'scheduled_count', (SELECT count(*) FROM (SELECT FROM outbox.scheduled_messages LIMIT 10001) s),
-  'captures', ARRAY(SELECT c FROM outbox.captures c ORDER BY c.source::text)))";
+  'captures', ARRAY(SELECT c FROM outbox.captures c WHERE $1 = '' ORDER BY c.source::text)))";
 
 // $1: a key in base64. A dead letter outlives its segment, and is then missing from outbox.messages.
 constexpr const char* search = R"(
@@ -178,10 +217,11 @@ SELECT count(CASE WHEN $1::jsonb ? 'to' THEN outbox.resend(message_id, jsonb_bui
 FROM (SELECT message_id FROM outbox.dead_letters WHERE topic = $1::jsonb ->> 'topic' AND enqueued_at <= ($1::jsonb ->> 'until')::timestamptz
       ORDER BY enqueued_at, message_id LIMIT 500) oldest)";
 
-// Each kind of work has its own connection, so that a slow search delays neither the page nor a change.
-enum class Work { page, search, changes };
+// Each kind of work has its own connection, so that a slow search delays neither the page nor a change. Verifying and repairing
+// a table can take hours, and a repair commits as it goes.
+enum class Work { page, search, changes, repairs };
 
-// A change is a POST whose body is $1. Any other route is a GET, and the URL's `parameter`, unless it is nullptr, is $1.
+// A change or a repair is a POST whose body is $1. Any other route is a GET, and the URL's `parameter`, unless it is nullptr, is $1.
 struct Route {
   const char* path;
   Work work;
@@ -190,14 +230,22 @@ struct Route {
 };
 
 constexpr Route routes[] = {
-    {"/api/overview", Work::page, overview, nullptr},
-    {"/api/topics", Work::page, topics, nullptr},
+    {"/api/overview", Work::page, overview, "long"},
+    {"/api/topics", Work::page, topics, "long"},
     {"/api/dead-letters", Work::page, dead_letters, "topic"},
     {"/api/dead-letter", Work::page, dead_letter, "id"},
-    {"/api/reasons", Work::page, reasons, nullptr},
+    {"/api/reasons", Work::page, reasons, "long"},
     {"/api/backlog", Work::page, backlog, nullptr},
-    {"/api/consumers", Work::page, consumers, nullptr},
+    {"/api/consumers", Work::page, consumers, "no-captures"},
     {"/api/parked", Work::page, parked, "topic"},
+    {"/api/setup", Work::page, setup, nullptr},
+    {"/api/dead-letter-page", Work::page, dead_letter_page, "page"},
+    {"/api/dead-record-page", Work::page, dead_record_page, "page"},
+    {"/api/captures", Work::page, captures, "tables"},
+    {"/api/mirrors", Work::page, mirrors, nullptr},
+    {"/api/topic", Work::page, topic, "topic"},
+    {"/api/partitions", Work::search, partitions, "topic"},
+    {"/api/records", Work::search, records, "topic"},
     {"/api/latest", Work::search, latest, "topic"},
     {"/api/verify", Work::search, verify, "topic"},
     {"/api/message", Work::search, message, "id"},
@@ -214,6 +262,8 @@ constexpr Route routes[] = {
     {"/api/try-now", Work::changes, try_now, nullptr},
     {"/api/last-attempt", Work::changes, last_attempt, nullptr},
     {"/api/settle-topic", Work::changes, settle_topic, nullptr},
+    {"/api/verify-table", Work::repairs, verify_table, nullptr},
+    {"/api/repair", Work::repairs, repair, nullptr},
 };
 
 }  // namespace outbox::console::queries

@@ -22,7 +22,7 @@ int status_of(std::string_view sqlstate) {
   if (sqlstate.starts_with("22") || sqlstate.starts_with("54")) return 400;  // data exception, limit exceeded
   if (sqlstate == no_such_database) return 404;
   if (sqlstate == "42501") return 403;                         // insufficient_privilege
-  if (sqlstate == "P0002" || sqlstate == "55P03") return 409;  // another operator was faster
+  if (sqlstate == "P0002" || sqlstate == "55P03") return 409;  // another operator was faster, or has a lock
   if (sqlstate == "53000") return 429;                         // more than Session::max_callers
   if (sqlstate == "57014") return 504;                         // statement_timeout
   return 500;
@@ -56,16 +56,39 @@ Database& database_of(const Request& request, Databases& databases) {
 
 Session& session_for(queries::Work work, Database& database) {
   if (work == queries::Work::changes) return database.changes;
+  if (work == queries::Work::repairs) return database.repairs;
   return work == queries::Work::search ? database.search : database.page;
 }
 
+bool is_post(const queries::Route& route) {
+  return route.work == queries::Work::changes || route.work == queries::Work::repairs;
+}
+
+// A header has neither line breaks nor a character set.
+std::string percent_encoded(std::string_view text) {
+  constexpr std::string_view digits = "0123456789ABCDEF";
+  std::string encoded;
+  for (const unsigned char c : text) {
+    if (c > ' ' && c < 127 && c != '%')
+      encoded += static_cast<char>(c);
+    else
+      encoded += {'%', digits[c >> 4], digits[c & 15]};
+  }
+  return encoded;
+}
+
+// The warnings of a statement travel in a header, so that the body is the statement's answer alone.
 Handler statement(const queries::Route& route, Databases& databases) {
-  return answer(json, [route, &databases](const Request& request) {
-    Session& session = session_for(route.work, database_of(request, databases));
-    if (route.work == queries::Work::changes) return json_of(session.run(route.sql, {request.body}));
-    if (route.parameter == nullptr) return json_of(session.run(route.sql));
-    return json_of(session.run(route.sql, {request.get_param_value(route.parameter)}));
-  });
+  return [route, &databases](const Request& request, Response& response) {
+    std::string warnings;
+    answer(json, [&](const Request&) {
+      std::vector<std::string> parameters;
+      if (is_post(route)) parameters.push_back(request.body);
+      if (route.parameter != nullptr) parameters.push_back(request.get_param_value(route.parameter));
+      return json_of(session_for(route.work, database_of(request, databases)).run(route.sql, parameters, &warnings));
+    })(request, response);
+    if (!warnings.empty()) response.set_header("Outbox-Warnings", percent_encoded(warnings));
+  };
 }
 
 // The list must be there when no database answers, so this is the one text that PostgreSQL does not turn into JSON.
@@ -95,10 +118,10 @@ void add_routes(httplib::Server& server, Databases& databases) {
                return labels_of(databases);
              }));
   server.Get("/api/history", answer(json, [&databases](const Request& request) {
-               return database_of(request, databases).history.json();
+               return database_of(request, databases).history.json(request.get_param_value("topic"));
              }));
   for (const queries::Route& route : queries::routes) {
-    if (route.work == queries::Work::changes)
+    if (is_post(route))
       server.Post(route.path, statement(route, databases));
     else
       server.Get(route.path, statement(route, databases));

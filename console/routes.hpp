@@ -13,7 +13,7 @@ namespace outbox::console {
 
 // A connection for each kind of work, so that a slow search or a locked dead letter delays neither /metrics nor the curves.
 struct Database {
-  static constexpr int sessions = 4;
+  static constexpr int sessions = 5;
 
   explicit Database(const std::string& conninfo)
       : label(label_of(conninfo)),
@@ -21,6 +21,7 @@ struct Database {
         page(conninfo),
         search(conninfo),
         changes(conninfo),
+        repairs(conninfo, Session::Transactions::autocommit),
         history(metrics, label) {}
 
   std::string label;
@@ -28,6 +29,7 @@ struct Database {
   Session page;
   Session search;
   Session changes;
+  Session repairs;
   History history;
 };
 

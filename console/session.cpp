@@ -31,15 +31,31 @@ class Caller {
   std::atomic<int>& callers_;
 };
 
+std::string text_of(const PGresult* report) {
+  const char* message = PQresultErrorField(report, PG_DIAG_MESSAGE_PRIMARY);
+  std::string text = message == nullptr ? "" : message;
+  if (const char* detail = PQresultErrorField(report, PG_DIAG_MESSAGE_DETAIL)) text.append("\nDETAIL: ").append(detail);
+  if (const char* hint = PQresultErrorField(report, PG_DIAG_MESSAGE_HINT)) text.append("\nHINT: ").append(hint);
+  return text;
+}
+
 DatabaseError error_of(const PGresult* result, const PGconn* connection) {
   const char* sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
-  const char* message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
-  if (sqlstate == nullptr || message == nullptr || PQstatus(connection) != CONNECTION_OK)
+  if (sqlstate == nullptr || PQstatus(connection) != CONNECTION_OK)
     return {connection_failure, PQerrorMessage(connection)};
-  std::string text = message;
-  if (const char* detail = PQresultErrorField(result, PG_DIAG_MESSAGE_DETAIL)) text.append("\nDETAIL: ").append(detail);
-  if (const char* hint = PQresultErrorField(result, PG_DIAG_MESSAGE_HINT)) text.append("\nHINT: ").append(hint);
-  return {sqlstate, text};
+  return {sqlstate, text_of(result)};
+}
+
+// Resending a thousand messages can warn a thousand times, and the warnings have to fit into a header.
+void keep_warning(void* warnings, const PGresult* notice) {
+  constexpr size_t max_bytes = 2000;
+  const char* severity = PQresultErrorField(notice, PG_DIAG_SEVERITY_NONLOCALIZED);
+  if (severity == nullptr || std::string_view(severity) != "WARNING") return;
+  std::string& kept = *static_cast<std::string*>(warnings);
+  const std::string text = text_of(notice) + "\n\n";
+  if (kept.size() >= max_bytes || kept.find(text) != std::string::npos) return;
+  kept += text;
+  if (kept.size() >= max_bytes) kept.replace(max_bytes, std::string::npos, "... (the server log has the rest)");
 }
 
 std::vector<const char*> values_of(const std::vector<std::string>& parameters) {
@@ -51,6 +67,10 @@ std::vector<const char*> values_of(const std::vector<std::string>& parameters) {
     values.push_back(parameter.c_str());
   }
   return values;
+}
+
+bool succeeded(const PGresult* result) {
+  return PQresultStatus(result) == PGRES_COMMAND_OK || PQresultStatus(result) == PGRES_TUPLES_OK;
 }
 
 Rows rows_of(const PGresult* result) {
@@ -91,14 +111,16 @@ std::string label_of(const std::string& conninfo) {
   return label.find('@') == std::string::npos ? label : unreadable;
 }
 
-Rows Session::run(const char* sql, const std::vector<std::string>& parameters) {
+Rows Session::run(const char* sql, const std::vector<std::string>& parameters, std::string* warnings) {
   const std::vector<const char*> values = values_of(parameters);
   const Caller caller(callers_);
   const std::lock_guard turn(turn_);
   begin();
+  warnings_.clear();
   const Result result = checked(PQexecParams(connection_.get(), sql, static_cast<int>(values.size()), nullptr,
                                              values.data(), nullptr, nullptr, 0));
-  checked(PQexec(connection_.get(), "COMMIT"));
+  if (transactions_ == Transactions::block) checked(PQexec(connection_.get(), "COMMIT"));
+  if (warnings != nullptr) *warnings += warnings_;
   return rows_of(result.get());
 }
 
@@ -114,22 +136,23 @@ void Session::connect() {
   const char* values[] = {"outbox-console", "10", "10", "20000", conninfo_.c_str(), "UTF8", nullptr};
   connection_.reset(PQconnectdbParams(keywords, values, 1));
   if (PQstatus(connection_.get()) != CONNECTION_OK) throw error_of(nullptr, connection_.get());
+  PQsetNoticeReceiver(connection_.get(), keep_warning, &warnings_);
 }
 
-// libpq notices a restart of the server only when the connection is used, and BEGIN is safe to repeat.
+// libpq notices a restart of the server only when the connection is used, and these statements are safe to repeat.
 void Session::begin() {
+  const char* sql = transactions_ == Transactions::block ? begin_sql : "SELECT";
   if (connection_) {
-    const Result begun(PQexec(connection_.get(), begin_sql), PQclear);
-    if (PQresultStatus(begun.get()) == PGRES_COMMAND_OK) return;
+    const Result begun(PQexec(connection_.get(), sql), PQclear);
+    if (succeeded(begun.get())) return;
   }
   connect();
-  checked(PQexec(connection_.get(), begin_sql));
+  checked(PQexec(connection_.get(), sql));
 }
 
 Session::Result Session::checked(PGresult* answer) {
   Result result(answer, PQclear);
-  const ExecStatusType status = PQresultStatus(answer);
-  if (status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK) return result;
+  if (succeeded(answer)) return result;
   if (PQtransactionStatus(connection_.get()) == PQTRANS_INERROR) PQclear(PQexec(connection_.get(), "ROLLBACK"));
   throw error_of(answer, connection_.get());
 }

@@ -29,10 +29,15 @@ class Session {
   // Further callers are refused, so that a slow session cannot occupy all threads of the HTTP server.
   static constexpr int max_callers = 8;
 
-  explicit Session(std::string conninfo) : conninfo_(std::move(conninfo)) {}
+  // A procedure can commit only outside a transaction block. A statement then has the role's own settings, and no time limit of ours.
+  enum class Transactions { block, autocommit };
+
+  explicit Session(std::string conninfo, Transactions transactions = Transactions::block)
+      : conninfo_(std::move(conninfo)), transactions_(transactions) {}
 
   // Throws DatabaseError. A statement is never repeated: after a lost connection nobody knows whether it was committed.
-  Rows run(const char* sql, const std::vector<std::string>& parameters = {});
+  // The statement's first warnings are appended to `warnings`, with an empty line after each.
+  Rows run(const char* sql, const std::vector<std::string>& parameters = {}, std::string* warnings = nullptr);
 
  private:
   using Result = std::unique_ptr<PGresult, decltype(&PQclear)>;
@@ -42,6 +47,8 @@ class Session {
   Result checked(PGresult* answer);
 
   std::string conninfo_;
+  Transactions transactions_;
+  std::string warnings_;  // of the running statement
   std::atomic<int> callers_ = 0;
   std::mutex turn_;
   std::unique_ptr<PGconn, decltype(&PQfinish)> connection_{nullptr, PQfinish};

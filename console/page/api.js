@@ -5,11 +5,17 @@ const TIMEOUT_MS = 30000;
 // The number of the database is part of the page's address, so that a pasted link leads to the same one.
 export const database = new URLSearchParams(location.search).get("db") ?? "0";
 
+// The console may have cut the warnings inside a character.
+const percentDecoded = (text) =>
+  new TextDecoder().decode(Uint8Array.from(text.match(/%..|./g), (part) => (part.length > 1 ? parseInt(part.slice(1), 16) : part.charCodeAt(0))));
+
 async function request(path, options) {
   const headers = {"Outbox-Console": "1", "Content-Type": "application/json"};
   const response = await fetch(`api/${path}`, {headers, signal: AbortSignal.timeout(TIMEOUT_MS), ...options}).catch(() => {
     throw new Error("The request got no answer. Is outbox-console running, and the tunnel to it open?");
   });
+  const warnings = response.headers.get("Outbox-Warnings");
+  if (warnings) document.dispatchEvent(new CustomEvent("warnings", {detail: percentDecoded(warnings).trim()}));
   if (response.ok) return response.json();
   const text = (await response.text()).trim() || response.statusText;
   throw Object.assign(new Error(text), {status: response.status});
@@ -17,4 +23,7 @@ async function request(path, options) {
 
 export const get = (path, parameters = {}) => request(`${path}?${new URLSearchParams({...parameters, db: database})}`);
 
-export const post = (path, body) => request(`${path}?${new URLSearchParams({db: database})}`, {method: "POST", body: JSON.stringify(body)});
+export const post = (path, body, options = {}) =>
+  request(`${path}?${new URLSearchParams({db: database})}`, {method: "POST", body: JSON.stringify(body), ...options});
+
+export const WITHOUT_TIMEOUT = {signal: null};

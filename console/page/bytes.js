@@ -38,3 +38,28 @@ export function preview(row, part) {
   const shortened = sizeOf(base64) < size;
   return element("code", {}, toText(base64, shortened) ?? `base64: ${canonical(base64)}`, shortened ? `… (${count(size, "byte")})` : null);
 }
+
+// JSON.stringify() would round large numbers and reorder keys, so the tokens are kept as they are. Any other text stays unchanged.
+export function indented(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const newLine = (step) => `\n${"  ".repeat(Math.min((depth += step), 20))}`;
+  return text.replace(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") return token + newLine(1);
+    if (token === "}" || token === "]") return newLine(-1) + token;
+    if (token === ",") return token + newLine(0);
+    return token === ":" ? ": " : token.trim();
+  });
+}
+
+// As preview(), but as a block in which JSON is indented.
+export function block(row, part) {
+  const code = preview(row, part);
+  if (code.tagName !== "CODE") return code;
+  code.firstChild.data = indented(code.firstChild.data);
+  return element("pre", {tabindex: 0}, code);
+}

@@ -9,7 +9,7 @@ const MAX_GAP_S = 90;
 const CHARTS = [
   {title: "Messages a second", series: ["published", "enqueued"], format: number, leastTop: 1},
   {title: "Backlog", series: ["pending", "parked"], format: number, leastTop: 1},
-  {title: "Latency to Kafka", series: ["median", "p99"], format: duration, leastTop: 0.001},
+  {title: "Latency to Kafka", series: ["median", "p99"], format: duration, leastTop: 0.001, clips: true},
 ];
 
 let previous = null;
@@ -46,10 +46,10 @@ export function pointOf(now, before) {
   };
 }
 
-function curve(name, top, span) {
+function curve(points, name, top, span) {
   return points.map((point, index) => {
     if (point[name] == null) return "";
-    const place = `${1 - (points.at(-1).time - point.time) / span} ${1 - point[name] / top}`;
+    const place = `${1 - (points.at(-1).time - point.time) / span} ${Math.max(0, 1 - point[name] / top)}`;
     return points[index - 1]?.[name] == null ? `M${place}h0` : `L${place}`;
   }).join("");
 }
@@ -59,18 +59,36 @@ function roundUp(value) {
   return power * ([1, 2, 5].find((factor) => factor * power >= value) ?? 10);
 }
 
-function figure({title, series, format, leastTop}) {
-  const top = roundUp(Math.max(leastTop, ...points.flatMap((point) => series.map((name) => point[name] ?? 0))));
+// One message that was parked for a quarter of an hour must not flatten the latencies of all others.
+export function axisTop(values, {leastTop, clips}) {
+  const sorted = values.filter((value) => value > 0).sort((a, b) => a - b);
+  const usual = clips ? 4 * sorted[Math.floor(0.9 * (sorted.length - 1))] : Infinity;
+  return roundUp(sorted.length ? Math.max(leastTop, Math.min(sorted.at(-1), usual)) : leastTop);
+}
+
+function figure(chart, points) {
+  const {title, series, format} = chart;
+  const values = points.map((point) => Math.max(...series.map((name) => point[name] ?? 0)));
+  const [top, peak] = [axisTop(values, chart), Math.max(...values)];
   const span = Math.max(MIN_SPAN_S, points.at(-1).time - points[0].time);
   const legend = (name, index) =>
     element("span", {class: `series-${index}`}, element("b", {}, format(points.at(-1)[name]) ?? "–"), ` ${name}`);
   return element("figure", {},
     element("h2", {}, title),
     element("div", {class: "legend"}, ...series.map(legend)),
-    element("div", {class: "axis"}, format(top)),
+    element("div", {class: "axis"}, element("span", {}, format(top)), peak > top ? `peak ${format(peak)}` : null),
     element("svg", {viewBox: "0 0 1 1", preserveAspectRatio: "none", "aria-hidden": true},
-      ...series.map((name, index) => element("path", {class: `series-${index}`, d: curve(name, top, span)}))),
+      ...series.map((name, index) => element("path", {class: `series-${index}`, d: curve(points, name, top, span)}))),
     element("div", {class: "axis"}, element("span", {}, `${duration(span)} ago`), "now"));
+}
+
+// `samples` are the console's pairs of a time and the topic's count of published messages.
+export function topicChart(samples) {
+  const rates = samples.slice(1).map(([time, value], index) => {
+    const [before, valueBefore] = samples[index];
+    return {time, published: value >= valueBefore && time - before < MAX_GAP_S ? (value - valueBefore) / (time - before) : null};
+  });
+  return figure({...CHARTS[0], series: ["published"]}, rates.length ? rates : [{time: 0}]);
 }
 
 export function addSample(sample) {
@@ -80,9 +98,8 @@ export function addSample(sample) {
   previous = sample;
 }
 
-export function showCharts(overview) {
-  addSample(overview);
-  show(byId("charts"), ...CHARTS.map(figure));
+export function showCharts() {
+  show(byId("charts"), ...CHARTS.map((chart) => figure(chart, points)));
 }
 
 // Leaves a gap for the time in which the page takes no samples.

@@ -21,11 +21,27 @@ export function askReason(heading, work, onDone) {
   byId("discard").showModal();
 }
 
+// Asks before work that cannot be undone. With `option`, the dialog has a checkbox, and `work` gets whether it was ticked.
+export function confirm({heading, text, verb, option}, work) {
+  const texts = {"heading": heading, "text": text, "yes": verb, "option-text": option ?? ""};
+  for (const [id, textContent] of Object.entries(texts)) byId(`confirm-${id}`).textContent = textContent;
+  byId("confirm-option").checked = false;
+  byId("confirm-option").parentElement.hidden = !option;
+  byId("confirm-yes").onclick = () => {
+    byId("confirm").close();
+    work(byId("confirm-option").checked);
+  };
+  byId("confirm").showModal();
+}
+
+export const confirmedCommand = (text, question, work) =>
+  operatorButton(`${text}…`, () => confirm({verb: text, ...question}, () => attempt(byId("outcome"), work).then(refresh)));
+
 export const tell = (text) => attempt(byId("outcome"), () => text).then(refresh);
 
 export const pauseButton = (isPaused) => command(isPaused ? "Resume publishing" : "Pause publishing", async () => {
   await post("pause", {paused: !isPaused});
-  return isPaused ? "Publishing goes on." : "Publishing is paused. Messages can still be enqueued, and wait.";
+  return isPaused ? "Publishing is resumed." : "Publishing is paused. Messages can still be enqueued, and wait.";
 });
 
 export const subscriptionButton = ({name, state}) => command(["paused", "stopped"].includes(state) ? "Resume" : "Pause", async () => {
@@ -39,7 +55,7 @@ export const tryNowButton = (topic) => command("Try now", async () =>
 
 // Closing the dialog stops the work. Messages that are enqueued after the click are not settled.
 async function giveUp(topic, way) {
-  if (way.to === topic) throw new Error("This is the topic that is given up.");
+  if (way.to === topic) throw new Error("The messages are waiting for this topic already. Name another one.");
   const until = await post("last-attempt", {topic, ...way});
   const deadline = performance.now() + GIVE_UP_MS;
   while (byId("give-up").open && (await get("parked", {topic}))) {
@@ -57,8 +73,8 @@ async function giveUp(topic, way) {
   tell(way.to ? `Resent ${count(total, "message")} to topic "${way.to}".` : `Discarded ${count(total, "message")} of topic "${topic}".`);
 }
 
-export const giveUpButton = (topic, similar) => operatorButton("Give up…", () => {
-  byId("give-up-heading").textContent = `Give up topic "${topic}"?`;
+export const giveUpButton = (topic, similar) => operatorButton("Redirect or discard…", () => {
+  byId("give-up-heading").textContent = `Redirect or discard the messages of topic "${topic}"?`;
   byId("give-up-to").value = similar ?? "";
   byId("give-up-reason").value = byId("give-up-outcome").textContent = "";
   onSubmit(byId("give-up-move"), byId("give-up-outcome"), () => giveUp(topic, {to: byId("give-up-to").value.trim()}));
@@ -78,5 +94,12 @@ export const verifyButton = (topic) => command("Verify the last hour", async () 
   return `Kafka has what was published in the last hour: ${summary}`;
 });
 
-for (const id of ["discard", "give-up"]) byId(`${id}-close`).onclick = () => byId(id).close();
+for (const id of ["confirm", "discard", "give-up"]) byId(`${id}-close`).onclick = () => byId(id).close();
 byId("outcome").onclick = () => getSelection().isCollapsed && (byId("outcome").textContent = "");
+
+// A warning stays until it is dismissed, since the next outcome would replace it before it is read.
+document.addEventListener("warnings", ({detail}) => {
+  byId("warnings-text").textContent = detail;
+  byId("warnings").hidden = false;
+});
+byId("warnings-close").onclick = () => (byId("warnings").hidden = true);

@@ -2,8 +2,9 @@
 
 import {get, post} from "./api.js";
 import {preview} from "./bytes.js";
-import {askReason, command, operatorButton, subscriptionButton, tell} from "./commands.js";
-import {badge, byId, duration, element, link, messageLink, number, showIfAny, stateBadge, time, topicLink} from "./dom.js";
+import {askReason, confirmedCommand, operatorButton, subscriptionButton, tell} from "./commands.js";
+import {badge, byId, duration, element, linked, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
+import {getPage, showList} from "./list.js";
 
 // Kafka's clients commit every five seconds by default.
 const STALLED_AFTER_S = 15;
@@ -16,7 +17,7 @@ function fromMetrics({series}) {
   const subscriptions = all("records_consumed_total").map(({labels: {subscription: name}, value: consumed}) =>
     ({name, consumed, lag: of("subscription_lag_records", name), dead: of("dead_records", name)}));
   const groups = all("group_lag_records").map(({labels, value: lag}) => ({...labels, lag}));
-  return {subscriptions, groups, acks: [], records: [], scheduled: [], captures: []};
+  return {subscriptions, groups, acks: [], records: [], scheduled: []};
 }
 
 // Compares each position with that of the refresh before. Where a monitor knows no position, a lag that falls is the only sign.
@@ -32,42 +33,43 @@ function noteProgress({subscriptions, groups}, now) {
     if (now - mark.since >= STALLED_AFTER_S) return "stalled";
     return mark.wasWell ? "reading" : "behind";
   };
-  for (const its of subscriptions) its.progress = progress(`subscription ${its.name}`, JSON.stringify(its.position ?? its.consumed), its.lag);
-  for (const its of groups) {
-    const all = (its.partitions ?? [its]).map((p) => progress(`group ${its.topic} ${p.partition} ${its.group}`, p.offset, p.lag));
-    its.progress = ["stalled", "behind", "reading", "unknown", "up to date"].find((state) => all.includes(state));
+  for (const row of subscriptions) row.progress = progress(`subscription ${row.name}`, JSON.stringify(row.position ?? row.consumed), row.lag);
+  for (const row of groups) {
+    const all = (row.partitions ?? [row]).map((p) => progress(`group ${row.topic} ${p.partition} ${row.group}`, p.offset, p.lag));
+    row.progress = ["stalled", "behind", "reading", "unknown", "up to date"].find((state) => all.includes(state));
   }
 }
 
 export async function getConsumers(overview) {
-  const consumers = overview.operator ? await get("consumers") : fromMetrics(overview);
+  const consumers = overview.operator ? await get("consumers", {"no-captures": 1}) : fromMetrics(overview);
   // All functions of subscriptions have the same arguments, so the name is enough.
-  for (const its of consumers.subscriptions) its.function = its.function?.replace(/\([^(]*\)$/, "");
+  for (const row of consumers.subscriptions) row.function = row.function?.replace(/\([^(]*\)$/, "");
   noteProgress(consumers, overview.time);
   return consumers;
 }
 
 const SUBSCRIPTIONS = {
-  "Name": (its) => its.name,
-  "State": (its) => stateBadge((its.state ?? "running") === "running" ? its.progress : its.state),
-  "Lag": (its) => number(its.lag),
-  "Consumed": (its) => number(its.consumed),
-  "Dead": (its) => (its.dead && its.state ? link("#records-heading", number(its.dead)) : number(its.dead)),
+  "Name": (row) => row.name,
+  "State": (row) => stateBadge((row.state ?? "running") === "running" ? row.progress : row.state),
+  "Lag": (row) => number(row.lag),
+  "Consumed": (row) => number(row.consumed),
+  "Dead": (row) => (row.dead ? badge("bad", number(row.dead)) : number(row.dead)),
 };
 
 const SUBSCRIPTIONS_OF_OPERATORS = {
   ...SUBSCRIPTIONS,
-  "Per second": (its) => number(its.rate),
-  "Topic": (its) => topicLink(its.topic),
-  "Function": (its) => its.function,
-  "Reason": (its) => its.reason && element("span", {}, its.reason, ...(its.next_attempt_at ? ["; next attempt ", time(its.next_attempt_at)] : [])),
+  "Per second": (row) => number(row.rate),
+  "Topic": (row) => topicLink(row.topic),
+  "Function": (row) => row.function,
+  "Reason": (row) => row.reason && element("span", {}, linked(row.reason), ...(row.next_attempt_at ? ["; next attempt ", time(row.next_attempt_at)] : [])),
   "Actions": subscriptionButton,
 };
 
 function recordActions({record_id: id}) {
   const resend = () => post("resend-record", {id}).then(() => "The function has taken the record.");
   const discard = () => askReason("Discard 1 dead record?", (reason) => post("discard-record", {id, reason}), () => tell("Discarded 1 record."));
-  return element("div", {class: "actions"}, command("Resend", resend), operatorButton("Discard…", discard, "danger"));
+  const question = {heading: "Resend 1 dead record?", text: "The function of the subscription is called for it now. What it writes is committed."};
+  return element("div", {class: "actions"}, confirmedCommand("Resend", question, resend), operatorButton("Discard…", discard, "danger"));
 }
 
 const RECORDS = {
@@ -81,12 +83,12 @@ const RECORDS = {
 };
 
 const GROUPS = {
-  "Group": (its) => its.group,
-  "State": (its) => stateBadge(its.progress),
-  "Topic": (its) => topicLink(its.topic),
-  "Lag": (its) => number(its.lag),
-  "Behind in": (its) => its.partitions?.filter((p) => p.lag).slice(0, 8).map((p) => `partition ${p.partition}: ${number(p.lag)}`).join(", ") || null,
-  "Error": (its) => its.last_error,
+  "Group": (row) => row.group,
+  "State": (row) => stateBadge(row.progress),
+  "Topic": (row) => topicLink(row.topic),
+  "Lag": (row) => number(row.lag),
+  "Behind in": (row) => row.partitions?.filter((p) => p.lag).slice(0, 8).map((p) => `partition ${p.partition}: ${number(p.lag)}`).join(", ") || null,
+  "Error": (row) => row.last_error,
 };
 
 function ackState({overdue, oldest_unacked, timeout}) {
@@ -103,10 +105,18 @@ const ACKS = {
   "Due": (ack) => time(ack.due_at),
 };
 
-export function showConsumers({subscriptions, records, groups, acks}, operator) {
-  byId("no-consumers").hidden = subscriptions.length + groups.length + acks.length > 0;
-  showIfAny("subscriptions", {rows: subscriptions, key: (its) => its.name, columns: operator ? SUBSCRIPTIONS_OF_OPERATORS : SUBSCRIPTIONS});
-  showIfAny("records", {rows: records, key: (record) => record.record_id, columns: RECORDS});
-  showIfAny("groups", {rows: groups, key: (its) => `${its.topic} ${its.group}`, columns: GROUPS});
-  showIfAny("acks", {rows: acks, key: (ack) => `${ack.topic} ${ack.consumer}`, columns: ACKS});
-}
+const hasDeadRecords = ({overview, consumers}) => overview.operator && consumers.subscriptions.some((row) => row.dead);
+
+export const consumersPage = {
+  title: () => "Consumers",
+  load: (state) => (hasDeadRecords(state) ? getPage("records", "dead-record-page") : null),
+  draw(state, records) {
+    const {subscriptions, groups, acks} = state.consumers;
+    byId("no-consumers").hidden = subscriptions.length + groups.length + acks.length > 0;
+    showList("subscriptions", {title: "Subscriptions", rows: subscriptions, key: (row) => row.name,
+      columns: state.overview.operator ? SUBSCRIPTIONS_OF_OPERATORS : SUBSCRIPTIONS, text: (row) => [row.name, row.topic, row.state, row.progress]});
+    showList("records", {title: "Dead records", rows: [], ...records, key: (record) => record.record_id, columns: RECORDS});
+    showList("groups", {title: "Watched groups", rows: groups, key: (row) => `${row.topic} ${row.group}`, columns: GROUPS});
+    showList("acks", {title: "Expected acknowledgements", rows: acks, key: (ack) => `${ack.topic} ${ack.consumer}`, columns: ACKS});
+  },
+};

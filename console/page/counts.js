@@ -1,9 +1,11 @@
-// The row of counts. Each is a link to the things that it counts.
+// The counts of the overview and of the menu. Each is a link to the things that it counts.
 
 import {metric} from "./charts.js";
 import {byId, element, number, show} from "./dom.js";
 
 const MAX_COUNTED = 10000;
+
+const short = (value) => (value < 1e6 ? number(value) : value.toLocaleString("en", {notation: "compact"}));
 
 export function showCounts(overview, {scheduled_count: scheduled, acks}) {
   const sum = (...names) => names.reduce((total, name) => total + (metric(overview, `outbox_${name}`) ?? 0), 0);
@@ -14,10 +16,29 @@ export function showCounts(overview, {scheduled_count: scheduled, acks}) {
     ["dead letters", sum("dead_letters"), "dead", "bad"],
     ["consumer lag", sum("subscription_lag_records", "group_lag_records"), "consumers"],
     ["dead records", sum("dead_records"), "consumers", "bad"],
-    acks.length && ["late consumers", acks.filter((ack) => ack.overdue > 0).length, "acks", "warning"],
-    scheduled && [scheduled > MAX_COUNTED ? "or more scheduled" : "scheduled", scheduled, "scheduled"],
+    acks.length && ["late consumers", acks.filter((ack) => ack.overdue > 0).length, "consumers", "warning"],
+    scheduled && [scheduled > MAX_COUNTED ? "or more scheduled" : "scheduled", scheduled, "topics"],
     ["open alerts", sum("alerts"), "alerts", "warning"],
   ];
-  show(byId("counts"), ...counts.filter(Boolean).map(([label, value, part, tone]) =>
-    element("a", {href: `#${part}-heading`, class: (value && tone) || "", "data-key": label}, element("b", {}, number(value)), label)));
+  show(byId("counts"), ...counts.filter(Boolean).map(([label, value, page, tone]) =>
+    element("a", {href: `#${page}`, class: (value && tone) || "", "data-key": label}, element("b", {}, short(value)), label)));
+}
+
+// A count takes the colour of the worst problem on its page.
+export function showMenu({overview, topics, captures, mirrors, consumers, problems}) {
+  const counts = {
+    topics: topics.length,
+    tables: captures.length + mirrors.length,
+    consumers: consumers.subscriptions.length + consumers.groups.length + consumers.acks.length,
+    dead: metric(overview, "outbox_dead_letters") ?? 0,
+    sources: overview.sources.length,
+    alerts: metric(overview, "outbox_alerts") ?? 0,
+    processes: overview.workers.length,
+  };
+  for (const [page, value] of Object.entries(counts)) {
+    const tones = problems.filter((problem) => problem.page === page).map((problem) => problem.tone);
+    if (page === "alerts" && value) tones.push("warning");
+    const className = `count ${["bad", "warning"].find((tone) => tones.includes(tone)) ?? ""}`;
+    Object.assign(document.querySelector(`nav [href="#${page}"] .count`), {className, textContent: short(value)});
+  }
 }

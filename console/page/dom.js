@@ -30,19 +30,28 @@ export function show(parent, ...nodes) {
 function update(node, model) {
   if (node?.isEqualNode(model)) return node;
   if (!(node instanceof Element)) return model;
-  for (const {name} of [...node.attributes]) if (!model.hasAttribute(name)) node.removeAttribute(name);
+  // The reader opens and closes a <details>, and a refresh leaves it so.
+  for (const {name} of [...node.attributes]) if (!model.hasAttribute(name) && name !== "open") node.removeAttribute(name);
   for (const {name, value} of model.attributes) node.setAttribute(name, value);
   show(node, ...model.childNodes);
   return node;
 }
 
+// A line may break after the dots and underscores of a name, but inside a word only if no line is wide enough for it.
+export function breakable(text) {
+  const parts = text.split(/(?<=[\w"][._/])(?=[a-z"])/i).flatMap((part, index) => (index ? [element("wbr"), part] : [part]));
+  return element("span", /[^\s._-]{30}/.test(text) ? {class: "long"} : {}, ...parts);
+}
+
+export const muted = (...content) => element("span", {class: "muted"}, ...content);
+
 // `columns` maps each heading to a function that makes the cell of a row.
 export function table({rows, key, columns, empty}) {
-  if (!rows.length) return element("p", {class: "muted"}, empty);
-  const wrap = (content) => (typeof content === "string" ? element("span", {}, content) : content);
+  if (!rows.length) return element("p", {class: "muted empty"}, empty);
+  const wrap = (content) => (typeof content === "string" ? breakable(content) : content);
   const cells = (row) => Object.entries(columns).map(([label, cell]) => element("td", {"data-label": label}, wrap(cell(row))));
   return element("table", {},
-    element("thead", {}, element("tr", {}, ...Object.keys(columns).map((label) => element("th", {}, label)))),
+    element("thead", {}, element("tr", {}, ...Object.keys(columns).map((label) => element("th", {"data-label": label}, label)))),
     element("tbody", {}, ...rows.map((row) => element("tr", {"data-key": key(row)}, ...cells(row)))));
 }
 
@@ -72,14 +81,16 @@ const TONES = {
   warning: ["pending", "scheduled", "parked", "paused", "starting", "connecting", "waiting", "behind", "unknown"],
 };
 
-export const stateBadge = (state) => badge(Object.keys(TONES).find((tone) => TONES[tone].includes(state)) ?? "bad", state.replace("_", " "));
+export const stateBadge = (state) => badge(Object.keys(TONES).find((tone) => TONES[tone].includes(state)) ?? "bad", state.replaceAll("_", " "));
 
 // An update in place keeps the old listener, so a button with another text has to be another element.
 export const button = (text, click, attributes = {}) => element("button", {type: "button", click, "data-key": text, ...attributes}, text);
 
-export const link = (href, ...content) => element("a", {href}, ...content);
+export const link = (href, ...content) => element("a", {href}, ...content.map((part) => (typeof part === "string" ? breakable(part) : part)));
 
 export const topicLink = (topic) => (topic.endsWith("*") ? topic : link(`#topic/${topic}`, topic));
+
+export const tableLink = (name) => link(`#table/${encodeURIComponent(name)}`, name);
 
 export const messageLink = (id, text = id) => link(`#message/${id}`, text);
 
@@ -87,27 +98,26 @@ export const messageLink = (id, text = id) => link(`#message/${id}`, text);
 export function linked(text) {
   if (text == null) return null;
   const parts = text.split(/(?<=message )([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})/);
-  return element("span", {}, ...parts.map((part, index) => (index % 2 ? messageLink(part) : part)));
+  return element("span", {}, ...parts.map((part, index) => (index % 2 ? messageLink(part) : breakable(part))));
 }
 
 // A list of names and values, without those that have no value.
 export const facts = (values) =>
-  Object.entries(values).flatMap(([name, value]) => (value ? [element("dt", {}, name), element("dd", {}, value)] : []));
+  Object.entries(values).flatMap(([name, value]) => (value ? [element("dt", {}, name), element("dd", {}, typeof value === "string" ? breakable(value) : value)] : []));
 
 export const refresh = () => document.dispatchEvent(new Event("refresh"));
 
-// Shows a table, and hides it with its heading while it has no rows.
-export function showIfAny(id, options) {
-  byId(id).parentElement.hidden = options.rows.length === 0;
-  show(byId(id), table({empty: "", ...options}));
-}
+// Draws the page again from what is known, and loads what only this page needs.
+export const redraw = () => document.dispatchEvent(new Event("redraw"));
+
+export const card = (title, ...content) => element("section", {"data-key": title}, element("h2", {}, title), ...content);
 
 export const number = (value) => value?.toLocaleString("en", {maximumFractionDigits: value < 10 ? 1 : 0});
 
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 
 // The Swedish format is that of ISO 8601, in the browser's time zone.
-export const time = (iso) => iso && element("time", {title: iso}, new Date(iso).toLocaleString("sv", {timeZoneName: "short"}));
+export const time = (iso) => iso && element("time", {title: iso}, new Date(iso).toLocaleString("sv"));
 
 export function duration(seconds) {
   if (seconds == null) return null;

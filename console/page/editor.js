@@ -1,7 +1,7 @@
 // The dialog that shows one dead letter and resends it. Only the fields whose bytes have changed are sent as corrections.
 
 import {get, post} from "./api.js";
-import {canonical, fromText, sizeOf, toText} from "./bytes.js";
+import {canonical, fromText, indented, sizeOf, toText} from "./bytes.js";
 import {attempt, button, byId, count, element, facts, messageLink, onSubmit, time} from "./dom.js";
 
 // The key or the payload. One that the console has shortened cannot be edited, only replaced from scratch.
@@ -68,7 +68,7 @@ function factsOf(letter) {
     "History": `${count(letter.attempts, "attempt")}, ${count(letter.resends, "resend")}, error code ${letter.error_code}`,
     "Order": letter.blocks_key && "Later messages of this key wait until it is resent or discarded.",
     "Key as JSON": letter.key_json && element("code", {}, letter.key_json),
-    "Payload as JSON": letter.payload_json && element("code", {}, letter.payload_json),
+    "Payload as JSON": letter.payload_json && element("pre", {}, element("code", {}, indented(letter.payload_json))),
     "Headers": letter.headers && element("code", {}, letter.headers),
   });
 }

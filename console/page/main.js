@@ -1,40 +1,126 @@
-// Reads the state of the outbox again and again, and hands it to the parts of the page.
+// Reads the state of the outbox again and again, and shows the page that the address names.
+//
+// A page has a `title` and can `draw` itself from the state that all pages share. What only one page needs, it gets with `load`.
 
+import {address} from "./address.js";
 import {database, get} from "./api.js";
+import {showBanners, showFailure} from "./banners.js";
 import {addSample, interruptCharts, metric, showCharts} from "./charts.js";
-import {getConsumers, showConsumers} from "./consumers.js";
-import {showCounts} from "./counts.js";
-import {getDeadLetters, showDeadLetters, showFates} from "./dead_letters.js";
-import {navigate, showDetail} from "./details.js";
-import {byId, show} from "./dom.js";
-import {showFailure, showProblems} from "./problems.js";
-import {enableSearch} from "./search.js";
-import {showTables} from "./tables.js";
-import {getTopics, showTopics} from "./topics.js";
+import {consumersPage, getConsumers} from "./consumers.js";
+import {showCounts, showMenu} from "./counts.js";
+import {deadLettersPage} from "./dead_letters.js";
+import {breakable, byId, element, show} from "./dom.js";
+import {messagePage} from "./message.js";
+import {findProblems} from "./problems.js";
+import {searchPage} from "./search.js";
+import {alertsPage, processesPage, sourcesPage} from "./system.js";
+import {getCaptures, tablePage, tablesPage} from "./tables.js";
+import {topicPage} from "./topic.js";
+import {getTopics, topicsPage} from "./topics.js";
 
 const MIN_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 15000;
 
+const overviewPage = {
+  title: () => "Overview",
+  draw({overview, consumers}) {
+    showCounts(overview, consumers);
+    showCharts();
+  },
+};
+
+const PAGES = {
+  overview: overviewPage, topics: topicsPage, tables: tablesPage, consumers: consumersPage, dead: deadLettersPage, sources: sourcesPage,
+  alerts: alertsPage, processes: processesPage, search: searchPage, topic: topicPage, table: tablePage, message: messagePage,
+};
+// The pages of one thing share an element, and belong to an entry of the menu.
+const DETAILS = {topic: "topics", table: "tables", message: "search"};
+
+let state = null;
+let failure = null;
+let view = null;
+
+async function readState() {
+  const [overview, setup] = await Promise.all([get("overview", {long: 1}), get("setup")]);
+  const captures = await getCaptures(overview, setup);
+  const [topics, consumers, mirrors, reasons] = await Promise.all([
+    getTopics(overview, captures), getConsumers(overview),
+    overview.operator && setup.may.includes("mirror") ? get("mirrors") : [],
+    overview.operator && metric(overview, "outbox_dead_letters") ? get("reasons", {long: 1}) : [],
+  ]);
+  const read = {overview, setup, captures, topics, consumers, mirrors, reasons};
+  addSample(overview);
+  return {...read, problems: findProblems(read)};
+}
+
+function draw() {
+  byId("state").className = failure ? "stale" : "";
+  if (failure) showFailure(failure);
+  if (!state) return;
+  const {database, role, operator} = state.overview;
+  show(byId("connection"), element("div", {}, breakable(`database ${database}`)), element("div", {}, breakable(`role ${role}`)));
+  document.body.classList.toggle("operator", operator);
+  byId("state").hidden = false;
+  showMenu(state);
+  if (!failure) showBanners(state, view.page);
+  PAGES[view.page].draw(state, view.loaded, view.name);
+  if (view.error) byId("note").textContent = view.error.message;
+}
+
+// A view has one request at a time. What is typed into a filter meanwhile is asked for after it.
+async function load() {
+  const mine = view;
+  mine.isOutdated = true;
+  if (!state || mine.isLoading) return;
+  mine.isLoading = true;
+  while (mine.isOutdated && mine === view) {
+    mine.isOutdated = false;
+    try {
+      Object.assign(mine, {loaded: await PAGES[mine.page].load?.(state, mine.name), error: null});
+    } catch (error) {
+      mine.error = error;
+    }
+    if (mine !== view) return;
+    byId("note").textContent = "";
+    draw();
+  }
+  mine.isLoading = false;
+  byId("state").ariaBusy = "false";
+}
+
+function redraw() {
+  const loading = load();
+  draw();
+  return loading;
+}
+
+function navigate() {
+  const {page: wanted, name} = address();
+  const page = Object.hasOwn(PAGES, wanted) ? wanted : "overview";
+  view = {page, name};
+  for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+  for (const node of document.querySelectorAll(".list, #detail, #tools, #found, #note, #outcome, #dead-outcome")) node.replaceChildren();
+  for (const node of document.querySelectorAll("[data-page]")) node.hidden = node.dataset.page !== (page in DETAILS ? "detail" : page);
+  for (const entry of document.querySelectorAll("nav a")) entry.ariaCurrent = entry.hash === `#${DETAILS[page] ?? page}` ? "page" : null;
+  document.querySelector("nav [aria-current]").scrollIntoView({block: "nearest", inline: "center"});
+  show(byId("heading"), breakable(PAGES[page].title(name)));
+  byId("heading").focus({preventScroll: true});
+  byId("state").ariaBusy = "true";
+  scrollTo(0, 0);
+  PAGES[page].enter?.();
+  redraw();
+}
+
 async function refresh() {
-  const overview = await get("overview");
-  const dead = metric(overview, "outbox_dead_letters") ?? 0;
-  const topics = await getTopics(overview);
-  const consumers = await getConsumers(overview);
-  const deadLetters = await getDeadLetters(overview.operator && dead);
-  show(byId("connection"), new Text(`database ${overview.database}, role ${overview.role}`));
-  document.body.classList.toggle("operator", overview.operator);
-  showCounts(overview, consumers);
-  showCharts(overview);
-  showTopics(topics, overview.workers);
-  showDeadLetters(deadLetters, topics, dead);
-  showConsumers(consumers, overview.operator);
-  showTables(overview, consumers);
-  showProblems(overview, topics, deadLetters.reasons, consumers);
-  const isFirst = byId("state").hidden;
-  Object.assign(byId("state"), {hidden: false, className: ""});
-  if (isFirst && location.hash) navigate();
-  await showDetail(topics, overview.operator);
-  await showFates();
+  try {
+    [state, failure] = [await readState(), null];
+    await redraw();
+  } catch (error) {
+    failure = error;
+    interruptCharts();
+    showFailure(error);
+    byId("state").className = "stale";
+  }
 }
 
 function showDatabases(names) {
@@ -43,25 +129,20 @@ function showDatabases(names) {
   Object.assign(menu, {value: database, hidden: names.length < 2, onchange: () => location.assign(`?db=${menu.value}`)});
 }
 
-function markStale(error) {
-  showFailure(error);
-  interruptCharts();
-  byId("state").className = "stale";
-}
-
 let wake = () => {};
 for (const event of ["refresh", "visibilitychange"]) document.addEventListener(event, () => wake());
+document.addEventListener("redraw", redraw);
 addEventListener("hashchange", navigate);
-enableSearch();
+navigate();
 
-// The page works without the menu and the history, and the first refresh tells what is wrong.
+// The page works without the menu and the history, and the first refresh shows what is wrong.
 get("databases").then(showDatabases, () => {});
 for (const sample of await get("history").catch(() => [])) addSample(sample);
 
 for (;;) {
   const woken = new Promise((resolve) => (wake = resolve));
   const began = performance.now();
-  await refresh().catch(markStale);
+  await refresh();
   // A database that answers slowly is asked less often, and so is one whose page nobody sees.
   const pause = document.hidden ? MAX_PAUSE_MS : 4 * (performance.now() - began);
   setTimeout(wake, Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS));

@@ -1,9 +1,10 @@
 // Finds messages by id or key, and shows what outbox.explain() says of each.
 
+import {parameter, setParameters} from "./address.js";
 import {get} from "./api.js";
 import {canonical, fromText} from "./bytes.js";
 import {actions} from "./dead_letters.js";
-import {byId, count, element, linked, messageLink, onSubmit, show, stateBadge, table, time} from "./dom.js";
+import {attempt, byId, count, element, linked, messageLink, onSubmit, show, stateBadge, table, time} from "./dom.js";
 
 const COLUMNS = {
   "Message id": (message) => messageLink(message.id),
@@ -23,6 +24,7 @@ async function idsOfKey(key) {
 
 async function search() {
   const [by, text] = [byId("search-by").value, byId("search-text").value];
+  setParameters({by, text});
   show(byId("found"));
   const ids = by === "id" ? [text.trim()] : await idsOfKey(by === "text" ? fromText(text) : canonical(text));
   const rows = [];
@@ -35,4 +37,15 @@ async function search() {
   return ids.length ? `The newest ${count(ids.length, "message")} of this key.` : "No message in the log has this key.";
 }
 
-export const enableSearch = () => onSubmit(byId("search"), byId("search-outcome"), search);
+export const searchPage = {
+  title: () => "Find a message",
+  enter() {
+    byId("search-by").value = parameter("by") || "id";
+    byId("search-text").value = parameter("text");
+    byId("search-outcome").textContent = "";
+    if (parameter("text")) attempt(byId("search-outcome"), search);
+  },
+  draw() {},
+};
+
+onSubmit(byId("search"), byId("search-outcome"), search);

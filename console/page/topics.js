@@ -1,11 +1,11 @@
-// Every topic with its counts, put together from the metrics, the backlog, and the topics that have a rule or failures.
+// Every topic with its counts, put together from the metrics, the backlog, the captures, and the topics that have a rule or failures.
 
 import {get} from "./api.js";
 import {metric} from "./charts.js";
 import {pauseButton} from "./commands.js";
-import {badge, byId, element, link, number, refresh, show, table, topicLink} from "./dom.js";
+import {badge, byId, link, messageLink, number, show, time, topicLink} from "./dom.js";
+import {showList} from "./list.js";
 
-const MAX_SHOWN = 30;
 const RATE_SPAN_S = 10;
 let samples = [];
 
@@ -21,13 +21,13 @@ function withRates({time, series}) {
   });
 }
 
-export async function getTopics(overview) {
-  const known = overview.operator ? await get("topics") : overview.failures;
+export async function getTopics(overview, captures) {
+  const known = overview.operator ? await get("topics", {long: 1}) : overview.failures;
   // A backlog that is too slow to count must not take the rest of the page with it.
   const backlog = metric(overview, "outbox_pending_messages") === 0 ? [] : await get("backlog").catch(() => null);
   const topics = new Map();
   const blank = {published: 0, rate: 0, pending: backlog?.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
-  for (const row of [...withRates(overview), ...(backlog ?? []), ...known]) topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
+  for (const row of [...captures.map(({topic}) => ({topic})), ...withRates(overview), ...(backlog ?? []), ...known]) topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
   return [...topics.values()].sort((a, b) => b.parked + b.dead - (a.parked + a.dead) || a.topic.localeCompare(b.topic));
 }
 
@@ -55,19 +55,33 @@ export const TOPIC_COUNTS = {
   "Dead": (row) => (row.dead ? link(`#dead/${row.topic}`, badge("bad", number(row.dead))) : "0"),
 };
 
-const COLUMNS = {
-  "Topic": ({topic}) => (topic === "*" ? "* (all others)" : topicLink(topic)),
-  ...TOPIC_COUNTS,
-  "Error": (row) => row.last_error,
-};
+export const isMissing = (error) => Boolean(error?.includes("unknown to Kafka"));
 
-export function showTopics(topics, workers) {
-  const filter = byId("topic-filter").value.trim().toLowerCase();
-  const rows = topics.filter(({topic}) => topic.toLowerCase().includes(filter));
-  const empty = filter ? "No topic has this in its name." : "Nothing was enqueued since the counters began.";
-  show(byId("topics"), table({rows: rows.slice(0, MAX_SHOWN), key: (row) => row.topic, columns: COLUMNS, empty}),
-    element("p", {class: "muted"}, rows.length > MAX_SHOWN ? `The filter finds ${number(rows.length - MAX_SHOWN)} more.` : null));
-  show(byId("pause"), pauseButton(workers.some(({state, code}) => state === "paused" && code !== "disabled")));
+// The reason itself is on the topic's page, since it is often the same sentence for many topics.
+function stateOf({parked, dead, last_error}) {
+  if (parked) return ["warning", isMissing(last_error) ? "missing in Kafka" : "held up"];
+  return dead ? ["bad", "dead letters"] : ["good", "ok"];
 }
 
-byId("topic-filter").oninput = refresh;
+const COLUMNS = {
+  "Topic": ({topic}) => (topic === "*" ? "* (all others)" : topicLink(topic)),
+  "State": (row) => badge(...stateOf(row)),
+  ...TOPIC_COUNTS,
+};
+
+const SCHEDULED = {
+  "Due": (message) => time(message.publish_at),
+  "Topic": (message) => topicLink(message.topic),
+  "Message": (message) => messageLink(message.message_id),
+};
+
+export const topicsPage = {
+  title: () => "Topics",
+  draw({overview, topics, consumers}) {
+    show(byId("tools"), pauseButton(overview.workers.some(({state, code}) => state === "paused" && code !== "disabled")));
+    showList("topics", {title: "All topics", rows: topics, key: (row) => row.topic, columns: COLUMNS, text: (row) => [row.topic, stateOf(row)[1]],
+      empty: "Nothing was enqueued since the counters began."});
+    showList("scheduled", {title: "The next scheduled messages", rows: consumers.scheduled, key: (message) => message.message_id, columns: SCHEDULED,
+      text: (message) => [message.topic, message.message_id]});
+  },
+};

@@ -4,6 +4,7 @@ import base64
 import concurrent.futures
 import socket
 import subprocess
+import urllib.parse
 
 import pytest
 from harness import install_outbox, limit, wait_until
@@ -71,6 +72,17 @@ def test_the_oldest_dead_letters_are_listed_and_a_selection_changes_as_a_whole(s
     assert stage.dead_ids() == set(ids[2:])
     assert stage.console.post("resend", ids=ids[2:5]).text == "3"
     wait_until(lambda: stage.sql("SELECT sum(resends) FROM outbox.dead_letters") == [(3,)])
+
+
+def test_the_warnings_of_a_statement_come_in_a_header_of_its_answer_alone(stage):
+    message_id = stage.dead_letter()
+    stage.sql("""CREATE FUNCTION warn() RETURNS trigger LANGUAGE plpgsql AS
+                 $$ BEGIN RAISE NOTICE 'unsaid'; RAISE WARNING '旧 %', repeat('x', 9000); RETURN NEW; END $$;
+                 CREATE TRIGGER warn AFTER UPDATE ON outbox._dead_letter FOR EACH ROW EXECUTE FUNCTION warn()""")
+    answer = stage.console.post("discard", ids=[message_id], reason="a test")
+    warnings = urllib.parse.unquote(answer.headers["Outbox-Warnings"])
+    assert answer.text == "1" and warnings.startswith("旧 xxx") and warnings.endswith("(the server log has the rest)")
+    assert "Outbox-Warnings" not in stage.console.post("pause", paused=False).headers
 
 
 def test_a_wrong_request_changes_nothing_and_gets_detail_and_hint(stage):

@@ -15,7 +15,7 @@ from harness.console_stage import TOO_LARGE, Stage
 
 pytestmark = pytest.mark.more
 
-CORRECT = "#dead-letters button"
+CORRECT = "#dead-letters tbody button"
 
 
 @pytest.fixture(scope="module")
@@ -61,8 +61,12 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
     for step in range(30 if "OUTBOX_PICTURES" in os.environ else 2):
         stage.enqueue_many(int(300 + 90 * math.sin(step / 3)), topic=busy_topic)
         wait_refreshed(browser)
+    browser.resize(1200, 560)
     browser.picture("console")
 
+    browser.resize(1200, 860)
+    browser.tab_to("nav [href='#dead']")
+    browser.press(ENTER)
     browser.tab_to(CORRECT)
     browser.press(ENTER)
     browser.tab_to("#editor-payload")
@@ -79,6 +83,7 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
     wait_until(lambda: stage.console.get("explain", id=message_id)["state"] == "published")
     browser.wait_text("#dead-outcome", "Resent 1 message")
     browser.wait_text("#fates", message_id, 'published to topic "shop.orders"')
+    browser.go("Find a message")
     browser.tab_to("#search-text")
     browser.press(message_id, ENTER)
     browser.wait_text("#found", 'published to topic "shop.orders"')
@@ -86,7 +91,7 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
 
 def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
     roomy = stage.kafka.create_topic(f"{stage.topic}.roomy", partitions=1)
-    browser.open(stage.console.url)
+    browser.open(stage.console.url + "#dead")
     untouched = [(b"\xff\x00", bytes(range(256)) * 12), (b"", b"a\r\n" * 999), (None, b"\xef\xbb\xbf\n" + TOO_LARGE), (TOO_LARGE, None)]
     for key, payload in untouched:
         open_editor(browser, stage.dead_letter(payload, key))
@@ -102,13 +107,13 @@ def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
 def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, kafka, closing, unique):
     stage = Stage(make_cluster({"outbox.max_message_bytes": 4000000}), "postgres", kafka, closing, topic=unique, role="ops")
     message_id = stage.dead_letter(b"x" * 3000000)
-    browser.open(stage.console.url)
+    browser.open(stage.console.url + "#dead")
     open_editor(browser, message_id)
     browser.wait_text("#editor", "only the beginning is shown")
     browser.find("#editor-resend").click()
     wait_until(lambda: stage.sql("SELECT resends, corrected, length(payload_bytes) FROM outbox.dead_letters") == [(1, False, 3000000)])
 
-    browser.open(stage.console.url)
+    browser.open(stage.console.url + "#dead")
     open_editor(browser, message_id)
     browser.find("#editor-payload-replace").click()
     browser.press("short")
@@ -120,7 +125,7 @@ def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, ka
 
 def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded(browser, stage):
     ids = [stage.dead_letter() for _ in range(3)]
-    browser.open(stage.console.url)
+    browser.open(stage.console.url + "#dead")
     browser.find(CORRECT)
     browser.find("#select-all").click()
     browser.tab_to(f'[value="{ids[1]}"]')
@@ -134,20 +139,22 @@ def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded
     browser.press("test orders", ENTER)
     browser.wait_text("#dead-outcome", "Discarded 2 messages")
     assert stage.dead_ids() == {late}
-    browser.wait_text("#dead-count", "1 of 1")
+    browser.wait_text("#dead-letters .pager", "1–1 of 1")
     browser.find("#select-all").click()
     browser.find("#resend-selected").click()
+    browser.confirm()
     wait_until(lambda: stage.sql("SELECT resends FROM outbox.dead_letters") == [(1,)])
 
 
 def test_markup_stays_text(browser, stage):
     markup = "</textarea><img src=x><i>slanted</i>"
     message_id = stage.dead_letter(markup.encode() + TOO_LARGE, markup.encode(), json.dumps({markup: markup}))
-    browser.open(stage.console.url)
+    browser.open(stage.console.url + "#dead")
     browser.wait_text("#dead-letters", markup)
     open_editor(browser, message_id)
     browser.wait_text("#editor-facts", markup)
     browser.press(ESCAPE)
+    browser.go("Find a message")
     browser.find("#search-text").send_keys(markup, ENTER)
     browser.wait_text("#search-outcome", "invalid input", markup)
     stage.sql("SELECT outbox.discard(%s, %s)", message_id, markup)
@@ -187,7 +194,7 @@ def test_a_page_of_another_origin_can_neither_press_buttons_nor_frame_them(brows
 
 def test_the_page_fits_a_phone(browser, stage):
     message_id = stage.dead_letter(key=b"k" * 200)
-    browser.open(stage.console.url)
+    browser.open(stage.console.url + "#dead")
     browser.resize(360, 1700)
     browser.find(CORRECT)
     browser.picture("phone")
@@ -199,8 +206,14 @@ def test_the_page_fits_a_phone(browser, stage):
 def test_a_monitor_is_told_what_it_may_not_see(browser, stage):
     stage.dead_letter()
     browser.open(stage.console_of_monitor().url)
-    browser.wait_text("main", "1 dead letter", "may not read or change messages", "may not search", "outbox worker")
-    browser.wait_text("#alerts", "dead_letters", "still open")
+    for entry, *words in [
+        ("Dead letters", "1 dead letter", "may not read or change messages"),
+        ("Processes", "outbox worker"),
+        ("Alerts", "dead_letters", "still open"),
+        ("Find a message", "may not search"),
+    ]:
+        browser.go(entry)
+        browser.wait_text("main", *words)
     assert not browser.find("#search").is_displayed()
 
 
@@ -218,6 +231,33 @@ def test_the_curves_are_rates_and_quantiles_between_two_samples(browser, stage):
     assert point(sample(12, 75, 125, 150)) == [50, 6, 10]
     assert point(sample(12, 50, 50, 50)) == [0, None, None]
     assert point(sample(12, 1, 1, 1)) == [None, None, None], "the counters were reset"
+    top = "import('/charts.js').then((charts) => charts.axisTop(arguments[0], {leastTop: 0.001, clips: true}))"
+    assert browser.evaluate(top, [0.002] * 20 + [1020]) == 0.01, "one outlier does not set the axis"
+
+
+def test_json_is_indented_without_changing_a_value(browser, stage):
+    browser.open(stage.console.url)
+    indented = "import('/bytes.js').then((bytes) => bytes.indented(arguments[0]))"
+    assert browser.evaluate(indented, '{"2":9007199254740993, "1":["a, \\"{"],"e":{}}').splitlines() == [
+        *("{", '  "2": 9007199254740993,', '  "1": [', '    "a, \\"{"', "  ],", '  "e": {}', "}")
+    ]
+    assert browser.evaluate(indented, '{"cut": [1,') == '{"cut": [1,'
+
+
+def test_a_list_is_paged_and_filtered_and_its_address_shows_the_same_again(browser, stage):
+    ids = stage.enqueue_many(22, TOO_LARGE)
+    wanted = stage.dead_letter(key=b"needle")
+    wait_until(lambda: len(stage.dead_ids()) == 23)
+    browser.open(stage.console.url + "#dead")
+    browser.wait_text("nav [href='#dead']", "23")
+    browser.click("#dead-letters", "Next")
+    browser.find(f'[value="{ids[20]}"]')
+    browser.open(browser.driver.current_url)
+    browser.wait_text("#dead-letters", "21–23 of 23")
+    browser.find("#dead-letters [type=search]").send_keys("needle")
+    browser.wait_text("#dead-letters", "1–1 of 1")
+    browser.open(browser.driver.current_url)
+    browser.find(f'tr:only-child [value="{wanted}"]')
 
 
 def test_the_page_says_when_the_database_or_the_console_is_away(browser, cluster, embedded, closing):
@@ -253,5 +293,5 @@ def test_the_top_of_the_page_names_each_fault_and_no_other(browser, cluster, own
         provoke(stage)
         stage.enqueue_many(20)
         browser.wait_text("#problems", *words)
-        assert [name for name, (_, its) in FAULTS.items() if its[-1] in browser.text("#problems")] == [fault]
+        assert [name for name, (_, said) in FAULTS.items() if said[-1] in browser.text("#problems")] == [fault]
         browser.picture(f"fault-{fault}")

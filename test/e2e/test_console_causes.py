@@ -16,7 +16,7 @@ pytestmark = pytest.mark.more
 
 @pytest.fixture(scope="module")
 def stage(kafka):
-    """The tests share it, so each mends what it has broken."""
+    """The tests share it, so each fixes what it has broken."""
     with Cluster() as cluster, contextlib.ExitStack() as stack:
         stage = Stage(cluster, cluster.createdb("sales"), kafka, stack.enter_context, topic="sales.orders", role="ops")
         stage.monitor = stage.console_of_monitor()
@@ -44,7 +44,9 @@ def test_a_frozen_consumer_is_never_all_is_well(browser, stage):
     produce(stage.kafka, topic, range(30))
     commit(stage.kafka, "billing", topic, {0: 5})
     stage.sql("SELECT outbox.watch_group(%s, 'billing')", topic)
+    browser.go("Consumers")
     browser.wait_text("#groups", "billing", "25")
+    browser.go("Overview")
     assert "All is well" not in browser.text("#problems")
     browser.wait_text("#problems", 'group "billing" of topic "sales.invoices" does not move', "25 records behind", "Restart them")
     browser.check_widths("frozen-consumer")
@@ -63,22 +65,26 @@ def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, s
     produce(stage.kafka, topic, ['{"account": 7}', '{"account": 7, "again": true}'])
     subscribe = "SELECT outbox.subscribe('ledger', %s, 'book', 'earliest', attempts => %s::int, backoff => '0.2 s', backoff_cap => '0.2 s')"
     stage.sql(subscribe, topic, 1000)
-    browser.wait_text("#problems", 'book of subscription "ledger" fails', "no account <i>7</i>", "Mend the function")
+    browser.wait_text("#problems", 'book of subscription "ledger" fails', "no account <i>7</i>", "Fix the function")
     browser.check_widths("failing-function")
     stage.sql("SELECT outbox.subscribe('ledger', %s, 'book', attempts => 1)", topic)
     browser.wait_text("#problems", "2 dead records")
+    browser.click("#problems", "Show details")
     browser.wait_text("#records", '{"account": 7}', "no account")
     browser.check_widths("dead-records")
     browser.click("#records", "Resend")
+    browser.confirm()
     browser.wait_text("#outcome", "no account")
     define("")
     browser.click("#records", "Resend")
+    browser.confirm()
     browser.wait_text("#problems", "1 dead record")
     browser.click("#records", "Discard")
     browser.press("a test", ENTER)
     browser.wait_text("#outcome", "Discarded 1 record")
     browser.click("#subscriptions", "Pause")
     browser.click("#problems", "Resume")
+    browser.go("Overview")
     browser.wait_text("#problems", "All is well")
     assert stage.sql("SELECT outcome FROM outbox.settled_dead_records ORDER BY settled_at") == [("resent",), ("discarded",)]
 
@@ -90,7 +96,8 @@ def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     browser.wait_text("#problems", '"shipping" of topic "sales.orders" is late', "outbox.ack()")
     browser.check_widths("late-acknowledgement")
     browser.click("#problems", message_id)
-    browser.wait_text("#detail", "Enqueued", "to partition 0, offset", 'Acked by "mail"', 'Not acked yet by "shipping"', '{"order": 42}')
+    browser.wait_text("#detail", "Enqueued", "to partition 0, offset", 'Acked by "mail"', 'Not acked yet by "shipping"', '"order": 42')
+    assert browser.text("#detail").count("offset") == 1
     browser.check_widths("message")
     address = browser.driver.current_url
     browser.open(address.replace(stage.console.url, stage.monitor.url))
@@ -99,16 +106,17 @@ def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     stage.sql("SELECT outbox.ack(%s, 'shipping')", message_id)
     browser.wait_text("#detail", 'Acked by "shipping"')
     stage.sql("SELECT outbox.unexpect_ack(topic, consumer) FROM outbox.expected_acks")
+    browser.go("Overview")
     browser.wait_text("#problems", "All is well")
 
 
 def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded(browser, stage):
     ids = stage.enqueue_many(3, b'{"order": 43}', topic="sales.ordres")
-    browser.wait_text("#problems", '"sales.ordres" is held up', "unknown to Kafka", 'mistyped (for "sales.orders"?)')
+    browser.wait_text("#problems", '"sales.ordres" is held up', "unknown to Kafka", 'Did you mean "sales.orders"?')
     browser.check_widths("mistyped-topic")
     browser.click("#problems", "Try now")
     browser.wait_text("#outcome", "sales.ordres")
-    browser.click("#problems", "Give up")
+    browser.click("#problems", "Redirect or discard")
     browser.check_widths("give-up")
     right = browser.find("#give-up-to")
     right.send_keys(" x", ENTER)
@@ -124,22 +132,27 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     stage.sql("SELECT outbox.set_topic('nowhere', attempts => 77)")
     stage.enqueue(b"{}", topic="nowhere")
     browser.wait_text("#problems", 'Topic "nowhere" is held up')
+    browser.go("Topics")
     browser.click("#topics", "nowhere")
-    browser.click("#detail", "Give up")
+    browser.click("#detail", "Redirect or discard")
     browser.find("#give-up-reason").send_keys("a test", ENTER)
     browser.wait_text("#outcome", "Discarded 1 message")
     assert stage.sql("SELECT rule, attempts FROM outbox.topics WHERE rule IS NOT NULL") == [("nowhere", 77)]
 
 
 def test_a_topic_shows_its_backlog_and_its_messages_and_is_verified(browser, stage):
-    browser.click("#pause", "Pause publishing")
-    browser.wait_text("#problems", "Publishing is paused")
+    browser.go("Topics")
+    browser.click("#tools", "Pause publishing")
+    browser.wait_text("#tools", "Resume publishing")
     stage.enqueue(b'{"note": "<i>last</i>"}', b"k1", '{"type": "Noted"}')
     browser.wait_text(f'#topics [data-key="{stage.topic}"] [data-label=Pending]', "1")
+    browser.go("Overview")
     browser.click("#problems", "Resume publishing")
     stage.sql("SELECT outbox.drain()")
+    browser.go("Topics")
     browser.click("#topics", stage.topic)
-    browser.wait_text("#detail", "<i>last</i>", "k1", "Noted")
+    browser.wait_text("#detail", "<i>last</i>", "k1", "Noted", "1 partition", "the defaults apply")
+    browser.wait_text(".record pre", '{\n  "note": "<i>last</i>"\n}')
     browser.click("#detail", "Verify")
     browser.wait_text("#outcome", "Kafka has what was published")
     browser.check_widths("topic")
@@ -150,12 +163,16 @@ def test_dead_letters_are_grouped_by_reason_beside_scheduled_messages_and_captur
     stage.sql("SELECT outbox.enqueue(%s, 'later', publish_at => now() + interval '1 day')", stage.topic)
     for size in (3000, 4000):
         stage.dead_letter(b"x" * size)
+    browser.go("Topics")
+    browser.wait_text("#scheduled", stage.topic)
+    browser.go("Tables")
+    browser.wait_text("#captures", "stock", "2 dead letters")
+    browser.go("Dead letters")
     browser.click("#reasons", "Show 2")
     browser.wait_text("#dead-topic", "sales.orders, error")
-    browser.wait_text("#scheduled", stage.topic)
-    browser.wait_text("#captures", "stock")
     browser.check_widths("reasons")
     browser.click("#reasons", "Resend all")
+    browser.confirm()
     browser.wait_text("#outcome", "Resent 2 messages")
     wait_until(lambda: stage.sql("SELECT resends FROM outbox.dead_letters") == [(1,), (1,)])
     browser.open(stage.monitor.url)
@@ -165,8 +182,59 @@ def test_dead_letters_are_grouped_by_reason_beside_scheduled_messages_and_captur
     stage.sql("SELECT outbox.uncapture('stock')")  # the resend has made it a problem
 
 
+def test_topics_that_are_missing_share_one_banner(browser, stage):
+    for number in range(5):
+        stage.enqueue(b"{}", topic=f"absent{number}")
+    browser.wait_text("#problems", "5 topics are missing in Kafka", "absent0", "and 2 more")
+    assert browser.evaluate("document.querySelectorAll('#problems .problem').length") == 1
+    for number in range(5):
+        stage.kafka.create_topic(f"absent{number}", partitions=1)
+    stage.sql("UPDATE outbox.parked_messages SET next_attempt_at = now()")
+    browser.wait_text("#problems", "All is well")
+
+
+def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser, stage):
+    stage.sql("CREATE TABLE people (id int PRIMARY KEY, name text, secret text); INSERT INTO people VALUES (1), (2)")
+    stage.sql("CREATE TABLE copies (id int PRIMARY KEY)")
+    stage.kafka.create_topic("sales.people", partitions=1, config={"cleanup.policy": "compact"})
+    stage.sql("SELECT outbox.capture('people', 'sales.people', exclude => '{secret}'), outbox.mirror('copies', 'sales.people')")
+    browser.go("Tables")
+    browser.wait_text("#captures [data-label=Columns]:is(td)", "id, name")
+    browser.wait_text("#captures [data-label='Left out']:is(td)", "secret")
+    browser.click("#captures", "public.people")
+    browser.wait_text("#detail", "Only the owner")
+    stage.sql("SELECT outbox.grant_producer('ops'); ALTER TABLE people OWNER TO ops")
+    browser.click("#detail", "Verify")
+    browser.wait_text("#table-result", "2 missing on the topic")
+    browser.click("#detail", "Repair")
+    browser.confirm()
+    browser.wait_text("#table-result", "has finished")
+    assert len(stage.kafka.consume("sales.people", until=2)) == 2
+
+    stage.enqueue(b'{"id": 3}', b"3", topic="sales.people")
+    browser.click("#detail", "Repair")
+    browser.confirm()
+    browser.wait_text("#warnings", "deletes => true")
+    browser.check_widths("table")
+    browser.go("Tables")
+    browser.wait_text("#mirrors [data-label='Left out']:is(td)", "name")
+    stage.sql("SELECT outbox.unmirror('copies'), outbox.uncapture('people')")
+
+
+def test_a_locked_table_does_not_stop_the_page(browser, stage):
+    stage.sql("CREATE TABLE migrated (id int PRIMARY KEY); SELECT outbox.capture('migrated', 'sales.orders', condition => 'id > 0')")
+    with stage.cluster.connect(stage.database) as migration:
+        migration.execute("LOCK migrated")
+        browser.open(stage.console.url + "#tables")
+        browser.wait_text("#captures", "public.migrated")
+        wait_until(lambda: browser.find("#state").get_attribute("aria-busy") == "false")
+        assert "timeout" not in browser.text("main")
+    stage.sql("SELECT outbox.uncapture('migrated')")
+
+
 def test_a_source_that_is_away_is_named(browser, stage):
     source = Source(stage.cluster, "branch").add_to(stage.cluster, stage.database)
+    browser.go("Sources")
     browser.wait_text("#sources", "running")
     stage.sql(f"ALTER DATABASE {source.dbname} ALLOW_CONNECTIONS false")
     stage.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'relay'")
@@ -179,8 +247,9 @@ def test_a_standby_that_is_away_is_named(browser, stage):
     stage.sql("SELECT pg_create_physical_replication_slot('standby1', true)")
     stage.sql("ALTER SYSTEM SET outbox.standby_slots = 'standby1'")
     stage.cluster.reload()
+    browser.wait_text("#problems", "new messages will wait", '"standby1"')
     # The worker takes the setting a moment after the reload, and publishes until then.
-    wait_until(lambda: stage.enqueue(b"{}") and "standby" in browser.text("#problems"), interval=0.5)
+    wait_until(lambda: stage.enqueue(b"{}") and "publishing waits" in browser.text("#problems"), interval=0.5)
     browser.wait_text("#problems", "A standby is away", '"standby1" has no standby connected', "outbox.standby_slots", "Bring the standby")
     browser.check_widths("standby-away")
     stage.sql("ALTER SYSTEM RESET outbox.standby_slots")
@@ -196,6 +265,7 @@ def test_the_menu_leads_to_another_database_and_a_change_goes_to_that_one(browse
     browser.open(console.url)
     browser.find("#database:not([hidden])").send_keys("other")
     wait_until(lambda: browser.evaluate("document.querySelector('#connection')?.innerText.includes('database other')"))
-    browser.click("#pause", "Pause publishing")
-    browser.wait_text("#problems", "Publishing is paused")
+    browser.go("Topics")
+    browser.click("#tools", "Pause publishing")
+    browser.wait_text("#tools", "Resume publishing")
     assert stage.sql("SELECT count(*) FROM outbox.workers WHERE state = 'paused'") == [(0,)]

@@ -17,6 +17,20 @@ FLAGS = [
     *("--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-proxy-server"),
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ]
+# The words that a line break divides. Keys and payloads are left out, and so are words that no line is wide enough for.
+BROKEN_WORDS = """(() => {
+    const [broken, range, walker] = [[], new Range(), document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT)];
+    for (let node; (node = walker.nextNode()); ) {
+        for (const word of node.parentElement.closest("code, textarea") ? [] : node.data.matchAll(/[a-z0-9]+/gi)) {
+            range.setStart(node, word.index);
+            range.setEnd(node, word.index + word[0].length);
+            if (word[0].length < 30 && new Set([...range.getClientRects()].map((box) => box.top)).size > 1) broken.push(word[0]);
+        }
+    }
+    return broken;
+})()"""
+OVERFLOWING = """[...document.querySelectorAll("html, section, figure, td, dd, .problem, #counts a")]
+    .filter((node) => node.scrollWidth > node.clientWidth + 1).map((node) => node.innerText.slice(0, 80))"""
 
 
 class Browser(Resource):
@@ -40,7 +54,20 @@ class Browser(Resource):
 
     def open(self, url):
         self.resize(1200, 860)
+        self.driver.get("about:blank")  # or an address that differs only after the "#" would not load the page anew
         self.driver.get(url)
+
+    def go(self, entry):
+        """Clicks an entry of the console's menu."""
+        self.click("nav", entry)
+        self.wait_text("#heading", entry)
+
+    def confirm(self):
+        self.find("#confirm[open]")
+        self.find("#confirm-yes").click()
+
+    def set_colour_scheme(self, scheme):
+        self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": scheme}]})
 
     def resize(self, width, height):
         screen = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600}
@@ -53,7 +80,7 @@ class Browser(Resource):
         return wait_until(lambda: self.evaluate("document.querySelector(arguments[0])", selector), message=selector)
 
     def text(self, selector):
-        return self.find(selector).get_property("innerText")
+        return self.evaluate("document.querySelector(arguments[0])?.innerText ?? ''", selector)
 
     def wait_text(self, selector, *parts):
         wait_until(lambda: all(part in self.text(selector) for part in parts), message=lambda: f"{parts} in {self.text(selector)!r}")
@@ -61,7 +88,7 @@ class Browser(Resource):
     def click(self, selector, text):
         """Clicks the first visible button or link with this text inside `selector`."""
         script = """[...document.querySelectorAll(`${arguments[0]} :is(a, button)`)]
-            .find((node) => node.offsetParent && node.innerText.includes(arguments[1]))"""
+            .find((node) => node.getClientRects().length && node.innerText.includes(arguments[1]))"""
         node = wait_until(lambda: self.evaluate(script, selector, text), message=lambda: f"{text!r} in {self.text(selector)!r}")
         self.evaluate("arguments[0].scrollIntoView({block: 'center'})", node)
         node.click()
@@ -86,11 +113,13 @@ class Browser(Resource):
             (pathlib.Path(folder) / f"{name}.png").write_bytes(self.driver.get_screenshot_as_png())
 
     def check_widths(self, name):
-        """The page must not scroll sideways on a phone or a desktop. Each leaves a picture."""
-        for device, width, height in (("phone", 360, 1500), ("desktop", 1200, 1500)):
+        """Nothing may overflow or break inside a word, on a phone or a desktop. Each leaves a picture."""
+        for device, width, height in (("phone", 360, 1500), ("desktop", 1200, 900)):
             self.resize(width, height)
             self.picture(f"{name}-{device}")
-            assert self.evaluate("document.documentElement.scrollWidth") == width, device
+            assert self.evaluate("document.documentElement.scrollWidth") == width, (name, device)
+            assert self.evaluate(OVERFLOWING) == [], (name, device)
+            assert self.evaluate(BROKEN_WORDS) == [], (name, device)
 
     def log_sections(self):
         return [("log of the browser", "\n".join(entry["message"] for entry in self.driver.get_log("browser")))]

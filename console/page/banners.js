@@ -1,0 +1,68 @@
+// The banners at the top of a page, one for each kind of problem. Their number is limited, so that the overview fits one screen.
+
+import {breakable, byId, count, element, link, linked, number, show} from "./dom.js";
+
+const MAX_IN_FULL = 2;
+const MAX_SHOWN = 6;
+const MAX_NAMED = 3;
+
+function merged(problems) {
+  const [first] = problems;
+  if (problems.length === 1) return {...first, remedy: first.remedy && first.remedy + (first.hint?.() ?? "")};
+  const amount = problems.reduce((sum, problem) => sum + (problem.amount ?? 0), 0);
+  const names = problems.slice(0, MAX_NAMED).map((problem) => problem.subject ?? problem.text).join(", ");
+  return {
+    tone: first.tone, key: first.kind, page: first.page,
+    title: `${number(problems.length)} ${first.several}${amount ? `: ${count(amount, first.unit)}` : ""}`,
+    text: problems.length > MAX_NAMED ? `${names} and ${number(problems.length - MAX_NAMED)} more` : names,
+    remedy: problems.every(({remedy}) => remedy === first.remedy) ? first.remedy : null,
+  };
+}
+
+function byKind(problems) {
+  const kinds = new Map(problems.map(({kind}) => [kind, []]));
+  for (const problem of problems) kinds.get(problem.kind).push(problem);
+  return [...kinds.values()].map(merged);
+}
+
+// A lag may be a moment's or a frozen consumer's. Until the page has seen which, it does not say that all is well.
+function withoutProblems({subscriptions, groups}) {
+  const behind = [...subscriptions, ...groups].find(({progress}) => progress === "behind" || progress === "unknown");
+  if (!behind) return {tone: "good", title: "All is well", text: "Nothing is parked or dead, no consumer is stuck, and no alert is open."};
+  const name = behind.name ?? behind.group;
+  const title = behind.lag ? `Consumer "${name}" is ${count(behind.lag, "record")} behind` : `The lag of consumer "${name}" is not known`;
+  return {tone: "neutral", title, text: "The page is watching whether it moves. Nothing else is wrong.", page: "consumers"};
+}
+
+// The buttons of a banner that is updated in place stay, so its key has to say what they act on.
+function banner({tone, key, title, text, remedy, page, actions}, isFull, here) {
+  const details = page && page !== here ? link(`#${page}`, "Show details") : null;
+  const body = [
+    element("p", {title: text ?? ""}, linked(text)),
+    element("p", {}, ...(remedy ? [element("b", {}, "What to do: "), breakable(remedy)] : [])),
+    element("div", {class: "actions"}, ...(actions?.() ?? [])),
+  ];
+  return element("div", {class: `problem ${tone} ${isFull ? "" : "brief"}`, "data-key": key ?? tone},
+    element("div", {class: "head"}, element("h2", {title}, breakable(title)), details), ...(isFull ? body : []));
+}
+
+// The overview has the banners of all pages, and any other page only its own.
+export function showBanners({problems, consumers}, here) {
+  const all = problems.length ? byKind(problems) : [withoutProblems(consumers)];
+  const kinds = all.filter(({page}) => here === "overview" || page === here);
+  const banners = kinds.slice(0, MAX_SHOWN).map((kind, index) => banner(kind, index < MAX_IN_FULL, here));
+  if (kinds.length > MAX_SHOWN) banners.push(element("p", {}, link("#alerts", `Show ${count(kinds.length - MAX_SHOWN, "more kind")} of problems`)));
+  show(byId("problems"), ...banners);
+  document.title = `${all[0].title} – outbox`;
+}
+
+export function showFailure(error) {
+  const titles = {
+    403: "This role may not read the outbox: it needs pg_monitor or outbox.grant_operator()",
+    500: "The outbox cannot be read: is the extension installed in this database, and up to date?",
+    503: "The database cannot be reached",
+  };
+  const title = error.status ? titles[error.status] ?? "The database does not answer in time" : "outbox-console does not answer";
+  show(byId("problems"), banner({tone: "bad", key: "failure", title, text: error.message, remedy: "The page is out of date, and keeps trying."}, true));
+  document.title = `${title} – outbox`;
+}

@@ -1,0 +1,69 @@
+// The SQL behind the pages of tables and topics. The page asks `setup` first, and then only for what this version of the extension
+// has and this role may use.
+#pragma once
+
+namespace outbox::console::queries {
+
+// A worker reports a standby only while a message waits for it, so the console looks for absent standbys itself. A role outside of
+// pg_monitor sees the rows of pg_stat_replication without their sync_state.
+constexpr const char* setup = R"(
+SELECT json_build_object(
+  'has_mirrors', to_regclass('outbox.mirrors') IS NOT NULL,
+  'may', ARRAY(SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(oid, 'EXECUTE')
+               AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair')),
+  'absent_standbys', ARRAY(
+    SELECT absent FROM (
+      SELECT format('The slot "%s" of outbox.standby_slots has no standby connected.', slot)
+      FROM pg_settings s, regexp_split_to_table(s.setting, '[\s,"]+') slot
+      WHERE s.name = 'outbox.standby_slots' AND slot <> '' AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = lower(slot) AND active)
+      UNION ALL
+      SELECT 'No standby of synchronous_standby_names is connected.'
+      WHERE current_setting('synchronous_standby_names') <> ''
+        AND (current_setting('synchronous_commit') NOT IN ('local', 'off') OR current_setting('outbox.wait_for_standbys', true) = 'on')
+        AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'async')) a (absent)
+    WHERE NOT pg_is_in_recovery() AND current_setting('outbox.wait_for_standbys', true) <> 'off')))";
+
+// $1: a JSON array of table names, or empty for all. The view can wait for the lock of a table that is being migrated, and the other
+// requests of the page would wait behind it.
+constexpr const char* captures = R"(
+SELECT CASE WHEN set_config('lock_timeout', '300ms', true) IS NOT NULL THEN to_json(ARRAY(SELECT t FROM (
+  SELECT c.*, pg_has_role(r.relowner, 'USAGE') AS is_owner, r.reltuples AS estimated_rows,
+         ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS all_columns
+  FROM outbox.captures c LEFT JOIN pg_class r ON r.oid = c.source
+  WHERE $1 = '' OR nullif($1, '')::jsonb ? c.source::text) t)) END)";
+
+constexpr const char* mirrors = R"(
+SELECT to_json(ARRAY(SELECT t FROM (
+  SELECT m.*, ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = m.target AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS columns
+  FROM outbox.mirrors m ORDER BY m.target::text) t)))";
+
+// $1: {"table": ...}. These two run outside a transaction block, and so with the role's own search_path.
+constexpr const char* verify_table = R"(
+SELECT pg_catalog.to_json(v)
+FROM outbox.verify_table(pg_catalog.jsonb_extract_path_text($1::pg_catalog.jsonb, 'table')::pg_catalog.regclass) v)";
+
+// $1: {"table": ..., "deletes": ...}
+constexpr const char* repair = R"(
+CALL outbox.repair(pg_catalog.jsonb_extract_path_text($1::pg_catalog.jsonb, 'table')::pg_catalog.regclass,
+                   coalesce(pg_catalog.jsonb_extract_path_text($1::pg_catalog.jsonb, 'deletes')::boolean, false)))";
+
+// $1: a topic.
+constexpr const char* topic = R"(
+SELECT json_build_object(
+  'rule', (SELECT to_json(r) FROM outbox._rule($1) r),
+  'schemas', ARRAY(SELECT s FROM outbox.schemas s WHERE s.topic = $1 ORDER BY s.part DESC, s.subject LIMIT 20)))";
+
+// $1: a topic. The answer is what Kafka says of it, such as the number of its partitions.
+constexpr const char* partitions = R"(
+SELECT to_json(ARRAY(SELECT c FROM outbox._rule($1) r, outbox.check_kafka(r.server, $1) c WHERE c.step = 'topic' AND c.subject = $1)))";
+
+// $1: a topic.
+constexpr const char* records = R"(
+SELECT to_json(ARRAY(SELECT r FROM (
+  SELECT partition, "offset"::text, "timestamp", left(headers::text, 2000) AS headers,
+         length(key) AS key_size, encode(substr(key, 1, 300), 'base64') AS key,
+         length(payload) AS payload_size, encode(substr(payload, 1, 30000), 'base64') AS payload,
+         left(outbox._try_decode(key)::text, 300) AS key_json, left(outbox._try_decode(payload)::text, 30000) AS payload_json
+  FROM outbox.read_topic($1, max_records => 10) WITH ORDINALITY ORDER BY ordinality DESC) r)))";
+
+}  // namespace outbox::console::queries
