@@ -33,9 +33,9 @@ SELECT to_json(ARRAY(SELECT b FROM outbox._topic_backlog() b ORDER BY b.pending 
 constexpr const char* parked = R"(
 SELECT coalesce(sum(parked), 0) FROM outbox.failures WHERE topic = $1)";
 
-// $1: a topic.
+// $1: a topic. Version 0.3 has no column payload_removed, and the name then refers to that of the outer query.
 constexpr const char* latest = R"(
-SELECT to_json(ARRAY(SELECT m FROM (
+SELECT to_json(ARRAY(SELECT m FROM (SELECT false AS payload_removed) older, LATERAL (
   SELECT message_id, state, enqueued_at, left(headers::text, 300) AS headers, payload_removed,
          length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 96), 'base64') AS key,
          length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 300), 'base64') AS payload,
@@ -115,9 +115,9 @@ constexpr const char* explain = R"(
 SELECT to_json(e) FROM (
   SELECT *, EXISTS (SELECT FROM outbox.dead_letters WHERE message_id = $1::uuid) AS unsettled FROM outbox.explain($1::uuid)) e)";
 
-// $1: a message id. A dead letter outlives its segment, and is then missing from the log.
+// $1: a message id. A dead letter outlives its segment, and is then missing from the log. `older` is as in `latest`.
 constexpr const char* message = R"(
-SELECT to_json(m) FROM (
+SELECT to_json(m) FROM (SELECT false AS payload_removed) older, LATERAL (
   SELECT topic, enqueued_at, left(headers::text, 10000) AS headers, (SELECT published_at FROM outbox.explain($1::uuid)), payload_removed,
          length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 3000), 'base64') AS key,
          length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 30000), 'base64') AS payload,

@@ -75,11 +75,9 @@ def test_the_oldest_dead_letters_are_listed_and_a_selection_changes_as_a_whole(s
 
 
 def test_the_warnings_of_a_statement_come_in_a_header_of_its_answer_alone(stage):
-    message_id = stage.dead_letter()
-    stage.sql("""CREATE FUNCTION warn() RETURNS trigger LANGUAGE plpgsql AS
-                 $$ BEGIN RAISE NOTICE 'unsaid'; RAISE WARNING '旧 %', repeat('x', 9000); RETURN NEW; END $$;
-                 CREATE TRIGGER warn AFTER UPDATE ON outbox._dead_letter FOR EACH ROW EXECUTE FUNCTION warn()""")
-    answer = stage.console.post("discard", ids=[message_id], reason="a test")
+    stage.sql("""CREATE OR REPLACE FUNCTION outbox.pause() RETURNS void LANGUAGE plpgsql AS
+                 $$ BEGIN RAISE NOTICE 'unsaid'; RAISE WARNING '旧 %', repeat('x', 9000); END $$""")
+    answer = stage.console.post("pause", paused=True)
     warnings = urllib.parse.unquote(answer.headers["Outbox-Warnings"])
     assert answer.text == "1" and warnings.startswith("旧 xxx") and warnings.endswith("(the server log has the rest)")
     assert "Outbox-Warnings" not in stage.console.post("pause", paused=False).headers

@@ -58,8 +58,8 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
     message_id = stage.dead_letter(order.encode(), b"42", '{"type": "OrderPlaced"}')
     browser.wait_text("#problems", "1 dead letter", "max.message.bytes")
     busy_topic = kafka.create_topic("shop.payments")
-    for step in range(30 if "OUTBOX_PICTURES" in os.environ else 2):
-        stage.enqueue_many(int(300 + 90 * math.sin(step / 3)), topic=busy_topic)
+    for step in range(10 if "OUTBOX_PICTURES" in os.environ else 2):
+        stage.enqueue_many(int(300 + 90 * math.sin(step)), topic=busy_topic)
         wait_refreshed(browser)
     browser.resize(1200, 560)
     browser.picture("console")

@@ -51,14 +51,16 @@ def load(browser, url):
 
 
 @pytest.mark.soak
-def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topics(browser, cluster, own_kafka, closing):
-    stage = Stage(cluster, cluster.createdb("shop"), own_kafka, closing, topic="shop.orders", role="ops")
+def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topics(browser, cluster, kafka, closing):
+    stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="warehouse.orders", role="ops")
     message_id = stage.dead_letter()
     for script in (TABLES, COPIES):
-        cluster.psql(script, stage.database)
-    stage.sql("CREATE TABLE order_copies (id int PRIMARY KEY); SELECT outbox.mirror('order_copies', 'warehouse.customer_order_line_items_1')")
+        stage.sql(script)
+    stage.sql("CREATE TABLE order_copies (id int PRIMARY KEY)")
+    stage.sql("SELECT outbox.mirror('order_copies', 'warehouse.customer_order_line_items_1')")
     stage.sql("SELECT outbox.enqueue('fulfilment.shipment_notifications_' || i, '{}') FROM generate_series(1, 50) i")
-    wait_until(lambda: stage.sql("SELECT count(*) FROM outbox.topics WHERE last_error LIKE '%unknown to Kafka%' AND topic LIKE 'ful%'") == [(50,)])
+    missing = "SELECT count(*) FROM outbox.topics WHERE last_error LIKE '%unknown to Kafka%' AND topic LIKE 'fulfilment.%'"
+    wait_until(lambda: stage.sql(missing) == [(50,)], 120, interval=1)
 
     name, seconds = "warehouse.customer_order_line_items_1", {}
     for page in [*LISTS, "dead?dead-letters-page=5000", f"table/{name}", f"topic/{name}", f"message/{message_id}"]:
@@ -92,10 +94,15 @@ def test_every_page_works_with_the_sql_of_0_3(browser, make_cluster, embedded, c
     cluster = make_cluster({"outbox.auto_update": "off"}, pg_config=pg_config)
     cluster.sql("CREATE EXTENSION outbox VERSION '0.3'")
     install_outbox(cluster, embedded)
-    cluster.sql("CREATE TABLE stock (id int PRIMARY KEY, amount int); SELECT outbox.capture('stock', 'stock'); INSERT INTO stock VALUES (7)")
+    cluster.sql("CREATE TABLE stock (id int PRIMARY KEY, amount int); SELECT outbox.capture('stock', 'stock')")
+    cluster.sql("INSERT INTO stock VALUES (7)")
     cluster.sql("CREATE ROLE ops LOGIN; SELECT outbox.grant_operator('ops')")
     console = closing(Console(cluster, user="ops"))
     words = {"tables": "id, amount", "table/public.stock": "id, amount", "topic/stock": '"id"', "dead": "There are no dead letters"}
-    for page in {*LISTS, *words}:
-        load(browser, f"{console.url}#{page}")
+    words[f"message/{cluster.value('SELECT message_id FROM outbox.messages')}"] = '"id": 7'
+    load(browser, console.url)
+    for page in [*words, "topics", "consumers", "sources", "alerts", "processes"]:
+        browser.evaluate("new Promise((done) => ((onhashchange = () => done()), (location.hash = arguments[0])))", page)
+        browser.find("#state[aria-busy=false]")
         browser.wait_text("main", words.get(page, ""))
+        assert browser.text("#note") == "", page
