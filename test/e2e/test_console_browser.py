@@ -36,8 +36,10 @@ def stage(shared_cluster, database, kafka, closing, unique):
 
 
 def wait_refreshed(browser):
-    curves = browser.find("#charts").get_property("innerHTML")
-    wait_until(lambda: browser.find("#charts").get_property("innerHTML") != curves, message="the curves move")
+    """The page is drawn between two requests for the overview."""
+    browser.evaluate("performance.clearResourceTimings()")
+    requests = "performance.getEntriesByType('resource').filter(({name}) => name.includes('api/overview')).length"
+    wait_until(lambda: browser.evaluate(requests) >= 2, message="the page refreshes")
 
 
 def open_editor(browser, message_id):
