@@ -131,7 +131,7 @@ EVENTS = f"""({UUID}, 'order', '7', '{{"id":7,"lines":[{{"n":1.5}},{{"n":2.5}}],
     [
         pytest.param(STRING, False, "NEW.aggregateid, NEW.payload", id="string"),
         pytest.param(JSON, False, "to_json(NEW.aggregateid), coalesce(to_json(NEW.payload::text), 'null')", id="json"),
-        pytest.param(JSON, True, "to_json(NEW.aggregateid), coalesce(jsonb_strip_nulls(NEW.payload), 'null')", id="expanded_json"),
+        pytest.param(JSON, True, "to_json(NEW.aggregateid), coalesce(jsonb_strip_nulls(NEW.payload::jsonb), 'null')", id="expanded_json"),
     ],
 )
 def test_the_trigger_sends_the_topics_keys_values_and_ids_of_the_event_router(
