@@ -235,8 +235,10 @@ FROM (SELECT p.source, p.rank, NULL::timestamptz, p.cause COLLATE "C",
       SELECT c.source, 13, d.since, 'changes have become dead letters',
              format('An operator finds the reason in outbox.dead_letters. When it is gone, '
                     '%srun as an operator: SELECT outbox.resend_all(%L);', CASE WHEN c.key <> '{}' THEN 'call outbox.repair(), or ' END, c.topic)
+      -- The order makes the planner use the index. Without it, each table that has no dead letter scans those of all others.
       FROM outbox._captures c, LATERAL (SELECT d.last_failed_at FROM outbox._dead_letter d
-                                        WHERE d.topic = c.topic AND d.resent_at IS NULL AND d.discarded_at IS NULL LIMIT 1) d (since)
+                                        WHERE d.topic = c.topic AND d.resent_at IS NULL AND d.discarded_at IS NULL
+                                        ORDER BY pg_catalog.sha256(d.key) LIMIT 1) d (since)
      ) f (source, rank, since, cause, advice)
 JOIN outbox._captures c USING (source);
 COMMENT ON VIEW outbox._capture_findings IS 'all that is wrong with each capture, and what to do; the lowest rank comes first';
