@@ -1,14 +1,39 @@
-"""Every page of outbox-console with the SQL of an earlier release."""
+"""Every page of outbox-console: with much to show, and with the SQL of an earlier release."""
 
 import contextlib
 
 import pytest
-from harness import install_outbox, processes, released, wait_until
+from harness import assert_fast, install_outbox, processes, released, wait_until
 from harness.browser import Browser
 from harness.console import Console
+from harness.console_stage import Stage
 from test_upgrade import add_released_script
 
 pytestmark = pytest.mark.more
+
+LISTS = ["overview", "topics", "tables", "consumers", "dead", "sources", "alerts", "processes", "search"]
+
+TABLES = """
+CREATE SCHEMA warehouse;
+DO $$ BEGIN
+  FOR i IN 1..200 LOOP
+    EXECUTE format('CREATE TABLE warehouse.customer_order_line_items_%s (id int PRIMARY KEY, customer_reference text, quantity int,
+                    unit_price numeric, delivery_instructions text, created_at timestamptz, updated_at timestamptz, card_number text)', i);
+    PERFORM outbox.capture(format('warehouse.customer_order_line_items_%s', i)::regclass, exclude => '{card_number}');
+  END LOOP;
+END $$;
+INSERT INTO warehouse.customer_order_line_items_1 SELECT i, 'C-' || i, i, 9.90 FROM generate_series(1, 50) i;
+"""
+
+# Kafka would take minutes to refuse so many, so one real dead letter is copied.
+COPIES = """
+INSERT INTO outbox._dead_letter
+  (message_id, id, first_id, lane, topic, key, payload, enqueued_at, reason, error_code, attempts, first_failed_at, last_failed_at)
+SELECT gen_random_uuid(), -i, -i, lane, t, i::text::bytea, format('{"id": %s, "note": "%s"}', i, repeat('ring twice ', 20))::bytea,
+       enqueued_at - i * interval '1 s', replace(reason, topic, t), error_code, attempts, first_failed_at, last_failed_at
+FROM outbox._dead_letter, generate_series(1, 99999) i, concat('warehouse.customer_order_line_items_', 1 + i % 12) t;
+ANALYZE outbox._dead_letter;
+"""
 
 
 @pytest.fixture
@@ -23,6 +48,43 @@ def load(browser, url):
     seconds = wait_until(lambda: browser.evaluate(loaded), interval=0.05, message=lambda: browser.text("main"))
     assert browser.text("#note") == "", url
     return seconds
+
+
+@pytest.mark.soak
+def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topics(browser, cluster, kafka, closing):
+    stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="warehouse.orders", role="ops")
+    message_id = stage.dead_letter()
+    for script in (TABLES, COPIES):
+        stage.sql(script)
+    stage.sql("CREATE TABLE order_copies (id int PRIMARY KEY)")
+    stage.sql("SELECT outbox.mirror('order_copies', 'warehouse.customer_order_line_items_1')")
+    stage.sql("SELECT outbox.enqueue('fulfilment.shipment_notifications_' || i, '{}') FROM generate_series(1, 50) i")
+    missing = "SELECT count(*) FROM outbox.topics WHERE last_error LIKE '%unknown to Kafka%' AND topic LIKE 'fulfilment.%'"
+    wait_until(lambda: stage.sql(missing) == [(50,)], 120, interval=1)
+
+    name, seconds = "warehouse.customer_order_line_items_1", {}
+    for page in [*LISTS, "dead?dead-letters-page=5000", f"table/{name}", f"topic/{name}", f"message/{message_id}"]:
+        seconds[page] = round(load(browser, f"{stage.console.url}#{page}"), 2)
+        wait_until(lambda: "Loading" not in browser.text("main"))
+        for scheme in ("light", "dark"):
+            browser.set_colour_scheme(scheme)
+            browser.check_widths(f"large-{page.split('/')[0].replace('?', '-')}-{scheme}")
+        if page == "overview":
+            browser.wait_text("#problems", "100,000 dead letters", "50 topics are missing")
+            assert browser.evaluate("document.documentElement.scrollHeight") == 900
+    print("seconds to load:", seconds)
+
+    # The same with more kinds of problems than the overview has banners for, each with a long text.
+    load(browser, stage.console.url)
+    browser.resize(1200, 900)
+    height = """import('/banners.js').then((banners) => {
+        const [text, actions] = ["long ".repeat(500), () => [Object.assign(document.createElement("button"), {textContent: "Act"})]];
+        const problems = Array.from({length: 25}, (_, kind) => ({kind, key: kind, tone: "bad", title: text, text, remedy: text, actions}));
+        banners.showBanners({problems}, "overview");
+        return document.documentElement.scrollHeight;
+    })"""
+    assert browser.evaluate(height) == 900
+    assert_fast(max(seconds.values()) < 1, str(seconds))
 
 
 def test_every_page_works_with_the_sql_of_0_3(browser, make_cluster, embedded, closing):
