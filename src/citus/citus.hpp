@@ -1,5 +1,5 @@
-// What outbox has to know of Citus. It asks Citus's catalogs and SQL functions, so it neither needs nor links it. Without Citus in the
-// database all of these return at once. Server code.
+// These functions ask Citus's catalogs and SQL functions, so outbox neither needs nor links Citus. Without Citus in the database they
+// return at once, except local_shards() and table_of_shard(), which need it. Server code.
 #pragma once
 
 #include "pg/postgres.hpp"
@@ -31,8 +31,8 @@ void warn_that_sync_is_due();
 // ---- commit.cpp
 
 void define_hooks();
-// What the caller is about to write into our tables must commit together with what the transaction writes on other nodes. Raises an
-// error where Citus cannot do that.
+// Makes the caller's next write to our tables commit together with the transaction's writes on other nodes. Raises an error where Citus
+// cannot do that.
 void commit_with_other_nodes(const char* function);
 // The same for a background process, before it calls a function of the user. Outside a transaction block, Citus would let a worker
 // commit each statement of that function. The block must end before the commit; an abort ends it by itself.
