@@ -95,6 +95,8 @@ COMMENT ON TRIGGER announce ON outbox._source_capture IS 'tells the worker that 
 COMMENT ON TRIGGER ignore_replicated ON outbox._source_capture IS 'leaves out what a subscription brings from another server';
 SELECT pg_extension_config_dump('outbox._source_capture', '');
 
+ALTER TABLE outbox._held_topic ADD COLUMN given_up_place bigint;
+COMMENT ON TABLE outbox._held_topic IS 'topics that refuse everything for now: how often a lane has tried, when it tries next, and why. Messages up to given_up_place get only one more attempt';
 ALTER TABLE outbox._topic ADD COLUMN create_with jsonb, ADD COLUMN keep_payload boolean;
 -- These locks wait for no enqueuer.
 ALTER TABLE ONLY outbox._message ALTER payload SET STATISTICS 0;

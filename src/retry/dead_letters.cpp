@@ -140,12 +140,14 @@ void store_all_parked(int32 lane, std::span<const GivenUp> given_up, int tried) 
 
 constexpr int most_at_a_time = 1000;
 
-// Server code.
+// Server code. Before version 0.4 the table has no column given_up_place, and the name refers to that of the outer query.
 pg::Result read_exhausted(int32 lane, std::string_view topic) {
   static pg::Statement select{
+      "SELECT e.* FROM (SELECT NULL::int8 AS given_up_place) older, LATERAL ("
       "SELECT p.id, p.segment, h.error_code, h.reason, h.attempts - p.since_attempt, p.key FROM outbox._held_topic h "
-      "JOIN outbox._parked p ON p.lane = h.lane AND p.topic = h.topic "
-      "WHERE h.lane = $1 AND h.topic = $2 AND h.attempts - p.since_attempt >= $3 ORDER BY p.place LIMIT $4"};
+      "JOIN outbox._parked p ON p.lane = h.lane AND p.topic = h.topic WHERE h.lane = $1 AND h.topic = $2 "
+      "AND h.attempts - p.since_attempt >= CASE WHEN p.place <= given_up_place THEN 1 ELSE $3 END "
+      "ORDER BY p.place LIMIT $4) e"};
   return select(lane, topic, topic::rule_of(topic).attempts, most_at_a_time);
 }
 
@@ -154,8 +156,10 @@ std::string reason_of_exhausted(std::string_view topic, int32 attempts, std::str
   const std::string_view rule = topic::pattern_of(topic);
   const std::string most = std::to_string(topic::rule_of(topic).attempts);
   const std::string limit =
-      rule.empty() ? "without outbox.set_topic('" + std::string(topic) + "', attempts => ...) " + most + " are allowed"
-                   : "outbox.set_topic('" + std::string(rule) + "', attempts => " + most + ") allows no more";
+      attempts < topic::rule_of(topic).attempts ? "an operator has cancelled the others"
+      : rule.empty()
+          ? "without outbox.set_topic('" + std::string(topic) + "', attempts => ...) " + most + " are allowed"
+          : "outbox.set_topic('" + std::string(rule) + "', attempts => " + most + ") allows no more";
   return (attempts == 1 ? "the only attempt" : "all " + std::to_string(attempts) + " attempts") + " for topic \"" +
          std::string(topic) + "\" failed, and " + limit + "; the last one because " + std::string(last);
 }
