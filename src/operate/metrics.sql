@@ -72,17 +72,19 @@ BEGIN
   FROM unnest('{open,rolled,drained,archived,foreign}'::text[]) s
   UNION ALL
   SELECT 'outbox_log_size_bytes', '{}', coalesce(sum(g.bytes), 0)::bigint, 'Disk that the segments take.' FROM segment g;
-  RETURN QUERY
-  SELECT 'outbox_alerts', jsonb_build_object('code', r.code), count(a.code), 'Alerts that are not over.'
-  FROM outbox.alert_rules r LEFT JOIN outbox.alerts a ON a.code = r.code AND a.ended_at IS NULL GROUP BY r.code ORDER BY r.code;
 END
 $$;
-COMMENT ON FUNCTION outbox._state_metrics() IS 'the rows of outbox.metrics about failures, processes, segments and alerts';
+COMMENT ON FUNCTION outbox._state_metrics() IS 'the rows of outbox.metrics about failures, processes and segments';
 
+-- Finding the alerts costs as much as all the rest. They stand in the view, where a condition on the name can leave them out.
 CREATE VIEW outbox.metrics AS
 SELECT m.name, m.labels, m.type, m.value::double precision AS value, m.help FROM outbox._counter_metrics() m
 UNION ALL
 SELECT m.name, m.labels, 'gauge', m.value, m.help FROM outbox._state_metrics() m
+UNION ALL
+SELECT 'outbox_alerts', pg_catalog.jsonb_build_object('code', m.code), 'gauge', m.value, 'Alerts that are not over.'
+FROM (SELECT r.code, count(a.code) AS value FROM outbox.alert_rules r LEFT JOIN outbox._open_alerts() a USING (code)
+      GROUP BY r.code ORDER BY r.code) m
 UNION ALL
 SELECT m.name, m.labels, m.type, m.value, m.help FROM outbox._consumer_metrics() m
 UNION ALL

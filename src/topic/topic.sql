@@ -237,22 +237,21 @@ COMMENT ON VIEW outbox._payload_rules IS 'the rules that say whether payloads ar
 CREATE VIEW outbox.topics AS
 SELECT n.topic COLLATE "default" AS topic, r.rule, r.attempts, r.backoff, r.backoff_cap, r.order_on_failure, r.strict, r.max_message_bytes, r.server,
        r.old_timestamps, r.dead_letter_topic,
-       coalesce(p.messages, 0) AS parked, h.next_attempt_at,
-       coalesce(h.reason, CASE WHEN p.messages > 0 AND EXISTS (SELECT FROM outbox._dead_letter l WHERE l.blocks AND l.topic = n.topic) THEN 'messages wait for a dead letter of their key, see waits_for in outbox.parked_messages: outbox.resend() sends it again, outbox.discard() discards it' END) AS last_error, coalesce(d.messages, 0) AS dead,
-       coalesce(o.messages, 0) AS overtaken, (SELECT t.create_with FROM outbox._topic t WHERE t.pattern = r.rule),
+       n.parked, h.next_attempt_at,
+       coalesce(h.reason, CASE WHEN n.parked > 0 AND EXISTS (SELECT FROM outbox._dead_letter l WHERE l.blocks AND l.topic = n.topic) THEN 'messages wait for a dead letter of their key, see waits_for in outbox.parked_messages: outbox.resend() sends it again, outbox.discard() discards it' END) AS last_error, n.dead,
+       n.overtaken, (SELECT t.create_with FROM outbox._topic t WHERE t.pattern = r.rule),
        coalesce((SELECT k.keep_payload FROM outbox._payload_rules k WHERE n.topic LIKE k.topics ORDER BY k.rank DESC LIMIT 1), true) AS keep_payload
-FROM (SELECT t.pattern AS topic FROM outbox._topic t
-      UNION SELECT p.topic FROM outbox._parked p
-      UNION SELECT d.topic FROM outbox.dead_letters d
-      UNION SELECT o.topic FROM outbox._overtaken o) n
+FROM (SELECT c.topic, max(c.parked), max(c.dead), max(c.overtaken)
+      FROM (SELECT t.pattern, 0::bigint, 0::bigint, 0::bigint FROM outbox._topic t
+            UNION ALL SELECT p.topic, count(*), 0, 0 FROM outbox._parked p GROUP BY p.topic
+            UNION ALL SELECT d.topic, 0, count(*), 0 FROM outbox.dead_letters d GROUP BY d.topic
+            UNION ALL SELECT o.topic, 0, 0, o.messages FROM outbox._overtaken o) c (topic, parked, dead, overtaken)
+      GROUP BY c.topic) n (topic, parked, dead, overtaken)
 CROSS JOIN LATERAL outbox._rule(n.topic COLLATE "default") r
-LEFT JOIN (SELECT p.topic, count(*) AS messages FROM outbox._parked p GROUP BY p.topic) p ON p.topic = n.topic
 LEFT JOIN (SELECT h.topic, min(h.next_attempt_at) AS next_attempt_at, (array_agg(h.reason ORDER BY h.last_failed_at DESC))[1] AS reason
            -- one that an operator had locked when its last message went is still there
            FROM outbox._held_topic h WHERE EXISTS (SELECT FROM outbox._parked p WHERE p.lane = h.lane AND p.topic = h.topic)
-           GROUP BY h.topic) h ON h.topic = n.topic
-LEFT JOIN (SELECT d.topic, count(*) AS messages FROM outbox.dead_letters d GROUP BY d.topic) d ON d.topic = n.topic
-LEFT JOIN outbox._overtaken o ON o.topic = n.topic;
+           GROUP BY h.topic) h ON h.topic = n.topic;
 COMMENT ON VIEW outbox.topics IS 'a row for each rule that outbox.set_topic() has set, and for each topic with messages that are parked, dead or were overtaken';
 COMMENT ON COLUMN outbox.topics.topic IS 'name of a topic; or a prefix that ends in "*", for which a rule was set';
 COMMENT ON COLUMN outbox.topics.rule IS 'name or prefix of the rule that applies to it; NULL: none does, and what follows are the defaults';
