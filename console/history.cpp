@@ -13,7 +13,7 @@ constexpr std::chrono::hours sample_lifetime{1};
 // The sum over all labels but "le" gives a sample the same size however many topics there are. The time is the database's, as in
 // queries::overview, with which the page continues the curves. At most 257 topics have a counter of their own.
 constexpr const char* history_sample_sql = R"(
-WITH metric AS MATERIALIZED (SELECT name, labels, value FROM outbox.metrics)
+WITH metric AS MATERIALIZED (SELECT name, labels, value FROM outbox.metrics WHERE name <> 'outbox_alerts')
 SELECT '', json_build_object(
   'time', extract(epoch FROM clock_timestamp()),
   'metrics', ARRAY(SELECT m FROM (SELECT name, labels ->> 'le' AS le, sum(value) AS value FROM metric GROUP BY 1, 2) m))

@@ -8,6 +8,7 @@
 EMBED(index_html, "index.html");
 EMBED(style_css, "style.css");
 EMBED(address_js, "address.js");
+EMBED(answers_js, "answers.js");
 EMBED(api_js, "api.js");
 EMBED(banners_js, "banners.js");
 EMBED(bytes_js, "bytes.js");
@@ -36,6 +37,7 @@ std::vector<PageFile> page_files() {
       {"/", "text/html; charset=utf-8", index_html},
       {"/style.css", "text/css; charset=utf-8", style_css},
       {"/address.js", script, address_js},
+      {"/answers.js", script, answers_js},
       {"/api.js", script, api_js},
       {"/banners.js", script, banners_js},
       {"/bytes.js", script, bytes_js},

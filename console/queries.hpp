@@ -2,21 +2,33 @@
 // console neither writes nor parses JSON. Keys and payloads travel as base64, whatever the encoding of the database.
 #pragma once
 
+#include <string>
+#include <string_view>
+
 #include "table_queries.hpp"
 
 namespace outbox::console::queries {
 
 // All that a member of pg_monitor may read. Here and in `topics` and `reasons`, a $1 that is not empty asks for long lists, which the
-// page divides into pages.
+// page divides into pages. Failures and alerts are both a view and a metric. Each is read once, since it scans all dead letters.
 constexpr const char* overview = R"(
-WITH metric AS MATERIALIZED (SELECT name, labels, value FROM outbox.metrics)
+WITH alert AS MATERIALIZED (TABLE outbox.alerts),
+metric AS MATERIALIZED (
+  SELECT name, labels, value FROM outbox.metrics WHERE name <> 'outbox_alerts'
+  UNION ALL
+  SELECT 'outbox_alerts', '{}', count(*) FROM alert WHERE ended_at IS NULL),
+failure AS (
+  SELECT labels ->> 'topic' AS topic, sum(value) FILTER (WHERE name = 'outbox_parked_messages')::bigint AS parked,
+         sum(value) FILTER (WHERE name = 'outbox_dead_letters')::bigint AS dead
+  FROM metric WHERE name IN ('outbox_parked_messages', 'outbox_dead_letters') GROUP BY 1)
 SELECT json_build_object(
   'database', current_database(), 'role', current_user, 'time', extract(epoch FROM clock_timestamp()),
-  'operator', has_table_privilege('outbox.dead_letters', 'SELECT') AND has_table_privilege('outbox.topics', 'SELECT'),
+  'operator', has_table_privilege('outbox.dead_letters', 'SELECT') AND has_table_privilege('outbox.topics', 'SELECT')
+              AND has_function_privilege('outbox._rule(text)', 'EXECUTE'),
   'workers', ARRAY(SELECT w FROM outbox.workers w),
   'lanes', ARRAY(SELECT l FROM (SELECT *, extract(epoch FROM oldest_pending_age) AS age FROM outbox.lanes) l ORDER BY l.lane),
-  'failures', ARRAY(SELECT f FROM outbox.failures f ORDER BY f.parked + f.dead DESC, f.topic LIMIT CASE $1 WHEN '' THEN 100 ELSE 5000 END),
-  'alerts', ARRAY(SELECT a FROM outbox.alerts a ORDER BY a.ended_at DESC NULLS FIRST, a.since DESC, a.id
+  'failures', ARRAY(SELECT f FROM failure f ORDER BY f.parked + f.dead DESC, f.topic LIMIT CASE $1 WHEN '' THEN 100 ELSE 5000 END),
+  'alerts', ARRAY(SELECT a FROM alert a ORDER BY a.ended_at DESC NULLS FIRST, a.since DESC, a.id
                   LIMIT CASE $1 WHEN '' THEN 50 ELSE 500 END),
   'sources', ARRAY(SELECT s FROM (SELECT *, extract(epoch FROM lag) AS age FROM outbox.sources) s ORDER BY s.name),
   'series', ARRAY(SELECT m FROM metric m WHERE m.labels ?| '{topic,subscription}' AND m.name NOT IN ('outbox_parked_messages', 'outbox_dead_letters')),
@@ -129,9 +141,8 @@ SELECT to_json(m) FROM (SELECT false AS payload_removed) older, LATERAL (
         SELECT topic, enqueued_at, headers, key_bytes, payload_bytes, false FROM outbox.dead_letters WHERE message_id = $1::uuid
         LIMIT 1) found) m)";
 
-// Only operators may read these rows about consumers and about messages that are still to come. A $1 that is not empty leaves out the
-// captures, which can wait for the lock of a table.
-constexpr const char* consumers = R"(
+// Only operators may read these rows about consumers and about messages that are still to come.
+constexpr std::string_view consumer_fields = R"(
 SELECT json_build_object(
   'subscriptions', ARRAY(SELECT s FROM outbox.subscriptions s ORDER BY s.name),
   'groups', ARRAY(SELECT g FROM (
@@ -147,8 +158,12 @@ SELECT json_build_object(
            left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 144) AS payload_json
     FROM (SELECT * FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) oldest) r),
   'scheduled', ARRAY(SELECT s FROM (SELECT message_id, topic, publish_at FROM outbox.scheduled_messages ORDER BY publish_at LIMIT 10) s),
-  'scheduled_count', (SELECT count(*) FROM (SELECT FROM outbox.scheduled_messages LIMIT 10001) s),
-  'captures', ARRAY(SELECT c FROM outbox.captures c WHERE $1 = '' ORDER BY c.source::text)))";
+  'scheduled_count', (SELECT count(*) FROM (SELECT FROM outbox.scheduled_messages LIMIT 10001) s))";
+inline const std::string consumers_only = std::string(consumer_fields) + ")";
+
+// The page of version 0.3 asks for the captures here. Their view is slow to plan, and can wait for the lock of a table.
+inline const std::string consumers =
+    std::string(consumer_fields) + ", 'captures', ARRAY(SELECT c FROM outbox.captures c ORDER BY c.source::text))";
 
 // $1: a key in base64. A dead letter outlives its segment, and is then missing from outbox.messages.
 constexpr const char* search = R"(
@@ -229,19 +244,21 @@ struct Route {
   const char* parameter;
 };
 
-constexpr Route routes[] = {
+inline const Route routes[] = {
     {"/api/overview", Work::page, overview, "long"},
     {"/api/topics", Work::page, topics, "long"},
     {"/api/dead-letters", Work::page, dead_letters, "topic"},
     {"/api/dead-letter", Work::page, dead_letter, "id"},
     {"/api/reasons", Work::page, reasons, "long"},
     {"/api/backlog", Work::page, backlog, nullptr},
-    {"/api/consumers", Work::page, consumers, "no-captures"},
+    {"/api/consumers", Work::page, consumers.c_str(), nullptr},
+    {"/api/consumers-only", Work::page, consumers_only.c_str(), nullptr},
     {"/api/parked", Work::page, parked, "topic"},
     {"/api/setup", Work::page, setup, nullptr},
     {"/api/dead-letter-page", Work::page, dead_letter_page, "page"},
     {"/api/dead-record-page", Work::page, dead_record_page, "page"},
     {"/api/captures", Work::page, captures, "tables"},
+    {"/api/topic-warnings", Work::page, topic_warnings, nullptr},
     {"/api/mirrors", Work::page, mirrors, nullptr},
     {"/api/topic", Work::page, topic, "topic"},
     {"/api/partitions", Work::search, partitions, "topic"},

@@ -14,7 +14,7 @@ SELECT json_build_object(
   'absent_standbys', ARRAY(
     SELECT absent FROM (
       SELECT format('The slot "%s" of outbox.standby_slots has no standby connected.', slot)
-      FROM pg_settings s, regexp_split_to_table(s.setting, '[\s,"]+') slot
+      FROM pg_settings s, regexp_split_to_table(s.setting, '[[:space:],"]+') slot
       WHERE s.name = 'outbox.standby_slots' AND slot <> '' AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = lower(slot) AND active)
       UNION ALL
       SELECT 'No standby of synchronous_standby_names is connected.'
@@ -31,6 +31,10 @@ SELECT CASE WHEN set_config('lock_timeout', '300ms', true) IS NOT NULL THEN to_j
          ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS all_columns
   FROM outbox.captures c LEFT JOIN pg_class r ON r.oid = c.source
   WHERE $1 = '' OR nullif($1, '')::jsonb ? c.source::text) t)) END)";
+
+// These columns of the view need no lock of a table.
+constexpr const char* topic_warnings = R"(
+SELECT to_json(ARRAY(SELECT c FROM (SELECT DISTINCT ON (topic) topic, topic_warning FROM outbox.captures WHERE topic_warning IS NOT NULL) c)))";
 
 constexpr const char* mirrors = R"(
 SELECT to_json(ARRAY(SELECT t FROM (

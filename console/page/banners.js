@@ -1,6 +1,7 @@
 // The banners at the top of a page, one for each kind of problem. Their number is limited, so that the overview fits one screen.
 
 import {breakable, byId, count, element, link, linked, number, show} from "./dom.js";
+import {isOn} from "./problems.js";
 
 const MAX_IN_FULL = 2;
 const MAX_SHOWN = 6;
@@ -10,11 +11,12 @@ function merged(problems) {
   const [first] = problems;
   if (problems.length === 1) return {...first, remedy: first.remedy && first.remedy + (first.hint?.() ?? "")};
   const amount = problems.reduce((sum, problem) => sum + (problem.amount ?? 0), 0);
-  const names = problems.slice(0, MAX_NAMED).map((problem) => problem.subject ?? problem.text).join(", ");
+  const total = problems.reduce((sum, problem) => sum + (problem.standsFor ?? 1), 0);
+  const names = problems.filter(({standsFor}) => !standsFor).slice(0, MAX_NAMED).map((problem) => problem.subject ?? problem.text).join(", ");
   return {
     tone: first.tone, key: first.kind, page: first.page,
-    title: `${number(problems.length)} ${first.several}${amount ? `: ${count(amount, first.unit)}` : ""}`,
-    text: problems.length > MAX_NAMED ? `${names} and ${number(problems.length - MAX_NAMED)} more` : names,
+    title: `${number(total)} ${first.several}${amount ? `: ${count(amount, first.unit)}` : ""}`,
+    text: total > MAX_NAMED ? `${names} and ${number(total - MAX_NAMED)} more` : names,
     remedy: problems.every(({remedy}) => remedy === first.remedy) ? first.remedy : null,
   };
 }
@@ -49,7 +51,7 @@ function banner({tone, key, title, text, remedy, page, actions}, isFull, here) {
 // The overview has the banners of all pages, and any other page only its own.
 export function showBanners({problems, consumers}, here) {
   const all = problems.length ? byKind(problems) : [withoutProblems(consumers)];
-  const kinds = all.filter(({page}) => here === "overview" || page === here);
+  const kinds = here === "overview" ? all : problems.length ? byKind(problems.filter(isOn(here))) : all.filter(isOn(here));
   const banners = kinds.slice(0, MAX_SHOWN).map((kind, index) => banner(kind, index < MAX_IN_FULL, here));
   if (kinds.length > MAX_SHOWN) banners.push(element("p", {}, link("#alerts", `Show ${count(kinds.length - MAX_SHOWN, "more kind")} of problems`)));
   show(byId("problems"), ...banners);

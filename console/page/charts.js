@@ -1,6 +1,7 @@
 // The curves. The database has counters and no history, so they begin with the console's samples of the last hour
 // and go on with those of the page.
 
+import {metric} from "./answers.js";
 import {byId, duration, element, number, show} from "./dom.js";
 
 const MIN_SPAN_S = 30;
@@ -14,8 +15,6 @@ const CHARTS = [
 
 let previous = null;
 let points = [];
-
-export const metric = (overview, name, le) => overview.metrics.find((m) => m.name === name && (!le || m.le === le))?.value;
 
 // Interpolates within a bucket, as Prometheus' histogram_quantile() does. `buckets` are cumulative and ascending.
 function quantile(share, buckets) {

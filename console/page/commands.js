@@ -8,7 +8,11 @@ const POLL_MS = 500;
 
 export const operatorButton = (text, click, kind = "") => button(text, click, {class: `for-operators ${kind}`});
 
-export const command = (text, work) => operatorButton(text, () => attempt(byId("outcome"), work).then(refresh));
+// A second press of the button does nothing while the first is at work.
+export function command(text, work) {
+  let running = null;
+  return operatorButton(text, () => (running ??= attempt(byId("outcome"), work).then(() => ((running = null), refresh()))));
+}
 
 export function askReason(heading, work, onDone) {
   byId("discard-heading").textContent = heading;
@@ -90,8 +94,8 @@ export const verifyButton = (topic) => command("Verify the last hour", async () 
   const faults = ["missing", "repeated", "out_of_order", "changed"].filter((fault) => result[fault])
     .map((fault) => `${result[fault]} ${fault.replaceAll("_", " ")}, such as ${result[`${fault}_ids`]?.[0]}`);
   const summary = `${count(result.published, "message")} published, ${result.found} found, ${result.expired} expired.`;
-  if (faults.length) throw new Error([`Kafka differs from the log: ${summary}`, ...faults].join("\n"));
-  return `Kafka has what was published in the last hour: ${summary}`;
+  if (faults.length) throw new Error([`Topic "${topic}" differs from the log: ${summary}`, ...faults].join("\n"));
+  return `Kafka has what was published to topic "${topic}" in the last hour: ${summary}`;
 });
 
 for (const id of ["confirm", "discard", "give-up"]) byId(`${id}-close`).onclick = () => byId(id).close();

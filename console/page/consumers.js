@@ -1,6 +1,6 @@
 // Subscriptions, their dead records, watched groups and expected acknowledgements, and whether each consumer moves.
 
-import {get, post} from "./api.js";
+import {post} from "./api.js";
 import {preview} from "./bytes.js";
 import {askReason, confirmedCommand, operatorButton, subscriptionButton, tell} from "./commands.js";
 import {badge, byId, duration, element, linked, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
@@ -40,8 +40,8 @@ function noteProgress({subscriptions, groups}, now) {
   }
 }
 
-export async function getConsumers(overview) {
-  const consumers = overview.operator ? await get("consumers", {"no-captures": 1}) : fromMetrics(overview);
+export function consumersOf({overview, consumers: ofOperator}) {
+  const consumers = ofOperator ?? fromMetrics(overview);
   // All functions of subscriptions have the same arguments, so the name is enough.
   for (const row of consumers.subscriptions) row.function = row.function?.replace(/\([^(]*\)$/, "");
   noteProgress(consumers, overview.time);
@@ -66,9 +66,9 @@ const SUBSCRIPTIONS_OF_OPERATORS = {
 };
 
 function recordActions({record_id: id}) {
-  const resend = () => post("resend-record", {id}).then(() => "The function has taken the record.");
+  const resend = () => post("resend-record", {id}).then(() => "The subscription has taken the record.");
   const discard = () => askReason("Discard 1 dead record?", (reason) => post("discard-record", {id, reason}), () => tell("Discarded 1 record."));
-  const question = {heading: "Resend 1 dead record?", text: "The function of the subscription is called for it now. What it writes is committed."};
+  const question = {heading: "Resend 1 dead record?", text: "The subscription processes it now, and what it writes is committed."};
   return element("div", {class: "actions"}, confirmedCommand("Resend", question, resend), operatorButton("Discard…", discard, "danger"));
 }
 

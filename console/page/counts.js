@@ -1,7 +1,8 @@
 // The counts of the overview and of the menu. Each is a link to the things that it counts.
 
-import {metric} from "./charts.js";
+import {metric} from "./answers.js";
 import {byId, element, number, show} from "./dom.js";
+import {isOn} from "./problems.js";
 
 const MAX_COUNTED = 10000;
 
@@ -36,7 +37,7 @@ export function showMenu({overview, topics, captures, mirrors, consumers, proble
     processes: overview.workers.length,
   };
   for (const [page, value] of Object.entries(counts)) {
-    const tones = problems.filter((problem) => problem.page === page).map((problem) => problem.tone);
+    const tones = problems.filter(isOn(page)).map((problem) => problem.tone);
     if (page === "alerts" && value) tones.push("warning");
     const className = `count ${["bad", "warning"].find((tone) => tones.includes(tone)) ?? ""}`;
     Object.assign(document.querySelector(`nav [href="#${page}"] .count`), {className, textContent: short(value)});

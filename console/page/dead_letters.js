@@ -23,7 +23,7 @@ function finish(verb, ids) {
   fates = verb === "Resent" ? ids.slice(0, MAX_FOLLOWED).map((id) => ({id})) : [];
   byId("heading").focus({preventScroll: true});
   refresh();
-  return `${verb} ${count(ids.length, "message")}.${fates.length && fates.length < ids.length ? ` The first ${fates.length}:` : ""}`;
+  return `${verb} ${count(ids.length, "dead letter")}.${fates.length && fates.length < ids.length ? ` The first ${fates.length}:` : ""}`;
 }
 
 function resend(ids) {
@@ -109,6 +109,7 @@ function draw({topics, reasons}, letters) {
 
 export const deadLettersPage = {
   title: () => "Dead letters",
+  enter: () => (fates = []),
   async load({overview}) {
     if (!overview.operator) return null;
     showFates();

@@ -55,22 +55,22 @@ export function table({rows, key, columns, empty}) {
     element("tbody", {}, ...rows.map((row) => element("tr", {"data-key": key(row)}, ...cells(row)))));
 }
 
-// Runs `work` and writes what it returns, or its error, into `outcome`. A second press of a button meanwhile does nothing.
+// Runs `work` and writes what it returns, or its error, into `outcome`.
 export async function attempt(outcome, work) {
-  if (outcome.ariaBusy === "true") return;
   Object.assign(outcome, {ariaBusy: "true", className: "muted", textContent: "Waiting for the database…"});
   try {
-    outcome.textContent = (await work()) ?? "";
+    Object.assign(outcome, {textContent: (await work()) ?? "", className: "muted"});
   } catch (error) {
     Object.assign(outcome, {className: "error", textContent: error.message});
   }
   outcome.ariaBusy = "false";
 }
 
+// A second press of Enter does nothing while the first is at work.
 export function onSubmit(form, outcome, work) {
   form.onsubmit = (event) => {
     event.preventDefault();
-    attempt(outcome, work);
+    if (outcome.ariaBusy !== "true") attempt(outcome, work);
   };
 }
 

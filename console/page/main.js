@@ -3,10 +3,11 @@
 // A page has a `title` and can `draw` itself from the state that all pages share. What only one page needs, it gets with `load`.
 
 import {address} from "./address.js";
+import {getAnswers} from "./answers.js";
 import {database, get} from "./api.js";
 import {showBanners, showFailure} from "./banners.js";
-import {addSample, interruptCharts, metric, showCharts} from "./charts.js";
-import {consumersPage, getConsumers} from "./consumers.js";
+import {addSample, interruptCharts, showCharts} from "./charts.js";
+import {consumersOf, consumersPage} from "./consumers.js";
 import {showCounts, showMenu} from "./counts.js";
 import {deadLettersPage} from "./dead_letters.js";
 import {breakable, byId, element, show} from "./dom.js";
@@ -16,7 +17,7 @@ import {searchPage} from "./search.js";
 import {alertsPage, processesPage, sourcesPage} from "./system.js";
 import {getCaptures, tablePage, tablesPage} from "./tables.js";
 import {topicPage} from "./topic.js";
-import {getTopics, topicsPage} from "./topics.js";
+import {topicsOf, topicsPage} from "./topics.js";
 
 const MIN_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 15000;
@@ -41,15 +42,10 @@ let failure = null;
 let view = null;
 
 async function readState() {
-  const [overview, setup] = await Promise.all([get("overview", {long: 1}), get("setup")]);
-  const captures = await getCaptures(overview, setup);
-  const [topics, consumers, mirrors, reasons] = await Promise.all([
-    getTopics(overview, captures), getConsumers(overview),
-    overview.operator && setup.may.includes("mirror") ? get("mirrors") : [],
-    overview.operator && metric(overview, "outbox_dead_letters") ? get("reasons", {long: 1}) : [],
-  ]);
-  const read = {overview, setup, captures, topics, consumers, mirrors, reasons};
-  addSample(overview);
+  const answers = await getAnswers();
+  const captures = await getCaptures(answers);
+  const read = {...answers, captures, topics: topicsOf(answers, captures), consumers: consumersOf(answers)};
+  addSample(answers.overview);
   return {...read, problems: findProblems(read)};
 }
 
@@ -99,7 +95,7 @@ function navigate() {
   const page = Object.hasOwn(PAGES, wanted) ? wanted : "overview";
   view = {page, name};
   for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
-  for (const node of document.querySelectorAll(".list, #detail, #tools, #found, #note, #outcome, #dead-outcome")) node.replaceChildren();
+  for (const node of document.querySelectorAll(".list, #detail, #tools, #found, #note, #outcome, #dead-outcome, #fates")) node.replaceChildren();
   for (const node of document.querySelectorAll("[data-page]")) node.hidden = node.dataset.page !== (page in DETAILS ? "detail" : page);
   for (const entry of document.querySelectorAll("nav a")) entry.ariaCurrent = entry.hash === `#${DETAILS[page] ?? page}` ? "page" : null;
   document.querySelector("nav [aria-current]").scrollIntoView({block: "nearest", inline: "center"});

@@ -39,7 +39,7 @@ const ALERTS = {
   webhook_failing: [(s) => `Webhook "${s}" does not take alerts`, "webhooks do not take alerts", "alerts",
     "Fix the receiver, or set another URL with outbox.set_webhook()."],
   dead_records: [(s) => `Subscription "${s}" has dead records`, "subscriptions have dead records", "consumers",
-    "Fix the function and resend the records, or discard them."],
+    "Fix what the error names and resend the records, or discard them."],
   subscription_stopped: [(s) => `Subscription "${s}" has stopped`, "subscriptions have stopped", "consumers", "Choose where to continue with outbox.seek()."],
   subscription_failing: [(s) => `Subscription "${s}" fails`, "subscriptions fail", "consumers", "Fix what the error names. It is retried automatically."],
   subscription_stalled: [(s) => `Subscription "${s}" does not move`, "subscriptions do not move", "consumers",
@@ -101,7 +101,7 @@ function ofTopics(topics, reasons, alertText) {
   return [...dead, ...topics.filter((row) => row.parked).map((row) => ofParked(row, topics, alertText))];
 }
 
-function ofSubscription(subscription) {
+function ofSubscription(subscription, isMirror) {
   const {name, state, code, reason, lag} = subscription;
   const waiting = lag ? `${count(lag, "record")} waiting` : null;
   if (state === "stopped") return problem("subscription_stopped", name, reason, {tone: "bad"});
@@ -109,6 +109,10 @@ function ofSubscription(subscription) {
     const title = `Subscription "${name}" is paused`;
     return problem("subscription_stalled", name, waiting, {kind: "subscription_paused", title, several: "subscriptions are paused", remedy: null,
       actions: () => [subscriptionButton(subscription)]});
+  }
+  if (code === "record_failed" && isMirror) {
+    const remedy = `Fix what the error names. The record is retried automatically, and is a dead record after ${count(subscription.attempts, "attempt")}.`;
+    return problem("subscription_failing", name, reason, {tone: "bad", title: `The mirror "${name}" cannot apply a record`, remedy});
   }
   if (code === "record_failed") {
     const title = `The function ${subscription.function} of subscription "${name}" fails`;
@@ -125,13 +129,19 @@ function ofGroup({topic, group, lag, last_error, progress}) {
   return problem("group_stalled", `${topic} ${group}`, `It is ${count(lag, "record")} behind, and does not commit.`, {tone: "bad"});
 }
 
-function ofConsumers({subscriptions, groups, acks, records}) {
+// A mirror is a subscription that the page of tables also shows.
+function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
+  const ofEither = (row) => {
+    const isMirror = mirrors.some(({subscription}) => subscription === row.name);
+    const found = ofSubscription(row, isMirror);
+    return found && isMirror ? {...found, alsoOn: "tables"} : found;
+  };
   const dead = subscriptions.filter((row) => row.dead).map(({name, dead, last_error}) =>
     problem("dead_records", name, records.findLast((record) => record.subscription === name)?.reason ?? last_error,
       {tone: "bad", title: `Subscription "${name}" has ${count(dead, "dead record")} to resend or discard`, amount: dead, unit: "dead record"}));
   const late = acks.filter((ack) => ack.overdue > 0).map(({topic, consumer, oldest_unacked: id, seconds}) =>
     problem("ack_late", `${topic} ${consumer}`, `It has not acknowledged message ${id} within ${duration(seconds)}.`));
-  return [...subscriptions.map(ofSubscription), ...dead, ...groups.map(ofGroup), ...late].filter(Boolean);
+  return [...subscriptions.map(ofEither), ...dead, ...groups.map(ofGroup), ...late].filter(Boolean);
 }
 
 const ofSources = (sources) => sources
@@ -139,18 +149,36 @@ const ofSources = (sources) => sources
   .map(({name, reason, code}) => problem("source_away", name, reason,
     code === "source_unreachable" ? {tone: "bad"} : {title: `Source "${name}" is not fetched from`, remedy: null}));
 
+function ofTables(captures, warnings, alertText) {
+  const cause = ({problem, source}) => problem ?? alertText("capture_broken", source) ?? "The page of the table names the cause.";
+  return [
+    ...captures.filter((row) => row.isBroken).map((row) => problem("capture_broken", row.source, cause(row))),
+    ...warnings.map(({topic, topic_warning}) => problem("topic_forgets", topic, topic_warning,
+      {title: `Topic "${topic}" will forget rows of its table`, several: "topics will forget rows of their tables", page: "tables"})),
+  ];
+}
+
+// The alert "*" stands for all of its kind beyond ten, and its text begins with their number. A captured table that only an alert names
+// is at a source, and has no page.
+const ofAlert = ({code, subject, text}) => problem(code, subject, text, {
+  ...(subject === "*" && {standsFor: parseInt(text) || 1}),
+  ...(code === "capture_broken" && {kind: "source_capture_broken", page: "alerts", remedy: null}),
+});
+
+export const isOn = (here) => ({page, alsoOn}) => here === page || here === alsoOn;
+
 // The worst problems come first.
-export function findProblems({overview, setup, topics, reasons, consumers, captures}) {
+export function findProblems({overview, setup, topics, reasons, consumers, captures, mirrors, warnings}) {
   const open = overview.alerts.filter((alert) => !alert.ended_at);
   const alertText = (code, subject) => open.find((alert) => alert.code === code && alert.subject === subject)?.text;
   const workers = ofWorkers(overview.workers);
   const absent = workers.some(({kind}) => kind === "standby") ? [] : setup.absent_standbys;
   const seen = [
     ...workers, ...absent.map((text) => ofStandby(text, "A standby is away: new messages will wait for it")),
-    ...ofSources(overview.sources), ...ofConsumers(consumers), ...ofTopics(topics, reasons, alertText),
-    ...captures.filter((row) => row.isBroken).map((row) => problem("capture_broken", row.source, row.problem ?? alertText("capture_broken", row.source))),
+    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(topics, reasons, alertText),
+    ...ofTables(captures, warnings, alertText),
   ];
   const isSeen = ({code, subject}) => seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));
-  const all = [...seen, ...open.filter((alert) => !isSeen(alert)).map(({code, subject, text}) => problem(code, subject, text))];
+  const all = [...seen, ...open.filter((alert) => !isSeen(alert)).map(ofAlert)];
   return all.sort((a, b) => (b.tone === "bad") - (a.tone === "bad"));
 }

@@ -13,6 +13,10 @@ const COLUMNS = {
   "Explanation": (message) => element("div", {}, linked(message.explanation), message.unsettled ? actions(message.id) : null),
 };
 
+let rows = [];
+
+const showFound = () => rows.length && show(byId("found"), table({rows, key: (message) => message.id, columns: COLUMNS}));
+
 async function idsOfKey(key) {
   try {
     return await get("search", {key});
@@ -25,13 +29,13 @@ async function idsOfKey(key) {
 async function search() {
   const [by, text] = [byId("search-by").value, byId("search-text").value];
   setParameters({by, text});
+  const found = (rows = []);
   show(byId("found"));
   const ids = by === "id" ? [text.trim()] : await idsOfKey(by === "text" ? fromText(text) : canonical(text));
-  const rows = [];
   // Behind a large backlog one explanation takes a second, so each is shown as it comes.
   for (const id of ids) {
-    rows.push({id, ...(await get("explain", {id}))});
-    show(byId("found"), table({rows, key: (message) => message.id, columns: COLUMNS}));
+    found.push({id, ...(await get("explain", {id}))});
+    showFound();
   }
   if (by === "id") return "";
   return ids.length ? `The newest ${count(ids.length, "message")} of this key.` : "No message in the log has this key.";
@@ -43,9 +47,14 @@ export const searchPage = {
     byId("search-by").value = parameter("by") || "id";
     byId("search-text").value = parameter("text");
     byId("search-outcome").textContent = "";
+    rows = [];
     if (parameter("text")) attempt(byId("search-outcome"), search);
   },
-  draw() {},
+  // A dead letter has buttons, which go away when it is resent or discarded.
+  async load() {
+    for (const row of rows.filter(({unsettled}) => unsettled)) Object.assign(row, await get("explain", {id: row.id}));
+  },
+  draw: showFound,
 };
 
 onSubmit(byId("search"), byId("search-outcome"), search);

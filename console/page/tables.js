@@ -15,6 +15,9 @@ const LOCKED = "Another session has locked a table, as a migration does. Columns
 const definitions = new Map();
 // For each table that this page has verified or repaired, the paragraph with the result.
 const results = new Map();
+// The table that is being verified or repaired. The console does one at a time, and a waiting request would take one of the browser's
+// few connections.
+let busyTable = null;
 
 // Returns a note if the definitions could not be read.
 async function readDefinitions(names) {
@@ -30,17 +33,22 @@ async function readDefinitions(names) {
 }
 
 // The metrics name every captured table, also to a monitor. Version 0.3 of the extension has only the view.
-export async function getCaptures(overview, setup) {
+export async function getCaptures({overview, setup, warnings}) {
   if (!setup.has_mirrors && overview.operator) await readDefinitions();
   const rows = setup.has_mirrors
     ? overview.series.filter(({name}) => name === "outbox_capture_broken").map(({labels, value}) => ({source: labels.table, topic: labels.topic, isBroken: value > 0}))
     : [...definitions.values()].map((row) => ({...row, isBroken: Boolean(row.problem)}));
-  return rows.sort((a, b) => b.isBroken - a.isBroken || a.source.localeCompare(b.source));
+  for (const row of rows) row.forgets = warnings.some(({topic}) => topic === row.topic);
+  return rows.sort((a, b) => b.isBroken - a.isBroken || b.forgets - a.forgets || a.source.localeCompare(b.source));
 }
+
+// In a name of `exclude`, a * stands for any text.
+const matches = (pattern, name) => new RegExp(`^${pattern.replace(/[$()+.?[\\\]^{|}]/g, "\\$&").replace(/\*+/g, ".*")}$`, "s").test(name);
 
 function completed(capture, topics) {
   const row = {...definitions.get(capture.source), ...capture, dead: topics.find(({topic}) => topic === capture.topic)?.dead};
-  const isPublished = (column) => row.key.includes(column) || ((row.columns?.includes(column) ?? true) && !row.exclude?.includes(column));
+  const isExcluded = (column) => row.exclude?.some((pattern) => matches(pattern, column));
+  const isPublished = (column) => row.key.includes(column) || ((row.columns?.includes(column) ?? true) && !isExcluded(column));
   return {...row, published: row.all_columns?.filter(isPublished), leftOut: row.all_columns?.filter((column) => !isPublished(column))};
 }
 
@@ -63,9 +71,11 @@ const deadLink = ({dead, topic}) => (dead ? link(`#dead/${topic}`, badge("bad", 
 // The advice after the cause is on the table's page.
 const causeOf = ({problem}) => problem?.replace(/^topic ".*?" may differ from table .*?: /, "").split(/\. (?=[A-Z])/)[0];
 
+const stateOf = ({isBroken, forgets}) => (isBroken ? ["warning", "may differ"] : forgets ? ["warning", "topic forgets rows"] : ["good", "ok"]);
+
 const CAPTURES = {
   "Table": (row) => element("div", {}, tableLink(row.source), row.topic === row.source ? null : element("div", {class: "muted"}, "to ", topicLink(row.topic))),
-  "State": (row) => element("div", {}, row.isBroken ? badge("warning", "may differ") : badge("good", "ok"), " ", deadLink(row),
+  "State": (row) => element("div", {}, badge(...stateOf(row)), " ", deadLink(row),
     element("div", {class: "muted"}, row.isBroken ? linked(causeOf(row)) : null)),
   "Columns": (row) => names(row.published, MAX_NAMED),
   "Left out": (row) => names(row.leftOut, MAX_NAMED),
@@ -81,7 +91,7 @@ const MIRRORS = {
   "Lag": (row) => number(row.lag),
 };
 
-const captureList = (rows) => ({rows, key: (row) => row.source, text: (row) => [row.source, row.topic, row.isBroken ? "may differ" : "ok"]});
+const captureList = (rows) => ({rows, key: (row) => row.source, text: (row) => [row.source, row.topic, stateOf(row)[1]]});
 
 export const tablesPage = {
   title: () => "Tables",
@@ -98,28 +108,33 @@ export const tablesPage = {
 // The work can take hours, so its result belongs to the table and survives a visit to another page.
 function runFor(table, work) {
   if (!results.has(table)) results.set(table, element("p", {id: "table-result", role: "status"}));
-  attempt(results.get(table), work).then(refresh);
+  busyTable = table;
+  attempt(results.get(table), work).then(() => ((busyTable = null), redraw(), refresh()));
   redraw();
 }
+
+const now = () => time(new Date().toISOString()).textContent;
 
 async function verify(table) {
   const result = await post("verify-table", {table}, WITHOUT_TIMEOUT);
   const kinds = {missing: "missing on the topic", stale: "stale on the topic", extra: "on the topic without a row"};
   const faults = Object.entries(kinds).filter(([kind]) => result[kind])
     .map(([kind, words]) => `${number(result[kind])} ${words}, such as ${result[`${kind}_keys`].join(", ")}`);
-  if (faults.length) throw new Error([`The topic differs from the table, which has ${count(result.rows, "row")}:`, ...faults].join("\n"));
-  return `The topic equals the table, which has ${count(result.rows, "row")}.`;
+  if (faults.length) throw new Error([`At ${now()} the topic differed from the table, which had ${count(result.rows, "row")}:`, ...faults].join("\n"));
+  return `At ${now()} the topic equalled the table, which had ${count(result.rows, "row")}.`;
 }
 
 function ownerButtons({source: table, topic, is_owner, key}, may) {
   if (!may.includes("repair") || !key?.length) return [];
   if (!is_owner) return [muted("Only the owner of the table may verify and repair it.")];
+  if (busyTable) return busyTable === table ? [] : [muted("Table ", tableLink(busyTable), " is being verified or repaired. This one can be next.")];
   const question = {
     heading: `Repair topic "${topic}"?`, verb: "Repair",
-    text: `The rows of ${table} that are missing or stale on the topic are published as they are now. Consumers receive them, and that cannot be undone.`,
+    text: `The rows of ${table} that are missing or stale on the topic are published as they are now, and replace the dead letters of the table. `
+      + "Consumers receive them, and that cannot be undone.",
     option: "Also delete the keys that have no row. Leave this off if another database feeds the same topic.",
   };
-  const repair = (deletes) => runFor(table, () => post("repair", {table, deletes}, WITHOUT_TIMEOUT).then(() => "The repair has finished."));
+  const repair = (deletes) => runFor(table, () => post("repair", {table, deletes}, WITHOUT_TIMEOUT).then(() => `The repair finished at ${now()}.`));
   return [button("Verify", () => runFor(table, () => verify(table))), button("Repair…", () => confirm(question, repair))];
 }
 

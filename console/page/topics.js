@@ -1,7 +1,5 @@
 // Every topic with its counts, put together from the metrics, the backlog, the captures, and the topics that have a rule or failures.
 
-import {get} from "./api.js";
-import {metric} from "./charts.js";
 import {pauseButton} from "./commands.js";
 import {badge, byId, link, messageLink, number, show, time, topicLink} from "./dom.js";
 import {showList} from "./list.js";
@@ -21,13 +19,13 @@ function withRates({time, series}) {
   });
 }
 
-export async function getTopics(overview, captures) {
-  const known = overview.operator ? await get("topics", {long: 1}) : overview.failures;
-  // A backlog that is too slow to count must not take the rest of the page with it.
-  const backlog = metric(overview, "outbox_pending_messages") === 0 ? [] : await get("backlog").catch(() => null);
+export function topicsOf({overview, known, backlog}, captures) {
   const topics = new Map();
-  const blank = {published: 0, rate: 0, pending: backlog?.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
-  for (const row of [...captures.map(({topic}) => ({topic})), ...withRates(overview), ...(backlog ?? []), ...known]) topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
+  const counted = withRates(overview);
+  // A topic without a counter has published nothing, unless the counters have run out.
+  const none = counted.some(({topic}) => topic === "*") ? null : 0;
+  const blank = {published: none, rate: none, pending: backlog?.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
+  for (const row of [...captures.map(({topic}) => ({topic})), ...counted, ...(backlog ?? []), ...known]) topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
   return [...topics.values()].sort((a, b) => b.parked + b.dead - (a.parked + a.dead) || a.topic.localeCompare(b.topic));
 }
 
@@ -49,7 +47,7 @@ export function similarTopic(name, topics) {
 
 export const TOPIC_COUNTS = {
   "Per second": (row) => number(row.rate) ?? "–",
-  "Published": (row) => number(row.published),
+  "Published": (row) => number(row.published) ?? "not counted",
   "Pending": (row) => (row.pending == null ? "not counted" : `${number(row.pending)}${row.is_complete === false ? " or more" : ""}`),
   "Parked": (row) => (row.parked ? link(`#topic/${row.topic}`, badge("warning", number(row.parked))) : "0"),
   "Dead": (row) => (row.dead ? link(`#dead/${row.topic}`, badge("bad", number(row.dead))) : "0"),

@@ -132,6 +132,9 @@ def test_a_monitor_gets_counts_and_no_messages(stage):
     for path in ("dead-letters", f"dead-letter?id={message_id}", f"explain?id={message_id}", "search?key="):
         assert console.request("GET", f"/api/{path}").status == 403
     assert console.post("resend", ids=[message_id]).status == 403
+    assert [metric["value"] for metric in overview["metrics"] if metric["name"] == "outbox_alerts"] == [len(overview["alerts"])]
+    stage.sql(f"GRANT pg_read_all_data TO {stage.role}_monitor")
+    assert not console.get("overview")["operator"], "the views of operators call functions that this role may not execute"
 
 
 def test_metrics_describe_each_family_once_and_escape_labels(stage):

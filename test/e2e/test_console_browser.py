@@ -83,7 +83,7 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
     assert (record.id, record.key, record.value.decode()) == (message_id, b"42", '{"id": 42, "note": "größer"}')
 
     wait_until(lambda: stage.console.get("explain", id=message_id)["state"] == "published")
-    browser.wait_text("#dead-outcome", "Resent 1 message")
+    browser.wait_text("#dead-outcome", "Resent 1 dead letter")
     browser.wait_text("#fates", message_id, 'published to topic "shop.orders"')
     browser.go("Find a message")
     browser.tab_to("#search-text")
@@ -139,7 +139,7 @@ def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded
 
     browser.find("#discard-selected").click()
     browser.press("test orders", ENTER)
-    browser.wait_text("#dead-outcome", "Discarded 2 messages")
+    browser.wait_text("#dead-outcome", "Discarded 2 dead letters")
     assert stage.dead_ids() == {late}
     browser.wait_text("#dead-letters .pager", "1–1 of 1")
     browser.find("#select-all").click()
@@ -235,6 +235,29 @@ def test_the_curves_are_rates_and_quantiles_between_two_samples(browser, stage):
     assert point(sample(12, 1, 1, 1)) == [None, None, None], "the counters were reset"
     top = "import('/charts.js').then((charts) => charts.axisTop(arguments[0], {leastTop: 0.001, clips: true}))"
     assert browser.evaluate(top, [0.002] * 20 + [1020]) == 0.01, "one outlier does not set the axis"
+
+
+def test_a_banner_counts_the_problems_that_one_alert_stands_for(browser, stage):
+    browser.open(stage.console.url)
+    subjects = {"*": "40 more, such as branch: t10"} | {f"branch: t{number}": "its trigger was dropped" for number in range(10)}
+    alerts = [{"code": "capture_broken", "subject": subject, "text": text} for subject, text in subjects.items()]
+    banner = """Promise.all(['answers', 'problems', 'banners'].map((name) => import(`/${name}.js`))).then(async ([a, p, b]) => {
+        const answers = await a.getAnswers();
+        answers.overview.alerts = arguments[0];
+        b.showBanners({problems: p.findProblems({...answers, topics: [], captures: []})}, "overview");
+        return [document.querySelector("#problems").innerText, document.querySelector("#problems a").hash];
+    })"""
+    text, details = browser.evaluate(banner, alerts)
+    assert "50 tables may differ" in text and "branch: t0, branch: t1, branch: t2 and 47 more" in text
+    assert details == "#alerts", "the tables of a source are not on the page of tables"
+
+
+def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(browser, stage):
+    browser.open(f"{stage.console.url}#search?by=id&text={stage.dead_letter()}")
+    browser.click("#found", "Discard")
+    browser.find("#discard-reason").send_keys("a test", ENTER)
+    browser.wait_text("#found", "a test")
+    assert not browser.evaluate("document.querySelector('#found button')")
 
 
 def test_json_is_indented_without_changing_a_value(browser, stage):

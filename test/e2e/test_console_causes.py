@@ -7,6 +7,7 @@ from harness import Cluster, install_outbox, wait_until
 from harness.browser import ENTER, Browser
 from harness.console import Console
 from harness.console_stage import Stage
+from harness.registry import Registry
 from harness.source import Source
 from harness.subscriber import ARGUMENTS, produce
 from test_deliveries import commit
@@ -129,7 +130,7 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     stage.sql("SELECT outbox.drain()")
     assert [record.id for record in stage.kafka.read_all(stage.topic)][-3:] == ids
 
-    stage.sql("SELECT outbox.set_topic('nowhere', attempts => 77)")
+    stage.sql("SELECT outbox.set_topic('nowhere', attempts => 77, backoff => '1 h', backoff_cap => '1 h')")
     stage.enqueue(b"{}", topic="nowhere")
     browser.wait_text("#problems", 'Topic "nowhere" is held up')
     browser.go("Topics")
@@ -138,6 +139,8 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     browser.find("#give-up-reason").send_keys("a test", ENTER)
     browser.wait_text("#outcome", "Discarded 1 message")
     assert stage.sql("SELECT rule, attempts FROM outbox.topics WHERE rule IS NOT NULL") == [("nowhere", 77)]
+    ((attempts, reason),) = stage.sql("SELECT attempts, reason FROM outbox.settled_dead_letters WHERE topic = 'nowhere'")
+    assert attempts < 77 and "an operator has cancelled the others" in reason
 
 
 def test_a_topic_shows_its_backlog_and_its_messages_and_is_verified(browser, stage):
@@ -197,7 +200,7 @@ def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser
     stage.sql("CREATE TABLE people (id int PRIMARY KEY, name text, secret text); INSERT INTO people VALUES (1), (2)")
     stage.sql("CREATE TABLE copies (id int PRIMARY KEY)")
     stage.kafka.create_topic("sales.people", partitions=1, config={"cleanup.policy": "compact"})
-    stage.sql("SELECT outbox.capture('people', 'sales.people', exclude => '{secret}'), outbox.mirror('copies', 'sales.people')")
+    stage.sql("SELECT outbox.capture('people', 'sales.people', exclude => '{sec*}'), outbox.mirror('copies', 'sales.people')")
     browser.go("Tables")
     browser.wait_text("#captures [data-label=Columns]:is(td)", "id, name")
     browser.wait_text("#captures [data-label='Left out']:is(td)", "secret")
@@ -208,7 +211,7 @@ def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser
     browser.wait_text("#table-result", "2 missing on the topic")
     browser.click("#detail", "Repair")
     browser.confirm()
-    browser.wait_text("#table-result", "has finished")
+    browser.wait_text("#table-result", "The repair finished")
     assert len(stage.kafka.consume("sales.people", until=2)) == 2
 
     stage.enqueue(b'{"id": 3}', b"3", topic="sales.people")
@@ -216,9 +219,45 @@ def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser
     browser.confirm()
     browser.wait_text("#warnings", "deletes => true")
     browser.check_widths("table")
+    browser.click("#detail", "Repair")
+    browser.find("#confirm[open] #confirm-option").click()
+    browser.confirm()
+    deleted = stage.kafka.consume("sales.people", until=4)[-1]
+    assert (deleted.key, deleted.value) == (b"3", None)
     browser.go("Tables")
     browser.wait_text("#mirrors [data-label='Left out']:is(td)", "name")
     stage.sql("SELECT outbox.unmirror('copies'), outbox.uncapture('people')")
+
+
+def test_a_table_shows_how_far_its_backfill_is_and_that_its_topic_forgets_rows(browser, stage):
+    stage.kafka.create_topic("sales.items", partitions=1, config={"cleanup.policy": "delete"})
+    stage.sql("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items SELECT generate_series(1, 400); ANALYZE items")
+    stage.sql("SELECT outbox.capture('items', 'sales.items')")
+    stage.sql("CALL outbox.backfill('items')")
+    browser.wait_text("#problems", 'Topic "sales.items" will forget rows', "cleanup.policy")
+    browser.go("Tables")
+    browser.wait_text("#captures", "topic forgets rows", "400 rows, finished")
+    stage.sql("UPDATE outbox._backfill SET rows = 100, finished_at = NULL WHERE source = 'items'::regclass")
+    browser.wait_text("#captures", "100 rows of about 400, not finished")
+    assert browser.find("#captures progress").get_property("position") == 0.25
+    browser.check_widths("backfill")
+    stage.sql("SELECT outbox.uncapture('items')")
+
+
+@pytest.mark.slow  # the first run builds the registry
+def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closing):
+    stage.sql(f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{closing(Registry()).url}')")
+    avro = '{"type": "record", "name": "Parcel", "fields": [{"name": "weight", "type": "int"}]}'
+    for kind, schema in ("avro", avro), ("protobuf", 'syntax = "proto3"; message Parcel { int32 weight = 1; }'):
+        topic = stage.kafka.create_topic(f"sales.{kind}", partitions=1)
+        stage.sql("SELECT outbox.set_schema(%s, %s)", topic, schema)
+        stage.sql("SELECT outbox.enqueue(%s, jsonb_build_object('weight', 7))", topic)
+        stage.kafka.consume(topic, until=1)
+        browser.open(f"{stage.console.url}#topic/{topic}")
+        browser.wait_text(".record pre", '{\n  "weight": 7\n}', "decoded from")
+        browser.find("[data-key=Schemas] summary").click()
+        browser.wait_text("[data-key=Schemas]", f"{topic}-value", "Parcel")
+        browser.check_widths(kind)
 
 
 def test_a_locked_table_does_not_stop_the_page(browser, stage):
