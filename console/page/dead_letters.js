@@ -91,7 +91,8 @@ async function showFates() {
     element("p", {"data-key": id}, stateBadge(state), " ", messageLink(id), ": ", linked(explanation))));
 }
 
-function draw({topics, reasons}, letters) {
+function draw({topics}, loaded) {
+  const {reasons = [], letters} = loaded ?? {};
   const names = new Set(["", chosen(), ...topics.filter((row) => row.dead).map((row) => row.topic)]);
   show(byId("dead-topic"), ...[...names].sort().map((value) =>
     element("option", {value, "data-key": value}, value.replace(" ", ", error ") || "all topics")));
@@ -113,7 +114,8 @@ export const deadLettersPage = {
   async load({overview}) {
     if (!overview.operator) return null;
     showFates();
-    return getPage("dead-letters", "dead-letter-page", {topic: chosen()});
+    const [reasons, letters] = await Promise.all([get("reasons", {long: 1}), getPage("dead-letters", "dead-letter-page", {topic: chosen()})]);
+    return {reasons, letters};
   },
   draw,
 };

@@ -94,9 +94,10 @@ function ofParked({topic, parked, last_error, order_on_failure}, topics, alertTe
   return problem("topic_refusing", topic, text, {...shared, kind: "topic_missing", several: "topics are missing in Kafka", remedy, hint, actions});
 }
 
-function ofTopics(topics, reasons, alertText) {
+function ofTopics(topics, alertText) {
+  const reason = (topic) => alertText("dead_letters", topic)?.replace(/^.*?outbox\.dead_letters: /, "") ?? "The page of dead letters names the reason.";
   const dead = topics.filter((row) => row.dead).map(({topic, dead}) =>
-    problem("dead_letters", topic, reasons.find((group) => group.topic === topic)?.reason ?? alertText("dead_letters", topic),
+    problem("dead_letters", topic, reason(topic),
       {tone: "bad", title: `Topic "${topic}" has ${count(dead, "dead letter")} to resend or discard`, amount: dead, unit: "dead letter"}));
   return [...dead, ...topics.filter((row) => row.parked).map((row) => ofParked(row, topics, alertText))];
 }
@@ -168,14 +169,14 @@ const ofAlert = ({code, subject, text}) => problem(code, subject, text, {
 export const isOn = (here) => ({page, alsoOn}) => here === page || here === alsoOn;
 
 // The worst problems come first.
-export function findProblems({overview, setup, topics, reasons, consumers, captures, mirrors, warnings}) {
+export function findProblems({overview, setup, topics, consumers, captures, mirrors, warnings}) {
   const open = overview.alerts.filter((alert) => !alert.ended_at);
   const alertText = (code, subject) => open.find((alert) => alert.code === code && alert.subject === subject)?.text;
   const workers = ofWorkers(overview.workers);
   const absent = workers.some(({kind}) => kind === "standby") ? [] : setup.absent_standbys;
   const seen = [
     ...workers, ...absent.map((text) => ofStandby(text, "A standby is away: new messages will wait for it")),
-    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(topics, reasons, alertText),
+    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(topics, alertText),
     ...ofTables(captures, warnings, alertText),
   ];
   const isSeen = ({code, subject}) => seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));

@@ -1,6 +1,7 @@
 """Every page of outbox-console: with much to show, and with the SQL of an earlier release."""
 
 import contextlib
+import statistics
 
 import pytest
 from harness import assert_fast, install_outbox, processes, released, wait_until
@@ -32,7 +33,6 @@ INSERT INTO outbox._dead_letter
 SELECT gen_random_uuid(), -i, -i, lane, t, i::text::bytea, format('{"id": %s, "note": "%s"}', i, repeat('ring twice ', 20))::bytea,
        enqueued_at - i * interval '1 s', replace(reason, topic, t), error_code, attempts, first_failed_at, last_failed_at
 FROM outbox._dead_letter, generate_series(1, 99999) i, concat('warehouse.customer_order_line_items_', 1 + i % 12) t;
-ANALYZE outbox._dead_letter;
 """
 
 
@@ -44,8 +44,11 @@ def browser(closing):
 def load(browser, url):
     """Opens a page, and returns the seconds until it has shown what it has loaded."""
     browser.open(url)
-    loaded = "document.querySelector('#state:not([hidden])[aria-busy=false]') && performance.now() / 1000"
-    seconds = wait_until(lambda: browser.evaluate(loaded), interval=0.05, message=lambda: browser.text("main"))
+    seconds = browser.evaluate("""new Promise((done) => {
+        const look = () => document.querySelector("#state:not([hidden])[aria-busy=false]") && done(performance.now() / 1000);
+        new MutationObserver(look).observe(document.querySelector("#state"), {attributes: true});
+        look();
+    })""")
     assert browser.text("#note") == "", url
     return seconds
 
@@ -54,7 +57,7 @@ def load(browser, url):
 def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topics(browser, cluster, kafka, closing):
     stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="warehouse.orders", role="ops")
     message_id = stage.dead_letter()
-    for script in (TABLES, COPIES):
+    for script in (TABLES, COPIES, "VACUUM ANALYZE outbox._dead_letter"):  # as autovacuum does within a minute
         stage.sql(script)
     stage.sql("CREATE TABLE order_copies (id int PRIMARY KEY)")
     stage.sql("SELECT outbox.mirror('order_copies', 'warehouse.customer_order_line_items_1')")
@@ -64,7 +67,7 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
 
     name, seconds = "warehouse.customer_order_line_items_1", {}
     for page in [*LISTS, "dead?dead-letters-page=5000", f"table/{name}", f"topic/{name}", f"message/{message_id}"]:
-        seconds[page] = round(load(browser, f"{stage.console.url}#{page}"), 2)
+        seconds[page] = round(statistics.median(load(browser, f"{stage.console.url}#{page}") for _ in range(3)), 2)
         wait_until(lambda: "Loading" not in browser.text("main"))
         for scheme in ("light", "dark"):
             browser.set_colour_scheme(scheme)
