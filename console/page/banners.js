@@ -15,7 +15,7 @@ function merged(problems) {
   const names = problems.filter(({standsFor}) => !standsFor).slice(0, MAX_NAMED).map((problem) => problem.subject ?? problem.text).join(", ");
   return {
     tone: first.tone, key: first.kind, page: first.page,
-    title: `${number(total)} ${first.several}${amount ? `: ${count(amount, first.unit)}` : ""}`,
+    title: `${number(total)} ${first.summed?.(amount) ?? first.several}`,
     text: total > MAX_NAMED ? `${names} and ${number(total - MAX_NAMED)} more` : names,
     remedy: problems.every(({remedy}) => remedy === first.remedy) ? first.remedy : null,
   };

@@ -37,11 +37,15 @@ function update(node, model) {
   return node;
 }
 
-// A line may break after the dots and underscores of a name, but inside a word only if no line is wide enough for it.
+// A line may break after the dots and underscores of a long name, but inside a word only if no line is wide enough for it.
 export function breakable(text) {
-  const parts = text.split(/(?<=[\w"][._/])(?=[a-z"])/i).flatMap((part, index) => (index ? [element("wbr"), part] : [part]));
+  const pieces = (name) => name.split(/(?<=[\w"][._/])(?=[a-z"])/i).flatMap((part, index) => (index ? [element("wbr"), part] : [part]));
+  const parts = text.split(/(\S{22,})/).flatMap((part, index) => (index % 2 ? pieces(part) : [part]));
   return element("span", /[^\s._-]{30}/.test(text) ? {class: "long"} : {}, ...parts);
 }
+
+// Orders names so that table_2 comes before table_10.
+export const compareNames = new Intl.Collator("en", {numeric: true}).compare;
 
 export const muted = (...content) => element("span", {class: "muted"}, ...content);
 

@@ -49,6 +49,9 @@ async function readState() {
   return {...read, problems: findProblems(read)};
 }
 
+// On a phone the menu is wider than the screen, and grows when it gets its counts.
+const showCurrentEntry = () => document.querySelector("nav [aria-current]").scrollIntoView({block: "nearest", inline: "center"});
+
 function draw() {
   byId("state").className = failure ? "stale" : "";
   if (failure) showFailure(failure);
@@ -56,8 +59,9 @@ function draw() {
   const {database, role, operator} = state.overview;
   show(byId("connection"), element("div", {}, breakable(`database ${database}`)), element("div", {}, breakable(`role ${role}`)));
   document.body.classList.toggle("operator", operator);
-  byId("state").hidden = false;
   showMenu(state);
+  if (byId("state").hidden) showCurrentEntry();
+  byId("state").hidden = false;
   if (!failure) showBanners(state, view.page);
   PAGES[view.page].draw(state, view.loaded, view.name);
   if (view.error) byId("note").textContent = view.error.message;
@@ -98,7 +102,7 @@ function navigate() {
   for (const node of document.querySelectorAll(".list, #detail, #tools, #found, #note, #outcome, #dead-outcome, #fates")) node.replaceChildren();
   for (const node of document.querySelectorAll("[data-page]")) node.hidden = node.dataset.page !== (page in DETAILS ? "detail" : page);
   for (const entry of document.querySelectorAll("nav a")) entry.ariaCurrent = entry.hash === `#${DETAILS[page] ?? page}` ? "page" : null;
-  document.querySelector("nav [aria-current]").scrollIntoView({block: "nearest", inline: "center"});
+  showCurrentEntry();
   show(byId("heading"), breakable(PAGES[page].title(name)));
   byId("heading").focus({preventScroll: true});
   byId("state").ariaBusy = "true";

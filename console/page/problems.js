@@ -58,7 +58,7 @@ export function headingOf({code, subject}) {
 }
 
 // A problem with the words of the alert `code`, unless `more` has better ones. Problems of one `kind` share a banner, in which
-// `amount` is summed. `actions` makes the buttons.
+// `summed` words the sum of their `amount`. `actions` makes the buttons.
 function problem(code, subject, text, more = {}) {
   const [, several, page = "alerts", remedy] = ALERTS[code] ?? [];
   const kind = more.kind ?? code;
@@ -85,20 +85,22 @@ function ofWorkers(workers) {
 
 function ofParked({topic, parked, last_error, order_on_failure}, topics, alertText) {
   const text = last_error ?? alertText("topic_refusing", topic);
-  const shared = {title: `Topic "${topic}" is held up: ${count(parked, "message")} parked`, amount: parked, unit: "parked message"};
+  const summed = (sum) => `topics are ${isMissing(text) ? "missing in Kafka" : "held up"}: ${count(sum, "message")} parked`;
+  const shared = {title: `Topic "${topic}" is held up: ${count(parked, "message")} parked`, amount: parked, summed};
   if (!isMissing(text)) return problem("topic_refusing", topic, text, {...shared, actions: () => [tryNowButton(topic)]});
   // The search for a similar name is made only for the problems that are shown.
   const hint = () => [similarTopic(topic, topics)].filter(Boolean).map((similar) => ` Did you mean "${similar}"?`).join("");
   const actions = () => [tryNowButton(topic), ...(order_on_failure === "block_key" ? [] : [giveUpButton(topic, similarTopic(topic, topics))])];
   const remedy = "Create the topic in Kafka. If its name is wrong, fix the producer, and redirect or discard the messages.";
-  return problem("topic_refusing", topic, text, {...shared, kind: "topic_missing", several: "topics are missing in Kafka", remedy, hint, actions});
+  return problem("topic_refusing", topic, text, {...shared, kind: "topic_missing", remedy, hint, actions});
 }
 
 function ofTopics(topics, alertText) {
   const reason = (topic) => alertText("dead_letters", topic)?.replace(/^.*?outbox\.dead_letters: /, "") ?? "The page of dead letters names the reason.";
   const dead = topics.filter((row) => row.dead).map(({topic, dead}) =>
     problem("dead_letters", topic, reason(topic),
-      {tone: "bad", title: `Topic "${topic}" has ${count(dead, "dead letter")} to resend or discard`, amount: dead, unit: "dead letter"}));
+      {tone: "bad", title: `Topic "${topic}" has ${count(dead, "dead letter")} to resend or discard`, amount: dead,
+        summed: (sum) => `topics have ${count(sum, "dead letter")}`}));
   return [...dead, ...topics.filter((row) => row.parked).map((row) => ofParked(row, topics, alertText))];
 }
 
@@ -139,7 +141,8 @@ function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
   };
   const dead = subscriptions.filter((row) => row.dead).map(({name, dead, last_error}) =>
     problem("dead_records", name, records.findLast((record) => record.subscription === name)?.reason ?? last_error,
-      {tone: "bad", title: `Subscription "${name}" has ${count(dead, "dead record")} to resend or discard`, amount: dead, unit: "dead record"}));
+      {tone: "bad", title: `Subscription "${name}" has ${count(dead, "dead record")} to resend or discard`, amount: dead,
+        summed: (sum) => `subscriptions have ${count(sum, "dead record")}`}));
   const late = acks.filter((ack) => ack.overdue > 0).map(({topic, consumer, oldest_unacked: id, seconds}) =>
     problem("ack_late", `${topic} ${consumer}`, `It has not acknowledged message ${id} within ${duration(seconds)}.`));
   return [...subscriptions.map(ofEither), ...dead, ...groups.map(ofGroup), ...late].filter(Boolean);

@@ -3,8 +3,8 @@
 import {get, post, WITHOUT_TIMEOUT} from "./api.js";
 import {confirm, subscriptionButton} from "./commands.js";
 import {
-  attempt, badge, breakable, button, byId, card, count, element, facts, link, linked, muted, number, redraw, refresh, show, stateBadge, tableLink, time,
-  topicLink,
+  attempt, badge, breakable, button, byId, card, compareNames, count, element, facts, link, linked, muted, number, redraw, refresh, show, stateBadge,
+  tableLink, time, topicLink,
 } from "./dom.js";
 import {showList, visibleRows} from "./list.js";
 
@@ -39,7 +39,7 @@ export async function getCaptures({overview, setup, warnings}) {
     ? overview.series.filter(({name}) => name === "outbox_capture_broken").map(({labels, value}) => ({source: labels.table, topic: labels.topic, isBroken: value > 0}))
     : [...definitions.values()].map((row) => ({...row, isBroken: Boolean(row.problem)}));
   for (const row of rows) row.forgets = warnings.some(({topic}) => topic === row.topic);
-  return rows.sort((a, b) => b.isBroken - a.isBroken || b.forgets - a.forgets || a.source.localeCompare(b.source));
+  return rows.sort((a, b) => b.isBroken - a.isBroken || b.forgets - a.forgets || compareNames(a.source, b.source));
 }
 
 // In a name of `exclude`, a * stands for any text.

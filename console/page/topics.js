@@ -1,7 +1,7 @@
 // Every topic with its counts, put together from the metrics, the backlog, the captures, and the topics that have a rule or failures.
 
 import {pauseButton} from "./commands.js";
-import {badge, byId, link, messageLink, number, show, time, topicLink} from "./dom.js";
+import {badge, byId, compareNames, link, messageLink, number, show, time, topicLink} from "./dom.js";
 import {showList} from "./list.js";
 
 const RATE_SPAN_S = 10;
@@ -26,7 +26,7 @@ export function topicsOf({overview, known, backlog}, captures) {
   const none = counted.some(({topic}) => topic === "*") ? null : 0;
   const blank = {published: none, rate: none, pending: backlog?.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
   for (const row of [...captures.map(({topic}) => ({topic})), ...counted, ...(backlog ?? []), ...known]) topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
-  return [...topics.values()].sort((a, b) => b.parked + b.dead - (a.parked + a.dead) || a.topic.localeCompare(b.topic));
+  return [...topics.values()].sort((a, b) => b.parked + b.dead - (a.parked + a.dead) || compareNames(a.topic, b.topic));
 }
 
 function editDistance(a, b) {
