@@ -1,6 +1,7 @@
 #include "capture/altered.hpp"
 
 #include "capture/condition.hpp"
+#include "capture/table.hpp"
 
 namespace outbox::capture {
 
@@ -54,7 +55,9 @@ struct ValueType {
     if (is_array) oid = getBaseTypeAndTypmod(element, &modifier);
   }
   [[nodiscard]] bool is_integer() const { return oid == INT2OID || oid == INT4OID || oid == INT8OID; }
-  [[nodiscard]] bool is_text() const { return oid == TEXTOID || oid == VARCHAROID || type_is_enum(oid); }
+  [[nodiscard]] bool is_text() const {
+    return oid == TEXTOID || oid == VARCHAROID || (type_is_enum(oid) && !may_have_cast(oid));
+  }
   // The length of a text, or the scale of a numeric, which is in the low 11 bits and may be negative.
   [[nodiscard]] int32 room() const {
     if (modifier < 0) return INT_MAX;

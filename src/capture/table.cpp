@@ -26,16 +26,6 @@ List* column_numbers(TupleDesc desc, const Definition& definition) {
   return numbers;
 }
 
-bool may_have_cast(Oid type) {
-  if (type < FirstNormalObjectId) return false;
-  type = getBaseType(type);
-  if (const Oid element = get_element_type(type); OidIsValid(element)) type = getBaseType(element);
-  Oid function = InvalidOid;
-  return type >= FirstNormalObjectId &&
-         (type_is_rowtype(type) ||
-          find_coercion_pathway(JSONOID, type, COERCION_EXPLICIT, &function) == COERCION_PATH_FUNC);
-}
-
 // A key with other bytes would go to another partition than Debezium's. Its JSON writer has the hex digits of an escape in upper case,
 // and writes a character beyond U+FFFF as two escaped surrogates.
 Datum with_escapes_of_jackson(Datum utf8) {
@@ -56,6 +46,16 @@ Datum with_escapes_of_jackson(Datum utf8) {
 }
 
 }  // namespace
+
+bool may_have_cast(Oid type) {
+  if (type < FirstNormalObjectId) return false;
+  type = getBaseType(type);
+  if (const Oid element = get_element_type(type); OidIsValid(element)) type = getBaseType(element);
+  Oid function = InvalidOid;
+  return type >= FirstNormalObjectId &&
+         (type_is_rowtype(type) ||
+          find_coercion_pathway(JSONOID, type, COERCION_EXPLICIT, &function) == COERCION_PATH_FUNC);
+}
 
 Table::Columns::Columns(TupleDesc whole, List* chosen)
     : numbers(chosen), desc(CreateTemplateTupleDesc(list_length(chosen))) {

@@ -168,6 +168,8 @@ BEGIN
 END
 $$;
 CREATE CAST (shape AS json) WITH FUNCTION shape_json;
+SELECT alike(pg_temp.after($$UPDATE t SET v = 'straight'; ALTER TABLE t ALTER v TYPE shape USING v::shape$$), '%the values of column v were changed%',
+  'an enum with a cast of its own need not have the JSON of its text');
 CREATE FUNCTION pg_temp.hint_of(statements text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
   hint text;
