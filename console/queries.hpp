@@ -83,14 +83,15 @@ WITH found AS (
   SELECT message_id, enqueued_at FROM outbox.dead_letters
   WHERE ($1::jsonb ->> 'topic' IN ('', topic) OR $1::jsonb ->> 'topic' = topic || ' ' || error_code)
     AND ($1::jsonb ->> 'text' = '' OR strpos(lower((topic || ' ' || reason) COLLATE "C"), lower($1::jsonb ->> 'text' COLLATE "C")) > 0
-         OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0))
+         OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0
+         OR CASE WHEN substr(key_bytes, 1, 1) = decode('00', 'hex') THEN strpos(outbox._try_decode(key_bytes)::text, $1::jsonb ->> 'text') > 0 END))
 SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows', ARRAY(
   SELECT d
   FROM (SELECT * FROM found ORDER BY enqueued_at, message_id OFFSET ($1::jsonb ->> 'offset')::bigint LIMIT least(($1::jsonb ->> 'limit')::int, 100)) page,
   LATERAL (SELECT message_id, topic, left(reason, 1000) AS reason, last_failed_at,
                   length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
                   length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 48), 'base64') AS payload,
-                  left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 48) AS payload_json
+                  left(outbox._try_decode(key_bytes)::text, 96) AS key_json, left(outbox._try_decode(payload_bytes)::text, 48) AS payload_json
            FROM outbox.dead_letters l WHERE l.message_id = page.message_id ORDER BY l.headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1) d
   ORDER BY page.enqueued_at, page.message_id)))";
 
@@ -99,7 +100,8 @@ constexpr const char* dead_record_page = R"(
 WITH found AS NOT MATERIALIZED (
   SELECT * FROM outbox.dead_records
   WHERE $1::jsonb ->> 'text' = '' OR strpos(lower((subscription || ' ' || reason) COLLATE "C"), lower($1::jsonb ->> 'text' COLLATE "C")) > 0
-     OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0)
+     OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0
+     OR CASE WHEN substr(key_bytes, 1, 1) = decode('00', 'hex') THEN strpos(outbox._try_decode(key_bytes)::text, $1::jsonb ->> 'text') > 0 END)
 SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows', ARRAY(SELECT r FROM (
   SELECT record_id, subscription, partition, "offset", last_failed_at, left(reason, 1000) AS reason,
          length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,

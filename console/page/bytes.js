@@ -17,22 +17,39 @@ export const sizeOf = (base64) => decode(base64).length;
 
 export const fromText = (text) => btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
 
-// Null for bytes that are not UTF-8 or have control characters: a text area hides those, and turns CR into LF. Shortened bytes
-// may end inside a character.
-export function toText(base64, shortened = false) {
+// Null for bytes that are not UTF-8 or have control characters, which a page hides. Shortened bytes may end inside a character.
+function toText(base64, shortened = false) {
   const bytes = Uint8Array.from(decode(base64), (character) => character.charCodeAt(0));
   try {
     const text = new TextDecoder("utf-8", {fatal: true, ignoreBOM: true}).decode(bytes, {stream: shortened});
-    return /[\x00-\x08\x0b-\x1f\x7f]/.test(text) ? null : text;
+    return /[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/.test(text) ? null : text;
   } catch {
     return null;
   }
 }
 
+// A text area turns CR into LF.
+export function toEditableText(base64, shortened = false) {
+  const text = toText(base64, shortened);
+  return text?.includes("\r") ? null : text;
+}
+
+function isJson(text) {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+// The console sends only the beginning of long JSON, and a number that is cut would look like another one.
+export const jsonCode = (text, ...more) => text && element("code", {}, text, isJson(text) ? null : "…", ...more);
+
 // The `part` ("key" or "payload") of a row, of which the console has sent the beginning. Avro comes decoded, as JSON.
 export function preview(row, part) {
   const [base64, size, json] = [row[part], row[`${part}_size`], row[`${part}_json`]];
-  if (json != null) return element("code", {}, json, element("span", {class: "muted"}, ` (decoded from ${count(size, "byte")})`));
+  if (json != null) return jsonCode(json, element("span", {class: "muted"}, ` (decoded from ${count(size, "byte")})`));
   if (row[`${part}_removed`]) return element("span", {class: "muted"}, "only in Kafka");
   if (!size) return element("span", {class: "muted"}, size === 0 ? "empty" : {key: "no key", payload: "tombstone"}[part]);
   const shortened = sizeOf(base64) < size;
@@ -41,11 +58,7 @@ export function preview(row, part) {
 
 // JSON.stringify() would round large numbers and reorder keys, so the tokens are kept as they are. Any other text stays unchanged.
 export function indented(text) {
-  try {
-    JSON.parse(text);
-  } catch {
-    return text;
-  }
+  if (!isJson(text)) return text;
   let depth = 0;
   const newLine = (step) => `\n${"  ".repeat(Math.min((depth += step), 20))}`;
   return text.replace(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {

@@ -1,7 +1,7 @@
 // The dialog that shows one dead letter and resends it. Only the fields whose bytes have changed are sent as corrections.
 
 import {get, post} from "./api.js";
-import {canonical, fromText, indented, sizeOf, toText} from "./bytes.js";
+import {canonical, fromText, indented, jsonCode, sizeOf, toEditableText} from "./bytes.js";
 import {attempt, button, byId, count, element, facts, messageLink, onSubmit, time} from "./dom.js";
 
 // The key or the payload. One that the console has shortened cannot be edited, only replaced from scratch.
@@ -11,7 +11,7 @@ class BytesField {
     this.name = name;
     this.original = size == null ? null : canonical(letter[name]);
     this.shortened = size != null && sizeOf(this.original) < size;
-    const text = toText(this.original ?? "", this.shortened);
+    const text = toEditableText(this.original ?? "", this.shortened);
     this.encoding = text == null ? "base64" : "text";
 
     this.area = element("textarea", {id: `editor-${name}`, rows});
@@ -46,7 +46,7 @@ class BytesField {
     if (wanted === "null") return;
     this.format.value = this.encoding;
     attempt(byId("editor-outcome"), () => {
-      const converted = wanted === "text" ? toText(this.bytes()) : this.bytes();
+      const converted = wanted === "text" ? toEditableText(this.bytes()) : this.bytes();
       if (converted == null) throw new Error(`The ${this.name} is not plain text. Empty the field to type a text instead.`);
       this.area.value = converted;
       this.format.value = this.encoding = wanted;
@@ -67,9 +67,9 @@ function factsOf(letter) {
     "Failed": time(letter.last_failed_at),
     "History": `${count(letter.attempts, "attempt")}, ${count(letter.resends, "resend")}, error code ${letter.error_code}`,
     "Order": letter.blocks_key && "Later messages of this key wait until it is resent or discarded.",
-    "Key as JSON": letter.key_json && element("code", {}, letter.key_json),
-    "Payload as JSON": letter.payload_json && element("pre", {}, element("code", {}, indented(letter.payload_json))),
-    "Headers": letter.headers && element("code", {}, letter.headers),
+    "Key as JSON": jsonCode(letter.key_json),
+    "Payload as JSON": letter.payload_json && element("pre", {}, jsonCode(indented(letter.payload_json))),
+    "Headers": jsonCode(letter.headers),
   });
 }
 

@@ -1,7 +1,7 @@
 // The page of one message: its way from the transaction to its consumers, and its content.
 
 import {get} from "./api.js";
-import {block, preview} from "./bytes.js";
+import {block, jsonCode, preview} from "./bytes.js";
 import {actions} from "./dead_letters.js";
 import {byId, card, duration, element, facts, linked, show, stateBadge, time, topicLink} from "./dom.js";
 
@@ -26,7 +26,7 @@ function timeline(explained, message) {
     ...steps,
     ...having((d) => d.state === "delivered").map((d) => step("good", "Delivered", null, `to "${d.consumer}"`)),
     ...having((d) => d.state === "acked").map((d) =>
-      step("good", "Acked", d.acked_at, `by "${d.consumer}" `, d.result && element("code", {}, d.result))),
+      step("good", "Acked", d.acked_at, `by "${d.consumer}" `, jsonCode(d.result))),
     ...having((d) => d.state === "waiting" && !d.expected).map((d) => step("warning", "Not delivered yet", null, `to "${d.consumer}"`)),
     ...having((d) => d.state !== "acked" && d.expected).map((d) =>
       step(Date.parse(d.due_at) < Date.now() ? "bad" : "warning", "Not acked yet", null, `by "${d.consumer}"`, d.due_at && ", due ", time(d.due_at))),
@@ -37,7 +37,7 @@ function parts({explained, message}) {
   // The explanation of a published message would repeat the timeline, with the time in another time zone.
   const state = element("p", {}, stateBadge(explained.state), " ", message && isPublished(explained) ? null : linked(explained.explanation));
   if (!message) return [card("State", state)];
-  const headers = message.headers && element("code", {}, message.headers);
+  const headers = jsonCode(message.headers);
   return [
     card("State", state, element("ol", {class: "timeline"}, ...timeline(explained, message)), explained.unsettled ? actions(explained.id) : null),
     card("Content", element("dl", {}, ...facts({"Key": preview(message, "key"), "Headers": headers, "Payload": block(message, "payload")}))),

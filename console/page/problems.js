@@ -126,10 +126,12 @@ function ofSubscription(subscription, isMirror) {
   return subscription.progress === "stalled" ? problem("subscription_stalled", name, waiting) : null;
 }
 
-function ofGroup({topic, group, lag, last_error, progress}) {
+function ofGroup({topic, group, lag, partitions, last_error, progress}) {
   if (last_error) return problem("group_unreadable", `${topic} ${group}`, last_error);
   if (progress !== "stalled") return null;
-  return problem("group_stalled", `${topic} ${group}`, `It is ${count(lag, "record")} behind, and does not commit.`, {tone: "bad"});
+  const mayBeMarkers = (partitions ?? [{lag}]).every((partition) => partition.lag <= 1);
+  const remedy = "See that the consumers run. If they do, nothing may be wrong: a marker of a Kafka transaction takes an offset, and some clients do not commit past it.";
+  return problem("group_stalled", `${topic} ${group}`, `It is ${count(lag, "record")} behind, and does not commit.`, mayBeMarkers ? {remedy} : {tone: "bad"});
 }
 
 // A mirror is a subscription that the page of tables also shows.

@@ -38,7 +38,8 @@ async function search() {
     showFound();
   }
   if (by === "id") return "";
-  return ids.length ? `The newest ${count(ids.length, "message")} of this key.` : "No message in the log has this key.";
+  if (ids.length) return `The newest ${count(ids.length, "message")} of this key.`;
+  return `No message in the log has these bytes as its key.${by === "text" ? " A key in Avro or Protobuf has to be given in base64." : ""}`;
 }
 
 export const searchPage = {

@@ -1,7 +1,7 @@
 // The page of one topic: its counts, curve, rule, tables and schemas, and its newest records in Kafka and messages in the log.
 
 import {get} from "./api.js";
-import {block, indented, preview} from "./bytes.js";
+import {block, indented, jsonCode, preview} from "./bytes.js";
 import {topicChart} from "./charts.js";
 import {giveUpButton, operatorButton, tryNowButton, verifyButton} from "./commands.js";
 import {
@@ -29,14 +29,14 @@ const MESSAGES = {
   "Enqueued": (message) => messageLink(message.message_id, time(message.enqueued_at)),
   "State": (message) => stateBadge(message.state),
   "Key": (message) => preview(message, "key"),
-  "Headers": (message) => message.headers && element("code", {}, message.headers),
+  "Headers": (message) => jsonCode(message.headers),
   "Payload": (message) => preview(message, "payload"),
 };
 
 const record = (row) => element("div", {class: "record", "data-key": `${row.partition} ${row.offset}`},
   element("dl", {}, ...facts({
     "Place": `partition ${row.partition}, offset ${row.offset}`, "Time": time(row.timestamp), "Key": preview(row, "key"),
-    "Headers": row.headers && element("code", {}, row.headers),
+    "Headers": jsonCode(row.headers),
   })),
   block(row, "payload"));
 

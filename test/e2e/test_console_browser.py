@@ -269,6 +269,14 @@ def test_json_is_indented_without_changing_a_value(browser, stage):
     assert browser.evaluate(indented, '{"cut": [1,') == '{"cut": [1,'
 
 
+def test_a_preview_marks_json_that_is_cut_and_shows_line_ends_of_windows_as_text(browser, stage):
+    browser.open(stage.console.url)
+    preview = "import('/bytes.js').then((bytes) => bytes.preview(arguments[0], 'key').textContent)"
+    assert browser.evaluate(preview, {"key_json": '{"id": 123', "key_size": 9}) == '{"id": 123… (decoded from 9 bytes)'
+    assert browser.evaluate(preview, {"key_json": '{"id": 123}', "key_size": 9}) == '{"id": 123} (decoded from 9 bytes)'
+    assert browser.evaluate(preview, {"key": "YQ0K", "key_size": 3}) == "a\r\n"
+
+
 def test_a_list_is_paged_and_filtered_and_its_address_shows_the_same_again(browser, stage):
     ids = stage.enqueue_many(22, TOO_LARGE)
     wanted = stage.dead_letter(key=b"needle")

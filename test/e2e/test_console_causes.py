@@ -7,7 +7,7 @@ from harness import Cluster, install_outbox, wait_until
 from harness.browser import ENTER, Browser
 from harness.console import Console
 from harness.console_stage import Stage
-from harness.registry import Registry
+from harness.registry import Registry, framed
 from harness.source import Source
 from harness.subscriber import ARGUMENTS, produce
 from test_deliveries import commit
@@ -174,7 +174,9 @@ def test_dead_letters_are_grouped_by_reason_beside_scheduled_messages_and_captur
     browser.click("#reasons", "Show 2")
     browser.wait_text("#dead-topic", "sales.orders, error")
     browser.check_widths("reasons")
+    browser.find("#dead-letters [type=search]").send_keys("no such text")
     browser.click("#reasons", "Resend all")
+    browser.wait_text("#confirm", "Resend 2 dead letters", "filter of the list does not apply")
     browser.confirm()
     browser.wait_text("#outcome", "Resent 2 messages")
     wait_until(lambda: stage.sql("SELECT resends FROM outbox.dead_letters") == [(1,), (1,)])
@@ -258,6 +260,12 @@ def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closi
         browser.find("[data-key=Schemas] summary").click()
         browser.wait_text("[data-key=Schemas]", f"{topic}-value", "Parcel")
         browser.check_widths(kind)
+
+    ((schema_id,),) = stage.sql("SELECT outbox.set_schema(%s, '\"long\"', part => 'key')", stage.topic)
+    message_id = stage.dead_letter(key=framed(schema_id, b"\x8e\xda\x96\x01"))  # 1234567
+    browser.open(f"{stage.console.url}#dead?dead-letters=234567")
+    browser.find(f'#dead-letters [value="{message_id}"]')
+    stage.sql("SELECT outbox.discard(%s, 'a test'), outbox.reset_schema(%s, 'key')", message_id, stage.topic)
 
 
 def test_a_locked_table_does_not_stop_the_page(browser, stage):
