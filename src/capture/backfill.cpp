@@ -42,7 +42,7 @@ class Backfill {
     const pg::Result capture =
         has_state()
             ? call_state("SELECT c.source, c.topic FROM outbox._captures c WHERE c.source = outbox._captured_table($1)",
-                         oid_value(table_))
+                         pg::oid_value(table_))
             : pg::Result{};
     const bool has_left = capture.count == 0 || !awaits_kafka_ || await_outcomes(capture[0].text(2));
     if (capture.count > 0 && warn_of_problem(DatumGetObjectId(capture[0].datum(1))))
@@ -73,7 +73,7 @@ Datum backfill(PG_FUNCTION_ARGS) {
 // The coordinator has locked the table while it waits for this call, so the call is short.
 Datum backfill_shards(PG_FUNCTION_ARGS) {
   const Oid table = begin_steps(fcinfo, "outbox.backfill()");
-  if (PG_GETARG_BOOL(1)) call_state("SELECT outbox._forget_backfill($1)", oid_value(table));
+  if (PG_GETARG_BOOL(1)) call_state("SELECT outbox._forget_backfill($1)", pg::oid_value(table));
   const TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), 1000);
   run_steps([&] {
     bool finished = false;

@@ -71,7 +71,7 @@ struct Remembered {
 
 Remembered remembered_of(Oid table) {
   if (!has_state()) return {};
-  const pg::Row row = call_state("SELECT * FROM outbox._remembered($1)", oid_value(table))[0];
+  const pg::Row row = call_state("SELECT * FROM outbox._remembered($1)", pg::oid_value(table))[0];
   if (row.is_null(1)) return {};
   const Definition definition = from_bytes(table, row.datum(1));
   if (row.boolean(3)) return {std::nullopt, nullptr, definition, row.boolean(4)};
@@ -91,7 +91,7 @@ Node* condition_for(const Arguments& given, Relation table, const Definition& de
 
 // The hook may not have seen how a cause came about, as in a server that does not preload the library.
 void note_causes(Oid table) {
-  if (has_state()) call_state("SELECT outbox._note_causes($1)", oid_value(table));
+  if (has_state()) call_state("SELECT outbox._note_causes($1)", pg::oid_value(table));
 }
 
 struct Planned {
@@ -151,9 +151,9 @@ void put_triggers(FunctionCallInfo fcinfo, const Arguments& given, Oid function)
     put_condition_trigger(oid, names.condition, when);
   else
     drop_trigger(oid, names.condition);
-  if (!is_same) call_state("SELECT outbox._forget_backfill($1)", oid_value(oid));
+  if (!is_same) call_state("SELECT outbox._forget_backfill($1)", pg::oid_value(oid));
   if (has_state())
-    call_state("SELECT outbox._begin_capture($1, $2, $3, $4)", oid_value(oid),
+    call_state("SELECT outbox._begin_capture($1, $2, $3, $4)", pg::oid_value(oid),
                pg::Value(BYTEAOID, to_bytes(definition)), text, given.columns != nullptr);
   if (has_state() && definition.format != Format::avro && schema::of_topic(definition.topic, schema::Part::value))
     call_state("SELECT outbox._warn_of_misfits($1)", definition.topic);
@@ -179,7 +179,8 @@ void drop_triggers(FunctionCallInfo fcinfo, Oid function) {
   if (!is_rest) (void)require_own_definition(table, function);
   table_close(table, NoLock);
   for (const char* name : {names.rows, names.condition, names.truncate}) drop_trigger(oid, name);
-  call_state(has_state() ? "SELECT outbox._forget_capture($1)" : "SELECT outbox._forget_backfill($1)", oid_value(oid));
+  call_state(has_state() ? "SELECT outbox._forget_capture($1)" : "SELECT outbox._forget_backfill($1)",
+             pg::oid_value(oid));
 }
 
 void end_capture(FunctionCallInfo fcinfo) {
@@ -196,7 +197,7 @@ void accept_differences(FunctionCallInfo fcinfo) {
     (void)note_capture(table, Causes::read);
     table_close(table, NoLock);
   });
-  call_state("SELECT outbox._accept_differences($1)", oid_value(PG_GETARG_OID(0)));
+  call_state("SELECT outbox._accept_differences($1)", pg::oid_value(PG_GETARG_OID(0)));
   (void)warn_of_problem(PG_GETARG_OID(0));
 }
 

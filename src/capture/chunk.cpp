@@ -129,7 +129,7 @@ bool ends_leaf(Oid captured, Oid function, Position& position) {
 // The workers of Citus come before the first leaf. Meanwhile the place of the last key holds a digest of where their shards are.
 bool are_workers_done(Oid table, Position& position) {
   if (OidIsValid(position.leaf) || !citus::is_distributed(table) || !citus::is_coordinator()) return true;
-  const pg::Row row = call_state("SELECT * FROM outbox._backfill_workers($1, $2)", oid_value(table),
+  const pg::Row row = call_state("SELECT * FROM outbox._backfill_workers($1, $2)", pg::oid_value(table),
                                  pg::Value(TEXTARRAYOID, PointerGetDatum(position.last_key), !position.last_key))[0];
   position.last_key = DatumGetArrayTypeP(row.datum(1));
   position.progress.rows = row.int8(2);
@@ -150,7 +150,7 @@ Progress send_chunk(Oid oid, bool may_begin) {
   const Oid trigger = triggers_of(table, function).rows->tgoid;
   const pg::Row row =
       call_state("SELECT leaf, index, last_key, rows, finished_at IS NOT NULL FROM outbox._lock_backfill($1, $2, $3)",
-                 oid_value(oid), oid_value(trigger), may_begin)[0];
+                 pg::oid_value(oid), pg::oid_value(trigger), may_begin)[0];
   Position position{DatumGetObjectId(row.datum(1)),
                     DatumGetObjectId(row.datum(2)),
                     row.is_null(3) ? nullptr : DatumGetArrayTypeP(row.datum(3)),
@@ -161,8 +161,8 @@ Progress send_chunk(Oid oid, bool may_begin) {
       position.last_key = nullptr;
       position.progress.finished = !OidIsValid(position.leaf);
     }
-    call_state("SELECT outbox._note_backfill($1, $2, $3, $4, $5, $6)", oid_value(oid), oid_value(position.leaf),
-               oid_value(position.index),
+    call_state("SELECT outbox._note_backfill($1, $2, $3, $4, $5, $6)", pg::oid_value(oid), pg::oid_value(position.leaf),
+               pg::oid_value(position.index),
                pg::Value(TEXTARRAYOID, PointerGetDatum(position.last_key), !position.last_key), position.progress.rows,
                position.progress.finished);
   }

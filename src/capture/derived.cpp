@@ -34,8 +34,9 @@ const char* why_not_to_ask(const Definition& definition) {
 }
 
 bool follow_columns(const Definition& definition, Datum published) {
-  return call_state("SELECT outbox._follow_columns($1, $2, $3, $4, $5)", oid_value(definition.table), definition.topic,
-                    names_value(published), names_value(text_array(definition.key)), why_not_to_ask(definition))[0]
+  return call_state("SELECT outbox._follow_columns($1, $2, $3, $4, $5)", pg::oid_value(definition.table),
+                    definition.topic, names_value(published), names_value(text_array(definition.key)),
+                    why_not_to_ask(definition))[0]
       .boolean(1);
 }
 
@@ -85,20 +86,20 @@ Datum published_names(TupleDesc columns, const Definition& definition) {
 
 void derive_schemas(const Definition& definition, Datum published, bool renews_key) {
   if (!renews_key || is_copy(definition)) return (void)follow_columns(definition, published);
-  call_state("SELECT outbox._derive_schemas($1, $2, $3, $4)", oid_value(definition.table), definition.topic,
+  call_state("SELECT outbox._derive_schemas($1, $2, $3, $4)", pg::oid_value(definition.table), definition.topic,
              names_value(published), names_value(text_array(definition.key)));
 }
 
 void end_unused_schemas(const Definition& definition) {
   const bool is_avro = definition.format == Format::avro;
   if (!has_state() || (is_avro && definition.key)) return;
-  call_state("SELECT outbox._end_derived($1, $2, $3)", oid_value(definition.table), definition.topic,
+  call_state("SELECT outbox._end_derived($1, $2, $3)", pg::oid_value(definition.table), definition.topic,
              is_avro ? "key" : nullptr);
 }
 
 void leave_schemas(const Definition& definition) {
   if (definition.format == Format::avro)
-    call_state("SELECT outbox._leave_derived($1, $2)", oid_value(definition.table), definition.topic);
+    call_state("SELECT outbox._leave_derived($1, $2)", pg::oid_value(definition.table), definition.topic);
 }
 
 // The server calls the latest callback first, so that of enqueue/commit.cpp sees what this one has done.
@@ -115,7 +116,7 @@ void make_schema_due(const Definition& definition) {
   }
   due_of(definition.table)->registered_in = InvalidSubTransactionId;
   for (const char* part : {"key", "value"})
-    call_state("SELECT outbox._note_columns($1, $2, $3, $4)", oid_value(definition.table), definition.topic, part,
+    call_state("SELECT outbox._note_columns($1, $2, $3, $4)", pg::oid_value(definition.table), definition.topic, part,
                names_value(text_array(definition.key)));
 }
 

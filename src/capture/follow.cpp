@@ -110,7 +110,7 @@ void before_create_trigger(const CreateTrigStmt& create) {
     for (int i = 0; i < list_length(create.args); i++) arguments = lappend(arguments, strVal(list_nth(create.args, i)));
     const Definition definition = from_arguments(table, arguments);
     if (const int64 shard = citus::shard_number(create.trigname); shard != 0 && definition.key && has_state())
-      call_state("SELECT outbox._note_new_shard($1, $2, $3)", oid_value(table), shard, definition.topic);
+      call_state("SELECT outbox._note_new_shard($1, $2, $3)", pg::oid_value(table), shard, definition.topic);
   }
   if (!create.replace || !has_triggers(table) || pg_class_aclcheck(table, GetUserId(), ACL_TRIGGER) != ACLCHECK_OK)
     return;
@@ -165,7 +165,7 @@ void follow_rename(const RenameStmt& rename) {
   const auto follow = [&rename](Relation table) { follow_column(table, rename); };
   if (get_rel_relkind(oid) != RELKIND_COMPOSITE_TYPE) return for_tables(oid, rename.relation->inh, NoLock, follow);
   const pg::Result typed = call_state("SELECT oid FROM pg_catalog.pg_class WHERE reloftype OPERATOR(pg_catalog.=) $1",
-                                      oid_value(get_rel_type_id(oid)));
+                                      pg::oid_value(get_rel_type_id(oid)));
   for (uint64 i = 0; i < typed.count; i++) for_tables(DatumGetObjectId(typed[i].datum(1)), true, NoLock, follow);
 }
 
@@ -173,7 +173,7 @@ void follow_rename(const RenameStmt& rename) {
 void follow_name(const char* schema, const char* name) {
   const Oid table = schema ? get_relname_relid(name, get_namespace_oid(schema, true)) : RelnameGetRelid(name);
   if (OidIsValid(table) && get_rel_persistence(table) != RELPERSISTENCE_TEMP && has_state())
-    call_state("SELECT outbox._name_differs($1)", oid_value(table));
+    call_state("SELECT outbox._name_differs($1)", pg::oid_value(table));
 }
 
 void follow_schema(const RenameStmt& rename) {
@@ -181,7 +181,7 @@ void follow_schema(const RenameStmt& rename) {
 }
 
 void follow_type(Oid type) {
-  if (OidIsValid(type) && has_state()) call_state("SELECT outbox._type_differs($1)", oid_value(type));
+  if (OidIsValid(type) && has_state()) call_state("SELECT outbox._type_differs($1)", pg::oid_value(type));
 }
 
 void follow_composite(const RangeVar* name) { follow_type(get_rel_type_id(RangeVarGetRelid(name, NoLock, true))); }

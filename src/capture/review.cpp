@@ -23,7 +23,7 @@ struct Review {
     // A statement on a partition alone writes no row of the table in outbox._captured, where it would wait for its siblings.
     if ((!before.columns || compare()) && before.definition.key) tell_of_partitions();
     if (watch.of == Watch::Of::schema) return;
-    List* causes = strings_in(call_state("SELECT outbox._causes_of($1)", oid_value(oid))[0].datum(1));
+    List* causes = strings_in(call_state("SELECT outbox._causes_of($1)", pg::oid_value(oid))[0].datum(1));
     ListCell* cell;
     foreach (cell, causes)
       if (!is_listed(before.causes, static_cast<char*>(lfirst(cell)))) differs(static_cast<char*>(lfirst(cell)), true);
@@ -31,8 +31,8 @@ struct Review {
 
   void differs(const char* cause, bool needs_repair, Oid partition = InvalidOid) const {
     // outbox.capture() warns once, of the problem that it leaves.
-    call_state("SELECT outbox._differs($1, $2, $3, $4, $5)", oid_value(oid), cause, needs_repair, oid_value(partition),
-               watch.of == Watch::Of::statement);
+    call_state("SELECT outbox._differs($1, $2, $3, $4, $5)", pg::oid_value(oid), cause, needs_repair,
+               pg::oid_value(partition), watch.of == Watch::Of::statement);
   }
 
   // The difference shows when a table is captured to the topic again.
@@ -47,7 +47,7 @@ struct Review {
     leave_schemas(before.definition);
     if (watch.of != Watch::Of::statement) return;
     remember(before.definition, before.condition, NIL);
-    call_state("SELECT outbox._after_drop($1, $2, $3)", oid_value(oid), old_name, leaves_rows);
+    call_state("SELECT outbox._after_drop($1, $2, $3)", pg::oid_value(oid), old_name, leaves_rows);
   }
 
   // Migration tools replace an enum by a new type, and the labels of the condition are then those of the new one.
@@ -78,7 +78,7 @@ struct Review {
   }
 
   List* remember(const Definition& definition, const char* condition, List* gone_columns) const {
-    return strings_in(call_state("SELECT outbox._remember_capture($1, $2, $3, $4, $5, $6)", oid_value(oid),
+    return strings_in(call_state("SELECT outbox._remember_capture($1, $2, $3, $4, $5, $6)", pg::oid_value(oid),
                                  before.schema, before.relname, pg::Value(BYTEAOID, to_bytes(definition)), condition,
                                  pg::Value(TEXTARRAYOID, text_array(gone_columns)))[0]
                           .datum(1));

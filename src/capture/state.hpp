@@ -10,8 +10,6 @@ namespace outbox::capture {
 // False until the extension is updated to 0.4: then nothing is remembered of a capture.
 inline bool has_state() { return OidIsValid(pg::relation_oid("_difference")); }
 
-inline pg::Value oid_value(Oid oid) { return {OIDOID, ObjectIdGetDatum(oid)}; }
-
 // As the extension's owner, but with the caller's search_path: the statement only calls functions of ours.
 template <class... Values>
 pg::Result call_state(const char* sql, const Values&... values) {
@@ -25,7 +23,7 @@ inline void note_difference(const char* topic, const char* table_name, const cha
 
 // False if the table has no problem.
 inline bool warn_of_problem(Oid table) {
-  return has_state() && call_state("SELECT outbox._warn_of_capture($1)", oid_value(table))[0].boolean(1);
+  return has_state() && call_state("SELECT outbox._warn_of_capture($1)", pg::oid_value(table))[0].boolean(1);
 }
 
 }  // namespace outbox::capture

@@ -41,7 +41,8 @@ Before* note_anew(Relation table, const Definition& definition, Causes causes) {
   if (Node* condition = find_condition(table, definition, current->function))
     before->condition = condition_text(table, condition);
   if (causes == Causes::read && has_state())
-    before->causes = strings_in(call_state("SELECT outbox._causes_of($1)", oid_value(definition.table))[0].datum(1));
+    before->causes =
+        strings_in(call_state("SELECT outbox._causes_of($1)", pg::oid_value(definition.table))[0].datum(1));
   current->captures = lappend(current->captures, before);
   return before;
 }

@@ -10,8 +10,6 @@ namespace outbox::citus {
 
 namespace {
 
-pg::Value oid_value(Oid oid) { return {OIDOID, ObjectIdGetDatum(oid)}; }
-
 // These statements compare with operators, so the caller's search_path must not choose them.
 template <class... Values>
 pg::Result ask(pg::Statement& statement, const Values&... values) {
@@ -47,15 +45,15 @@ bool is_internal_session() {
 
 bool is_distributed(Oid table) {
   static pg::Statement select{"SELECT FROM pg_dist_partition WHERE logicalrelid = $1"};
-  return is_present() && ask(select, oid_value(table)).count > 0;
+  return is_present() && ask(select, pg::oid_value(table)).count > 0;
 }
 
 bool is_replicated(Oid table) {
   static pg::Statement select{
-      "SELECT FROM pg_dist_partition t JOIN pg_dist_shard s USING (logicalrelid) JOIN pg_dist_placement p USING "
-      "(shardid) "
-      "WHERE logicalrelid = $1 GROUP BY shardid, t.repmodel HAVING count(*) > 1 OR t.repmodel = 't'"};
-  return is_present() && ask(select, oid_value(table)).count > 0;
+      "SELECT FROM pg_dist_partition t JOIN pg_dist_shard s USING (logicalrelid) "
+      "JOIN pg_dist_placement p USING (shardid) WHERE logicalrelid = $1 "
+      "GROUP BY shardid, t.repmodel HAVING count(*) > 1 OR t.repmodel = 't'"};
+  return is_present() && ask(select, pg::oid_value(table)).count > 0;
 }
 
 List* local_shards(Oid table) {
@@ -64,7 +62,8 @@ List* local_shards(Oid table) {
       "FROM pg_dist_shard s JOIN pg_dist_placement p USING (shardid) JOIN pg_dist_local_group USING (groupid) "
       "JOIN pg_class c ON c.oid = s.logicalrelid, parse_ident(shard_name(c.oid, shardid)) n (parts) WHERE c.oid = $1"};
   List* shards = NIL;
-  for (const pg::Row& row : ask(select, oid_value(table))) shards = lappend_oid(shards, DatumGetObjectId(row.datum(1)));
+  for (const pg::Row& row : ask(select, pg::oid_value(table)))
+    shards = lappend_oid(shards, DatumGetObjectId(row.datum(1)));
   return shards;
 }
 

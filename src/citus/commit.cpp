@@ -64,7 +64,7 @@ void use_two_phases(bool has_begun) {
 }
 
 // Citus shortens long names, but keeps more of their beginning than this.
-bool is_shard(Oid relation, const char* name) {
+bool is_named_as_shard(Oid relation, const char* name) {
   constexpr std::size_t kept = 30;
   const int64 number = shard_number(name);
   const Oid table = number != 0 ? table_of_shard(number) : InvalidOid;
@@ -82,7 +82,7 @@ void end_of_statement(QueryDesc* query) {
     const Oid written =
         list_nth_node(RangeTblEntry, statement->rtable, linitial_int(statement->resultRelations) - 1)->relid;
     const char* name = get_rel_name(written);
-    has_written_shard = name && is_shard(written, name);
+    has_written_shard = name && is_named_as_shard(written, name);
     if (name && strcmp(name, "_scheduled") == 0) is_due = true;
   }
   (previous_end ? previous_end : standard_ExecutorEnd)(query);

@@ -83,6 +83,26 @@ END
 $$;
 COMMENT ON FUNCTION outbox._backfill_workers IS 'lets all workers go on with a backfill, and returns how far they are; placements: a digest of where the shards were at the last call';
 
+-- A table that was distributed may have older messages on the workers, which would overwrite what a repair sends. A node that does not
+-- answer must not stop the repair of tables that it never had.
+CREATE FUNCTION outbox._require_published_by_workers(topic text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  node text := (SELECT min(w.nodename || ':' || w.nodeport) FROM run_command_on_workers(format(
+                  'SELECT EXISTS (SELECT FROM outbox._topic_backlog() b WHERE b.topic = %1$L OR NOT b.is_complete) '
+                  'OR EXISTS (SELECT FROM outbox._parked p WHERE p.topic = %1$L)', $1)) w
+                WHERE w.success AND w.result = 't');
+BEGIN
+  IF node IS NOT NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('messages of topic "%s" are not published yet', $1),
+      DETAIL = format('They wait on the node %s.', node), HINT = 'See outbox.nodes, and try again.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_published_by_workers IS 'raises an error if a worker of Citus has unpublished messages of a topic';
+
 -- The node that a shard has left may still have older messages of its keys. A node that is paused publishes nothing before them.
 CREATE FUNCTION outbox._note_new_shard(shard oid, number bigint, topic text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -32,6 +32,8 @@ struct Value {
   bool null;
 };
 
+inline Value oid_value(Oid oid) { return {OIDOID, ObjectIdGetDatum(oid)}; }
+
 Value make_array(Oid element, Datum* values, int count);
 
 // Of a list that is not empty. `part`: what of each becomes an element, like &Refused::id.

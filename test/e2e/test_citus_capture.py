@@ -245,3 +245,21 @@ def test_every_committed_message_and_no_other_arrives_in_order_while_nodes_are_k
     committed = dict(citus.run(f"SELECT id, n FROM {table} WHERE n > 0"))
     assert {key: list(values.values()) for key, values in firsts.items()} == {key: list(range(1, n + 1)) for key, n in committed.items()}
     print(f"{sum(committed.values())} messages")
+
+
+def test_a_table_that_is_no_longer_distributed_is_not_repaired_while_a_worker_has_its_messages(citus, kafka, table):
+    citus.run(f"SELECT outbox.capture('{table}', '{table}')")
+    worker = citus.nodes[1]
+    worker.sql("SELECT outbox.pause()")
+    try:
+        wait_until(lambda: worker.value("SELECT bool_and(state = 'paused') FROM outbox.workers WHERE worker IS NOT NULL"))
+        citus.run(f"UPDATE {table} SET n = 1")
+        citus.run(f"SET LOCAL citus.enable_unsafe_triggers = on; SELECT undistribute_table('{table}')")
+        citus.run(f"UPDATE {table} SET n = 2")
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match=f"wait on the node .*:{worker.port}"):
+            citus.run(f"CALL outbox.repair('{table}')")
+    finally:
+        worker.sql("SELECT outbox.resume()")
+    citus.drain()
+    citus.run(f"CALL outbox.repair('{table}')")
+    assert_equal(citus, kafka, table)

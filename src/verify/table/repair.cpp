@@ -15,7 +15,6 @@ namespace {
 
 using capture::call_state;
 using capture::CurrentRows;
-using capture::oid_value;
 
 // Keys that outlast transactions, in work_mem and beyond that in a temporary file. A step that fails takes its keys again.
 class Keys {
@@ -108,7 +107,7 @@ class Repair {
     (void)capture::require_unique_index(table, definition.key);
     relation_close(table, NoLock);
     strlcpy(topic_, definition.topic, sizeof topic_);
-    claimed_at_ = call_state("SELECT outbox._begin_repair($1, $2)", oid_value(table_), deletes_)[0].int8(1);
+    claimed_at_ = call_state("SELECT outbox._begin_repair($1, $2)", pg::oid_value(table_), deletes_)[0].int8(1);
     stage_ = Stage::compare;
   }
 
@@ -211,7 +210,7 @@ class Repair {
     const bool has_left = capture::await_outcomes(topic_);
     ereport(NOTICE, (errmsg("repair of %s has sent %lld rows and %lld deletes", name_, sent_, deleted_),
                      has_left ? 0 : errdetail("They may still wait for Kafka; see outbox.workers.")));
-    call_state("SELECT outbox._end_repair($1, $2, $3)", oid_value(table_),
+    call_state("SELECT outbox._end_repair($1, $2, $3)", pg::oid_value(table_),
                pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(claimed_at_)), extra_.left());
     stage_ = Stage::ended;
   }

@@ -48,6 +48,7 @@ AS $$
 DECLARE
   stopped text := (SELECT min(w.state) FROM outbox._workers() w WHERE w.worker IS NOT NULL AND w.state IN ('paused', 'awaiting_adoption'));
 BEGIN
+  PERFORM outbox._require_published_by_workers($1) WHERE to_regclass('pg_catalog.pg_dist_node') IS NOT NULL;
   FOR turn IN 1..CASE WHEN stopped IS NULL THEN 12 ELSE 1 END LOOP
     IF outbox._await_topic($1, CASE WHEN stopped IS NULL THEN interval '5 s' ELSE '1 s' END, true) THEN
       RETURN;
