@@ -12,6 +12,7 @@ DECLARE
                     WHERE outbox._is_excluded(t.name, $4) AND m.exclude IS NOT NULL);
   added regclass[];
   keyless text;
+  twins text;
 BEGIN
   IF schema IS NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are mirrored.', HINT = 'Pass its name, like ''public''.';
@@ -26,6 +27,16 @@ BEGIN
   SELECT coalesce($4, min(m.exclude), '{}'), coalesce($5, min(m.topic_prefix), '') INTO exclude, topic_prefix FROM outbox._mirror m WHERE m.name = ANY (own);
   added := ARRAY(SELECT t.target FROM outbox._schema_tables(schema) t
                  WHERE NOT outbox._is_excluded(t.name, exclude) AND NOT EXISTS (SELECT FROM outbox._mirror m WHERE m.target = t.target) ORDER BY t.name);
+  SELECT format('tables %s would be filled from one topic, "%s"', string_agg(t.target::text, ' and ' ORDER BY t.name), f.topic) INTO twins
+  FROM outbox._schema_tables(schema) t, concat($5, outbox._default_topic(t.target)) f (topic)
+  WHERE t.target = ANY (added)
+     OR EXISTS (SELECT FROM outbox._mirror m JOIN outbox._subscription s USING (name) WHERE m.target = t.target AND s.topic = f.topic)
+  GROUP BY f.topic HAVING count(*) > 1 AND bool_or(t.target = ANY (added));
+  IF twins IS NOT NULL THEN
+    RAISE duplicate_object USING
+      MESSAGE = twins, DETAIL = 'Their names differ only in characters that the name of a topic cannot have.',
+      HINT = 'First give one of them its own topic with outbox.mirror(), or exclude it.';
+  END IF;
   PERFORM outbox._check_target(a, role) FROM unnest(added) a;
   PERFORM outbox._refuse_loops(ARRAY(SELECT t.relation FROM unnest(added) a, outbox._target_triggers(a) t
                                      WHERE t.captured_to = topic_prefix || outbox._default_topic(a)));
