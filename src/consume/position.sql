@@ -25,7 +25,8 @@ CREATE FUNCTION outbox._other_log(p outbox._position, found text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET timezone = 'UTC' SET datestyle = 'ISO'
 AS $$
   SELECT format('partition %s is not the log that was read up to offset %s: %s. The partition was truncated, or the topic was recreated or is in another '
-                'cluster; outbox.seek(%L, %L, %1$s) reads this partition %6$s', p.partition, p.next, found, p.subscription,
+                'cluster; outbox.seek(%L, %L, %1$s) reads this partition %6$s, and outbox.seek(%4$L, ''earliest'') reads all of the topic',
+                p.partition, p.next, found, p.subscription,
                 coalesce(t.last::text, 'earliest'), CASE WHEN t.last IS NULL THEN 'again from its beginning' ELSE 'from the time of the last consumed record' END)
   FROM (SELECT CASE WHEN p.last_offset IS NOT NULL AND p.last_ms BETWEEN 0 AND 1e14 THEN to_timestamp(p.last_ms / 1000.0) END) t (last)
 $$;

@@ -244,6 +244,7 @@ BEGIN
   WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);
   IF $3 IS NULL AND to_offset IS NULL THEN
     UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;
+    UPDATE outbox._mirror m SET left_out = '{}' WHERE m.name = $1 AND to_time = '-infinity';
   ELSIF NOT FOUND THEN
     RAISE invalid_parameter_value USING
       MESSAGE = CASE WHEN $3 IS NULL THEN 'an offset needs a partition' ELSE format('subscription "%s" has no partition %s', $1, $3) END,

@@ -100,6 +100,26 @@ def test_the_records_of_a_key_act_in_their_order_and_absent_fields_keep_their_co
     assert copy.shown("(left_out, dead, consumed)::text") == "({new},0,15)"
 
 
+def test_a_column_that_comes_after_its_field_is_unfilled_until_the_topic_is_read_again(copy):
+    copy.mirror("id int PRIMARY KEY")
+    copy.send({"id": 1, "late": "a", "never": 1})
+    copy.sql("ALTER TABLE t ADD late text, ADD early text")
+    copy.send({"id": 2, "late": "b", "early": "b"})
+    assert (copy.shown("left_out"), copy.shown("unfilled")) == (["never"], ["late"])
+    copy.sql(f"SELECT outbox.seek('{copy.name}.t', 'earliest')")
+    copy.send()
+    assert (copy.rows("late"), copy.shown("left_out"), copy.shown("unfilled")) == ([("a",), ("b",)], ["never"], [])
+
+
+def test_tables_whose_names_give_one_topic_are_not_both_filled_from_it(copy):
+    copy.sql('CREATE TABLE "a b" (id int PRIMARY KEY); CREATE TABLE "a?b" (id int PRIMARY KEY)')
+    with pytest.raises(psycopg.errors.DuplicateObject, match=f'would be filled from one topic, "{copy.name}.a_b"'):
+        copy.sql(f"SELECT outbox.mirror_schema('{copy.name}')")
+    copy.sql(f"""SELECT outbox.mirror('"a?b"', '{copy.topic}')""")
+    assert copy.sql(f"SELECT outbox.mirror_schema('{copy.name}')") == [(1,)]
+    copy.sql(f"SELECT outbox.unmirror_schema('{copy.name}')")
+
+
 def test_a_mirror_follows_added_and_renamed_columns(copy):
     copy.mirror("id int PRIMARY KEY, a text")
     copy.sql("ALTER TABLE t RENAME id TO nr; ALTER TABLE t RENAME a TO b; ALTER TABLE t ADD c int")

@@ -19,7 +19,7 @@ def write(kafka, topic, payloads, partition=0):
 
 def follow_the_hint(subscriber):
     subscriber.wait("state = 'stopped' AND code = 'topic_recreated' AND lag IS NULL")
-    assert subscriber.shown("reason").endswith(", 0) reads this partition from the time of the last consumed record")
+    assert ", 0) reads this partition from the time of the last consumed record, and " in subscriber.shown("reason")
     subscriber.cluster.sql("SELECT " + re.search(r"outbox\.seek\(.*?\)", subscriber.shown("reason"))[0])
 
 

@@ -195,7 +195,9 @@ CREATE VIEW outbox.mirrors WITH (security_barrier) AS
 SELECT m.target, s.topic, CASE WHEN m.key = '{}' THEN 'insert' ELSE 'upsert' END AS mode, nullif(m.key, '{}') AS key, m.version_column,
        ARRAY(SELECT f FROM unnest(m.left_out) f
              WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = m.target AND a.attname = f AND a.attnum > 0)) AS left_out,
-       s.name AS subscription, s.role, s.state, s.reason, s.lag, s.consumed, s.dead
+       s.name AS subscription, s.role, s.state, s.reason, s.lag, s.consumed, s.dead,
+       ARRAY(SELECT a.attname::text COLLATE "default" FROM pg_catalog.pg_attribute a
+             WHERE a.attrelid = m.target AND a.attname = ANY (m.left_out) AND a.attnum > 0 ORDER BY a.attnum) AS unfilled
 FROM outbox._mirror m JOIN outbox.subscriptions s ON s.name = m.name;
 COMMENT ON VIEW outbox.mirrors IS 'a row for each table that is filled from a topic';
 COMMENT ON COLUMN outbox.mirrors.target IS 'the table; NULL if it was dropped';
@@ -204,6 +206,7 @@ COMMENT ON COLUMN outbox.mirrors.mode IS 'upsert or insert';
 COMMENT ON COLUMN outbox.mirrors.key IS 'the columns by which a record finds its row';
 COMMENT ON COLUMN outbox.mirrors.version_column IS 'the column in which an older version never overwrites a newer one';
 COMMENT ON COLUMN outbox.mirrors.left_out IS 'fields that have come since the last call of outbox.mirror(), and still have no column';
+COMMENT ON COLUMN outbox.mirrors.unfilled IS 'columns that were added after their field had come, so that earlier rows may lack their values';
 COMMENT ON COLUMN outbox.mirrors.subscription IS 'its name in outbox.subscriptions, and for outbox.seek() and its like';
 COMMENT ON COLUMN outbox.mirrors.role IS 'who has called outbox.mirror()';
 COMMENT ON COLUMN outbox.mirrors.state IS 'as in outbox.subscriptions';
