@@ -1,5 +1,6 @@
 #include "history.hpp"
 
+#include <algorithm>
 #include <condition_variable>
 #include <iostream>
 
@@ -8,6 +9,9 @@ namespace outbox::console {
 namespace {
 
 constexpr std::chrono::seconds sample_interval{5};
+// A database that answers slowly is asked less often, but often enough for the page to draw an unbroken curve.
+constexpr int pause_in_sample_times = 20;
+constexpr std::chrono::seconds longest_interval{60};
 constexpr std::chrono::hours sample_lifetime{1};
 
 // The sum over all labels but "le" gives a sample the same size however many topics there are. The time is the database's, as in
@@ -42,16 +46,19 @@ std::string History::json(const std::string& topic) {
 void History::keep_sampling(const std::stop_token& stop) {
   std::condition_variable_any stopped;
   for (bool first = true; !stop.stop_requested(); first = false) {
-    const Clock::time_point next = Clock::now() + sample_interval;
+    const Clock::time_point began = Clock::now();
+    Clock::duration took{};
     try {
       take_sample();
+      took = Clock::now() - began;
     } catch (const DatabaseError& error) {
       if (first)
         std::cerr << "outbox-console: cannot read the extension outbox in " + label_ +
                          ", and keeps trying: " + error.what() + '\n';
     }
+    const auto interval = std::clamp<Clock::duration>(pause_in_sample_times * took, sample_interval, longest_interval);
     std::unique_lock lock(mutex_);
-    stopped.wait_until(lock, stop, next, [] { return false; });
+    stopped.wait_until(lock, stop, began + interval, [] { return false; });
   }
 }
 

@@ -45,6 +45,10 @@ SELECT to_json(ARRAY(SELECT b FROM outbox._topic_backlog() b ORDER BY b.pending 
 constexpr const char* parked = R"(
 SELECT coalesce(sum(parked), 0) FROM outbox.failures WHERE topic = $1)";
 
+// $1: {"topic": ..., "time": ...}
+constexpr const char* has_parked = R"(
+SELECT to_json(EXISTS (SELECT FROM outbox.parked_messages WHERE topic = $1::jsonb ->> 'topic' AND enqueued_at <= ($1::jsonb ->> 'time')::timestamptz)))";
+
 // $1: a topic. Version 0.3 has no column payload_removed, and the name then refers to that of the outer query.
 constexpr const char* latest = R"(
 SELECT to_json(ARRAY(SELECT m FROM (SELECT false AS payload_removed) older, LATERAL (
@@ -209,6 +213,11 @@ FROM jsonb_to_record($1::jsonb) AS (name text, paused boolean) WHERE paused IS N
 constexpr const char* resend_record = R"(
 SELECT count(outbox.resend_record(($1::jsonb ->> 'id')::uuid)))";
 
+// $1: {"name": ...}
+constexpr const char* resend_records = R"(
+SELECT count(outbox.resend_record(record_id))
+FROM (SELECT record_id FROM outbox.dead_records WHERE subscription = $1::jsonb ->> 'name' ORDER BY partition, "offset" LIMIT 100) oldest)";
+
 // $1: {"id": ..., "reason": ...}
 constexpr const char* discard_record = R"(
 SELECT count(outbox.discard_record(($1::jsonb ->> 'id')::uuid, $1::jsonb ->> 'reason')))";
@@ -256,6 +265,7 @@ inline const Route routes[] = {
     {"/api/consumers", Work::page, consumers.c_str(), nullptr},
     {"/api/consumers-only", Work::page, consumers_only.c_str(), nullptr},
     {"/api/parked", Work::page, parked, "topic"},
+    {"/api/has-parked", Work::page, has_parked, "before"},
     {"/api/setup", Work::page, setup, nullptr},
     {"/api/dead-letter-page", Work::page, dead_letter_page, "page"},
     {"/api/dead-record-page", Work::page, dead_record_page, "page"},
@@ -277,6 +287,7 @@ inline const Route routes[] = {
     {"/api/pause", Work::changes, pause, nullptr},
     {"/api/pause-subscription", Work::changes, pause_subscription, nullptr},
     {"/api/resend-record", Work::changes, resend_record, nullptr},
+    {"/api/resend-records", Work::changes, resend_records, nullptr},
     {"/api/discard-record", Work::changes, discard_record, nullptr},
     {"/api/try-now", Work::changes, try_now, nullptr},
     {"/api/last-attempt", Work::changes, last_attempt, nullptr},

@@ -28,17 +28,18 @@ function byKind(problems) {
 }
 
 // A lag may be a moment's or a frozen consumer's. Until the page has seen which, it does not say that all is well.
-function withoutProblems({subscriptions, groups}) {
+function withoutProblems({subscriptions, groups}, {operator}) {
+  const unseen = !operator && subscriptions.length ? " This role sees that a subscription fails or is paused only from its lag or an alert." : "";
   const behind = [...subscriptions, ...groups].find(({progress}) => progress === "behind" || progress === "unknown");
-  if (!behind) return {tone: "good", title: "All is well", text: "Nothing is parked or dead, no consumer is stuck, and no alert is open."};
+  if (!behind) return {tone: "good", title: "All is well", text: `Nothing is parked or dead, and no consumer or process is stuck.${unseen}`};
   const name = behind.name ?? behind.group;
   const title = behind.lag ? `Consumer "${name}" is ${count(behind.lag, "record")} behind` : `The lag of consumer "${name}" is not known`;
-  return {tone: "neutral", title, text: "The page is watching whether it moves. Nothing else is wrong.", page: "consumers"};
+  return {tone: "neutral", title, text: `The page is watching whether it moves.${unseen || " Nothing else is wrong."}`, page: "consumers"};
 }
 
 // The buttons of a banner that is updated in place stay, so its key has to say what they act on.
-function banner({tone, key, title, text, remedy, page, actions}, isFull, here) {
-  const details = page && page !== here ? link(`#${page}`, "Show details") : null;
+function banner({tone, key, title, text, remedy, page, href, actions}, isFull, here) {
+  const details = href || (page && page !== here) ? link(href ?? `#${page}`, "Show details") : null;
   const body = [
     element("p", {title: text ?? ""}, linked(text)),
     element("p", {}, ...(remedy ? [element("b", {}, "What to do: "), breakable(remedy)] : [])),
@@ -49,8 +50,8 @@ function banner({tone, key, title, text, remedy, page, actions}, isFull, here) {
 }
 
 // The overview has the banners of all pages, and any other page only its own.
-export function showBanners({problems, consumers}, here) {
-  const all = problems.length ? byKind(problems) : [withoutProblems(consumers)];
+export function showBanners({problems, consumers, overview}, here) {
+  const all = problems.length ? byKind(problems) : [withoutProblems(consumers, overview)];
   const kinds = here === "overview" ? all : problems.length ? byKind(problems.filter(isOn(here))) : all.filter(isOn(here));
   const banners = kinds.slice(0, MAX_SHOWN).map((kind, index) => banner(kind, index < MAX_IN_FULL, here));
   if (kinds.length > MAX_SHOWN) banners.push(element("p", {}, link("#alerts", `Show ${count(kinds.length - MAX_SHOWN, "more kind")} of problems`)));

@@ -38,7 +38,7 @@ export function pointOf(now, before) {
     time: now.time,
     published: rate("outbox_messages_published_total"),
     enqueued: rate("outbox_messages_enqueued_total"),
-    pending: metric(now, "outbox_pending_messages") ?? (metric(now, "outbox_messages_published_total") ? null : 0),
+    pending: metric(now, "outbox_pending_messages") ?? null,
     parked: metric(now, "outbox_parked_messages") ?? 0,
     median: quantile(0.5, buckets),
     p99: quantile(0.99, buckets),

@@ -5,6 +5,8 @@ import {attempt, button, byId, count, onSubmit, refresh} from "./dom.js";
 
 const GIVE_UP_MS = 120000;
 const POLL_MS = 500;
+const POLLS_FOR_A_REQUEST = 10;
+const STILL_PARKED = "The messages that are still parked become dead letters if their next attempt fails.";
 
 export const operatorButton = (text, click, kind = "") => button(text, click, {class: `for-operators ${kind}`});
 
@@ -51,30 +53,39 @@ export const pauseButton = (isPaused) => command(isPaused ? "Resume publishing" 
 export const subscriptionButton = ({name, state}) => command(["paused", "stopped"].includes(state) ? "Resume" : "Pause", async () => {
   const paused = !["paused", "stopped"].includes(state);
   await post("pause-subscription", {name, paused});
+  if (state === "stopped") return `Subscription "${name}" is checked again. It stays stopped while the cause lasts.`;
   return `Subscription "${name}" is ${paused ? "paused" : "resumed"}.`;
 });
 
 export const tryNowButton = (topic) => command("Try now", async () =>
   (await post("try-now", {topic})) ? `Topic "${topic}" is tried within seconds, unless publishing is paused or Kafka is away.` : `No message of topic "${topic}" waits for an attempt.`);
 
-// Closing the dialog stops the work. Messages that are enqueued after the click are not settled.
+// Returns the time up to which the messages of the topic are dead letters. A producer may go on writing, so only those that were there
+// at the click are awaited. The request is repeated for any of them that were not parked yet.
+async function lastAttempt(topic, way) {
+  const clicked = await post("last-attempt", {topic, ...way});
+  const deadline = performance.now() + GIVE_UP_MS;
+  let until = clicked;
+  for (let turn = 1; byId("give-up").open && (await get("has-parked", {before: JSON.stringify({topic, time: clicked})})); turn++) {
+    if (performance.now() > deadline) throw new Error(`Nothing was sent or discarded. Is publishing paused, or Kafka away? ${STILL_PARKED}`);
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    if (turn % POLLS_FOR_A_REQUEST === 0) until = await post("last-attempt", {topic, ...way});
+  }
+  return until;
+}
+
+// Closing the dialog stops the work.
 async function giveUp(topic, way) {
   if (way.to === topic) throw new Error("The messages are waiting for this topic already. Name another one.");
-  const until = await post("last-attempt", {topic, ...way});
-  const deadline = performance.now() + GIVE_UP_MS;
-  while (byId("give-up").open && (await get("parked", {topic}))) {
-    if (performance.now() > deadline)
-      throw new Error("Messages are still parked, and nothing was sent or discarded. Is publishing paused, or Kafka away?");
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    await post("last-attempt", {topic, ...way});
-  }
+  const until = await lastAttempt(topic, way);
+  if (!byId("give-up").open) return tell(`Nothing was sent or discarded. ${STILL_PARKED}`);
   let total = 0;
   for (let settled; byId("give-up").open && (settled = await post("settle-topic", {topic, until, ...way})); ) {
     total += settled;
     byId("give-up-outcome").textContent = `${count(total, "message")} so far.`;
   }
   byId("give-up").close();
-  tell(way.to ? `Resent ${count(total, "message")} to topic "${way.to}".` : `Discarded ${count(total, "message")} of topic "${topic}".`);
+  return tell(way.to ? `Resent ${count(total, "message")} to topic "${way.to}".` : `Discarded ${count(total, "message")} of topic "${topic}".`);
 }
 
 export const giveUpButton = (topic, similar) => operatorButton("Redirect or discard…", () => {

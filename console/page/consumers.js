@@ -3,7 +3,7 @@
 import {post} from "./api.js";
 import {preview} from "./bytes.js";
 import {askReason, confirmedCommand, operatorButton, subscriptionButton, tell} from "./commands.js";
-import {badge, byId, duration, element, linked, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
+import {badge, byId, count, duration, element, linked, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
 import {getPage, showList} from "./list.js";
 
 // Kafka's clients commit every five seconds by default.
@@ -56,13 +56,18 @@ const SUBSCRIPTIONS = {
   "Dead": (row) => (row.dead ? badge("bad", number(row.dead)) : number(row.dead)),
 };
 
+function resendAllButton({name}) {
+  const question = {heading: `Resend the dead records of "${name}"?`, text: "The oldest 100 are processed in one transaction. If one fails, all stay dead."};
+  return confirmedCommand("Resend dead", question, async () => `The subscription has taken ${count(await post("resend-records", {name}), "record")}.`);
+}
+
 const SUBSCRIPTIONS_OF_OPERATORS = {
   ...SUBSCRIPTIONS,
   "Per second": (row) => number(row.rate),
   "Topic": (row) => topicLink(row.topic),
   "Function": (row) => row.function,
   "Reason": (row) => row.reason && element("span", {}, linked(row.reason), ...(row.next_attempt_at ? ["; next attempt ", time(row.next_attempt_at)] : [])),
-  "Actions": subscriptionButton,
+  "Actions": (row) => element("div", {class: "actions"}, subscriptionButton(row), row.dead ? resendAllButton(row) : null),
 };
 
 function recordActions({record_id: id}) {

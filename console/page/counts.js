@@ -12,7 +12,7 @@ export function showCounts(overview, {scheduled_count: scheduled, acks}) {
   const sum = (...names) => names.reduce((total, name) => total + (metric(overview, `outbox_${name}`) ?? 0), 0);
   const counts = [
     ["published", sum("messages_published_total"), "topics"],
-    ["pending", sum("pending_messages"), "topics"],
+    overview.lanes.some(({pending}) => pending == null) ? ["pending, not counted", null, "topics"] : ["pending", sum("pending_messages"), "topics"],
     ["parked", sum("parked_messages"), "topics", "warning"],
     ["dead letters", sum("dead_letters"), "dead", "bad"],
     ["consumer lag", sum("subscription_lag_records", "group_lag_records"), "consumers"],
@@ -22,7 +22,7 @@ export function showCounts(overview, {scheduled_count: scheduled, acks}) {
     ["open alerts", sum("alerts"), "alerts", "warning"],
   ];
   show(byId("counts"), ...counts.filter(Boolean).map(([label, value, page, tone]) =>
-    element("a", {href: `#${page}`, class: (value && tone) || "", "data-key": label}, element("b", {}, short(value)), label)));
+    element("a", {href: `#${page}`, class: (value && tone) || "", "data-key": label}, element("b", {}, value == null ? "–" : short(value)), label)));
 }
 
 // A count takes the colour of the worst problem on its page.

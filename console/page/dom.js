@@ -94,15 +94,19 @@ export const link = (href, ...content) => element("a", {href}, ...content.map((p
 
 export const topicLink = (topic) => (topic.endsWith("*") ? topic : link(`#topic/${topic}`, topic));
 
-export const tableLink = (name) => link(`#table/${encodeURIComponent(name)}`, name);
+export const tableAddress = (name) => `#table/${encodeURIComponent(name)}`;
+
+export const tableLink = (name) => link(tableAddress(name), name);
 
 export const messageLink = (id, text = id) => link(`#message/${id}`, text);
 
-// A text of the database, in which the ids of messages are links.
+// A text of the database, in which the ids of messages are links, and a click selects a statement.
 export function linked(text) {
   if (text == null) return null;
-  const parts = text.split(/(?<=message )([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})/);
-  return element("span", {}, ...parts.map((part, index) => (index % 2 ? messageLink(part) : breakable(part))));
+  const withLinks = (prose) =>
+    prose.split(/(?<=message )([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})/).map((part, index) => (index % 2 ? messageLink(part) : breakable(part)));
+  const parts = text.split(/\b((?:SELECT outbox\.|CALL outbox\.|ALTER TABLE )(?:[^;']|'[^']*')*;)/);
+  return element("span", {}, ...parts.flatMap((part, index) => (index % 2 ? [element("code", {class: "statement"}, part)] : withLinks(part))));
 }
 
 // A list of names and values, without those that have no value.

@@ -1,7 +1,7 @@
 // Finds what is wrong, why, and what to do. Most alerts wait a minute or more, so the views are read as well.
 
 import {giveUpButton, pauseButton, subscriptionButton, tryNowButton} from "./commands.js";
-import {count, duration} from "./dom.js";
+import {count, duration, tableAddress} from "./dom.js";
 import {isMissing, similarTopic} from "./topics.js";
 
 // For each troubled state of a worker: the headline, and the alert that would say the same.
@@ -72,6 +72,7 @@ const ofStandby = (text, title) => problem("worker_backing_off", null, text, {ki
 function ofWorker({process, worker, state, reason: text, code: cause}) {
   const [title, code] = STATES[state];
   if (cause === "waiting_for_standby") return ofStandby(text, "A standby is away or behind: publishing waits for it");
+  if (cause === "standby") return problem(code, null, text, {kind: "in_recovery", tone: "neutral", page: "processes", title: "This server is a standby"});
   const shared = {kind: state, page: "processes", several: `processes are ${state.replace("_", " ")}`};
   if (worker == null) return problem(code, null, text, {...shared, title: `The process "${process}" is ${state.replace("_", " ")}`});
   return problem(code, null, text, {...shared, tone: "bad", title, actions: () => (state === "paused" && cause !== "disabled" ? [pauseButton(true)] : [])});
@@ -95,12 +96,13 @@ function ofParked({topic, parked, last_error, order_on_failure}, topics, alertTe
   return problem("topic_refusing", topic, text, {...shared, kind: "topic_missing", remedy, hint, actions});
 }
 
-function ofTopics(topics, alertText) {
+function ofTopics(topics, captures, alertText) {
+  const ofTable = (name) => captures.some(({topic}) => topic === name) && {remedy: "Change the row or fix the cause. Then resend them, or repair the table."};
   const reason = (topic) => alertText("dead_letters", topic)?.replace(/^.*?outbox\.dead_letters: /, "") ?? "The page of dead letters names the reason.";
   const dead = topics.filter((row) => row.dead).map(({topic, dead}) =>
     problem("dead_letters", topic, reason(topic),
       {tone: "bad", title: `Topic "${topic}" has ${count(dead, "dead letter")} to resend or discard`, amount: dead,
-        summed: (sum) => `topics have ${count(sum, "dead letter")}`}));
+        summed: (sum) => `topics have ${count(sum, "dead letter")}`, ...ofTable(topic)}));
   return [...dead, ...topics.filter((row) => row.parked).map((row) => ofParked(row, topics, alertText))];
 }
 
@@ -136,18 +138,15 @@ function ofGroup({topic, group, lag, partitions, last_error, progress}) {
 
 // A mirror is a subscription that the page of tables also shows.
 function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
-  const ofEither = (row) => {
-    const isMirror = mirrors.some(({subscription}) => subscription === row.name);
-    const found = ofSubscription(row, isMirror);
-    return found && isMirror ? {...found, alsoOn: "tables"} : found;
-  };
+  const isMirror = (name) => mirrors.some(({subscription}) => subscription === name);
   const dead = subscriptions.filter((row) => row.dead).map(({name, dead, last_error}) =>
     problem("dead_records", name, records.findLast((record) => record.subscription === name)?.reason ?? last_error,
       {tone: "bad", title: `Subscription "${name}" has ${count(dead, "dead record")} to resend or discard`, amount: dead,
         summed: (sum) => `subscriptions have ${count(sum, "dead record")}`}));
   const late = acks.filter((ack) => ack.overdue > 0).map(({topic, consumer, oldest_unacked: id, seconds}) =>
     problem("ack_late", `${topic} ${consumer}`, `It has not acknowledged message ${id} within ${duration(seconds)}.`));
-  return [...subscriptions.map(ofEither), ...dead, ...groups.map(ofGroup), ...late].filter(Boolean);
+  const own = [...subscriptions.map((row) => ofSubscription(row, isMirror(row.name))), ...dead].filter(Boolean);
+  return [...own.map((found) => ({...found, alsoOn: isMirror(found.subject) && "tables"})), ...groups.map(ofGroup).filter(Boolean), ...late];
 }
 
 const ofSources = (sources) => sources
@@ -155,10 +154,21 @@ const ofSources = (sources) => sources
   .map(({name, reason, code}) => problem("source_away", name, reason,
     code === "source_unreachable" ? {tone: "bad"} : {title: `Source "${name}" is not fetched from`, remedy: null}));
 
-function ofTables(captures, warnings, alertText) {
+export function unfilledAdvice({subscription, target, mode, unfilled}) {
+  const quoted = (name) => `'${name.replaceAll("'", "''")}'`;
+  const fill = mode === "upsert" ? `To fill them, run: SELECT outbox.seek(${quoted(subscription)}, 'earliest');` : "To fill them, pause the mirror, empty the table, seek to 'earliest' and resume.";
+  return unfilled.length ? `Rows that came before the columns ${unfilled.join(", ")} were added may lack their values. ${fill} `
+    + `To leave them so, run: SELECT outbox.mirror(${quoted(target)});` : null;
+}
+
+const ofUnfilled = (row) => problem("mirror_unfilled", row.target, unfilledAdvice(row),
+  {title: `The mirror ${row.target} may lack values`, several: "mirrors may lack values", page: "tables", href: tableAddress(row.target)});
+
+function ofTables({captures, warnings, mirrors}, alertText) {
   const cause = ({problem, source}) => problem ?? alertText("capture_broken", source) ?? "The page of the table names the cause.";
   return [
-    ...captures.filter((row) => row.isBroken).map((row) => problem("capture_broken", row.source, cause(row))),
+    ...captures.filter((row) => row.isBroken).map((row) => problem("capture_broken", row.source, cause(row), {href: tableAddress(row.source)})),
+    ...mirrors.filter((row) => row.unfilled.length).map(ofUnfilled),
     ...warnings.map(({topic, topic_warning}) => problem("topic_forgets", topic, topic_warning,
       {title: `Topic "${topic}" will forget rows of its table`, several: "topics will forget rows of their tables", page: "tables"})),
   ];
@@ -174,17 +184,20 @@ const ofAlert = ({code, subject, text}) => problem(code, subject, text, {
 export const isOn = (here) => ({page, alsoOn}) => here === page || here === alsoOn;
 
 // The worst problems come first.
-export function findProblems({overview, setup, topics, consumers, captures, mirrors, warnings}) {
+export function findProblems(state) {
+  const {overview, setup, topics, consumers, captures, mirrors} = state;
   const open = overview.alerts.filter((alert) => !alert.ended_at);
   const alertText = (code, subject) => open.find((alert) => alert.code === code && alert.subject === subject)?.text;
   const workers = ofWorkers(overview.workers);
   const absent = workers.some(({kind}) => kind === "standby") ? [] : setup.absent_standbys;
   const seen = [
     ...workers, ...absent.map((text) => ofStandby(text, "A standby is away: new messages will wait for it")),
-    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(topics, alertText),
-    ...ofTables(captures, warnings, alertText),
+    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(topics, captures, alertText),
+    ...ofTables(state, alertText),
   ];
-  const isSeen = ({code, subject}) => seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));
+  // An alert stays open for some seconds after its cause has gone. For these kinds the console knows better.
+  const isSeen = ({code, subject}) => ["dead_letters", "topic_refusing", "dead_records"].includes(code)
+    || seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));
   const all = [...seen, ...open.filter((alert) => !isSeen(alert)).map(ofAlert)];
   return all.sort((a, b) => (b.tone === "bad") - (a.tone === "bad"));
 }

@@ -5,6 +5,8 @@ import {badge, byId, compareNames, link, messageLink, number, show, time, topicL
 import {showList} from "./list.js";
 
 const RATE_SPAN_S = 10;
+// The console sends the backlogs of so many topics.
+const MAX_BACKLOGS = 256;
 let samples = [];
 
 // The rates are averages since the oldest of the samples that are kept.
@@ -24,7 +26,7 @@ export function topicsOf({overview, known, backlog}, captures) {
   const counted = withRates(overview);
   // A topic without a counter has published nothing, unless the counters have run out.
   const none = counted.some(({topic}) => topic === "*") ? null : 0;
-  const blank = {published: none, rate: none, pending: backlog?.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
+  const blank = {published: none, rate: none, pending: backlog?.length < MAX_BACKLOGS && backlog.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
   for (const row of [...captures.map(({topic}) => ({topic})), ...counted, ...(backlog ?? []), ...known]) topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
   return [...topics.values()].sort((a, b) => b.parked + b.dead - (a.parked + a.dead) || compareNames(a.topic, b.topic));
 }

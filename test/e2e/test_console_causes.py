@@ -63,13 +63,13 @@ def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, s
 
     topic = stage.kafka.create_topic("sales.payments", partitions=1)
     define("RAISE 'no account <i>7</i>';")
-    produce(stage.kafka, topic, ['{"account": 7}', '{"account": 7, "again": true}'])
+    produce(stage.kafka, topic, ['{"account": 7}', '{"account": 7, "again": true}', "{}"])
     subscribe = "SELECT outbox.subscribe('ledger', %s, 'book', 'earliest', attempts => %s::int, backoff => '0.2 s', backoff_cap => '0.2 s')"
     stage.sql(subscribe, topic, 1000)
     browser.wait_text("#problems", 'book of subscription "ledger" fails', "no account <i>7</i>", "Fix the function")
     browser.check_widths("failing-function")
     stage.sql("SELECT outbox.subscribe('ledger', %s, 'book', attempts => 1)", topic)
-    browser.wait_text("#problems", "2 dead records")
+    browser.wait_text("#problems", "3 dead records")
     browser.click("#problems", "Show details")
     browser.wait_text("#records", '{"account": 7}', "no account")
     browser.check_widths("dead-records")
@@ -79,15 +79,18 @@ def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, s
     define("")
     browser.click("#records", "Resend")
     browser.confirm()
-    browser.wait_text("#problems", "1 dead record")
+    browser.wait_text("#records", "of 2")
     browser.click("#records", "Discard")
     browser.press("a test", ENTER)
     browser.wait_text("#outcome", "Discarded 1 record")
+    browser.click("#subscriptions", "Resend dead")
+    browser.confirm()
+    browser.wait_text("#outcome", "has taken 1 record")
     browser.click("#subscriptions", "Pause")
     browser.click("#problems", "Resume")
     browser.go("Overview")
     browser.wait_text("#problems", "All is well")
-    assert stage.sql("SELECT outcome FROM outbox.settled_dead_records ORDER BY settled_at") == [("resent",), ("discarded",)]
+    assert stage.sql("SELECT outcome FROM outbox.settled_dead_records ORDER BY settled_at") == [("resent",), ("discarded",), ("resent",)]
 
 
 def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
@@ -141,6 +144,19 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     assert stage.sql("SELECT rule, attempts FROM outbox.topics WHERE rule IS NOT NULL") == [("nowhere", 77)]
     ((attempts, reason),) = stage.sql("SELECT attempts, reason FROM outbox.settled_dead_letters WHERE topic = 'nowhere'")
     assert attempts < 77 and "an operator has cancelled the others" in reason
+
+
+def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
+    stage.sql("SELECT outbox.set_topic('busy', attempts => 1000)")
+    first = stage.enqueue(b"{}", topic="busy")
+    browser.click("#problems", "Redirect or discard")
+    browser.find("#give-up-to").send_keys(stage.topic, ENTER)
+    wait_until(lambda: stage.enqueue(b"{}", topic="busy") and "Resent" in browser.text("#outcome"), interval=0.02)
+    stage.kafka.create_topic("busy", partitions=1)
+    stage.sql("UPDATE outbox.parked_messages SET next_attempt_at = now()")
+    stage.sql("SELECT outbox.discard(message_id, 'a test') FROM outbox.dead_letters")
+    assert stage.sql("SELECT topic FROM outbox.settled_dead_letters WHERE message_id = %s", first) == [(stage.topic,)]
+    browser.wait_text("#problems", "All is well")
 
 
 def test_a_topic_shows_its_backlog_and_its_messages_and_is_verified(browser, stage):
@@ -228,6 +244,10 @@ def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser
     assert (deleted.key, deleted.value) == (b"3", None)
     browser.go("Tables")
     browser.wait_text("#mirrors [data-label='Left out']:is(td)", "name")
+    stage.sql("ALTER TABLE copies ADD name text")
+    browser.wait_text("#problems", "public.copies may lack values")
+    stage.sql(browser.text("#problems .statement"))
+    wait_until(lambda: "may lack values" not in browser.text("main"))
     stage.sql("SELECT outbox.unmirror('copies'), outbox.uncapture('people')")
 
 
