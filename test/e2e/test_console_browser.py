@@ -6,6 +6,7 @@ import json
 import math
 import os
 import threading
+import time
 
 import pytest
 from harness import install_outbox, wait_until
@@ -60,9 +61,11 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
     message_id = stage.dead_letter(order.encode(), b"42", '{"type": "OrderPlaced"}')
     browser.wait_text("#problems", "1 dead letter", "max.message.bytes")
     busy_topic = kafka.create_topic("shop.payments")
-    for step in range(10 if "OUTBOX_PICTURES" in os.environ else 2):
-        stage.enqueue_many(int(300 + 90 * math.sin(step)), topic=busy_topic)
-        wait_refreshed(browser)
+    with cluster.connect(stage.database, autocommit=True) as shop:
+        for step in range(1500 if "OUTBOX_PICTURES" in os.environ else 0):  # steady traffic for the curves of the manual's picture
+            count = int(7 + 3 * math.sin(step / 120))
+            shop.execute("SELECT outbox.enqueue(%s, '{}') FROM generate_series(1, %s::int)", [busy_topic, count])
+            time.sleep(0.02)
     browser.resize(1200, 560)
     browser.picture("console")
 
