@@ -88,7 +88,8 @@ WITH found AS (
   WHERE ($1::jsonb ->> 'topic' IN ('', topic) OR $1::jsonb ->> 'topic' = topic || ' ' || error_code)
     AND ($1::jsonb ->> 'text' = '' OR strpos(lower((topic || ' ' || reason) COLLATE "C"), lower($1::jsonb ->> 'text' COLLATE "C")) > 0
          OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0
-         OR CASE WHEN substr(key_bytes, 1, 1) = decode('00', 'hex') THEN strpos(outbox._try_decode(key_bytes)::text, $1::jsonb ->> 'text') > 0 END))
+         OR CASE WHEN topic IN (SELECT topic FROM outbox.schemas WHERE part = 'key')
+                 THEN strpos(outbox._try_decode(key_bytes)::text, $1::jsonb ->> 'text') > 0 END))
 SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows', ARRAY(
   SELECT d
   FROM (SELECT * FROM found ORDER BY enqueued_at, message_id OFFSET ($1::jsonb ->> 'offset')::bigint LIMIT least(($1::jsonb ->> 'limit')::int, 100)) page,

@@ -57,7 +57,7 @@ const SUBSCRIPTIONS = {
 };
 
 function resendAllButton({name}) {
-  const question = {heading: `Resend the dead records of "${name}"?`, text: "The oldest 100 are processed in one transaction. If one fails, all stay dead."};
+  const question = {heading: `Resend the dead records of "${name}"?`, text: "Up to 100 are processed in one transaction, in the order of their offsets. If one fails, all stay dead."};
   return confirmedCommand("Resend dead", question, async () => `The subscription has taken ${count(await post("resend-records", {name}), "record")}.`);
 }
 

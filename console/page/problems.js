@@ -154,11 +154,11 @@ const ofSources = (sources) => sources
   .map(({name, reason, code}) => problem("source_away", name, reason,
     code === "source_unreachable" ? {tone: "bad"} : {title: `Source "${name}" is not fetched from`, remedy: null}));
 
-export function unfilledAdvice({subscription, target, mode, unfilled}) {
+export function unfilledAdvice({subscription, target, mode, role, unfilled}) {
   const quoted = (name) => `'${name.replaceAll("'", "''")}'`;
   const fill = mode === "upsert" ? `To fill them, run: SELECT outbox.seek(${quoted(subscription)}, 'earliest');` : "To fill them, pause the mirror, empty the table, seek to 'earliest' and resume.";
   return unfilled.length ? `Rows that came before the columns ${unfilled.join(", ")} were added may lack their values. ${fill} `
-    + `To leave them so, run: SELECT outbox.mirror(${quoted(target)});` : null;
+    + `To leave them so, run as the role ${role}: SELECT outbox.mirror(${quoted(target)});` : null;
 }
 
 const ofUnfilled = (row) => problem("mirror_unfilled", row.target, unfilledAdvice(row),
@@ -197,6 +197,7 @@ export function findProblems(state) {
   ];
   // An alert stays open for some seconds after its cause has gone. For these kinds the console knows better.
   const isSeen = ({code, subject}) => ["dead_letters", "topic_refusing", "dead_records"].includes(code)
+    || (code === "capture_broken" && captures.some(({source}) => source === subject))
     || seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));
   const all = [...seen, ...open.filter((alert) => !isSeen(alert)).map(ofAlert)];
   return all.sort((a, b) => (b.tone === "bad") - (a.tone === "bad"));

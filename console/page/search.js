@@ -51,9 +51,10 @@ export const searchPage = {
     rows = [];
     if (parameter("text")) attempt(byId("search-outcome"), search);
   },
-  // A dead letter has buttons, which go away when it is resent or discarded.
+  // A dead letter has buttons, so it is followed until it is published or discarded.
   async load() {
-    for (const row of rows.filter(({unsettled}) => unsettled)) Object.assign(row, await get("explain", {id: row.id}));
+    for (const row of rows.filter(({unsettled, wasDead, state}) => unsettled || (wasDead && ["pending", "parked"].includes(state))))
+      Object.assign(row, await get("explain", {id: row.id}), {wasDead: true});
   },
   draw: showFound,
 };

@@ -96,8 +96,8 @@ DECLARE
 BEGIN
   IF node IS NOT NULL THEN
     RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('messages of topic "%s" are not published yet', $1),
-      DETAIL = format('They wait on the node %s.', node), HINT = 'See outbox.nodes, and try again.';
+      MESSAGE = format('messages of topic "%s" may wait on the node %s', $1, node),
+      DETAIL = 'The node has unpublished messages of this topic, or too large a backlog to tell.', HINT = 'See outbox.nodes, and try again.';
   END IF;
 END
 $$;

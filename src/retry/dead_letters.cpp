@@ -156,7 +156,7 @@ std::string reason_of_exhausted(std::string_view topic, int32 attempts, std::str
   const std::string_view rule = topic::pattern_of(topic);
   const std::string most = std::to_string(topic::rule_of(topic).attempts);
   const std::string limit =
-      attempts < topic::rule_of(topic).attempts ? "an operator has cancelled the others"
+      attempts < topic::rule_of(topic).attempts ? "an operator has cancelled further attempts"
       : rule.empty()
           ? "without outbox.set_topic('" + std::string(topic) + "', attempts => ...) " + most + " are allowed"
           : "outbox.set_topic('" + std::string(rule) + "', attempts => " + most + ") allows no more";

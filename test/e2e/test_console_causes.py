@@ -143,7 +143,7 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     browser.wait_text("#outcome", "Discarded 1 message")
     assert stage.sql("SELECT rule, attempts FROM outbox.topics WHERE rule IS NOT NULL") == [("nowhere", 77)]
     ((attempts, reason),) = stage.sql("SELECT attempts, reason FROM outbox.settled_dead_letters WHERE topic = 'nowhere'")
-    assert attempts < 77 and "an operator has cancelled the others" in reason
+    assert attempts < 77 and "an operator has cancelled further attempts" in reason
 
 
 def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
@@ -153,8 +153,10 @@ def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
     browser.find("#give-up-to").send_keys(stage.topic, ENTER)
     wait_until(lambda: stage.enqueue(b"{}", topic="busy") and "Resent" in browser.text("#outcome"), interval=0.02)
     stage.kafka.create_topic("busy", partitions=1)
-    stage.sql("UPDATE outbox.parked_messages SET next_attempt_at = now()")
+    stage.sql("SELECT outbox.drain()")
+    wait_until(lambda: not stage.sql("UPDATE outbox.parked_messages SET next_attempt_at = now() RETURNING message_id"), interval=0.5)
     stage.sql("SELECT outbox.discard(message_id, 'a test') FROM outbox.dead_letters")
+    stage.sql("SELECT outbox.reset_topic('busy')")
     assert stage.sql("SELECT topic FROM outbox.settled_dead_letters WHERE message_id = %s", first) == [(stage.topic,)]
     browser.wait_text("#problems", "All is well")
 
@@ -266,7 +268,6 @@ def test_a_table_shows_how_far_its_backfill_is_and_that_its_topic_forgets_rows(b
     stage.sql("SELECT outbox.uncapture('items')")
 
 
-@pytest.mark.slow  # the first run builds the registry
 def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closing):
     stage.sql(f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{closing(Registry()).url}')")
     avro = '{"type": "record", "name": "Parcel", "fields": [{"name": "weight", "type": "int"}]}'
@@ -286,6 +287,7 @@ def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closi
     browser.open(f"{stage.console.url}#dead?dead-letters=234567")
     browser.find(f'#dead-letters [value="{message_id}"]')
     stage.sql("SELECT outbox.discard(%s, 'a test'), outbox.reset_schema(%s, 'key')", message_id, stage.topic)
+    stage.sql('ALTER SERVER kafka OPTIONS (DROP "schema.registry.url")')
 
 
 def test_a_locked_table_does_not_stop_the_page(browser, stage):
