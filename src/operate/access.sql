@@ -152,14 +152,20 @@ CREATE FUNCTION outbox._change_rights(rights text[], role regrole, give boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  on_function constant text := 'EXECUTE ON FUNCTION ';
   what text;
 BEGIN
-  FOREACH what IN ARRAY rights LOOP
+  -- Each GRANT on a function runs outbox._guard_grant(), so the functions share one statement.
+  FOR what IN
+    SELECT r FROM unnest(rights) r WHERE NOT starts_with(r, on_function)
+    UNION ALL
+    SELECT on_function || string_agg(substr(r, length(on_function) + 1), ', ') FROM unnest(rights) r WHERE starts_with(r, on_function) HAVING count(*) > 0
+  LOOP
     EXECUTE format(CASE WHEN give THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END, what, role);
   END LOOP;
 END
 $$;
-COMMENT ON FUNCTION outbox._change_rights(text[], regrole, boolean) IS 'grants or revokes rights one by one';
+COMMENT ON FUNCTION outbox._change_rights(text[], regrole, boolean) IS 'grants or revokes a list of rights';
 
 CREATE FUNCTION outbox._has_direct_grant(function regprocedure, role regrole) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
