@@ -6,6 +6,7 @@ import os
 
 import pytest
 from harness import SEED, Cluster, EmbeddedKafka, RealKafka, resources
+from harness.late_cluster import LateCluster
 from harness.subscriber import Subscriber
 from harness.topics import Topics
 
@@ -67,9 +68,9 @@ def make_embedded(closing):
 
 
 @pytest.fixture
-def cluster(make_cluster):
+def cluster(closing):
     """A cluster of this test's own: it may stop it, kill it, configure it."""
-    return make_cluster()
+    return closing(LateCluster())
 
 
 @pytest.fixture(scope="session")

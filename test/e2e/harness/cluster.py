@@ -137,13 +137,17 @@ class Cluster(Resource):
     def _initdb_or_copy(self, path):
         if "OUTBOX_TMP" not in os.environ:
             return self._initdb(path)
-        made = pathlib.Path(os.environ["OUTBOX_TMP"]) / f"initdb{str(bindir(self.pg_config)).replace('/', '-')}"
+        return self._copy_shared("initdb", self._initdb, path)
+
+    def _copy_shared(self, name, fill, path):
+        """Only the first test of a run calls fill(path). The others get a copy of what that has made."""
+        made = pathlib.Path(os.environ["OUTBOX_TMP"]) / f"{name}{str(bindir(self.pg_config)).replace('/', '-')}"
         with open(f"{made}.lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not made.exists():
-                self._initdb(path)
+                fill(path)
                 return self._copy(path, made)
-        self._copy(made, path)
+        return self._copy(made, path)
 
     @staticmethod
     def _copy(source, target):
