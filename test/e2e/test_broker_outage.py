@@ -166,7 +166,7 @@ def test_a_broker_that_hangs_holds_back_messages_and_no_transaction(cluster, own
 LONG_SOCKET_TIMEOUT = {"socket.timeout.ms": 200_000}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_reports_that_come_late_count(cluster, own_kafka):
     topics = {"postgres": {}, cluster.createdb("patient"): LONG_SOCKET_TIMEOUT}
     with contextlib.ExitStack() as stack:

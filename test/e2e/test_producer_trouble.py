@@ -184,7 +184,7 @@ def pausable_kafka():
 
 
 @pytest.mark.parametrize("options", [{"queue.buffering.max.messages": 10}, {"queue.buffering.max.kbytes": 1}])
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_tiny_queue_is_only_back_pressure(options, shared_cluster, database, pausable_kafka, unique):
     topic = pausable_kafka.create_topic(unique, partitions=2)
     install_outbox(shared_cluster, pausable_kafka, database, options=options)

@@ -138,6 +138,7 @@ def test_a_guessed_limit_lets_no_short_batch_pass_a_full_one(make_cluster, kafka
 
 
 @pytest.mark.parametrize(("is_slow", "fast"), [("i %% 3 = 0", 100_000), ("i %% 10 <> 1", 15_000)])
+@pytest.mark.soak
 def test_messages_for_other_brokers_pass_those_for_a_slow_one(make_cluster, make_embedded, is_slow, fast):
     cluster = make_cluster({"outbox.topic_stall_timeout": "1h"})
     kafka = make_embedded(brokers=2, topics={"slow": 1, "fast": 1})

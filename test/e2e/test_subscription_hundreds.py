@@ -76,8 +76,7 @@ def test_200_subscriptions_with_a_backlog_keep_to_the_budget_and_come_back_to_th
     assert many.of_process("VmHWM") < 200_000
 
 
-@pytest.mark.slow
-@pytest.mark.twice
+@pytest.mark.soak
 def test_subscriptions_in_trouble_hold_up_no_other_and_keep_no_records(cluster, kafka, unique):
     many = Many(cluster, kafka, unique, 8)
     paused, failing, locked, deleted, *healthy = many.topics

@@ -42,7 +42,7 @@ def test_fifty_subscriptions_with_a_backlog_share_one_budget(cluster, kafka, uni
     assert megabytes_to_consume(cluster, kafka, topic, 50, records) < 200
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_large_batch_for_fifty_subscriptions_that_are_up_to_date_keeps_to_the_budget(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     produce(kafka, topic, "a")

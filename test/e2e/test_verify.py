@@ -145,7 +145,7 @@ def test_a_record_that_was_cut_from_the_file_is_missing_and_those_that_kafka_rem
     assert verify(cluster, "cut") == {"published": 3, "found": 2, "missing": 1, "missing_ids": [ids[1]]}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_more_messages_than_fit_into_memory_are_compared_through_files(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)

@@ -13,8 +13,9 @@ PARTS = 4  # at a time: most of their time is waiting
 
 
 def run(context: Context) -> Counts:
-    build(context, "unit")
-    return run_parts(context, "unit")
+    preset = "asan" if context.environment.get("OUTBOX_SANITIZE") else "unit"
+    build(context, preset)
+    return run_parts(context, preset)
 
 
 def run_parts(context: Context, preset: str) -> Counts:
