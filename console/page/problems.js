@@ -97,7 +97,8 @@ function ofParked({topic, parked, last_error, order_on_failure}, topics, alertTe
 }
 
 function ofTopics(topics, captures, alertText) {
-  const ofTable = (name) => captures.some(({topic}) => topic === name) && {remedy: "Change the row or fix the cause. Then resend them, or repair the table."};
+  const ofTable = (name) => captures.some(({topic}) => topic === name)
+    && {hint: () => " For a captured table, change the row instead of correcting its message, and then resend it or repair the table."};
   const reason = (topic) => alertText("dead_letters", topic)?.replace(/^.*?outbox\.dead_letters: /, "") ?? "The page of dead letters names the reason.";
   const dead = topics.filter((row) => row.dead).map(({topic, dead}) =>
     problem("dead_letters", topic, reason(topic),
