@@ -255,6 +255,31 @@ def test_a_banner_counts_the_problems_that_one_alert_stands_for(browser, stage):
     assert details == "#alerts", "the tables of a source are not on the page of tables"
 
 
+def test_a_command_is_carried_out_while_another_one_waits(browser, stage):
+    browser.open(stage.console.url)
+    both = """import('/commands.js').then(({command}) => {
+        const done = [];
+        const waits = command("Waits", () => new Promise(() => done.push("first")));
+        for (const button of [waits, waits, command("Next", () => done.push("second"))]) button.click();
+        return done;
+    })"""
+    assert browser.evaluate(both) == ["first", "second"]
+
+
+def test_a_count_that_is_not_known_is_not_shown_as_zero(browser, stage):
+    browser.open(stage.console.url)
+    counts = """Promise.all([import('/counts.js'), import('/topics.js')]).then(([counts, topics]) => {
+        const series = [{name: "outbox_topic_messages_published_total", labels: {topic: "*"}, value: 9}];
+        const overview = {time: 1, series, metrics: [], lanes: [{pending: null}]};
+        const backlog = Array.from({length: 256}, (_, number) => ({topic: `t${number}`, pending: 1, is_complete: true}));
+        const row = topics.topicsOf({overview, known: [{topic: "further"}], backlog}, []).find(({topic}) => topic === "further");
+        counts.showCounts(overview, {acks: []});
+        return [document.querySelector("#counts").textContent, topics.TOPIC_COUNTS.Published(row), topics.TOPIC_COUNTS.Pending(row)];
+    })"""
+    overview, *of_topic = browser.evaluate(counts)
+    assert "pending, not counted" in overview and of_topic == ["not counted", "not counted"]
+
+
 def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(browser, stage):
     browser.open(f"{stage.console.url}#search?by=id&text={stage.dead_letter()}")
     browser.click("#found", "Discard")
