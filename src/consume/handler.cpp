@@ -52,7 +52,7 @@ Handler::Handler(Datum stored, Of kind)
   if (is_mirror_) return;
   // The function may have been replaced since it was registered.
   static pg::Statement check{"SELECT outbox._check_handler($1)"};
-  check(pg::Value(OIDOID, ObjectIdGetDatum(callee_.function)));
+  check(pg::oid_value(callee_.function));
   fmgr_info(callee_.function, &function_);
 }
 

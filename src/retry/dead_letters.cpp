@@ -151,17 +151,21 @@ pg::Result read_exhausted(int32 lane, std::string_view topic) {
   return select(lane, topic, topic::rule_of(topic).attempts, most_at_a_time);
 }
 
+std::string why_no_more(std::string_view topic, int32 attempts) {
+  const int32 allowed = topic::rule_of(topic).attempts;
+  if (attempts < allowed) return "an operator has cancelled further attempts";
+  const std::string_view rule = topic::pattern_of(topic);
+  const std::string most = std::to_string(allowed);
+  if (rule.empty())
+    return "without outbox.set_topic('" + std::string(topic) + "', attempts => ...) " + most + " are allowed";
+  return "outbox.set_topic('" + std::string(rule) + "', attempts => " + most + ") allows no more";
+}
+
 // How many, what allows no more, and what Kafka has said last. The rule may have allowed more before.
 std::string reason_of_exhausted(std::string_view topic, int32 attempts, std::string_view last) {
-  const std::string_view rule = topic::pattern_of(topic);
-  const std::string most = std::to_string(topic::rule_of(topic).attempts);
-  const std::string limit =
-      attempts < topic::rule_of(topic).attempts ? "an operator has cancelled further attempts"
-      : rule.empty()
-          ? "without outbox.set_topic('" + std::string(topic) + "', attempts => ...) " + most + " are allowed"
-          : "outbox.set_topic('" + std::string(rule) + "', attempts => " + most + ") allows no more";
   return (attempts == 1 ? "the only attempt" : "all " + std::to_string(attempts) + " attempts") + " for topic \"" +
-         std::string(topic) + "\" failed, and " + limit + "; the last one because " + std::string(last);
+         std::string(topic) + "\" failed, and " + why_no_more(topic, attempts) + "; the last one because " +
+         std::string(last);
 }
 
 // Server code. What was parked behind a message that blocks its key now has no attempts any more.
