@@ -40,8 +40,12 @@ export function confirm({heading, text, verb, option}, work) {
   byId("confirm").showModal();
 }
 
-export const confirmedCommand = (text, question, work) =>
-  operatorButton(`${text}…`, () => confirm({verb: text, ...question}, () => attempt(byId("outcome"), work).then(refresh)));
+// A button that is updated in place keeps its first listener, so another question makes another button.
+export function confirmedCommand(text, question, work) {
+  const node = operatorButton(`${text}…`, () => confirm({verb: text, ...question}, () => attempt(byId("outcome"), work).then(refresh)));
+  node.dataset.key = `${question.heading} ${question.text}`;
+  return node;
+}
 
 export const tell = (text) => attempt(byId("outcome"), () => text).then(refresh);
 

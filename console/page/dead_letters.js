@@ -3,7 +3,7 @@
 import {address, parameter, setParameters} from "./address.js";
 import {get, post} from "./api.js";
 import {preview} from "./bytes.js";
-import {askReason, confirm} from "./commands.js";
+import {askReason, confirm, confirmedCommand} from "./commands.js";
 import {attempt, breakable, button, byId, count, element, linked, messageLink, number, refresh, show, stateBadge, time, topicLink} from "./dom.js";
 import {openEditor} from "./editor.js";
 import {getPage, showList} from "./list.js";
@@ -69,15 +69,14 @@ function choose(topic) {
   byId("dead-topic").focus();
 }
 
-// A button keeps its first listener, so its key has the count that its question names.
 function resendAllButton({topic, error_code, dead}) {
   const which = dead > 1000 ? `the oldest 1,000 of ${count(dead, "dead letter")}` : count(dead, "dead letter");
-  const ask = () => confirm({
+  const question = {
     heading: `Resend ${which} of topic "${topic}" with this reason?`, verb: "Resend",
     text: `${parameter("dead-letters") ? "The filter of the list does not apply. " : ""}${RESEND}`,
-  }, () => attempt(byId("outcome"), async () =>
-    `Resent ${count(await post("resend-all", {topic, error_code}), "message")}. Those that fail again come back to this list.`).then(refresh));
-  return button(dead > 1000 ? "Resend 1,000…" : "Resend all…", ask, {"data-key": dead});
+  };
+  return confirmedCommand(dead > 1000 ? "Resend 1,000" : "Resend all", question, async () =>
+    `Resent ${count(await post("resend-all", {topic, error_code}), "message")}. Those that fail again come back to this list.`);
 }
 
 const REASONS = {

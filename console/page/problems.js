@@ -19,9 +19,9 @@ const ofTopic = (subject) => subject.replace(/^(\S+) (.*)$/s, '"$2" of topic "$1
 
 // For each code of an alert: its heading, the heading for several after their count, the page that shows more, and what to do.
 const ALERTS = {
-  dead_letters: [(s) => `Topic "${s}" has dead letters`, "topics have dead letters", "dead",
+  dead_letters: [(s) => `Topic "${s}" has dead letters`, null, "dead",
     "Fix the cause and resend them, or correct or discard them."],
-  topic_refusing: [(s) => `Topic "${s}" takes no messages`, "topics are held up", "topics",
+  topic_refusing: [(s) => `Topic "${s}" takes no messages`, null, "topics",
     "Fix what the error names. The messages are then published automatically."],
   pending_age: [(s) => `Messages wait too long for the Kafka server "${s}"`, "Kafka servers keep messages waiting", "processes"],
   worker_missing: [(s) => `The process "${s}" is not running`, "processes are not running", "processes"],
@@ -38,7 +38,7 @@ const ALERTS = {
   backlog_limit: [() => "The backlog is near its limit", null, "topics", "Find what holds up publishing, or raise outbox.backlog_limit."],
   webhook_failing: [(s) => `Webhook "${s}" does not take alerts`, "webhooks do not take alerts", "alerts",
     "Fix the receiver, or set another URL with outbox.set_webhook()."],
-  dead_records: [(s) => `Subscription "${s}" has dead records`, "subscriptions have dead records", "consumers",
+  dead_records: [(s) => `Subscription "${s}" has dead records`, null, "consumers",
     "Fix what the error names and resend the records, or discard them."],
   subscription_stopped: [(s) => `Subscription "${s}" has stopped`, "subscriptions have stopped", "consumers", "Choose where to continue with outbox.seek()."],
   subscription_failing: [(s) => `Subscription "${s}" fails`, "subscriptions fail", "consumers", "Fix what the error names. It is retried automatically."],
