@@ -1,4 +1,4 @@
-// What the review does until the extension is updated from 0.4, whose SQL cannot compare shapes. Server code.
+// The SQL of 0.4 cannot compare shapes, so the review uses this check until the extension is updated. Server code.
 #pragma once
 
 #include "capture/ddl/watch.hpp"

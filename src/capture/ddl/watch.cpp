@@ -130,8 +130,8 @@ Before* note_capture(Relation table, Reads reads) {
 // Above READ COMMITTED, the transaction's snapshot may show the columns from before somebody else's migration.
 const char* shape_of(Oid table, const char* condition) {
   return pg::as_owner([=] {
-    return pg::sql(GetLatestSnapshot(), "SELECT outbox._shape_with($1, $2)", pg::oid_value(table), condition)[0].text(
-        1);
+    const char* query = "SELECT outbox._shape_with($1, $2)";
+    return pg::sql(GetLatestSnapshot(), query, pg::oid_value(table), condition)[0].text(1);
   });
 }
 

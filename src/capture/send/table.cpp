@@ -46,8 +46,7 @@ Datum with_escapes_of_jackson(Datum utf8) {
   return PointerGetDatum(cstring_to_text_with_len(out->data, out->len));
 }
 
-}  // namespace
-
+// Whether a cast of the user's may write the JSON of this type, or of a part of it.
 bool may_have_cast(Oid type) {
   if (type < FirstNormalObjectId) return false;
   type = getBaseType(type);
@@ -57,6 +56,8 @@ bool may_have_cast(Oid type) {
          (type_is_rowtype(type) ||
           find_coercion_pathway(JSONOID, type, COERCION_EXPLICIT, &function) == COERCION_PATH_FUNC);
 }
+
+}  // namespace
 
 Table::Columns::Columns(TupleDesc whole, List* chosen)
     : numbers(chosen), desc(CreateTemplateTupleDesc(list_length(chosen))) {

@@ -95,7 +95,4 @@ inline MemoryContext make_row_context() {
   return AllocSetContextCreate(CurrentMemoryContext, "outbox captured row", ALLOCSET_DEFAULT_SIZES);
 }
 
-// Whether a cast of the user's may write the JSON of this type, or of a part of it.
-bool may_have_cast(Oid type);
-
 }  // namespace outbox::capture

@@ -216,7 +216,7 @@ BEGIN
   PERFORM outbox._open_table(source, 'ACCESS SHARE'), outbox._require_capture(source, true);
   looked_at := clock_timestamp();
   PERFORM outbox._look_at(source);
-  -- What this look has found of earlier transactions does not count as this one's.
+  -- A difference that this look has found counts as this transaction's only if this transaction has caused it.
   UPDATE outbox._own_differences
   SET noted_in = '0'
   WHERE noted_in = pg_current_xact_id()

@@ -92,7 +92,7 @@ SELECT capture.source, capture.trigger, capture.name, capture.topic, capture.for
 FROM outbox._captures AS capture
 LEFT JOIN LATERAL (SELECT * FROM outbox._captured WHERE source = capture.source OFFSET 0) AS remembered ON true;
 
--- Each look at a table reads this for all tables, so it reads no trigger function.
+-- Each look at a table reads this view, so it takes the topic from outbox._captured and reads no trigger function.
 CREATE OR REPLACE VIEW outbox._topic_tables AS
 SELECT (remembered.definition ->> 'topic') COLLATE "C" AS topic,
        remembered.source::oid AS source,

@@ -124,7 +124,7 @@ BEGIN
 END
 $$;
 
--- Whether the static code of a trigger function is still right. The function is declared immutable so that PostgreSQL
+-- Tells whether the static code of a trigger function is still right. It is declared immutable so that PostgreSQL
 -- evaluates it once, when it plans the call. A plan with a regclass constant is made anew whenever that table is
 -- altered, so the answer is never old.
 CREATE OR REPLACE FUNCTION outbox._fits(source regclass, definition jsonb) RETURNS boolean

@@ -1,7 +1,7 @@
 -- In place of the extension's hook, a source takes a *look* at a table: it compares its shape with the one that it saw
 -- last, stores the differences, and keeps the new shape. The relay has each table looked at regularly, and so do
 -- capture, backfill and accept_differences. outbox.captures compares as well when it is read, and stores nothing.
--- What was undone between two looks is not seen.
+-- A look cannot see a change that was made and undone since the last one.
 
 CREATE OR REPLACE VIEW outbox._known_differences AS
 SELECT source, name, topic, has_key, allows_deletes, cause, description, remedy, advice, since,

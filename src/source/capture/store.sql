@@ -1,4 +1,5 @@
--- What src/capture/problem/difference.sql needs of a source. Its functions run with the rights of the caller.
+-- This file gives src/capture/problem/difference.sql its views and functions at a source. The functions of
+-- difference.sql run with the rights of the caller there.
 
 -- Producers change the state of captures only through these views, which show them their own tables. `present` is the
 -- table, or the one that has taken its name.

@@ -1,4 +1,4 @@
--- Where a source shows its captures and their problems.
+-- A source shows its captures and their problems in one view.
 
 -- Returns a JSON object with the problem of each table. The plan of outbox._capture_problems is large: it is worth
 -- keeping, and far too slow to compile.

@@ -1,5 +1,5 @@
--- What ../difference.sql needs of the extension. Its functions run as the extension's owner, after C++ code has checked
--- the caller.
+-- This file gives ../difference.sql its table and functions in the extension. They run as the extension's owner, after
+-- C++ code has checked the caller.
 
 CREATE TABLE outbox._difference (
   id           uuid        PRIMARY KEY DEFAULT gen_random_uuid(),

@@ -1,4 +1,4 @@
--- Where the extension shows its captures and their problems.
+-- The extension shows its captures and their problems in a view, and reports them to the alerts.
 
 -- The plan of outbox._capture_problems is large: it is worth keeping, and far too slow to compile. A view calls
 -- functions with its reader's rights, and a role from an older dump may execute no new one. So this function of 0.3
