@@ -123,6 +123,7 @@ TOO_LARGE = "UPDATE t SET v = repeat('x', 2000)"
 DEAD = "SELECT true FROM outbox.dead_letters"
 PARKED = "SELECT true FROM outbox.parked_messages"
 TO_MISSING = "SELECT outbox.capture('t', 'missing'); UPDATE t SET v = 'x'"
+KEY_SCHEMA = "SELECT outbox._use_schema('public.t', 'key', 'public.t-key', {})"
 RESEND_ALL = "call outbox.repair(), or run as an operator: SELECT outbox.resend_all('public.t');"
 DEAD_AT_RELAY = (("changes_dead_at_relay", BACKFILL), "only the relay checks messages, and it cannot send the present row")
 
@@ -135,7 +136,7 @@ FAILURES = {
                   ("resent_as_it_was", DELETES), None),
     "replayed": ("", "", "", "SELECT outbox.replay('public.t', '-infinity', 'infinity')", ("replayed", DELETES), None),
     "topic lost": ("", "", "", "SELECT outbox._note_topic('public.t', 1e13::bigint, NULL)", ("topic_lost", BACKFILL), None),
-    "key schema": ("", "", "", "SELECT outbox._topic_differs('public.t', 'key_schema_changed')", ("key_schema_changed", DELETES), None),
+    "key schema": (KEY_SCHEMA.format(1), "", "", KEY_SCHEMA.format(2), ("key_schema_changed", DELETES), None),
     "restored": ("", "", "", "SELECT outbox._after_restore(true)", ("restored", DELETES), (None, "nobody adopts a source")),
     "topic missing": ("", TO_MISSING, PARKED, "", ("topic_missing", "none"), (None, "nothing is lost, and the relay shows the wait")),
     "lax": ("SELECT outbox.set_topic('missing', order_on_failure => 'lax', create_with => 'false')", TO_MISSING, PARKED, "",
