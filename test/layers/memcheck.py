@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import pathlib
+import re
 from collections.abc import Iterator
 
 import e2e
@@ -18,6 +19,7 @@ ERROR_PATHS = ("-k", "test_interruptions or test_own_indexes")
 
 def run(context: Context) -> Counts:
     server = install_other(context, "assert").having(OUTBOX_SLOWNESS="20")
+    keep_caches_in_sql(server)
     counts = Counts()
     counts.add(e2e.run_pytest(server, *ERROR_PATHS), "assertions.")
     counts.add(without_caches(server), "without caches.")
@@ -36,6 +38,14 @@ def started_by(server: Context, *command: str, settings: str = "") -> Iterator[N
         yield
     finally:
         real.rename(program)
+
+
+def keep_caches_in_sql(server: Context) -> None:
+    """Only our C++ can use a pointer for too long. Our functions in SQL would be planned anew in each call, which takes hours."""
+    share = pathlib.Path(server.read(server.pg_config, "--sharedir")[1].strip()) / "extension"
+    for script in share.glob("outbox--*.sql"):
+        with_settings = r"^LANGUAGE (plpgsql|sql) .*?(?=SET search_path)"
+        script.write_text(re.sub(with_settings, r"\g<0>SET debug_discard_caches = 0 ", script.read_text(), flags=re.MULTILINE))
 
 
 def without_caches(server: Context) -> Counts:
