@@ -104,11 +104,10 @@ class Load:
         assert not self.errors, self.errors[0]
 
     def wait_for_more(self, transactions, timeout=30):
-        """Wait until the writers have committed that many more."""
-        enough = self.counts["committed"] + transactions
-        wait_until(
-            lambda: self.errors or self.counts["committed"] >= enough, timeout, lambda: f"more commits: {self.counts}"
-        )
+        """Wait until the writers have committed that many more. `timeout` is for a hundred of them."""
+        before = self.counts["committed"]
+        for enough in [*range(before + 100, before + transactions, 100), before + transactions]:
+            wait_until(lambda n=enough: self.errors or self.counts["committed"] >= n, timeout, lambda: f"more commits: {self.counts}")
         assert not self.errors, self.errors[0]
 
     def events(self):

@@ -122,9 +122,16 @@ class Reader:
         return wait_until(ask, timeout, f"end offsets of {self.topics}", interval=0.1)
 
     def read_all(self, timeout=60):
-        """Read everything that is on the topics at this moment and return all records so far."""
+        """Read everything that is on the topics at this moment and return all records so far. `timeout` is for a thousand records."""
         end = self.end_offsets()
-        return self.read(lambda _: all(self._next[where] >= offset for where, offset in end.items()), timeout)
+
+        def has_all():
+            return all(self._next[where] >= offset for where, offset in end.items())
+
+        while not has_all():
+            more = len(self.records) + 1000
+            self.read(lambda records, more=more: len(records) >= more or has_all(), timeout)
+        return self.records
 
     def assert_nothing_more(self, seconds=0.5):
         """Fail if the topics hold a record that was not read, now or within `seconds`.
