@@ -49,7 +49,7 @@ find_package(GTest REQUIRED)
 file(GLOB unit_sources CONFIGURE_DEPENDS test/unit/*.cpp)
 # These files need no server, though their folders do. clang-tidy checks a folder as one unit, so it must not find this command for them.
 add_library(without-server OBJECT src/claim/ranges.cpp src/message/receipts.cpp src/deliver/parking/dead_keys.cpp
-                                  src/deliver/parking/parking.cpp src/compare/digest.cpp)
+                                  src/deliver/parking/parking.cpp src/compare/digest.cpp src/compare/mirror/history.cpp)
 target_link_libraries(without-server PRIVATE publish)
 set_target_properties(without-server PROPERTIES EXPORT_COMPILE_COMMANDS OFF)
 add_executable(unit ${unit_sources})

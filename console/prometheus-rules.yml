@@ -61,11 +61,17 @@ groups:
         annotations:
           summary: Topic {{ $labels.topic }} may differ from table {{ $labels.table }}; outbox.captures says what to run
 
+      - alert: OutboxMirrorBroken
+        expr: outbox_mirror_broken > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Table {{ $labels.subscription }} may differ from topic {{ $labels.topic }}; outbox.mirrors says what to run
+
       # This rule takes every code that has no rule above.
       - alert: OutboxNeedsAttention
         expr: >-
           outbox_alerts{code!~"pending_age|worker_.*|awaiting_adoption|source_.*|backlog_limit",
-                        code!~"dead_letters|dead_records|subscription_.*|group_.*|ack_late|capture_broken"} > 0
+                        code!~"dead_letters|dead_records|subscription_.*|group_.*|ack_late|capture_broken|mirror_broken"} > 0
         labels: {severity: warning}
         annotations:
           summary: The alert {{ $labels.code }} is open; outbox.alerts says why

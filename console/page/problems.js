@@ -30,6 +30,7 @@ const ALERTS = {
   awaiting_adoption: [() => "This database is a copy, and waits to be adopted", "processes wait for this copy to be adopted", "processes"],
   capture_broken: [(s) => `Table ${s} may differ from its topic`, "tables may differ from their topics", "tables",
     "The page of a table names the cause and the statement to run."],
+  mirror_broken: [(s) => `The mirror ${s} may differ from its topic`, "mirrors may differ from their topics", "tables"],
   source_stalled: [(s) => `Messages do not leave source "${s}"`, "sources have messages that do not leave", "sources",
     "Query outbox.backlog at the source to see which relay is connected."],
   source_away: [(s) => `Source "${s}" is away: its messages are not fetched`, "sources are not fetched from", "sources",
@@ -155,21 +156,13 @@ const ofSources = (sources) => sources
   .map(({name, reason, code}) => problem("source_away", name, reason,
     code === "source_unreachable" ? {tone: "bad"} : {title: `Source "${name}" is not fetched from`, remedy: null}));
 
-export function unfilledAdvice({subscription, target, mode, role, unfilled}) {
-  const quoted = (name) => `'${name.replaceAll("'", "''")}'`;
-  const fill = mode === "upsert" ? `To fill them, run: SELECT outbox.seek(${quoted(subscription)}, 'earliest');` : "To fill them, pause the mirror, empty the table, seek to 'earliest' and resume.";
-  return unfilled.length ? `Rows that came before the columns ${unfilled.join(", ")} were added may lack their values. ${fill} `
-    + `To leave them so, run as the role ${role}: SELECT outbox.mirror(${quoted(target)});` : null;
-}
-
-const ofUnfilled = (row) => problem("mirror_unfilled", row.target, unfilledAdvice(row),
-  {title: `The mirror ${row.target} may lack values`, several: "mirrors may lack values", page: "tables", href: tableAddress(row.target)});
-
+// Dead records are shown as a problem of their own.
 function ofTables({captures, warnings, mirrors}, alertText) {
   const cause = ({problem, source}) => problem ?? alertText("capture_broken", source) ?? "The page of the table names the cause.";
   return [
     ...captures.filter((row) => row.isBroken).map((row) => problem("capture_broken", row.source, cause(row), {href: tableAddress(row.source)})),
-    ...mirrors.filter((row) => row.unfilled.length).map(ofUnfilled),
+    ...mirrors.filter((row) => row.problem && !row.problem.includes("outbox.dead_records"))
+      .map((row) => problem("mirror_broken", row.subscription, row.problem, {href: tableAddress(row.target)})),
     ...warnings.map(({topic, topic_warning}) => problem("topic_forgets", topic, topic_warning,
       {title: `Topic "${topic}" will forget rows of its table`, several: "topics will forget rows of their tables", page: "tables"})),
   ];
@@ -199,6 +192,7 @@ export function findProblems(state) {
   // An alert stays open for some seconds after its cause has gone. For these kinds the console knows better.
   const isSeen = ({code, subject}) => ["dead_letters", "topic_refusing", "dead_records"].includes(code)
     || (code === "capture_broken" && captures.some(({source}) => source === subject))
+    || (code === "mirror_broken" && mirrors.some(({subscription}) => subscription === subject))
     || seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));
   const all = [...seen, ...open.filter((alert) => !isSeen(alert)).map(ofAlert)];
   return all.sort((a, b) => (b.tone === "bad") - (a.tone === "bad"));

@@ -7,7 +7,6 @@ import {
   tableLink, time, topicLink,
 } from "./dom.js";
 import {showList, visibleRows} from "./list.js";
-import {unfilledAdvice} from "./problems.js";
 
 const MAX_NAMED = 6;
 const LOCKED = "Another session has locked a table, as a migration does. Columns and problems are updated when the lock is released.";
@@ -85,7 +84,7 @@ const CAPTURES = {
 
 const MIRRORS = {
   "Table": (row) => element("div", {}, row.target ? tableLink(row.target) : muted("dropped"), element("div", {class: "muted"}, "from ", topicLink(row.topic))),
-  "State": (row) => element("div", {}, stateBadge(row.state), " ", row.unfilled.length ? badge("warning", "may lack values") : null,
+  "State": (row) => element("div", {}, stateBadge(row.state), " ", row.problem ? badge("warning", "may differ") : null,
     " ", row.dead ? link("#consumers", badge("bad", count(row.dead, "dead record"))) : null,
     element("div", {class: "muted"}, linked(row.reason))),
   "Columns": (row) => names(row.columns, MAX_NAMED),
@@ -149,7 +148,7 @@ const captureCard = (row, may) => card("Capture", warning(row.problem ?? (row.is
   })),
   element("div", {class: "bar"}, ...ownerButtons(row, may)), results.get(row.source)?.cloneNode(true));
 
-const mirrorCard = (row) => card("Mirror", warning(row.reason), warning(unfilledAdvice(row)),
+const mirrorCard = (row) => card("Mirror", warning(row.reason), warning(row.problem),
   element("dl", {}, ...facts({
     "Topic": topicLink(row.topic), "State": stateBadge(row.state), "Mode": row.mode, "Key": names(row.key), "Version column": row.version_column,
     "Columns": names(row.columns), "Fields left out": names(row.left_out), "Lag": number(row.lag), "Consumed": number(row.consumed),

@@ -116,24 +116,16 @@ class TableComparison {
   }
 
   void compare(TakeDifference take, void* state) {
-    OneKey one;
-    std::array<std::uint64_t, 2> key{};
-    const auto end_key = [&] {
-      OneKey ended = std::exchange(one, {});
-      const auto found = ended.difference();
-      split_keys_ += ended.is_split() ? 1 : 0;
+    for_each_key(sorter_, OneKey(), [&](OneKey& one) {
+      const auto found = one.difference();
+      split_keys_ += one.is_split() ? 1 : 0;
       if (!found) return;
-      pg::call([&] {
-        const Datum bytes = states_.key_of(found->second);
-        take({found->first, found->first == Difference::Kind::extra ? InvalidOid : found->second.place, bytes}, state);
-        pfree(DatumGetPointer(bytes));
-      });
-    };
-    sorter_.drain([&](const KeyState& next) {
-      if (std::exchange(key, next.key) != next.key) end_key();
-      one.add(next);
+      const auto& [kind, last] = *found;
+      const std::string key = states_.key_of(last);
+      const Difference difference{kind, kind == Difference::Kind::extra ? InvalidOid : last.place, key,
+                                  last.is_of_other_origin};
+      pg::call([&] { take(difference, state); });
     });
-    end_key();
   }
 
   // Server code. No record of ours can reach the partition that a key had before.
@@ -153,11 +145,6 @@ class TableComparison {
   std::int64_t rows_ = 0;
   long long split_keys_ = 0;
 };
-
-Datum compare_table(PG_FUNCTION_ARGS) {
-  TableComparison comparison(reinterpret_cast<Relation>(PG_GETARG_POINTER(0)), PG_GETARG_OID(1));
-  PG_RETURN_INT64(comparison.run(*reinterpret_cast<TakeDifference*>(PG_GETARG_POINTER(2)), PG_GETARG_POINTER(3)));
-}
 
 }  // namespace
 
@@ -189,10 +176,10 @@ int64 find_differences(Oid table, TakeDifference take, void* state) {
   capture::require_key(capture::require_own_definition(relation, function));
   // The partitions are locked before the snapshot is taken, since a TRUNCATE or a rewrite hides rows from older snapshots.
   (void)capture::leaves_of(relation, AccessShareLock);
-  const Datum rows = DirectFunctionCall4(pg::boundary<compare_table>, PointerGetDatum(relation),
-                                         ObjectIdGetDatum(function), PointerGetDatum(&take), PointerGetDatum(state));
+  int64 rows = 0;
+  pg::enter([&] { rows = TableComparison(relation, function).run(take, state); });
   relation_close(relation, NoLock);
-  return DatumGetInt64(rows);
+  return rows;
 }
 
 }  // namespace outbox::compare

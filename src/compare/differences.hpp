@@ -5,6 +5,8 @@
 // they were committed before they were published, and their keys are left out: the trigger has sent their whole row.
 #pragma once
 
+#include <string_view>
+
 #include "pg/postgres.hpp"
 
 namespace outbox::compare {
@@ -12,8 +14,9 @@ namespace outbox::compare {
 struct Difference {
   enum class Kind : uint8 { missing, stale, extra };
   Kind kind;
-  Oid leaf;   // that has the row
-  Datum key;  // bytea: of a row as its table makes it; for `extra` as it is on the topic
+  Oid leaf;                         // that has the row
+  std::string_view key;             // of a row as its table makes it; for `extra` as it is on the topic
+  bool is_of_other_origin = false;  // another database has written the last record
 };
 
 // Server code. The key is valid during the call.

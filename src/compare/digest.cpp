@@ -80,15 +80,17 @@ std::uint64_t hash_of_field(std::size_t column, std::string_view value) {
 
 }  // namespace
 
-std::optional<std::uint64_t> Digest::of(std::string_view json) const {
+std::optional<std::uint64_t> Digest::of(std::string_view json, std::string_view json_nulls) const {
   Members members(json);
   std::uint64_t sum = 0;
   std::size_t column = 0;
   for (std::string_view name, value; members.next(name, value); column++) {
     // Fields mostly come in the order of the columns.
-    if (column >= names_.size() || names_[column] != name)
-      column = static_cast<std::size_t>(std::ranges::find(names_, name) - names_.begin());
-    if (column < names_.size() && value != "null") sum += hash_of_field(column, value);
+    if (column >= columns_.size() || columns_[column].name != name)
+      column = static_cast<std::size_t>(std::ranges::find(columns_, name, &Column::name) - columns_.begin());
+    if (column == columns_.size()) continue;
+    if (value == "null" && json_nulls.find(name) != std::string_view::npos) value = "JSON's null";
+    if (value != "null" || columns_[column].has_default) sum += hash_of_field(column, value);
   }
   return members.is_well_formed() ? std::optional(sum) : std::nullopt;
 }

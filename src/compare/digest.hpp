@@ -1,7 +1,8 @@
 // Gets the JSON of a row, and hands on a number that is the same for the same values. No server header.
 //
 // A record may be older than a migration, so bytes cannot be compared: the order of fields does not count, an absent field equals null,
-// and a field that is no published column is ignored.
+// and a field that is no published column is ignored. A null counts only where a copy would get something else for an absent field: in a
+// column that has a default, and as the value of a JSON column.
 #pragma once
 
 #include <cstdint>
@@ -14,14 +15,17 @@ namespace outbox::compare {
 
 class Digest {
  public:
-  // The names of the published columns as JSON writes them, with their quotes.
-  explicit Digest(std::vector<std::string> names) : names_(std::move(names)) {}
+  struct Column {
+    std::string name;  // as JSON writes it, with its quotes
+    bool has_default = false;
+  };
+  explicit Digest(std::vector<Column> published) : columns_(std::move(published)) {}
 
-  // nullopt: the text is no JSON object.
-  [[nodiscard]] std::optional<std::uint64_t> of(std::string_view json) const;
+  // nullopt: the text is no JSON object. `json_nulls` is the header outbox-json-nulls.
+  [[nodiscard]] std::optional<std::uint64_t> of(std::string_view json, std::string_view json_nulls = {}) const;
 
  private:
-  std::vector<std::string> names_;
+  std::vector<Column> columns_;
 };
 
 // The text of a member of a JSON object. `name` has its quotes.

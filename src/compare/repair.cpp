@@ -7,6 +7,7 @@
 #include "capture/send/send.hpp"
 #include "capture/state.hpp"
 #include "compare/differences.hpp"
+#include "compare/work_list.hpp"
 #include "pg/error.hpp"
 #include "pg/text.hpp"
 #include "schema/convert.hpp"
@@ -18,53 +19,6 @@ namespace {
 using capture::call_state;
 using capture::CurrentRows;
 using Found = CurrentRows::Found;
-
-// Keys that outlast transactions, in work_mem and beyond that in a temporary file. A step that fails takes its keys again.
-class Keys {
- public:
-  Keys() : desc_(CreateTemplateTupleDesc(2)) {
-    TupleDescInitEntry(desc_, 1, "leaf", OIDOID, -1, 0);
-    TupleDescInitEntry(desc_, 2, "key", BYTEAOID, -1, 0);
-    slot_ = MakeSingleTupleTableSlot(desc_, &TTSOpsMinimalTuple);
-    (void)tuplestore_alloc_read_pointer(store_, 0);
-  }
-  void close() { tuplestore_end(store_); }
-
-  void add(const Difference& difference) {
-    Datum values[] = {ObjectIdGetDatum(difference.leaf), difference.key};
-    bool nulls[lengthof(values)] = {};
-    tuplestore_putvalues(store_, desc_, values, nulls);
-  }
-  [[nodiscard]] int64 count() const { return tuplestore_tuple_count(store_); }
-  [[nodiscard]] bool are_done() const { return done_ == count(); }
-
-  void begin_step() { tuplestore_copy_read_pointer(store_, behind_done, 0); }
-  // Valid until the next call. There is one.
-  Difference next() {
-    ExecClearTuple(slot_);
-    MemoryContext before = MemoryContextSwitchTo(slot_->tts_mcxt);
-    (void)tuplestore_gettupleslot(store_, true, true, slot_);
-    MemoryContextSwitchTo(before);
-    slot_getallattrs(slot_);
-    return {{}, DatumGetObjectId(slot_->tts_values[0]), slot_->tts_values[1]};
-  }
-  // So many keys of this step are done.
-  void end_step(int64 count) {
-    begin_step();
-    (void)tuplestore_skiptuples(store_, count, true);
-    tuplestore_copy_read_pointer(store_, 0, behind_done);
-    done_ += count;
-  }
-  [[nodiscard]] int64 left() const { return count() - done_; }
-
- private:
-  static constexpr int behind_done = 1;  // the second read pointer
-
-  TupleDesc desc_;
-  TupleTableSlot* slot_;
-  Tuplestorestate* store_ = tuplestore_begin_heap(false, true, work_mem);
-  int64 done_ = 0;
-};
 
 // A column of text reads any key, also the one that the format debezium has made of it before.
 bool is_of_debezium(const capture::Definition& definition, Datum key) {
@@ -154,14 +108,23 @@ class Repair {
         table_,
         [](const Difference& difference, void* repair) {
           auto* self = static_cast<Repair*>(repair);
-          (difference.kind == Difference::Kind::extra ? self->extra_ : self->rows_).add(difference);
+          (difference.kind == Difference::Kind::extra ? self->extra_ : self->rows_)
+              .add(difference.key, difference.leaf);
+          self->of_other_origin_ += difference.is_of_other_origin ? 1 : 0;
         },
         this);
+    if (deletes_ && of_other_origin_ > 0)
+      ereport(
+          WARNING,
+          (errmsg("repair of %s deletes %lld keys that another database has published", name_, of_other_origin_),
+           errdetail("The header outbox-origin of their last records is not that of this database."),
+           errhint("If that database is meant to publish to topic \"%s\", call outbox.repair() there, without deletes.",
+                   topic_)));
     stage_ = Stage::send;
   }
 
   // While we wait for the SHARE lock, writers queue behind us. So they get a moment after each step, and a second after a wait in vain.
-  void send(Keys& keys, LOCKMODE mode) {
+  void send(WorkList& keys, LOCKMODE mode) {
     if (mode == ShareLock && deleted_ > 0) capture::pause_steps();
     const char* waits_for = capture::waits_for_backlog();
     if (!waits_for) waits_for = capture::waits_for_lock([&] { send_some(keys, mode); });
@@ -171,7 +134,7 @@ class Repair {
     if (waits_for) capture::pause_steps(mode == ShareLock ? 1000 : 20);
   }
 
-  void send_some(Keys& keys, LOCKMODE mode) {
+  void send_some(WorkList& keys, LOCKMODE mode) {
     constexpr int longest_ms = 50;
     capture::require_ownership(table_);
     Relation table = relation_open(table_, mode);
@@ -185,7 +148,7 @@ class Repair {
       for (bool goes_on = true;
            goes_on && step.keys < Min(keys.left(), capture::most_rows) && step.bytes < capture::most_bytes;) {
         CHECK_FOR_INTERRUPTS();
-        const Difference next = keys.next();
+        const WorkList::Entry next = keys.next();
         MemoryContext before = MemoryContextSwitchTo(of_key);
         goes_on = mode == ShareLock ? send_delete(rows, next, step) : send_row(rows, next, step);
         MemoryContextSwitchTo(before);
@@ -213,8 +176,8 @@ class Repair {
   }
 
   // As in a backfill, a step waits for a row only while it has locked none. A row that has gone was deleted with a message of its own.
-  bool send_row(CurrentRows& rows, const Difference& next, Step& step) const {
-    const Found found = rows.lock(next.key, CurrentRows::Key::of_either_form, next.leaf, step.keys == 0);
+  bool send_row(CurrentRows& rows, const WorkList::Entry& next, Step& step) const {
+    const Found found = rows.lock(next.bytes, CurrentRows::Key::of_either_form, next.leaf, step.keys == 0);
     if (found == Found::locked) return false;
     if (found == Found::unreadable) refuse_key();
     if (found == Found::row) {
@@ -226,12 +189,12 @@ class Repair {
   }
 
   // A row that has come since was sent with a message of its own.
-  bool send_delete(CurrentRows& rows, const Difference& next, Step& step) const {
-    const Found found = rows.lock(next.key, CurrentRows::Key::as_published, InvalidOid, step.keys == 0);
+  bool send_delete(CurrentRows& rows, const WorkList::Entry& next, Step& step) const {
+    const Found found = rows.lock(next.bytes, CurrentRows::Key::as_published, InvalidOid, step.keys == 0);
     if (found == Found::locked) return false;
     if (found == Found::unreadable && !rows.reads_all_keys()) refuse_key();
     if (found != Found::row) {
-      if (!send_tombstone(rows, next.key, found, step.keys == 0)) return false;
+      if (!send_tombstone(rows, next.bytes, found, step.keys == 0)) return false;
       step.sent++;
     }
     step.keys++;
@@ -255,8 +218,9 @@ class Repair {
   char topic_[256] = "";
   Stage stage_ = Stage::claim;
   TimestampTz claimed_at_ = 0;
-  Keys rows_;
-  Keys extra_;
+  WorkList rows_;
+  WorkList extra_;
+  long long of_other_origin_ = 0;  // keys in extra_
   long long sent_ = 0;
   long long deleted_ = 0;
   capture::NoticeTimer timer_;

@@ -14,12 +14,6 @@ namespace {
 constexpr std::uint64_t failed_row = 1;
 constexpr std::uint64_t unreadable_record = 2;
 
-// With 64 bits, two of some billion keys would be taken for one.
-std::array<std::uint64_t, 2> hash_of(std::string_view key) {
-  return {std::hash<std::string_view>()(key),
-          hash_bytes_extended(reinterpret_cast<const unsigned char*>(key.data()), static_cast<int>(key.size()), 0)};
-}
-
 // Server code.
 const char* quoted_name(const FormData_pg_attribute* column) {
   StringInfo json = makeStringInfo();
@@ -35,57 +29,38 @@ States::States(Relation table, Oid function) : table_(table), function_(function
     topic_ = captured.definition().topic;
     is_debezium_ = captured.definition().format == capture::Format::debezium;
     has_schemas_ = schema::of_topic(topic_, schema::Part::key) || schema::of_topic(topic_, schema::Part::value);
-    keys_ = BufFileCreateTemp(false);
+    origin_ = capture::own_origin();
     scratch_ = capture::make_row_context();
     return captured.published_columns();
   });
-  std::vector<std::string> names;
-  names.reserve(static_cast<std::size_t>(columns->natts));
-  for (int i = 0; i < columns->natts; i++)
-    names.emplace_back(pg::call([=] { return quoted_name(TupleDescAttr(columns, i)); }));
-  digest_ = Digest(std::move(names));
+  std::vector<Digest::Column> published;
+  for (int i = 0; i < columns->natts; i++) {
+    const FormData_pg_attribute* column = TupleDescAttr(columns, i);
+    const int number = pg::call([&] { return get_attnum(RelationGetRelid(table), NameStr(column->attname)); });
+    published.push_back({pg::call([column] { return quoted_name(column); }),
+                         TupleDescAttr(RelationGetDescr(table), number - 1)->atthasdef});
+  }
+  digest_ = Digest(std::move(published));
 }
 
 void States::close() {
-  pg::call([this] {
-    BufFileClose(keys_);
-    MemoryContextDelete(scratch_);
-  });
-}
-
-// Server code.
-std::int64_t States::keep_key(std::string_view key) {
-  auto size = static_cast<int32>(key.size());
-  BufFileWrite(keys_, &size, sizeof size);
-  BufFileWrite(keys_, const_cast<char*>(key.data()), key.size());
-  return std::exchange(keys_size_, keys_size_ + static_cast<std::int64_t>(sizeof size + key.size()));
-}
-
-Datum States::key_of(const KeyState& state) const {
-  int32 size = 0;
-  const bool has_size =
-      BufFileSeek(keys_, 0, state.key_at, SEEK_SET) == 0 && BufFileRead(keys_, &size, sizeof size) == sizeof size;
-  auto* key = static_cast<bytea*>(palloc(VARHDRSZ + size));
-  SET_VARSIZE(key, VARHDRSZ + size);
-  if (!has_size || BufFileRead(keys_, VARDATA(key), size) != static_cast<size_t>(size))
-    ereport(ERROR,
-            (errcode_for_file_access(), errmsg("could not read from a temporary file of outbox.verify_table()")));
-  return PointerGetDatum(key);
+  keys_.close();
+  pg::call([this] { MemoryContextDelete(scratch_); });
 }
 
 // Server code. nullopt for Debezium's envelope of a delete. The id of a schema and the times of an envelope do not count.
-std::optional<std::uint64_t> States::digest_of(std::string_view payload) const {
+std::optional<std::uint64_t> States::digest_of(std::string_view payload, std::string_view json_nulls) const {
   std::optional<std::string_view> json = schema::id_in(payload) != 0 ? schema::try_decode(payload) : payload;
   if (json && is_debezium_) json = member_of(*json, "\"after\"");
   if (is_debezium_ && json == "null") return std::nullopt;
-  return json ? digest_.of(*json).value_or(unreadable_record) : unreadable_record;
+  return json ? digest_.of(*json, json_nulls).value_or(unreadable_record) : unreadable_record;
 }
 
 // Server code. The row takes the way of a message, through the schema and back, which may round its values.
 KeyState States::state_of(const capture::Table& table, TupleTableSlot* row) {
   KeyState state{.place = row->tts_tableOid, .digest = failed_row};
   const enqueue::Field key = table.key_of(row);
-  state.key_at = keep_key(key.null ? "" : pg::view_of(key.value));
+  state.key_at = keys_.append(key.null ? "" : pg::view_of(key.value));
   // A row without a key is missing, whatever the topic has.
   if (table.null_in_key(row)) {
     state.key = {0, static_cast<std::uint64_t>(state.key_at)};
@@ -97,7 +72,10 @@ KeyState States::state_of(const capture::Table& table, TupleTableSlot* row) {
   const schema::Encoded encoded =
       has_schemas_ ? schema::encode(topic_, schema::Part::value, content.payload.value, schema::Form::text)
                    : schema::Encoded{content.payload.value};
-  state.digest = digest_of(pg::view_of(encoded.misfit ? content.payload.value : encoded.bytes)).value_or(failed_row);
+  const char* json_nulls = table.json_nulls_of(row);
+  json_nulls = json_nulls ? pg_server_to_any(json_nulls, static_cast<int>(strlen(json_nulls)), PG_UTF8) : "";
+  state.digest =
+      digest_of(pg::view_of(encoded.misfit ? content.payload.value : encoded.bytes), json_nulls).value_or(failed_row);
   return state;
 }
 
@@ -136,18 +114,24 @@ void States::read_rows(Snapshot snapshot, const std::function<void(std::span<con
 
 KeyState States::state_of(const kafka::Record& record) {
   const std::string_view key = record.key.value_or("");
-  KeyState state{hash_of(key), static_cast<std::uint32_t>(record.partition), KeyState::Of::tombstone, record.offset,
-                 record.timestamp_ms};
+  KeyState state{
+      hash_of(key),       static_cast<std::uint32_t>(record.partition), KeyState::Of::tombstone, false, record.offset,
+      record.timestamp_ms};
   if (!record.payload) return state;
+  std::string_view json_nulls;
+  for (const kafka::Record::Header& header : record.headers) {
+    if (header.name == enqueue::json_nulls_header) json_nulls = header.value.value_or("");
+    if (header.name == enqueue::origin_header) state.is_of_other_origin = origin_ && header.value != origin_;
+  }
   pg::call([&] {
     MemoryContext before = MemoryContextSwitchTo(scratch_);
-    const std::optional<std::uint64_t> digest = digest_of(*record.payload);
+    const std::optional<std::uint64_t> digest = digest_of(*record.payload, json_nulls);
     MemoryContextSwitchTo(before);
     MemoryContextReset(scratch_);
     if (!digest) return;
     state.of = KeyState::Of::record;
     state.digest = *digest;
-    state.key_at = keep_key(key);
+    state.key_at = keys_.append(key);
   });
   return state;
 }

@@ -4,6 +4,7 @@
 #include "citus/citus.hpp"
 #include "consume/arguments.hpp"
 #include "consume/crash_mark.hpp"
+#include "consume/hold.hpp"
 #include "consume/lock_wait.hpp"
 #include "consume/table_writer.hpp"
 #include "pg/role.hpp"
@@ -94,12 +95,14 @@ Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
   }
   transaction.commit();
   if (has_news_) tell_of_failure();
-  return handler ? Outcome{End::committed, done_} : Outcome{End::locked};
+  return handler ? Outcome{End::committed, done_, has_retried_} : Outcome{End::locked};
 }
 
 std::optional<Handler> Batch::lock() {
   static pg::Statement select{"SELECT * FROM outbox._begin_batch($1::uuid)"};
   enum Column : int { handler = 1, timeout_ms, deduplicate, batch_size, partition, next };
+  if (subscription_.is_mirror && !pg::call([this] { return hold::keep_away(subscription_.name.c_str()); }))
+    return std::nullopt;
   const pg::Result rows = pg::call([this] { return select(subscription_.version.c_str()); });
   if (rows.count == 0) return std::nullopt;
   for (const pg::Row& row : rows)
@@ -203,7 +206,7 @@ void Batch::write_to_mirror(const Handler& handler) {
       open_table_writer(subscription_.name.c_str(), handler, {timeout_ms_, longest, !subscription_.registry.empty()});
   const TableWriter::Applied applied = mirror->apply(fresh);
   if (applied.done < fresh.size()) take_back_from(*fresh[applied.done], before);
-  const std::size_t retried = done_ == records_.size() ? mirror->retry_conflicts() : 0;
+  const std::size_t retried = done_ == records_.size() ? mirror->retry_dead() : 0;
   pg::call([&handler] {
     handler.finish();
     end_of_calls();
@@ -211,6 +214,7 @@ void Batch::write_to_mirror(const Handler& handler) {
   crash_mark::clear();
   stage_ = Stage::ours;
   called_ = static_cast<std::int64_t>(applied.done - applied.dead + retried);
+  has_retried_ = retried > 0 && subscription_.is_mirror;
   has_news_ = applied.dead > 0 || applied.has_stopped;
 }
 

@@ -25,11 +25,12 @@ class Batch {
     failed,     // the next batch is to have `count` records at most
     waits,      // the first record is to be tried again later
     blocked,    // the first record has met a lock of somebody else
-    locked      // an operator is changing the subscription, or it is stopped
+    locked      // an operator is changing the subscription, or it is stopped or held
   };
   struct Outcome {
     End end;
     std::size_t count = 0;
+    bool has_retried = false;  // a mirror has written dead records
   };
 
   static constexpr std::size_t largest = 1000;
@@ -72,6 +73,7 @@ class Batch {
   std::size_t done_ = 0;
   std::int64_t called_ = 0;
   std::int64_t left_out_ = 0;
+  bool has_retried_ = false;
   bool has_news_ = false;  // for alerts
   enum class Stage : std::uint8_t { ours, calls, deferred_triggers, mirror } stage_ = Stage::ours;
 };

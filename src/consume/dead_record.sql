@@ -139,7 +139,9 @@ BEGIN
       MESSAGE = format('reason for discarding record "%s" must not be null or empty', $1),
       DETAIL = 'The function never acts on a record that is discarded.', HINT = 'Pass a reason. It is stored for later reference.';
   END IF;
-  PERFORM outbox._check_own(d.subscription, caller, 'outbox.discard_record') FROM outbox._take_dead_record($1, $2) d;
+  PERFORM outbox._check_own(d.subscription, caller, 'outbox.discard_record'),
+          outbox._mirror_differs(d.subscription, 'record_discarded')
+  FROM outbox._take_dead_record($1, $2) d;
 END
 $$;
 COMMENT ON FUNCTION outbox._discard_record IS 'outbox.discard_record() for a role';

@@ -32,6 +32,7 @@ void Feed::start(std::int32_t partition, const Start& start, std::int64_t first)
   stop(partition);
   if (!fetcher_->is_fetching() && records_.empty()) reconnects_ = fetcher_->client().reconnects();
   starts_[partition] = start;
+  fetched_[partition] = {start.next, start.last_ms};
   served_at_ = Clock::now();
   fetcher_->start(partition, readable && start.last_offset >= first ? start.last_offset : start.next);
   behind_ = true;
@@ -97,6 +98,16 @@ Feed::Found Feed::fill(std::size_t allowance) {
   return found;
 }
 
+// What follows the end of a partition is new, however old the last record is. Producers may give their records any time.
+void Feed::look_for_gap(const kafka::Record& record) {
+  Fetched& before = fetched_.at(record.partition);
+  if (before.is_at_end)
+    before.last_ms = std::chrono::system_clock::now().time_since_epoch() / std::chrono::milliseconds(1);
+  else if (record.offset > before.next)
+    gap_after_ms = std::min(gap_after_ms.value_or(INT64_MAX), before.last_ms);
+  before = {record.next(), std::max(before.last_ms, record.timestamp_ms), record.is_end};
+}
+
 Feed::Found Feed::keep(std::deque<kafka::Record> fetched) {
   // After the records: those of a new connection come later than the news of it.
   process::write_kafka_log(fetcher_->client().poll());
@@ -109,6 +120,7 @@ Feed::Found Feed::keep(std::deque<kafka::Record> fetched) {
     const Start& start = starts_.at(record.partition);
     if (is_of_another_log(record, start)) return {.other_log = record.partition};
     if (!record.is_end) memory += record.bytes();
+    if (record.is_end || record.offset >= start.next) look_for_gap(record);
     if (record.next() <= start.next) continue;
     if (shares_client_) record.copy_out();
     memory_ += records_.emplace_back(std::move(record)).bytes();

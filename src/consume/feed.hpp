@@ -25,6 +25,7 @@ class Feed {
     std::int64_t next;
     std::int64_t last_offset;  // negative: there is no record to compare
     std::int64_t last_fingerprint;
+    std::int64_t last_ms = 0;  // the time of the last record
   };
   struct Found {
     bool restart = false;                     // all partitions were stopped
@@ -53,6 +54,8 @@ class Feed {
   Found fill(std::size_t allowance);
   [[nodiscard]] const std::deque<kafka::Record>& records() const { return records_; }
   void pop(std::size_t count);
+  // The oldest time of a record that a gap in the offsets follows, since it was last reset.
+  std::optional<std::int64_t> gap_after_ms;
   [[nodiscard]] std::size_t memory() const { return memory_; }
 
   [[nodiscard]] bool has_work() const { return !records_.empty() || behind_; }
@@ -62,7 +65,14 @@ class Feed {
   [[nodiscard]] kafka::Health health() const { return fetcher_ ? fetcher_->health() : kafka::Health{}; }
 
  private:
+  struct Fetched {
+    std::int64_t next;
+    std::int64_t last_ms;  // no later record is older than this
+    bool is_at_end = false;
+  };
+
   Found keep(std::deque<kafka::Record> fetched);
+  void look_for_gap(const kafka::Record& record);
 
   const Definition& subscription_;
   int wake_fd_;
@@ -74,6 +84,7 @@ class Feed {
   int full_fetches_ = 0;          // in a row: they had new records, and Kafka had more
   Clock::time_point served_at_{};
   std::map<std::int32_t, Start> starts_;
+  std::map<std::int32_t, Fetched> fetched_;
   std::deque<kafka::Record> records_;
   std::size_t memory_ = 0;  // of records_
   std::size_t memory_of_a_fetch_ = 0;

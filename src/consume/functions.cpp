@@ -69,10 +69,33 @@ Datum mirror_schema(PG_FUNCTION_ARGS) {
   return register_for_caller("SELECT outbox._mirror_schema($1, $2, $3, $4, $5)", at(0), at(1), at(2)).datum(1);
 }
 
-Datum unmirror(PG_FUNCTION_ARGS) { return for_caller("SELECT outbox._unmirror($1, $2)", argument(fcinfo, 0)); }
+// The statements that move sequences read the tables, so they run with the caller's rights. The SQL of 0.4 has none.
+Datum end_mirrors(const char* sql, const char* moves_sql, const pg::Value& which) {
+  const char* role = caller();
+  pg::Result moves;
+  if (OidIsValid(pg::relation_oid("_mirror_difference")))
+    moves = pg::as_owner([&] { return pg::sql(moves_sql, which, role); });
+  for_caller(sql, which);
+  for (const pg::Row& move : moves) {
+    const char* sequence = move.text(1);
+    if (!move.boolean(3)) {
+      ereport(WARNING, (errmsg("sequence %s may be behind the rows that the mirror has written", sequence),
+                        errdetail("Role \"%s\" may not move it.", role), errhint("Run: %s;", move.text(2))));
+    } else if (const pg::Result moved = pg::sql(move.text(2)); moved.count > 0) {
+      ereport(NOTICE, (errmsg("moved sequence %s to %s, past the rows of its table", sequence, moved[0].text(1))));
+    }
+  }
+  PG_RETURN_VOID();
+}
+
+Datum unmirror(PG_FUNCTION_ARGS) {
+  return end_mirrors("SELECT outbox._unmirror($1, $2)", "SELECT * FROM outbox._sequence_moves($1, NULL, $2)",
+                     argument(fcinfo, 0));
+}
 
 Datum unmirror_schema(PG_FUNCTION_ARGS) {
-  return for_caller("SELECT outbox._unmirror_schema($1, $2)", argument(fcinfo, 0));
+  return end_mirrors("SELECT outbox._unmirror_schema($1, $2)", "SELECT * FROM outbox._sequence_moves(NULL, $1, $2)",
+                     argument(fcinfo, 0));
 }
 
 Datum seek(PG_FUNCTION_ARGS) {

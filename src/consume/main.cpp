@@ -52,11 +52,12 @@ class WatchedGroup final : public Reader {
 std::vector<Definition> read_definitions(const log::Situation& situation) {
   std::vector<Definition> all;
   std::map<std::string, config::KafkaServer> servers;
-  constexpr const char* select = "SELECT version, name, topic, is_group, server FROM outbox._sources ORDER BY 4, 2, 3";
+  constexpr const char* select = "SELECT * FROM outbox._sources ORDER BY is_group, name, topic";
   for (const pg::Row& row : pg::call([] { return pg::sql(select); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     Definition definition{text(1), text(2), text(3), row.boolean(4)};
     definition.sql_of_0_2 = !situation.has_sql_of("0.3");
+    definition.is_mirror = situation.has_sql_of("0.5") && row.boolean(6);
     const auto [known, is_new] = servers.try_emplace(text(5) ? text(5) : "");
     if (is_new) known->second = config::read_kafka_server(text(5));
     const config::KafkaServer& server = known->second;

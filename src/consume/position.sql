@@ -16,6 +16,7 @@ AS $$
 BEGIN
   RAISE WARNING 'outbox: subscription "%" is stopped: %', $1, $3;
   UPDATE outbox._subscription s SET version = DEFAULT, stopped = true, code = $2, reason = $3, since = now() WHERE s.name = $1;
+  PERFORM outbox._mirror_has_stopped($1, $2);
 END
 $$;
 COMMENT ON FUNCTION outbox._stop_subscription IS 'stops a subscription until an operator seeks or resumes it';
@@ -90,6 +91,10 @@ BEGIN
   DELETE FROM outbox._position p
   WHERE p.subscription = $1 AND p.partition >= nullif(jsonb_array_length(answer), 0) AND (p.next = 0 OR EXISTS (
     SELECT FROM outbox._position o WHERE o.subscription = $1 HAVING every(o.next IS NULL)));
+  PERFORM outbox._mirror_begins_late($1)
+  FROM outbox._position p JOIN outbox._news_of_positions($1, answer) c USING (partition)
+  WHERE p.subscription = $1 AND p.next IS NULL AND p.start_at = '-infinity' AND c.first_offset > 0
+  LIMIT 1;
   UPDATE outbox._position p
   SET end_offset = c.end_offset,
       next = coalesce(p.next, CASE p.start_at WHEN '-infinity' THEN c.first_offset WHEN 'infinity' THEN c.end_offset ELSE c.at_time END),
@@ -149,7 +154,7 @@ COMMENT ON FUNCTION outbox._note_offsets IS 'takes Kafka''s answer and the troub
 CREATE VIEW outbox._to_fetch AS
 SELECT s.version, p.partition, p.next,
        CASE WHEN p.next_attempt_at <= now() + s.backoff_cap THEN ceil(extract(epoch FROM p.next_attempt_at - now()) * 1000)::bigint END AS wait_ms,
-       p.last_offset, p.last_fingerprint
+       p.last_offset, p.last_fingerprint, p.last_ms
 FROM outbox._subscription s JOIN outbox._position p ON p.subscription = s.name
 WHERE p.next IS NOT NULL AND NOT s.paused;
 COMMENT ON VIEW outbox._to_fetch IS 'from where partitions are fetched, and after how long where a record has failed';

@@ -29,6 +29,11 @@ SELECT 'subscription_failing', s.name COLLATE "default", pg_catalog.pg_postmaste
        'subscription ' || s.name COLLATE "default", NULL
 FROM outbox._subscription s JOIN outbox._mirrors_without_table t USING (name) WHERE NOT s.stopped AND NOT s.paused
 UNION ALL
+-- A restore adds the indexes after the rows, so a copy raises no alert before it is adopted.
+SELECT 'mirror_broken', p.mirror COLLATE "default", p.since, p.problem, NULL, NULL,
+       ARRAY['subscription ' || p.mirror COLLATE "default"]
+FROM outbox._broken_mirrors() p
+UNION ALL
 -- Between two batches records wait, too. A process in a long call notes nothing, so the call itself counts.
 SELECT 'subscription_stalled', s.name COLLATE "default", coalesce(c.since, p.since),
        coalesce(c.reason, format('records wait in partition %s, and %s', p.partition, CASE WHEN s.paused THEN 'it is paused'
@@ -70,6 +75,14 @@ BEGIN
     ('outbox_subscription_lag_records', 'gauge', s.lag, 'Offsets that a subscription is behind its topic.'),
     ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
   WHERE m.value IS NOT NULL ORDER BY m.name, s.name;
+  RETURN QUERY
+  SELECT 'outbox_mirror_broken', jsonb_build_object('subscription', m.name, 'topic', s.topic), 'gauge',
+         (p.mirror IS NOT NULL)::integer::numeric,
+         '1 while the table of a mirror may differ from its topic; outbox.mirrors has the problem.'
+  FROM outbox._mirror m
+  JOIN outbox._subscription s USING (name)
+  LEFT JOIN outbox._mirror_problems p ON p.mirror = m.name
+  ORDER BY m.name;
   RETURN QUERY
   SELECT 'outbox_group_lag_records', jsonb_build_object('topic', g.topic, 'group', g."group"), 'gauge', sum(g.lag),
          'Offsets that a watched consumer group is behind its topic.'

@@ -6,10 +6,10 @@
 #include <tuple>
 
 #include "consume/arguments.hpp"
+#include "consume/schemas.hpp"
 #include "operate/rows.hpp"
 #include "pg/error.hpp"
 #include "readback/reader.hpp"
-#include "schema/asking.hpp"
 #include "schema/catalog.hpp"
 
 namespace outbox::consume {
@@ -89,29 +89,15 @@ Selection select_records(readback::Reader& reader, std::vector<kafka::Range> unr
   return selection;
 }
 
-// For outbox.decode(), which does not talk to the registry. Keys count as in Schemas::ready().
+// For outbox.decode(), which does not talk to the registry.
 void fetch_schemas(const schema::Registry& registry, const std::string& topic, const Selection& selection) {
-  if (XactReadOnly || registry.url().empty()) return;
-  std::map<std::int32_t, const char*> parts;
-  for (const auto& [order, record] : selection.records()) {
-    const std::int32_t id = schema::id_in(record.payload.value_or(""));
-    parts.emplace(id, "-value");
-    if (id != 0 || !record.payload) parts.emplace(schema::id_in(record.key.value_or("")), "-key");
-  }
-  for (const auto& [id, part] : parts) {
-    if (id == 0 || pg::call([id = id] { return schema::of_id(id); })) continue;
-    const schema::Answer answer =
-        schema::ask([registry, id = id, subject = topic + part](const std::atomic<bool>& stopped) {
-          return registry.by_id(id, subject, stopped);
-        });
-    const auto* failure = std::get_if<schema::RegistryFailure>(&answer);
-    if (!failure) schema::store(std::get<schema::RegisteredSchema>(answer), registry.url(), nullptr, nullptr);
-    if (!failure || failure->status == 404) continue;
-    return pg::call([failure] {
-      ereport(WARNING, (errmsg("could not fetch the schemas of the records, so outbox.decode() may fail"),
-                        errdetail("%s", schema::in_database_encoding(failure->what()))));
-    });
-  }
+  SchemaFetcher fetcher(registry, topic);
+  for (const auto& [order, record] : selection.records())
+    if (const std::optional<std::string> failure = fetcher.fetch_for(record))
+      return pg::call([&failure] {
+        ereport(WARNING, (errmsg("could not fetch the schemas of the records, so outbox.decode() may fail"),
+                          errdetail("%s", schema::in_database_encoding(failure->c_str()))));
+      });
 }
 
 // Server code.

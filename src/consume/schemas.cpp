@@ -78,4 +78,24 @@ void Schemas::take_answer() {
   health_ = {};
 }
 
+// Keys count as in Schemas::ready().
+std::optional<std::string> SchemaFetcher::fetch_for(const kafka::Record& record) {
+  const std::int32_t id = schema::id_in(record.payload.value_or(""));
+  std::optional<std::string> failure = fetch(id, "-value");
+  if (!failure && (id != 0 || !record.payload)) failure = fetch(schema::id_in(record.key.value_or("")), "-key");
+  return failure;
+}
+
+std::optional<std::string> SchemaFetcher::fetch(std::int32_t id, const char* part) {
+  if (id == 0 || XactReadOnly || !known_.insert(id).second) return std::nullopt;
+  if (registry_.url().empty() || pg::call([id] { return schema::of_id(id); })) return std::nullopt;
+  const schema::Answer answer =
+      schema::ask([registry = registry_, id, subject = topic_ + part](const std::atomic<bool>& stopped) {
+        return registry.by_id(id, subject, stopped);
+      });
+  const auto* failure = std::get_if<schema::RegistryFailure>(&answer);
+  if (!failure) schema::store(std::get<schema::RegisteredSchema>(answer), registry_.url(), nullptr, nullptr);
+  return failure && failure->status != 404 ? std::optional(failure->what()) : std::nullopt;
+}
+
 }  // namespace outbox::consume

@@ -40,4 +40,21 @@ class Schemas {
   kafka::Health health_;
 };
 
+// The same for a session, which may wait for the registry. It does nothing in a transaction that cannot write.
+class SchemaFetcher {
+ public:
+  SchemaFetcher(schema::Registry registry, std::string topic)
+      : registry_(std::move(registry)), topic_(std::move(topic)) {}
+
+  // Returns why the registry has not answered.
+  std::optional<std::string> fetch_for(const kafka::Record& record);
+
+ private:
+  std::optional<std::string> fetch(std::int32_t id, const char* part);
+
+  schema::Registry registry_;
+  std::string topic_;
+  std::unordered_set<std::int32_t> known_;
+};
+
 }  // namespace outbox::consume

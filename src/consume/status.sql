@@ -1,11 +1,22 @@
 -- These views give the consumer process its work, and show its state to operators.
 
 CREATE VIEW outbox._sources AS
-SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), outbox._default_server()) AS server
+SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), outbox._default_server()) AS server,
+       NOT s.is_group AND s.name IN (SELECT m.name FROM outbox._mirror m) AS is_mirror
 FROM (SELECT version, name, topic, false AS is_group FROM outbox._subscription WHERE NOT stopped
       UNION ALL
       SELECT version, name, topic, true FROM outbox._watched_group) s;
 COMMENT ON VIEW outbox._sources IS 'subscriptions and watched groups, with the foreign server of their topic';
+
+CREATE VIEW outbox._held_subscriptions AS
+SELECT subscription.name
+FROM outbox._subscription AS subscription
+JOIN pg_catalog.pg_locks AS lock ON lock.objid = hashtext(subscription.name)::oid
+WHERE lock.classid = 'outbox._subscription'::regclass
+  AND lock.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database())
+  AND lock.mode = 'ExclusiveLock'
+  AND lock.granted;
+COMMENT ON VIEW outbox._held_subscriptions IS 'the mirrors that a repair holds (hold.hpp)';
 
 -- Consumer processes take over from each other, so the best of them (w) counts, except for the subscription that one is stuck in (c).
 -- Maintenance asks for them, so it knows why there is none.
@@ -15,7 +26,9 @@ SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
             WHEN w.code = 'long_call' THEN 'backing_off' WHEN w.state IS NOT NULL THEN w.state
             WHEN s.code IS NOT NULL OR p.failing THEN 'backing_off' WHEN p.lag IS NULL THEN 'starting' ELSE 'running' END AS state,
        coalesce(CASE WHEN t.reason IS NOT NULL THEN 'error' END, c.code, w.code, s.code, CASE WHEN p.failing THEN 'record_failed' END) AS code,
-       coalesce(t.reason, c.reason, w.reason, s.reason, CASE WHEN p.failing THEN s.last_error END) AS reason,
+       coalesce(t.reason, c.reason, w.reason, s.reason, CASE WHEN p.failing THEN s.last_error END,
+                CASE WHEN p.lag > 0 AND s.name IN (SELECT h.name FROM outbox._held_subscriptions h)
+                     THEN 'it waits for the end of outbox.repair_mirror()' END) AS reason,
        p.position, CASE WHEN f.fresh THEN p.lag END AS lag, CASE WHEN f.fresh THEN round(s.rate::numeric, 1) ELSE 0 END AS rate, s.consumed,
        coalesce(d.records, 0) AS dead, s.last_error, s.last_error_at, p.next_attempt_at,
        s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate, s.deduplicated

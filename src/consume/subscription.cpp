@@ -39,6 +39,9 @@ Reader::State Subscription::note(const Answer& offsets, const kafka::Health& hea
   static pg::Statement note_ends{"SELECT outbox._note_ends($1::uuid, $2, $3::jsonb)"};
   if (asked_request() != 0 && (noted.boolean(checked) || health.code == Code::topic_missing))
     pg::call([&] { note_ends(definition.version.c_str(), uint64{asked_request()}, answer.c_str()); });
+  static pg::Statement has_retries{"SELECT outbox._has_retries($1)"};
+  if (definition.is_mirror && noted.boolean(checked))
+    has_retries_ = pg::call([&] { return has_retries(definition.name.c_str())[0].boolean(1); });
   const std::int64_t lag = lag_in(offsets);
   if (noted.boolean(ask_again)) {
     ask_soon();
@@ -98,7 +101,7 @@ kafka::Health Subscription::trouble_of_work() const {
 
 void Subscription::start_partitions() {
   static pg::Statement select{"SELECT * FROM outbox._to_fetch f WHERE f.version = $1::uuid"};
-  enum Column : int { partition = 2, next, wait_ms, last_offset, last_fingerprint };
+  enum Column : int { partition = 2, next, wait_ms, last_offset, last_fingerprint, last_ms };
   const process::Transaction transaction(true);
   const pg::Result rows = pg::call([this] { return select(definition.version.c_str()); });
   start_at_ = Clock::time_point::max();
@@ -108,6 +111,7 @@ void Subscription::start_partitions() {
     Feed::Start start{row.int8(next), -1, 0};
     if (!definition.sql_of_0_2 && !row.is_null(last_offset))
       start = {start.next, row.int8(last_offset), row.int8(last_fingerprint)};
+    if (definition.is_mirror) start.last_ms = std::max<std::int64_t>(row.int8(last_ms), 0);
     if (wait > 0ms)
       start_at_ = std::min(start_at_, Clock::now() + wait);
     else if (first != first_offsets_.end())
@@ -132,31 +136,49 @@ void Subscription::fill() {
 }
 
 Clock::time_point Subscription::batch_at() const {
-  return feed_.records().empty() ? Clock::time_point::max() : std::max(batch_at_, retry_at());
+  return feed_.records().empty() && !has_retries_ ? Clock::time_point::max() : std::max(batch_at_, retry_at());
 }
 
 // A row that many want is got only by queueing for it. So the record that has met its lock waits longer, alone in its batch. Not
 // each time, as the other subscriptions wait, too.
 void Subscription::run_batch() {
   const bool queues = blocked_ && blocked_->by_row && (blocked_->tries <= 2 || blocked_->tries % 10 == 0);
-  const std::size_t most = std::exchange(most_, Batch::largest);
+  const std::size_t most = std::min(std::exchange(most_, Batch::largest), ceiling_);
+  const auto began = Clock::now();
   try {
-    const std::size_t ready = schemas_.ready(feed_.records(), queues ? 1 : most);
+    const std::size_t ready = are_gaps_noted() ? schemas_.ready(feed_.records(), queues ? 1 : most) : 0;
     if (ready == 0) {
       batch_at_ = schemas_.next();
       return;
     }
     act_on(Batch(definition, feed_.records(), ready).run(queues ? 200ms : 20ms));
+    if (Clock::now() < began + 1s) ceiling_ = std::min(2 * ceiling_, Batch::largest);
     forget_error();
     fill();  // librdkafka wakes us only for a queue that was empty
   } catch (const pg::ErrorInFlight&) {
     back_off();
+    if (Clock::now() > began + 1s) slow_down(Clock::now() - began);
   }
+}
+
+bool Subscription::are_gaps_noted() {
+  if (!definition.is_mirror || !feed_.gap_after_ms) return true;
+  if (!gaps_.note(*feed_.gap_after_ms, asking_client()->consumer().handle())) return false;
+  feed_.gap_after_ms.reset();
+  return true;
+}
+
+// A batch that has run into its timeout has held up the other subscriptions, so they get a longer time than that. It may just have had
+// too many records. So the next batch has one, and only quick batches double that number.
+void Subscription::slow_down(Clock::duration failed_after) {
+  batch_at_ = Clock::now() + (std::exchange(ceiling_, 1) == 1 ? 4 : 1) * failed_after;
 }
 
 void Subscription::act_on(const Batch::Outcome& outcome) {
   switch (outcome.end) {
     case Batch::End::committed:
+      // A mirror goes on as long as its dead records leave, and the next answer of Kafka tells whether any is left.
+      has_retries_ = outcome.has_retried;
       feed_.pop(outcome.count);
       blocked_.reset();
       break;

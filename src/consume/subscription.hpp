@@ -4,6 +4,7 @@
 
 #include "consume/batch.hpp"
 #include "consume/feed.hpp"
+#include "consume/gaps.hpp"
 #include "consume/reader.hpp"
 #include "consume/schemas.hpp"
 #include "process/retry.hpp"
@@ -13,7 +14,10 @@ namespace outbox::consume {
 class Subscription final : public Reader {
  public:
   Subscription(Definition wanted, std::shared_ptr<kafka::AskingClient> client, int wake_fd)
-      : Reader(std::move(wanted), std::move(client)), feed_(definition, wake_fd), schemas_(definition) {}
+      : Reader(std::move(wanted), std::move(client)),
+        feed_(definition, wake_fd),
+        schemas_(definition),
+        gaps_(definition) {}
 
   // It knows that its positions exist, and may not fetch yet.
   [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty(); }
@@ -31,7 +35,7 @@ class Subscription final : public Reader {
   void allow(std::size_t memory) { allowance_ = memory; }
   [[nodiscard]] const Feed& feed() const { return feed_; }
 
-  // When it can have a batch; max: it has no record.
+  // When it can have a batch; max: it has no record, and no dead record to try again.
   [[nodiscard]] Clock::time_point batch_at() const;
   void run_batch();
 
@@ -47,6 +51,8 @@ class Subscription final : public Reader {
   void fill();
   void act_on(const Batch::Outcome& outcome);
   void give_way();
+  bool are_gaps_noted();
+  void slow_down(Clock::duration failed_after);
 
   // Since the first record has met a lock.
   struct Blocked {
@@ -59,6 +65,8 @@ class Subscription final : public Reader {
 
   Feed feed_;
   Schemas schemas_;
+  Gaps gaps_;
+  bool has_retries_ = false;  // of a mirror's dead records
   bool may_fetch_ = false;
   bool records_wait_ = false;
   bool has_backlog_ = false;
@@ -68,7 +76,8 @@ class Subscription final : public Reader {
   // Of the partitions that had a leader, in the last answer that has shown that the positions still exist.
   std::map<std::int32_t, std::int64_t> first_offsets_;
   Clock::time_point start_at_ = Clock::time_point::max();
-  std::size_t most_ = Batch::largest;  // of the next batch
+  std::size_t most_ = Batch::largest;     // of the next batch
+  std::size_t ceiling_ = Batch::largest;  // of all batches, see slow_down()
   Clock::time_point batch_at_{};
   std::optional<Blocked> blocked_;
 };

@@ -192,6 +192,7 @@ BEGIN
   WHERE d.subscription = $1 AND d.settled_at IS NOT NULL AND has_function_privilege(caller, 'outbox._subscriber'::regproc, 'EXECUTE')
     AND NOT has_function_privilege(caller, 'outbox._rule'::regproc, 'EXECUTE');
   DELETE FROM outbox._mirror m WHERE m.name = $1;
+  DELETE FROM outbox._mirror_difference d WHERE d.mirror = $1;
   DELETE FROM outbox._consumed_id i WHERE i.subscription = $1;
   DELETE FROM outbox._position p WHERE p.subscription = $1;
   DELETE FROM outbox._subscription s WHERE s.name = $1;
@@ -238,13 +239,13 @@ BEGIN
   PERFORM outbox._change_own_subscription($1, caller, 'outbox.seek');
   PERFORM outbox._warn_of_repeats($1)
   WHERE to_time < 'infinity' OR EXISTS (SELECT FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3 AND p.next > to_offset);
+  PERFORM outbox._mirror_seeks($1, to_offset, to_time, $3);
   UPDATE outbox._position p
   SET next = to_offset, start_at = to_time, last_offset = NULL, waiting_since = NULL, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL,
       crashed_at = NULL
   WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);
   IF $3 IS NULL AND to_offset IS NULL THEN
     UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;
-    UPDATE outbox._mirror m SET left_out = '{}' WHERE m.name = $1 AND to_time = '-infinity';
   ELSIF NOT FOUND THEN
     RAISE invalid_parameter_value USING
       MESSAGE = CASE WHEN $3 IS NULL THEN 'an offset needs a partition' ELSE format('subscription "%s" has no partition %s', $1, $3) END,

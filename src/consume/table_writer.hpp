@@ -26,8 +26,8 @@ class TableWriter {
 
   virtual ~TableWriter() = default;
   virtual Applied apply(std::span<const kafka::Record* const> records) = 0;
-  // Returns how many records it has written.
-  virtual std::size_t retry_conflicts() = 0;
+  // Returns how many dead records it has written.
+  virtual std::size_t retry_dead() = 0;
 };
 
 // It is set when the library is loaded.

@@ -83,7 +83,8 @@ int64 size_of(const Field& field) {
 
 // It also checks the headers.
 int64 size_of(const Message& message) {
-  const int64 headers = message.headers.null ? 0 : check_headers(DatumGetJsonbP(message.headers.value));
+  const int64 headers =
+      message.headers.null ? 0 : check_headers(DatumGetJsonbP(message.headers.value), message.may_be_captured);
   return size_of(message.payload) + size_of(message.key) + headers;
 }
 

@@ -21,8 +21,10 @@ constexpr const char* text_only = "Headers are text in UTF-8.";
   pg_unreachable();
 }
 
-int64 check_name(const JsonbValue& name) {
+int64 check_name(const JsonbValue& name, bool may_be_captured) {
   const pg::Bytes utf8 = pg::to_utf8(name.val.string.val, name.val.string.len, "header name", text_only);
+  const std::string_view text(utf8.data, utf8.size);
+  if (may_be_captured && (text == origin_header || text == json_nulls_header)) return utf8.size;
   if (utf8.size == 2 && memcmp(utf8.data, "id", 2) == 0)
     ereport(ERROR,
             (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("header name \"id\" is reserved"),
@@ -73,7 +75,7 @@ Field given_headers(Field headers) {
   return {JsonbPGetDatum(given), JsonbExtractScalar(&given->root, &scalar) && scalar.type == jbvNull};
 }
 
-int64 check_headers(Jsonb* headers) {
+int64 check_headers(Jsonb* headers, bool may_be_captured) {
   if (!JB_ROOT_IS_OBJECT(headers)) {
     const char* kind = JB_ROOT_IS_SCALAR(headers) ? "scalar" : "array";
     refuse("headers must be a JSON object", psprintf("The value is a JSON %s.", kind));
@@ -87,7 +89,7 @@ int64 check_headers(Jsonb* headers) {
   while (is_worth_counting(size) &&
          (token = JsonbIteratorNext(&it, token == WJB_KEY ? &value : &name, true)) != WJB_DONE) {
     if (token == WJB_KEY) {
-      name_size = check_name(name);
+      name_size = check_name(name, may_be_captured);
     } else if (token == WJB_VALUE) {
       if (value.type == jbvBinary && JsonContainerIsArray(value.val.binary.data))
         size += check_repeated(name, value.val.binary.data, name_size);

@@ -47,11 +47,18 @@ Field given_headers(Field headers);
 Field with_transaction_headers(Field own);
 bool check_headers_setting(char** value, void** extra, GucSource source);
 
+// Only a capture writes these two headers.
+// The id of the database that has made the change (capture/send/origin.sql).
+constexpr std::string_view origin_header = "outbox-origin";
+// A JSON array of the columns whose value is JSON's null. In the payload they look like an SQL NULL.
+constexpr std::string_view json_nulls_header = "outbox-json-nulls";
+
 struct Message {
   Datum topic = 0;  // text
   Field key;        // bytea
   Field payload;    // bytea
   Field headers;    // jsonb
+  bool may_be_captured = false;
 };
 
 inline std::string_view topic_of(const Message& message) {
@@ -68,7 +75,7 @@ void check_topic(const text* topic);
 void check_transaction(const char* function);
 [[noreturn]] void refuse_null_topic();
 // Bytes of names and values.
-int64 check_headers(Jsonb* headers);
+int64 check_headers(Jsonb* headers, bool may_be_captured = false);
 // The value of a header in UTF-8; it is a string, a number or a boolean.
 pg::Bytes header_value(const JsonbValue& value);
 

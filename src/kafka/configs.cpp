@@ -4,8 +4,6 @@
 #include <cstdlib>
 #include <vector>
 
-#include "kafka/handles.hpp"
-
 namespace outbox::kafka {
 
 namespace {
@@ -27,14 +25,19 @@ Configs configs_in(const EventHandle& event) {
   return found;
 }
 
+AdminOptionsHandle admin_options(rd_kafka_t* client, rd_kafka_admin_op_t kind) {
+  constexpr int request_timeout_ms = 5000;
+  AdminOptionsHandle options(rd_kafka_AdminOptions_new(client, kind));
+  std::array<char, 256> text{};
+  rd_kafka_AdminOptions_set_request_timeout(options.get(), request_timeout_ms, text.data(), text.size());
+  return options;
+}
+
 // `send` gets the options and the queue for the answer. Null: stopped.
 template <class Send>
 EventHandle admin_request(rd_kafka_t* client, rd_kafka_admin_op_t kind, const std::atomic<bool>& stopped, Send send) {
-  constexpr int request_timeout_ms = 5000;
   constexpr int turn_ms = 50;
-  const AdminOptionsHandle options(rd_kafka_AdminOptions_new(client, kind));
-  std::array<char, 256> text{};
-  rd_kafka_AdminOptions_set_request_timeout(options.get(), request_timeout_ms, text.data(), text.size());
+  const AdminOptionsHandle options = admin_options(client, kind);
   const QueueHandle queue(rd_kafka_queue_new(client));
   send(options.get(), queue.get());
   while (!stopped)
@@ -76,6 +79,27 @@ Configs describe_configs(rd_kafka_t* client, std::span<const std::string> topics
         rd_kafka_DescribeConfigs(client, pointers.data(), pointers.size(), options, queue);
       });
   return event ? configs_in(event) : Configs{RD_KAFKA_RESP_ERR__INTR};
+}
+
+ConfigQuestion::ConfigQuestion(rd_kafka_t* client, std::string topic)
+    : topic_(std::move(topic)), queue_(rd_kafka_queue_new(client)) {
+  const ResourceHandle resource(rd_kafka_ConfigResource_new(RD_KAFKA_RESOURCE_TOPIC, topic_.c_str()));
+  rd_kafka_ConfigResource_t* pointer = resource.get();
+  rd_kafka_DescribeConfigs(client, &pointer, 1, admin_options(client, RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS).get(),
+                           queue_.get());
+}
+
+std::optional<Configuration> ConfigQuestion::answer() {
+  const EventHandle event{rd_kafka_queue_poll(queue_.get(), 0)};
+  return event ? std::optional(configs_in(event).topics[topic_]) : std::nullopt;
+}
+
+std::optional<std::int64_t> tombstone_retention_ms(const Configuration& topic) {
+  constexpr std::int64_t one_day = 86'400'000;
+  const auto policy = topic.find("cleanup.policy");
+  if (policy != topic.end() && policy->second.find("compact") == std::string::npos) return std::nullopt;
+  const auto retention = topic.find("delete.retention.ms");
+  return retention == topic.end() ? one_day : std::strtoll(retention->second.c_str(), nullptr, 10);
 }
 
 std::map<std::string, Creation> create_topics(rd_kafka_t* client, const std::map<std::string, Configuration>& topics,

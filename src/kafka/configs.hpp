@@ -1,12 +1,15 @@
-// Kafka's requests DescribeConfigs and CreateTopics, for a thread or a process that may wait.
+// Kafka's requests DescribeConfigs and CreateTopics. The functions are for a thread or a process that may wait.
 #pragma once
 
 #include <librdkafka/rdkafka.h>
 
 #include <atomic>
 #include <map>
+#include <optional>
 #include <span>
 #include <string>
+
+#include "kafka/handles.hpp"
 
 namespace outbox::kafka {
 
@@ -23,6 +26,22 @@ struct Configs {
 // ends at once when `stopped` is set.
 Configs describe_configs(rd_kafka_t* client, std::span<const std::string> topics, const char* broker_entry,
                          const std::atomic<bool>& stopped);
+
+// Asks for the configuration of one topic, and does not wait. It must be destroyed before its client.
+class ConfigQuestion {
+ public:
+  ConfigQuestion(rd_kafka_t* client, std::string topic);
+  // It comes within five seconds, and only once.
+  std::optional<Configuration> answer();
+
+ private:
+  std::string topic_;
+  QueueHandle queue_;
+};
+
+// After this time compaction may remove a tombstone; nullopt if the topic is not compacted. A topic whose configuration cannot be read
+// is taken for a compacted one with Kafka's default.
+std::optional<std::int64_t> tombstone_retention_ms(const Configuration& topic);
 
 struct Creation {
   rd_kafka_resp_err_t error = RD_KAFKA_RESP_ERR_NO_ERROR;

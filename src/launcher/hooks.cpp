@@ -8,6 +8,7 @@
 #include "launcher/update.hpp"
 #include "log/guard_change.hpp"
 #include "log/guard_drop.hpp"
+#include "mirror/ddl.hpp"
 #include "pg/error.hpp"
 #include "pg/lookup.hpp"
 #include "pg/sql.hpp"
@@ -156,6 +157,7 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
   capture::follow(statement,
                   [&] { run(pstmt, text, read_only_tree, context, params, environment, destination, completion); });
 
+  mirror::after_utility(statement);
   after_statement(update);
   if (for_all_nodes) citus::warn_that_sync_is_due();
   if (ours) enqueue::wake_at_commit();
@@ -171,6 +173,7 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
 void object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void* argument) {
   if (previous_access) previous_access(access, catalog, object, column, argument);
   capture::note_access(access, catalog, object, column);
+  if (access == OAT_TRUNCATE) mirror::note_truncate(object);
 }
 
 }  // namespace

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "mirror/debezium.hpp"
+#include "mirror/key_text.hpp"
 #include "mirror/misfit.hpp"
 #include "pg/error.hpp"
 
@@ -18,14 +19,7 @@ constexpr const char* value_is_unavailable =
 constexpr std::string_view deleted_field = "__deleted";
 constexpr std::string_view table_field = "__dbz__physicalTableIdentifier";
 
-bool is_of_capture(std::string_view op) { return op == "insert" || op == "update" || op == "delete" || op == "read"; }
-
 bool may_be_wrapped(const Target& target) { return !target.has("schema") || !target.has("payload"); }
-
-// The length keeps the parts of a composite key apart.
-void append_key_part(std::string_view part, std::string& to) {
-  to.append(std::to_string(part.size()) + ':').append(part);
-}
 
 void check_schemas(const Input& input, const Target& target) {
   if (input.payload && input.has_value_schema_header) check_without_frame(*input.payload, value_schema_header);
@@ -65,8 +59,8 @@ Node ChangeReader::open_envelope(const Node& root) {
   op_ = op.value->text[0];
   if (std::string_view("cudr").find(op_) == std::string_view::npos)
     throw Misfit{ERRCODE_FEATURE_NOT_SUPPORTED,
-                 op_ == 't' ? "the original was truncated, which a mirror does not repeat: delete the rows that the "
-                              "original no longer has, and discard the record"
+                 op_ == 't' ? "the original was truncated, which a mirror does not repeat: outbox.repair_mirror() with "
+                              "deletes => true removes the older rows"
                             : "the envelope has an unknown op"};
   const Node name = source.member("name");
   const bool is_ours = name.value && name.value->text == "outbox" && !source.member("version").value;
@@ -111,7 +105,7 @@ void ChangeReader::parse(const Input& input) {
   fields_.assign(target_.columns.size(), {});
   key_.reset();
   without_row_ = nullptr;
-  dialect_ = {is_of_capture(input.op) ? Writer::outbox : Writer::unknown};
+  dialect_ = {is_of_capture(input.op) ? Writer::outbox : Writer::unknown, false, &is_rounded_};
   // The delete of a table without a key has the old row as its value.
   op_ = input.payload && input.op != "delete" ? '\0' : 'd';
   if (!input.payload) return;
@@ -121,7 +115,28 @@ void ChangeReader::parse(const Input& input) {
   if (!root.is(json::Json::object)) throw Misfit{ERRCODE_INVALID_PARAMETER_VALUE, "the value is no JSON object"};
   const Node deleted = root.member(deleted_field);
   if (deleted.value && deleted.value->text == "true" && !target_.has(deleted_field)) op_ = 'd';
-  if (const Node row = open_envelope(root); !row.is_null()) find_fields(row);
+  const Node row = open_envelope(root);
+  if (row.is_null()) return;
+  find_fields(row);
+  if (!input.json_nulls.empty()) find_json_nulls(input.json_nulls);
+  if (!input.tells_fields || op_ == 'd' || dialect_.writer == Writer::unknown) return;
+  fields.clear();
+  for (const json::Value* name = row.value->first(); name != row.value->next(); name = name->next()->next())
+    if (fields.size() < MaxHeapAttributeNumber) fields.push_back(json::clipped(name->text));
+  fields_ms = input.time_ms;
+}
+
+// The input function of a JSON column gets the text of any value that is no string, so a number stands in for the null.
+void ChangeReader::find_json_nulls(std::string_view header) try {
+  static constexpr json::Value null_as_text{"null", json::Json::number};
+  const json::Document names(header, 2);
+  for (const json::Value* name = names.root().first(); name != names.root().next(); name = name->next()) {
+    const int column = target_.column_of(name->text);
+    if (column >= 0 && fields_[column].is(json::Json::null) && target_.columns[column].shape.kind == Shape::Kind::json)
+      fields_[column] = {&null_as_text};
+  }
+} catch (const json::Error&) {
+  throw Misfit{ERRCODE_INVALID_PARAMETER_VALUE, "the header outbox-json-nulls is no JSON array"};
 }
 
 // Nothing if the key is no JSON.
@@ -153,27 +168,61 @@ bool ChangeReader::key_literal(const Input& input, std::size_t part) {
   const bool is_doubtful = is_object && is_text && !comparing_ && !found.value;
   if (is_doubtful) without_row_ = other_key;
   literal_.clear();
+  is_rounded_ = false;
   if (!found.is_null())
-    append_literal(found, column.shape, {root.schema ? Writer::debezium : dialect_.writer, key_->has_json_in_strings()},
+    append_literal(found, column.shape,
+                   {root.schema ? Writer::debezium : dialect_.writer, key_->has_json_in_strings(), &is_rounded_},
                    literal_);
   else if (found.value || target_.key.size() > 1 || (is_doubtful && (input.payload || !is_of_capture(input.op))))
     throw Misfit{ERRCODE_INVALID_PARAMETER_VALUE, other_key};
   else if (column.shape.kind == Shape::Kind::bytea)
     append_bytea(*input.key, literal_);
   else
-    check_scale(literal_ = *input.key, column.shape);
+    is_rounded_ = check_precision(literal_ = *input.key, column.shape);
   return true;
 }
 
 void ChangeReader::value_literal(int column) {
   literal_.clear();
+  is_rounded_ = false;
   append_literal(fields_[column], target_.columns[column].shape, dialect_, literal_);
 }
 
 Datum ChangeReader::convert_literal(int column) {
   if (literal_.find('\0') != std::string::npos)
     throw Misfit{ERRCODE_UNTRANSLATABLE_CHARACTER, "the value has the character U+0000, which PostgreSQL cannot store"};
-  return pg::call([&] { return target_.columns[column].read(literal_.c_str(), literal_.size()); });
+  // Two rows of the original could become one.
+  if (is_rounded_ && target_.columns[column].is_key)
+    throw Misfit{ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE, "the key would be rounded: give the column a more exact type"};
+  const Datum value = pg::call([&] { return target_.columns[column].read(literal_.c_str(), literal_.size()); });
+  if (is_rounded_) rounded.insert(column);
+  return value;
+}
+
+void ChangeReader::read_value(int column, Change& change) {
+  change.given[column] = true;
+  change.nulls[column] = fields_[column].is_null();
+  if (!change.nulls[column]) {
+    value_literal(column);
+    change.values[column] = convert_literal(column);
+  } else if (!reading_->is_key && !reading_->input.fn_strict) {  // A domain may refuse NULL.
+    pg::call([&] { target_.columns[column].read(nullptr, 0); });
+  }
+}
+
+Change ChangeReader::removal_of(const Input& input) {
+  Change change = empty_change(input, target_.columns.size());
+  change.deletes = true;
+  const std::vector<std::string_view> parts = parts_of_key(*input.unwanted_row);
+  for (std::size_t part = 0; part < target_.key.size(); part++) {
+    const int column = target_.key[part].column;
+    literal_ = parts.at(part);
+    is_rounded_ = false;
+    change.values[column] = convert_literal(column);
+    change.given[column] = true;
+    change.nulls[column] = false;
+  }
+  return change;
 }
 
 void ChangeReader::read_key(const Input& input, Change& change) {
@@ -210,6 +259,7 @@ void ChangeReader::check_operation(const Input& input) const {
 }
 
 Change ChangeReader::read(const Input& input) {
+  if (input.unwanted_row) return removal_of(input);
   check_schemas(input, target_);
   parse(input);
   check_operation(input);
@@ -219,15 +269,7 @@ Change ChangeReader::read(const Input& input) {
     reading_ = &target_.columns[column];
     const bool is_stale = !reading_->is_key && std::ranges::count(input.overwritten, column) > 0 &&
                           !(target_.version && target_.version->column == column);
-    if (!fields_[column].value || is_stale) continue;
-    change.given[column] = true;
-    change.nulls[column] = fields_[column].is_null();
-    if (!change.nulls[column]) {
-      value_literal(column);
-      change.values[column] = convert_literal(column);
-    } else if (!reading_->is_key && !reading_->input.fn_strict) {  // A domain may refuse NULL.
-      pg::call([&] { target_.columns[column].read(nullptr, 0); });
-    }
+    if (fields_[column].value && !is_stale) read_value(column, change);
   }
   read_key(input, change);
   if (target_.version && !change.deletes && change.nulls[target_.version->column]) {
@@ -261,7 +303,7 @@ bool ChangeReader::has_own_row(const Input& input) {
 Remains ChangeReader::remains_of(const Input& input, bool convert) {
   Remains remains;
   const auto text_of_literal = [&](int column) -> std::string {
-    if (!convert) return literal_;
+    if (!convert || is_rounded_) return literal_;
     const Datum value = convert_literal(column);
     return pg::call([&] { return target_.columns[column].write(value); });
   };
@@ -289,13 +331,6 @@ Remains ChangeReader::remains_of(const Input& input, bool convert) {
   } catch (const Misfit&) {  // The parts that were found so far hold.
   }
   return remains;
-}
-
-std::string ChangeReader::key_text(const Change& change) const {
-  std::string text;
-  for (const Ordered& part : target_.key)
-    append_key_part(pg::call([&] { return target_.columns[part.column].write(change.values[part.column]); }), text);
-  return text;
 }
 
 }  // namespace outbox::mirror

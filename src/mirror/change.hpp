@@ -4,6 +4,7 @@
 #include <set>
 #include <utility>
 
+#include "kafka/fetcher.hpp"
 #include "mirror/target.hpp"
 
 namespace outbox::mirror {
@@ -21,13 +22,28 @@ struct Input {
   TimestampTz failed_at = DT_NOEND;
   std::vector<int> overwritten{};  // the columns that later records have written
   bool is_overtaken = false;
-  bool gives_way = false;  // its row is deleted instead, in a try that is rolled back
+  bool gives_way = false;       // its row is deleted instead, in a try that is rolled back
+  std::string_view key_hash{};  // of its key_text(), by which later records have found it; empty if there is none
   // Only a record from Kafka may have these: a header names the schema of its key or value.
   bool has_key_schema_header = false;
   bool has_value_schema_header = false;
   // Only a tombstone with a former key may have this: the key that its row has now.
   std::optional<std::string_view> present_key{};
+  std::string_view json_nulls{};  // the header outbox-json-nulls
+  // Only a record from Kafka has these.
+  std::string_view origin{};
+  std::int64_t time_ms = 0;  // when it was made, which a broker's own timestamp does not tell
+  bool has_id = false;
+  bool tells_fields = false;  // see ChangeReader::fields
+  // Only a repair has this: no record, but the key_text() of a row that is to be deleted.
+  std::optional<std::string_view> unwanted_row{};
 };
+
+Input input_of(const kafka::Record& record);
+// For the header `op`.
+inline bool is_of_capture(std::string_view op) {
+  return op == "insert" || op == "update" || op == "delete" || op == "read";
+}
 
 // The arrays have an element for each column, and belong to the memory context in which the record was read.
 struct Change {
@@ -58,16 +74,20 @@ class ChangeReader {
   Change read(const Input& input);
   // For a tombstone with a former key: whether this table takes that key and the present one for two rows. Throws a server error.
   bool has_own_row(const Input& input);
+  // The `op` of the envelope that was read last, or 'd' for any other delete, or else 0.
+  [[nodiscard]] char operation() const { return op_; }
   // After an error: the column that was being read; nullptr if none was.
   const Column* take_failed_column() { return std::exchange(reading_, nullptr); }
   // After an error: whether the record's key is not the key of the row in its value.
   bool take_failed_comparison() { return std::exchange(comparing_, false); }
   // `convert`: false takes the key as it is written, for one that its type refuses.
   Remains remains_of(const Input& input, bool convert);
-  // The same text for the same key, however the record has written it.
-  [[nodiscard]] std::string key_text(const Change& change) const;
 
   std::set<std::string, std::less<>> left_out;  // the fields without a column
+  std::set<int> rounded;                        // the columns that could not hold a value exactly
+  // Of the record that tells them, if it is a whole row of a capture or of Debezium; and the time of that record.
+  std::vector<std::string> fields;
+  std::int64_t fields_ms = 0;
 
  private:
   void parse(const Input& input);
@@ -76,6 +96,9 @@ class ChangeReader {
   Node parse_key(std::string_view bytes, bool is_text);
   bool key_literal(const Input& input, std::size_t part);
   void value_literal(int column);
+  void read_value(int column, Change& change);
+  void find_json_nulls(std::string_view header);
+  Change removal_of(const Input& input);
   Datum convert_literal(int column);
   void read_key(const Input& input, Change& change);
   void check_operation(const Input& input) const;
@@ -92,6 +115,7 @@ class ChangeReader {
   const char* without_row_ = nullptr;
   std::vector<Node> fields_;  // by column
   std::string literal_;
+  bool is_rounded_ = false;  // of literal_
 };
 
 }  // namespace outbox::mirror

@@ -1,7 +1,8 @@
-// Tries the dead records again that a unique index has refused (mirror.hpp). C++ code.
+// Tries dead records again: those that a unique index has refused, and all after the table was altered (mirror.hpp). C++ code.
 #include <algorithm>
 
 #include "mirror/mirror.hpp"
+#include "mirror/signs.hpp"
 #include "pg/error.hpp"
 
 namespace outbox::mirror {
@@ -21,14 +22,24 @@ bool Mirror::write_conflicts(std::span<const Input> dead, Method method) {
   return true;
 }
 
-// Writes the records whose values are free by now. They keep their order, so none is written after a later one of its key.
-void Mirror::write_free(std::span<const Input> dead) {
+// Writes the records whose values are free by now. They keep their order, so none is written after a later one of its key. Returns
+// how many it has not tried.
+std::size_t Mirror::write_free(std::span<const Input> dead) {
   for (std::size_t count = dead.size(); !dead.empty() && may_retry();) {
     count = std::min(count, dead.size());
     const bool is_written = write_conflicts(dead.first(count), Method::update);
     if (is_written || count == 1) dead = dead.subspan(count);
     count = is_written ? 2 * count : (count + 1) / 2;
   }
+  return dead.size();
+}
+
+// They are tried in the order in which they have failed, and the next batch goes on where this one has ended.
+void Mirror::retry_due() {
+  std::vector<Input> due = load_due(target_);
+  std::ranges::sort(due, {}, &Input::failed_at);
+  const std::size_t tried = due.size() - write_free(due);
+  if (due.empty() || tried > 0) note_retried(target_, due.empty() ? nullptr : &due[tried - 1]);
 }
 
 // Records that wait for each other can only be written together. Those that wait for another row are searched for and left out.
@@ -44,9 +55,7 @@ void Mirror::write_swapped(std::vector<Input> dead) {
 }
 
 // One record that is written may free the value for another, or settle it, so the records are loaded again after each pass.
-std::size_t Mirror::retry_conflicts() {
-  if (!target_.has_conflicts) return 0;
-  retry_until_ = std::chrono::steady_clock::now() + limits_.batch;
+void Mirror::retry_conflicts() {
   MemoryContext loaded =
       pg::call([] { return AllocSetContextCreate(CurrentMemoryContext, "outbox conflicts", ALLOCSET_DEFAULT_SIZES); });
   const auto load = [&] {
@@ -70,6 +79,14 @@ std::size_t Mirror::retry_conflicts() {
   failed_retries_ = 0;
   // A swap takes a DELETE and an INSERT, which ordinary triggers must not mistake for the original's.
   if (target_.as_replica || !target_.has_triggers) write_swapped(std::move(dead));
+}
+
+std::size_t Mirror::retry_dead() {
+  retry_until_ = std::chrono::steady_clock::now() + limits_.batch;
+  if (target_.has_due) retry_due();
+  failed_retries_ = 0;
+  if (target_.has_conflicts) retry_conflicts();
+  if (retried_ > 0) note_losses(target_, reader_);
   return retried_;
 }
 

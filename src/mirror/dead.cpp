@@ -1,7 +1,10 @@
 #include "mirror/dead.hpp"
 
 #include "consume/arguments.hpp"
+#include "mirror/key_text.hpp"
+#include "mirror/misfit.hpp"
 #include "pg/error.hpp"
+#include "pg/text.hpp"
 
 namespace outbox::mirror {
 
@@ -11,6 +14,46 @@ namespace {
 pg::Value column_numbers(std::span<const int> columns) {
   if (columns.empty()) return {INT4ARRAYOID, PointerGetDatum(construct_empty_array(INT4OID))};
   return pg::array(columns, [](int column) { return column + 1; });
+}
+
+std::vector<Input> inputs_in(const pg::Result& rows) {
+  enum : int {
+    id_at = 1,
+    partition_at,
+    offset_at,
+    key_at,
+    payload_at,
+    op_at,
+    failed_at,
+    overwritten_at,
+    nulls_at,
+    hash_at
+  };
+  std::vector<Input> inputs;
+  for (const pg::Row& row : rows) {
+    const auto bytes = [&row](int at) {
+      return row.is_null(at) ? std::nullopt : std::optional(pg::call([&] { return row.bytes(at); }));
+    };
+    Input& input = inputs.emplace_back(Input{row.int4(partition_at),
+                                             row.int8(offset_at),
+                                             bytes(key_at),
+                                             bytes(payload_at),
+                                             bytes(op_at).value_or(""),
+                                             false,
+                                             {UUIDOID, row.datum(id_at)},
+                                             row.int8(failed_at)});
+    if (row.desc->natts >= hash_at) {  // The SQL of 0.4 has neither.
+      input.json_nulls = bytes(nulls_at).value_or("");
+      input.key_hash = bytes(hash_at).value_or("");
+    }
+    input.is_overtaken = !row.is_null(overwritten_at);
+    if (!input.is_overtaken) continue;
+    ArrayType* numbers = pg::call([&row] { return DatumGetArrayTypeP(row.datum(overwritten_at)); });
+    const std::size_t count = ARR_NDIM(numbers) > 0 ? ARR_DIMS(numbers)[0] : 0;
+    for (const int16 number : std::span(reinterpret_cast<int16*>(ARR_DATA_PTR(numbers)), count))
+      input.overwritten.push_back(number - 1);
+  }
+  return inputs;
 }
 
 }  // namespace
@@ -60,28 +103,29 @@ void note_overtaken(const Target& target, const Overtaken& overtaken) {
 
 std::vector<Input> load_dead(const Target& target, const pg::Value& record_id) {
   static pg::Statement load{"SELECT * FROM outbox._load_mirror_dead($1, $2)"};
-  enum : int { id_at = 1, partition_at, offset_at, key_at, payload_at, op_at, failed_at, overwritten_at };
-  std::vector<Input> inputs;
-  for (const pg::Row& row : pg::call([&] { return load(target.subscription, record_id); })) {
-    const auto bytes = [&row](int at) {
-      return row.is_null(at) ? std::nullopt : std::optional(pg::call([&] { return row.bytes(at); }));
-    };
-    Input& input = inputs.emplace_back(Input{row.int4(partition_at),
-                                             row.int8(offset_at),
-                                             bytes(key_at),
-                                             bytes(payload_at),
-                                             bytes(op_at).value_or(""),
-                                             false,
-                                             {UUIDOID, row.datum(id_at)},
-                                             row.int8(failed_at)});
-    input.is_overtaken = !row.is_null(overwritten_at);
-    if (!input.is_overtaken) continue;
-    ArrayType* numbers = pg::call([&row] { return DatumGetArrayTypeP(row.datum(overwritten_at)); });
-    const std::size_t count = ARR_NDIM(numbers) > 0 ? ARR_DIMS(numbers)[0] : 0;
-    for (const int16 number : std::span(reinterpret_cast<int16*>(ARR_DATA_PTR(numbers)), count))
-      input.overwritten.push_back(number - 1);
-  }
-  return inputs;
+  return inputs_in(pg::call([&] { return load(target.subscription, record_id); }));
+}
+
+std::vector<Input> load_due(const Target& target) {
+  static pg::Statement load{"SELECT * FROM outbox._read_mirror_dead($1, outbox._due_records($1))"};
+  return inputs_in(pg::call([&] { return load(target.subscription); }));
+}
+
+void note_retried(const Target& target, const Input* last) {
+  static pg::Statement note{"UPDATE outbox._mirror SET retried_until = $2 WHERE name OPERATOR(pg_catalog.=) $1"};
+  pg::call([&] {
+    note(target.subscription, pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(last ? last->failed_at : 0), !last));
+  });
+}
+
+void check_same_key(const Target& target, const Change& of_dead) {
+  const std::string text = key_text(target, of_dead.values);
+  const std::string_view hash =
+      pg::call([&text] { return pg::view_of(DirectFunctionCall1(sha256_bytea, consume::bytea_of(text).datum)); });
+  if (hash != of_dead.input->key_hash)
+    throw Misfit{ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                 "the key has another form than when the record failed, so it might overwrite a newer row: call "
+                 "outbox.repair_mirror()"};
 }
 
 void settle_conflict(const Input& dead) {

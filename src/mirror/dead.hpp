@@ -25,6 +25,13 @@ void note_overtaken(const Target& target, const Overtaken& overtaken);
 
 // The dead record with this id; for NULL those that a unique index has refused, oldest first. Settled ones are left out.
 std::vector<Input> load_dead(const Target& target, const pg::Value& record_id);
+// The next of those that were not tried since the table was altered.
+std::vector<Input> load_due(const Target& target);
+// nullptr: none is due any more.
+void note_retried(const Target& target, const Input* last);
+// Throws Misfit if the key of a dead record has another text now, as after its column was widened. Later records of that key have not
+// found the dead one then.
+void check_same_key(const Target& target, const Change& of_dead);
 void settle_conflict(const Input& dead);
 
 }  // namespace outbox::mirror

@@ -19,7 +19,7 @@ DO $$
 DECLARE
   name text;
 BEGIN
-  FOREACH name IN ARRAY ARRAY['outbox._mirror', 'outbox._mirror_dead'] LOOP
+  FOREACH name IN ARRAY ARRAY['outbox._mirror', 'outbox._mirror_dead', 'outbox._mirror_difference'] LOOP
     PERFORM pg_catalog.pg_extension_config_dump(name::regclass, '');
     EXECUTE format(
       'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
@@ -48,6 +48,8 @@ BEGIN
   INSERT INTO outbox._mirror_dead
   SELECT id, $1, sha256(row_key), $11, (SELECT array_agg(m.column_names[n]) FROM unnest($12) n), NULL, is_conflict WHERE m.key <> '{}';
   UPDATE outbox._subscription s SET last_error = format('partition %s, offset %s: %s', $2, $3, $9), last_error_at = now() WHERE s.name = $1;
+  UPDATE outbox._mirror o SET table_version = outbox._table_version(o.target)
+  WHERE o.name = $1 AND o.table_version IS NULL;
   IF NOT is_conflict THEN
     RAISE WARNING 'outbox: a record of mirror "%" has failed with SQLSTATE %', $1, error_code USING
       DETAIL = format('The record is in partition %s at offset %s.', $2, $3), HINT = 'See outbox.dead_records.';
@@ -107,23 +109,34 @@ END
 $$;
 COMMENT ON FUNCTION outbox._note_overtaken IS 'notes that a later record of a dead record''s key was written';
 
--- Conflicts are loaded up to 1,000 records and 16 MB.
-CREATE FUNCTION outbox._load_mirror_dead(name text, wanted uuid)
-RETURNS TABLE (record_id uuid, partition integer, "offset" bigint, key bytea, payload bytea, op text, failed_at timestamptz, overwritten smallint[])
+-- It reads the oldest 16 MB.
+CREATE FUNCTION outbox._read_mirror_dead(name text, ids uuid[])
+RETURNS TABLE (record_id uuid, partition integer, "offset" bigint, key bytea, payload bytea, op text,
+               failed_at timestamptz, overwritten smallint[], json_nulls bytea, key_hash bytea)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   target regclass := (SELECT m.target FROM outbox._mirror m WHERE m.name = $1);
-  ids uuid[] := CASE WHEN wanted IS NULL THEN ARRAY(SELECT m.record_id FROM outbox._mirror_dead m WHERE m.mirror = $1 AND m.is_conflict LIMIT 1000)
-                     ELSE ARRAY[wanted] END;
 BEGIN
   RETURN QUERY
-  SELECT d.record_id, d.partition, d."offset", d.key, d.payload, d.headers ->> 'op', d.last_failed_at, outbox._column_numbers(target, m.overwritten)
+  SELECT d.record_id, d.partition, d."offset", d.key, d.payload, d.headers ->> 'op', d.last_failed_at,
+         outbox._column_numbers(target, m.overwritten), convert_to(d.headers ->> 'outbox-json-nulls', 'UTF8'),
+         m.key_hash
   FROM (SELECT o.*, sum(octet_length(o.payload)) OVER (ORDER BY o.last_failed_at ROWS UNBOUNDED PRECEDING EXCLUDE CURRENT ROW) AS bytes_before
         FROM outbox._dead_record o WHERE o.record_id = ANY (ids) AND o.settled_at IS NULL) d
   LEFT JOIN outbox._mirror_dead m ON m.record_id = d.record_id
   WHERE coalesce(d.bytes_before, 0) < 16e6 ORDER BY d.partition, d."offset";
 END
+$$;
+COMMENT ON FUNCTION outbox._read_mirror_dead IS 'these dead records of a mirror, as it writes them';
+
+CREATE FUNCTION outbox._load_mirror_dead(name text, wanted uuid)
+RETURNS TABLE (record_id uuid, partition integer, "offset" bigint, key bytea, payload bytea, op text,
+               failed_at timestamptz, overwritten smallint[], json_nulls bytea, key_hash bytea)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT * FROM outbox._read_mirror_dead(name, CASE
+    WHEN wanted IS NOT NULL THEN ARRAY[wanted]
+    ELSE ARRAY(SELECT record_id FROM outbox._mirror_dead WHERE mirror = name AND is_conflict LIMIT 1000) END)
 $$;
 COMMENT ON FUNCTION outbox._load_mirror_dead IS 'one dead record of a mirror, or for NULL its conflicts';
 
@@ -155,7 +168,7 @@ BEGIN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('dead record "%s" might overwrite a newer row', $2),
       DETAIL = 'Its key could not be determined, so the mirror may have applied later records of that key.',
-      HINT = format('Discard it, and read the topic again from there: outbox.seek(%L, %s, %s).', $1, d."offset", d.partition);
+      HINT = format('Run: CALL outbox.repair_mirror(%L);', (SELECT target FROM outbox._mirror m WHERE m.name = $1));
   END IF;
   PERFORM outbox._take_dead_record($2, NULL);
 END

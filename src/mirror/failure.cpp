@@ -23,6 +23,11 @@ bool is_fault_of_record(const ErrorData& error, bool is_reading) {
     case ERRCODE_TRANSACTION_ROLLBACK:
     case ERRCODE_INVALID_TRANSACTION_STATE:
       return false;
+    // A slow trigger, or a foreign table that is away, would fail for the next record as well.
+    case ERRCODE_OPERATOR_INTERVENTION:
+    case ERRCODE_CONNECTION_EXCEPTION:
+    case ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION:
+    case ERRCODE_FDW_ERROR:
     case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE:
     case ERRCODE_INVALID_SCHEMA_NAME:
       return is_reading && error.sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE;
@@ -91,6 +96,12 @@ void raise_for_all(ErrorData& error) {
                     errhint("Its message may quote a record. Write a row as the table's owner to see it.")));
   pg::hide_values(error);
   ReThrowError(&error);
+}
+
+void raise_timeout(int timeout_ms) {
+  ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("a write to the table has taken more than %d ms", timeout_ms),
+                  errhint("Look for a slow trigger. The mirror tries again with fewer records.")));
+  pg_unreachable();
 }
 
 void raise_no_registry(int32 partition, int64 offset) {

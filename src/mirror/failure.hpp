@@ -20,6 +20,7 @@ void explain_failure(ErrorData& error, const Column* column);
 
 // For an error that is not the record's. It goes to the server log and to alerts, so it loses the parts that could quote a value.
 [[noreturn]] void raise_for_all(ErrorData& error);
+[[noreturn]] void raise_timeout(int timeout_ms);
 [[noreturn]] void raise_no_registry(int32 partition, int64 offset);
 // For the caller of outbox.resend_record(). The server log gets nothing of it.
 [[noreturn]] void raise_for_caller(ErrorData& error);

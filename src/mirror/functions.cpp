@@ -17,7 +17,7 @@ Datum check_mirror(PG_FUNCTION_ARGS) {
 
 Datum write_dead_record(PG_FUNCTION_ARGS) {
   const consume::Handler handler = pg::call([fcinfo] { return consume::Handler(PG_GETARG_DATUM(1)); });
-  Mirror(subscription_of(fcinfo), handler, {}).resend({UUIDOID, PG_GETARG_DATUM(2)});
+  Mirror(subscription_of(fcinfo), handler, {}, Mirror::For::resend).resend({UUIDOID, PG_GETARG_DATUM(2)});
   PG_RETURN_VOID();
 }
 
@@ -26,7 +26,7 @@ Datum write_dead_record(PG_FUNCTION_ARGS) {
 void define_table_writer() {
   consume::open_table_writer = [](const char* subscription, const consume::Handler& handler,
                                   Mirror::Limits limits) -> std::unique_ptr<consume::TableWriter> {
-    return std::make_unique<Mirror>(subscription, handler, limits);
+    return std::make_unique<Mirror>(subscription, handler, limits, Mirror::For::batch);
   };
 }
 

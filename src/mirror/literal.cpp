@@ -94,10 +94,13 @@ void append_bytes_string(const Node& node, Dialect dialect, std::string& to) {
 // Some decimals in Base64, like "1234" or "+1e5", can be read as numbers. Debezium's text of a number with a scale has a point.
 void append_decimal_string(const Node& node, const Shape& shape, Dialect dialect, std::string& to) {
   const std::string_view text = node.value->text;
+  if (text == "POSITIVE_INFINITY" || text == "NEGATIVE_INFINITY") {  // as Debezium writes them
+    to += text[0] == 'P' ? "Infinity" : "-Infinity";
+    return;
+  }
   const bool could_be_base64 = dialect.writer == Writer::debezium && !node.schema && text.size() % 4 == 0 &&
                                text.find_first_of(".-") == std::string_view::npos && text != "Infinity";
-  if (could_be_base64 &&
-      (shape.scale.value_or(0) > 0 || text.find_first_not_of("0123456789") != std::string_view::npos))
+  if (could_be_base64 && (shape.scale > 0 || text.find_first_not_of("0123456789") != std::string_view::npos))
     refuse_value(
         "the value is a decimal in Base64, and nothing states its scale: send the schema (schemas.enable=true), "
         "or set decimal.handling.mode=string");
@@ -164,20 +167,7 @@ void append_value(const Node& node, const Shape& shape, Dialect dialect, std::st
 void append_literal(const Node& node, const Shape& shape, Dialect dialect, std::string& to) {
   const std::size_t start = to.size();
   append_value(node, shape, dialect, to);
-  check_scale(std::string_view(to).substr(start), shape);
-}
-
-void check_scale(std::string_view number, const Shape& shape) {
-  if (!shape.scale) return;
-  const std::string_view digits = number.substr(0, number.find_first_of("eE"));
-  const std::size_t last = digits.find_last_of("123456789");
-  if (last == std::string_view::npos) return;
-  const std::size_t point = std::min(digits.find('.'), digits.size());
-  const double places = static_cast<double>(last) - static_cast<double>(point) + (last < point ? 1 : 0);
-  const double exponent =
-      digits.size() < number.size() ? strtod(std::string(number.substr(digits.size() + 1)).c_str(), nullptr) : 0;
-  if (places - exponent > *shape.scale)
-    throw Misfit{ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE, "the value would be rounded: widen the scale of the column"};
+  if (check_precision(std::string_view(to).substr(start), shape) && dialect.is_rounded) *dialect.is_rounded = true;
 }
 
 void append_bytea(std::string_view bytes, std::string& to) {

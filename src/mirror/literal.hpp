@@ -28,10 +28,13 @@ struct Shape {
     composite
   };
 
+  enum class Rounds : std::uint8_t { never, to_scale, to_cents, to_float, to_double, to_places_of_seconds, to_days };
+
   static Shape of(Oid type, int32 typmod);
 
   Kind kind = Kind::other;
-  std::optional<int> scale{};  // of a numeric that declares it
+  Rounds rounds = Rounds::never;
+  int scale = 0;               // of a numeric or a time that declares it
   bool ignores_zone = false;   // its text is read by timestamp_in()
   char delimiter = ',';        // between the elements of an array of this type
   std::string name{};          // of a composite's attribute, in UTF-8
@@ -44,12 +47,13 @@ enum class Writer : std::uint8_t { unknown, outbox, debezium };
 struct Dialect {
   Writer writer = Writer::unknown;
   bool has_json_in_strings = false;
+  bool* is_rounded = nullptr;  // is set for a value that its type does not hold exactly
 };
 
 // Appends UTF-8 for a value that is not null. Throws Misfit.
 void append_literal(const Node& node, const Shape& shape, Dialect dialect, std::string& to);
-// Throws Misfit for a number that the type would round.
-void check_scale(std::string_view number, const Shape& shape);
+// True if the type rounds the value. Throws Misfit for a number that it would misread, or round to its declared scale.
+bool check_precision(std::string_view literal, const Shape& shape);
 void append_bytea(std::string_view bytes, std::string& to);
 
 }  // namespace outbox::mirror

@@ -82,7 +82,9 @@ BEGIN
   UPDATE outbox._mirror o SET target = $2 WHERE o.name = m.name;
   IF has_rows THEN
     RAISE NOTICE 'mirror "%" goes on at its positions in the table that has its name now', m.name USING
-      HINT = format('If that table lacks earlier rows, call outbox.seek(%L, ''earliest'').', m.name);
+      HINT = format('If that table lacks earlier rows, call outbox.%s.',
+                    CASE WHEN m.key = '{}' THEN format('seek(%L, ''earliest'')', m.name)
+                         ELSE format('repair_mirror(%L)', m.name) END);
   ELSE
     PERFORM outbox._seek(m.name, outbox._start_at(coalesce(start, 'earliest'))::text, NULL, role);
   END IF;
@@ -159,7 +161,7 @@ BEGIN
   WHERE m.name = $1 AND d.settled_at IS NULL AND (m.key, m.version_column) IS DISTINCT FROM ($5, $6)
   ON CONFLICT (record_id) DO UPDATE SET key_hash = NULL, is_conflict = false;
   DELETE FROM outbox._mirror_dead d WHERE d.mirror = $1 AND $5 = '{}';
-  UPDATE outbox._mirror m SET key = $5, version_column = $6, left_out = '{}' WHERE m.name = $1;
+  UPDATE outbox._mirror m SET key = $5, version_column = $6, dismissed = m.left_out WHERE m.name = $1;
   PERFORM outbox._bind_registrations(), outbox._check_mirror($1);
   -- The identity, by which a copy knows that it is one, is stored with the first segment.
   PERFORM outbox._open_segment() WHERE NOT EXISTS (SELECT FROM outbox._identity) AND outbox._is_adopted();
@@ -190,15 +192,16 @@ CREATE FUNCTION outbox.unmirror(target regclass) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_unmirror';
 COMMENT ON FUNCTION outbox.unmirror(regclass) IS 'removes a mirror with its positions, and leaves the rows; an error while it has dead records';
 
--- A column that was renamed is shown by its old name until the next batch.
 CREATE VIEW outbox.mirrors WITH (security_barrier) AS
 SELECT m.target, s.topic, CASE WHEN m.key = '{}' THEN 'insert' ELSE 'upsert' END AS mode, nullif(m.key, '{}') AS key, m.version_column,
        ARRAY(SELECT f FROM unnest(m.left_out) f
-             WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = m.target AND a.attname = f AND a.attnum > 0)) AS left_out,
+             WHERE f <> ALL (m.dismissed || u.unfilled)) AS left_out,
        s.name AS subscription, s.role, s.state, s.reason, s.lag, s.consumed, s.dead,
-       ARRAY(SELECT a.attname::text COLLATE "default" FROM pg_catalog.pg_attribute a
-             WHERE a.attrelid = m.target AND a.attname = ANY (m.left_out) AND a.attnum > 0 ORDER BY a.attnum) AS unfilled
-FROM outbox._mirror m JOIN outbox.subscriptions s ON s.name = m.name;
+       u.unfilled, p.problem
+FROM outbox._mirror m
+JOIN outbox.subscriptions s ON s.name = m.name
+JOIN outbox._unfilled_columns u ON u.mirror = m.name
+LEFT JOIN outbox._mirror_problems p ON p.mirror = m.name;
 COMMENT ON VIEW outbox.mirrors IS 'a row for each table that is filled from a topic';
 COMMENT ON COLUMN outbox.mirrors.target IS 'the table; NULL if it was dropped';
 COMMENT ON COLUMN outbox.mirrors.topic IS 'Kafka topic';
@@ -207,6 +210,8 @@ COMMENT ON COLUMN outbox.mirrors.key IS 'the columns by which a record finds its
 COMMENT ON COLUMN outbox.mirrors.version_column IS 'the column in which an older version never overwrites a newer one';
 COMMENT ON COLUMN outbox.mirrors.left_out IS 'fields that have come since the last call of outbox.mirror(), and still have no column';
 COMMENT ON COLUMN outbox.mirrors.unfilled IS 'columns that were added after their field had come, so that earlier rows may lack their values';
+COMMENT ON COLUMN outbox.mirrors.problem IS
+  'why the table may differ from the topic, and the statement that puts it right; NULL: no reason is known';
 COMMENT ON COLUMN outbox.mirrors.subscription IS 'its name in outbox.subscriptions, and for outbox.seek() and its like';
 COMMENT ON COLUMN outbox.mirrors.role IS 'who has called outbox.mirror()';
 COMMENT ON COLUMN outbox.mirrors.state IS 'as in outbox.subscriptions';

@@ -26,6 +26,17 @@ Shape::Kind kind_of(Oid type) {
   return name.ends_with(".hstore") ? Kind::hstore : Kind::other;
 }
 
+Shape::Rounds rounding_of(Oid type, int32 typmod) {
+  using Rounds = Shape::Rounds;
+  if (type == NUMERICOID && typmod >= VARHDRSZ) return Rounds::to_scale;
+  if (type == CASHOID) return Rounds::to_cents;
+  if (type == FLOAT4OID) return Rounds::to_float;
+  if (type == FLOAT8OID) return Rounds::to_double;
+  if (type == DATEOID) return Rounds::to_days;
+  const bool has_seconds = type == TIMESTAMPOID || type == TIMESTAMPTZOID || type == TIMEOID || type == TIMETZOID;
+  return has_seconds && typmod >= 0 && typmod < MAX_TIMESTAMP_PRECISION ? Rounds::to_places_of_seconds : Rounds::never;
+}
+
 }  // namespace
 
 Shape Shape::of(Oid type, int32 typmod) {
@@ -34,13 +45,19 @@ Shape Shape::of(Oid type, int32 typmod) {
     type = getBaseTypeAndTypmod(type, &typmod);
     shape.kind = kind_of(type);
   });
-  // The scale is a signed number of 11 bits.
-  if (type == NUMERICOID && typmod >= VARHDRSZ) shape.scale = (((typmod - VARHDRSZ) & 0x7ff) ^ 0x400) - 0x400;
+  shape.rounds = rounding_of(type, typmod);
+  // The scale of a numeric is a signed number of 11 bits.
+  if (shape.rounds == Rounds::to_scale) shape.scale = (((typmod - VARHDRSZ) & 0x7ff) ^ 0x400) - 0x400;
+  if (shape.rounds == Rounds::to_places_of_seconds) shape.scale = typmod;
   shape.ignores_zone = type == TIMESTAMPOID;
   if (type == BOXOID) shape.delimiter = ';';
   if (shape.kind == Kind::array) shape.parts.push_back(of(pg::call([type] { return get_element_type(type); }), typmod));
   if (shape.kind != Kind::composite) return shape;
-  TupleDesc desc = pg::call([type] { return lookup_rowtype_tupdesc_copy(type, -1); });
+  // ALTER TYPE does not lock the table, and must not change the attributes under a batch.
+  TupleDesc desc = pg::call([type] {
+    LockRelationOid(get_typ_typrelid(type), AccessShareLock);
+    return lookup_rowtype_tupdesc_copy(type, -1);
+  });
   for (int i = 0; i < desc->natts; i++) {
     const FormData_pg_attribute* attribute = TupleDescAttr(desc, i);
     if (attribute->attisdropped) continue;

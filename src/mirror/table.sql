@@ -12,9 +12,20 @@ CREATE TABLE outbox._mirror (
   former_names   jsonb  NOT NULL DEFAULT '{}',
   left_out       text[] NOT NULL DEFAULT '{}',
   exclude        text[],
-  topic_prefix   text
+  topic_prefix   text,
+  dismissed      text[] NOT NULL DEFAULT '{}',
+  fields         text[],
+  fields_ms      bigint,
+  reads_since    timestamptz NOT NULL DEFAULT now(),
+  table_version  text,
+  retried_until  timestamptz
 );
 COMMENT ON TABLE outbox._mirror IS 'the subscriptions that are mirrors. target: NULL if it was dropped; key: empty in the mode insert; former_names: the present name for each earlier one; exclude, topic_prefix: of the last outbox.mirror_schema()';
+COMMENT ON COLUMN outbox._mirror.dismissed IS 'the fields in left_out that have not come since outbox.mirror()';
+COMMENT ON COLUMN outbox._mirror.fields IS 'the fields of the newest whole row, which they have had since fields_ms';
+COMMENT ON COLUMN outbox._mirror.reads_since IS 'no delete from before this time is missing in the table';
+COMMENT ON COLUMN outbox._mirror.table_version IS 'the table for which its dead records have failed; NULL: it has none';
+COMMENT ON COLUMN outbox._mirror.retried_until IS 'the dead records that have failed after this are to be tried again';
 
 -- A dump has the bare OID of a table that is gone, and after the restore that may be the OID of another table.
 CREATE FUNCTION outbox._forget_dropped_targets() RETURNS event_trigger
@@ -170,6 +181,30 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_triggers IS 'an error if a capture or a foreign key is in the way of a mirror';
 
+-- Before declarative partitioning, a trigger or a rule moved each new row to a child table.
+CREATE FUNCTION outbox._refuse_routing(target regclass, as_replica boolean) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  before_insert_row constant integer := 7;
+  on_insert constant "char" := '3';
+  firing constant "char"[] := CASE WHEN as_replica THEN '{A, R}' ELSE '{A, O}' END;
+BEGIN
+  IF EXISTS (SELECT FROM pg_inherits JOIN pg_class ON oid = inhparent WHERE inhparent = target AND relkind = 'r')
+     AND EXISTS (SELECT FROM pg_trigger
+                 WHERE tgrelid = target AND tgtype & before_insert_row = before_insert_row AND tgenabled = ANY (firing)
+                 UNION ALL
+                 SELECT FROM pg_rewrite
+                 WHERE ev_class = target AND ev_type = on_insert AND ev_enabled = ANY (firing)) THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('a trigger or rule of table %s may move new rows to the tables that inherit from it', target),
+      DETAIL = 'A mirror would neither update nor delete those rows.',
+      HINT = 'Disable it, or use a table with PARTITION BY.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_routing IS 'an error if the rows of a mirror could end up in another table';
+
 CREATE FUNCTION outbox._check_target(target regclass, role text) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -211,7 +246,8 @@ $$;
 COMMENT ON FUNCTION outbox._check_target IS 'an error unless the role may have a mirror write to this table';
 
 CREATE FUNCTION outbox._open_mirror(name text, has_triggers boolean, OUT key smallint[], OUT version smallint, OUT former_names text[],
-                                    OUT former_columns smallint[], OUT as_replica boolean, OUT has_dead boolean, OUT has_conflicts boolean)
+                                    OUT former_columns smallint[], OUT as_replica boolean, OUT has_dead boolean, OUT has_conflicts boolean,
+                                    OUT has_due boolean, OUT partitions integer, OUT date_style text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
@@ -229,6 +265,7 @@ BEGIN
   as_replica := outbox._may_be_replica(s.role);
   IF has_triggers THEN
     PERFORM outbox._check_triggers(m.target, s.topic, s.role, as_replica);
+    PERFORM outbox._refuse_routing(m.target, as_replica) WHERE m.key <> '{}';
   END IF;
   key := outbox._column_numbers(m.target, m.key);
   version := (outbox._column_numbers(m.target, ARRAY[m.version_column]))[1];
@@ -243,6 +280,15 @@ BEGIN
   END IF;
   has_dead := EXISTS (SELECT FROM outbox._mirror_dead d WHERE d.mirror = $1);
   has_conflicts := has_dead AND EXISTS (SELECT FROM outbox._mirror_dead d WHERE d.mirror = $1 AND d.is_conflict);
+  has_due := m.retried_until IS NOT NULL;
+  -- The setting of the database is read here, since a process keeps the one with which it has started.
+  SELECT (SELECT count(*) FROM outbox._position WHERE subscription = m.name),
+         (SELECT split_part(setting, '=', 2)
+          FROM pg_db_role_setting, unnest(setconfig) AS setting
+          WHERE setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())
+            AND setrole = 0
+            AND starts_with(setting, 'DateStyle='))
+  INTO partitions, date_style;
 END
 $$;
 COMMENT ON FUNCTION outbox._open_mirror IS 'what a batch must know about the locked table of a mirror; an error if no record can be written to it';
@@ -255,8 +301,12 @@ CREATE FUNCTION outbox._note_left_out(name text, fields text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  UPDATE outbox._mirror m SET left_out = ARRAY(SELECT unnest(m.left_out) UNION SELECT unnest(fields) ORDER BY 1)
-  WHERE m.name = $1 AND NOT m.left_out @> fields AND cardinality(m.left_out) < 100;
+  UPDATE outbox._mirror m
+  SET left_out = ARRAY(SELECT unnest(m.left_out) UNION SELECT unnest($2) ORDER BY 1),
+      dismissed = ARRAY(SELECT unnest(m.dismissed) EXCEPT SELECT unnest($2))
+  WHERE m.name = $1
+    AND (NOT m.left_out @> $2 OR m.dismissed && $2)
+    AND cardinality(m.left_out) - cardinality(m.dismissed) < 100;
 END
 $$;
 COMMENT ON FUNCTION outbox._note_left_out IS 'remembers the names of fields that had no column';

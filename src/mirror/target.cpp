@@ -26,10 +26,10 @@ std::span<Datum> elements_of(const pg::Row& row, int column) {
 }
 
 // Server code.
-Relation lock_table(const char* subscription) {
+Relation lock_table(const char* subscription, LOCKMODE mode) {
   static pg::Statement select{"SELECT m.target FROM outbox._mirror m WHERE m.name OPERATOR(pg_catalog.=) $1"};
   const pg::Result rows = select(subscription);
-  Relation table = rows.count > 0 ? try_table_open(DatumGetObjectId(rows[0].datum(1)), RowExclusiveLock) : nullptr;
+  Relation table = rows.count > 0 ? try_table_open(DatumGetObjectId(rows[0].datum(1)), mode) : nullptr;
   if (!table)
     ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("the table of mirror \"%s\" was dropped", subscription),
                     errhint("Call outbox.mirror() for a new table of that name, or outbox.unsubscribe(%s).",
@@ -51,6 +51,20 @@ bool is_index_of_key(Relation index, TupleDesc table, std::span<const int> wante
   });
 }
 
+// Server code. ISO, with the order of day and month that a new session of this database has. `of_database` may be nullptr. As in
+// check_datestyle(), the style German means DMY unless an order is named.
+const char* iso_date_style(const char* of_database) {
+  const char* given = of_database ? of_database : "";
+  for (const char* style : {given, GetConfigOptionResetString("DateStyle")}) {
+    const std::string_view words = asc_tolower(style, strlen(style));
+    const auto has = [words](const char* word) { return words.find(word) != std::string_view::npos; };
+    if (has("ymd")) return "ISO, YMD";
+    if (has("mdy") || has("us") || has("noneuro")) return "ISO, MDY";
+    if (has("dmy") || has("euro") || has("german")) return "ISO, DMY";
+  }
+  return "ISO, MDY";
+}
+
 }  // namespace
 
 Datum Column::read(const char* utf8, std::size_t size) {
@@ -59,24 +73,27 @@ Datum Column::read(const char* utf8, std::size_t size) {
 }
 
 const char* Column::write(Datum value) const {
-  Oid output = InvalidOid;
-  bool is_varlena = false;
-  getTypeOutputInfo(attribute->atttypid, &output, &is_varlena);
   if (output == F_NUMERIC_OUT) value = DirectFunctionCall1(numeric_trim_scale, value);
-  if (output >= FirstNormalObjectId && strcmp(get_func_name(output), "citextout") == 0)
-    value = DirectFunctionCall1Coll(lower, DEFAULT_COLLATION_OID, value);
+  if (is_citext) value = DirectFunctionCall1Coll(lower, DEFAULT_COLLATION_OID, value);
   return in_utf8(OidOutputFunctionCall(output, value));
 }
 
-Target::Target(const char* subscription) : subscription(subscription) {
+Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscription) {
   static pg::Statement open{"SELECT * FROM outbox._open_mirror($1, $2)"};
   enum : int { key_at = 1, version_at, former_names_at, former_columns_at, replica_at, dead_at, conflicts_at };
-  Relation table = pg::call([subscription] { return lock_table(subscription); });
+  enum : int { due_at = conflicts_at + 1, partitions_at, date_style_at };
+  Relation table = pg::call([=] { return lock_table(subscription, mode); });
   read_columns(table);
   const pg::Row row = pg::call([&] { return open(subscription, has_triggers)[0]; });
   as_replica = row.boolean(replica_at);
   has_dead = row.boolean(dead_at);
   has_conflicts = row.boolean(conflicts_at);
+  keeps_problems = row.desc->natts >= date_style_at;
+  if (keeps_problems) {
+    has_due = row.boolean(due_at);
+    partitions = row.int4(partitions_at);
+    date_style = pg::call([&row] { return iso_date_style(row.text(date_style_at)); });
+  }
   const std::span<Datum> former_names = pg::call([&row] { return elements_of(row, former_names_at); });
   const std::span<Datum> former_columns = pg::call([&row] { return elements_of(row, former_columns_at); });
   for (std::size_t i = 0; i < former_names.size(); i++)
@@ -95,10 +112,13 @@ void Target::read_columns(Relation table) {
     name = quote_qualified_identifier(get_namespace_name(RelationGetNamespace(table)), RelationGetRelationName(table));
     desc = CreateTupleDescCopyConstr(RelationGetDescr(table));
   });
+  oid = RelationGetRelid(table);
   row_type = table->rd_rel->reltype;
   owner = table->rd_rel->relowner;
   is_partitioned = table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE;
   has_triggers = is_partitioned || table->rd_rel->relhastriggers || table->rd_rel->relhasrules;
+  // A capture of the table would pass on an UPDATE that changes nothing, and it may come back.
+  skips_equal = has_triggers;
   columns.resize(desc->natts);
   for (int i = 0; i < desc->natts; i++) {
     Column& column = columns[i];
@@ -113,6 +133,9 @@ void Target::read_columns(Relation table) {
       // timestamp_in() would ignore an offset. Values are read in UTC, where the two types hold the same number.
       if (input == F_TIMESTAMP_IN) column.shape.ignores_zone = false;
       fmgr_info(input == F_TIMESTAMP_IN ? F_TIMESTAMPTZ_IN : input, &column.input);
+      bool is_varlena = false;
+      getTypeOutputInfo(column.attribute->atttypid, &column.output, &is_varlena);
+      column.is_citext = column.output >= FirstNormalObjectId && strcmp(get_func_name(column.output), "citextout") == 0;
     });
   }
 }

@@ -16,6 +16,8 @@ struct Column {
   Shape shape{};
   FmgrInfo input{};
   Oid input_parameter = InvalidOid;
+  Oid output = InvalidOid;
+  bool is_citext = false;
   bool is_key = false;
 
   [[nodiscard]] const char* name() const { return NameStr(attribute->attname); }
@@ -41,7 +43,7 @@ struct Ordered {
 
 // Lifetime: within one transaction. The constructor runs as the extension's owner, and raises what is wrong for all records.
 struct Target {
-  explicit Target(const char* subscription);
+  explicit Target(const char* subscription, LOCKMODE mode = RowExclusiveLock);
 
   // The index in `columns` for a field, also under a former name of the column; -1 if there is none.
   [[nodiscard]] int column_of(std::string_view field) const;
@@ -50,6 +52,7 @@ struct Target {
 
   const char* subscription;
   const char* name = nullptr;  // for SQL
+  Oid oid = InvalidOid;
   Oid row_type = InvalidOid;
   Oid owner = InvalidOid;
   TupleDesc desc = nullptr;
@@ -58,6 +61,11 @@ struct Target {
   bool as_replica = false;
   bool has_dead = false;
   bool has_conflicts = false;   // dead records that a unique index has refused
+  bool has_due = false;         // dead records that were not tried since the table was altered
+  bool skips_equal = false;     // an UPDATE leaves out the rows that would stay as they are
+  bool keeps_problems = false;  // false until the extension is updated to 0.5
+  int partitions = 0;           // of the topic
+  const char* date_style = "ISO, MDY";
   std::vector<Column> columns;  // one for each attribute of `desc`
   std::vector<Ordered> key;
   std::optional<Ordered> version;

@@ -59,8 +59,7 @@ void upsert(const Target& target, std::span<const Change* const> alike, Method m
   statements.reinsert_for_identity();
   const bool may_be_older =
       target.version && std::ranges::any_of(alike, [](const Change* one) { return one->input->is_overtaken; });
-  // A capture of the table would pass on an UPDATE that changes nothing, and it may come back.
-  if (statements.update(target.has_triggers && !may_be_older) == alike.size()) return;
+  if (statements.update(target.skips_equal && !may_be_older) == alike.size()) return;
   if (may_be_older)
     throw Misfit{ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                  "a newer version has written a part of the row: send the whole row again, or discard the record"};

@@ -49,7 +49,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.consume_once(text, text)', 'EXECUTE ON FUNCTION outbox.consume_once(text, uuid)',
     'EXECUTE ON FUNCTION outbox.ack', 'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
     'EXECUTE ON FUNCTION outbox.accept_differences, outbox.verify_table, outbox.avro_schema',
-    'EXECUTE ON PROCEDURE outbox.repair',
+    'EXECUTE ON PROCEDURE outbox.repair', 'EXECUTE ON FUNCTION outbox.origin()',
     'EXECUTE ON FUNCTION outbox.capture(regclass, text, text[], text[], text, text), outbox.uncapture', 'EXECUTE ON PROCEDURE outbox.backfill',
     'EXECUTE ON FUNCTION outbox.capture(regclass, outbox._topic_name, text[], text[], text, text, text[], boolean)',
     'EXECUTE ON FUNCTION outbox.capture(regclass, text[], text[], text[], text, text, boolean)',
@@ -78,6 +78,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.mirrors', 'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema, outbox.unmirror, outbox.unmirror_schema',
     'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record', 'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
     'EXECUTE ON FUNCTION outbox.verify_table', 'EXECUTE ON PROCEDURE outbox.repair',
+    'EXECUTE ON FUNCTION outbox.verify_mirror, outbox.accept_differences', 'EXECUTE ON PROCEDURE outbox.repair_mirror',
     'EXECUTE ON FUNCTION outbox._subscriber()', 'EXECUTE ON FUNCTION outbox._text(bytea)', 'EXECUTE ON FUNCTION outbox._workers()']
 $$;
 COMMENT ON FUNCTION outbox._subscriber_rights() IS 'what outbox.grant_subscriber() grants';
@@ -144,7 +145,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record, outbox.watch_group, outbox.unwatch_group, outbox.deliveries',
     'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack(text, text, interval), outbox.unexpect_ack, outbox.set_ack_topic',
     'EXECUTE ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb)', 'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)',
-    'EXECUTE ON FUNCTION outbox._ack_record']
+    'EXECUTE ON FUNCTION outbox.verify_mirror, outbox.accept_differences', 'EXECUTE ON PROCEDURE outbox.repair_mirror',
+    'EXECUTE ON FUNCTION outbox.origin()', 'EXECUTE ON FUNCTION outbox._ack_record']
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';
 

@@ -82,6 +82,18 @@ Datum boundary(FunctionCallInfo fcinfo) {
   raise_escaped(escaped);
 }
 
+template <class F>
+Datum run_argument(FunctionCallInfo fcinfo) {
+  (*reinterpret_cast<F*>(PG_GETARG_POINTER(0)))();
+  return 0;
+}
+
+// Server code. Runs C++ code, as call() runs server code.
+template <class F>
+void enter(F body) {
+  (void)DirectFunctionCall1(boundary<run_argument<F>>, PointerGetDatum(&body));
+}
+
 // Logs the error in flight at its own level and clears it; aborts the transaction with all its subtransactions. For the main loops
 // of our workers. Not `loud`: without the log, for one that was just logged.
 void recover(bool loud = true);

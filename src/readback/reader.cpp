@@ -5,6 +5,7 @@
 
 #include "pg/error.hpp"
 #include "pg/sql.hpp"
+#include "readback/whole.hpp"
 #include "settings.hpp"
 #include "topic/rule.hpp"
 
@@ -70,6 +71,7 @@ std::pair<Answer, std::string_view> Reader::receive() {
   if (answer >= Answer::topic_missing)
     pg::call([&] { refuse(answer, topic_.c_str(), TextDatumGetCString(pg::Value(rest).datum)); });
   if (answer == Answer::compacted || answer == Answer::not_compacted) compacted_ = answer == Answer::compacted;
+  if (answer == Answer::tombstone_retention) tombstone_retention_ms_ = std::stoll(std::string(rest));
   if (answer == Answer::offsets) offsets_ = values_in<kafka::PartitionOffsets>(rest);
   return {answer, rest};
 }
@@ -88,29 +90,9 @@ std::optional<std::vector<Item>> Reader::next() {
 }
 
 std::optional<std::vector<kafka::Record>> Reader::next_whole() {
-  auto [answer, bytes] = receive();
+  const auto [answer, bytes] = receive();
   if (answer == Answer::offsets) return std::nullopt;
-  const auto take = [&rest = bytes](std::size_t size) {
-    return std::exchange(rest, rest.substr(size)).substr(0, size);
-  };
-  const auto take_field = [&take]() -> std::optional<std::string_view> {
-    std::int32_t size = 0;
-    std::memcpy(&size, take(sizeof size).data(), sizeof size);
-    return size < 0 ? std::nullopt : std::optional(take(static_cast<std::size_t>(size)));
-  };
-  std::vector<kafka::Record> records;
-  while (!bytes.empty()) {
-    RecordHead head{};
-    std::memcpy(&head, take(sizeof head).data(), sizeof head);
-    kafka::Record& record = records.emplace_back();
-    record.partition = head.partition;
-    record.offset = head.offset;
-    record.timestamp_ms = head.timestamp_ms;
-    record.key = take_field();
-    record.payload = take_field();
-    while (record.headers.size() < head.headers) record.headers.push_back({take_field().value_or(""), take_field()});
-  }
-  return records;
+  return records_in(bytes);
 }
 
 }  // namespace outbox::readback

@@ -1,4 +1,4 @@
-// The process that reads a topic for verify(), verify_table(), read_topic() and get_payload(), as the session sees it; process/helper.hpp
+// The process that reads a topic for verify(), the comparisons of tables, read_topic() and get_payload(), as the session sees it; process/helper.hpp
 // says how the two talk. C++ code.
 //
 //   session                       reader
@@ -24,7 +24,17 @@
 namespace outbox::readback {
 
 // The first byte of each of the reader's answers.
-enum class Answer : char { working, offsets, compacted, not_compacted, records, topic_missing, forbidden, failed };
+enum class Answer : char {
+  working,
+  offsets,
+  compacted,
+  not_compacted,
+  tombstone_retention,
+  records,
+  topic_missing,
+  forbidden,
+  failed
+};
 
 template <class T>
 std::string_view bytes_of(const std::vector<T>& values) {
@@ -43,15 +53,6 @@ inline std::vector<kafka::Property> properties_for(const std::string& topic) {
   return server_for(topic).settings->properties;
 }
 
-// In the queue, a whole record is this head and then its key, its payload, and the name and the value of each header. Each of those
-// begins with its size as an int32, which is -1 for null.
-struct RecordHead {
-  std::int64_t offset;
-  std::int64_t timestamp_ms;
-  std::int32_t partition;
-  std::uint32_t headers;
-};
-
 class Reader {
  public:
   // For next_whole(). A read() without ranges then reads the whole topic as it is at that call.
@@ -65,6 +66,9 @@ class Reader {
   std::vector<kafka::PartitionOffsets> offsets();
   // After offsets(). nullopt: this client may not know.
   [[nodiscard]] std::optional<bool> is_compacted() const { return compacted_; }
+
+  // After offsets(). See kafka::tombstone_retention_ms().
+  [[nodiscard]] std::optional<std::int64_t> tombstone_retention_ms() const { return tombstone_retention_ms_; }
 
   void read(const std::vector<kafka::Range>& ranges);
   // May be empty. nullopt: all are read, and offsets() has the offsets of that moment.
@@ -80,6 +84,7 @@ class Reader {
   process::Helper helper_{"outbox_verify_main", "outbox verify", "reads the topic"};
   std::optional<std::vector<kafka::PartitionOffsets>> offsets_;
   std::optional<bool> compacted_;
+  std::optional<std::int64_t> tombstone_retention_ms_;
 };
 
 }  // namespace outbox::readback

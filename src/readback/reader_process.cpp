@@ -6,6 +6,7 @@
 
 #include "pg/error.hpp"
 #include "readback/reader.hpp"
+#include "readback/whole.hpp"
 
 extern "C" PGDLLEXPORT void outbox_verify_main(Datum argument);
 
@@ -40,7 +41,10 @@ class Conversation {
     connect();
     const auto offsets = read_offsets();
     const std::atomic<bool> never = false;
-    const std::string policy = range_reader->configuration_of(topic_, never)["cleanup.policy"];
+    kafka::Configuration configuration = range_reader->configuration_of(topic_, never);
+    if (const auto retention_ms = kafka::tombstone_retention_ms(configuration))
+      send(Answer::tombstone_retention, std::to_string(*retention_ms));
+    const std::string policy = configuration["cleanup.policy"];
     if (!policy.empty())
       send(policy.find("compact") != std::string::npos ? Answer::compacted : Answer::not_compacted, {});
     send(Answer::offsets, bytes_of(offsets));
@@ -124,22 +128,6 @@ class Conversation {
   template <class T>
   static void append(const T& value, std::string& to) {
     to.append(reinterpret_cast<const char*>(&value), sizeof value);
-  }
-
-  static void append_whole(const kafka::Record& record, std::string& to) {
-    const auto append_field = [&to](std::optional<std::string_view> field) {
-      append(field ? static_cast<std::int32_t>(field->size()) : -1, to);
-      to.append(field.value_or(""));
-    };
-    append(RecordHead{record.offset, record.timestamp_ms, record.partition,
-                      static_cast<std::uint32_t>(record.headers.size())},
-           to);
-    append_field(record.key);
-    append_field(record.payload);
-    for (const kafka::Record::Header& header : record.headers) {
-      append_field(header.name);
-      append_field(header.value);
-    }
   }
 
   [[nodiscard]] Item item_of(const kafka::Record& record) const {

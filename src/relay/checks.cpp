@@ -47,7 +47,7 @@ bool remove_avro_mark(enqueue::Field& headers) {
     enqueue::Field headers =
         enqueue::given_headers({DirectFunctionCall1(jsonb_in, CStringGetDatum(text_of(*row.headers))), false});
     is_avro = remove_avro_mark(headers);
-    if (!headers.null) enqueue::check_headers(DatumGetJsonbP(headers.value));
+    if (!headers.null) enqueue::check_headers(DatumGetJsonbP(headers.value), true);
     checked->message.headers = headers;
   }
   if (row.enqueued_at < year_1970 || !IS_VALID_TIMESTAMP(row.enqueued_at))
@@ -119,7 +119,7 @@ Checked* check_rows(std::span<const SourceRow* const> rows, const char* source) 
   const Datum topic = varlena_of(no_topic);
   const TimestampTz now = GetCurrentTimestamp();
   for (std::size_t i = 0; i < rows.size(); i++)
-    checked[i] = {{topic, field_of(rows[i]->key), field_of(rows[i]->payload), {}}, now, {}};
+    checked[i] = {{topic, field_of(rows[i]->key), field_of(rows[i]->payload), {}, true}, now, {}};
   for (std::size_t next = 0; next < rows.size();) next = check_from(next, rows, checked);
 
   StringInfo json = makeStringInfo();

@@ -100,7 +100,8 @@ Greeted read_greeted(const Answer& answer) {
 }
 
 Request take_request(const std::string& relay, std::chrono::milliseconds timeout) {
-  return {"SELECT holder, pid, wait_ms FROM outbox._take($1, $2)", {{relay}, milliseconds(timeout)}};
+  return {"SELECT holder, pid, wait_ms FROM outbox._take($1, $2), set_config('outbox_source.relay_version', $3, false)",
+          {{relay}, milliseconds(timeout), {sql_version}}};
 }
 
 Taken read_taken(const Answer& answer) {

@@ -55,9 +55,10 @@ CREATE OR REPLACE FUNCTION outbox._producer_functions() RETURNS name[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT '{enqueue, _enqueue, cancel, reschedule, consume_once, _text, _refuse_as_replica, _refuse_topic}'::name[]
     -- defining a capture
-    || '{capture, uncapture, avro_schema, _is_excluded, _default_topic, _column_names, _names_suffice, _follow,
-         _follow_names, _published, _key_index, _rows_of, _columns_named, _key_for, _parse_condition, _with_exclude,
-         _open_table, _require_capture, _has_rows, _definition_for, _capture_table, _begin_capture, _leave_topic}'
+    || '{origin, capture, uncapture, avro_schema, _is_excluded, _default_topic, _column_names, _names_suffice,
+         _follow, _follow_names, _published, _key_index, _rows_of, _columns_named, _key_for, _parse_condition,
+         _with_exclude, _open_table, _require_capture, _has_rows, _definition_for, _capture_table, _begin_capture,
+         _leave_topic}'
     -- whole schemas
     || '{capture_schema, uncapture_schema, backfill_schema, _schema_tables, _exclusions, _check_exclude, _plan_schema,
          _check_plan, _lock_tables, _captured_in, _capture_in_schema, _prepare_in_schema, _backfill_in_schema}'
@@ -66,9 +67,10 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
          _unless_named, _tell_of_generated, _refuse_unknown_names, _for_partition, _earlier_captures,
          _inherit_exclusions, _secret_of_partition, _settle_exclusions}'
     -- the trigger
-    || '{_for_row, _json_sql, _as_jackson, _key_sql, _state_sql, _expressions, _fits, _named, _send_change,
-         _capture_settings, _trigger_body, _put_triggers, _drop_function, _states_query, _queries_for, _table_of,
-         _lasting_queries_for, _present_state, _capture_altered, _captured_by, _capture_anyhow, _send_truncate}'
+    || '{_for_row, _json_sql, _as_jackson, _key_sql, _json_nulls_sql, _state_sql, _expressions, _fits, _named,
+         _send_change, _capture_settings, _trigger_body, _put_triggers, _drop_function, _states_query, _queries_for,
+         _table_of, _lasting_queries_for, _present_state, _capture_altered, _captured_by, _capture_anyhow,
+         _send_truncate}'
     -- problems
     || '{accept_differences, _value_type, _spellings, _shape_of, _is_rewritten, _guess_using, _change_of_values,
          _is_filled, _has_other_key, _has_other_condition, _change_of_column, _change_of_rows, _changes_of_partitions,
@@ -86,6 +88,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON outbox.captures, outbox._captures, outbox._capture_triggers, outbox._stored_definitions',
     'SELECT ON outbox._table_names, outbox._partition_trees, outbox._generated_columns, outbox._topic_tables',
     'SELECT ON outbox._shapes, outbox._change_cause_list, outbox._present_causes, outbox._worded_findings',
+    'SELECT ON outbox._origin, outbox._all_differences',
     'SELECT ON outbox._difference, outbox._differences, outbox._capture_problems, outbox._relay_schema',
     'SELECT (source, definition, numbered_in, numbering, seen, members) ON outbox._captured',
     'SELECT, DELETE ON outbox._own_ended',

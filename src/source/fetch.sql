@@ -48,6 +48,7 @@ BEGIN
       RETURN;
     END IF;
     PERFORM outbox._advance_sequence();
+    INSERT INTO outbox._origin VALUES (true, outbox.origin()) ON CONFLICT DO NOTHING;
     -- The server ends the session of a relay that is frozen or cut off.
     PERFORM set_config('outbox_source.relay', relay, false), set_config('idle_session_timeout', timeout_ms::text, false),
             set_config('tcp_user_timeout', timeout_ms::text, false), set_config('synchronous_commit', 'local', true);
@@ -126,12 +127,17 @@ AS $$
 DECLARE
   mode text := outbox._begin_call(relay);
   step constant bigint := 200000;
+  -- A relay from before 0.5 does not name its version, and would make dead letters of messages with these headers.
+  withheld text[] := CASE WHEN coalesce(current_setting('outbox_source.relay_version', true), '') = ''
+                          THEN '{outbox-origin, outbox-json-nulls}'::text[] END;
 BEGIN
   -- A small window is found by its xids, since a transaction that commits late has ids far behind the others.
   IF few THEN
     PERFORM set_config('enable_bitmapscan', 'on', true), set_config('enable_indexscan', 'off', true);
     RETURN QUERY
-    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload, textsend(w.headers::text), textsend(w.dead_reason)
+    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload,
+           textsend((CASE WHEN w.headers ?| withheld THEN w.headers - withheld ELSE w.headers END)::text),
+           textsend(w.dead_reason)
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM outbox._outgoing m
           WHERE (m.xid = ANY (ARRAY(SELECT x FROM pg_snapshot_xip(seen) x WHERE pg_visible_in_snapshot(x, window_end)))
@@ -141,7 +147,9 @@ BEGIN
   END IF;
   WHILE NOT few AND NOT FOUND AND after_id < last_id AND clock_timestamp() < statement_timestamp() + interval '200 ms' LOOP
     RETURN QUERY
-    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload, textsend(w.headers::text), textsend(w.dead_reason)
+    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload,
+           textsend((CASE WHEN w.headers ?| withheld THEN w.headers - withheld ELSE w.headers END)::text),
+           textsend(w.dead_reason)
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM (SELECT * FROM outbox._outgoing o
                 WHERE o.id > after_id AND o.id <= least(last_id, after_id + step) AND pg_visible_in_snapshot(o.xid, window_end)

@@ -64,7 +64,8 @@ CONDITION = "'((v)::text <> ''out''::text)'"
 HARMLESS = [
     Case("SELECT"),
     Case("ALTER TABLE t ADD w text, ADD x varchar(5) DEFAULT NULL"),
-    Case("ALTER TABLE t ADD w integer; ALTER TABLE t ALTER w SET DEFAULT 7"),
+    Case("ALTER TABLE t ADD w integer; ALTER TABLE t ALTER w SET DEFAULT 7" + LOOK + "ALTER TABLE t ALTER w DROP DEFAULT"),
+    Case("ALTER TABLE unused ADD w integer; ALTER TABLE unused ALTER w SET DEFAULT 7"),
     Case("ALTER TABLE t ADD w integer; UPDATE t SET w = 1; ALTER TABLE t ALTER w SET NOT NULL"),
     Case("ALTER TABLE t DROP v"),
     Case("ALTER TABLE t ALTER v SET DEFAULT 'x'"),
@@ -104,6 +105,8 @@ HARMLESS = [
 ]
 
 CHANGES = [
+    Case("ALTER TABLE t ADD w integer; ALTER TABLE t ALTER w SET DEFAULT 7", ("column_absent", BACKFILL)),
+    Case("ALTER TABLE t ADD w integer, ADD x text" + LOOK + "ALTER TABLE t ALTER x SET DEFAULT ''", ("column_absent", BACKFILL)),
     Case("ALTER TABLE t ADD w integer DEFAULT 7", ("column_filled", BACKFILL)),
     Case("ALTER TABLE t ADD w integer DEFAULT 7; ALTER TABLE t ALTER w DROP DEFAULT", ("column_filled", BACKFILL)),
     Case("ALTER TABLE t ADD w float DEFAULT random()", ("column_filled", BACKFILL)),

@@ -247,9 +247,9 @@ def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser
     browser.go("Tables")
     browser.wait_text("#mirrors [data-label='Left out']:is(td)", "name")
     stage.sql("ALTER TABLE copies ADD name text")
-    browser.wait_text("#problems", "public.copies may lack values")
+    browser.wait_text("#problems", "public.copies may differ from its topic")
     stage.sql(browser.text("#problems .statement"))
-    wait_until(lambda: "may lack values" not in browser.text("main"))
+    wait_until(lambda: "public.copies may differ" not in browser.text("main"))
     stage.sql("SELECT outbox.unmirror('copies'), outbox.uncapture('people')")
 
 

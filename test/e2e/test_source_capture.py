@@ -117,7 +117,7 @@ def test_random_tables_give_the_bytes_of_the_extension(shared_cluster, source):
             for statement, parameters in history:
                 with contextlib.suppress(psycopg.errors.UniqueViolation):
                     session.execute(statement, parameters, prepare=False)
-            rows = session.execute(f"SELECT topic, key, payload, headers FROM outbox.{log} ORDER BY id").fetchall()
+            rows = session.execute(f"SELECT topic, key, payload, headers - 'outbox-origin' FROM outbox.{log} ORDER BY id").fetchall()
         found.append([(*row[:2], row[2] and re.sub(rb'("ts_ms"|"txId"):\d+', rb"\1:0", row[2]), row[3]) for row in rows])
     shared_cluster.dropdb(dbname)
     assert len(found[0]) > size(100, 4000)

@@ -200,14 +200,14 @@ SELECT outbox.enqueue('with-headers', 'p', headers => '{"user": "bob"}') \g /dev
 INSERT INTO outbox.messages (topic) VALUES ('with-headers');
 \if :in_extension
 SELECT outbox.resend(message_id) FROM outbox.dead_letters \g /dev/null
-SELECT results_eq($$SELECT headers FROM stored WHERE topic = 'with-headers' OR headers ? 'outbox-resent' ORDER BY id$$,
+SELECT results_eq($$SELECT headers - 'outbox-origin' FROM stored WHERE topic = 'with-headers' OR headers ? 'outbox-resent' ORDER BY id$$,
   ARRAY['{"user": "ann", "op": "insert"}', '{"user": "bob", "op": "mine"}', '{"user": "ann", "op": "mine"}',
         '{"op": "update", "outbox-resent": "1"}']::jsonb[], 'every new message gets the headers that it lacks');
 SELECT throws_ok(format('SET outbox.headers = %L', value), code::char(5), NULL, value)
 FROM (VALUES ('{"id": "x"}', '22023'), ('[1]', '22023'), ('{"a": {}}', '22023'), ('a=b', '22P02')) v (value, code);
 SELECT throws_ok(format($$SET outbox.headers = '{"a": "%s"}'$$, repeat('x', 40000)), '54000', NULL, 'the setting has a limit');
 \else
-SELECT results_eq($$SELECT headers FROM stored WHERE topic = 'with-headers' ORDER BY id$$,
+SELECT results_eq($$SELECT headers - 'outbox-origin' FROM stored WHERE topic = 'with-headers' ORDER BY id$$,
   ARRAY['{"user": "ann", "op": "insert"}', '{"user": "bob", "op": "mine"}', '{"user": "ann", "op": "mine"}']::jsonb[], 'every message gets the headers that it lacks');
 \endif
 SELECT throws_ok($$SELECT outbox.enqueue('t', 'p', headers => '[1]')$$, '22023', NULL, 'a call''s own headers are still checked');

@@ -68,7 +68,7 @@ SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
   ARRAY['USAGE on schema', 'INSERT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
         'EXECUTE on cancel', 'EXECUTE on reschedule', 'EXECUTE on consume_once', 'EXECUTE on ack', 'EXECUTE on decode', 'EXECUTE on schema_name',
         'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _topic_name_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
-        'EXECUTE on accept_differences', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on avro_schema',
+        'EXECUTE on accept_differences', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on avro_schema', 'EXECUTE on origin',
         'EXECUTE on capture', 'EXECUTE on uncapture', 'EXECUTE on backfill', 'EXECUTE on _capture', 'SELECT on captures',
         'EXECUTE on _trigger_arguments', 'EXECUTE on _capture_condition', 'EXECUTE on _capture_problem',
         'EXECUTE on capture_schema', 'EXECUTE on uncapture_schema', 'EXECUTE on backfill_schema', 'EXECUTE on _capture_in_schema', 'EXECUTE on _prepare_in_schema', 'EXECUTE on _backfill_in_schema',
@@ -156,6 +156,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters',
         'EXECUTE on read_topic', 'EXECUTE on get_payload',
         'EXECUTE on verify', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on check_kafka', 'SELECT on captures',
+        'EXECUTE on origin', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         -- These two have a second signature.
         'EXECUTE on cancel', 'EXECUTE on expect_ack'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
@@ -220,7 +221,7 @@ SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
   ARRAY['USAGE on schema', 'EXECUTE on subscribe', 'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription',
         'EXECUTE on wait_consumed',
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
-        'EXECUTE on verify_table', 'EXECUTE on repair',
+        'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         'EXECUTE on decode', 'EXECUTE on schema_name', 'EXECUTE on seek', 'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'SELECT on settled_dead_records', 'DELETE on settled_dead_records', 'EXECUTE on _subscriber', 'EXECUTE on _text', 'EXECUTE on _workers'],
   'a subscriber has what subscriptions need, and nothing else');

@@ -6,7 +6,7 @@
 namespace outbox::compare {
 namespace {
 
-std::optional<std::uint64_t> digest(std::string_view json) { return Digest({"\"a\"", "\"b\""}).of(json); }
+std::optional<std::uint64_t> digest(std::string_view json) { return Digest({{"\"a\""}, {"\"b\""}}).of(json); }
 
 TEST(Digest, IgnoresOrderSpacesNullsTrailingZerosAndOtherFields) {
   EXPECT_EQ(digest(R"({"a":1.5,"b":"x"})"), digest(R"( { "gone" : {"a":[2]}, "b" : "x" , "a" : 1.50 } )"));
@@ -23,6 +23,14 @@ TEST(Digest, TellsValuesApart) {
     ASSERT_TRUE(digest(one)) << one;
     for (const char* other : rows) EXPECT_EQ(digest(one) == digest(other), one == other) << one << " and " << other;
   }
+}
+
+TEST(Digest, TellsNullFromAbsentWhereACopyWould) {
+  const Digest of_row({{"\"a\"", true}, {"\"b\""}});
+  EXPECT_NE(of_row.of(R"({"a":null})"), of_row.of("{}"));
+  EXPECT_NE(of_row.of(R"({"b":null})", R"(["b"])"), of_row.of(R"({"b":null})"));
+  EXPECT_NE(of_row.of(R"({"a":null})", R"(["a"])"), of_row.of(R"({"a":null})"));
+  EXPECT_EQ(of_row.of(R"({"b":null,"gone":null})", R"(["gone"])"), of_row.of("{}"));
 }
 
 TEST(Digest, HasNoneForAnObjectThatIsCutShort) {

@@ -13,14 +13,17 @@ void set_for_step(const char* setting, const char* value) {
   (void)set_config_option(setting, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
 }
 
+void require_commits(FunctionCallInfo fcinfo, const char* name, const char* hint) {
+  if (!fcinfo->context || !IsA(fcinfo->context, CallContext) || castNode(CallContext, fcinfo->context)->atomic)
+    ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION), errmsg("%s cannot run inside a transaction block", name),
+                    errdetail("The procedure commits after each batch of rows."), errhint("%s", hint)));
+}
+
 Oid begin_steps(FunctionCallInfo fcinfo, const char* name) {
   if (PG_ARGISNULL(0))
     ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("source must not be null"),
                     errdetail("It is the table whose rows are published."), errhint("See outbox.captures.")));
-  if (!fcinfo->context || !IsA(fcinfo->context, CallContext) || castNode(CallContext, fcinfo->context)->atomic)
-    ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION), errmsg("%s cannot run inside a transaction block", name),
-                    errdetail("The procedure commits after each batch of rows."),
-                    errhint("Send the CALL by itself, with autocommit, after outbox.capture() is committed.")));
+  require_commits(fcinfo, name, "Send the CALL by itself, with autocommit, after outbox.capture() is committed.");
   enqueue::check_transaction(name);
   require_ownership(PG_GETARG_OID(0));
   return PG_GETARG_OID(0);

@@ -9,6 +9,8 @@ namespace outbox::capture {
 constexpr int most_rows = 1000;
 constexpr int64 most_bytes = int64{4} * 1024 * 1024;
 
+// An error unless the procedure may commit.
+void require_commits(FunctionCallInfo fcinfo, const char* name, const char* hint);
 // Checks the first argument, a table, and that the procedure may commit. `name` is like "outbox.backfill()".
 Oid begin_steps(FunctionCallInfo fcinfo, const char* name);
 void set_up_step();

@@ -239,9 +239,19 @@ void follow_type(Oid type) {
 
 void follow_composite(const RangeVar* name) { follow_type(get_rel_type_id(RangeVarGetRelid(name, NoLock, true))); }
 
+void follow_defaults(const AlterTableStmt& alter) {
+  for (int i = 0; i < list_length(alter.cmds); i++) {
+    const AlterTableCmd* command = list_nth_node(AlterTableCmd, alter.cmds, i);
+    if (command->subtype != AT_ColumnDefault || !command->def) continue;
+    if (const Oid table = own_table(alter.relation); OidIsValid(table) && has_row_trigger(table) && has_shapes())
+      call_state("SELECT outbox._after_new_default($1, $2)", pg::oid_value(table), command->name);
+  }
+}
+
 void after_alter(const AlterTableStmt& alter) {
   if (alter.objtype == OBJECT_TYPE) follow_composite(alter.relation);
   if (alter.objtype != OBJECT_TABLE) return;
+  follow_defaults(alter);
   List* changed = with_new_expression(alter);
   if (changed || OidIsValid(partition_in(alter, AT_AttachPartition))) follow_expressions(alter.relation, changed);
 }

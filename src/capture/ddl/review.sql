@@ -26,6 +26,21 @@ $$;
 COMMENT ON FUNCTION outbox._review_shapes IS
   'stores what a statement has changed; casts and expressions: the columns that it has converted with one';
 
+-- A default changes no shape, but it ends the dormancy of a difference.
+CREATE FUNCTION outbox._after_new_default(captured oid, column_name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  IF EXISTS (SELECT FROM outbox._difference
+             WHERE cause = 'column_absent' AND subjects[1] = quote_ident(column_name)) THEN
+    PERFORM outbox._wake_alerts(), outbox._warn_of_capture(captured, format(description, quote_ident(column_name)))
+    FROM outbox._change_cause_list
+    WHERE cause = 'column_absent';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._after_new_default IS 'warns if the topic has records that lack this column';
+
 -- No table is locked or altered, so its shape is compared with itself.
 CREATE FUNCTION outbox._type_differs(type oid) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off

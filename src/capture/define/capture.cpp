@@ -189,9 +189,21 @@ void end_capture(FunctionCallInfo fcinfo) {
   watching(Watch::Of::uncapture, function, [&](Watch*) { drop_triggers(fcinfo, function); });
 }
 
+// True if the table is a mirror and nothing else (mirror/problem.sql).
+bool accept_for_mirror(FunctionCallInfo fcinfo, Oid function) {
+  if (!has_shapes()) return false;
+  Relation table = open_table(fcinfo, AccessShareLock);
+  const bool is_captured = definition_of(table, function).has_value();
+  table_close(table, NoLock);
+  const char* caller = GetUserNameFromId(GetUserId(), false);
+  const char* accept = "SELECT outbox._accept_for_mirror($1, $2, $3)";
+  return call_state(accept, pg::oid_value(PG_GETARG_OID(0)), caller, is_captured)[0].boolean(1) && !is_captured;
+}
+
 // A capture from a dump gets its row in outbox._captured by the review.
 void accept_differences(FunctionCallInfo fcinfo) {
   const Oid function = trigger_function();
+  if (accept_for_mirror(fcinfo, function)) return;
   watching(Watch::Of::capture, function, [&](Watch*) {
     Relation table = open_table(fcinfo, AccessShareLock);
     (void)require_own_definition(table, function);

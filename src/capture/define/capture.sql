@@ -38,7 +38,8 @@ COMMENT ON FUNCTION outbox.uncapture(regclass) IS 'stops publishing the changes 
 
 CREATE FUNCTION outbox.accept_differences(source regclass) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_accept_differences';
-COMMENT ON FUNCTION outbox.accept_differences(regclass) IS 'clears the problem of a captured table whose topic is meant to differ from it';
+COMMENT ON FUNCTION outbox.accept_differences(regclass) IS
+  'clears the problem of a captured table or a mirror that is meant to differ from its topic';
 
 CREATE FUNCTION outbox._trigger_arguments(tgargs bytea) RETURNS text[]
 LANGUAGE c IMMUTABLE STRICT AS 'MODULE_PATHNAME', 'outbox_trigger_arguments';

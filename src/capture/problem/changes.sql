@@ -1,7 +1,7 @@
 -- Compares two shapes of a table (shape.sql), and tells why the records of its rows would be other ones now.
 --
 -- `seen` is the earlier shape and `shape` the present one; `was` and `now` are a column of each. An absent field equals
--- NULL, so a dropped column changes nothing, and neither does a new one without values.
+-- NULL, so a dropped column changes nothing, and neither does a new one without values until it gets a default.
 --
 -- `hook` has what only the extension's hook can know, and is NULL at a source:
 --   is_migration  the statement was no outbox.capture(), so the condition is the same, however it is spelled now
@@ -19,6 +19,7 @@ VALUES
   ('partition_rewritten', 'repair_with_deletes', 'partition %s was truncated or rewritten'),
   ('partition_attached', 'backfill', 'partition %s was attached with its rows'),
   ('column_filled', 'backfill', 'column %s was added with a value'),
+  ('column_absent', 'backfill', 'column %s has a default, which a copy takes where older records lack it'),
   ('column_name_reused', 'backfill', 'column %s has the name of an earlier one'),
   ('column_renamed', 'backfill', 'a column was renamed to %s'),
   ('column_published', 'backfill', 'column %s was added to the published ones'),
@@ -27,6 +28,14 @@ VALUES
   ('values_changed', 'backfill', 'the values of column %s were changed'),
   ('type_altered', 'backfill', 'a label or attribute in the type of column %s was changed');
 COMMENT ON VIEW outbox._change_cause_list IS 'the causes that outbox._changes() finds, or the hook for a partition';
+
+-- A column that was added without values is NULL in the rows whose records lack it, and a copy agrees as long as it
+-- has no default to put there. Until then the difference `column_absent` is *dormant*: it is stored, and not shown.
+CREATE VIEW outbox._defaulted_columns AS
+SELECT attrelid AS source, quote_ident(attname) COLLATE "default" AS name
+FROM pg_attribute
+WHERE atthasdef AND NOT attnotnull AND NOT attisdropped;
+COMMENT ON VIEW outbox._defaulted_columns IS 'the columns in which an absent field and a NULL give different rows';
 
 -- ---- values
 
@@ -221,6 +230,12 @@ BEGIN
   JOIN outbox._change_cause_list AS listed USING (cause);
   IF FOUND AND outbox._had_rows(shape.source, counts_deleted => may_leave_keys) THEN
     RETURN NEXT;
+  ELSIF NOT FOUND THEN
+    RETURN QUERY
+    SELECT 'column_absent', quote_ident(now.name), NULL::oid
+    FROM unnest(shape.columns) AS now
+    WHERE CASE WHEN now.name = ANY (shape.published) AND now.number NOT IN (SELECT number FROM unnest(seen.columns))
+               THEN outbox._had_rows(shape.source, counts_deleted => false) END;
   END IF;
   IF hook IS NULL THEN
     RETURN QUERY SELECT * FROM outbox._changes_of_partitions(seen, shape) AS change WHERE change.cause IS NOT NULL;

@@ -14,6 +14,7 @@
 --     and clears those at its end. One that comes up meanwhile gets a new row, and stays.
 --       - A backfill claims only those whose remedy is 'backfill'. A repair claims all, and stores 'keys_without_row'
 --         in their place if it has left such keys.
+--       - A dormant difference (changes.sql) is claimed only by a backfill, since a repair finds no row to send.
 --       - No run claims anything while a harmful cause lasts, since the topic goes on to differ.
 --       - At a source, a backfill clears nothing while the topic has dead letters, and outbox.capture() of an empty
 --         table counts as a backfill.
@@ -33,21 +34,30 @@ SELECT stored.id,
        stored.partition,
        stored.since,
        stored.noted_in,
-       stored.claimed_at
+       stored.claimed_at,
+       stored.subjects
 FROM outbox._difference AS stored
 LEFT JOIN LATERAL (SELECT * FROM outbox._causes WHERE stored.cause IN (cause, description) LIMIT 1) AS listed ON true;
 COMMENT ON VIEW outbox._described_differences IS 'the stored differences, with their texts and remedies';
 
 -- A difference of a table that no longer feeds the topic passes to those that do.
-CREATE VIEW outbox._differences AS
+CREATE VIEW outbox._all_differences AS
 SELECT capture.source, capture.name, capture.topic, capture.has_key, capture.allows_deletes,
        difference.id, difference.cause, difference.description, difference.remedy, difference.advice,
-       difference.partition, difference.since, difference.noted_in, difference.claimed_at
+       difference.partition, difference.since, difference.noted_in, difference.claimed_at,
+       difference.cause = 'column_absent' AND NOT EXISTS (
+         SELECT FROM outbox._defaulted_columns AS defaulted
+         WHERE defaulted.source = capture.source AND defaulted.name = difference.subjects[1]
+         OFFSET 0) AS is_dormant
 FROM outbox._capture_states AS capture
 JOIN outbox._described_differences AS difference USING (topic)
 WHERE difference.name = capture.name
    OR NOT EXISTS (SELECT FROM outbox._topic_tables AS other
                   WHERE other.topic = difference.topic AND other.name = difference.name);
+COMMENT ON VIEW outbox._all_differences IS 'the differences of each capture, also the dormant ones';
+
+CREATE VIEW outbox._differences AS
+SELECT * FROM outbox._all_differences WHERE NOT is_dormant;
 COMMENT ON VIEW outbox._differences IS 'the differences of each capture';
 
 -- ---- storing
@@ -92,7 +102,9 @@ BEGIN
   PERFORM outbox._note_difference(capture.topic, capture.name, cause, subjects, partition)
   FROM outbox._captures AS capture
   WHERE capture.source = captured;
-  IF warns THEN
+  IF warns AND (cause <> 'column_absent' OR subjects[1] IN (
+    SELECT name FROM outbox._defaulted_columns WHERE source = captured
+  )) THEN
     PERFORM outbox._warn_of_capture(captured, format(listed.description, VARIADIC subjects))
     FROM outbox._causes AS listed
     WHERE listed.cause = _differs.cause;
@@ -154,9 +166,10 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET 
 AS $$
 BEGIN
   RETURN ARRAY(SELECT id
-               FROM outbox._differences
+               FROM outbox._all_differences
                WHERE source = captured
-                 AND (backfilled IS NULL OR remedy = 'backfill' AND backfilled IN (captured, partition)));
+                 AND CASE WHEN backfilled IS NULL THEN NOT is_dormant
+                          ELSE remedy = 'backfill' AND backfilled IN (captured, partition) END);
 END
 $$;
 COMMENT ON FUNCTION outbox._removed_by IS 'the differences of a capture for which this run is a remedy';
@@ -195,13 +208,11 @@ $$;
 COMMENT ON FUNCTION outbox._clear_differences IS 'a repair or backfill is complete; returns how many it has cleared';
 
 CREATE FUNCTION outbox._must_begin_anew(captured oid, began_at timestamptz) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
-DECLARE
-  removable uuid[] := outbox._removed_by(captured, captured);
 BEGIN
-  RETURN EXISTS (SELECT FROM outbox._difference
-                 WHERE id = ANY (removable) AND (claimed_at IS NULL OR claimed_at > began_at));
+  RETURN EXISTS (SELECT FROM outbox._differences
+                 WHERE source = captured AND remedy = 'backfill' AND (claimed_at IS NULL OR claimed_at > began_at));
 END
 $$;
 COMMENT ON FUNCTION outbox._must_begin_anew IS 'whether the rows that an interrupted backfill has sent may be stale';

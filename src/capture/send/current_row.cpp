@@ -202,7 +202,7 @@ const char* try_lock_table(Oid oid, Relation* table) {
   return try_lock_leaves(*table, RowShareLock) ? nullptr : "locked";
 }
 
-const char* read_message(Relation table, Datum key, enqueue::Message* message) {
+const char* read_message(Relation table, Datum key, enqueue::Message* message, const char** json_nulls) {
   constexpr const char* outcomes[] = {"row", "none", "locked", "unreadable", "none"};
   CurrentRows rows(table, trigger_function());
   const char* outcome = nullptr;
@@ -213,6 +213,7 @@ const char* read_message(Relation table, Datum key, enqueue::Message* message) {
     const Content content = content_of(rows.found_in(), Operation::read, nullptr, rows.row());
     message->key = {PointerGetDatum(PG_DETOAST_DATUM_COPY(rows.found_in().key_of(rows.row()).value)), false};
     message->payload = content.payload;
+    *json_nulls = rows.found_in().json_nulls_of(rows.row());
     if (content.failed.reason) outcome = "failed";
   });
   rows.close();
@@ -224,11 +225,13 @@ const char* read_message(Relation table, Datum key, enqueue::Message* message) {
 Datum current_row(PG_FUNCTION_ARGS) {
   Relation table = nullptr;
   enqueue::Message message;
+  const char* json_nulls = nullptr;
   const char* outcome = PG_ARGISNULL(1) ? "none" : try_lock_table(PG_GETARG_OID(0), &table);
-  if (!outcome) outcome = read_message(table, PG_GETARG_DATUM(1), &message);
+  if (!outcome) outcome = read_message(table, PG_GETARG_DATUM(1), &message, &json_nulls);
   if (table) table_close(table, NoLock);
-  Datum values[] = {CStringGetTextDatum(outcome), message.key.value, message.payload.value};
-  bool nulls[] = {false, message.key.null, message.payload.null};
+  Datum values[] = {CStringGetTextDatum(outcome), message.key.value, message.payload.value,
+                    pg::Value(json_nulls).datum};
+  bool nulls[] = {false, message.key.null, message.payload.null, !json_nulls};
   return HeapTupleGetDatum(heap_form_tuple(pg::result_columns(fcinfo), values, nulls));
 }
 

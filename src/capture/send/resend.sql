@@ -7,7 +7,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan =
 $$;
 COMMENT ON FUNCTION outbox._room_for_dead_letters IS 'how many dead letters a topic lacks to have the most';
 
-CREATE FUNCTION outbox._current_row(source oid, given bytea, OUT outcome text, OUT key bytea, OUT payload bytea)
+CREATE FUNCTION outbox._current_row(source oid, given bytea, OUT outcome text, OUT key bytea, OUT payload bytea,
+                                    OUT json_nulls text)
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_current_row';
 COMMENT ON FUNCTION outbox._current_row IS 'locks the row with a key, and returns its message; outcome is row, none, locked, failed (it has no message) or unreadable';
 
@@ -53,7 +54,8 @@ BEGIN
   IF present.outcome = 'row' THEN
     letter.key := present.key;
     letter.payload := present.payload;
-    letter.headers := letter.headers - 'outbox-omitted' || '{"op": "read"}';
+    letter.headers := letter.headers - 'outbox-omitted' - 'outbox-json-nulls'
+      || jsonb_strip_nulls(jsonb_build_object('op', 'read', 'outbox-json-nulls', present.json_nulls));
     PERFORM outbox._send_again(letter);
   ELSIF present.outcome <> 'none' THEN
     RETURN present.outcome;

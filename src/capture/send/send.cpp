@@ -9,19 +9,6 @@ namespace outbox::capture {
 
 namespace {
 
-enqueue::Field headers_of(Operation operation) {
-  constexpr const char* texts[] = {R"({"op": "insert"})", R"({"op": "update"})", R"({"op": "delete"})",
-                                   R"({"op": "read"})"};
-  static Datum parsed[lengthof(texts)];
-  const auto i = static_cast<std::size_t>(operation);
-  if (!parsed[i]) {
-    MemoryContext before = MemoryContextSwitchTo(TopMemoryContext);
-    parsed[i] = DirectFunctionCall1(jsonb_in, CStringGetDatum(texts[i]));
-    MemoryContextSwitchTo(before);
-  }
-  return enqueue::with_transaction_headers({parsed[i], false});
-}
-
 void append_row(StringInfo json, const Table& table, TupleTableSlot* row) {
   if (!row) return appendStringInfoString(json, "null");
   const text* written = DatumGetTextPP(table.json_of(row));
@@ -110,7 +97,8 @@ Datum published_key(const Table& table, Datum key) {
 int64 send(Table& table, Operation operation, TupleTableSlot* before, TupleTableSlot* after) {
   TupleTableSlot* row = after ? after : before;
   const Content content = content_of(table, operation, before, after);
-  enqueue::Message message{table.topic(), table.key_of(row), content.payload, headers_of(operation)};
+  enqueue::Message message{table.topic(), table.key_of(row), content.payload,
+                           headers_of(operation, after ? table.json_nulls_of(after) : nullptr), true};
   if (const char* column = table.null_in_key(row)) {
     const char* reason = psprintf("Column %s of the key is NULL.", quote_identifier(column));
     keep_failed(table, message, {reason, enqueue::invalid_record}, !content.failed.reason);
@@ -125,7 +113,7 @@ int64 send(Table& table, Operation operation, TupleTableSlot* before, TupleTable
 
 // Consumers of Debezium's format may heed only its envelope. One that lacks what the topic's schema demands is left out.
 void send_removal(Table& table, Datum key, TupleTableSlot* with_key) {
-  enqueue::Message message{table.topic(), {key, false}, {}, headers_of(Operation::remove)};
+  enqueue::Message message{table.topic(), {key, false}, {}, headers_of(Operation::remove), true};
   message.payload = content_of(table, Operation::remove, with_key, nullptr).payload;
   if (!message.payload.null && !enqueue::make_publishable(&message, {schema::Form::bytes, schema::Form::text}).reason)
     write_message(message, enqueue::Refusal::never);

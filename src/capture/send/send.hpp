@@ -1,11 +1,10 @@
 // Gets what has happened to one key of a captured table, and enqueues its messages in the table's format. Server code.
 #pragma once
 
+#include "capture/send/headers.hpp"
 #include "capture/send/table.hpp"
 
 namespace outbox::capture {
-
-enum class Operation : std::uint8_t { insert, update, remove, read };
 
 // All of these are called in Table::as_owner(). `before` is null for an insert and a read, `after` for a removal.
 

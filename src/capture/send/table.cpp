@@ -99,6 +99,7 @@ Table::Table(Relation relation, const Definition& definition, Oid function)
       condition_(find_condition(relation, definition_, function)),
       needs_(condition_ ? Needs::search_path : std::max(needs_of(key_), needs_of(columns_))),
       fallible_(fallible_of(columns_)),
+      json_columns_(json_columns_of(columns_)),
       name_(name_of(definition_.table)) {
   if (definition_.has_condition && !condition_) require_complete(relation, definition_, function);
   enqueue::check_topic(DatumGetTextPP(topic_));
@@ -132,6 +133,36 @@ const char* Table::fallible_of(const Columns& columns) {
     names = names ? psprintf("%s, %s", names, name) : name;
   }
   return names;
+}
+
+List* Table::json_columns_of(const Columns& columns) {
+  List* places = NIL;
+  for (int i = 0; i < columns.desc->natts; i++) {
+    Oid type = TupleDescAttr(columns.desc, i)->atttypid;
+    if (type >= FirstNormalObjectId) type = getBaseType(type);
+    if (type == JSONOID || type == JSONBOID) places = lappend_int(places, i);
+  }
+  return places;
+}
+
+// A large value is no null, and is not fetched.
+const char* Table::json_nulls_of(TupleTableSlot* row) const {
+  constexpr std::size_t largest_null = 32;
+  StringInfo names = nullptr;
+  for (int i = 0; i < list_length(json_columns_); i++) {
+    const int place = list_nth_int(json_columns_, i);
+    const FormData_pg_attribute* column = TupleDescAttr(columns_.desc, place);
+    bool null = false;
+    const Datum value = slot_getattr(row, list_nth_int(columns_.numbers, place), &null);
+    if (null || toast_raw_datum_size(value) > largest_null) continue;
+    const Datum type =
+        DirectFunctionCall1(getBaseType(column->atttypid) == JSONOID ? json_typeof : jsonb_typeof, value);
+    if (strcmp(TextDatumGetCString(type), "null") != 0) continue;
+    if (!names) names = makeStringInfo();
+    appendStringInfoChar(names, names->len == 0 ? '[' : ',');
+    escape_json(names, NameStr(column->attname));
+  }
+  return names ? psprintf("%s]", names->data) : nullptr;
 }
 
 void Table::name_columns(void* table) {

@@ -37,6 +37,8 @@ class Table {
   [[nodiscard]] const char* null_in_key(TupleTableSlot* row) const;
   // Text of this database.
   [[nodiscard]] Datum json_of(TupleTableSlot* row) const;
+  // The value of the header outbox-json-nulls, as text of this database; nullptr if the row needs none.
+  [[nodiscard]] const char* json_nulls_of(TupleTableSlot* row) const;
   struct Size {
     int64 stored = 0;  // of its values, uncompressed
     int64 least = 0;   // of its message
@@ -70,6 +72,7 @@ class Table {
   enum class Needs : std::uint8_t { nothing, output_settings, search_path };
   static Needs needs_of(const Columns& columns);
   static const char* fallible_of(const Columns& columns);
+  static List* json_columns_of(const Columns& columns);
   static void name_columns(void* table);
   void protect_values(ErrorData& error) const;
   void fix_settings() const;
@@ -85,7 +88,8 @@ class Table {
   Node* condition_;
   Needs needs_;
   const char* fallible_;
-  const char* name_;  // for errors, whose context must not read catalogs
+  List* json_columns_;  // places in columns_
+  const char* name_;    // for errors, whose context must not read catalogs
   ExprState* compiled_ = nullptr;
   ExprContext* evaluation_ = nullptr;
 };

@@ -29,7 +29,8 @@ BEGIN
   IF is_text THEN
     key := format($e$convert_to(r.%I::text, 'UTF8')$e$, now.key[1]);
   END IF;
-  state := outbox._state_sql(stored, now, key, $e$convert_to(row_to_json(p.*)::text, 'UTF8')$e$);
+  state := outbox._state_sql(stored, now, key, $e$convert_to(row_to_json(p.*)::text, 'UTF8')$e$,
+                             outbox._json_nulls_sql(source, stored, published));
   RETURN format('SELECT %s FROM %s r, LATERAL (SELECT %s) p', outbox._for_row(state, 'r'), rows,
                 (SELECT string_agg('r.' || quote_ident(name), ', ') FROM unnest(published) AS name));
 END

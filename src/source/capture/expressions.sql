@@ -1,8 +1,9 @@
 -- The SQL that reads a row of a captured table. The trigger function has it as static code, and the backfill runs it.
 --
 -- A *state* is the array {key, JSON} in UTF-8, with the bytes of the extension (src/capture/send/table.cpp), or NULL
--- for a row that does not meet the condition. The expressions do not depend on the types of the columns. They have a
--- placeholder for the row, which outbox._for_row() replaces by its name.
+-- for a row that does not meet the condition. A table with JSON columns adds the header outbox-json-nulls as a third
+-- element. The expressions are valid for any types of the columns. They have a placeholder for the row, which
+-- outbox._for_row() replaces by its name.
 
 CREATE OR REPLACE FUNCTION outbox._for_row(expression text, name text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
@@ -65,13 +66,34 @@ BEGIN
 END
 $$;
 
+-- NULL if no published column is json or jsonb. The trigger functions of 0.4 lack this part, and must go on fitting.
+CREATE OR REPLACE FUNCTION outbox._json_nulls_sql(source regclass, stored outbox._definition, published text[])
+RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  name_if_null constant text :=
+    E'CASE WHEN pg_column_size(\x01row\x01.%1$I) <= 32 AND btrim(\x01row\x01.%1$I::text) = ''null'' THEN %2$L END';
+  names text;
+BEGIN
+  SELECT string_agg(format(name_if_null, attname, to_json(attname)), ', ' ORDER BY attnum) INTO names
+  FROM pg_attribute
+  JOIN pg_type ON pg_type.oid = atttypid
+  WHERE attrelid = source
+    AND attname = ANY (published)
+    AND typoutput IN ('json_out'::regproc, 'jsonb_out'::regproc)
+    AND stored.version IS NOT NULL;
+  RETURN $e$convert_to('[' || nullif(array_to_string(ARRAY[$e$ || names || $e$], ','), '') || ']', 'UTF8')$e$;
+END
+$$;
+
 -- The condition has the names that its columns had when it was stored.
 CREATE OR REPLACE FUNCTION outbox._state_sql(stored outbox._definition, now outbox._definition, key text,
-                                             row_json text) RETURNS text
+                                             row_json text, json_nulls text DEFAULT NULL) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  state text := format('ARRAY[%s, %s]::bytea[]', key, row_json);
+  state text := format('ARRAY[%s]::bytea[]', concat_ws(', ', key, row_json, json_nulls));
 BEGIN
   IF now.condition IS NULL THEN
     RETURN state;
@@ -108,7 +130,8 @@ BEGIN
   row_json := CASE
     WHEN has_all AND published = array_remove(now.names, NULL) THEN E'row_to_json(\x01row\x01.*)::text'
     ELSE outbox._json_sql(published, 'null') END;
-  state := outbox._state_sql(stored, now, outbox._key_sql(now), format($e$convert_to(%s, 'UTF8')$e$, row_json));
+  state := outbox._state_sql(stored, now, outbox._key_sql(now), format($e$convert_to(%s, 'UTF8')$e$, row_json),
+                             outbox._json_nulls_sql(source, stored, published));
   old_state := CASE WHEN has_all AND now.format <> 'debezium' AND now.key <> '{}'
                     THEN outbox._state_sql(stored, now, outbox._key_sql(now), 'NULL') ELSE state END;
   SELECT format('FROM %s t WHERE ', outbox._rows_of(source))

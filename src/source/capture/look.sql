@@ -13,7 +13,11 @@ SELECT capture.source, capture.name, capture.topic, capture.has_key, capture.all
 FROM outbox._capture_states AS capture,
      outbox._changes(capture.seen, CASE WHEN capture.is_comparable THEN outbox._shape_of(capture.source) END,
                      hook => NULL) AS change
-JOIN outbox._change_cause_list AS listed USING (cause);
+JOIN outbox._change_cause_list AS listed USING (cause)
+WHERE change.cause <> 'column_absent'
+   OR EXISTS (SELECT FROM outbox._defaulted_columns AS defaulted
+              WHERE defaulted.source = capture.source AND defaulted.name = change.subject
+              OFFSET 0);
 
 -- Returns the row of outbox._captured for the table as it is now. The numbering stays as it is while the trigger
 -- function has the old name of a column.

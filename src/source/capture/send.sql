@@ -31,6 +31,10 @@ BEGIN
     headers := outbox._with_transaction_headers(headers, current_setting('outbox.headers'));
     size := size - 16 + outbox._check_headers(headers);
   END IF;
+  headers := headers || jsonb_build_object('outbox-origin', outbox._lasting_origin());
+  IF after[3] IS NOT NULL THEN
+    headers := headers || jsonb_build_object('outbox-json-nulls', convert_from(after[3], 'UTF8'));
+  END IF;
   -- This header keeps the relay from sending the row as JSON. The relay removes it.
   IF format = 'avro' THEN
     headers := headers || '{"outbox-format": "avro"}';
@@ -79,7 +83,7 @@ BEGIN
     END IF;
   END IF;
   IF before IS NOT NULL AND after IS NOT NULL AND before[1] IS NOT DISTINCT FROM after[1] THEN
-    RETURN CASE WHEN compares AND before[2] = after[2] THEN false
+    RETURN CASE WHEN compares AND before = after THEN false
                 ELSE outbox._send_key(source, topic, format, has_key, is_read, before, after, present_after) END;
   END IF;
   RETURN num_nonnulls(CASE WHEN before IS NOT NULL THEN outbox._send_key(source, topic, format, has_key, is_read, before, NULL, present_before) END,

@@ -57,6 +57,9 @@ IF installed < '{0,5}' THEN
   -- A definition has the version of the script that has made it. Those of 0.4 have NULL.
   ALTER TYPE outbox._definition ADD ATTRIBUTE version text;
 
+  CREATE TABLE outbox._origin (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row), origin text NOT NULL);
+  COMMENT ON TABLE outbox._origin IS 'the result of outbox.origin(), from when a relay has taken the source';
+
   CREATE TYPE outbox._queries AS (
     definition jsonb, source regclass, topic text, format text, has_key boolean, compares boolean, required_owner name,
     has_unseen_columns boolean, states text, is_present text, present text);

@@ -2,7 +2,7 @@
 
 import uuid
 
-from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, NewTopic
 
 from .records import Readable
 from .waiting import wait_until
@@ -28,6 +28,10 @@ class Topics(Readable):
         self.admin.create_topics([topic], request_timeout=30)[name].result()
         wait_until(lambda: self._has_leaders(name, partitions), 30, f"leaders of {name}")
         return name
+
+    def add_partitions(self, name, total):
+        self.admin.create_partitions([NewPartitions(name, total)], request_timeout=30)[name].result()
+        wait_until(lambda: self._has_leaders(name, total), 30, f"leaders of {name}")
 
     def _has_leaders(self, name, partitions):
         found = self.admin.list_topics(name, timeout=5).topics[name].partitions

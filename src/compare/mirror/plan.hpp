@@ -1,0 +1,34 @@
+// Compares a mirror that is held, and hands on what its repair has to do: the records to write, and the rows to delete. C++ code, as the
+// extension's owner.
+//
+// The comparison keeps only digests. So the records that are needed are read from the topic a second time.
+#pragma once
+
+#include "compare/mirror/comparison.hpp"
+#include "compare/work_list.hpp"
+
+namespace outbox::compare {
+
+// It outlasts transactions. Server code.
+struct Plan {
+  WorkList records;       // see readback/whole.hpp
+  WorkList unknown_rows;  // see mirror/key_text.hpp; empty without `deletes`
+  long long rows_to_write = 0;
+  long long rows_to_delete = 0;
+  // What the repair leaves as it is.
+  long long kept_rows = 0;     // of which the topic knows nothing
+  long long lone_records = 0;  // that may have outlived their tombstone, and have no row
+  bool has_tied_keys = false;
+  Datum first_offsets = 0;  // bigint[], by partition
+  MemoryContext memory = CurrentMemoryContext;
+
+  void keep_first_offsets(const std::vector<kafka::PartitionOffsets>& offsets) {
+    MemoryContext before = MemoryContextSwitchTo(memory);
+    first_offsets = pg::array(offsets, &kafka::PartitionOffsets::first).datum;
+    MemoryContextSwitchTo(before);
+  }
+};
+
+void make_plan(const CheckedMirror& mirror, bool deletes, Plan& plan);
+
+}  // namespace outbox::compare
