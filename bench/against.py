@@ -12,6 +12,7 @@ import distance
 import drain
 import idle
 import latency
+import mirror
 import relay
 import release
 import schemas
@@ -20,7 +21,7 @@ import transactions
 from harness import released
 from harness.distant_kafka import DistantKafka
 from harness.source import Source
-from stage import Stage, median, number
+from stage import PARTITIONS, Stage, median, number
 
 RUNS = number("BENCH_RUNS", 3)
 MESSAGES = number("BENCH_MESSAGES", 300_000)
@@ -102,6 +103,20 @@ def captured(both: Both) -> Iterator[str]:
     yield row("the same / into a table that is not captured", ratios, float, "{:.2f}", "more")
 
 
+def mirrored(both: Both) -> Iterator[str]:
+    if both[1].value("SELECT extversion = '0.3' FROM pg_extension WHERE extname = 'outbox'"):
+        return  # It has no mirrors.
+    topic = both[0].kafka.create_topic("bench-against-mirror", PARTITIONS)
+    mirror.make_table(both[0].cluster)
+    both[0].sql(f"SELECT outbox.capture('people', '{topic}')")
+    both[0].cluster.sql(mirror.FILL, [0, mirror.ROWS])
+    both[0].drain()
+    both[0].sql("SELECT outbox.uncapture('people')")
+    runs = in_turns(both, lambda stage: mirror.by_mirror(stage.cluster, topic))
+    yield row(f"a mirror of {mirror.ROWS:,} captured rows", runs, operator.itemgetter(0), RATE, "more")
+    yield row("the same, by CPU time", runs, operator.itemgetter(1), RATE, "more")
+
+
 def encoded(both: Both) -> Iterator[str]:
     with schemas.avro_topic(both[0]) as first, schemas.avro_topic(both[1]) as second:
         topics = dict(zip(both, (first, second), strict=True))
@@ -157,7 +172,7 @@ def resting(both: Both) -> Iterator[str]:
 
 PARTS = {
     "drain": draining, "distance": far, "transactions": orders, "capture": captured, "schemas": encoded, "relay": relayed,
-    "source_writes": at_a_source, "latency": paced, "idle": resting,
+    "mirror": mirrored, "source_writes": at_a_source, "latency": paced, "idle": resting,
 }  # fmt: skip
 
 

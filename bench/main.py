@@ -16,10 +16,10 @@ ROOT = BENCH.parent
 sys.path.insert(0, str(ROOT / "test" / "e2e"))
 
 BUILD = os.environ.get("BUILD", "build")
-MEASURES = ["drain", "transactions", "capture", "verify_table", "latency", "idle", "backlog", "dead_tuples", "schemas", "maintenance"]
-MEASURES += ["mirror", "hundreds", "relay", "source_writes", "distance", "removal"]
+MEASURES = ["drain", "transactions", "capture", "verify_table", "verify_mirror", "latency", "idle", "backlog", "dead_tuples", "schemas"]
+MEASURES += ["maintenance", "mirror", "hundreds", "relay", "source_writes", "distance", "removal"]
 ONLY_BY_NAME = ["parking", "order", "consuming", "neighbours", "acks", "standby", "change_capture", "citus"]
-COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "source_writes", "latency", "idle"]
+COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "mirror", "source_writes", "latency", "idle"]
 
 
 def install(tmp):
