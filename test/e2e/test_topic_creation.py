@@ -200,7 +200,7 @@ def test_the_worker_comes_before_a_broker_that_creates_topics(shared_cluster, da
     assert [shape_of(eager_kafka, topic)[1] for topic in topics] == [COMPACTED] * len(topics)
     assert shape_of(eager_kafka, f"{unique}.0.plain")[1] == {}
     for topic in (f"{unique}.0", f"{unique}.0.plain"):
-        eager_kafka.delete_topic(topic)
+        eager_kafka.delete_topic(topic, wait=True)
     shared_cluster.sql(f"INSERT INTO t0 VALUES (2); SELECT outbox.enqueue('{unique}.0.plain', 'y')", dbname=database)
     assert wait_until(lambda: shared_cluster.value("SELECT min(problem) FROM outbox.captures WHERE problem ~ 'lost'", dbname=database))
     assert (shape_of(eager_kafka, f"{unique}.0")[1], shape_of(eager_kafka, f"{unique}.0.plain")[1]) == (COMPACTED, {})
