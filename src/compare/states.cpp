@@ -3,6 +3,7 @@
 #include <new>
 
 #include "capture/send/send.hpp"
+#include "capture/state.hpp"
 #include "pg/error.hpp"
 #include "pg/text.hpp"
 
@@ -21,6 +22,12 @@ const char* quoted_name(const FormData_pg_attribute* column) {
   return pg_server_to_any(json->data, json->len, PG_UTF8);
 }
 
+// Server code.
+bool has_default(Relation table, const char* column) {
+  constexpr const char* select = "SELECT FROM outbox._defaulted_columns WHERE source = $1 AND name = quote_ident($2)";
+  return capture::has_shapes() && capture::call_state(select, pg::oid_value(RelationGetRelid(table)), column).count > 0;
+}
+
 }  // namespace
 
 States::States(Relation table, Oid function) : table_(table), function_(function) {
@@ -36,9 +43,8 @@ States::States(Relation table, Oid function) : table_(table), function_(function
   std::vector<Digest::Column> published;
   for (int i = 0; i < columns->natts; i++) {
     const FormData_pg_attribute* column = TupleDescAttr(columns, i);
-    const int number = pg::call([&] { return get_attnum(RelationGetRelid(table), NameStr(column->attname)); });
     published.push_back({pg::call([column] { return quoted_name(column); }),
-                         TupleDescAttr(RelationGetDescr(table), number - 1)->atthasdef});
+                         pg::call([=] { return has_default(table, NameStr(column->attname)); })});
   }
   digest_ = Digest(std::move(published));
 }

@@ -69,32 +69,39 @@ Datum mirror_schema(PG_FUNCTION_ARGS) {
   return register_for_caller("SELECT outbox._mirror_schema($1, $2, $3, $4, $5)", at(0), at(1), at(2)).datum(1);
 }
 
-// The statements that move sequences read the tables, so they run with the caller's rights. The SQL of 0.4 has none.
+// Planning a query of a table can run its owner's functions, and a default can name anybody's sequence. So the owner moves it.
+void move_sequence(const pg::Row& move) {
+  enum : int { sequence = 1, statement, owner, may_run };
+  if (!move.boolean(may_run)) {
+    ereport(WARNING, (errmsg("sequence %s may be behind the rows that the mirror has written", move.text(sequence)),
+                      errdetail("The owner of the table may not move it."),
+                      errhint("Move it with setval() before your application writes to the table.")));
+    return;
+  }
+  const int guc_level = NewGUCNestLevel();
+  const uint64 moved = pg::as_role(DatumGetObjectId(move.datum(owner)), pg::Restricted::yes,
+                                   [&move] { return pg::sql(move.text(statement)).count; });
+  AtEOXact_GUC(false, guc_level);
+  if (moved > 0) ereport(NOTICE, (errmsg("moved sequence %s past the rows of its table", move.text(sequence))));
+}
+
+// The SQL of 0.4 moves no sequences.
 Datum end_mirrors(const char* sql, const char* moves_sql, const pg::Value& which) {
-  const char* role = caller();
   pg::Result moves;
   if (OidIsValid(pg::relation_oid("_mirror_difference")))
-    moves = pg::as_owner([&] { return pg::sql(moves_sql, which, role); });
+    moves = pg::as_owner([&] { return pg::sql(moves_sql, which); });
   for_caller(sql, which);
-  for (const pg::Row& move : moves) {
-    const char* sequence = move.text(1);
-    if (!move.boolean(3)) {
-      ereport(WARNING, (errmsg("sequence %s may be behind the rows that the mirror has written", sequence),
-                        errdetail("Role \"%s\" may not move it.", role), errhint("Run: %s;", move.text(2))));
-    } else if (const pg::Result moved = pg::sql(move.text(2)); moved.count > 0) {
-      ereport(NOTICE, (errmsg("moved sequence %s to %s, past the rows of its table", sequence, moved[0].text(1))));
-    }
-  }
+  for (const pg::Row& move : moves) move_sequence(move);
   PG_RETURN_VOID();
 }
 
 Datum unmirror(PG_FUNCTION_ARGS) {
-  return end_mirrors("SELECT outbox._unmirror($1, $2)", "SELECT * FROM outbox._sequence_moves($1, NULL, $2)",
+  return end_mirrors("SELECT outbox._unmirror($1, $2)", "SELECT * FROM outbox._sequence_moves($1, NULL)",
                      argument(fcinfo, 0));
 }
 
 Datum unmirror_schema(PG_FUNCTION_ARGS) {
-  return end_mirrors("SELECT outbox._unmirror_schema($1, $2)", "SELECT * FROM outbox._sequence_moves(NULL, $1, $2)",
+  return end_mirrors("SELECT outbox._unmirror_schema($1, $2)", "SELECT * FROM outbox._sequence_moves(NULL, $1)",
                      argument(fcinfo, 0));
 }
 

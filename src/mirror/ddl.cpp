@@ -25,10 +25,14 @@ const RangeVar* altered_by(::Node* statement) {
 
 }  // namespace
 
-// The server calls the hook before it has checked the right. If that check fails, the difference is rolled back.
+// The server calls the hook before it has checked the right. If that check fails, the difference is rolled back. The table is not locked
+// yet either, so a batch may be about to commit its first rows.
 void note_truncate(Oid table) {
-  static pg::Statement note{"SELECT outbox._mirror_is_truncated($1)"};
-  if (may_be_mirrored(table)) pg::as_owner([table] { note(pg::oid_value(table)); });
+  static pg::Statement note{"SELECT outbox._mirror_is_truncated($1, $2)"};
+  if (!may_be_mirrored(table)) return;
+  const bool has_writer = !ConditionalLockRelationOid(table, ShareLock);
+  if (!has_writer) UnlockRelationOid(table, ShareLock);
+  pg::as_owner([=] { note(pg::oid_value(table), has_writer); });
 }
 
 void after_utility(::Node* statement) {

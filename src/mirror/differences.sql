@@ -17,7 +17,8 @@ COMMENT ON TABLE outbox._mirror_difference IS
   'why the table of a mirror may differ from its topic. cause: a name in outbox._mirror_causes; subject and other: '
   'for its description; is_accepted: it is kept only so that later records do not bring it up again';
 
--- Nothing waits here, since a consumer process calls it. It does nothing for a subscription that is no mirror.
+-- Nothing waits here, since a consumer process calls it. It does nothing for a subscription that is no mirror. Above
+-- READ COMMITTED the snapshot may show a difference that a repair has cleared, so a new one is always stored.
 CREATE FUNCTION outbox._mirror_differs(mirror text, cause text, subject text DEFAULT NULL, other text DEFAULT NULL)
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -25,6 +26,7 @@ AS $$
 #variable_conflict use_variable
 DECLARE
   most_of_a_cause constant integer := 1000;
+  sees_present constant boolean := current_setting('transaction_isolation') = 'read committed';
 BEGIN
   INSERT INTO outbox._mirror_difference (mirror, cause, subject, other)
   SELECT its.name, cause, subject, other
@@ -32,7 +34,8 @@ BEGIN
   JOIN outbox._mirror_causes AS listed ON listed.cause = cause AND (its.key <> '{}' OR NOT listed.needs_key)
   WHERE its.name = mirror
     AND NOT (SELECT count(*) >= most_of_a_cause
-                    OR bool_or(stored.subject IS NOT DISTINCT FROM subject AND NOT stored.is_claimed) IS TRUE
+                    OR bool_or(stored.subject IS NOT DISTINCT FROM subject
+                               AND (stored.is_accepted OR sees_present AND NOT stored.is_claimed)) IS TRUE
              FROM outbox._mirror_difference AS stored
              WHERE stored.mirror = mirror AND stored.cause = cause);
   IF FOUND THEN
@@ -76,20 +79,23 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   before outbox._mirror;
+  begun text[];
+  ended text[];
 BEGIN
   SELECT * INTO before FROM outbox._mirror WHERE name = mirror;
   IF names = '{}' OR names = before.fields OR time_ms <= before.fields_ms THEN
     RETURN;
   END IF;
   UPDATE outbox._mirror SET fields = names, fields_ms = time_ms WHERE name = mirror;
-  PERFORM outbox._mirror_differs(mirror, 'column_replaced', ended, begun)
-  FROM unnest(outbox._renamed(before.fields, before.former_names)) AS ended,
-       (SELECT min(field) AS begun
-        FROM unnest(names) AS field
-        WHERE field <> ALL (before.fields) AND field = ANY (before.left_out)) AS first_new
-  WHERE begun IS NOT NULL
-    AND ended = ANY (before.column_names)
-    AND ended <> ALL (outbox._renamed(names, before.former_names));
+  begun := ARRAY(SELECT field FROM unnest(names) AS field
+                 WHERE field <> ALL (before.fields) AND field = ANY (before.left_out));
+  ended := ARRAY(SELECT field FROM unnest(outbox._renamed(before.fields, before.former_names)) AS field
+                 WHERE field = ANY (before.column_names)
+                   AND field <> ALL (outbox._renamed(names, before.former_names)));
+  -- A renamed column keeps its place among the others.
+  PERFORM outbox._mirror_differs(mirror, 'column_replaced', ended[place], begun[least(place, cardinality(begun))])
+  FROM generate_subscripts(ended, 1) AS place
+  WHERE begun <> '{}';
 END
 $$;
 COMMENT ON FUNCTION outbox._note_fields IS 'the newest whole row of a batch had these fields';
@@ -139,7 +145,8 @@ COMMENT ON FUNCTION outbox._mirror_begins_late IS 'a subscription starts at earl
 
 -- ---- what people do
 
--- It is called before the positions move. Reading all again into an empty table is a new beginning.
+-- It is called before the positions move. Kafka is asked for the offset of a time only later, so any time after the last
+-- record may skip some. Reading all again into an empty table is a new beginning.
 CREATE FUNCTION outbox._mirror_seeks(mirror text, to_offset bigint, to_time timestamptz, partition integer)
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -155,9 +162,7 @@ BEGIN
     RETURN;
   END IF;
   SELECT bool_and(place.next >= place.end_offset) AS has_caught_up,
-         bool_or(to_offset > place.next
-                 OR (place.next >= place.end_offset) IS NOT TRUE
-                    AND extract(epoch FROM to_time) * 1000 > coalesce(place.last_ms, 0)) AS skips
+         bool_or(to_offset > place.next OR extract(epoch FROM to_time) * 1000 > coalesce(place.last_ms, 0)) AS skips
   INTO moved
   FROM outbox._position AS place
   WHERE place.subscription = mirror AND place.partition = coalesce(partition, place.partition);
@@ -175,24 +180,27 @@ END
 $$;
 COMMENT ON FUNCTION outbox._mirror_seeks IS 'outbox.seek() is about to move the positions of a subscription';
 
-CREATE FUNCTION outbox._mirror_is_truncated(relation oid) RETURNS void
+CREATE FUNCTION outbox._mirror_is_truncated(relation oid, has_writer boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._mirror_differs(name, 'truncated')
   FROM outbox._mirror
   WHERE CASE WHEN target = relation OR target IN (SELECT pg_partition_ancestors(relation))
-             THEN outbox._has_rows(relation) END;
+             THEN has_writer OR outbox._has_rows(relation) END;
 END
 $$;
 COMMENT ON FUNCTION outbox._mirror_is_truncated IS 'a table or partition is about to be truncated';
 
--- A dump must find the new name of a key's column. An added column or a dropped key may be a problem.
+-- A dump must find the new name of a key's column. An added column or a dropped key may be a problem. A migration with
+-- an old snapshot must not fail because a batch has changed the mirror's row, and the next batch follows the rename.
 CREATE FUNCTION outbox._mirror_was_altered(relation oid) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._follow_renames(name), outbox._wake_alerts() FROM outbox._mirror WHERE target = relation::regclass;
+EXCEPTION WHEN serialization_failure THEN
+  NULL;
 END
 $$;
 COMMENT ON FUNCTION outbox._mirror_was_altered IS 'ALTER TABLE has run';

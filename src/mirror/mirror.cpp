@@ -122,7 +122,7 @@ Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
   std::vector<Input> inputs(records.size());
   std::ranges::transform(records, inputs.begin(), [](const kafka::Record* record) { return input_of(*record); });
   ask_for_fields(inputs);
-  const auto until = std::chrono::steady_clock::now() + limits_.batch;
+  auto until = std::chrono::steady_clock::now() + limits_.batch;
   Applied applied;
   for (std::size_t count = inputs.size(); applied.done < inputs.size() && !applied.has_stopped;) {
     if (applied.done > 0 && (subtransactions_ >= most_subtransactions || until < std::chrono::steady_clock::now()))
@@ -142,7 +142,8 @@ Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
     } else {
       make_dead(*records[applied.done], inputs[applied.done], *failure->error);
       applied.done++;
-      applied.dead++;
+      // The halving has taken its own time. Without new time, a batch of records that all fail would get only one done.
+      if (applied.dead++ == 0) until = std::chrono::steady_clock::now() + limits_.batch;
     }
   }
   note_losses(target_, reader_);
@@ -153,6 +154,7 @@ Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
 void Mirror::remove_rows(std::span<const std::string_view> keys) {
   std::vector<Input> inputs;
   for (const std::string_view key : keys) inputs.emplace_back().unwanted_row = key;
+  purpose_ = For::resend;  // An error goes only to the caller.
   if (const std::optional<Failure> failure = try_to_write(inputs, Method::update))
     pg::call([&failure] { raise_for_caller(*failure->error); });
 }

@@ -200,7 +200,7 @@ SELECT m.target, s.topic, CASE WHEN m.key = '{}' THEN 'insert' ELSE 'upsert' END
        u.unfilled, p.problem
 FROM outbox._mirror m
 JOIN outbox.subscriptions s ON s.name = m.name
-JOIN outbox._unfilled_columns u ON u.mirror = m.name
+CROSS JOIN LATERAL (SELECT its.unfilled FROM outbox._unfilled_columns its WHERE its.mirror = m.name LIMIT 1) u
 LEFT JOIN outbox._mirror_problems p ON p.mirror = m.name;
 COMMENT ON VIEW outbox.mirrors IS 'a row for each table that is filled from a topic';
 COMMENT ON COLUMN outbox.mirrors.target IS 'the table; NULL if it was dropped';

@@ -20,8 +20,9 @@ VALUES
    'outbox.origin() tells which is which. If one of them should not publish, uncapture its table, and call '
    'outbox.repair() with deletes => true in the other. Then, or if both are meant to,'),
   ('column_replaced', 30, 'decision', false, true,
-   'its records have lost the field %1$I and gained %2$I, for which it has no column',
-   'If the column was renamed at the original, rename it here too, and otherwise drop it. To keep it as it is,'),
+   'column %1$I no longer gets values, and the new field %2$I has no column',
+   'If the first was renamed to the second at the original, rename it here too. If it was dropped there, drop it. '
+   'Only if it is meant to keep its old values,'),
   ('rounded', 40, 'repair', false, true, 'column %1$I has rounded values',
    'If that is wanted, call outbox.accept_differences(). Otherwise give the column a more exact type, and'),
   ('topic_replaced', 50, 'repair_with_deletes', true, false,
@@ -37,11 +38,11 @@ VALUES
   ('keys_rewritten', 61, 'repair', true, false,
    'the Kafka keys were changed, so the records of a row may have been applied in the wrong order', NULL),
   ('truncated', 62, 'repair', true, false, 'it was truncated', NULL),
-  ('unfilled', 63, 'repair', false, false, 'column %1$I was added after records had come with that field', NULL),
+  ('unfilled', 63, 'repair', false, false, 'records with the field %1$I came before the table had that column', NULL),
   ('dead_records', 64, 'repair', false, false, 'records could not be written',
    'outbox.dead_records has the reasons. They are tried again when the table is altered. Otherwise remove the reason, '
    'and'),
-  ('records_skipped', 65, 'repair', true, false, 'a seek has skipped records',
+  ('records_skipped', 65, 'repair', true, false, 'a seek may have skipped records',
    'If that is wanted, call outbox.accept_differences(). Otherwise'),
   ('record_discarded', 66, 'repair', true, false, 'a dead record was discarded',
    'If its row is meant to differ, call outbox.accept_differences(). Otherwise'),
@@ -54,7 +55,8 @@ VALUES
   ('records_expired', 80, 'decision', true, false, 'Kafka has deleted records before they were read',
    'Backfill the original, and delete the rows that it no longer has. Then'),
   ('beginning_gone', 81, 'decision', true, false, 'Kafka has deleted the oldest records, so rows may be missing or stale',
-   'Backfill the original. Then, or if newer rows are enough,');
+   'Backfill the original. Then, or if newer rows are enough,'),
+  ('stopped', 90, 'none', false, false, 'the mirror has stopped', 'Its reason in outbox.mirrors says how it goes on.');
 COMMENT ON VIEW outbox._mirror_causes IS 'all reasons why the table of a mirror may differ from its topic';
 
 CREATE VIEW outbox._unfilled_columns AS
@@ -66,7 +68,7 @@ SELECT name AS mirror,
 FROM outbox._mirror;
 COMMENT ON VIEW outbox._unfilled_columns IS 'for each mirror, the columns that were added after their field had come';
 
--- A replaced column is a finding only until it is renamed or dropped, or the new field gets a column.
+-- A difference of a column ends with that column. A replaced one also ends when the new field gets a column.
 CREATE VIEW outbox._mirror_findings AS
 SELECT stored.mirror, stored.cause, stored.subject, stored.other, stored.since
 FROM outbox._mirror_difference AS stored
@@ -76,6 +78,11 @@ WHERE NOT stored.is_accepted
        OR ARRAY[stored.subject::name] = ARRAY(
          SELECT attname FROM pg_catalog.pg_attribute
          WHERE attrelid = its.target AND attname IN (stored.subject, stored.other)))
+  AND (stored.cause NOT IN ('unfilled', 'rounded')
+       OR EXISTS (SELECT FROM pg_catalog.pg_attribute
+                  WHERE attrelid = its.target
+                    AND attname = coalesce(its.former_names ->> stored.subject, stored.subject)
+                  OFFSET 0))
 UNION ALL
 SELECT mirror, 'unfilled', unfilled[1], NULL, NULL
 FROM outbox._unfilled_columns
@@ -86,6 +93,10 @@ FROM outbox._dead_record AS dead
 WHERE settled_at IS NULL
   AND NOT EXISTS (SELECT FROM outbox._new_conflicts AS passing WHERE passing.record_id = dead.record_id)
 GROUP BY subscription
+UNION ALL
+SELECT name, 'stopped', NULL, NULL, since
+FROM outbox._subscription
+WHERE stopped
 UNION ALL
 SELECT name, 'key_without_index', NULL, NULL, NULL
 FROM outbox._mirror AS its
@@ -178,7 +189,7 @@ BEGIN
   SELECT string_agg(DISTINCT format(description, subject, other), '; ') INTO accepted
   FROM outbox._mirror_findings
   JOIN outbox._mirror_causes USING (cause)
-  WHERE mirror = its_name AND cause NOT IN ('dead_records', 'key_without_index');
+  WHERE mirror = its_name AND cause NOT IN ('dead_records', 'key_without_index', 'stopped');
   IF accepted IS NOT NULL OR NOT is_captured THEN
     PERFORM outbox._check_own(its_name, caller, 'outbox.mirror');
   END IF;

@@ -14,8 +14,8 @@ WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND d
 COMMENT ON VIEW outbox._column_sequences IS 'the relations that the default or the identity of a column uses';
 
 -- A statement returns a row only if it has moved the sequence, which never goes back or out of its range.
-CREATE FUNCTION outbox._sequence_moves(mirrored regclass, schema regnamespace, role text)
-RETURNS TABLE (sequence text, statement text, may_run boolean)
+CREATE FUNCTION outbox._sequence_moves(mirrored regclass, schema regnamespace)
+RETURNS TABLE (sequence text, statement text, owner oid, may_run boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT seqrelid::regclass::text,
          format('SELECT pg_catalog.setval(%1$L, farthest) '
@@ -24,12 +24,12 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                 '%1$s s WHERE farthest OPERATOR(pg_catalog.%7$s) s.last_value',
                 seqrelid::regclass, CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname, mirror.target,
                 seqmin, seqmax, CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END),
-         has_sequence_privilege(role, seqrelid, 'UPDATE')
-           AND has_sequence_privilege(role, seqrelid, 'SELECT')
-           AND has_column_privilege(role, mirror.target, attname, 'SELECT')
-           AND has_schema_privilege(role, its_table.relnamespace, 'USAGE')
-           AND has_schema_privilege(role, its_sequence.relnamespace, 'USAGE')
-           AND NOT (its_table.relrowsecurity AND NOT pg_has_role(role, its_table.relowner, 'USAGE'))
+         its_table.relowner,
+         has_sequence_privilege(its_table.relowner, seqrelid, 'UPDATE')
+           AND has_sequence_privilege(its_table.relowner, seqrelid, 'SELECT')
+           AND has_column_privilege(its_table.relowner, mirror.target, attname, 'SELECT')
+           AND has_schema_privilege(its_table.relowner, its_table.relnamespace, 'USAGE')
+           AND has_schema_privilege(its_table.relowner, its_sequence.relnamespace, 'USAGE')
   FROM outbox._mirror AS mirror
   JOIN pg_class AS its_table ON its_table.oid = mirror.target
   JOIN outbox._column_sequences AS used ON used.target = mirror.target

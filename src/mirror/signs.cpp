@@ -58,11 +58,15 @@ void note_signs(const Target& target, std::span<const Input> applied, const Chan
     note_cause(target, "partitions_added", std::to_string(target.partitions).c_str());
 }
 
+void note_rounding(const Target& target, const ChangeReader& reader) {
+  if (!target.keeps_problems) return;
+  for (const int column : reader.rounded) note_cause(target, "rounded", target.columns[column].name());
+}
+
 void note_losses(const Target& target, const ChangeReader& reader) {
   static pg::Statement note{"SELECT outbox._note_left_out($1, $2)"};
   if (!reader.left_out.empty()) pg::call([&] { note(target.subscription, names_in_sql(reader.left_out)); });
-  if (!target.keeps_problems) return;
-  for (const int column : reader.rounded) note_cause(target, "rounded", target.columns[column].name());
+  note_rounding(target, reader);
 }
 
 }  // namespace outbox::mirror

@@ -13,7 +13,9 @@ bool is_in_former_partition(const Input& input, int partitions);
 void ask_for_fields(std::span<Input> inputs);
 // The signs in the order and the origin of records.
 void note_signs(const Target& target, std::span<const Input> applied, const ChangeReader& reader);
-// The fields that had no column, and the columns that have rounded a value.
+// The columns that have rounded a value.
+void note_rounding(const Target& target, const ChangeReader& reader);
+// These, and the fields that had no column.
 void note_losses(const Target& target, const ChangeReader& reader);
 
 }  // namespace outbox::mirror

@@ -96,6 +96,10 @@ BEGIN
   FROM unnest(m.column_names, present) u (was, now) WHERE u.was <> u.now AND m.names_of = this_table;
   UPDATE outbox._mirror o
   SET column_names = present, names_of = this_table, key = outbox._renamed(o.key, renames),
+      -- A column that is dropped and added again has lost its values, although its field was never left out.
+      left_out = o.left_out || ARRAY(SELECT added FROM unnest(present[cardinality(o.column_names) + 1:]) AS added
+                                     WHERE o.names_of = this_table AND added = ANY (o.fields)
+                                       AND added <> ALL (o.left_out)),
       version_column = coalesce(renames ->> o.version_column, o.version_column),
       former_names = (SELECT coalesce(jsonb_object_agg(f.key, coalesce(renames ->> f.value, f.value)), '{}')
                       FROM jsonb_each_text(o.former_names) f) || renames

@@ -38,10 +38,11 @@ Relation lock_table(const char* subscription, LOCKMODE mode) {
 }
 
 // Server code. Whether the index is unique on just these columns, and compares them as their own collations do.
+// RelationGetIndexPredicate() would run the immutable functions of a predicate, here with the rights of the extension's owner.
 bool is_index_of_key(Relation index, TupleDesc table, std::span<const int> wanted) {
   const FormData_pg_index* form = index->rd_index;
   if (!form->indisunique || !form->indisvalid || index->rd_rel->relam != BTREE_AM_OID ||
-      form->indnkeyatts != std::ssize(wanted) || RelationGetIndexPredicate(index) != NIL)
+      form->indnkeyatts != std::ssize(wanted) || !heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, nullptr))
     return false;
   const std::span<const int16> numbers(form->indkey.values, wanted.size());
   return std::ranges::all_of(wanted, [&](int column) {
@@ -133,6 +134,10 @@ void Target::read_columns(Relation table) {
       // timestamp_in() would ignore an offset. Values are read in UTC, where the two types hold the same number.
       if (input == F_TIMESTAMP_IN) column.shape.ignores_zone = false;
       fmgr_info(input == F_TIMESTAMP_IN ? F_TIMESTAMPTZ_IN : input, &column.input);
+      const Oid collation = column.attribute->attcollation;
+      const Oid base = getBaseType(column.attribute->atttypid);
+      if (base == TEXTOID || base == VARCHAROID || base == BPCHAROID)
+        column.is_deterministic = get_collation_isdeterministic(collation);
       bool is_varlena = false;
       getTypeOutputInfo(column.attribute->atttypid, &column.output, &is_varlena);
       column.is_citext = column.output >= FirstNormalObjectId && strcmp(get_func_name(column.output), "citextout") == 0;

@@ -18,6 +18,7 @@ struct Column {
   Oid input_parameter = InvalidOid;
   Oid output = InvalidOid;
   bool is_citext = false;
+  bool is_deterministic = true;  // false for a text whose collation takes different bytes for equal
   bool is_key = false;
 
   [[nodiscard]] const char* name() const { return NameStr(attribute->attname); }

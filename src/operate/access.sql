@@ -79,6 +79,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record', 'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
     'EXECUTE ON FUNCTION outbox.verify_table', 'EXECUTE ON PROCEDURE outbox.repair',
     'EXECUTE ON FUNCTION outbox.verify_mirror, outbox.accept_differences', 'EXECUTE ON PROCEDURE outbox.repair_mirror',
+    'EXECUTE ON FUNCTION outbox.origin()',
     'EXECUTE ON FUNCTION outbox._subscriber()', 'EXECUTE ON FUNCTION outbox._text(bytea)', 'EXECUTE ON FUNCTION outbox._workers()']
 $$;
 COMMENT ON FUNCTION outbox._subscriber_rights() IS 'what outbox.grant_subscriber() grants';

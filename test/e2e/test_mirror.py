@@ -166,7 +166,7 @@ def test_a_key_that_disagrees_with_the_value_stops_the_mirror_until_the_key_is_n
     copy.mirror("id int PRIMARY KEY, email text NOT NULL UNIQUE")
     copy.produce({"id": 1, "email": "7"}, (b"1", {"id": 2, "email": "1"}), (b"1", None))
     copy.wait("state = 'stopped' AND reason LIKE '%%offset 1 has a key other than%%'")
-    assert copy.rows() == [(1, "7")]
+    assert (copy.rows(), "the mirror has stopped" in copy.shown("problem")) == ([(1, "7")], True)
     copy.mirror(options="key => '{email}'")
     copy.send()
     assert copy.rows() == [(1, "7")]

@@ -110,7 +110,7 @@ def test_tombstones_that_kafka_has_removed(make_pair, make_real_kafka):
     pair.compact()
     pair.resume()
     pair.catch_up()
-    assert "1 row of mirror" in pair.run("CALL outbox.repair_mirror('copy')")[0]
+    assert "has kept 1 row of which" in pair.run("CALL outbox.repair_mirror('copy')")[0]
     pair.assert_repaired("rows of which the topic knows nothing")
 
     # The delete of a row goes to its new partition, and leaves a record in the former one.
@@ -172,15 +172,19 @@ def test_a_column_that_is_added_or_renamed_at_the_original_first(make_pair):
     assert (pair.shown("left_out"), pair.problem_of_copy) == ([], None)
     pair.run("ALTER TABLE copy ADD w int; SELECT outbox.mirror('copy')")
     assert pair.shown("unfilled") == ["w"]
-    pair.assert_repaired("column w was added after records had come")
+    pair.assert_repaired("the field w came before")
     assert pair.shown("unfilled") == []
 
-    pair.run("ALTER TABLE t RENAME v TO renamed; UPDATE t SET renamed = 'second'")
+    pair.run("ALTER TABLE copy DROP w; ALTER TABLE copy ADD w int")
+    pair.assert_repaired("the field w came before")
+
+    pair.run("ALTER TABLE t RENAME v TO renamed; ALTER TABLE t RENAME w TO also; UPDATE t SET renamed = 'second'")
     pair.follow_advice()
     pair.catch_up()
-    assert "lost the field v and gained renamed" in pair.problem_of_copy
-    pair.run("ALTER TABLE copy RENAME v TO renamed")
-    pair.assert_repaired("column renamed was added")
+    for old, new in (("v", "renamed"), ("w", "also")):
+        assert f"column {old} no longer gets values, and the new field {new} has" in pair.problem_of_copy
+        pair.run(f"ALTER TABLE copy RENAME {old} TO {new}")
+    pair.assert_repaired("the field renamed came before")
 
 
 @pytest.mark.parametrize("remedy", ["backfill", "repair"])
@@ -202,16 +206,40 @@ def test_a_seek_that_skips_and_a_lost_key_are_problems(make_pair):
     pair = make_pair()
     pair.write("INSERT INTO t VALUES (0)")
     pair.pause()
+    pair.run("SELECT outbox.seek('public.copy', 'latest')")
     pair.run(FILL)
     drain(pair.cluster, pair.dbname)
-    pair.run("SELECT outbox.seek('public.copy', 'latest')")
     pair.resume()
     pair.catch_up()
-    pair.assert_repaired("a seek has skipped records")
+    pair.assert_repaired("a seek may have skipped records")
     pair.run("ALTER TABLE copy DROP CONSTRAINT copy_pkey")
     assert "its key has no unique index" in pair.problem_of_copy
     pair.run("CREATE UNIQUE INDEX ON copy (id) INCLUDE (v)")
     assert pair.problem_of_copy is None
+
+
+def test_a_truncate_under_an_old_snapshot_is_a_problem(make_pair):
+    pair = make_pair()
+    pair.write(FILL)
+    pair.run("TRUNCATE copy")
+    with pair.cluster.connect(pair.dbname) as old:
+        old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT FROM t")
+        pair.assert_repaired("it was truncated")
+        old.execute("TRUNCATE copy")
+    pair.assert_repaired("it was truncated")
+
+
+def test_keys_that_a_collation_takes_for_equal_are_one_key(make_pair, shared_cluster, database):
+    any_case = "CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false)"
+    shared_cluster.sql(any_case, dbname=database)
+    pair = make_pair("id text COLLATE any_case PRIMARY KEY")
+    pair.write("INSERT INTO t SELECT 'Ann' || generate_series(1, 12)")
+    pair.run("CREATE TEMP TABLE before AS TABLE t; DELETE FROM t")
+    pair.write("SELECT pg_sleep(0.002); INSERT INTO t SELECT lower(id) FROM before")  # A record's time has milliseconds.
+    pair.run("DELETE FROM copy; INSERT INTO copy TABLE before")
+    assert pair.verify_copy() == (12, 0, 12, 0)
+    pair.run("CALL outbox.repair_mirror('copy')")
+    assert pair.odd_rows() == []
 
 
 JSON_COLUMNS = 'id int PRIMARY KEY, a jsonb, "b c" json NOT NULL'

@@ -17,7 +17,7 @@ FOR_PRODUCERS += ["capture", "uncapture", "backfill", "_capture", "_trigger_argu
 FOR_PRODUCERS += ["accept_differences", "verify_table", "repair", "capture_schema", "uncapture_schema", "backfill_schema"]
 FOR_PRODUCERS += ["_prepare_in_schema", "schema_name"]
 FOR_PRODUCERS += ["_capture_in_schema", "_schema_tables", "_is_excluded", "_default_topic", "_exclusions", "_check_exclude", "_plan_schema"]
-FOR_PRODUCERS += ["_check_plan", "_lock_tables", "_captured_in", "_backfill_in_schema", "avro_schema"]
+FOR_PRODUCERS += ["_check_plan", "_lock_tables", "_captured_in", "_backfill_in_schema", "avro_schema", "origin"]
 
 
 @pytest.fixture(scope="module")

@@ -41,18 +41,21 @@ def test_only_the_rows_that_differ_are_written_and_columns_of_the_copy_do_not_co
                     DELETE FROM t WHERE id = 3; INSERT INTO t (id) VALUES (7), (8)""")
     assert verify(mirrored) == (7, ["3"], ["1", "2"], ["7", "8"])
     before = dict(mirrored.rows("id, xmin::text"))
-    assert "has written 3 rows and deleted 1" in repair(mirrored)
+    assert "has found 3 rows to write and 1 to delete" in repair(mirrored)
     assert [key for key, version in mirrored.rows("id, xmin::text") if before.get(key) != version] == [1, 2, 3]
     assert (verify(mirrored), mirrored.shown("problem")) == ((7, [], [], ["8"]), None)
     repair(mirrored, "deletes => true")
     assert verify(mirrored) == (6, [], [], [])
 
 
-def test_a_missing_row_gets_the_columns_that_only_earlier_records_have(mirrored):
+def test_a_repaired_row_gets_the_columns_that_only_earlier_records_have(mirrored):
     mirrored.mirror("a int, b text, large text, small int, PRIMARY KEY (a, b)")
     mirrored.send(envelope("c", {"a": 1, "b": "x", "large": "kept", "small": 1}), envelope("u", {"a": 1, "b": "x", "large": UNCHANGED, "small": 2}))
     mirrored.sql("DELETE FROM t")
     assert verify(mirrored) == (0, ["(1, x)"], [], [])
+    repair(mirrored)
+    assert mirrored.rows() == [(1, "x", "kept", 2)]
+    mirrored.sql("UPDATE t SET large = NULL, small = NULL")
     repair(mirrored)
     assert mirrored.rows() == [(1, "x", "kept", 2)]
 
@@ -77,6 +80,7 @@ def test_between_partitions_the_time_decides_and_a_tie_is_not_guessed(mirrored):
     assert "left out 1 keys that have different records of the same time" in repair(mirrored)
     assert mirrored.rows() == [(1, "later"), (2, "other")]
     assert "nothing tells which is the last" in mirrored.shown("problem")
+    assert "One of them is" not in mirrored.cluster.log
 
 
 def test_a_repair_settles_the_dead_records_that_it_replaces_and_shows_no_value_of_the_table(mirrored):
@@ -113,9 +117,11 @@ def test_a_dead_record_whose_key_was_refused_is_not_written_over_a_later_one(mir
 def test_a_late_column_is_filled_from_an_earlier_record_and_a_truncate_of_debezium_is_not_undone(mirrored):
     mirrored.mirror("id int PRIMARY KEY")
     mirrored.send(envelope("c", {"id": 1}), envelope("c", {"id": 2}), timestamp=1000)
-    mirrored.send(envelope("t", None), timestamp=2000)
-    mirrored.send(envelope("c", {"id": 3, "large": "kept"}), envelope("u", {"id": 3, "large": UNCHANGED}), timestamp=3000)
+    mirrored.send(envelope("t", None), timestamp=1000)
+    mirrored.send(envelope("c", {"id": 3, "large": "kept"}), envelope("u", {"id": 3, "large": UNCHANGED}), timestamp=1000)
     mirrored.sql("DELETE FROM t WHERE id = 1; ALTER TABLE t ADD large text")
+    repair(mirrored)
+    assert "deletes => true" in mirrored.shown("problem")
     repair(mirrored, "deletes => true")
     assert (mirrored.rows(), mirrored.shown("problem")) == ([(3, "kept")], None)
 

@@ -222,6 +222,7 @@ SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
         'EXECUTE on wait_consumed',
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
+        'EXECUTE on origin',
         'EXECUTE on decode', 'EXECUTE on schema_name', 'EXECUTE on seek', 'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'SELECT on settled_dead_records', 'DELETE on settled_dead_records', 'EXECUTE on _subscriber', 'EXECUTE on _text', 'EXECUTE on _workers'],
   'a subscriber has what subscriptions need, and nothing else');

@@ -31,10 +31,12 @@ COMMENT ON VIEW outbox._change_cause_list IS 'the causes that outbox._changes() 
 
 -- A column that was added without values is NULL in the rows whose records lack it, and a copy agrees as long as it
 -- has no default to put there. Until then the difference `column_absent` is *dormant*: it is stored, and not shown.
+-- PostgreSQL keeps a DEFAULT NULL if the type has a modifier.
 CREATE VIEW outbox._defaulted_columns AS
 SELECT attrelid AS source, quote_ident(attname) COLLATE "default" AS name
 FROM pg_attribute
-WHERE atthasdef AND NOT attnotnull AND NOT attisdropped;
+JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+WHERE CASE WHEN attgenerated = '' AND NOT attnotnull THEN pg_get_expr(adbin, 0) !~ '^[(]*NULL(::|$)' END;
 COMMENT ON VIEW outbox._defaulted_columns IS 'the columns in which an absent field and a NULL give different rows';
 
 -- ---- values

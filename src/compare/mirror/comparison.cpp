@@ -53,6 +53,7 @@ std::int64_t MirrorComparison::run(const Judge& judge) {
   states_.judging([&] {
     for_each_key(sorter_, History(compare), [&](History& history) {
       history.end();
+      if (states_.truncate) history.forget_before(*states_.truncate);
       if (history.is_ahead) {
         left_out_keys_++;
       } else if (!history.is_tied) {
@@ -126,8 +127,6 @@ void MirrorComparison::look_at(const kafka::Record& record, bool is_ahead) {
 // The mirror would not write a record that is older than its row.
 MirrorComparison::Verdict MirrorComparison::verdict_on(const History& history) {
   const MirrorState* newest = history.records.empty() ? nullptr : &history.records.back();
-  // Debezium sends no tombstones for a TRUNCATE, so the records before it say nothing.
-  if (newest && newest->timestamp_ms < states_.truncated_ms) newest = nullptr;
   const bool is_live = newest && newest->of == KeyState::Of::record;
   if (!history.row) return is_live ? Verdict::missing : Verdict::equal;
   if (!is_live) return newest ? Verdict::deleted : Verdict::unknown;
@@ -148,6 +147,7 @@ void MirrorComparison::tell_of_the_rest() const {
               tied_keys_, mirror_.topic),
        first_tied_key_.empty() ? 0
                                : errdetail("One of them is %s.", schema::in_database_encoding(first_tied_key_.c_str())),
+       errdetail_log("The caller is shown one of them."),
        errhint(
            "Nothing tells which record is the last. Publish those rows again, as a backfill of the original does.")));
 }

@@ -39,4 +39,10 @@ void History::end() {
   stream_.clear();
 }
 
+void History::forget_before(const MirrorState& truncate) {
+  std::erase_if(records, [&](const MirrorState& record) { return std::is_lt(order_of_streams(record, truncate)); });
+  is_tied = !records.empty() && (is_tied || (records.back().of == KeyState::Of::record &&
+                                             std::is_eq(order_of_streams(records.back(), truncate))));
+}
+
 }  // namespace outbox::compare

@@ -39,6 +39,8 @@ class History {
   void add(const MirrorState& state);
   // After the last add().
   void end();
+  // After end(). Debezium sends no tombstones for a TRUNCATE, so the records before that event say nothing.
+  void forget_before(const MirrorState& truncate);
 
   std::optional<MirrorState> row;
   // The newest record is the last. Before it stand the earlier ones of its stream that have columns which the later ones lack.

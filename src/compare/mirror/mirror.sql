@@ -26,7 +26,7 @@ BEGIN
     RAISE undefined_object USING
       MESSAGE = format('table %s is no mirror', coalesce(nullif(relation, 0)::regclass::text, 'NULL')),
       DETAIL = 'outbox.mirror() was not called for it.',
-      HINT = 'See outbox.mirrors. A captured table is compared by outbox.verify_table().';
+      HINT = 'See outbox.mirrors. A partition is compared with its table, and a capture by outbox.verify_table().';
   ELSIF NOT pg_has_role(caller, (SELECT relowner FROM pg_class WHERE oid = relation), 'USAGE') THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('must be owner of table %s', mirror.target),
@@ -43,8 +43,13 @@ BEGIN
   IF locks THEN
     PERFORM FROM outbox._subscription AS its WHERE its.name = mirror.name FOR NO KEY UPDATE;
   END IF;
-  SELECT * INTO STRICT subscription FROM outbox._subscription AS its WHERE its.name = mirror.name;
-  IF subscription.stopped AND subscription.code IN ('topic_recreated', 'topic_deleted') THEN
+  SELECT * INTO subscription FROM outbox._subscription AS its WHERE its.name = mirror.name;
+  IF NOT FOUND THEN
+    RAISE undefined_object USING
+      MESSAGE = format('table %s is no mirror', mirror.target),
+      DETAIL = 'Its mirror was ended meanwhile.',
+      HINT = 'See outbox.mirrors.';
+  ELSIF subscription.stopped AND subscription.code IN ('topic_recreated', 'topic_deleted') THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('mirror "%s" is stopped, and its positions are not those of its topic', mirror.name),
       DETAIL = format('The reason: %s.', subscription.reason),
@@ -117,13 +122,15 @@ COMMENT ON FUNCTION outbox._settle_after_repair IS 'settles the dead records of 
 
 -- Rows that the topic does not know may be the copy's own, so they keep a problem but do not make one.
 CREATE FUNCTION outbox._end_mirror_repair(name text, began_at timestamptz, kept_rows bigint, lone_records bigint,
-                                          has_tied_keys boolean, first_offsets bigint[]) RETURNS void
+                                          has_tied_keys boolean, has_truncate boolean, first_offsets bigint[])
+RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   has_discarded boolean := outbox._settle_after_repair(name, began_at, first_offsets);
   lacks_beginning boolean := 0 < ANY (first_offsets);
   cleared record;
+  failed bigint;
 BEGIN
   WITH gone AS (DELETE FROM outbox._mirror_difference WHERE mirror = name AND is_claimed RETURNING cause, subject)
   SELECT coalesce(array_agg(cause), '{}') AS causes,
@@ -136,7 +143,7 @@ BEGIN
 
   PERFORM outbox._mirror_differs(name, remaining.cause)
   FROM (VALUES ('topic_replaced', kept_rows > 0 AND 'topic_replaced' = ANY (cleared.causes)),
-               ('rows_unknown', kept_rows > 0 AND cleared.needed_deletes),
+               ('rows_unknown', kept_rows > 0 AND (cleared.needed_deletes OR has_truncate)),
                ('lone_records', lone_records > 0),
                ('order_unknown', has_tied_keys),
                ('beginning_gone', lacks_beginning
@@ -146,10 +153,16 @@ BEGIN
        ) AS remaining (cause, holds)
   WHERE remaining.holds;
 
+  SELECT count(*) INTO failed FROM outbox._dead_record WHERE subscription = name AND settled_at IS NULL;
+  IF failed > 0 THEN
+    RAISE WARNING USING
+      MESSAGE = format('mirror "%s" has %s that could not be written', name, outbox._plural(failed, 'record')),
+      HINT = 'See outbox.dead_records.';
+  END IF;
   IF kept_rows > 0 THEN
     RAISE WARNING USING
-      MESSAGE = format('%s of mirror "%s" stayed, of which its topic knows nothing',
-                       outbox._plural(kept_rows, 'row'), name),
+      MESSAGE = format('mirror "%s" has kept %s of which its topic has no record',
+                       name, outbox._plural(kept_rows, 'row')),
       DETAIL = 'The topic may never have had all rows of the original. outbox.verify_mirror() shows some of them.',
       HINT = CASE WHEN lacks_beginning THEN 'Kafka has deleted old records. A backfill sends their rows again.'
                   ELSE 'To delete them, call outbox.repair_mirror() with deletes => true.' END;

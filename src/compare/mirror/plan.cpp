@@ -22,9 +22,10 @@ class Planner {
     known_ = pg::call([this] { return pg::sql("SELECT * FROM outbox._before_repair($1)", mirror_.subscription)[0]; });
     may_lack_earlier_ = known_.boolean(lacks_values_at);
     comparison_.run(std::bind_front(&Planner::judge, this));
+    plan_.has_truncate = comparison_.states().truncate.has_value();
     plan_.has_tied_keys = comparison_.has_tied_keys();
     if (plan_.unknown_rows.count() > 0) check_deletes();
-    mirror::note_losses(comparison_.states().target(), comparison_.states().reader());
+    mirror::note_rounding(comparison_.states().target(), comparison_.states().reader());
     fetch_wanted();
     comparison_.close();
     if (doubtful_rows_ > 0) pg::call([this] { warn_of_doubtful_rows(); });
@@ -61,10 +62,8 @@ class Planner {
     plan_.rows_to_write += (verdict == Verdict::missing || verdict == Verdict::stale) && newest.is_readable ? 1 : 0;
     plan_.rows_to_delete += verdict == Verdict::deleted ? 1 : 0;
     // A record may lack columns that earlier ones have, and those were not compared.
-    if (verdict == Verdict::missing || (may_lack_earlier_ && history.records.size() > 1))
+    if (verdict != Verdict::equal || (may_lack_earlier_ && history.records.size() > 1))
       for (const MirrorState& record : history.records) want(record);
-    else if (verdict != Verdict::equal)
-      want(newest);
   }
 
   void plan_removal(const MirrorState& row) {

@@ -19,7 +19,8 @@ struct Plan {
   long long kept_rows = 0;     // of which the topic knows nothing
   long long lone_records = 0;  // that may have outlived their tombstone, and have no row
   bool has_tied_keys = false;
-  Datum first_offsets = 0;  // bigint[], by partition
+  bool has_truncate = false;  // of Debezium
+  Datum first_offsets = 0;    // bigint[], by partition
   MemoryContext memory = CurrentMemoryContext;
 
   void keep_first_offsets(const std::vector<kafka::PartitionOffsets>& offsets) {

@@ -100,12 +100,16 @@ class MirrorRepair {
   template <class F>
   void with_writer(F body) {
     const CheckedMirror mirror = check(true);
+    // The caller is told once of all dead records, at the end.
+    const int guc_level = NewGUCNestLevel();
+    mirror::set_setting("client_min_messages", "error");
     enter_as_owner([&] {
       const consume::Handler handler = pg::call([&mirror] { return consume::Handler(mirror.handler); });
       mirror::Mirror writer(mirror.subscription, handler, {.batch = std::chrono::milliseconds(100)},
                             mirror::Mirror::For::repair);
       body(writer);
     });
+    AtEOXact_GUC(true, guc_level);
   }
 
   void write(WorkList& list, std::int64_t (*write_some)(mirror::Mirror&, WorkList&)) {
@@ -130,11 +134,12 @@ class MirrorRepair {
     if (has_retried) return;
     capture::set_for_step("lock_timeout", nullptr);
     const CheckedMirror mirror = check(true);
-    ereport(NOTICE, (errmsg("repair of %s has written %lld rows and deleted %lld", name_, plan_.rows_to_write,
+    ereport(NOTICE, (errmsg("repair of %s has found %lld rows to write and %lld to delete", name_, plan_.rows_to_write,
                             plan_.rows_to_delete + plan_.unknown_rows.count())));
-    capture::call_state("SELECT outbox._end_mirror_repair($1, $2, $3, $4, $5, $6)", mirror.subscription,
+    capture::call_state("SELECT outbox._end_mirror_repair($1, $2, $3, $4, $5, $6, $7)", mirror.subscription,
                         pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(began_at_)), int64{plan_.kept_rows},
-                        int64{plan_.lone_records}, plan_.has_tied_keys, pg::Value(INT8ARRAYOID, plan_.first_offsets));
+                        int64{plan_.lone_records}, plan_.has_tied_keys, plan_.has_truncate,
+                        pg::Value(INT8ARRAYOID, plan_.first_offsets));
     // The lock of the subscription keeps batches out until this step has committed.
     consume::hold::release(hold_);
     stage_ = Stage::ended;
@@ -153,6 +158,7 @@ class MirrorRepair {
 
 Datum repair_mirror(PG_FUNCTION_ARGS) {
   (void)CheckedMirror(PG_ARGISNULL(0) ? InvalidOid : PG_GETARG_OID(0), repair_mirror_name, false);
+  PreventCommandIfReadOnly(repair_mirror_name);
   capture::require_commits(fcinfo, repair_mirror_name, "Send the CALL by itself, with autocommit.");
   MirrorRepair run(PG_GETARG_OID(0), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
   PG_TRY();

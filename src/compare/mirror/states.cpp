@@ -56,6 +56,25 @@ auto MirrorStates::in_scratch(F body) {
   return result;
 }
 
+// A collation that is not deterministic takes different texts for one key, and only its hash function knows which.
+KeyHash MirrorStates::hash_of_key(std::string_view text, const Datum* values) const {
+  const auto is_exact = [this](const mirror::Ordered& part) { return target_.columns[part.column].is_deterministic; };
+  if (std::ranges::all_of(target_.key, is_exact)) return hash_of(text);
+  std::string hashed;
+  for (auto parts = mirror::parts_of_key(text); const mirror::Ordered& part : target_.key) {
+    const auto hash = [&](int64 seed) {
+      const Oid type = target_.columns[part.column].attribute->atttypid;
+      FmgrInfo* function = &lookup_type_cache(type, TYPECACHE_HASH_EXTENDED_PROC_FINFO)->hash_extended_proc_finfo;
+      return DatumGetUInt64(FunctionCall2Coll(function, part.collation, values[part.column], Int64GetDatum(seed)));
+    };
+    const KeyHash both = is_exact(part) ? hash_of(parts[&part - target_.key.data()]) : pg::call([&hash] {
+      return KeyHash{hash(0), hash(1)};
+    });
+    hashed += bytes_of_values(std::span<const std::uint64_t>(both));
+  }
+  return hash_of(hashed);
+}
+
 MirrorState MirrorStates::place_of(const mirror::Input& input) const {
   MirrorState state;
   state.place = static_cast<std::uint32_t>(input.partition);
@@ -86,7 +105,7 @@ MirrorState MirrorStates::state_of(const mirror::Input& input) {
   if (input.has_former_key && reader_.has_own_row(input)) state.of = KeyState::Of::tombstone;
   const mirror::Change change = reader_.read(input);
   const std::string key = mirror::key_text(target_, change.values);
-  state.key = hash_of(key);
+  state.key = hash_of_key(key, change.values);
   has_changes |= mirror::is_of_capture(input.op) || (input.payload && reader_.operation() != '\0');
   has_backfill |= input.op == "read" || reader_.operation() == 'r';
   if (change.deletes && input.payload) state.of = KeyState::Of::tombstone;
@@ -109,7 +128,7 @@ std::optional<MirrorState> MirrorStates::state_of_unreadable(const mirror::Input
   mirror::Remains remains;
   attempts_.run([&] { attempts_.as_reader([&] { remains = reader_.remains_of(input, true); }); });
   const bool is_truncate = reader_.operation() == 't';
-  if (is_truncate) truncated_ms = std::max(truncated_ms, input.time_ms);
+  if (is_truncate && (!truncate || input.time_ms >= truncate->timestamp_ms)) truncate = place_of(input);
   if (is_truncate || (!input.payload && !input.key)) return std::nullopt;
   MirrorState state = place_of(input);
   state.is_readable = false;
@@ -160,7 +179,7 @@ MirrorState MirrorStates::state_of(const pg::Row& row, std::span<const int> sele
     }
   });
   const std::string key = has_key ? mirror::key_text(target_, values_.data()) : "";
-  state.key = has_key ? hash_of(key) : KeyHash{0, without_key_++};
+  state.key = has_key ? hash_of_key(key, values_.data()) : KeyHash{0, without_key_++};
   keep(state, key, bytes_of_values(std::span(hashes_)), version);
   return state;
 }

@@ -35,14 +35,15 @@ class MirrorStates {
   [[nodiscard]] std::string shown_key_of(const MirrorState& state) const;
 
   // Of the records that were read.
-  bool has_changes = false;   // of a capture or of Debezium
-  bool has_backfill = false;  // or a snapshot of Debezium
-  std::int64_t truncated_ms = INT64_MIN;
+  bool has_changes = false;             // of a capture or of Debezium
+  bool has_backfill = false;            // or a snapshot of Debezium
+  std::optional<MirrorState> truncate;  // the last such event of Debezium
 
  private:
   // The entries of a state in the file. A record's columns are flags, and a row's are the hashes of their values.
   enum Entry : int { key_entry, columns_entry, version_entry };
 
+  [[nodiscard]] KeyHash hash_of_key(std::string_view text, const Datum* values) const;
   [[nodiscard]] MirrorState place_of(const mirror::Input& input) const;
   void keep(MirrorState& state, std::string_view key, std::string_view columns, std::optional<Datum> version);
   MirrorState state_of(const mirror::Input& input);
