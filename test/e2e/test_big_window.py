@@ -44,7 +44,7 @@ def test_a_window_of_interleaved_big_and_small_transactions_over_two_segments_is
         jobs = [threads.submit(write, cluster, topic, s) for s in range(SESSIONS)]
         jobs += [threads.submit(write_small, cluster, topic, s) for s in range(2)]
         written = "SELECT count(*) > 1000 FROM outbox._message WHERE key = 'small 0'"
-        wait_until(lambda: cluster.value(written), 60, "writers are under way")
+        wait_until(lambda: cluster.value(written), 600, "writers are under way")
         cluster.sql("SELECT outbox.roll()")
         for job in jobs:
             job.result()

@@ -12,7 +12,7 @@ from harness.load import drain
 class Story:
     def __init__(self, pair, chance):
         self.pair, self.chance = pair, chance
-        self.partitions, self.columns, self.numbers = 2, ["v"], itertools.count()
+        self.columns, self.numbers = ["v"], itertools.count()
         self.due_in_copy = []  # migrations that the original has had first
 
     def write(self):
@@ -38,8 +38,8 @@ class Story:
             self.pair.run(self.due_in_copy.pop(0))
 
     def add_partitions(self):
-        self.partitions += 1
-        self.pair.add_partitions(self.partitions)
+        partitions = self.pair.kafka.admin.list_topics(self.pair.topic).topics[self.pair.topic].partitions
+        self.pair.add_partitions(len(partitions) + 1)
 
     def compact(self):
         self.pair.compact()
