@@ -3,10 +3,11 @@
 import concurrent.futures
 import time
 
-import mirror
 import usage
 from report import Line
 from stage import PARTITIONS, Stage, median, number
+
+import mirror
 
 RUNS = 3
 ROWS = number("BENCH_ROWS", 2_000_000)

@@ -2,7 +2,9 @@
 // temporary file until a difference needs it. C++ code, in a transaction, which closes the file after an error.
 #pragma once
 
+#include <optional>
 #include <string>
+#include <utility>
 
 #include "compare/key_state.hpp"
 #include "pg/error.hpp"

@@ -145,8 +145,8 @@ COMMENT ON FUNCTION outbox._mirror_begins_late IS 'a subscription starts at earl
 
 -- ---- what people do
 
--- It is called before the positions move. Kafka is asked for the offset of a time only later, so any time after the last
--- record may skip some. Reading all again into an empty table is a new beginning.
+-- It is called before the positions move. Kafka is asked for the offset of a time only later, so any time after the
+-- last record may skip some. Reading all again into an empty table is a new beginning.
 CREATE FUNCTION outbox._mirror_seeks(mirror text, to_offset bigint, to_time timestamptz, partition integer)
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

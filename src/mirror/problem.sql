@@ -54,7 +54,8 @@ VALUES
    'Backfill the original, which sends those that exist, or better move to a new topic. Then'),
   ('records_expired', 80, 'decision', true, false, 'Kafka has deleted records before they were read',
    'Backfill the original, and delete the rows that it no longer has. Then'),
-  ('beginning_gone', 81, 'decision', true, false, 'Kafka has deleted the oldest records, so rows may be missing or stale',
+  ('beginning_gone', 81, 'decision', true, false,
+   'Kafka has deleted the oldest records, so rows may be missing or stale',
    'Backfill the original. Then, or if newer rows are enough,'),
   ('stopped', 90, 'none', false, false, 'the mirror has stopped', 'Its reason in outbox.mirrors says how it goes on.');
 COMMENT ON VIEW outbox._mirror_causes IS 'all reasons why the table of a mirror may differ from its topic';

@@ -250,8 +250,9 @@ $$;
 COMMENT ON FUNCTION outbox._check_target IS 'an error unless the role may have a mirror write to this table';
 
 CREATE FUNCTION outbox._open_mirror(name text, has_triggers boolean, OUT key smallint[], OUT version smallint, OUT former_names text[],
-                                    OUT former_columns smallint[], OUT as_replica boolean, OUT has_dead boolean, OUT has_conflicts boolean,
-                                    OUT has_due boolean, OUT partitions integer, OUT date_style text)
+                                    OUT former_columns smallint[], OUT as_replica boolean, OUT has_dead boolean,
+                                    OUT has_conflicts boolean, OUT has_due boolean, OUT partitions integer,
+                                    OUT date_style text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE

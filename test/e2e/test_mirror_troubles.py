@@ -118,11 +118,12 @@ def test_unmirror_moves_the_sequences_that_the_owner_may_move(mirrored):
 
 def test_the_functions_of_an_index_and_a_foreign_sequence_get_no_rights_of_a_superuser(mirrored):
     mirrored.cluster.sql(f"CREATE SEQUENCE {mirrored.name}.foreign_one")
-    mirrored.sql("""CREATE FUNCTION spy() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN RAISE WARNING 'as %', current_user; RETURN 0; END$$;
+    mirrored.sql("""CREATE FUNCTION spy() RETURNS int IMMUTABLE LANGUAGE plpgsql
+                    AS $$BEGIN RAISE WARNING 'as %', current_user; RETURN 0; END$$;
                     CREATE TABLE t (id serial, b int DEFAULT nextval('foreign_one'));
                     CREATE UNIQUE INDEX ON t (b) WHERE b > spy(); ALTER TABLE t ADD PRIMARY KEY (id); INSERT INTO t VALUES (5, 5)""")
-    said = []
-    for call in (f"mirror('{mirrored.name}.t', '{mirrored.topic}')", f"verify_mirror('{mirrored.name}.t')", f"unmirror('{mirrored.name}.t')"):
+    said, table = [], f"'{mirrored.name}.t'"
+    for call in (f"mirror({table}, '{mirrored.topic}')", f"verify_mirror({table})", f"unmirror({table})"):
         with mirrored.cluster.connect() as session:
             session.add_notice_handler(lambda notice: said.append(notice.message_primary))
             session.execute(f"SELECT outbox.{call}")

@@ -50,7 +50,8 @@ def test_only_the_rows_that_differ_are_written_and_columns_of_the_copy_do_not_co
 
 def test_a_repaired_row_gets_the_columns_that_only_earlier_records_have(mirrored):
     mirrored.mirror("a int, b text, large text, small int, PRIMARY KEY (a, b)")
-    mirrored.send(envelope("c", {"a": 1, "b": "x", "large": "kept", "small": 1}), envelope("u", {"a": 1, "b": "x", "large": UNCHANGED, "small": 2}))
+    mirrored.send(envelope("c", {"a": 1, "b": "x", "large": "kept", "small": 1}))
+    mirrored.send(envelope("u", {"a": 1, "b": "x", "large": UNCHANGED, "small": 2}))
     mirrored.sql("DELETE FROM t")
     assert verify(mirrored) == (0, ["(1, x)"], [], [])
     repair(mirrored)
@@ -160,7 +161,8 @@ def test_deletes_are_refused_where_the_topic_may_lack_rows(mirrored):
 def test_only_who_may_mirror_a_table_compares_it_and_not_one_that_only_appends(mirrored):
     mirrored.mirror("id int")
     stranger = f"{mirrored.name}_2"
-    mirrored.cluster.sql(f"CREATE ROLE {stranger} LOGIN; SELECT outbox.grant_operator('{stranger}'); GRANT ALL ON SCHEMA {mirrored.name} TO {stranger}")
+    mirrored.cluster.sql(f"CREATE ROLE {stranger} LOGIN; SELECT outbox.grant_operator('{stranger}')")
+    mirrored.sql(f"GRANT ALL ON SCHEMA {mirrored.name} TO {stranger}")
     for call in ("SELECT outbox.verify_mirror('{}')", "CALL outbox.repair_mirror('{}')"):
         with pytest.raises(psycopg.errors.InsufficientPrivilege, match="must be owner"):
             mirrored.cluster.sql(call.format(f"{mirrored.name}.t"), user=stranger)
@@ -221,7 +223,8 @@ def test_changes_by_hand_are_found_exactly_and_repaired_while_four_sessions_writ
         wait_until(lambda: all(one.turns > 20 for one in writers))
         for _ in range(size(2, 20)):
             assert pair.verify_copy()[1:] == (0, 0, 0)
-            pair.run(f"UPDATE copy SET n = -1 WHERE id IN (201, 202); DELETE FROM copy WHERE id = 203; INSERT INTO copy VALUES ({rows + 1})")
+            pair.run("UPDATE copy SET n = -1 WHERE id IN (201, 202)")
+            pair.run(f"DELETE FROM copy WHERE id = 203; INSERT INTO copy VALUES ({rows + 1})")
             assert pair.verify_copy()[1:] == (1, 2, 1)
             for key in range(1, 100, 3):
                 pair.run(f"UPDATE copy SET n = -1 WHERE id = {key}")

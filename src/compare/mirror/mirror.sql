@@ -11,7 +11,7 @@ COMMENT ON FUNCTION outbox.verify_mirror(regclass) IS
 CREATE PROCEDURE outbox.repair_mirror(target regclass, deletes boolean DEFAULT false)
 LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_repair_mirror';
 COMMENT ON PROCEDURE outbox.repair_mirror(regclass, boolean) IS
-  'writes the rows of a mirror that differ from its topic; with deletes, also removes those that the topic does not know';
+  'writes the rows of a mirror that differ from its topic; with deletes, also removes those that have no record';
 
 -- The lock comes after the check, so that a stranger does not wait for it.
 CREATE FUNCTION outbox._mirror_to_compare(relation oid, caller text, locks boolean, OUT name text, OUT topic text,
@@ -88,7 +88,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                count(*) FILTER (WHERE settled_at IS NULL) AS unsettled
         FROM outbox._dead_record
         WHERE subscription = name) AS dead,
-       (SELECT ARRAY(SELECT cause FROM outbox._mirror_difference WHERE mirror = name AND is_claimed) AS causes) AS stored
+       (SELECT coalesce(array_agg(cause), '{}') AS causes
+        FROM outbox._mirror_difference
+        WHERE mirror = name AND is_claimed) AS stored
 $$;
 COMMENT ON FUNCTION outbox._before_repair IS
   'how many records of a mirror were discarded, if its topic was lost, and if it may have left out values of records';
@@ -170,4 +172,5 @@ BEGIN
   PERFORM outbox._warn_of_mirror(name);
 END
 $$;
-COMMENT ON FUNCTION outbox._end_mirror_repair IS 'clears the differences that a repair has claimed, and warns of the rest';
+COMMENT ON FUNCTION outbox._end_mirror_repair IS
+  'clears the differences that a repair has claimed, and warns of the rest';

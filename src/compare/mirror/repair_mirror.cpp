@@ -69,7 +69,7 @@ class MirrorRepair {
   enum class Stage : uint8 { claim, compare, write, ended };
 
   // A seek, or another key, would make the comparison wrong.
-  CheckedMirror check(bool for_writing) const {
+  [[nodiscard]] CheckedMirror check(bool for_writing) const {
     const CheckedMirror mirror(table_, repair_mirror_name, for_writing);
     if (strcmp(mirror.version, version_) == 0) return mirror;
     ereport(ERROR,

@@ -74,7 +74,7 @@ class Copied(Captured):
         self.cluster.wait_worker(self.dbname, other_than=[old])
 
     def compact(self):
-        """Waits until Kafka has removed all tombstones. It needs later records for that, so these are tombstones of a row that never was."""
+        """Waits until Kafka has removed all tombstones. It needs later records for that, which delete a row that never was."""
         drain(self.cluster, self.dbname)
         self.kafka.alter_topic(self.topic, FORGETS_SOON)
         producer = confluent_kafka.Producer({"bootstrap.servers": self.kafka.bootstrap})
