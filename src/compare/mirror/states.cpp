@@ -169,9 +169,10 @@ MirrorState MirrorStates::state_of(const pg::Row& row, std::span<const int> sele
   bool has_key = true;
   std::optional<Datum> version;
   pg::call([&] {
-    for (int place = 1; const int i : selected) {
+    for (int place = 0; const int i : selected) {
+      ++place;
       bool is_null = false;
-      values_[i] = heap_getattr(row.tuple, place++, row.desc, &is_null);
+      values_[i] = heap_getattr(row.tuple, place, row.desc, &is_null);
       hashes_[i] = hash_of_value(target_.columns[i], values_[i], is_null);
       state.digest += is_given_[i] ? hashes_[i] : 0;
       has_key &= !is_null || !target_.columns[i].is_key;
