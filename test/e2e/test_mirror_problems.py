@@ -101,6 +101,7 @@ def test_a_new_mirror_of_a_topic_that_has_grown(make_pair):
     pair.assert_repaired("has grown to 5 partitions")
 
 
+@pytest.mark.soak
 @pytest.mark.slow
 def test_tombstones_that_kafka_has_removed(make_pair, make_real_kafka):
     pair = make_pair(broker=make_real_kafka(CLEANER))
@@ -230,6 +231,8 @@ def test_a_truncate_under_an_old_snapshot_is_a_problem(make_pair):
 
 
 def test_keys_that_a_collation_takes_for_equal_are_one_key(make_pair, shared_cluster, database):
+    if not shared_cluster.value("SELECT count(*) FROM pg_collation WHERE collprovider = 'i' AND collname = 'und-x-icu'"):
+        pytest.skip("this PostgreSQL was built without ICU")
     any_case = "CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false)"
     shared_cluster.sql(any_case, dbname=database)
     pair = make_pair("id text COLLATE any_case PRIMARY KEY")
