@@ -95,7 +95,9 @@ class Node:
     @property
     def promoted_at(self):
         """When the server has last begun to accept writes, in seconds since the epoch."""
-        return float(re.findall(r"(\d+\.\d+) \[\d+\] LOG:  database system is ready to accept connections", self.log)[-1])
+        ready = r"(\d+\.\d+) \[\d+\] LOG:  database system is ready to accept connections"
+        # A promoted server takes writes a moment before it logs that.
+        return float(wait_until(lambda: re.findall(ready, self.log))[-1])
 
     @property
     def rewinds(self):
