@@ -229,13 +229,7 @@ class Repair {
 Datum repair(PG_FUNCTION_ARGS) {
   require_reader();
   Repair run(capture::begin_steps(fcinfo, "outbox.repair()"), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
-  PG_TRY();
-  {
-    capture::run_steps([&run] { return run.step(); });
-  }
-  PG_FINALLY();
-  { run.close(); }
-  PG_END_TRY();
+  capture::run_and_close(run);
   PG_RETURN_VOID();
 }
 

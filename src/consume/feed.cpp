@@ -98,7 +98,7 @@ Feed::Found Feed::fill(std::size_t allowance) {
   return found;
 }
 
-// What follows the end of a partition is new, however old the last record is. Producers may give their records any time.
+// A record behind the end of a partition is new, however old the last one is. Producers may give their records any time.
 void Feed::look_for_gap(const kafka::Record& record) {
   Fetched& before = fetched_.at(record.partition);
   if (before.is_at_end)

@@ -35,6 +35,18 @@ void run_steps(F step) {
   SPI_finish();
 }
 
+// Runs the steps of a repair. Its temporary files outlast transactions, so they are closed after an error too.
+template <class Run>
+void run_and_close(Run& run) {
+  PG_TRY();
+  {
+    run_steps([&run] { return run.step(); });
+  }
+  PG_FINALLY();
+  { run.close(); }
+  PG_END_TRY();
+}
+
 // Both return why the step has to wait, as the detail of a notice, or nullptr. The application's messages queue behind ours, and must not
 // be refused for them.
 const char* waits_for_backlog();

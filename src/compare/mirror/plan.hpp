@@ -15,7 +15,7 @@ struct Plan {
   WorkList unknown_rows;  // see mirror/key_text.hpp; empty without `deletes`
   long long rows_to_write = 0;
   long long rows_to_delete = 0;
-  // What the repair leaves as it is.
+  // These members count the rows that the repair leaves as they are.
   long long kept_rows = 0;     // of which the topic knows nothing
   long long lone_records = 0;  // that may have outlived their tombstone, and have no row
   bool has_tied_keys = false;

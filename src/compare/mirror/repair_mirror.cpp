@@ -161,13 +161,7 @@ Datum repair_mirror(PG_FUNCTION_ARGS) {
   PreventCommandIfReadOnly(repair_mirror_name);
   capture::require_commits(fcinfo, repair_mirror_name, "Send the CALL by itself, with autocommit.");
   MirrorRepair run(PG_GETARG_OID(0), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
-  PG_TRY();
-  {
-    capture::run_steps([&run] { return run.step(); });
-  }
-  PG_FINALLY();
-  { run.close(); }
-  PG_END_TRY();
+  capture::run_and_close(run);
   PG_RETURN_VOID();
 }
 
