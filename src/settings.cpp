@@ -23,6 +23,9 @@ int segment_max_size = 1024 * 1024;
 int retention = 7 * 24 * 60 * 60;
 int source_poll_interval = 20;
 int source_timeout = 10'000;
+int follow_delay = 5'000;
+int follow_max_size = 10 * 1024 * 1024;
+int verify_interval = 7 * 24 * 60 * 60;
 int dedup_retention = 24 * 60 * 60;
 int inbox_retention = 7 * 24 * 60 * 60;
 int archive_mode = archive_keep;
@@ -97,6 +100,20 @@ void define_relay() {
   DefineCustomIntVariable("outbox.source_timeout", "How long a relay goes on without an answer of a source.",
                           "Another relay waits that long before it takes the source over.", &source_timeout,
                           source_timeout, 1'000, 600'000, PGC_SIGHUP, GUC_UNIT_MS, nullptr, nullptr, nullptr);
+}
+
+void define_following() {
+  DefineCustomIntVariable("outbox.follow_delay",
+                          "How long a followed schema must be unchanged before outbox acts on a migration.",
+                          "If the changes do not end, outbox acts after twelve times as long.", &follow_delay,
+                          follow_delay, 0, 3'600'000, PGC_SIGHUP, GUC_UNIT_MS, nullptr, nullptr, nullptr);
+  DefineCustomIntVariable("outbox.follow_max_size",
+                          "Size above which a followed table is left to a person after its first backfill.",
+                          "Its partitions, indexes and TOAST count, too.", &follow_max_size, follow_max_size, 0,
+                          INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
+  DefineCustomIntVariable("outbox.verify_interval", "How often each followed table is compared with its topic.",
+                          "0: never.", &verify_interval, verify_interval, 0, for_years, PGC_SIGHUP, GUC_UNIT_S, nullptr,
+                          nullptr, nullptr);
 }
 
 void define_life_of_segments() {
@@ -210,6 +227,7 @@ void define(GucStringCheckHook check_headers) {
   define_failover();
   define_consumers();
   define_relay();
+  define_following();
   define_backlog();
   define_deduplication();
   define_life_of_segments();

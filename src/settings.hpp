@@ -31,6 +31,10 @@ extern int inbox_retention;   // s
 extern int source_poll_interval;  // ms
 extern int source_timeout;        // ms
 
+extern int follow_delay;     // ms
+extern int follow_max_size;  // kB
+extern int verify_interval;  // s; 0: never
+
 extern int topic_stall_timeout;  // ms
 extern bool check_topic_limits;
 

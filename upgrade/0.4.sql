@@ -42,6 +42,143 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._mirror_difference IS
   'leaves out what logical replication brings from another server';
 COMMENT ON TRIGGER guard_truncate ON outbox._mirror_difference IS 'refuses TRUNCATE';
 
+ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}';
+
+-- The tables of src/follow/tables.sql.
+CREATE TABLE outbox._followed_schema (
+  topic           text        COLLATE "C" PRIMARY KEY,
+  schema          name        NOT NULL,
+  is_copy         boolean     NOT NULL,
+  topic_prefix    text        NOT NULL,
+  role            text        NOT NULL,
+  role_id         text,
+  since           timestamptz NOT NULL DEFAULT now(),
+  holder          text,
+  holder_epoch    integer,
+  held_epoch      integer,
+  claimed_at      timestamptz,
+  take_over       text,
+  older_topics    text[]      NOT NULL DEFAULT '{}',
+  owners          text[]      NOT NULL DEFAULT '{}',
+  origin          text,
+  accepted_origin text,
+  origins         text[]      NOT NULL DEFAULT '{}',
+  exclude         text[]      NOT NULL DEFAULT '{}',
+  offered_tables  text[]      NOT NULL DEFAULT '{}',
+  UNIQUE (schema, is_copy)
+);
+COMMENT ON TABLE outbox._followed_schema IS 'the schemas that are captured or mirrored with follow => true';
+
+CREATE TABLE outbox._followed_table (
+  followed           text        COLLATE "C" NOT NULL,
+  topic              text        COLLATE "C" NOT NULL,
+  is_copy            boolean     NOT NULL,
+  relation           regclass,
+  description        jsonb,
+  version            text,
+  is_ended           boolean     NOT NULL DEFAULT false,
+  is_large           boolean     NOT NULL DEFAULT false,
+  keeps_rows         boolean     NOT NULL DEFAULT false,
+  keeps_keys         boolean     NOT NULL DEFAULT false,
+  since              timestamptz NOT NULL DEFAULT now(),
+  verified_at        timestamptz,
+  unexplained_rows   bigint,
+  unexplained_at     timestamptz,
+  revision           bigint      NOT NULL DEFAULT 0,
+  columns            jsonb       NOT NULL DEFAULT '[]',
+  numbered_in        text,
+  names              text[]      NOT NULL DEFAULT '{}',
+  history            text,
+  is_filled          boolean     NOT NULL DEFAULT false,
+  was_filled         boolean     NOT NULL DEFAULT false,
+  writers            text[]      NOT NULL DEFAULT '{}',
+  deletes_partitions boolean,
+  is_created         boolean     NOT NULL DEFAULT false,
+  troubled_since     timestamptz,
+  repaired_at        timestamptz,
+  resumes_at         timestamptz,
+  PRIMARY KEY (followed, topic, is_copy)
+);
+CREATE INDEX _followed_table_relation ON outbox._followed_table (relation);
+COMMENT ON TABLE outbox._followed_table IS 'what the follower remembers of each table, by the topic of its rows';
+
+CREATE TABLE outbox._left_out_table (
+  followed   text     COLLATE "C" NOT NULL,
+  name       text     COLLATE "C" NOT NULL,
+  relation   regclass,
+  reason     text     NOT NULL,
+  is_lasting boolean  NOT NULL
+);
+CREATE INDEX _left_out_table_relation ON outbox._left_out_table (relation);
+COMMENT ON TABLE outbox._left_out_table IS
+  'the tables that the follower does not capture or mirror; is_lasting: until a person captures the table';
+
+CREATE TABLE outbox._origin_claim (
+  followed text    COLLATE "C" NOT NULL,
+  origin   text    NOT NULL,
+  epoch    integer NOT NULL,
+  "offset" bigint  NOT NULL,
+  PRIMARY KEY (followed, origin)
+);
+COMMENT ON TABLE outbox._origin_claim IS 'the newest claim that was read of each origin';
+
+CREATE TABLE outbox._description (
+  followed    text        COLLATE "C" NOT NULL,
+  origin      text        NOT NULL,
+  topic       text        COLLATE "C" NOT NULL,
+  revision    bigint      NOT NULL,
+  description jsonb       NOT NULL,
+  written_at  timestamptz,
+  read_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (followed, origin, topic)
+);
+COMMENT ON TABLE outbox._description IS 'the newest description that was read of each table';
+
+CREATE TABLE outbox._withheld_topic (
+  topic    text COLLATE "C" NOT NULL,
+  reason   text NOT NULL,
+  followed text COLLATE "C" NOT NULL
+);
+COMMENT ON TABLE outbox._withheld_topic IS 'the topics whose messages the worker parks without asking Kafka';
+
+CREATE TABLE outbox._follow_task (
+  id            uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
+  followed      text        COLLATE "C" NOT NULL,
+  topic         text        COLLATE "C" NOT NULL,
+  relation      oid         NOT NULL,
+  name          text        COLLATE "C" NOT NULL,
+  work          text        NOT NULL,
+  has_begun     boolean     NOT NULL DEFAULT false,
+  is_done       boolean     NOT NULL DEFAULT false,
+  attempts      integer     NOT NULL DEFAULT 0,
+  not_before    timestamptz NOT NULL DEFAULT now(),
+  failing_since timestamptz,
+  failure       text,
+  error         text
+);
+COMMENT ON TABLE outbox._follow_task IS 'the next work on each table of a followed schema';
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY '{_followed_schema, _followed_table, _left_out_table, _origin_claim, _description,
+                          _withheld_topic, _follow_task}'::text[] LOOP
+    PERFORM pg_catalog.pg_extension_config_dump(format('outbox.%s', name)::regclass, '');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s
+       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER ignore_replicated;
+       COMMENT ON TRIGGER ignore_replicated ON outbox.%1$s IS
+         ''leaves out what logical replication brings from another server'';', name);
+  END LOOP;
+END
+$$;
+CREATE TRIGGER announce AFTER UPDATE OR DELETE ON outbox._withheld_topic
+FOR EACH ROW EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._withheld_topic ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._withheld_topic IS 'tells the worker about changes';
+
 DROP FUNCTION IF EXISTS
   outbox._current_row(oid, bytea),
   outbox._open_mirror(text, boolean),
@@ -68,3 +205,8 @@ BEGIN
   END IF;
 END
 $$;
+
+CREATE TRIGGER follow AFTER UPDATE OR DELETE ON outbox._captured_schema
+FOR EACH ROW EXECUTE FUNCTION outbox._keep_followed_in_step();
+ALTER TABLE outbox._captured_schema ENABLE ALWAYS TRIGGER follow;
+COMMENT ON TRIGGER follow ON outbox._captured_schema IS 'outbox.uncapture_schema() also ends the following';

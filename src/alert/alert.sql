@@ -36,7 +36,7 @@ FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL
 GROUP BY d.topic HAVING count(*) >= (SELECT r.threshold FROM outbox.alert_rules r WHERE r.code = 'dead_letters')
 UNION ALL
 SELECT 'topic_refusing', h.topic COLLATE "default", min(h.first_failed_at), 'its messages are parked: ' || max(h.reason), NULL, NULL, NULL
-FROM outbox._held_topic h GROUP BY h.topic
+FROM outbox._refused_topics h GROUP BY h.topic
 UNION ALL
 SELECT 'pending_age', l.server COLLATE "default", min(c.oldest_committed_at),
        'messages wait for this Kafka server; ' || (outbox._explain_lane((array_agg(l.lane ORDER BY c.oldest_committed_at))[1])).explanation, NULL,
@@ -55,7 +55,9 @@ SELECT CASE WHEN w.code = 'copy' THEN 'awaiting_adoption' WHEN w.state IN ('unco
             ELSE concat_ws(' ', w.process, w.worker) END, NULL
 FROM outbox._workers() w
 WHERE w.state NOT IN ('running', 'idle', 'paused') AND w.code NOT IN ('standby', 'template_database')
-  AND (w.worker IS NOT NULL OR w.process IN ('outbox maintenance', 'outbox relay', 'outbox consumer') AND w.state <> 'awaiting_adoption')
+  AND (w.worker IS NOT NULL
+       OR w.process IN ('outbox maintenance', 'outbox relay', 'outbox follower', 'outbox consumer')
+          AND w.state <> 'awaiting_adoption')
 UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
        format('segment %s is %s and waits for this: %s', s.segment, s.state, coalesce(
@@ -91,6 +93,8 @@ SELECT 'source_stalled', s.name, b.stalled_since,
 FROM outbox._source_states() b JOIN outbox.sources s USING (name) WHERE b.stalled_since IS NOT NULL
 UNION ALL
 SELECT 'capture_broken', p.name, p.since, p.problem, NULL, NULL, NULL FROM outbox._broken_captures() p
+UNION ALL
+SELECT p.*, NULL, NULL, ARRAY['database', 'outbox follower'] FROM outbox._follow_problems() p
 UNION ALL
 TABLE outbox._consumer_problems;
 COMMENT ON VIEW outbox._problems IS 'what is wrong now, since when, when there was more of it last, what it shows to be broken, and what else may cause it';

@@ -4,6 +4,9 @@
 #include "capture/state.hpp"
 #include "citus/citus.hpp"
 #include "compare/states.hpp"
+#include "compare/unasked.hpp"
+#include "process/errand.hpp"
+#include "process/transaction.hpp"
 #include "readback/notices.hpp"
 #include "readback/sorter.hpp"
 
@@ -37,6 +40,8 @@ class OneKey {
 
   // After difference(): its partitions end on different states.
   [[nodiscard]] bool is_split() const { return is_split_; }
+  // After difference().
+  [[nodiscard]] const std::optional<KeyState>& last_record() const { return last_; }
 
  private:
   // A key is in several partitions after their number has grown. Then only the time tells which record is the last.
@@ -55,21 +60,24 @@ class OneKey {
 
 class TableComparison {
  public:
-  TableComparison(Relation table, Oid function) : states_(table, function), topic_(states_.topic()) {}
+  TableComparison(Oid table, Oid function) : states_(table, function), topic_(states_.topic()) {}
 
-  int64 run(TakeDifference take, void* state) {
+  Compared run(TakeDifference take, void* state) {
     // A topic that cannot be read fails the call before the table is read.
     readback::Reader reader(topic_, kafka::Isolation::read_uncommitted, readback::properties_for(topic_));
     std::int64_t most = 0;
     for (const kafka::PartitionOffsets& partition : reader.offsets()) most += partition.end - partition.first;
     read_table();
-    await_messages();
+    pg::call([this] { await_published(topic_.c_str()); });
     read_topic(reader, most);
     leave_out_later_messages();
     compare(take, state);
+    Compared compared{rows_};
+    if (process::Errand::current && newest_own_) read_id(reader, *newest_own_, compared.newest_id);
+    reader.close();
     states_.close();
     if (split_keys_ > 0) pg::call([this] { warn_of_split_keys(); });
-    return rows_;
+    return compared;
   }
 
  private:
@@ -86,8 +94,12 @@ class TableComparison {
     pg::call([snapshot] { UnregisterSnapshot(snapshot); });
   }
 
-  void await_messages() const {
-    pg::call([this] { capture::call_state("SELECT outbox._require_published($1)", topic_.c_str()); });
+  static void read_id(readback::Reader& reader, const KeyState& of, std::span<char> id) {
+    reader.read({{static_cast<std::int32_t>(of.place), of.offset, of.offset + 1}});
+    while (const auto records = reader.next_whole())
+      for (const kafka::Record& record : *records)
+        for (const kafka::Record::Header& header : record.headers)
+          if (header.name == "id") header.value.value_or("").copy(id.data(), id.size() - 1);
   }
 
   void read_topic(readback::Reader& reader, std::int64_t most) {
@@ -100,7 +112,6 @@ class TableComparison {
       notices_.tell("records of the topic", count, std::max(most, count));
     }
     notices_.tell("records of the topic", count, -1, true);
-    reader.close();
   }
 
   void leave_out_later_messages() {
@@ -120,10 +131,12 @@ class TableComparison {
       const auto found = one.difference();
       split_keys_ += one.is_split() ? 1 : 0;
       if (!found) return;
+      const std::optional<KeyState>& record = one.last_record();
+      if (record && record->origin == Origin::own && (!newest_own_ || record->timestamp_ms > newest_own_->timestamp_ms))
+        newest_own_ = record;
       const auto& [kind, last] = *found;
       const std::string key = states_.key_of(last);
-      const Difference difference{kind, kind == Difference::Kind::extra ? InvalidOid : last.place, key,
-                                  last.is_of_other_origin};
+      const Difference difference{kind, kind == Difference::Kind::extra ? InvalidOid : last.place, key, last.origin};
       pg::call([&] { take(difference, state); });
     });
   }
@@ -142,6 +155,7 @@ class TableComparison {
   readback::Sorter<KeyState> sorter_;
   readback::Notices notices_;
   pg::Row start_{};
+  std::optional<KeyState> newest_own_;  // of the records that differ
   std::int64_t rows_ = 0;
   long long split_keys_ = 0;
 };
@@ -168,7 +182,19 @@ void refuse_distributed(Oid table) {
       "then outbox.accept_differences(). Otherwise capture the table to a new topic.");
 }
 
-int64 find_differences(Oid table, TakeDifference take, void* state) {
+// An errand does not hold the lock of its table while it waits for the worker, and no snapshot for more than a moment.
+void await_published(const char* topic) {
+  if (!process::Errand::current) return (void)capture::call_state("SELECT outbox._require_published($1)", topic);
+  process::wait_outside_transaction([topic] {
+    pg::enter([topic] {
+      const process::Transaction transaction(true);
+      pg::call([topic] { pg::sql("SELECT outbox._await_published($1)", topic); });
+      transaction.commit();
+    });
+  });
+}
+
+Compared find_differences(Oid table, TakeDifference take, void* state) {
   capture::require_ownership(table);
   refuse_distributed(table);
   const Oid function = capture::trigger_function();
@@ -176,10 +202,10 @@ int64 find_differences(Oid table, TakeDifference take, void* state) {
   capture::require_key(capture::require_own_definition(relation, function));
   // The partitions are locked before the snapshot is taken, since a TRUNCATE or a rewrite hides rows from older snapshots.
   (void)capture::leaves_of(relation, AccessShareLock);
-  int64 rows = 0;
-  pg::enter([&] { rows = TableComparison(relation, function).run(take, state); });
   relation_close(relation, NoLock);
-  return rows;
+  Compared compared;
+  pg::enter([&] { compared = TableComparison(table, function).run(take, state); });
+  return compared;
 }
 
 }  // namespace outbox::compare

@@ -7,6 +7,7 @@
 
 #include <string_view>
 
+#include "compare/key_state.hpp"
 #include "pg/postgres.hpp"
 
 namespace outbox::compare {
@@ -16,7 +17,7 @@ struct Difference {
   Kind kind;
   Oid leaf;                         // that has the row
   std::string_view key;             // of a row as its table makes it; for `extra` as it is on the topic
-  bool is_of_other_origin = false;  // another database has written the last record
+  Origin origin = Origin::unknown;  // of the last record
 };
 
 // Server code. The key is valid during the call.
@@ -27,7 +28,13 @@ void require_reader();
 // An error for a table of Citus, whose rows this server cannot read with one snapshot.
 void refuse_distributed(Oid table);
 
-// Returns the number of rows that meet the condition. The caller must own the table.
-int64 find_differences(Oid table, TakeDifference take, void* state);
+struct Compared {
+  int64 rows = 0;  // that meet the condition
+  // Only for an errand: the header id of the newest record that differs and has our origin. Empty if there is none.
+  std::array<char, 37> newest_id{};
+};
+
+// The caller must own the table.
+Compared find_differences(Oid table, TakeDifference take, void* state);
 
 }  // namespace outbox::compare

@@ -8,6 +8,7 @@
 
 #include "compare/key_state.hpp"
 #include "pg/error.hpp"
+#include "process/errand.hpp"
 #include "readback/sorter.hpp"
 
 namespace outbox::compare {
@@ -21,7 +22,7 @@ inline KeyHash hash_of(std::string_view key) {
 class KeyFile {
  public:
   void close() {
-    pg::call([this] { BufFileClose(file_); });
+    pg::call([this] { process::close_temporary_file(file_); });
   }
 
   // Server code. Returns the place of the entry.
@@ -53,7 +54,7 @@ class KeyFile {
       });
   }
 
-  BufFile* file_ = pg::call([] { return BufFileCreateTemp(false); });
+  BufFile* file_ = pg::call([] { return process::create_temporary_file(); });
   std::int64_t size_ = 0;
 };
 

@@ -9,6 +9,9 @@ namespace outbox::compare {
 
 using KeyHash = std::array<std::uint64_t, 2>;
 
+// Which database has written a record.
+enum class Origin : std::uint8_t { unknown, own, other };
+
 struct KeyState {
   // later_message is only a captured table's, and former_key only a mirror's.
   enum class Of : std::uint8_t { row, record, tombstone, later_message, former_key };
@@ -16,7 +19,7 @@ struct KeyState {
   KeyHash key{};
   std::uint32_t place = 0;  // the OID of a row's table, or the partition of a record
   Of of = Of::row;
-  bool is_of_other_origin = false;
+  Origin origin = Origin::unknown;
   std::int64_t offset = 0;
   std::int64_t timestamp_ms = 0;
   std::uint64_t digest = 0;

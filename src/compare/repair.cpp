@@ -7,6 +7,7 @@
 #include "capture/send/send.hpp"
 #include "capture/state.hpp"
 #include "compare/differences.hpp"
+#include "compare/unasked.hpp"
 #include "compare/work_list.hpp"
 #include "pg/error.hpp"
 #include "pg/text.hpp"
@@ -64,7 +65,8 @@ bool send_tombstone(CurrentRows& rows, Datum key, Found found, bool may_wait) {
 
 class Repair {
  public:
-  Repair(Oid table, bool deletes) : table_(table), name_(capture::name_of(table)), deletes_(deletes) {}
+  Repair(Oid table, Occasion occasion, bool deletes)
+      : table_(table), name_(capture::name_of(table)), occasion_(occasion), deletes_(deletes) {}
   void close() {
     rows_.close();
     extra_.close();
@@ -88,9 +90,13 @@ class Repair {
  private:
   enum class Stage : uint8 { claim, compare, send, ended };
 
-  // The first two steps lock no row, so they can wait as long as any reader would.
+  // For the steps that lock no row.
+  void wait_as_a_reader() const {
+    if (occasion_ == Occasion::call) capture::set_for_step("lock_timeout", "0");
+  }
+
   void claim() {
-    capture::set_for_step("lock_timeout", "0");
+    wait_as_a_reader();
     Relation table = relation_open(table_, AccessShareLock);
     const capture::Definition definition = capture::require_own_definition(table, capture::trigger_function());
     capture::require_key(definition);
@@ -98,21 +104,35 @@ class Repair {
     (void)capture::require_unique_index(table, definition.key);
     relation_close(table, NoLock);
     strlcpy(topic_, definition.topic, sizeof topic_);
-    claimed_at_ = call_state("SELECT outbox._begin_repair($1, $2)", pg::oid_value(table_), deletes_)[0].int8(1);
+    if (occasion_ != Occasion::no_cause)
+      claimed_at_ = call_state("SELECT outbox._begin_repair($1, $2)", pg::oid_value(table_), deletes_)[0].int8(1);
     stage_ = Stage::compare;
   }
 
+  void take(const Difference& difference) {
+    if (difference.kind != Difference::Kind::extra) return rows_.add(difference.key, difference.leaf);
+    if (occasion_ != Occasion::call && difference.origin != Origin::own) {
+      foreign_keys_++;
+      return;
+    }
+    extra_.add(difference.key);
+    of_other_origin_ += difference.origin == Origin::other ? 1 : 0;
+  }
+
+  [[nodiscard]] bool may_send(const Compared& compared) const {
+    return occasion_ == Occasion::call ||
+           call_state("SELECT outbox._judge_comparison($1, $2, $3, $4, $5)", pg::oid_value(table_),
+                      occasion_ == Occasion::cause, rows_.count(), extra_.count() + foreign_keys_,
+                      std::string_view(compared.newest_id.data()))[0]
+               .boolean(1);
+  }
+
   void compare() {
-    capture::set_for_step("lock_timeout", "0");
-    (void)find_differences(
-        table_,
-        [](const Difference& difference, void* repair) {
-          auto* self = static_cast<Repair*>(repair);
-          (difference.kind == Difference::Kind::extra ? self->extra_ : self->rows_)
-              .add(difference.key, difference.leaf);
-          self->of_other_origin_ += difference.is_of_other_origin ? 1 : 0;
-        },
-        this);
+    wait_as_a_reader();
+    const TakeDifference take = [](const Difference& found, void* repair) {
+      static_cast<Repair*>(repair)->take(found);
+    };
+    const Compared compared = find_differences(table_, take, this);
     if (deletes_ && of_other_origin_ > 0)
       ereport(
           WARNING,
@@ -120,7 +140,7 @@ class Repair {
            errdetail("The header outbox-origin of their last records is not that of this database."),
            errhint("If that database is meant to publish to topic \"%s\", call outbox.repair() there, without deletes.",
                    topic_)));
-    stage_ = Stage::send;
+    stage_ = may_send(compared) ? Stage::send : Stage::ended;
   }
 
   // While we wait for the SHARE lock, writers queue behind us. So they get a moment after each step, and a second after a wait in vain.
@@ -202,18 +222,19 @@ class Repair {
   }
 
   void finish() {
-    capture::set_for_step("lock_timeout", "0");
+    wait_as_a_reader();
     capture::set_for_step("synchronous_commit", nullptr);
-    const bool has_left = capture::await_outcomes(topic_);
+    const bool has_left = occasion_ != Occasion::call || capture::await_outcomes(topic_);
     ereport(NOTICE, (errmsg("repair of %s has sent %lld rows and %lld deletes", name_, sent_, deleted_),
                      has_left ? 0 : errdetail("They may still wait for Kafka; see outbox.workers.")));
     call_state("SELECT outbox._end_repair($1, $2, $3)", pg::oid_value(table_),
-               pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(claimed_at_)), extra_.left());
+               pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(claimed_at_)), extra_.left() + foreign_keys_);
     stage_ = Stage::ended;
   }
 
   Oid table_;
   const char* name_;
+  Occasion occasion_;
   bool deletes_;
   char topic_[256] = "";
   Stage stage_ = Stage::claim;
@@ -221,6 +242,7 @@ class Repair {
   WorkList rows_;
   WorkList extra_;
   long long of_other_origin_ = 0;  // keys in extra_
+  int64 foreign_keys_ = 0;         // without a row, which only a person may delete
   long long sent_ = 0;
   long long deleted_ = 0;
   capture::NoticeTimer timer_;
@@ -228,12 +250,18 @@ class Repair {
 
 Datum repair(PG_FUNCTION_ARGS) {
   require_reader();
-  Repair run(capture::begin_steps(fcinfo, "outbox.repair()"), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
+  Repair run(capture::begin_steps(fcinfo, "outbox.repair()"), Occasion::call, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
   capture::run_and_close(run);
   PG_RETURN_VOID();
 }
 
 }  // namespace
+
+void repair_unasked(Oid table, Occasion occasion, bool deletes) {
+  Repair run(table, occasion, deletes);
+  capture::run_and_close(run);
+}
+
 }  // namespace outbox::compare
 
 OUTBOX_SERVER_FUNCTION(outbox_repair, outbox::compare::repair);

@@ -23,22 +23,25 @@ const char* quoted_name(const FormData_pg_attribute* column) {
 }
 
 // Server code.
-bool has_default(Relation table, const char* column) {
+bool has_default(Oid table, const char* column) {
   constexpr const char* select = "SELECT FROM outbox._defaulted_columns WHERE source = $1 AND name = quote_ident($2)";
-  return capture::has_shapes() && capture::call_state(select, pg::oid_value(RelationGetRelid(table)), column).count > 0;
+  return capture::has_shapes() && capture::call_state(select, pg::oid_value(table), column).count > 0;
 }
 
 }  // namespace
 
-States::States(Relation table, Oid function) : table_(table), function_(function) {
+States::States(Oid table, Oid function) : table_(table), function_(function) {
   TupleDesc columns = pg::call([this] {
-    const capture::Table captured(table_, function_);
-    topic_ = captured.definition().topic;
+    Relation relation = table_open(table_, NoLock);
+    const capture::Table captured(relation, function_);
+    topic_ = pstrdup(captured.definition().topic);
     is_debezium_ = captured.definition().format == capture::Format::debezium;
     has_schemas_ = schema::of_topic(topic_, schema::Part::key) || schema::of_topic(topic_, schema::Part::value);
     origin_ = capture::own_origin();
     scratch_ = capture::make_row_context();
-    return captured.published_columns();
+    TupleDesc published = CreateTupleDescCopy(captured.published_columns());
+    table_close(relation, NoLock);
+    return published;
   });
   std::vector<Digest::Column> published;
   for (int i = 0; i < columns->natts; i++) {
@@ -114,21 +117,31 @@ void States::read_leaf(Oid oid, Snapshot snapshot, const std::function<void(std:
 }
 
 void States::read_rows(Snapshot snapshot, const std::function<void(std::span<const KeyState>)>& take) {
-  List* leaves = pg::call([this] { return capture::leaves_of(table_, AccessShareLock); });
+  List* leaves = pg::call([this] {
+    Relation table = table_open(table_, NoLock);
+    List* found = capture::leaves_of(table, AccessShareLock);
+    table_close(table, NoLock);
+    return found;
+  });
   for (int i = 0; i < list_length(leaves); i++) read_leaf(list_nth_oid(leaves, i), snapshot, take);
 }
 
 KeyState States::state_of(const kafka::Record& record) {
   const std::string_view key = record.key.value_or("");
-  KeyState state{
-      hash_of(key),       static_cast<std::uint32_t>(record.partition), KeyState::Of::tombstone, false, record.offset,
-      record.timestamp_ms};
-  if (!record.payload) return state;
+  KeyState state{hash_of(key),
+                 static_cast<std::uint32_t>(record.partition),
+                 KeyState::Of::tombstone,
+                 Origin::unknown,
+                 record.offset,
+                 record.timestamp_ms};
+
   std::string_view json_nulls;
   for (const kafka::Record::Header& header : record.headers) {
     if (header.name == enqueue::json_nulls_header) json_nulls = header.value.value_or("");
-    if (header.name == enqueue::origin_header) state.is_of_other_origin = origin_ && header.value != origin_;
+    if (header.name == enqueue::origin_header && origin_)
+      state.origin = header.value == origin_ ? Origin::own : Origin::other;
   }
+  if (!record.payload) return state;
   pg::call([&] {
     MemoryContext before = MemoryContextSwitchTo(scratch_);
     const std::optional<std::uint64_t> digest = digest_of(*record.payload, json_nulls);

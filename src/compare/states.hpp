@@ -13,7 +13,8 @@ namespace outbox::compare {
 // Owner: one comparison.
 class States {
  public:
-  States(Relation table, Oid function);
+  // The table is locked.
+  States(Oid table, Oid function);
   void close();
 
   [[nodiscard]] const char* topic() const { return topic_; }
@@ -31,7 +32,7 @@ class States {
   void read_leaf(Oid oid, Snapshot snapshot, const std::function<void(std::span<const KeyState>)>& take);
   [[nodiscard]] std::optional<std::uint64_t> digest_of(std::string_view payload, std::string_view json_nulls) const;
 
-  Relation table_;
+  Oid table_;
   Oid function_;
   const char* topic_ = nullptr;
   const char* origin_ = nullptr;  // nullptr: this database names none

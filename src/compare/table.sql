@@ -107,8 +107,10 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   capture record;
-  cleared bigint := outbox._clear_differences($1, NULL, $2);
+  cleared bigint;
 BEGIN
+  PERFORM outbox._remember_repair($1, undeleted);
+  cleared := outbox._clear_differences($1, NULL, $2);
   SELECT c.topic, c.name INTO capture FROM outbox._captures c WHERE c.source = $1;
   UPDATE outbox._captured m SET keeps_keys = false WHERE m.source = $1 AND m.keeps_keys AND undeleted = 0;
   IF undeleted > 0 THEN

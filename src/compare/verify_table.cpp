@@ -19,7 +19,7 @@ Datum verify_table(PG_FUNCTION_ARGS) {
   const TakeDifference add = [](const Difference& found, void* to) {
     static_cast<Tally*>(to)->add(found.kind, found.key);
   };
-  const int64 rows = find_differences(PG_GETARG_OID(0), add, &tally);
+  const int64 rows = find_differences(PG_GETARG_OID(0), add, &tally).rows;
   return tally.result(fcinfo, rows);
 }
 

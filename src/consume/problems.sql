@@ -14,7 +14,8 @@ COMMENT ON FUNCTION outbox._is_of_server(text) IS 'whether a code says that a wh
 CREATE VIEW outbox._consumer_problems (code, subject, since, text, worse_at, broken, needs) AS
 SELECT 'dead_records', d.subscription COLLATE "default", min(d.last_failed_at),
        outbox._plural(count(*), 'dead record') || ', see outbox.dead_records', max(d.last_failed_at), NULL::text, NULL::text[]
-FROM outbox.dead_records d WHERE NOT EXISTS (SELECT FROM outbox._new_conflicts c WHERE c.record_id = d.record_id) GROUP BY d.subscription
+FROM outbox.dead_records d WHERE NOT EXISTS (SELECT FROM outbox._new_conflicts c WHERE c.record_id = d.record_id)
+GROUP BY d.subscription HAVING NOT outbox._is_tended(min(d.subscription), 'dead_records')
 UNION ALL
 SELECT CASE WHEN s.stopped THEN 'subscription_stopped' ELSE 'subscription_failing' END, s.name COLLATE "default", least(s.since, p.since),
        coalesce(s.reason, 'its function fails for a record, see last_error in outbox.subscriptions'), NULL,
@@ -23,6 +24,7 @@ SELECT CASE WHEN s.stopped THEN 'subscription_stopped' ELSE 'subscription_failin
 FROM outbox._subscription s, outbox._reading_needs(s.topic) needs,
      LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
 WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused AND s.name NOT IN (SELECT t.name FROM outbox._mirrors_without_table t))
+  AND NOT (s.stopped AND outbox._is_tended(s.name, 'stopped'))
 UNION ALL
 -- On a silent topic no batch fails, so nothing has noted since when the table is gone.
 SELECT 'subscription_failing', s.name COLLATE "default", pg_catalog.pg_postmaster_start_time(), t.reason, NULL,

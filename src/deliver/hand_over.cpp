@@ -32,6 +32,14 @@ void group_by_partition(claim::Batch& batch, publish::Publisher& publisher) {
   }
 }
 
+publish::Outcome withheld_outcome(const publish::Record& record, const std::string& reason) {
+  return {.ticket = record.ticket,
+          .kind = publish::Outcome::Kind::refusing,
+          .error_code = retry::withheld,
+          .reason = reason,
+          .untried = true};
+}
+
 // Outcomes mostly come in runs of one topic, and a run is added to shared memory at once.
 class TopicRun {
  public:
@@ -94,6 +102,9 @@ bool Worker::hand_over(Connection& connection, claim::Batch& batch) {
       behind.ticket = record.ticket;
       behind.kind = publish::Outcome::Kind::behind;
       lane->take(batch, behind);
+      outcomes_without_kafka_ = true;
+    } else if (const std::string* reason = withheld_.reason_for(record.topic)) {
+      if (lane) lane->take(batch, withheld_outcome(record, *reason));
       outcomes_without_kafka_ = true;
     } else if (!connection.publisher->submit(record)) {
       return false;

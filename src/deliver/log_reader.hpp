@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <vector>
 
+#include "deliver/gates/withheld.hpp"
 #include "deliver/in_flight.hpp"
 #include "deliver/kafka_servers.hpp"
 #include "deliver/lane_share.hpp"
@@ -18,7 +19,8 @@ namespace outbox::deliver {
 class LogReader {
  public:
   using Clock = std::chrono::steady_clock;
-  LogReader(const process::Place& place, LogView& log, LaneShare& lanes, InFlight& in_flight, KafkaServers& servers);
+  LogReader(const process::Place& place, LogView& log, LaneShare& lanes, InFlight& in_flight, KafkaServers& servers,
+            WithheldTopics& withheld);
 
   // Something may have been committed.
   void want() { wanted_ = true; }
@@ -43,6 +45,7 @@ class LogReader {
   LaneShare& lanes_;
   InFlight& in_flight_;
   KafkaServers& servers_;
+  WithheldTopics& withheld_;
   Pace pace_;
   bool wanted_ = true;
   bool starved_ = false;  // a lane had to let a snapshot pass by, as too much of it is on its way

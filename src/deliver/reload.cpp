@@ -57,6 +57,7 @@ void Worker::reload() {
   KafkaServers::Settings settings;
   if (holds) {
     pg::call([] { topic::load_rules(); });
+    withheld_.read(pg::call([] { return GetActiveSnapshot(); }));
     lanes_.share_out(log_);
     next_reload_ = std::min(next_reload_, parked_.reload(log_));
     if (lanes_.is_incomplete()) next_reload_ = std::min(next_reload_, Clock::now() + 1s);

@@ -23,7 +23,7 @@ Worker::Worker(const process::Place& place)
       lanes_(place, &dead_keys_),
       topics_(situation_, servers_, place.process == 0),
       schedule_(place.database),
-      reader_(place, log_, lanes_, in_flight_, servers_),
+      reader_(place, log_, lanes_, in_flight_, servers_, withheld_),
       parked_(dead_keys_, lanes_, in_flight_, servers_),
       progress_(place, log_, lanes_),
       status_(place, lanes_) {}
@@ -76,6 +76,8 @@ bool Worker::turn(bool woken) {
     schedule_.release_if_due();
     read();
     topics_.inspect_if_due();
+    for (const std::string& topic : withheld_.take_changed())
+      for (const auto& lane : lanes_) lane->parking().works(topic);
   }
   if (retry_at_ <= Clock::now() && may_send_parked() && parked_.send(reader_.is_wanted())) reader_.want();
   hand_over();

@@ -83,6 +83,7 @@ class Worker final : public process::Job {
   KafkaServers servers_;  // they end before what is in flight, as their publishers hold records of it
   TopicPlans topics_;
   Schedule schedule_;
+  WithheldTopics withheld_;
   LogReader reader_;
   ParkedSender parked_;
   ProgressWriter progress_;

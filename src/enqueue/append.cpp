@@ -23,10 +23,10 @@ Datum check_message(PG_FUNCTION_ARGS) {
 }
 
 Datum append(PG_FUNCTION_ARGS) {
-  if (PG_ARGISNULL(arg::message_id) || PG_ARGISNULL(arg::enqueued_at))
-    elog(ERROR, "outbox._append() needs message_id and enqueued_at");
+  if (PG_ARGISNULL(arg::enqueued_at)) elog(ERROR, "outbox._append() needs enqueued_at");
   check_transaction("outbox._append()");
-  const Kept kept{PG_GETARG_UUID_P(arg::message_id), PG_GETARG_TIMESTAMPTZ(arg::enqueued_at),
+  const Kept kept{PG_ARGISNULL(arg::message_id) ? nullptr : PG_GETARG_UUID_P(arg::message_id),
+                  PG_GETARG_TIMESTAMPTZ(arg::enqueued_at),
                   PG_GETARG_BOOL(arg::refusal) ? Refusal::possible : Refusal::never};
   const Stamp place = insert(message_of(fcinfo), &kept);
   Datum values[] = {Int64GetDatum(place.id), Int32GetDatum(place.segment), Int32GetDatum(place.lane)};

@@ -1,6 +1,8 @@
 // What is refused at once, before anything is written. Server code.
 #include "enqueue/message.hpp"
 #include "pg/error.hpp"
+#include "pg/role.hpp"
+#include "pg/sql.hpp"
 #include "pg/text.hpp"
 #include "settings.hpp"
 #include "topic/rule.hpp"
@@ -98,6 +100,19 @@ const char* why_too_large(const Message& message) {
       "The message has %lld bytes, and %s allows %d.", (long long)size,
       limit < settings::max_message_bytes ? "max_message_bytes of outbox.set_topic()" : "outbox.max_message_bytes",
       limit);
+}
+
+bool is_reserved(std::string_view topic) {
+  constexpr const char* select = "SELECT FROM outbox._followed_schema WHERE topic OPERATOR(pg_catalog.=) $1";
+  return topic.ends_with("._tables") && OidIsValid(pg::relation_oid("_followed_schema")) &&
+         pg::as_owner([=] { return pg::sql(GetLatestSnapshot(), select, topic).count > 0; });
+}
+
+void refuse_reserved(std::string_view topic) {
+  if (is_reserved(topic))
+    ereport(ERROR, (errcode(ERRCODE_RESERVED_NAME),
+                    errmsg("topic \"%.*s\" is reserved", static_cast<int>(topic.size()), topic.data()),
+                    errdetail("It describes the tables of a followed schema."), errhint("Choose another topic.")));
 }
 
 void check_transaction(const char* function) {

@@ -34,6 +34,7 @@ Datum enqueue(FunctionCallInfo fcinfo, Oid payload_type, Oid key_type) {
                     .headers = with_transaction_headers(given_headers(argument(fcinfo, headers_arg)))};
     apply_schemas(&message, {form_of(key_type), form_of(payload_type)});
     check(message);
+    refuse_reserved(topic_of(message));
     citus::commit_with_other_nodes("outbox.enqueue()");
     return UUIDPGetDatum(store(message, argument(fcinfo, publish_at_arg), argument(fcinfo, dedup_key_arg)));
   });

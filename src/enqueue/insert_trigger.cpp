@@ -79,6 +79,7 @@ Datum enqueue_row(const NewRow& row, Datum topic) {
   const auto form = [&row](const char* text_name) { return form_of(row.field(text_name).null ? BYTEAOID : TEXTOID); };
   apply_schemas(&message, {form("key"), form("payload")});
   check(message);
+  refuse_reserved(topic_of(message));
   const Field given = row.field("message_id");
   return PointerGetDatum(
       filled_in(row, given.null ? insert(message) : insert_once(message, DatumGetUUIDP(given.value))));

@@ -72,6 +72,9 @@ void check(const Message& message);
 const char* why_too_large(const Message& message);
 bool legal_in_topic(char c);
 void check_topic(const text* topic);
+// Whether the topic describes the tables of a followed schema. Only the follower writes to it.
+bool is_reserved(std::string_view topic);
+void refuse_reserved(std::string_view topic);
 void check_transaction(const char* function);
 [[noreturn]] void refuse_null_topic();
 // Bytes of names and values.

@@ -148,7 +148,7 @@ class Launcher {
   }
 
   // In the order in which they need a slot of max_worker_processes, of which there may be too few: the first worker of each
-  // database, probes, further workers, maintenance, the relay, consumers.
+  // database, probes, further workers, maintenance, the relay, the follower, consumers.
   void start_what_is_missing() {
     for (int i = 0; i < settings::max_databases; i++) start_if_due(i, 0);
     if (!lacks_slot() && !probes_.start_next()) note_no_slot();

@@ -39,6 +39,8 @@ bool needs_consumer() { return table_has_row("_subscription") || table_has_row("
 
 bool needs_relay() { return table_has_row("_source"); }
 
+bool needs_follower() { return table_has_row("_followed_schema"); }
+
 Catalogs read_catalogs() {
   Catalogs found;
   const char* version = pg::extension_version();

@@ -26,6 +26,8 @@ Catalogs read_catalogs();
 bool needs_consumer();
 // Server code. Whether there is a source.
 bool needs_relay();
+// Server code. Whether a schema is followed.
+bool needs_follower();
 
 // What a look at the catalogs found.
 struct Situation {

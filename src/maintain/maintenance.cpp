@@ -120,8 +120,10 @@ void Maintenance::reload() {
     next_reload_ = Clock::now() + std::chrono::seconds(10);  // nobody tells that its table was dropped
   const uint32 consumes = found.extension && may_work() && pg::call([] { return log::needs_consumer(); }) ? 1 : 0;
   const uint32 relays = found.extension && may_work() && pg::call([] { return log::needs_relay(); }) ? 1 : 0;
+  const uint32 follows = found.extension && may_work() && pg::call([] { return log::needs_follower(); }) ? 1 : 0;
   transaction.commit();
   if (pg_atomic_exchange_u32(&database_->relay_wanted, relays) != relays) shared::wake_launcher();
+  if (pg_atomic_exchange_u32(&database_->follower_wanted, follows) != follows) shared::wake_launcher();
   if (pg_atomic_exchange_u32(&database_->consumer_wanted, consumes) != consumes) shared::wake_launcher();
   closing_.measure_again();
   draining_.recheck();

@@ -34,6 +34,7 @@ struct Input {
   std::string_view origin{};
   std::int64_t time_ms = 0;  // when it was made, which a broker's own timestamp does not tell
   bool has_id = false;
+  bool is_obsolete = false;   // it is older than Target::rows_since_ms
   bool tells_fields = false;  // see ChangeReader::fields
   // Only a repair has this: no record, but the key_text() of a row that is to be deleted.
   std::optional<std::string_view> unwanted_row{};

@@ -58,7 +58,7 @@ DECLARE
                         WHERE stored.mirror = mirror AND stored.cause = 'second_origin'
                         ORDER BY stored.since);
 BEGIN
-  IF origins <@ known THEN
+  IF origins <@ known OR outbox._require_origins(mirror, origins) THEN
     RETURN;
   ELSIF known = '{}' THEN
     INSERT INTO outbox._mirror_difference (mirror, cause, subject, is_accepted)

@@ -34,7 +34,7 @@ void Mirror::write(std::span<const Input> inputs, Method method, bool& is_readin
     is_reading = true;
     attempts_.with_fixed_formats([&] {
       for (const Input& input : inputs) {
-        if (input.has_former_key && !reader_.has_own_row(input)) continue;
+        if (input.is_obsolete || (input.has_former_key && !reader_.has_own_row(input))) continue;
         if (!changes.empty() && attempts_.memory() > most_of_a_try)
           throw Misfit{ERRCODE_PROGRAM_LIMIT_EXCEEDED, "the rows are too large to be written together"};
         changes.push_back(reader_.read(input));
@@ -121,6 +121,7 @@ void Mirror::stop(const Input& input) const {
 Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
   std::vector<Input> inputs(records.size());
   std::ranges::transform(records, inputs.begin(), [](const kafka::Record* record) { return input_of(*record); });
+  for (Input& input : inputs) input.is_obsolete = input.time_ms < target_.rows_since_ms;
   ask_for_fields(inputs);
   auto until = std::chrono::steady_clock::now() + limits_.batch;
   Applied applied;

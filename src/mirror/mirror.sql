@@ -197,8 +197,10 @@ SELECT m.target, s.topic, CASE WHEN m.key = '{}' THEN 'insert' ELSE 'upsert' END
        ARRAY(SELECT f FROM unnest(m.left_out) f
              WHERE f <> ALL (m.dismissed || u.unfilled)) AS left_out,
        s.name AS subscription, s.role, s.state, s.reason, s.lag, s.consumed, s.dead,
-       u.unfilled, p.problem
+       u.unfilled, p.problem,
+       (SELECT max(verified_at) FROM outbox._copies WHERE relation = m.target) AS verified_at, task.work
 FROM outbox._mirror m
+LEFT JOIN outbox._shown_work task ON task.relation = m.target AND task.is_copy
 JOIN outbox.subscriptions s ON s.name = m.name
 CROSS JOIN LATERAL (SELECT its.unfilled FROM outbox._unfilled_columns its WHERE its.mirror = m.name LIMIT 1) u
 LEFT JOIN outbox._mirror_problems p ON p.mirror = m.name;
@@ -219,3 +221,5 @@ COMMENT ON COLUMN outbox.mirrors.reason IS 'what is in its way now';
 COMMENT ON COLUMN outbox.mirrors.lag IS 'offsets that it is behind its topic; NULL: not known now';
 COMMENT ON COLUMN outbox.mirrors.consumed IS 'records that were applied';
 COMMENT ON COLUMN outbox.mirrors.dead IS 'its rows in outbox.dead_records';
+COMMENT ON COLUMN outbox.mirrors.verified_at IS 'in a followed schema: when it was last compared with its topic';
+COMMENT ON COLUMN outbox.mirrors.work IS 'in a followed schema: what outbox does for it now or next; NULL: nothing';

@@ -13,6 +13,7 @@
 
 CREATE VIEW outbox._mirror_causes (cause, rank, remedy, needs_key, recurs, description, advice) AS
 VALUES
+  ('not_altered', 5, 'none', false, false, 'it cannot follow the original: %1$s', 'outbox then goes on by itself.'),
   ('key_without_index', 10, 'none', true, false, 'its key has no unique index, so no record can be written',
    'Create that index again, or call outbox.mirror() with another key.'),
   ('second_origin', 20, 'decision', false, true,
@@ -32,6 +33,9 @@ VALUES
    'the mirror was behind for longer than Kafka keeps the tombstones of deleted rows', NULL),
   ('rows_unknown', 52, 'repair_with_deletes', true, false, 'it has rows of which the topic knows nothing',
    'If they are to stay, call outbox.accept_differences(). To delete all of them,'),
+  ('rows_replaced', 53, 'repair_with_deletes', true, false,
+   'the original has replaced its older records after a migration', NULL),
+  ('found_different', 54, 'repair', true, false, 'a comparison has found missing or stale rows', NULL),
   ('partitions_added', 60, 'repair', true, true,
    'the topic has grown to %1$s partitions, so the records of a row may have been applied in the wrong order',
    'Call outbox.repair() with deletes => true at the original, or better move to a new topic. Then'),
@@ -65,6 +69,10 @@ SELECT name AS mirror,
        ARRAY(SELECT attname::text COLLATE "default"
              FROM pg_catalog.pg_attribute
              WHERE attrelid = target AND attname = ANY (left_out) AND attnum > 0
+               AND NOT EXISTS (SELECT FROM outbox._copies
+                               WHERE relation = target AND is_created AND NOT is_ended
+                                 AND NOT description -> 'columns'
+                                         @> jsonb_build_array(jsonb_build_object('name', attname)))
              ORDER BY attnum) AS unfilled
 FROM outbox._mirror;
 COMMENT ON VIEW outbox._unfilled_columns IS 'for each mirror, the columns that were added after their field had come';
@@ -95,6 +103,12 @@ WHERE settled_at IS NULL
   AND NOT EXISTS (SELECT FROM outbox._new_conflicts AS passing WHERE passing.record_id = dead.record_id)
 GROUP BY subscription
 UNION ALL
+SELECT its.name, 'not_altered', rtrim(task.error, '.'), NULL, task.failing_since
+FROM outbox._follow_task AS task
+JOIN outbox._mirror AS its ON its.target = task.relation::regclass
+WHERE task.work = 'alter' AND task.failure = 'error'
+
+UNION ALL
 SELECT name, 'stopped', NULL, NULL, since
 FROM outbox._subscription
 WHERE stopped
@@ -119,13 +133,33 @@ VALUES
   ('repair', false, 'fill it anew: pause the mirror, empty the table, seek to ''earliest'' and resume the mirror.');
 COMMENT ON VIEW outbox._mirror_remedies IS 'how each remedy of a mirror is advised';
 
+CREATE VIEW outbox._judged_mirror_findings AS
+SELECT finding.*, tended.mirror IS NOT NULL AS is_tended, tended.may_be_early
+FROM outbox._mirror_findings AS finding
+LEFT JOIN LATERAL (SELECT * FROM outbox._tended_mirrors
+                   WHERE (mirror, cause) = (finding.mirror, finding.cause) AND since < coalesce(finding.since, now())
+                   LIMIT 1) AS tended ON true;
+COMMENT ON VIEW outbox._judged_mirror_findings IS 'the findings; is_tended: the follower is expected to remove one';
+
+CREATE FUNCTION outbox._is_tended(mirror text, cause text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+#variable_conflict use_variable
+BEGIN
+  RETURN EXISTS (SELECT FROM outbox._judged_mirror_findings AS its
+                 WHERE its.mirror = mirror AND its.cause = cause AND its.is_tended);
+END
+$$;
+COMMENT ON FUNCTION outbox._is_tended IS 'whether a subscription has this finding, and the follower tends it';
+
 CREATE VIEW outbox._mirror_problems AS
 SELECT DISTINCT ON (finding.mirror)
        finding.mirror, finding.cause, listed.remedy,
        coalesce(min(finding.since) OVER (PARTITION BY finding.mirror), pg_postmaster_start_time()) AS since,
        worded.message, worded.advice,
-       (worded.message || '. ' || worded.advice) COLLATE "default" AS problem
-FROM outbox._mirror_findings AS finding
+       (worded.message || '. ' || worded.advice) COLLATE "default" AS problem,
+       finding.is_tended
+FROM outbox._judged_mirror_findings AS finding
 JOIN outbox._mirror_causes AS listed USING (cause)
 JOIN outbox._mirror AS its ON its.name = finding.mirror
 JOIN outbox._subscription AS subscription ON subscription.name = finding.mirror
@@ -136,11 +170,12 @@ LEFT JOIN outbox._mirror_remedies AS remedy
 LATERAL (
   SELECT format('table %s may differ from topic "%s": %s', named.name, subscription.topic,
                 format(listed.description, finding.subject, finding.other)) AS message,
-         format(CASE WHEN listed.advice IS NULL THEN upper(left(remedy.step, 1) COLLATE "C") || substr(remedy.step, 2)
+         format(CASE WHEN NOT finding.may_be_early THEN 'The schema is followed, so outbox will see to it.'
+                     WHEN listed.advice IS NULL THEN upper(left(remedy.step, 1) COLLATE "C") || substr(remedy.step, 2)
                      WHEN listed.remedy = 'none' THEN listed.advice
                      ELSE listed.advice || ' ' || coalesce(remedy.step, 'call outbox.resend_record() for them.') END,
                 named.name) AS advice) AS worded
-ORDER BY finding.mirror, listed.rank, finding.since;
+ORDER BY finding.mirror, finding.is_tended, listed.rank, finding.since;
 COMMENT ON VIEW outbox._mirror_problems IS 'the most urgent finding of each mirror that has one';
 
 CREATE FUNCTION outbox._broken_mirrors() RETURNS TABLE (mirror text, since timestamptz, problem text)
@@ -148,7 +183,7 @@ LANGUAGE plpgsql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = o
 AS $$
 BEGIN
   IF EXISTS (TABLE outbox._mirror) AND outbox._is_adopted() THEN
-    RETURN QUERY SELECT its.mirror, its.since, its.problem FROM outbox._mirror_problems AS its;
+    RETURN QUERY SELECT its.mirror, its.since, its.problem FROM outbox._mirror_problems AS its WHERE NOT its.is_tended;
   END IF;
 END
 $$;
@@ -190,9 +225,10 @@ BEGIN
   SELECT string_agg(DISTINCT format(description, subject, other), '; ') INTO accepted
   FROM outbox._mirror_findings
   JOIN outbox._mirror_causes USING (cause)
-  WHERE mirror = its_name AND cause NOT IN ('dead_records', 'key_without_index', 'stopped');
+  WHERE mirror = its_name AND cause NOT IN ('dead_records', 'key_without_index', 'stopped', 'not_altered');
   IF accepted IS NOT NULL OR NOT is_captured THEN
     PERFORM outbox._check_own(its_name, caller, 'outbox.mirror');
+    PERFORM outbox._remember_mirror_acceptance(mirrored, its_name);
   END IF;
   IF accepted IS NOT NULL THEN
     UPDATE outbox._mirror_difference SET is_accepted = true, is_claimed = false

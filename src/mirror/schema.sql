@@ -16,6 +16,9 @@ DECLARE
 BEGIN
   IF schema IS NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are mirrored.', HINT = 'Pass its name, like ''public''.';
+  ELSIF EXISTS (SELECT FROM outbox._followed f WHERE f.namespace = $3 AND f.is_copy) THEN
+    PERFORM outbox._check_copy(role, schema), outbox._change_copy(schema, exclude, topic_prefix);
+    RETURN 0;
   ELSIF unmatched IS NOT NULL THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('no table of schema %s matches %s', schema, unmatched),
@@ -56,16 +59,20 @@ COMMENT ON FUNCTION outbox._mirror_schema IS 'outbox.mirror_schema() for a role 
 
 CREATE FUNCTION outbox.mirror_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL) RETURNS integer
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_schema';
-COMMENT ON FUNCTION outbox.mirror_schema IS 'mirrors each table of a schema that is no mirror yet, and returns their number; what is omitted is kept from the last call';
+COMMENT ON FUNCTION outbox.mirror_schema(regnamespace, text[], text) IS
+  'mirrors each table of a schema that is no mirror yet, and returns their number; what is omitted is kept from the '
+  'last call';
 
 CREATE FUNCTION outbox._unmirror_schema(schema regnamespace, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  was_followed constant boolean := outbox._release_copy(caller, schema);
 BEGIN
   PERFORM outbox._unsubscribe(n, caller)
   FROM unnest(ARRAY(SELECT m.name FROM outbox._mirror m LEFT JOIN pg_class c ON c.oid = m.target
                     WHERE coalesce(c.relnamespace = schema, starts_with(m.name, schema || '.')) ORDER BY 1)) n;
-  IF NOT FOUND THEN
+  IF NOT FOUND AND NOT was_followed THEN
     RAISE undefined_object USING
       MESSAGE = format('schema %s has no mirror', coalesce(schema::text, 'NULL')), DETAIL = 'None of its tables is filled from a topic.',
       HINT = 'See outbox.mirrors.';

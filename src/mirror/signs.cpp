@@ -30,7 +30,7 @@ void note_cause(const Target& target, const char* cause, const char* subject = n
 
 // Other producers may choose partitions in any way.
 bool is_in_former_partition(const Input& input, int partitions) {
-  if (!input.key || !input.has_id || !is_of_capture(input.op) || partitions <= 1) return false;
+  if (input.is_obsolete || !input.key || !input.has_id || !is_of_capture(input.op) || partitions <= 1) return false;
   return input.partition !=
          rd_kafka_msg_partitioner_murmur2(nullptr, input.key->data(), input.key->size(), partitions, nullptr, nullptr);
 }
@@ -48,7 +48,8 @@ void note_signs(const Target& target, std::span<const Input> applied, const Chan
   if (!target.keeps_problems) return;
   std::vector<std::string> origins;
   for (const Input& input : applied)
-    if (origins.size() < most_origins && std::ranges::count(origins, input.origin) == 0 && is_origin(input.origin))
+    if (!input.is_obsolete && origins.size() < most_origins && std::ranges::count(origins, input.origin) == 0 &&
+        is_origin(input.origin))
       origins.emplace_back(input.origin);
   if (!origins.empty() || !reader.fields.empty())
     pg::call([&] { note(target.subscription, names_in_sql(origins), names_in_sql(reader.fields), reader.fields_ms); });

@@ -36,6 +36,7 @@ DECLARE
 BEGIN
   IF dropped <> '{}' THEN
     UPDATE outbox._mirror m SET target = NULL WHERE m.target = ANY (dropped);
+    UPDATE outbox._followed_table SET relation = NULL WHERE is_copy AND relation = ANY (dropped);
   END IF;
 END
 $$;
@@ -252,7 +253,7 @@ COMMENT ON FUNCTION outbox._check_target IS 'an error unless the role may have a
 CREATE FUNCTION outbox._open_mirror(name text, has_triggers boolean, OUT key smallint[], OUT version smallint, OUT former_names text[],
                                     OUT former_columns smallint[], OUT as_replica boolean, OUT has_dead boolean,
                                     OUT has_conflicts boolean, OUT has_due boolean, OUT partitions integer,
-                                    OUT date_style text)
+                                    OUT date_style text, OUT rows_since_ms bigint, OUT users_columns smallint[])
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
@@ -294,6 +295,7 @@ BEGIN
             AND setrole = 0
             AND starts_with(setting, 'DateStyle='))
   INTO partitions, date_style;
+  SELECT * INTO rows_since_ms, users_columns FROM outbox._described_limits(m.target);
 END
 $$;
 COMMENT ON FUNCTION outbox._open_mirror IS 'what a batch must know about the locked table of a mirror; an error if no record can be written to it';

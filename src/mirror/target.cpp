@@ -82,7 +82,7 @@ const char* Column::write(Datum value) const {
 Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscription) {
   static pg::Statement open{"SELECT * FROM outbox._open_mirror($1, $2)"};
   enum : int { key_at = 1, version_at, former_names_at, former_columns_at, replica_at, dead_at, conflicts_at };
-  enum : int { due_at = conflicts_at + 1, partitions_at, date_style_at };
+  enum : int { due_at = conflicts_at + 1, partitions_at, date_style_at, rows_since_at, own_columns_at };
   Relation table = pg::call([=] { return lock_table(subscription, mode); });
   read_columns(table);
   const pg::Row row = pg::call([&] { return open(subscription, has_triggers)[0]; });
@@ -94,18 +94,28 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
     has_due = row.boolean(due_at);
     partitions = row.int4(partitions_at);
     date_style = pg::call([&row] { return iso_date_style(row.text(date_style_at)); });
+    if (!row.is_null(rows_since_at)) rows_since_ms = row.int8(rows_since_at);
   }
   const std::span<Datum> former_names = pg::call([&row] { return elements_of(row, former_names_at); });
   const std::span<Datum> former_columns = pg::call([&row] { return elements_of(row, former_columns_at); });
   for (std::size_t i = 0; i < former_names.size(); i++)
     by_field_.emplace(pg::call([&] { return in_utf8(TextDatumGetCString(former_names[i])); }),
                       DatumGetInt16(former_columns[i]) - 1);
+  if (keeps_problems)
+    for (const Datum number : pg::call([&row] { return elements_of(row, own_columns_at); }))
+      leave_alone(DatumGetInt16(number) - 1);
+
   std::vector<int> wanted;
   for (const Datum number : pg::call([&row] { return elements_of(row, key_at); }))
     wanted.push_back(DatumGetInt16(number) - 1);
   if (!wanted.empty()) find_key(table, wanted);
   if (!row.is_null(version_at)) find_version(DatumGetInt16(row.datum(version_at)) - 1);
   pg::call([table] { table_close(table, NoLock); });
+}
+
+void Target::leave_alone(int column) {
+  std::erase_if(by_field_, [column](const auto& field) { return field.second == column; });
+  columns[column].field.clear();
 }
 
 void Target::read_columns(Relation table) {

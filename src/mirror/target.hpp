@@ -12,7 +12,7 @@ namespace outbox::mirror {
 
 struct Column {
   const FormData_pg_attribute* attribute = nullptr;
-  std::string field{};  // its name in UTF-8; empty if it was dropped
+  std::string field{};  // its name in UTF-8; empty if it was dropped, or takes no field
   Shape shape{};
   FmgrInfo input{};
   Oid input_parameter = InvalidOid;
@@ -42,7 +42,7 @@ struct Ordered {
   int compare(Datum one, Datum other) { return DatumGetInt32(FunctionCall2Coll(&function, collation, one, other)); }
 };
 
-// Lifetime: within one transaction. The constructor runs as the extension's owner, and raises what is wrong for all records.
+// Lifetime: within one transaction, or one errand. The constructor runs as the extension's owner, and raises what is wrong for all records.
 struct Target {
   explicit Target(const char* subscription, LOCKMODE mode = RowExclusiveLock);
 
@@ -61,11 +61,12 @@ struct Target {
   bool has_triggers = false;
   bool as_replica = false;
   bool has_dead = false;
-  bool has_conflicts = false;   // dead records that a unique index has refused
-  bool has_due = false;         // dead records that were not tried since the table was altered
-  bool skips_equal = false;     // an UPDATE leaves out the rows that would stay as they are
-  bool keeps_problems = false;  // false until the extension is updated to 0.5
-  int partitions = 0;           // of the topic
+  bool has_conflicts = false;              // dead records that a unique index has refused
+  bool has_due = false;                    // dead records that were not tried since the table was altered
+  bool skips_equal = false;                // an UPDATE leaves out the rows that would stay as they are
+  bool keeps_problems = false;             // false until the extension is updated to 0.5
+  int partitions = 0;                      // of the topic
+  std::int64_t rows_since_ms = INT64_MIN;  // older records are skipped, see follow/README.md
   const char* date_style = "ISO, MDY";
   std::vector<Column> columns;  // one for each attribute of `desc`
   std::vector<Ordered> key;
@@ -73,6 +74,7 @@ struct Target {
 
  private:
   void read_columns(Relation table);
+  void leave_alone(int column);
   void find_key(Relation table, std::span<const int> wanted);
   void find_version(int column);
 

@@ -54,7 +54,10 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.capture(regclass, outbox._topic_name, text[], text[], text, text, text[], boolean)',
     'EXECUTE ON FUNCTION outbox.capture(regclass, text[], text[], text[], text, text, boolean)',
     'EXECUTE ON FUNCTION outbox.capture(regclass, boolean, text[], text[], text, text)', 'EXECUTE ON FUNCTION outbox._capture()',
-    'EXECUTE ON FUNCTION outbox.capture_schema, outbox.uncapture_schema', 'EXECUTE ON PROCEDURE outbox.backfill_schema, outbox._backfill_in_schema',
+    'SELECT ON TABLE outbox.followed_schemas, outbox.left_out_tables',
+    'EXECUTE ON FUNCTION outbox._problem_of_followed', 'EXECUTE ON FUNCTION outbox._follow_schema',
+    'EXECUTE ON FUNCTION outbox.capture_schema(regnamespace, text[], text, text, boolean), outbox.uncapture_schema',
+    'EXECUTE ON PROCEDURE outbox.backfill_schema, outbox._backfill_in_schema',
     'EXECUTE ON FUNCTION outbox._capture_in_schema, outbox._prepare_in_schema, outbox._schema_tables, outbox._is_excluded, outbox._default_topic, outbox._exclusions',
     'EXECUTE ON FUNCTION outbox._check_exclude, outbox._plan_schema, outbox._check_plan, outbox._lock_tables, outbox._captured_in',
     'SELECT ON TABLE outbox._captures', 'SELECT, INSERT, UPDATE, DELETE ON TABLE outbox._own_schemas',
@@ -75,7 +78,10 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.subscriptions, outbox.dead_records', 'SELECT, DELETE ON TABLE outbox.settled_dead_records',
     'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
     'EXECUTE ON FUNCTION outbox.wait_consumed',
-    'SELECT ON TABLE outbox.mirrors', 'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema, outbox.unmirror, outbox.unmirror_schema',
+    'SELECT ON TABLE outbox.mirrors', 'SELECT ON TABLE outbox.followed_schemas, outbox.left_out_tables',
+    'EXECUTE ON FUNCTION outbox._problem_of_followed',
+    'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema(regnamespace, text[], text), outbox.unmirror, '
+    'outbox.unmirror_schema',
     'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record', 'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
     'EXECUTE ON FUNCTION outbox.verify_table', 'EXECUTE ON PROCEDURE outbox.repair',
     'EXECUTE ON FUNCTION outbox.verify_mirror, outbox.accept_differences', 'EXECUTE ON PROCEDURE outbox.repair_mirror',
@@ -142,7 +148,10 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT, DELETE ON TABLE outbox.settled_dead_records',
     'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
     'EXECUTE ON FUNCTION outbox.wait_consumed',
-    'SELECT ON TABLE outbox.mirrors', 'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema, outbox.unmirror, outbox.unmirror_schema',
+    'SELECT ON TABLE outbox.mirrors', 'SELECT ON TABLE outbox.followed_schemas, outbox.left_out_tables',
+    'EXECUTE ON FUNCTION outbox._problem_of_followed',
+    'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema(regnamespace, text[], text), outbox.unmirror, '
+    'outbox.unmirror_schema',
     'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record, outbox.watch_group, outbox.unwatch_group, outbox.deliveries',
     'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack(text, text, interval), outbox.unexpect_ack, outbox.set_ack_topic',
     'EXECUTE ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb)', 'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)',
@@ -291,6 +300,9 @@ END
 $$;
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 SELECT outbox._set_first_rights('{}', '{}');
+-- These ask for the right on their released signatures (capture/define/schema.sql).
+GRANT EXECUTE ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
+                          outbox.mirror_schema(text, text[], text, boolean, text) TO PUBLIC;
 
 -- What a dump must carry. The segments themselves are ordinary tables, not members of the extension.
 SELECT pg_catalog.pg_extension_config_dump('outbox._identity', '');

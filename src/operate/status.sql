@@ -60,7 +60,10 @@ COMMENT ON FUNCTION outbox._workers() IS 'what this database''s processes do, fr
 CREATE VIEW outbox.workers AS
 SELECT w.process, w.worker, w.pid, w.state, w.reason, w.since, w.lanes, w.code FROM outbox._workers() w;
 COMMENT ON VIEW outbox.workers IS 'the processes of this database: what they do and why; those that publish come first';
-COMMENT ON COLUMN outbox.workers.process IS '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox relay" fetches from sources; "outbox consumer" runs subscriptions and watches groups; "outbox archive" is there while segments are archived, "outbox webhook" while alerts are sent';
+COMMENT ON COLUMN outbox.workers.process IS
+  '"outbox worker" publishes; "outbox maintenance" looks after the segments of the log; "outbox relay" fetches from '
+  'sources; "outbox follower" looks after followed schemas; "outbox consumer" runs subscriptions and watches groups; '
+  '"outbox archive" is there while segments are archived, "outbox webhook" while alerts are sent';
 COMMENT ON COLUMN outbox.workers.worker IS 'number of a process that publishes, within this database; NULL for the others';
 COMMENT ON COLUMN outbox.workers.pid IS 'process id; NULL if none is running';
 COMMENT ON COLUMN outbox.workers.since IS 'since when it is in this state';

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "pg/error.hpp"
+#include "process/errand.hpp"
 
 namespace outbox::process {
 
@@ -36,7 +37,9 @@ std::optional<std::string_view> wait_for_message(shm_mq_handle* queue) {
   void* data = nullptr;
   const shm_mq_result result = pg::call([&] {
     CHECK_FOR_INTERRUPTS();
-    return shm_mq_receive(queue, &size, &data, false);
+    shm_mq_result got = SHM_MQ_DETACHED;
+    wait_outside_transaction([&] { got = shm_mq_receive(queue, &size, &data, false); });
+    return got;
   });
   if (result != SHM_MQ_SUCCESS) return std::nullopt;
   return std::string_view(static_cast<const char*>(data), size);
@@ -47,6 +50,7 @@ std::optional<std::string_view> wait_for_message(shm_mq_handle* queue) {
 Helper::Helper(const char* function, const char* type, const char* task) {
   pg::call([&] {
     memory_ = dsm_create(request_queue_bytes + answer_queue_bytes, 0);
+    if (Errand::current) Errand::current->keep_segment(memory_);
     auto* address = static_cast<char*>(dsm_segment_address(memory_));
     shm_mq* requests = shm_mq_create(address, request_queue_bytes);
     shm_mq* answers = shm_mq_create(address + request_queue_bytes, answer_queue_bytes);
@@ -65,6 +69,7 @@ void Helper::send(std::string_view bytes) {
 std::optional<std::string_view> Helper::receive() { return wait_for_message(answers_); }
 
 void Helper::close() {
+  if (Errand::current) Errand::current->keep_segment(nullptr);
   pg::call([this] { dsm_detach(memory_); });
 }
 

@@ -89,7 +89,7 @@ void fix_settings() {
   set("client_min_messages", "error");
   set("lock_timeout", "1s");
   // Functions of the users expect the settings of their database.
-  if (shared::is_consumer(mine.process)) return;
+  if (shared::is_consumer(mine.process) || mine.process == shared::place_of(shared::Role::follower)) return;
   set("row_security", "off");
   // No trigger of a user runs in the process that holds lanes; our own are ENABLE ALWAYS.
   set("session_replication_role", "replica");

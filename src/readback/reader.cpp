@@ -70,7 +70,8 @@ std::pair<Answer, std::string_view> Reader::receive() {
   const std::string_view rest = all.substr(1);
   if (answer >= Answer::topic_missing)
     pg::call([&] { refuse(answer, topic_.c_str(), TextDatumGetCString(pg::Value(rest).datum)); });
-  if (answer == Answer::compacted || answer == Answer::not_compacted) compacted_ = answer == Answer::compacted;
+  if (answer >= Answer::compacted && answer <= Answer::not_compacted) compacted_ = answer != Answer::not_compacted;
+  is_only_compacted_ |= answer == Answer::compacted;
   if (answer == Answer::tombstone_retention) tombstone_retention_ms_ = std::stoll(std::string(rest));
   if (answer == Answer::offsets) offsets_ = values_in<kafka::PartitionOffsets>(rest);
   return {answer, rest};

@@ -28,6 +28,7 @@ enum class Answer : char {
   working,
   offsets,
   compacted,
+  compacted_and_deleted,
   not_compacted,
   tombstone_retention,
   records,
@@ -67,6 +68,8 @@ class Reader {
   // After offsets(). nullopt: this client may not know.
   [[nodiscard]] std::optional<bool> is_compacted() const { return compacted_; }
 
+  // After offsets(). Whether Kafka is known to keep the last record of each key for ever.
+  [[nodiscard]] bool is_only_compacted() const { return is_only_compacted_; }
   // After offsets(). See kafka::tombstone_retention_ms().
   [[nodiscard]] std::optional<std::int64_t> tombstone_retention_ms() const { return tombstone_retention_ms_; }
 
@@ -84,6 +87,7 @@ class Reader {
   process::Helper helper_{"outbox_verify_main", "outbox verify", "reads the topic"};
   std::optional<std::vector<kafka::PartitionOffsets>> offsets_;
   std::optional<bool> compacted_;
+  bool is_only_compacted_ = false;
   std::optional<std::int64_t> tombstone_retention_ms_;
 };
 

@@ -45,8 +45,10 @@ class Conversation {
     if (const auto retention_ms = kafka::tombstone_retention_ms(configuration))
       send(Answer::tombstone_retention, std::to_string(*retention_ms));
     const std::string policy = configuration["cleanup.policy"];
-    if (!policy.empty())
-      send(policy.find("compact") != std::string::npos ? Answer::compacted : Answer::not_compacted, {});
+    if (policy.find("compact") != std::string::npos)
+      send(policy == "compact" ? Answer::compacted : Answer::compacted_and_deleted, {});
+    else if (!policy.empty())
+      send(Answer::not_compacted, {});
     send(Answer::offsets, bytes_of(offsets));
     for (;;) {
       std::vector<kafka::Range> ranges = values_in<kafka::Range>(session_.receive());

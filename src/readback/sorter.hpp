@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "pg/error.hpp"
+#include "process/errand.hpp"
 
 namespace outbox::readback {
 
@@ -17,6 +18,7 @@ template <class Entry>
 class Sorter {
  public:
   void add(const Entry& entry) {
+    give_way();
     if (entries_.empty()) entries_.reserve(run_entries);
     entries_.push_back(entry);
     if (entries_.size() == run_entries) write_run();
@@ -27,7 +29,10 @@ class Sorter {
   void drain(F&& take) {
     if (file_ == nullptr) {
       std::sort(entries_.begin(), entries_.end());
-      for (const Entry& entry : entries_) take(entry);
+      for (const Entry& entry : entries_) {
+        give_way();
+        take(entry);
+      }
       entries_ = std::vector<Entry>();
       return;
     }
@@ -40,6 +45,7 @@ class Sorter {
     while (!heap.empty()) {
       std::ranges::pop_heap(heap, later);
       Run& run = *heap.back();
+      give_way();
       take(run.buffer[run.next++]);
       if (run.next == run.buffer.size() && refill(run).buffer.empty())
         heap.pop_back();
@@ -47,7 +53,7 @@ class Sorter {
         std::ranges::push_heap(heap, later);
     }
     runs_.clear();
-    pg::call([this] { BufFileClose(file_); });
+    pg::call([this] { process::close_temporary_file(file_); });
     file_ = nullptr;
   }
 
@@ -63,13 +69,18 @@ class Sorter {
     std::size_t next = 0;
   };
 
+  // Every long loop of a comparison passes through a sorter.
+  void give_way() {
+    if (process::Errand::current && ++handled_ % 16 == 0) pg::call([] { process::Errand::current->give_way(); });
+  }
+
   void write_run() {
     std::sort(entries_.begin(), entries_.end());
     Run& run = runs_.emplace_back();
     run.unread = entries_.size();
     pg::call([&] {
       CHECK_FOR_INTERRUPTS();
-      if (file_ == nullptr) file_ = BufFileCreateTemp(false);
+      if (file_ == nullptr) file_ = process::create_temporary_file();
       BufFileTell(file_, &run.file_number, &run.offset);
       BufFileWrite(file_, entries_.data(), entries_.size() * sizeof(Entry));
     });
@@ -94,6 +105,7 @@ class Sorter {
   std::vector<Entry> entries_;
   std::vector<Run> runs_;
   BufFile* file_ = nullptr;
+  std::size_t handled_ = 0;
 };
 
 }  // namespace outbox::readback

@@ -16,6 +16,9 @@
 
 namespace outbox::retry {
 
+// The error code of a topic that outbox itself withholds. It is librdkafka's for a conflict, which no producer reports.
+constexpr int withheld = -173;
+
 // Why a topic refuses everything for now.
 struct Cause {
   int error_code = 0;

@@ -47,6 +47,9 @@ void begin_refusals(int32 lane, std::span<const Refusing> topics) {
 }
 
 void count_failed_attempt(int32 lane, std::string_view topic, const Cause& cause) {
+  static pg::Statement postpone{"SELECT outbox._postpone_withheld($1, $2, $3, $4)"};
+  if (cause.error_code == withheld && postpone(lane, topic, cause.error_code, cause.reason)[0].boolean(1)) return;
+
   const topic::Rule& rule = topic::rule_of(topic);
   static pg::Statement count{
       "INSERT INTO outbox._held_topic AS h (lane, topic, attempts, next_attempt_at, error_code, reason, "

@@ -36,7 +36,7 @@ void begin_new_refusals(int32 lane, const Changes& changes) {
     if (*before++ == not_refusing) refusing.push_back({topic, &cause});
   pg::call([&] { begin_refusals(lane, refusing); });
   for (const Refusing& one : refusing)
-    if (topic::rule_of(one.topic).attempts > 1)
+    if (topic::rule_of(one.topic).attempts > 1 && one.cause->error_code != withheld)
       announce_refusing(
           one.topic, [&] { return first_of(one.topic, changes); }, one.cause->reason.c_str());
 }

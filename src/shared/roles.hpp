@@ -9,7 +9,7 @@
 
 namespace outbox::shared {
 
-enum class Role : std::uint8_t { worker, maintenance, relay, consumer, archive, webhook };
+enum class Role : std::uint8_t { worker, maintenance, relay, follower, consumer, archive, webhook };
 
 struct RoleInfo {
   const char* type;  // as pg_stat_activity and outbox.workers show it
@@ -17,9 +17,10 @@ struct RoleInfo {
   bool on_demand;  // maintenance starts it when there is something to do; else the launcher keeps it running
 };
 inline constexpr RoleInfo roles[] = {
-    {"outbox worker", "outbox_worker_main", false},  {"outbox maintenance", "outbox_maintenance_main", false},
-    {"outbox relay", "outbox_relay_main", false},    {"outbox consumer", "outbox_consumer_main", false},
-    {"outbox archive", "outbox_archive_main", true}, {"outbox webhook", "outbox_webhook_main", true},
+    {"outbox worker", "outbox_worker_main", false},     {"outbox maintenance", "outbox_maintenance_main", false},
+    {"outbox relay", "outbox_relay_main", false},       {"outbox follower", "outbox_follower_main", false},
+    {"outbox consumer", "outbox_consumer_main", false}, {"outbox archive", "outbox_archive_main", true},
+    {"outbox webhook", "outbox_webhook_main", true},
 };
 
 inline int workers_each() { return settings::max_workers_per_database; }

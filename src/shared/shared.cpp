@@ -70,6 +70,7 @@ void initialize_database(Database* database) {
   pg_atomic_init_u32(&database->segment_wanted, 0);
   pg_atomic_init_u32(&database->consumer_wanted, 0);
   pg_atomic_init_u32(&database->relay_wanted, 0);
+  pg_atomic_init_u32(&database->follower_wanted, 0);
   pg_atomic_init_u32(&database->workers_changed, 0);
   pg_atomic_init_u32(&database->progress_wanted, 0);
   pg_atomic_init_u64(&database->requested_sync, 0);
@@ -200,6 +201,7 @@ Database* claim(Oid database) {
       pg_atomic_write_u32(&slot->segment_wanted, 0);
       pg_atomic_write_u32(&slot->consumer_wanted, 0);
       pg_atomic_write_u32(&slot->relay_wanted, 0);
+      pg_atomic_write_u32(&slot->follower_wanted, 0);
       pg_atomic_write_u32(&slot->lanes_used, 0);
       pg_atomic_write_u64(&slot->awaiting_adoption, 0);
       pg_atomic_write_u64(&slot->backlog_warned_at, 0);

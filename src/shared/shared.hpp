@@ -118,6 +118,7 @@ struct Database {
   pg_atomic_uint32 abandoned;        // a process of ours found no extension: to be released when all have left
   pg_atomic_uint32 consumer_wanted;  // maintenance has found subscriptions or watched groups
   pg_atomic_uint32 relay_wanted;     // maintenance has found sources
+  pg_atomic_uint32 follower_wanted;  // maintenance has found a followed schema
   pg_atomic_uint32 segment_wanted;   // an enqueuer waits for the first segment
   pg_atomic_uint32
       workers_changed;  // raised when a worker comes, leaves, or gives a lane up: lanes are shared out anew
@@ -173,6 +174,7 @@ bool release_abandoned(Database* database);
 inline bool is_expected(Database* database, int process) {
   if (process < workers_each()) return process < settings::workers_per_database;
   if (process == place_of(Role::relay)) return pg_atomic_read_u32(&database->relay_wanted) != 0;
+  if (process == place_of(Role::follower)) return pg_atomic_read_u32(&database->follower_wanted) != 0;
   if (is_consumer(process))
     return process - place_of(Role::consumer) < settings::consumers_per_database &&
            pg_atomic_read_u32(&database->consumer_wanted) != 0;

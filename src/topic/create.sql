@@ -56,8 +56,11 @@ COMMENT ON FUNCTION outbox.set_topic(outbox._topic_name, integer, interval, inte
 -- A compacted topic takes no record without a key, so one keyless table decides for all that share its topic.
 CREATE VIEW outbox._captured_topics AS
 SELECT c.topic, bool_and(c.has_key) AS has_key
-FROM (SELECT k.topic, k.key <> '{}' FROM outbox._captures k UNION ALL SELECT s.topic, s.has_key FROM outbox._source_capture s) c (topic, has_key) GROUP BY c.topic;
-COMMENT ON VIEW outbox._captured_topics IS 'the topics that tables are captured to, here or at a source';
+FROM (SELECT k.topic, k.key <> '{}' FROM outbox._captures k
+      UNION ALL SELECT s.topic, s.has_key FROM outbox._source_capture s
+      UNION ALL SELECT f.topic, true FROM outbox._followed_schema f WHERE NOT f.is_copy) c (topic, has_key)
+GROUP BY c.topic;
+COMMENT ON VIEW outbox._captured_topics IS 'the topics of captured tables and of their descriptions';
 
 CREATE TRIGGER announce AFTER INSERT OR UPDATE OF arguments OR DELETE ON outbox._captured FOR EACH ROW EXECUTE FUNCTION outbox._announce();
 ALTER TABLE outbox._captured ENABLE ALWAYS TRIGGER announce;
@@ -79,7 +82,9 @@ BEGIN
                      ORDER BY t.pattern = n.topic DESC, length(t.pattern) DESC LIMIT 1) r ON true
   LEFT JOIN LATERAL jsonb_each_text(
     (CASE WHEN c.has_key -> n.topic = 'true' THEN '{"cleanup.policy": "compact"}'::jsonb ELSE '{}' END
-     || CASE WHEN jsonb_typeof(r.create_with) = 'object' THEN r.create_with ELSE '{}' END)
+     || CASE WHEN jsonb_typeof(r.create_with) = 'object' THEN r.create_with ELSE '{}' END
+     || CASE WHEN n.topic IN (SELECT f.topic FROM outbox._followed_schema f)
+             THEN '{"partitions": 1, "cleanup.policy": "compact"}'::jsonb ELSE '{}' END)
     - CASE c.has_key -> n.topic WHEN 'false' THEN 'cleanup.policy' ELSE '' END) e ON true
   WHERE c.has_key ? n.topic OR r.create_with IS NOT NULL;
 END
@@ -92,7 +97,9 @@ CREATE FUNCTION outbox._survey_topics() RETURNS TABLE (topic text, server text, 
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   DELETE FROM outbox._found_topic f WHERE f.topic NOT IN (SELECT c.topic FROM outbox._captured_topics c);
   SELECT c.topic, coalesce(t.server, ''), concat(c.has_key, t.server, t.create_with)
-  FROM outbox._captured_topics c CROSS JOIN LATERAL outbox._rule(c.topic COLLATE "default") r LEFT JOIN outbox._topic t ON t.pattern = r.rule;
+  FROM outbox._captured_topics c CROSS JOIN LATERAL outbox._rule(c.topic COLLATE "default") r
+  LEFT JOIN outbox._topic t ON t.pattern = r.rule
+  WHERE c.topic NOT IN (SELECT w.topic FROM outbox._withheld_topic w);
 $$;
 COMMENT ON FUNCTION outbox._survey_topics IS 'the topics of captured tables, with a text that changes when their rule does; forgets all other topics';
 

@@ -6,6 +6,7 @@ import os
 
 import pytest
 from harness import SEED, Cluster, EmbeddedKafka, RealKafka, resources
+from harness.followed import QUICK, Followed, T
 from harness.late_cluster import LateCluster
 from harness.subscriber import Subscriber
 from harness.topics import Topics
@@ -106,6 +107,12 @@ def kafka():
         return
     with RealKafka() as kafka:
         yield kafka
+
+
+@pytest.fixture
+def follow(make_cluster, kafka, unique):
+    """Makes a followed schema and its copy, in a cluster of the test's own."""
+    return lambda before=T, arguments="": Followed(make_cluster(QUICK), kafka, unique, before, arguments)
 
 
 @pytest.fixture

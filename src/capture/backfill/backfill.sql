@@ -48,6 +48,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SET leaf = $2, index = $3, last_key = $4, rows = $5, advanced_at = clock_timestamp(), finished_at = CASE WHEN $6 THEN clock_timestamp() END
   WHERE b.source = $1;
   SELECT outbox._clear_differences(outbox._captured_table($1), $1, b.started_at) FROM outbox._backfill b WHERE $6 AND b.source = $1;
+  UPDATE outbox._originals SET keeps_rows = false WHERE finished AND relation = source::regclass AND keeps_rows;
 $$;
 COMMENT ON FUNCTION outbox._note_backfill IS 'moves the position of a backfill; at its end it clears the differences that it has claimed';
 

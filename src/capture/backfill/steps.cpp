@@ -9,6 +9,12 @@
 
 namespace outbox::capture {
 
+namespace {
+
+const char* short_lock_timeout() { return psprintf("%d", std::clamp(DeadlockTimeout / 4, 1, 100)); }
+
+}  // namespace
+
 void set_for_step(const char* setting, const char* value) {
   (void)set_config_option(setting, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
 }
@@ -34,8 +40,15 @@ Oid begin_steps(FunctionCallInfo fcinfo, const char* name) {
 void set_up_step() {
   set_for_step("transaction_isolation", "read committed");
   set_for_step("search_path", "pg_catalog, pg_temp");
-  set_for_step("lock_timeout", psprintf("%d", std::clamp(DeadlockTimeout / 4, 1, 100)));
+  set_for_step("lock_timeout", short_lock_timeout());
   set_for_step("synchronous_commit", "off");
+}
+
+void set_up_steps_in_background() {
+  most_rows = 200;
+  SetConfigOption("lock_timeout", short_lock_timeout(), PGC_SUSET, PGC_S_OVERRIDE);
+  SetConfigOption("synchronous_commit", "off", PGC_SUSET, PGC_S_OVERRIDE);
+  SetConfigOption("jit", "off", PGC_SUSET, PGC_S_OVERRIDE);
 }
 
 const char* waits_for_backlog() {
@@ -47,7 +60,8 @@ const char* waits_for_backlog() {
 }
 
 void pause_steps(long ms) {
-  (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms, PG_WAIT_EXTENSION);
+  process::wait_outside_transaction(
+      [ms] { (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms, PG_WAIT_EXTENSION); });
   ResetLatch(MyLatch);
   CHECK_FOR_INTERRUPTS();
 }

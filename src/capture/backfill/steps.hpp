@@ -2,11 +2,12 @@
 #pragma once
 
 #include "capture/attempt.hpp"
+#include "process/errand.hpp"
 
 namespace outbox::capture {
 
 // Writers of a step's rows wait for its commit.
-constexpr int most_rows = 1000;
+inline int most_rows = 1000;
 constexpr int64 most_bytes = int64{4} * 1024 * 1024;
 
 // An error unless the procedure may commit.
@@ -14,12 +15,19 @@ void require_commits(FunctionCallInfo fcinfo, const char* name, const char* hint
 // Checks the first argument, a table, and that the procedure may commit. `name` is like "outbox.backfill()".
 Oid begin_steps(FunctionCallInfo fcinfo, const char* name);
 void set_up_step();
+// The same once and for all, for a process whose steps are those of errands. Nobody waits for these, so they are smaller.
+void set_up_steps_in_background();
 // Until the step ends. nullptr: the value that the session began with.
 void set_for_step(const char* setting, const char* value);
 
 // Runs `step` in one transaction after the other, until it returns false. What it allocates ends with its transaction.
 template <class F>
 void run_steps(F step) {
+  if (process::Errand* errand = process::Errand::current) {
+    do errand->next_step();
+    while (step());
+    return;
+  }
   if (SPI_connect_ext(SPI_OPT_NONATOMIC) != SPI_OK_CONNECT) elog(ERROR, "SPI_connect failed");
   for (bool goes_on = true;;) {
     SPI_commit();
@@ -52,8 +60,9 @@ void run_and_close(Run& run) {
 const char* waits_for_backlog();
 template <class F>
 const char* waits_for_lock(F body) {
-  return attempt(is_lock_timeout, body) ? "It waits for a transaction that has locked the next row, or the table."
-                                        : nullptr;
+  const bool was_in_vain = attempt(is_lock_timeout, body) != nullptr;
+  if (process::Errand::current) process::Errand::current->note_lock_wait(was_in_vain);
+  return was_in_vain ? "It waits for a transaction that has locked the next row, or the table." : nullptr;
 }
 
 void pause_steps(long ms = 20);

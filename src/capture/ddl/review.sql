@@ -117,8 +117,13 @@ COMMENT ON FUNCTION outbox._name_differs IS 'a table has got a name under which 
 
 CREATE FUNCTION outbox._names_differ(schema text, old_name text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  DELETE FROM outbox._captured_schema s WHERE s.schema = $1 AND EXISTS (SELECT FROM outbox._captured_schema o WHERE o.schema = $2);
-  INSERT INTO outbox._captured_schema SELECT $1, s.exclude, s.topic_prefix, s.format, s.keyless, s.hidden FROM outbox._captured_schema s WHERE s.schema = $2;
+  INSERT INTO outbox._captured_schema
+  SELECT $1, s.exclude, s.topic_prefix, s.format, s.keyless, s.hidden, s.exclude_future
+  FROM outbox._captured_schema s WHERE s.schema = $2
+  ON CONFLICT (schema) DO UPDATE
+  SET (exclude, topic_prefix, format, keyless, hidden, exclude_future)
+    = (excluded.exclude, excluded.topic_prefix, excluded.format, excluded.keyless, excluded.hidden,
+       excluded.exclude_future);
   SELECT outbox._keep_exclusions($1, ended.relname, kept.exclude, kept.renamed)
   FROM outbox._ended_capture ended, outbox._exclusions_in(ended.arguments) kept WHERE ended.schema = old_name;
   SELECT outbox._name_differs(n.oid) FROM outbox._table_names n JOIN outbox._captured m USING (schema, relname) WHERE n.schema = $1 AND n.oid <> m.source
@@ -150,7 +155,7 @@ COMMENT ON FUNCTION outbox._after_drop IS 'a captured table was dropped';
 CREATE FUNCTION outbox._begin_capture(source oid, arguments bytea, condition text, names_columns boolean) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._remember_capture($1, '', '', $2, $3, '{}');
-  SELECT outbox._settle_names($1, $4);
+  SELECT outbox._settle_names($1, $4), outbox._remember_start($1, (outbox._exclusions_in($2)).topic);
   DELETE FROM outbox._ended_capture ended
   USING outbox._partition_trees tree JOIN outbox._table_names member ON member.oid = ANY (tree.members)
   WHERE tree.source = $1 AND (ended.schema, ended.relname) = (member.schema, member.relname);
@@ -167,7 +172,7 @@ BEGIN
   PERFORM outbox._keep_exclusions(m.schema, m.relname, kept.exclude, kept.renamed)
   FROM outbox._captured m, outbox._exclusions_in(m.arguments) kept WHERE m.source = $1;
   DELETE FROM outbox._captured m WHERE m.source = $1;
-  PERFORM outbox._forget_backfill($1);
+  PERFORM outbox._forget_backfill($1), outbox._remember_end($1);
   IF topic IN (SELECT h.topic FROM outbox._held_topic h) THEN
     RAISE WARNING USING
       MESSAGE = format('earlier changes are still parked for topic "%s", and are published when Kafka takes them', topic),

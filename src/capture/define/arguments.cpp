@@ -172,6 +172,7 @@ Definition given_definition(const Arguments& given, Relation table, const std::o
                                                       .renamed = namesake ? namesake->renamed : NIL});
   if (given.topic) definition.topic = given.topic;
   enqueue::check_topic(cstring_to_text(definition.topic));
+  enqueue::refuse_reserved(definition.topic);
   definition.key = key_for(given, table, present);
   if (given.columns) definition.columns = columns_named(table, given.columns);
   if (given.format) definition.format = format_named(given.format);

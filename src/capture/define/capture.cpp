@@ -210,6 +210,7 @@ void accept_differences(FunctionCallInfo fcinfo) {
     (void)note_capture(table, Reads::causes_and_shape);
     table_close(table, NoLock);
   });
+  if (has_shapes()) call_state("SELECT outbox._remember_acceptance($1)", pg::oid_value(PG_GETARG_OID(0)));
   call_state("SELECT outbox._accept_differences($1)", pg::oid_value(PG_GETARG_OID(0)));
   (void)warn_of_problem(PG_GETARG_OID(0));
 }

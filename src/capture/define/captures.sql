@@ -32,7 +32,8 @@ CREATE TABLE outbox._captured_schema (
   topic_prefix text    NOT NULL,
   format       text    NOT NULL,
   keyless      boolean NOT NULL,
-  hidden       oid[]   NOT NULL
+  hidden       oid[]   NOT NULL,
+  exclude_future text[] NOT NULL DEFAULT '{}'
 );
 COMMENT ON TABLE outbox._captured_schema IS
   'the arguments of the last outbox.capture_schema() for each schema; hidden: the tables that were excluded, also '

@@ -69,13 +69,15 @@ CREATE FUNCTION outbox._plan_schema(given outbox._captured_schema, schema regnam
 RETURNS TABLE (source regclass, name text, topic text, format text, exclude text[], outcome text, reason text, is_captured boolean, is_hidden boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH earlier AS MATERIALIZED (SELECT * FROM outbox._own_schemas s WHERE s.schema = $1.schema),
-  exclusions AS MATERIALIZED (SELECT * FROM outbox._exclusions($2, $1.exclude)),
+  exclusions AS MATERIALIZED (SELECT * FROM outbox._exclusions($2, $1.exclude || $1.exclude_future)),
   tables AS MATERIALIZED (
     SELECT t.target, t.name, coalesce(x.is_whole, false) AS is_whole, coalesce(x.patterns, '{}') AS patterns,
            ARRAY(SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = t.target AND a.attnum > 0 AND NOT a.attisdropped ORDER BY 1) AS names
     FROM outbox._schema_tables($2) t
     LEFT JOIN (SELECT e.source, bool_or(e.pattern IS NULL), array_agg(DISTINCT e.pattern) FROM exclusions e GROUP BY 1) x (source, is_whole, patterns) ON x.source = t.target),
-  renamed AS (SELECT unnest(s.hidden) FROM earlier s EXCEPT SELECT e.source FROM earlier s, outbox._exclusions($2, s.exclude) e WHERE e.pattern IS NULL)
+  renamed AS (SELECT unnest(s.hidden) FROM earlier s
+              EXCEPT SELECT e.source FROM earlier s, outbox._exclusions($2, s.exclude || s.exclude_future) e
+              WHERE e.pattern IS NULL)
   SELECT t.target, t.name, coalesce(c.topic, $1.topic_prefix || outbox._default_topic(t.target)), coalesce(c.format, $1.format), t.patterns,
          CASE WHEN t.is_whole THEN 'excluded' WHEN r.reason IS NOT NULL THEN 'left out' WHEN c.trigger IS NULL THEN 'captured'
               WHEN t.patterns <@ c.exclude AND NOT c.is_outdated THEN 'unchanged' ELSE 'changed' END,
@@ -131,38 +133,57 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_plan IS 'an error if outbox.capture_schema() cannot do that; returns the tables whose triggers change';
 
-CREATE FUNCTION outbox.capture_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL, format text DEFAULT NULL,
-                                      keyless boolean DEFAULT NULL)
+-- The released signature has a regnamespace. A further one with defaults is no rival only if it differs in that first
+-- argument, and PostgreSQL then prefers the text for a literal. So most calls come here, also those of a role from an
+-- older dump. Everybody may therefore execute this function, and it asks for the right on the released one.
+CREATE FUNCTION outbox.capture_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+                                      format text DEFAULT NULL, keyless boolean DEFAULT NULL,
+                                      follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
+                                      take_over text DEFAULT NULL)
 RETURNS TABLE (source regclass, topic text, outcome text, detail text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 #variable_conflict use_column
 DECLARE
+  namespace constant regnamespace := schema;
   given outbox._captured_schema;
   planned record;
   changed regclass[];
   busy regclass[];
   outcomes jsonb := '{}';
 BEGIN
-  SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''), coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}'
-  INTO given FROM pg_namespace n LEFT JOIN outbox._own_schemas s ON s.schema = n.nspname WHERE n.oid = $1;
+  IF NOT has_function_privilege('outbox.capture_schema(regnamespace, text[], text, text, boolean)', 'EXECUTE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'permission denied for function capture_schema', DETAIL = 'The role is no producer.',
+      HINT = 'See outbox.grant_producer().';
+  END IF;
+  SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
+         coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}',
+         coalesce(capture_schema.exclude_future, s.exclude_future, '{}')
+  INTO given FROM pg_namespace n LEFT JOIN outbox._own_schemas s ON s.schema = n.nspname WHERE n.oid = namespace;
   IF NOT FOUND THEN
     RAISE null_value_not_allowed USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are captured.', HINT = 'Pass its name, like ''public''.';
   ELSIF given.format NOT IN ('row', 'debezium', 'avro') THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('unknown format "%s"', $4), DETAIL = 'The formats are "row", "debezium" and "avro".', HINT = 'Omit the format to publish each row as JSON.';
+  ELSIF EXISTS (SELECT FROM unnest(given.exclude_future) AS entry
+                WHERE coalesce(entry, '') ~ '^$|^[[:space:].]|[[:space:].]$|,') THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('exclude_future cannot be %L', given.exclude_future),
+      DETAIL = 'An entry is null or empty, has a comma, or has a space or a dot at one of its ends.',
+      HINT = 'Pass one entry for each table or column, as in ''{cards, users.ssn}''.';
   ELSIF given.topic_prefix COLLATE "C" !~ '^[a-zA-Z0-9._-]{0,246}$' THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('illegal prefix of topic names "%s"', left($3, 249)), DETAIL = 'It is put before schema.table in the name of each topic.',
       HINT = 'A topic name has 1 to 249 of the characters a-z, A-Z, 0-9, ".", "_" and "-".';
   END IF;
-  changed := outbox._check_plan(given, $1);
+  changed := outbox._check_plan(given, namespace);
   PERFORM outbox._prepare_in_schema(p.source, p.topic, p.format, CASE WHEN NOT p.is_captured THEN given.keyless END, p.exclude)
-  FROM outbox._plan_schema(given, $1) p WHERE p.format = 'avro' AND p.source = ANY (changed);
+  FROM outbox._plan_schema(given, namespace) p WHERE p.format = 'avro' AND p.source = ANY (changed);
   busy := outbox._lock_tables(changed, 'SHARE ROW EXCLUSIVE');
   -- A migration may have renamed a column while we waited.
-  PERFORM outbox._check_exclude($1, given.exclude);
-  FOR planned IN SELECT * FROM outbox._plan_schema(given, $1) p ORDER BY p.name LOOP
+  PERFORM outbox._check_exclude(namespace, given.exclude);
+  FOR planned IN SELECT * FROM outbox._plan_schema(given, namespace) p ORDER BY p.name LOOP
     planned.outcome := CASE WHEN planned.source = ANY (busy) THEN 'busy' ELSE planned.outcome END;
     PERFORM outbox._capture_in_schema(planned.source, planned.topic, planned.format, CASE WHEN NOT planned.is_captured THEN given.keyless END, planned.exclude)
     WHERE planned.outcome IN ('captured', 'changed');
@@ -174,7 +195,10 @@ BEGIN
   END LOOP;
   INSERT INTO outbox._own_schemas SELECT given.*
   ON CONFLICT (schema) DO UPDATE SET exclude = given.exclude, topic_prefix = given.topic_prefix, format = given.format, keyless = given.keyless,
-                                    hidden = given.hidden;
+                                    hidden = given.hidden, exclude_future = given.exclude_future;
+  IF num_nonnulls(follow, take_over) > 0 THEN
+    PERFORM outbox._follow_schema(given.schema, follow, take_over);
+  END IF;
   RETURN QUERY
   SELECT t.target, c.topic, o.value ->> 0,
          nullif(concat_ws(' ', o.value ->> 1,
@@ -182,11 +206,22 @@ BEGIN
                           (SELECT 'Excluded: ' || string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) || '.' FROM pg_attribute a
                            WHERE c.exclude <> '{}' AND a.attrelid = t.target AND a.attnum > 0 AND NOT a.attisdropped AND outbox._is_excluded(a.attname, c.exclude)),
                           'Problem: ' || c.problem), '')
-  FROM outbox._schema_tables($1) t JOIN jsonb_each(outcomes) o ON o.key::oid = t.target LEFT JOIN outbox.captures c ON c.source = t.target
+  FROM outbox._schema_tables(namespace) t
+  JOIN jsonb_each(outcomes) o ON o.key::oid = t.target LEFT JOIN outbox.captures c ON c.source = t.target
   ORDER BY t.name;
 END
 $$;
-COMMENT ON FUNCTION outbox.capture_schema IS 'captures each table of a schema that is not captured yet, and returns what became of each; what is omitted is kept from the last call';
+COMMENT ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text) IS
+  'the same; with follow, new tables are captured and remedies are run in the background';
+
+CREATE FUNCTION outbox.capture_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+                                      format text DEFAULT NULL, keyless boolean DEFAULT NULL)
+RETURNS TABLE (source regclass, topic text, outcome text, detail text)
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS 'SELECT * FROM outbox.capture_schema(schema::text, exclude, topic_prefix, format, keyless)';
+COMMENT ON FUNCTION outbox.capture_schema(regnamespace, text[], text, text, boolean) IS
+  'captures each table of a schema that is not captured yet, and returns what became of each; what is omitted is '
+  'kept from the last call';
 
 -- OFFSET 0 keeps the planner from reading the view anew for each table.
 CREATE FUNCTION outbox._captured_in(schema regnamespace, lacks_backfill boolean) RETURNS regclass[]

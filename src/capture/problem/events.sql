@@ -35,6 +35,9 @@ VALUES
 
   -- copies of the database, and Citus
   ('restored', 'repair_with_deletes', 'the database was restored, and the topic may have later changes', NULL),
+  ('topic_ahead', 'repair_with_deletes',
+   'it may have changes that this database has lost in a restore or a failover, or that a clone has published',
+   'outbox.verify_table() shows them. If the table is right, run: CALL outbox.repair(%L, deletes => true);'),
   ('replicated_before_adoption', 'repair_with_deletes',
    'logical replication wrote rows while the database awaited adoption', NULL),
   ('shards_replicated', 'repair_with_deletes',

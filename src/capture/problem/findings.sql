@@ -2,6 +2,7 @@
 
 -- `fix` says how a lasting cause is ended. It is empty where no statement does that, and NULL for a difference.
 -- `target` is the table or partition that needs the remedy. Producers read this, so it has no reasons of dead letters.
+-- `is_tended` is true if the follower removes the finding (src/follow/original/tended.sql).
 -- Each side has its own outbox._known_differences, since a source also shows what its next look will store.
 CREATE VIEW outbox._findings AS
 SELECT found.source, found.name, found.topic, found.cause, found.description, found.rank, found.since, found.fix,
@@ -11,7 +12,11 @@ SELECT found.source, found.name, found.topic, found.cause, found.description, fo
             WHEN found.remedy = 'repair_with_deletes' AND NOT found.allows_deletes THEN 'repair'
             ELSE found.remedy END AS remedy,
        found.target,
-       found.advice
+       found.advice,
+       EXISTS (SELECT FROM outbox._tended_captures AS tended
+               WHERE tended.source = found.source AND (found.has_key OR found.fix IS NOT NULL)
+                 AND found.cause = ANY (CASE WHEN found.fix IS NULL THEN ended_causes ELSE lasting_causes END)
+               OFFSET 0) AS is_tended
 FROM (
   SELECT source, name, topic, has_key, allows_deletes, cause, description COLLATE "C", rank, since, fix, remedy,
          target, advice
@@ -36,10 +41,12 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
        finding.fix, finding.remedy, finding.target,
        format('topic "%s" may differ from table %s: %s', finding.topic, finding.name, finding.description)
          COLLATE "default" AS message,
-       CASE WHEN finding.fix IS NULL THEN format(coalesce(finding.advice, remedy.advice), finding.target)
+       CASE WHEN finding.is_tended THEN 'The schema is followed, so outbox will see to it.'
+            WHEN finding.fix IS NULL THEN format(coalesce(finding.advice, remedy.advice), finding.target)
             ELSE concat_ws(' ', coalesce(finding.advice, 'Run these one at a time:'), nullif(finding.fix, ''),
                            format(remedy.call, finding.target))
-       END COLLATE "default" AS advice
+       END COLLATE "default" AS advice,
+       finding.is_tended
 FROM outbox._findings AS finding
 LEFT JOIN outbox._remedies AS remedy USING (remedy);
 COMMENT ON VIEW outbox._worded_findings IS 'the findings, with a message and advice';
@@ -50,9 +57,9 @@ SELECT DISTINCT ON (source)
        source, name, topic, message, advice,
        message || '. ' || advice AS problem,
        coalesce(min(since) OVER (PARTITION BY source), pg_postmaster_start_time()) AS since,
-       cause, fix, remedy, target
+       cause, fix, remedy, target, is_tended
 FROM outbox._worded_findings AS finding
-ORDER BY source, rank, finding.since, description;
+ORDER BY source, is_tended, rank, finding.since, description;
 COMMENT ON VIEW outbox._capture_problems IS 'the most urgent finding of each capture that has one';
 
 CREATE FUNCTION outbox._warn_of_capture(captured oid, described_as text DEFAULT NULL) RETURNS boolean
@@ -65,7 +72,7 @@ BEGIN
   FROM outbox._worded_findings
   WHERE source = captured
     AND (described_as IS NULL OR description = described_as COLLATE "C")
-  ORDER BY rank, since, description
+  ORDER BY is_tended, rank, since, description
   LIMIT 1;
   IF FOUND THEN
     RAISE WARNING USING MESSAGE = finding.message, HINT = finding.advice;

@@ -34,20 +34,10 @@ void MirrorComparison::close() {
 }
 
 std::int64_t MirrorComparison::run(const Judge& judge) {
-  // The partitions are locked before the snapshot is taken, since a TRUNCATE or a rewrite hides rows from older snapshots.
-  Snapshot snapshot = pg::call([this] {
-    (void)find_all_inheritors(states_.target().oid, AccessShareLock, nullptr);
-    return RegisterSnapshot(GetLatestSnapshot());
-  });
-  read_positions(snapshot);
-  read_topic();
-  std::int64_t rows = 0;
-  states_.read_rows(snapshot, [&](const MirrorState& row) {
-    sorter_.add(row);
-    if (++rows % 1024 == 0) notices_.tell("rows of the table", rows);
-  });
-  notices_.tell("rows of the table", rows, -1, true);
-  pg::call([snapshot] { UnregisterSnapshot(snapshot); });
+  read_positions();
+  read_consumed();
+  const std::int64_t rows = read_rows();
+  read_the_rest();
 
   const History::CompareVersions compare = std::bind_front(&MirrorStates::compare_versions, &states_);
   states_.judging([&] {
@@ -68,21 +58,42 @@ std::int64_t MirrorComparison::run(const Judge& judge) {
 }
 
 // A partition without a position has not been read at all.
-void MirrorComparison::read_positions(Snapshot snapshot) {
+void MirrorComparison::read_positions() {
   constexpr const char* select =
       "SELECT partition, next, coalesce(last_offset, -1), last_fingerprint FROM outbox._position WHERE subscription = "
       "$1";
-  for (const pg::Row& row : pg::call([&] { return pg::sql(snapshot, select, mirror_.subscription); }))
+  for (const pg::Row& row : pg::call([&] { return pg::sql(GetLatestSnapshot(), select, mirror_.subscription); }))
     positions_[row.int4(1)] = {row.int8(2), row.int8(3), row.int8(4)};
 }
 
-void MirrorComparison::read_topic() {
+void MirrorComparison::read_consumed() {
   std::vector<kafka::Range> consumed;
   for (const auto& [partition, position] : positions_) {
     if (position.next > 0 && partition >= std::ssize(offsets_)) pg::call([this] { refuse_other_log(); });
     if (position.next > 0) consumed.push_back({partition, offsets_[partition].first, position.next});
   }
   read_ranges(consumed, false);
+}
+
+std::int64_t MirrorComparison::read_rows() {
+  // The partitions are locked before the snapshot is taken, since a TRUNCATE or a rewrite hides rows from older snapshots.
+  Snapshot snapshot = pg::call([this] {
+    (void)find_all_inheritors(states_.target().oid, AccessShareLock, nullptr);
+    return RegisterSnapshot(GetLatestSnapshot());
+  });
+  std::int64_t rows = 0;
+  states_.read_rows(snapshot, [&](const MirrorState& row) {
+    sorter_.add(row);
+    if (++rows % 1024 == 0) notices_.tell("rows of the table", rows);
+  });
+  notices_.tell("rows of the table", rows, -1, true);
+  pg::call([snapshot] { UnregisterSnapshot(snapshot); });
+  return rows;
+}
+
+// Each read ends with the offsets of that moment, so an empty one asks for ends that are later than the snapshot of the rows.
+void MirrorComparison::read_the_rest() {
+  read_ranges({}, true);
   std::vector<kafka::Range> ahead;
   for (const kafka::PartitionOffsets& now : reader_.offsets()) {
     const std::int64_t next = positions_[now.partition].next;

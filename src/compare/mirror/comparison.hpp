@@ -1,8 +1,8 @@
 // Compares the table of a mirror with its topic. C++ code, as the extension's owner.
 //
-// It is exact while the mirror runs. A batch commits its rows together with its positions, so one snapshot has the table as it is after
-// just the records below those positions. Compaction may have removed one of these in favour of a later record. So the rest of the topic
-// is read afterwards, and keys that have a record there are left out: the mirror is about to write them.
+// It is exact while the mirror runs. A batch commits its rows together with its positions, so a later snapshot of the table has all records
+// below those positions. It may have further ones, and compaction may have removed a record in favour of a later one. So the rest of the
+// topic is read last, and keys that have a record there are left out: the mirror has just written them, or is about to.
 #pragma once
 
 #include "compare/differences.hpp"
@@ -62,8 +62,10 @@ class MirrorComparison {
     std::int64_t last_fingerprint = 0;
   };
 
-  void read_positions(Snapshot snapshot);
-  void read_topic();
+  void read_positions();
+  void read_consumed();
+  std::int64_t read_rows();
+  void read_the_rest();
   void read_ranges(const std::vector<kafka::Range>& ranges, bool is_ahead);
   void look_at(const kafka::Record& record, bool is_ahead);
   Verdict verdict_on(const History& history);

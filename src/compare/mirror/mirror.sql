@@ -154,6 +154,7 @@ BEGIN
                ('record_discarded', has_discarded AND 'record_discarded' = ANY (cleared.causes))
        ) AS remaining (cause, holds)
   WHERE remaining.holds;
+  PERFORM outbox._remember_mirror_repair(name, kept_rows);
 
   SELECT count(*) INTO failed FROM outbox._dead_record WHERE subscription = name AND settled_at IS NULL;
   IF failed > 0 THEN

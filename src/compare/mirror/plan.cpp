@@ -9,12 +9,13 @@ namespace {
 
 class Planner {
  public:
-  Planner(const CheckedMirror& mirror, bool deletes, Plan& plan)
-      : mirror_(mirror), deletes_(deletes), plan_(plan), comparison_(mirror) {}
+  Planner(const CheckedMirror& mirror, Occasion occasion, bool deletes, Plan& plan)
+      : mirror_(mirror), occasion_(occasion), deletes_(deletes), plan_(plan), comparison_(mirror) {}
 
   void run() {
     const auto& offsets = comparison_.offsets();
     pg::call([&] { plan_.keep_first_offsets(offsets); });
+    deletes_ &= occasion_ == Occasion::call || comparison_.reader().is_only_compacted();
     if (deletes_ && std::ranges::any_of(offsets, [](const auto& partition) { return partition.first > 0; }))
       refuse_deletes("Kafka has deleted its oldest records.",
                      "Leave out deletes, and delete the rows by hand that the original no longer has. Or move to a new "
@@ -52,6 +53,7 @@ class Planner {
 
   void judge(Verdict verdict, const History& history) {
     if (verdict == Verdict::unknown) return plan_removal(*history.row);
+    if (verdict == Verdict::deleted && occasion_ == Occasion::no_cause) return plan_removal(*history.row);
     if (history.records.empty() || (verdict == Verdict::equal && !history.row)) return;
     const MirrorState& newest = history.records.back();
     if (may_have_outlived_tombstone(newest)) {
@@ -81,7 +83,7 @@ class Planner {
   }
 
   // A row counts as unknown also if its record cannot be read, or has not been published again after the topic was lost.
-  void check_deletes() const {
+  void check_deletes() {
     if (comparison_.has_unread_keys())
       refuse_deletes("It has records that the mirror has not consumed, and whose keys cannot be read yet.",
                      "Call outbox.wait_consumed() first.");
@@ -97,7 +99,13 @@ class Planner {
                      "First backfill the original. If that has no rows, delete the rows of this table.");
   }
 
-  void refuse_deletes(const char* detail, const char* hint) const {
+  // The follower goes on without deletes, which leaves a problem.
+  void refuse_deletes(const char* detail, const char* hint) {
+    if (occasion_ != Occasion::call) {
+      deletes_ = false;
+      plan_.kept_rows += plan_.unknown_rows.left();
+      return pg::call([this] { plan_.unknown_rows.end_step(plan_.unknown_rows.left()); });
+    }
     pg::call([=, this] {
       ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                       errmsg("topic \"%s\" may lack rows that the original has, so no rows are deleted", mirror_.topic),
@@ -142,6 +150,7 @@ class Planner {
   }
 
   const CheckedMirror& mirror_;
+  Occasion occasion_;
   bool deletes_;
   Plan& plan_;
   MirrorComparison comparison_;
@@ -156,6 +165,8 @@ class Planner {
 
 }  // namespace
 
-void make_plan(const CheckedMirror& mirror, bool deletes, Plan& plan) { Planner(mirror, deletes, plan).run(); }
+void make_plan(const CheckedMirror& mirror, Occasion occasion, bool deletes, Plan& plan) {
+  Planner(mirror, occasion, deletes, plan).run();
+}
 
 }  // namespace outbox::compare

@@ -5,6 +5,7 @@
 #pragma once
 
 #include "compare/mirror/comparison.hpp"
+#include "compare/unasked.hpp"
 #include "compare/work_list.hpp"
 
 namespace outbox::compare {
@@ -30,6 +31,6 @@ struct Plan {
   }
 };
 
-void make_plan(const CheckedMirror& mirror, bool deletes, Plan& plan);
+void make_plan(const CheckedMirror& mirror, Occasion occasion, bool deletes, Plan& plan);
 
 }  // namespace outbox::compare

@@ -44,7 +44,8 @@ std::int64_t write_some(mirror::Mirror& writer, WorkList& list) {
 
 class MirrorRepair {
  public:
-  MirrorRepair(Oid table, bool deletes) : table_(table), name_(capture::name_of(table)), deletes_(deletes) {}
+  MirrorRepair(Oid table, Occasion occasion, bool deletes)
+      : table_(table), name_(capture::name_of(table)), occasion_(occasion), deletes_(deletes) {}
   void close() {
     plan_.records.close();
     plan_.unknown_rows.close();
@@ -80,8 +81,9 @@ class MirrorRepair {
   }
 
   // The first two steps lock no row of the table, so they can wait as long as any reader would.
+  // The follower waits just for the batch that is under way.
   void claim() {
-    capture::set_for_step("lock_timeout", nullptr);
+    capture::set_for_step("lock_timeout", occasion_ == Occasion::call ? nullptr : "500ms");
     hold_ = consume::hold::tag_of(CheckedMirror(table_, repair_mirror_name, false).subscription);
     consume::hold::take(hold_);
     const CheckedMirror mirror(table_, repair_mirror_name, true);
@@ -93,7 +95,7 @@ class MirrorRepair {
   void compare() {
     capture::set_for_step("lock_timeout", nullptr);
     const CheckedMirror mirror = check(false);
-    enter_as_owner([&] { make_plan(mirror, deletes_, plan_); });
+    enter_as_owner([&] { make_plan(mirror, occasion_, deletes_, plan_); });
     stage_ = Stage::write;
   }
 
@@ -147,6 +149,7 @@ class MirrorRepair {
 
   Oid table_;
   const char* name_;
+  Occasion occasion_;
   bool deletes_;
   Stage stage_ = Stage::claim;
   LOCKTAG hold_{};
@@ -160,12 +163,18 @@ Datum repair_mirror(PG_FUNCTION_ARGS) {
   (void)CheckedMirror(PG_ARGISNULL(0) ? InvalidOid : PG_GETARG_OID(0), repair_mirror_name, false);
   PreventCommandIfReadOnly(repair_mirror_name);
   capture::require_commits(fcinfo, repair_mirror_name, "Send the CALL by itself, with autocommit.");
-  MirrorRepair run(PG_GETARG_OID(0), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
+  MirrorRepair run(PG_GETARG_OID(0), Occasion::call, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
   capture::run_and_close(run);
   PG_RETURN_VOID();
 }
 
 }  // namespace
+
+void repair_mirror_unasked(Oid table, Occasion occasion, bool deletes) {
+  MirrorRepair run(table, occasion, deletes);
+  capture::run_and_close(run);
+}
+
 }  // namespace outbox::compare
 
 OUTBOX_SERVER_FUNCTION(outbox_repair_mirror, outbox::compare::repair_mirror);

@@ -151,7 +151,8 @@ void MirrorStates::read_records(std::span<const kafka::Record> records, const Ta
     ErrorData* error = attempts_.run([&] {
       attempts_.as_reader([&] {
         for (; next < records.size(); next++)
-          states.push_back(in_scratch([&] { return state_of(mirror::input_of(records[next])); }));
+          if (const mirror::Input input = mirror::input_of(records[next]); input.time_ms >= target_.rows_since_ms)
+            states.push_back(in_scratch([&] { return state_of(input); }));
       });
     });
     if (!error) break;

@@ -1,6 +1,8 @@
 // outbox.verify_mirror(). Server code.
+#include "capture/state.hpp"
 #include "compare/mirror/comparison.hpp"
 #include "compare/tally.hpp"
+#include "compare/unasked.hpp"
 
 namespace outbox::compare {
 
@@ -33,6 +35,22 @@ Datum verify_mirror(PG_FUNCTION_ARGS) {
 }
 
 }  // namespace
+
+void verify_mirror_unasked(Oid table) {
+  using Verdict = MirrorComparison::Verdict;
+  const CheckedMirror mirror(table, "outbox.verify_mirror()", false);
+  int64 wrong = 0;
+  int64 extra = 0;
+  enter_as_owner([&] {
+    MirrorComparison comparison(mirror);
+    comparison.run([&](Verdict verdict, const History&) {
+      if (verdict != Verdict::equal) (verdict == Verdict::missing || verdict == Verdict::stale ? wrong : extra)++;
+    });
+    comparison.close();
+  });
+  capture::call_state("SELECT outbox._judge_copy($1, $2, $3)", pg::oid_value(table), wrong, extra);
+}
+
 }  // namespace outbox::compare
 
 OUTBOX_SERVER_FUNCTION(outbox_verify_mirror, outbox::compare::verify_mirror);

@@ -71,3 +71,19 @@ SELECT remedy,
        'consumer that reads the topic anew gets their rows. Capture the table to a new topic. Or, if they may stay, '
        'run these one at a time: CALL outbox.backfill(%1$L); SELECT outbox.accept_differences(%1$L);'
 FROM unnest('{repair, repair_with_deletes}'::text[]) AS remedy;
+
+CREATE OR REPLACE VIEW outbox._tended_captures AS
+SELECT NULL::oid AS source, NULL::text[] AS lasting_causes, NULL::text[] AS ended_causes WHERE false;
+
+CREATE OR REPLACE FUNCTION outbox._follow_schema(schema name, follow boolean, take_over text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF follow OR take_over IS NOT NULL THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'a schema of a source cannot be followed',
+      DETAIL = 'Following needs the extension.',
+      HINT = 'Leave follow out, and call outbox.capture_schema() again after each migration.';
+  END IF;
+END
+$$;

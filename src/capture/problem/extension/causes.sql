@@ -6,6 +6,10 @@ VALUES
   ('topic_shared_with_source', 80, 'none',
    'table %s is captured to it, too',
    'If that is wanted, call outbox.accept_differences(). Otherwise capture one of them to another topic, or run:'),
+  ('other_origin', 95, 'none',
+   'another database holds the topics of its schema, with the origin %s', 'See outbox.followed_schemas.'),
+  ('backfill_due', 99, 'none',
+   'its copies need all rows again, and it is larger than outbox.follow_max_size', 'Run:'),
   ('topic_missing', 100, 'none',
    'Kafka does not take its messages, and they are parked',
    'Create the topic. If outbox was to create it, an operator finds Kafka''s refusal in outbox.topics.'),
@@ -27,6 +31,15 @@ FROM pg_attribute
 WHERE attnum > 0 AND NOT attisdropped;
 COMMENT ON VIEW outbox._typed_columns IS
   'the columns of tables with their types, to find a migration that a derived schema has not followed';
+
+-- A followed schema has its own problem for the topics that it withholds. retry/changes.hpp has the code.
+CREATE VIEW outbox._refused_topics AS
+SELECT held.*
+FROM outbox._held_topic AS held, (SELECT -173 AS withheld) AS code
+WHERE error_code <> code.withheld
+   OR topic IN (SELECT topic FROM outbox._withheld_topic
+                WHERE followed NOT IN (SELECT topic FROM outbox._followed_schema));
+COMMENT ON VIEW outbox._refused_topics IS 'the rows of outbox._held_topic that are a problem of their own';
 
 CREATE VIEW outbox._local_causes AS
 SELECT capture.source, capture.name, capture.topic, capture.has_key, capture.allows_deletes,
@@ -58,9 +71,20 @@ LATERAL (
   HAVING bool_or(source IS NULL) AND NOT bool_or(shares_topic)
 
   UNION ALL
+  SELECT 'other_origin', ARRAY[holder], '', NULL
+  FROM outbox._followed_schema
+  WHERE schema = (parse_ident(capture.name))[1] AND NOT is_copy AND holder <> outbox.origin()
+
+  UNION ALL
+  SELECT 'backfill_due', NULL, format('CALL outbox.backfill(%L);', capture.name), NULL
+  FROM outbox._originals
+  WHERE relation = capture.source::regclass AND is_large AND was_filled AND NOT is_filled
+    AND NOT EXISTS (SELECT FROM outbox._backfill WHERE source = capture.source AND finished_at IS NOT NULL)
+
+  UNION ALL
   SELECT CASE WHEN bool_and(error_code = kafka.unknown_topic) THEN 'topic_missing' ELSE 'topic_refuses' END,
          NULL, '', min(first_failed_at)
-  FROM outbox._held_topic, (SELECT 3 AS unknown_topic) AS kafka
+  FROM outbox._refused_topics, (SELECT 3 AS unknown_topic) AS kafka
   WHERE topic = capture.topic
   HAVING count(*) > 0
 

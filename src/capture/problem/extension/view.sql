@@ -33,8 +33,11 @@ SELECT capture.source::regclass AS source,
                       found.topic, found.retention, capture.name) COLLATE "default"
         FROM outbox._found_topic AS found
         WHERE found.topic = capture.topic AND found.retention IS NOT NULL AND capture.key <> '{}') AS topic_warning,
-       capture.exclude
+       capture.exclude,
+       (SELECT max(verified_at) FROM outbox._originals WHERE relation = capture.source::regclass) AS verified_at,
+       task.work
 FROM outbox._captures AS capture
+LEFT JOIN outbox._shown_work AS task ON task.relation = capture.source AND NOT task.is_copy
 LEFT JOIN outbox._backfill AS backfill ON backfill.source = capture.source AND backfill.trigger = capture.trigger;
 COMMENT ON VIEW outbox.captures IS 'tables whose changes are published';
 COMMENT ON COLUMN outbox.captures.source IS 'the table';
@@ -54,6 +57,8 @@ COMMENT ON COLUMN outbox.captures.topic_warning IS
   'that the topic will forget rows, and what to do; NULL: it keeps them, or that is not known';
 COMMENT ON COLUMN outbox.captures.exclude IS
   'names of columns that are never published, with * as a wildcard; also those of renamed and generated columns';
+COMMENT ON COLUMN outbox.captures.verified_at IS 'in a followed schema: when it was last compared with its topic';
+COMMENT ON COLUMN outbox.captures.work IS 'in a followed schema: what outbox does for it now or next; NULL: nothing';
 
 -- A restore makes triggers and indexes one after the other, so a copy raises no alert before it is adopted.
 CREATE FUNCTION outbox._broken_captures() RETURNS TABLE (name text, since timestamptz, problem text)
@@ -61,7 +66,9 @@ LANGUAGE plpgsql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = o
 AS $$
 BEGIN
   IF EXISTS (TABLE outbox._captures) AND outbox._is_adopted() AND NOT outbox._has_copied_servers() THEN
-    RETURN QUERY SELECT p.name, p.since, p.problem FROM outbox._capture_problems p;
+    RETURN QUERY
+    SELECT p.name, p.since, p.problem FROM outbox._capture_problems p
+    WHERE NOT p.is_tended AND p.cause <> 'other_origin';
   END IF;
   -- Only the relay that holds a source looks at its tables.
   RETURN QUERY

@@ -1,0 +1,195 @@
+-- Gives a table that the follower has created the columns and the key of a description. `was` is the description that
+-- the table has, and `now` the new one. Names are only ever quoted, and types are looked up, never pasted.
+
+CREATE FUNCTION outbox._local_type(type text, modifier integer, is_array boolean, extension text, fallback text)
+RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT coalesce(min(format_type(its.oid, CASE WHEN typmodin <> 0 THEN greatest(modifier, -1) END)),
+                  CASE fallback WHEN 'jsonb' THEN 'jsonb' ELSE 'text' END)
+         || CASE WHEN is_array THEN '[]' ELSE '' END
+  FROM pg_type AS its
+  WHERE typname = type::name
+    AND typtype IN ('b', 'r', 'm')
+    AND typarray <> 0
+    AND CASE WHEN extension IS NULL THEN typnamespace = 'pg_catalog'::regnamespace AND typname !~ '^(reg|aclitem$)'
+             ELSE EXISTS (SELECT FROM pg_depend JOIN pg_extension ON pg_extension.oid = refobjid
+                          WHERE classid = 'pg_type'::regclass AND objid = its.oid AND deptype = 'e'
+                            AND extname = extension AND extname <> 'outbox') END
+$$;
+COMMENT ON FUNCTION outbox._local_type IS 'the type that a described column gets in this database, as SQL names it';
+
+-- Another table has other ids, so its columns are paired by their names. A column that a person has removed is a new
+-- one, unless it was given the very name that it has now. A type stays as long as its description does.
+CREATE FUNCTION outbox._column_changes(relation regclass, was jsonb, now jsonb)
+RETURNS TABLE (old_name text, new_name text, type text, is_retyped boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT present.attname::text, new.name, local.type,
+         (old.type, old.modifier, old."array") IS DISTINCT FROM (new.type, new.modifier, new."array")
+           AND format_type(present.atttypid, present.atttypmod) <> local.type
+  FROM outbox._columns_in(was) AS old
+  FULL JOIN outbox._columns_in(now) WITH ORDINALITY AS new
+    ON CASE WHEN was -> 'id' = now -> 'id' THEN old.id ELSE old.name END
+     = CASE WHEN was -> 'id' = now -> 'id' THEN new.id ELSE new.name END
+  LEFT JOIN LATERAL (
+    SELECT * FROM pg_attribute
+    WHERE attrelid = relation AND attnum > 0
+      AND attname IN (old.name, (SELECT former_names ->> old.name FROM outbox._mirror
+                                 WHERE target = relation AND former_names ->> old.name = new.name))
+    ORDER BY attname <> old.name
+    LIMIT 1) AS present ON true,
+  outbox._local_type(new.type, new.modifier, new."array", new.extension, new.fallback) AS local (type)
+  WHERE coalesce(present.attname, new.name) IS NOT NULL
+  ORDER BY new.ordinality
+$$;
+COMMENT ON FUNCTION outbox._column_changes IS 'old_name is NULL for a column to add, and new_name for one to drop';
+
+-- The owner may have added constraints and indexes, whose functions must not run with more rights than it has.
+CREATE FUNCTION outbox._as_owner_of(relation regclass, statement text, VARIADIC arguments text[] DEFAULT '{}')
+RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._run_as((SELECT relowner FROM pg_class WHERE oid = relation),
+                        format(statement, VARIADIC relation::text || arguments))
+$$;
+COMMENT ON FUNCTION outbox._as_owner_of IS 'runs a statement as the owner of a table; its first placeholder is the table';
+
+CREATE FUNCTION outbox._refuse_change(what text, obstacle text, advice text) RETURNS void
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RAISE object_not_in_prerequisite_state USING MESSAGE = what, DETAIL = obstacle, HINT = advice;
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_change IS 'the error for what stands in the way; nothing if obstacle is NULL';
+
+-- DROP COLUMN removes indexes and constraints even without CASCADE.
+CREATE FUNCTION outbox._dependents(relation regclass, column_name text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT 'In its way: ' || string_agg(DISTINCT coalesce(pg_describe_object('pg_class'::regclass, rule.ev_class, 0),
+                                                        pg_describe_object(classid, objid, objsubid)), ', ') || '.'
+  FROM pg_depend
+  JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
+  LEFT JOIN pg_rewrite AS rule ON (rule.tableoid, rule.oid) = (classid, objid) AND rule.ev_class <> relation
+  WHERE refclassid = 'pg_class'::regclass AND refobjid = relation AND attname = column_name
+    AND NOT EXISTS (SELECT FROM pg_constraint WHERE (tableoid, oid) = (classid, objid) AND contype IN ('p', 'n'))
+    AND NOT EXISTS (SELECT FROM pg_attrdef WHERE (tableoid, oid) = (classid, objid) AND adnum = attnum)
+$$;
+COMMENT ON FUNCTION outbox._dependents IS 'a sentence with the objects of the user that depend on a column, or NULL';
+
+CREATE FUNCTION outbox._users_columns(relation regclass, was jsonb, now jsonb) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped
+               EXCEPT
+               SELECT old_name FROM outbox._column_changes(relation, was, now))
+$$;
+COMMENT ON FUNCTION outbox._users_columns IS 'the columns that the follower has not created';
+
+CREATE FUNCTION outbox._check_column_changes(relation regclass, was jsonb, now jsonb) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._refuse_change(
+           format('column %I %s at the original', old_name,
+                  CASE WHEN new_name IS NULL THEN 'is gone' ELSE 'has the type ' || type END),
+           outbox._dependents(relation, old_name), 'Remove that, or change the column yourself.')
+  FROM outbox._column_changes(relation, was, now)
+  WHERE new_name IS NULL OR is_retyped;
+  SELECT outbox._refuse_change(format('the original has a column %I now', name),
+                               'A column of yours has that name.', 'Rename or drop yours.')
+  FROM unnest(outbox._users_columns(relation, was, now)) AS name
+  JOIN outbox._columns_in(now) USING (name);
+$$;
+COMMENT ON FUNCTION outbox._check_column_changes IS 'an error if a change would touch something of the user''s';
+
+-- The original sends all rows again after such a change, so values that have no cast are not needed.
+CREATE FUNCTION outbox._retype_column(relation regclass, name text, type text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_variable
+BEGIN
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', name, type);
+EXCEPTION WHEN data_exception OR cannot_coerce OR syntax_error THEN
+  PERFORM outbox._refuse_change(format('column %I has the type %s at the original', name, type),
+                                'Its values have no cast to it, and rows without a key are not sent again.',
+                                'Change the column yourself.')
+  FROM outbox._mirror
+  WHERE target = relation AND key = '{}';
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING NULL', name, type),
+          outbox._mirror_differs((SELECT its.name FROM outbox._mirror AS its WHERE target = relation), 'unfilled', name);
+END
+$$;
+COMMENT ON FUNCTION outbox._retype_column IS 'changes the type of a column, and keeps its values if it can';
+
+-- Two columns may have swapped their names, so each renamed one first gets a name that nothing has.
+CREATE FUNCTION outbox._alter_columns(relation regclass, was jsonb, now jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  change record;
+BEGIN
+  FOR change IN
+    SELECT *, md5(old_name) AS interim
+    FROM outbox._column_changes(relation, was, now) WITH ORDINALITY, unnest('{true, false}'::boolean[]) AS makes_room
+    ORDER BY makes_room DESC, ordinality
+  LOOP
+    IF change.makes_room THEN
+      PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s DROP %I', change.old_name) WHERE change.new_name IS NULL;
+      PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.old_name, change.interim)
+      WHERE change.old_name <> change.new_name;
+    ELSIF change.old_name IS NULL THEN
+      PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ADD %I %s', change.new_name, change.type);
+    ELSIF change.new_name IS NOT NULL THEN
+      PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.interim, change.new_name)
+      WHERE change.old_name <> change.new_name;
+      PERFORM outbox._retype_column(relation, change.new_name, change.type) WHERE change.is_retyped;
+    END IF;
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._alter_columns IS 'drops, renames, adds and retypes columns';
+
+CREATE FUNCTION outbox._alter_key(relation regclass, key text[], former_key smallint[]) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  numbers constant smallint[] := outbox._column_numbers(relation, key);
+  present pg_constraint := (SELECT its FROM pg_constraint AS its WHERE conrelid = relation AND contype = 'p');
+BEGIN
+  IF present.conkey = numbers OR key = '{}' AND former_key = '{}' THEN
+    RETURN;
+  END IF;
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s DROP CONSTRAINT %I', present.conname) WHERE present.oid > 0;
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I DROP NOT NULL', attname)
+  FROM pg_attribute
+  WHERE attrelid = relation AND attnum = ANY (former_key) AND NOT attisdropped;
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ADD PRIMARY KEY (%s)', string_agg(quote_ident(name), ', '))
+  FROM unnest(key) AS name
+  HAVING count(*) > 0;
+END
+$$;
+COMMENT ON FUNCTION outbox._alter_key IS 'gives a table this primary key';
+
+-- Rows that have no value for a new key cannot stay. They go only when the topic has all of them under that key.
+CREATE FUNCTION outbox._fit_table(relation regclass, was jsonb, now jsonb, OUT is_emptied boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  former_key constant smallint[] := outbox._column_numbers(relation, outbox._key_in(was));
+  what constant text := 'the original has a key that the rows of this table do not have';
+BEGIN
+  PERFORM outbox._check_column_changes(relation, was, now);
+  PERFORM outbox._alter_columns(relation, was, now), outbox._alter_key(relation, outbox._key_in(now), former_key);
+  is_emptied := false;
+EXCEPTION WHEN not_null_violation OR unique_violation THEN
+  IF now -> 'sending' = 'true' THEN
+    RAISE object_in_use USING MESSAGE = 'it waits until the original has sent its rows with their new key';
+  END IF;
+  PERFORM outbox._refuse_change(what, CASE
+            WHEN outbox._users_columns(relation, was, now) <> '{}' THEN 'The values of your columns would be lost.'
+            WHEN (now -> 'complete' = 'true' AND now -> 'rows_since' IS DISTINCT FROM was -> 'rows_since') IS NOT TRUE
+              OR EXISTS (SELECT FROM outbox._copies AS its WHERE its.relation = _fit_table.relation AND keeps_keys)
+              THEN 'The topic may lack some of them.' END,
+          format('To fill the table anew, run: TRUNCATE %s;', relation));
+  PERFORM outbox._as_owner_of(relation, 'TRUNCATE ONLY %s');
+  PERFORM outbox._alter_columns(relation, was, now), outbox._alter_key(relation, outbox._key_in(now), former_key);
+  is_emptied := true;
+END
+$$;
+COMMENT ON FUNCTION outbox._fit_table IS 'makes all changes of columns and key, or none';

@@ -1,0 +1,203 @@
+-- Finds, creates or renames the table for a description, and begins or ends its mirror.
+
+-- `refusal` is why the table gets no mirror.
+CREATE VIEW outbox._wanted_tables AS
+SELECT read.followed, read.topic, read.description, read.written_at, read.read_at,
+       read.description ->> 'name' AS name,
+       CASE
+         WHEN read.description -> 'ended' = 'true' THEN 'The original has dropped it, or no longer captures it.'
+         WHEN outbox._is_excluded(read.description ->> 'name', schema.exclude) THEN 'It is excluded.'
+         WHEN NOT starts_with(read.topic, left(schema.topic, -length('_tables'))) OR read.topic = schema.topic
+           THEN format('Its topic "%s" does not begin with "%s". Create it yourself, and call outbox.mirror().',
+                       read.topic, left(schema.topic, -length('_tables')))
+       END COLLATE "default" AS refusal
+FROM outbox._followed_schema AS schema
+JOIN outbox._description AS read ON (read.followed, read.origin) = (schema.topic, schema.origin);
+COMMENT ON VIEW outbox._wanted_tables IS 'the descriptions that a copy follows';
+
+-- A mirror is a subscription with the name of its table, and a later table may need the old name.
+CREATE FUNCTION outbox._rename_copy(relation regclass, new_name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
+AS $$
+DECLARE
+  old constant text := (SELECT name FROM outbox._mirror WHERE target = relation);
+BEGIN
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME TO %I', new_name)
+  FROM pg_class
+  WHERE oid = relation AND relname <> new_name;
+  UPDATE outbox._subscription SET name = relation::text, version = DEFAULT WHERE name = old;
+  UPDATE outbox._mirror SET name = relation::text WHERE name = old;
+  UPDATE outbox._position SET subscription = relation::text WHERE subscription = old;
+  UPDATE outbox._consumed_id SET subscription = relation::text WHERE subscription = old;
+  UPDATE outbox._dead_record SET subscription = relation::text WHERE subscription = old;
+  UPDATE outbox._mirror_dead SET mirror = relation::text WHERE mirror = old;
+  UPDATE outbox._mirror_difference SET mirror = relation::text WHERE mirror = old;
+END
+$$;
+COMMENT ON FUNCTION outbox._rename_copy IS 'renames a table together with its mirror';
+
+-- A view would follow the table that is moved aside, and nobody would notice that it shows old rows.
+CREATE FUNCTION outbox._make_room(schema outbox._followed, name text, newcomer regclass) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  holder constant regclass := to_regclass(format('%I.%I', schema.schema, name));
+  what constant text := format('the original has a table %I now', name);
+BEGIN
+  IF holder IS NULL OR holder = newcomer THEN
+    RETURN;
+  ELSIF NOT EXISTS (SELECT FROM outbox._copies WHERE followed = schema.topic AND relation = holder AND is_created) THEN
+    PERFORM outbox._refuse_change(
+      what, format('Your %s has that name.', pg_describe_object('pg_class'::regclass, holder, 0)),
+      'Rename or drop it.' || CASE WHEN newcomer IS NULL THEN ' To fill it, call outbox.mirror_schema() again.'
+                                   ELSE '' END);
+  END IF;
+  PERFORM outbox._refuse_change(what, 'These views use the earlier table of that name: '
+                                      || string_agg(DISTINCT ev_class::regclass::text, ', ') || '.',
+                                'Rename that table, and define the views anew when the new one has its name.')
+  FROM pg_depend
+  JOIN pg_rewrite AS rule ON (rule.tableoid, rule.oid) = (classid, objid)
+  WHERE refclassid = 'pg_class'::regclass AND refobjid = holder;
+  PERFORM outbox._check_target(holder, schema.role);
+  PERFORM outbox._rename_copy(holder, outbox._free_name(
+    left(name, 50 * length(name) / octet_length(name)) || '_former', '_',
+    ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = schema.namespace)));
+  UPDATE outbox._copies SET description = description - 'name' WHERE relation = holder;
+END
+$$;
+COMMENT ON FUNCTION outbox._make_room IS 'frees a name that an earlier table of the follower has; an error for any other';
+
+CREATE FUNCTION outbox._create_copy(schema outbox._followed, name text) RETURNS regclass
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  most_tables constant integer := 2000;
+BEGIN
+  IF (SELECT count(relation) FROM outbox._copies WHERE followed = schema.topic AND is_created) >= most_tables THEN
+    RAISE program_limit_exceeded USING
+      MESSAGE = format('table %I is not created', name),
+      DETAIL = format('outbox creates at most %s tables in a schema.', most_tables),
+      HINT = 'Drop tables that the original no longer has, or pass exclude to outbox.mirror_schema().';
+  END IF;
+  PERFORM outbox._make_room(schema, name, NULL);
+  PERFORM outbox._run_as(schema.role_oid, format('CREATE TABLE %I.%I ()', schema.schema, name));
+  RETURN format('%I.%I', schema.schema, name);
+END
+$$;
+COMMENT ON FUNCTION outbox._create_copy IS 'creates a table without columns';
+
+-- A topic keeps its table. A topic without one gets a mirror that the user has made for it, a table of its name that
+-- is left from an ended mirror or that the user has offered, or else a new one.
+CREATE FUNCTION outbox._table_for(schema outbox._followed, wanted outbox._wanted_tables, OUT its outbox._copies)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  namesake constant regclass := to_regclass(format('%I.%I', schema.schema, wanted.name));
+  users regclass;
+BEGIN
+  DELETE FROM outbox._copies
+  WHERE (followed, topic) = (wanted.followed, wanted.topic)
+    AND (relation IS NULL OR is_ended AND NOT is_created);
+  SELECT * INTO its FROM outbox._copies WHERE (followed, topic) = (wanted.followed, wanted.topic);
+  IF NOT FOUND THEN
+    UPDATE outbox._copies SET topic = wanted.topic, resumes_at = NULL
+    WHERE followed = wanted.followed AND relation = namesake AND is_ended
+    RETURNING * INTO its;
+  END IF;
+  IF FOUND THEN
+    RETURN;
+  END IF;
+  SELECT min(oid) INTO users
+  FROM pg_class
+  WHERE relnamespace = schema.namespace
+    AND oid IN (SELECT target FROM outbox._mirror JOIN outbox._subscription USING (name) WHERE topic = wanted.topic
+                UNION ALL
+                SELECT namesake WHERE wanted.name = ANY (schema.offered_tables))
+    AND NOT EXISTS (SELECT FROM outbox._copies WHERE relation = oid::regclass);
+  its.relation := coalesce(users, outbox._create_copy(schema, wanted.name));
+  INSERT INTO outbox._copies (followed, topic, is_copy, relation, is_created, is_ended)
+  VALUES (wanted.followed, wanted.topic, true, its.relation, users IS NULL, true)
+  RETURNING * INTO its;
+END
+$$;
+COMMENT ON FUNCTION outbox._table_for IS 'the table for a description; is_ended: it has yet to be mirrored';
+
+CREATE FUNCTION outbox._set_described_mirror(schema outbox._followed, its outbox._copies, key text[]) RETURNS text
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  mirror outbox._mirror := (SELECT present FROM outbox._mirror AS present WHERE target = its.relation);
+  subscription outbox._subscription := (SELECT present FROM outbox._subscription AS present WHERE name = mirror.name);
+BEGIN
+  -- outbox.mirror() would move the mirror of a table that a person has renamed.
+  PERFORM outbox._refuse_change(format('the original has a table %s now', its.relation),
+                                format('The mirror of table %s has that name.', target), 'Call outbox.unmirror() for it.')
+  FROM outbox._mirror
+  WHERE mirror.name IS NULL AND name = its.relation::text AND target IS NOT NULL;
+  IF subscription.topic IS DISTINCT FROM its.topic
+     OR its.is_created AND (mirror.key <> key OR subscription.code = 'key_mismatch') THEN
+    PERFORM outbox._set_mirror(schema.role, quote_ident(schema.schema), its.relation, its.topic, nullif(key, '{}'),
+                               CASE key WHEN '{}' THEN 'insert' ELSE 'upsert' END, NULL,
+                               CASE key WHEN '{}' THEN to_json(its.resumes_at) #>> '{}' END);
+  END IF;
+  RETURN (SELECT name FROM outbox._mirror WHERE target = its.relation);
+END
+$$;
+COMMENT ON FUNCTION outbox._set_described_mirror IS 'makes or changes the mirror of a table, and returns its name';
+
+-- A batch locks its subscription before its table, and so does this function. Nobody but the mirror waits behind that.
+CREATE FUNCTION outbox._await_batch(relation regclass) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET lock_timeout = '500ms' AS $$
+  SELECT FROM outbox._subscription
+  WHERE name = (SELECT name FROM outbox._mirror WHERE target = relation)
+  FOR NO KEY UPDATE
+$$;
+COMMENT ON FUNCTION outbox._await_batch IS 'keeps the batches of a mirror out until the end of the transaction';
+
+-- The records before a new rows_since are skipped, also the deletes among them, so rows that are there need a repair.
+CREATE FUNCTION outbox._apply_description(schema outbox._followed, wanted outbox._wanted_tables) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
+AS $$
+DECLARE
+  its outbox._copies := outbox._table_for(schema, wanted);
+  is_emptied boolean;
+  its_mirror text;
+BEGIN
+  IF its.is_created THEN
+    PERFORM outbox._check_target(its.relation, schema.role), outbox._await_batch(its.relation);
+    PERFORM outbox._make_room(schema, wanted.name, its.relation), outbox._rename_copy(its.relation, wanted.name)
+    WHERE its.description ->> 'name' IS DISTINCT FROM wanted.name;
+    is_emptied := outbox._fit_table(its.relation, its.description, wanted.description);
+  END IF;
+  UPDATE outbox._copies
+  SET description = wanted.description, version = outbox._table_version(relation), is_ended = false,
+      repaired_at = CASE WHEN description = wanted.description THEN repaired_at END
+  WHERE (followed, topic) = (its.followed, its.topic);
+  its_mirror := outbox._set_described_mirror(schema, its, outbox._key_in(wanted.description));
+  IF NOT its.is_created THEN
+    RETURN;
+  END IF;
+
+  UPDATE outbox._mirror SET dismissed = left_out WHERE name = its_mirror AND dismissed <> left_out;
+  IF its.is_ended OR its.description -> 'rows_since' IS DISTINCT FROM wanted.description -> 'rows_since' THEN
+    DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
+    DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;
+    PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE its.description IS NOT NULL;
+    PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role) WHERE is_emptied;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._apply_description IS 'the task alter';
+
+CREATE FUNCTION outbox._end_copy(its outbox._copies) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._await_batch(its.relation);
+  UPDATE outbox._copies
+  SET is_ended = true,
+      troubled_since = NULL,
+      resumes_at = (SELECT to_timestamp((max(last_ms) + 1) / 1000.0)
+                    FROM outbox._position JOIN outbox._mirror ON name = subscription WHERE target = its.relation)
+  WHERE (followed, topic) = (its.followed, its.topic);
+  SELECT outbox._end_subscription(name) FROM outbox._mirror WHERE target = its.relation;
+$$;
+COMMENT ON FUNCTION outbox._end_copy IS 'the task end; the table and its rows stay';

@@ -1,0 +1,71 @@
+-- Which findings of a mirror the follower *tends*, so that they need no step and raise no alert. It does so only for
+-- the tables that it has created.
+--
+--   may_be_early  Records can cause it that have come before the description which explains them. That description
+--                 is sent only when the deploy is over, so the finding is tended for some minutes in any case.
+CREATE VIEW outbox._tended_mirror_cause_list (cause, may_be_early) AS
+SELECT unnest('{dead_records, stopped, column_replaced, rounded}'::text[]), true
+UNION ALL
+SELECT unnest('{unfilled, keys_rewritten, partitions_added, truncated, topic_replaced, deletes_missed, rows_replaced,
+                found_different}'::text[]), false;
+COMMENT ON VIEW outbox._tended_mirror_cause_list IS 'the causes whose remedy needs no decision';
+
+-- A finding that a repair has left is not tended any more, so `since` tells from when on one is.
+CREATE VIEW outbox._tended_mirrors AS
+SELECT mirror.name AS mirror,
+       listed.cause,
+       listed.may_be_early,
+       CASE WHEN listed.may_be_early AND coalesce(its.troubled_since, now()) > now() - interval '5 min' THEN '-infinity'
+            WHEN its.is_large OR mirror.key = '{}' OR listed.cause = 'stopped' THEN 'infinity'
+            WHEN its.description -> 'sending' = 'true' THEN '-infinity'
+            ELSE coalesce(its.repaired_at, '-infinity') END::timestamptz AS since
+FROM outbox._copies AS its
+JOIN outbox._mirror AS mirror ON mirror.target = its.relation
+JOIN outbox._subscription AS subscription USING (name)
+CROSS JOIN outbox._tended_mirror_cause_list AS listed
+WHERE its.is_created
+  AND NOT subscription.paused
+  AND (NOT subscription.stopped OR subscription.code IN ('key_mismatch', 'topic_recreated', 'topic_deleted'));
+COMMENT ON VIEW outbox._tended_mirrors IS 'the mirrors that the follower looks after, and for which causes';
+
+-- A field must not reach a column that the user has added, even if it has its name.
+CREATE FUNCTION outbox._described_limits(target regclass, OUT rows_since_ms bigint, OUT users_columns smallint[])
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  SELECT description ->> 'rows_since',
+         ARRAY(SELECT attnum FROM pg_attribute
+               WHERE attrelid = target AND attnum > 0
+                 AND followed IN (SELECT topic FROM outbox._followed_schema)
+                 AND attname NOT IN (SELECT jsonb_array_elements(description -> 'columns') ->> 'name'))
+  INTO rows_since_ms, users_columns
+  FROM outbox._followed_table
+  WHERE relation = target AND is_created AND NOT is_ended;
+END
+$$;
+COMMENT ON FUNCTION outbox._described_limits IS 'the records and the columns that a batch of a created table skips';
+
+CREATE FUNCTION outbox._require_origins(mirror text, origins text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  copy record;
+BEGIN
+  SELECT schema.schema, schema.origin,
+         (SELECT min(met) FROM unnest(_require_origins.origins) AS met WHERE met <> ALL (schema.origins)) AS other
+  INTO copy
+  FROM outbox._followed_table AS its
+  JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (its.followed, its.is_copy)
+  WHERE its.is_copy AND NOT its.is_ended AND its.relation = (SELECT target FROM outbox._mirror WHERE name = mirror);
+  IF copy.other IS NOT NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('the topic has records of the origin %s, and this copy follows %s', copy.other, copy.origin),
+      DETAIL = 'Another database has published to it.',
+      HINT = format('To apply them, run: SELECT outbox.mirror_schema(%L, accept_origin => %L);',
+                    quote_ident(copy.schema), copy.other);
+  END IF;
+  RETURN FOUND;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_origins IS
+  'an error if a batch has an origin that the copy has not accepted; false for a mirror that is not followed';

@@ -1,0 +1,193 @@
+-- Decides what each table of a following copy needs next, and begins that work.
+
+CREATE VIEW outbox._copy_states AS
+SELECT wanted.followed, wanted.topic, wanted.name, wanted.read_at,
+       coalesce(wanted.refusal, CASE WHEN NOT its.is_ended AND mirror.name IS NULL
+         THEN 'Its mirror was ended here. To have it again, call outbox.mirror_schema().' END) AS refusal,
+       its.relation, its.is_created, its.is_large, its.keeps_keys,
+       its.is_ended IS FALSE AND mirror.name IS NOT NULL AS is_mirrored,
+       its.description IS DISTINCT FROM wanted.description
+         OR its.is_created AND its.version IS DISTINCT FROM outbox._table_version(its.relation) AS is_outdated,
+       wanted.description @> '{"sending": true}' AS is_sending,
+       wanted.description @> '{"complete": true}' AS is_complete,
+       mirror.name AS mirror,
+       mirror.key <> '{}' AS has_key,
+       subscription.paused,
+       CASE WHEN subscription.stopped THEN subscription.code END AS stop,
+       coalesce(found.causes, '{}') AS causes,
+       found.since > coalesce(its.repaired_at, '-infinity') AS has_news
+FROM outbox._wanted_tables AS wanted
+LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.is_copy) = (wanted.followed, wanted.topic, true)
+LEFT JOIN outbox._mirror AS mirror ON mirror.target = its.relation
+LEFT JOIN outbox._subscription AS subscription ON subscription.name = mirror.name,
+LATERAL (SELECT array_agg(cause) AS causes,
+                max(coalesce(since, now())) FILTER (WHERE listed.cause IS NOT NULL) AS since
+         FROM outbox._mirror_findings AS finding
+         LEFT JOIN outbox._tended_mirror_cause_list AS listed USING (cause)
+         WHERE finding.mirror = mirror.name) AS found;
+COMMENT ON VIEW outbox._copy_states IS
+  'all that decides the work on a table of a copy; has_news: a finding that no repair has tried yet';
+
+-- A repair would undo a person's seek or discard.
+CREATE FUNCTION outbox._work_for_copy(its outbox._copy_states) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN CASE
+    WHEN its.paused THEN NULL
+    WHEN its.refusal IS NOT NULL THEN CASE WHEN its.is_mirrored THEN 'end' END
+    WHEN NOT its.is_mirrored OR its.is_outdated THEN 'alter'
+    WHEN NOT its.is_created OR NOT its.has_key THEN NULL
+    WHEN its.stop IN ('topic_recreated', 'topic_deleted') THEN 'seek'
+    WHEN its.stop IS NOT NULL OR its.is_large OR its.is_sending THEN NULL
+    WHEN its.causes && '{records_skipped, record_discarded}' THEN NULL
+    WHEN its.has_news THEN 'repair'
+    WHEN its.causes = '{}' THEN
+      (SELECT 'compare' FROM outbox._due_tables WHERE (followed, topic, is_copy) = (its.followed, its.topic, true))
+  END;
+END
+$$;
+COMMENT ON FUNCTION outbox._work_for_copy IS 'the next task of a described table, or NULL';
+
+-- A mirror guesses at a rename when fields come and go. A description that is newer than those records knows better.
+CREATE FUNCTION outbox._tidy_copies(schema outbox._followed) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  DELETE FROM outbox._mirror_difference AS stored
+  USING outbox._mirror AS mirror
+  JOIN outbox._copies AS its ON its.relation = mirror.target
+  JOIN outbox._wanted_tables AS wanted USING (followed, topic, description)
+  WHERE stored.mirror = mirror.name AND followed = schema.topic AND its.is_created
+    AND (stored.cause = 'rows_unknown' AND its.keeps_keys
+         OR stored.cause = 'column_replaced'
+            AND (stored.subject = ANY (mirror.fields)
+                 OR mirror.fields_ms <= extract(epoch FROM wanted.written_at) * 1000));
+  UPDATE outbox._copies
+  SET troubled_since = CASE WHEN troubled_since IS NULL THEN now() END
+  WHERE followed = schema.topic
+    AND (troubled_since IS NULL) = (relation IN (SELECT target FROM outbox._mirror
+                                                 JOIN outbox._mirror_findings ON mirror = name
+                                                 WHERE target IS NOT NULL));
+END
+$$;
+COMMENT ON FUNCTION outbox._tidy_copies IS 'clears the findings that are explained, and notes since when others last';
+
+CREATE FUNCTION outbox._plan_copy(schema outbox._followed)
+RETURNS TABLE (topic text, relation oid, name text, work text)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  its outbox._copy_states;
+  names text[] := '{}';
+  left_out outbox._left_out_table[] := '{}';
+BEGIN
+  PERFORM outbox._tidy_copies(schema);
+  FOR its IN SELECT * FROM outbox._copy_states WHERE followed = schema.topic ORDER BY read_at DESC LOOP
+    -- Of two descriptions with one name the older one is about to be replaced, or was forgotten in a restore.
+    CONTINUE WHEN its.refusal IS NULL AND its.name = ANY (names);
+    names := CASE WHEN its.refusal IS NULL THEN names || its.name ELSE names END;
+    its.name := coalesce(its.name, (SELECT relname FROM pg_class WHERE oid = its.relation));
+    CONTINUE WHEN its.name IS NULL;
+    IF its.refusal IS NOT NULL THEN
+      left_out := left_out || (schema.topic, its.name, NULL, its.refusal, false)::outbox._left_out_table;
+    END IF;
+    SELECT its.topic, coalesce(its.relation::oid, 0), format('%I.%I', schema.schema, its.name),
+           outbox._work_for_copy(its)
+    INTO topic, relation, name, work;
+    RETURN NEXT;
+  END LOOP;
+  PERFORM outbox._list_left_out(schema.topic, left_out);
+END
+$$;
+COMMENT ON FUNCTION outbox._plan_copy IS 'the next work on each table of a following copy';
+
+-- The ends of partitions are asked for once a second. A busy mirror is never quite at the end, and need not be.
+CREATE FUNCTION outbox._require_caught_up(its outbox._copy_states, allowed_lag integer) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF its.read_at BETWEEN now() - interval '2 s' AND now() AND allowed_lag = 0
+     OR its.stop IS NULL AND (SELECT sum(end_offset - next) > allowed_lag OR count(next) < count(*)
+                              FROM outbox._position WHERE subscription = its.mirror) THEN
+    RAISE object_in_use USING MESSAGE = 'it waits until the mirror has caught up';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_caught_up IS 'makes a task wait while its mirror is behind';
+
+CREATE FUNCTION outbox._begin_in_copy(schema outbox._followed, task outbox._follow_task,
+                                      OUT goes_on boolean, OUT has_cause boolean, OUT deletes boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  its outbox._copy_states;
+BEGIN
+  SELECT * INTO its FROM outbox._copy_states WHERE (followed, topic) = (task.followed, task.topic);
+  IF NOT FOUND OR outbox._work_for_copy(its) IS DISTINCT FROM task.work THEN
+    NULL;
+  ELSIF task.work = 'alter' THEN
+    PERFORM outbox._apply_description(schema, wanted)
+    FROM outbox._wanted_tables AS wanted
+    WHERE (followed, topic) = (task.followed, task.topic) AND refusal IS NULL;
+  ELSIF task.work = 'seek' THEN
+    PERFORM outbox._seek(its.mirror, 'earliest', NULL, schema.role);
+  ELSIF task.work = 'end' THEN
+    PERFORM outbox._require_caught_up(its, allowed_lag => 0) WHERE its.name IS NULL;
+    PERFORM outbox._check_own(its.mirror, schema.role, 'outbox.mirror'), outbox._end_copy(stored)
+    FROM outbox._copies AS stored
+    WHERE (followed, topic) = (task.followed, task.topic);
+  ELSE
+    PERFORM outbox._require_caught_up(its, allowed_lag => 10000);
+    goes_on := true;
+    has_cause := NOT its.causes && '{found_different, rows_unknown}';
+    deletes := has_cause AND its.is_complete AND NOT its.keeps_keys
+               AND its.causes && '{rows_replaced, deletes_missed}' AND 'topic_replaced' <> ALL (its.causes);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._begin_in_copy IS 'outbox._begin_task() for a following copy';
+
+-- `wrong` rows are missing or stale. A finding that has come up meanwhile explains them, and brings its own repair.
+CREATE FUNCTION outbox._judge_copy(compared oid, wrong bigint, extra bigint) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its_mirror constant text := (SELECT name FROM outbox._mirror WHERE target = compared::regclass);
+BEGIN
+  IF EXISTS (SELECT FROM outbox._mirror_findings WHERE mirror = its_mirror) THEN
+    RETURN;
+  END IF;
+  UPDATE outbox._copies SET verified_at = now() WHERE relation = compared::regclass;
+  UPDATE outbox._copies SET unexplained_rows = wrong, unexplained_at = now()
+  WHERE relation = compared::regclass AND wrong > 0;
+  PERFORM outbox._mirror_differs(its_mirror, 'found_different') WHERE wrong > 0;
+  PERFORM outbox._mirror_differs(its_mirror, 'rows_unknown')
+  FROM outbox._copies
+  WHERE relation = compared::regclass AND extra > 0 AND NOT keeps_keys;
+END
+$$;
+COMMENT ON FUNCTION outbox._judge_copy IS 'the follower has compared a mirror with its topic';
+
+CREATE FUNCTION outbox._remember_mirror_repair(mirror text, kept_rows bigint) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._copies
+  SET repaired_at = clock_timestamp(), verified_at = now(), keeps_rows = false, keeps_keys = keeps_keys AND kept_rows > 0
+  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror)
+$$;
+COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';
+
+CREATE FUNCTION outbox._remember_mirror_acceptance(mirrored oid, mirror text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  WITH accepted AS (
+    SELECT cause, remedy
+    FROM outbox._mirror_findings AS finding
+    JOIN outbox._mirror_causes USING (cause)
+    WHERE finding.mirror = _remember_mirror_acceptance.mirror AND cause <> 'dead_records')
+  UPDATE outbox._copies
+  SET keeps_rows = keeps_rows OR EXISTS (SELECT FROM accepted WHERE remedy = 'repair'),
+      keeps_keys = keeps_keys OR EXISTS (SELECT FROM accepted WHERE remedy = 'repair_with_deletes'),
+      unexplained_at = NULL
+  WHERE relation = mirrored::regclass
+$$;
+COMMENT ON FUNCTION outbox._remember_mirror_acceptance IS 'outbox.accept_differences() is about to clear differences';

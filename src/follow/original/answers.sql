@@ -1,0 +1,133 @@
+-- What the follower learns from its comparisons, and from what people do with a captured table.
+
+-- Of an older record nothing tells, since its message may have left the log.
+CREATE FUNCTION outbox._was_never_sent(id text) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT CASE WHEN id !~ '^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}$' THEN false
+              ELSE to_timestamp(('x' || left(replace(id, '-', ''), 12))::bit(48)::bigint / 1000.0) > whole.since
+                   AND (outbox._find_id(id::uuid)).found_id IS NULL END IS TRUE
+  FROM (SELECT min(opened_at) + CASE min(segment) WHEN 1 THEN '0' ELSE interval '1 min' END AS since
+        FROM outbox._log
+        WHERE segment > (SELECT coalesce(max(segment - 1), 0) FROM outbox._log
+                         WHERE segment - 1 NOT IN (SELECT segment FROM outbox._log))) AS whole
+$$;
+COMMENT ON FUNCTION outbox._was_never_sent IS 'true if the log would have the message with this id, and has not';
+
+-- The difference takes the place of the doubt, and ends when a person repairs the table or accepts it. Equal rows do
+-- not end the doubt if the topic describes other columns, since a copy would drop the newer ones.
+CREATE FUNCTION outbox._end_doubt(its outbox._original_states, differs boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  read outbox._description;
+BEGIN
+  SELECT * INTO read FROM outbox._description
+  WHERE (followed, origin, topic) = (its.followed, outbox.origin(), its.topic);
+  IF differs OR its.is_ahead AND read.description -> 'columns' <> its.description -> 'columns' THEN
+    PERFORM outbox._differs(its.source, 'topic_ahead');
+  END IF;
+  DELETE FROM outbox._difference WHERE topic = its.topic AND cause = 'restored' AND NOT its.is_too_large;
+  UPDATE outbox._originals
+  SET history = (TABLE outbox._history), revision = greatest(revision, read.revision), version = NULL,
+      numbered_in = CASE WHEN its.is_ahead AND differs THEN NULL ELSE numbered_in END,
+      is_filled = is_filled AND NOT (its.is_ahead AND differs)
+  WHERE relation = its.source::regclass;
+END
+$$;
+COMMENT ON FUNCTION outbox._end_doubt IS 'stores whether a topic may be newer than its table';
+
+-- `wrong` rows are missing or stale, and `newest_id` is that of the newest record of our origin that differs.
+CREATE FUNCTION outbox._judge_comparison(captured oid, has_cause boolean, wrong bigint, extra bigint, newest_id text)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its outbox._original_states := outbox._state_of_original(captured);
+  has_new_keys constant boolean := extra > 0 AND NOT its.keeps_keys;
+BEGIN
+  -- A migration or a person has come between, so the cause of what was found is not the one that was assumed.
+  IF outbox._work_for_original(its) IS DISTINCT FROM (CASE WHEN has_cause THEN 'repair' ELSE 'compare' END) THEN
+    RETURN false;
+  END IF;
+  UPDATE outbox._originals SET verified_at = now() WHERE relation = captured::regclass;
+  IF its.is_in_doubt OR (wrong > 0 OR has_new_keys) AND outbox._was_never_sent(newest_id) THEN
+    PERFORM outbox._end_doubt(its, differs => wrong > 0 OR has_new_keys);
+    RETURN false;
+  ELSIF NOT has_cause THEN
+    PERFORM outbox._differs(captured, 'keys_without_row') WHERE has_new_keys;
+    UPDATE outbox._originals SET unexplained_rows = wrong, unexplained_at = now()
+    WHERE relation = captured::regclass AND wrong > 0;
+  END IF;
+  RETURN has_cause OR wrong > 0;
+END
+$$;
+COMMENT ON FUNCTION outbox._judge_comparison IS 'the follower has compared a table; true if it may send what differs';
+
+-- ---- people
+
+CREATE FUNCTION outbox._remember_acceptance(captured oid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  only_leave_keys constant text[] := '{partition_removed, detach_pending, partition_truncated, keys_without_row}';
+BEGIN
+  IF NOT EXISTS (SELECT FROM outbox._originals WHERE relation = captured::regclass) THEN
+    RETURN;
+  END IF;
+  -- A transaction that has stored differences accepts only those.
+  WITH accepted AS (
+    SELECT cause, remedy FROM outbox._differences WHERE source = captured
+    ORDER BY noted_in = pg_current_xact_id() DESC FETCH FIRST ROW WITH TIES)
+  UPDATE outbox._originals
+  SET keeps_rows = keeps_rows OR EXISTS (SELECT FROM accepted WHERE cause <> ALL (only_leave_keys)),
+      keeps_keys = keeps_keys OR EXISTS (SELECT FROM accepted WHERE remedy <> 'backfill'),
+      deletes_partitions = CASE WHEN 'partition_removed' IN (SELECT cause FROM accepted) THEN false
+                                ELSE deletes_partitions END,
+      unexplained_at = NULL
+  WHERE relation = captured::regclass;
+END
+$$;
+COMMENT ON FUNCTION outbox._remember_acceptance IS 'outbox.accept_differences() is about to clear differences';
+
+CREATE FUNCTION outbox._remember_repair(captured oid, undeleted bigint) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._originals AS its
+  SET keeps_rows = false,
+      keeps_keys = keeps_keys AND undeleted > 0,
+      deletes_partitions = CASE
+        WHEN undeleted > 0 THEN deletes_partitions
+        WHEN NOT deletes_partitions THEN keeps_keys
+        ELSE deletes_partitions OR EXISTS (
+          SELECT FROM outbox._difference
+          WHERE topic = its.topic AND cause = 'partition_removed' AND claimed_at IS NOT NULL) END,
+      verified_at = now()
+  WHERE relation = captured::regclass
+$$;
+COMMENT ON FUNCTION outbox._remember_repair IS 'a repair is about to clear its differences';
+
+-- The topic is withheld in the very transaction that may also write to it.
+CREATE FUNCTION outbox._remember_start(captured oid, its_topic text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  DELETE FROM outbox._left_out_table WHERE relation = captured::regclass AND is_lasting;
+  DELETE FROM outbox._withheld_topic
+  WHERE topic = its_topic AND followed NOT IN (SELECT topic FROM outbox._followed_schema);
+  INSERT INTO outbox._withheld_topic
+  SELECT its_topic, reason, followed
+  FROM outbox._withheld_schemas
+  JOIN outbox._table_names USING (schema)
+  WHERE oid = captured AND its_topic <> ALL (older_topics || ARRAY(SELECT topic FROM outbox._withheld_topic));
+END
+$$;
+COMMENT ON FUNCTION outbox._remember_start IS 'a table is captured';
+
+CREATE FUNCTION outbox._remember_end(uncaptured oid) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  INSERT INTO outbox._left_out_table
+  SELECT topic, relname, oid, 'Its capture was ended with outbox.uncapture().', true
+  FROM outbox._followed_schema
+  JOIN outbox._table_names USING (schema)
+  WHERE oid = uncaptured AND NOT is_copy
+$$;
+COMMENT ON FUNCTION outbox._remember_end IS 'a capture has ended; a table that still exists is not captured again';

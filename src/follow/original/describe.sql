@@ -1,0 +1,183 @@
+-- Makes and publishes the description of a captured table.
+
+-- A domain is described as its base type, and an enum as text. `fallback` is the type that holds the value's JSON where
+-- a copy lacks the type itself. The OIDs in a regclass and its like mean nothing in another database.
+CREATE FUNCTION outbox._describe_type(type oid, modifier integer) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  first_user_oid constant oid := 16384;
+  its pg_type := (SELECT pg_type FROM pg_type WHERE oid = type);
+  element jsonb;
+  extension text;
+  fallback text;
+BEGIN
+  IF its.typtype = 'd' THEN
+    RETURN outbox._describe_type(its.typbasetype, its.typtypmod);
+  ELSIF its.typsubscript = 'array_subscript_handler'::regproc THEN
+    element := outbox._describe_type(its.typelem, modifier);
+    RETURN CASE WHEN element ? 'array' THEN '{"type": "jsonb"}' ELSE element || '{"array": true}' END;
+  ELSIF type < first_user_oid AND its.typtype <> 'c' AND its.typname !~ '^(reg|aclitem$|pg_node_tree$)' THEN
+    RETURN jsonb_strip_nulls(jsonb_build_object('type', its.typname, 'modifier', nullif(modifier, -1)));
+  END IF;
+  PERFORM FROM pg_cast WHERE castsource = type AND casttarget = 'json'::regtype AND castmethod = 'f';
+  fallback := CASE WHEN FOUND OR its.typtype = 'c' THEN 'jsonb' ELSE 'text' END;
+  SELECT extname INTO extension
+  FROM pg_depend
+  JOIN pg_extension ON oid = refobjid
+  WHERE classid = 'pg_type'::regclass AND objid = type AND deptype = 'e' AND its.typtype = 'b';
+  IF NOT FOUND THEN
+    RETURN jsonb_build_object('type', fallback);
+  END IF;
+  RETURN jsonb_strip_nulls(jsonb_build_object('type', its.typname, 'modifier', nullif(modifier, -1),
+                                              'extension', extension, 'fallback', fallback));
+END
+$$;
+COMMENT ON FUNCTION outbox._describe_type IS 'the type of a column, as a description has it';
+
+-- The columns of the key are in each record, even if `columns` does not list them.
+CREATE VIEW outbox._described_columns AS
+SELECT capture.source, NULL::text AS id, its.number, its.name, its.family, its.is_array, its.room,
+       array_position(capture.key, its.name) AS place_in_key,
+       (SELECT outbox._describe_type(atttypid, atttypmod) FROM pg_catalog.pg_attribute
+        WHERE attrelid = its.source AND attnum = its.number) AS type
+FROM outbox._captures AS capture
+JOIN outbox._column_shapes AS its USING (source)
+WHERE NOT its.is_virtual
+  AND (capture.columns IS NULL OR its.name = ANY (capture.columns || capture.key))
+  AND NOT outbox._is_excluded(its.name, capture.exclude);
+COMMENT ON VIEW outbox._described_columns IS 'the published columns of captured tables, still without their ids';
+
+-- A restore numbers the columns anew, so after one they are recognised by their names.
+CREATE FUNCTION outbox._identify_columns(its outbox._originals) RETURNS jsonb
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  has_same_numbers constant boolean := its.numbered_in = outbox._role_id_prefix();
+BEGIN
+  RETURN (
+    SELECT coalesce(jsonb_agg(to_jsonb(now) || jsonb_build_object('id', coalesce(was.id, gen_random_uuid()::text))
+                              ORDER BY now.number), '[]')
+    FROM outbox._described_columns AS now
+    LEFT JOIN jsonb_populate_recordset(NULL::outbox._described_columns, its.columns) AS was
+      ON CASE WHEN has_same_numbers THEN was.number = now.number ELSE was.name = now.name END
+    WHERE now.source = its.relation::oid);
+END
+$$;
+COMMENT ON FUNCTION outbox._identify_columns IS 'the present rows of outbox._described_columns, with their lasting ids';
+
+-- Older records mislead a copy if they have another key, values that the present type cannot hold, or a field whose
+-- name means another column now. The rows are not sent again for the last two if a person has accepted stale ones.
+CREATE FUNCTION outbox._outdates_records(its outbox._originals, columns jsonb) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT bool_or(was.place_in_key IS DISTINCT FROM now.place_in_key
+                 OR (now.place_in_key IS NOT NULL OR NOT its.keeps_rows)
+                    AND ((was.family, was.is_array) <> (now.family, now.is_array)
+                         OR now.room < was.room
+                         OR now.name IS DISTINCT FROM was.name
+                            AND (now.place_in_key IS NOT NULL OR now.name = ANY (its.names)))) IS TRUE
+  FROM jsonb_populate_recordset(NULL::outbox._described_columns, its.columns) AS was
+  FULL JOIN jsonb_populate_recordset(NULL::outbox._described_columns, columns) AS now USING (id)
+$$;
+COMMENT ON FUNCTION outbox._outdates_records IS 'whether a table with these columns must begin its records anew';
+
+CREATE FUNCTION outbox._writers_of(captured oid) RETURNS text[]
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT ARRAY(SELECT DISTINCT virtualtransaction
+               FROM pg_locks
+               WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
+                 AND relation IN (SELECT unnest(members) FROM outbox._partition_trees WHERE source = captured)
+                 AND mode = 'RowExclusiveLock')
+$$;
+COMMENT ON FUNCTION outbox._writers_of IS 'the open transactions that have written to a table';
+
+-- A copy skips all records before rows_since, so each row needs a later one. A backfill would miss a row that an open
+-- transaction has inserted before that time, and therefore waits for those writers.
+CREATE FUNCTION outbox._begin_records_anew(its outbox._originals) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._forget_backfill(its.relation);
+  UPDATE outbox._originals
+  SET description = description || jsonb_build_object('rows_since', floor(extract(epoch FROM clock_timestamp()) * 1000))
+  WHERE (followed, topic) = (its.followed, its.topic);
+  UPDATE outbox._originals SET is_filled = false, writers = outbox._writers_of(relation)
+  WHERE (followed, topic) = (its.followed, its.topic);
+$$;
+COMMENT ON FUNCTION outbox._begin_records_anew IS 'sets rows_since, and makes a backfill due';
+
+-- A table that was backfilled before it was followed is not sent again, unless its topic was another table's since.
+CREATE FUNCTION outbox._register_original(schema outbox._followed, captured oid, its_topic text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._originals SET relation = NULL WHERE relation = captured::regclass;
+  WITH former AS (DELETE FROM outbox._originals WHERE (followed, topic) = (schema.topic, its_topic) RETURNING revision)
+  INSERT INTO outbox._followed_table (followed, topic, is_copy, relation, description, revision, history, is_filled,
+                                      keeps_keys)
+  SELECT schema.topic, its_topic, false, captured, jsonb_build_object('id', gen_random_uuid()),
+         coalesce(max(former.revision), 0), (TABLE outbox._history),
+         count(*) = 0 AND schema.held_epoch = 1
+           AND EXISTS (SELECT FROM outbox._backfill WHERE source = captured AND finished_at IS NOT NULL),
+         EXISTS (SELECT FROM outbox._captured WHERE source = captured AND keeps_keys)
+  FROM former;
+$$;
+COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on its topic an id';
+
+CREATE VIEW outbox._capture_versions AS
+SELECT trigger.oid AS trigger,
+       md5(concat(relname, trigger.tgargs, trigger.oid,
+                  ARRAY(SELECT (attnum, attname, atttypid, atttypmod) FROM pg_catalog.pg_attribute
+                        WHERE attrelid = tgrelid AND attnum > 0 ORDER BY attnum))) COLLATE "default" AS version
+FROM pg_catalog.pg_trigger AS trigger
+JOIN pg_catalog.pg_class ON pg_class.oid = trigger.tgrelid;
+COMMENT ON VIEW outbox._capture_versions IS 'for the row trigger of a capture: a text that changes with its description';
+
+CREATE FUNCTION outbox._describe_shape(schema outbox._followed, captured oid, has_other_records boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  its outbox._originals := (SELECT stored FROM outbox._originals AS stored WHERE relation = captured::regclass);
+  table_name constant text := (SELECT relname FROM pg_class WHERE oid = captured);
+  capture outbox._captures;
+  present jsonb;
+BEGIN
+  PERFORM outbox._exclude_for_new_name(schema, captured) WHERE its.description ->> 'name' <> table_name;
+  SELECT * INTO capture FROM outbox._captures WHERE source = captured;
+  present := outbox._identify_columns(its);
+  UPDATE outbox._originals
+  SET columns = present,
+      numbered_in = outbox._role_id_prefix(),
+      names = outbox._merged(names, ARRAY(SELECT jsonb_array_elements(present) ->> 'name')),
+      version = (SELECT version FROM outbox._capture_versions WHERE trigger = capture.trigger),
+      description = description || jsonb_build_object(
+        'name', table_name, 'format', capture.format, 'key', capture.key,
+        'columns', ARRAY(SELECT type || jsonb_build_object('id', id, 'name', name)
+                         FROM jsonb_populate_recordset(NULL::outbox._described_columns, present)))
+  WHERE (followed, topic) = (its.followed, its.topic);
+  PERFORM outbox._begin_records_anew(its)
+  WHERE capture.key <> '{}'
+    AND (has_other_records
+         OR CASE WHEN its.numbered_in IS NULL THEN NOT its.is_filled ELSE outbox._outdates_records(its, present) END);
+END
+$$;
+COMMENT ON FUNCTION outbox._describe_shape IS 'brings the stored description of a table up to date';
+
+CREATE FUNCTION outbox._publish_table(followed text, topic text, state jsonb) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._originals AS its
+  SET revision = revision + 1, description = description || state
+  WHERE (its.followed, its.topic) = (_publish_table.followed, _publish_table.topic)
+  RETURNING outbox._publish_description(followed, '/' || topic,
+                                        description || jsonb_build_object('topic', topic, 'revision', revision))
+$$;
+COMMENT ON FUNCTION outbox._publish_table IS 'publishes the stored description of a table, with these further fields';
+
+CREATE FUNCTION outbox._end_original(followed text, topic text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_variable
+BEGIN
+  UPDATE outbox._originals AS its
+  SET is_ended = true, relation = NULL, description = '{}', columns = '[]'
+  WHERE (its.followed, its.topic) = (followed, topic);
+  PERFORM outbox._publish_table(followed, topic, '{"ended": true}');
+END
+$$;
+COMMENT ON FUNCTION outbox._end_original IS 'tells copies that no table of the schema is captured to a topic any more';

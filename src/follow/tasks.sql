@@ -1,0 +1,217 @@
+-- The follower's process (main.cpp) calls these functions. Tasks are derived from the present state, so any of them may
+-- be lost or run twice. They are stored to show the work, and to remember failures.
+
+-- ---- watching
+
+-- The follower's own triggers are no migration. The xmin of a table is left out, since a TRUNCATE changes it.
+CREATE FUNCTION outbox._catalog_signature(with_triggers boolean) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN (
+    SELECT sum(hashtext(concat(
+             its.oid, relname, relowner, relrowsecurity,
+             ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = its.oid AND attnum > 0 ORDER BY attnum),
+             ARRAY(SELECT xmin FROM pg_index WHERE indrelid = its.oid ORDER BY indexrelid),
+             ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = its.oid AND with_triggers ORDER BY oid))))
+    FROM outbox._followed_schema AS schema
+    JOIN pg_class AS its ON relnamespace = to_regnamespace(quote_ident(schema.schema))
+    WHERE relkind IN ('r', 'p') AND (with_triggers OR NOT schema.is_copy));
+END
+$$;
+COMMENT ON FUNCTION outbox._catalog_signature IS
+  'changes with the tables of the captured schemas; with_triggers: also with their triggers, and with the copies';
+
+CREATE FUNCTION outbox._news_signature() RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN concat_ws(' ',
+    (SELECT sum(hashtext(xmin::text))
+     FROM (SELECT xmin FROM outbox._followed_schema
+           UNION ALL SELECT xmin FROM outbox._captured_schema
+           UNION ALL SELECT xmin FROM outbox._followed_table
+           UNION ALL SELECT xmin FROM outbox._follow_task WHERE is_done
+           UNION ALL SELECT xmin FROM outbox._description
+           UNION ALL SELECT xmin FROM outbox._identity
+           UNION ALL SELECT xmin FROM outbox._pause
+           UNION ALL SELECT xmin FROM outbox._difference
+           UNION ALL SELECT xmin FROM outbox._backfill WHERE finished_at IS NOT NULL
+           UNION ALL SELECT xmin FROM outbox._found_topic WHERE retention IS NOT NULL
+           UNION ALL SELECT xmin FROM outbox._mirror
+           UNION ALL SELECT xmin FROM outbox._mirror_difference) AS changed),
+    (SELECT count(*) FROM (SELECT FROM outbox._dead_letter WHERE resent_at IS NULL AND discarded_at IS NULL
+                           LIMIT 10000) AS dead),
+    (SELECT count(*) FROM outbox._held_topic),
+    (SELECT sum(uuid_hash(version)) FROM outbox._subscription),
+    (SELECT count(*) FROM outbox._due_tables),
+    (SELECT count(*) FROM outbox._followed_table WHERE troubled_since < now() - interval '5 min'),
+    ARRAY(SELECT fault FROM outbox._followed),
+    current_setting('outbox.follow_max_size'));
+END
+$$;
+COMMENT ON FUNCTION outbox._news_signature() IS 'changes with all else that may bring a task or an alert';
+
+-- ---- planning
+
+-- The size is NULL while a partition is locked.
+CREATE FUNCTION outbox._measure_table(measured oid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  UPDATE outbox._followed_table
+  SET is_large = NOT is_large
+  WHERE relation = measured::regclass
+    AND is_large <> (SELECT sum(bytes) > pg_size_bytes(current_setting('outbox.follow_max_size'))
+                     FROM outbox._partition_trees, pg_class, outbox._bytes(oid::regclass) AS bytes
+                     WHERE source = measured AND oid = ANY (members) AND relkind = 'r'
+                     HAVING count(bytes) = count(*));
+END
+$$;
+COMMENT ON FUNCTION outbox._measure_table IS 'notes whether a table is above outbox.follow_max_size';
+
+-- A task that is needed again right after it was done has not helped, and must not run hot.
+CREATE FUNCTION outbox._plan_tasks() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  UPDATE outbox._followed_table SET relation = NULL
+  WHERE relation IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation);
+  PERFORM outbox._measure_table(relation) FROM outbox._followed_table WHERE is_large;
+  PERFORM outbox._note_owners(schema) FROM outbox._followed_schema WHERE NOT is_copy;
+
+  WITH schema AS MATERIALIZED (SELECT its FROM outbox._followed AS its WHERE holder IS NOT NULL AND fault IS NULL),
+  planned AS MATERIALIZED (
+    SELECT (its).topic AS followed, plan.*
+    FROM schema, LATERAL (SELECT * FROM outbox._plan_original(its) WHERE NOT (its).is_copy
+                          UNION ALL
+                          SELECT * FROM outbox._plan_copy(its) WHERE (its).is_copy) AS plan
+    WHERE plan.work IS NOT NULL),
+  obsolete AS (
+    DELETE FROM outbox._follow_task WHERE (followed, topic, relation, name, work) NOT IN (TABLE planned))
+  INSERT INTO outbox._follow_task (followed, topic, relation, name, work)
+  TABLE planned EXCEPT SELECT followed, topic, relation, name, work FROM outbox._follow_task;
+
+  PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8 AND work IN ('backfill', 'repair', 'recapture') THEN '55000'
+                                     ELSE '55006' END, 'it is needed once more.')
+  FROM outbox._follow_task
+  WHERE is_done;
+  PERFORM outbox._wake_alerts();
+END
+$$;
+COMMENT ON FUNCTION outbox._plan_tasks() IS 'stores the next task of each table that needs one';
+
+-- ---- running
+
+-- Short tasks come first, and those of existing tables before those of new ones, which may need their names. A time
+-- far ahead is from a clock that was set back.
+CREATE FUNCTION outbox._next_task()
+RETURNS TABLE (id uuid, work text, topic text, shown text, relation oid, role oid, is_copy boolean, has_begun boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  first_to_last constant text[] := '{recapture, accept, end, describe, alter, seek, capture, complete}';
+  may_publish boolean;
+BEGIN
+  IF NOT EXISTS (TABLE outbox._follow_task) OR outbox._has_copied_servers() THEN
+    RETURN;
+  END IF;
+  may_publish := NOT EXISTS (TABLE outbox._pause)
+                 AND EXISTS (SELECT FROM outbox._workers() WHERE worker IS NOT NULL AND state IN ('running', 'idle'));
+  RETURN QUERY
+  WITH schema AS MATERIALIZED (SELECT * FROM outbox._followed WHERE fault IS NULL AND is_read)
+  SELECT task.id, task.work, task.topic COLLATE "default", (task.work || ' ' || task.name) COLLATE "default",
+         task.relation, schema.role_oid, schema.is_copy, task.has_begun
+  FROM outbox._follow_task AS task
+  JOIN schema ON schema.topic = task.followed
+  WHERE NOT task.is_done
+    AND (schema.is_copy OR may_publish)
+    AND (task.not_before <= now() OR task.not_before > now() + interval '1 hour')
+  ORDER BY array_position(first_to_last, task.work), task.work = 'compare', task.relation = 0, task.not_before, task.name
+  LIMIT 1;
+END
+$$;
+COMMENT ON FUNCTION outbox._next_task() IS 'the task that is to be run now, if there is one';
+
+CREATE FUNCTION outbox._check_task(task uuid) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  PERFORM FROM outbox._followed_schema AS schema
+  WHERE topic = (SELECT followed FROM outbox._follow_task WHERE id = task)
+    AND (is_copy OR NOT EXISTS (TABLE outbox._pause))
+    AND NOT EXISTS (SELECT FROM outbox._origin_claim WHERE followed = schema.topic AND epoch > schema.holder_epoch);
+  IF NOT FOUND THEN
+    RAISE object_in_use USING MESSAGE = 'it was stopped by outbox.pause() or by a take-over';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_task IS 'ends a task that is no longer wanted; each of its transactions calls this';
+
+CREATE FUNCTION outbox._await_published(topic text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF NOT outbox._await_topic(topic, '5 s', with_parked => true) THEN
+    RAISE object_in_use USING MESSAGE = 'it waits until Kafka has the messages of the table';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._await_published IS 'makes a task wait unless the worker publishes its topic at once';
+
+CREATE FUNCTION outbox._begin_task(task_id uuid, OUT goes_on boolean, OUT has_cause boolean, OUT deletes boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  task outbox._follow_task := (SELECT its FROM outbox._follow_task AS its WHERE id = task_id);
+  schema outbox._followed := (SELECT its FROM outbox._followed AS its WHERE topic = task.followed);
+BEGIN
+  PERFORM outbox._measure_table(task.relation) WHERE NOT task.has_begun;
+  IF schema.is_copy THEN
+    SELECT * INTO goes_on, has_cause, deletes FROM outbox._begin_in_copy(schema, task);
+  ELSIF NOT schema.is_copy THEN
+    SELECT * INTO goes_on, has_cause, deletes FROM outbox._begin_at_original(schema, task);
+  END IF;
+  IF goes_on AND NOT task.has_begun AND task.attempts = 0 AND task.work <> 'compare' THEN
+    RAISE LOG 'outbox begins a % of table %', task.work, task.name;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._begin_task IS
+  'does a short task if it is still needed; goes_on: it is a backfill, a repair or a comparison, which task.cpp runs';
+
+CREATE FUNCTION outbox._end_task(task uuid, is_finished boolean) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._follow_task
+  SET is_done = is_finished, has_begun = NOT is_finished, not_before = now(), failure = NULL, error = NULL,
+      failing_since = NULL, attempts = CASE WHEN is_finished THEN attempts ELSE 0 END
+  WHERE id = task
+$$;
+COMMENT ON FUNCTION outbox._end_task IS 'a task is done, or a backfill lets other tasks have their turn';
+
+-- A task that waits for Kafka or a mirror says so with object_in_use, and other alerts cover that. A comparison may
+-- fail only after it has read everything, so its pauses grow longest.
+CREATE FUNCTION outbox._fail_task(task uuid, error_code text, words text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  kind constant text := CASE WHEN error_code = '55006' THEN 'waits'
+                             WHEN error_code IN ('55P03', '40P01', '40001', '57014') THEN 'locked'
+                             ELSE 'error' END;
+  before outbox._follow_task := (SELECT its FROM outbox._follow_task AS its WHERE id = task);
+  longest constant interval := CASE WHEN kind = 'waits' OR before.work NOT IN ('backfill', 'repair', 'compare')
+                                    THEN '10 s' ELSE '5 min' END;
+BEGIN
+  words := left(words, 2000);
+  IF kind = 'error' AND before.id IS NOT NULL AND before.error IS DISTINCT FROM words THEN
+    RAISE WARNING 'outbox could not % table %', before.work, before.name USING DETAIL = words;
+  END IF;
+  UPDATE outbox._follow_task
+  SET is_done = false, attempts = attempts + 1, failure = kind, error = words,
+      failing_since = CASE WHEN failure = kind THEN failing_since ELSE now() END,
+      not_before = now() + least(interval '250 ms' * 2 ^ least(attempts, 20), longest)
+  WHERE id = task;
+  PERFORM outbox._wake_alerts() WHERE kind <> 'waits';
+END
+$$;
+COMMENT ON FUNCTION outbox._fail_task IS 'stores why a task has not succeeded, and when it is tried again';

@@ -1,0 +1,92 @@
+-- What users see of followed schemas, and their alerts.
+
+-- A view calls functions with its reader's rights.
+CREATE FUNCTION outbox._problem_of_followed(followed text) RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT coalesce(
+    schema.fault,
+    (SELECT format('process "%s" does not work: %s', process, coalesce(reason, state))
+     FROM outbox._workers()
+     WHERE state NOT IN ('running', 'idle') AND (worker IS NULL OR NOT schema.is_copy)
+     LIMIT 1),
+    (SELECT format('topic "%s" cannot be read: %s', topic, coalesce(reason, 'its subscription is paused'))
+     FROM outbox._subscription
+     WHERE name = schema.topic AND (paused OR reason IS NOT NULL)),
+    CASE WHEN schema.holder IS NULL THEN format('no claim has been read from topic "%s" yet', schema.topic) END,
+    (SELECT format('outbox could not %s table %s: %s', work, name, error)
+     FROM outbox._follow_task AS task
+     WHERE task.followed = schema.topic AND failure = 'error'
+     ORDER BY failing_since
+     LIMIT 1))
+  FROM outbox._followed AS schema
+  WHERE topic = followed
+$$;
+COMMENT ON FUNCTION outbox._problem_of_followed IS 'the column problem of outbox.followed_schemas';
+
+CREATE VIEW outbox.followed_schemas AS
+SELECT schema,
+       CASE WHEN is_copy THEN 'copy' ELSE 'original' END AS side,
+       topic COLLATE "default" AS topic,
+       role,
+       CASE WHEN is_copy THEN origin ELSE holder END AS origin,
+       outbox._problem_of_followed(topic) COLLATE "default" AS problem
+FROM outbox._followed_schema;
+COMMENT ON VIEW outbox.followed_schemas IS 'the schemas that are captured or mirrored with follow => true';
+COMMENT ON COLUMN outbox.followed_schemas.schema IS 'name of the schema';
+COMMENT ON COLUMN outbox.followed_schemas.side IS 'original or copy';
+COMMENT ON COLUMN outbox.followed_schemas.topic IS 'the topic that describes its tables';
+COMMENT ON COLUMN outbox.followed_schemas.role IS 'with whose rights the work is done';
+COMMENT ON COLUMN outbox.followed_schemas.origin IS
+  'at an original, the database that holds the topics; in a copy, the one that it follows; NULL: not known yet';
+COMMENT ON COLUMN outbox.followed_schemas.problem IS 'what keeps outbox from following it; NULL: nothing does';
+
+CREATE VIEW outbox.left_out_tables AS
+SELECT schema.schema,
+       CASE WHEN schema.is_copy THEN 'copy' ELSE 'original' END AS side,
+       its.name COLLATE "default" AS name,
+       its.reason
+FROM (SELECT followed, name, reason FROM outbox._left_out_table
+      UNION ALL
+      SELECT followed, (parse_ident(name))[2], error FROM outbox._follow_task
+      WHERE failure = 'error' AND (work = 'capture' OR work = 'alter' AND relation = 0)) AS its
+JOIN outbox._followed_schema AS schema ON schema.topic = its.followed;
+COMMENT ON VIEW outbox.left_out_tables IS 'the tables of followed schemas that are not captured, or not mirrored';
+COMMENT ON COLUMN outbox.left_out_tables.schema IS 'name of the schema';
+COMMENT ON COLUMN outbox.left_out_tables.side IS 'original or copy';
+COMMENT ON COLUMN outbox.left_out_tables.name IS 'name of the table';
+COMMENT ON COLUMN outbox.left_out_tables.reason IS 'why it is left out, and how to change that';
+
+-- A migration may well hold a lock for some minutes. What keeps a mirror's table from being altered is a problem of that
+-- mirror. A difference that was repaired is an event, so its alert ends by itself.
+CREATE FUNCTION outbox._follow_problems() RETURNS TABLE (code text, subject text, since timestamptz, text text)
+LANGUAGE plpgsql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  IF NOT EXISTS (TABLE outbox._followed_schema) OR NOT outbox._is_adopted() THEN
+    RETURN;
+  END IF;
+  RETURN QUERY
+  SELECT 'follow_stopped', schema::text COLLATE "default", pg_postmaster_start_time(), fault
+  FROM outbox._followed
+  WHERE fault IS NOT NULL AND take_over IS NULL AND claimed_at IS NULL
+  UNION ALL
+  SELECT 'follow_failing', schema::text COLLATE "default", its.since, outbox._problem_of_followed(topic)
+  FROM outbox._followed AS its
+  WHERE holder IS NULL AND fault IS NULL
+  UNION ALL
+  SELECT 'follow_failing', name COLLATE "default", min(failing_since),
+         min(format('outbox could not %s the table: %s', work, error))
+  FROM outbox._follow_task
+  WHERE failure = 'error' AND NOT (work = 'alter' AND EXISTS (SELECT FROM outbox._mirror WHERE target = relation))
+     OR failure = 'locked' AND failing_since < now() - interval '10 min'
+  GROUP BY name
+  UNION ALL
+  SELECT 'unexplained_difference', relation::text, min(unexplained_at),
+         format('a comparison with its topic has found %s missing or stale, and no cause. outbox repairs that',
+                outbox._plural(sum(unexplained_rows)::bigint, 'row'))
+  FROM outbox._followed_table
+  WHERE unexplained_at > now() - interval '30 min' AND relation IS NOT NULL
+  GROUP BY relation;
+END
+$$;
+COMMENT ON FUNCTION outbox._follow_problems() IS 'the rows of outbox._problems about followed schemas';

@@ -1,0 +1,152 @@
+"""A followed schema `public` and its copies, and what it takes to tell whether they are equal without asking outbox."""
+
+import json
+import pprint
+
+import confluent_kafka
+import psycopg
+
+from .install import install_outbox
+from .waiting import wait_until
+
+QUICK = {"outbox.follow_delay": "300ms"}
+T = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t SELECT n, n FROM generate_series(1, 20) n"
+
+
+class Side:
+    """One database. It has no lasting session, so its server may be restarted."""
+
+    def __init__(self, cluster, dbname):
+        self.cluster, self.dbname = cluster, dbname
+
+    def run(self, statements):
+        with self.cluster.connect(self.dbname, autocommit=True) as session:
+            session.execute(statements)
+
+    def rows(self, query):
+        return self.cluster.sql(query, dbname=self.dbname)
+
+    def value(self, query):
+        return self.cluster.value(query, dbname=self.dbname)
+
+    @property
+    def origin(self):
+        return self.value("SELECT outbox.origin()")
+
+    def content(self, table, without=()):
+        try:
+            rows = self.rows(f"SELECT to_jsonb(r) - '{{{','.join(without)}}}'::text[] FROM {table} r")
+        except psycopg.errors.UndefinedTable:
+            return None
+        return sorted(json.dumps(row, sort_keys=True) for (row,) in rows)
+
+    def columns(self, table):
+        return dict(
+            self.rows(f"""SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute
+                          WHERE attrelid = to_regclass('{table}') AND attnum > 0 AND NOT attisdropped""")
+        )
+
+    def problems(self):
+        views = " UNION ALL ".join(f"SELECT problem FROM outbox.{view}" for view in ("captures", "mirrors", "followed_schemas"))
+        return [problem for (problem,) in self.rows(views) if problem]
+
+    def left_out(self):
+        return dict(self.rows("SELECT name, reason FROM outbox.left_out_tables"))
+
+    def alerts(self):
+        """Also those that are over."""
+        return self.rows("SELECT code, subject, text FROM outbox.alerts")
+
+    def tasks(self):
+        return self.rows("SELECT name, work, error FROM outbox._follow_task")
+
+    def state(self):
+        mirrors = self.rows("SELECT name, state, reason, lag, last_error FROM outbox.subscriptions")
+        return {"problems": self.problems(), "tasks": self.tasks(), "left out": self.left_out(), "mirrors": mirrors}
+
+    def wait(self, condition, timeout=60):
+        """`condition` is a query or a function. A failure shows the state."""
+        try:
+            return wait_until(condition if callable(condition) else lambda: self.value(condition), timeout, interval=0.1)
+        except AssertionError:
+            pprint.pprint(self.state(), width=200)
+            raise
+
+    def wait_problem(self, words):
+        return self.wait(lambda: next((problem for problem in self.problems() if words in problem), None))
+
+    def wait_alert(self, code):
+        return self.wait(lambda: next((text for its, _, text in self.alerts() if its == code), None))
+
+
+class Followed:
+    """`original` has run `before` and follows; `copy` is a following copy. Both are in `cluster`."""
+
+    def __init__(self, cluster, kafka, prefix, before="", arguments="", options=None, copy_cluster=None):
+        self.cluster, self.kafka, self.prefix, self.options = cluster, kafka, f"{prefix}.", options
+        self.topic = f"{self.prefix}public._tables"
+        self.follow = f"SELECT outbox.capture_schema('public', topic_prefix => '{self.prefix}', follow => true{arguments})"
+        self.mirror = f"SELECT outbox.mirror_schema('public', topic_prefix => '{self.prefix}', follow => true)"
+        self.original = self.database("original", f"{before}; {self.follow}")
+        self.copy = self.database("copy", self.mirror, copy_cluster)
+
+    def database(self, name, statements, cluster=None):
+        cluster = cluster or self.cluster
+        side = Side(cluster, cluster.createdb_with_extension(name))
+        install_outbox(cluster, self.kafka, name, options=self.options)
+        side.run(statements)
+        return side
+
+    def configure(self, **settings):
+        self.cluster.configure(**{f"outbox.{name}": value for name, value in settings.items()})
+        self.cluster.reload()
+
+    def is_at_rest(self, copy):
+        """The copy has applied the newest descriptions, and no side has a problem or a task."""
+        sent = self.original.rows("SELECT topic, revision::text FROM outbox._originals WHERE description -> 'sending' <> 'true' OR is_ended")
+        read = copy.rows("SELECT topic, description ->> 'revision' FROM outbox._wanted_tables")
+        is_described = len(sent) == self.original.value("SELECT count(*) FROM outbox._originals") and set(sent) <= set(read)
+        is_applied = not copy.rows("SELECT 1 FROM outbox._copy_states WHERE refusal IS NULL AND is_outdated")
+        return is_described and is_applied and not any(side.tasks() or side.problems() for side in (self.original, copy))
+
+    def wait_equal(self, *tables, copy=None, without=(), meanwhile=lambda: None):
+        copy = copy or self.copy
+
+        def odd():
+            meanwhile()
+            both = {table: [side.content(table, without) for side in (self.original, copy)] for table in tables}
+            return {table: sides for table, sides in both.items() if sides[0] != sides[1]}
+
+        try:
+            copy.wait(lambda: not odd() and self.is_at_rest(copy))
+        except AssertionError:
+            pprint.pprint([self.original.state(), str(odd())[:3000]], width=200)
+            raise
+
+    def deploy(self, statements, *tables, **how):
+        self.original.run(statements)
+        self.wait_equal(*tables, **how)
+
+    def pass_a_turn(self):
+        """Both followers have seen all that has happened so far, since they have brought a further table through."""
+        name = f"marker_{self.original.value('SELECT txid_current()')}"
+        self.original.run(f"CREATE TABLE {name} ({name} int PRIMARY KEY); INSERT INTO {name} VALUES (1)")
+        self.copy.wait(f"""SELECT count(*) FROM outbox._copies WHERE description @> '{{"name": "{name}", "complete": true}}'""")
+
+    def records(self, table):
+        return self.kafka.read_all(f"{self.prefix}public.{table}")
+
+    def produce(self, table, key, value, **headers):
+        """As another producer. `origin` is the header outbox-origin."""
+        producer = confluent_kafka.Producer({"bootstrap.servers": self.kafka.bootstrap, "partitioner": "murmur2_random"})
+        headers = {name.replace("origin", "outbox-origin"): text for name, text in headers.items()}
+        producer.produce(f"{self.prefix}public.{table}", value and json.dumps(value), key, headers=headers)
+        assert producer.flush(60) == 0
+
+    def live_keys(self, table):
+        return {int(key) for key, value in {record.key: record.value for record in self.records(table)}.items() if value}
+
+    def all_bytes(self):
+        """The names of the topics, and all that is on them."""
+        topics = [topic for topic in self.kafka.admin.list_topics().topics if topic.startswith(self.prefix)]
+        return repr([(topic, [(record.key, record.value, record.headers) for record in self.kafka.read_all(topic)]) for topic in topics])

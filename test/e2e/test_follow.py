@@ -1,0 +1,211 @@
+"""After `follow => true` on both sides, an ordinary deploy needs no step."""
+
+import psycopg
+import pytest
+from harness import wait_until
+from harness.followed import QUICK, Followed, T
+
+
+@pytest.mark.majors
+@pytest.mark.long
+def test_deploys_need_no_step_and_raise_no_alert(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    # A data migration, "add, fill, SET NOT NULL", a rename, a wider key and a new table.
+    pair.deploy(
+        """ALTER TABLE t ADD w int; UPDATE t SET w = id * 2; ALTER TABLE t ALTER w SET NOT NULL, ADD x int DEFAULT 7, ALTER id TYPE bigint;
+           ALTER TABLE t RENAME v TO "V v"; INSERT INTO t VALUES (1e12, '5', 1);
+           CREATE TABLE u (id int PRIMARY KEY REFERENCES t); INSERT INTO u SELECT generate_series(1, 20)""",
+        "t",
+        "u",
+    )
+    assert pair.copy.columns("t") == pair.original.columns("t")
+    # Back and forth, a renamed table, a dropped column, and a type that has no cast.
+    pair.deploy(
+        """DROP TABLE u; CREATE TABLE u (id int PRIMARY KEY, y date); INSERT INTO u VALUES (3), (30);
+           ALTER TABLE t RENAME TO s; ALTER TABLE s DROP x, ALTER w TYPE date USING date '2030-01-01' + w""",
+        "s",
+        "u",
+    )
+    assert {record.key for record in pair.records("u") if record.value is None} >= {b"1", b"20"}
+    # A new key, and a new table with the name that another one had.
+    pair.deploy(
+        """ALTER TABLE u DROP id, ADD code uuid PRIMARY KEY DEFAULT gen_random_uuid();
+           CREATE TABLE t (name text PRIMARY KEY); INSERT INTO t VALUES ('new')""",
+        "s",
+        "t",
+        "u",
+    )
+    late = pair.database("late", pair.mirror)
+    pair.wait_equal("s", "t", "u", copy=late)
+
+    pair.original.run("DROP TABLE t")
+    pair.copy.wait("SELECT count(*) = 2 FROM outbox.mirrors")
+    assert pair.copy.content("t") == ['{"name": "new"}']
+    assert "has dropped it" in pair.copy.left_out()["t"]
+    assert [side.alerts() for side in (pair.original, pair.copy, late)] == [[], [], []]
+
+
+def test_ten_migrations_cost_one_backfill(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.configure(follow_delay="1h")
+    pair.original.wait("SELECT current_setting('outbox.follow_delay') = '1h'")
+    for number in range(10):
+        pair.original.run(f"ALTER TABLE t ADD c{number} int DEFAULT {number}")
+    assert pair.original.problems()[0].endswith("outbox will see to it.")
+    assert pair.original.alerts() == []
+    pair.configure(follow_delay="100ms")
+    pair.wait_equal("t")
+    assert len(pair.records("t")) == 2 * 20
+
+
+def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
+    users = "CREATE TABLE users (id int PRIMARY KEY, hush_word text); INSERT INTO users VALUES (1, 'hush')"
+    pair = follow(f"{T}; {users}", ", exclude => '{users.hush_word}', exclude_future => '{hush_*, cards.hush_pin, *.hush_key, pans.hush_a}'")
+    pair.original.run("""
+        ALTER TABLE t ADD hush_key text DEFAULT 'hush'; UPDATE t SET v = 'new';
+        ALTER TABLE users RENAME TO people;
+        CREATE TABLE backup (LIKE people INCLUDING ALL); INSERT INTO backup TABLE people;
+        CREATE TABLE hush_table (id int PRIMARY KEY, note text DEFAULT 'hush'); INSERT INTO hush_table VALUES (1);
+        CREATE TABLE cards (id int PRIMARY KEY, hush_pin text); INSERT INTO cards VALUES (1, 'hush');
+        CREATE TABLE pans (id int PRIMARY KEY, hush_a text); ALTER TABLE pans RENAME hush_a TO hush_b;
+        CREATE TABLE guarded (id int PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+        CREATE ROLE other; CREATE TABLE others (id int PRIMARY KEY); ALTER TABLE others OWNER TO other;
+        CREATE TABLE keyless (id int)""")
+    pair.wait_equal("t", "people", "cards", without=["hush_word", "hush_pin", "hush_key"])
+    pair.original.run("ALTER TABLE hush_table RENAME TO harmless; ALTER TABLE backup RENAME hush_word TO word")
+    pair.pass_a_turn()
+    reasons = {
+        "backup": "another table excludes its column hush_word",
+        "harmless": "excluded under another name",
+        "pans": "may have been renamed",
+        "guarded": "row-level security",
+        "others": "Its owner other",
+        "keyless": "no primary key",
+    }
+    assert {name: reasons[name] in reason for name, reason in pair.original.left_out().items()} == dict.fromkeys(reasons, True)
+    assert "hush" not in pair.all_bytes()
+
+    pair.deploy("SELECT outbox.capture('guarded', '" + pair.prefix + "public.guarded')", "guarded")
+    assert "guarded" not in pair.original.left_out()
+
+
+def test_what_a_person_has_done_is_not_undone(follow):
+    pair = follow(";".join(T.replace(" t ", f" {name} ") for name in ("disabled", "ended", "accepted", "replayed")))
+    pair.wait_equal("disabled", "ended", "accepted", "replayed")
+    pair.configure(verify_interval="1s")
+    pair.original.run(f"""
+        ALTER TABLE disabled DISABLE TRIGGER outbox_capture; DELETE FROM disabled WHERE id = 1;
+        SELECT outbox.uncapture('ended');
+        ALTER TABLE accepted ADD w int DEFAULT 1; SELECT outbox.accept_differences('accepted');
+        SELECT outbox.replay('{pair.prefix}public.replayed', '-infinity', now())""")
+    pair.pass_a_turn()
+    assert pair.original.left_out() == {"ended": "Its capture was ended with outbox.uncapture()."}
+    assert sorted(subject for _, subject, _ in pair.original.alerts()) == ["public.disabled", "public.replayed"]
+    assert [len(pair.records(name)) for name in ("disabled", "ended", "accepted")] == [20, 20, 20]
+
+    pair.original.run("SELECT outbox.pause(), outbox.accept_differences('replayed'); ALTER TABLE disabled ENABLE TRIGGER ALL")
+    pair.original.wait("SELECT count(*) FROM outbox.captures WHERE work = 'recapture'")
+    assert pair.original.rows("SELECT 1 FROM pg_trigger WHERE tgrelid = 'disabled'::regclass AND tgenabled = 'A'") == []
+    pair.configure(verify_interval="0")
+    pair.deploy("SELECT outbox.resume()", "disabled")
+
+    pair.original.run("SELECT outbox.capture_schema('public', follow => false)")
+    pair.original.wait("SELECT count(*) = 2 FROM outbox.workers")
+    pair.original.run("ALTER TABLE disabled ADD w int DEFAULT 1")
+    pair.original.wait_problem("Run: CALL outbox.backfill('public.disabled');")
+
+
+@pytest.mark.soak
+def test_a_large_table_is_left_to_a_person_after_its_first_backfill(follow):
+    pair = follow("")
+    pair.configure(follow_max_size="8kB")
+    pair.deploy(T, "t")
+    pair.original.run("ALTER TABLE t ADD w int DEFAULT 1")
+    assert pair.original.wait_alert("capture_broken").endswith("Run: CALL outbox.backfill('public.t');")
+    pair.pass_a_turn()
+    assert len(pair.records("t")) == 20
+    pair.deploy("CALL outbox.backfill('t')", "t")
+
+
+@pytest.mark.newest
+def test_a_comparison_repairs_rows_deletes_none_and_raises_an_alert(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.produce("t", "1", {"id": 1, "v": "stale"})
+    pair.produce("t", "2", None)
+    pair.produce("t", "99", {"id": 99, "v": "extra"}, origin=pair.original.origin)
+    pair.original.run("DELETE FROM t WHERE id = 5")
+    pair.copy.wait("SELECT count(*) = 0 FROM t WHERE id = 5")
+    pair.copy.run("UPDATE t SET v = 'by hand' WHERE id = 3; DELETE FROM t WHERE id = 4; INSERT INTO t VALUES (5), (98)")
+    pair.configure(verify_interval="1s")
+    for side in (pair.original, pair.copy):
+        assert "2 rows missing or stale" in side.wait_alert("unexplained_difference")
+    pair.original.wait_problem("keys without a row")
+    pair.copy.wait(lambda: set(pair.original.content("t")) < set(pair.copy.content("t")) and not pair.copy.tasks())
+    pair.copy.wait_problem("rows of which the topic knows nothing")
+    assert pair.copy.value("SELECT count(*) FROM t WHERE id IN (5, 98, 99)") == 3
+    assert pair.original.value("SELECT verified_at FROM outbox.captures") and pair.copy.value("SELECT verified_at FROM outbox.mirrors")
+
+
+@pytest.mark.parametrize("deletes", [True, pytest.param(False, marks=pytest.mark.soak)])
+def test_the_answer_for_a_dropped_partition_is_remembered(follow, deletes):
+    partitions = "".join(f"CREATE TABLE p{n} PARTITION OF t FOR VALUES IN ({n});" for n in range(3))
+    pair = follow(f"CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); {partitions} INSERT INTO t VALUES (0), (1), (2)")
+    pair.wait_equal("t")
+    pair.original.run("DROP TABLE p0")
+    pair.pass_a_turn()
+    assert "p0 was dropped" in pair.original.wait_alert("capture_broken")
+    assert pair.live_keys("t") == {0, 1, 2}
+    pair.original.run("CALL outbox.repair('t', deletes => true)" if deletes else "SELECT outbox.accept_differences('t')")
+    pair.deploy("ALTER TABLE t DETACH PARTITION p1; DROP TABLE p1")
+    assert pair.live_keys("t") == ({2} if deletes else {0, 1, 2})
+
+
+def test_a_key_without_our_origin_is_not_deleted(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.produce("t", "99", {"id": 99})
+    pair.original.run("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY)")
+    pair.original.wait_problem("keys without a row")
+    pair.original.run("SELECT outbox.drain('1 min')")
+    assert pair.live_keys("t") == {99}
+    # The description does not say "complete", so the copy keeps a row of which the topic knows nothing now.
+    pair.copy.wait_problem("rows of which the topic knows nothing")
+    pair.original.run("CALL outbox.repair('t', deletes => true)")
+    pair.copy.wait("SELECT count(*) = 0 FROM t")
+
+
+@pytest.mark.soak
+def test_a_comparison_gives_way_to_a_migration_and_waits_for_kafka_outside_of_a_transaction(make_cluster, own_kafka):
+    pair = Followed(make_cluster(QUICK), own_kafka, "x", T.replace("20", "500000"))
+    pair.copy.wait("SELECT sum(consumed) >= 500000 FROM outbox.mirrors", 120)
+    pair.configure(verify_interval="1s")
+    activity = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'outbox follower' AND datname = current_database() AND "
+    for side in (pair.original, pair.copy):
+        side.wait(activity + "xact_start < now() - interval '50 ms' AND pid IN (SELECT pid FROM pg_locks WHERE relation = 't'::regclass)")
+        side.run("ALTER TABLE t ADD w int" if side is pair.original else "ALTER TABLE t ADD own int")
+        waits = activity + "wait_event ~ 'MessageQueue' AND xact_start IS NULL AND backend_xmin IS NULL"
+        wait_until(lambda side=side, waits=waits: side.value(waits), 60, interval=0.001)
+        own_kafka.pause()
+        side.run("SET lock_timeout = '5s'; LOCK TABLE t")
+        own_kafka.resume()
+    for side, view in ((pair.original, "captures"), (pair.copy, "mirrors")):
+        side.wait(f"SELECT verified_at > '{side.value('SELECT now()')}' FROM outbox.{view}")
+        assert side.alerts() == []
+
+
+def test_roles_without_superuser_follow_with_their_own_rights(follow):
+    pair = follow("CREATE ROLE app; SELECT outbox.grant_producer('app'); GRANT ALL ON SCHEMA public TO app; SET ROLE app;" + T)
+    copy = pair.database("own", "SELECT outbox.grant_subscriber('app'); REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        copy.run(f"SET ROLE app; {pair.mirror}")
+    copy.run(f"GRANT CREATE ON SCHEMA public TO app; SET ROLE app; {pair.mirror}")
+    pair.wait_equal("t", copy=copy)
+    pair.deploy("SET ROLE app; DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, w int); INSERT INTO t VALUES (1)", "t", copy=copy)
+    assert copy.value("SELECT tableowner FROM pg_tables WHERE tablename = 't'") == "app"
+    for side, view in ((pair.original, "captures"), (copy, "mirrors")):
+        side.run(f"SET ROLE app; TABLE outbox.{view}; TABLE outbox.followed_schemas; TABLE outbox.left_out_tables")
+    pair.original.run("SELECT outbox.revoke_producer('app')")
+    assert pair.original.wait_alert("follow_stopped") == 'role "app" is no producer any more'

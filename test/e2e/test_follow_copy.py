@@ -1,0 +1,104 @@
+"""A following copy makes its tables from descriptions, and touches nothing that is the user's."""
+
+import pytest
+from harness.followed import T
+
+TYPES = {  # at the original: a value, and the type in the copy
+    "varchar(5)": ("'a'", "character varying(5)"),
+    "char(3)": ("'a'", "character(3)"),
+    "bit(2)": ("'10'", "bit(2)"),
+    "timestamptz(3)[]": ("'{2030-01-01}'", "timestamp(3) with time zone[]"),
+    "int4range": ("'[1,3)'", "int4range"),
+    "price": ("1.5", "numeric(6,2)"),
+    "mood": ("'fine'", "text"),
+    "mood[]": ("'{fine}'", "text[]"),
+    "pair": ("'(1,a)'", "jsonb"),
+    "pair[]": ("ARRAY['(1,a)'::pair]", "jsonb[]"),
+    "citext": ("'Ann'", "citext"),
+    "hstore": ("'a=>b'", "jsonb"),
+    "regclass": ("'pg_class'", "text"),
+}
+
+
+@pytest.mark.majors
+def test_a_table_has_its_columns_and_its_key_and_nothing_else(follow):
+    pair = follow("""CREATE EXTENSION citext; CREATE EXTENSION hstore; CREATE DOMAIN price AS numeric(6, 2) CHECK (VALUE > 0);
+                     CREATE TYPE mood AS ENUM ('fine'); CREATE TYPE pair AS (n int, s text)""")
+    pair.copy.run("CREATE EXTENSION citext")
+    columns = ", ".join(f'"{kind}" {kind} NOT NULL DEFAULT {value}' for kind, (value, _) in TYPES.items())
+    pair.deploy(f"CREATE TABLE t (a serial UNIQUE, b serial, {columns}, PRIMARY KEY (b, a)); INSERT INTO t DEFAULT VALUES", "t")
+    assert pair.copy.columns("t") == {"a": "integer", "b": "integer"} | {kind: there for kind, (_, there) in TYPES.items()}
+    constraints = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 't'::regclass AND contype <> 'n'"
+    assert pair.copy.rows(constraints) == [("PRIMARY KEY (b, a)",)]
+    assert pair.copy.rows("SELECT 1 FROM pg_attrdef WHERE adrelid = 't'::regclass") == []
+
+
+@pytest.mark.newest
+@pytest.mark.long
+def test_what_the_user_has_added_stays_and_is_named_when_it_is_in_the_way(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("""CREATE INDEX by_v ON t (v); CREATE VIEW of_v AS SELECT v FROM t; ALTER TABLE t ADD note text DEFAULT 'mine';
+                     CREATE TABLE reports (id int PRIMARY KEY)""")
+    pair.deploy("ALTER TABLE t RENAME v TO w", "t", without=["note"])
+    pair.original.run("ALTER TABLE t DROP w, ADD note text DEFAULT 'theirs'; INSERT INTO t VALUES (21)")
+    assert "In its way: index public.by_v, view public.of_v." in pair.copy.wait_alert("mirror_broken")
+    pair.copy.run("DROP INDEX by_v; DROP VIEW of_v")
+    pair.copy.wait_problem("A column of yours has that name")
+    pair.copy.wait("SELECT count(*) = 21 FROM t WHERE note = 'mine'")
+    pair.copy.run("ALTER TABLE t RENAME note TO mine")
+    pair.wait_equal("t", without=["mine"])
+    assert pair.copy.rows("SELECT DISTINCT mine FROM t") == [("mine",)]
+
+    pair.original.run("CREATE TABLE reports (id int PRIMARY KEY, more int); INSERT INTO reports VALUES (1, 1)")
+    assert "Your table public.reports has that name" in pair.copy.wait(lambda: pair.copy.left_out().get("reports"))
+    pair.copy.run("SELECT outbox.mirror_schema('public')")
+    pair.wait_equal("reports", without=["more"])
+    assert pair.copy.columns("reports") == {"id": "integer"}
+
+
+@pytest.mark.soak
+def test_tables_and_columns_swap_their_names(follow):
+    pair = follow(f"{T}; CREATE TABLE u (id int PRIMARY KEY, a int, b text); INSERT INTO u VALUES (1, 2, 'x')")
+    pair.wait_equal("t", "u")
+    pair.deploy("ALTER TABLE u RENAME a TO c; ALTER TABLE u RENAME b TO a; ALTER TABLE u RENAME c TO b", "u")
+    pair.deploy("ALTER TABLE t RENAME TO x; ALTER TABLE u RENAME TO t; ALTER TABLE x RENAME TO u", "t", "u")
+    pair.deploy("DROP TABLE t; ALTER TABLE u RENAME TO t; INSERT INTO t VALUES (30)", "t")
+    assert len(pair.copy.content("t_former")) == 1
+    assert pair.original.alerts() == pair.copy.alerts() == []
+
+
+def test_a_description_is_data(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    origin, evil = pair.original.origin, 'x"; DROP TABLE t; --'
+
+    def describe(name, topic=None, headers=None, **fields):
+        columns = [{"id": "1", "name": evil, "type": "int); DROP TABLE t; --", "fallback": evil}]
+        value = {"version": 1, "origin": origin, "revision": 1, "id": "1", "name": name, "key": [evil], "columns": columns}
+        value |= {"topic": topic or f"{pair.prefix}public.{len(name)}"} | fields
+        pair.produce("_tables", name, value, **({"origin": origin} if headers is None else headers))
+
+    describe("unsigned", headers={})
+    describe("of_a_capture", headers={"origin": origin, "op": "insert"})
+    describe("stranger", origin="abc", headers={"origin": "abc"})
+    describe("elsewhere", topic="payments")
+    describe("n" * 64)
+    describe("wide", columns=[{"id": str(n), "name": str(n), "type": "int4"} for n in range(1601)])
+    describe(f"outbox.{evil}")
+    pair.copy.wait("SELECT count(*) = 2 FROM outbox.mirrors")
+    assert sorted(pair.copy.rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public'")) == [(f"outbox.{evil}",), ("t",)]
+    assert pair.copy.columns('"outbox.x""; DROP TABLE t; --"') == {evil: "text"}
+    assert "does not begin with" in pair.copy.left_out()["elsewhere"]
+    assert pair.copy.value("SELECT count(*) FROM outbox.dead_records WHERE reason ~ '63 bytes|1600 columns'") == 2
+
+
+@pytest.mark.soak
+def test_no_row_is_deleted_if_the_topic_may_forget_rows(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.kafka.alter_topic(f"{pair.prefix}public.t", {"cleanup.policy": "compact,delete"})
+    pair.copy.run("INSERT INTO t VALUES (99)")
+    pair.original.run("ALTER TABLE t ALTER v TYPE int USING v::int")
+    pair.copy.wait_problem("rows of which the topic knows nothing")
+    assert len(pair.copy.content("t")) == 21

@@ -1,0 +1,99 @@
+"""One database holds the topics of a followed schema, and one that may be behind its topics repairs nothing."""
+
+import time
+import uuid
+
+import pytest
+from harness.followed import Side, T
+
+
+@pytest.mark.long
+def test_a_second_database_parks_its_messages_until_it_takes_over(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    first, before = pair.original, pair.all_bytes()
+    quickly = "SELECT outbox.set_topic('*', attempts => 1, backoff => '50 ms', backoff_cap => '50 ms')"
+    second = pair.database("second", f"{quickly}; {T}; CREATE TABLE u (id int PRIMARY KEY); {pair.follow}; DELETE FROM t WHERE id > 1")
+    assert f"take_over => '{first.origin}'" in second.wait_alert("follow_stopped")
+    second.run("INSERT INTO u VALUES (1); SELECT outbox.capture_schema('public', take_over => '0123456789ab')")
+    second.wait(f"SELECT count(*) = 20 FROM outbox.parked_messages WHERE reason LIKE '%origin {first.origin}%'")
+    assert pair.all_bytes() == before
+
+    second.run(f"SELECT outbox.capture_schema('public', take_over => '{first.origin}')")
+    assert second.origin in first.wait_alert("follow_stopped")
+    first.run("INSERT INTO t VALUES (50)")
+    first.wait("SELECT count(*) FROM outbox.parked_messages")
+    pair.copy.wait("SELECT count(*) FROM outbox.mirrors WHERE reason LIKE '%records of the origin%'")
+    assert len(pair.copy.content("t")) == 20
+    pair.copy.run(pair.copy.wait_alert("follow_stopped").partition("run: ")[2])
+    pair.original = second
+    pair.wait_equal("t", "u")
+    assert second.rows("SELECT take_over FROM outbox._followed_schema") == [(None,)]
+
+    first.run("SELECT outbox.uncapture_schema('public')")
+    first.wait("SELECT count(*) FROM outbox.parked_messages WHERE reason LIKE '%stopped following%'")
+    assert pair.live_keys("t") == {1}
+
+
+@pytest.mark.soak
+def test_a_capture_that_was_publishing_goes_on_with_a_problem(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    older = pair.database("older", f"{T}; {pair.follow.replace('true', 'false')}; INSERT INTO t VALUES (50)")
+    older.wait("SELECT count(*) FROM outbox._found_topic")
+    older.run(pair.follow)
+    older.wait_problem("differ from table public.t: another database holds")
+    older.run("INSERT INTO t VALUES (51)")
+    older.wait(lambda: 51 in pair.live_keys("t"))
+
+
+@pytest.mark.parametrize("way", ["dump", pytest.param("files", marks=pytest.mark.soak), pytest.param("standby", marks=pytest.mark.soak)])
+def test_a_database_that_has_gone_back_in_time_only_compares(follow, closing, way):
+    names = ("t", "same", "migrated")
+    pair = follow(";".join(T.replace(" t ", f" {name} ") for name in names) + "; ALTER TABLE same DROP v, ADD w int DEFAULT 1")
+    pair.wait_equal(*names)
+    if way == "dump":
+        dump = pair.cluster.dump(dbname="original")
+    else:
+        backup = closing(pair.cluster.base_backup(signal_file="standby" if way == "standby" else None))
+        backup.stop()
+    pair.deploy("UPDATE t SET v = 'today'; INSERT INTO t VALUES (21); ALTER TABLE migrated ADD today int", *names)
+    today = [pair.copy.content(name) for name in names]
+    pair.cluster.dropdb("original")
+    if way == "dump":
+        pair.cluster.restore(dump, pair.cluster.createdb("original"))
+    else:
+        (backup.data / "postgresql.auto.conf").write_text("primary_conninfo = ''\n")
+        backup.start()
+        pair.original = Side(backup, "original")
+    backup.promote() if way == "standby" else pair.original.run("SELECT outbox.adopt()")
+
+    ahead = "SELECT array_agg(source::text ORDER BY 1) FROM outbox.captures WHERE problem LIKE '%lost in a restore%'"
+    pair.original.wait(lambda: sorted(pair.original.value(ahead) or []) == ["migrated", "t"] and len(pair.original.problems()) == 2)
+    pair.original.run("ALTER TABLE t ADD x int DEFAULT 1")
+    pair.pass_a_turn()
+    assert [pair.copy.content(name) for name in names] == today
+    pair.original.run("CALL outbox.repair('t', deletes => true)")
+    pair.deploy("SELECT outbox.accept_differences('migrated'); ALTER TABLE same RENAME w TO x", *names)
+
+
+@pytest.mark.soak
+def test_a_record_of_our_origin_that_was_never_sent_stops_the_repair(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    of_clone = uuid.UUID(f"{int(time.time() * 1000):012x}70008000000000000005")
+    pair.produce("t", "1", {"id": 1, "v": "of a clone"}, origin=pair.original.origin, op="update", id=str(of_clone))
+    pair.configure(verify_interval="1s")
+    pair.original.wait_problem("a clone has published")
+    pair.pass_a_turn()
+    assert len(pair.records("t")) == 21
+
+
+@pytest.mark.soak
+def test_the_holder_describes_its_tables_again_when_that_topic_is_lost(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.kafka.delete_topic(pair.topic, wait=True)
+    pair.cluster.restart()
+    pair.wait_equal("t", copy=pair.database("late", pair.mirror))
+    pair.deploy("ALTER TABLE t ADD w int", "t")
