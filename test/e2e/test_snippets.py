@@ -257,6 +257,62 @@ def test_a_database_for_tests_is_made_from_a_dump(server, as_app):
     check_database_for_tests(server)
 
 
+DJANGO_SETTINGS = """
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "shop", "USER": "app"}}
+INSTALLED_APPS = ["shop", "django.contrib.auth", "django.contrib.contenttypes"]
+"""
+DJANGO_MIGRATION = """
+from django.db import migrations
+
+class Migration(migrations.Migration):
+    dependencies = [("auth", "__latest__")]
+    operations = [migrations.RunSQL("SELECT outbox.capture('auth_group')")]
+"""
+DJANGO_TESTS = """
+from django.contrib.auth.models import Group
+from django.test import TestCase
+
+def place_order(number):
+    with connection.cursor() as cursor:
+        cursor.execute("TABLE outbox.messages")
+        assert cursor.fetchall() == [], "left by the test before"
+        Group.objects.create(name="captured")
+        cursor.execute("SELECT outbox.enqueue('orders', 'placed', %s)", [number])
+
+class Again(OrderTests):
+    pass
+
+class RolledBack(TestCase):
+    test_once = test_again = OrderTests.test_an_order_is_announced
+"""
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("preloaded", ["", "outbox"])
+def test_django_makes_its_database_for_tests_from_a_template(preloaded, make_cluster, tmp_path):
+    prepare, setting, tests = snippets.of_page("testing.md")["testing.md#django"]
+    snippets.copy_programs("python", tmp_path)
+    try:
+        *interpreter, _ = python(tmp_path, "django")
+    except cache.Unavailable as reason:
+        pytest.skip(f"django: {reason}")
+    (tmp_path / "shop/migrations").mkdir(parents=True)
+    for name, code in {
+        "__init__": "",
+        "settings": DJANGO_SETTINGS + setting,
+        "tests": tests + DJANGO_TESTS,
+        "migrations/__init__": "",
+        "migrations/0001_capture": DJANGO_MIGRATION,
+    }.items():
+        (tmp_path / f"shop/{name}.py").write_text(code)
+    cluster = make_cluster({"shared_preload_libraries": preloaded})
+    cluster.psql("CREATE ROLE app LOGIN;" + prepare)
+    for options in ([], ["--parallel=2"]):
+        command = [*interpreter, "-m", "django", "test", "--settings=shop.settings", "--noinput", *options]
+        done = subprocess.run(command, cwd=tmp_path, env=cluster.environment(), capture_output=True, text=True, check=False)
+        assert done.returncode == 0 and "Ran 4 tests" in done.stderr, done.stdout + done.stderr
+
+
 @pytest.mark.parametrize(
     ("language", "program", "without", "complaint"),
     [
