@@ -1,9 +1,11 @@
 """Whatever happens, a following copy becomes equal by itself, unless a side asks for a decision. No secret reaches Kafka."""
 
+import contextlib
 import itertools
 import re
 
 import confluent_kafka
+import psycopg
 import pytest
 from harness import seeded, size, wait_until
 from harness.copied import CLEANER, FORGETS_SOON, KEEPS_ALL
@@ -54,6 +56,7 @@ class Story:
         self.alter(self.chance.choice([f"RENAME {old} TO {self.key}", f"DROP {old}, ADD {self.key} serial PRIMARY KEY"]))
 
     def rename_secret(self):
+        self.wait_captured()  # Otherwise the table is left out, which needs a decision.
         old, self.secret = self.secret, f"hush{next(self.numbers)}"
         self.alter(f"RENAME {old} TO {self.secret}")
 
@@ -122,7 +125,9 @@ class Story:
                     print("  decided:", problem)
                     self.run(f"CALL outbox.backfill('{self.table}')")
                     copy.run("SELECT outbox.wait_consumed()")
-                    side.run(re.search(r"run: (.*;)$", problem)[1])
+                    # The follower may rename or alter the table meanwhile.
+                    with contextlib.suppress(psycopg.errors.UndefinedTable, psycopg.errors.SerializationFailure):
+                        side.run(re.search(r"run: (.*;)$", problem)[1])
 
     def check(self, copy=None):
         print("check")
