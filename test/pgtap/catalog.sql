@@ -28,7 +28,7 @@ SELECT is_empty(
 SELECT set_eq(
   $$SELECT c.relname::text FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND c.relname NOT LIKE '\_%'$$,
   ARRAY['messages', 'lanes', 'workers', 'segments', 'failures', 'metrics', 'alerts', 'alert_rules', 'webhooks',
-        'mirrors', 'subscriptions', 'dead_records', 'settled_dead_records', 'consumer_groups', 'expected_acks',
+        'mirrors', 'subscriptions', 'dead_records', 'settled_dead_records', 'consumer_groups', 'expected_acks', 'followed_schemas', 'left_out_tables',
         'dead_letters', 'settled_dead_letters', 'parked_messages', 'scheduled_messages', 'topics', 'captures', 'sources', 'nodes', 'schemas'], 'users meet these views and no table');
 SELECT set_eq(
   $$SELECT DISTINCT proname::text FROM ours WHERE proname NOT LIKE '\_%'$$,
@@ -161,7 +161,7 @@ SELECT set_eq($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%'$$,
         'outbox.allow_data_loss', 'outbox.backlog_limit', 'outbox.backlog_limit_action', 'outbox.workers_per_database', 'outbox.segment_max_age',
         'outbox.dedup_retention', 'outbox.inbox_retention', 'outbox.consumers_per_database', 'outbox.consumer_memory',
         'outbox.wait_for_standbys', 'outbox.standby_slots', 'outbox.check_after_crash', 'outbox.headers',
-        'outbox.source_poll_interval', 'outbox.source_timeout',
+        'outbox.source_poll_interval', 'outbox.source_timeout', 'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval',
         'outbox.segment_max_size', 'outbox.retention', 'outbox.archive_mode', 'outbox.topic_stall_timeout', 'outbox.check_topic_limits'], 'these are the settings');
 SELECT is_empty($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%' AND coalesce(short_desc, '') = ''$$, 'every setting has a description');
 SELECT is((SELECT vartype || ' ' || context || ' ' || coalesce(unit, '-') || ' ' || boot_val FROM pg_settings WHERE name = 'outbox.' || s), declared, s)
@@ -172,12 +172,16 @@ FROM (VALUES ('enabled', 'bool sighup - on'), ('auto_update', 'bool sighup - on'
              ('dedup_retention', 'integer sighup s 86400'), ('inbox_retention', 'integer sighup s 604800'),
              ('consumers_per_database', 'integer sighup - 1'), ('consumer_memory', 'integer sighup kB 131072'),
              ('source_poll_interval', 'integer sighup ms 20'), ('source_timeout', 'integer sighup ms 10000'),
+             ('follow_delay', 'integer sighup ms 5000'), ('follow_max_size', 'integer sighup kB 10485760'),
+             ('verify_interval', 'integer sighup s 604800'),
              ('topic_stall_timeout', 'integer sighup ms 30000'), ('check_topic_limits', 'bool sighup - on')) v (s, declared);
 SELECT is((SELECT vartype || ' ' || context FROM pg_settings WHERE name = 'outbox.' || s), 'integer postmaster', s)
 FROM unnest(ARRAY['max_databases', 'max_workers_per_database', 'max_lanes']) s;
 SELECT is_empty(
   $$SELECT name, min_val, max_val FROM pg_settings WHERE name LIKE 'outbox.%' AND vartype = 'integer'
-    AND (min_val::bigint < CASE name WHEN 'outbox.backlog_limit' THEN 0 WHEN 'outbox.retention' THEN -1 ELSE 1 END OR max_val::bigint >= 2147483647)$$,
+    AND (min_val::bigint < CASE WHEN name IN ('outbox.backlog_limit', 'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval') THEN 0
+                                WHEN name = 'outbox.retention' THEN -1 ELSE 1 END
+         OR max_val::bigint >= 2147483647)$$,
   'every number has bounds');
 
 -- ---- the rest

@@ -26,7 +26,13 @@ CREATE ROLE tap_monitor IN ROLE pg_monitor;
 SELECT outbox.grant_producer('tap_producer'), outbox.grant_producer('tap_both') \g /dev/null
 SELECT outbox.grant_operator('tap_operator'), outbox.grant_operator('tap_both') \g /dev/null
 
--- Everything a role may do in the schema: its right, and on what.
+-- These ask for the right on their released signatures, as sql/follow.sql shows.
+CREATE FUNCTION pg_temp.open_signatures() RETURNS SETOF regprocedure LANGUAGE sql AS $$
+  VALUES ('outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text)'::regprocedure),
+         ('outbox.mirror_schema(text, text[], text, boolean, text)')
+$$;
+
+-- Everything else that a role may do in the schema: its right, and on what.
 CREATE FUNCTION pg_temp.rights_of(role name) RETURNS SETOF text LANGUAGE sql AS $$
   SELECT p || ' on schema' FROM unnest(ARRAY['USAGE', 'CREATE']) p WHERE has_schema_privilege(role, 'outbox', p)
   UNION ALL
@@ -42,6 +48,7 @@ CREATE FUNCTION pg_temp.rights_of(role name) RETURNS SETOF text LANGUAGE sql AS 
   WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind = 'S' AND has_sequence_privilege(role, c.oid, p)
   UNION ALL
   SELECT 'EXECUTE on ' || f.proname FROM pg_proc f WHERE f.pronamespace = 'outbox'::regnamespace AND has_function_privilege(role, f.oid, 'EXECUTE')
+    AND f.oid NOT IN (SELECT pg_temp.open_signatures())
   UNION ALL
   SELECT 'USAGE on ' || fdwname FROM pg_foreign_data_wrapper WHERE fdwname IN ('outbox_kafka', 'outbox_source') AND has_foreign_data_wrapper_privilege(role, oid, 'USAGE')
   UNION ALL
@@ -51,10 +58,10 @@ $$;
 -- ---- nobody
 
 SELECT is_empty($$SELECT pg_temp.rights_of('tap_default')$$, 'default privileges give no right');
-SELECT is_empty($$SELECT pg_temp.rights_of('tap_nobody')$$, 'PUBLIC has no right at all');
-SELECT is_empty(
+SELECT is_empty($$SELECT pg_temp.rights_of('tap_nobody')$$, 'PUBLIC has no other right');
+SELECT set_eq(
   $$SELECT oid::regprocedure FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND (proacl IS NULL OR EXISTS (SELECT FROM aclexplode(proacl) WHERE grantee = 0))$$,
-  'no function is granted to PUBLIC');
+  'SELECT pg_temp.open_signatures()', 'only the two signatures with follow are granted to PUBLIC');
 SET ROLE tap_nobody;
 SELECT throws_ok($$SELECT outbox.enqueue('orders', 'p')$$, '42501', NULL, 'a role without rights cannot enqueue');
 SELECT throws_ok($$INSERT INTO outbox.messages (topic) VALUES ('orders')$$, '42501', NULL, 'nor insert');
@@ -75,6 +82,7 @@ SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
         'EXECUTE on _schema_tables', 'EXECUTE on _is_excluded', 'EXECUTE on _default_topic', 'EXECUTE on _exclusions', 'EXECUTE on _check_exclude',
         'EXECUTE on _plan_schema', 'EXECUTE on _check_plan', 'EXECUTE on _lock_tables', 'EXECUTE on _captured_in', 'SELECT on _captures',
         'SELECT on _own_schemas', 'INSERT on _own_schemas', 'UPDATE on _own_schemas', 'DELETE on _own_schemas',
+        'SELECT on followed_schemas', 'SELECT on left_out_tables', 'EXECUTE on _problem_of_followed', 'EXECUTE on _follow_schema',
         'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset']
   || ARRAY(SELECT 'SELECT on messages.' || attname COLLATE "default" FROM pg_attribute WHERE attrelid = 'outbox.messages'::regclass),
   'a producer has what an application needs, and nothing else');
@@ -154,6 +162,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'SELECT on settled_dead_records', 'SELECT on consumer_groups', 'SELECT on expected_acks', 'DELETE on settled_dead_records',
         'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters',
+        'SELECT on followed_schemas', 'SELECT on left_out_tables',
         'EXECUTE on read_topic', 'EXECUTE on get_payload',
         'EXECUTE on verify', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on check_kafka', 'SELECT on captures',
         'EXECUTE on origin', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
@@ -223,6 +232,7 @@ SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         'EXECUTE on origin',
+        'SELECT on followed_schemas', 'SELECT on left_out_tables', 'EXECUTE on _problem_of_followed',
         'EXECUTE on decode', 'EXECUTE on schema_name', 'EXECUTE on seek', 'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'SELECT on settled_dead_records', 'DELETE on settled_dead_records', 'EXECUTE on _subscriber', 'EXECUTE on _text', 'EXECUTE on _workers'],
   'a subscriber has what subscriptions need, and nothing else');
