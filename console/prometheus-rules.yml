@@ -37,8 +37,11 @@ groups:
         annotations:
           summary: A subscription does not get on with its records ({{ $labels.code }}); outbox.subscriptions says why
 
+      # This rule, OutboxCaptureBroken and OutboxMirrorBroken leave a database with a follower to OutboxTableNeedsDecision.
       - alert: OutboxDeadRecords
-        expr: outbox_dead_records > 0
+        expr: >-
+          outbox_dead_records > 0
+          unless ignoring (subscription, process, worker, state) outbox_process_state{process="outbox follower"}
         labels: {severity: warning}
         annotations:
           summary: "Dead records of subscription {{ $labels.subscription }} wait to be resent or discarded: {{ $value }}"
@@ -56,21 +59,46 @@ groups:
           summary: A consumer has not acknowledged a message in time; outbox.expected_acks says which
 
       - alert: OutboxCaptureBroken
-        expr: outbox_capture_broken > 0
+        expr: >-
+          outbox_capture_broken > 0
+          unless ignoring (table, topic, process, worker, state) outbox_process_state{process="outbox follower"}
         labels: {severity: warning}
         annotations:
           summary: Topic {{ $labels.topic }} may differ from table {{ $labels.table }}; outbox.captures says what to run
 
       - alert: OutboxMirrorBroken
-        expr: outbox_mirror_broken > 0
+        expr: >-
+          outbox_mirror_broken > 0
+          unless ignoring (subscription, topic, process, worker, state) outbox_process_state{process="outbox follower"}
         labels: {severity: warning}
         annotations:
           summary: Table {{ $labels.subscription }} may differ from topic {{ $labels.topic }}; outbox.mirrors says what to run
 
+      # The gauges of tables and dead records also show what the follower is about to repair. Only outbox_alerts leaves that out.
+      - alert: OutboxTableNeedsDecision
+        expr: >-
+          outbox_alerts{code=~"capture_broken|mirror_broken|dead_records"} > 0
+          and ignoring (code, process, worker, state) outbox_process_state{process="outbox follower"}
+        labels: {severity: warning}
+        annotations:
+          summary: A table or subscription has a problem that outbox will not remove ({{ $labels.code }}); outbox.alerts says which
+
+      - alert: OutboxNotFollowing
+        expr: outbox_alerts{code=~"follow_.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A schema or one of its tables is not followed ({{ $labels.code }}); outbox.alerts says why
+
+      - alert: OutboxUnexplainedDifference
+        expr: outbox_alerts{code="unexplained_difference"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A table differed from its topic for no known cause, and is repaired; outbox.alerts says which
+
       # This rule takes every code that has no rule above.
       - alert: OutboxNeedsAttention
         expr: >-
-          outbox_alerts{code!~"pending_age|worker_.*|awaiting_adoption|source_.*|backlog_limit",
+          outbox_alerts{code!~"pending_age|worker_.*|awaiting_adoption|source_.*|backlog_limit|follow_.*|unexplained_difference",
                         code!~"dead_letters|dead_records|subscription_.*|group_.*|ack_late|capture_broken|mirror_broken"} > 0
         labels: {severity: warning}
         annotations:

@@ -99,3 +99,32 @@ def test_prometheus_shows_the_counts_of_a_known_workload_and_fills_the_dashboard
     wait_for({"outbox_pending_messages": 7, 'ALERTS{alertname="OutboxNotPublishing", code="pending_age"}': 1})
     console.close()
     wait_for({'ALERTS{alertname="OutboxUnreachable"}': 1})
+
+
+@pytest.mark.parametrize(
+    ("process", "code", "alerts"),
+    [
+        ("outbox worker", "capture_broken", ["OutboxCaptureBroken", "OutboxMirrorBroken", "OutboxDeadRecords"]),
+        ("outbox follower", None, []),
+        ("outbox follower", "mirror_broken", ["OutboxTableNeedsDecision"]),
+        ("outbox follower", "follow_stopped", ["OutboxNotFollowing"]),
+        ("outbox follower", "unexplained_difference", ["OutboxUnexplainedDifference"]),
+    ],
+)
+def test_what_a_follower_will_repair_raises_no_alert(tmp_path, process, code, alerts):
+    series = [
+        'outbox_capture_broken{database="shop", table="t", topic="t"}',
+        'outbox_mirror_broken{database="shop", subscription="t", topic="t"}',
+        'outbox_dead_records{database="shop", subscription="t"}',
+        f'outbox_process_state{{database="shop", process="{process}", state="idle"}}',
+        'outbox_process_state{database="other", process="outbox follower", state="idle"}',
+        *([f'outbox_alerts{{database="shop", code="{code}"}}'] if code else []),
+    ]
+    expected = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in alerts]
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": one, "values": "1 1"} for one in series],
+        "promql_expr_test": [{"expr": "count by (alertname) (ALERTS)", "eval_time": "1m", "exp_samples": expected}],
+    }
+    (tmp_path / "case.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case]}))
+    promtool("test", "rules", tmp_path / "case.yml")
