@@ -1,4 +1,4 @@
-"""The SQL of docs/tutorial.md runs in one psql session as it is written, and prints what the page shows.
+"""The SQL of docs/tutorial.md runs in psql as it is written, and prints what the page shows. The README's copy is tried too.
 
 Only the broker's address and the names of databases and topics are replaced, because other tests share the cluster and the broker.
 """
@@ -7,10 +7,12 @@ import json
 import re
 
 import pytest
-from harness import snippets
+from harness import install_outbox, snippets, wait_until
+from harness.followed import Side
 
 BLOCKS = re.findall(r"^```(sql|text)\n(.*?)^```", (snippets.ROOT / "docs" / "tutorial.md").read_text(), re.MULTILINE | re.DOTALL)
 END_OF_BLOCK = "-- end of block --"
+REPEAT = "-- Repeat this until"
 
 
 @pytest.fixture
@@ -27,17 +29,40 @@ def rows(output):
     return [[cell.strip() for cell in line.split("|")] for line in output.splitlines() if line.strip("-+ ")]
 
 
-def run_blocks(cluster, database, replacements):
-    """What each SQL block prints."""
-    script = "".join(f"{block}\\echo '{END_OF_BLOCK}'\n" for language, block in BLOCKS if language == "sql")
-    for written, replacement in replacements.items():
-        assert written in script
-        script = script.replace(written, replacement)
-    done = cluster.run("psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-P", "footer=off", "-d", database, "-f", "-", input=script)
-    assert "WARNING" not in done.stderr
+def run_in_one_session(cluster, database, blocks, check=True):
+    """What each block prints, up to the first that fails."""
+    script = "".join(f"{block}\\echo '{END_OF_BLOCK}'\n" for block in blocks)
+    options = ("-X", "-q", "-v", "ON_ERROR_STOP=1", "-P", "footer=off")
+    done = cluster.run("psql", *options, "-d", database, "-f", "-", input=script, check=check)
+    assert done.stderr.count("WARNING") == done.stderr.count("outbox will see to it") == script.count(" RENAME "), done.stderr
     return done.stdout.split(END_OF_BLOCK)[:-1]
 
 
+def repeat_until_shown(cluster, database, block, shown):
+    def printed():
+        return [rows(output) for output in run_in_one_session(cluster, database, [block], check=False)]
+
+    wait_until(lambda: printed() == [rows(shown)], 60, printed, interval=0.5)
+
+
+def run_blocks(cluster, database, copy, replacements):
+    """What each SQL block prints. A block that the reader is to repeat begins a new session, in the copy."""
+    blocks = BLOCKS
+    for written, replacement in replacements.items():
+        assert any(written in block for _, block in blocks)
+        blocks = [(language, block.replace(written, replacement)) for language, block in blocks]
+    printed, session = [], []
+    for place, (language, block) in enumerate(blocks):
+        if block.startswith(REPEAT):
+            printed += run_in_one_session(cluster, database, session)
+            database, session = copy, []
+            repeat_until_shown(cluster, copy, block, shown=blocks[place + 1][1])
+        if language == "sql":
+            session.append(block)
+    return printed + run_in_one_session(cluster, database, session)
+
+
+@pytest.mark.long
 def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports, kafka, unique):
     prefix = f"{unique}."
     kafka.create_topic(f"{prefix}orders", partitions=1)
@@ -51,7 +76,7 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
         "capture_schema('public'": f"capture_schema('public', topic_prefix => '{prefix}'",
         "mirror_schema('public'": f"mirror_schema('public', topic_prefix => '{prefix}'",
     }
-    printed = run_blocks(shared_cluster, empty_database, replacements)
+    printed = run_blocks(shared_cluster, empty_database, reports, replacements)
 
     # A block of text shows the output of the SQL block before it.
     outputs = iter(printed)
@@ -73,4 +98,15 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
 
     customers = kafka.read_all(f"{prefix}public.customers")
     assert sorted(record.value for record in customers) == [b'{"id":1,"name":"Ann"}', b'{"id":2,"name":"Bo"}']
-    assert shared_cluster.sql("SELECT dead FROM outbox.mirrors", dbname=reports) == [(0,), (0,)]
+    assert {record.value for record in kafka.read_all(f"{prefix}public.payments")} == {b'{"order_id":43,"amount":19.90}'}
+    wait_until(lambda: shared_cluster.sql("SELECT dead FROM outbox.mirrors", dbname=reports) == [(0,)] * 3)
+
+
+def test_the_two_statements_of_the_readme_make_a_copy(shared_cluster, database, reports, kafka, unique):
+    original, copy = Side(shared_cluster, database), Side(shared_cluster, shared_cluster.createdb_with_extension(reports))
+    original.run("CREATE TABLE orders (id bigint PRIMARY KEY, status text NOT NULL); INSERT INTO orders VALUES (42, 'placed')")
+    statements = snippets.of_page("../README.md")["../README.md#copy-your-tables-to-another-database"]
+    for side, statement in zip((original, copy), statements, strict=True):
+        install_outbox(shared_cluster, kafka, side.dbname)
+        side.run(statement.replace("'public'", f"'public', topic_prefix => '{unique}.'"))
+    copy.wait(lambda: copy.content("orders") == original.content("orders"))
