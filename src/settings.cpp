@@ -110,7 +110,7 @@ void define_following() {
   DefineCustomIntVariable("outbox.follow_max_size",
                           "Size above which a followed table is left to a person after its first backfill.",
                           "Its partitions, indexes and TOAST count, too.", &follow_max_size, follow_max_size, 0,
-                          INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
+                          for_years, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
   DefineCustomIntVariable("outbox.verify_interval", "How often each followed table is compared with its topic.",
                           "0: never.", &verify_interval, verify_interval, 0, for_years, PGC_SIGHUP, GUC_UNIT_S, nullptr,
                           nullptr, nullptr);

@@ -42,7 +42,7 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._mirror_difference IS
   'leaves out what logical replication brings from another server';
 COMMENT ON TRIGGER guard_truncate ON outbox._mirror_difference IS 'refuses TRUNCATE';
 
-ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}';
+ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}', ADD left_out jsonb;
 
 -- The tables of src/follow/tables.sql.
 CREATE TABLE outbox._followed_schema (
@@ -73,7 +73,7 @@ CREATE TABLE outbox._followed_table (
   followed           text        COLLATE "C" NOT NULL,
   topic              text        COLLATE "C" NOT NULL,
   is_copy            boolean     NOT NULL,
-  relation           regclass,
+  relation           oid,
   description        jsonb,
   version            text,
   is_ended           boolean     NOT NULL DEFAULT false,
@@ -93,6 +93,7 @@ CREATE TABLE outbox._followed_table (
   was_filled         boolean     NOT NULL DEFAULT false,
   writers            text[]      NOT NULL DEFAULT '{}',
   deletes_partitions boolean,
+  local_name         text,
   is_created         boolean     NOT NULL DEFAULT false,
   troubled_since     timestamptz,
   repaired_at        timestamptz,
@@ -105,7 +106,7 @@ COMMENT ON TABLE outbox._followed_table IS 'what the follower remembers of each 
 CREATE TABLE outbox._left_out_table (
   followed   text     COLLATE "C" NOT NULL,
   name       text     COLLATE "C" NOT NULL,
-  relation   regclass,
+  relation   oid,
   reason     text     NOT NULL,
   is_lasting boolean  NOT NULL
 );

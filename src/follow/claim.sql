@@ -8,7 +8,8 @@ SELECT schema.*,
        role.oid AS role_oid,
        coalesce(reading.partitions = 1 AND reading.is_at_end, false) AS is_read,
        CASE
-         WHEN namespace.oid IS NULL THEN 'the schema was dropped or renamed'
+         WHEN namespace.oid IS NULL
+           THEN 'the schema was dropped or renamed. To stop following it, create it again and pass follow => false'
          WHEN role.oid IS NULL OR schema.role_id <> outbox._role_id(schema.role) AND outbox._is_bound(schema.role_id)
            THEN format('role "%s" was dropped or renamed. Pass follow => true as another role', schema.role)
          WHEN NOT has_function_privilege(role.oid, needed.function::regproc, 'EXECUTE')

@@ -76,6 +76,10 @@ AS $$
 DECLARE
   ended outbox._followed_schema;
 BEGIN
+  PERFORM outbox._say_goodbye(topic)
+  FROM outbox._followed_schema
+  WHERE (schema, is_copy) = (schema_name, of_copy) AND NOT is_copy AND holder = outbox.origin()
+  FOR UPDATE;
   DELETE FROM outbox._followed_schema WHERE (schema, is_copy) = (schema_name, of_copy) RETURNING * INTO ended;
   PERFORM outbox._end_subscription(ended.topic);
   DELETE FROM outbox._follow_task WHERE followed = ended.topic;
@@ -125,6 +129,8 @@ BEGIN
   END IF;
   SELECT * INTO its FROM outbox._followed_schema WHERE schema = schema_name AND NOT is_copy;
   holder_named := outbox._origin_named('take_over', holder_named, is_followed => FOUND);
+  UPDATE outbox._captured_schema SET left_out = CASE WHEN its.topic IS NOT NULL THEN '{}'::jsonb END
+  WHERE schema = schema_name;
   -- A migration that has taken over once is run again in each test database, so this is no error.
   IF its.holder NOT IN (holder_named, outbox.origin()) THEN
     RAISE WARNING USING

@@ -32,7 +32,7 @@ CREATE TABLE outbox._followed_table (
   followed           text        COLLATE "C" NOT NULL,
   topic              text        COLLATE "C" NOT NULL,
   is_copy            boolean     NOT NULL,
-  relation           regclass,
+  relation           oid,                                 -- see outbox._rebind_followed_tables()
   description        jsonb,                               -- as it was last published or applied
   version            text,                                -- of the table at that time
   is_ended           boolean     NOT NULL DEFAULT false,
@@ -54,6 +54,7 @@ CREATE TABLE outbox._followed_table (
   writers            text[]      NOT NULL DEFAULT '{}',   -- the transactions that were writing at rows_since
   deletes_partitions boolean,                             -- a person's answer for a dropped partition
   -- Only a copy has these.
+  local_name         text,                                -- with its schema
   is_created         boolean     NOT NULL DEFAULT false,  -- by the follower
   troubled_since     timestamptz,
   repaired_at        timestamptz,
@@ -66,7 +67,7 @@ COMMENT ON TABLE outbox._followed_table IS 'what the follower remembers of each 
 CREATE TABLE outbox._left_out_table (
   followed   text     COLLATE "C" NOT NULL,
   name       text     COLLATE "C" NOT NULL,
-  relation   regclass,
+  relation   oid,
   reason     text     NOT NULL,
   is_lasting boolean  NOT NULL
 );
@@ -157,6 +158,22 @@ JOIN outbox._followed_schema AS schema ON schema.topic = task.followed
 WHERE NOT task.is_done
 GROUP BY task.relation, schema.is_copy;
 COMMENT ON VIEW outbox._shown_work IS 'the column work of outbox.captures and outbox.mirrors';
+
+-- A regclass would fail the restore of a dump that leaves its table out. So the OIDs are plain, and are found anew.
+CREATE FUNCTION outbox._rebind_followed_tables() RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH capture AS MATERIALIZED (SELECT topic, source FROM outbox._captures)
+  UPDATE outbox._followed_table AS its
+  SET relation = CASE WHEN is_copy THEN to_regclass(local_name)::oid
+                      ELSE (SELECT min(source) FROM capture WHERE topic = its.topic) END
+  WHERE relation IS NOT NULL;
+  UPDATE outbox._left_out_table AS its
+  SET relation = (SELECT oid FROM outbox._table_names JOIN outbox._followed_schema USING (schema)
+                  WHERE topic = its.followed AND relname = its.name)
+  WHERE relation IS NOT NULL;
+  DELETE FROM outbox._follow_task;
+$$;
+COMMENT ON FUNCTION outbox._rebind_followed_tables() IS 'what outbox.adopt() means for followed schemas';
 
 CREATE FUNCTION outbox._run_as(role oid, statement text) RETURNS void
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_run_as';

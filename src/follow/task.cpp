@@ -121,7 +121,8 @@ bool run_next_task(shared::Worker* slot) {
   std::optional<Failure> failure;
   try {
     pg::call([&] {
-      errand.start(task.role, task.table, check.c_str());
+      // A chunk of a backfill locks its table itself, and keeps nothing of it for the next one.
+      errand.start(task.role, task.work == "backfill" ? InvalidOid : task.table, check.c_str());
       is_done = work_on(task);
       errand.finish();
     });

@@ -61,7 +61,7 @@ AS $$
 BEGIN
   UPDATE outbox._followed_table
   SET is_large = NOT is_large
-  WHERE relation = measured::regclass
+  WHERE relation = measured
     AND is_large <> (SELECT sum(bytes) > pg_size_bytes(current_setting('outbox.follow_max_size'))
                      FROM outbox._partition_trees, pg_class, outbox._bytes(oid::regclass) AS bytes
                      WHERE source = measured AND oid = ANY (members) AND relkind = 'r'

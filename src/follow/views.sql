@@ -1,5 +1,22 @@
 -- What users see of followed schemas, and their alerts.
 
+-- The follower goes on as far as it can, unlike after a fault.
+CREATE VIEW outbox._hindered_schemas AS
+SELECT schema.topic AS followed, schema.schema, schema.since,
+       CASE
+         WHEN subscription.paused THEN format('subscription "%s" is paused', schema.topic)
+         WHEN schema.holder IS NULL THEN format('no claim has been read from topic "%s" yet', schema.topic)
+         WHEN found.retention IS NOT NULL
+           THEN format('topic "%s" will forget who holds it, and its tables. Set its cleanup.policy to compact',
+                       schema.topic)
+         WHEN EXISTS (SELECT FROM outbox._copies WHERE followed = schema.topic AND description -> 'followed' = 'false')
+           THEN 'the original no longer describes its migrations. Pass follow => true there, or follow => false here'
+       END COLLATE "default" AS hindrance
+FROM outbox._followed_schema AS schema
+LEFT JOIN outbox._subscription AS subscription ON subscription.name = schema.topic
+LEFT JOIN outbox._found_topic AS found ON found.topic = schema.topic;
+COMMENT ON VIEW outbox._hindered_schemas IS 'what is wrong with the descriptions of each followed schema, or NULL';
+
 -- A view calls functions with its reader's rights.
 CREATE FUNCTION outbox._problem_of_followed(followed text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -9,10 +26,10 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
      FROM outbox._workers()
      WHERE state NOT IN ('running', 'idle') AND (worker IS NULL OR NOT schema.is_copy)
      LIMIT 1),
-    (SELECT format('topic "%s" cannot be read: %s', topic, coalesce(reason, 'its subscription is paused'))
+    (SELECT format('topic "%s" cannot be read: %s', topic, reason)
      FROM outbox._subscription
-     WHERE name = schema.topic AND (paused OR reason IS NOT NULL)),
-    CASE WHEN schema.holder IS NULL THEN format('no claim has been read from topic "%s" yet', schema.topic) END,
+     WHERE name = schema.topic AND reason IS NOT NULL),
+    (SELECT hindrance FROM outbox._hindered_schemas AS its WHERE its.followed = schema.topic),
     (SELECT format('outbox could not %s table %s: %s', work, name, error)
      FROM outbox._follow_task AS task
      WHERE task.followed = schema.topic AND failure = 'error'
@@ -23,6 +40,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
 $$;
 COMMENT ON FUNCTION outbox._problem_of_followed IS 'the column problem of outbox.followed_schemas';
 
+-- The subquery keeps PostgreSQL from passing a DELETE on to the table.
 CREATE VIEW outbox.followed_schemas AS
 SELECT schema,
        CASE WHEN is_copy THEN 'copy' ELSE 'original' END AS side,
@@ -30,7 +48,7 @@ SELECT schema,
        role,
        CASE WHEN is_copy THEN origin ELSE holder END AS origin,
        outbox._problem_of_followed(topic) COLLATE "default" AS problem
-FROM outbox._followed_schema;
+FROM (TABLE outbox._followed_schema) AS its;
 COMMENT ON VIEW outbox.followed_schemas IS 'the schemas that are captured or mirrored with follow => true';
 COMMENT ON COLUMN outbox.followed_schemas.schema IS 'name of the schema';
 COMMENT ON COLUMN outbox.followed_schemas.side IS 'original or copy';
@@ -70,18 +88,19 @@ BEGIN
   FROM outbox._followed
   WHERE fault IS NOT NULL AND take_over IS NULL AND claimed_at IS NULL
   UNION ALL
-  SELECT 'follow_failing', schema::text COLLATE "default", its.since, outbox._problem_of_followed(topic)
-  FROM outbox._followed AS its
-  WHERE holder IS NULL AND fault IS NULL
+  SELECT 'follow_failing', schema::text COLLATE "default", its.since, hindrance
+  FROM outbox._hindered_schemas AS its
+  WHERE hindrance IS NOT NULL
   UNION ALL
   SELECT 'follow_failing', name COLLATE "default", min(failing_since),
          min(format('outbox could not %s the table: %s', work, error))
   FROM outbox._follow_task
   WHERE failure = 'error' AND NOT (work = 'alter' AND EXISTS (SELECT FROM outbox._mirror WHERE target = relation))
      OR failure = 'locked' AND failing_since < now() - interval '10 min'
+     OR failure = 'waits' AND failing_since < now() - interval '6 hours'
   GROUP BY name
   UNION ALL
-  SELECT 'unexplained_difference', relation::text, min(unexplained_at),
+  SELECT 'unexplained_difference', relation::regclass::text, min(unexplained_at),
          format('a comparison with its topic has found %s missing or stale, and no cause. outbox repairs that',
                 outbox._plural(sum(unexplained_rows)::bigint, 'row'))
   FROM outbox._followed_table

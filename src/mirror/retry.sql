@@ -2,9 +2,10 @@
 -- dropped constraint is what most of them wait for.
 
 -- Each change of a catalog row gives it a new xmin. The partitions are found without a lock, so nothing waits for a
--- migration.
+-- migration. With old statistics the planner would scan whole catalogs.
 CREATE FUNCTION outbox._table_version(target regclass) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
 AS $$
 DECLARE
   first_user_oid constant oid := 16384;

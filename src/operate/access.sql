@@ -56,6 +56,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.capture(regclass, boolean, text[], text[], text, text)', 'EXECUTE ON FUNCTION outbox._capture()',
     'SELECT ON TABLE outbox.followed_schemas, outbox.left_out_tables',
     'EXECUTE ON FUNCTION outbox._problem_of_followed', 'EXECUTE ON FUNCTION outbox._follow_schema',
+    'EXECUTE ON FUNCTION outbox._reasons_to_leave_out',
     'EXECUTE ON FUNCTION outbox.capture_schema(regnamespace, text[], text, text, boolean), outbox.uncapture_schema',
     'EXECUTE ON PROCEDURE outbox.backfill_schema, outbox._backfill_in_schema',
     'EXECUTE ON FUNCTION outbox._capture_in_schema, outbox._prepare_in_schema, outbox._schema_tables, outbox._is_excluded, outbox._default_topic, outbox._exclusions',

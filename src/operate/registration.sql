@@ -38,7 +38,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
   UPDATE outbox._subscription r
   SET role_id = outbox._role_id((r.handler).role), handler.search_path = outbox._bound_search_path((r.handler).search_path, (r.handler).role)
-  WHERE NOT outbox._is_bound(r.role_id);
+  WHERE starts_with(r.role_id, (SELECT outbox._role_id_prefix())) IS NOT TRUE;
   UPDATE outbox._ack_handler r
   SET role_id = outbox._role_id((r.handler).role), handler.search_path = outbox._bound_search_path((r.handler).search_path, (r.handler).role)
   WHERE NOT outbox._is_bound(r.role_id);

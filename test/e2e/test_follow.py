@@ -62,22 +62,24 @@ def test_ten_migrations_cost_one_backfill(follow):
 
 def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     users = "CREATE TABLE users (id int PRIMARY KEY, hush_word text); INSERT INTO users VALUES (1, 'hush')"
-    pair = follow(f"{T}; {users}", ", exclude => '{users.hush_word}', exclude_future => '{hush_*, cards.hush_pin, *.hush_key, pans.hush_a}'")
+    pair = follow(f"{T}; {users}", ", exclude => '{users.hush_word}', exclude_future => '{hush_*, cards.hush_pin, *.hush_key, pans.hush_a, people.hush_b}'")
     pair.original.run("""
         ALTER TABLE t ADD hush_key text DEFAULT 'hush'; UPDATE t SET v = 'new';
-        ALTER TABLE users RENAME TO people;
+        ALTER TABLE users RENAME TO people; ALTER TABLE people ADD hush_b text; UPDATE people SET id = 2, hush_b = 'hush';
         CREATE TABLE backup (LIKE people INCLUDING ALL); INSERT INTO backup TABLE people;
         CREATE TABLE hush_table (id int PRIMARY KEY, note text DEFAULT 'hush'); INSERT INTO hush_table VALUES (1);
         CREATE TABLE cards (id int PRIMARY KEY, hush_pin text); INSERT INTO cards VALUES (1, 'hush');
-        CREATE TABLE pans (id int PRIMARY KEY, hush_a text); ALTER TABLE pans RENAME hush_a TO hush_b;
-        CREATE TABLE guarded (id int PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+        CREATE TABLE pans (id int PRIMARY KEY, hush_a text); ALTER TABLE pans RENAME hush_a TO hush_c;
+        CREATE TABLE guarded (id int PRIMARY KEY, hush_key text); INSERT INTO guarded VALUES (1, 'hush');
+        ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
         CREATE ROLE other; CREATE TABLE others (id int PRIMARY KEY); ALTER TABLE others OWNER TO other;
         CREATE TABLE keyless (id int)""")
-    pair.wait_equal("t", "people", "cards", without=["hush_word", "hush_pin", "hush_key"])
+    pair.wait_equal("t", "people", "cards", without=["hush_word", "hush_pin", "hush_key", "hush_b"])
     pair.original.run("ALTER TABLE hush_table RENAME TO harmless; ALTER TABLE backup RENAME hush_word TO word")
+    pair.original.run(pair.follow)
     pair.pass_a_turn()
     reasons = {
-        "backup": "another table excludes its column hush_word",
+        "backup": "another table excludes its column hush_",
         "harmless": "excluded under another name",
         "pans": "may have been renamed",
         "guarded": "row-level security",
@@ -85,9 +87,9 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
         "keyless": "no primary key",
     }
     assert {name: reasons[name] in reason for name, reason in pair.original.left_out().items()} == dict.fromkeys(reasons, True)
+    
+    pair.deploy("SELECT outbox.capture('guarded')", "guarded", without=["hush_key"])
     assert "hush" not in pair.all_bytes()
-
-    pair.deploy("SELECT outbox.capture('guarded', '" + pair.prefix + "public.guarded')", "guarded")
     assert "guarded" not in pair.original.left_out()
 
 
@@ -115,6 +117,10 @@ def test_what_a_person_has_done_is_not_undone(follow):
     pair.original.wait("SELECT count(*) = 2 FROM outbox.workers")
     pair.original.run("ALTER TABLE disabled ADD w int DEFAULT 1")
     pair.original.wait_problem("Run: CALL outbox.backfill('public.disabled');")
+    pair.copy.wait_problem("no longer describes its migrations")
+    pair.deploy(pair.follow, "disabled")
+    pair.original.run("SELECT outbox.uncapture_schema('public')")
+    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
 
 
 @pytest.mark.soak
@@ -154,8 +160,9 @@ def test_the_answer_for_a_dropped_partition_is_remembered(follow, deletes):
     partitions = "".join(f"CREATE TABLE p{n} PARTITION OF t FOR VALUES IN ({n});" for n in range(3))
     pair = follow(f"CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); {partitions} INSERT INTO t VALUES (0), (1), (2)")
     pair.wait_equal("t")
-    pair.original.run("DROP TABLE p0")
+    pair.original.run("DROP TABLE p0; CREATE TABLE p3 (LIKE t INCLUDING ALL)")
     pair.pass_a_turn()
+    pair.original.run("ALTER TABLE t ATTACH PARTITION p3 FOR VALUES IN (3)")
     assert "p0 was dropped" in pair.original.wait_alert("capture_broken")
     assert pair.live_keys("t") == {0, 1, 2}
     pair.original.run("CALL outbox.repair('t', deletes => true)" if deletes else "SELECT outbox.accept_differences('t')")

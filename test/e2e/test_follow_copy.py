@@ -31,6 +31,8 @@ def test_a_table_has_its_columns_and_its_key_and_nothing_else(follow):
     constraints = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 't'::regclass AND contype <> 'n'"
     assert pair.copy.rows(constraints) == [("PRIMARY KEY (b, a)",)]
     assert pair.copy.rows("SELECT 1 FROM pg_attrdef WHERE adrelid = 't'::regclass") == []
+    # The record comes before the description, and the old type cuts its spaces off.
+    pair.deploy("""ALTER TABLE t ALTER "varchar(5)" TYPE text; UPDATE t SET "varchar(5)" = 'abcde   '""", "t")
 
 
 @pytest.mark.newest

@@ -53,7 +53,8 @@ def test_a_database_that_has_gone_back_in_time_only_compares(follow, closing, wa
     pair = follow(";".join(T.replace(" t ", f" {name} ") for name in names) + "; ALTER TABLE same DROP v, ADD w int DEFAULT 1")
     pair.wait_equal(*names)
     if way == "dump":
-        dump = pair.cluster.dump(dbname="original")
+        pair.deploy("CREATE TABLE omitted (n int PRIMARY KEY)", "omitted")
+        dump = pair.cluster.dump("--exclude-table=omitted", dbname="original")
     else:
         backup = closing(pair.cluster.base_backup(signal_file="standby" if way == "standby" else None))
         backup.stop()

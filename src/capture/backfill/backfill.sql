@@ -43,12 +43,22 @@ $$;
 COMMENT ON FUNCTION outbox._lock_backfill IS 'the position of a backfill, locked, so that two calls for one table take turns';
 
 CREATE FUNCTION outbox._note_backfill(source oid, leaf oid, index oid, last_key text[], rows bigint, finished boolean) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._backfill b
-  SET leaf = $2, index = $3, last_key = $4, rows = $5, advanced_at = clock_timestamp(), finished_at = CASE WHEN $6 THEN clock_timestamp() END
-  WHERE b.source = $1;
-  SELECT outbox._clear_differences(outbox._captured_table($1), $1, b.started_at) FROM outbox._backfill b WHERE $6 AND b.source = $1;
-  UPDATE outbox._originals SET keeps_rows = false WHERE finished AND relation = source::regclass AND keeps_rows;
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_variable
+DECLARE
+  began_at timestamptz;
+BEGIN
+  UPDATE outbox._backfill AS its
+  SET leaf = leaf, index = index, last_key = last_key, rows = rows, advanced_at = clock_timestamp(),
+      finished_at = CASE WHEN finished THEN clock_timestamp() END
+  WHERE its.source = source
+  RETURNING started_at INTO began_at;
+  IF FOUND AND finished THEN
+    PERFORM outbox._clear_differences(outbox._captured_table(source), source, began_at);
+    UPDATE outbox._originals SET keeps_rows = false WHERE relation = source AND keeps_rows;
+  END IF;
+END
 $$;
 COMMENT ON FUNCTION outbox._note_backfill IS 'moves the position of a backfill; at its end it clears the differences that it has claimed';
 

@@ -101,6 +101,7 @@ AS $$
 DECLARE
   earlier oid;
 BEGIN
+  PERFORM outbox._exclude_for_new_name(named);
   FOR earlier IN SELECT m.source FROM outbox._table_names n JOIN outbox._captured m USING (schema, relname) WHERE n.oid = $1 AND m.source <> $1 LOOP
     IF EXISTS (SELECT FROM pg_class c WHERE c.oid = earlier) THEN
       PERFORM outbox._differs(earlier, cause, subjects) FROM outbox._harmful_causes(earlier) WHERE cause = 'name_taken';

@@ -112,6 +112,12 @@ bool matches_a_column(Relation table, const char* pattern) {
   return false;
 }
 
+void add_exclusions(Definition& definition, List* further) {
+  for (int i = 0; i < list_length(further); i++)
+    if (auto* name = static_cast<char*>(list_nth(further, i)); !is_listed(definition.exclude, name))
+      definition.exclude = lappend(definition.exclude, name);
+}
+
 // A typing mistake would publish a secret, so a new entry must match a column.
 void set_exclude(const Arguments& given, Relation table, Definition& definition) {
   List* entries = given.exclude ? strings_in(PointerGetDatum(given.exclude)) : list_copy(definition.exclude);
@@ -120,11 +126,19 @@ void set_exclude(const Arguments& given, Relation table, Definition& definition)
     auto* entry = static_cast<char*>(lfirst(cell));
     if (!definition.excludes(entry) && !matches_a_column(table, entry)) lfirst(cell) = column_named(table, entry);
   }
-  List* further = given.also_exclude ? strings_in(PointerGetDatum(given.also_exclude)) : NIL;
-  foreach (cell, further)
-    if (!is_listed(entries, static_cast<char*>(lfirst(cell)))) entries = lappend(entries, lfirst(cell));
   definition.exclude = entries;
-  if (!entries) definition.renamed = NIL;
+  if (given.also_exclude) add_exclusions(definition, strings_in(PointerGetDatum(given.also_exclude)));
+  if (!definition.exclude) definition.renamed = NIL;
+}
+
+// A new capture in a followed schema begins as the follower's would. Returns the exclusions that are declared for the table.
+List* take_followed_defaults(Definition& definition) {
+  if (!has_shapes()) return NIL;
+  const pg::Result found = call_state("SELECT * FROM outbox._followed_defaults($1)", pg::oid_value(definition.table));
+  if (found.count == 0) return NIL;
+  definition.topic = psprintf("%s%s", found[0].text(1), definition.topic);
+  definition.format = format_named(found[0].text(2));
+  return strings_in(found[0].datum(3));
 }
 
 void refuse_excluded(const Definition& definition, List* names, const char* where) {
@@ -170,6 +184,7 @@ Definition given_definition(const Arguments& given, Relation table, const std::o
                                                       .topic = default_topic(table),
                                                       .exclude = namesake ? namesake->exclude : NIL,
                                                       .renamed = namesake ? namesake->renamed : NIL});
+  List* declared = present || given.also_exclude ? NIL : take_followed_defaults(definition);
   if (given.topic) definition.topic = given.topic;
   enqueue::check_topic(cstring_to_text(definition.topic));
   enqueue::refuse_reserved(definition.topic);
@@ -178,6 +193,7 @@ Definition given_definition(const Arguments& given, Relation table, const std::o
   if (given.format) definition.format = format_named(given.format);
   if (!triggers_of(table, trigger_function()).rows) inherit_exclusions(definition, given.exclude != nullptr);
   set_exclude(given, table, definition);
+  if (!given.exclude || ARR_NDIM(given.exclude) > 0) add_exclusions(definition, declared);
   if (given.columns) admit_named_columns(definition);
   refuse_excluded(definition, definition.key, "the key");
   if (given.columns) refuse_excluded(definition, definition.columns, "the argument columns");

@@ -33,7 +33,9 @@ CREATE TABLE outbox._captured_schema (
   format       text    NOT NULL,
   keyless      boolean NOT NULL,
   hidden       oid[]   NOT NULL,
-  exclude_future text[] NOT NULL DEFAULT '{}'
+  exclude_future text[] NOT NULL DEFAULT '{}',
+  -- NULL unless the schema is followed. During a call it has the follower's reason for each table that it leaves out.
+  left_out     jsonb
 );
 COMMENT ON TABLE outbox._captured_schema IS
   'the arguments of the last outbox.capture_schema() for each schema; hidden: the tables that were excluded, also '

@@ -84,6 +84,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
          r.reason, c.trigger IS NOT NULL, t.is_whole OR c.source IS NULL AND t.target IN (TABLE renamed)
   FROM tables t LEFT JOIN outbox._captures c ON c.source = t.target, LATERAL (SELECT CASE
     WHEN t.is_whole OR c.trigger IS NOT NULL THEN NULL
+    WHEN given.left_out ? t.target::oid::text THEN given.left_out ->> t.target::oid::text
     WHEN c.columns IS NOT NULL OR c.has_condition THEN 'Its earlier capture chose columns or rows.'
     WHEN NOT $1.keyless AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.target AND i.indisprimary AND i.indimmediate AND NOT i.indisexclusion)
       THEN 'It has no primary key, or a deferrable one. Pass keyless => true, or call outbox.capture() with a key.'
@@ -103,7 +104,6 @@ DECLARE
   planned record;
   changed regclass[] := '{}';
 BEGIN
-  PERFORM outbox._check_exclude(schema, given.exclude);
   FOR planned IN
     WITH plan AS (SELECT * FROM outbox._plan_schema(given, schema)),
     taken AS (SELECT p.topic COLLATE "C", p.source FROM plan p WHERE p.outcome = 'captured' UNION SELECT c.topic, c.source FROM outbox._captures c)
@@ -151,6 +151,7 @@ DECLARE
   changed regclass[];
   busy regclass[];
   outcomes jsonb := '{}';
+  new_entries text[];
 BEGIN
   IF NOT has_function_privilege('outbox.capture_schema(regnamespace, text[], text, text, boolean)', 'EXECUTE') THEN
     RAISE insufficient_privilege USING
@@ -159,7 +160,7 @@ BEGIN
   END IF;
   SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
          coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}',
-         coalesce(capture_schema.exclude_future, s.exclude_future, '{}')
+         coalesce(capture_schema.exclude_future, s.exclude_future, '{}'), s.left_out
   INTO given FROM pg_namespace n LEFT JOIN outbox._own_schemas s ON s.schema = n.nspname WHERE n.oid = namespace;
   IF NOT FOUND THEN
     RAISE null_value_not_allowed USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are captured.', HINT = 'Pass its name, like ''public''.';
@@ -177,12 +178,20 @@ BEGIN
       MESSAGE = format('illegal prefix of topic names "%s"', left($3, 249)), DETAIL = 'It is put before schema.table in the name of each topic.',
       HINT = 'A topic name has 1 to 249 of the characters a-z, A-Z, 0-9, ".", "_" and "-".';
   END IF;
+  -- A followed schema has been migrated without any call, so its earlier entries need not match any more.
+  new_entries := given.exclude;
+  IF given.left_out IS NOT NULL THEN
+    given.left_out := outbox._reasons_to_leave_out(given);
+    new_entries := ARRAY(SELECT unnest(given.exclude)
+                         EXCEPT SELECT unnest(s.exclude) FROM outbox._own_schemas s WHERE s.schema = given.schema);
+  END IF;
+  PERFORM outbox._check_exclude(namespace, new_entries);
   changed := outbox._check_plan(given, namespace);
   PERFORM outbox._prepare_in_schema(p.source, p.topic, p.format, CASE WHEN NOT p.is_captured THEN given.keyless END, p.exclude)
   FROM outbox._plan_schema(given, namespace) p WHERE p.format = 'avro' AND p.source = ANY (changed);
   busy := outbox._lock_tables(changed, 'SHARE ROW EXCLUSIVE');
   -- A migration may have renamed a column while we waited.
-  PERFORM outbox._check_exclude(namespace, given.exclude);
+  PERFORM outbox._check_exclude(namespace, new_entries);
   FOR planned IN SELECT * FROM outbox._plan_schema(given, namespace) p ORDER BY p.name LOOP
     planned.outcome := CASE WHEN planned.source = ANY (busy) THEN 'busy' ELSE planned.outcome END;
     PERFORM outbox._capture_in_schema(planned.source, planned.topic, planned.format, CASE WHEN NOT planned.is_captured THEN given.keyless END, planned.exclude)

@@ -4,12 +4,12 @@
 -- failover, while a database that migrations or a dump of the schema have built gets another one. Until the first
 -- message stores an identity, the present one stands in for it.
 CREATE FUNCTION outbox.origin() RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT left(encode(sha256(int8send(system_identifier) || oidsend(database)), 'hex'), 12)
-  FROM (SELECT generation, system_identifier, database FROM outbox._identity
-        UNION ALL
-        SELECT NULL, system_identifier, database FROM outbox._this_identity()) AS identity
-  ORDER BY generation NULLS LAST
-  LIMIT 1
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN left(encode(sha256(coalesce(
+    (SELECT int8send(system_identifier) || oidsend(database) FROM outbox._identity ORDER BY generation LIMIT 1),
+    (SELECT int8send(system_identifier) || oidsend(database) FROM outbox._this_identity()))), 'hex'), 12);
+END
 $$;
 COMMENT ON FUNCTION outbox.origin() IS 'the id of this database in the header outbox-origin of captured records';

@@ -102,17 +102,15 @@ COMMENT ON FUNCTION outbox._check_column_changes IS 'an error if a change would 
 CREATE FUNCTION outbox._retype_column(relation regclass, name text, type text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-#variable_conflict use_variable
 BEGIN
   PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', name, type);
 EXCEPTION WHEN data_exception OR cannot_coerce OR syntax_error THEN
-  PERFORM outbox._refuse_change(format('column %I has the type %s at the original', name, type),
+  PERFORM outbox._refuse_change(format('column %I has the type %s at the original', _retype_column.name, type),
                                 'Its values have no cast to it, and rows without a key are not sent again.',
                                 'Change the column yourself.')
   FROM outbox._mirror
   WHERE target = relation AND key = '{}';
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING NULL', name, type),
-          outbox._mirror_differs((SELECT its.name FROM outbox._mirror AS its WHERE target = relation), 'unfilled', name);
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING NULL', name, type);
 END
 $$;
 COMMENT ON FUNCTION outbox._retype_column IS 'changes the type of a column, and keeps its values if it can';
@@ -139,6 +137,10 @@ BEGIN
       PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.interim, change.new_name)
       WHERE change.old_name <> change.new_name;
       PERFORM outbox._retype_column(relation, change.new_name, change.type) WHERE change.is_retyped;
+      -- Records that came before the description were made to fit the old type.
+      PERFORM outbox._mirror_differs(name, 'unfilled', change.new_name)
+      FROM outbox._mirror
+      WHERE change.is_retyped AND target = relation AND key <> '{}';
     END IF;
   END LOOP;
 END

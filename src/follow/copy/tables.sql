@@ -15,6 +15,16 @@ FROM outbox._followed_schema AS schema
 JOIN outbox._description AS read ON (read.followed, read.origin) = (schema.topic, schema.origin);
 COMMENT ON VIEW outbox._wanted_tables IS 'the descriptions that a copy follows';
 
+CREATE FUNCTION outbox._columns_version(relation oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN md5(relation::regclass
+             || ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = relation AND attnum > 0 ORDER BY attnum)::text);
+END
+$$;
+COMMENT ON FUNCTION outbox._columns_version IS 'changes when a person renames a table, or changes which columns it has';
+
 -- A mirror is a subscription with the name of its table, and a later table may need the old name.
 CREATE FUNCTION outbox._rename_copy(relation regclass, new_name text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
@@ -62,7 +72,7 @@ BEGIN
   PERFORM outbox._rename_copy(holder, outbox._free_name(
     left(name, 50 * length(name) / octet_length(name)) || '_former', '_',
     ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = schema.namespace)));
-  UPDATE outbox._copies SET description = description - 'name' WHERE relation = holder;
+  UPDATE outbox._copies SET description = description - 'name', local_name = holder WHERE relation = holder;
 END
 $$;
 COMMENT ON FUNCTION outbox._make_room IS 'frees a name that an earlier table of the follower has; an error for any other';
@@ -113,7 +123,7 @@ BEGIN
     AND oid IN (SELECT target FROM outbox._mirror JOIN outbox._subscription USING (name) WHERE topic = wanted.topic
                 UNION ALL
                 SELECT namesake WHERE wanted.name = ANY (schema.offered_tables))
-    AND NOT EXISTS (SELECT FROM outbox._copies WHERE relation = oid::regclass);
+    AND NOT EXISTS (SELECT FROM outbox._copies WHERE relation = oid);
   its.relation := coalesce(users, outbox._create_copy(schema, wanted.name));
   INSERT INTO outbox._copies (followed, topic, is_copy, relation, is_created, is_ended)
   VALUES (wanted.followed, wanted.topic, true, its.relation, users IS NULL, true)
@@ -130,10 +140,10 @@ DECLARE
   subscription outbox._subscription := (SELECT present FROM outbox._subscription AS present WHERE name = mirror.name);
 BEGIN
   -- outbox.mirror() would move the mirror of a table that a person has renamed.
-  PERFORM outbox._refuse_change(format('the original has a table %s now', its.relation),
+  PERFORM outbox._refuse_change(format('the original has a table %s now', its.relation::regclass),
                                 format('The mirror of table %s has that name.', target), 'Call outbox.unmirror() for it.')
   FROM outbox._mirror
-  WHERE mirror.name IS NULL AND name = its.relation::text AND target IS NOT NULL;
+  WHERE mirror.name IS NULL AND name = its.relation::regclass::text AND target IS NOT NULL;
   IF subscription.topic IS DISTINCT FROM its.topic
      OR its.is_created AND (mirror.key <> key OR subscription.code = 'key_mismatch') THEN
     PERFORM outbox._set_mirror(schema.role, quote_ident(schema.schema), its.relation, its.topic, nullif(key, '{}'),
@@ -170,7 +180,8 @@ BEGIN
     is_emptied := outbox._fit_table(its.relation, its.description, wanted.description);
   END IF;
   UPDATE outbox._copies
-  SET description = wanted.description, version = outbox._table_version(relation), is_ended = false,
+  SET description = wanted.description, version = outbox._columns_version(relation), is_ended = false,
+      local_name = relation::regclass,
       repaired_at = CASE WHEN description = wanted.description THEN repaired_at END
   WHERE (followed, topic) = (its.followed, its.topic);
   its_mirror := outbox._set_described_mirror(schema, its, outbox._key_in(wanted.description));

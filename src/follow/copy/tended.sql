@@ -10,14 +10,16 @@ SELECT unnest('{unfilled, keys_rewritten, partitions_added, truncated, topic_rep
                 found_different}'::text[]), false;
 COMMENT ON VIEW outbox._tended_mirror_cause_list IS 'the causes whose remedy needs no decision';
 
--- A finding that a repair has left is not tended any more, so `since` tells from when on one is.
+-- A finding that a repair has left is not tended any more, so `since` tells from when on one is. An original that
+-- says for hours that it is sending may be gone.
 CREATE VIEW outbox._tended_mirrors AS
 SELECT mirror.name AS mirror,
        listed.cause,
        listed.may_be_early,
        CASE WHEN listed.may_be_early AND coalesce(its.troubled_since, now()) > now() - interval '5 min' THEN '-infinity'
             WHEN its.is_large OR mirror.key = '{}' OR listed.cause = 'stopped' THEN 'infinity'
-            WHEN its.description -> 'sending' = 'true' THEN '-infinity'
+            WHEN its.description -> 'sending' = 'true'
+              AND coalesce(its.troubled_since, now()) > now() - interval '6 hours' THEN '-infinity'
             ELSE coalesce(its.repaired_at, '-infinity') END::timestamptz AS since
 FROM outbox._copies AS its
 JOIN outbox._mirror AS mirror ON mirror.target = its.relation

@@ -7,7 +7,7 @@ SELECT wanted.followed, wanted.topic, wanted.name, wanted.read_at,
        its.relation, its.is_created, its.is_large, its.keeps_keys,
        its.is_ended IS FALSE AND mirror.name IS NOT NULL AS is_mirrored,
        its.description IS DISTINCT FROM wanted.description
-         OR its.is_created AND its.version IS DISTINCT FROM outbox._table_version(its.relation) AS is_outdated,
+         OR its.is_created AND its.version IS DISTINCT FROM outbox._columns_version(its.relation) AS is_outdated,
        wanted.description @> '{"sending": true}' AS is_sending,
        wanted.description @> '{"complete": true}' AS is_complete,
        mirror.name AS mirror,
@@ -92,7 +92,7 @@ BEGIN
     IF its.refusal IS NOT NULL THEN
       left_out := left_out || (schema.topic, its.name, NULL, its.refusal, false)::outbox._left_out_table;
     END IF;
-    SELECT its.topic, coalesce(its.relation::oid, 0), format('%I.%I', schema.schema, its.name),
+    SELECT its.topic, coalesce(its.relation, 0), format('%I.%I', schema.schema, its.name),
            outbox._work_for_copy(its)
     INTO topic, relation, name, work;
     RETURN NEXT;
@@ -158,13 +158,13 @@ BEGIN
   IF EXISTS (SELECT FROM outbox._mirror_findings WHERE mirror = its_mirror) THEN
     RETURN;
   END IF;
-  UPDATE outbox._copies SET verified_at = now() WHERE relation = compared::regclass;
+  UPDATE outbox._copies SET verified_at = now() WHERE relation = compared;
   UPDATE outbox._copies SET unexplained_rows = wrong, unexplained_at = now()
-  WHERE relation = compared::regclass AND wrong > 0;
+  WHERE relation = compared AND wrong > 0;
   PERFORM outbox._mirror_differs(its_mirror, 'found_different') WHERE wrong > 0;
   PERFORM outbox._mirror_differs(its_mirror, 'rows_unknown')
   FROM outbox._copies
-  WHERE relation = compared::regclass AND extra > 0 AND NOT keeps_keys;
+  WHERE relation = compared AND extra > 0 AND NOT keeps_keys;
 END
 $$;
 COMMENT ON FUNCTION outbox._judge_copy IS 'the follower has compared a mirror with its topic';
@@ -188,6 +188,6 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SET keeps_rows = keeps_rows OR EXISTS (SELECT FROM accepted WHERE remedy = 'repair'),
       keeps_keys = keeps_keys OR EXISTS (SELECT FROM accepted WHERE remedy = 'repair_with_deletes'),
       unexplained_at = NULL
-  WHERE relation = mirrored::regclass
+  WHERE relation = mirrored
 $$;
 COMMENT ON FUNCTION outbox._remember_mirror_acceptance IS 'outbox.accept_differences() is about to clear differences';

@@ -31,7 +31,7 @@ BEGIN
   SET history = (TABLE outbox._history), revision = greatest(revision, read.revision), version = NULL,
       numbered_in = CASE WHEN its.is_ahead AND differs THEN NULL ELSE numbered_in END,
       is_filled = is_filled AND NOT (its.is_ahead AND differs)
-  WHERE relation = its.source::regclass;
+  WHERE relation = its.source;
 END
 $$;
 COMMENT ON FUNCTION outbox._end_doubt IS 'stores whether a topic may be newer than its table';
@@ -49,14 +49,14 @@ BEGIN
   IF outbox._work_for_original(its) IS DISTINCT FROM (CASE WHEN has_cause THEN 'repair' ELSE 'compare' END) THEN
     RETURN false;
   END IF;
-  UPDATE outbox._originals SET verified_at = now() WHERE relation = captured::regclass;
+  UPDATE outbox._originals SET verified_at = now() WHERE relation = captured;
   IF its.is_in_doubt OR (wrong > 0 OR has_new_keys) AND outbox._was_never_sent(newest_id) THEN
     PERFORM outbox._end_doubt(its, differs => wrong > 0 OR has_new_keys);
     RETURN false;
   ELSIF NOT has_cause THEN
     PERFORM outbox._differs(captured, 'keys_without_row') WHERE has_new_keys;
     UPDATE outbox._originals SET unexplained_rows = wrong, unexplained_at = now()
-    WHERE relation = captured::regclass AND wrong > 0;
+    WHERE relation = captured AND wrong > 0;
   END IF;
   RETURN has_cause OR wrong > 0;
 END
@@ -71,7 +71,7 @@ AS $$
 DECLARE
   only_leave_keys constant text[] := '{partition_removed, detach_pending, partition_truncated, keys_without_row}';
 BEGIN
-  IF NOT EXISTS (SELECT FROM outbox._originals WHERE relation = captured::regclass) THEN
+  IF NOT EXISTS (SELECT FROM outbox._originals WHERE relation = captured) THEN
     RETURN;
   END IF;
   -- A transaction that has stored differences accepts only those.
@@ -84,7 +84,7 @@ BEGIN
       deletes_partitions = CASE WHEN 'partition_removed' IN (SELECT cause FROM accepted) THEN false
                                 ELSE deletes_partitions END,
       unexplained_at = NULL
-  WHERE relation = captured::regclass;
+  WHERE relation = captured;
 END
 $$;
 COMMENT ON FUNCTION outbox._remember_acceptance IS 'outbox.accept_differences() is about to clear differences';
@@ -101,7 +101,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
           SELECT FROM outbox._difference
           WHERE topic = its.topic AND cause = 'partition_removed' AND claimed_at IS NOT NULL) END,
       verified_at = now()
-  WHERE relation = captured::regclass
+  WHERE relation = captured
 $$;
 COMMENT ON FUNCTION outbox._remember_repair IS 'a repair is about to clear its differences';
 
@@ -110,7 +110,7 @@ CREATE FUNCTION outbox._remember_start(captured oid, its_topic text) RETURNS voi
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  DELETE FROM outbox._left_out_table WHERE relation = captured::regclass AND is_lasting;
+  DELETE FROM outbox._left_out_table WHERE relation = captured AND is_lasting;
   DELETE FROM outbox._withheld_topic
   WHERE topic = its_topic AND followed NOT IN (SELECT topic FROM outbox._followed_schema);
   INSERT INTO outbox._withheld_topic

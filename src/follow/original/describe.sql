@@ -61,7 +61,7 @@ BEGIN
     FROM outbox._described_columns AS now
     LEFT JOIN jsonb_populate_recordset(NULL::outbox._described_columns, its.columns) AS was
       ON CASE WHEN has_same_numbers THEN was.number = now.number ELSE was.name = now.name END
-    WHERE now.source = its.relation::oid);
+    WHERE now.source = its.relation);
 END
 $$;
 COMMENT ON FUNCTION outbox._identify_columns IS 'the present rows of outbox._described_columns, with their lasting ids';
@@ -107,7 +107,7 @@ COMMENT ON FUNCTION outbox._begin_records_anew IS 'sets rows_since, and makes a 
 -- A table that was backfilled before it was followed is not sent again, unless its topic was another table's since.
 CREATE FUNCTION outbox._register_original(schema outbox._followed, captured oid, its_topic text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._originals SET relation = NULL WHERE relation = captured::regclass;
+  UPDATE outbox._originals SET relation = NULL WHERE relation = captured;
   WITH former AS (DELETE FROM outbox._originals WHERE (followed, topic) = (schema.topic, its_topic) RETURNING revision)
   INSERT INTO outbox._followed_table (followed, topic, is_copy, relation, description, revision, history, is_filled,
                                       keeps_keys)
@@ -129,16 +129,16 @@ FROM pg_catalog.pg_trigger AS trigger
 JOIN pg_catalog.pg_class ON pg_class.oid = trigger.tgrelid;
 COMMENT ON VIEW outbox._capture_versions IS 'for the row trigger of a capture: a text that changes with its description';
 
-CREATE FUNCTION outbox._describe_shape(schema outbox._followed, captured oid, has_other_records boolean) RETURNS void
+CREATE FUNCTION outbox._describe_shape(captured oid, has_other_records boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its outbox._originals := (SELECT stored FROM outbox._originals AS stored WHERE relation = captured::regclass);
+  its outbox._originals := (SELECT stored FROM outbox._originals AS stored WHERE relation = captured);
   table_name constant text := (SELECT relname FROM pg_class WHERE oid = captured);
   capture outbox._captures;
   present jsonb;
 BEGIN
-  PERFORM outbox._exclude_for_new_name(schema, captured) WHERE its.description ->> 'name' <> table_name;
+  PERFORM outbox._confirm_new_name(captured) WHERE its.description ->> 'name' <> table_name;
   SELECT * INTO capture FROM outbox._captures WHERE source = captured;
   present := outbox._identify_columns(its);
   UPDATE outbox._originals
@@ -162,7 +162,7 @@ COMMENT ON FUNCTION outbox._describe_shape IS 'brings the stored description of 
 CREATE FUNCTION outbox._publish_table(followed text, topic text, state jsonb) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._originals AS its
-  SET revision = revision + 1, description = description || state
+  SET revision = revision + 1, description = description - 'followed' || state
   WHERE (its.followed, its.topic) = (_publish_table.followed, _publish_table.topic)
   RETURNING outbox._publish_description(followed, '/' || topic,
                                         description || jsonb_build_object('topic', topic, 'revision', revision))
@@ -181,3 +181,18 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._end_original IS 'tells copies that no table of the schema is captured to a topic any more';
+
+-- A restored database, or one that may be behind its topics, must not replace newer descriptions.
+CREATE FUNCTION outbox._say_goodbye(followed text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT CASE WHEN topic IN (SELECT topic FROM outbox._captures)
+              THEN outbox._publish_table(its.followed, topic, '{"followed": false, "sending": false, "complete": false}')
+              ELSE outbox._end_original(its.followed, topic) END
+  FROM outbox._originals AS its
+  WHERE its.followed = _say_goodbye.followed
+    AND description ? 'name'
+    AND outbox._is_adopted()
+    AND history = (TABLE outbox._history)
+    AND topic NOT IN (SELECT topic FROM outbox._difference WHERE cause = 'topic_ahead')
+$$;
+COMMENT ON FUNCTION outbox._say_goodbye IS 'publishes the last descriptions of a schema that is no longer followed';

@@ -33,21 +33,33 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._possible_secret IS 'why a new table is left out although outbox.capture_schema() takes it';
 
+CREATE FUNCTION outbox._column_set(relation oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT array_agg((attname, atttypid) ORDER BY attname)::text
+  FROM pg_attribute
+  WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped
+$$;
+COMMENT ON FUNCTION outbox._column_set IS 'the same text for a partitioned table and a table that could be attached';
+
 -- A table whose trigger a person has dropped is no new one. A suspicion lasts, since a later migration or a restore
 -- could hide its reason.
-CREATE FUNCTION outbox._new_tables(schema outbox._followed, only_table oid DEFAULT NULL)
+CREATE FUNCTION outbox._new_tables(schema outbox._followed, only_table oid DEFAULT NULL,
+                                   arguments outbox._captured_schema DEFAULT NULL)
 RETURNS TABLE (relation regclass, name text, topic text, format text, keyless boolean, exclude text[], reason text,
                is_lasting boolean, is_hidden boolean)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-  given outbox._captured_schema := (SELECT its FROM outbox._captured_schema AS its WHERE its.schema = schema.schema);
+  given outbox._captured_schema := coalesce(arguments, (SELECT its FROM outbox._captured_schema AS its
+                                                        WHERE its.schema = schema.schema));
   secret_names text[] := ARRAY(
     SELECT substring(replace(entry, '"', '') FROM '[.]([^.]+)$')
     FROM unnest(given.exclude || given.exclude_future) AS entry
     UNION
     SELECT unnest(capture.exclude) FROM outbox._captures AS capture JOIN pg_class ON oid = capture.source
     WHERE relnamespace = schema.namespace);
+  of_parents text[] := ARRAY(
+    SELECT outbox._column_set(oid) FROM outbox._captures JOIN pg_class ON oid = source WHERE relkind = 'p');
 BEGIN
   RETURN QUERY
   SELECT plan.source, plan.name COLLATE "default", plan.topic, plan.format, given.keyless, plan.exclude, why.reason,
@@ -58,12 +70,18 @@ BEGIN
                                             AND before.is_lasting,
   LATERAL (SELECT CASE
     WHEN plan.outcome = 'excluded' THEN 'It is excluded.'
-    WHEN coalesce(before.reason, plan.reason) IS NOT NULL THEN coalesce(before.reason, plan.reason)
+    WHEN before.reason IS NOT NULL THEN before.reason
+    WHEN plan.reason IS NOT NULL THEN replace(plan.reason, 'Add to exclude, or call outbox.capture() for it.',
+                                              'Call outbox.capture() for it, with the columns to exclude.')
     WHEN its.relrowsecurity THEN 'It has row-level security. To publish all its rows, call outbox.capture() for it.'
     WHEN pg_get_userbyid(its.relowner) <> ALL (schema.owners || schema.role)
-      THEN format('Its owner %s has had no captured table in this schema. Call outbox.capture_schema() again.',
+      THEN format('Its owner %s has had no captured table in this schema. Call outbox.capture() for one.',
                   its.relowner::regrole)
-    ELSE outbox._possible_secret(plan.source, plan.exclude, given, secret_names)
+    ELSE coalesce(outbox._possible_secret(plan.source, plan.exclude, given, secret_names),
+                  -- A captured table could not be attached.
+                  CASE WHEN outbox._column_set(plan.source) = ANY (of_parents)
+                       THEN 'It has the columns of a partitioned table, and may be meant as its partition. If it is '
+                            'not, call outbox.capture() for it.' END)
   END COLLATE "default" OFFSET 0) AS why (reason)
   WHERE NOT plan.is_captured
     AND plan.source = coalesce(only_table, plan.source)
@@ -71,6 +89,36 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._new_tables IS 'the tables of a schema that are not captured; reason: why they stay so';
+
+CREATE FUNCTION outbox._reasons_to_leave_out(given outbox._captured_schema) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT coalesce(jsonb_object_agg(new.relation::oid, new.reason), '{}')
+  FROM outbox._followed AS its, outbox._new_tables(its, NULL, given) AS new
+  WHERE its.schema = given.schema AND NOT its.is_copy AND new.reason IS NOT NULL
+$$;
+COMMENT ON FUNCTION outbox._reasons_to_leave_out IS 'keeps outbox.capture_schema() to the rules of the follower';
+
+CREATE FUNCTION outbox._followed_defaults(relation oid)
+RETURNS TABLE (topic_prefix text, format text, exclude text[], is_excluded boolean, role oid)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  IF NOT EXISTS (TABLE outbox._followed_schema) THEN
+    RETURN;
+  END IF;
+  RETURN QUERY
+  SELECT given.topic_prefix, given.format, coalesce(its.patterns, '{}'), its.is_whole, relowner
+  FROM outbox._followed AS followed
+  JOIN outbox._captured_schema AS given USING (schema)
+  JOIN pg_class ON relnamespace = followed.namespace,
+  LATERAL (SELECT array_agg(DISTINCT pattern) FILTER (WHERE pattern IS NOT NULL) AS patterns,
+                  bool_or(pattern IS NULL) AS is_whole
+           FROM outbox._exclusions(relnamespace, given.exclude || given.exclude_future)
+           WHERE source = relation) AS its
+  WHERE oid = relation AND NOT followed.is_copy;
+END
+$$;
+COMMENT ON FUNCTION outbox._followed_defaults IS 'what a followed schema has declared for a table, and who owns that';
 
 -- A renamed table keeps its topic, so a new table with its old name needs another one.
 CREATE FUNCTION outbox._capture_new_table(schema outbox._followed, new_table oid) RETURNS void
@@ -124,27 +172,33 @@ END
 $$;
 COMMENT ON FUNCTION outbox._list_left_out IS 'stores which tables of a schema are left out now';
 
--- An exclusion may have been declared for the name that a captured table has got.
-CREATE FUNCTION outbox._exclude_for_new_name(schema outbox._followed, renamed oid) RETURNS void
+-- The migration that renames a table may go on to add and fill a column that is excluded under the new name.
+CREATE FUNCTION outbox._exclude_for_new_name(renamed oid) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
-DECLARE
-  plan record;
 BEGIN
-  SELECT its.* INTO plan
-  FROM outbox._captured_schema AS given, outbox._plan_schema(given, schema.namespace) AS its
-  WHERE given.schema = schema.schema AND its.source = renamed;
-  IF plan.outcome = 'excluded' THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('table %s has got an excluded name, but it is captured', plan.source),
-      DETAIL = 'Its changes go on being published.',
-      HINT = format('Take it out of the exclusions, or run: SELECT outbox.uncapture(%L);', plan.source);
-  ELSIF plan.outcome = 'changed' THEN
-    PERFORM outbox._run_as(schema.role_oid, format(
+  IF EXISTS (TABLE outbox._followed_schema) AND (SELECT relhastriggers FROM pg_class WHERE oid = renamed) THEN
+    PERFORM outbox._run_as(declared.role, format(
       'SELECT outbox._prepare_in_schema(%L, NULL, NULL, NULL, %L), '
-      'outbox._capture_in_schema(%1$L, NULL, NULL, NULL, %2$L)', renamed, plan.exclude));
+      'outbox._capture_in_schema(%1$L, NULL, NULL, NULL, %2$L)', renamed, declared.exclude))
+    FROM outbox._captures AS capture, outbox._followed_defaults(renamed) AS declared
+    WHERE capture.source = renamed AND capture.trigger IS NOT NULL AND NOT declared.exclude <@ capture.exclude;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._exclude_for_new_name IS 'the hook for DDL has seen a table get a name';
+
+CREATE FUNCTION outbox._confirm_new_name(renamed regclass) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF (SELECT is_excluded FROM outbox._followed_defaults(renamed)) THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('table %s has got an excluded name, but it is captured', renamed),
+      DETAIL = 'Its changes go on being published.',
+      HINT = format('Take it out of the exclusions, or run: SELECT outbox.uncapture(%L);', renamed);
   END IF;
   PERFORM outbox._settle_names(renamed, of_columns => false);
 END
 $$;
-COMMENT ON FUNCTION outbox._exclude_for_new_name IS 'a captured table was renamed, and nothing else has taken its name';
+COMMENT ON FUNCTION outbox._confirm_new_name IS 'a captured table was renamed, and nothing else has taken its name';

@@ -31,10 +31,10 @@ SELECT named.oid AS source,
          || CASE WHEN its.history <> (TABLE outbox._history) THEN '{restored}'::text[] END AS ended_causes
 FROM outbox._followed_schema AS schema
 JOIN outbox._table_names AS named USING (schema)
-LEFT JOIN outbox._followed_table AS its ON its.followed = schema.topic AND its.relation = named.oid::regclass
+LEFT JOIN outbox._followed_table AS its ON its.followed = schema.topic AND its.relation = named.oid
                                        AND NOT its.is_copy
 WHERE NOT schema.is_copy
   AND (its.is_large AND its.was_filled) IS NOT TRUE
   AND NOT EXISTS (SELECT FROM outbox._left_out_table AS left_out
-                  WHERE left_out.followed = schema.topic AND left_out.relation = named.oid::regclass);
+                  WHERE left_out.followed = schema.topic AND left_out.relation = named.oid);
 COMMENT ON VIEW outbox._tended_captures IS 'the tables that the follower looks after, and for which causes';

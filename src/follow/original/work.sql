@@ -45,7 +45,7 @@ SELECT capture.followed, capture.source, capture.name, capture.topic, capture.tr
          AS differs_by_choice,
        coalesce(found.causes, '{}') AS causes, found.may_end_causes, found.fix, found.may_repair, found.may_backfill
 FROM outbox._followed_captures AS capture
-LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.relation::oid, its.is_copy)
+LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.relation, its.is_copy)
                                          = (capture.followed, capture.topic, capture.source, false)
 LEFT JOIN outbox._description AS read ON (read.followed, read.origin, read.topic)
                                        = (capture.followed, (SELECT outbox.origin()), capture.topic)
@@ -174,11 +174,11 @@ BEGIN
     END IF;
   END IF;
   IF its.may_end_causes IS NULL AND (its.has_other_shape OR its.has_other_records) THEN
-    PERFORM outbox._describe_shape(schema, its.source, its.has_other_records);
+    PERFORM outbox._describe_shape(its.source, its.has_other_records);
     its := outbox._state_of_original(its.source);
   END IF;
   UPDATE outbox._originals SET is_filled = true, was_filled = true
-  WHERE relation = its.source::regclass AND its.is_filled;
+  WHERE relation = its.source AND its.is_filled;
   state := outbox._state_to_publish(its);
   IF state -> 'complete' = 'true' AND NOT may_complete AND NOT its.description @> state THEN
     state := '{"sending": true, "complete": false}';
@@ -215,7 +215,7 @@ BEGIN
     PERFORM outbox._describe_original(schema, its, may_complete => task.work = 'complete');
   ELSIF task.work = 'accept' THEN
     DELETE FROM outbox._difference WHERE topic = its.topic AND cause IN ('partition_removed', 'detach_pending');
-    UPDATE outbox._originals SET keeps_keys = true WHERE relation = its.source::regclass;
+    UPDATE outbox._originals SET keeps_keys = true WHERE relation = its.source;
   ELSIF its.is_in_doubt AND (its.is_too_large OR NOT its.has_key) THEN
     PERFORM outbox._end_doubt(its, differs => its.is_ahead);
   ELSIF task.work = 'backfill' AND its.writers <> '{}' AND its.writers && outbox._writers_of(its.source) THEN

@@ -75,7 +75,7 @@ IF installed < '{0,5}' THEN
   CREATE INDEX _captured_topic ON outbox._captured ((definition ->> 'topic') COLLATE "C");
   COMMENT ON COLUMN outbox._captured.members IS 'the table and its partitions, which inherit its exclusions';
 
-  ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}';
+  ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}', ADD left_out jsonb;
 
   -- The table becomes that of the extension (src/capture/problem/extension/store.sql).
   ALTER TABLE outbox._difference RENAME needs_deletes TO needs_repair;

@@ -78,7 +78,7 @@ LATERAL (
   UNION ALL
   SELECT 'backfill_due', NULL, format('CALL outbox.backfill(%L);', capture.name), NULL
   FROM outbox._originals
-  WHERE relation = capture.source::regclass AND is_large AND was_filled AND NOT is_filled
+  WHERE relation = capture.source AND is_large AND was_filled AND NOT is_filled
     AND NOT EXISTS (SELECT FROM outbox._backfill WHERE source = capture.source AND finished_at IS NOT NULL)
 
   UNION ALL

@@ -34,7 +34,7 @@ SELECT capture.source::regclass AS source,
         FROM outbox._found_topic AS found
         WHERE found.topic = capture.topic AND found.retention IS NOT NULL AND capture.key <> '{}') AS topic_warning,
        capture.exclude,
-       (SELECT max(verified_at) FROM outbox._originals WHERE relation = capture.source::regclass) AS verified_at,
+       (SELECT max(verified_at) FROM outbox._originals WHERE relation = capture.source) AS verified_at,
        task.work
 FROM outbox._captures AS capture
 LEFT JOIN outbox._shown_work AS task ON task.relation = capture.source AND NOT task.is_copy
