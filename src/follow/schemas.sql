@@ -50,6 +50,16 @@ BEGIN
       HINT = 'Leave follow out, and call the function again after each migration.';
   END IF;
   PERFORM outbox._check_topic(followed), outbox._refuse_other_prefix(schema_name, of_copy, prefix);
+  UPDATE outbox._subscription
+  SET handler.role = caller, role_id = outbox._role_id(caller), version = DEFAULT
+  WHERE ((handler).role, role_id) <> (caller, outbox._role_id(caller))
+    AND name IN (SELECT mirror.name
+                 FROM outbox._copies AS its
+                 JOIN outbox._followed_schema AS copy ON copy.topic = its.followed
+                 JOIN outbox._mirror AS mirror ON mirror.target = its.relation
+                 JOIN pg_class ON oid = its.relation
+                 WHERE of_copy AND copy.schema = schema_name AND copy.role = (handler).role
+                   AND pg_has_role(caller, relowner, 'USAGE'));
   UPDATE outbox._followed_schema SET role = caller, role_id = outbox._role_id(caller)
   WHERE (schema, is_copy) = (schema_name, of_copy);
   IF FOUND THEN
@@ -160,7 +170,8 @@ BEGIN
   RETURN NULL;
 END
 $$;
-COMMENT ON FUNCTION outbox._keep_followed_in_step() IS 'the arguments of outbox.capture_schema() change, or are removed';
+COMMENT ON FUNCTION outbox._keep_followed_in_step() IS
+  'the arguments of outbox.capture_schema() change, or are removed';
 CREATE TRIGGER follow AFTER UPDATE OR DELETE ON outbox._captured_schema
 FOR EACH ROW EXECUTE FUNCTION outbox._keep_followed_in_step();
 ALTER TABLE outbox._captured_schema ENABLE ALWAYS TRIGGER follow;

@@ -107,6 +107,18 @@ Failure take_failure() {
   return failure;
 }
 
+void store_outcome(const Task& task, bool is_done, const std::optional<Failure>& failure) {
+  const process::Transaction transaction(true);
+  pg::call([&] {
+    if (failure)
+      pg::sql("SELECT outbox._fail_task($1::uuid, $2, $3)", task.id.c_str(), unpack_sql_state(failure->sqlstate),
+              failure->text.c_str());
+    else
+      pg::sql("SELECT outbox._end_task($1::uuid, $2)", task.id.c_str(), is_done);
+  });
+  transaction.commit();
+}
+
 }  // namespace
 
 bool run_next_task(shared::Worker* slot) {
@@ -116,7 +128,10 @@ bool run_next_task(shared::Worker* slot) {
   shared::set_worker_state(slot, shared::WorkerState::running, Code::none, task.shown.c_str());
 
   const std::string check = "SELECT outbox._check_task('" + task.id + "')";
-  process::Errand errand;
+  // The errand is released after its outcome is stored, since that may end the process.
+  struct Released : process::Errand {
+    ~Released() { release(); }
+  } errand;
   bool is_done = false;
   std::optional<Failure> failure;
   try {
@@ -129,17 +144,7 @@ bool run_next_task(shared::Worker* slot) {
   } catch (const pg::ErrorInFlight&) {
     failure = take_failure();
   }
-  pg::call([&errand] { errand.release(); });
-
-  const process::Transaction transaction(true);
-  pg::call([&] {
-    if (failure)
-      pg::sql("SELECT outbox._fail_task($1::uuid, $2, $3)", task.id.c_str(), unpack_sql_state(failure->sqlstate),
-              failure->text.c_str());
-    else
-      pg::sql("SELECT outbox._end_task($1::uuid, $2)", task.id.c_str(), is_done);
-  });
-  transaction.commit();
+  store_outcome(task, is_done, failure);
   return true;
 }
 

@@ -127,7 +127,8 @@ BEGIN
   WHERE NOT task.is_done
     AND (schema.is_copy OR may_publish)
     AND (task.not_before <= now() OR task.not_before > now() + interval '1 hour')
-  ORDER BY array_position(first_to_last, task.work), task.work = 'compare', task.relation = 0, task.not_before, task.name
+  ORDER BY array_position(first_to_last, task.work), task.work = 'compare', task.relation = 0,
+           task.not_before, task.name
   LIMIT 1;
 END
 $$;

@@ -66,7 +66,7 @@ SELECT schema.schema,
 FROM (SELECT followed, name, reason FROM outbox._left_out_table
       UNION ALL
       SELECT followed, (parse_ident(name))[2], error FROM outbox._follow_task
-      WHERE failure = 'error' AND (work = 'capture' OR work = 'alter' AND relation = 0)) AS its
+      WHERE failure IS NOT NULL AND (work = 'capture' OR work = 'alter' AND relation = 0)) AS its
 JOIN outbox._followed_schema AS schema ON schema.topic = its.followed;
 COMMENT ON VIEW outbox.left_out_tables IS 'the tables of followed schemas that are not captured, or not mirrored';
 COMMENT ON COLUMN outbox.left_out_tables.schema IS 'name of the schema';
@@ -74,8 +74,8 @@ COMMENT ON COLUMN outbox.left_out_tables.side IS 'original or copy';
 COMMENT ON COLUMN outbox.left_out_tables.name IS 'name of the table';
 COMMENT ON COLUMN outbox.left_out_tables.reason IS 'why it is left out, and how to change that';
 
--- A migration may well hold a lock for some minutes. What keeps a mirror's table from being altered is a problem of that
--- mirror. A difference that was repaired is an event, so its alert ends by itself.
+-- A migration may well hold a lock for some minutes. What keeps a mirror's table from being altered is a problem of
+-- that mirror. A difference that was repaired is an event, so its alert ends by itself.
 CREATE FUNCTION outbox._follow_problems() RETURNS TABLE (code text, subject text, since timestamptz, text text)
 LANGUAGE plpgsql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$

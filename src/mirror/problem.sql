@@ -24,6 +24,9 @@ VALUES
    'column %1$I no longer gets values, and the new field %2$I has no column',
    'If the first was renamed to the second at the original, rename it here too. If it was dropped there, drop it. '
    'Only if it is meant to keep its old values,'),
+  ('events_outdated', 35, 'decision', false, false,
+   'the original has no key, and was created anew or has changed the type or the meaning of a column',
+   'Its earlier rows are not sent again. Correct or delete them here. Then'),
   ('rounded', 40, 'repair', false, true, 'column %1$I has rounded values',
    'If that is wanted, call outbox.accept_differences(). Otherwise give the column a more exact type, and'),
   ('topic_replaced', 50, 'repair_with_deletes', true, false,
@@ -195,7 +198,7 @@ AS $$
 DECLARE
   its record;
 BEGIN
-  FOR its IN SELECT message, advice FROM outbox._mirror_problems WHERE mirror = name LOOP
+  FOR its IN SELECT message, advice FROM outbox._mirror_problems WHERE mirror = name AND NOT is_tended LOOP
     RAISE WARNING USING MESSAGE = its.message, HINT = its.advice;
   END LOOP;
 END

@@ -132,9 +132,11 @@ void Errand::release() {
   current = nullptr;
   MemoryContextSwitchTo(TopMemoryContext);
   ExitOnAnyError = true;
+  const int limit = std::exchange(temp_file_limit, -1);
   LockReleaseSession(DEFAULT_LOCKMETHOD);
   if (segment_) dsm_detach(segment_);
   for (int i = 0; i < list_length(files_); i++) BufFileClose(static_cast<BufFile*>(list_nth(files_, i)));
+  temp_file_limit = limit;
   ExitOnAnyError = false;
   if (memory_) MemoryContextDelete(memory_);
   *this = {};

@@ -21,7 +21,7 @@ class Errand {
   void start(Oid role, Oid table, const char* check);
   // Commits the last transaction.
   void finish() { commit(); }
-  // Outside of a transaction, also after an error.
+  // After the last transaction has committed or was aborted. It raises no error, but may end the process.
   void release();
 
   // Commits, frees what the last step has allocated, and rests for as long as that step has worked.

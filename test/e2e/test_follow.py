@@ -62,7 +62,8 @@ def test_ten_migrations_cost_one_backfill(follow):
 
 def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     users = "CREATE TABLE users (id int PRIMARY KEY, hush_word text); INSERT INTO users VALUES (1, 'hush')"
-    pair = follow(f"{T}; {users}", ", exclude => '{users.hush_word}', exclude_future => '{hush_*, cards.hush_pin, *.hush_key, pans.hush_a, people.hush_b}'")
+    future = "{hush_*, cards.hush_pin, *.hush_key, pans.hush_a, people.hush_b}"
+    pair = follow(f"{T}; {users}", f", exclude => '{{users.hush_word}}', exclude_future => '{future}'")
     pair.original.run("""
         ALTER TABLE t ADD hush_key text DEFAULT 'hush'; UPDATE t SET v = 'new';
         ALTER TABLE users RENAME TO people; ALTER TABLE people ADD hush_b text; UPDATE people SET id = 2, hush_b = 'hush';
@@ -87,7 +88,7 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
         "keyless": "no primary key",
     }
     assert {name: reasons[name] in reason for name, reason in pair.original.left_out().items()} == dict.fromkeys(reasons, True)
-    
+
     pair.deploy("SELECT outbox.capture('guarded')", "guarded", without=["hush_key"])
     assert "hush" not in pair.all_bytes()
     assert "guarded" not in pair.original.left_out()
@@ -216,3 +217,30 @@ def test_roles_without_superuser_follow_with_their_own_rights(follow):
         side.run(f"SET ROLE app; TABLE outbox.{view}; TABLE outbox.followed_schemas; TABLE outbox.left_out_tables")
     pair.original.run("SELECT outbox.revoke_producer('app')")
     assert pair.original.wait_alert("follow_stopped") == 'role "app" is no producer any more'
+    pair.original.run(f"ALTER ROLE app RENAME TO renamed; SELECT outbox.grant_producer('renamed'); {pair.follow}")
+    copy.run(f"SET ROLE renamed; {pair.mirror}")
+    pair.deploy("INSERT INTO t VALUES (2)", "t", copy=copy)
+
+
+@pytest.mark.soak
+def test_a_table_that_is_restored_with_its_triggers_is_followed_again(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    dump = pair.cluster.dump("--table=t", "--clean", dbname="original")
+    pair.deploy("INSERT INTO t VALUES (21)", "t")
+    pair.cluster.restore(dump, "original")
+    pair.wait_equal("t")
+
+
+@pytest.mark.soak
+def test_a_task_that_fails_is_shown_and_tried_again(follow):
+    pair = follow(T.replace("20", "20000"))
+    pair.wait_equal("t")
+    pair.cluster.configure(temp_file_limit="64kB")
+    pair.configure(verify_interval="1s")
+    pair.original.run("SELECT outbox.set_alert('follow_failing', after => '0')")
+    assert "temp_file_limit" in pair.original.wait_alert("follow_failing")
+    pair.cluster.configure(temp_file_limit="-1")
+    pair.cluster.reload()
+    pair.original.wait("SELECT verified_at FROM outbox.captures")
+    assert "FATAL:  temporary" not in pair.cluster.log

@@ -104,3 +104,13 @@ def test_no_row_is_deleted_if_the_topic_may_forget_rows(follow):
     pair.original.run("ALTER TABLE t ALTER v TYPE int USING v::int")
     pair.copy.wait_problem("rows of which the topic knows nothing")
     assert len(pair.copy.content("t")) == 21
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("outdating", ["ALTER TABLE k DROP w, ADD w int", "DROP TABLE k; CREATE TABLE k (id int)"])
+def test_rows_without_a_key_wait_for_their_columns_and_have_a_problem_when_they_are_outdated(follow, outdating):
+    pair = follow("CREATE TABLE k (id int, v text)", ", keyless => true")
+    pair.deploy("INSERT INTO k VALUES (1, 'a')", "k")
+    pair.deploy("ALTER TABLE k ADD w int; ALTER TABLE k RENAME v TO x; INSERT INTO k VALUES (2, 'b', 2)", "k")
+    pair.original.run(outdating)
+    pair.copy.wait_problem("Its earlier rows are not sent again")

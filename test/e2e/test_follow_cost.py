@@ -51,7 +51,8 @@ def test_500_idle_tables_take_under_a_hundredth_of_a_core_more_and_write_no_wal(
 def test_a_remedy_at_most_doubles_the_p99_of_writes(make_cluster, kafka, unique, remedy):
     rows = 400_000
     table = f"""CREATE TABLE t (id int PRIMARY KEY, n int) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF t DEFAULT;
-                CREATE TABLE old PARTITION OF t FOR VALUES FROM (MINVALUE) TO (0); INSERT INTO t SELECT generate_series(-50000, {rows}), 0"""
+                CREATE TABLE old PARTITION OF t FOR VALUES FROM (MINVALUE) TO (0);
+                INSERT INTO t SELECT generate_series(-50000, {rows}), 0"""
     pair = Followed(make_cluster({"fsync": "on"}), kafka, unique, table)
     pair.cluster.dropdb("copy")
     original, chance = pair.original, random.Random(1)

@@ -41,7 +41,8 @@ class Story:
         """There are few names, so that they come back."""
         old, new = self.chance.choice(self.columns), self.chance.choice([name for name in "abcde" if name not in self.columns] or [None])
         kind = self.chance.choice(["int", "bigint", "text", "numeric(9, 0)"])
-        changes = [(f"ALTER {old} SET DEFAULT '9'", [], []), (f"ALTER {old} DROP DEFAULT, ALTER {old} TYPE {kind} USING {old}::{kind}", [], [])]
+        changes = [(f"ALTER {old} SET DEFAULT '9'", [], [])]
+        changes += [(f"ALTER {old} DROP DEFAULT, ALTER {old} TYPE {kind} USING {old}::{kind}", [], [])]
         if new:
             changes += [(f"ADD {new} {kind}{default}", [], [new]) for default in ("", " DEFAULT '7'")]
             changes += [(f"RENAME {old} TO {new}", [old], [new])]

@@ -50,7 +50,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._run_as((SELECT relowner FROM pg_class WHERE oid = relation),
                         format(statement, VARIADIC relation::text || arguments))
 $$;
-COMMENT ON FUNCTION outbox._as_owner_of IS 'runs a statement as the owner of a table; its first placeholder is the table';
+COMMENT ON FUNCTION outbox._as_owner_of IS
+  'runs a statement as the owner of a table; its first placeholder is the table';
 
 CREATE FUNCTION outbox._refuse_change(what text, obstacle text, advice text) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp

@@ -75,7 +75,8 @@ BEGIN
   UPDATE outbox._copies SET description = description - 'name', local_name = holder WHERE relation = holder;
 END
 $$;
-COMMENT ON FUNCTION outbox._make_room IS 'frees a name that an earlier table of the follower has; an error for any other';
+COMMENT ON FUNCTION outbox._make_room IS
+  'frees a name that an earlier table of the follower has; an error for any other';
 
 CREATE FUNCTION outbox._create_copy(schema outbox._followed, name text) RETURNS regclass
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -141,7 +142,8 @@ DECLARE
 BEGIN
   -- outbox.mirror() would move the mirror of a table that a person has renamed.
   PERFORM outbox._refuse_change(format('the original has a table %s now', its.relation::regclass),
-                                format('The mirror of table %s has that name.', target), 'Call outbox.unmirror() for it.')
+                                format('The mirror of table %s has that name.', target),
+                                'Call outbox.unmirror() for it.')
   FROM outbox._mirror
   WHERE mirror.name IS NULL AND name = its.relation::regclass::text AND target IS NOT NULL;
   IF subscription.topic IS DISTINCT FROM its.topic
@@ -190,6 +192,9 @@ BEGIN
   END IF;
 
   UPDATE outbox._mirror SET dismissed = left_out WHERE name = its_mirror AND dismissed <> left_out;
+  PERFORM outbox._mirror_differs(its_mirror, 'events_outdated')
+  WHERE wanted.description -> 'outdated_in' IS DISTINCT FROM its.description -> 'outdated_in'
+    AND wanted.description -> 'key' = '[]';
   IF its.is_ended OR its.description -> 'rows_since' IS DISTINCT FROM wanted.description -> 'rows_since' THEN
     DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
     DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;

@@ -71,3 +71,23 @@ END
 $$;
 COMMENT ON FUNCTION outbox._require_origins IS
   'an error if a batch has an origin that the copy has not accepted; false for a mirror that is not followed';
+
+-- No repair can correct a row that has no key, so its record must not come before the description of its fields.
+CREATE FUNCTION outbox._require_description(target regclass, fields text[], time_ms bigint) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM FROM outbox._copies AS its
+  JOIN outbox._wanted_tables AS wanted USING (followed, topic)
+  WHERE its.relation = target AND its.is_created AND wanted.refusal IS NULL AND NOT wanted.description ? 'followed'
+    AND NOT fields <@ ARRAY(SELECT name FROM outbox._columns_in(its.description))
+    AND (wanted.description <> its.description OR extract(epoch FROM wanted.written_at) * 1000 < time_ms);
+  IF FOUND THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'it waits until its table has the new columns of the original',
+      DETAIL = 'The original describes them when its deploy is over.',
+      HINT = 'See outbox.followed_schemas.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_description IS 'makes a mirror that appends rows wait for a migration';

@@ -17,11 +17,12 @@ SELECT wanted.followed, wanted.topic, wanted.name, wanted.read_at,
        coalesce(found.causes, '{}') AS causes,
        found.since > coalesce(its.repaired_at, '-infinity') AS has_news
 FROM outbox._wanted_tables AS wanted
-LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.is_copy) = (wanted.followed, wanted.topic, true)
+LEFT JOIN outbox._followed_table AS its
+  ON (its.followed, its.topic, its.is_copy) = (wanted.followed, wanted.topic, true)
 LEFT JOIN outbox._mirror AS mirror ON mirror.target = its.relation
 LEFT JOIN outbox._subscription AS subscription ON subscription.name = mirror.name,
 LATERAL (SELECT array_agg(cause) AS causes,
-                max(coalesce(since, now())) FILTER (WHERE listed.cause IS NOT NULL) AS since
+                max(coalesce(since, now())) FILTER (WHERE listed.cause <> 'column_replaced') AS since
          FROM outbox._mirror_findings AS finding
          LEFT JOIN outbox._tended_mirror_cause_list AS listed USING (cause)
          WHERE finding.mirror = mirror.name) AS found;
@@ -172,7 +173,8 @@ COMMENT ON FUNCTION outbox._judge_copy IS 'the follower has compared a mirror wi
 CREATE FUNCTION outbox._remember_mirror_repair(mirror text, kept_rows bigint) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._copies
-  SET repaired_at = clock_timestamp(), verified_at = now(), keeps_rows = false, keeps_keys = keeps_keys AND kept_rows > 0
+  SET repaired_at = clock_timestamp(), verified_at = now(), keeps_rows = false,
+      keeps_keys = keeps_keys AND kept_rows > 0
   WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror)
 $$;
 COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';

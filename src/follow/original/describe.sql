@@ -123,11 +123,12 @@ COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on i
 CREATE VIEW outbox._capture_versions AS
 SELECT trigger.oid AS trigger,
        md5(concat(relname, trigger.tgargs, trigger.oid,
-                  ARRAY(SELECT (attnum, attname, atttypid, atttypmod) FROM pg_catalog.pg_attribute
+                  ARRAY(SELECT xmin FROM pg_catalog.pg_attribute
                         WHERE attrelid = tgrelid AND attnum > 0 ORDER BY attnum))) COLLATE "default" AS version
 FROM pg_catalog.pg_trigger AS trigger
 JOIN pg_catalog.pg_class ON pg_class.oid = trigger.tgrelid;
-COMMENT ON VIEW outbox._capture_versions IS 'for the row trigger of a capture: a text that changes with its description';
+COMMENT ON VIEW outbox._capture_versions IS
+  'for the row trigger of a capture: a text that changes with its description';
 
 CREATE FUNCTION outbox._describe_shape(captured oid, has_other_records boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
@@ -151,6 +152,11 @@ BEGIN
         'columns', ARRAY(SELECT type || jsonb_build_object('id', id, 'name', name)
                          FROM jsonb_populate_recordset(NULL::outbox._described_columns, present)))
   WHERE (followed, topic) = (its.followed, its.topic);
+  UPDATE outbox._originals
+  SET description = description || jsonb_build_object('outdated_in', revision + 1)
+  WHERE (followed, topic) = (its.followed, its.topic)
+    AND capture.key = '{}'
+    AND CASE WHEN its.numbered_in IS NULL THEN its.revision > 0 ELSE outbox._outdates_records(its, present) END;
   PERFORM outbox._begin_records_anew(its)
   WHERE capture.key <> '{}'
     AND (has_other_records
@@ -186,7 +192,8 @@ COMMENT ON FUNCTION outbox._end_original IS 'tells copies that no table of the s
 CREATE FUNCTION outbox._say_goodbye(followed text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT CASE WHEN topic IN (SELECT topic FROM outbox._captures)
-              THEN outbox._publish_table(its.followed, topic, '{"followed": false, "sending": false, "complete": false}')
+              THEN outbox._publish_table(its.followed, topic,
+                                         '{"followed": false, "sending": false, "complete": false}')
               ELSE outbox._end_original(its.followed, topic) END
   FROM outbox._originals AS its
   WHERE its.followed = _say_goodbye.followed

@@ -22,10 +22,16 @@ CREATE VIEW outbox._history AS
 SELECT generation || '/' || timeline AS history FROM outbox._identity ORDER BY generation DESC LIMIT 1;
 COMMENT ON VIEW outbox._history IS 'changes with outbox.adopt(), and with the timeline';
 
--- `ended_causes` are tended as differences, and `lasting_causes` while they last.
+-- `ended_causes` are tended as differences, and `lasting_causes` while they last. A deploy that has dropped a key
+-- gets a minute to add the next one.
 CREATE VIEW outbox._tended_captures AS
 SELECT named.oid AS source,
-       ARRAY(SELECT cause FROM outbox._tended_cause_list WHERE while_it_lasts) AS lasting_causes,
+       ARRAY(SELECT cause FROM outbox._tended_cause_list
+             WHERE while_it_lasts
+               AND (cause NOT IN ('key_column_dropped', 'key_not_unique')
+                    OR EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = named.oid AND indisprimary OFFSET 0)
+                    OR EXISTS (SELECT FROM outbox._difference
+                               WHERE topic = its.topic AND since > now() - interval '1 min'))) AS lasting_causes,
        ARRAY(SELECT cause FROM outbox._tended_cause_list)
          || CASE WHEN its.deletes_partitions IS NOT NULL THEN '{partition_removed, detach_pending}'::text[] END
          || CASE WHEN its.history <> (TABLE outbox._history) THEN '{restored}'::text[] END AS ended_causes

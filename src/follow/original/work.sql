@@ -87,7 +87,7 @@ DECLARE
   is_broken constant boolean := its.may_end_causes IS NOT NULL;
   state constant jsonb := outbox._state_to_publish(its);
   work text := CASE
-    WHEN 'place_taken' = ANY (its.causes) THEN NULL  -- It is a new table.
+    WHEN 'place_taken' = ANY (its.causes) AND its.trigger IS NULL THEN NULL  -- It is a new table.
     WHEN its.may_end_causes THEN 'recapture'
     WHEN is_broken AND (NOT its.is_registered OR its.is_in_doubt OR NOT its.description ? 'name') THEN NULL
     WHEN NOT its.is_registered THEN 'describe'

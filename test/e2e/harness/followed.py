@@ -103,7 +103,8 @@ class Followed:
 
     def is_at_rest(self, copy):
         """The copy has applied the newest descriptions, and no side has a problem or a task."""
-        sent = self.original.rows("SELECT topic, revision::text FROM outbox._originals WHERE description -> 'sending' <> 'true' OR is_ended")
+        rests = "description -> 'sending' <> 'true' OR is_ended"
+        sent = self.original.rows(f"SELECT topic, revision::text FROM outbox._originals WHERE {rests}")
         read = copy.rows("SELECT topic, description ->> 'revision' FROM outbox._wanted_tables")
         is_described = len(sent) == self.original.value("SELECT count(*) FROM outbox._originals") and set(sent) <= set(read)
         is_applied = not copy.rows("SELECT 1 FROM outbox._copy_states WHERE refusal IS NULL AND is_outdated")
