@@ -50,9 +50,13 @@ void run_and_close(Run& run) {
   {
     run_steps([&run] { return run.step(); });
   }
-  PG_FINALLY();
-  { run.close(); }
+  PG_CATCH();
+  {
+    run.close();
+    PG_RE_THROW();
+  }
   PG_END_TRY();
+  run.close();
 }
 
 // Both return why the step has to wait, as the detail of a notice, or nullptr. The application's messages queue behind ours, and must not
