@@ -25,7 +25,7 @@ std::vector<std::int64_t> newest_of(std::initializer_list<Sent> all) {
   std::vector<MirrorState> states;
   for (const Sent& sent : all) {
     const auto digest = static_cast<std::uint64_t>(sent.of == Of::record ? sent.offset : 0);
-    const KeyState base{{}, sent.partition, sent.of, false, sent.offset, sent.time, digest};
+    const KeyState base{{}, sent.partition, sent.of, Origin::unknown, sent.offset, sent.time, digest};
     states.push_back({base, sent.columns, sent.version.value_or(0), sent.kafka_key, sent.version.has_value()});
   }
   std::sort(states.begin(), states.end());
