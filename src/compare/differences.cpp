@@ -3,6 +3,7 @@
 
 #include "capture/state.hpp"
 #include "citus/citus.hpp"
+#include "compare/original.hpp"
 #include "compare/states.hpp"
 #include "compare/unasked.hpp"
 #include "process/errand.hpp"
@@ -60,7 +61,8 @@ class OneKey {
 
 class TableComparison {
  public:
-  TableComparison(Oid table, Oid function) : states_(table, function), topic_(states_.topic()) {}
+  explicit TableComparison(Original& original)
+      : original_(original), states_(original.describe()), topic_(states_.topic()) {}
 
   Compared run(TakeDifference take, void* state) {
     // A topic that cannot be read fails the call before the table is read.
@@ -68,8 +70,9 @@ class TableComparison {
     std::int64_t most = 0;
     for (const kafka::PartitionOffsets& partition : reader.offsets()) most += partition.end - partition.first;
     read_table();
-    pg::call([this] { await_published(topic_.c_str()); });
+    original_.await_published(topic_.c_str());
     read_topic(reader, most);
+    original_.require_whole_log();
     leave_out_later_messages();
     compare(take, state);
     Compared compared{rows_};
@@ -86,7 +89,7 @@ class TableComparison {
     start_ = pg::call([snapshot] {
       return pg::as_owner([snapshot] { return pg::sql(snapshot, "SELECT * FROM outbox._hold_log()")[0]; });
     });
-    states_.read_rows(snapshot, [this](std::span<const KeyState> some) {
+    original_.read_rows(snapshot, states_, [this](std::span<const KeyState> some) {
       for (const KeyState& row : some) sorter_.add(row);
       notices_.tell("rows of the table", rows_ += std::ssize(some));
     });
@@ -150,6 +153,7 @@ class TableComparison {
                       errhint("Capture the table to a new topic, and call outbox.backfill().")));
   }
 
+  Original& original_;
   States states_;
   std::string topic_;
   readback::Sorter<KeyState> sorter_;
@@ -194,6 +198,20 @@ void await_published(const char* topic) {
   });
 }
 
+void warn_of_other_origin(const char* table, const char* topic, long long keys) {
+  if (keys > 0)
+    ereport(
+        WARNING,
+        (errmsg("repair of %s deletes %lld keys that another database has published", table, keys),
+         errdetail("The header outbox-origin of their last records is not that of this database."),
+         errhint("If that database is meant to publish to topic \"%s\", call outbox.repair() there, without deletes.",
+                 topic)));
+}
+
+Compared find_differences(Original& original, TakeDifference take, void* state) {
+  return TableComparison(original).run(take, state);
+}
+
 Compared find_differences(Oid table, TakeDifference take, void* state) {
   capture::require_ownership(table);
   refuse_distributed(table);
@@ -204,7 +222,10 @@ Compared find_differences(Oid table, TakeDifference take, void* state) {
   (void)capture::leaves_of(relation, AccessShareLock);
   relation_close(relation, NoLock);
   Compared compared;
-  pg::enter([&] { compared = TableComparison(table, function).run(take, state); });
+  pg::enter([&] {
+    OwnTable original(table, function);
+    compared = find_differences(original, take, state);
+  });
   return compared;
 }
 

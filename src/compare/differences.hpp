@@ -36,5 +36,11 @@ struct Compared {
 
 // The caller must own the table.
 Compared find_differences(Oid table, TakeDifference take, void* state);
+// The same for any table. C++ code.
+class Original;
+Compared find_differences(Original& original, TakeDifference take, void* state);
+
+// For a repair with deletes. It does nothing for 0 keys.
+void warn_of_other_origin(const char* table, const char* topic, long long keys);
 
 }  // namespace outbox::compare

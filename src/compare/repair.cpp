@@ -133,13 +133,7 @@ class Repair {
       static_cast<Repair*>(repair)->take(found);
     };
     const Compared compared = find_differences(table_, take, this);
-    if (deletes_ && of_other_origin_ > 0)
-      ereport(
-          WARNING,
-          (errmsg("repair of %s deletes %lld keys that another database has published", name_, of_other_origin_),
-           errdetail("The header outbox-origin of their last records is not that of this database."),
-           errhint("If that database is meant to publish to topic \"%s\", call outbox.repair() there, without deletes.",
-                   topic_)));
+    if (deletes_) warn_of_other_origin(name_, topic_, of_other_origin_);
     stage_ = may_send(compared) ? Stage::send : Stage::ended;
   }
 

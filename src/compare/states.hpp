@@ -10,16 +10,35 @@
 
 namespace outbox::compare {
 
+// How a table is published.
+struct Published {
+  std::string topic;
+  std::string origin;  // empty: its database names none
+  bool is_debezium = false;
+  std::vector<Digest::Column> columns{};
+};
+
+// Server code. The bytes that Kafka gets for a key as a table makes it.
+std::string_view key_on_topic(const char* topic, std::string_view key);
+
 // Owner: one comparison.
 class States {
  public:
-  // The table is locked.
-  States(Oid table, Oid function);
+  explicit States(Published published);
   void close();
 
-  [[nodiscard]] const char* topic() const { return topic_; }
-  // `take` gets the rows that meet the condition, some at a time.
-  void read_rows(Snapshot snapshot, const std::function<void(std::span<const KeyState>)>& take);
+  [[nodiscard]] const char* topic() const { return topic_.c_str(); }
+  // These three are server code. `payload` is nullopt if the row has no message.
+  KeyState state_of_row(std::string_view key, std::optional<std::string_view> payload, std::string_view json_nulls);
+  KeyState state_without_key(std::string_view shown);
+  template <class F>
+  void in_scratch(F of_one_row) {
+    MemoryContext before = MemoryContextSwitchTo(scratch_);
+    of_one_row();
+    MemoryContextSwitchTo(before);
+    MemoryContextReset(scratch_);
+  }
+
   // The record has a key.
   KeyState state_of(const kafka::Record& record);
   static KeyState of_later_message(std::string_view key);
@@ -28,17 +47,13 @@ class States {
   [[nodiscard]] std::string key_of(const KeyState& state) const { return keys_.read(state.key_at); }
 
  private:
-  KeyState state_of(const capture::Table& table, TupleTableSlot* row);
-  void read_leaf(Oid oid, Snapshot snapshot, const std::function<void(std::span<const KeyState>)>& take);
   [[nodiscard]] std::optional<std::uint64_t> digest_of(std::string_view payload, std::string_view json_nulls) const;
 
-  Oid table_;
-  Oid function_;
-  const char* topic_ = nullptr;
-  const char* origin_ = nullptr;  // nullptr: this database names none
+  std::string topic_;
+  std::string origin_;
   bool is_debezium_ = false;
   bool has_schemas_ = false;
-  Digest digest_{{}};
+  Digest digest_;
   KeyFile keys_;
   MemoryContext scratch_ = nullptr;
 };

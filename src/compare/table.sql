@@ -63,6 +63,29 @@ END
 $$;
 COMMENT ON FUNCTION outbox._require_published IS 'waits for a minute at most until what is committed for a topic is published or dead';
 
+CREATE FUNCTION outbox._settle_dead_rows(its_topic text, relayed_from text DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  letters bigint[];
+  last_id bigint := -1;
+BEGIN
+  LOOP
+    letters := ARRAY(SELECT first_id
+                     FROM outbox._dead_letter AS letter
+                     WHERE topic = its_topic COLLATE "C" AND resent_at IS NULL AND discarded_at IS NULL
+                       AND first_id > last_id AND outbox._is_of_row(letter, relayed_from)
+                     ORDER BY first_id
+                     LIMIT 1000);
+    EXIT WHEN letters = '{}';
+    last_id := letters[cardinality(letters)];
+    PERFORM outbox._settle_unsent(outbox._lock_free_dead_letters(letters));
+  END LOOP;
+  RETURN last_id >= 0;
+END
+$$;
+COMMENT ON FUNCTION outbox._settle_dead_rows IS 'settles the dead letters of captured rows; false if there are none';
+
 -- Dead letters are settled first, since later messages of their keys may wait for them. A difference stands in for them until the end.
 CREATE FUNCTION outbox._begin_repair(source oid, deletes boolean) RETURNS timestamptz
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
@@ -70,8 +93,6 @@ AS $$
 DECLARE
   capture record;
   other record;
-  letters bigint[];
-  last_id bigint := -1;
 BEGIN
   SELECT c.topic, c.name INTO capture FROM outbox._captures c WHERE c.source = $1;
   SELECT fed.name, fed.source INTO other
@@ -87,15 +108,10 @@ BEGIN
                   ELSE format('Leave out deletes, or run: SELECT outbox.uncapture(%L);', other.name) END;
   END IF;
   -- A dead letter does not tell which table of this database it is from.
-  WHILE other.source IS NULL LOOP
-    letters := ARRAY(SELECT d.first_id FROM outbox._dead_letter d
-                     WHERE d.topic = capture.topic AND d.resent_at IS NULL AND d.discarded_at IS NULL AND d.first_id > last_id AND outbox._is_of_row(d)
-                     ORDER BY d.first_id LIMIT 1000);
-    EXIT WHEN letters = '{}';
-    last_id := letters[cardinality(letters)];
-    PERFORM outbox._note_difference(capture.topic, capture.name, 'repair_unfinished'),
-            outbox._settle_unsent(outbox._lock_free_dead_letters(letters));
-  END LOOP;
+  IF other.source IS NULL THEN
+    PERFORM outbox._note_difference(capture.topic, capture.name, 'repair_unfinished')
+    WHERE outbox._settle_dead_rows(capture.topic);
+  END IF;
   RETURN outbox._claim_differences($1, NULL);
 END
 $$;

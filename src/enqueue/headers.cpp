@@ -24,7 +24,9 @@ constexpr const char* text_only = "Headers are text in UTF-8.";
 int64 check_name(const JsonbValue& name, bool may_be_captured) {
   const pg::Bytes utf8 = pg::to_utf8(name.val.string.val, name.val.string.len, "header name", text_only);
   const std::string_view text(utf8.data, utf8.size);
-  if (may_be_captured && (text == origin_header || text == json_nulls_header)) return utf8.size;
+  if (may_be_captured &&
+      (text == origin_header || text == json_nulls_header || text == former_key_header || text == present_key_header))
+    return utf8.size;
   if (utf8.size == 2 && memcmp(utf8.data, "id", 2) == 0)
     ereport(ERROR,
             (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("header name \"id\" is reserved"),

@@ -47,11 +47,14 @@ Field given_headers(Field headers);
 Field with_transaction_headers(Field own);
 bool check_headers_setting(char** value, void** extra, GucSource source);
 
-// Only a capture writes these two headers.
+// Only a capture writes these headers.
 // The id of the database that has made the change (capture/send/origin.sql).
 constexpr std::string_view origin_header = "outbox-origin";
 // A JSON array of the columns whose value is JSON's null. In the payload they look like an SQL NULL.
 constexpr std::string_view json_nulls_header = "outbox-json-nulls";
+// A tombstone of a repair for a key in a form that the table no longer makes, and the key that its row has now.
+constexpr std::string_view former_key_header = "outbox-former-key";
+constexpr std::string_view present_key_header = "outbox-present-key";
 
 struct Message {
   Datum topic = 0;  // text

@@ -157,6 +157,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack(text, text, interval), outbox.unexpect_ack, outbox.set_ack_topic',
     'EXECUTE ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb)', 'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)',
     'EXECUTE ON FUNCTION outbox.verify_mirror, outbox.accept_differences', 'EXECUTE ON PROCEDURE outbox.repair_mirror',
+    'SELECT ON TABLE outbox.source_captures', 'EXECUTE ON FUNCTION outbox.verify_source_table',
+    'EXECUTE ON PROCEDURE outbox.repair_source_table',
     'EXECUTE ON FUNCTION outbox.origin()', 'EXECUTE ON FUNCTION outbox._ack_record']
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';

@@ -24,13 +24,17 @@ char* text_of(std::string_view bytes) {
   return pg_any_to_server(pnstrdup(bytes.data(), size), size, PG_UTF8);
 }
 
+bool has_header(const enqueue::Field& headers, std::string_view name) {
+  JsonbContainer* root = headers.null ? nullptr : &DatumGetJsonbP(headers.value)->root;
+  JsonbValue value;
+  return root && JsonContainerIsObject(root) &&
+         getKeyJsonValueFromContainer(root, name.data(), static_cast<int>(name.size()), &value);
+}
+
 // A source marks the rows of a capture with the format avro by this header, which no producer can give. True: it was there.
 bool remove_avro_mark(enqueue::Field& headers) {
   constexpr std::string_view name = "outbox-format";
-  JsonbContainer* root = headers.null ? nullptr : &DatumGetJsonbP(headers.value)->root;
-  JsonbValue value;
-  if (!root || !JsonContainerIsObject(root) || !getKeyJsonValueFromContainer(root, name.data(), name.size(), &value))
-    return false;
+  if (!has_header(headers, name)) return false;
   headers.value = DirectFunctionCall2(jsonb_delete, headers.value, varlena_of(name));
   return true;
 }
@@ -54,6 +58,10 @@ bool remove_avro_mark(enqueue::Field& headers) {
     ereport(ERROR,
             (errcode(ERRCODE_DATETIME_VALUE_OUT_OF_RANGE), errmsg("enqueued_at is no time that a record can have")));
   checked->enqueued_at = row.enqueued_at;
+  // A repair has read a former key from the topic, so no schema applies to it.
+  const bool has_former_key = has_header(checked->message.headers, enqueue::former_key_header);
+  const enqueue::Field key = checked->message.key;
+  if (has_former_key) checked->message.key.null = true;
   const enqueue::Forms forms{schema::Form::unknown, row.is_text ? schema::Form::text : schema::Form::bytes};
   if (row.taken_id)
     checked->failed = {psprintf("its message_id %s belongs to a message of another source or topic; it is resent with "
@@ -68,6 +76,7 @@ bool remove_avro_mark(enqueue::Field& headers) {
                        enqueue::invalid_record};
   else
     checked->failed = enqueue::make_publishable(&checked->message, forms);
+  if (has_former_key) checked->message.key = key;
 }
 
 // To be called for the error in flight, which it clears. An error that is not about the row is raised again, and pg::recover()

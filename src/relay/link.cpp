@@ -237,7 +237,11 @@ Answer Link::step_request() {
       state_ = State::idle;
       return std::move(answer_);
     }
-    if (PQresultStatus(part.get()) != PGRES_TUPLES_OK) throw refusal(part.get());
+    if (const auto status = PQresultStatus(part.get()); status != PGRES_TUPLES_OK && status != PGRES_COMMAND_OK) {
+      Trouble trouble = refusal(part.get());
+      trouble.error = std::move(part);
+      throw Trouble(trouble);
+    }
     answer_ = std::move(part);
   }
   if (Clock::now() < deadline_) return nullptr;

@@ -26,6 +26,7 @@ using Answer = std::unique_ptr<PGresult, net::Deleter<PQclear>>;
 struct Trouble : std::runtime_error {
   Trouble(Code code, const std::string& reason) : std::runtime_error(reason), code(code) {}
   Code code;
+  std::shared_ptr<PGresult> error{};  // if the source has raised one
 };
 
 struct Parameter {
@@ -64,6 +65,7 @@ class Link {
   // The process id that the other side has named at the login.
   [[nodiscard]] int announced_pid() const { return PQbackendPID(connection_.get()); }
   void send(const Request& request);
+  void set_timeout(std::chrono::milliseconds timeout) { timeout_ = timeout; }
   // When step() wants to be called at the latest.
   [[nodiscard]] Clock::time_point next() const { return is_idle() ? Clock::time_point::max() : step_at_; }
 

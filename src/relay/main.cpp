@@ -4,11 +4,11 @@
 
 #include <algorithm>
 
-#include "config/server_options.hpp"
 #include "log/situation.hpp"
 #include "pg/sql.hpp"
 #include "process/job.hpp"
 #include "process/transaction.hpp"
+#include "relay/options.hpp"
 #include "relay/source.hpp"
 #include "settings.hpp"
 
@@ -34,24 +34,6 @@ char* name_of_relay(const char* source) {
   return psprintf("%s:%s/%s as %s (%llx-%x-%x)", host, GetConfigOption("port", false, false),
                   get_database_name(MyDatabaseId), source, static_cast<unsigned long long>(ours.system_identifier),
                   place, ours.extension);
-}
-
-std::optional<Options> read_options(const char* name) {
-  const ForeignServer* server = pg::call([name] {
-    const ForeignServer* found = GetForeignServerByName(name, true);
-    return found && config::uses_wrapper(found, "outbox_source") ? found : nullptr;
-  });
-  if (!server) return std::nullopt;
-  Options options;
-  for (List* list : {server->options, pg::call([server] { return config::mapping_of(server).options; })})
-    for (int i = 0; i < list_length(list); i++) {
-      auto* option = static_cast<DefElem*>(list_nth(list, i));
-      options[option->defname] = pg::call([option] {
-        const char* value = defGetString(option);
-        return pg_server_to_any(value, static_cast<int>(strlen(value)), PG_UTF8);
-      });
-    }
-  return options;
 }
 
 // In a transaction.

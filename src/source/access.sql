@@ -80,6 +80,10 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     -- backfill
     || '{backfill, _chunk_query, _begin_backfill, _send_chunk, _has_dead_letters, _removed_by, _claim_differences,
          _clear_differences, _must_begin_anew}'
+    -- repair
+    || '{allow_repair, _put_agent, _require_role, _serve_relay, _serve_state, _serve_rows, _rows_after, _envelope,
+         _queries_by_key, _values_of_key, _present_form, _send_former_key, _send_tombstone, _send_keys,
+         _drop_unused_agent, _value_of_plain_key, _require_readable}'
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]
@@ -89,13 +93,14 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON outbox.captures, outbox._captures, outbox._capture_triggers, outbox._stored_definitions',
     'SELECT ON outbox._table_names, outbox._partition_trees, outbox._generated_columns, outbox._topic_tables',
     'SELECT ON outbox._shapes, outbox._change_cause_list, outbox._present_causes, outbox._worded_findings',
-    'SELECT ON outbox._origin, outbox._all_differences',
+    'SELECT ON outbox._origin, outbox._all_differences, outbox._agents, outbox._defaulted_columns',
     'SELECT ON outbox._difference, outbox._differences, outbox._capture_problems, outbox._relay_schema',
     'SELECT (source, definition, numbered_in, numbering, seen, members) ON outbox._captured',
     'SELECT, DELETE ON outbox._own_ended',
     'SELECT, UPDATE (noted_in, claimed_at), DELETE ON outbox._own_differences',
     'SELECT, UPDATE (is_ended, seen, accepted_name, former_columns, shares_topic, keeps_keys, last_key, backfill_rows,
-                     backfill_started_at, backfill_advanced_at, backfill_finished_at) ON outbox._own_captured',
+                     backfill_started_at, backfill_advanced_at, backfill_finished_at, repair_allowed_by)
+     ON outbox._own_captured',
     'SELECT, INSERT, UPDATE, DELETE ON outbox._own_schemas']
 $$;
 
@@ -105,7 +110,8 @@ AS $$
 DECLARE
   change text := CASE WHEN give THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END;
   names name[] := CASE kind WHEN 'producer' THEN outbox._producer_functions()
-    ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables}' END;
+    ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
+           _table_to_compare, _last_unpublished}' END;
   rights text[] := CASE kind WHEN 'producer' THEN outbox._producer_rights()
     ELSE ARRAY['REFERENCES (one_row) ON outbox._relay'] END;
   what text;

@@ -6,8 +6,10 @@ import os
 
 import pytest
 from harness import SEED, Cluster, EmbeddedKafka, RealKafka, resources
+from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.late_cluster import LateCluster
+from harness.source import WITHOUT_LIBRARY, Source
 from harness.subscriber import Subscriber
 from harness.topics import Topics
 
@@ -113,6 +115,21 @@ def kafka():
 def follow(make_cluster, kafka, unique):
     """Makes a followed schema and its copy, in a cluster of the test's own."""
     return lambda before=T, arguments="": Followed(make_cluster(QUICK), kafka, unique, before, arguments)
+
+
+@pytest.fixture(scope="session")
+def cluster_of_sources():
+    """One cluster without the library. Do not restart, kill or reconfigure it."""
+    with Cluster(WITHOUT_LIBRARY) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def capture_at_source(cluster_of_sources, shared_cluster, database, kafka, unique, closing):
+    """capture_at_source(definition, arguments) captures the table `t` of a new source, whose relay is `database`."""
+    source = Source(cluster_of_sources, unique)
+    yield lambda *table: closing(CapturedAtSource(source, shared_cluster, database, kafka, kafka.create_topic(unique), *table))
+    cluster_of_sources.dropdb(unique)
 
 
 @pytest.fixture

@@ -298,7 +298,7 @@ UNION SELECT 'REFERENCES on a column of _relay' WHERE has_any_column_privilege(%
 UNION SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(%(role)s, oid, 'EXECUTE')"""
 OF_MONITORS = {"USAGE on schema", "SELECT on backlog"}
 OF_RELAYS = OF_MONITORS | {"_take", "_open_window", "_fetch", "_settle", "_tidy", "REFERENCES on a column of _relay"}
-OF_RELAYS |= {"_await_window", "_count_waiting", "_captured_tables"}
+OF_RELAYS |= {"_await_window", "_count_waiting", "_captured_tables", "_table_to_compare", "_last_unpublished"}
 OF_PRODUCERS = OF_MONITORS | {"enqueue", "cancel", "reschedule", "consume_once", "SELECT on messages", "INSERT on messages"}
 OF_PRODUCERS |= {"_enqueue", "_text", "_refuse_as_replica"}
 OF_PRODUCERS |= {"capture", "uncapture", "backfill", "accept_differences", "capture_schema", "uncapture_schema", "backfill_schema"}
@@ -310,6 +310,7 @@ OF_PRODUCERS |= {"SELECT on _partition_trees", "SELECT on _generated_columns"}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("_stored_definitions", "_topic_tables", "_shapes", "_change_cause_list", "_differences")}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("_present_causes", "_worded_findings", "_capture_problems")}
 OF_PRODUCERS |= {f"{right} on _own_schemas" for right in ("SELECT", "INSERT", "UPDATE", "DELETE")}
+OF_PRODUCERS |= {"allow_repair", "_send_former_key", "SELECT on _agents", "SELECT on _defaulted_columns"}
 STEPS = "SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^_' AND NOT prosecdef"
 
 

@@ -21,10 +21,17 @@ PLANT = "INSERT INTO t VALUES (0, 'unseen'); UPDATE t SET v = 'unseen' WHERE id 
 REPAIR = "CALL outbox.repair('t', deletes => true)"
 
 
+def also_at_a_source(*marks):
+    return pytest.mark.parametrize("capture", ["extension", pytest.param("source", marks=marks)], indirect=True)
+
+
 @pytest.fixture
-def capture(shared_cluster, database, kafka, unique, closing):
+def capture(request, shared_cluster, database, kafka, unique, closing):
     def make(definition=TABLE, arguments="", rows=20):
-        table = closing(Captured(shared_cluster, database, kafka, kafka.create_topic(unique), definition, arguments))
+        if getattr(request, "param", None) == "source":
+            table = request.getfixturevalue("capture_at_source")(definition, arguments)
+        else:
+            table = closing(Captured(shared_cluster, database, kafka, kafka.create_topic(unique), definition, arguments))
         table.run(FILL.format(rows))
         return table
 
@@ -47,6 +54,7 @@ def finds_and_repairs(table, sent):
 @pytest.mark.parametrize(
     ("definition", "arguments", "sent"), [(TABLE, "", 6), (HASHED, "format => 'debezium'", 9)], ids=["row", "debezium"]
 )
+@also_at_a_source()
 def test_what_was_planted_is_found_and_nothing_else_is_sent(capture, definition, arguments, sent):
     finds_and_repairs(capture(definition, arguments), sent)
 
@@ -71,18 +79,20 @@ def test_with_schemas_values_are_compared_and_not_their_ids(capture, closing):
     assert table.verify() == (18, 0, 0, 0)
 
 
+@also_at_a_source(pytest.mark.soak)
 def test_a_few_keys_are_shown_and_records_of_other_producers_are_differences(capture):
     table = capture(arguments="condition => 'id <> 20'")
     table.records()
     for key, value in [(b"1", b"no JSON"), (b"20", b'{"id":20}'), (b"\xff", b"{}"), (None, b"{}")]:
         produce(table.kafka, table.topic, [value], {"partitioner": "murmur2_random"}, key=key)
     unseen(table, "INSERT INTO t SELECT generate_series(100, 150)")
-    missing, stale, extra = table.session.execute("SELECT missing_keys, stale_keys, extra_keys FROM outbox.verify_table('t')").fetchone()
+    missing, stale, extra = table.execute("SELECT missing_keys, stale_keys, extra_keys FROM outbox.verify_table('t')").fetchone()
     assert (len(missing), stale, sorted(extra)) == (10, ["1"], ["20", r"\xff"])
     table.run(REPAIR)
     assert table.verify() == (70, 0, 0, 0)
 
 
+@also_at_a_source(pytest.mark.soak)
 def test_a_key_that_ends_differently_in_two_partitions_is_warned_of(capture):
     table = capture(rows=1)
     (record,) = table.records()
@@ -94,6 +104,7 @@ def test_a_key_that_ends_differently_in_two_partitions_is_warned_of(capture):
 
 
 @pytest.mark.parametrize("definition", [TABLE, TABLE.replace("integer", "text")], ids=["integer", "text"])
+@also_at_a_source()
 def test_the_tombstones_of_a_former_form_of_the_key_say_so(capture, definition):
     table = capture(definition, "format => 'debezium'", rows=2)
     table.run("SELECT outbox.capture('t', format => 'row'); INSERT INTO t VALUES (3)")
@@ -131,6 +142,7 @@ def writer(table, number, rows):
 
 
 @pytest.mark.parametrize("definition", [TABLE, HASHED], ids=["plain", "partitioned"])
+@also_at_a_source(pytest.mark.soak)
 def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_removes_them(capture, definition):
     rows = size(2000, 100_000)
     table = capture(definition, rows=rows)
@@ -150,6 +162,7 @@ def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_
     assert (table.equals_topic(), table.problem) == (True, None)
 
 
+@also_at_a_source()
 def test_a_delete_waits_for_an_open_insert_of_its_key_and_a_cancelled_repair_leaves_the_problem(capture):
     table = capture()
     unseen(table, "DELETE FROM t WHERE id IN (1, 2)")
@@ -158,7 +171,7 @@ def test_a_delete_waits_for_an_open_insert_of_its_key_and_a_cancelled_repair_lea
         other.execute("INSERT INTO t VALUES (1, 'back')")
         repair = threads.submit(table.run, REPAIR)
         wait_until(lambda: other.execute(waiting).fetchall(), interval=0.01)
-        wait_until(lambda: repair.done() or table.session.cancel())
+        wait_until(lambda: repair.done() or table.cancel_repair())
         assert isinstance(repair.exception(), psycopg.errors.QueryCanceled)
         assert table.problem
         repair = threads.submit(table.run, REPAIR)

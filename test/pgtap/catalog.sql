@@ -29,11 +29,13 @@ SELECT set_eq(
   $$SELECT c.relname::text FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND c.relname NOT LIKE '\_%'$$,
   ARRAY['messages', 'lanes', 'workers', 'segments', 'failures', 'metrics', 'alerts', 'alert_rules', 'webhooks',
         'mirrors', 'subscriptions', 'dead_records', 'settled_dead_records', 'consumer_groups', 'expected_acks', 'followed_schemas', 'left_out_tables',
+        'source_captures',
         'dead_letters', 'settled_dead_letters', 'parked_messages', 'scheduled_messages', 'topics', 'captures', 'sources', 'nodes', 'schemas'], 'users meet these views and no table');
 SELECT set_eq(
   $$SELECT DISTINCT proname::text FROM ours WHERE proname NOT LIKE '\_%'$$,
   ARRAY['enqueue', 'get_message', 'version', 'pause', 'resume', 'wait_published', 'drain', 'roll', 'set_lanes', 'adopt', 'resend', 'resend_all', 'discard', 'explain', 'replay', 'reset_counters', 'set_archive_function', 'set_topic', 'reset_topic',
         'sync_nodes', 'configure_kafka', 'add_source', 'drop_source', 'set_schema', 'reset_schema', 'decode', 'schema_name',
+        'verify_source_table', 'repair_source_table',
         'capture', 'uncapture', 'backfill', 'verify_table', 'repair', 'verify_mirror', 'repair_mirror', 'origin',
         'accept_differences', 'verify', 'check_kafka', 'reset_for_tests', 'cancel', 'reschedule', 'consume_once', 'set_alert', 'set_webhook', 'drop_webhook', 'test_webhook',
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',

@@ -78,6 +78,7 @@ SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
         'EXECUTE on accept_differences', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on avro_schema', 'EXECUTE on origin',
         'EXECUTE on capture', 'EXECUTE on uncapture', 'EXECUTE on backfill', 'EXECUTE on _capture', 'SELECT on captures',
         'EXECUTE on _trigger_arguments', 'EXECUTE on _capture_condition', 'EXECUTE on _capture_problem',
+        'EXECUTE on _reasons_to_leave_out',
         'EXECUTE on capture_schema', 'EXECUTE on uncapture_schema', 'EXECUTE on backfill_schema', 'EXECUTE on _capture_in_schema', 'EXECUTE on _prepare_in_schema', 'EXECUTE on _backfill_in_schema',
         'EXECUTE on _schema_tables', 'EXECUTE on _is_excluded', 'EXECUTE on _default_topic', 'EXECUTE on _exclusions', 'EXECUTE on _check_exclude',
         'EXECUTE on _plan_schema', 'EXECUTE on _check_plan', 'EXECUTE on _lock_tables', 'EXECUTE on _captured_in', 'SELECT on _captures',
@@ -165,6 +166,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'SELECT on followed_schemas', 'SELECT on left_out_tables',
         'EXECUTE on read_topic', 'EXECUTE on get_payload',
         'EXECUTE on verify', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on check_kafka', 'SELECT on captures',
+        'EXECUTE on verify_source_table', 'EXECUTE on repair_source_table', 'SELECT on source_captures',
         'EXECUTE on origin', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         -- These two have a second signature.
         'EXECUTE on cancel', 'EXECUTE on expect_ack'], 'an operator sees and mends, but does not enqueue or grant');

@@ -13,6 +13,9 @@ VALUES
   ('keys_without_row', 'decision', 'it has keys without a row',
    'If they are to stay, call outbox.accept_differences(). '
    'To delete all of them, run: CALL outbox.repair(%L, deletes => true);'),
+  ('keys_without_source_row', 'decision', 'it has keys that have no row',
+   'To delete all of them, call outbox.repair_source_table() on the relay with deletes => true. If they are to stay, '
+   'run: SELECT outbox.accept_differences(%L);'),
 
   -- the way to Kafka
   ('topic_deleted', 'backfill', 'the topic was deleted', NULL),

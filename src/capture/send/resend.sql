@@ -12,10 +12,13 @@ CREATE FUNCTION outbox._current_row(source oid, given bytea, OUT outcome text, O
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_current_row';
 COMMENT ON FUNCTION outbox._current_row IS 'locks the row with a key, and returns its message; outcome is row, none, locked, failed (it has no message) or unreadable';
 
-CREATE FUNCTION outbox._is_of_row(letter outbox._dead_letter) RETURNS boolean
+CREATE FUNCTION outbox._is_of_row(letter outbox._dead_letter, relayed_from text DEFAULT NULL) RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT coalesce($1.headers ? 'op' AND NOT $1.headers ? 'outbox-source', false) AND NOT $1.corrected $$;
-COMMENT ON FUNCTION outbox._is_of_row IS 'whether a capture may have made this dead letter';
+AS $$
+  SELECT coalesce(letter.headers ? 'op', false) AND NOT letter.corrected
+         AND letter.headers ->> 'outbox-source' IS NOT DISTINCT FROM relayed_from
+$$;
+COMMENT ON FUNCTION outbox._is_of_row IS 'whether a capture, here or at that source, may have made this dead letter';
 
 CREATE FUNCTION outbox._only_table_of(topic text) RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp

@@ -198,11 +198,12 @@ BEGIN
   PERFORM outbox._leave_topic(captured);
   PERFORM outbox._look_at(source) WHERE captured.exclude <> '{}';
   UPDATE outbox._own_captured
-  SET is_ended = true, seen = NULL, former_columns = '{}', shares_topic = false, keeps_keys = false
+  SET is_ended = true, seen = NULL, former_columns = '{}', shares_topic = false, keeps_keys = false,
+      repair_allowed_by = NULL
   WHERE present = captured.source;
   EXECUTE format('DROP TRIGGER IF EXISTS %2$I ON %1$s; DROP TRIGGER IF EXISTS outbox_capture_truncate ON %1$s', source,
                  coalesce((SELECT t.tgname FROM pg_trigger t WHERE t.oid = captured.trigger), 'outbox_capture'));
-  PERFORM outbox._drop_function(captured.function);
+  PERFORM outbox._drop_function(captured.function), outbox._drop_unused_agent(source);
 END
 $$;
 COMMENT ON FUNCTION outbox.uncapture IS 'stops publishing the changes of a table';

@@ -1,5 +1,5 @@
 -- The lasting causes that only a source has, in the form of src/capture/problem/lasting.sql, and how it advises a
--- repair, which it does not have.
+-- repair, which runs on its relay.
 
 -- A partition's secret comes before the differences, whose backfill would publish it.
 CREATE OR REPLACE VIEW outbox._local_cause_list (cause, rank, remedy, description, advice) AS
@@ -64,13 +64,13 @@ CROSS JOIN LATERAL (
   WHERE secret IS NOT NULL
 ) AS found;
 
+-- The relay's own name tells what it calls this source.
 CREATE OR REPLACE VIEW outbox._repair_advice (remedy, call, advice) AS
-SELECT remedy,
-       'The problem then says how to fix the topic, which may take a new one.',
-       'Keys whose rows are gone, or old forms of keys, may still be on the topic. A source cannot find them, and a '
-       'consumer that reads the topic anew gets their rows. Capture the table to a new topic. Or, if they may stay, '
-       'run these one at a time: CALL outbox.backfill(%1$L); SELECT outbox.accept_differences(%1$L);'
-FROM unnest('{repair, repair_with_deletes}'::text[]) AS remedy;
+SELECT remedy, steps, 'Run: ' || steps
+FROM (VALUES ('repair', ''), ('repair_with_deletes', ', deletes => true')) AS listed (remedy, arguments),
+     coalesce((SELECT substring(relay FROM ' as (.*) [(]') FROM outbox._relay), '...') AS source_name,
+     concat('SELECT outbox.allow_repair(%1$L); Then, as an operator of the relay: CALL outbox.repair_source_table(',
+            replace(quote_literal(source_name), '%', '%%'), ', %1$L', arguments, ');') AS steps;
 
 CREATE OR REPLACE VIEW outbox._tended_captures AS
 SELECT NULL::oid AS source, NULL::text[] AS lasting_causes, NULL::text[] AS ended_causes WHERE false;

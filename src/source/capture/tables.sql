@@ -68,6 +68,7 @@ IF installed < '{0,5}' THEN
   ALTER TABLE outbox._captured
     ADD members        oid[],
     ADD accepted_name  text,
+    ADD repair_allowed_by name,
     ADD former_columns text[]  NOT NULL DEFAULT '{}',
     ADD shares_topic   boolean NOT NULL DEFAULT false,
     ADD keeps_keys     boolean NOT NULL DEFAULT false;

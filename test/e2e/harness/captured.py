@@ -37,14 +37,20 @@ class Captured:
     def __exit__(self, *_):
         self.session.close()
 
+    def execute(self, statement):
+        return self.session.execute(statement)
+
+    def cancel_repair(self):
+        self.session.cancel()
+
     def run(self, statement):
         """Returns the warnings of the statement."""
         self.warnings.clear()
-        self.session.execute(statement)
+        self.execute(statement)
         return [*self.warnings]
 
     def value(self, query):
-        return self.session.execute(query).fetchone()[0]
+        return self.execute(query).fetchone()[0]
 
     @property
     def problem(self):
@@ -55,7 +61,7 @@ class Captured:
 
     def verify(self):
         """rows, missing, stale, extra"""
-        return self.session.execute("SELECT rows, missing, stale, extra FROM outbox.verify_table('t')").fetchone()
+        return self.execute("SELECT rows, missing, stale, extra FROM outbox.verify_table('t')").fetchone()
 
     def records(self):
         drain(self.cluster, self.dbname)
