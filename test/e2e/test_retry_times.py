@@ -107,8 +107,8 @@ def test_a_time_that_no_back_off_gives_is_due(shared_cluster, database, missing,
 def test_a_time_within_the_cap_is_waited_for(shared_cluster, database, missing):
     park(shared_cluster, database, missing)
     attempts = held(shared_cluster, database, missing)[0]
-    set_next(shared_cluster, database, missing, "clock_timestamp() + interval '2 s'")
     set_at = shared_cluster.value("SELECT clock_timestamp()", dbname=database)
+    set_next(shared_cluster, database, missing, "clock_timestamp() + interval '2 s'")
     wait_tried(shared_cluster, database, missing, attempts, 2 + SOON_S)
     query = "SELECT extract(epoch FROM min(last_failed_at) - %s)::float8 FROM outbox.parked_messages"
     assert shared_cluster.value(query, [set_at], dbname=database) > 1.9

@@ -18,6 +18,14 @@ FOR_PRODUCERS += ["accept_differences", "verify_table", "repair", "capture_schem
 FOR_PRODUCERS += ["_prepare_in_schema", "schema_name"]
 FOR_PRODUCERS += ["_capture_in_schema", "_schema_tables", "_is_excluded", "_default_topic", "_exclusions", "_check_exclude", "_plan_schema"]
 FOR_PRODUCERS += ["_check_plan", "_lock_tables", "_captured_in", "_backfill_in_schema", "avro_schema", "origin"]
+FOR_PRODUCERS += ["_reasons_to_leave_out", "_problem_of_followed", "_follow_schema"]
+VIEWS_OF_PRODUCERS = [f"outbox.{name}" for name in ("messages", "captures", "_captures", "_own_schemas")]
+VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables"]
+# Everybody may call these, and they ask for the right on their released signatures.
+WITH_FOLLOW = [
+    "outbox.capture_schema(text,text[],text,text,boolean,boolean,text[],text)",
+    "outbox.mirror_schema(text,text[],text,boolean,text)",
+]
 
 
 @pytest.fixture(scope="module")
@@ -111,17 +119,18 @@ def everything_forbidden(server, db, role):
                 statements += [f"INSERT INTO {name} DEFAULT VALUES", f"DELETE FROM {name}", f"TRUNCATE {name}", f"LOCK TABLE {name}"]
             for statement in statements:
                 # a producer may select from these, and sees no message
-                if name in ("outbox.messages", "outbox.captures", "outbox._captures", "outbox._own_schemas"):
+                if name in VIEWS_OF_PRODUCERS:
                     continue
                 if not isinstance(error := attempt(c, statement), Denied):
                     yield f"{statement}: {error}"
         # asked, not called: PostgreSQL does not check the rights of a strict function that it calls with NULL
-        yield from (f"may call {signature}" for signature, allowed in functions if allowed)
+        yield from (f"may call {signature}" for signature, allowed in functions if allowed and signature not in WITH_FOLLOW)
         calls = ("pause()", "resume()", "roll()", "drain()", "adopt()", "reset_counters()", "version()", "_open_segment()",
                  "get_message(gen_random_uuid())", "resend(gen_random_uuid())", "wait_published(gen_random_uuid())",
                  f"grant_operator('{role}')", f"grant_producer('{role}')")
         for statement in (
             *(f"SELECT outbox.{call}" for call in calls),
+            "SELECT outbox.mirror_schema('public', follow => true)",
             "CREATE TABLE outbox.mine (x int)",
             "CREATE SERVER mine FOREIGN DATA WRAPPER outbox_kafka",
             "ALTER SERVER kafka OPTIONS (SET \"bootstrap.servers\" '127.0.0.1:1')",
@@ -184,7 +193,7 @@ def test_a_restore_without_privileges_opens_nothing(server, db, embedded, make_r
     copy = server.createdb(f"{db}_copy")
     try:
         server.restore(server.dump("--no-acl", dbname=db), copy)
-        assert server.sql(CALLABLE, ["", producer], copy) == []
+        assert server.sql(CALLABLE, ["", producer], copy) == [(signature,) for signature in WITH_FOLLOW]
         server.sql("SELECT outbox.grant_producer(%s::text::regrole)", [producer], copy)
         assert server.sql(CALLABLE, ["", producer], copy) == before
         assert list(everything_forbidden(server, copy, producer)) == []

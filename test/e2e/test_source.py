@@ -391,7 +391,8 @@ def calls_that_go_through(source, role):
 
 CALLS_OF_PRODUCERS = {"_enqueue", "cancel", "reschedule", "consume_once"}
 CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters"}
-CALLS_OF_RELAYS = {"_take", "_open_window", "_fetch", "_settle", "_tidy", "_count_waiting", "_captured_tables"}
+CALLS_OF_RELAYS_IN_0_3 = {"_take", "_open_window", "_fetch", "_settle", "_tidy"}
+CALLS_OF_RELAYS = CALLS_OF_RELAYS_IN_0_3 | {"_count_waiting", "_captured_tables", "_table_to_compare", "_last_unpublished"}
 
 
 def restore_without_privileges(source):
@@ -429,7 +430,7 @@ def test_a_grant_on_all_functions_makes_no_relay(source):
 def test_an_update_closes_what_was_open_at_a_source_of_0_3(grantee, managed, unique):
     source = Source(managed, unique, script=released_script("0.3"))
     source.sql(f"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO {grantee}")
-    assert calls_that_go_through(source, "app") >= CALLS_OF_RELAYS - {"_count_waiting", "_captured_tables"}
+    assert calls_that_go_through(source, "app") >= CALLS_OF_RELAYS_IN_0_3
     source.sql(source_script())
     assert [calls_that_go_through(source, role) for role in ("app", "relay")] == [CALLS_OF_PRODUCERS, CALLS_OF_RELAYS]
     managed.dropdb(unique)
