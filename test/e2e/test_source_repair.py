@@ -6,7 +6,7 @@ import json
 
 import psycopg
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, processes, wait_until
 from harness.captured_at_source import CapturedAtSource
 from harness.registry import Registry
 from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script, wait_source
@@ -229,3 +229,24 @@ def test_what_a_failover_has_lost_is_found_and_repaired(make_cluster, kafka, uni
     table.reconnect()
     assert table.verify() == (21, 1, 1, 1)
     assert (table.run(REPAIR), table.equals_topic()) == ([], True)
+
+
+@pytest.mark.soak
+def test_four_times_the_rows_take_no_more_memory_on_either_side(capture):
+    table, peaks, filled = capture(rows=0), [], 0
+    at_source = "SELECT max(pid) FROM pg_stat_activity WHERE application_name = 'outbox repair' AND datname = current_database()"
+    for rows in (300_000, 1_200_000):
+        table.run(f"INSERT INTO t SELECT i, 'first' FROM generate_series({filled + 1}, {rows}) i")
+        table.source.wait_empty(600)
+        filled, samples = rows, []
+        with concurrent.futures.ThreadPoolExecutor() as threads:
+            on_relay = table.relay_session.info.backend_pid
+            result = threads.submit(table.verify)
+            pids = (on_relay, wait_until(lambda: table.value(at_source)))
+            while concurrent.futures.wait([result], timeout=0.02).not_done:
+                with contextlib.suppress(OSError, LookupError, StopIteration):  # The session at the source ends first.
+                    samples.append([processes.rss_anon_kb(pid) for pid in pids])
+        assert result.result() == (rows, 0, 0, 0)
+        peaks.append([*map(max, zip(*samples, strict=True))])
+    print(f"kB on the relay and at the source: {peaks}")
+    assert all(more < 1.25 * fewer for fewer, more in zip(*peaks, strict=True)), peaks
