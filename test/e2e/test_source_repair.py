@@ -232,6 +232,25 @@ def test_what_a_failover_has_lost_is_found_and_repaired(make_cluster, kafka, uni
 
 
 @pytest.mark.soak
+def test_a_source_that_is_restored_from_a_dump_keeps_the_consent(capture):
+    table = capture()
+    table.records()
+    dump, source = table.cluster.dump(dbname=table.dbname), table.source
+    table.run("INSERT INTO t VALUES (0); DELETE FROM t WHERE id = 2")
+    table.records()
+    source.dbname = table.cluster.createdb(f"{table.dbname}_restored")
+    table.cluster.sql(f"ALTER DATABASE {source.dbname} OWNER TO owner")
+    table.cluster.restore(dump, source.dbname)
+    table.relay_session.execute("SELECT outbox.add_source(%s, %s)", [table.dbname, source.conninfo])
+    table.reconnect()
+    table.run("INSERT INTO t VALUES (21)")
+    table.records()
+    assert table.verify() == (21, 1, 0, 1)
+    table.run(REPAIR)
+    assert (table.equals_topic(), table.problem) == (True, None)
+
+
+@pytest.mark.soak
 def test_four_times_the_rows_take_no_more_memory_on_either_side(capture):
     table, peaks, filled = capture(rows=0), [], 0
     at_source = "SELECT max(pid) FROM pg_stat_activity WHERE application_name = 'outbox repair' AND datname = current_database()"
@@ -244,8 +263,7 @@ def test_four_times_the_rows_take_no_more_memory_on_either_side(capture):
             result = threads.submit(table.verify)
             pids = (on_relay, wait_until(lambda: table.value(at_source)))
             while concurrent.futures.wait([result], timeout=0.02).not_done:
-                with contextlib.suppress(OSError, LookupError, StopIteration):  # The session at the source ends first.
-                    samples.append([processes.rss_anon_kb(pid) for pid in pids])
+                samples.append([processes.rss_anon_kb(pid) or 0 for pid in pids])
         assert result.result() == (rows, 0, 0, 0)
         peaks.append([*map(max, zip(*samples, strict=True))])
     print(f"kB on the relay and at the source: {peaks}")
