@@ -180,6 +180,7 @@ FOR EACH ROW EXECUTE FUNCTION outbox._announce();
 ALTER TABLE outbox._withheld_topic ENABLE ALWAYS TRIGGER announce;
 COMMENT ON TRIGGER announce ON outbox._withheld_topic IS 'tells the worker about changes';
 
+DROP FUNCTION IF EXISTS outbox._is_of_row(outbox._dead_letter);
 DROP FUNCTION IF EXISTS
   outbox._current_row(oid, bytea),
   outbox._open_mirror(text, boolean),

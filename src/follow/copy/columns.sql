@@ -53,14 +53,14 @@ $$;
 COMMENT ON FUNCTION outbox._as_owner_of IS
   'runs a statement as the owner of a table; its first placeholder is the table';
 
-CREATE FUNCTION outbox._refuse_change(what text, obstacle text, advice text) RETURNS void
+CREATE FUNCTION outbox._stop_altering(what text, obstacle text, advice text) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   RAISE object_not_in_prerequisite_state USING MESSAGE = what, DETAIL = obstacle, HINT = advice;
 END
 $$;
-COMMENT ON FUNCTION outbox._refuse_change IS 'the error for what stands in the way; nothing if obstacle is NULL';
+COMMENT ON FUNCTION outbox._stop_altering IS 'the error for what stands in the way; nothing if obstacle is NULL';
 
 -- DROP COLUMN removes indexes and constraints even without CASCADE.
 CREATE FUNCTION outbox._dependents(relation regclass, column_name text) RETURNS text
@@ -86,13 +86,13 @@ COMMENT ON FUNCTION outbox._users_columns IS 'the columns that the follower has 
 
 CREATE FUNCTION outbox._check_column_changes(relation regclass, was jsonb, now jsonb) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._refuse_change(
+  SELECT outbox._stop_altering(
            format('column %I %s at the original', old_name,
                   CASE WHEN new_name IS NULL THEN 'is gone' ELSE 'has the type ' || type END),
            outbox._dependents(relation, old_name), 'Remove that, or change the column yourself.')
   FROM outbox._column_changes(relation, was, now)
   WHERE new_name IS NULL OR is_retyped;
-  SELECT outbox._refuse_change(format('the original has a column %I now', name),
+  SELECT outbox._stop_altering(format('the original has a column %I now', name),
                                'A column of yours has that name.', 'Rename or drop yours.')
   FROM unnest(outbox._users_columns(relation, was, now)) AS name
   JOIN outbox._columns_in(now) USING (name);
@@ -106,7 +106,7 @@ AS $$
 BEGIN
   PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', name, type);
 EXCEPTION WHEN data_exception OR cannot_coerce OR syntax_error THEN
-  PERFORM outbox._refuse_change(format('column %I has the type %s at the original', _retype_column.name, type),
+  PERFORM outbox._stop_altering(format('column %I has the type %s at the original', _retype_column.name, type),
                                 'Its values have no cast to it, and rows without a key are not sent again.',
                                 'Change the column yourself.')
   FROM outbox._mirror
@@ -184,7 +184,7 @@ EXCEPTION WHEN not_null_violation OR unique_violation THEN
   IF now -> 'sending' = 'true' THEN
     RAISE object_in_use USING MESSAGE = 'it waits until the original has sent its rows with their new key';
   END IF;
-  PERFORM outbox._refuse_change(what, CASE
+  PERFORM outbox._stop_altering(what, CASE
             WHEN outbox._users_columns(relation, was, now) <> '{}' THEN 'The values of your columns would be lost.'
             WHEN (now -> 'complete' = 'true' AND now -> 'rows_since' IS DISTINCT FROM was -> 'rows_since') IS NOT TRUE
               OR EXISTS (SELECT FROM outbox._copies AS its WHERE its.relation = _fit_table.relation AND keeps_keys)

@@ -57,12 +57,12 @@ BEGIN
   IF holder IS NULL OR holder = newcomer THEN
     RETURN;
   ELSIF NOT EXISTS (SELECT FROM outbox._copies WHERE followed = schema.topic AND relation = holder AND is_created) THEN
-    PERFORM outbox._refuse_change(
+    PERFORM outbox._stop_altering(
       what, format('Your %s has that name.', pg_describe_object('pg_class'::regclass, holder, 0)),
       'Rename or drop it.' || CASE WHEN newcomer IS NULL THEN ' To fill it, call outbox.mirror_schema() again.'
                                    ELSE '' END);
   END IF;
-  PERFORM outbox._refuse_change(what, 'These views use the earlier table of that name: '
+  PERFORM outbox._stop_altering(what, 'These views use the earlier table of that name: '
                                       || string_agg(DISTINCT ev_class::regclass::text, ', ') || '.',
                                 'Rename that table, and define the views anew when the new one has its name.')
   FROM pg_depend
@@ -141,7 +141,7 @@ DECLARE
   subscription outbox._subscription := (SELECT present FROM outbox._subscription AS present WHERE name = mirror.name);
 BEGIN
   -- outbox.mirror() would move the mirror of a table that a person has renamed.
-  PERFORM outbox._refuse_change(format('the original has a table %s now', its.relation::regclass),
+  PERFORM outbox._stop_altering(format('the original has a table %s now', its.relation::regclass),
                                 format('The mirror of table %s has that name.', target),
                                 'Call outbox.unmirror() for it.')
   FROM outbox._mirror
