@@ -79,7 +79,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._begin_following IS 'follows a schema as this role; returns the topic of its descriptions';
 
--- What a test database has parked must not reach the holder's topics when its migrations are run backwards.
+-- A test database's parked messages must not reach the holder's topics when its migrations are run backwards.
 CREATE FUNCTION outbox._end_following(schema_name name, of_copy boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$

@@ -1,4 +1,4 @@
--- What is stored about followed schemas. README.md has the model. In this folder a column `followed` is the topic of a
+-- The stored state of followed schemas. README.md has the model. In this folder a column `followed` is the topic of a
 -- schema's descriptions, which identifies the schema on both sides.
 
 CREATE TABLE outbox._followed_schema (

@@ -1,4 +1,4 @@
--- What users see of followed schemas, and their alerts.
+-- The public views of followed schemas, and their alerts.
 
 -- The follower goes on as far as it can, unlike after a fault.
 CREATE VIEW outbox._hindered_schemas AS

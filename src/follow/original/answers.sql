@@ -1,4 +1,4 @@
--- What the follower learns from its comparisons, and from what people do with a captured table.
+-- These functions tell the follower the results of comparisons, and of a person's calls for a captured table.
 
 -- Of an older record nothing tells, since its message may have left the log.
 CREATE FUNCTION outbox._was_never_sent(id text) RETURNS boolean
