@@ -37,16 +37,17 @@ def test_the_threads_of_librdkafka_block_all_signals(shared_cluster, database, k
     assert not any(open_ones.values()), open_ones
 
 
-def test_no_process_but_the_worker_has_threads(shared_cluster, database, kafka, unique):
+def test_no_process_but_the_worker_has_threads(cluster, kafka, unique):
+    """The cluster is its own, since another database of the shared one may have a consumer."""
     topic = kafka.create_topic(unique)
-    install_outbox(shared_cluster, kafka, database)
-    with shared_cluster.connect(database, autocommit=True) as c:
+    install_outbox(cluster, kafka)
+    with cluster.connect(autocommit=True) as c:
         c.execute("SELECT outbox.enqueue(%s, 'x')", [topic])
         c.execute("ALTER SERVER kafka OPTIONS (ADD \"linger.ms\" '1')")  # checked by librdkafka
         c.execute("SELECT outbox.drain('2 min')")
-        others = [shared_cluster.postmaster_pid, c.info.backend_pid]
-        others += [b["pid"] for b in shared_cluster.backends() if b["backend_type"] != "outbox worker"]
-        assert {pid: found for pid in others if (found := threads(pid))} == {}
+        others = {cluster.postmaster_pid: "postmaster", c.info.backend_pid: "the session"}
+        others |= {b["pid"]: b["backend_type"] for b in cluster.backends() if b["backend_type"] != "outbox worker"}
+        assert {name: found for pid, name in others.items() if (found := threads(pid))} == {}
 
 
 def test_the_library_exports_nothing_but_what_postgresql_looks_up():
