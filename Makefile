@@ -36,9 +36,10 @@ source-sql: $(SOURCE_SCRIPT)
 # The version is taken from RELEASE, since PGXS sets VERSION to that of PostgreSQL.
 # Some files are the extension's, too. The script is run again for an update, so it replaces what they create.
 SOURCE_PARTS := $(shell sed 's/\#.*//' src/source/parts.list)
-$(SOURCE_SCRIPT): $(SOURCE_PARTS) src/source/parts.list Makefile
+$(SOURCE_SCRIPT): $(SOURCE_PARTS) src/follow/tables.sql src/source/parts.list Makefile
 	@mkdir -p $(@D)
-	@awk 'FNR == 1 && NR > 1 { print "" } /^CREATE (FUNCTION|PROCEDURE|VIEW)/ { sub(/CREATE/, "CREATE OR REPLACE") } { gsub(/@VERSION@/, "$(basename $(RELEASE))"); print }' $(filter %.sql,$^) > $@.$$$$ && mv $@.$$$$ $@
+	@awk 'FNR == 1 && NR > 1 { print "" } $$1 == "@INCLUDE" { while ((getline line < $$2) > 0) print line; next } \
+	  /^CREATE (FUNCTION|PROCEDURE|VIEW)/ { sub(/CREATE/, "CREATE OR REPLACE") } { gsub(/@VERSION@/, "$(basename $(RELEASE))"); print }' $(SOURCE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
 
 deb:
 	@PG_CONFIG='$(PG_CONFIG)' debian/build $(RELEASE)

@@ -18,7 +18,7 @@ from stage import FILL, SETTINGS, Stage, median, number
 RUNS = 3
 MESSAGES = number("BENCH_MESSAGES", 500_000)
 IDLE_SECONDS = 10
-TRAFFIC_SECONDS = 60  # what a relay does least often, it does once a minute
+TRAFFIC_SECONDS = 120  # a relay does some things every 40 s, and some once a minute
 
 
 def pgbench(source: Source, script: str, *args: object) -> str:
@@ -99,9 +99,21 @@ def idle_gigabytes(stage: Stage, source: Source) -> float:
         wait_until(lambda: wire.traffic)
         time.sleep(6)
         wait_source(stage.cluster, "state = 'running'")
+        follower = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'outbox follower'"
+        wait_until(lambda: not source.cluster.value(follower), 120, interval=1)
+        time.sleep(10)
         before = wire.traffic
         time.sleep(TRAFFIC_SECONDS)
         return float(wire.traffic - before) / TRAFFIC_SECONDS * 30 * 86_400 / 1e9
+
+
+def follow_tables(source: Source, prefix: str, count: int = 50) -> None:
+    """Returns when the follower has done its work."""
+    source.sql("CREATE SCHEMA shop; GRANT USAGE ON SCHEMA shop TO relay")
+    source.sql(";".join(f"CREATE TABLE shop.t{n} (id int PRIMARY KEY, v text)" for n in range(count)))
+    source.sql("SELECT outbox.capture_schema('shop', topic_prefix => %s, follow => true)", [f"{prefix}."])
+    complete = "SELECT count(*) FROM outbox._originals WHERE description -> 'complete' = 'true'"
+    wait_until(lambda: source.value(complete) == count, 600, interval=1)
 
 
 def measure(stage: Stage) -> list[Line]:
@@ -114,6 +126,7 @@ def measure(stage: Stage) -> list[Line]:
         rates = [transaction_rates(source, topic) for _ in range(RUNS)]
         updates = update_rates(source, stage.topic())
         idle = idle_percent(source)
+        follow_tables(source, stage.topic())
         traffic = idle_gigabytes(stage, source)
         stage.sql("SELECT outbox.drop_source(%s)", [source.dbname])
     return [
@@ -122,5 +135,5 @@ def measure(stage: Stage) -> list[Line]:
         compared("an order's transaction on a source with enqueue, published / with the INSERT", rates, 0.7),
         compared("UPDATEs of one row on a source, captured and published / not captured", updates, 0.6),
         Line("CPU of the relay's session on an idle source", f"{idle:.2f} %", "< 1 %", idle < 1),
-        Line("traffic of an idle source in a month", f"{traffic:.2f} GB", "< 1 GB", traffic < 1),
+        Line("traffic of an idle source that follows 50 tables, in a month", f"{traffic:.2f} GB", "< 1 GB", traffic < 1),
     ]

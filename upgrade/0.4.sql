@@ -44,6 +44,8 @@ COMMENT ON TRIGGER guard_truncate ON outbox._mirror_difference IS 'refuses TRUNC
 
 ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}', ADD left_out jsonb;
 
+ALTER TABLE outbox._source_capture ADD is_tended boolean NOT NULL DEFAULT false;
+
 -- The tables of src/follow/tables.sql.
 CREATE TABLE outbox._followed_schema (
   topic           text        COLLATE "C" PRIMARY KEY,
@@ -110,6 +112,7 @@ CREATE TABLE outbox._left_out_table (
   reason     text     NOT NULL,
   is_lasting boolean  NOT NULL
 );
+ALTER TABLE outbox._left_out_table REPLICA IDENTITY FULL;
 CREATE INDEX _left_out_table_relation ON outbox._left_out_table (relation);
 COMMENT ON TABLE outbox._left_out_table IS
   'the tables that the follower does not capture or mirror; is_lasting: until a person captures the table';
@@ -123,24 +126,14 @@ CREATE TABLE outbox._origin_claim (
 );
 COMMENT ON TABLE outbox._origin_claim IS 'the newest claim that was read of each origin';
 
-CREATE TABLE outbox._description (
-  followed    text        COLLATE "C" NOT NULL,
-  origin      text        NOT NULL,
-  topic       text        COLLATE "C" NOT NULL,
-  revision    bigint      NOT NULL,
-  description jsonb       NOT NULL,
-  written_at  timestamptz,
-  read_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
-  PRIMARY KEY (followed, origin, topic)
-);
-COMMENT ON TABLE outbox._description IS 'the newest description that was read of each table';
-
 CREATE TABLE outbox._withheld_topic (
   topic    text COLLATE "C" NOT NULL,
   reason   text NOT NULL,
   followed text COLLATE "C" NOT NULL
 );
-COMMENT ON TABLE outbox._withheld_topic IS 'the topics whose messages the worker parks without asking Kafka';
+ALTER TABLE outbox._withheld_topic REPLICA IDENTITY FULL;
+COMMENT ON TABLE outbox._withheld_topic IS
+  'the topics whose messages the worker parks without asking Kafka, or that a source does not give to its relay';
 
 CREATE TABLE outbox._follow_task (
   id            uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
@@ -159,12 +152,41 @@ CREATE TABLE outbox._follow_task (
 );
 COMMENT ON TABLE outbox._follow_task IS 'the next work on each table of a followed schema';
 
+CREATE TABLE outbox._description (
+  followed    text        COLLATE "C" NOT NULL,
+  origin      text        NOT NULL,
+  topic       text        COLLATE "C" NOT NULL,
+  revision    bigint      NOT NULL,
+  description jsonb       NOT NULL,
+  written_at  timestamptz,
+  read_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (followed, origin, topic)
+);
+COMMENT ON TABLE outbox._description IS 'the newest description that was read of each table';
+
+CREATE TABLE outbox._followed_source (
+  source        text   PRIMARY KEY,
+  topics        text[] NOT NULL,
+  signature     text,
+  alerts        jsonb,
+  pulse         bigint,
+  went_back_at  timestamptz,
+  error         text,
+  failing_since timestamptz
+);
+COMMENT ON TABLE outbox._followed_source IS
+  'what each source with a followed schema has reported last; error: why the follower cannot work there';
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OF topics OR DELETE ON outbox._followed_source
+FOR EACH ROW EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._followed_source ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._followed_source IS 'tells maintenance and the worker about changes';
+
 DO $$
 DECLARE
   name text;
 BEGIN
   FOREACH name IN ARRAY '{_followed_schema, _followed_table, _left_out_table, _origin_claim, _description,
-                          _withheld_topic, _follow_task}'::text[] LOOP
+                          _withheld_topic, _follow_task, _followed_source}'::text[] LOOP
     PERFORM pg_catalog.pg_extension_config_dump(format('outbox.%s', name)::regclass, '');
     EXECUTE format(
       'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s

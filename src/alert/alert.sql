@@ -96,6 +96,9 @@ SELECT 'capture_broken', p.name, p.since, p.problem, NULL, NULL, NULL FROM outbo
 UNION ALL
 SELECT p.*, NULL, NULL, ARRAY['database', 'outbox follower'] FROM outbox._follow_problems() p
 UNION ALL
+SELECT code, subject, since, text, NULL, NULL, ARRAY['database', 'outbox follower', 'source ' || source]
+FROM outbox._problems_of_followed_sources
+UNION ALL
 TABLE outbox._consumer_problems;
 COMMENT ON VIEW outbox._problems IS 'what is wrong now, since when, when there was more of it last, what it shows to be broken, and what else may cause it';
 

@@ -155,7 +155,7 @@ inline schema::Form form_of(Oid type) { return type == BYTEAOID ? schema::Form::
 // Encodes key and payload where the topic has schemas. A misfit is an error.
 void apply_schemas(Message* message, Forms forms);
 // The same, and the check of the size, without an error. A message that has failed is as it was.
-Failed make_publishable(Message* message, Forms forms);
+Failed make_publishable(Message* message, Forms forms, bool is_description = false);
 // Whether the topic has a schema for values, and one for keys if the message has a key.
 bool has_schemas(const Message& message);
 

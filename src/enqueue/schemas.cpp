@@ -38,8 +38,9 @@ void apply_schemas(Message* message, Forms forms) {
 }
 
 // The reason goes to the writer of a captured table, to alerts and to the server log, so it must quote nothing of the message.
-Failed make_publishable(Message* message, Forms forms) {
-  if (is_reserved(topic_of(*message))) return {"The topic is reserved for the descriptions of tables.", invalid_record};
+Failed make_publishable(Message* message, Forms forms, bool is_description) {
+  if (!is_description && is_reserved(topic_of(*message)))
+    return {"The topic is reserved for the descriptions of tables.", invalid_record};
   Message encoded = *message;
   const Misfit misfit = encode_parts(&encoded, forms);
   if (misfit.failed.misfit)

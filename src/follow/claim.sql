@@ -5,15 +5,14 @@
 CREATE VIEW outbox._followed AS
 SELECT schema.*,
        namespace.oid AS namespace,
-       role.oid AS role_oid,
+       role.role_oid,
        coalesce(reading.partitions = 1 AND reading.is_at_end, false) AS is_read,
        CASE
          WHEN namespace.oid IS NULL
            THEN 'the schema was dropped or renamed. To stop following it, create it again and pass follow => false'
-         WHEN role.oid IS NULL OR schema.role_id <> outbox._role_id(schema.role) AND outbox._is_bound(schema.role_id)
+         WHEN role.role_oid IS NULL
            THEN format('role "%s" was dropped or renamed. Pass follow => true as another role', schema.role)
-         WHEN NOT has_function_privilege(role.oid, needed.function::regproc, 'EXECUTE')
-           THEN format('role "%s" is no %s any more', schema.role, needed.kind)
+         WHEN role.fault IS NOT NULL THEN format('role "%s" %s', schema.role, role.fault)
          WHEN reading.partitions > 1
            THEN format('topic "%s" must have one partition. Delete it, or create it anew', schema.topic)
          WHEN schema.is_copy AND schema.holder <> schema.origin
@@ -27,12 +26,8 @@ SELECT schema.*,
        END COLLATE "default" AS fault
 FROM outbox._followed_schema AS schema
 LEFT JOIN pg_catalog.pg_namespace AS namespace ON namespace.nspname = schema.schema
-LEFT JOIN pg_catalog.pg_roles AS role ON role.rolname = schema.role
-JOIN (VALUES (false, 'outbox._capture', 'producer'), (true, 'outbox.mirror', 'subscriber'))
-  AS needed (is_copy, function, kind) USING (is_copy),
-LATERAL (SELECT count(*) AS partitions, every(next >= end_offset) AS is_at_end
-         FROM outbox._position
-         WHERE subscription = schema.topic) AS reading;
+LEFT JOIN outbox._following_roles AS role ON role.followed = schema.topic
+LEFT JOIN outbox._readings AS reading ON reading.followed = schema.topic;
 COMMENT ON VIEW outbox._followed IS
   'the followed schemas; is_read: their descriptions are read to the end; fault: why nothing is done for one';
 
@@ -73,23 +68,19 @@ END
 $$;
 COMMENT ON FUNCTION outbox._withhold_topics IS 'withholds or releases the topics of a schema, as its claim stands';
 
--- Attempts are not counted, so the messages stay parked until an operator cancels them.
-CREATE FUNCTION outbox._postpone_withheld(lane integer, topic text, error_code integer, reason text) RETURNS boolean
+CREATE FUNCTION outbox._publish_description(followed text, key text, value jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-#variable_conflict use_variable
+DECLARE
+  origin constant text := outbox.origin();
 BEGIN
-  UPDATE outbox._held_topic AS held
-  SET next_attempt_at = clock_timestamp() + least((outbox._rule(topic)).backoff_cap, '30 s'),
-      error_code = error_code,
-      reason = reason
-  WHERE held.lane = lane AND held.topic = topic
-    AND NOT EXISTS (SELECT FROM outbox._parked AS parked
-                    WHERE parked.lane = lane AND parked.topic = topic AND parked.place <= held.given_up_place);
-  RETURN FOUND;
+  PERFORM outbox._append_description(
+    followed, convert_to(origin || key, 'UTF8'),
+    convert_to((value || jsonb_build_object('version', 1, 'origin', origin))::text, 'UTF8'),
+    jsonb_build_object('outbox-origin', origin));
 END
 $$;
-COMMENT ON FUNCTION outbox._postpone_withheld IS 'a topic is still withheld; false if that counts as an attempt';
+COMMENT ON FUNCTION outbox._publish_description IS 'enqueues a claim or a description; key follows the origin';
 
 CREATE FUNCTION outbox._claim_if_free(schema outbox._followed, has_claims boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -137,18 +128,17 @@ DECLARE
   schema outbox._followed;
   best outbox._origin_claim;
 BEGIN
-  FOR schema IN SELECT * FROM outbox._followed WHERE NOT outbox._has_copied_servers() LOOP
+  FOR schema IN SELECT * FROM outbox._followed LOOP
     SELECT * INTO best FROM outbox._origin_claim WHERE followed = schema.topic ORDER BY epoch DESC, "offset" LIMIT 1;
     IF NOT schema.is_read THEN
       NULL;
     ELSIF best.origin = schema.accepted_origin
        OR FOUND AND (best.origin, best.epoch) IS DISTINCT FROM (schema.holder, schema.holder_epoch) THEN
       PERFORM outbox._note_holder(schema, best);
-    ELSIF NOT schema.is_copy AND NOT EXISTS (TABLE outbox._pause) THEN
+    ELSIF NOT schema.is_copy AND NOT (SELECT is_paused FROM outbox._follow_settings) THEN
       PERFORM outbox._claim_if_free(schema, has_claims => FOUND);
     END IF;
     PERFORM outbox._withhold_topics(schema.topic) WHERE NOT schema.is_copy;
-    PERFORM outbox._keep_reading(schema.topic);
   END LOOP;
 EXCEPTION WHEN lock_not_available THEN
   NULL;  -- A migration is just calling outbox.capture_schema().

@@ -71,6 +71,7 @@ CREATE TABLE outbox._left_out_table (
   reason     text     NOT NULL,
   is_lasting boolean  NOT NULL
 );
+ALTER TABLE outbox._left_out_table REPLICA IDENTITY FULL;
 CREATE INDEX _left_out_table_relation ON outbox._left_out_table (relation);
 COMMENT ON TABLE outbox._left_out_table IS
   'the tables that the follower does not capture or mirror; is_lasting: until a person captures the table';
@@ -84,24 +85,14 @@ CREATE TABLE outbox._origin_claim (
 );
 COMMENT ON TABLE outbox._origin_claim IS 'the newest claim that was read of each origin';
 
-CREATE TABLE outbox._description (
-  followed    text        COLLATE "C" NOT NULL,
-  origin      text        NOT NULL,
-  topic       text        COLLATE "C" NOT NULL,
-  revision    bigint      NOT NULL,
-  description jsonb       NOT NULL,
-  written_at  timestamptz,
-  read_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
-  PRIMARY KEY (followed, origin, topic)
-);
-COMMENT ON TABLE outbox._description IS 'the newest description that was read of each table';
-
 CREATE TABLE outbox._withheld_topic (
   topic    text COLLATE "C" NOT NULL,
   reason   text NOT NULL,
   followed text COLLATE "C" NOT NULL
 );
-COMMENT ON TABLE outbox._withheld_topic IS 'the topics whose messages the worker parks without asking Kafka';
+ALTER TABLE outbox._withheld_topic REPLICA IDENTITY FULL;
+COMMENT ON TABLE outbox._withheld_topic IS
+  'the topics whose messages the worker parks without asking Kafka, or that a source does not give to its relay';
 
 CREATE TABLE outbox._follow_task (
   id            uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
@@ -119,69 +110,3 @@ CREATE TABLE outbox._follow_task (
   error         text
 );
 COMMENT ON TABLE outbox._follow_task IS 'the next work on each table of a followed schema';
-
-DO $$
-DECLARE
-  name text;
-BEGIN
-  FOREACH name IN ARRAY '{_followed_schema, _followed_table, _left_out_table, _origin_claim, _description,
-                          _withheld_topic, _follow_task}'::text[] LOOP
-    PERFORM pg_catalog.pg_extension_config_dump(format('outbox.%s', name)::regclass, '');
-    EXECUTE format(
-      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s
-       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
-       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER ignore_replicated;
-       COMMENT ON TRIGGER ignore_replicated ON outbox.%1$s IS
-         ''leaves out what logical replication brings from another server'';', name);
-  END LOOP;
-END
-$$;
-CREATE TRIGGER announce AFTER UPDATE OR DELETE ON outbox._withheld_topic
-FOR EACH ROW EXECUTE FUNCTION outbox._announce();
-ALTER TABLE outbox._withheld_topic ENABLE ALWAYS TRIGGER announce;
-COMMENT ON TRIGGER announce ON outbox._withheld_topic IS 'tells the worker about changes';
-
-CREATE VIEW outbox._originals AS
-SELECT * FROM outbox._followed_table
-WHERE NOT is_copy AND followed IN (SELECT topic FROM outbox._followed_schema WHERE NOT is_copy);
-COMMENT ON VIEW outbox._originals IS 'outbox._followed_table for the schemas that are captured with follow now';
-
-CREATE VIEW outbox._copies AS
-SELECT * FROM outbox._followed_table
-WHERE is_copy AND followed IN (SELECT topic FROM outbox._followed_schema WHERE is_copy);
-COMMENT ON VIEW outbox._copies IS 'outbox._followed_table for the schemas that are mirrored with follow now';
-
-CREATE VIEW outbox._shown_work AS
-SELECT task.relation, schema.is_copy, min(concat_ws(': ', task.work, task.error)) AS work
-FROM outbox._follow_task AS task
-JOIN outbox._followed_schema AS schema ON schema.topic = task.followed
-WHERE NOT task.is_done
-GROUP BY task.relation, schema.is_copy;
-COMMENT ON VIEW outbox._shown_work IS 'the column work of outbox.captures and outbox.mirrors';
-
--- A regclass would fail the restore of a dump that leaves its table out. So the OIDs are plain, and are found anew.
-CREATE FUNCTION outbox._rebind_followed_tables() RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  WITH capture AS MATERIALIZED (SELECT topic, source FROM outbox._captures)
-  UPDATE outbox._followed_table AS its
-  SET relation = CASE WHEN is_copy THEN to_regclass(local_name)::oid
-                      ELSE (SELECT min(source) FROM capture WHERE topic = its.topic) END
-  WHERE relation IS NOT NULL;
-  UPDATE outbox._left_out_table AS its
-  SET relation = (SELECT oid FROM outbox._table_names JOIN outbox._followed_schema USING (schema)
-                  WHERE topic = its.followed AND relname = its.name)
-  WHERE relation IS NOT NULL;
-  DELETE FROM outbox._follow_task;
-$$;
-COMMENT ON FUNCTION outbox._rebind_followed_tables() IS 'what outbox.adopt() means for followed schemas';
-
-CREATE FUNCTION outbox._run_as(role oid, statement text) RETURNS void
-LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_run_as';
-COMMENT ON FUNCTION outbox._run_as IS 'runs a statement with no more rights than the role has';
-
-CREATE VIEW outbox._due_tables AS
-SELECT followed, topic, is_copy
-FROM outbox._followed_table
-WHERE NOT keeps_rows
-  AND coalesce(verified_at, since) <= (SELECT now() - nullif(current_setting('outbox.verify_interval'), '0')::interval);
-COMMENT ON VIEW outbox._due_tables IS 'the tables for which it is time to be compared with their topic';

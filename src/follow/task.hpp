@@ -1,11 +1,34 @@
-// Runs the next of the tasks that tasks.sql has planned, and stores how it has ended. C++ code, outside of transactions.
+// What the tasks of all sites share: the errand in which one runs, and how its failure is worded. C++ code, outside of transactions.
 #pragma once
 
-#include "shared/shared.hpp"
+#include <chrono>
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "pg/postgres.hpp"
 
 namespace outbox::follow {
 
-// False if no task is due. The error of a task is stored with it, and is not raised. `slot` shows the work meanwhile.
-bool run_next_task(shared::Worker* slot);
+// A large table is sent in slices, so that a new one need not wait for it.
+constexpr std::chrono::seconds slice_of_backfill{2};
+
+struct Failure {
+  std::string sqlstate;
+  std::string text;
+};
+
+// Takes the error in flight, and aborts its transaction.
+Failure take_failure();
+
+struct Outcome {
+  bool is_done = false;
+  std::optional<Failure> failure;
+};
+
+// The first three arguments are those of Errand::start(). `work` is server code, and returns false if the task has more to do. Its error
+// is not raised, but given to `store`.
+void run_task(Oid role, Oid table, const std::string& check, const std::function<bool()>& work,
+              const std::function<void(const Outcome&)>& store);
 
 }  // namespace outbox::follow

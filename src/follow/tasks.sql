@@ -1,4 +1,4 @@
--- The follower's process (main.cpp) calls these functions. Tasks are derived from the present state, so any of them may
+-- The follower's process (site.hpp) calls these functions. Tasks are derived from the present state, so any of them may
 -- be lost or run twice. They are stored to show the work, and to remember failures.
 
 -- ---- watching
@@ -32,22 +32,11 @@ BEGIN
            UNION ALL SELECT xmin FROM outbox._captured_schema
            UNION ALL SELECT xmin FROM outbox._followed_table
            UNION ALL SELECT xmin FROM outbox._follow_task WHERE is_done
-           UNION ALL SELECT xmin FROM outbox._description
-           UNION ALL SELECT xmin FROM outbox._identity
-           UNION ALL SELECT xmin FROM outbox._pause
-           UNION ALL SELECT xmin FROM outbox._difference
-           UNION ALL SELECT xmin FROM outbox._backfill WHERE finished_at IS NOT NULL
-           UNION ALL SELECT xmin FROM outbox._found_topic WHERE retention IS NOT NULL
-           UNION ALL SELECT xmin FROM outbox._mirror
-           UNION ALL SELECT xmin FROM outbox._mirror_difference) AS changed),
-    (SELECT count(*) FROM (SELECT FROM outbox._dead_letter WHERE resent_at IS NULL AND discarded_at IS NULL
-                           LIMIT 10000) AS dead),
-    (SELECT count(*) FROM outbox._held_topic),
-    (SELECT sum(uuid_hash(version)) FROM outbox._subscription),
+           UNION ALL SELECT xmin FROM outbox._difference) AS changed),
     (SELECT count(*) FROM outbox._due_tables),
-    (SELECT count(*) FROM outbox._followed_table WHERE troubled_since < now() - interval '5 min'),
     ARRAY(SELECT fault FROM outbox._followed),
-    current_setting('outbox.follow_max_size'));
+    (SELECT its FROM outbox._follow_settings AS its),
+    outbox._local_news());
 END
 $$;
 COMMENT ON FUNCTION outbox._news_signature() IS 'changes with all else that may bring a task or an alert';
@@ -62,7 +51,7 @@ BEGIN
   UPDATE outbox._followed_table
   SET is_large = NOT is_large
   WHERE relation = measured
-    AND is_large <> (SELECT sum(bytes) > pg_size_bytes(current_setting('outbox.follow_max_size'))
+    AND is_large <> (SELECT sum(bytes) > (SELECT max_bytes FROM outbox._follow_settings)
                      FROM outbox._partition_trees, pg_class, outbox._bytes(oid::regclass) AS bytes
                      WHERE source = measured AND oid = ANY (members) AND relkind = 'r'
                      HAVING count(bytes) = count(*));
@@ -83,17 +72,15 @@ BEGIN
   WITH schema AS MATERIALIZED (SELECT its FROM outbox._followed AS its WHERE holder IS NOT NULL AND fault IS NULL),
   planned AS MATERIALIZED (
     SELECT (its).topic AS followed, plan.*
-    FROM schema, LATERAL (SELECT * FROM outbox._plan_original(its) WHERE NOT (its).is_copy
-                          UNION ALL
-                          SELECT * FROM outbox._plan_copy(its) WHERE (its).is_copy) AS plan
+    FROM schema, outbox._plan_followed(its) AS plan
     WHERE plan.work IS NOT NULL),
   obsolete AS (
     DELETE FROM outbox._follow_task WHERE (followed, topic, relation, name, work) NOT IN (TABLE planned))
   INSERT INTO outbox._follow_task (followed, topic, relation, name, work)
   TABLE planned EXCEPT SELECT followed, topic, relation, name, work FROM outbox._follow_task;
 
-  PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8 AND work IN ('backfill', 'repair', 'recapture') THEN '55000'
-                                     ELSE '55006' END, 'it is needed once more.')
+  PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8 AND work IN ('backfill', 'repair', 'recapture', 'refresh')
+                                     THEN '55000' ELSE '55006' END, 'it is needed once more.')
   FROM outbox._follow_task
   WHERE is_done;
   PERFORM outbox._wake_alerts();
@@ -105,22 +92,16 @@ COMMENT ON FUNCTION outbox._plan_tasks() IS 'stores the next task of each table 
 
 -- Short tasks come first, and those of existing tables before those of new ones, which may need their names. A time
 -- far ahead is from a clock that was set back.
-CREATE FUNCTION outbox._next_task()
-RETURNS TABLE (id uuid, work text, topic text, shown text, relation oid, role oid, is_copy boolean, has_begun boolean)
+CREATE FUNCTION outbox._next_task(may_publish boolean)
+RETURNS TABLE (id uuid, work text, topic text, name text, relation oid, role oid, is_copy boolean, has_begun boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  first_to_last constant text[] := '{recapture, accept, end, describe, alter, seek, capture, complete}';
-  may_publish boolean;
+  first_to_last constant text[] := '{recapture, register, accept, end, describe, alter, seek, capture, complete}';
 BEGIN
-  IF NOT EXISTS (TABLE outbox._follow_task) OR outbox._has_copied_servers() THEN
-    RETURN;
-  END IF;
-  may_publish := NOT EXISTS (TABLE outbox._pause)
-                 AND EXISTS (SELECT FROM outbox._workers() WHERE worker IS NOT NULL AND state IN ('running', 'idle'));
   RETURN QUERY
   WITH schema AS MATERIALIZED (SELECT * FROM outbox._followed WHERE fault IS NULL AND is_read)
-  SELECT task.id, task.work, task.topic COLLATE "default", (task.work || ' ' || task.name) COLLATE "default",
+  SELECT task.id, task.work, task.topic COLLATE "default", task.name COLLATE "default",
          task.relation, schema.role_oid, schema.is_copy, task.has_begun
   FROM outbox._follow_task AS task
   JOIN schema ON schema.topic = task.followed
@@ -132,7 +113,7 @@ BEGIN
   LIMIT 1;
 END
 $$;
-COMMENT ON FUNCTION outbox._next_task() IS 'the task that is to be run now, if there is one';
+COMMENT ON FUNCTION outbox._next_task IS 'the task that is to be run now, if there is one';
 
 CREATE FUNCTION outbox._check_task(task uuid) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
@@ -140,7 +121,7 @@ AS $$
 BEGIN
   PERFORM FROM outbox._followed_schema AS schema
   WHERE topic = (SELECT followed FROM outbox._follow_task WHERE id = task)
-    AND (is_copy OR NOT EXISTS (TABLE outbox._pause))
+    AND (is_copy OR NOT (SELECT is_paused FROM outbox._follow_settings))
     AND NOT EXISTS (SELECT FROM outbox._origin_claim WHERE followed = schema.topic AND epoch > schema.holder_epoch);
   IF NOT FOUND THEN
     RAISE object_in_use USING MESSAGE = 'it was stopped by outbox.pause() or by a take-over';
@@ -148,17 +129,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._check_task IS 'ends a task that is no longer wanted; each of its transactions calls this';
-
-CREATE FUNCTION outbox._await_published(topic text) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  IF NOT outbox._await_topic(topic, '5 s', with_parked => true) THEN
-    RAISE object_in_use USING MESSAGE = 'it waits until Kafka has the messages of the table';
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._await_published IS 'makes a task wait unless the worker publishes its topic at once';
 
 CREATE FUNCTION outbox._begin_task(task_id uuid, OUT goes_on boolean, OUT has_cause boolean, OUT deletes boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -173,7 +143,7 @@ BEGIN
   ELSIF NOT schema.is_copy THEN
     SELECT * INTO goes_on, has_cause, deletes FROM outbox._begin_at_original(schema, task);
   END IF;
-  IF goes_on AND NOT task.has_begun AND task.attempts = 0 AND task.work <> 'compare' THEN
+  IF goes_on AND NOT task.has_begun AND task.attempts = 0 AND task.work IN ('backfill', 'repair') THEN
     RAISE LOG 'outbox begins a % of table %', task.work, task.name;
   END IF;
 END

@@ -2,19 +2,18 @@
 
 -- The follower goes on as far as it can, unlike after a fault.
 CREATE VIEW outbox._hindered_schemas AS
-SELECT schema.topic AS followed, schema.schema, schema.since,
+SELECT schema.topic AS followed, schema.schema, greatest(schema.since, pg_postmaster_start_time()) AS since,
        CASE
-         WHEN subscription.paused THEN format('subscription "%s" is paused', schema.topic)
+         WHEN reading.is_paused THEN format('subscription "%s" is paused', schema.topic)
          WHEN schema.holder IS NULL THEN format('no claim has been read from topic "%s" yet', schema.topic)
-         WHEN found.retention IS NOT NULL
+         WHEN reading.retention IS NOT NULL
            THEN format('topic "%s" will forget who holds it, and its tables. Set its cleanup.policy to compact',
                        schema.topic)
          WHEN EXISTS (SELECT FROM outbox._copies WHERE followed = schema.topic AND description -> 'followed' = 'false')
            THEN 'the original no longer describes its migrations. Pass follow => true there, or follow => false here'
        END COLLATE "default" AS hindrance
 FROM outbox._followed_schema AS schema
-LEFT JOIN outbox._subscription AS subscription ON subscription.name = schema.topic
-LEFT JOIN outbox._found_topic AS found ON found.topic = schema.topic;
+LEFT JOIN outbox._readings AS reading ON reading.followed = schema.topic;
 COMMENT ON VIEW outbox._hindered_schemas IS 'what is wrong with the descriptions of each followed schema, or NULL';
 
 -- A view calls functions with its reader's rights.
@@ -22,13 +21,10 @@ CREATE FUNCTION outbox._problem_of_followed(followed text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT coalesce(
     schema.fault,
-    (SELECT format('process "%s" does not work: %s', process, coalesce(reason, state))
-     FROM outbox._workers()
-     WHERE state NOT IN ('running', 'idle') AND (worker IS NULL OR NOT schema.is_copy)
-     LIMIT 1),
-    (SELECT format('topic "%s" cannot be read: %s', topic, reason)
-     FROM outbox._subscription
-     WHERE name = schema.topic AND reason IS NOT NULL),
+    outbox._missing_worker(schema.is_copy),
+    (SELECT format('topic "%s" cannot be read: %s', schema.topic, reason)
+     FROM outbox._readings AS reading
+     WHERE reading.followed = schema.topic AND reason IS NOT NULL),
     (SELECT hindrance FROM outbox._hindered_schemas AS its WHERE its.followed = schema.topic),
     (SELECT format('outbox could not %s table %s: %s', work, name, error)
      FROM outbox._follow_task AS task
@@ -95,14 +91,15 @@ BEGIN
   SELECT 'follow_failing', name COLLATE "default", min(failing_since),
          min(format('outbox could not %s the table: %s', work, error))
   FROM outbox._follow_task
-  WHERE failure = 'error' AND NOT (work = 'alter' AND EXISTS (SELECT FROM outbox._mirror WHERE target = relation))
+  WHERE failure = 'error'
+        AND (work = 'alter' AND relation IN (SELECT relation FROM outbox._copies WHERE NOT is_ended)) IS NOT TRUE
      OR failure = 'locked' AND failing_since < now() - interval '10 min'
      OR failure = 'waits' AND failing_since < now() - interval '6 hours'
   GROUP BY name
   UNION ALL
   SELECT 'unexplained_difference', relation::regclass::text, min(unexplained_at),
          format('a comparison with its topic has found %s missing or stale, and no cause. outbox repairs that',
-                outbox._plural(sum(unexplained_rows)::bigint, 'row'))
+                CASE sum(unexplained_rows) WHEN 1 THEN '1 row' ELSE sum(unexplained_rows) || ' rows' END)
   FROM outbox._followed_table
   WHERE unexplained_at > now() - interval '30 min' AND relation IS NOT NULL
   GROUP BY relation;

@@ -39,7 +39,7 @@ bool needs_consumer() { return table_has_row("_subscription") || table_has_row("
 
 bool needs_relay() { return table_has_row("_source"); }
 
-bool needs_follower() { return table_has_row("_followed_schema"); }
+bool needs_follower() { return table_has_row("_followed_schema") || table_has_row("_followed_source"); }
 
 Catalogs read_catalogs() {
   Catalogs found;

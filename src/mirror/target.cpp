@@ -3,13 +3,11 @@
 #include <algorithm>
 
 #include "pg/error.hpp"
+#include "pg/text.hpp"
 
 namespace outbox::mirror {
 
 namespace {
-
-// Server code.
-const char* in_utf8(const char* text) { return pg_server_to_any(text, static_cast<int>(strlen(text)), PG_UTF8); }
 
 // Server code.
 std::span<Datum> elements_of(const pg::Row& row, int column) {
@@ -76,7 +74,7 @@ Datum Column::read(const char* utf8, std::size_t size) {
 const char* Column::write(Datum value) const {
   if (output == F_NUMERIC_OUT) value = DirectFunctionCall1(numeric_trim_scale, value);
   if (is_citext) value = DirectFunctionCall1Coll(lower, DEFAULT_COLLATION_OID, value);
-  return in_utf8(OidOutputFunctionCall(output, value));
+  return pg::in_utf8(OidOutputFunctionCall(output, value));
 }
 
 Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscription) {
@@ -99,7 +97,7 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
   const std::span<Datum> former_names = pg::call([&row] { return elements_of(row, former_names_at); });
   const std::span<Datum> former_columns = pg::call([&row] { return elements_of(row, former_columns_at); });
   for (std::size_t i = 0; i < former_names.size(); i++)
-    by_field_.emplace(pg::call([&] { return in_utf8(TextDatumGetCString(former_names[i])); }),
+    by_field_.emplace(pg::call([&] { return pg::in_utf8(TextDatumGetCString(former_names[i])); }),
                       DatumGetInt16(former_columns[i]) - 1);
   if (keeps_problems)
     for (const Datum number : pg::call([&row] { return elements_of(row, own_columns_at); }))
@@ -135,7 +133,7 @@ void Target::read_columns(Relation table) {
     Column& column = columns[i];
     column.attribute = TupleDescAttr(desc, i);
     if (column.attribute->attisdropped) continue;
-    column.field = pg::call([&column] { return in_utf8(column.name()); });
+    column.field = pg::call([&column] { return pg::in_utf8(column.name()); });
     column.shape = Shape::of(column.attribute->atttypid, column.attribute->atttypmod);
     by_field_.emplace(column.field, i);
     pg::call([&column] {

@@ -33,4 +33,7 @@ inline std::string_view view_of(Datum value) {
   return {VARDATA_ANY(bytes), VARSIZE_ANY_EXHDR(bytes)};
 }
 
+// Server code.
+inline const char* in_utf8(const char* text) { return pg_server_to_any(text, static_cast<int>(strlen(text)), PG_UTF8); }
+
 }  // namespace outbox::pg

@@ -38,7 +38,8 @@ std::optional<Request> Captures::request(const std::string& relay) {
   return captures_request(relay, digest_, looks_ ? std::optional(reached_) : std::nullopt, is_new ? news : "");
 }
 
-// The source spends a hundredth of its time on this at most.
+// The source spends a hundredth of its time on this at most. While the follower works there it may be a tenth, since tasks wait for
+// topics, schemas and differences that only this call passes on.
 void Captures::take(const Answer& answer, Clock::duration took) {
   const CapturedTables captured = read_captures(answer);
   const process::Transaction transaction(true);
@@ -54,10 +55,18 @@ void Captures::take(const Answer& answer, Clock::duration took) {
   transaction.commit();
   digest_ = captured.digest;
   told_ = news_;
-  if (!looks_) return;
-  reached_ = captured.reached;
-  look_at_ = Clock::now() +
-             std::max<Clock::duration>(reached_ == 0 ? pause_ : 0ms, std::min<Clock::duration>(100 * took, pause_));
+  const auto now = Clock::now();
+  const auto has_member = [&captured](const char* name) {
+    return captured.problems && captured.problems->find(name) != std::string::npos;
+  };
+  is_followed_ = has_member(R"("pulse": )");
+  if (is_followed_ && has_member(R"("follow": )")) busy_until_ = now + 30s;
+  if (looks_) {
+    reached_ = captured.reached;
+    look_at_ =
+        now + std::max<Clock::duration>(reached_ == 0 ? pause_ : 0ms, std::min<Clock::duration>(100 * took, pause_));
+  }
+  if (now < busy_until_) look_at_ = std::min(look_at_, now + std::max<Clock::duration>(10 * took, 500ms));
 }
 
 }  // namespace outbox::relay

@@ -14,6 +14,11 @@ class Captures {
   Captures(std::string source, Clock::duration pause) : source_(std::move(source)), pause_(pause) {}
 
   [[nodiscard]] bool is_due() const { return !unknown_.empty() || look_at_ <= Clock::now(); }
+  void look_now() { look_at_ = {}; }
+  // For a new session. The source may have been restored, and the follower must know that first.
+  void look_if_followed() {
+    if (is_followed_) look_now();
+  }
   // A row may be the first of a table that was just captured. It must wait for the answer, or a broker could create the topic first.
   bool must_ask_before(std::span<const SourceRow> rows);
   // None if this database has the SQL of an earlier version.
@@ -24,6 +29,7 @@ class Captures {
   std::string source_;
   Clock::duration pause_;
   Clock::time_point look_at_{};
+  Clock::time_point busy_until_{};            // of the follower
   std::set<std::string, std::less<>> known_;  // topics that are captured, or were not when we asked
   std::set<std::string, std::less<>> unknown_;
   std::string digest_;
@@ -31,6 +37,7 @@ class Captures {
   std::string told_;  // of the last request that was answered
   std::int64_t reached_ = 0;
   bool looks_ = false;
+  bool is_followed_ = false;
 };
 
 }  // namespace outbox::relay

@@ -9,6 +9,7 @@ CREATE TABLE outbox._source_capture (
   is_lost  boolean NOT NULL DEFAULT false,
   problem  text,
   since    timestamptz,
+  is_tended boolean NOT NULL DEFAULT false,
   PRIMARY KEY (source, relation)
 );
 COMMENT ON TABLE outbox._source_capture IS 'the captured tables of sources, as the relay has seen them last; relation: the OID there; is_lost: its topic was created anew, and the source does not know yet';
@@ -65,9 +66,17 @@ BEGIN
   WHERE id IN (SELECT id FROM outbox._difference
                WHERE id IN (SELECT told.id FROM jsonb_to_recordset(news -> 'differences') AS told (id uuid))
                FOR UPDATE SKIP LOCKED);
-  UPDATE outbox._source_capture c SET problem = $6 ->> c.relation::text, since = CASE WHEN c.problem IS NULL THEN clock_timestamp() ELSE c.since END
-  WHERE c.source = $1 AND c.relation > $4 AND ($5 = 0 OR c.relation <= $5) AND c.problem IS DISTINCT FROM $6 ->> c.relation::text;
+  UPDATE outbox._source_capture AS its
+  SET problem = told.problem, is_tended = told.is_tended,
+      since = CASE WHEN its.problem IS NULL OR its.is_tended THEN clock_timestamp() ELSE its.since END
+  FROM (SELECT source, relation, problems ->> relation::text AS problem, problems ? ('tended ' || relation) AS is_tended
+        FROM outbox._source_capture
+        WHERE source = _note_source_captures.source
+          AND relation > after AND (reached = 0 OR relation <= reached)) AS told
+  WHERE (its.source, its.relation) = (told.source, told.relation)
+    AND (its.problem, its.is_tended) IS DISTINCT FROM (told.problem, told.is_tended);
   PERFORM outbox._wake_alerts() WHERE FOUND;
+  PERFORM outbox._note_report(_note_source_captures.source, problems -> 'follow', problems -> 'pulse');
 END
 $$;
 COMMENT ON FUNCTION outbox._note_source_captures IS 'stores an answer of outbox._captured_tables() of a source, and returns the topics if it has the tables';

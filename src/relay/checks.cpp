@@ -39,6 +39,11 @@ bool remove_avro_mark(enqueue::Field& headers) {
   return true;
 }
 
+// Only outbox gives a message an origin, and a captured row has an operation too.
+bool is_description(const enqueue::Message& message) {
+  return has_header(message.headers, enqueue::origin_header) && !has_header(message.headers, "op");
+}
+
 // `checked` gets each part once that has passed, so that a dead letter keeps all that is right.
 // Inlined, its variables would stand in a frame that an error jumps to.
 [[gnu::noinline]] void check_row(const SourceRow& row, Checked* checked) {
@@ -75,7 +80,7 @@ bool remove_avro_mark(enqueue::Field& headers) {
     checked->failed = {"The topic has no schema for the format avro. Until it has, a resend would publish JSON.",
                        enqueue::invalid_record};
   else
-    checked->failed = enqueue::make_publishable(&checked->message, forms);
+    checked->failed = enqueue::make_publishable(&checked->message, forms, is_description(checked->message));
   if (has_former_key) checked->message.key = key;
 }
 

@@ -163,8 +163,10 @@ void Link::try_next_address(const std::string& error) {
   connection_.reset(PQconnectStartParams(names.data(), values.data(), 0));
   addresses_.pop_front();
   if (!connection_) throw std::bad_alloc();
-  PQsetNoticeProcessor(
-      connection_.get(), [](void* /*nothing*/, const char* /*notice*/) {}, nullptr);
+  const PQnoticeProcessor take_notice = [](void* link, const char* notice) {
+    static_cast<Link*>(link)->has_news_ |= std::string_view(notice).find("outbox has news") != std::string_view::npos;
+  };
+  PQsetNoticeProcessor(connection_.get(), take_notice, this);
   state_ = State::connecting;
   // The next step reports a connection that has failed already.
   is_ready_ = PQstatus(connection_.get()) == CONNECTION_BAD;

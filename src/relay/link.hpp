@@ -11,6 +11,7 @@
 #include <memory>
 #include <stdexcept>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "code.hpp"
@@ -62,6 +63,9 @@ class Link {
   // Goes on with connecting or with the request. Returns its rows, in binary format, once its transaction has ended. Throws Trouble.
   Answer step();
   [[nodiscard]] bool is_idle() const { return state_ == State::idle; }
+  [[nodiscard]] bool is_in_transaction() const { return PQtransactionStatus(connection_.get()) != PQTRANS_IDLE; }
+  // Whether the source has sent the message of outbox._ask_for_look() since the last call.
+  bool take_news() { return std::exchange(has_news_, false); }
   // The process id that the other side has named at the login.
   [[nodiscard]] int announced_pid() const { return PQbackendPID(connection_.get()); }
   void send(const Request& request);
@@ -106,6 +110,7 @@ class Link {
   int watched_ = -1;
   std::uint32_t events_ = 0;
   bool is_ready_ = false;
+  bool has_news_ = false;
   std::uint64_t received_before_ = 0;
   Clock::time_point deadline_;
   Clock::time_point step_at_{};

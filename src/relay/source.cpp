@@ -50,6 +50,7 @@ void Source::work(Session& session) {
   if (!session.greeting.is_done()) return;
   const Answer answer = session.link.step();
   if (answer) take(session, answer);
+  if (session.link.take_news()) captures_.look_now();
   if (session.outstanding.next_poll() <= Clock::now()) {
     const process::Transaction transaction(true);
     session.outstanding.poll(message::Progress(GetActiveSnapshot()));
@@ -175,6 +176,7 @@ void Source::take_source(Session& session, const Taken& taken) {
               std::to_string(taken.pid) + ") there");
     return set_state(SourceState::waiting, Code::other_relay, reason);
   }
+  captures_.look_if_followed();
   session.first_id = next_log_id();
   shared::begin_lease(entry_, {session.first_id, session.asked_at + timeout_});
 }

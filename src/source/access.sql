@@ -81,9 +81,12 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{backfill, _chunk_query, _begin_backfill, _send_chunk, _has_dead_letters, _removed_by, _claim_differences,
          _clear_differences, _must_begin_anew}'
     -- repair
-    || '{allow_repair, _put_agent, _require_role, _serve_relay, _serve_state, _serve_rows, _rows_after, _envelope,
+    || '{allow_repair, _put_agents, _require_role, _serve_relay, _serve_state, _serve_rows, _rows_after, _envelope,
          _queries_by_key, _values_of_key, _present_form, _send_former_key, _send_tombstone, _send_keys,
-         _drop_unused_agent, _value_of_plain_key, _require_readable}'
+         _agent_name, _value_of_plain_key, _require_readable}'
+    -- following
+    || '{_tell_follower, _declared_for, _reasons_to_leave_out, _problem_of_followed, _role_id_prefix, _timeline,
+         _forget_backfill, _give_way}'
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]
@@ -96,6 +99,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON outbox._origin, outbox._all_differences, outbox._agents, outbox._defaulted_columns',
     'SELECT ON outbox._difference, outbox._differences, outbox._capture_problems, outbox._relay_schema',
     'SELECT (source, definition, numbered_in, numbering, seen, members) ON outbox._captured',
+    'SELECT ON outbox.followed_schemas, outbox.left_out_tables, outbox._consents, outbox._own_order',
+    'INSERT (event, subject, arguments) ON outbox._follow_event',
     'SELECT, DELETE ON outbox._own_ended',
     'SELECT, UPDATE (noted_in, claimed_at), DELETE ON outbox._own_differences',
     'SELECT, UPDATE (is_ended, seen, accepted_name, former_columns, shares_topic, keeps_keys, last_key, backfill_rows,
@@ -111,7 +116,7 @@ DECLARE
   change text := CASE WHEN give THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END;
   names name[] := CASE kind WHEN 'producer' THEN outbox._producer_functions()
     ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
-           _table_to_compare, _last_unpublished}' END;
+           _table_to_compare, _last_unpublished, _serve_follower, _answer_follower}' END;
   rights text[] := CASE kind WHEN 'producer' THEN outbox._producer_rights()
     ELSE ARRAY['REFERENCES (one_row) ON outbox._relay'] END;
   what text;

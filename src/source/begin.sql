@@ -14,6 +14,7 @@ DECLARE
   role_before text := pg_catalog.current_setting('role');
   lock_timeout_before text := pg_catalog.current_setting('lock_timeout');
   search_path_before text := pg_catalog.current_setting('search_path');
+  checks_before text := pg_catalog.current_setting('check_function_bodies');
   relations_before oid[] := ARRAY(SELECT c.oid FROM pg_catalog.pg_class c WHERE c.relnamespace = pg_catalog.to_regnamespace('outbox'));
   installed integer[];  -- the version that this database has, as {0,3}; NULL: none
 BEGIN
@@ -21,6 +22,8 @@ BEGIN
   SET LOCAL lock_timeout = '300ms';
   -- A view is bound to the functions and operators that the search_path leads to when it is created.
   SET LOCAL search_path = pg_catalog, pg_temp;
+  -- As in the script of an extension, a function may name one that comes later.
+  SET LOCAL check_function_bodies = off;
   IF pg_catalog.current_setting('server_version_num')::integer < 140000 THEN
     RAISE feature_not_supported USING
       MESSAGE = 'outbox-source.sql needs PostgreSQL 14 or newer', DETAIL = 'This is ' || pg_catalog.version() || '.', HINT = 'Upgrade the server.';

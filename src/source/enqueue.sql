@@ -20,6 +20,8 @@ DECLARE
 BEGIN
   IF topic IS NULL OR topic COLLATE "C" ~ '[^a-zA-Z0-9._-]' OR octet_length(topic) NOT BETWEEN 1 AND 249 OR topic IN ('.', '..') THEN
     PERFORM outbox._refuse_topic(topic);
+  ELSIF right(topic, 8) = '._tables' COLLATE "C" THEN
+    PERFORM outbox._refuse_reserved(topic);
   END IF;
   IF headers IS NOT NULL OR current_setting('outbox.headers', true) <> '' THEN
     headers := outbox._with_transaction_headers(nullif(headers, 'null'), current_setting('outbox.headers', true));

@@ -109,6 +109,9 @@ BEGIN
     SELECT min(m.id) - 1, max(m.id), count(*) <= 2000 INTO after_id, last_id, few FROM outbox._outgoing m
     WHERE (m.xid = ANY (ended) OR m.xid >= pg_snapshot_xmax(seen) AND m.xid < pg_snapshot_xmax(latest)) AND pg_visible_in_snapshot(m.xid, latest);
   END IF;
+  IF outbox._releases_topics() THEN
+    SELECT 0, last_value, false INTO after_id, last_id, few FROM outbox._message_id;
+  END IF;
   window_end := latest;
   moment := clock_timestamp();
 END
@@ -128,32 +131,35 @@ DECLARE
   mode text := outbox._begin_call(relay);
   step constant bigint := 200000;
   -- A relay from before 0.5 does not name its version, and would make dead letters of messages with these headers.
-  withheld text[] := CASE WHEN coalesce(current_setting('outbox_source.relay_version', true), '') = ''
-                          THEN '{outbox-origin, outbox-json-nulls}'::text[] END;
+  new_headers text[] := CASE WHEN coalesce(current_setting('outbox_source.relay_version', true), '') = ''
+                             THEN '{outbox-origin, outbox-json-nulls}'::text[] END;
+  withheld text[] := string_to_array(concat(current_setting('outbox_source.withheld', true)), ' ');
+  released text[] := string_to_array(current_setting('outbox_source.released', true), ' ');
 BEGIN
   -- A small window is found by its xids, since a transaction that commits late has ids far behind the others.
   IF few THEN
     PERFORM set_config('enable_bitmapscan', 'on', true), set_config('enable_indexscan', 'off', true);
     RETURN QUERY
     SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload,
-           textsend((CASE WHEN w.headers ?| withheld THEN w.headers - withheld ELSE w.headers END)::text),
+           textsend((CASE WHEN w.headers ?| new_headers THEN w.headers - new_headers ELSE w.headers END)::text),
            textsend(w.dead_reason)
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM outbox._outgoing m
           WHERE (m.xid = ANY (ARRAY(SELECT x FROM pg_snapshot_xip(seen) x WHERE pg_visible_in_snapshot(x, window_end)))
                  OR m.xid >= pg_snapshot_xmax(seen) AND m.xid < pg_snapshot_xmax(window_end))
-            AND pg_visible_in_snapshot(m.xid, window_end) AND m.id - after_id > 0) w
+            AND pg_visible_in_snapshot(m.xid, window_end) AND m.id - after_id > 0 AND m.topic <> ALL (withheld)) w
     WHERE w.bytes_before < 4000000 ORDER BY w.id;
   END IF;
   WHILE NOT few AND NOT FOUND AND after_id < last_id AND clock_timestamp() < statement_timestamp() + interval '200 ms' LOOP
     RETURN QUERY
     SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload,
-           textsend((CASE WHEN w.headers ?| withheld THEN w.headers - withheld ELSE w.headers END)::text),
+           textsend((CASE WHEN w.headers ?| new_headers THEN w.headers - new_headers ELSE w.headers END)::text),
            textsend(w.dead_reason)
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM (SELECT * FROM outbox._outgoing o
                 WHERE o.id > after_id AND o.id <= least(last_id, after_id + step) AND pg_visible_in_snapshot(o.xid, window_end)
-                  AND pg_visible_in_snapshot(o.xid, seen) IS NOT TRUE AND (with_dead OR o.dead_reason IS NULL)
+                  AND (pg_visible_in_snapshot(o.xid, seen) IS NOT TRUE OR o.topic = ANY (released))
+                  AND o.topic <> ALL (withheld) AND (with_dead OR o.dead_reason IS NULL)
                 ORDER BY o.id LIMIT 2000) m) w
     WHERE w.bytes_before < 4000000 ORDER BY w.id;
     after_id := least(last_id, after_id + step);
@@ -210,7 +216,7 @@ BEGIN
     more := outbox._release_due();
   END IF;
   IF old_keys THEN
-    PERFORM outbox._forget_old_keys(5000);
+    PERFORM outbox._forget_old_keys(5000), outbox._ask_for_look();
     -- The relay reads the version from a setting, since that query also works where the script of 0.3 has set none.
     PERFORM set_config('outbox_source.version', '@VERSION@', true);
   END IF;

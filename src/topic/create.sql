@@ -58,7 +58,7 @@ CREATE VIEW outbox._captured_topics AS
 SELECT c.topic, bool_and(c.has_key) AS has_key
 FROM (SELECT k.topic, k.key <> '{}' FROM outbox._captures k
       UNION ALL SELECT s.topic, s.has_key FROM outbox._source_capture s
-      UNION ALL SELECT f.topic, true FROM outbox._followed_schema f WHERE NOT f.is_copy) c (topic, has_key)
+      UNION ALL SELECT f.topic, true FROM outbox._description_topics f WHERE NOT f.is_copy) c (topic, has_key)
 GROUP BY c.topic;
 COMMENT ON VIEW outbox._captured_topics IS 'the topics of captured tables and of their descriptions';
 
@@ -83,7 +83,7 @@ BEGIN
   LEFT JOIN LATERAL jsonb_each_text(
     (CASE WHEN c.has_key -> n.topic = 'true' THEN '{"cleanup.policy": "compact"}'::jsonb ELSE '{}' END
      || CASE WHEN jsonb_typeof(r.create_with) = 'object' THEN r.create_with ELSE '{}' END
-     || CASE WHEN n.topic IN (SELECT f.topic FROM outbox._followed_schema f)
+     || CASE WHEN n.topic IN (SELECT f.topic FROM outbox._description_topics f)
              THEN '{"partitions": 1, "cleanup.policy": "compact"}'::jsonb ELSE '{}' END)
     - CASE c.has_key -> n.topic WHEN 'false' THEN 'cleanup.policy' ELSE '' END) e ON true
   WHERE c.has_key ? n.topic OR r.create_with IS NOT NULL;

@@ -1,6 +1,7 @@
 """Fixtures of the end-to-end tests; harness/README.md explains them."""
 
 import contextlib
+import functools
 import itertools
 import os
 
@@ -8,6 +9,7 @@ import pytest
 from harness import SEED, Cluster, EmbeddedKafka, RealKafka, resources
 from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
+from harness.followed_at_source import FollowedAtSource
 from harness.late_cluster import LateCluster
 from harness.source import WITHOUT_LIBRARY, Source
 from harness.subscriber import Subscriber
@@ -112,9 +114,17 @@ def kafka():
 
 
 @pytest.fixture
-def follow(make_cluster, kafka, unique):
+def make_followed(request, make_cluster):
+    """The class Followed, or its twin for a test that `also_at_a_source` runs there."""
+    if getattr(request, "param", None) == "source":
+        return functools.partial(FollowedAtSource, make_cluster(WITHOUT_LIBRARY))
+    return Followed
+
+
+@pytest.fixture
+def follow(make_followed, make_cluster, kafka, unique):
     """Makes a followed schema and its copy, in a cluster of the test's own."""
-    return lambda before=T, arguments="": Followed(make_cluster(QUICK), kafka, unique, before, arguments)
+    return lambda before=T, arguments="": make_followed(make_cluster(QUICK), kafka, unique, before, arguments)
 
 
 @pytest.fixture(scope="session")

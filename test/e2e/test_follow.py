@@ -4,10 +4,12 @@ import psycopg
 import pytest
 from harness import wait_until
 from harness.followed import QUICK, Followed, T
+from harness.followed_at_source import also_at_a_source
 
 
 @pytest.mark.majors
 @pytest.mark.long
+@also_at_a_source(marks=())
 def test_deploys_need_no_step_and_raise_no_alert(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -46,6 +48,7 @@ def test_deploys_need_no_step_and_raise_no_alert(follow):
     assert [side.alerts() for side in (pair.original, pair.copy, late)] == [[], [], []]
 
 
+@also_at_a_source()
 def test_ten_migrations_cost_one_backfill(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -60,6 +63,7 @@ def test_ten_migrations_cost_one_backfill(follow):
     assert len(pair.records("t")) == 2 * 20
 
 
+@also_at_a_source(marks=())
 def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     users = "CREATE TABLE users (id int PRIMARY KEY, hush_word text); INSERT INTO users VALUES (1, 'hush')"
     future = "{hush_*, cards.hush_pin, *.hush_key, pans.hush_a, people.hush_b}"
@@ -73,8 +77,8 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
         CREATE TABLE pans (id int PRIMARY KEY, hush_a text); ALTER TABLE pans RENAME hush_a TO hush_c;
         CREATE TABLE guarded (id int PRIMARY KEY, hush_key text); INSERT INTO guarded VALUES (1, 'hush');
         ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
-        CREATE ROLE other; CREATE TABLE others (id int PRIMARY KEY); ALTER TABLE others OWNER TO other;
         CREATE TABLE keyless (id int)""")
+    pair.original.run_as_superuser("CREATE ROLE other; CREATE TABLE others (id int PRIMARY KEY); ALTER TABLE others OWNER TO other")
     pair.wait_equal("t", "people", "cards", without=["hush_word", "hush_pin", "hush_key", "hush_b"])
     pair.original.run("ALTER TABLE hush_table RENAME TO harmless; ALTER TABLE backup RENAME hush_word TO word")
     pair.original.run(pair.follow)
@@ -94,28 +98,31 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     assert "guarded" not in pair.original.left_out()
 
 
+@also_at_a_source()
 def test_what_a_person_has_done_is_not_undone(follow):
     pair = follow(";".join(T.replace(" t ", f" {name} ") for name in ("disabled", "ended", "accepted", "replayed")))
     pair.wait_equal("disabled", "ended", "accepted", "replayed")
     pair.configure(verify_interval="1s")
-    pair.original.run(f"""
+    pair.original.run("""
         ALTER TABLE disabled DISABLE TRIGGER outbox_capture; DELETE FROM disabled WHERE id = 1;
         SELECT outbox.uncapture('ended');
-        ALTER TABLE accepted ADD w int DEFAULT 1; SELECT outbox.accept_differences('accepted');
-        SELECT outbox.replay('{pair.prefix}public.replayed', '-infinity', now())""")
+        ALTER TABLE accepted ADD w int DEFAULT 1; SELECT outbox.accept_differences('accepted')""")
+    pair.original.run(f"SELECT outbox.replay('{pair.prefix}public.replayed', '-infinity', now())")
     pair.pass_a_turn()
     assert pair.original.left_out() == {"ended": "Its capture was ended with outbox.uncapture()."}
+    pair.original.wait(lambda: len(pair.original.alerts()) >= 2)
     assert sorted(subject for _, subject, _ in pair.original.alerts()) == ["public.disabled", "public.replayed"]
     assert [len(pair.records(name)) for name in ("disabled", "ended", "accepted")] == [20, 20, 20]
 
-    pair.original.run("SELECT outbox.pause(), outbox.accept_differences('replayed'); ALTER TABLE disabled ENABLE TRIGGER ALL")
+    pair.original.run("SELECT outbox.pause()")
+    pair.original.run("SELECT outbox.accept_differences('replayed'); ALTER TABLE disabled ENABLE TRIGGER ALL")
     pair.original.wait("SELECT count(*) FROM outbox.captures WHERE work = 'recapture'")
     assert pair.original.rows("SELECT 1 FROM pg_trigger WHERE tgrelid = 'disabled'::regclass AND tgenabled = 'A'") == []
     pair.configure(verify_interval="0")
     pair.deploy("SELECT outbox.resume()", "disabled")
 
     pair.original.run("SELECT outbox.capture_schema('public', follow => false)")
-    pair.original.wait("SELECT count(*) = 2 FROM outbox.workers")
+    pair.original.wait("SELECT count(*) = 0 FROM outbox.workers WHERE process ~ 'follower|consumer'")
     pair.original.run("ALTER TABLE disabled ADD w int DEFAULT 1")
     pair.original.wait_problem("Run: CALL outbox.backfill('public.disabled');")
     pair.copy.wait_problem("no longer describes its migrations")
@@ -125,6 +132,7 @@ def test_what_a_person_has_done_is_not_undone(follow):
 
 
 @pytest.mark.soak
+@also_at_a_source()
 def test_a_large_table_is_left_to_a_person_after_its_first_backfill(follow):
     pair = follow("")
     pair.configure(follow_max_size="8kB")
@@ -137,6 +145,7 @@ def test_a_large_table_is_left_to_a_person_after_its_first_backfill(follow):
 
 
 @pytest.mark.newest
+@also_at_a_source()
 def test_a_comparison_repairs_rows_deletes_none_and_raises_an_alert(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -157,6 +166,7 @@ def test_a_comparison_repairs_rows_deletes_none_and_raises_an_alert(follow):
 
 
 @pytest.mark.parametrize("deletes", [True, pytest.param(False, marks=pytest.mark.soak)])
+@also_at_a_source()
 def test_the_answer_for_a_dropped_partition_is_remembered(follow, deletes):
     partitions = "".join(f"CREATE TABLE p{n} PARTITION OF t FOR VALUES IN ({n});" for n in range(3))
     pair = follow(f"CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); {partitions} INSERT INTO t VALUES (0), (1), (2)")
@@ -171,6 +181,7 @@ def test_the_answer_for_a_dropped_partition_is_remembered(follow, deletes):
     assert pair.live_keys("t") == ({2} if deletes else {0, 1, 2})
 
 
+@also_at_a_source()
 def test_a_key_without_our_origin_is_not_deleted(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -223,16 +234,18 @@ def test_roles_without_superuser_follow_with_their_own_rights(follow):
 
 
 @pytest.mark.soak
+@also_at_a_source()
 def test_a_table_that_is_restored_with_its_triggers_is_followed_again(follow):
     pair = follow()
     pair.wait_equal("t")
-    dump = pair.cluster.dump("--table=t", "--clean", dbname="original")
+    dump = pair.original.cluster.dump("--table=t", "--clean", dbname="original")
     pair.deploy("INSERT INTO t VALUES (21)", "t")
-    pair.cluster.restore(dump, "original")
+    pair.original.cluster.restore(dump, "original")
     pair.wait_equal("t")
 
 
 @pytest.mark.soak
+@also_at_a_source()
 def test_a_task_that_fails_is_shown_and_tried_again(follow):
     pair = follow(T.replace("20", "20000"))
     pair.wait_equal("t")

@@ -4,25 +4,31 @@ import time
 import uuid
 
 import pytest
-from harness.followed import Side, T
+from harness.followed import T
+from harness.followed_at_source import also_at_a_source
+
+LAST_PULSE = "SELECT max(pulse) FROM outbox._pulse, outbox._message_id WHERE last_id = last_value"
 
 
 @pytest.mark.long
+@also_at_a_source()
 def test_a_second_database_parks_its_messages_until_it_takes_over(follow):
     pair = follow()
     pair.wait_equal("t")
     first, before = pair.original, pair.all_bytes()
     quickly = "SELECT outbox.set_topic('*', attempts => 1, backoff => '50 ms', backoff_cap => '50 ms')"
-    second = pair.database("second", f"{quickly}; {T}; CREATE TABLE u (id int PRIMARY KEY); {pair.follow}; DELETE FROM t WHERE id > 1")
+    second = pair.make_original("second", f"{T}; CREATE TABLE u (id int PRIMARY KEY); {pair.follow}")
+    second.run(quickly)
+    second.run("DELETE FROM t WHERE id > 1")
     assert f"take_over => '{first.origin}'" in second.wait_alert("follow_stopped")
     second.run("INSERT INTO u VALUES (1); SELECT outbox.capture_schema('public', take_over => '0123456789ab')")
-    second.wait(f"SELECT count(*) = 20 FROM outbox.parked_messages WHERE reason LIKE '%origin {first.origin}%'")
+    second.wait(lambda: second.withheld(f"origin {first.origin}") == 20)
     assert pair.all_bytes() == before
 
     second.run(f"SELECT outbox.capture_schema('public', take_over => '{first.origin}')")
     assert second.origin in first.wait_alert("follow_stopped")
     first.run("INSERT INTO t VALUES (50)")
-    first.wait("SELECT count(*) FROM outbox.parked_messages")
+    first.wait(first.withheld)
     pair.copy.wait("SELECT count(*) FROM outbox.mirrors WHERE reason LIKE '%records of the origin%'")
     assert len(pair.copy.content("t")) == 20
     pair.copy.run(pair.copy.wait_alert("follow_stopped").partition("run: ")[2])
@@ -31,15 +37,16 @@ def test_a_second_database_parks_its_messages_until_it_takes_over(follow):
     assert second.rows("SELECT take_over FROM outbox._followed_schema") == [(None,)]
 
     first.run("SELECT outbox.uncapture_schema('public')")
-    first.wait("SELECT count(*) FROM outbox.parked_messages WHERE reason LIKE '%stopped following%'")
+    first.wait(lambda: first.withheld("stopped following"))
     assert pair.live_keys("t") == {1}
 
 
 @pytest.mark.soak
+@also_at_a_source()
 def test_a_capture_that_was_publishing_goes_on_with_a_problem(follow):
     pair = follow()
     pair.wait_equal("t")
-    older = pair.database("older", f"{T}; {pair.follow.replace('true', 'false')}; INSERT INTO t VALUES (50)")
+    older = pair.make_original("older", f"{T}; {pair.follow.replace('true', 'false')}; INSERT INTO t VALUES (50)")
     older.wait("SELECT count(*) FROM outbox._found_topic")
     older.run(pair.follow)
     older.wait_problem("differ from table public.t: another database holds")
@@ -48,26 +55,33 @@ def test_a_capture_that_was_publishing_goes_on_with_a_problem(follow):
 
 
 @pytest.mark.parametrize("way", ["dump", pytest.param("files", marks=pytest.mark.soak), pytest.param("standby", marks=pytest.mark.soak)])
+@also_at_a_source()
 def test_a_database_that_has_gone_back_in_time_only_compares(follow, closing, way):
     names = ("t", "same", "migrated")
     pair = follow(";".join(T.replace(" t ", f" {name} ") for name in names) + "; ALTER TABLE same DROP v, ADD w int DEFAULT 1")
     pair.wait_equal(*names)
+    cluster = pair.original.cluster
     if way == "dump":
         pair.deploy("CREATE TABLE omitted (n int PRIMARY KEY)", "omitted")
-        dump = pair.cluster.dump("--exclude-table=omitted", dbname="original")
+        dump = cluster.dump(*([] if pair.is_source else ["--exclude-table=omitted"]), dbname="original")
     else:
-        backup = closing(pair.cluster.base_backup(signal_file="standby" if way == "standby" else None))
+        backup = closing(cluster.base_backup(signal_file="standby" if way == "standby" else None))
         backup.stop()
     pair.deploy("UPDATE t SET v = 'today'; INSERT INTO t VALUES (21); ALTER TABLE migrated ADD today int", *names)
     today = [pair.copy.content(name) for name in names]
-    pair.cluster.dropdb("original")
+    if pair.is_source:
+        pair.relay.wait(f"SELECT pulse >= {pair.original.wait(LAST_PULSE)} FROM outbox._followed_source")
+    cluster.dropdb("original")
     if way == "dump":
-        pair.cluster.restore(dump, pair.cluster.createdb("original"))
+        cluster.restore(dump, cluster.createdb("original"))
     else:
         (backup.data / "postgresql.auto.conf").write_text("primary_conninfo = ''\n")
         backup.start()
-        pair.original = Side(backup, "original")
-    backup.promote() if way == "standby" else pair.original.run("SELECT outbox.adopt()")
+        pair.original.move_to(backup)
+    if way == "standby":
+        backup.promote()
+    elif not pair.is_source:
+        pair.original.run("SELECT outbox.adopt()")
 
     ahead = "SELECT array_agg(source::text ORDER BY 1) FROM outbox.captures WHERE problem LIKE '%lost in a restore%'"
     pair.original.wait(lambda: sorted(pair.original.value(ahead) or []) == ["migrated", "t"] and len(pair.original.problems()) == 2)
@@ -91,6 +105,7 @@ def test_a_record_of_our_origin_that_was_never_sent_stops_the_repair(follow):
 
 
 @pytest.mark.soak
+@also_at_a_source()
 def test_the_holder_describes_its_tables_again_when_that_topic_is_lost(follow):
     pair = follow()
     pair.wait_equal("t")

@@ -9,7 +9,8 @@ import psycopg
 import pytest
 from harness import seeded, size, wait_until
 from harness.copied import CLEANER, FORGETS_SOON, KEEPS_ALL
-from harness.followed import QUICK, Followed
+from harness.followed import QUICK
+from harness.followed_at_source import also_at_a_source
 from harness.registry import Registry
 
 # Only a topic that was lost or has grown leads to these.
@@ -112,8 +113,10 @@ class Story:
         self.pair.original.wait(lambda: self.pair.cluster.log.count(f'created topic "{self.topic}"') > 1)
 
     def kill_original(self):
-        self.pair.cluster.crash()
-        self.pair.cluster.start()
+        """A source is killed with its relay."""
+        for cluster in dict.fromkeys([self.pair.cluster, self.pair.original.cluster]):
+            cluster.crash()
+            cluster.start()
 
     def kill_copy(self):
         self.pair.copy.cluster.crash()
@@ -144,11 +147,12 @@ TABLE = "CREATE TABLE t (id int PRIMARY KEY, a int, hush text DEFAULT 'hush'); I
 @pytest.mark.slow
 @pytest.mark.parametrize("number", range(size(1, 4)))
 @pytest.mark.parametrize("form", ["row", *(pytest.param(form, marks=pytest.mark.soak) for form in ("debezium", "avro"))])
-def test_a_following_copy_becomes_equal_without_advice(make_cluster, make_real_kafka, closing, form, number):
+@also_at_a_source()
+def test_a_following_copy_becomes_equal_without_advice(make_followed, make_cluster, make_real_kafka, closing, form, number):
     kafka, chance = make_real_kafka(CLEANER), seeded(f"followed story {form} {number}")
     options = {"schema.registry.url": closing(Registry()).url} if form == "avro" else None
     arguments = f", format => '{form}', exclude => '{{t.hush}}'"
-    pair = Followed(make_cluster(QUICK), kafka, "x", TABLE, arguments, options, copy_cluster=make_cluster(QUICK))
+    pair = make_followed(make_cluster(QUICK), kafka, "x", TABLE, arguments, options, copy_cluster=make_cluster(QUICK))
     story = Story(pair, chance)
     story.check()
     troubles = [story.migrate] * 6 + [story.change_key, story.rename_secret, story.rename_table, story.create_anew]

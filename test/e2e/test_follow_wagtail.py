@@ -7,6 +7,7 @@ import time
 import psycopg
 import pytest
 from harness import assert_fast, install_outbox, wait_until
+from harness.source import WITHOUT_LIBRARY
 from harness.wagtail import DATABASE, DEPLOYS, SECRET, Wagtail
 from harness.waiting import poll
 
@@ -26,8 +27,7 @@ STATE = [
     "SELECT topic, work, verified_at, problem FROM outbox.mirrors ORDER BY topic",
 ]
 UNSETTLED = """
-SELECT topic FROM outbox.captures WHERE work IS NOT NULL OR problem IS NOT NULL
-UNION ALL SELECT topic FROM outbox.mirrors WHERE work IS NOT NULL OR problem IS NOT NULL
+SELECT topic FROM outbox.{} WHERE work IS NOT NULL OR problem IS NOT NULL
 UNION ALL SELECT topic FROM outbox.followed_schemas WHERE problem IS NOT NULL
 """
 
@@ -81,18 +81,22 @@ def assert_catches_up(site, copy, what):
         with site.writer.held:
             return poll(lambda: not any(differences(site.cluster, copy)), 2, interval=0.5)
 
+    def is_settled():
+        return not sql(site.cluster, UNSETTLED.format("captures")) + sql(copy, UNSETTLED.format("mirrors"))
+
     def report():
         with site.writer.held:
             return "\n".join([what, *differences(site.cluster, copy)])
 
     with state_on_failure(original=site.cluster, copy=copy):
         began = time.monotonic()
-        wait_until(equal, 60, report)
+        limit = 60 if site.publisher is site.cluster else 120
+        wait_until(equal, limit, report)
         took = time.monotonic() - began
         print(f"{what}: equal after {took:.1f} s")
-        assert_fast(took <= 60, f"{what}: {took:.1f} s")
-        wait_until(lambda: not sql(site.cluster, UNSETTLED) + sql(copy, UNSETTLED), 60, f"{what}: no work and no problem", interval=1)
-        for cluster in (site.cluster, copy):
+        assert_fast(took <= limit, f"{what}: {took:.1f} s")
+        wait_until(is_settled, limit, f"{what}: no work and no problem", interval=1)
+        for cluster in (site.publisher, copy):
             assert sql(cluster, "SELECT code, subject, text FROM outbox.alerts") == [], what  # the view also has those that have ended
 
 
@@ -119,8 +123,9 @@ def following_copy(cluster, kafka):
     return cluster
 
 
-def test_copies_follow_four_deploys_of_wagtail_and_its_tests_publish_nothing(make_cluster, own_kafka):
-    site = Wagtail(make_cluster(), own_kafka)
+@pytest.mark.parametrize("where", ["extension", "source"])
+def test_copies_follow_four_deploys_of_wagtail_and_its_tests_publish_nothing(make_cluster, own_kafka, where):
+    site = Wagtail(make_cluster(WITHOUT_LIBRARY), own_kafka, make_cluster()) if where == "source" else Wagtail(make_cluster(), own_kafka)
     absent = following_copy(make_cluster(), own_kafka)
     absent.stop()
     copy = None
@@ -131,7 +136,8 @@ def test_copies_follow_four_deploys_of_wagtail_and_its_tests_publish_nothing(mak
             copy = copy or following_copy(make_cluster(), own_kafka)
             assert_catches_up(site, copy, f"deploy {number} ({count} migrations: {deploy.name})")
 
-        assert_its_tests_publish_nothing(site, own_kafka)
+        if where == "extension":  # No relay fetches from the test database of a source.
+            assert_its_tests_publish_nothing(site, own_kafka)
         absent.start()
         assert_catches_up(site, absent, "the copy that was off")
         assert_catches_up(site, following_copy(make_cluster(), own_kafka), "the copy that was made at the end")

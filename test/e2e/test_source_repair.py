@@ -92,7 +92,7 @@ def test_the_advice_after_a_dropped_partition_names_the_relays_call(capture):
     assert f"CALL outbox.repair_source_table('{table.dbname}', 'public.t', deletes => true);" in table.problem
     table.run("SELECT outbox.allow_repair('t')")
     assert "20 keys without a row" in table.run("CALL outbox.repair('t')")[0]
-    assert "keys that have no row" in table.problem
+    assert "keys without a row" in table.problem
     assert (table.run(REPAIR), table.equals_topic()) == ([], True)
     assert table.execute("TABLE outbox.source_captures").fetchall() == [(table.dbname, "public.t", table.topic, True, None)]
 

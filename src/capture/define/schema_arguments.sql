@@ -4,8 +4,10 @@
 -- Whoever could change these rows could make the next call publish a secret.
 CREATE VIEW outbox._own_schemas WITH (security_barrier, check_option = local) AS
 SELECT s.* FROM outbox._captured_schema s
-WHERE (SELECT bool_and(pg_catalog.pg_has_role(c.relowner, 'USAGE') OR k.source IS NULL)
-              AND bool_or(pg_catalog.pg_has_role(coalesce(c.relowner, n.nspowner), 'USAGE'))
+WHERE pg_catalog.has_table_privilege('outbox._captured_schema'::regclass, 'UPDATE')
+   OR (SELECT bool_and(pg_catalog.pg_has_role(c.relowner, 'USAGE') OR k.source IS NULL)
+              AND bool_or(coalesce(pg_catalog.pg_has_role(c.relowner, 'USAGE'),
+                                   pg_catalog.has_schema_privilege(n.oid, 'CREATE')))
        FROM pg_catalog.pg_namespace n LEFT JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid LEFT JOIN outbox._captures k ON k.source = c.oid
        WHERE n.nspname = s.schema);
 COMMENT ON VIEW outbox._own_schemas IS 'outbox._captured_schema for the schemas in which the reader owns a table, and all that are captured';

@@ -4,6 +4,7 @@
 -- To add one, put a row into the list, and that call where the event happens. causes.sql explains the columns.
 
 CREATE VIEW outbox._event_cause_list (cause, remedy, description, advice) AS
+WITH repair AS (SELECT call FROM outbox._repair_advice WHERE remedy = 'repair_with_deletes')
 VALUES
   -- captures and repairs
   ('earlier_capture', 'repair_with_deletes', 'it has records of an earlier capture of %s', NULL),
@@ -11,11 +12,8 @@ VALUES
   ('key_schema_changed', 'repair_with_deletes', 'the schema of its keys was changed', NULL),
   ('repair_unfinished', 'repair_with_deletes', 'changes have become dead letters, and a repair has not ended', NULL),
   ('keys_without_row', 'decision', 'it has keys without a row',
-   'If they are to stay, call outbox.accept_differences(). '
-   'To delete all of them, run: CALL outbox.repair(%L, deletes => true);'),
-  ('keys_without_source_row', 'decision', 'it has keys that have no row',
-   'To delete all of them, call outbox.repair_source_table() on the relay with deletes => true. If they are to stay, '
-   'run: SELECT outbox.accept_differences(%L);'),
+   'If they are to stay, call outbox.accept_differences(). To delete all of them, run: ' || (TABLE repair)),
+  ('schema_registered_late', 'repair_with_deletes', 'the relay has registered its schema after a migration', NULL),
 
   -- the way to Kafka
   ('topic_deleted', 'backfill', 'the topic was deleted', NULL),
@@ -40,7 +38,7 @@ VALUES
   ('restored', 'repair_with_deletes', 'the database was restored, and the topic may have later changes', NULL),
   ('topic_ahead', 'repair_with_deletes',
    'it may have changes that this database has lost in a restore or a failover, or that a clone has published',
-   'outbox.verify_table() shows them. If the table is right, run: CALL outbox.repair(%L, deletes => true);'),
+   'A comparison shows them. If the table is right, run: ' || (TABLE repair)),
   ('replicated_before_adoption', 'repair_with_deletes',
    'logical replication wrote rows while the database awaited adoption', NULL),
   ('shards_replicated', 'repair_with_deletes',

@@ -32,6 +32,10 @@ VALUES
   ('column_name_taken', 90, 'repair_with_deletes',
    'column %s has taken the name of a published column, and is not published',
    'If that is wanted, call outbox.accept_differences(). Otherwise run these one at a time:'),
+  ('other_origin', 95, 'none',
+   'another database holds the topics of its schema, with the origin %s', 'See outbox.followed_schemas.'),
+  ('backfill_due', 99, 'none',
+   'its copies need all rows again, and it is larger than outbox.follow_max_size', 'Run:'),
   ('secret_in_generated_column', 310, 'none',
    'column %s is published, although it is generated from the excluded column %s',
    'If that is wanted, call');
@@ -173,6 +177,17 @@ CROSS JOIN LATERAL (
     AND attrelid = capture.source
     AND attname = ANY (capture.columns || capture.former_columns)
   HAVING bool_or(attname <> ALL (capture.columns))
+
+  UNION ALL
+  SELECT 'other_origin', ARRAY[holder], '', NULL
+  FROM outbox._followed_schema
+  WHERE schema = (parse_ident(capture.name))[1] AND NOT is_copy AND holder <> outbox.origin()
+
+  UNION ALL
+  SELECT 'backfill_due', NULL, format('CALL outbox.backfill(%L);', capture.name), NULL
+  FROM outbox._originals
+  WHERE relation = capture.source AND is_large AND was_filled AND NOT is_filled
+    AND NOT EXISTS (SELECT FROM outbox._finished_backfills WHERE source = capture.source)
 
   -- A capture of 0.4 may publish such a column, and any capture may have one in its key.
   UNION ALL

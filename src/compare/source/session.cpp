@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cstdlib>
 
+#include "capture/backfill/steps.hpp"
+#include "compare/unasked.hpp"
 #include "pg/error.hpp"
 #include "relay/options.hpp"
 #include "schema/convert.hpp"
@@ -33,10 +35,10 @@ class WithoutPassword {
 }  // namespace
 
 // The session is idle while the topic is read, for longer than a NAT gateway may keep it. If the relay is lost, the source must not keep the snapshot and the lock of a scan.
-SourceSession::SourceSession(std::string source) : source_(std::move(source)) {
+SourceSession::SourceSession(std::string source, const char* application_name) : source_(std::move(source)) {
   std::optional<relay::Options> options = relay::read_options(source_.c_str());
   if (!options) raise({Code::no_server, "its foreign server is gone"});
-  options->try_emplace("fallback_application_name", "outbox repair");
+  options->try_emplace("fallback_application_name", application_name);
   options->try_emplace("keepalives_idle", "30");
   const WithoutPassword without;
   link_.emplace(sockets_, *std::move(options), std::chrono::milliseconds(settings::source_timeout));
@@ -71,6 +73,38 @@ relay::Answer SourceSession::receive() try {
   raise(trouble);
 }
 
+void SourceSession::recover() {
+  if (!link_->is_idle()) receive();
+  if (link_->is_in_transaction()) ask({"ROLLBACK", {}});
+}
+
+bool SourceSession::await_for(const char* topic, std::chrono::seconds timeout) {
+  const auto deadline = relay::Clock::now() + timeout;
+  std::string last = std::to_string(INT64_MAX);
+  for (long pause_ms = 20;; pause_ms = std::min(2 * pause_ms, 500L)) {
+    last = text_in(ask({"SELECT outbox._last_unpublished($1, $2)", {{topic}, {last}}}), 0, 0);
+    if (last.empty() || relay::Clock::now() > deadline) return last.empty();
+    pg::call([pause_ms] { capture::pause_steps(pause_ms); });
+  }
+}
+
+// The relay may have messages of the topic that the source knows nothing of, as after a resend. A task of the follower is tried again,
+// and lets others have their turn meanwhile.
+void SourceSession::await_published(const char* topic) {
+  const bool is_task = process::Errand::current != nullptr;
+  const int seconds = is_task ? 10 : 60;
+  const auto await_relay = [topic] { compare::await_published(topic); };
+  pg::call(await_relay);
+  if (!await_for(topic, std::chrono::seconds(seconds)))
+    pg::call([=] {
+      ereport(ERROR, (errcode(is_task ? ERRCODE_OBJECT_IN_USE : ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                      errmsg("messages of topic \"%s\" are not published yet", topic),
+                      errdetail("They are still at the source after %d seconds.", seconds),
+                      errhint("See outbox.sources and outbox.failures, and try again.")));
+    });
+  pg::call(await_relay);
+}
+
 void SourceSession::raise(const relay::Trouble& trouble) const {
   pg::call([&] {
     const auto part = [&trouble](int field) -> const char* {
@@ -81,12 +115,14 @@ void SourceSession::raise(const relay::Trouble& trouble) const {
     if (!code || strlen(code) != 5 || !part(PG_DIAG_MESSAGE_PRIMARY))
       ereport(ERROR, (errcode(ERRCODE_CONNECTION_FAILURE), errmsg("could not use source \"%s\"", source_.c_str()),
                       errdetail("The reason: %s.", trouble.what()), errhint("See outbox.sources, and try again.")));
+    // The alerts of the follower name the source themselves.
     const char* message = part(PG_DIAG_MESSAGE_PRIMARY);
     const char* detail = part(PG_DIAG_MESSAGE_DETAIL);
     const char* hint = part(PG_DIAG_MESSAGE_HINT);
-    ereport(ERROR, (errcode(MAKE_SQLSTATE(code[0], code[1], code[2], code[3], code[4])),
-                    errmsg("at source \"%s\": %s", source_.c_str(), message), detail ? errdetail("%s", detail) : 0,
-                    hint ? errhint("%s", hint) : 0));
+    ereport(ERROR,
+            (errcode(MAKE_SQLSTATE(code[0], code[1], code[2], code[3], code[4])),
+             IsBackgroundWorker ? errmsg("%s", message) : errmsg("at source \"%s\": %s", source_.c_str(), message),
+             detail ? errdetail("%s", detail) : 0, hint ? errhint("%s", hint) : 0));
   });
   pg_unreachable();
 }

@@ -1,4 +1,4 @@
-// A connection of a user's session to a source, beside the relay's own. Its calls wait, and can be cancelled. C++ code.
+// A connection of a user's session or of the follower to a source, beside the relay's own. Its calls wait, and can be cancelled. C++ code.
 #pragma once
 
 #include <optional>
@@ -10,7 +10,8 @@ namespace outbox::compare {
 
 class SourceSession {
  public:
-  explicit SourceSession(std::string source);
+  SourceSession(std::string source, const char* application_name);
+  [[nodiscard]] const char* source() const { return source_.c_str(); }
 
   // The answer is in binary format. An error of the source is raised here, with its SQLSTATE.
   relay::Answer ask(const relay::Request& request) {
@@ -20,6 +21,13 @@ class SourceSession {
   // The two halves of ask(), so that both sides can work at once.
   void send(const relay::Request& request);
   relay::Answer receive();
+  // After an error: ends the request and the transaction that it has left open. An error if the connection is lost.
+  void recover();
+
+  // False if the topic's present messages are still at the source after so long.
+  bool await_for(const char* topic, std::chrono::seconds timeout);
+  // Waits until they are published or dead. An error if that takes too long.
+  void await_published(const char* topic);
 
  private:
   [[noreturn]] void raise(const relay::Trouble& trouble) const;

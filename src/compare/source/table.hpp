@@ -13,26 +13,26 @@
 
 namespace outbox::compare {
 
+// Returns since when this relay holds the source. An error if it does not, or not `since` the time of an earlier call.
+TimestampTz require_held(const char* source, TimestampTz since = 0);
+
 class SourceTable final : public Original {
  public:
-  // For the first two arguments of a public function.
-  explicit SourceTable(FunctionCallInfo fcinfo);
+  // `table_name` is in UTF-8.
+  SourceTable(SourceSession& session, const std::string& table_name);
 
   Published describe() override;
   void read_rows(Snapshot log, States& states, const Take& take) override;
-  void await_published(const char* topic) override;
+  void await_published(const char* topic) override { session_.await_published(topic); }
   void require_whole_log() override;
 
-  // find_differences() for this table. Returns the number of rows.
-  int64 compare(TakeDifference take, void* state);
   relay::Answer ask(const char* request, const std::string& arguments = "null") {
     return session_.ask(request_for(request, arguments));
   }
-  // False if the topic's present messages are still at the source after so long.
-  bool await_for(const char* topic, std::chrono::seconds timeout);
+  bool await_for(std::chrono::seconds timeout) { return session_.await_for(topic(), timeout); }
 
-  [[nodiscard]] const char* source() const { return source_.c_str(); }
-  // After describe().
+  [[nodiscard]] const char* source() const { return session_.source(); }
+  [[nodiscard]] const char* topic() const { return topic_.c_str(); }
   [[nodiscard]] const char* name() const { return name_.c_str(); }
 
  private:
@@ -40,12 +40,12 @@ class SourceTable final : public Original {
     return {call_of_agent_.c_str(), {{relation_}, {request}, {arguments}}};
   }
 
-  std::string source_;
+  SourceSession& session_;
   TimestampTz held_since_;
-  SourceSession session_;
   std::string relation_;  // its OID at the source
   std::string call_of_agent_;
   std::string name_;
+  std::string topic_;
 };
 
 }  // namespace outbox::compare

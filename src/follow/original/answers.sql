@@ -1,29 +1,16 @@
 -- These functions tell the follower the results of comparisons, and of a person's calls for a captured table.
 
--- Of an older record nothing tells, since its message may have left the log.
-CREATE FUNCTION outbox._was_never_sent(id text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT CASE WHEN id !~ '^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}$' THEN false
-              ELSE to_timestamp(('x' || left(replace(id, '-', ''), 12))::bit(48)::bigint / 1000.0) > whole.since
-                   AND (outbox._find_id(id::uuid)).found_id IS NULL END IS TRUE
-  FROM (SELECT min(opened_at) + CASE min(segment) WHEN 1 THEN '0' ELSE interval '1 min' END AS since
-        FROM outbox._log
-        WHERE segment > (SELECT coalesce(max(segment - 1), 0) FROM outbox._log
-                         WHERE segment - 1 NOT IN (SELECT segment FROM outbox._log))) AS whole
-$$;
-COMMENT ON FUNCTION outbox._was_never_sent IS 'true if the log would have the message with this id, and has not';
-
 -- The difference takes the place of the doubt, and ends when a person repairs the table or accepts it. Equal rows do
 -- not end the doubt if the topic describes other columns, since a copy would drop the newer ones.
 CREATE FUNCTION outbox._end_doubt(its outbox._original_states, differs boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  read outbox._description;
+  read outbox._read_descriptions;
 BEGIN
-  SELECT * INTO read FROM outbox._description
+  SELECT * INTO read FROM outbox._read_descriptions
   WHERE (followed, origin, topic) = (its.followed, outbox.origin(), its.topic);
-  IF differs OR its.is_ahead AND read.description -> 'columns' <> its.description -> 'columns' THEN
+  IF differs OR its.is_ahead AND read.columns_digest <> md5(its.description ->> 'columns') THEN
     PERFORM outbox._differs(its.source, 'topic_ahead');
   END IF;
   DELETE FROM outbox._difference WHERE topic = its.topic AND cause = 'restored' AND NOT its.is_too_large;

@@ -114,7 +114,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT schema.topic, its_topic, false, captured, jsonb_build_object('id', gen_random_uuid()),
          coalesce(max(former.revision), 0), (TABLE outbox._history),
          count(*) = 0 AND schema.held_epoch = 1
-           AND EXISTS (SELECT FROM outbox._backfill WHERE source = captured AND finished_at IS NOT NULL),
+           AND EXISTS (SELECT FROM outbox._finished_backfills WHERE source = captured),
          EXISTS (SELECT FROM outbox._captured WHERE source = captured AND keeps_keys)
   FROM former;
 $$;
@@ -122,7 +122,7 @@ COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on i
 
 CREATE VIEW outbox._capture_versions AS
 SELECT trigger.oid AS trigger,
-       md5(concat(relname, trigger.tgargs, trigger.oid,
+       md5(concat(relname, trigger.tgargs, trigger.oid, (SELECT prosrc FROM pg_catalog.pg_proc WHERE oid = tgfoid),
                   ARRAY(SELECT xmin FROM pg_catalog.pg_attribute
                         WHERE attrelid = tgrelid AND attnum > 0 ORDER BY attnum))) COLLATE "default" AS version
 FROM pg_catalog.pg_trigger AS trigger
@@ -130,11 +130,14 @@ JOIN pg_catalog.pg_class ON pg_class.oid = trigger.tgrelid;
 COMMENT ON VIEW outbox._capture_versions IS
   'for the row trigger of a capture: a text that changes with its description';
 
+-- A source cannot lock the table. So the version is read first, and a migration that comes between outdates it.
 CREATE FUNCTION outbox._describe_shape(captured oid, has_other_records boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
   its outbox._originals := (SELECT stored FROM outbox._originals AS stored WHERE relation = captured);
+  its_version constant text := (SELECT version FROM outbox._captures JOIN outbox._capture_versions USING (trigger)
+                                WHERE source = captured);
   table_name constant text := (SELECT relname FROM pg_class WHERE oid = captured);
   capture outbox._captures;
   present jsonb;
@@ -146,7 +149,7 @@ BEGIN
   SET columns = present,
       numbered_in = outbox._role_id_prefix(),
       names = outbox._merged(names, ARRAY(SELECT jsonb_array_elements(present) ->> 'name')),
-      version = (SELECT version FROM outbox._capture_versions WHERE trigger = capture.trigger),
+      version = its_version,
       description = description || jsonb_build_object(
         'name', table_name, 'format', capture.format, 'key', capture.key,
         'columns', ARRAY(SELECT type || jsonb_build_object('id', id, 'name', name)

@@ -85,7 +85,7 @@ BEGIN
   END COLLATE "default" OFFSET 0) AS why (reason)
   WHERE NOT plan.is_captured
     AND plan.source = coalesce(only_table, plan.source)
-    AND NOT EXISTS (SELECT FROM outbox._captured WHERE source = plan.source AND NOT is_successor);
+    AND NOT EXISTS (SELECT FROM outbox._capture_states WHERE source = plan.source AND NOT is_successor OFFSET 0);
 END
 $$;
 COMMENT ON FUNCTION outbox._new_tables IS 'the tables of a schema that are not captured; reason: why they stay so';
@@ -171,22 +171,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._list_left_out IS 'stores which tables of a schema are left out now';
-
--- The migration that renames a table may go on to add and fill a column that is excluded under the new name.
-CREATE FUNCTION outbox._exclude_for_new_name(renamed oid) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
-AS $$
-BEGIN
-  IF EXISTS (TABLE outbox._followed_schema) AND (SELECT relhastriggers FROM pg_class WHERE oid = renamed) THEN
-    PERFORM outbox._run_as(declared.role, format(
-      'SELECT outbox._prepare_in_schema(%L, NULL, NULL, NULL, %L), '
-      'outbox._capture_in_schema(%1$L, NULL, NULL, NULL, %2$L)', renamed, declared.exclude))
-    FROM outbox._captures AS capture, outbox._followed_defaults(renamed) AS declared
-    WHERE capture.source = renamed AND capture.trigger IS NOT NULL AND NOT declared.exclude <@ capture.exclude;
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._exclude_for_new_name IS 'the hook for DDL has seen a table get a name';
 
 CREATE FUNCTION outbox._confirm_new_name(renamed regclass) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

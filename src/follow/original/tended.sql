@@ -13,17 +13,13 @@ SELECT unnest('{name_taken, trigger_lost, trigger_disabled, truncate_trigger_los
                 column_name_taken, key_changed, condition_changed, partition_truncated, partition_attached,
                 column_filled, column_absent, column_name_reused, column_renamed, column_published, column_excluded,
                 values_changed, type_altered, earlier_capture, table_type_altered, key_schema_changed,
-                repair_unfinished, topic_deleted, topic_lost, overtaken, delete_not_resent}'::text[]),
+                repair_unfinished, topic_deleted, topic_lost, overtaken, delete_not_resent,
+                schema_registered_late, truncate_unseen, column_unseen, null_key, row_unreadable}'::text[]),
        false;
 COMMENT ON VIEW outbox._tended_cause_list IS 'the causes whose remedy needs no decision';
 
--- A restored backup or a promoted standby has the origin of a database that may have published more than it knows.
-CREATE VIEW outbox._history AS
-SELECT generation || '/' || timeline AS history FROM outbox._identity ORDER BY generation DESC LIMIT 1;
-COMMENT ON VIEW outbox._history IS 'changes with outbox.adopt(), and with the timeline';
-
 -- `ended_causes` are tended as differences, and `lasting_causes` while they last. A deploy that has dropped a key
--- gets a minute to add the next one.
+-- gets a minute to add the next one. A schema that came late explains dead letters.
 CREATE VIEW outbox._tended_captures AS
 SELECT named.oid AS source,
        ARRAY(SELECT cause FROM outbox._tended_cause_list
@@ -34,6 +30,9 @@ SELECT named.oid AS source,
                                WHERE topic = its.topic AND since > now() - interval '1 min'))) AS lasting_causes,
        ARRAY(SELECT cause FROM outbox._tended_cause_list)
          || CASE WHEN its.deletes_partitions IS NOT NULL THEN '{partition_removed, detach_pending}'::text[] END
+         || CASE WHEN EXISTS (SELECT FROM outbox._difference
+                              WHERE topic = its.topic AND cause = 'schema_registered_late')
+                 THEN '{changes_dead_at_relay, deletes_dead_at_relay}'::text[] END
          || CASE WHEN its.history <> (TABLE outbox._history) THEN '{restored}'::text[] END AS ended_causes
 FROM outbox._followed_schema AS schema
 JOIN outbox._table_names AS named USING (schema)

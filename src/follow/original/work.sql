@@ -1,5 +1,12 @@
 -- Decides what each captured table of a followed schema needs next, and begins that work.
 
+CREATE VIEW outbox._due_tables AS
+SELECT followed, topic, is_copy
+FROM outbox._followed_table
+WHERE NOT keeps_rows
+  AND coalesce(verified_at, since) <= (SELECT now() - nullif(verify_interval, '0') FROM outbox._follow_settings);
+COMMENT ON VIEW outbox._due_tables IS 'the tables for which it is time to be compared with their topic';
+
 CREATE VIEW outbox._followed_captures AS
 SELECT schema.topic AS followed, capture.*
 FROM outbox._followed_schema AS schema
@@ -31,9 +38,8 @@ SELECT capture.followed, capture.source, capture.name, capture.topic, capture.tr
        its.relation IS NOT NULL AS is_registered,
        its.description, its.writers, its.keeps_keys, its.deletes_partitions,
        its.is_large AND its.was_filled AS is_too_large,
-       its.is_filled OR EXISTS (SELECT FROM outbox._backfill
-                                WHERE source = capture.source AND trigger = capture.trigger
-                                  AND finished_at IS NOT NULL) AS is_filled,
+       its.is_filled OR EXISTS (SELECT FROM outbox._finished_backfills
+                                WHERE source = capture.source AND trigger = capture.trigger) AS is_filled,
        read.revision > its.revision IS TRUE AS is_ahead,
        read.revision > its.revision IS TRUE OR its.history <> (TABLE outbox._history) AS is_in_doubt,
        its.version IS DISTINCT FROM (SELECT version FROM outbox._capture_versions WHERE trigger = capture.trigger)
@@ -43,12 +49,13 @@ SELECT capture.followed, capture.source, capture.name, capture.topic, capture.tr
        its.keeps_rows OR its.keeps_keys
          OR EXISTS (SELECT FROM outbox._found_topic WHERE topic = capture.topic AND retention IS NOT NULL)
          AS differs_by_choice,
+       (SELECT chore FROM outbox._chores WHERE source = capture.source) AS chore,
        coalesce(found.causes, '{}') AS causes, found.may_end_causes, found.fix, found.may_repair, found.may_backfill
 FROM outbox._followed_captures AS capture
 LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.relation, its.is_copy)
                                          = (capture.followed, capture.topic, capture.source, false)
-LEFT JOIN outbox._description AS read ON (read.followed, read.origin, read.topic)
-                                       = (capture.followed, (SELECT outbox.origin()), capture.topic)
+LEFT JOIN outbox._read_descriptions AS read ON (read.followed, read.origin, read.topic)
+                                             = (capture.followed, (SELECT outbox.origin()), capture.topic)
 LEFT JOIN outbox._summed_findings AS found ON found.source = capture.source;
 COMMENT ON VIEW outbox._original_states IS 'all that decides the work on a captured table';
 
@@ -61,7 +68,8 @@ BEGIN
     WHEN its.causes && '{topic_missing, topic_refuses}' THEN NULL
     WHEN NOT its.is_filled THEN 'backfill'
     WHEN its.may_repair THEN 'repair'
-    WHEN its.may_backfill THEN 'backfill'
+    -- At a source, a backfill clears nothing beside dead letters.
+    WHEN its.may_backfill AND NOT its.causes && '{changes_dead_at_relay, deletes_dead_at_relay}' THEN 'backfill'
   END;
 END
 $$;
@@ -89,6 +97,7 @@ DECLARE
   work text := CASE
     WHEN 'place_taken' = ANY (its.causes) AND its.trigger IS NULL THEN NULL  -- It is a new table.
     WHEN its.may_end_causes THEN 'recapture'
+    WHEN its.chore = 'register' THEN 'register'
     WHEN is_broken AND (NOT its.is_registered OR its.is_in_doubt OR NOT its.description ? 'name') THEN NULL
     WHEN NOT its.is_registered THEN 'describe'
     WHEN its.is_in_doubt THEN 'compare'
@@ -105,7 +114,8 @@ BEGIN
     FROM outbox._due_tables
     WHERE (followed, topic, is_copy) = (its.followed, its.topic, false);
   END IF;
-  RETURN work;
+  -- A refresh only saves time, and needs a lock that a busy table may not give.
+  RETURN coalesce(work, CASE WHEN its.causes = '{}' THEN its.chore END);
 END
 $$;
 COMMENT ON FUNCTION outbox._work_for_original IS 'the next task of a captured table, or NULL';
@@ -211,6 +221,10 @@ BEGIN
         HINT = 'Run: ' || its.fix;
     END IF;
     PERFORM outbox._run_as(schema.role_oid, its.fix);
+  ELSIF task.work = 'refresh' THEN
+    PERFORM outbox._run_as(schema.role_oid, format('SELECT outbox.capture(%L)', its.source));
+  ELSIF task.work = 'register' THEN
+    goes_on := true;
   ELSIF task.work IN ('describe', 'complete') THEN
     PERFORM outbox._describe_original(schema, its, may_complete => task.work = 'complete');
   ELSIF task.work = 'accept' THEN

@@ -100,7 +100,7 @@ BEGIN
   WHERE o.source = $1
   RETURNING o.backfill_started_at INTO began_at;
   IF is_finished AND NOT outbox._has_dead_letters(c.topic) THEN
-    PERFORM outbox._clear_differences(source, source, began_at);
+    PERFORM outbox._clear_differences(source, source, began_at), outbox._tell_follower('backfill', source);
   END IF;
 -- The next chunk tries again. A row that has moved to another partition was sent by the trigger.
 EXCEPTION WHEN lock_not_available OR serialization_failure OR deadlock_detected THEN

@@ -75,8 +75,9 @@ BEGIN
   ELSIF NOT captured.is_successor THEN
     d := captured.now;
   ELSE
-    SELECT outbox._default_topic($1), 'row', '{}', '{}', '{}'
-    INTO d.topic, d.format, d.exclude, d.renamed, d.condition_columns;
+    SELECT concat(topic_prefix, outbox._default_topic(source)), coalesce(format, 'row'), '{}', '{}', '{}'
+    INTO d.topic, d.format, d.exclude, d.renamed, d.condition_columns
+    FROM outbox._declared_for(source);
   END IF;
   d.version := '@VERSION@';
   d.name := source;
@@ -91,6 +92,8 @@ SET enable_seqscan = off AS $$
 DECLARE
   captured outbox._captures;
   d outbox._definition;
+  declared constant text[] := (outbox._declared_for(source)).exclude;
+  is_followed constant boolean := declared IS NOT NULL;
 BEGIN
   PERFORM outbox._open_table(source, 'SHARE ROW EXCLUSIVE');
   SELECT * INTO captured FROM outbox._captures c WHERE c.source = $1;
@@ -114,7 +117,9 @@ BEGIN
   d.key := outbox._key_for(source, key, keyless, d.key);
   d.columns := CASE WHEN columns IS NULL THEN d.columns ELSE nullif(outbox._columns_named(source, columns), '{}') END;
   d := outbox._inherit_exclusions(source, d, captured.is_successor IS NOT FALSE, exclude IS NOT NULL);
-  d := outbox._with_exclude(source, d, exclude, also_exclude, columns IS NOT NULL);
+  d := outbox._with_exclude(source, d, exclude,
+                            coalesce(also_exclude, CASE WHEN captured.trigger IS NULL THEN declared END),
+                            columns IS NOT NULL);
   PERFORM outbox._settle_exclusions(source, d, captured.definition);
   IF condition IS NOT NULL THEN
     SELECT * INTO d.condition, d.condition_columns FROM outbox._parse_condition(source, condition, search_path);
@@ -130,9 +135,12 @@ BEGIN
   PERFORM outbox._leave_topic(captured) WHERE captured.topic <> d.topic;
   PERFORM outbox._put_triggers(source, d, captured.is_successor IS FALSE);
   PERFORM outbox._begin_capture(source, captured, d, names_columns => columns IS NOT NULL);
+  PERFORM outbox._tell_follower('capture', source);
+  PERFORM outbox._put_agents(relnamespace) FROM pg_class WHERE oid = source AND is_followed;
   PERFORM outbox._warn_of_capture(source) WHERE also_exclude IS NULL;
-  IF d.format = 'avro' AND NOT EXISTS (SELECT FROM outbox._relay_schema s WHERE s.topic = d.topic) THEN
+  IF d.format = 'avro' AND NOT is_followed AND d.topic NOT IN (SELECT s.topic FROM outbox._relay_schema s) THEN
     RAISE WARNING 'changes of table % become dead letters unless the relay has its schemas for topic "%"', source, d.topic USING
+      DETAIL = 'With follow => true, the relay registers them itself.',
       HINT = format('Before you commit, pass outbox.avro_schema(%L), and the same for the part ''key'', to outbox.set_schema() on the relay.', source);
   END IF;
 END
@@ -160,9 +168,7 @@ BEGIN
   END IF;
   IF before.source IS NULL
      OR to_jsonb(before.now) - 'name' - 'version' <> to_jsonb(definition) - 'name' - 'version' THEN
-    UPDATE outbox._own_captured
-    SET backfill_rows = NULL, backfill_started_at = NULL, backfill_advanced_at = NULL, backfill_finished_at = NULL
-    WHERE source = captured;
+    PERFORM outbox._forget_backfill(captured);
   END IF;
   PERFORM outbox._settle_names(captured, of_columns => names_columns);
   -- The causes are left to the next look, since outbox.capture_schema() holds the locks of many tables.
@@ -203,7 +209,8 @@ BEGIN
   WHERE present = captured.source;
   EXECUTE format('DROP TRIGGER IF EXISTS %2$I ON %1$s; DROP TRIGGER IF EXISTS outbox_capture_truncate ON %1$s', source,
                  coalesce((SELECT t.tgname FROM pg_trigger t WHERE t.oid = captured.trigger), 'outbox_capture'));
-  PERFORM outbox._drop_function(captured.function), outbox._drop_unused_agent(source);
+  PERFORM outbox._drop_function(captured.function), outbox._tell_follower('uncapture', source);
+  PERFORM outbox._put_agents(relnamespace) FROM pg_class WHERE oid = source;
 END
 $$;
 COMMENT ON FUNCTION outbox.uncapture IS 'stops publishing the changes of a table';
@@ -223,6 +230,7 @@ BEGIN
   WHERE noted_in = pg_current_xact_id()
     AND since >= looked_at
     AND NOT outbox._is_own_change(source, partition);
+  PERFORM outbox._tell_follower('accept', source);
   PERFORM outbox._accept_differences(source);
   PERFORM outbox._warn_of_capture(source);
 END

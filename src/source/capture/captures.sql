@@ -47,8 +47,8 @@ SELECT found.source,
        (followed.now).key,
        (followed.now).columns,
        stored.condition IS NOT NULL AS has_condition,
-       stored.exclude || ARRAY(SELECT added FROM unnest((followed.now).renamed) AS added
-                               WHERE added <> ALL (stored.exclude)) AS exclude,
+       (followed.now).exclude || ARRAY(SELECT added FROM unnest((followed.now).renamed) AS added
+                                       WHERE added <> ALL ((followed.now).exclude)) AS exclude,
        found.trigger IS NOT NULL AND (
          ((followed.now).names, (followed.now).renamed, named.name)
              IS DISTINCT FROM (stored.names, stored.renamed, stored.name)

@@ -12,6 +12,9 @@ VALUES
   ('relay_key_schema_behind', 70, 'repair_with_deletes',
    'the relay''s %s schema is not that of its present columns', 'Run:'),
   ('relay_value_schema_behind', 70, 'none', 'the relay''s %s schema is not that of its present columns', 'Run:'),
+  ('topic_withheld', 95, 'none',
+   'its messages stay here, since this database did not hold the topic when it stopped following',
+   'To publish them, run:'),
   ('secret_of_partition', 100, 'none',
    'column %s is published, although it was excluded from a table that is now its partition',
    'If that is wanted, end all exclusions of the table with exclude => ''{}''. Otherwise run:');
@@ -55,8 +58,14 @@ CROSS JOIN LATERAL (
   FROM outbox._relay_schema AS relay,
        unnest('{key, value}'::text[]) AS part
   WHERE relay.topic = capture.topic
+    AND NOT EXISTS (SELECT FROM outbox._tables_in_care WHERE source = capture.source OFFSET 0)
     AND CASE WHEN capture.format = 'avro' THEN
           outbox.avro_schema(capture.source, part)::json ->> 'outbox.derived' <> coalesce(relay.hashes ->> part, '') END
+
+  UNION ALL
+  SELECT 'topic_withheld', NULL, again.call
+  FROM outbox._withheld_topic
+  WHERE topic = capture.topic AND followed NOT IN (SELECT topic FROM outbox._followed_schema)
 
   UNION ALL
   SELECT 'secret_of_partition', ARRAY[quote_ident(secret)], again.call
@@ -71,19 +80,3 @@ FROM (VALUES ('repair', ''), ('repair_with_deletes', ', deletes => true')) AS li
      coalesce((SELECT substring(relay FROM ' as (.*) [(]') FROM outbox._relay), '...') AS source_name,
      concat('SELECT outbox.allow_repair(%1$L); Then, as an operator of the relay: CALL outbox.repair_source_table(',
             replace(quote_literal(source_name), '%', '%%'), ', %1$L', arguments, ');') AS steps;
-
-CREATE OR REPLACE VIEW outbox._tended_captures AS
-SELECT NULL::oid AS source, NULL::text[] AS lasting_causes, NULL::text[] AS ended_causes WHERE false;
-
-CREATE OR REPLACE FUNCTION outbox._follow_schema(schema name, follow boolean, take_over text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  IF follow OR take_over IS NOT NULL THEN
-    RAISE feature_not_supported USING
-      MESSAGE = 'a schema of a source cannot be followed',
-      DETAIL = 'Following needs the extension.',
-      HINT = 'Leave follow out, and call outbox.capture_schema() again after each migration.';
-  END IF;
-END
-$$;

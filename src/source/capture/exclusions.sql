@@ -24,6 +24,10 @@ BEGIN
   IF NOT stored.renamed @> seen_renamed THEN
     stored.renamed := outbox._merged(stored.renamed, seen_renamed);
   END IF;
+  -- The migration that renames a table may go on to add and fill a column that is excluded under the new name.
+  IF source::text <> stored.name THEN
+    stored.exclude := outbox._merged(stored.exclude, (outbox._declared_for(source)).exclude);
+  END IF;
   now := outbox._follow_names(source, stored);
   IF now.exclude = '{}' OR now.names IS NULL THEN
     RETURN;
@@ -144,6 +148,12 @@ BEGIN
     RETURN QUERY SELECT earlier.kind, followed.exclude, followed.renamed, followed.names IS NOT NULL;
   END LOOP;
 END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._exclusions_of(relation oid, OUT exclude text[], OUT renamed text[])
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  WITH earlier AS (SELECT * FROM outbox._earlier_captures(relation))
+  SELECT ARRAY(SELECT unnest(exclude) FROM earlier), ARRAY(SELECT unnest(renamed) FROM earlier)
 $$;
 
 -- A table that is captured already inherits only from new partitions, and only if it would publish their secrets.

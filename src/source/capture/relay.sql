@@ -7,8 +7,9 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   WHERE definition ->> 'topic' = its_topic COLLATE "C" AND NOT is_ended AND definition -> 'key' <> '[]'
 $$;
 
--- For a table that was just looked at. Most have no finding, and then the relay's session is spared the largest plan.
-CREATE OR REPLACE FUNCTION outbox._problem_of(captured oid) RETURNS text
+-- Returns the members of `problems` for a table that was just looked at. Most have no finding, and then the relay's
+-- session is spared the largest plan. The alert for another origin is that of the schema.
+CREATE OR REPLACE FUNCTION outbox._problem_of(captured oid) RETURNS jsonb
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
@@ -16,7 +17,10 @@ BEGIN
      AND NOT EXISTS (SELECT FROM outbox._causes_now(captured)) THEN
     RETURN NULL;
   END IF;
-  RETURN (SELECT problem FROM outbox._capture_problems WHERE source = captured);
+  RETURN (SELECT jsonb_strip_nulls(jsonb_build_object(
+                   source, problem, 'tended ' || source, nullif(is_tended OR cause = 'other_origin', false)))
+          FROM outbox._capture_problems
+          WHERE source = captured);
 END
 $$;
 
@@ -25,7 +29,7 @@ $$;
 -- `tables` has the captured tables and their topics, or is NULL if its digest is `known`, which spares an idle source the traffic. Problems
 -- take longer to find, and messages wait meanwhile. So a call looks at the tables above the OID `after` only for a tenth of a second, and
 -- `reached` tells how far it has come; it is 0 at the end. Without `after` it looks at none. `news` is what the relay has found in Kafka,
--- and which schemas it has.
+-- and which schemas it has. A table whose topic is withheld is not listed, so that the relay leaves that topic alone.
 CREATE OR REPLACE FUNCTION outbox._captured_tables(relay text, known text, after bigint, news jsonb, OUT digest text, OUT tables text,
                                                    OUT reached bigint, OUT problems text)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
@@ -46,11 +50,11 @@ BEGIN
   DELETE FROM outbox._relay_schema WHERE news ? 'schemas';
   INSERT INTO outbox._relay_schema SELECT * FROM jsonb_each(news -> 'schemas');
   SELECT coalesce(jsonb_agg(jsonb_build_array(c.source::bigint, c.name, c.definition ->> 'topic', c.definition -> 'key' <> '[]') ORDER BY c.source), '[]')
-  INTO tables FROM outbox._captures c;
+  INTO tables FROM outbox._captures c WHERE c.topic NOT IN (SELECT topic FROM outbox._withheld_topic);
   reached := 0;
   FOR looked_at IN SELECT t ->> 0 FROM jsonb_array_elements(tables::jsonb) t WHERE (t -> 0)::bigint > after LOOP
     PERFORM outbox._look_at(looked_at, false);
-    found := found || jsonb_strip_nulls(jsonb_build_object(looked_at, outbox._problem_of(looked_at)));
+    found := found || coalesce(outbox._problem_of(looked_at), '{}');
     IF clock_timestamp() > statement_timestamp() + interval '100 ms' THEN
       reached := looked_at;
       EXIT;
@@ -58,6 +62,6 @@ BEGIN
   END LOOP;
   digest := md5(tables);
   tables := CASE WHEN digest IS DISTINCT FROM known THEN tables END;
-  problems := found;
+  problems := found || outbox._report_following();
 END
 $$;

@@ -8,7 +8,8 @@ SELECT remembered.*,
        coalesce((SELECT oid FROM pg_class WHERE oid = remembered.source),
                 (SELECT oid FROM outbox._table_names WHERE name = remembered.definition ->> 'name')) AS present
 FROM outbox._captured AS remembered
-WHERE (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = remembered.source) IS NOT FALSE;
+WHERE (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = remembered.source) IS NOT FALSE
+   OR has_table_privilege('outbox._captured'::regclass, 'UPDATE');
 
 CREATE OR REPLACE VIEW outbox._own_differences WITH (security_barrier) AS
 SELECT difference.*

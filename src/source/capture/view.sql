@@ -26,8 +26,11 @@ SELECT capture.source::regclass AS source,
          format('topic "%s" will forget rows that do not change, since Kafka deletes its old records by %s. '
                 'Set its cleanup.policy to compact, and then run: CALL outbox.backfill(%L);',
                 capture.topic, remembered.retention, capture.name) COLLATE "default" END AS topic_warning,
-       capture.exclude
+       capture.exclude,
+       (SELECT max(verified_at) FROM outbox._originals WHERE relation = capture.source) AS verified_at,
+       task.work
 FROM outbox._captures AS capture
+LEFT JOIN outbox._shown_work AS task ON task.relation = capture.source
 LEFT JOIN outbox._captured AS remembered ON remembered.source = capture.source;
 COMMENT ON VIEW outbox.captures IS
   'tables whose changes are published; problem: why the topic may differ from the table, and what to run';

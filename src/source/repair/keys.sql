@@ -130,6 +130,16 @@ BEGIN
                  CASE WHEN deletes THEN 'SHARE' ELSE 'ROW SHARE' END);
   ends_at := clock_timestamp() + interval '50 ms';
   FOR entry IN SELECT * FROM jsonb_to_recordset(entries) AS (key bytea, on_topic bytea, is_former boolean) LOOP
+    -- A text key may only look like one of another format, and its row may have come since the comparison.
+    IF entry.is_former AND (queries.family, cardinality(capture.key), capture.format) = ('text', 1, 'row')
+       AND position('{"' IN entry.on_topic) = 1 AND entry.key IS NOT NULL THEN
+      EXECUTE queries.state_query INTO state USING outbox._values_of_key(capture, entry.on_topic, queries.family);
+      GET DIAGNOSTICS found_rows = ROW_COUNT;
+      IF found_rows > 0 THEN
+        entry.key := entry.on_topic;
+        entry.is_former := false;
+      END IF;
+    END IF;
     SELECT NULL, 0 INTO state, found_rows;
     IF entry.key IS NOT NULL THEN
       EXECUTE queries.state_query INTO state USING outbox._values_of_key(capture, entry.key, queries.family);

@@ -8,6 +8,8 @@
 --   delete    keys                  the same
 --   begin                           the time at which the differences were claimed, and another table on the topic
 --   end       that time, undeleted  the problem that is left, and its advice
+--   backfill  the last answer       whether it is complete; the arguments of the next request, which begin as null
+--   obey                            nothing. It runs what the follower has ordered (../follow/side.sql)
 --
 -- Relays use these from 0.5 on, so they never change.
 
@@ -65,7 +67,15 @@ BEGIN
     FROM outbox._queries_by_key(capture), jsonb_to_recordset(arguments) AS entry (key bytea, is_decoded boolean);
   ELSIF current_setting('transaction_isolation') <> 'read committed' THEN
     RAISE invalid_transaction_state;  -- An old snapshot would take a new row for a deleted one.
-  ELSIF (SELECT waiting <= 100000 FROM outbox.backlog) THEN
+  ELSIF request = 'backfill' AND arguments = 'null' THEN
+    RETURN QUERY SELECT 'false'::bytea, 'false'::bytea, NULL::bytea FROM outbox._begin_backfill(capture.source);
+  ELSIF (SELECT waiting > 100000 FROM outbox.backlog) THEN
+    RETURN;
+  ELSIF request = 'backfill' THEN
+    RETURN QUERY
+    SELECT is_finished::text::bytea, waits::text::bytea, NULL::bytea
+    FROM outbox._send_chunk(capture.source, waits => arguments = 'true');
+  ELSE
     RETURN QUERY
     SELECT done::text::bytea, sent::text::bytea, NULL::bytea
     FROM outbox._send_keys(capture, arguments, deletes => request = 'delete');
@@ -121,8 +131,9 @@ BEGIN
     PERFORM outbox._look_at(capture.source);
     RETURN NEXT ARRAY[to_json(outbox._claim_differences(capture.source, NULL))::text, other];
   WHEN 'end' THEN
+    PERFORM outbox._tell_follower('repair', capture.source, arguments ->> 1);
     IF outbox._clear_differences(capture.source, NULL, (arguments ->> 0)::timestamptz) > 0 AND arguments -> 1 > '0' THEN
-      PERFORM outbox._note_difference(capture.topic, capture.name, 'keys_without_source_row');
+      PERFORM outbox._note_difference(capture.topic, capture.name, 'keys_without_row');
     END IF;
     -- The relay has not settled dead letters that may be the other table's.
     PERFORM outbox._note_difference(capture.topic, capture.name, 'changes_dead_at_relay')
@@ -143,20 +154,24 @@ DECLARE
 BEGIN
   PERFORM outbox._require_role('relay');
   PERFORM set_config(setting.name, setting.value, true) FROM outbox._capture_settings() AS setting;
-  IF NOT EXISTS (SELECT FROM outbox._own_captured WHERE source = captured AND repair_allowed_by = current_user) THEN
+  IF request = 'obey' THEN
+    EXECUTE coalesce((TABLE outbox._own_order), '');
+    RETURN;
+  ELSIF NOT EXISTS (SELECT FROM outbox._consents WHERE source = captured AND owner = current_user) THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('the owner of table %s has not allowed its repair', captured::regclass),
       DETAIL = 'The consent may have been withdrawn just now.',
       HINT = 'See outbox.allow_repair().';
   END IF;
   PERFORM outbox._open_table(captured, 'ACCESS SHARE');
+  PERFORM outbox._give_way(captured, nullif(current_setting('outbox_source.task', true), '')::uuid);
   capture := outbox._require_capture(captured, true);
   IF (outbox._expressions(captured, capture.definition)).own_row IS NULL THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('table %s is captured without a key, or its key or condition does not fit it', capture.name),
       DETAIL = 'Only a key with a unique index tells which record belongs to which row.',
       HINT = 'See outbox.captures at the source.';
-  ELSIF request IN ('rows', 'forms', 'send', 'delete') THEN
+  ELSIF request IN ('rows', 'forms', 'send', 'delete', 'backfill') THEN
     RETURN QUERY SELECT * FROM outbox._serve_rows(capture, request, arguments);
   ELSE
     RETURN QUERY

@@ -16,12 +16,16 @@ T = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t SELECT n, n FROM
 class Side:
     """One database. It has no lasting session, so its server may be restarted."""
 
+    VIEWS_OF_PROBLEMS = ("captures", "mirrors", "followed_schemas")
+
     def __init__(self, cluster, dbname):
         self.cluster, self.dbname = cluster, dbname
 
     def run(self, statements):
         with self.cluster.connect(self.dbname, autocommit=True) as session:
             session.execute(statements)
+
+    run_as_superuser = run
 
     def rows(self, query):
         return self.cluster.sql(query, dbname=self.dbname)
@@ -47,7 +51,7 @@ class Side:
         )
 
     def problems(self):
-        views = " UNION ALL ".join(f"SELECT problem FROM outbox.{view}" for view in ("captures", "mirrors", "followed_schemas"))
+        views = " UNION ALL ".join(f"SELECT problem FROM outbox.{view}" for view in self.VIEWS_OF_PROBLEMS)
         return [problem for (problem,) in self.rows(views) if problem]
 
     def left_out(self):
@@ -56,6 +60,12 @@ class Side:
     def alerts(self):
         """Also those that are over."""
         return self.rows("SELECT code, subject, text FROM outbox.alerts")
+
+    def withheld(self, words=""):
+        return self.value(f"SELECT count(*) FROM outbox.parked_messages WHERE reason ~ '{words}'")
+
+    def move_to(self, cluster):
+        self.cluster = cluster
 
     def tasks(self):
         return self.rows("SELECT name, work, error FROM outbox._follow_task")
@@ -82,12 +92,14 @@ class Side:
 class Followed:
     """`original` has run `before` and follows; `copy` is a following copy. Both are in `cluster`."""
 
+    is_source = False
+
     def __init__(self, cluster, kafka, prefix, before="", arguments="", options=None, copy_cluster=None):
         self.cluster, self.kafka, self.prefix, self.options = cluster, kafka, f"{prefix}.", options
         self.topic = f"{self.prefix}public._tables"
         self.follow = f"SELECT outbox.capture_schema('public', topic_prefix => '{self.prefix}', follow => true{arguments})"
         self.mirror = f"SELECT outbox.mirror_schema('public', topic_prefix => '{self.prefix}', follow => true)"
-        self.original = self.database("original", f"{before}; {self.follow}")
+        self.original = self.make_original("original", f"{before}; {self.follow}")
         self.copy = self.database("copy", self.mirror, copy_cluster)
 
     def database(self, name, statements, cluster=None):
@@ -96,6 +108,9 @@ class Followed:
         install_outbox(cluster, self.kafka, name, options=self.options)
         side.run(statements)
         return side
+
+    def make_original(self, name, statements):
+        return self.database(name, statements)
 
     def configure(self, **settings):
         self.cluster.configure(**{f"outbox.{name}": value for name, value in settings.items()})
@@ -150,4 +165,5 @@ class Followed:
     def all_bytes(self):
         """The names of the topics, and all that is on them."""
         topics = [topic for topic in self.kafka.admin.list_topics().topics if topic.startswith(self.prefix)]
-        return repr([(topic, [(record.key, record.value, record.headers) for record in self.kafka.read_all(topic)]) for topic in topics])
+        records = [repr((record.topic, record.key, record.value, record.headers)) for record in self.kafka.read_all(*topics)]
+        return "\n".join(sorted(topics + records))

@@ -15,6 +15,7 @@ from .background import InBackground
 from .install import install_outbox
 from .sizes import seeded
 from .snippets import ROOT
+from .source import Source
 from .waiting import wait_until
 
 PROJECT = ROOT / "test" / "wagtail"
@@ -124,19 +125,27 @@ def python():
 class Wagtail:
     """The site before its first deploy. Its database belongs to `app`, who is a producer and no superuser."""
 
-    def __init__(self, cluster, kafka):
-        self.cluster, self.python = cluster, python()
+    def __init__(self, cluster, kafka, relay=None):
+        """With a `relay`, the database is a source."""
+        self.cluster, self.publisher, self.python = cluster, relay or cluster, python()
         cluster.sql("CREATE ROLE app LOGIN CREATEDB")
-        cluster.sql(f"CREATE DATABASE {DATABASE} OWNER app")
-        cluster.sql("CREATE DATABASE website_template IS_TEMPLATE true")
-        # The database of `manage.py test` gets the broker of production on purpose.
-        for dbname in (DATABASE, "website_template"):
-            install_outbox(cluster, kafka, dbname)
-            cluster.sql("SELECT outbox.grant_producer('app')", dbname=dbname)
-        cluster.sql("SELECT outbox.grant_operator('app')", dbname="website_template")
+        if relay:
+            install_outbox(relay, kafka, relay.createdb(DATABASE))
+            Source(cluster, DATABASE).add_to(relay, DATABASE).sql("GRANT CREATE ON SCHEMA public TO app")
+        else:
+            self._install(kafka)
         self.migrate(["auth", "sessions"])
         self.sql(WRITES["auth_user"].format(n=0))
         self.writer = Writer(cluster)
+
+    def _install(self, kafka):
+        self.cluster.sql(f"CREATE DATABASE {DATABASE} OWNER app")
+        self.cluster.sql("CREATE DATABASE website_template IS_TEMPLATE true")
+        # The database of `manage.py test` gets the broker of production on purpose.
+        for dbname in (DATABASE, "website_template"):
+            install_outbox(self.cluster, kafka, dbname)
+            self.cluster.sql("SELECT outbox.grant_producer('app')", dbname=dbname)
+        self.cluster.sql("SELECT outbox.grant_operator('app')", dbname="website_template")
 
     def sql(self, query):
         return self.cluster.sql(query, dbname=DATABASE, user="app")

@@ -6,10 +6,6 @@ VALUES
   ('topic_shared_with_source', 80, 'none',
    'table %s is captured to it, too',
    'If that is wanted, call outbox.accept_differences(). Otherwise capture one of them to another topic, or run:'),
-  ('other_origin', 95, 'none',
-   'another database holds the topics of its schema, with the origin %s', 'See outbox.followed_schemas.'),
-  ('backfill_due', 99, 'none',
-   'its copies need all rows again, and it is larger than outbox.follow_max_size', 'Run:'),
   ('topic_missing', 100, 'none',
    'Kafka does not take its messages, and they are parked',
    'Create the topic. If outbox was to create it, an operator finds Kafka''s refusal in outbox.topics.'),
@@ -69,17 +65,6 @@ LATERAL (
   WHERE topic = capture.topic
     AND EXISTS (TABLE outbox._source_capture)
   HAVING bool_or(source IS NULL) AND NOT bool_or(shares_topic)
-
-  UNION ALL
-  SELECT 'other_origin', ARRAY[holder], '', NULL
-  FROM outbox._followed_schema
-  WHERE schema = (parse_ident(capture.name))[1] AND NOT is_copy AND holder <> outbox.origin()
-
-  UNION ALL
-  SELECT 'backfill_due', NULL, format('CALL outbox.backfill(%L);', capture.name), NULL
-  FROM outbox._originals
-  WHERE relation = capture.source AND is_large AND was_filled AND NOT is_filled
-    AND NOT EXISTS (SELECT FROM outbox._backfill WHERE source = capture.source AND finished_at IS NOT NULL)
 
   UNION ALL
   SELECT CASE WHEN bool_and(error_code = kafka.unknown_topic) THEN 'topic_missing' ELSE 'topic_refuses' END,

@@ -75,7 +75,7 @@ BEGIN
   SELECT (seen.source || ': ' || seen.name) COLLATE "C", seen.since,
          format('at source "%s": %s', seen.source, seen.problem)
   FROM outbox._source_capture AS seen
-  WHERE seen.problem IS NOT NULL
+  WHERE seen.problem IS NOT NULL AND NOT seen.is_tended
     AND seen.source IN (SELECT its.name FROM outbox._source_states() AS its WHERE its.state <> 'waiting');
 END
 $$;

@@ -1,18 +1,10 @@
 -- Writes and reads the topic of descriptions, whose form is in docs/follow-topic.md. Both sides read it with an
 -- ordinary subscription. Its function only checks and stores each record, and one that it refuses is a dead record.
 
-CREATE FUNCTION outbox._publish_description(followed text, key text, value jsonb) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  origin constant text := outbox.origin();
-BEGIN
-  PERFORM outbox._append(followed, convert_to(origin || key, 'UTF8'),
-                         convert_to((value || jsonb_build_object('version', 1, 'origin', origin))::text, 'UTF8'),
-                         jsonb_build_object('outbox-origin', origin), NULL, clock_timestamp());
-END
-$$;
-COMMENT ON FUNCTION outbox._publish_description IS 'enqueues a claim or a description; key follows the origin';
+CREATE FUNCTION outbox._append_description(followed text, key bytea, payload bytea, headers jsonb) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS 'SELECT outbox._append(followed, key, payload, headers, NULL, clock_timestamp())';
+COMMENT ON FUNCTION outbox._append_description IS 'enqueues a message for a topic that producers cannot write to';
 
 CREATE FUNCTION outbox._columns_in(description jsonb)
 RETURNS TABLE (id text, name text, type text, modifier integer, "array" boolean, extension text, fallback text)
@@ -137,3 +129,51 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._keep_reading IS 'starts the subscription anew if it is gone or has stopped';
+
+CREATE VIEW outbox._readings AS
+SELECT name COLLATE "C" AS followed, reading.*, paused AS is_paused, reason,
+       (SELECT retention FROM outbox._found_topic WHERE topic = name COLLATE "C") AS retention
+FROM outbox._subscription,
+LATERAL (SELECT count(*) AS partitions, every(next >= end_offset) AS is_at_end
+         FROM outbox._position
+         WHERE subscription = name) AS reading
+WHERE starts_with((handler).function, 'outbox._read_description');
+COMMENT ON VIEW outbox._readings IS 'how far each topic of descriptions is read, and what is wrong with it';
+
+-- A relay may be the copy of its own source, and then one subscription serves both.
+CREATE FUNCTION outbox._open_descriptions(its_topic text, of_copy boolean) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._check_topic(its_topic);
+  IF NOT (of_copy AND its_topic IN (SELECT unnest(topics) FROM outbox._followed_source))
+     AND its_topic IN (SELECT name FROM outbox._subscription UNION ALL SELECT topic FROM outbox._captured_topics) THEN
+    RETURN false;
+  END IF;
+  PERFORM outbox._keep_reading(its_topic);
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox._open_descriptions IS 'begins to read a topic of descriptions; false if it has another use';
+
+CREATE FUNCTION outbox._end_subscription(subscription text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT FROM outbox._subscription WHERE name = subscription FOR UPDATE;
+  DELETE FROM outbox._mirror_dead WHERE mirror = subscription;
+  DELETE FROM outbox._dead_record AS dead WHERE dead.subscription = _end_subscription.subscription;
+  SELECT outbox._unsubscribe(name, current_user) FROM outbox._subscription WHERE name = subscription;
+$$;
+COMMENT ON FUNCTION outbox._end_subscription IS 'removes a subscription of the follower with its dead records';
+
+CREATE FUNCTION outbox._close_descriptions(its_topic text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF its_topic NOT IN (SELECT topic FROM outbox._description_topics) THEN
+    PERFORM outbox._end_subscription(its_topic);
+    DELETE FROM outbox._origin_claim WHERE followed = its_topic;
+    DELETE FROM outbox._description WHERE followed = its_topic;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._close_descriptions IS 'stops reading a topic of descriptions that nothing needs any more';

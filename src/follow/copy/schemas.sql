@@ -1,0 +1,107 @@
+-- The argument `follow` of outbox.mirror_schema().
+
+CREATE FUNCTION outbox._check_copy(caller text, copy regnamespace) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  role oid := (SELECT role_oid FROM outbox._followed WHERE namespace = copy AND is_copy);
+BEGIN
+  IF NOT has_schema_privilege(caller, copy, 'CREATE') OR NOT pg_has_role(caller, role, 'USAGE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('permission denied for following schema %s', copy),
+      DETAIL = 'The tables of a copy are created with the rights of the role that has passed follow => true.',
+      HINT = 'Call it as a role with CREATE on the schema, and with the privileges of the one that follows it now.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_copy IS 'an error unless the role may begin, change or end the following in a copy';
+
+-- The call also offers the present tables for mirroring, and asks for those whose mirror a person had ended.
+CREATE FUNCTION outbox._change_copy(copy regnamespace, new_exclude text[], prefix text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._refuse_other_prefix(nspname, true, prefix) FROM pg_namespace WHERE oid = copy;
+  UPDATE outbox._followed_schema
+  SET exclude = coalesce(new_exclude, exclude), offered_tables = ARRAY(SELECT name FROM outbox._schema_tables(copy))
+  WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy;
+  UPDATE outbox._copies
+  SET is_ended = true
+  WHERE followed = (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
+    AND NOT EXISTS (SELECT FROM outbox._mirror WHERE target = relation);
+$$;
+COMMENT ON FUNCTION outbox._change_copy IS 'outbox.mirror_schema() for a schema that is followed';
+
+CREATE FUNCTION outbox._take_mirrors(caller text, copy outbox._followed_schema) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._subscription
+  SET handler.role = caller, role_id = outbox._role_id(caller), version = DEFAULT
+  WHERE (handler).role = copy.role
+    AND ((handler).role, role_id) <> (caller, outbox._role_id(caller))
+    AND name IN (SELECT mirror.name
+                 FROM outbox._copies AS its
+                 JOIN outbox._mirror AS mirror ON mirror.target = its.relation
+                 JOIN pg_class ON oid = its.relation
+                 WHERE its.followed = copy.topic AND pg_has_role(caller, relowner, 'USAGE'))
+$$;
+COMMENT ON FUNCTION outbox._take_mirrors IS 'the mirrors of a copy go on as the role that follows it from now on';
+
+CREATE FUNCTION outbox._mirror_or_follow(caller text, search_path text, copy regnamespace, exclude text[], prefix text,
+                                         follow boolean, accepted text) RETURNS integer
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  schema_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = copy);
+  its outbox._followed_schema;
+  earlier record;
+BEGIN
+  IF NOT has_function_privilege(caller, 'outbox.mirror_schema(regnamespace, text[], text)', 'EXECUTE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'permission denied for function mirror_schema',
+      DETAIL = 'The role is no subscriber.',
+      HINT = 'See outbox.grant_subscriber().';
+  END IF;
+  SELECT * INTO its FROM outbox._followed_schema WHERE schema = schema_name AND is_copy;
+  accepted := outbox._origin_named('accept_origin', accepted, is_followed => coalesce(follow, FOUND));
+  PERFORM outbox._check_copy(caller, copy) WHERE follow OR its.is_copy;
+  IF follow AND copy IS NOT NULL THEN
+    SELECT min(mirror.exclude) AS exclude, min(mirror.topic_prefix) AS prefix INTO earlier
+    FROM outbox._mirror AS mirror
+    JOIN outbox._schema_tables(copy) USING (target);
+    exclude := coalesce(exclude, its.exclude, earlier.exclude);
+    PERFORM outbox._take_mirrors(caller, its);
+    PERFORM outbox._begin_following(caller, schema_name, true, coalesce(prefix, its.topic_prefix, earlier.prefix, ''));
+  ELSIF NOT follow AND its.is_copy THEN
+    PERFORM outbox._end_following(schema_name, true);
+    UPDATE outbox._mirror SET exclude = its.exclude, topic_prefix = its.topic_prefix
+    WHERE target IN (SELECT relation FROM outbox._followed_table WHERE followed = its.topic AND is_copy);
+    RETURN 0;
+  END IF;
+  UPDATE outbox._followed_schema SET accepted_origin = accepted, origins = outbox._merged(origins, ARRAY[accepted])
+  WHERE schema = schema_name AND is_copy AND accepted IS NOT NULL;
+  RETURN outbox._mirror_schema(caller, search_path, copy, exclude, prefix);
+END
+$$;
+COMMENT ON FUNCTION outbox._mirror_or_follow IS 'the further signature of outbox.mirror_schema(), for a role';
+
+-- The comment on outbox.capture_schema() says why the schema is a text here.
+CREATE FUNCTION outbox.mirror_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+                                     follow boolean DEFAULT NULL, accept_origin text DEFAULT NULL) RETURNS integer
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_or_follow';
+COMMENT ON FUNCTION outbox.mirror_schema(text, text[], text, boolean, text) IS
+  'the same; with follow, tables are created, altered and repaired in the background as their original describes them';
+
+-- The tables are the user's from then on, who may write to them.
+CREATE FUNCTION outbox._release_copy(caller text, copy regnamespace) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  DELETE FROM outbox._followed_table
+  WHERE is_copy
+    AND (followed IN (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
+         OR relation IN (SELECT target FROM outbox._schema_tables(copy)));
+  PERFORM outbox._check_copy(caller, copy), outbox._end_following(schema, true)
+  FROM outbox._followed
+  WHERE is_copy AND namespace = copy;
+  RETURN FOUND;
+END
+$$;
+COMMENT ON FUNCTION outbox._release_copy IS 'for outbox.unmirror_schema(); false if the schema was not followed';

@@ -1,0 +1,74 @@
+-- The state that only the extension has, and how the files that it shares with a source see the rest of its state.
+
+CREATE TABLE outbox._description (
+  followed    text        COLLATE "C" NOT NULL,
+  origin      text        NOT NULL,
+  topic       text        COLLATE "C" NOT NULL,
+  revision    bigint      NOT NULL,
+  description jsonb       NOT NULL,
+  written_at  timestamptz,
+  read_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (followed, origin, topic)
+);
+COMMENT ON TABLE outbox._description IS 'the newest description that was read of each table';
+
+CREATE TABLE outbox._followed_source (
+  source        text   PRIMARY KEY,
+  topics        text[] NOT NULL,
+  signature     text,
+  alerts        jsonb,
+  pulse         bigint,
+  went_back_at  timestamptz,
+  error         text,
+  failing_since timestamptz
+);
+COMMENT ON TABLE outbox._followed_source IS
+  'what each source with a followed schema has reported last; error: why the follower cannot work there';
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OF topics OR DELETE ON outbox._followed_source
+FOR EACH ROW EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._followed_source ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._followed_source IS 'tells maintenance and the worker about changes';
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY '{_followed_schema, _followed_table, _left_out_table, _origin_claim, _description,
+                          _withheld_topic, _follow_task, _followed_source}'::text[] LOOP
+    PERFORM pg_catalog.pg_extension_config_dump(format('outbox.%s', name)::regclass, '');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s
+       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       ALTER TABLE outbox.%1$s ENABLE ALWAYS TRIGGER ignore_replicated;
+       COMMENT ON TRIGGER ignore_replicated ON outbox.%1$s IS
+         ''leaves out what logical replication brings from another server'';', name);
+  END LOOP;
+END
+$$;
+CREATE TRIGGER announce AFTER UPDATE OR DELETE ON outbox._withheld_topic
+FOR EACH ROW EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._withheld_topic ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._withheld_topic IS 'tells the worker about changes';
+
+-- A restored backup or a promoted standby has the origin of a database that may have published more than it knows.
+CREATE VIEW outbox._history AS
+SELECT generation || '/' || timeline AS history FROM outbox._identity ORDER BY generation DESC LIMIT 1;
+COMMENT ON VIEW outbox._history IS 'changes with outbox.adopt(), and with the timeline';
+
+CREATE VIEW outbox._finished_backfills AS
+SELECT source, trigger FROM outbox._backfill WHERE finished_at IS NOT NULL;
+COMMENT ON VIEW outbox._finished_backfills IS 'the tables that were backfilled, and the trigger that they had then';
+
+CREATE VIEW outbox._read_descriptions AS
+SELECT followed, origin, topic, revision, md5(description ->> 'columns') AS columns_digest FROM outbox._description;
+COMMENT ON VIEW outbox._read_descriptions IS 'what an original needs to know of the descriptions that were read';
+
+CREATE VIEW outbox._description_topics AS
+SELECT topic, is_copy FROM outbox._followed_schema
+UNION
+SELECT unnest(topics), false FROM outbox._followed_source;
+COMMENT ON VIEW outbox._description_topics IS 'the topics of descriptions that are read here, also for sources';
+
+CREATE VIEW outbox._chores AS
+SELECT NULL::oid AS source, NULL::text AS chore WHERE false;
+COMMENT ON VIEW outbox._chores IS 'has rows only at a source, for the tasks that take the place of the hook for DDL';

@@ -1,0 +1,83 @@
+-- What the relay's lasting session does for followed schemas. The follower connects only when there is news, so an idle
+-- source costs no further connection and next to no traffic.
+
+-- The signature changes whenever the follower may have something to do, and once a day in any case. A claim that is not
+-- read back is sent again after a minute.
+CREATE OR REPLACE FUNCTION outbox._follow_report() RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = on
+AS $$
+BEGIN
+  IF NOT EXISTS (TABLE outbox._followed_schema) THEN
+    RETURN '{}';
+  END IF;
+  RETURN jsonb_build_object(
+    'topics', ARRAY(SELECT topic FROM outbox._followed_schema ORDER BY topic),
+    'signature', md5(concat(
+      outbox._catalog_signature(with_triggers => true), outbox._news_signature(), current_date,
+      (SELECT sum(attempts + 1) FROM outbox._follow_task WHERE not_before <= now()),
+      (SELECT count(*) FROM outbox._followed_schema WHERE claimed_at < now() - interval '1 min'))),
+    'alerts', ARRAY(SELECT to_jsonb(its) || jsonb_build_object('since', extract(epoch FROM since))
+                    FROM outbox._follow_problems() AS its
+                    ORDER BY code, subject));
+END
+$$;
+
+-- No result of the relay's regular calls has room for this, and older relays ignore the message.
+CREATE OR REPLACE FUNCTION outbox._ask_for_look() RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF md5(outbox._follow_report()::text) <> coalesce(current_setting('outbox_source.reported', true), md5('{}')) THEN
+    RAISE INFO 'outbox has news';
+  END IF;
+END
+$$;
+
+-- Returns further members for the `problems` of outbox._captured_tables().
+--
+-- A relay that gets a lower pulse than it has had knows that this database has lost transactions. That also works where
+-- a restore keeps the timeline, and however much has been written since.
+CREATE OR REPLACE FUNCTION outbox._report_following() RETURNS jsonb
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  report constant jsonb := outbox._follow_report();
+  before constant bigint := coalesce((SELECT pulse FROM outbox._pulse), 0);
+  present_id constant bigint := (SELECT last_value FROM outbox._message_id);
+  members jsonb := '{}';
+BEGIN
+  DELETE FROM outbox._unregistered_topic WHERE topic NOT IN (SELECT topic FROM outbox._lacking_schemas);
+  PERFORM outbox._withhold_unregistered();
+  IF report <> '{}' THEN
+    INSERT INTO outbox._pulse
+    SELECT true, before + 1, present_id WHERE present_id IS DISTINCT FROM (SELECT last_id FROM outbox._pulse)
+    ON CONFLICT (one_row) DO UPDATE SET pulse = before + 1, last_id = present_id;
+    members := jsonb_build_object('pulse', ARRAY[before, before + FOUND::integer]);
+  END IF;
+  IF md5(report::text) IS DISTINCT FROM current_setting('outbox_source.reported', true) THEN
+    PERFORM set_config('outbox_source.reported', md5(report::text), false);
+    members := members || jsonb_build_object('follow', report);
+  END IF;
+  RETURN members;
+END
+$$;
+
+-- A window leaves out the topics that are withheld when it is opened. The first one after their release has all of
+-- their rows, so each key keeps its order. The session remembers both lists for outbox._fetch().
+CREATE OR REPLACE FUNCTION outbox._releases_topics() RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET enable_seqscan = on
+AS $$
+DECLARE
+  before constant text[] := string_to_array(current_setting('outbox_source.withheld', true), ' ');
+  withheld constant text[] := ARRAY(SELECT topic FROM outbox._withheld_topic
+                                    UNION ALL TABLE outbox._unregistered_topic);
+  released text[];
+BEGIN
+  IF NOT before <@ withheld THEN
+    released := ARRAY(SELECT unnest(before) EXCEPT SELECT unnest(withheld));
+  END IF;
+  PERFORM set_config('outbox_source.withheld', array_to_string(withheld, ' '), false),
+          set_config('outbox_source.released', array_to_string(released, ' '), false);
+  RETURN released IS NOT NULL;
+END
+$$;

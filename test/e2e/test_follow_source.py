@@ -1,0 +1,129 @@
+"""What only a followed source has: no hook, a relay without rights, and work that any relay can go on with."""
+
+import psycopg
+import pytest
+from harness import install_outbox
+from harness.followed import QUICK, Side, T
+from harness.registry import Registry
+from harness.source import Source
+
+soak = pytest.mark.soak
+at_a_source = pytest.mark.parametrize("make_followed", ["source"], indirect=True)
+FOLLOW = "SELECT outbox.capture_schema('public', follow => true)"
+
+
+@pytest.fixture
+def source(cluster_of_sources, unique):
+    """Follows as `app`, and has no relay."""
+    source = Source(cluster_of_sources, unique)
+    source.sql("GRANT CREATE ON SCHEMA public TO app", user="postgres")
+    source.sql(f"{T}; {FOLLOW}", user="app")
+    yield source
+    cluster_of_sources.dropdb(unique)
+
+
+@pytest.mark.majors
+def test_only_the_owner_of_the_tables_decides_what_is_followed(source, unique):
+    source.sql(f"CREATE ROLE {unique} LOGIN; SELECT outbox.grant_producer('{unique}')", user="postgres")
+    refused = [
+        (unique, "SELECT outbox._follow_schema('public', false, NULL)"),
+        (unique, "SELECT outbox._tell_follower('uncapture', 't'::regclass)"),
+        (unique, "INSERT INTO outbox._follow_event VALUES ('app', 'uncapture', 't'::regclass)"),
+        ("app", "SELECT outbox._serve_follower('plan', '')"),
+        ("relay", "SELECT outbox._run_as('app'::regrole, 'DROP TABLE t')"),
+        ("relay", "TABLE t"),
+    ]
+    for user, statement in refused:
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            source.sql(statement, user=user)
+    for statement in ("SELECT outbox.enqueue('public._tables', 'x')", "SELECT outbox.capture('t', 'public._tables')"):
+        with pytest.raises(psycopg.errors.ReservedName):
+            source.sql(statement, user="app")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="is followed"):
+        source.sql("SELECT outbox.allow_repair('t', false)", user="app")
+    assert source.sql("SELECT role, problem FROM outbox.followed_schemas", user="app") == [("app", "no relay is connected")]
+
+    source.sql(FOLLOW.replace("true", "false"), user="app")
+    assert source.sql("TABLE outbox._agents") == []
+    assert source.value("SELECT problem FROM outbox.captures").endswith("To publish them, run: SELECT outbox.capture('public.t');")
+
+
+def test_a_released_topic_is_fetched_whole_and_in_order(source):
+    with source.connect("relay", autocommit=True) as relay, source.connect() as open_writer:
+        relay.execute("SELECT outbox._take('r', 600000)")
+        ends = [None]
+
+        def next_keys():
+            end, *window, _ = relay.execute("SELECT * FROM outbox._open_window('r', %s)", ends[-1:]).fetchone()
+            ends.append(end)
+            rows = relay.execute("SELECT key FROM outbox._fetch('r', %s, %s, %s, %s, %s, true)", ends[-2:] + window)
+            return [key.decode() for (key,) in rows if key]
+
+        for number in (21, 22):
+            source.sql(f"INSERT INTO t VALUES ({number}); SELECT outbox.enqueue('events', 'x', 'event')", user="app")
+            assert next_keys() == ["event"]
+        open_writer.execute("INSERT INTO t VALUES (23)")
+        source.sql("DELETE FROM outbox._withheld_topic")
+        source.sql("DELETE FROM t WHERE id = 1", user="app")
+        assert next_keys() == ["21", "22", "1"]
+        open_writer.commit()
+        assert next_keys() == ["23"]
+
+
+@soak
+@at_a_source
+def test_what_a_look_misses_is_found_by_the_regular_comparison(follow):
+    plain, parted = ("disabled", "lent", "widened", "kept"), ("undone", "filled")
+    tables = [f"CREATE TABLE {name} (id int PRIMARY KEY, v int, w int); INSERT INTO {name} VALUES (1, 1), (2, 2)" for name in plain]
+    tables += [f"CREATE TABLE {name} (id int PRIMARY KEY) PARTITION BY LIST (id)" for name in parted]
+    pair = follow(";".join(tables))
+    pair.wait_equal(*plain, *parted)
+    pair.original.run_as_superuser("""
+        REVOKE INSERT ON outbox.messages FROM app; ALTER TABLE lent RENAME TO away; UPDATE away SET v = 7;
+        ALTER TABLE away RENAME TO lent; GRANT INSERT ON outbox.messages TO app""")
+    pair.original.run("""
+        ALTER TABLE disabled DISABLE TRIGGER outbox_capture; UPDATE disabled SET v = 7;
+        ALTER TABLE disabled ENABLE ALWAYS TRIGGER outbox_capture;
+        ALTER TABLE widened ALTER v TYPE bigint USING v * 7;
+        ALTER TABLE kept ALTER v TYPE int USING v * 7, ALTER w TYPE bigint;
+        CREATE TABLE f1 (LIKE filled); INSERT INTO f1 VALUES (1); ALTER TABLE filled ATTACH PARTITION f1 FOR VALUES IN (1);
+        CREATE TABLE u1 PARTITION OF undone FOR VALUES IN (1); INSERT INTO undone VALUES (1); DROP TABLE u1""")
+    pair.pass_a_turn()
+    assert [name for name in plain + parted if pair.original.content(name) == pair.copy.content(name)] == []
+    pair.configure(verify_interval="3s")
+    advice = pair.original.wait_problem("public.undone: it has keys without a row")
+    pair.original.wait(lambda: sum(code == "unexplained_difference" for code, _, _ in pair.original.alerts()) == 5)
+    pair.configure(verify_interval="0")
+    pair.deploy(advice, *plain, *parted)
+
+
+@soak
+@at_a_source
+def test_a_new_relay_registers_the_schemas_goes_on_and_is_the_copy(make_followed, make_cluster, kafka, unique, closing):
+    options = {"schema.registry.url": closing(Registry()).url}
+    pair = make_followed(make_cluster(QUICK), kafka, unique, T, ", format => 'avro'", options)
+    pair.deploy("INSERT INTO t VALUES (21)", "t")
+    pair.cluster.crash()
+    pair.original.run("ALTER TABLE t ADD w int DEFAULT 7; INSERT INTO t VALUES (22)")
+    relay = pair.original.relay = pair.copy = Side(make_cluster(QUICK), "postgres")
+    install_outbox(relay.cluster, kafka, options=options)
+    pair.original.source.add_to(relay.cluster)
+    relay.run(pair.mirror)
+    pair.deploy("CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (1)", "t", "u")
+    assert relay.rows("SELECT reason FROM outbox._dead_letter") == []
+    relay.run("SELECT outbox.unmirror_schema('public'), outbox.drop_source('original')")
+    relay.wait("SELECT count(*) = 0 FROM outbox.subscriptions")
+
+
+@soak
+@at_a_source
+def test_the_follower_leaves_an_idle_source_and_says_when_it_cannot_come_back(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.original.wait("SELECT count(*) = 1 FROM pg_stat_activity WHERE usename = 'relay'", 120)
+    pair.original.run("SELECT outbox.set_alert('follow_failing', after => '0')")
+    pair.original.run_as_superuser("ALTER ROLE relay CONNECTION LIMIT 1; ALTER TABLE t ADD w int DEFAULT 1")
+    assert "too many connections" in pair.original.wait_alert("follow_failing")
+    pair.original.run_as_superuser("ALTER ROLE relay CONNECTION LIMIT 2")
+    pair.wait_equal("t")
+    pair.relay.wait("SELECT every(ended_at IS NOT NULL) FROM outbox.alerts", 120)
