@@ -79,7 +79,7 @@ BEGIN
   INSERT INTO outbox._follow_task (followed, topic, relation, name, work)
   TABLE planned EXCEPT SELECT followed, topic, relation, name, work FROM outbox._follow_task;
 
-  PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8 AND work IN ('backfill', 'repair', 'recapture', 'refresh')
+  PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8 AND work = ANY ('{backfill, repair, recapture, refresh, register}')
                                      THEN '55000' ELSE '55006' END, 'it is needed once more.')
   FROM outbox._follow_task
   WHERE is_done;
@@ -173,12 +173,15 @@ DECLARE
   longest constant interval := CASE WHEN kind = 'waits' OR before.work NOT IN ('backfill', 'repair', 'compare')
                                     THEN '10 s' ELSE '5 min' END;
 BEGIN
-  words := left(words, 2000);
+  -- The error of outbox.capture() advises a person.
+  words := CASE WHEN error_code = '55P03' AND before.work IN ('capture', 'recapture', 'refresh')
+                THEN 'it waits for an open transaction that uses the table.' ELSE left(words, 2000) END;
   IF kind = 'error' AND before.id IS NOT NULL AND before.error IS DISTINCT FROM words THEN
     RAISE WARNING 'outbox could not % table %', before.work, before.name USING DETAIL = words;
   END IF;
   UPDATE outbox._follow_task
   SET is_done = false, attempts = attempts + 1, failure = kind, error = words,
+      has_begun = has_begun AND work = 'backfill',
       failing_since = CASE WHEN failure = kind THEN failing_since ELSE now() END,
       not_before = now() + least(interval '250 ms' * 2 ^ least(attempts, 20), longest)
   WHERE id = task;

@@ -16,14 +16,14 @@ bool Captures::must_ask_before(std::span<const SourceRow> rows) {
   return !unknown_.empty();
 }
 
-// A request that fails is not repeated at once, so it cannot keep the messages from leaving.
+// A request that fails is not repeated at once, so it cannot keep the messages from leaving. A single failure may only have been a restart.
 std::optional<Request> Captures::request(const std::string& relay) {
   constexpr std::size_t most_topics = 100'000;
   if (known_.size() > most_topics) known_.clear();
   looks_ = unknown_.empty();
   known_.merge(unknown_);
   unknown_.clear();
-  if (looks_) look_at_ = Clock::now() + 3 * pause_;
+  if (looks_) look_at_ = Clock::now() + (is_unanswered_ ? 3 * pause_ : pause_ / 8);
   const process::Transaction transaction(true);
   const std::string_view found = pg::call([this] {
     if (!OidIsValid(pg::relation_oid("_source_capture"))) return std::string_view();
@@ -35,6 +35,7 @@ std::optional<Request> Captures::request(const std::string& relay) {
   // A topic that is lost again makes the same news.
   const bool is_new = told_ != news || !news.starts_with(R"({"lost": [])");
   news_ = news;
+  is_unanswered_ = true;
   return captures_request(relay, digest_, looks_ ? std::optional(reached_) : std::nullopt, is_new ? news : "");
 }
 
@@ -55,6 +56,7 @@ void Captures::take(const Answer& answer, Clock::duration took) {
   transaction.commit();
   digest_ = captured.digest;
   told_ = news_;
+  is_unanswered_ = false;
   const auto now = Clock::now();
   const auto has_member = [&captured](const char* name) {
     return captured.problems && captured.problems->find(name) != std::string::npos;

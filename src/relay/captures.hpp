@@ -14,9 +14,13 @@ class Captures {
   Captures(std::string source, Clock::duration pause) : source_(std::move(source)), pause_(pause) {}
 
   [[nodiscard]] bool is_due() const { return !unknown_.empty() || look_at_ <= Clock::now(); }
-  void look_now() { look_at_ = {}; }
-  // For a new session. The source may have been restored, and the follower must know that first.
-  void look_if_followed() {
+  // It does nothing after a request that has failed.
+  void look_now() {
+    if (!is_unanswered_) look_at_ = {};
+  }
+  // The source may have been restored. Then it has forgotten our news, and the follower must know of it first.
+  void begin_session() {
+    told_.clear();
     if (is_followed_) look_now();
   }
   // A row may be the first of a table that was just captured. It must wait for the answer, or a broker could create the topic first.
@@ -38,6 +42,7 @@ class Captures {
   std::int64_t reached_ = 0;
   bool looks_ = false;
   bool is_followed_ = false;
+  bool is_unanswered_ = false;
 };
 
 }  // namespace outbox::relay

@@ -176,7 +176,7 @@ void Source::take_source(Session& session, const Taken& taken) {
               std::to_string(taken.pid) + ") there");
     return set_state(SourceState::waiting, Code::other_relay, reason);
   }
-  captures_.look_if_followed();
+  captures_.begin_session();
   session.first_id = next_log_id();
   shared::begin_lease(entry_, {session.first_id, session.asked_at + timeout_});
 }

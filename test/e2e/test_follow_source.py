@@ -9,6 +9,7 @@ from harness.source import Source
 
 soak = pytest.mark.soak
 at_a_source = pytest.mark.parametrize("make_followed", ["source"], indirect=True)
+END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'relay'"
 FOLLOW = "SELECT outbox.capture_schema('public', follow => true)"
 
 
@@ -29,7 +30,7 @@ def test_only_the_owner_of_the_tables_decides_what_is_followed(source, unique):
         (unique, "SELECT outbox._follow_schema('public', false, NULL)"),
         (unique, "SELECT outbox._tell_follower('uncapture', 't'::regclass)"),
         (unique, "INSERT INTO outbox._follow_event VALUES ('app', 'uncapture', 't'::regclass)"),
-        ("app", "SELECT outbox._serve_follower('plan', '')"),
+        ("app", "SELECT outbox._serve_follower('plan', '{}')"),
         ("relay", "SELECT outbox._run_as('app'::regrole, 'DROP TABLE t')"),
         ("relay", "TABLE t"),
     ]
@@ -102,6 +103,9 @@ def test_what_a_look_misses_is_found_by_the_regular_comparison(follow):
 def test_a_new_relay_registers_the_schemas_goes_on_and_is_the_copy(make_followed, make_cluster, kafka, unique, closing):
     options = {"schema.registry.url": closing(Registry()).url}
     pair = make_followed(make_cluster(QUICK), kafka, unique, T, ", format => 'avro'", options)
+    pair.wait_equal("t")
+    # As after a restore, the source has forgotten that the relay has the schemas.
+    pair.original.run_as_superuser(f"DELETE FROM outbox._relay_schema; {END_SESSIONS}")
     pair.deploy("INSERT INTO t VALUES (21)", "t")
     pair.cluster.crash()
     pair.original.run("ALTER TABLE t ADD w int DEFAULT 7; INSERT INTO t VALUES (22)")
@@ -127,3 +131,18 @@ def test_the_follower_leaves_an_idle_source_and_says_when_it_cannot_come_back(fo
     pair.original.run_as_superuser("ALTER ROLE relay CONNECTION LIMIT 2")
     pair.wait_equal("t")
     pair.relay.wait("SELECT every(ended_at IS NOT NULL) FROM outbox.alerts", 120)
+
+
+@soak
+@at_a_source
+def test_neither_a_failing_look_nor_a_withheld_backlog_holds_up_the_rest(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    with pair.original.source.connect("owner") as locker:
+        locker.execute("LOCK outbox._captured IN SHARE MODE")
+        pair.original.wait(lambda: "lock timeout" in pair.cluster.log)
+        pair.original.run("INSERT INTO t VALUES (21)")
+        pair.copy.wait("SELECT count(*) = 21 FROM t")
+    pair.original.run_as_superuser("""INSERT INTO outbox._withheld_topic VALUES ('other', 'held by another', 'other._tables');
+                                      SELECT count(outbox.enqueue('other', 'x')) FROM generate_series(0, 100000)""")
+    pair.deploy("ALTER TABLE t ADD w int DEFAULT 1", "t")

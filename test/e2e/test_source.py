@@ -311,6 +311,10 @@ OF_PRODUCERS |= {f"SELECT on {name}" for name in ("_stored_definitions", "_topic
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("_present_causes", "_worded_findings", "_capture_problems")}
 OF_PRODUCERS |= {f"{right} on _own_schemas" for right in ("SELECT", "INSERT", "UPDATE", "DELETE")}
 OF_PRODUCERS |= {"allow_repair", "_send_former_key", "SELECT on _agents", "SELECT on _defaulted_columns"}
+OF_PRODUCERS |= {f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "_consents", "_own_order", "_leaving_backlog")}
+SHOW_ONLY_NAMES = {"avro_schema", "_declared_for", "_reasons_to_leave_out", "_problem_of_followed"}
+OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}
+OF_RELAYS |= {"_serve_follower", "_answer_follower"}
 STEPS = "SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^_' AND NOT prosecdef"
 
 
@@ -386,13 +390,14 @@ def calls_that_go_through(source, role):
             except psycopg.Error:
                 pass
             passed.add(name)
-    return passed - {"avro_schema"}  # It shows only what everybody can read in the catalogs.
+    return passed - SHOW_ONLY_NAMES
 
 
 CALLS_OF_PRODUCERS = {"_enqueue", "cancel", "reschedule", "consume_once"}
 CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters"}
 CALLS_OF_RELAYS_IN_0_3 = {"_take", "_open_window", "_fetch", "_settle", "_tidy"}
 CALLS_OF_RELAYS = CALLS_OF_RELAYS_IN_0_3 | {"_count_waiting", "_captured_tables", "_table_to_compare", "_last_unpublished"}
+CALLS_OF_RELAYS |= {"_answer_follower"}
 
 
 def restore_without_privileges(source):

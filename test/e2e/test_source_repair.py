@@ -30,7 +30,7 @@ def capture(capture_at_source):
 
 def test_the_relay_needs_consent_and_gets_only_what_is_published(capture):
     table = capture("CREATE TABLE t (id integer PRIMARY KEY, secret text)", "exclude => '{secret}', condition => 'id <= 2'")
-    [(relation, agent)] = table.source.sql("SELECT * FROM outbox._table_to_compare('t')", user="relay")
+    [(relation, agent)] = table.source.sql("SELECT relation, agent FROM outbox._table_to_compare('t')", user="relay")
     rows = f"SELECT value FROM {agent}({relation}, 'rows', 'null', NULL) WHERE key IS NOT NULL"
     table.run("ALTER TABLE t RENAME secret TO renamed")
     assert [json.loads(value) for (value,) in table.source.sql(rows, user="relay")] == [{"id": 1}, {"id": 2}]

@@ -13,7 +13,7 @@ VALUES
   ('repair_unfinished', 'repair_with_deletes', 'changes have become dead letters, and a repair has not ended', NULL),
   ('keys_without_row', 'decision', 'it has keys without a row',
    'If they are to stay, call outbox.accept_differences(). To delete all of them, run: ' || (TABLE repair)),
-  ('schema_registered_late', 'repair_with_deletes', 'the relay has registered its schema after a migration', NULL),
+  ('schema_registered_late', 'repair_with_deletes', 'a migration has changed its Avro schema', NULL),
 
   -- the way to Kafka
   ('topic_deleted', 'backfill', 'the topic was deleted', NULL),
@@ -31,8 +31,8 @@ VALUES
   ('delete_not_resent', 'repair_with_deletes', 'the delete of a row was not sent', NULL),
   ('deletes_dead_at_relay', 'repair_with_deletes', 'deletes have become dead letters', NULL),
   ('changes_dead_at_relay', 'backfill', 'changes have become dead letters',
-   'Find the reason in outbox.dead_letters on the relay, and discard them there. '
-   'When the reason is gone, run: CALL outbox.backfill(%L);'),
+   'Find the reason in outbox.dead_letters on the relay. When it is gone, run: '
+   || (SELECT call FROM outbox._repair_advice WHERE remedy = 'repair')),
 
   -- copies of the database, and Citus
   ('restored', 'repair_with_deletes', 'the database was restored, and the topic may have later changes', NULL),

@@ -74,6 +74,9 @@ BEGIN
     WHEN plan.reason IS NOT NULL THEN replace(plan.reason, 'Add to exclude, or call outbox.capture() for it.',
                                               'Call outbox.capture() for it, with the columns to exclude.')
     WHEN its.relrowsecurity THEN 'It has row-level security. To publish all its rows, call outbox.capture() for it.'
+    WHEN NOT pg_has_role(schema.role_oid, its.relowner, 'USAGE')
+      THEN format('Its owner %s is not among the roles of %I, who follows the schema. Call outbox.capture() for it.',
+                  its.relowner::regrole, schema.role)
     WHEN pg_get_userbyid(its.relowner) <> ALL (schema.owners || schema.role)
       THEN format('Its owner %s has had no captured table in this schema. Call outbox.capture() for one.',
                   its.relowner::regrole)

@@ -14,7 +14,8 @@ SELECT unnest('{name_taken, trigger_lost, trigger_disabled, truncate_trigger_los
                 column_filled, column_absent, column_name_reused, column_renamed, column_published, column_excluded,
                 values_changed, type_altered, earlier_capture, table_type_altered, key_schema_changed,
                 repair_unfinished, topic_deleted, topic_lost, overtaken, delete_not_resent,
-                schema_registered_late, truncate_unseen, column_unseen, null_key, row_unreadable}'::text[]),
+                schema_registered_late, truncate_unseen, column_unseen, null_key, row_unreadable,
+                owner_no_producer, other_name_and_owner, row_security}'::text[]),
        false;
 COMMENT ON VIEW outbox._tended_cause_list IS 'the causes whose remedy needs no decision';
 

@@ -44,7 +44,7 @@ SourceSite::SourceSite(shared::Worker* slot, const std::string& source) : Site(s
 relay::Answer SourceSite::ask(const char* request, std::vector<relay::Parameter> arguments) {
   arguments.insert(arguments.begin(), {request});
   arguments.resize(4);
-  return session_->ask({"SELECT outbox._serve_follower($1, $2, $3, $4)", std::move(arguments)});
+  return session_->ask({"SELECT outbox._serve_follower($1, ARRAY[$2, $3, $4])", std::move(arguments)});
 }
 
 Site::Signatures SourceSite::look() {

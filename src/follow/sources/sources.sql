@@ -80,6 +80,7 @@ LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   present record;
+  reason text;
 BEGIN
   SELECT subject, encode(schema, 'escape') AS schema INTO present
   FROM outbox._topic_schema
@@ -97,6 +98,12 @@ BEGIN
   END IF;
   PERFORM outbox._ask_registry(its_topic, its_part, coalesce(present.subject, its_topic || '-' || its_part), derived,
                                NULL, NULL, 'AVRO', is_migration => false);
+EXCEPTION WHEN check_violation THEN
+  GET STACKED DIAGNOSTICS reason = PG_EXCEPTION_DETAIL;
+  RAISE invalid_parameter_value USING
+    MESSAGE = 'the Schema Registry refuses its new columns, so changes may become dead letters',
+    DETAIL = reason,
+    HINT = 'Relax the compatibility of the subject, undo the migration, or capture the table to a new topic.';
 END
 $$;
 COMMENT ON FUNCTION outbox._register_for_source IS 'gives a topic the schema that a source has derived';

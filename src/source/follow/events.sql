@@ -7,7 +7,7 @@ CREATE OR REPLACE VIEW outbox._follow_event AS
 SELECT NULL::name AS caller, NULL::text AS event, NULL::oid AS subject, NULL::text[] AS arguments WHERE false;
 ALTER VIEW outbox._follow_event ALTER caller SET DEFAULT current_user;
 
-CREATE OR REPLACE FUNCTION outbox._tell_follower(event text, subject oid, VARIADIC arguments text[] DEFAULT '{}')
+CREATE OR REPLACE FUNCTION outbox._tell_follower(event text, subject oid, arguments text[] DEFAULT '{}')
 RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS 'INSERT INTO outbox._follow_event (event, subject, arguments) VALUES (event, subject, arguments)';
@@ -71,7 +71,7 @@ END IF;
 
 CREATE OR REPLACE FUNCTION outbox._follow_schema(schema name, follow boolean, take_over text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._tell_follower('follow', quote_ident(schema)::regnamespace, follow::text, take_over);
+  SELECT outbox._tell_follower('follow', quote_ident(schema)::regnamespace, ARRAY[follow::text, take_over]);
   SELECT outbox._put_agents(quote_ident(schema)::regnamespace);
 $$;
 

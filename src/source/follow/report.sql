@@ -30,6 +30,8 @@ BEGIN
   IF md5(outbox._follow_report()::text) <> coalesce(current_setting('outbox_source.reported', true), md5('{}')) THEN
     RAISE INFO 'outbox has news';
   END IF;
+EXCEPTION WHEN OTHERS THEN
+  NULL;  -- No message would be fetched. The next regular look reports the error.
 END
 $$;
 

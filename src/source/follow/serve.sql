@@ -73,10 +73,14 @@ AS 'SELECT version FROM outbox._capture_triggers JOIN outbox._capture_versions U
 -- An agent calls this for each request of a task, as an errand checks each of its transactions. Writers queue behind a
 -- migration that waits for the scan of a comparison.
 CREATE OR REPLACE FUNCTION outbox._give_way(captured oid, task uuid) RETURNS void
-LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._require_role('relay'), outbox._check_task(task);
+  PERFORM outbox._require_role('relay');
+  IF task IS NULL THEN
+    RETURN;
+  END IF;
+  PERFORM outbox._check_task(task);
   IF outbox._version_of(captured) <> current_setting('outbox_source.table_version')
      OR EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))) THEN
     RAISE lock_not_available USING MESSAGE = 'it has given way to a migration';
@@ -94,6 +98,7 @@ BEGIN
           set_config('outbox_source.table_version', outbox._version_of(task.relation), false);
   PERFORM outbox._look_at(task.relation);
   begun := outbox._begin_task(task.id);
+  UPDATE outbox._follow_task SET has_begun = true WHERE id = task.id AND work IN ('repair', 'compare');
   RETURN CASE WHEN begun.goes_on IS NOT TRUE THEN NULL
               WHEN task.work = 'register' THEN outbox._schemas_to_register(task.relation)
               ELSE ARRAY[begun.deletes::text] END;
@@ -119,6 +124,9 @@ BEGIN
   WHEN 'plan' THEN
     PERFORM outbox._plan_tasks();
   WHEN 'next' THEN
+    PERFORM outbox._fail_task(id, '57014', 'it has lost its connection.')
+    FROM outbox._follow_task
+    WHERE has_begun AND work <> 'backfill';
     SELECT ARRAY[id::text, work, topic, name, has_begun::text] INTO answer
     FROM outbox._next_task(may_publish => NOT (SELECT is_paused FROM outbox._following));
   WHEN 'begin' THEN
@@ -139,7 +147,7 @@ END
 $$;
 
 -- The settings hold for the whole session, as those of the extension's follower do (src/capture/backfill/steps.cpp).
-CREATE OR REPLACE FUNCTION outbox._serve_follower(request text, VARIADIC arguments text[]) RETURNS SETOF text
+CREATE OR REPLACE FUNCTION outbox._serve_follower(request text, arguments text[]) RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE

@@ -137,7 +137,8 @@ CREATE OR REPLACE FUNCTION outbox._wake_alerts() RETURNS void LANGUAGE sql VOLAT
 
 CREATE OR REPLACE FUNCTION outbox._missing_worker(of_copy boolean) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT CASE WHEN (SELECT relay FROM outbox.backlog) IS NULL THEN 'no relay is connected'
+  SELECT CASE WHEN pg_is_in_recovery() THEN NULL  -- A standby does not see the relay's session.
+              WHEN (SELECT relay FROM outbox.backlog) IS NULL THEN 'no relay is connected'
               WHEN NOT EXISTS (TABLE outbox._following)
                 THEN 'the relay has not begun to follow. It needs version 0.5; see outbox.alerts there'
               WHEN (SELECT is_paused FROM outbox._following)

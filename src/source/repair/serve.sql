@@ -54,6 +54,13 @@ BEGIN
 END
 $$;
 
+-- Withheld messages do not count, since no wait would make them fewer.
+CREATE OR REPLACE VIEW outbox._leaving_backlog AS
+SELECT count(*) > 100000 AS is_large
+FROM outbox._outgoing
+WHERE dead_reason IS NULL
+  AND topic NOT IN (SELECT topic FROM outbox._withheld_topic UNION ALL TABLE outbox._unregistered_topic);
+
 CREATE OR REPLACE FUNCTION outbox._serve_rows(capture outbox._captures, request text, arguments jsonb)
 RETURNS TABLE (key bytea, value bytea, more bytea)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -69,7 +76,7 @@ BEGIN
     RAISE invalid_transaction_state;  -- An old snapshot would take a new row for a deleted one.
   ELSIF request = 'backfill' AND arguments = 'null' THEN
     RETURN QUERY SELECT 'false'::bytea, 'false'::bytea, NULL::bytea FROM outbox._begin_backfill(capture.source);
-  ELSIF (SELECT waiting > 100000 FROM outbox.backlog) THEN
+  ELSIF (SELECT is_large FROM outbox._leaving_backlog) THEN
     RETURN;
   ELSIF request = 'backfill' THEN
     RETURN QUERY
@@ -131,7 +138,7 @@ BEGIN
     PERFORM outbox._look_at(capture.source);
     RETURN NEXT ARRAY[to_json(outbox._claim_differences(capture.source, NULL))::text, other];
   WHEN 'end' THEN
-    PERFORM outbox._tell_follower('repair', capture.source, arguments ->> 1);
+    PERFORM outbox._tell_follower('repair', capture.source, ARRAY[arguments ->> 1]);
     IF outbox._clear_differences(capture.source, NULL, (arguments ->> 0)::timestamptz) > 0 AND arguments -> 1 > '0' THEN
       PERFORM outbox._note_difference(capture.topic, capture.name, 'keys_without_row');
     END IF;
