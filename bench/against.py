@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import functools
 import operator
 from collections.abc import Callable, Iterator
 from typing import Literal, TypeVar
@@ -17,6 +18,7 @@ import relay
 import release
 import schemas
 import source_writes
+import table_memory
 import transactions
 from harness import released
 from harness.distant_kafka import DistantKafka
@@ -95,10 +97,12 @@ def captured(both: Both) -> Iterator[str]:
     with capture.tables(both[0]) as first, capture.tables(both[1]) as second:
         topics = dict(zip(both, (first, second), strict=True))
         updates = in_turns(both, lambda stage: capture.updates(stage, "captured", SECONDS))
-        inserts = in_turns(both, lambda stage: capture.bulk_insert(stage, topics[stage]))
-        plain = in_turns(both, lambda stage: capture.bulk_insert(stage, None))
+        backfills = in_turns(both, lambda stage: capture.rows_a_second(stage, capture.BACKFILL))
+        inserts = in_turns(both, lambda stage: capture.ten_columns(stage, topics[stage]))
+        plain = in_turns(both, lambda stage: capture.ten_columns(stage, None))
     yield row("a captured table: transactions that UPDATE one row", updates, float, RATE, "more")
-    yield row(f"a captured table: {capture.BULK}", inserts, float, RATE, "more")
+    yield row("a captured table: rows of a backfill", backfills, float, RATE, "more")
+    yield row(f"a captured table: {capture.BULK} of ten columns", inserts, float, RATE, "more")
     ratios = [[rate / other for rate, other in zip(*side, strict=True)] for side in zip(inserts, plain, strict=True)]
     yield row("the same / into a table that is not captured", ratios, float, "{:.2f}", "more")
 
@@ -115,6 +119,12 @@ def mirrored(both: Both) -> Iterator[str]:
     runs = in_turns(both, lambda stage: mirror.by_mirror(stage.cluster, topic))
     yield row(f"a mirror of {mirror.ROWS:,} captured rows", runs, operator.itemgetter(0), RATE, "more")
     yield row("the same, by CPU time", runs, operator.itemgetter(1), RATE, "more")
+    runs = in_turns(both, lambda stage: mirror.by_mirror(stage.cluster, topic, has_rows=True))
+    yield row("the same mirror for rows that change", runs, operator.itemgetter(0), RATE, "more")
+    for size in table_memory.SIZES:
+        peaks = in_turns(both, functools.partial(table_memory.peaks_mb, size=size))
+        for process in peaks[0][0]:
+            yield row(f"rows of {size}: peak RssAnon of {process}", peaks, operator.itemgetter(process), "{:.1f} MB", "less")
 
 
 def encoded(both: Both) -> Iterator[str]:

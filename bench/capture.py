@@ -4,13 +4,15 @@ import contextlib
 import time
 from collections.abc import Iterator
 
+import mirror
 from report import Line, compared, ratio_of
 from stage import Stage, median, number
 from transactions import SECONDS, tps
 
-RUNS = 3
+RUNS = 5
 ROWS = number("BENCH_ROWS", 100_000)
 BULK = f"one INSERT of {ROWS:,} rows"
+BACKFILL = "CALL outbox.backfill('bench_row_captured')"
 KINDS = ("plain", "captured", "triggered")
 
 TABLE = """
@@ -56,6 +58,16 @@ def bulk_insert(stage: Stage, topic: str | None) -> float:
     return rate
 
 
+def ten_columns(stage: Stage, topic: str | None) -> float:
+    """The same for the table of the measure `mirror`."""
+    mirror.make_table(stage.cluster)
+    if topic:
+        stage.sql("SELECT outbox.capture('people', %s)", [topic])
+    rate = rows_a_second(stage, mirror.FILL % (1, ROWS))
+    stage.sql("DROP TABLE people")
+    return rate
+
+
 @contextlib.contextmanager
 def tables(stage: Stage) -> Iterator[str]:
     """A table of each kind, with its rows, and their topic."""
@@ -69,13 +81,14 @@ def tables(stage: Stage) -> Iterator[str]:
 def measure(stage: Stage) -> list[Line]:
     with tables(stage) as topic:
         rates = [{kind: updates(stage, kind) for kind in KINDS} for _ in range(RUNS)]
-        backfill = "CALL outbox.backfill('bench_row_captured')"
         select = f"SELECT count(outbox.enqueue('{topic}', t, t.id)) FROM bench_row_captured t"
-        backfills = [(rows_a_second(stage, backfill), rows_a_second(stage, select)) for _ in range(RUNS)]
+        backfills = [(rows_a_second(stage, BACKFILL), rows_a_second(stage, select)) for _ in range(RUNS)]
         bulk = [(bulk_insert(stage, topic), bulk_insert(stage, None)) for _ in range(RUNS)]
+        wide = [(ten_columns(stage, topic), ten_columns(stage, None)) for _ in range(RUNS)]
     return [
-        compared("UPDATEs of one row, captured and published / not captured", [(run["captured"], run["plain"]) for run in rates], 0.85),
+        compared("UPDATEs of one row, captured and published / not captured", [(run["captured"], run["plain"]) for run in rates], 0.88),
         compared("the same / with a trigger in PL/pgSQL", [(run["captured"], run["triggered"]) for run in rates], 1),
-        Line(f"{BULK}, captured / not captured", ratio_of(*map(median, zip(*bulk, strict=True)))),
+        compared(f"{BULK} of ten columns, captured / not captured", wide, 0.33),
+        Line("the same with four columns that cost nothing to compute", ratio_of(*map(median, zip(*bulk, strict=True)))),
         compared("rows a second of a backfill / of SELECT outbox.enqueue() FROM the table", backfills, 0.5),
     ]

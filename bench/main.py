@@ -11,6 +11,8 @@ import sys
 import tempfile
 import time
 
+import chart
+
 BENCH = pathlib.Path(__file__).resolve().parent
 ROOT = BENCH.parent
 sys.path.insert(0, str(ROOT / "test" / "e2e"))
@@ -66,7 +68,9 @@ def tables(stage: object, names: list[str]) -> list[str]:
 def measure_all(stage, names):
     lines = []
     for name in names:
-        lines += importlib.import_module(name).measure(stage)
+        measured = importlib.import_module(name).measure(stage)
+        print(*(f"{line.measure}: {line.result}" for line in measured), sep="\n", flush=True)
+        lines += measured
     return lines
 
 
@@ -95,6 +99,8 @@ def main():
         default = "bench-against.md" if arguments.against else "bench-peers.md" if arguments.measures == ["peers"] else "bench.md"
         output = arguments.output or ROOT / "build" / default
         output.write_text(text)
+        if arguments.measures == ["peers"]:
+            output.with_suffix(".svg").write_text(chart.svg_of(text))
     finally:
         shutil.rmtree(tmp, ignore_errors=True)
 

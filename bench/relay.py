@@ -15,7 +15,7 @@ from harness.wire import Wire
 from report import Line, compared
 from stage import FILL, SETTINGS, Stage, median, number
 
-RUNS = 3
+RUNS = 5
 MESSAGES = number("BENCH_MESSAGES", 500_000)
 IDLE_SECONDS = 10
 TRAFFIC_SECONDS = 120  # a relay does some things every 40 s, and some once a minute
@@ -130,7 +130,7 @@ def measure(stage: Stage) -> list[Line]:
         traffic = idle_gigabytes(stage, source)
         stage.sql("SELECT outbox.drop_source(%s)", [source.dbname])
     return [
-        compared(f"a backlog of {MESSAGES:,} leaves a source / is drained by the extension", backlogs, 0.25),
+        compared(f"a backlog of {MESSAGES:,} leaves a source / is drained by the extension", backlogs, 0.3),
         Line(f"{latency.RATE:,} transactions/s on a source: enqueue to LogAppendTime, p50", f"{p50:.1f} ms", "≤ 25 ms", p50 <= 25),
         compared("an order's transaction on a source with enqueue, published / with the INSERT", rates, 0.7),
         compared("UPDATEs of one row on a source, captured and published / not captured", updates, 0.6),

@@ -10,7 +10,7 @@ from stage import PARTITIONS, Stage, median, number
 from capture import CAPTURE, TABLE
 from relay import new_source
 
-RUNS = 3
+RUNS = 5
 ROWS = number("BENCH_ROWS", 1_000_000)
 FILL = "INSERT INTO bench_row_verified SELECT i, lpad(i::text, 100, 'x'), 0, now() FROM generate_series({}, {}) i"
 

@@ -37,9 +37,11 @@ class Members {
 
   // Of the quote that ends the string which begins at `at`, or else beyond the text.
   [[nodiscard]] std::size_t end_of_string(std::size_t at) const {
-    for (at++; at < rest_.size() && rest_[at] != '"'; at++)
-      if (rest_[at] == '\\') at++;
-    return at;
+    while ((at = rest_.find('"', at + 1)) != std::string_view::npos) {
+      const std::size_t backslashes = at - 1 - rest_.find_last_not_of('\\', at - 1);
+      if (backslashes % 2 == 0) return at;
+    }
+    return rest_.size();
   }
 
   std::string_view take_value() {

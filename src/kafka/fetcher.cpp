@@ -25,9 +25,11 @@ Record unpack(MessageHandle message) {
   if (rd_kafka_headers_t* headers = nullptr; !rd_kafka_message_headers(message.get(), &headers)) {
     const char* name = nullptr;
     const void* value = nullptr;
+    fetched.headers.reserve(rd_kafka_header_cnt(headers));
     for (std::size_t i = 0, size = 0; !rd_kafka_header_get_all(headers, i, &name, &value, &size); i++)
       fetched.headers.push_back({name, view(value, size)});
-    std::ranges::stable_sort(fetched.headers, {}, &Record::Header::name);
+    if (!std::ranges::is_sorted(fetched.headers, {}, &Record::Header::name))
+      std::ranges::stable_sort(fetched.headers, {}, &Record::Header::name);
   }
   fetched.memory = std::move(message);
   return fetched;

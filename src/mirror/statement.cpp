@@ -86,7 +86,7 @@ bool Statements::have_rows() const {
 void Statements::remove() const { run("DELETE FROM " + table_ + "USING" + changes_in_sql + "WHERE " + same_key()); }
 
 // The key is set too, since equal keys may be written differently, as with citext. A row that has nothing else is set only in that case.
-uint64 Statements::update(bool skips_equal) const {
+uint64 Statements::update(bool skips_equal) {
   std::string assignments;
   std::string before;
   std::string after;
@@ -103,8 +103,11 @@ uint64 Statements::update(bool skips_equal) const {
   }
   if (assignments.empty()) return 0;
   const std::string differs = " AND pg_catalog.record_image_ne(ROW(" + before + "), ROW(" + after + "))";
-  return run("UPDATE " + table_ + "SET " + assignments + " FROM" + changes_in_sql + "WHERE " + same_key() +
-             not_older() + (skips_equal || !has_data ? differs : ""));
+  skips_equal |= !has_data;
+  const uint64 count = run("UPDATE " + table_ + "SET " + assignments + " FROM" + changes_in_sql + "WHERE " +
+                           same_key() + not_older() + (skips_equal ? differs : ""));
+  are_new_ = count == 0 && !skips_equal && !target_.version;
+  return count;
 }
 
 void Statements::insert() const {
@@ -114,7 +117,7 @@ void Statements::insert() const {
   std::string sql = std::string("INSERT INTO ") + target_.name +
                     (names.empty() ? "" : " (" + names + ") OVERRIDING SYSTEM VALUE") + " SELECT " + names + " FROM" +
                     changes_in_sql;
-  if (!target_.appends()) sql += "WHERE NOT EXISTS (SELECT FROM " + table_ + "WHERE " + same_key() + ")";
+  if (!target_.appends() && !are_new_) sql += "WHERE NOT EXISTS (SELECT FROM " + table_ + "WHERE " + same_key() + ")";
   run(sql);
 }
 

@@ -15,7 +15,7 @@ class Statements {
   [[nodiscard]] bool have_rows() const;
   void remove() const;
   // Returns the number of rows that it has changed. `skips_equal` leaves out the rows that would stay as they are.
-  [[nodiscard]] uint64 update(bool skips_equal) const;
+  [[nodiscard]] uint64 update(bool skips_equal);
   // Leaves out the keys that have a row.
   void insert() const;
   // These delete rows and insert them with their new values. No UPDATE can set a column that is GENERATED ALWAYS AS IDENTITY.
@@ -32,6 +32,7 @@ class Statements {
   std::span<const bool> given_;
   std::string table_;
   Datum rows_;
+  bool are_new_ = false;  // update() has shown that no key has a row
 };
 
 }  // namespace outbox::mirror

@@ -54,7 +54,7 @@ std::vector<Changes> rounds_of(Target& target, std::span<const Change> changes) 
 bool are_alike(const Change* one, const Change* other) { return std::ranges::equal(one->given, other->given); }
 
 void upsert(const Target& target, std::span<const Change* const> alike, Method method) {
-  const Statements statements(target, alike);
+  Statements statements(target, alike);
   if (method == Method::reinsert) statements.reinsert_all();
   statements.reinsert_for_identity();
   const bool may_be_older =

@@ -60,6 +60,7 @@ extern "C" {
 #include "common/hashfn.h"
 #include "common/hmac.h"
 #include "common/sha2.h"
+#include "common/shortest_dec.h"
 #include "executor/executor.h"
 #include "executor/spi.h"
 #include "executor/tuptable.h"

@@ -51,6 +51,7 @@ std::vector<kafka::Record> records_in(std::string_view bytes) {
     record.timestamp_ms = head.timestamp_ms;
     record.key = take_field();
     record.payload = take_field();
+    record.headers.reserve(head.headers);
     while (record.headers.size() < head.headers) record.headers.push_back({take_field().value_or(""), take_field()});
   }
   return records;

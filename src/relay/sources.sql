@@ -120,9 +120,17 @@ COMMENT ON FUNCTION outbox._source_metrics() IS 'the rows of outbox.metrics abou
 CREATE FUNCTION outbox._fetched_states(message_ids uuid[]) RETURNS TABLE (n bigint, state text, id bigint, resent boolean, reason text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
+DECLARE
+  -- Ids begin with their time, so few known ones lie between new ones, and one scan finds them.
+  nearest constant uuid[] := ARRAY(SELECT message_id FROM outbox._released
+                                   WHERE message_id BETWEEN message_ids[1] AND message_ids[cardinality(message_ids)]
+                                   ORDER BY message_id
+                                   LIMIT cardinality(message_ids));
 BEGIN
   -- Mostly all are new.
-  IF NOT EXISTS (SELECT FROM outbox._released r WHERE r.message_id = ANY ($1))
+  IF (CASE WHEN cardinality(nearest) < cardinality(message_ids)
+           THEN NOT EXISTS (SELECT unnest(nearest) INTERSECT SELECT unnest(message_ids))
+           ELSE NOT EXISTS (SELECT FROM outbox._released r WHERE r.message_id = ANY (message_ids)) END)
      AND NOT EXISTS (SELECT FROM outbox._dead_letter d WHERE d.message_id BETWEEN $1[1] AND $1[cardinality($1)]) THEN
     RETURN;
   END IF;

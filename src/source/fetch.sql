@@ -199,7 +199,15 @@ BEGIN
     UPDATE outbox._outgoing m SET dead_reason = reasons[width_bucket(m.id, (SELECT dead_ids[:]))]
     WHERE m.id = ANY (dead_ids) AND m.message_id = dead_message_ids[width_bucket(m.id, (SELECT dead_ids[:]))];
   END IF;
-  DELETE FROM outbox._outgoing m WHERE m.id = ANY (ids) AND m.message_id = message_ids[width_bucket(m.id, (SELECT ids[:]))];
+  -- The ids of a backlog have few gaps, and one scan of the index is then cheaper than a search for each.
+  IF ids[cardinality(ids)] - ids[1] < 2 * cardinality(ids) THEN
+    DELETE FROM outbox._outgoing
+    WHERE id BETWEEN ids[1] AND ids[cardinality(ids)]
+      AND id = ids[width_bucket(id, (SELECT ids[:]))]
+      AND message_id = message_ids[width_bucket(id, (SELECT ids[:]))];
+  ELSE
+    DELETE FROM outbox._outgoing WHERE id = ANY (ids) AND message_id = message_ids[width_bucket(id, (SELECT ids[:]))];
+  END IF;
 END
 $$;
 

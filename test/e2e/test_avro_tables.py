@@ -276,7 +276,7 @@ def test_a_relay_without_the_schemas_sends_no_json_and_the_advice_fills_the_gap(
         source.wait_backlog("waiting = 0")
         assert relay.value("SELECT count(*) FROM outbox.dead_letters WHERE reason ~ 'no schema for the format avro'") == n
         relay.sql("SELECT outbox.set_schema(%s, %s, part => %s)", [topic, schema_of(source, "t", part), part])
-    assert "discard them there" in source.value("SELECT problem FROM outbox.captures")
+    assert "outbox.repair_source_table(" in source.value("SELECT problem FROM outbox.captures")
     relay.sql("SELECT outbox.discard(message_id, 'no schema') FROM outbox.dead_letters")
     source.wait_empty()
     with source.connect("owner", autocommit=True) as session:

@@ -46,48 +46,20 @@ Datum with_escapes_of_jackson(Datum utf8) {
   return PointerGetDatum(cstring_to_text_with_len(out->data, out->len));
 }
 
-// Whether a cast of the user's may write the JSON of this type, or of a part of it.
-bool may_have_cast(Oid type) {
-  if (type < FirstNormalObjectId) return false;
-  type = getBaseType(type);
-  if (const Oid element = get_element_type(type); OidIsValid(element)) type = getBaseType(element);
+// The output function of a key's only column, if the cast to text is no more than that.
+FmgrInfo* plain_output_of(const Definition& definition, const Columns& key) {
   Oid function = InvalidOid;
-  return type >= FirstNormalObjectId &&
-         (type_is_rowtype(type) ||
-          find_coercion_pathway(JSONOID, type, COERCION_EXPLICIT, &function) == COERCION_PATH_FUNC);
+  if (!definition.key || definition.has_json_key() || TupleDescAttr(key.desc, 0)->attlen == -1 ||
+      find_coercion_pathway(TEXTOID, key.type_at(0), COERCION_EXPLICIT, &function) != COERCION_PATH_COERCEVIAIO)
+    return nullptr;
+  bool is_varlena = false;
+  getTypeOutputInfo(key.type_at(0), &function, &is_varlena);
+  auto* output = static_cast<FmgrInfo*>(palloc(sizeof(FmgrInfo)));
+  fmgr_info(function, output);
+  return output;
 }
 
 }  // namespace
-
-Table::Columns::Columns(TupleDesc whole, List* chosen)
-    : numbers(chosen), desc(CreateTemplateTupleDesc(list_length(chosen))) {
-  for (int i = 0; i < desc->natts; i++)
-    TupleDescCopyEntry(desc, static_cast<AttrNumber>(i + 1), whole, static_cast<AttrNumber>(list_nth_int(numbers, i)));
-  BlessTupleDesc(desc);
-}
-
-Datum Table::Columns::json_of(TupleTableSlot* row) const {
-  auto* values = static_cast<Datum*>(palloc(sizeof(Datum) * desc->natts));
-  auto* nulls = static_cast<bool*>(palloc(sizeof(bool) * desc->natts));
-  for (int i = 0; i < desc->natts; i++) values[i] = slot_getattr(row, list_nth_int(numbers, i), &nulls[i]);
-  return DirectFunctionCall1(row_to_json, HeapTupleGetDatum(heap_form_tuple(desc, values, nulls)));
-}
-
-bool Table::Columns::are_same(TupleTableSlot* one, TupleTableSlot* other) const {
-  for (int i = 0; i < desc->natts; i++) {
-    enqueue::Field a;
-    enqueue::Field b;
-    a.value = slot_getattr(one, list_nth_int(numbers, i), &a.null);
-    b.value = slot_getattr(other, list_nth_int(numbers, i), &b.null);
-    if (a.null != b.null) return false;
-    const FormData_pg_attribute* column = TupleDescAttr(desc, i);
-    // The first comparison spares fetching a large value that the UPDATE has not touched.
-    if (!a.null && !datumIsEqual(a.value, b.value, column->attbyval, column->attlen) &&
-        !datum_image_eq(a.value, b.value, column->attbyval, column->attlen))
-      return false;
-  }
-  return true;
-}
 
 Table::Table(Relation relation, const Definition& definition, Oid function)
     : definition_(definition),
@@ -96,8 +68,9 @@ Table::Table(Relation relation, const Definition& definition, Oid function)
       topic_(CStringGetTextDatum(definition_.topic)),
       key_(RelationGetDescr(relation), key_numbers(relation, definition_.key)),
       columns_(RelationGetDescr(relation), column_numbers(RelationGetDescr(relation), definition_)),
+      key_output_(plain_output_of(definition_, key_)),
       condition_(find_condition(relation, definition_, function)),
-      needs_(condition_ ? Needs::search_path : std::max(needs_of(key_), needs_of(columns_))),
+      needs_(condition_ ? Needs::search_path : std::max(needs_of(key_, false), needs_of(columns_, true))),
       fallible_(fallible_of(columns_)),
       json_columns_(json_columns_of(columns_)),
       name_(name_of(definition_.table)) {
@@ -106,8 +79,9 @@ Table::Table(Relation relation, const Definition& definition, Oid function)
   register_if_due(definition_.table);
 }
 
-// Changing settings for each row costs more than its JSON, and most tables have only types that do not need it.
-Table::Needs Table::needs_of(const Columns& columns) {
+// Changing settings for each row costs more than its JSON, and most tables have only types that do not need it. A key is also written and
+// read as text.
+Table::Needs Table::needs_of(const Columns& columns, bool only_as_json) {
   constexpr Oid plain[] = {BOOLOID,    INT2OID,   INT4OID, INT8OID, NUMERICOID, TEXTOID,
                            VARCHAROID, BPCHAROID, UUIDOID, JSONOID, JSONBOID};
   constexpr Oid built_in[] = {DATEOID,   TIMEOID,  TIMESTAMPOID, TIMESTAMPTZOID, INTERVALOID,  FLOAT4OID,
@@ -115,7 +89,7 @@ Table::Needs Table::needs_of(const Columns& columns) {
   Needs needs = Needs::nothing;
   for (int i = 0; i < columns.desc->natts; i++) {
     const Oid type = TupleDescAttr(columns.desc, i)->atttypid;
-    if (std::ranges::count(plain, type) > 0) continue;
+    if (std::ranges::count(plain, type) > 0 || (only_as_json && !columns.json_needs_settings(i))) continue;
     if (std::ranges::count(built_in, type) == 0) return Needs::search_path;
     needs = Needs::output_settings;
   }
@@ -137,11 +111,8 @@ const char* Table::fallible_of(const Columns& columns) {
 
 List* Table::json_columns_of(const Columns& columns) {
   List* places = NIL;
-  for (int i = 0; i < columns.desc->natts; i++) {
-    Oid type = TupleDescAttr(columns.desc, i)->atttypid;
-    if (type >= FirstNormalObjectId) type = getBaseType(type);
-    if (type == JSONOID || type == JSONBOID) places = lappend_int(places, i);
-  }
+  for (int i = 0; i < columns.desc->natts; i++)
+    if (columns.type_at(i) == JSONOID || columns.type_at(i) == JSONBOID) places = lappend_int(places, i);
   return places;
 }
 
@@ -155,8 +126,7 @@ const char* Table::json_nulls_of(TupleTableSlot* row) const {
     bool null = false;
     const Datum value = slot_getattr(row, list_nth_int(columns_.numbers, place), &null);
     if (null || toast_raw_datum_size(value) > largest_null) continue;
-    const Datum type =
-        DirectFunctionCall1(getBaseType(column->atttypid) == JSONOID ? json_typeof : jsonb_typeof, value);
+    const Datum type = DirectFunctionCall1(columns_.type_at(place) == JSONOID ? json_typeof : jsonb_typeof, value);
     if (strcmp(TextDatumGetCString(type), "null") != 0) continue;
     if (!names) names = makeStringInfo();
     appendStringInfoChar(names, names->len == 0 ? '[' : ',');
@@ -247,9 +217,11 @@ enqueue::Field Table::key_of(TupleTableSlot* row) const {
     return {definition_.format == Format::debezium ? with_escapes_of_jackson(json_key(row)) : json_key(row), false};
   enqueue::Field key;
   key.value = slot_getattr(row, linitial_int(key_.numbers), &key.null);
+  if (!key.null && key_output_)
+    return {pg::utf8_bytea(CStringGetTextDatum(OutputFunctionCall(key_output_, key.value)), "key"), false};
   if (!key.null && TupleDescAttr(key_.desc, 0)->attlen == -1)
     key.value = PointerGetDatum(PG_DETOAST_DATUM_PACKED(key.value));
-  return enqueue::key_bytes(key, getBaseType(TupleDescAttr(key_.desc, 0)->atttypid));
+  return enqueue::key_bytes(key, key_.type_at(0));
 }
 
 }  // namespace outbox::capture

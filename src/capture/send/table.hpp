@@ -3,6 +3,7 @@
 #pragma once
 
 #include "capture/define/definition.hpp"
+#include "capture/send/columns.hpp"
 #include "enqueue/message.hpp"
 #include "pg/amend_error.hpp"
 #include "pg/role.hpp"
@@ -59,18 +60,9 @@ class Table {
   std::optional<int> room_for_dead_letters;
 
  private:
-  // Some columns of a row, as a row type of their own.
-  struct Columns {
-    Columns(TupleDesc whole, List* chosen);
-    [[nodiscard]] Datum json_of(TupleTableSlot* row) const;
-    [[nodiscard]] bool are_same(TupleTableSlot* one, TupleTableSlot* other) const;
-
-    List* numbers;
-    TupleDesc desc;
-  };
   // Each includes those before it.
   enum class Needs : std::uint8_t { nothing, output_settings, search_path };
-  static Needs needs_of(const Columns& columns);
+  static Needs needs_of(const Columns& columns, bool only_as_json);
   static const char* fallible_of(const Columns& columns);
   static List* json_columns_of(const Columns& columns);
   static void name_columns(void* table);
@@ -85,6 +77,7 @@ class Table {
   Datum topic_;
   Columns key_;
   Columns columns_;
+  FmgrInfo* key_output_;
   Node* condition_;
   Needs needs_;
   const char* fallible_;
