@@ -59,12 +59,13 @@ def bulk_insert(stage: Stage, topic: str | None) -> float:
 
 
 def ten_columns(stage: Stage, topic: str | None) -> float:
-    """The same for the table of the measure `mirror`."""
+    """The same for the table of the measure `mirror`. Its rows are computed before, which would hide a part of the cost."""
     mirror.make_table(stage.cluster)
+    stage.sql(mirror.FILL % (1, ROWS) + "; CREATE UNLOGGED TABLE bench_people AS TABLE people; TRUNCATE people")
     if topic:
         stage.sql("SELECT outbox.capture('people', %s)", [topic])
-    rate = rows_a_second(stage, mirror.FILL % (1, ROWS))
-    stage.sql("DROP TABLE people")
+    rate = rows_a_second(stage, "INSERT INTO people TABLE bench_people")
+    stage.sql("DROP TABLE people, bench_people")
     return rate
 
 
@@ -89,6 +90,6 @@ def measure(stage: Stage) -> list[Line]:
         compared("UPDATEs of one row, captured and published / not captured", [(run["captured"], run["plain"]) for run in rates], 0.88),
         compared("the same / with a trigger in PL/pgSQL", [(run["captured"], run["triggered"]) for run in rates], 1),
         compared(f"{BULK} of ten columns, captured / not captured", wide, 0.33),
-        Line("the same with four columns that cost nothing to compute", ratio_of(*map(median, zip(*bulk, strict=True)))),
+        Line("the same with four columns", ratio_of(*map(median, zip(*bulk, strict=True)))),
         compared("rows a second of a backfill / of SELECT outbox.enqueue() FROM the table", backfills, 0.5),
     ]

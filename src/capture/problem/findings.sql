@@ -68,6 +68,11 @@ AS $$
 DECLARE
   finding record;
 BEGIN
+  -- Most tables have no finding, and the plan that words one takes 20 MB more than these two.
+  IF NOT EXISTS (SELECT FROM outbox._causes_now(captured))
+     AND NOT EXISTS (SELECT FROM outbox._known_differences WHERE source = captured) THEN
+    RETURN false;
+  END IF;
   SELECT message, advice INTO finding
   FROM outbox._worded_findings
   WHERE source = captured
