@@ -22,17 +22,27 @@ bool is_loopback(std::string_view host) {
 
 // A browser lets another origin send a custom header only after a CORS preflight, which the console never grants. Reading
 // needs the header too, since a search is expensive. Browsers add Origin to each POST, and no page can forge it.
-bool is_from_own_page(const httplib::Request& request) {
+bool is_from_own_page(const httplib::Request& request, const Options& options) {
   if (!request.has_header("Outbox-Console")) return false;
-  return request.method == "GET" || request.get_header_value("Origin") == "http://" + request.get_header_value("Host");
+  if (request.method == "GET") return true;
+  const std::string origin = request.get_header_value("Origin");
+  const std::string host = request.get_header_value("Host");
+  if (options.public_origin.empty())
+    return origin == "http://" + host || (options.is_shared && origin == "https://" + host);
+  return origin == options.public_origin;
 }
 
-std::optional<Refusal> refusal_of(const httplib::Request& request) {
-  if (!is_loopback(request.get_header_value("Host")))
+// A proxy may send any Host. A site that has rebound its name to a shared console gets no cookie of it.
+std::optional<Refusal> refusal_of(const httplib::Request& request, const Options& options) {
+  if (!options.is_shared && !is_loopback(request.get_header_value("Host")))
     return Refusal{403, "outbox-console answers only as 127.0.0.1, localhost or [::1]\n"};
   const bool reads = request.method == "GET" || request.method == "HEAD";
-  if ((!reads || request.path.starts_with("/api/")) && !is_from_own_page(request))
-    return Refusal{403, "the request does not come from the console's own page\n"};
+  const std::string_view folder = std::string_view(request.path).substr(0, request.path.rfind('/'));
+  const bool is_of_api = folder.ends_with("/api");
+  if ((!reads || is_of_api) && !is_from_own_page(request, options))
+    return Refusal{403, options.login
+                            ? "the request does not come from the console's own page: is --public-url right?\n"
+                            : "the request does not come from the console's own page\n"};
   // cpp-httplib 0.11 compares only Content-Length with the size limit.
   if (!reads && (!request.has_header("Content-Length") || request.has_header("Transfer-Encoding") ||
                  request.has_header("Content-Encoding")))
@@ -42,7 +52,7 @@ std::optional<Refusal> refusal_of(const httplib::Request& request) {
 
 }  // namespace
 
-void guard(httplib::Server& server) {
+void guard(httplib::Server& server, const Options& options) {
   server.set_default_headers({
       {"Content-Security-Policy",
        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; "
@@ -52,8 +62,8 @@ void guard(httplib::Server& server) {
       {"X-Content-Type-Options", "nosniff"},
       {"Cache-Control", "no-store"},
   });
-  server.set_pre_routing_handler([](const httplib::Request& request, httplib::Response& response) {
-    const std::optional<Refusal> refusal = refusal_of(request);
+  server.set_pre_routing_handler([options](const httplib::Request& request, httplib::Response& response) {
+    const std::optional<Refusal> refusal = refusal_of(request, options);
     if (!refusal) return httplib::Server::HandlerResponse::Unhandled;
     response.status = refusal->status;
     response.set_content(refusal->text, "text/plain; charset=utf-8");

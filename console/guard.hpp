@@ -1,10 +1,12 @@
-// Keeps other web sites out. The console has no login, and any page in the operator's browser can send requests to 127.0.0.1.
+// Keeps other web sites out. Any page in the operator's browser can send requests to the console.
 #pragma once
 
 #include <httplib.h>
 
+#include "options.hpp"
+
 namespace outbox::console {
 
-void guard(httplib::Server& server);
+void guard(httplib::Server& server, const Options& options);
 
 }  // namespace outbox::console

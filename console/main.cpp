@@ -1,4 +1,6 @@
 // outbox-console serves a page and Prometheus' metrics for some databases. It writes no file, so any signal may end it.
+#include <sys/prctl.h>
+
 #include <cerrno>
 #include <iostream>
 #include <system_error>
@@ -12,9 +14,7 @@ namespace outbox::console {
 
 namespace {
 
-constexpr const char* address = "127.0.0.1";
-
-int bind_port(httplib::Server& server, int port) {
+int bind_port(httplib::Server& server, const std::string& address, int port) {
   // cpp-httplib's default is SO_REUSEPORT, with which the consoles of two databases would share a port without an error.
   server.set_socket_options([](int socket) {
     const int on = 1;
@@ -23,23 +23,34 @@ int bind_port(httplib::Server& server, int port) {
   const int bound = port == 0 ? server.bind_to_any_port(address) : server.bind_to_port(address, port) ? port : -1;
   const int error = errno;
   if (bound < 0)
-    throw std::system_error(error, std::generic_category(), "cannot listen on port " + std::to_string(port));
+    throw std::system_error(error, std::generic_category(),
+                            "cannot listen on port " + std::to_string(port) + " of " + address);
   return bound;
 }
 
+// Without the name of a database, libpq would take that of the role which somebody types. A core dump would have the passwords.
+void prepare_for_logins(const Options& options) {
+  for (const std::string& conninfo : options.conninfos)
+    if (name_of(conninfo).empty()) throw std::invalid_argument("with --login, each connection must name its database");
+  prctl(PR_SET_DUMPABLE, 0);
+}
+
 int serve(const Options& options) {
+  if (options.login) prepare_for_logins(options);
   Databases databases;
+  std::optional<Logins> logins;
   Server server;
   // Threads remain for the files of the page and for the other databases when sessions have their most callers.
-  server.new_task_queue = [&databases] {
-    return new httplib::ThreadPool((databases.size() * Database::sessions + 1) * Session::max_callers);
+  server.new_task_queue = [&] {
+    const size_t queues = databases.size() * (Sessions::count + (logins ? Logins::gates : 0)) + 1;
+    return new httplib::ThreadPool(queues * Turns::max_callers);
   };
-  guard(server);
+  guard(server, options);
   // The port comes first, so that a console that cannot listen ends without waiting for a database.
-  const int port = bind_port(server, options.port);
-  for (const std::string& conninfo : options.conninfos) databases.emplace_back(conninfo);
-  add_routes(server, databases);
-  std::cout << "outbox-console: listening on http://" << address << ':' << port << "/\n" << std::flush;
+  const int port = bind_port(server, options.address, options.port);
+  for (const std::string& conninfo : options.conninfos) databases.emplace_back(databases.size(), conninfo);
+  add_routes(server, {options, databases, options.login ? &logins.emplace(databases) : nullptr});
+  std::cout << "outbox-console: listening on http://" << options.address << ':' << port << "/\n" << std::flush;
   return server.listen_after_bind() ? 0 : 1;
 }
 

@@ -11,6 +11,11 @@ struct Options {
   std::vector<std::string> conninfos;  // at least one
   int port = 8432;
   bool help = false;
+  bool login = false;
+  std::string address = "127.0.0.1";
+  bool is_shared = false;     // --listen or --public-url was given
+  std::string public_origin;  // as a browser sends it; empty without --public-url
+  std::string public_path;    // without a slash at its end
 };
 
 extern const char* const usage;

@@ -20,6 +20,9 @@ EMBED(dead_letters_js, "dead_letters.js");
 EMBED(dom_js, "dom.js");
 EMBED(editor_js, "editor.js");
 EMBED(list_js, "list.js");
+EMBED(login_js, "login.js");
+EMBED(others_js, "others.js");
+EMBED(repairs_js, "repairs.js");
 EMBED(main_js, "main.js");
 EMBED(message_js, "message.js");
 EMBED(problems_js, "problems.js");
@@ -49,6 +52,9 @@ std::vector<PageFile> page_files() {
       {"/dom.js", script, dom_js},
       {"/editor.js", script, editor_js},
       {"/list.js", script, list_js},
+      {"/login.js", script, login_js},
+      {"/others.js", script, others_js},
+      {"/repairs.js", script, repairs_js},
       {"/main.js", script, main_js},
       {"/message.js", script, message_js},
       {"/problems.js", script, problems_js},

@@ -34,6 +34,10 @@ SELECT json_build_object(
   'series', ARRAY(SELECT m FROM metric m WHERE m.labels ?| '{topic,subscription}' AND m.name NOT IN ('outbox_parked_messages', 'outbox_dead_letters')),
   'metrics', ARRAY(SELECT m FROM (SELECT name, labels ->> 'le' AS le, sum(value) AS value FROM metric GROUP BY 1, 2) m)))";
 
+// For the databases that the page does not show.
+constexpr const char* open_alerts = R"(
+SELECT to_json(ARRAY(SELECT a FROM (SELECT code, subject FROM outbox.alerts WHERE ended_at IS NULL ORDER BY since DESC) a)))";
+
 constexpr const char* topics = R"(
 SELECT to_json(ARRAY(SELECT t FROM outbox.topics t ORDER BY t.parked + t.dead DESC, t.topic LIMIT CASE $1 WHEN '' THEN 100 ELSE 5000 END)))";
 
@@ -272,6 +276,9 @@ inline const Route routes[] = {
     {"/api/dead-record-page", Work::page, dead_record_page, "page"},
     {"/api/captures", Work::page, captures, "tables"},
     {"/api/topic-warnings", Work::page, topic_warnings, nullptr},
+    {"/api/source-captures", Work::page, source_captures, nullptr},
+    {"/api/followed", Work::page, followed, nullptr},
+    {"/api/open-alerts", Work::page, open_alerts, nullptr},
     {"/api/mirrors", Work::page, mirrors, nullptr},
     {"/api/topic", Work::page, topic, "topic"},
     {"/api/partitions", Work::search, partitions, "topic"},
@@ -293,8 +300,12 @@ inline const Route routes[] = {
     {"/api/try-now", Work::changes, try_now, nullptr},
     {"/api/last-attempt", Work::changes, last_attempt, nullptr},
     {"/api/settle-topic", Work::changes, settle_topic, nullptr},
-    {"/api/verify-table", Work::repairs, verify_table, nullptr},
-    {"/api/repair", Work::repairs, repair, nullptr},
+    {"/api/verify-table", Work::repairs, verify_table.c_str(), nullptr},
+    {"/api/verify-mirror", Work::repairs, verify_mirror.c_str(), nullptr},
+    {"/api/verify-source-table", Work::repairs, verify_source_table.c_str(), nullptr},
+    {"/api/repair", Work::repairs, repair.c_str(), nullptr},
+    {"/api/repair-mirror", Work::repairs, repair_mirror.c_str(), nullptr},
+    {"/api/repair-source-table", Work::repairs, repair_source_table.c_str(), nullptr},
 };
 
 }  // namespace outbox::console::queries

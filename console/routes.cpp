@@ -2,6 +2,8 @@
 
 #include <string_view>
 
+#include "audit.hpp"
+#include "credentials.hpp"
 #include "metrics.hpp"
 #include "page.hpp"
 #include "queries.hpp"
@@ -20,10 +22,11 @@ constexpr const char* no_such_database = "no such database";
 int status_of(std::string_view sqlstate) {
   if (sqlstate.starts_with("08")) return 503;                                // connection exception
   if (sqlstate.starts_with("22") || sqlstate.starts_with("54")) return 400;  // data exception, limit exceeded
+  if (sqlstate == not_signed_in) return 401;
   if (sqlstate == no_such_database) return 404;
   if (sqlstate == "42501") return 403;                         // insufficient_privilege
   if (sqlstate == "P0002" || sqlstate == "55P03") return 409;  // another operator was faster, or has a lock
-  if (sqlstate == "53000") return 429;                         // more than Session::max_callers
+  if (sqlstate == "53000") return 429;                         // more than Turns::max_callers
   if (sqlstate == "57014") return 504;                         // statement_timeout
   return 500;
 }
@@ -32,7 +35,7 @@ template <typename MakeBody>
 Handler answer(const char* content_type, MakeBody make_body) {
   return [=](const Request& request, Response& response) {
     try {
-      response.set_content(make_body(request), content_type);
+      response.set_content(make_body(request, response), content_type);
     } catch (const DatabaseError& error) {
       response.status = status_of(error.sqlstate);
       response.set_content(error.what(), "text/plain; charset=utf-8");
@@ -54,10 +57,28 @@ Database& database_of(const Request& request, Databases& databases) {
                           std::to_string(databases.size() - 1) + ".");
 }
 
-Session& session_for(queries::Work work, Database& database) {
-  if (work == queries::Work::changes) return database.changes;
-  if (work == queries::Work::repairs) return database.repairs;
-  return work == queries::Work::search ? database.search : database.page;
+// The connections with which a request is answered.
+struct Visitor {
+  Database& database;
+  Sessions& sessions;
+  std::shared_ptr<Account> account;  // nullptr without --login
+  std::shared_ptr<void> thread;      // one of Database::threads
+};
+
+Visitor visitor_of(const Request& request, const Console& console) {
+  const auto account = console.logins ? console.logins->find(token_in(request, console.options)) : nullptr;
+  Database& database = database_of(request, console.databases);
+  if (!account) return {database, database.own, nullptr, nullptr};
+  if (!database.threads.try_acquire())
+    throw DatabaseError(insufficient_resources, "too many requests are waiting for the database");
+  const std::shared_ptr<void> thread(&database, [](Database* of) { of->threads.release(); });
+  return {database, account->enter(database, false), account, thread};
+}
+
+Session& session_for(queries::Work work, Sessions& sessions) {
+  if (work == queries::Work::changes) return sessions.changes;
+  if (work == queries::Work::repairs) return sessions.repairs;
+  return work == queries::Work::search ? sessions.search : sessions.page;
 }
 
 bool is_post(const queries::Route& route) {
@@ -77,55 +98,132 @@ std::string percent_encoded(std::string_view text) {
   return encoded;
 }
 
+// A repair commits as it goes, so its beginning is logged too. The text of an error may quote a payload.
+Rows run_change(const queries::Route& route, const std::string& body, const Visitor& visitor, std::string& warnings) {
+  Session& session = session_for(route.work, visitor.sessions);
+  if (!visitor.account) return session.run(route.sql, {body}, &warnings);
+  const Deed deed{visitor.account->person.role, visitor.database, strrchr(route.path, '/') + 1,
+                  subject_of(body, visitor.sessions.changes)};
+  if (route.work == queries::Work::repairs) deed.log("begun");
+  try {
+    Rows rows = session.run(route.sql, {body}, &warnings);
+    deed.log("done");
+    return rows;
+  } catch (const DatabaseError& error) {
+    deed.log(error.sqlstate == connection_failure ? "unknown" : "error " + error.sqlstate);
+    throw;
+  }
+}
+
 // The warnings of a statement travel in a header, so that the body is the statement's answer alone.
-Handler statement(const queries::Route& route, Databases& databases) {
-  return [route, &databases](const Request& request, Response& response) {
+Handler statement(const queries::Route& route, const Console& console) {
+  return answer(json, [route, console](const Request& request, Response& response) {
+    const Visitor visitor = visitor_of(request, console);
     std::string warnings;
-    answer(json, [&](const Request&) {
-      std::vector<std::string> parameters;
-      if (is_post(route)) parameters.push_back(request.body);
-      if (route.parameter != nullptr) parameters.push_back(request.get_param_value(route.parameter));
-      return json_of(session_for(route.work, database_of(request, databases)).run(route.sql, parameters, &warnings));
-    })(request, response);
+    std::vector<std::string> parameters;
+    if (route.parameter != nullptr) parameters.push_back(request.get_param_value(route.parameter));
+    const Rows rows = is_post(route) ? run_change(route, request.body, visitor, warnings)
+                                     : session_for(route.work, visitor.sessions).run(route.sql, parameters, &warnings);
     if (!warnings.empty()) response.set_header("Outbox-Warnings", percent_encoded(warnings));
+    return json_of(rows);
+  });
+}
+
+// The list must be there when no database answers, so PostgreSQL does not turn it into JSON.
+std::string list_of(const Databases& databases, std::string Database::*member) {
+  std::string text = "[";
+  for (const Database& database : databases) text += (text.size() > 1 ? "," : "") + json_string(database.*member);
+  return text + ']';
+}
+
+// A person who has signed in gets the menu also while the chosen database is away.
+std::string labels(const Request& request, Response& /*response*/, const Console& console) {
+  try {
+    visitor_of(request, console);
+  } catch (const DatabaseError& error) {
+    if (error.sqlstate != connection_failure) throw;
+    return list_of(console.databases, &Database::name);
+  }
+  return list_of(console.databases, &Database::label);
+}
+
+// The console's own role has taken the samples.
+std::string curves(const Request& request, Response& /*response*/, const Console& console) {
+  const Visitor visitor = visitor_of(request, console);
+  if (visitor.account) visitor.sessions.page.run("TABLE outbox.metrics LIMIT 0");
+  return visitor.database.history.json(request.get_param_value("topic"));
+}
+
+std::string metrics(const Request& request, Response& response, const Console& console) {
+  Database& database = database_of(request, console.databases);
+  if (!console.logins) return scrape(database.own.metrics);
+  response.set_header("WWW-Authenticate", R"(Basic realm="outbox", charset="UTF-8")");
+  const std::shared_ptr<Account> account = console.logins->check(basic_credentials(request), database);
+  return scrape(account->enter(database, false).metrics);
+}
+
+// Everybody gets these names, and so they have no host.
+std::string login_choices(const Request& /*request*/, Response& /*response*/, const Console& console) {
+  return console.logins ? list_of(console.databases, &Database::name) : "null";
+}
+
+std::string sign_out(const Request& request, Response& response, const Console& console) {
+  console.logins->end(token_in(request, console.options));
+  set_token(request, response, "", console.options);
+  return "null";
+}
+
+// A refusal is not logged, since people type passwords into the field of the role.
+std::string sign_in(const Request& request, Response& response, const Console& console) {
+  const Database& database = database_of(request, console.databases);
+  const std::shared_ptr<Account> account = console.logins->check(split_credentials(request.body, '\n'), database);
+  console.logins->end(token_in(request, console.options));
+  set_token(request, response, console.logins->begin(account), console.options);
+  Deed{account->person.role, database, "login"}.log("done");
+  return "null";
+}
+
+// The link of an alert has the name of its database. A browser keeps the part after the "#" when it is redirected. A link for
+// an unknown database must not lead to the buttons of another one.
+Handler page_file(const PageFile& file, const Databases& databases) {
+  return [file, &databases](const Request& request, Response& response) {
+    if (!request.has_param("database")) return response.set_content(file.text, file.content_type);
+    const auto found = std::ranges::find(databases, request.get_param_value("database"), &Database::name);
+    response.set_redirect(found == databases.end() ? "./#overview" : "?db=" + std::to_string(found->number));
   };
 }
 
-// The list must be there when no database answers, so this is the one text that PostgreSQL does not turn into JSON.
-std::string labels_of(const Databases& databases) {
-  std::string text = "[";
-  for (const Database& database : databases) {
-    text += text.size() > 1 ? ",\"" : "\"";
-    for (const char c : database.label) {
-      if (c == '"' || c == '\\') text += '\\';
-      text += static_cast<unsigned char>(c) < ' ' ? ' ' : c;
-    }
-    text += '"';
+void add_routes_under(const std::string& prefix, httplib::Server& server, const Console& console) {
+  const auto with = [console](auto function, const char* content_type = json) {
+    return answer(content_type,
+                  [=](const Request& request, Response& response) { return function(request, response, console); });
+  };
+  for (const PageFile& file : page_files()) server.Get(prefix + file.path, page_file(file, console.databases));
+  server.Get(prefix + "/metrics", with(metrics, "text/plain; version=0.0.4; charset=utf-8"));
+  server.Get(prefix + "/api/databases", with(labels));
+  server.Get(prefix + "/api/history", with(curves));
+  server.Get(prefix + "/api/login", with(login_choices));
+  if (console.logins) server.Post(prefix + "/api/login", with(sign_in)).Post(prefix + "/api/logout", with(sign_out));
+  for (const queries::Route& route : queries::routes) {
+    if (is_post(route))
+      server.Post(prefix + route.path, statement(route, console));
+    else
+      server.Get(prefix + route.path, statement(route, console));
   }
-  return text + ']';
 }
 
 }  // namespace
 
-void add_routes(httplib::Server& server, Databases& databases) {
-  for (const PageFile& file : page_files())
-    server.Get(file.path, answer(file.content_type, [file](const Request&) { return std::string(file.text); }));
-  server.Get("/metrics", answer("text/plain; version=0.0.4; charset=utf-8", [&databases](const Request& request) {
-               return scrape(database_of(request, databases).metrics);
-             }));
-  server.Get("/api/databases", answer(json, [&databases](const Request& request) {
-               database_of(request, databases);  // A wrong number is refused here as on every route.
-               return labels_of(databases);
-             }));
-  server.Get("/api/history", answer(json, [&databases](const Request& request) {
-               return database_of(request, databases).history.json(request.get_param_value("topic"));
-             }));
-  for (const queries::Route& route : queries::routes) {
-    if (is_post(route))
-      server.Post(route.path, statement(route, databases));
-    else
-      server.Get(route.path, statement(route, databases));
-  }
+// A proxy may pass the public path on, or remove it. The page's addresses are relative, so its own must end with a slash.
+void add_routes(httplib::Server& server, const Console& console) {
+  const std::string& path = console.options.public_path;
+  add_routes_under("", server, console);
+  if (path.empty()) return;
+  add_routes_under(path, server, console);
+  server.Get(path, [path](const Request& request, Response& response) {
+    const size_t query = std::min(request.target.find('?'), request.target.size());
+    response.set_redirect(path + '/' + request.target.substr(query));
+  });
 }
 
 }  // namespace outbox::console

@@ -1,35 +1,24 @@
 #include "session.hpp"
 
+#include <algorithm>
+#include <array>
 #include <string_view>
 
 namespace outbox::console {
 
 namespace {
 
-constexpr const char* connection_failure = "08006";
 constexpr const char* character_not_in_repertoire = "22021";
-constexpr const char* insufficient_resources = "53000";
+
+// One text for all reasons, so that nobody can try the password of a superuser from here.
+constexpr const char* refused_person =
+    "the database does not accept this role and password\n"
+    "HINT: Superusers cannot sign in, and pg_hba.conf must ask the console for the role's password.";
 
 // SET LOCAL leaves nothing behind on a connection that a pooler hands to another client.
 constexpr const char* begin_sql =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s'; SET LOCAL jit = off; "
     "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL extra_float_digits = 1";
-
-// Counts a thread for as long as it uses a session or waits for it.
-class Caller {
- public:
-  explicit Caller(std::atomic<int>& callers) : callers_(callers) {
-    if (++callers_ <= Session::max_callers) return;
-    --callers_;
-    throw DatabaseError(insufficient_resources, "too many requests are waiting for the database\nHINT: Try again.");
-  }
-  Caller(const Caller&) = delete;
-  Caller& operator=(const Caller&) = delete;
-  ~Caller() { --callers_; }
-
- private:
-  std::atomic<int>& callers_;
-};
 
 std::string text_of(const PGresult* report) {
   const char* message = PQresultErrorField(report, PG_DIAG_MESSAGE_PRIMARY);
@@ -88,7 +77,54 @@ std::string setting_of(const Settings& settings, std::string_view keyword) {
   return "";
 }
 
+// The message of a failed connection has its SQLSTATE only if it is verbose, which cannot be set before there is a connection.
+PGconn* connect_verbosely(const char* const* keywords, const char* const* values) {
+  PGconn* connection = PQconnectStartParams(keywords, values, 1);
+  PQsetErrorVerbosity(connection, PQERRORS_VERBOSE);
+  PQreset(connection);
+  return connection;
+}
+
+// A full server or a failover must not end a login. 08P01 is how PgBouncer refuses.
+bool is_refusal(std::string_view message) {
+  return std::ranges::any_of(std::array{" 28000: ", " 28P01: ", " 42501: ", " 08P01: "},
+                             [message](const char* code) { return message.find(code) != std::string_view::npos; });
+}
+
+// A server that has asked for no password has let the console in, by trust, peer or a certificate, and not the person. From version 18
+// on, libpq can answer with a key of the connection string in place of the password.
+bool has_used_password(PGconn* connection) {
+  return PQconnectionUsedPassword(connection) != 0 &&
+         setting_of({PQconninfo(connection), PQconninfoFree}, "scram_client_key").empty();
+}
+
 }  // namespace
+
+void Turns::lock() {
+  if (++callers_ <= max_callers) return mutex_.lock();
+  --callers_;
+  throw DatabaseError(insufficient_resources, "too many requests are waiting for the database\nHINT: Try again.");
+}
+
+bool Turns::try_lock() {
+  const bool has_turn = mutex_.try_lock();
+  if (has_turn) ++callers_;
+  return has_turn;
+}
+
+void Turns::unlock() {
+  mutex_.unlock();
+  --callers_;
+}
+
+std::string name_of(const std::string& conninfo) {
+  const Settings given(PQconninfoParse(conninfo.c_str(), nullptr), PQconninfoFree);
+  if (!given) return conninfo.find_first_of("=:") == std::string::npos ? conninfo : "";
+  std::string name = setting_of(given, "dbname");
+  if (name.empty() && setting_of(given, "service").empty())
+    name = setting_of({PQconndefaults(), PQconninfoFree}, "dbname");
+  return name.find('@') == std::string::npos ? name : "";  // See label_of().
+}
 
 std::string label_of(const std::string& conninfo) {
   constexpr const char* unreadable = "a database with an unusual connection string";
@@ -113,8 +149,8 @@ std::string label_of(const std::string& conninfo) {
 
 Rows Session::run(const char* sql, const std::vector<std::string>& parameters, std::string* warnings) {
   const std::vector<const char*> values = values_of(parameters);
-  const Caller caller(callers_);
-  const std::lock_guard turn(turn_);
+  const std::lock_guard turn(turns_);
+  used_at_ = std::chrono::steady_clock::now();
   begin();
   warnings_.clear();
   const Result result = checked(PQexecParams(connection_.get(), sql, static_cast<int>(values.size()), nullptr,
@@ -124,7 +160,12 @@ Rows Session::run(const char* sql, const std::vector<std::string>& parameters, s
   return rows_of(result.get());
 }
 
-// The user's connection string overrides the keywords before "dbname", and not the one after it.
+void Session::close_if_unused_for(std::chrono::seconds time) {
+  const std::unique_lock turn(turns_, std::try_to_lock);
+  if (turn && std::chrono::steady_clock::now() - used_at_ > time) connection_.reset();
+}
+
+// The user's connection string overrides the keywords before "dbname", and not those after it. libpq skips a value that is nullptr.
 void Session::connect() {
   const char* keywords[] = {"fallback_application_name",
                             "connect_timeout",
@@ -132,11 +173,33 @@ void Session::connect() {
                             "tcp_user_timeout",
                             "dbname",
                             "client_encoding",
+                            "user",
+                            "password",
                             nullptr};
-  const char* values[] = {"outbox-console", "10", "10", "20000", conninfo_.c_str(), "UTF8", nullptr};
-  connection_.reset(PQconnectdbParams(keywords, values, 1));
+  const char* role = person_ ? person_->role.c_str() : nullptr;
+  const char* password = person_ ? person_->password.c_str() : nullptr;
+  const char* values[] = {"outbox-console", "10", "10", "20000", conninfo_.c_str(), "UTF8", role, password, nullptr};
+  connection_.reset(person_ ? connect_verbosely(keywords, values) : PQconnectdbParams(keywords, values, 1));
+  if (person_) check_person();
   if (PQstatus(connection_.get()) != CONNECTION_OK) throw error_of(nullptr, connection_.get());
   PQsetNoticeReceiver(connection_.get(), keep_warning, &warnings_);
+}
+
+// A pooler may connect as another role than the one that it has checked. libpq's words would name the host to anybody.
+void Session::check_person() {
+  constexpr const char* sql =
+      "SELECT FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) ANY (ARRAY[session_user, current_user]) "
+      "HAVING NOT pg_catalog.bool_or(rolsuper) AND session_user OPERATOR(pg_catalog.=) $1";
+  const char* role = person_->role.c_str();
+  bool is_refused = is_refusal(PQerrorMessage(connection_.get()));
+  if (PQstatus(connection_.get()) == CONNECTION_OK) {
+    const Result fits(PQexecParams(connection_.get(), sql, 1, nullptr, &role, nullptr, nullptr, 0), PQclear);
+    if (PQntuples(fits.get()) == 1 && has_used_password(connection_.get())) return;
+    is_refused = succeeded(fits.get());
+  }
+  connection_.reset();
+  if (is_refused) throw DatabaseError(not_signed_in, refused_person);
+  throw DatabaseError(connection_failure, "the database cannot be reached, or takes no further connection");
 }
 
 // libpq notices a restart of the server only when the connection is used, and these statements are safe to repeat.

@@ -2,6 +2,8 @@
 // has and this role may use.
 #pragma once
 
+#include <string>
+
 namespace outbox::console::queries {
 
 // A worker reports a standby only while a message waits for it, so the console looks for absent standbys itself. A role outside of
@@ -9,8 +11,9 @@ namespace outbox::console::queries {
 constexpr const char* setup = R"(
 SELECT json_build_object(
   'has_mirrors', to_regclass('outbox.mirrors') IS NOT NULL,
+  'has_follow', to_regclass('outbox.followed_schemas') IS NOT NULL,
   'may', ARRAY(SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(oid, 'EXECUTE')
-               AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair')),
+               AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair', 'repair_mirror', 'repair_source_table')),
   'absent_standbys', ARRAY(
     SELECT absent FROM (
       SELECT format('The slot "%s" of outbox.standby_slots has no standby connected.', slot)
@@ -38,18 +41,32 @@ SELECT to_json(ARRAY(SELECT c FROM (SELECT DISTINCT ON (topic) topic, topic_warn
 
 constexpr const char* mirrors = R"(
 SELECT to_json(ARRAY(SELECT t FROM (
-  SELECT m.*, ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = m.target AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS columns
+  SELECT m.*, (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = m.target) AS is_owner,
+         ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = m.target AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS columns
   FROM outbox.mirrors m ORDER BY m.target::text) t)))";
 
-// $1: {"table": ...}. These two run outside a transaction block, and so with the role's own search_path.
-constexpr const char* verify_table = R"(
-SELECT pg_catalog.to_json(v)
-FROM outbox.verify_table(pg_catalog.jsonb_extract_path_text($1::pg_catalog.jsonb, 'table')::pg_catalog.regclass) v)";
+constexpr const char* source_captures = R"(
+SELECT to_json(ARRAY(SELECT c FROM outbox.source_captures c ORDER BY c.problem IS NULL, c.source, c.table_name LIMIT 5000)))";
 
-// $1: {"table": ..., "deletes": ...}
-constexpr const char* repair = R"(
-CALL outbox.repair(pg_catalog.jsonb_extract_path_text($1::pg_catalog.jsonb, 'table')::pg_catalog.regclass,
-                   coalesce(pg_catalog.jsonb_extract_path_text($1::pg_catalog.jsonb, 'deletes')::boolean, false)))";
+constexpr const char* followed = R"(
+SELECT json_build_object('schemas', ARRAY(SELECT s FROM outbox.followed_schemas s ORDER BY s.schema),
+                         'left_out', ARRAY(SELECT t FROM outbox.left_out_tables t ORDER BY t.schema, t.name LIMIT 5000)))";
+
+// $1: {"table": ..., "source": ..., "deletes": ...}. These run outside a transaction block, and so with the role's own search_path.
+inline std::string member(const std::string& name) {
+  return "pg_catalog.jsonb_extract_path_text($1::pg_catalog.jsonb, '" + name + "')";
+}
+inline const std::string local_table = member("table") + "::pg_catalog.regclass";
+inline const std::string source_table = member("source") + ", " + member("table");
+inline const std::string deletes = ", coalesce(" + member("deletes") + "::boolean, false)";
+
+inline const std::string verify_table = "SELECT pg_catalog.to_json(outbox.verify_table(" + local_table + "))";
+inline const std::string verify_mirror = "SELECT pg_catalog.to_json(outbox.verify_mirror(" + local_table + "))";
+inline const std::string verify_source_table =
+    "SELECT pg_catalog.to_json(outbox.verify_source_table(" + source_table + "))";
+inline const std::string repair = "CALL outbox.repair(" + local_table + deletes + ")";
+inline const std::string repair_mirror = "CALL outbox.repair_mirror(" + local_table + deletes + ")";
+inline const std::string repair_source_table = "CALL outbox.repair_source_table(" + source_table + deletes + ")";
 
 // $1: a topic.
 constexpr const char* topic = R"(

@@ -7,6 +7,7 @@ namespace outbox::settings {
 bool enabled = true;
 bool auto_update = true;
 char* server = nullptr;
+char* console_url = nullptr;
 char* headers = nullptr;
 int max_message_bytes = 1'000'000;
 int max_databases = 16;
@@ -179,6 +180,19 @@ void define_of_sessions(GucStringCheckHook check_headers) {
                              PGC_USERSET, 0, check_headers, nullptr, nullptr);
 }
 
+bool check_console_url(char** url, void**, GucSource) {
+  const std::string_view text = *url;
+  GUC_check_errdetail("It is the address of outbox-console, such as https://ops.example.com/outbox/.");
+  return text.empty() || ((text.starts_with("http://") || text.starts_with("https://")) &&
+                          text.find_first_of(" \t\r\n") == std::string_view::npos);
+}
+
+void define_console() {
+  DefineCustomStringVariable("outbox.console_url", "Address of outbox-console, to which alerts link.",
+                             "Empty: alerts have no link.", &console_url, "", PGC_SIGHUP, 0, check_console_url, nullptr,
+                             nullptr);
+}
+
 void define_failover() {
   DefineCustomEnumVariable(
       "outbox.wait_for_standbys", "Publishes a message only when the standbys have its commit.",
@@ -225,6 +239,7 @@ void define(GucStringCheckHook check_headers) {
   define_topics();
   define_of_sessions(check_headers);
   define_failover();
+  define_console();
   define_consumers();
   define_relay();
   define_following();

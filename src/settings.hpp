@@ -12,6 +12,7 @@ namespace outbox::settings {
 extern bool enabled;
 extern bool auto_update;
 extern char* server;
+extern char* console_url;
 extern char* headers;
 extern int max_message_bytes;
 extern int max_databases;

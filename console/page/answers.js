@@ -8,15 +8,16 @@ export const metric = (overview, name, le) => overview.metrics.find((m) => m.nam
 async function request() {
   const [overview, setup] = await Promise.all([get("overview", {long: 1}), get("setup")]);
   const {operator} = overview;
-  const [known, consumers, mirrors, warnings] = await Promise.all([
+  const [known, consumers, mirrors, warnings, sourceCaptures] = await Promise.all([
     operator ? get("topics", {long: 1}) : overview.failures,
     operator ? get("consumers-only") : null,
     operator && setup.may.includes("mirror") ? get("mirrors") : [],
     operator && metric(overview, "outbox_capture_broken") != null ? get("topic-warnings") : [],
+    operator && setup.has_follow && overview.sources.length ? get("source-captures") : [],
   ]);
   // A backlog that is too slow to count must not take the rest of the page with it.
   const backlog = metric(overview, "outbox_pending_messages") === 0 ? [] : await get("backlog").catch(() => null);
-  return {overview, setup, known, backlog, consumers, mirrors, warnings};
+  return {overview, setup, known, backlog, consumers, mirrors, warnings, sourceCaptures};
 }
 
 let early = request();

@@ -21,9 +21,11 @@ async function request(path, options) {
   throw Object.assign(new Error(text), {status: response.status});
 }
 
-export const get = (path, parameters = {}) => request(`${path}?${new URLSearchParams({...parameters, db: database})}`);
+export const get = (path, parameters = {}) => request(`${path}?${new URLSearchParams({db: database, ...parameters})}`);
 
 export const post = (path, body, options = {}) =>
   request(`${path}?${new URLSearchParams({db: database})}`, {method: "POST", body: JSON.stringify(body), ...options});
+
+export const signIn = (db, role, password) => request(`login?${new URLSearchParams({db})}`, {method: "POST", body: `${role}\n${password}`});
 
 export const WITHOUT_TIMEOUT = {signal: null};

@@ -50,8 +50,9 @@ function banner({tone, key, title, text, remedy, page, href, actions}, isFull, h
 }
 
 // The overview has the banners of all pages, and any other page only its own.
-export function showBanners({problems, consumers, overview}, here) {
-  const all = problems.length ? problems : [withoutProblems(consumers, overview)];
+export function showBanners({problems, consumers, overview}, here, ofOthers = []) {
+  const all = [...problems, ...ofOthers];
+  if (!all.length) all.push(withoutProblems(consumers, overview));
   const kinds = byKind(here === "overview" ? all : all.filter(isOn(here)));
   const banners = kinds.slice(0, MAX_SHOWN).map((kind, index) => banner(kind, index < MAX_IN_FULL, here));
   if (kinds.length > MAX_SHOWN) banners.push(element("p", {}, link("#alerts", `Show ${count(kinds.length - MAX_SHOWN, "more kind")} of problems`)));

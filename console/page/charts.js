@@ -13,6 +13,11 @@ const CHARTS = [
   {title: "Latency to Kafka", series: ["median", "p99"], format: duration, leastTop: 0.001, clips: true},
 ];
 
+const OF_SUBSCRIPTIONS = [
+  {title: "Records a second", series: ["consumed"], format: number, leastTop: 1},
+  {title: "Lag of subscriptions", series: ["behind"], format: number, leastTop: 1},
+];
+
 let previous = null;
 let points = [];
 
@@ -40,6 +45,8 @@ export function pointOf(now, before) {
     enqueued: rate("outbox_messages_enqueued_total"),
     pending: metric(now, "outbox_pending_messages") ?? null,
     parked: metric(now, "outbox_parked_messages") ?? 0,
+    consumed: rate("outbox_records_consumed_total"),
+    behind: metric(now, "outbox_subscription_lag_records") ?? null,
     median: quantile(0.5, buckets),
     p99: quantile(0.99, buckets),
   };
@@ -97,8 +104,11 @@ export function addSample(sample) {
   previous = sample;
 }
 
-export function showCharts() {
-  show(byId("charts"), ...CHARTS.map((chart) => figure(chart, points)));
+// A copy that publishes nothing has only the curves of what it consumes.
+export function showCharts(hasSubscriptions) {
+  const publishes = points.some(({enqueued, pending, parked}) => enqueued || pending || parked);
+  const charts = hasSubscriptions ? [...(publishes ? CHARTS : []), ...OF_SUBSCRIPTIONS] : CHARTS;
+  show(byId("charts"), ...charts.map((chart) => figure(chart, points)));
 }
 
 // Leaves a gap for the time in which the page takes no samples.

@@ -45,12 +45,21 @@ export function consumersOf({overview, consumers: ofOperator}) {
   // All functions of subscriptions have the same arguments, so the name is enough.
   for (const row of consumers.subscriptions) row.function = row.function?.replace(/\([^(]*\)$/, "");
   noteProgress(consumers, overview.time);
+  consumers.subscriptions.sort((a, b) => isFailing(b) - isFailing(a));
   return consumers;
 }
 
+function stateOf({state, progress, dead}) {
+  const shown = (state ?? "running") === "running" ? progress : state;
+  return dead && ["up to date", "reading"].includes(shown) ? "has dead records" : shown;
+}
+
+// A lag comes and goes, and must not move a row under the pointer.
+const isFailing = (row) => Boolean(row.dead || (row.reason && row.state !== "paused") || row.progress === "stalled");
+
 const SUBSCRIPTIONS = {
   "Name": (row) => row.name,
-  "State": (row) => stateBadge((row.state ?? "running") === "running" ? row.progress : row.state),
+  "State": (row) => stateBadge(stateOf(row)),
   "Lag": (row) => number(row.lag),
   "Consumed": (row) => number(row.consumed),
   "Dead": (row) => (row.dead ? badge("bad", number(row.dead)) : number(row.dead)),
@@ -119,7 +128,7 @@ export const consumersPage = {
     const {subscriptions, groups, acks} = state.consumers;
     byId("no-consumers").hidden = subscriptions.length + groups.length + acks.length > 0;
     showList("subscriptions", {title: "Subscriptions", rows: subscriptions, key: (row) => row.name,
-      columns: state.overview.operator ? SUBSCRIPTIONS_OF_OPERATORS : SUBSCRIPTIONS, text: (row) => [row.name, row.topic, row.state, row.progress]});
+      columns: state.overview.operator ? SUBSCRIPTIONS_OF_OPERATORS : SUBSCRIPTIONS, text: (row) => [row.name, row.topic, row.state, stateOf(row)]});
     showList("records", {title: "Dead records", rows: [], ...records, key: (record) => record.record_id, columns: RECORDS});
     showList("groups", {title: "Watched groups", rows: groups, key: (row) => `${row.topic} ${row.group}`, columns: GROUPS});
     showList("acks", {title: "Expected acknowledgements", rows: acks, key: (ack) => `${ack.topic} ${ack.consumer}`, columns: ACKS});

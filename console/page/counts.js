@@ -25,11 +25,11 @@ export function showCounts(overview, {scheduled_count: scheduled, acks}) {
     element("a", {href: `#${page}`, class: (value && tone) || "", "data-key": label}, element("b", {}, value == null ? "–" : short(value)), label)));
 }
 
-// A count takes the colour of the worst problem on its page.
-export function showMenu({overview, topics, captures, mirrors, consumers, problems}) {
+// A count takes the colour of the worst problem on its page, and then says how many of its things have one.
+export function showMenu({overview, topics, captures, sourceCaptures, mirrors, consumers, problems}) {
   const counts = {
     topics: topics.length,
-    tables: captures.length + mirrors.length,
+    tables: captures.length + sourceCaptures.length + mirrors.length,
     consumers: consumers.subscriptions.length + consumers.groups.length + consumers.acks.length,
     dead: metric(overview, "outbox_dead_letters") ?? 0,
     sources: overview.sources.length,
@@ -37,9 +37,12 @@ export function showMenu({overview, topics, captures, mirrors, consumers, proble
     processes: overview.workers.length,
   };
   for (const [page, value] of Object.entries(counts)) {
-    const tones = problems.filter(isOn(page)).map((problem) => problem.tone);
+    const own = problems.filter(isOn(page));
+    const troubled = new Set(own.map(({subject, key}) => subject ?? key)).size;
+    const isPart = troubled > 0 && troubled < value && !["dead", "alerts"].includes(page);
+    const tones = own.map((problem) => problem.tone);
     if (page === "alerts" && value) tones.push("warning");
     const className = `count ${["bad", "warning"].find((tone) => tones.includes(tone)) ?? ""}`;
-    Object.assign(document.querySelector(`nav [href="#${page}"] .count`), {className, textContent: short(value)});
+    Object.assign(document.querySelector(`nav [href="#${page}"] .count`), {className, textContent: (isPart ? `${troubled} of ` : "") + short(value)});
   }
 }

@@ -11,7 +11,9 @@ import {consumersOf, consumersPage} from "./consumers.js";
 import {showCounts, showMenu} from "./counts.js";
 import {deadLettersPage} from "./dead_letters.js";
 import {breakable, byId, element, show} from "./dom.js";
+import {showLogin} from "./login.js";
 import {messagePage} from "./message.js";
+import {otherProblems, watchOthers} from "./others.js";
 import {findProblems} from "./problems.js";
 import {searchPage} from "./search.js";
 import {alertsPage, processesPage, sourcesPage} from "./system.js";
@@ -26,7 +28,7 @@ const overviewPage = {
   title: () => "Overview",
   draw({overview, consumers}) {
     showCounts(overview, consumers);
-    showCharts();
+    showCharts(consumers.subscriptions.length > 0);
   },
 };
 
@@ -52,7 +54,10 @@ async function readState() {
 // On a phone the menu is wider than the screen, and grows when it gets its counts.
 const showCurrentEntry = () => document.querySelector("nav [aria-current]").scrollIntoView({block: "nearest", inline: "center"});
 
+const isSignedOut = () => failure?.status === 401;
+
 function draw() {
+  if (isSignedOut()) return;
   byId("state").className = failure ? "stale" : "";
   if (failure) showFailure(failure);
   if (!state) return;
@@ -62,7 +67,7 @@ function draw() {
   showMenu(state);
   if (byId("state").hidden) showCurrentEntry();
   byId("state").hidden = false;
-  if (!failure) showBanners(state, view.page);
+  if (!failure) showBanners(state, view.page, otherProblems());
   PAGES[view.page].draw(state, view.loaded, view.name);
   if (view.error) byId("note").textContent = view.error.message;
 }
@@ -127,6 +132,7 @@ function showDatabases(names) {
   const menu = byId("database");
   menu.replaceChildren(...names.map((name, index) => new Option(name, index)));
   Object.assign(menu, {value: database, hidden: names.length < 2, onchange: () => location.assign(`?db=${menu.value}`)});
+  watchOthers(names);
 }
 
 let wake = () => {};
@@ -143,8 +149,10 @@ for (;;) {
   const woken = new Promise((resolve) => (wake = resolve));
   const began = performance.now();
   await refresh();
+  if (isSignedOut()) break;
   // A database that answers slowly is asked less often, and so is one whose page nobody sees.
   const pause = document.hidden ? MAX_PAUSE_MS : 4 * (performance.now() - began);
   setTimeout(wake, Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS));
   await woken;
 }
+showLogin();

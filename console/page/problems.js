@@ -2,6 +2,7 @@
 
 import {giveUpButton, pauseButton, subscriptionButton, tryNowButton} from "./commands.js";
 import {count, duration, tableAddress} from "./dom.js";
+import {isTended, withoutLead} from "./tables.js";
 import {isMissing, similarTopic} from "./topics.js";
 
 // For each troubled state of a worker: the headline, and the alert that would say the same.
@@ -28,8 +29,7 @@ const ALERTS = {
   worker_unconfigured: [(s) => `The process "${s}" has no usable Kafka server`, "processes have no usable Kafka server", "processes"],
   worker_backing_off: [(s) => `The process "${s}" cannot go on, and keeps trying`, "processes cannot go on, and keep trying", "processes"],
   awaiting_adoption: [() => "This database is a copy, and waits to be adopted", "processes wait for this copy to be adopted", "processes"],
-  capture_broken: [(s) => `Table ${s} may differ from its topic`, "tables may differ from their topics", "tables",
-    "The page of a table names the cause and the statement to run."],
+  capture_broken: [(s) => `Table ${s} may differ from its topic`, "tables may differ from their topics", "tables"],
   mirror_broken: [(s) => `The mirror ${s} may differ from its topic`, "mirrors may differ from their topics", "tables"],
   follow_stopped: [(s) => `Following schema "${s}" has stopped`, "schemas are no longer followed", "tables"],
   follow_failing: [(s) => `The follower cannot go on with ${s}`, "tables or schemas hold up the follower", "tables",
@@ -163,21 +163,21 @@ const ofSources = (sources) => sources
 
 // Dead records are shown as a problem of their own.
 function ofTables({captures, warnings, mirrors}, alertText) {
-  const cause = ({problem, source}) => problem ?? alertText("capture_broken", source) ?? "The page of the table names the cause.";
+  const cause = ({problem, source}) => withoutLead(problem ?? alertText("capture_broken", source)) ?? "The page of the table names the cause.";
   return [
-    ...captures.filter((row) => row.isBroken).map((row) => problem("capture_broken", row.source, cause(row), {href: tableAddress(row.source)})),
-    ...mirrors.filter((row) => row.problem && !row.problem.includes("outbox.dead_records"))
-      .map((row) => problem("mirror_broken", row.subscription, row.problem, {href: tableAddress(row.target)})),
+    ...captures.filter((row) => row.isBroken && !isTended(row)).map((row) => problem("capture_broken", row.source, cause(row), {href: tableAddress(row.source)})),
+    ...mirrors.filter((row) => row.problem && !isTended(row) && !row.problem.includes("outbox.dead_records"))
+      .map((row) => problem("mirror_broken", row.subscription, withoutLead(row.problem), {href: tableAddress(row.target)})),
     ...warnings.map(({topic, topic_warning}) => problem("topic_forgets", topic, topic_warning,
       {title: `Topic "${topic}" will forget rows of its table`, several: "topics will forget rows of their tables", page: "tables"})),
   ];
 }
 
 // The alert "*" stands for all of its kind beyond ten, and its text begins with their number. A captured table that only an alert names
-// is at a source, and has no page.
+// is at a source.
 const ofAlert = ({code, subject, text}) => problem(code, subject, text, {
   ...(subject === "*" && {standsFor: parseInt(text) || 1}),
-  ...(code === "capture_broken" && {kind: "source_capture_broken", page: "alerts", remedy: null}),
+  ...(code === "capture_broken" && {kind: "source_capture_broken", page: "tables", text: withoutLead(text), href: subject === "*" ? null : tableAddress(subject)}),
 });
 
 export const isOn = (here) => ({page, alsoOn}) => here === page || here === alsoOn;

@@ -1,23 +1,18 @@
 // The list of captured and mirrored tables, and the page of one table, where its owner verifies and repairs it.
 
-import {get, post, WITHOUT_TIMEOUT} from "./api.js";
-import {confirm, subscriptionButton} from "./commands.js";
+import {get} from "./api.js";
+import {subscriptionButton} from "./commands.js";
 import {
-  attempt, badge, breakable, button, byId, card, compareNames, count, element, facts, link, linked, muted, number, redraw, refresh, show, stateBadge,
-  tableLink, time, topicLink,
+  badge, breakable, byId, card, compareNames, count, element, facts, link, linked, muted, number, show, stateBadge, tableLink, time, topicLink,
 } from "./dom.js";
 import {showList, visibleRows} from "./list.js";
+import {CAPTURE, MIRROR, repairTools, SOURCE_CAPTURE} from "./repairs.js";
 
 const MAX_NAMED = 6;
 const LOCKED = "Another session has locked a table, as a migration does. Columns and problems are updated when the lock is released.";
 
 // The definitions that were read last, by table. They are shown while a lock keeps the view from being read.
 const definitions = new Map();
-// For each table that this page has verified or repaired, the paragraph with the result.
-const results = new Map();
-// The table that is being verified or repaired. The console does one at a time, and a waiting request would take one of the browser's
-// few connections.
-let busyTable = null;
 
 // Returns a note if the definitions could not be read.
 async function readDefinitions(names) {
@@ -32,12 +27,26 @@ async function readDefinitions(names) {
   }
 }
 
+const hasFollower = ({operator, workers}) => operator && workers.some(({process}) => process === "outbox follower");
+
+// The follower removes such a problem, so it asks for nobody.
+export const isTended = ({problem}) => Boolean(problem?.endsWith("outbox will see to it."));
+
+// A problem begins with what a title or a badge says already.
+export const withoutLead = (problem) =>
+  problem?.replace(/^.*? may differ from (?:table|topic) .*?: (.)/, (_, first) => first.toUpperCase());
+
 // The metrics name every captured table, also to a monitor. Version 0.3 of the extension has only the view.
 export async function getCaptures({overview, setup, warnings}) {
   if (!setup.has_mirrors && overview.operator) await readDefinitions();
   const rows = setup.has_mirrors
     ? overview.series.filter(({name}) => name === "outbox_capture_broken").map(({labels, value}) => ({source: labels.table, topic: labels.topic, isBroken: value > 0}))
     : [...definitions.values()].map((row) => ({...row, isBroken: Boolean(row.problem)}));
+  if (hasFollower(overview) && rows.some((row) => row.isBroken)) {
+    // Without an answer the tables are shown as broken, and the rest of the page stays.
+    await readDefinitions().catch(() => {});
+    for (const row of rows) row.problem = definitions.get(row.source)?.problem;
+  }
   for (const row of rows) row.forgets = warnings.some(({topic}) => topic === row.topic);
   return rows.sort((a, b) => b.isBroken - a.isBroken || b.forgets - a.forgets || compareNames(a.source, b.source));
 }
@@ -69,14 +78,20 @@ function backfill({all_columns, backfill_rows: rows, backfill_started_at: starte
 const deadLink = ({dead, topic}) => (dead ? link(`#dead/${topic}`, badge("bad", count(dead, "dead letter"))) : null);
 
 // The advice after the cause is on the table's page.
-const causeOf = ({problem}) => problem?.replace(/^topic ".*?" may differ from table .*?: /, "").split(/\. (?=[A-Z])/)[0];
+const causeOf = ({problem}) => withoutLead(problem)?.split(/\. (?=[A-Z])/)[0];
 
-const stateOf = ({isBroken, forgets}) => (isBroken ? ["warning", "may differ"] : forgets ? ["warning", "topic forgets rows"] : ["good", "ok"]);
+function stateOf({problem, isBroken = Boolean(problem), forgets}) {
+  if (isBroken) return isTended({problem}) ? ["neutral", "being repaired"] : ["warning", "may differ"];
+  return forgets ? ["warning", "topic forgets rows"] : ["good", "ok"];
+}
+
+const following = ({work, verified_at}) =>
+  element("div", {class: "muted"}, ...(work ? ["Work: ", linked(work)] : verified_at ? ["Verified ", time(verified_at)] : []));
 
 const CAPTURES = {
   "Table": (row) => element("div", {}, tableLink(row.source), row.topic === row.source ? null : element("div", {class: "muted"}, "to ", topicLink(row.topic))),
   "State": (row) => element("div", {}, badge(...stateOf(row)), " ", deadLink(row),
-    element("div", {class: "muted"}, row.isBroken ? linked(causeOf(row)) : null)),
+    element("div", {class: "muted"}, row.isBroken ? linked(causeOf(row)) : null), following(row)),
   "Columns": (row) => names(row.published, MAX_NAMED),
   "Left out": (row) => names(row.leftOut, MAX_NAMED),
   "Backfill": backfill,
@@ -84,60 +99,59 @@ const CAPTURES = {
 
 const MIRRORS = {
   "Table": (row) => element("div", {}, row.target ? tableLink(row.target) : muted("dropped"), element("div", {class: "muted"}, "from ", topicLink(row.topic))),
-  "State": (row) => element("div", {}, stateBadge(row.state), " ", row.problem ? badge("warning", "may differ") : null,
+  "State": (row) => element("div", {}, row.problem && row.state === "running" ? null : stateBadge(row.state),
+    " ", row.problem ? badge(...stateOf(row)) : null,
     " ", row.dead ? link("#consumers", badge("bad", count(row.dead, "dead record"))) : null,
-    element("div", {class: "muted"}, linked(row.reason))),
+    element("div", {class: "muted"}, linked(row.reason ?? causeOf(row))), following(row)),
   "Columns": (row) => names(row.columns, MAX_NAMED),
   "Left out": (row) => names(row.left_out, MAX_NAMED),
   "Lag": (row) => number(row.lag),
 };
 
+// This is also the subject of its alert.
+const nameAtSource = ({source, table_name}) => `${source}: ${table_name}`;
+
+const SOURCE_CAPTURES = {
+  "Table": (row) => tableLink(nameAtSource(row)),
+  "State": (row) => element("div", {}, badge(...stateOf(row)), element("div", {class: "muted"}, linked(causeOf(row)))),
+  "Topic": (row) => topicLink(row.topic),
+};
+
+const FOLLOWED = {
+  "Schema": (row) => row.schema,
+  "State": (row) => element("div", {}, badge(...(row.problem ? ["warning", "held up"] : ["good", "ok"])), element("div", {class: "muted"}, linked(row.problem))),
+  "Side": (row) => row.side,
+  "Role": (row) => row.role,
+  "Origin": (row) => row.origin,
+};
+
+const LEFT_OUT = {"Table": (row) => `${row.schema}.${row.name}`, "Reason": (row) => linked(row.reason)};
+
+const isTroubled = (row) => Boolean(row.problem || row.dead || row.reason);
+
 const captureList = (rows) => ({rows, key: (row) => row.source, text: (row) => [row.source, row.topic, stateOf(row)[1]]});
 
 export const tablesPage = {
   title: () => "Tables",
-  load: ({overview, captures}) => overview.operator && readDefinitions(visibleRows("captures", captureList(captures)).rows.map((row) => row.source)),
-  draw({captures, mirrors, topics}, note) {
+  load: ({overview, captures}) => Promise.all([
+    overview.operator && readDefinitions(visibleRows("captures", captureList(captures)).rows.map((row) => row.source)),
+    hasFollower(overview) ? get("followed") : null,
+  ]),
+  draw({overview, captures, sourceCaptures, mirrors, topics}, [note, followed] = []) {
     const {rows, total} = visibleRows("captures", captureList(captures));
     byId("note").textContent = note || "";
+    const hint = overview.operator ? "outbox.capture() publishes the changes of a table." : "Only operators see mirrors and the tables of sources.";
     showList("captures", {title: "Captured tables", rows: rows.map((row) => completed(row, topics)), total, key: (row) => row.source, columns: CAPTURES,
-      empty: "No table is captured. outbox.capture() publishes the changes of a table."});
+      empty: sourceCaptures.length + mirrors.length ? null : `No table is captured in this database. ${hint}`});
+    showList("source-captures", {title: "Tables of sources", rows: sourceCaptures, key: nameAtSource, columns: SOURCE_CAPTURES,
+      text: (row) => [nameAtSource(row), row.topic, stateOf(row)[1]]});
+    showList("followed", {title: "Followed schemas", rows: followed?.schemas ?? [], key: (row) => row.topic, columns: FOLLOWED});
+    showList("left-out", {title: "Tables that are left out", rows: followed?.left_out ?? [], key: (row) => `${row.side} ${row.schema}.${row.name}`,
+      columns: LEFT_OUT});
+    mirrors.sort((a, b) => isTroubled(b) - isTroubled(a));
     showList("mirrors", {title: "Mirrors", rows: mirrors, key: (row) => row.subscription, columns: MIRRORS, text: (row) => [row.target, row.topic, row.state]});
   },
 };
-
-// The work can take hours, so its result belongs to the table and survives a visit to another page.
-function runFor(table, work) {
-  if (!results.has(table)) results.set(table, element("p", {id: "table-result", role: "status"}));
-  busyTable = table;
-  attempt(results.get(table), work).then(() => ((busyTable = null), redraw(), refresh()));
-  redraw();
-}
-
-const now = () => time(new Date().toISOString()).textContent;
-
-async function verify(table) {
-  const result = await post("verify-table", {table}, WITHOUT_TIMEOUT);
-  const kinds = {missing: "missing on the topic", stale: "stale on the topic", extra: "on the topic without a row"};
-  const faults = Object.entries(kinds).filter(([kind]) => result[kind])
-    .map(([kind, words]) => `${number(result[kind])} ${words}, such as ${result[`${kind}_keys`].join(", ")}`);
-  if (faults.length) throw new Error([`At ${now()} the topic differed from the table, which had ${count(result.rows, "row")}:`, ...faults].join("\n"));
-  return `At ${now()} the topic equalled the table, which had ${count(result.rows, "row")}.`;
-}
-
-function ownerButtons({source: table, topic, is_owner, key}, may) {
-  if (!may.includes("repair") || !key?.length) return [];
-  if (!is_owner) return [muted("Only the owner of the table may verify and repair it.")];
-  if (busyTable) return busyTable === table ? [] : [muted("Table ", tableLink(busyTable), " is being verified or repaired. This one can be next.")];
-  const question = {
-    heading: `Repair topic "${topic}"?`, verb: "Repair",
-    text: `The rows of ${table} that are missing or stale on the topic are published as they are now, and replace the dead letters of the table. `
-      + "Consumers receive them, and that cannot be undone.",
-    option: "Also delete the keys that have no row. Leave this off if another database feeds the same topic.",
-  };
-  const repair = (deletes) => runFor(table, () => post("repair", {table, deletes}, WITHOUT_TIMEOUT).then(() => `The repair finished at ${now()}.`));
-  return [button("Verify", () => runFor(table, () => verify(table))), button("Repair…", () => confirm(question, repair))];
-}
 
 const warning = (text) => element("div", {}, text && element("p", {class: "problem warning"}, linked(text)));
 
@@ -145,24 +159,33 @@ const captureCard = (row, may) => card("Capture", warning(row.problem ?? (row.is
   element("dl", {}, ...facts({
     "Topic": element("span", {}, topicLink(row.topic), " ", deadLink(row)), "Format": row.format, "Key": names(row.key), "Columns": names(row.published),
     "Left out": names(row.leftOut), "Condition": row.condition && element("code", {}, row.condition), "Backfill": backfill(row),
+    "Verified": time(row.verified_at), "Work": linked(row.work),
   })),
-  element("div", {class: "bar"}, ...ownerButtons(row, may)), results.get(row.source)?.cloneNode(true));
+  ...repairTools(CAPTURE, {name: row.source, topic: row.topic, isOwner: row.is_owner, hasKey: row.key?.length}, may));
 
-const mirrorCard = (row) => card("Mirror", warning(row.reason), warning(row.problem),
+// The source checks the consent of the owner.
+const sourceCard = (row, may) => card("Capture at a source", warning(row.problem),
+  element("dl", {}, ...facts({"Source": link("#sources", row.source), "Topic": topicLink(row.topic)})),
+  ...repairTools(SOURCE_CAPTURE,
+    {name: nameAtSource(row), topic: row.topic, isOwner: true, hasKey: row.has_key, body: {source: row.source, table: row.table_name}}, may));
+
+const mirrorCard = (row, may) => card("Mirror", warning(row.reason), warning(row.problem),
   element("dl", {}, ...facts({
     "Topic": topicLink(row.topic), "State": stateBadge(row.state), "Mode": row.mode, "Key": names(row.key), "Version column": row.version_column,
     "Columns": names(row.columns), "Fields left out": names(row.left_out), "Lag": number(row.lag), "Consumed": number(row.consumed),
-    "Dead records": row.dead && link("#consumers", badge("bad", number(row.dead))),
+    "Dead records": row.dead && link("#consumers", badge("bad", number(row.dead))), "Verified": time(row.verified_at), "Work": linked(row.work),
   })),
-  element("div", {class: "bar"}, subscriptionButton({name: row.subscription, state: row.state})));
+  ...repairTools(MIRROR, {name: row.target, topic: row.topic, isOwner: row.is_owner, hasKey: row.key?.length}, may,
+    subscriptionButton({name: row.subscription, state: row.state})));
 
 export const tablePage = {
   title: (name) => `Table ${name}`,
   load: ({overview}, name) => overview.operator && readDefinitions([name]),
-  draw({captures, mirrors, topics, setup}, note, name) {
+  draw({captures, sourceCaptures, mirrors, topics, setup}, note, name) {
     const cards = [
       ...captures.filter((row) => row.source === name).map((row) => captureCard(completed(row, topics), setup.may)),
-      ...mirrors.filter((row) => row.target === name).map(mirrorCard),
+      ...mirrors.filter((row) => row.target === name).map((row) => mirrorCard(row, setup.may)),
+      ...sourceCaptures.filter((row) => nameAtSource(row) === name).map((row) => sourceCard(row, setup.may)),
     ];
     byId("note").textContent = note || "";
     show(byId("detail"), ...(cards.length ? cards : [element("p", {class: "muted"}, "This table is neither captured nor a mirror that this role may see.")]));

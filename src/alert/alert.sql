@@ -125,7 +125,7 @@ AS $$
 BEGIN
   event := outbox._event(alert.id, CASE WHEN alert.ended_at IS NOT NULL THEN 'over' WHEN alert.times_told > 1 THEN 'repeated' ELSE 'new' END,
                          alert.code, alert.subject, alert.since, alert.text);
-  PERFORM pg_notify('outbox_alert', (event - 'text' - 'message')::text);
+  PERFORM pg_notify('outbox_alert', (event - 'text' - 'message' - 'url')::text);
   -- A webhook that is behind needs no reminder of what it has not heard yet, and no news of itself.
   INSERT INTO outbox._webhook_event (webhook, event)
   SELECT w.name, _tell.event FROM outbox._adopted_webhook w

@@ -1,14 +1,46 @@
 -- An event is what is told of an alert: a JSON object of strings. Here it becomes a request as its receiver wants it, and the answer is judged.
 
+CREATE FUNCTION outbox._url_encoded(part text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT string_agg(CASE WHEN chr(least(byte, 127)) COLLATE "C" ~ '[a-zA-Z0-9._-]' THEN chr(byte)
+                         ELSE '%' || lpad(to_hex(byte), 2, '0') END, '' ORDER BY place)
+  FROM convert_to(part, CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END) AS bytes,
+       generate_series(0, length(bytes) - 1) AS place,
+       get_byte(bytes, place) AS byte
+$$;
+COMMENT ON FUNCTION outbox._url_encoded IS 'a text as a part of a URL';
+
+-- An address with a query, such as ?db=1, has chosen its database itself.
+CREATE FUNCTION outbox._console_link(code text, subject text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT CASE WHEN url LIKE '%?%' THEN url
+              ELSE rtrim(url, '/') || '/?database=' || outbox._url_encoded(current_database()) END
+         || CASE WHEN subject = '*' THEN '#alerts'
+                 WHEN code = 'dead_letters' THEN '#dead/' || outbox._url_encoded(subject)
+                 WHEN code = 'topic_refusing' THEN '#topics'
+                 WHEN code = 'capture_broken' THEN '#table/' || outbox._url_encoded(subject)
+                 WHEN code ~ '^(mirror|follow|unexplained)_' THEN '#tables'
+                 WHEN code ~ '^(dead_records|subscription_|group_|ack_)' THEN '#consumers'
+                 WHEN code ~ '^source_' THEN '#sources'
+                 ELSE '#overview' END
+  FROM split_part(current_setting('outbox.console_url', true), '#', 1) AS url
+  WHERE url <> ''
+$$;
+COMMENT ON FUNCTION outbox._console_link IS 'the page of the console for an alert; NULL without outbox.console_url';
+
 CREATE FUNCTION outbox._event(id uuid, status text, code text, subject text, since timestamptz, words text) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT jsonb_build_object(
     'id', id, 'status', status, 'code', code, 'subject', subject, 'since', t.iso, 'text', words, 'database', current_database(),
+    'url', coalesce(link, ''),
     'message', format('outbox alert %s (%s) in database "%s"%s %s: %s', code, subject, current_database(),
                       ' of ' || nullif(current_setting('cluster_name'), ''),
-                      CASE status WHEN 'over' THEN 'is over; it was' WHEN 'repeated' THEN 'still, since ' || t.iso ELSE 'since ' || t.iso END, words))
-  FROM to_char(since AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"') t (iso)
+                      CASE status WHEN 'over' THEN 'is over; it was' WHEN 'repeated' THEN 'still, since ' || t.iso
+                                  ELSE 'since ' || t.iso END,
+                      concat_ws(' ', words, link)))
+  FROM to_char(since AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"') t (iso),
+       outbox._console_link(code, subject) AS link
 $$;
 COMMENT ON FUNCTION outbox._event(uuid, text, text, text, timestamptz, text) IS 'what is told of an alert; status is new, repeated or over, and message has it all in a line';
 

@@ -79,7 +79,8 @@ BEGIN
   INSERT INTO outbox._follow_task (followed, topic, relation, name, work)
   TABLE planned EXCEPT SELECT followed, topic, relation, name, work FROM outbox._follow_task;
 
-  PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8 AND work = ANY ('{backfill, repair, recapture, refresh, register}')
+  PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8
+                                      AND work = ANY ('{backfill, repair, recapture, refresh, register}')
                                      THEN '55000' ELSE '55006' END, 'it is needed once more.')
   FROM outbox._follow_task
   WHERE is_done;

@@ -252,7 +252,7 @@ def test_a_banner_counts_the_problems_that_one_alert_stands_for(browser, stage):
     })"""
     text, details = browser.evaluate(banner, alerts)
     assert "50 tables may differ" in text and "branch: t0, branch: t1, branch: t2 and 47 more" in text
-    assert details == "#alerts", "the tables of a source are not on the page of tables"
+    assert details == "#tables"
 
 
 def test_a_command_is_carried_out_while_another_one_waits(browser, stage):

@@ -109,3 +109,38 @@ def test_every_page_works_with_the_sql_of_0_3(browser, make_cluster, embedded, c
         browser.find("#state[aria-busy=false]")
         browser.wait_text("main", words.get(page, ""))
         assert browser.text("#note") == "", page
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("make_followed", ["source"], indirect=True)
+def test_a_relay_that_is_a_copy_shows_verifies_and_repairs_both_kinds_of_tables(browser, follow, closing):
+    pair = follow()
+    pair.relay.run(pair.mirror)
+    pair.deploy("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE gone (n int PRIMARY KEY)", "t", "a", "gone", copy=pair.relay)
+    pair.relay.run("DELETE FROM t WHERE id = 1; ALTER TABLE t ADD CHECK (id < 100)")
+    pair.original.run("INSERT INTO t VALUES (100); DROP TABLE gone; ALTER TABLE a DISABLE TRIGGER outbox_capture; INSERT INTO a VALUES (7)")
+    pair.original.wait_alert("capture_broken")
+    url = closing(Console(pair.cluster, "relay")).url
+    wanted = {
+        "overview": ["Lag of subscriptions", "original: public.a may differ", "The capture trigger of"],
+        "tables": ["Tables of sources", "original: public.t", "Followed schemas", "has dropped it"],
+        "consumers": ["has dead records"],
+    }
+    for page, words in wanted.items():
+        load(browser, f"{url}#{page}")
+        browser.wait_text("main", *words)
+        assert "No table is captured" not in browser.text("main")
+        for scheme in ("light", "dark"):
+            browser.set_colour_scheme(scheme)
+            browser.check_widths(f"relay-{page}-{scheme}")
+    assert browser.text("#subscriptions td") == "public.t" and browser.text("nav [href='#consumers'] .count") == "1 of 3"
+
+    for name, fault in (("original: public.a", "1 missing on the topic"), ("public.t", "missing in the table")):
+        load(browser, f"{url}#table/{name}")
+        browser.click("#detail", "Verify")
+        browser.wait_text("#table-result", fault)
+        browser.check_widths(f"relay-table-{name[-1]}")
+        browser.click("#detail", "Repair")
+        browser.confirm()
+        browser.wait_text("#table-result", "The repair finished")
+    pair.relay.wait("SELECT (TABLE a) = 7 AND min(id) = 1 FROM t")

@@ -7,9 +7,10 @@ from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import also_at_a_source
 
 
-@pytest.mark.majors
 @pytest.mark.long
-@also_at_a_source(marks=())
+@pytest.mark.parametrize(
+    "make_followed", [pytest.param("extension", marks=pytest.mark.majors), pytest.param("source", marks=pytest.mark.newest)], indirect=True
+)
 def test_deploys_need_no_step_and_raise_no_alert(follow):
     pair = follow()
     pair.wait_equal("t")

@@ -3,7 +3,7 @@
 --   request  arguments                  answer
 --   watch    the relay's news, if any   a signature of migrations, and one of all that may bring a task
 --   plan
---   next                                the id, work, topic and table of a task, if one is due, and whether it has begun
+--   next                                the id, work, topic and table of a task that is due, and whether it has begun
 --   begin    task                       nothing if it is done; else whether it deletes, or the schemas to register
 --   judge    task, wrong, extra         whether a comparison may send what it has found
 --   end      task, whether it is done

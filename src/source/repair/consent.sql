@@ -79,7 +79,8 @@ BEGIN
       MESSAGE = 'allowed must not be null', DETAIL = 'It gives or withdraws the consent.', HINT = 'Pass true or false.';
   END IF;
   PERFORM outbox._open_table(source, 'ACCESS SHARE'), outbox._require_capture(source, allowed), outbox._look_at(source);
-  UPDATE outbox._own_captured AS its SET repair_allowed_by = CASE WHEN allowed THEN pg_get_userbyid(relation.relowner) END
+  UPDATE outbox._own_captured AS its
+  SET repair_allowed_by = CASE WHEN allowed THEN pg_get_userbyid(relation.relowner) END
   WHERE its.source = source;
   IF NOT allowed AND EXISTS (SELECT FROM outbox._consents AS its WHERE its.source = source) THEN
     RAISE object_not_in_prerequisite_state USING

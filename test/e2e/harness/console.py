@@ -5,6 +5,7 @@ import fcntl
 import functools
 import http.client
 import json
+import os
 import subprocess
 import urllib.parse
 
@@ -36,9 +37,10 @@ def request(port, method, path, body=None, headers=None):
 class Console(Resource):
     """One process; close() ends it. `more`: the connection strings of further databases."""
 
-    def __init__(self, cluster, dbname="postgres", user="postgres", more=()):
+    def __init__(self, cluster, dbname="postgres", user="postgres", more=(), flags=(), environment=None):
         conninfo = f"host={cluster.host} port={cluster.port} dbname={dbname} user={user}"
-        self._process = subprocess.Popen([program(), "--port", "0", conninfo, *more], stdout=subprocess.PIPE, text=True)
+        command = [program(), "--port", "0", *flags, conninfo, *more]
+        self._process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=os.environ | (environment or {}))
         self.url = self._process.stdout.readline().split()[-1]
         self.port = urllib.parse.urlsplit(self.url).port
 
@@ -58,6 +60,10 @@ class Console(Resource):
 
     def metrics(self):
         return request(self.port, "GET", "/metrics")
+
+    def end_and_read_log(self):
+        self._process.terminate()
+        return [json.loads(line) for line in self._process.stdout]
 
     def close(self):
         with self._process:

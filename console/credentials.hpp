@@ -1,0 +1,21 @@
+// How credentials and the token of a login travel in HTTP.
+#pragma once
+
+#include <httplib.h>
+
+#include "options.hpp"
+#include "session.hpp"
+
+namespace outbox::console {
+
+// The role, the separator, and the password. Both are empty if the separator is missing.
+Credentials split_credentials(const std::string& text, char separator);
+Credentials basic_credentials(const httplib::Request& request);
+
+// Empty if the request has none.
+std::string token_in(const httplib::Request& request, const Options& options);
+// An empty token removes the cookie.
+void set_token(const httplib::Request& request, httplib::Response& response, const std::string& token,
+               const Options& options);
+
+}  // namespace outbox::console

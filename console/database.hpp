@@ -1,0 +1,53 @@
+// A configured database, and the connections of one role to it.
+#pragma once
+
+#include <deque>
+#include <semaphore>
+#include <string>
+
+#include "history.hpp"
+#include "session.hpp"
+
+namespace outbox::console {
+
+// A connection for each kind of work, so that a slow search or a locked dead letter delays neither /metrics nor the curves.
+struct Sessions {
+  static constexpr int count = 5;
+
+  Sessions(const std::string& conninfo, const Credentials* person)
+      : metrics(conninfo, person),
+        page(conninfo, person),
+        search(conninfo, person),
+        changes(conninfo, person),
+        repairs(conninfo, person, Session::Transactions::autocommit) {}
+
+  Session metrics;
+  Session page;
+  Session search;
+  Session changes;
+  Session repairs;
+};
+
+struct Database {
+  Database(size_t place, const std::string& given)
+      : number(place),
+        conninfo(given),
+        name(name_of(given)),
+        label(label_of(given)),
+        own(given, nullptr),
+        history(own.metrics, label) {}
+
+  size_t number;
+  std::string conninfo;
+  std::string name;
+  std::string label;
+  Sessions own;  // With --login, only the history uses them.
+  // The requests of all people together have as many threads as those of one role.
+  std::counting_semaphore<> threads{std::ptrdiff_t{Sessions::count} * Turns::max_callers};
+  History history;
+};
+
+// In the order of the command line. A deque never moves its elements, to which threads refer.
+using Databases = std::deque<Database>;
+
+}  // namespace outbox::console

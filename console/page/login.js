@@ -1,0 +1,32 @@
+// The form to sign in. It takes the place of the page and leaves the address alone, so that a link survives it.
+
+import {database, get, post, signIn} from "./api.js";
+import {byId, onSubmit} from "./dom.js";
+
+export function showLogin() {
+  for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+  document.title = "Sign in – outbox";
+  document.body.className = "signed-out";
+  byId("login-role").focus();
+}
+
+// A console without --login has no names.
+function showChoices(names) {
+  if (!names) return;
+  const menu = byId("login-database");
+  menu.replaceChildren(...names.map((name, index) => new Option(name, index)));
+  menu.value = database;
+  menu.parentElement.hidden = byId("login-end").hidden = names.length < 2;
+  byId("logout").hidden = false;
+}
+
+get("login").then(showChoices, () => {});
+
+onSubmit(byId("login"), byId("login-outcome"), async () => {
+  const chosen = byId("login-database").value || database;
+  await signIn(chosen, byId("login-role").value.trim(), byId("login-password").value);
+  if (chosen === database) location.reload();
+  else location.assign(`?db=${chosen}`);
+});
+
+byId("logout").onclick = byId("login-end").onclick = () => post("logout", {}).finally(() => location.reload());

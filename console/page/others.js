@@ -1,0 +1,35 @@
+// The problems of the databases that the page does not show, for its overview.
+
+import {database, get} from "./api.js";
+import {count, redraw} from "./dom.js";
+import {headingOf} from "./problems.js";
+
+const PAUSE_MS = 15000;
+const MAX_NAMED = 3;
+
+const found = new Map();
+
+export const otherProblems = () => [...found.values()].filter(Boolean);
+
+// A role need not have rights in each database.
+async function problemOf(name, db) {
+  const shared = {tone: "warning", kind: `database ${db}`, key: `database ${db}`, href: `?db=${db}`};
+  try {
+    const alerts = await get("open-alerts", {db});
+    const text = alerts.slice(0, MAX_NAMED).map(headingOf).join(". ");
+    return alerts.length ? {...shared, title: `Database ${name} has ${count(alerts.length, "open alert")}`, text} : null;
+  } catch (error) {
+    return [401, 403].includes(error.status) ? null : {...shared, title: `Database ${name} cannot be read`, text: error.message};
+  }
+}
+
+// They are asked one after the other, since a browser has few connections.
+export async function watchOthers(names) {
+  if (document.body.matches(".signed-out")) return;
+  for (const [db, name] of names.entries()) {
+    if (String(db) === database) continue;
+    const before = found.get(db)?.title;
+    if (found.set(db, await problemOf(name, db)).get(db)?.title !== before) redraw();
+  }
+  setTimeout(watchOthers, PAUSE_MS, names);
+}
