@@ -177,7 +177,10 @@ function ofTables({captures, warnings, mirrors}, alertText) {
 // is at a source.
 const ofAlert = ({code, subject, text}) => problem(code, subject, text, {
   ...(subject === "*" && {standsFor: parseInt(text) || 1}),
-  ...(code === "capture_broken" && {kind: "source_capture_broken", page: "tables", text: withoutLead(text), href: subject === "*" ? null : tableAddress(subject)}),
+  ...(code === "capture_broken" && {
+    kind: "source_capture_broken", page: "tables", text: withoutLead(text), href: subject === "*" ? null : tableAddress(subject),
+    remedy: "Run the statements at the source, except those that the text names for the relay.",
+  }),
 });
 
 export const isOn = (here) => ({page, alsoOn}) => here === page || here === alsoOn;

@@ -35,7 +35,7 @@ def test_the_command_line_says_what_is_wrong(shared_cluster, closing):
         (["--help"], 0, "Usage:"),
         (["--port", "65536"], 2, '"65536" is not a number'),
         (["--port"], 2, "is not a number"),
-        (["--listen"], 2, 'unknown option "--listen"'),
+        (["--bind"], 2, 'unknown option "--bind"'),
         (["user=a"], 2, "in quotes"),
         (["shop"], 2, "in quotes"),
         (["dbname=a", f"host={shared_cluster.host}", "dbname=b"], 2, "in quotes"),
