@@ -119,10 +119,10 @@ void SourceSession::raise(const relay::Trouble& trouble) const {
     const char* message = part(PG_DIAG_MESSAGE_PRIMARY);
     const char* detail = part(PG_DIAG_MESSAGE_DETAIL);
     const char* hint = part(PG_DIAG_MESSAGE_HINT);
-    ereport(ERROR,
-            (errcode(MAKE_SQLSTATE(code[0], code[1], code[2], code[3], code[4])),
-             IsBackgroundWorker ? errmsg("%s", message) : errmsg("at source \"%s\": %s", source_.c_str(), message),
-             detail ? errdetail("%s", detail) : 0, hint ? errhint("%s", hint) : 0));
+    ereport(ERROR, (errcode(MAKE_SQLSTATE(code[0], code[1], code[2], code[3], code[4])),
+                    MyBackendType == B_BG_WORKER ? errmsg("%s", message)
+                                                 : errmsg("at source \"%s\": %s", source_.c_str(), message),
+                    detail ? errdetail("%s", detail) : 0, hint ? errhint("%s", hint) : 0));
   });
   pg_unreachable();
 }
