@@ -49,6 +49,7 @@ def test_deploys_need_no_step_and_raise_no_alert(follow):
     assert [side.alerts() for side in (pair.original, pair.copy, late)] == [[], [], []]
 
 
+@pytest.mark.soak
 @also_at_a_source()
 def test_ten_migrations_cost_one_backfill(follow):
     pair = follow()
@@ -99,6 +100,7 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     assert "guarded" not in pair.original.left_out()
 
 
+@pytest.mark.soak
 @also_at_a_source()
 def test_what_a_person_has_done_is_not_undone(follow):
     pair = follow(";".join(T.replace(" t ", f" {name} ") for name in ("disabled", "ended", "accepted", "replayed")))

@@ -144,9 +144,9 @@ class Story:
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, a int, hush text DEFAULT 'hush'); INSERT INTO t VALUES (0)"
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize("number", range(size(1, 4)))
-@pytest.mark.parametrize("form", ["row", *(pytest.param(form, marks=pytest.mark.soak) for form in ("debezium", "avro"))])
+@pytest.mark.parametrize("form", ["row", "debezium", "avro"])
 @also_at_a_source()
 def test_a_following_copy_becomes_equal_without_advice(make_followed, make_cluster, make_real_kafka, closing, form, number):
     kafka, chance = make_real_kafka(CLEANER), seeded(f"followed story {form} {number}")

@@ -99,6 +99,7 @@ def test_our_compaction_gives_way_to_events_and_to_a_rule(shared_cluster, databa
     assert shape_of(kafka, f"{unique}.public.log")[1] == {"max.compaction.lag.ms": "1000"}
 
 
+@pytest.mark.soak
 def test_null_removes_a_default_of_ours(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     for name, setting in (("lag", "min.compaction.lag.ms"), ("policy", "cleanup.policy")):
