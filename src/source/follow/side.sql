@@ -121,9 +121,14 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._open_descriptions(its_topic text, of_copy boolean) RETURNS boolean
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._refuse_topic(its_topic) WHERE length(its_topic) > 249;
-  SELECT NOT EXISTS (SELECT FROM outbox._topic_tables WHERE topic = its_topic);
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  -- A WHERE would not do, since the planner may evaluate the immutable call first.
+  IF length(its_topic) > 249 THEN
+    PERFORM outbox._refuse_topic(its_topic);
+  END IF;
+  RETURN NOT EXISTS (SELECT FROM outbox._topic_tables WHERE topic = its_topic);
+END
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._close_descriptions(its_topic text) RETURNS void
