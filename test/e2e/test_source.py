@@ -305,6 +305,7 @@ OF_PRODUCERS |= {"capture", "uncapture", "backfill", "accept_differences", "capt
 OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters", "DELETE on _own_differences"}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("captures", "_captures", "_capture_triggers", "_table_names", "_difference")}
 OF_PRODUCERS |= {"avro_schema", "SELECT on _relay_schema", "origin", "SELECT on _origin", "SELECT on _all_differences"}
+OF_PRODUCERS |= {"SELECT on _known_differences"}
 OF_PRODUCERS |= {"SELECT on _own_captured", "SELECT on _own_differences", "SELECT on _own_ended", "DELETE on _own_ended"}
 OF_PRODUCERS |= {"SELECT on _partition_trees", "SELECT on _generated_columns"}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("_stored_definitions", "_topic_tables", "_shapes", "_change_cause_list", "_differences")}
