@@ -1,4 +1,4 @@
--- What the follower needs in the extension, beside the files that a source has too. Its twin is source/follow/side.sql.
+-- These functions give the follower what only the extension has. A source has their twins in source/follow/side.sql.
 
 CREATE FUNCTION outbox._local_news() RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp

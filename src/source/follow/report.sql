@@ -1,5 +1,5 @@
--- What the relay's lasting session does for followed schemas. The follower connects only when there is news, so an idle
--- source costs no further connection and next to no traffic.
+-- The relay's lasting session learns the news of followed schemas from these functions. The follower connects only when
+-- there is news, so an idle source costs no further connection and next to no traffic.
 
 -- The signature changes whenever the follower may have something to do, and once a day in any case. A claim that is not
 -- read back is sent again after a minute.
