@@ -444,5 +444,5 @@ def test_migrations_under_the_sql_of_0_4_leave_problems_that_outlast_the_update(
     problems = "SELECT source::text, problem FROM outbox.captures WHERE problem IS NOT NULL ORDER BY 1"
     before = cluster.sql(problems)
     assert [table for table, _ in before] == ["disabled", "ended", "filled"]
-    cluster.sql("ALTER EXTENSION outbox UPDATE")
+    wait_until(lambda: update_by_hand(cluster))
     assert cluster.sql(problems) == before
