@@ -167,6 +167,7 @@ COMMENT ON TABLE outbox._description IS 'the newest description that was read of
 CREATE TABLE outbox._followed_source (
   source        text   PRIMARY KEY,
   topics        text[] NOT NULL,
+  origin        text,
   signature     text,
   alerts        jsonb,
   pulse         bigint,

@@ -1,4 +1,4 @@
-// What the tasks of all sites share: the errand in which one runs, and how its failure is worded. C++ code, outside of transactions.
+// The tasks of all sites run in the errand of this file, which also words their failures. C++ code, outside of transactions.
 #pragma once
 
 #include <chrono>

@@ -86,7 +86,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
          _agent_name, _value_of_plain_key, _require_readable}'
     -- following
     || '{_tell_follower, _declared_for, _reasons_to_leave_out, _problem_of_followed, _role_id_prefix, _timeline,
-         _forget_backfill, _give_way}'
+         _forget_backfill, _give_way, _declared_meanwhile}'
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]

@@ -1,5 +1,7 @@
 """What only a followed source has: no hook, a relay without rights, and work that any relay can go on with."""
 
+import copy
+
 import psycopg
 import pytest
 from harness import install_outbox
@@ -146,3 +148,32 @@ def test_neither_a_failing_look_nor_a_withheld_backlog_holds_up_the_rest(follow)
     pair.original.run_as_superuser("""INSERT INTO outbox._withheld_topic VALUES ('other', 'held by another', 'other._tables');
                                       SELECT count(outbox.enqueue('other', 'x')) FROM generate_series(0, 100000)""")
     pair.deploy("ALTER TABLE t ADD w int DEFAULT 1", "t")
+
+
+@soak
+@at_a_source
+@pytest.mark.parametrize(("options", "blamed"), [((), ["clone", "original"]), (("--schema-only",), ["clone"])])
+def test_a_clone_on_the_same_relay_is_a_problem_until_it_is_dropped(follow, options, blamed):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.make_original("withheld", f"{T}; {pair.follow}").wait_alert("follow_stopped")
+    clone = copy.copy(pair.original.source)
+    clone.dbname = clone.cluster.createdb("clone")
+    clone.cluster.restore(clone.cluster.dump(*options, dbname="original"), "clone")
+    clone.add_to(pair.cluster, "relay")
+    sources = "SELECT source FROM outbox.source_captures WHERE problem ~ 'may be a clone' ORDER BY 1"
+    pair.relay.wait(lambda: [name for (name,) in pair.relay.rows(sources)] == blamed)
+    pair.relay.wait(lambda: any(code == "capture_broken" and "may be a clone" in text for code, _, text in pair.relay.alerts()), 120)
+    pair.relay.run("SELECT outbox.drop_source('clone')")
+    assert pair.relay.rows(sources) == []
+
+
+def test_an_exclusion_outlasts_a_name_that_no_look_has_seen(source):
+    source.sql("CREATE TABLE u (id int PRIMARY KEY)", user="app")
+    source.sql("SELECT outbox.capture_schema('public', exclude_future => '{people.hush, gone.v, u.shown}')", user="app")
+    for migration in ("t RENAME TO people", "people ADD hush text, ADD shown text", "people RENAME TO persons"):
+        source.sql(f"ALTER TABLE {migration}", user="app")
+    source.sql("INSERT INTO persons VALUES (21, 'v', 'hush', 's')", user="app")
+    source.sql("SELECT outbox.capture('persons'); INSERT INTO persons VALUES (22, 'v', 'hush', 's')", user="app")
+    sent = source.sql("SELECT convert_from(payload, 'UTF8')::json FROM outbox._outgoing ORDER BY id", user="owner")
+    assert sent == [({"id": number, "v": "v", "shown": "s"},) for number in (21, 22)]

@@ -11,16 +11,38 @@ CREATE PROCEDURE outbox.repair_source_table(source text, table_name text, delete
 LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_repair_source_table';
 COMMENT ON PROCEDURE outbox.repair_source_table IS 'outbox.repair() for a captured table of a source';
 
+-- A claim stops neither a full clone, which has the origin of the holder, nor a dump without data, which has the
+-- triggers and does not follow. Neither can know that it is a clone, but a relay that fetches from both sees it.
+CREATE VIEW outbox._rival_captures AS
+WITH running AS MATERIALIZED (
+  SELECT source, capture.relation, capture.topic, relay.since, followed.origin,
+         EXISTS (SELECT FROM unnest(followed.topics) AS described
+                 WHERE starts_with(capture.topic, left(described, -length('_tables')))) AS is_followed
+  FROM outbox._source_capture AS capture
+  JOIN outbox._source_states() AS relay ON relay.name = capture.source
+  LEFT JOIN outbox._followed_source AS followed USING (source)
+  WHERE relay.state = 'running')
+SELECT its.source, its.relation, max(greatest(its.since, other.since)) AS since,
+       format('source "%s" follows a schema with the same topic, so one of the two may be a clone that overwrites the '
+              'other''s rows. Call outbox.drop_source() for the clone, and then outbox.repair_source_table() with '
+              'deletes for the original.', min(other.source)) AS problem
+FROM running AS its
+JOIN running AS other ON other.topic = its.topic AND other.source <> its.source
+WHERE other.is_followed AND (NOT its.is_followed OR its.origin = other.origin)
+GROUP BY its.source, its.relation;
+COMMENT ON VIEW outbox._rival_captures IS 'the tables of sources that publish to a topic which another source follows';
+
 -- A relay that does not hold a source does not look at its tables either.
 CREATE VIEW outbox.source_captures AS
 SELECT capture.source,
        capture.name AS table_name,
        capture.topic COLLATE "default" AS topic,
        capture.has_key,
-       CASE WHEN its.state = 'running' THEN capture.problem
+       CASE WHEN its.state = 'running' THEN coalesce(rival.problem, capture.problem)
             ELSE format('its problem is not known, since the source is %s; see outbox.sources', its.state)
        END AS problem
 FROM outbox._source_capture AS capture
+LEFT JOIN outbox._rival_captures AS rival USING (source, relation)
 JOIN outbox.sources AS its ON its.name = capture.source;
 COMMENT ON VIEW outbox.source_captures IS 'the captured tables of sources, as the relay has last seen them';
 COMMENT ON COLUMN outbox.source_captures.source IS 'its name in outbox.sources';

@@ -12,7 +12,8 @@ BEGIN
   IF report IS NOT NULL THEN
     INSERT INTO outbox._followed_source SELECT source_name, its_topics WHERE its_topics <> '{}' ON CONFLICT DO NOTHING;
     UPDATE outbox._followed_source SET topics = its_topics WHERE source = source_name AND topics <> its_topics;
-    UPDATE outbox._followed_source SET signature = report ->> 'signature', alerts = report -> 'alerts'
+    UPDATE outbox._followed_source
+    SET origin = report ->> 'origin', signature = report ->> 'signature', alerts = report -> 'alerts'
     WHERE source = source_name;
     PERFORM outbox._wake_alerts() WHERE FOUND;
   END IF;

@@ -26,7 +26,8 @@ BEGIN
   END IF;
   -- The migration that renames a table may go on to add and fill a column that is excluded under the new name.
   IF source::text <> stored.name THEN
-    stored.exclude := outbox._merged(stored.exclude, (outbox._declared_for(source)).exclude);
+    stored.exclude := outbox._merged(stored.exclude, (outbox._declared_for(source)).exclude
+                                                     || outbox._declared_meanwhile(source, stored.names));
   END IF;
   now := outbox._follow_names(source, stored);
   IF now.exclude = '{}' OR now.names IS NULL THEN

@@ -12,6 +12,7 @@ BEGIN
   END IF;
   RETURN jsonb_build_object(
     'topics', ARRAY(SELECT topic FROM outbox._followed_schema ORDER BY topic),
+    'origin', outbox.origin(),
     'signature', md5(concat(
       outbox._catalog_signature(with_triggers => true), outbox._news_signature(), current_date,
       (SELECT sum(attempts + 1) FROM outbox._follow_task WHERE not_before <= now()),

@@ -72,10 +72,11 @@ BEGIN
   END IF;
   -- Only the relay that holds a source looks at its tables.
   RETURN QUERY
-  SELECT (seen.source || ': ' || seen.name) COLLATE "C", seen.since,
-         format('at source "%s": %s', seen.source, seen.problem)
+  SELECT (seen.source || ': ' || seen.name) COLLATE "C", coalesce(rival.since, seen.since),
+         format('at source "%s": %s', seen.source, coalesce(rival.problem, seen.problem))
   FROM outbox._source_capture AS seen
-  WHERE seen.problem IS NOT NULL AND NOT seen.is_tended
+  LEFT JOIN outbox._rival_captures AS rival USING (source, relation)
+  WHERE (seen.problem IS NOT NULL AND NOT seen.is_tended OR rival.problem IS NOT NULL)
     AND seen.source IN (SELECT its.name FROM outbox._source_states() AS its WHERE its.state <> 'waiting');
 END
 $$;
