@@ -15,7 +15,8 @@ struct Deed {
   std::string_view action;
   std::string subject = "{}";  // JSON
 
-  void log(std::string_view outcome) const;
+  // `answer` is logged only if it is a number, which then counts what was changed.
+  void log(std::string_view outcome, const std::string& answer = "") const;
 };
 
 // What the body of a change concerns, without keys, payloads and headers.

@@ -2,12 +2,17 @@
 
 #include <openssl/evp.h>
 
+#include <random>
+
 namespace outbox::console {
 
 namespace {
 
 // A browser does not tell cookies apart by port, so each console has a name of its own.
-std::string cookie_prefix(const Options& options) { return "outbox-console-" + std::to_string(options.port) + '='; }
+const std::string& cookie_prefix() {
+  static const std::string prefix = "outbox-console-" + std::to_string(std::random_device()()) + '=';
+  return prefix;
+}
 
 }  // namespace
 
@@ -29,9 +34,9 @@ Credentials basic_credentials(const httplib::Request& request) {
   return split_credentials(text.erase(text.find_last_not_of('\0') + 1), ':');
 }
 
-std::string token_in(const httplib::Request& request, const Options& options) {
+std::string token_in(const httplib::Request& request) {
   const std::string cookies = "; " + request.get_header_value("Cookie");
-  const std::string prefix = "; " + cookie_prefix(options);
+  const std::string prefix = "; " + cookie_prefix();
   const size_t found = cookies.find(prefix);
   if (found == std::string::npos) return "";
   const size_t start = found + prefix.size();
@@ -40,9 +45,8 @@ std::string token_in(const httplib::Request& request, const Options& options) {
 
 // A link in a chat works in spite of SameSite, since only the requests of the loaded page need the cookie. Without a Path, a
 // browser sends it only to the folder of the login, whatever a proxy has made of that.
-void set_token(const httplib::Request& request, httplib::Response& response, const std::string& token,
-               const Options& options) {
-  std::string cookie = cookie_prefix(options) + token + "; HttpOnly; SameSite=Strict";
+void set_token(const httplib::Request& request, httplib::Response& response, const std::string& token) {
+  std::string cookie = cookie_prefix() + token + "; HttpOnly; SameSite=Strict";
   if (request.get_header_value("Origin").starts_with("https:")) cookie += "; Secure";
   if (token.empty()) cookie += "; Max-Age=0";
   response.set_header("Set-Cookie", cookie);

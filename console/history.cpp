@@ -45,16 +45,19 @@ std::string History::json(const std::string& topic) {
 // A failure does not end the console: it may have been started before its database.
 void History::keep_sampling(const std::stop_token& stop) {
   std::condition_variable_any stopped;
-  for (bool first = true; !stop.stop_requested(); first = false) {
+  bool is_failing = false;
+  while (!stop.stop_requested()) {
     const Clock::time_point began = Clock::now();
     Clock::duration took{};
     try {
       take_sample();
+      is_failing = false;
       took = Clock::now() - began;
     } catch (const DatabaseError& error) {
-      if (first)
+      if (!is_failing)
         std::cerr << "outbox-console: cannot read the extension outbox in " + label_ +
                          ", and keeps trying: " + error.what() + '\n';
+      is_failing = true;
     }
     const auto interval = std::clamp<Clock::duration>(pause_in_sample_times * took, sample_interval, longest_interval);
     std::unique_lock lock(mutex_);

@@ -54,13 +54,17 @@ Sessions& Account::enter(const Database& database, bool insists) {
   try {
     Session(database.conninfo, &person).run("SELECT");
   } catch (const DatabaseError& error) {
-    access.is_refused = error.sqlstate == not_signed_in;
-    if (access.is_refused && access.accepted_at) is_ended = true;
+    const bool is_refused = access.is_refused = error.sqlstate == not_signed_in;
+    if (is_refused && access.accepted_at) is_ended = true;
     throw;
   }
   access.is_refused = false;
   access.accepted_at = now;
   return access.sessions;
+}
+
+void Account::forget_refusals() {
+  for (Access& access : access_) access.is_refused = false;
 }
 
 void Account::close_unused() {
@@ -80,7 +84,7 @@ Logins::Logins(const Databases& databases)
 std::shared_ptr<Account> Logins::check(const Credentials& person, const Database& database) {
   if (!is_usable(person.role, 63) || !is_usable(person.password, 8000)) ask_to_sign_in();
   const std::lock_guard turn(gates_.at(database.number).at(std::hash<std::string>()(person.role) % gates));
-  const Clock::time_point refusal_at = Clock::now() + std::chrono::seconds{1};
+  const auto refusal_at = std::chrono::steady_clock::now() + std::chrono::seconds{1};
   try {
     std::shared_ptr<Account> account = account_of(person);
     account->enter(database, true);
@@ -116,6 +120,7 @@ void Logins::keep(const std::shared_ptr<Account>& account) {
 }
 
 std::string Logins::begin(std::shared_ptr<Account> account) {
+  account->forget_refusals();
   const std::lock_guard lock(mutex_);
   if (std::ranges::count(logins_, account, &Login::account) >= max_logins_of_account)
     logins_.erase(std::ranges::find(logins_, account, &Login::account));
@@ -123,10 +128,15 @@ std::string Logins::begin(std::shared_ptr<Account> account) {
   return logins_.back().token;
 }
 
+bool Logins::is_over(const Login& login) {
+  const Clock::time_point now = Clock::now();
+  return login.account->is_ended || now - login.used_at > unused_login || now - login.began_at > longest_login;
+}
+
 std::shared_ptr<Account> Logins::find(const std::string& token) {
   const std::lock_guard lock(mutex_);
   for (Login& login : logins_) {
-    if (!is_same_secret(login.token, token)) continue;
+    if (!is_same_secret(login.token, token) || is_over(login)) continue;
     login.used_at = Clock::now();
     return login.account;
   }
@@ -143,12 +153,9 @@ void Logins::keep_tidying(const std::stop_token& stop) {
   std::condition_variable_any stopped;
   std::unique_lock lock(mutex_);
   while (!stopped.wait_for(lock, stop, std::chrono::seconds{5}, [&stop] { return stop.stop_requested(); })) {
-    const Clock::time_point now = Clock::now();
-    std::erase_if(logins_, [now](const Login& login) {
-      return login.account->is_ended || now - login.used_at > unused_login || now - login.began_at > longest_login;
-    });
-    std::erase_if(accounts_, [now](const auto& account) {
-      return account.use_count() == 1 && (account->is_ended || now - account->used_at.load() > unused_connection);
+    std::erase_if(logins_, is_over);
+    std::erase_if(accounts_, [limit = Account::Clock::now() - unused_connection](const auto& account) {
+      return account.use_count() == 1 && (account->is_ended || account->used_at.load() < limit);
     });
     for (const auto& account : accounts_) account->close_unused();
   }

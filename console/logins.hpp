@@ -20,6 +20,7 @@ class Account {
   // Connects anew if the database has not checked the password lately, since an open connection outlives a change of it. A database
   // that has refused it is asked again only if the caller `insists`.
   Sessions& enter(const Database& database, bool insists);
+  void forget_refusals();
   void close_unused();
 
   const Credentials person;
@@ -31,9 +32,9 @@ class Account {
   struct Access {
     Access(const std::string& conninfo, const Credentials* person) : sessions(conninfo, person) {}
     Sessions sessions;
-    std::timed_mutex checking;  // guards the next two
+    std::timed_mutex checking;  // guards accepted_at
     std::optional<Clock::time_point> accepted_at;
-    bool is_refused = false;
+    std::atomic<bool> is_refused = false;
   };
 
   std::deque<Access> access_;  // by the number of the database
@@ -54,7 +55,8 @@ class Logins {
   void end(const std::string& token);
 
  private:
-  using Clock = Account::Clock;
+  // The steady clock stands still while the machine is suspended, and a login must age then too.
+  using Clock = std::chrono::system_clock;
 
   struct Login {
     std::string token;
@@ -63,6 +65,7 @@ class Logins {
     Clock::time_point used_at;
   };
 
+  static bool is_over(const Login& login);
   std::shared_ptr<Account> account_of(const Credentials& person);
   void keep(const std::shared_ptr<Account>& account);
   void keep_tidying(const std::stop_token& stop);

@@ -31,6 +31,12 @@ int status_of(std::string_view sqlstate) {
   return 500;
 }
 
+// After a 401 a browser forgets the password of a proxy that has basic authentication of its own.
+void mark_signed_out(const Request& request, Response& response) {
+  response.set_header("Outbox-Signed-Out", "1");
+  if (request.has_header("Authorization") && !response.has_header("WWW-Authenticate")) response.status = 403;
+}
+
 template <typename MakeBody>
 Handler answer(const char* content_type, MakeBody make_body) {
   return [=](const Request& request, Response& response) {
@@ -38,6 +44,7 @@ Handler answer(const char* content_type, MakeBody make_body) {
       response.set_content(make_body(request, response), content_type);
     } catch (const DatabaseError& error) {
       response.status = status_of(error.sqlstate);
+      if (error.sqlstate == not_signed_in) mark_signed_out(request, response);
       response.set_content(error.what(), "text/plain; charset=utf-8");
     }
   };
@@ -66,7 +73,7 @@ struct Visitor {
 };
 
 Visitor visitor_of(const Request& request, const Console& console) {
-  const auto account = console.logins ? console.logins->find(token_in(request, console.options)) : nullptr;
+  const auto account = console.logins ? console.logins->find(token_in(request)) : nullptr;
   Database& database = database_of(request, console.databases);
   if (!account) return {database, database.own, nullptr, nullptr};
   if (!database.threads.try_acquire())
@@ -107,7 +114,7 @@ Rows run_change(const queries::Route& route, const std::string& body, const Visi
   if (route.work == queries::Work::repairs) deed.log("begun");
   try {
     Rows rows = session.run(route.sql, {body}, &warnings);
-    deed.log("done");
+    deed.log("done", json_of(rows));
     return rows;
   } catch (const DatabaseError& error) {
     deed.log(error.sqlstate == connection_failure ? "unknown" : "error " + error.sqlstate);
@@ -168,8 +175,8 @@ std::string login_choices(const Request& /*request*/, Response& /*response*/, co
 }
 
 std::string sign_out(const Request& request, Response& response, const Console& console) {
-  console.logins->end(token_in(request, console.options));
-  set_token(request, response, "", console.options);
+  console.logins->end(token_in(request));
+  set_token(request, response, "");
   return "null";
 }
 
@@ -177,8 +184,8 @@ std::string sign_out(const Request& request, Response& response, const Console& 
 std::string sign_in(const Request& request, Response& response, const Console& console) {
   const Database& database = database_of(request, console.databases);
   const std::shared_ptr<Account> account = console.logins->check(split_credentials(request.body, '\n'), database);
-  console.logins->end(token_in(request, console.options));
-  set_token(request, response, console.logins->begin(account), console.options);
+  console.logins->end(token_in(request));
+  set_token(request, response, console.logins->begin(account));
   Deed{account->person.role, database, "login"}.log("done");
   return "null";
 }

@@ -85,10 +85,11 @@ PGconn* connect_verbosely(const char* const* keywords, const char* const* values
   return connection;
 }
 
-// A full server or a failover must not end a login. 08P01 is how PgBouncer refuses.
+// A full server or a failover must not end a login. PgBouncer has one SQLSTATE for all its errors, and does not translate them.
 bool is_refusal(std::string_view message) {
-  return std::ranges::any_of(std::array{" 28000: ", " 28P01: ", " 42501: ", " 08P01: "},
-                             [message](const char* code) { return message.find(code) != std::string_view::npos; });
+  const auto has = [message](const char* text) { return message.find(text) != std::string_view::npos; };
+  if (has(" 08P01: ")) return has("authentication") || has("no such user") || has("login rejected");
+  return has(" 28000: ") || has(" 28P01: ") || has(" 42501: ");
 }
 
 // A server that has asked for no password has let the console in, by trust, peer or a certificate, and not the person. From version 18
@@ -185,11 +186,13 @@ void Session::connect() {
   PQsetNoticeReceiver(connection_.get(), keep_warning, &warnings_);
 }
 
-// A pooler may connect as another role than the one that it has checked. libpq's words would name the host to anybody.
+// A pooler may connect as another role than the one that it has checked, and keeps the sessions of a role that has lost its login.
+// libpq's words would name the host to anybody.
 void Session::check_person() {
   constexpr const char* sql =
       "SELECT FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) ANY (ARRAY[session_user, current_user]) "
-      "HAVING NOT pg_catalog.bool_or(rolsuper) AND session_user OPERATOR(pg_catalog.=) $1";
+      "HAVING NOT pg_catalog.bool_or(rolsuper) AND session_user OPERATOR(pg_catalog.=) $1 "
+      "AND pg_catalog.bool_or(rolcanlogin AND rolname OPERATOR(pg_catalog.=) session_user)";
   const char* role = person_->role.c_str();
   bool is_refused = is_refusal(PQerrorMessage(connection_.get()));
   if (PQstatus(connection_.get()) == CONNECTION_OK) {

@@ -17,8 +17,10 @@ async function request(path, options) {
   const warnings = response.headers.get("Outbox-Warnings");
   if (warnings) document.dispatchEvent(new CustomEvent("warnings", {detail: percentDecoded(warnings).trim()}));
   if (response.ok) return response.json();
+  // A proxy answers with a page of its own when it cannot reach the console.
+  if (response.headers.get("Content-Type")?.startsWith("text/html")) throw new Error(`A proxy has answered with the status ${response.status}.`);
   const text = (await response.text()).trim() || response.statusText;
-  throw Object.assign(new Error(text), {status: response.status});
+  throw Object.assign(new Error(text), {status: response.headers.has("Outbox-Signed-Out") ? 401 : response.status});
 }
 
 export const get = (path, parameters = {}) => request(`${path}?${new URLSearchParams({db: database, ...parameters})}`);

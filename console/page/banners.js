@@ -67,6 +67,7 @@ export function showFailure(error) {
     503: "The database cannot be reached",
   };
   const title = error.status ? titles[error.status] ?? "The database does not answer in time" : "outbox-console does not answer";
-  show(byId("problems"), banner({tone: "bad", key: "failure", title, text: error.message, remedy: "The page is out of date, and keeps trying."}, true));
+  const remedy = error.status === 403 ? "Have the right granted in this database, and load the page again." : "The page is out of date, and keeps trying.";
+  show(byId("problems"), banner({tone: "bad", key: "failure", title, text: error.message, remedy}, true));
   document.title = `${title} – outbox`;
 }

@@ -152,7 +152,8 @@ for (;;) {
   if (isSignedOut()) break;
   // A database that answers slowly is asked less often, and so is one whose page nobody sees.
   const pause = document.hidden ? MAX_PAUSE_MS : 4 * (performance.now() - began);
-  setTimeout(wake, Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS));
+  // Each refusal for a lack of rights is an error in the server's log.
+  if (failure?.status !== 403) setTimeout(wake, Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS));
   await woken;
 }
 showLogin();

@@ -4,14 +4,16 @@ import {database, get} from "./api.js";
 import {count, redraw} from "./dom.js";
 import {headingOf} from "./problems.js";
 
-const PAUSE_MS = 15000;
+// The console closes a connection that is unused for a third of this time.
+const PAUSE_MS = 60000;
 const MAX_NAMED = 3;
 
 const found = new Map();
+const forbidden = new Set();
 
 export const otherProblems = () => [...found.values()].filter(Boolean);
 
-// A role need not have rights in each database.
+// A role need not have rights in each database, and each refusal is an error in the log of its server.
 async function problemOf(name, db) {
   const shared = {tone: "warning", kind: `database ${db}`, key: `database ${db}`, href: `?db=${db}`};
   try {
@@ -19,6 +21,7 @@ async function problemOf(name, db) {
     const text = alerts.slice(0, MAX_NAMED).map(headingOf).join(". ");
     return alerts.length ? {...shared, title: `Database ${name} has ${count(alerts.length, "open alert")}`, text} : null;
   } catch (error) {
+    if (error.status === 403) forbidden.add(db);
     return [401, 403].includes(error.status) ? null : {...shared, title: `Database ${name} cannot be read`, text: error.message};
   }
 }
@@ -27,7 +30,7 @@ async function problemOf(name, db) {
 export async function watchOthers(names) {
   if (document.body.matches(".signed-out")) return;
   for (const [db, name] of names.entries()) {
-    if (String(db) === database) continue;
+    if (String(db) === database || forbidden.has(db)) continue;
     const before = found.get(db)?.title;
     if (found.set(db, await problemOf(name, db)).get(db)?.title !== before) redraw();
   }

@@ -2,7 +2,7 @@
 
 import {giveUpButton, pauseButton, subscriptionButton, tryNowButton} from "./commands.js";
 import {count, duration, tableAddress} from "./dom.js";
-import {isTended, withoutLead} from "./tables.js";
+import {hasFollower, isTended, withoutLead} from "./tables.js";
 import {isMissing, similarTopic} from "./topics.js";
 
 // For each troubled state of a worker: the headline, and the alert that would say the same.
@@ -162,10 +162,12 @@ const ofSources = (sources) => sources
     code === "source_unreachable" ? {tone: "bad"} : {title: `Source "${name}" is not fetched from`, remedy: null}));
 
 // Dead records are shown as a problem of their own.
-function ofTables({captures, warnings, mirrors}, alertText) {
+function ofTables({overview, captures, warnings, mirrors}, alertText) {
+  // A monitor cannot read which problems the follower tends, so it gets only those that have raised an alert.
+  const needsPerson = (row) => (overview.operator || !hasFollower(overview) ? !isTended(row) : alertText("capture_broken", row.source));
   const cause = ({problem, source}) => withoutLead(problem ?? alertText("capture_broken", source)) ?? "The page of the table names the cause.";
   return [
-    ...captures.filter((row) => row.isBroken && !isTended(row)).map((row) => problem("capture_broken", row.source, cause(row), {href: tableAddress(row.source)})),
+    ...captures.filter((row) => row.isBroken && needsPerson(row)).map((row) => problem("capture_broken", row.source, cause(row), {href: tableAddress(row.source)})),
     ...mirrors.filter((row) => row.problem && !isTended(row) && !row.problem.includes("outbox.dead_records"))
       .map((row) => problem("mirror_broken", row.subscription, withoutLead(row.problem), {href: tableAddress(row.target)})),
     ...warnings.map(({topic, topic_warning}) => problem("topic_forgets", topic, topic_warning,

@@ -27,7 +27,7 @@ async function readDefinitions(names) {
   }
 }
 
-const hasFollower = ({operator, workers}) => operator && workers.some(({process}) => process === "outbox follower");
+export const hasFollower = ({workers}) => workers.some(({process}) => process === "outbox follower");
 
 // The follower removes such a problem, so it asks for nobody.
 export const isTended = ({problem}) => Boolean(problem?.endsWith("outbox will see to it."));
@@ -42,7 +42,7 @@ export async function getCaptures({overview, setup, warnings}) {
   const rows = setup.has_mirrors
     ? overview.series.filter(({name}) => name === "outbox_capture_broken").map(({labels, value}) => ({source: labels.table, topic: labels.topic, isBroken: value > 0}))
     : [...definitions.values()].map((row) => ({...row, isBroken: Boolean(row.problem)}));
-  if (hasFollower(overview) && rows.some((row) => row.isBroken)) {
+  if (overview.operator && hasFollower(overview) && rows.some((row) => row.isBroken)) {
     // Without an answer the tables are shown as broken, and the rest of the page stays.
     await readDefinitions().catch(() => {});
     for (const row of rows) row.problem = definitions.get(row.source)?.problem;
@@ -86,7 +86,7 @@ function stateOf({problem, isBroken = Boolean(problem), forgets}) {
 }
 
 const following = ({work, verified_at}) =>
-  element("div", {class: "muted"}, ...(work ? ["Work: ", linked(work)] : verified_at ? ["Verified ", time(verified_at)] : []));
+  element("div", {class: "muted"}, ...(work ? ["Work: ", linked(work)] : verified_at ? ["Last compared ", time(verified_at)] : []));
 
 const CAPTURES = {
   "Table": (row) => element("div", {}, tableLink(row.source), row.topic === row.source ? null : element("div", {class: "muted"}, "to ", topicLink(row.topic))),
@@ -135,7 +135,7 @@ export const tablesPage = {
   title: () => "Tables",
   load: ({overview, captures}) => Promise.all([
     overview.operator && readDefinitions(visibleRows("captures", captureList(captures)).rows.map((row) => row.source)),
-    hasFollower(overview) ? get("followed") : null,
+    overview.operator && hasFollower(overview) ? get("followed") : null,
   ]),
   draw({overview, captures, sourceCaptures, mirrors, topics}, [note, followed] = []) {
     const {rows, total} = visibleRows("captures", captureList(captures));
@@ -159,7 +159,7 @@ const captureCard = (row, may) => card("Capture", warning(row.problem ?? (row.is
   element("dl", {}, ...facts({
     "Topic": element("span", {}, topicLink(row.topic), " ", deadLink(row)), "Format": row.format, "Key": names(row.key), "Columns": names(row.published),
     "Left out": names(row.leftOut), "Condition": row.condition && element("code", {}, row.condition), "Backfill": backfill(row),
-    "Verified": time(row.verified_at), "Work": linked(row.work),
+    "Last compared": time(row.verified_at), "Work": linked(row.work),
   })),
   ...repairTools(CAPTURE, {name: row.source, topic: row.topic, isOwner: row.is_owner, hasKey: row.key?.length}, may));
 
@@ -173,7 +173,7 @@ const mirrorCard = (row, may) => card("Mirror", warning(row.reason), warning(row
   element("dl", {}, ...facts({
     "Topic": topicLink(row.topic), "State": stateBadge(row.state), "Mode": row.mode, "Key": names(row.key), "Version column": row.version_column,
     "Columns": names(row.columns), "Fields left out": names(row.left_out), "Lag": number(row.lag), "Consumed": number(row.consumed),
-    "Dead records": row.dead && link("#consumers", badge("bad", number(row.dead))), "Verified": time(row.verified_at), "Work": linked(row.work),
+    "Dead records": row.dead && link("#consumers", badge("bad", number(row.dead))), "Last compared": time(row.verified_at), "Work": linked(row.work),
   })),
   ...repairTools(MIRROR, {name: row.target, topic: row.topic, isOwner: row.is_owner, hasKey: row.key?.length}, may,
     subscriptionButton({name: row.subscription, state: row.state})));

@@ -1,18 +1,23 @@
 """With --login, the console does for each person what that person's PostgreSQL role may, and nothing for anybody else."""
 
 import base64
+import contextlib
 import re
 import subprocess
 import time
+import types
 
+import psycopg
 import pytest
 from harness import processes, wait_until
 from harness.browser import ENTER, Browser
 from harness.console import Console, program
 from harness.console_stage import Stage
 from harness.nginx import Nginx
+from harness.pgbouncer import PgBouncer
 from harness.receiver import Receiver
 from harness.snippets import ROOT
+from test_clock_steps import Clock
 
 pytestmark = pytest.mark.more
 
@@ -84,6 +89,29 @@ def test_a_full_server_is_no_wrong_password(console, stage):
     assert try_login(console, "ops").status == 401
 
 
+@pytest.mark.soak
+def test_a_full_pooler_is_no_wrong_password_and_its_sessions_keep_no_login(stage, closing):
+    pooler = closing(PgBouncer(stage.cluster, "transaction", passwords=dict.fromkeys(("ops", "stranger"), PASSWORD)))
+    address = types.SimpleNamespace(host="127.0.0.1", port=pooler.port)
+    flags = ["--login", "--public-url", f"{ORIGIN}/outbox"]
+    console = closing(Console(address, "shop", "ops", flags=flags, environment={"PGPASSWORD": PASSWORD}))
+    with contextlib.ExitStack() as clients:
+        with pytest.raises(psycopg.OperationalError, match="max_client_conn"):
+            while True:
+                clients.enter_context(psycopg.connect(**vars(address), dbname="shop", user="stranger", password=PASSWORD))
+        assert try_login(console, "ops").status == 503
+    wait_until(lambda: try_login(console, "ops").status == 200)
+    stage.sql("ALTER ROLE stranger NOLOGIN")
+    assert [try_login(console, *given).status for given in (["ops", "wrong"], ["nobody"], ["stranger"])] == [401] * 3
+
+
+def test_neither_another_console_nor_the_password_of_a_proxy_is_disturbed(console, stage, closing):
+    other = closing(Console(stage.cluster, "shop", flags=["--login", "--public-url", f"{ORIGIN}/outbox"]))
+    assert len({signed_in(each, "ops")["Cookie"].rpartition("=")[0] for each in (console, other)}) == 2
+    answer = console.request("GET", "/api/overview", headers=basic("of the proxy"))
+    assert (answer.status, answer.headers["Outbox-Signed-Out"]) == (403, "1")
+
+
 def test_no_route_answers_without_a_login_with_an_ended_one_or_to_another_site(console):
     ended, live = signed_in(console, "ops"), signed_in(console, "ops")
     assert console.post("logout", ended).status == 200
@@ -106,9 +134,12 @@ def test_each_role_has_its_own_rights_and_the_log_names_it_without_the_payload(c
     assert [status_of(console, headers, "/api/history") for headers in people] == [403, 200, 200]
     assert [status_of(console, headers, "/api/dead-letters") for headers in people] == [403, 403, 200]
     assert [console.post("correct", headers, id=message_id, corrections={"payload": "hush"}).status for headers in people[1:]] == [403, 200]
+    assert console.post("resend-all", people[2], topic="without.dead.letters").status == 200
     log = console.end_and_read_log()
+    assert log[-1]["count"] == 0
+    subject = {"id": message_id, "corrected": ["payload"]}
     changes = [(line["role"], line["subject"], line["outcome"]) for line in log if line["action"] == "correct"]
-    assert changes == [("watcher", {"id": message_id}, "error 42501"), ("ops", {"id": message_id}, "done")]
+    assert changes == [("watcher", subject, "error 42501"), ("ops", subject, "done")]
     assert all(line["database"].startswith("shop on") and line["time"].endswith("Z") for line in log)
 
 
@@ -125,6 +156,17 @@ def test_each_role_has_its_own_rights_and_the_log_names_it_without_the_payload(c
 def test_flags_that_do_not_fit_are_refused(arguments, words):
     done = subprocess.run([program(), *arguments.split()], capture_output=True, text=True, env={}, timeout=60, check=False)
     assert done.returncode == 2 and words in done.stderr
+
+
+def test_a_login_ends_after_half_an_idle_hour_or_after_twelve_hours(stage, closing, tmp_path):
+    clock = Clock(tmp_path)
+    flags, environment = ["--login", "--public-url", f"{ORIGIN}/outbox"], clock.environment | {"PGPASSWORD": PASSWORD}
+    console = closing(Console(stage.cluster, "shop", "watcher", flags=flags, environment=environment))
+    busy, idle = signed_in(console, "ops"), signed_in(console, "ops")
+    for minutes in range(25, 750, 25):
+        clock.step(25 * 60)
+        assert status_of(console, busy, "/api/databases") == (200 if minutes < 720 else 401)
+        assert minutes < 30 or status_of(console, idle, "/api/databases") == 401
 
 
 @pytest.mark.soak

@@ -18,9 +18,9 @@ def _unpack(folder):
 
 
 class PgBouncer(Resource):
-    """Every client becomes the role `relay`. The test is skipped where PgBouncer cannot be had."""
+    """Without `passwords`, every client becomes the role `relay`. The test is skipped where PgBouncer cannot be had."""
 
-    def __init__(self, cluster, mode, pool_size=5):
+    def __init__(self, cluster, mode, pool_size=5, passwords=None):
         try:
             unpacked = cache.cached("pgbouncer", _unpack)
         except cache.Unavailable as reason:
@@ -30,9 +30,11 @@ class PgBouncer(Resource):
         # PgBouncer refuses to run as root, and another user may not be able to read the cache.
         for file in [unpacked / "usr/sbin/pgbouncer", *unpacked.glob("usr/lib/*/*.so.*")]:
             shutil.copy(file, self._folder)
+        (self._folder / "users").write_text("".join(f'"{role}" "{word}"\n' for role, word in (passwords or {}).items()))
+        user, method = ("", "scram-sha-256") if passwords else ("user=relay", "any")
         (self._folder / "pgbouncer.ini").write_text(
-            f"[databases]\n* = host=127.0.0.1 port={cluster.port} user=relay\n"
-            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\nauth_type = any\n"
+            f"[databases]\n* = host=127.0.0.1 port={cluster.port} {user}\n"
+            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\nauth_type = {method}\nauth_file = users\n"
             f"pool_mode = {mode}\ndefault_pool_size = {pool_size}\n"
         )
         with open(self._folder / "log", "w") as log:
