@@ -98,7 +98,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON outbox._shapes, outbox._change_cause_list, outbox._present_causes, outbox._worded_findings',
     'SELECT ON outbox._leaving_backlog',
     'SELECT ON outbox._origin, outbox._all_differences, outbox._agents, outbox._defaulted_columns',
-    'SELECT ON outbox._known_differences',
+    'SELECT ON outbox._known_differences, outbox._lasting_causes, outbox._local_causes',
     'SELECT ON outbox._difference, outbox._differences, outbox._capture_problems, outbox._relay_schema',
     'SELECT (source, definition, numbered_in, numbering, seen, members) ON outbox._captured',
     'SELECT ON outbox.followed_schemas, outbox.left_out_tables, outbox._consents, outbox._own_order',

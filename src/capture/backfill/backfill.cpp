@@ -3,6 +3,7 @@
 #include "capture/backfill/steps.hpp"
 #include "capture/state.hpp"
 #include "citus/citus.hpp"
+#include "net/heap.hpp"
 #include "pg/error.hpp"
 
 namespace outbox::capture {
@@ -54,6 +55,7 @@ class Backfill {
     else
       ereport(NOTICE, (errmsg("backfill of %s is complete with %lld rows", name_, rows),
                        has_left ? 0 : errdetail("They may still wait for Kafka; see outbox.workers.")));
+    net::trim_heap();  // A pooled session would keep the tens of MB in which the search for a problem was planned.
   }
 
   Oid table_;

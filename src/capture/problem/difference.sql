@@ -129,6 +129,11 @@ RETURNS TABLE (cause text, subjects text[], description text, remedy text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
+  -- Few tables have a cause, and planning the two halves one after the other takes 10 MB less.
+  PERFORM FROM outbox._lasting_causes WHERE source = captured;
+  IF NOT FOUND AND NOT EXISTS (SELECT FROM outbox._local_causes WHERE source = captured) THEN
+    RETURN;
+  END IF;
   RETURN QUERY
   SELECT present.cause, present.subjects, present.description, present.remedy
   FROM outbox._present_causes AS present
