@@ -102,6 +102,34 @@ COMMENT ON FUNCTION outbox._end_following IS 'stops following a schema, if it is
 
 -- ---- at the original
 
+-- Few people know the columns of the frameworks that they use. A name proves nothing, so no column is left out for it.
+CREATE FUNCTION outbox._warn_of_secrets(schema_name name) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  suspects constant text[] := ARRAY(
+    SELECT named.relname || '.' || attname
+    FROM outbox._captures AS capture
+    JOIN outbox._table_names AS named ON named.oid = capture.source
+    JOIN pg_attribute ON attrelid = capture.source
+    WHERE named.schema = schema_name
+      AND attname ~* '(password|passwd|secret|token|(api|private|session)_?key)(_?(hash|digest))?$'
+      AND atttypid <> 'boolean'::regtype
+      AND (capture.columns IS NULL OR attname = ANY (capture.columns || capture.key))
+      AND NOT outbox._is_excluded(attname, capture.exclude)
+    ORDER BY 1);
+BEGIN
+  IF suspects <> '{}' THEN
+    RAISE WARNING USING
+      MESSAGE = format('schema "%s" publishes columns whose names suggest secrets', schema_name),
+      DETAIL = format('They are %s.', array_to_string(suspects, ', ')),
+      HINT = 'Unless that is wanted, roll back, and name these columns or their tables in exclude. '
+             'Records that were sent stay in Kafka.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_secrets IS 'names the published columns of a schema that look like secrets';
+
 CREATE FUNCTION outbox._follow_original(caller text, schema_name name, follow boolean, holder_named text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -112,7 +140,7 @@ BEGIN
     PERFORM outbox._withhold_topics(outbox._begin_following(caller, schema, false, topic_prefix))
     FROM outbox._captured_schema
     WHERE schema = schema_name;
-    PERFORM outbox._note_owners(schema_name);
+    PERFORM outbox._note_owners(schema_name), outbox._warn_of_secrets(schema_name);
   ELSIF NOT follow THEN
     PERFORM outbox._end_following(schema_name, false);
   END IF;

@@ -1,6 +1,6 @@
 // Gets a chunk of a source's rows, and appends those that the relay does not have to the log, with their ids and times. C++ code.
 //
-// The columns of the log cannot change, so a message names its source in the *origin header* (shared::source_header). That header puts
+// The columns of the log cannot change, so a message names its source in the *source header* (shared::source_header). That header puts
 // the message under the lease of the source. Kafka does not get it (claim/fetch.cpp). Whoever appends the message again must strip it,
 // as resend and replay do, or the copy would need a lease too and could be withdrawn, although no source would bring it again.
 #pragma once

@@ -177,3 +177,12 @@ def test_an_exclusion_outlasts_a_name_that_no_look_has_seen(source):
     source.sql("SELECT outbox.capture('persons'); INSERT INTO persons VALUES (22, 'v', 'hush', 's')", user="app")
     sent = source.sql("SELECT convert_from(payload, 'UTF8')::json FROM outbox._outgoing ORDER BY id", user="owner")
     assert sent == [({"id": number, "v": "v", "shown": "s"},) for number in (21, 22)]
+
+
+def test_following_names_the_published_columns_that_look_like_secrets(source):
+    details = []
+    with source.connect() as session:
+        session.add_notice_handler(lambda notice: details.append(notice.message_detail))
+        session.execute('CREATE TABLE u (id int PRIMARY KEY, password text, "apiKey" text, has_token boolean, token_count int)')
+        session.execute("SELECT outbox.capture_schema('public', exclude => '{u.password}', follow => true)")
+    assert details == ["They are u.apiKey."]

@@ -69,6 +69,10 @@ BEGIN
     exclude := coalesce(exclude, its.exclude, earlier.exclude);
     PERFORM outbox._take_mirrors(caller, its);
     PERFORM outbox._begin_following(caller, schema_name, true, coalesce(prefix, its.topic_prefix, earlier.prefix, ''));
+    IF its.topic IS NULL THEN
+      RAISE NOTICE 'the tables of schema % are created and filled in the background', copy
+      USING HINT = 'See outbox.mirrors and outbox.followed_schemas.';
+    END IF;
   ELSIF NOT follow AND its.is_copy THEN
     PERFORM outbox._end_following(schema_name, true);
     UPDATE outbox._mirror SET exclude = its.exclude, topic_prefix = its.topic_prefix
