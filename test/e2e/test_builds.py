@@ -42,8 +42,7 @@ def test_without_the_library_make_stops_and_names_both_ways(tmp_path):
     assert run(*make, "PROTOBUF=no", PKG_CONFIG_PATH=str(tmp_path)).returncode == 0
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(3600)  # its build waits for those for the other versions of PostgreSQL
+@pytest.mark.soak
 def test_a_build_without_protobuf_refuses_it_and_its_mirror_waits_for_a_build_with_it(without_protobuf, make_cluster, kafka, unique):
     assert "protobuf" not in run("ldd", f"{folder_of(without_protobuf, 'pkglibdir')}/outbox.so").stdout.replace("pg-no-protobuf", "")
     topic = kafka.create_topic(unique, partitions=1)

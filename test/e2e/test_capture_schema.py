@@ -78,7 +78,7 @@ def test_a_backfill_of_a_schema_goes_on_after_a_cancel(shared_cluster, database,
     assert session.execute("SELECT count(*), (SELECT count(problem) FROM outbox.captures) FROM outbox.messages").fetchone() == (12, 0)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_hundreds_of_tables_are_captured_and_mirrored_beside_traffic(cluster, kafka, unique):
     names = [f"t{n}" for n in range(size(20, 500))]
     copy = cluster.createdb("copy")

@@ -114,6 +114,7 @@ def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
+@pytest.mark.soak
 def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded(browser, stage):
     ids = stage.enqueue_many(3, b'{"order": 43}', topic="sales.ordres")
     browser.wait_text("#problems", '"sales.ordres" is held up', "unknown to Kafka", 'Did you mean "sales.orders"?')

@@ -90,6 +90,7 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
     assert_fast(max(seconds.values()) < 1, str(seconds))
 
 
+@pytest.mark.soak
 def test_every_page_works_with_the_sql_of_0_3(browser, make_cluster, embedded, closing):
     pg_config, folder = released.copy_server()
     closing(contextlib.ExitStack()).callback(processes.remove_folder, folder)

@@ -65,7 +65,7 @@ def test_ten_migrations_cost_one_backfill(follow):
     assert len(pair.records("t")) == 2 * 20
 
 
-@also_at_a_source(marks=())
+@also_at_a_source()
 def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     users = "CREATE TABLE users (id int PRIMARY KEY, hush_word text); INSERT INTO users VALUES (1, 'hush')"
     future = "{hush_*, cards.hush_pin, *.hush_key, pans.hush_a, people.hush_b}"

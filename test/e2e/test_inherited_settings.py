@@ -152,6 +152,7 @@ def serializable_writer(cluster, database):
         yield
 
 
+@pytest.mark.soak
 def test_settings_of_the_whole_server_do_not_touch_launcher_and_worker(cluster, embedded):
     topic = embedded.create_topic("t")
     settings = known(cluster, SETTINGS)

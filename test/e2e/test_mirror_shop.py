@@ -70,7 +70,7 @@ MIGRATIONS = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_shop_in_avro_is_equal_across_migrations_under_traffic(cluster, kafka, unique, closing):
     registry, random, copy = closing(Registry(compatibility="BACKWARD")), seeded("avro"), cluster.createdb("copy")
     for dbname in ("postgres", copy):

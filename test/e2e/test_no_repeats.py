@@ -81,7 +81,7 @@ def test_only_an_equal_record_counts_and_a_key_is_sent_from_its_first_missing_me
     assert sent == {key: [f"{key}2", f"{key}3"] for key in "bcdef"}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_beyond_its_limit_the_check_says_so_and_reads_a_small_topic_whole(forgetful, kafka, unique):
     busy, quiet = (kafka.create_topic(f"{unique}-{name}", partitions=1) for name in ("busy", "quiet"))
     standby = forgetful(kafka, [busy, quiet], "SELECT outbox.enqueue(t, i::text, 'k') FROM unnest(%s::text[]) t, generate_series(1, 100) i")

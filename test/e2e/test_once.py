@@ -106,6 +106,7 @@ def test_a_call_deletes_a_few_old_keys_and_each_kind_has_its_own_retention(make_
     assert left_after(f"{consume}, {consume}", "8 days", kinds="c") == {"c": 1, "d": 2}
 
 
+@pytest.mark.soak
 def test_maintenance_deletes_the_old_keys_that_no_call_does(shared_cluster, database):
     shared_cluster.psql(
         """BEGIN;

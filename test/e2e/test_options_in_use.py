@@ -56,7 +56,7 @@ def test_a_file_that_cannot_be_a_secret_is_named_with_the_cause(cluster):
         wait_unconfigured(cluster, "postgres", f'cannot use the file "{name}" of "sasl.password.file": {cause}')
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_publishing_and_subscriptions_log_in_with_the_new_content_of_a_file(cluster, make_real_kafka, unique):
     kafka = make_real_kafka(SUPER_ALICE, secure=True)
     topic = kafka.create_topic(unique, partitions=1)

@@ -46,6 +46,7 @@ def test_the_order_of_each_key_stays_while_requests_fail_for_the_moment(cluster,
 
 
 @pytest.mark.parametrize("what", ["the topic is created again", "partitions are added"])
+@pytest.mark.soak
 def test_the_order_stays_when_the_leader_of_a_partition_that_is_new_comes_late(what, cluster, kafka, unique):
     topics = [kafka.create_topic(f"{unique}_{n}", partitions=1) for n in range(15)]
     failed = set()

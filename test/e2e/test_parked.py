@@ -197,7 +197,7 @@ def test_who_may_write_nowhere_is_told_which_right_is_missing_as_long_as_it_is(c
     wait_until(lambda: not told(), 10)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_topic_that_is_forbidden_and_then_granted_gets_everything_in_order(cluster, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique, partitions=2)
     secure_kafka.grant("alice", "Describe", topic=topic)  # it is there, and may not be written to

@@ -23,7 +23,7 @@ def relay(make_cluster):
     return make_cluster({"outbox.source_timeout": "2s"})
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_shop_is_equal_in_a_mirror_after_source_and_relay_were_killed_during_the_backfill(source, relay, make_cluster, kafka, unique):
     copy, random = make_cluster(), seeded("shop at a source")
     source.sql(shop.SCHEMA + f"INSERT INTO visits (score) SELECT generate_series(1, {size(4000, 200_000)})")

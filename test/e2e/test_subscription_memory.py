@@ -34,7 +34,7 @@ def megabytes_to_consume(cluster, kafka, topic, subscriptions, records, when_up_
     return peak
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_fifty_subscriptions_with_a_backlog_share_one_budget(cluster, kafka, unique):
     topic, records = kafka.create_topic(unique), size(15_000, 150_000)
     for _ in range(3):
