@@ -313,6 +313,7 @@ OF_PRODUCERS |= {f"SELECT on {name}" for name in ("_present_causes", "_worded_fi
 OF_PRODUCERS |= {f"{right} on _own_schemas" for right in ("SELECT", "INSERT", "UPDATE", "DELETE")}
 OF_PRODUCERS |= {"allow_repair", "_send_former_key", "SELECT on _agents", "SELECT on _defaulted_columns"}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "_consents", "_own_order", "_leaving_backlog")}
+OF_PRODUCERS |= {"SELECT on _lasting_causes", "SELECT on _local_causes"}
 SHOW_ONLY_NAMES = {"avro_schema", "_declared_for", "_declared_meanwhile", "_reasons_to_leave_out", "_problem_of_followed"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower"}
