@@ -67,8 +67,9 @@ void Feed::pop(std::size_t count) {
 
 void Feed::receive() {
   const bool has_reconnected = fetcher_->is_fetching() && fetcher_->client().reconnects() != reconnects_;
-  if (!fetcher_->has_received() && !fetcher_->has_pause() && !has_reconnected) return;
-  const Found found = keep(fetcher_->take_received());
+  const bool has_news = fetcher_->has_received() || fetcher_->has_pause() || has_reconnected;
+  Found found = has_news ? keep(fetcher_->take_received()) : Found{};
+  found.restart |= fetcher_->was_interrupted();
   if (!found.restart && !found.other_log) return;
   found_ = found;
   stop_all();
@@ -92,7 +93,7 @@ Feed::Found Feed::fill(std::size_t allowance) {
   constexpr std::uint64_t many = 16;
   const bool in_gap = behind_ && fetcher_->empty_fetches() >= many && !std::exchange(has_met_gap_, true);
   const bool resized = (in_gap && size_.pass_gap()) || size_.fit(allowance);
-  found.restart |= resized;
+  found.restart |= resized || fetcher_->was_interrupted();
   if (found.restart || found.other_log) stop_all();
   if (resized) fetcher_.reset();
   return found;

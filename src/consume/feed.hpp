@@ -3,8 +3,8 @@
 //
 // An offset means something only on the log that it came from, and a topic can be made anew, lose its end, or be mirrored to another
 // cluster. So a partition is always fetched from the last record that was consumed. If another record stands there, or between there and
-// the position, it is another log. If none does, compaction or retention has removed it, and nothing is known. After a reconnect all
-// partitions are started in this way again.
+// the position, it is another log. If none does, compaction or retention has removed it, and nothing is known. After a reconnect or a
+// refused fetch, all partitions are started in this way again.
 #pragma once
 
 #include <deque>

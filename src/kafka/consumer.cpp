@@ -1,13 +1,27 @@
 #include "kafka/consumer.hpp"
 
+#include <syslog.h>
+
+#include <algorithm>
+
 #include "kafka/conf.hpp"
 #include "kafka/failure.hpp"
 
 namespace outbox::kafka {
 
+namespace {
+
+// The first ID that librdkafka learns replaces one of zeros, in Base64.
+bool tells_of_new_topic_id(std::string_view line) {
+  return line.find(" changed id from ") != std::string_view::npos &&
+         line.find(" from AAAAAAAAAAAAAAAAAAAAAA") == std::string_view::npos;
+}
+
+}  // namespace
+
 Consumer::Consumer(const std::vector<Property>& defaults, const std::vector<Property>& properties,
                    const std::vector<Property>& fixed)
-    : scrub_(properties) {
+    : scrub_(properties), wants_debug_(std::ranges::count(properties, "debug", &Property::first) > 0) {
   std::vector<Property> ours = defaults;
   ours.emplace_back("client.id", "outbox");
   Conf conf(ours, properties);
@@ -71,6 +85,8 @@ std::vector<LogLine> Consumer::poll(const OnError& on_error) {
       if (on_error) on_error(rd_kafka_event_error(event.get()), reason);
       if (fetches_ > 0) reconnects_++;
     } else if (rd_kafka_event_log(event.get(), &facility, &text, &severity) == 0) {
+      if (tells_of_new_topic_id(text)) reconnects_++;
+      if (severity == LOG_DEBUG && !wants_debug_) continue;
       // The foreign server has options for producers, too.
       if (std::string_view(facility) != "CONFWARN") log_.add(severity, scrub_(text), Clock::now());
     }

@@ -35,7 +35,7 @@ class Consumer {
   std::vector<LogLine> poll(const OnError& on_error = {});
   [[nodiscard]] HealthWatch& health() { return health_; }
   [[nodiscard]] const HealthWatch& health() const { return health_; }
-  // Grows when a connection fails or is made after a fetch. The next records may come from another log.
+  // Grows when a connection fails or is made after a fetch, or when a topic was recreated. The next records may come from another log.
   [[nodiscard]] std::uint64_t reconnects() const { return reconnects_; }
   // How many were answered.
   [[nodiscard]] std::uint64_t fetches() const { return fetches_; }
@@ -44,6 +44,7 @@ class Consumer {
   void watch_connections(rd_kafka_conf_t* conf);
 
   Scrubber scrub_;
+  bool wants_debug_;  // the operator has set that option
   Log log_;
   HealthWatch health_;
   Callbacks callbacks_{health_};

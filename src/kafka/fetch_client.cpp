@@ -6,6 +6,8 @@ namespace {
 
 // Since 2.2 a broker's thread looks at a full queue again after fetch.queue.backoff.ms. Before, it sleeps for a second.
 bool has_queue_backoff() { return rd_kafka_version() >= 0x020200ff; }
+// Since 2.5 a topic is fetched by its ID. Only the debug log tells when that has changed; see Consumer::reconnects().
+bool has_topic_ids() { return rd_kafka_version() >= 0x020500ff; }
 
 std::vector<Property> options_of_fetcher(std::size_t fetch_bytes, const std::vector<Property>& fixed) {
   std::vector<Property> options{
@@ -18,10 +20,11 @@ std::vector<Property> options_of_fetcher(std::size_t fetch_bytes, const std::vec
       {"fetch.max.bytes", std::to_string(fetch_bytes)},
       {"max.partition.fetch.bytes", std::to_string(fetch_bytes)},
       {"fetch.wait.max.ms", "250"},  // a partition that is started joins only the next fetch
-      // Long enough for the topic to be reported as missing: librdkafka would go on at the old offset in a new one of that name.
+      // Long enough for Fetcher::was_interrupted(): librdkafka would go on at the old offset in a new topic of the same name.
       {"fetch.error.backoff.ms", "2000"},
   };
   if (has_queue_backoff()) options.emplace_back("fetch.queue.backoff.ms", "5");
+  if (has_topic_ids()) options.emplace_back("debug", "metadata");  // librdkafka adds it to the operator's list
   options.insert(options.end(), fixed.begin(), fixed.end());
   return options;
 }

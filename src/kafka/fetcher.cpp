@@ -174,6 +174,15 @@ bool Fetcher::is_behind() const {
   });
 }
 
+// The answer for a partition with an error has no high watermark. Each look takes locks of librdkafka, so most calls leave it out.
+bool Fetcher::was_interrupted() {
+  const auto now = Clock::now();
+  if (now < look_at_) return false;
+  look_at_ = now + std::chrono::milliseconds{250};
+  return std::ranges::any_of(
+      started_, [this](const auto& entry) { return entry.second.read_up_to >= 0 && high_watermark(entry.first) < 0; });
+}
+
 // A broker fills its answer from the first partitions of the request, and after a full queue librdkafka begins with the same ones. So
 // while a partition with records has not been served for a second, those that are served and have more pause. That ends after a second
 // without records, as the broker of the one that waits may be away. True: a partition was started or stopped.

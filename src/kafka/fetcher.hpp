@@ -65,6 +65,9 @@ class Fetcher {
   [[nodiscard]] bool has_pause() const;
   // Whether Kafka has more than was taken, or has not answered yet.
   [[nodiscard]] bool is_behind() const;
+  // A broker has just refused a partition that it had served, and librdkafka will try again without telling. That shows only until the
+  // next fetch, so the caller asks at least once a second.
+  bool was_interrupted();
   [[nodiscard]] bool is_fetching() const { return !started_.empty(); }
   // Since take() last had something.
   [[nodiscard]] std::uint64_t empty_fetches() const { return client().fetches() - fetches_when_taken_; }
@@ -94,6 +97,7 @@ class Fetcher {
   std::map<std::int32_t, std::int64_t> failed_at_;  // the offset that was to come next
   Clock::time_point taken_at_ = Clock::now();       // when take() last had something
   std::uint64_t fetches_when_taken_ = 0;
+  Clock::time_point look_at_{};  // for was_interrupted()
 };
 
 }  // namespace outbox::kafka

@@ -1,10 +1,11 @@
 """A function that fails, and positions that Kafka does not have any more."""
 
 import json
+import shutil
 
 import psycopg
 import pytest
-from harness import wait_until
+from harness import cache, current_librdkafka, processes, wait_until
 from harness.subscriber import Subscriber
 
 FAILS_FOR_X = "IF payload = 'x' THEN RAISE 'no x please'; END IF;"
@@ -93,9 +94,27 @@ def test_a_topic_that_stays_deleted_stops_it(subscriber, cluster, kafka):
     subscriber.wait("state = 'stopped' AND code = 'topic_deleted'")
 
 
+@pytest.fixture(scope="module", params=["installed", "current"])
+def with_librdkafka(request):
+    """The environment of a server. Its user may not be able to read the cache."""
+    if request.param == "installed":
+        yield {}
+        return
+    try:
+        libraries = current_librdkafka.prefix() / "lib"
+    except cache.Unavailable as reason:
+        pytest.skip(f"no current librdkafka: {reason}")
+    folder = processes.make_folder("librdkafka-", for_server=True)
+    shutil.copytree(libraries, folder / "lib", symlinks=True)
+    yield {"LD_LIBRARY_PATH": str(folder / "lib")}
+    processes.remove_folder(folder)
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("_turn", range(4))
-def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_position(subscriber, kafka, _turn):
+def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_position(make_cluster, with_librdkafka, kafka, unique, _turn):
+    cluster = make_cluster(environment=with_librdkafka)
+    subscriber = Subscriber(cluster, kafka, kafka.create_topic(unique, partitions=2))
     subscriber.produce("abc")
     subscriber.subscribe()
     subscriber.wait_got("abc")
@@ -104,6 +123,7 @@ def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_
     subscriber.produce("12345")
     subscriber.wait("code = 'topic_recreated'")
     assert subscriber.got() == "abc"
+    assert "changed id" not in cluster.log
 
 
 @pytest.mark.slow
