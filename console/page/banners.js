@@ -4,7 +4,7 @@ import {breakable, byId, count, element, link, linked, number, show} from "./dom
 import {isOn} from "./problems.js";
 
 const MAX_IN_FULL = 2;
-const MAX_SHOWN = 6;
+const MAX_SHOWN = 5;
 const MAX_NAMED = 3;
 
 function merged(problems) {

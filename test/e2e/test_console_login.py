@@ -17,6 +17,7 @@ from harness.nginx import Nginx
 from harness.pgbouncer import PgBouncer
 from harness.receiver import Receiver
 from harness.snippets import ROOT
+from harness.waiting import poll
 from test_clock_steps import Clock
 
 pytestmark = pytest.mark.more
@@ -207,6 +208,15 @@ def test_behind_nginx_an_operator_follows_the_link_of_an_alert_and_resends(stage
     for scheme in ("light", "dark"):
         browser.set_colour_scheme(scheme)
         browser.check_widths(f"login-{scheme}")
+    sign_in("stranger")
+    browser.wait_text("#problems", "This role may not read the outbox")
+    # Each refusal is an error in the server's log.
+    asked = "performance.getEntriesByType('resource').filter(({name}) => name.includes('api/overview')).length"
+    before = browser.evaluate(asked)
+    assert before > 0 and not poll(lambda: browser.evaluate(asked) > before + 1, 8)
+    browser.click("header", "Sign out")
+    browser.find(".signed-out")
+    browser.open(event["url"])
     sign_in("watcher")
     browser.wait_text("#connection", "role watcher")
     browser.wait_text("main", "This role may not read or change messages")
