@@ -164,13 +164,22 @@ def test_a_clone_on_the_same_relay_is_a_problem_until_it_is_dropped(follow, opti
     sources = "SELECT source FROM outbox.source_captures WHERE problem ~ 'may be a clone' ORDER BY 1"
     pair.relay.wait(lambda: [name for (name,) in pair.relay.rows(sources)] == blamed)
     pair.relay.wait(lambda: any(code == "capture_broken" and "may be a clone" in text for code, _, text in pair.relay.alerts()), 120)
+    clone.sql("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 'cloned'), (99, 'cloned')", user="app")
+    if options:
+        pair.copy.wait_alert("subscription_failing")
+        origin = clone.value("SELECT outbox.origin()")
+        pair.copy.run(f"SELECT outbox.mirror_schema('public', accept_origin => '{origin}')")
+    pair.copy.wait("SELECT count(*) = 2 FROM t WHERE v = 'cloned'")
     pair.relay.run("SELECT outbox.drop_source('clone')")
     assert pair.relay.rows(sources) == []
+    pair.relay.run("CALL outbox.repair_source_table('original', 'public.t', deletes => true)")
+    pair.copy.wait(lambda: pair.copy.rows("TABLE t ORDER BY id") == pair.original.rows("TABLE t ORDER BY id"))
 
 
-def test_an_exclusion_outlasts_a_name_that_no_look_has_seen(source):
+@pytest.mark.parametrize("entry", ["people.hush", "public.persons.hush"])
+def test_an_exclusion_holds_under_a_name_that_no_look_has_seen(source, entry):
     source.sql("CREATE TABLE u (id int PRIMARY KEY)", user="app")
-    source.sql("SELECT outbox.capture_schema('public', exclude_future => '{people.hush, gone.v, u.shown}')", user="app")
+    source.sql("SELECT outbox.capture_schema('public', exclude_future => %s)", [[entry, "gone.v", "u.shown", "public.shown"]], user="app")
     for migration in ("t RENAME TO people", "people ADD hush text, ADD shown text", "people RENAME TO persons"):
         source.sql(f"ALTER TABLE {migration}", user="app")
     source.sql("INSERT INTO persons VALUES (21, 'v', 'hush', 's')", user="app")

@@ -24,8 +24,8 @@ WITH running AS MATERIALIZED (
   WHERE relay.state = 'running')
 SELECT its.source, its.relation, max(greatest(its.since, other.since)) AS since,
        format('source "%s" follows a schema with the same topic, so one of the two may be a clone that overwrites the '
-              'other''s rows. Call outbox.drop_source() for the clone, and then outbox.repair_source_table() with '
-              'deletes for the original.', min(other.source)) AS problem
+              'other''s rows. If so, call outbox.drop_source() for the clone, and then outbox.repair_source_table() with '
+              'deletes for the original. Otherwise give each source its own topics.', min(other.source)) AS problem
 FROM running AS its
 JOIN running AS other ON other.topic = its.topic AND other.source <> its.source
 WHERE other.is_followed AND (NOT its.is_followed OR its.origin = other.origin)
@@ -38,7 +38,7 @@ SELECT capture.source,
        capture.name AS table_name,
        capture.topic COLLATE "default" AS topic,
        capture.has_key,
-       CASE WHEN its.state = 'running' THEN coalesce(rival.problem, capture.problem)
+       CASE WHEN its.state = 'running' THEN nullif(concat_ws(' Also: ', rival.problem, capture.problem), '')
             ELSE format('its problem is not known, since the source is %s; see outbox.sources', its.state)
        END AS problem
 FROM outbox._source_capture AS capture

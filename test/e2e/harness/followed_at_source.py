@@ -12,8 +12,8 @@ ON_RELAY = re.compile(
 )
 
 
-def also_at_a_source(marks=pytest.mark.soak):
-    return pytest.mark.parametrize("make_followed", ["extension", pytest.param("source", marks=marks)], indirect=True)
+def also_at_a_source():
+    return pytest.mark.parametrize("make_followed", ["extension", pytest.param("source", marks=pytest.mark.soak)], indirect=True)
 
 
 class SourceSide(Side):

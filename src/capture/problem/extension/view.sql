@@ -73,7 +73,7 @@ BEGIN
   -- Only the relay that holds a source looks at its tables.
   RETURN QUERY
   SELECT (seen.source || ': ' || seen.name) COLLATE "C", coalesce(rival.since, seen.since),
-         format('at source "%s": %s', seen.source, coalesce(rival.problem, seen.problem))
+         format('at source "%s": %s', seen.source, concat_ws(' Also: ', rival.problem, seen.problem))
   FROM outbox._source_capture AS seen
   LEFT JOIN outbox._rival_captures AS rival USING (source, relation)
   WHERE (seen.problem IS NOT NULL AND NOT seen.is_tended OR rival.problem IS NOT NULL)
