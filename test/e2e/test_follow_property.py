@@ -14,7 +14,7 @@ from harness.followed_at_source import also_at_a_source
 from harness.registry import Registry
 
 # Only a topic that was lost or has grown leads to these.
-DECISIONS = ("topic was lost or replaced", "may have been deleted after partitions were added", "keys without a row", "of the same time")
+DECISIONS = ("topic was lost or replaced", "deleted after partitions were added", "keys without a row", "of the same time")
 
 
 class Story:
@@ -128,6 +128,9 @@ class Story:
                 if self.may_need_decision and any(words in problem for words in DECISIONS) and "will see to it" not in problem:
                     print("  decided:", problem)
                     self.run(f"CALL outbox.backfill('{self.table}')")
+                    if "deletes => true there" in problem:
+                        self.run(f"CALL outbox.repair('{self.table}', deletes => true)")
+                        self.run("SELECT outbox.drain('1 min')")
                     copy.run("SELECT outbox.wait_consumed()")
                     # The follower may rename or alter the table meanwhile.
                     with contextlib.suppress(psycopg.errors.UndefinedTable, psycopg.errors.SerializationFailure):

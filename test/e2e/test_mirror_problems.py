@@ -122,7 +122,25 @@ def test_tombstones_that_kafka_has_removed(make_pair, make_real_kafka):
     pair.kafka.alter_topic(pair.topic, FORGETS_SOON | KEEPS_ALL)
     pair.catch_up()
     pair.run("CALL outbox.repair_mirror('copy')")
-    assert (pair.odd_rows(), "rows were not inserted" in pair.problem_of_copy) == ([], True)
+    assert (pair.odd_rows(), "after partitions were added" in pair.problem_of_copy) == ([], True)
+
+
+@pytest.mark.soak
+@pytest.mark.slow
+@pytest.mark.parametrize("mirror", ["new", "behind"])
+def test_a_repair_leaves_a_problem_if_deleted_rows_may_live_on_in_former_partitions(make_pair, make_real_kafka, mirror):
+    pair = make_pair(broker=make_real_kafka(CLEANER))
+    pair.write(FILL)
+    pair.pause()
+    pair.add_partitions(5)
+    pair.run("DELETE FROM t WHERE id < 30")
+    pair.compact()
+    pair.kafka.alter_topic(pair.topic, FORGETS_SOON | KEEPS_ALL)
+    pair.write(ANEW if mirror == "new" else "SELECT outbox.resume_subscription('public.copy')")
+    pair.run_advice_for_copy()
+    assert pair.odd_rows() and "deletes => true there" in str(pair.problem_of_copy)
+    pair.write("CALL outbox.repair('t', deletes => true)")
+    pair.assert_repaired("after partitions were added")
 
 
 @pytest.mark.long

@@ -82,7 +82,7 @@ class Story:
                 break
             if "Backfill the original" in problem or "as a backfill of the original" in problem:
                 pair.write("CALL outbox.backfill('t')")
-            if "deletes => true at the original" in problem:
+            if "deletes => true there" in problem:
                 pair.write("CALL outbox.repair('t', deletes => true)")
             pair.run_advice_for_copy()
         assert (pair.odd_rows(), pair.problem, pair.problem_of_copy) == ([], None, None)

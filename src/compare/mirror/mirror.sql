@@ -80,10 +80,11 @@ $$;
 COMMENT ON FUNCTION outbox._begin_mirror_repair IS 'claims the differences of a mirror; returns the time';
 
 CREATE FUNCTION outbox._before_repair(name text, OUT discarded bigint, OUT has_lost_topic boolean,
-                                      OUT lacks_values boolean)
+                                      OUT lacks_values boolean, OUT lacks_deletes boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT dead.discarded, 'topic_replaced' = ANY (stored.causes),
-         dead.unsettled > 0 OR stored.causes && '{unfilled, rounded, records_skipped, record_discarded}'
+         dead.unsettled > 0 OR stored.causes && '{unfilled, rounded, records_skipped, record_discarded}',
+         stored.causes && '{partitions_added, deletes_missed, rows_unknown, records_skipped, record_discarded}'
   FROM (SELECT count(*) FILTER (WHERE discard_reason IS NOT NULL AND settled_by <> 'outbox') AS discarded,
                count(*) FILTER (WHERE settled_at IS NULL) AS unsettled
         FROM outbox._dead_record
@@ -93,7 +94,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         WHERE mirror = name AND is_claimed) AS stored
 $$;
 COMMENT ON FUNCTION outbox._before_repair IS
-  'how many records of a mirror were discarded, if its topic was lost, and if it may have left out values of records';
+  'how many records of a mirror were discarded, if its topic was lost, and if it may have missed values or deletes';
 
 -- The repair has read again all records that Kafka still has. It has tried the newest record of each key that differs,
 -- and has made a new dead record where that has failed. So the older dead records are obsolete. A new one is dropped if

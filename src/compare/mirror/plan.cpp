@@ -34,7 +34,7 @@ class Planner {
 
  private:
   using Verdict = MirrorComparison::Verdict;
-  enum : int { discarded_at = 1, has_lost_topic_at, lacks_values_at };
+  enum : int { discarded_at = 1, has_lost_topic_at, lacks_values_at, lacks_deletes_at };
   struct Place {
     std::int32_t partition;
     std::int64_t offset;
@@ -57,7 +57,8 @@ class Planner {
     if (history.records.empty() || (verdict == Verdict::equal && !history.row)) return;
     const MirrorState& newest = history.records.back();
     if (may_have_outlived_tombstone(newest)) {
-      (history.row ? doubtful_rows_ : plan_.lone_records)++;
+      // A mirror that has kept up with its topic has seen the tombstone, if there was one.
+      (history.row && !known_.boolean(lacks_deletes_at) ? doubtful_rows_ : plan_.lone_records)++;
       if (!history.row) return;
     }
     without_row_key_ += verdict == Verdict::missing && !newest.has_row_key ? 1 : 0;

@@ -18,7 +18,7 @@ struct Plan {
   long long rows_to_delete = 0;
   // These members count the rows that the repair leaves as they are.
   long long kept_rows = 0;     // of which the topic knows nothing
-  long long lone_records = 0;  // that may have outlived their tombstone, and have no row
+  long long lone_records = 0;  // that may have outlived their tombstone
   bool has_tied_keys = false;
   bool has_truncate = false;  // of Debezium
   Datum first_offsets = 0;    // bigint[], by partition
