@@ -5,16 +5,18 @@ import itertools
 import re
 
 import confluent_kafka
-import psycopg
 import pytest
 from harness import seeded, size, wait_until
 from harness.copied import CLEANER, FORGETS_SOON, KEEPS_ALL
 from harness.followed import QUICK
 from harness.followed_at_source import also_at_a_source
 from harness.registry import Registry
+from psycopg import errors
 
 # Only a topic that was lost or has grown leads to these.
 DECISIONS = ("topic was lost or replaced", "deleted after partitions were added", "keys without a row", "of the same time")
+# A step is refused while a follower is still capturing, renaming or restarting the table. The problem then stays, and is decided again.
+TOO_EARLY = (errors.UndefinedTable, errors.UndefinedObject, errors.ObjectNotInPrerequisiteState, errors.SerializationFailure)
 
 
 class Story:
@@ -23,7 +25,7 @@ class Story:
         self.topic = f"{pair.prefix}public.t"
         self.table, self.key, self.columns, self.secret = "t", "id", ["a"], "hush"
         self.numbers = itertools.count(100)
-        self.may_need_decision = False
+        self.decisions = set()  # words of the problems that may be left to a person
 
     def write(self):
         statements = []
@@ -68,6 +70,8 @@ class Story:
         self.table = name
 
     def create_anew(self):
+        """A relay never sees the Avro schema of a table that is dropped right after a migration."""
+        self.decisions.add("outbox.dead_letters on the relay")
         if self.table != "t":
             self.rename_table()
         self.run(f"DROP TABLE t; {TABLE}")
@@ -80,7 +84,7 @@ class Story:
         self.pair.copy.run("SELECT outbox.pause_subscription(name) FROM outbox.subscriptions")
 
     def add_partitions(self):
-        self.may_need_decision = True
+        self.decisions.update(DECISIONS)
         self.run("SELECT outbox.drain('1 min')")
         self.pair.kafka.add_partitions(self.topic, len(self.partitions()) + 1)
         self.kill_original()
@@ -104,7 +108,7 @@ class Story:
         kafka.alter_topic(self.topic, KEEPS_ALL | {"delete.retention.ms": 100})
 
     def lose_topic(self):
-        self.may_need_decision = True
+        self.decisions.update(DECISIONS)
         self.pair.cluster.stop()
         self.pair.kafka.delete_topic(self.topic, wait=True)
         self.pair.cluster.start()
@@ -125,16 +129,18 @@ class Story:
     def decide(self, copy):
         for side in (self.pair.original, copy):
             for problem in side.problems():
-                if self.may_need_decision and any(words in problem for words in DECISIONS) and "will see to it" not in problem:
+                if any(words in problem for words in self.decisions) and "will see to it" not in problem:
                     print("  decided:", problem)
-                    self.run(f"CALL outbox.backfill('{self.table}')")
-                    if "deletes => true there" in problem:
-                        self.run(f"CALL outbox.repair('{self.table}', deletes => true)")
-                        self.run("SELECT outbox.drain('1 min')")
-                    copy.run("SELECT outbox.wait_consumed()")
-                    # The follower may rename or alter the table meanwhile.
-                    with contextlib.suppress(psycopg.errors.UndefinedTable, psycopg.errors.SerializationFailure):
-                        side.run(re.search(r"run: (.*;)$", problem)[1])
+                    with contextlib.suppress(*TOO_EARLY):
+                        self.follow_advice(problem, side, copy)
+
+    def follow_advice(self, problem, side, copy):
+        self.run(f"CALL outbox.backfill('{self.table}')")
+        if "deletes => true there" in problem:
+            self.run(f"CALL outbox.repair('{self.table}', deletes => true)")
+        self.run("SELECT outbox.drain('1 min')")
+        copy.run("SELECT outbox.wait_consumed()")
+        side.run(re.search(r"run: (.*;)$", problem)[1])
 
     def check(self, copy=None):
         print("check")

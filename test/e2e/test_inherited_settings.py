@@ -53,6 +53,7 @@ SANE = {
     "exit_on_error": "off",
     "client_encoding": "UTF8",
     "datestyle": "ISO",
+    "jit": "off",
 }
 
 
