@@ -145,7 +145,7 @@ class Story:
     def check(self, copy=None):
         print("check")
         copy = copy or self.pair.copy
-        copy.run("SELECT outbox.resume_subscription(name) FROM outbox.subscriptions WHERE state = 'paused'")
+        copy.run("SELECT outbox.resume_subscription(name) FROM outbox._subscription WHERE paused")  # also if it shows as stopped
         self.pair.wait_equal(self.table, copy=copy, without=[self.secret], meanwhile=lambda: self.decide(copy))
         assert "hush" not in self.pair.all_bytes()
 
