@@ -112,7 +112,9 @@ def with_librdkafka(request):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("_turn", range(4))
-def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_position(make_cluster, with_librdkafka, kafka, unique, _turn):
+def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_position(
+    make_cluster, with_librdkafka, kafka, unique, _turn
+):
     cluster = make_cluster(environment=with_librdkafka)
     subscriber = Subscriber(cluster, kafka, kafka.create_topic(unique, partitions=2))
     subscriber.produce("abc")

@@ -24,8 +24,8 @@ WITH running AS MATERIALIZED (
   WHERE relay.state = 'running')
 SELECT its.source, its.relation, max(greatest(its.since, other.since)) AS since,
        format('source "%s" follows a schema with the same topic, so one of the two may be a clone that overwrites the '
-              'other''s rows. If so, call outbox.drop_source() for the clone, and then outbox.repair_source_table() with '
-              'deletes for the original. Otherwise give each source its own topics.', min(other.source)) AS problem
+              'other''s rows. If so, call outbox.drop_source() for the clone, and then outbox.repair_source_table() '
+              'with deletes for the original. Otherwise give each source its own topics.', min(other.source)) AS problem
 FROM running AS its
 JOIN running AS other ON other.topic = its.topic AND other.source <> its.source
 WHERE other.is_followed AND (NOT its.is_followed OR its.origin = other.origin)

@@ -81,8 +81,8 @@ CREATE OR REPLACE FUNCTION outbox._declared_for(relation oid, OUT topic_prefix t
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS 'SELECT topic_prefix, format, exclude FROM outbox._followed_defaults(relation)';
 
--- Returns the new columns of a renamed table that exclude_future names, also if the schema is not followed. The table may
--- have had further names that no look has seen, so an entry for a column counts unless it matches other tables only.
+-- Returns the new columns of a renamed table that exclude_future names, also if the schema is not followed. The table
+-- may have had names that no look has seen, so an entry for a column counts unless it matches other tables only.
 CREATE OR REPLACE FUNCTION outbox._declared_meanwhile(relation regclass, known_columns text[]) RETURNS text[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT coalesce(array_agg(name), '{}')
