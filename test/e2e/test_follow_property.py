@@ -9,7 +9,7 @@ import pytest
 from harness import seeded, size, wait_until
 from harness.copied import CLEANER, FORGETS_SOON, KEEPS_ALL
 from harness.followed import QUICK
-from harness.followed_at_source import also_at_a_source
+from harness.followed_at_source import SourceSide, also_at_a_source
 from harness.registry import Registry
 from psycopg import errors
 
@@ -20,12 +20,13 @@ TOO_EARLY = (errors.UndefinedTable, errors.UndefinedObject, errors.ObjectNotInPr
 
 
 class Story:
-    def __init__(self, pair, chance):
+    def __init__(self, pair, chance, form):
         self.pair, self.chance, self.run = pair, chance, pair.original.run
         self.topic = f"{pair.prefix}public.t"
         self.table, self.key, self.columns, self.secret = "t", "id", ["a"], "hush"
         self.numbers = itertools.count(100)
-        self.decisions = set()  # words of the problems that may be left to a person
+        self.may_need_decision = False
+        self.registers_late = form == "avro" and isinstance(pair.original, SourceSide)
 
     def write(self):
         statements = []
@@ -70,8 +71,8 @@ class Story:
         self.table = name
 
     def create_anew(self):
-        """A relay never sees the Avro schema of a table that is dropped right after a migration."""
-        self.decisions.add("outbox.dead_letters on the relay")
+        if self.registers_late:
+            self.check()  # A table that is dropped right after a migration leaves dead letters, which need a decision.
         if self.table != "t":
             self.rename_table()
         self.run(f"DROP TABLE t; {TABLE}")
@@ -84,7 +85,7 @@ class Story:
         self.pair.copy.run("SELECT outbox.pause_subscription(name) FROM outbox.subscriptions")
 
     def add_partitions(self):
-        self.decisions.update(DECISIONS)
+        self.may_need_decision = True
         self.run("SELECT outbox.drain('1 min')")
         self.pair.kafka.add_partitions(self.topic, len(self.partitions()) + 1)
         self.kill_original()
@@ -108,7 +109,7 @@ class Story:
         kafka.alter_topic(self.topic, KEEPS_ALL | {"delete.retention.ms": 100})
 
     def lose_topic(self):
-        self.decisions.update(DECISIONS)
+        self.may_need_decision = True
         self.pair.cluster.stop()
         self.pair.kafka.delete_topic(self.topic, wait=True)
         self.pair.cluster.start()
@@ -129,7 +130,7 @@ class Story:
     def decide(self, copy):
         for side in (self.pair.original, copy):
             for problem in side.problems():
-                if any(words in problem for words in self.decisions) and "will see to it" not in problem:
+                if self.may_need_decision and any(words in problem for words in DECISIONS) and "will see to it" not in problem:
                     print("  decided:", problem)
                     with contextlib.suppress(*TOO_EARLY):
                         self.follow_advice(problem, side, copy)
@@ -162,7 +163,7 @@ def test_a_following_copy_becomes_equal_without_advice(make_followed, make_clust
     options = {"schema.registry.url": closing(Registry()).url} if form == "avro" else None
     arguments = f", format => '{form}', exclude => '{{t.hush}}'"
     pair = make_followed(make_cluster(QUICK), kafka, "x", TABLE, arguments, options, copy_cluster=make_cluster(QUICK))
-    story = Story(pair, chance)
+    story = Story(pair, chance, form)
     story.check()
     troubles = [story.migrate] * 6 + [story.change_key, story.rename_secret, story.rename_table, story.create_anew]
     troubles += [story.pause, story.compact, story.kill_original, story.kill_copy]
