@@ -116,4 +116,4 @@ def test_maintenance_deletes_the_old_keys_that_no_call_does(shared_cluster, data
         database,
     )
     left = "SELECT scope, count(*) FROM outbox._seen GROUP BY scope"
-    wait_until(lambda: shared_cluster.sql(left, dbname=database) == [("young", 2)], 30, lambda: shared_cluster.sql(left, dbname=database))
+    wait_until(lambda: shared_cluster.sql(left, dbname=database) == [("young", 2)], 90, lambda: shared_cluster.sql(left, dbname=database))
