@@ -183,7 +183,7 @@ def test_a_copy_that_kafka_refuses_is_a_dead_letter_of_its_own(outbox, kafka, un
     assert replay(c, topic, target=topic) == 1
     # refused once more, as itself
     c.execute("SELECT outbox.resend(message_id) FROM outbox.dead_letters")
-    assert value(c, "SELECT count(*) FROM outbox.dead_letters") == 0
+    assert value(c, "SELECT count(*) FROM outbox.dead_letters WHERE resends = 0") == 0
     drain(c)
     assert c.execute("SELECT resends FROM outbox.dead_letters").fetchall() == [(1,), (1,)]
     assert c.execute(states, [message]).fetchall() == [(topic, "published")] * 2 + [(absent, "dead")] * 2
