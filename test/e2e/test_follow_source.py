@@ -177,9 +177,11 @@ def test_a_clone_on_the_same_relay_is_a_problem_until_it_is_dropped(follow, opti
 
 
 @pytest.mark.parametrize("entry", ["people.hush", "public.persons.hush"])
-def test_an_exclusion_holds_under_a_name_that_no_look_has_seen(source, entry):
+@pytest.mark.parametrize("follows", [True, False])
+def test_an_exclusion_holds_under_a_name_that_no_look_has_seen(source, entry, follows):
     source.sql("CREATE TABLE u (id int PRIMARY KEY)", user="app")
-    source.sql("SELECT outbox.capture_schema('public', exclude_future => %s)", [[entry, "gone.v", "u.shown", "public.shown"]], user="app")
+    entries = [entry, "gone.v", "u.shown", "public.shown"]
+    source.sql("SELECT outbox.capture_schema('public', exclude_future => %s, follow => %s)", [entries, follows], user="app")
     for migration in ("t RENAME TO people", "people ADD hush text, ADD shown text", "people RENAME TO persons"):
         source.sql(f"ALTER TABLE {migration}", user="app")
     source.sql("INSERT INTO persons VALUES (21, 'v', 'hush', 's')", user="app")
