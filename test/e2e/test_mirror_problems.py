@@ -143,6 +143,24 @@ def test_a_repair_leaves_a_problem_if_deleted_rows_may_live_on_in_former_partiti
     pair.assert_repaired("after partitions were added")
 
 
+@pytest.mark.soak
+@pytest.mark.slow
+def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_dead_delete_is_gone_from_a_grown_topic(make_pair, make_real_kafka):
+    pair = make_pair(broker=make_real_kafka(CLEANER))
+    pair.write(FILL)
+    pair.add_partitions(5)
+    pair.run("""CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE check_violation; END $$;
+                CREATE TRIGGER refuse BEFORE DELETE ON copy FOR EACH ROW EXECUTE FUNCTION refuse();
+                ALTER TABLE copy ENABLE ALWAYS TRIGGER refuse""")
+    pair.write("DELETE FROM t WHERE id < 10")
+    pair.compact()
+    pair.kafka.alter_topic(pair.topic, FORGETS_SOON | KEEPS_ALL)
+    pair.catch_up()
+    pair.run("SELECT outbox.accept_differences('copy')")  # Only the dead records are left.
+    pair.run("CALL outbox.repair_mirror('copy')")
+    assert pair.odd_rows() and "after partitions were added" in str(pair.problem_of_copy)
+
+
 @pytest.mark.long
 def test_a_topic_that_is_lost_with_a_delete(make_pair):
     pair = make_pair()

@@ -84,7 +84,8 @@ CREATE FUNCTION outbox._before_repair(name text, OUT discarded bigint, OUT has_l
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT dead.discarded, 'topic_replaced' = ANY (stored.causes),
          dead.unsettled > 0 OR stored.causes && '{unfilled, rounded, records_skipped, record_discarded}',
-         stored.causes && '{partitions_added, deletes_missed, rows_unknown, records_skipped, record_discarded}'
+         dead.unsettled > 0
+           OR stored.causes && '{partitions_added, deletes_missed, rows_unknown, records_skipped, record_discarded}'
   FROM (SELECT count(*) FILTER (WHERE discard_reason IS NOT NULL AND settled_by <> 'outbox') AS discarded,
                count(*) FILTER (WHERE settled_at IS NULL) AS unsettled
         FROM outbox._dead_record
