@@ -17,12 +17,14 @@ SIGNALS = [n for n in range(1, 65) if n not in (9, 19, 32, 33)]  # KILL and STOP
 def threads(pid):
     """The names and the masks of blocked signals of a process's threads but for the first."""
     found = {}
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended meanwhile, as an autovacuum worker does
+    unless_ended = contextlib.suppress(FileNotFoundError, ProcessLookupError)  # an autovacuum worker does, and the thread of a lookup
+    with unless_ended:
         for task in pathlib.Path(f"/proc/{pid}/task").iterdir():
-            if task.name != str(pid):
-                status = (task / "status").read_text()
-                name = re.search(r"^Name:\s*(.*)$", status, re.MULTILINE)[1]
-                found[f"{name} {task.name}"] = int(re.search(r"^SigBlk:\s*(\S+)$", status, re.MULTILINE)[1], 16)
+            with unless_ended:
+                status = dict(re.findall(r"^(\w+):\t(.*)$", (task / "status").read_text(), re.MULTILINE))
+                # Just before a thread's file goes, Linux shows no threads and an empty mask in it.
+                if task.name != str(pid) and status["Threads"] != "0":
+                    found[f"{status['Name']} {task.name}"] = int(status["SigBlk"], 16)
     return found
 
 

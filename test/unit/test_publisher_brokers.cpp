@@ -1,6 +1,7 @@
 // Brokers that are away, queues that are full, ends that must not hang, threads that must not see signals.
 #include <filesystem>
 #include <fstream>
+#include <optional>
 
 #include "kafka_fixture.hpp"
 
@@ -208,12 +209,14 @@ std::set<std::string> threads() {
   return ids;
 }
 
-std::uint64_t blocked_signals(const std::string& thread) {
+// Returns nothing for a thread that has ended. Just before its file goes, Linux shows no threads and an empty mask in it.
+std::optional<std::uint64_t> blocked_signals(const std::string& thread) {
   std::ifstream status("/proc/self/task/" + thread + "/status");
   for (std::string line; std::getline(status, line);) {
+    if (line == "Threads:\t0") break;
     if (line.starts_with("SigBlk:")) return std::stoull(line.substr(7), nullptr, 16);
   }
-  return 0;
+  return std::nullopt;
 }
 
 TEST(PublisherBrokers, LibraryThreadsBlockAllSignalsAndOursKeepsItsMask) {
@@ -226,10 +229,11 @@ TEST(PublisherBrokers, LibraryThreadsBlockAllSignalsAndOursKeepsItsMask) {
   ASSERT_TRUE(driver.poll_until_all_done());
   std::size_t seen = 0;
   for (const auto& thread : threads()) {
-    if (before.contains(thread)) continue;
+    const auto blocked = blocked_signals(thread);
+    if (before.contains(thread) || !blocked) continue;
     ++seen;
     for (const int signal : {SIGTERM, SIGINT, SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGCHLD, SIGQUIT}) {
-      EXPECT_TRUE(blocked_signals(thread) >> (signal - 1) & 1) << "thread " << thread << " takes signal " << signal;
+      EXPECT_TRUE(*blocked >> (signal - 1) & 1) << "thread " << thread << " takes signal " << signal;
     }
   }
   EXPECT_GE(seen, 2U);
