@@ -25,6 +25,7 @@ class Mirror final : public consume::TableWriter {
 
   Applied apply(std::span<const kafka::Record* const> records) override;
   std::size_t retry_dead() override;
+  [[nodiscard]] bool has_due() const { return target_.has_due; }
   // The caller gets the error of a record that still fails.
   void resend(const pg::Value& record_id);
   // `keys`: see key_text.hpp. The caller gets the error if a row cannot be deleted.

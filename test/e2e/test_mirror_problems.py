@@ -14,6 +14,11 @@ from harness.source import Source
 PLAIN = "id int PRIMARY KEY, v text"
 FILL = "INSERT INTO t (id, v) SELECT generate_series(1, 40), 'first'"
 ANEW = "SELECT outbox.unmirror('copy'); DELETE FROM copy; SELECT outbox.mirror('copy', (SELECT topic FROM outbox.captures))"
+REFUSE_DELETES = """
+    CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE check_violation; END $$;
+    CREATE TRIGGER refuse BEFORE DELETE ON copy FOR EACH ROW EXECUTE FUNCTION refuse();
+    ALTER TABLE copy ENABLE ALWAYS TRIGGER refuse"""
+ALLOW_DELETES = "CREATE OR REPLACE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN OLD; END $$"
 
 
 @pytest.fixture
@@ -149,16 +154,45 @@ def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_dead_delete_is_gone_fro
     pair = make_pair(broker=make_real_kafka(CLEANER))
     pair.write(FILL)
     pair.add_partitions(5)
-    pair.run("""CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE check_violation; END $$;
-                CREATE TRIGGER refuse BEFORE DELETE ON copy FOR EACH ROW EXECUTE FUNCTION refuse();
-                ALTER TABLE copy ENABLE ALWAYS TRIGGER refuse""")
+    pair.run(REFUSE_DELETES)
     pair.write("DELETE FROM t WHERE id < 10")
     pair.compact()
     pair.kafka.alter_topic(pair.topic, FORGETS_SOON | KEEPS_ALL)
     pair.catch_up()
     pair.run("SELECT outbox.accept_differences('copy')")  # Only the dead records are left.
     pair.run("CALL outbox.repair_mirror('copy')")
-    assert pair.odd_rows() and "after partitions were added" in str(pair.problem_of_copy)
+    assert pair.value("SELECT count(*) FROM outbox._mirror_findings WHERE cause = 'lone_records'") == 1
+    pair.run(ALLOW_DELETES)
+    pair.run("CALL outbox.repair_mirror('copy')")
+    assert pair.odd_rows() == []
+
+
+@pytest.mark.soak
+@pytest.mark.slow
+@pytest.mark.parametrize("delete", ["dead", "discarded", "skipped"])
+def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_delete_that_was_not_applied_is_gone(make_pair, make_real_kafka, delete):
+    pair = make_pair(broker=make_real_kafka(CLEANER))
+    pair.write(FILL)
+    pair.run(REFUSE_DELETES)
+    if delete == "skipped":
+        pair.pause()
+    pair.run("DELETE FROM t WHERE id = 1")
+    drain(pair.cluster, pair.dbname)
+    if delete == "skipped":
+        pair.run("SELECT outbox.seek('public.copy', 'latest')")
+        pair.resume()
+    pair.catch_up()
+    pair.compact()
+    pair.kafka.alter_topic(pair.topic, KEEPS_ALL)
+    pair.catch_up()
+    # Tombstones are kept so briefly here that the mirror may count as behind, which would leave a problem by itself.
+    pair.run("DELETE FROM outbox._mirror_difference WHERE cause = 'deletes_missed'")
+    if delete == "discarded":
+        pair.run("SELECT outbox.discard_record(record_id, 'by mistake') FROM outbox.dead_records")
+    pair.run("CALL outbox.repair_mirror('copy')")
+    assert pair.odd_rows()
+    pair.run(ALLOW_DELETES)
+    pair.assert_repaired("could not be written" if delete == "dead" else "rows of which the topic knows nothing")
 
 
 @pytest.mark.long

@@ -102,6 +102,20 @@ def test_a_repair_settles_the_dead_records_that_it_replaces_and_shows_no_value_o
     assert (mirrored.rows("id"), mirrored.dead(), mirrored.shown("problem")) == ([(1,), (2,), (3,)], [], None)
 
 
+def test_a_dead_delete_beside_a_row_of_the_copys_own_stays_one_dead_record_until_it_is_written(mirrored):
+    mirrored.sql("""CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (9);
+                    CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE check_violation; END $$;
+                    CREATE TRIGGER fire BEFORE DELETE ON t FOR EACH ROW EXECUTE FUNCTION fire()""")
+    mirrored.mirror()
+    mirrored.send({"id": 1})
+    mirrored.send(envelope("d", {"id": 1}))
+    repair(mirrored)
+    assert (mirrored.rows(), len(mirrored.dead())) == ([(1,), (9,)], 1)
+    mirrored.sql("CREATE OR REPLACE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN OLD; END $$")
+    repair(mirrored)
+    assert (mirrored.rows(), mirrored.dead(), mirrored.shown("problem")) == ([(9,)], [], None)
+
+
 def test_a_dead_record_whose_key_was_refused_is_not_written_over_a_later_one(mirrored):
     mirrored.mirror("id numeric(4, 1) PRIMARY KEY, a text")
     mirrored.send({"id": "1.250", "a": "old"})

@@ -62,7 +62,15 @@ END
 $$;
 COMMENT ON FUNCTION outbox._mirror_to_compare IS 'the mirror of a table; an error unless the role may compare it';
 
+CREATE VIEW outbox._dead_deletes AS
+SELECT mirror, record_id, key_hash, last_failed_at
+FROM outbox._mirror_dead
+JOIN outbox._dead_record USING (record_id)
+WHERE columns IS NULL AND overwritten IS NULL AND key_hash IS NOT NULL;
+COMMENT ON VIEW outbox._dead_deletes IS 'the dead records of mirrors that are deletes, or have only a readable key';
+
 -- The unfilled columns become a stored difference, so that a column that is added during the repair stays unfilled.
+-- Dead deletes become due, since Kafka may have removed their tombstones, and the comparison would then miss them.
 CREATE FUNCTION outbox._begin_mirror_repair(name text) RETURNS timestamptz
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._mirror_differs(mirror, 'unfilled', column_name)
@@ -74,6 +82,10 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   WHERE mirror = name
     AND NOT is_accepted
     AND cause IN (SELECT cause FROM outbox._mirror_causes WHERE remedy <> 'decision');
+
+  UPDATE outbox._mirror AS its
+  SET retried_until = '-infinity'
+  WHERE its.name = _begin_mirror_repair.name AND EXISTS (SELECT FROM outbox._dead_deletes WHERE mirror = its.name);
 
   SELECT clock_timestamp();
 $$;
@@ -100,14 +112,23 @@ COMMENT ON FUNCTION outbox._before_repair IS
 -- The repair has read again all records that Kafka still has. It has tried the newest record of each key that differs,
 -- and has made a new dead record where that has failed. So the older dead records are obsolete. A new one is dropped if
 -- somebody had discarded that record before, and the result says whether there was such a one.
-CREATE FUNCTION outbox._settle_after_repair(name text, began_at timestamptz, first_offsets bigint[]) RETURNS boolean
+-- A dead delete that has no new dead record stays if rows were kept, since it may be the last trace of its tombstone.
+CREATE FUNCTION outbox._settle_after_repair(name text, began_at timestamptz, first_offsets bigint[], kept_rows bigint)
+RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT outbox._settle_mirror_dead(record_id, 'outbox.repair_mirror() has read the topic again')
-  FROM outbox._dead_record
-  WHERE subscription = name
-    AND settled_at IS NULL
-    AND last_failed_at < began_at
-    AND "offset" >= coalesce(first_offsets[partition + 1], 0);
+  FROM (SELECT record_id
+        FROM outbox._dead_record
+        WHERE subscription = name
+          AND settled_at IS NULL
+          AND last_failed_at < began_at
+          AND "offset" >= coalesce(first_offsets[partition + 1], 0)
+        EXCEPT
+        SELECT unnest(array_agg(record_id))
+        FROM outbox._dead_deletes
+        WHERE mirror = name AND kept_rows > 0
+        GROUP BY key_hash
+        HAVING max(last_failed_at) < began_at) AS obsolete;
 
   WITH again AS (
     DELETE FROM outbox._dead_record AS newer
@@ -124,14 +145,15 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 $$;
 COMMENT ON FUNCTION outbox._settle_after_repair IS 'settles the dead records of a mirror that a repair has replaced';
 
--- Rows that the topic does not know may be the copy's own, so they keep a problem but do not make one.
+-- Rows that the topic does not know may be the copy's own, so they keep a problem but do not make one. A skipped
+-- or discarded record may have been a delete whose tombstone Kafka has removed by now.
 CREATE FUNCTION outbox._end_mirror_repair(name text, began_at timestamptz, kept_rows bigint, lone_records bigint,
                                           has_tied_keys boolean, has_truncate boolean, first_offsets bigint[])
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-  has_discarded boolean := outbox._settle_after_repair(name, began_at, first_offsets);
+  has_discarded boolean := outbox._settle_after_repair(name, began_at, first_offsets, kept_rows);
   lacks_beginning boolean := 0 < ANY (first_offsets);
   cleared record;
   failed bigint;
@@ -147,7 +169,8 @@ BEGIN
 
   PERFORM outbox._mirror_differs(name, remaining.cause)
   FROM (VALUES ('topic_replaced', kept_rows > 0 AND 'topic_replaced' = ANY (cleared.causes)),
-               ('rows_unknown', kept_rows > 0 AND (cleared.needed_deletes OR has_truncate)),
+               ('rows_unknown', kept_rows > 0 AND (cleared.needed_deletes OR has_truncate
+                  OR cleared.causes && '{records_skipped, record_discarded}' AND NOT lacks_beginning)),
                ('lone_records', lone_records > 0),
                ('order_unknown', has_tied_keys),
                ('beginning_gone', lacks_beginning

@@ -55,6 +55,8 @@ class MirrorRepair {
   bool step() {
     if (stage_ == Stage::claim)
       claim();
+    else if (stage_ == Stage::retry)
+      retry();
     else if (stage_ == Stage::compare)
       compare();
     else if (!plan_.unknown_rows.are_done())
@@ -67,7 +69,7 @@ class MirrorRepair {
   }
 
  private:
-  enum class Stage : uint8 { claim, compare, write, ended };
+  enum class Stage : uint8 { claim, retry, compare, write, ended };
 
   // A seek, or another key, would make the comparison wrong.
   [[nodiscard]] CheckedMirror check(bool for_writing) const {
@@ -80,7 +82,7 @@ class MirrorRepair {
     pg_unreachable();
   }
 
-  // The first two steps lock no row of the table, so they can wait as long as any reader would.
+  // The claim and the comparison lock no row of the table, so they can wait as long as any reader would.
   // The follower waits just for the batch that is under way.
   void claim() {
     capture::set_for_step("lock_timeout", occasion_ == Occasion::call ? nullptr : "500ms");
@@ -89,7 +91,18 @@ class MirrorRepair {
     const CheckedMirror mirror(table_, repair_mirror_name, true);
     strlcpy(version_, mirror.version, sizeof version_);
     began_at_ = capture::call_state("SELECT outbox._begin_mirror_repair($1)", mirror.subscription)[0].int8(1);
-    stage_ = Stage::compare;
+    stage_ = Stage::retry;
+  }
+
+  // Dead records that are due go before the comparison, which corrects their rows if the topic has newer records.
+  void retry() {
+    const auto try_due = [this](mirror::Mirror& writer) {
+      if (writer.has_due())
+        writer.retry_dead();
+      else
+        stage_ = Stage::compare;
+    };
+    if (capture::waits_for_lock([&] { with_writer(try_due); })) capture::pause_steps();
   }
 
   void compare() {
