@@ -1,4 +1,5 @@
-// Tries dead records again: those that a unique index has refused, and all after the table was altered (mirror.hpp). C++ code.
+// Tries dead records again: those that a unique index has refused, all after the table was altered (mirror.hpp), and the
+// deletes in a repair. C++ code.
 #include <algorithm>
 
 #include "mirror/mirror.hpp"
@@ -88,6 +89,15 @@ std::size_t Mirror::retry_dead() {
   if (target_.has_conflicts) retry_conflicts();
   if (retried_ > 0) note_losses(target_, reader_);
   return retried_;
+}
+
+std::optional<TimestampTz> Mirror::retry_deletes(TimestampTz failed_after) {
+  std::vector<Input> deletes = load_deletes(target_, failed_after);
+  if (deletes.empty()) return std::nullopt;
+  std::ranges::sort(deletes, {}, &Input::failed_at);
+  retry_until_ = std::chrono::steady_clock::now() + limits_.batch;
+  const std::size_t tried = deletes.size() - write_free(deletes);
+  return tried > 0 ? deletes[tried - 1].failed_at : failed_after;
 }
 
 }  // namespace outbox::mirror

@@ -111,6 +111,12 @@ std::vector<Input> load_due(const Target& target) {
   return inputs_in(pg::call([&] { return load(target.subscription); }));
 }
 
+std::vector<Input> load_deletes(const Target& target, TimestampTz failed_after) {
+  static pg::Statement load{"SELECT * FROM outbox._read_mirror_dead($1, outbox._next_dead_deletes($1, $2))"};
+  const pg::Value after(TIMESTAMPTZOID, TimestampTzGetDatum(failed_after));
+  return inputs_in(pg::call([&] { return load(target.subscription, after); }));
+}
+
 void note_retried(const Target& target, const Input* last) {
   static pg::Statement note{"UPDATE outbox._mirror SET retried_until = $2 WHERE name OPERATOR(pg_catalog.=) $1"};
   pg::call([&] {

@@ -27,6 +27,7 @@ void note_overtaken(const Target& target, const Overtaken& overtaken);
 std::vector<Input> load_dead(const Target& target, const pg::Value& record_id);
 // The next of those that were not tried since the table was altered.
 std::vector<Input> load_due(const Target& target);
+std::vector<Input> load_deletes(const Target& target, TimestampTz failed_after);
 // nullptr: none is due any more.
 void note_retried(const Target& target, const Input* last);
 // Throws Misfit if the key of a dead record has another text now, as after its column was widened. Later records of that key have not

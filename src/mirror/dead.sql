@@ -93,6 +93,22 @@ SELECT m.record_id FROM outbox._mirror_dead m JOIN outbox._dead_record d USING (
 WHERE m.is_conflict AND d.last_failed_at > now() - interval '1 minute';
 COMMENT ON VIEW outbox._new_conflicts IS 'dead records of mirrors that are likely to be settled by themselves, and so are no alert yet';
 
+CREATE VIEW outbox._dead_deletes AS
+SELECT mirror, record_id, key_hash, last_failed_at
+FROM outbox._mirror_dead
+JOIN outbox._dead_record USING (record_id)
+WHERE columns IS NULL AND overwritten IS NULL AND key_hash IS NOT NULL;
+COMMENT ON VIEW outbox._dead_deletes IS 'the dead records of mirrors that are deletes, or have only a readable key';
+
+CREATE FUNCTION outbox._next_dead_deletes(name text, failed_after timestamptz) RETURNS uuid[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT ARRAY(SELECT record_id FROM outbox._dead_deletes
+               WHERE mirror = name AND last_failed_at > failed_after
+               ORDER BY last_failed_at
+               LIMIT 1000)
+$$;
+COMMENT ON FUNCTION outbox._next_dead_deletes IS 'the dead deletes that a repair tries in its next step';
+
 CREATE FUNCTION outbox._note_overtaken(record_id uuid, partition integer, "offset" bigint, replaces_row boolean, columns integer[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$

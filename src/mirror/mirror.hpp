@@ -25,7 +25,8 @@ class Mirror final : public consume::TableWriter {
 
   Applied apply(std::span<const kafka::Record* const> records) override;
   std::size_t retry_dead() override;
-  [[nodiscard]] bool has_due() const { return target_.has_due; }
+  // Tries some of the dead deletes that have failed after this time. Returns the time to go on from, or nothing at the end.
+  std::optional<TimestampTz> retry_deletes(TimestampTz failed_after);
   // The caller gets the error of a record that still fails.
   void resend(const pg::Value& record_id);
   // `keys`: see key_text.hpp. The caller gets the error if a row cannot be deleted.

@@ -111,9 +111,13 @@ def test_a_dead_delete_beside_a_row_of_the_copys_own_stays_one_dead_record_until
     mirrored.send(envelope("d", {"id": 1}))
     repair(mirrored)
     assert (mirrored.rows(), len(mirrored.dead())) == ([(1,), (9,)], 1)
+    mirrored.sql("CREATE OR REPLACE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM absent; END $$")
+    with pytest.raises(psycopg.errors.UndefinedTable):
+        repair(mirrored)
+    mirrored.send({"id": 2})  # The failed repair does not hold the mirror up.
     mirrored.sql("CREATE OR REPLACE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN OLD; END $$")
     repair(mirrored)
-    assert (mirrored.rows(), mirrored.dead(), mirrored.shown("problem")) == ([(9,)], [], None)
+    assert (mirrored.rows(), mirrored.dead(), mirrored.shown("problem")) == ([(2,), (9,)], [], None)
 
 
 def test_a_dead_record_whose_key_was_refused_is_not_written_over_a_later_one(mirrored):

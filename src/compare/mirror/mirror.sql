@@ -62,15 +62,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._mirror_to_compare IS 'the mirror of a table; an error unless the role may compare it';
 
-CREATE VIEW outbox._dead_deletes AS
-SELECT mirror, record_id, key_hash, last_failed_at
-FROM outbox._mirror_dead
-JOIN outbox._dead_record USING (record_id)
-WHERE columns IS NULL AND overwritten IS NULL AND key_hash IS NOT NULL;
-COMMENT ON VIEW outbox._dead_deletes IS 'the dead records of mirrors that are deletes, or have only a readable key';
-
 -- The unfilled columns become a stored difference, so that a column that is added during the repair stays unfilled.
--- Dead deletes become due, since Kafka may have removed their tombstones, and the comparison would then miss them.
 CREATE FUNCTION outbox._begin_mirror_repair(name text) RETURNS timestamptz
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._mirror_differs(mirror, 'unfilled', column_name)
@@ -82,10 +74,6 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   WHERE mirror = name
     AND NOT is_accepted
     AND cause IN (SELECT cause FROM outbox._mirror_causes WHERE remedy <> 'decision');
-
-  UPDATE outbox._mirror AS its
-  SET retried_until = '-infinity'
-  WHERE its.name = _begin_mirror_repair.name AND EXISTS (SELECT FROM outbox._dead_deletes WHERE mirror = its.name);
 
   SELECT clock_timestamp();
 $$;
@@ -153,7 +141,7 @@ RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-  has_discarded boolean := outbox._settle_after_repair(name, began_at, first_offsets, kept_rows);
+  has_discarded boolean := outbox._settle_after_repair(name, began_at, first_offsets, kept_rows + lone_records);
   lacks_beginning boolean := 0 < ANY (first_offsets);
   cleared record;
   failed bigint;

@@ -56,7 +56,7 @@ class MirrorRepair {
     if (stage_ == Stage::claim)
       claim();
     else if (stage_ == Stage::retry)
-      retry();
+      retry_deletes();
     else if (stage_ == Stage::compare)
       compare();
     else if (!plan_.unknown_rows.are_done())
@@ -94,15 +94,21 @@ class MirrorRepair {
     stage_ = Stage::retry;
   }
 
-  // Dead records that are due go before the comparison, which corrects their rows if the topic has newer records.
-  void retry() {
-    const auto try_due = [this](mirror::Mirror& writer) {
-      if (writer.has_due())
-        writer.retry_dead();
+  // The comparison would miss a dead delete whose tombstone Kafka has removed. Dead deletes go first, so that the
+  // comparison brings back a row that has a newer record.
+  void retry_deletes() {
+    const char* waits_for = capture::waits_for_lock([this] {
+      std::optional<TimestampTz> next;
+      with_writer([&](mirror::Mirror& writer) { next = writer.retry_deletes(retried_until_); });
+      if (next)
+        retried_until_ = *next;
       else
         stage_ = Stage::compare;
-    };
-    if (capture::waits_for_lock([&] { with_writer(try_due); })) capture::pause_steps();
+    });
+    if (stage_ == Stage::retry && timer_.is_due())
+      ereport(NOTICE,
+              (errmsg("repair of %s tries dead deletes again", name_), waits_for ? errdetail("%s", waits_for) : 0));
+    if (waits_for) capture::pause_steps();
   }
 
   void compare() {
@@ -168,6 +174,7 @@ class MirrorRepair {
   LOCKTAG hold_{};
   char version_[40] = "";
   TimestampTz began_at_ = 0;
+  TimestampTz retried_until_ = DT_NOBEGIN;
   Plan plan_;
   capture::NoticeTimer timer_;
 };
