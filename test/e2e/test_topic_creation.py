@@ -108,7 +108,8 @@ def test_null_removes_a_default_of_ours(shared_cluster, database, kafka, unique)
                                SELECT outbox.capture('{name}', '{unique}.{name}')""", dbname=database)
     assert (shape_of(kafka, f"{unique}.lag")[1], shape_of(kafka, f"{unique}.policy")[1]) == ({"cleanup.policy": "compact"}, {})
     warned = "SELECT topic FROM outbox.captures WHERE topic_warning IS NOT NULL"
-    assert wait_until(lambda: shared_cluster.sql(warned, dbname=database)) == [(f"{unique}.policy",)]
+    # One inspection creates the topic, and the next one, about a minute later, reads its configuration.
+    assert wait_until(lambda: shared_cluster.sql(warned, dbname=database), 150) == [(f"{unique}.policy",)]
 
 
 @pytest.mark.soak
