@@ -84,7 +84,7 @@ def test_a_topic_that_was_deleted_is_a_problem_also_when_it_is_back(capture, kaf
     table.run("UPDATE t SET v = 'later' WHERE id = 1")
     wait_until(lambda: table.value("SELECT count(*) FROM outbox._held_topic"))
     kafka.create_topic(table.topic)
-    wait_until(lambda: "the topic was deleted" in table.problem)
+    wait_until(lambda: "the topic was deleted, or Kafka did not know it" in table.problem)
     table.follow_advice()
     assert table.equals_topic()
 

@@ -16,7 +16,7 @@ VALUES
   ('schema_registered_late', 'repair_with_deletes', 'a migration has changed its Avro schema', NULL),
 
   -- the way to Kafka
-  ('topic_deleted', 'backfill', 'the topic was deleted', NULL),
+  ('topic_deleted', 'backfill', 'the topic was deleted, or Kafka did not know it for a while', NULL),
   ('topic_lost', 'backfill', 'the topic was lost, and has been created anew', NULL),
   ('overtaken', 'repair_with_deletes', 'messages may have overtaken earlier ones of their key', NULL),
   ('replayed', 'repair_with_deletes', 'replayed messages may overwrite newer rows', NULL),
