@@ -1,4 +1,5 @@
--- The hook for DDL (review.cpp) and outbox.capture() remember captures here.
+-- The hook for DDL (review.cpp) and outbox.capture() remember captures here. What capture_schema() calls for each table
+-- is PL/pgSQL with generic plans, since writers wait meanwhile and planning would take half of that time.
 
 CREATE FUNCTION outbox._causes_of(source oid) RETURNS text[]
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -74,23 +75,32 @@ COMMENT ON FUNCTION outbox._type_differs IS 'a label of an enum or an attribute 
 -- with 40001.
 CREATE FUNCTION outbox._remember_capture(source oid, schema text, relname text, arguments bytea, condition text, gone_columns text[])
 RETURNS text[]
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+#variable_conflict use_column
+BEGIN
   INSERT INTO outbox._captured AS m SELECT $1, $2, $3, $4, $5, $6
   WHERE NOT EXISTS (SELECT FROM outbox._captured k WHERE k.source = $1 AND k.arguments = $4 AND k.former_columns @> $6 AND NOT k.is_successor
                                                      AND (k.condition = $5 OR $5 IS NULL))
   ON CONFLICT (source) DO UPDATE
   SET arguments = $4, former_columns = ARRAY(SELECT DISTINCT unnest(m.former_columns || $6)), is_successor = false,
       condition = CASE WHEN (outbox._trigger_arguments($4))[5] <> 'all rows' THEN coalesce($5, m.condition) END;
-  SELECT m.former_columns FROM outbox._captured m WHERE m.source = $1;
+  RETURN (SELECT m.former_columns FROM outbox._captured m WHERE m.source = $1);
+END
 $$;
 COMMENT ON FUNCTION outbox._remember_capture IS 'keeps the definition of a capture, and returns the names that its published columns had before';
 
 CREATE FUNCTION outbox._remembered(source oid, OUT arguments bytea, OUT condition text, OUT is_namesake boolean, OUT is_listed boolean)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
   SELECT m.arguments, m.condition, m.is_successor OR m.source <> $1, m.source = $1
+  INTO arguments, condition, is_namesake, is_listed
   FROM (SELECT k.source, k.schema, k.relname, k.arguments, k.condition, k.is_successor FROM outbox._captured k
         UNION ALL SELECT 0, e.*, NULL, true FROM outbox._ended_capture e) m, outbox._table_names n
-  WHERE n.oid = $1 AND (m.source = $1 OR (m.schema, m.relname) = (n.schema, n.relname)) ORDER BY m.source = $1 DESC, m.source DESC LIMIT 1
+  WHERE n.oid = $1 AND (m.source = $1 OR (m.schema, m.relname) = (n.schema, n.relname))
+  ORDER BY m.source = $1 DESC, m.source DESC LIMIT 1;
+END
 $$;
 COMMENT ON FUNCTION outbox._remembered IS 'the definition of a capture as it was last seen, or else that of an earlier table with its name; is_listed: outbox.captures shows the table';
 
@@ -154,12 +164,15 @@ $$;
 COMMENT ON FUNCTION outbox._after_drop IS 'a captured table was dropped';
 
 CREATE FUNCTION outbox._begin_capture(source oid, arguments bytea, condition text, names_columns boolean) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._remember_capture($1, '', '', $2, $3, '{}');
-  SELECT outbox._settle_names($1, $4), outbox._remember_start($1, (outbox._exclusions_in($2)).topic);
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  PERFORM outbox._remember_capture($1, '', '', $2, $3, '{}');
+  PERFORM outbox._settle_names($1, $4), outbox._remember_start($1, (outbox._exclusions_in($2)).topic);
   DELETE FROM outbox._ended_capture ended
   USING outbox._partition_trees tree JOIN outbox._table_names member ON member.oid = ANY (tree.members)
   WHERE tree.source = $1 AND (ended.schema, ended.relname) = (member.schema, member.relname);
+END
 $$;
 COMMENT ON FUNCTION outbox._begin_capture IS 'outbox.capture() has made the triggers of a table';
 

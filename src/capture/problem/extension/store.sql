@@ -50,7 +50,9 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._h
 COMMENT ON FUNCTION outbox._had_rows IS 'whether a table may have had rows when it was changed';
 
 CREATE FUNCTION outbox._settle_names(captured oid, of_columns boolean) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
   UPDATE outbox._captured
   SET schema = named.schema,
       relname = named.relname,
@@ -58,7 +60,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
         SELECT former FROM unnest(former_columns) AS former
         WHERE NOT (of_columns AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = captured AND attname = former)))
   FROM outbox._table_names AS named
-  WHERE source = captured AND named.oid = captured
+  WHERE source = captured AND named.oid = captured;
+END
 $$;
 COMMENT ON FUNCTION outbox._settle_names IS
   'the owner has confirmed that the table, and perhaps its columns, are meant under their present names';
