@@ -310,6 +310,16 @@ inline bool has_ended(TransactionId xid) {
 #endif
 }
 
+// Whether `walker` returns true for a child of the expression.
+inline bool any_child(Node* expression, bool (*walker)(Node*, void*)) {
+#if PG_VERSION_NUM >= 160000
+  return expression_tree_walker(expression, walker, nullptr);
+#else
+  return expression_tree_walker(expression, reinterpret_cast<bool (*)()>(reinterpret_cast<void (*)()>(walker)),
+                                nullptr);
+#endif
+}
+
 inline bool is_locked_by_us(const LOCKTAG* tag, LOCKMODE mode) {
 #if PG_VERSION_NUM >= 170000
   return LockHeldByMe(tag, mode, false);

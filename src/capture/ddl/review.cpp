@@ -86,9 +86,8 @@ struct Review {
       use_portable_settings();
       Relation table = table_open(oid, NoLock);
       Node* condition = parse_condition(table, earlier);
-      const char* text = condition_text(table, condition, Spelled::for_trigger);
       table_close(table, NoLock);
-      put_condition_trigger(oid, nullptr, text);
+      store_condition(oid, nullptr, condition);
       AtEOXact_GUC(false, guc_level);
     });
   }

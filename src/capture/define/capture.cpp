@@ -140,17 +140,17 @@ void put_triggers(FunctionCallInfo fcinfo, const Arguments& given, Oid function)
   end_unused_schemas(definition);
 
   use_portable_settings();
-  const char* when = condition ? condition_text(table, condition, Spelled::for_trigger) : nullptr;
   const char* text = condition ? condition_text(table, condition) : nullptr;
   const bool is_same = before && datumIsEqual(to_bytes(definition), to_bytes(before->definition), false, -1) &&
                        (!text || (before->condition && strcmp(text, before->condition) == 0));
+  const bool keeps_condition = !given.condition && find_condition(table, definition, function);
   table_close(table, NoLock);
   put_row_trigger(definition, names.rows);
   put_truncate_trigger(oid, names.truncate);
-  if (when)
-    put_condition_trigger(oid, names.condition, when);
-  else
+  if (!condition)
     drop_trigger(oid, names.condition);
+  else if (!keeps_condition)
+    store_condition(oid, names.condition, condition);
   if (!is_same) call_state("SELECT outbox._forget_backfill($1)", pg::oid_value(oid));
   if (has_state())
     call_state("SELECT outbox._begin_capture($1, $2, $3, $4)", pg::oid_value(oid),

@@ -1,6 +1,8 @@
 #include "capture/define/condition.hpp"
 
+#include "capture/define/triggers.hpp"
 #include "pg/error.hpp"
+#include "pg/role.hpp"
 
 namespace outbox::capture {
 
@@ -51,6 +53,30 @@ Node* analyze(Relation table, const char* typed) {
   return condition;
 }
 
+// "$user" would mean another schema for the table's owner.
+const char* resolved_search_path() {
+  List* schemas = fetch_search_path(false);
+  StringInfo path = makeStringInfo();
+  for (int i = 0; i < list_length(schemas); i++)
+    if (const char* name = get_namespace_name(list_nth_oid(schemas, i)))
+      appendStringInfo(path, "%s%s", path->len ? ", " : "", quote_identifier(name));
+  return path->data;
+}
+
+bool has_literal_of_user_type(Node* node, void* /*unused*/) {
+  if (!node) return false;
+  if (IsA(node, Const)) return exprType(node) >= FirstGenbkiObjectId || exprType(node) == UNKNOWNOID;
+  return pg::any_child(node, has_literal_of_user_type);
+}
+
+// With a `prefix`, each column has that name and a dot before it.
+const char* deparse(Oid table, Node* condition, const char* prefix = nullptr) {
+  auto* copy = static_cast<Node*>(copyObjectImpl(condition));
+  ChangeVarNodes(copy, PRS2_NEW_VARNO, 1, 0);
+  return deparse_expression(copy, deparse_context_for(prefix ? prefix : get_rel_name(table), table), prefix != nullptr,
+                            false);
+}
+
 Node* condition_in(const char* when) {
   auto* clause = static_cast<Node*>(stringToNode(when));
   if (!IsA(clause, CaseExpr)) return nullptr;
@@ -67,11 +93,7 @@ Datum show_condition(PG_FUNCTION_ARGS) {
     if (trigger && trigger->tgqual) condition = condition_in(trigger->tgqual);
     relation_close(table, NoLock);
   }
-  const char* shown = "(dropped)";
-  if (condition) {
-    ChangeVarNodes(condition, PRS2_NEW_VARNO, 1, 0);
-    shown = deparse_expression(condition, deparse_context_for(get_rel_name(oid), oid), false, false);
-  }
+  const char* shown = condition ? deparse(oid, condition) : "(dropped)";
   UnlockRelationOid(oid, AccessShareLock);
   return CStringGetTextDatum(shown);
 }
@@ -81,8 +103,26 @@ Datum show_condition(PG_FUNCTION_ARGS) {
 Node* parse_condition(Relation table, const char* typed) {
   while (scanner_isspace(*typed)) typed++;
   if (!*typed) return nullptr;
-  Node* condition = pg::with_context(name_condition, pstrdup(typed), [=] { return analyze(table, typed); });
+  const int guc_level = NewGUCNestLevel();
+  set_for_now("search_path", resolved_search_path());
+  Node* condition = pg::as_role(table->rd_rel->relowner, pg::Restricted::yes, [=] {
+    return pg::with_context(name_condition, pstrdup(typed), [=] { return analyze(table, typed); });
+  });
+  AtEOXact_GUC(false, guc_level);
   return equal(condition, makeBoolConst(true, false)) ? nullptr : condition;
+}
+
+// CREATE TRIGGER parses the condition once more. It is left to the caller where that runs no code, since the owner may lack the
+// right on a partition, and Citus lets only one role alter a shard in a transaction.
+void store_condition(Oid table, const char* present, Node* condition) {
+  const int guc_level = NewGUCNestLevel();
+  use_portable_settings();
+  const auto put = [=] { put_condition_trigger(table, present, deparse(table, condition, "new")); };
+  if (has_literal_of_user_type(condition, nullptr))
+    pg::as_role(owner_of(table), pg::Restricted::yes, put);
+  else
+    put();
+  AtEOXact_GUC(false, guc_level);
 }
 
 void use_portable_settings() {
@@ -91,14 +131,10 @@ void use_portable_settings() {
   set_for_now("extra_float_digits", "1");
 }
 
-const char* condition_text(Relation table, Node* condition, Spelled spelled) {
+const char* condition_text(Relation table, Node* condition) {
   const int guc_level = NewGUCNestLevel();
   use_portable_settings();
-  const bool for_trigger = spelled == Spelled::for_trigger;
-  auto* copy = static_cast<Node*>(copyObjectImpl(condition));
-  ChangeVarNodes(copy, PRS2_NEW_VARNO, 1, 0);
-  const char* alias = for_trigger ? "new" : RelationGetRelationName(table);
-  const char* text = deparse_expression(copy, deparse_context_for(alias, RelationGetRelid(table)), for_trigger, false);
+  const char* text = deparse(RelationGetRelid(table), condition);
   AtEOXact_GUC(false, guc_level);
   return text;
 }

@@ -19,7 +19,7 @@ void put_row_trigger(const Definition& definition, const char* present);
 // Gives the row trigger that this table or partition has another definition.
 void store_arguments(Relation table, const Definition& definition);
 void put_truncate_trigger(Oid table, const char* present);
-// `condition` is the result of condition_text() for "new".
+// For store_condition(), which chooses the role.
 void put_condition_trigger(Oid table, const char* present, const char* condition);
 // Does nothing for null.
 void drop_trigger(Oid table, const char* name);
