@@ -15,7 +15,7 @@ from harness.source import WITHOUT_LIBRARY, Source
 from harness.subscriber import Subscriber
 from harness.topics import Topics
 
-pytest.register_assert_rewrite("stored_by_0_2", "stored_by_0_3", "stored_by_0_4")
+pytest.register_assert_rewrite("stored_by_0_2", "stored_by_0_3", "stored_by_0_4", "stored_by_0_5")
 
 _numbers = itertools.count(1)
 

@@ -3,12 +3,15 @@
 import re
 
 import pytest
-from harness import Cluster, install_outbox, released
+from harness import Cluster, install_outbox, released, wait_until
+from harness.followed import QUICK
 from harness.load import Load, check
 from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script, wait_source
 from psycopg import errors
+from stored_by_0_5 import StoredBy05
+from test_upgrade import wait_updated, with_present_library
 
-VERSIONS = [version for version in released.COMMITS if version not in ("0.1", "0.2")]  # those had no sources
+VERSIONS = released.since("0.3")  # earlier ones had no sources
 END_OF_STEPS = "-- outbox.backlog. "
 
 
@@ -18,7 +21,7 @@ def managed():
         yield cluster
 
 
-@pytest.fixture(scope="module", params=VERSIONS)
+@pytest.fixture(scope="module", params=released.to_update(VERSIONS))
 def old_script(request):
     return released_script(request.param)
 
@@ -32,6 +35,15 @@ def future_script():
     step = "IF installed < '{0,100}' THEN ALTER TABLE outbox._outgoing ADD future integer; END IF;\n"
     assert source_script().count(END_OF_STEPS) == 1
     return source_script().replace(f"'{present_version()}'", "'0.100'").replace(END_OF_STEPS, step + END_OF_STEPS)
+
+
+def run_present_script(source):
+    """The script gives way to the relay's follower, as it does to a producer."""
+    try:
+        source.sql(source_script())
+    except errors.LockNotAvailable:
+        return False
+    return True
 
 
 def schema_of(source):
@@ -86,6 +98,7 @@ ALTER TABLE half ADD w integer DEFAULT 7; SELECT outbox.capture('half'), outbox.
 """
 
 
+@pytest.mark.soak
 def test_the_problems_and_the_interrupted_backfill_of_a_source_of_0_4_go_on(managed, unique):
     source = Source(managed, unique, script=released_script("0.4"))
     source.sql(STORED_BY_0_4)
@@ -163,3 +176,20 @@ def test_a_released_relay_serves_a_source_of_the_present_version(managed, kafka,
         assert relay.value("SELECT extversion FROM pg_extension WHERE extname = 'outbox'") == version
         source.add_to(relay).wait_backlog("waiting + dead + scheduled = 0")
     assert sorted(record.value for record in kafka.read_all(topic)) == [b"due", b"now"]
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("version", released.since("0.5"))
+@pytest.mark.parametrize("first, second", [("script", "relay"), ("relay", "script")])
+def test_a_following_source_goes_on_whether_its_script_or_its_relay_is_updated_first(make_cluster, kafka, unique, version, first, second):
+    source = Source(make_cluster(WITHOUT_LIBRARY), script=released_script(version))
+    with released.installed(version) as pg_config, Cluster(QUICK, pg_config=pg_config) as relay:
+        stored = StoredBy05(relay, kafka, unique, source, held_rows=(10, 20))
+        for updated in (first, second):
+            if updated == "script":
+                wait_until(lambda: run_present_script(source), 120, "the source is updated")
+            else:
+                with_present_library(relay)
+                wait_updated(version, stored.original.relay, stored.copy)
+            stored.goes_on()

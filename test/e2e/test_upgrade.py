@@ -1,7 +1,7 @@
 """A database with a released version of the extension goes on with the present one, by each way that leads there.
 
-Compiling the releases costs most. So `make test-more` takes every way from the newest release, and updates the scripts of the older ones
-under the present library. `make soak` takes the ways from the older ones.
+Compiling the releases costs most. So `make test-more` takes the main ways from the newest release, and updates the script of the oldest one
+under the present library. `make soak` takes all ways from all releases.
 """
 
 import collections
@@ -15,6 +15,7 @@ import pytest
 from harness import cache, install_outbox, processes, released, wait_until
 from harness.catalog import describe
 from harness.fixed_registry import remembering_registry
+from harness.followed import QUICK
 from harness.install import pg_upgrade
 from harness.load import Load, check
 from harness.receiver import Receiver
@@ -22,16 +23,24 @@ from harness.source import WITHOUT_LIBRARY
 from stored_by_0_2 import StoredBy02
 from stored_by_0_3 import StoredBy03, capture_tables, change_captured_tables, create_topics, shown_captures
 from stored_by_0_4 import StoredBy04
+from stored_by_0_5 import ARCHIVED, StoredBy05
 from test_callers_code import SETUP, traps_that_run, ways_that_show_a_message
 from test_program_for_0_1 import use_everything_of_0_1
 from test_program_for_0_2 import use_everything_of_0_2
 from test_program_for_0_3 import use_everything_of_0_3
 from test_program_for_0_4 import use_everything_of_0_4
+from test_program_for_0_5 import use_everything_of_0_5
 
 # the first test may have to compile the released version
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.slow]
 
-PROGRAMS = {"0.1": use_everything_of_0_1, "0.2": use_everything_of_0_2, "0.3": use_everything_of_0_3, "0.4": use_everything_of_0_4}
+PROGRAMS = {
+    "0.1": use_everything_of_0_1,
+    "0.2": use_everything_of_0_2,
+    "0.3": use_everything_of_0_3,
+    "0.4": use_everything_of_0_4,
+    "0.5": use_everything_of_0_5,
+}
 STATES = "SELECT state, count(*) FROM outbox.messages WHERE topic <> 'load' AND topic NOT LIKE 'new.%' GROUP BY state"
 BEFORE = {"published": 14, "parked": 5, "dead": 2, "pending": 7}
 VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'outbox'"
@@ -114,7 +123,7 @@ def fill(cluster, kafka, second):
     cluster.sql("SELECT outbox.roll()")
     enqueue(cluster, "missing", range(5))
     wait_until(lambda: states(cluster) == {"published": 13, "parked": 5, "dead": 3}, 60, lambda: states(cluster))
-    cluster.sql("SELECT outbox.resend(%s, '{\"topic\": \"corrected\"}')", [ids[0]])
+    cluster.sql('SELECT outbox.resend(%s, \'{"topic": "corrected"}\')', [ids[0]])
     cluster.sql("SELECT outbox.discard(%s, 'no use')", [ids[1]])
     wait_until(lambda: states(cluster) == {"published": 14, "parked": 5, "dead": 2}, 60, lambda: states(cluster))
 
@@ -180,10 +189,10 @@ def test_the_worker_updates_the_extension_by_itself(release, old, brokers):
     is_the_same_as_a_new_one(old)
 
 
-def update_by_hand(cluster):
+def update_by_hand(cluster, dbname="postgres"):
     """Whoever uses the views is in the way, for a moment."""
     try:
-        cluster.sql("ALTER EXTENSION outbox UPDATE")
+        cluster.sql("ALTER EXTENSION outbox UPDATE", dbname=dbname)
     except psycopg.errors.LockNotAvailable:
         return False
     return True
@@ -354,6 +363,80 @@ def test_the_update_closes_the_holes_in_the_rights_of_0_2(release, make_cluster)
     assert cluster.sql(bound.format("_subscription")) == cluster.sql(bound.format("_ack_handler")) == [("public, pg_temp", True)]
 
 
+# ---- followed schemas
+
+
+def wait_updated(version, *sides):
+    wait_until(lambda: all(side.value(VERSION) != version for side in sides), 120, "the extension is updated")
+
+
+@from_releases(*released.since("0.5"))
+@pytest.mark.parametrize("first, second", [("original", "copy"), pytest.param("copy", "original", marks=pytest.mark.soak)])
+def test_a_followed_schema_goes_on_before_between_and_after_the_updates_of_its_sides(release, make_cluster, kafka, unique, first, second):
+    cluster = make_cluster(QUICK, pg_config=release.pg_config)
+    stored = StoredBy05(cluster, kafka, unique)
+    with_present_library(cluster, **{"outbox.auto_update": "off"})
+    stored.goes_on()
+    for dbname in (first, second):
+        assert cluster.value(VERSION, dbname=dbname) == release.version
+        wait_until(functools.partial(update_by_hand, cluster, dbname), 120, "the extension is updated")
+        stored.goes_on()
+
+
+@from_releases(*released.since("0.5"))
+def test_a_followed_schema_and_its_copy_go_on_from_their_dumps(release, make_cluster, kafka, unique):
+    stored = StoredBy05(make_cluster(QUICK, pg_config=release.pg_config), kafka, unique)
+    stored.move_by_dump(make_cluster(QUICK))
+    stored.goes_on()
+
+
+def other_arguments_publish_no_table_that_was_left_out(stored):
+    for argument in ("exclude_future => '{users.pin}'", "follow => false", "follow => true"):
+        stored.original.run(f"SELECT outbox.capture_schema('public', {argument})")
+    stored.goes_on()
+
+
+def the_archive_outlasts_its_capture(stored):
+    stored.original.run("SELECT outbox.uncapture('events')")
+    stored.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors WHERE target = 'events'::regclass")
+    stored.original.run("INSERT INTO events VALUES (4, 1004); SELECT outbox.capture('events')")
+    stored.copy.wait("SELECT count(*) FROM events WHERE id = 4")
+    stored.goes_on()
+
+
+def archived_values_outlast_a_change_of_their_type(stored):
+    stored.original.run("ALTER TABLE events ALTER at TYPE timestamptz USING to_timestamp(at)")
+    stored.copy.wait("SELECT count(*) FROM events WHERE at::text = to_timestamp(1003)::text")
+    rows = dict(stored.copy.rows("SELECT id, to_jsonb(events) FROM events"))
+    assert all(value in rows[key].values() for key, value in ARCHIVED), rows
+    stored.copy.wait("SELECT problem FROM outbox.mirrors WHERE target = 'events'::regclass")
+
+
+def exclusions_that_had_no_effect_drop_nothing_and_are_a_problem(stored, copy):
+    copy.wait(lambda: copy.content(f"added_{stored.deploys}"))
+    assert copy.rows("SELECT brand, ssn FROM cards, users") == [("Visa", "078")]
+    for name in ("cards", "ssn"):
+        copy.wait_problem(name)
+
+
+@pytest.mark.soak
+@from_releases("0.5")
+@pytest.mark.parametrize("way", ["update", "dump"])
+def test_what_was_kept_or_withheld_under_0_5_stays_so_through_later_calls(release, make_cluster, kafka, unique, way):
+    stored = StoredBy05(make_cluster(QUICK, pg_config=release.pg_config), kafka, unique, held_rows=())
+    excluding = stored.add_copy("excluding", "{public.cards, users.ssn}")  # 0.5 accepts both entries, and ignores them.
+    excluding.wait(lambda: excluding.content("cards") and excluding.content("users"))
+    if way == "dump":
+        stored.move_by_dump(make_cluster(QUICK), excluding)
+    else:
+        with_present_library(stored.cluster)
+        wait_updated(release.version, stored.original, stored.copy, excluding)
+    other_arguments_publish_no_table_that_was_left_out(stored)
+    the_archive_outlasts_its_capture(stored)
+    archived_values_outlast_a_change_of_their_type(stored)
+    exclusions_that_had_no_effect_drop_nothing_and_are_a_problem(stored, excluding)
+
+
 # ---- with the present library alone: from released scripts to the present version, and from that to the next
 
 
@@ -389,7 +472,7 @@ def add_released_script(folder, version):
 
 @pytest.mark.twice
 @pytest.mark.newest
-@pytest.mark.parametrize("version", released.COMMITS)
+@pytest.mark.parametrize("version", released.to_update(released.COMMITS))
 def test_the_library_has_the_functions_of_a_released_script_and_the_update_makes_it_a_new_one(version, extensions, make_cluster):
     pg_config, folder = extensions
     add_released_script(folder, version)
@@ -433,6 +516,7 @@ def test_producers_subscribers_and_operators_are_granted_what_a_new_version_brin
     assert "GRANT ALL ON FUNCTION outbox.news() TO ops;" in old.dump()
 
 
+@pytest.mark.soak
 def test_migrations_under_the_sql_of_0_4_leave_problems_that_outlast_the_update(extensions, make_cluster):
     pg_config, folder = extensions
     add_released_script(folder, "0.4")

@@ -17,6 +17,17 @@ COMMITS = {"0.1": "7154b25", "0.2": "914248c", "0.3": "12a1642", "0.4": "97813cb
 _ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
+def since(first):
+    """This release and the later ones."""
+    versions = [*COMMITS]
+    return versions[versions.index(first) :]
+
+
+def to_update(versions):
+    """Parameters for a test of the update scripts. The oldest release takes every step, so only `make soak` has those between."""
+    return [pytest.param(version, marks=[pytest.mark.soak] * (version in [*versions][1:-1])) for version in versions]
+
+
 def to_compile(versions):
     """Parameters for a test that calls installed(). A build takes minutes, so only `make soak` has those before the newest."""
     return [pytest.param(version, marks=[pytest.mark.soak] * (version != [*COMMITS][-1])) for version in versions]
