@@ -1,15 +1,21 @@
 -- Mirrors for all tables of a schema.
 
+CREATE FUNCTION outbox._excluded_tables(schema regnamespace, exclude text[]) RETURNS regclass[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS 'SELECT ARRAY(SELECT source FROM outbox._exclusions(schema, exclude) WHERE pattern IS NULL)';
+COMMENT ON FUNCTION outbox._excluded_tables IS 'the present tables of a schema that a list names exactly';
+
 CREATE FUNCTION outbox._mirror_schema(role text, search_path text, schema regnamespace, exclude text[], topic_prefix text) RETURNS integer
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  unmatched text := (SELECT quote_nullable(e) FROM unnest(exclude) e
-                     WHERE NOT EXISTS (SELECT FROM outbox._schema_tables(schema) t WHERE outbox._is_excluded(t.name, ARRAY[e])) LIMIT 1);
+  unmatched text := (SELECT quote_nullable(given) FROM unnest(exclude) AS given
+                     WHERE outbox._excluded_tables(schema, ARRAY[given]) = '{}' LIMIT 1);
+  excluded regclass[] := outbox._excluded_tables(schema, exclude);
   own text[] := ARRAY(SELECT m.name FROM outbox._mirror m JOIN outbox._schema_tables(schema) t USING (target) JOIN pg_class c ON c.oid = m.target
                       WHERE pg_has_role(role, c.relowner, 'USAGE'));
   mirrored text := (SELECT string_agg(format('outbox.unmirror(%L)', t.target), ', ') FROM outbox._mirror m JOIN outbox._schema_tables(schema) t USING (target)
-                    WHERE outbox._is_excluded(t.name, $4) AND m.exclude IS NOT NULL);
+                    WHERE t.target = ANY (excluded) AND m.exclude IS NOT NULL);
   added regclass[];
   keyless text;
   twins text;
@@ -22,14 +28,17 @@ BEGIN
   ELSIF unmatched IS NOT NULL THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('no table of schema %s matches %s', schema, unmatched),
-      DETAIL = 'exclude has names of tables without their schema, with * as a wildcard.', HINT = 'Correct the entry, or leave it out.';
+      DETAIL = 'exclude has names of whole tables, in the letter case of the catalog, with * as a wildcard.',
+      HINT = 'Correct the entry, or leave it out.';
   ELSIF mirrored IS NOT NULL THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = 'a table in exclude is a mirror', DETAIL = 'It would go on being filled from its topic.', HINT = format('Run: SELECT %s;', mirrored);
   END IF;
   SELECT coalesce($4, min(m.exclude), '{}'), coalesce($5, min(m.topic_prefix), '') INTO exclude, topic_prefix FROM outbox._mirror m WHERE m.name = ANY (own);
+  excluded := outbox._excluded_tables(schema, exclude);
   added := ARRAY(SELECT t.target FROM outbox._schema_tables(schema) t
-                 WHERE NOT outbox._is_excluded(t.name, exclude) AND NOT EXISTS (SELECT FROM outbox._mirror m WHERE m.target = t.target) ORDER BY t.name);
+                 WHERE t.target <> ALL (excluded)
+                   AND NOT EXISTS (SELECT FROM outbox._mirror m WHERE m.target = t.target) ORDER BY t.name);
   SELECT format('tables %s would be filled from one topic, "%s"', string_agg(t.target::text, ' and ' ORDER BY t.name), f.topic) INTO twins
   FROM outbox._schema_tables(schema) t, concat($5, outbox._default_topic(t.target)) f (topic)
   WHERE t.target = ANY (added)

@@ -58,7 +58,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{origin, capture, uncapture, avro_schema, _is_excluded, _default_topic, _column_names, _names_suffice,
          _follow, _follow_names, _published, _key_index, _rows_of, _columns_named, _key_for, _parse_condition,
          _with_exclude, _open_table, _require_capture, _has_rows, _definition_for, _capture_table, _begin_capture,
-         _leave_topic}'
+         _leave_topic, _as_owner, _read_condition, _end_capture, _absorb_partitions, _drop_unused_functions}'
     -- whole schemas
     || '{capture_schema, uncapture_schema, backfill_schema, _schema_tables, _exclusions, _check_exclude, _plan_schema,
          _check_plan, _lock_tables, _captured_in, _capture_in_schema, _prepare_in_schema, _backfill_in_schema,

@@ -160,7 +160,7 @@ def pg_config_of_0_4():
         yield pg_config
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1800)  # the release may have to be compiled
 def test_captures_of_0_4_go_on_with_a_problem_after_an_update_and_after_a_restore(pg_config_of_0_4, make_cluster, cluster, closing):
     old = make_cluster(pg_config=pg_config_of_0_4)

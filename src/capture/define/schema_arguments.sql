@@ -12,20 +12,24 @@ WHERE pg_catalog.has_table_privilege('outbox._captured_schema'::regclass, 'UPDAT
        WHERE n.nspname = s.schema);
 COMMENT ON VIEW outbox._own_schemas IS 'outbox._captured_schema for the schemas in which the reader owns a table, and all that are captured';
 
--- An entry may be written as in SQL, with the schema or with quotes. A column of a table is also one of the tables that inherit from it.
+-- A column of a table is also one of the tables that inherit from it. If a table has the name of its schema, an entry
+-- that begins with this name means the table. A role from an older dump has no right on the functions of entries.sql.
 CREATE FUNCTION outbox._exclusions(schema regnamespace, exclude text[]) RETURNS TABLE (entry text, source regclass, pattern text)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  WITH RECURSIVE tables AS MATERIALIZED (SELECT * FROM outbox._schema_tables($1)),
-  entries AS MATERIALIZED (
-    SELECT e AS entry, CASE WHEN starts_with(bare, n.nspname || '.') AND NOT EXISTS (SELECT FROM tables t WHERE t.name = n.nspname)
-                            THEN substr(bare, length(n.nspname) + 2) ELSE bare END AS name
-    FROM unnest($2) e, replace(e, '"', '') bare, pg_namespace n WHERE n.oid = $1),
-  of_columns (entry, source, pattern) AS (
-    SELECT e.entry, t.target, part[2] FROM entries e, regexp_match(e.name, '^(.+)[.](.+)$') part, tables t WHERE outbox._is_excluded(t.name, part[1:1])
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH RECURSIVE tables AS MATERIALIZED (SELECT * FROM outbox._schema_tables(schema)),
+  readings AS MATERIALIZED (
+    SELECT entry, of_table, of_column
+    FROM pg_namespace, unnest(exclude) AS entry, outbox._exact_readings(nspname::text COLLATE "default", entry)
+    WHERE oid = schema AND NOT (names_schema AND of_column IS NULL AND nspname IN (SELECT name FROM tables))),
+  matched (entry, source, pattern) AS (
+    SELECT entry, target, of_column FROM readings JOIN tables ON outbox._is_excluded(name, ARRAY[of_table])
     UNION
-    SELECT c.entry, t.target, c.pattern FROM of_columns c JOIN pg_inherits i ON i.inhparent = c.source JOIN tables t ON t.target = i.inhrelid)
-  SELECT e.entry, t.target, NULL FROM entries e, tables t WHERE outbox._is_excluded(t.name, ARRAY[e.name])
-  UNION ALL TABLE of_columns
+    SELECT entry, target, pattern
+    FROM matched
+    JOIN pg_inherits ON inhparent = source
+    JOIN tables ON target = inhrelid
+    WHERE pattern IS NOT NULL)
+  TABLE matched
 $$;
 COMMENT ON FUNCTION outbox._exclusions IS 'the tables that each entry of exclude concerns; pattern: the columns that it leaves out, or NULL for the whole table';
 
