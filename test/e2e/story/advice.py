@@ -1,0 +1,89 @@
+"""The person reads a problem, and runs its statements as they are printed, or takes the alternative that it offers."""
+
+import re
+
+from . import person
+from .model import marks_in
+
+ON_RELAY = "Then, as an operator of the relay: "
+
+
+def parse(problem):
+    """Returns the prose and the statements."""
+    found = re.fullmatch(r"(.*?)\b[Rr]un(?: these one at a time)?: (.*;)[^;]*", problem.text, re.DOTALL)
+    if not found and (call := re.search(r"(outbox\.mirror\('.*?'\)) moves", problem.text)):
+        return problem.text, [f"SELECT {call[1]};"]
+    return (found[1], re.findall(r"\s*(.*?;)", found[2])) if found else (problem.text, [])
+
+
+def decide(story, problem):
+    print(f"-- {problem}")
+    table = story.model.table_named(problem.table)
+    prose, statements = parse(problem)
+    is_offered = "accept_differences()" in prose or re.search("partition .* (dropped|detached)", prose)
+    if table and "may differ" in prose and story.decisions.random() < (0.6 if is_offered else 0.03):
+        problem.database.run(f"SELECT outbox.accept_differences('{problem.table}')")
+        note_acceptance(story, table, problem)
+        table.may_be_stale |= not is_offered
+        return
+    if table and table.is_captured:
+        prepare(story, table, prose)
+    for statement in statements:
+        if re.search(r"\b(delete|drop)s?\b", prose.rpartition(". ")[2], re.IGNORECASE):
+            note_loss(story, table, problem, statement)
+        run(story, table, problem, statement)
+
+
+def prepare(story, table, prose):
+    """A copy cannot print the statements for another database, so it asks for them in words."""
+    if "backfill the original" in prose.lower() or "a backfill of the original" in prose:
+        story.original.run(f"CALL outbox.backfill('{table.name}')")
+        if "deletes => true there" in prose:
+            story.model.let_go(table, "archived")
+            call = "repair_source_table('original', " if story.pair.is_source else "repair("
+            story.stage.publisher.run(f"CALL outbox.{call}'public.{table.name}', deletes => true)")
+        story.stage.rest()
+
+
+def run(story, table, problem, statement):
+    before = marks_in(story.copy.tables())
+    database = story.stage.publisher if "_source_table(" in statement else problem.database
+    database.run(statement.removeprefix(ON_RELAY))
+    if not table:
+        return
+    if "accept_differences" in statement:
+        note_acceptance(story, table, problem)
+    if "outbox.capture(" in statement:
+        table.is_left_out = False
+    if "has taken the name of a published column" in problem.text:
+        person.capture.take(story, table)  # The model knows only one list of columns.
+    if "repair_mirror" in statement and table.exists:
+        labels = marks_in([row[table.label] for row in story.original.content(table.name)])
+        lost = before & labels - marks_in(story.copy.tables())
+        assert not lost, f"the advice has deleted rows that the original has: {sorted(lost)}"
+
+
+def note_loss(story, table, problem, statement):
+    """The advice has said that something will go, and its statement tells what."""
+    if dropped := re.findall(r"DROP (?:COLUMN )?(\w+)", statement):
+        for mark in marks_in([row.get(column) for row in story.copy.content(problem.table) for column in dropped]):
+            story.model.kept.pop(mark, None)
+    elif "TRUNCATE" in statement:
+        story.model.let_go(table, "archived", "own row", "own column")
+    elif problem.database is story.copy:
+        story.model.let_go(table, "archived", "own row")
+    elif table and "deletes => true" in statement:
+        story.model.let_go(table, "archived")
+        table.is_archive = False
+
+
+def note_acceptance(story, table, problem):
+    present = marks_in(story.original.content(table.name)) if table.exists else set()
+    story.model.accept_former_rows(table, present)
+    if problem.database is story.copy and "knows nothing" in problem.text:
+        rows = [row for row in story.copy.content(problem.table) if "own" in row[table.label]]
+        story.model.keep(table, "own row", marks_in(rows))
+    elif problem.database is story.original and re.search("partition .* (dropped|detached)", problem.text):
+        rows = [row for row in story.copy.tables().get(table.name, []) if "old" in row[table.label]]
+        story.model.keep(table, "archived", marks_in(rows) - present)
+        table.is_archive = True

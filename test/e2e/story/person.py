@@ -1,0 +1,234 @@
+"""What operators do, at the original and in the copy."""
+
+from .application import alter, any_column, can_add_table, creation, new_table, write
+from .invariants import name_in_copy
+from .model import LASTING_KEY, marks_in
+from .steps import is_equal, is_followed, step
+
+
+def array(entries):
+    return "$${" + ", ".join('"' + entry.replace('"', r"\"") + '"' for entry in entries) + "}$$"
+
+
+def capture_schema(story, arguments):
+    return story.original.run(f"SELECT outbox.capture_schema('public', {arguments})")
+
+
+def mirror_schema(story, arguments):
+    """Any such call starts the mirrors again that the person has ended."""
+    story.copy.run(f"SELECT outbox.mirror_schema('public', {arguments})")
+    for table in story.model.tables:
+        table.is_mirrored = True
+
+
+def both_follow(model, table):
+    return not model.unfollowed
+
+
+# ---- captures
+
+
+@step(4, lambda model, table: table.is_captured)
+def uncapture(story, table):
+    story.original.run(f"SELECT outbox.uncapture('{table.name}')")
+    story.model.limit(table, "uncaptured")
+
+
+def can_capture(model, table):
+    return table.exists and table.key and not table.is_captured and "excluded" not in table.limits and not model.unfollowed
+
+
+@step(10, can_capture, undoes=True)
+def capture(story, table):
+    """This names the table, but none of its secret columns."""
+    everything = ", columns => '{}', condition => 'true'" if table.limits & {"list of columns", "condition"} else ""
+    story.original.run(f"SELECT outbox.capture('{table.name}'{everything})")
+    story.model.publish(table, "uncaptured", "row security", "list of columns", "condition")
+    table.is_left_out = False
+
+
+@step(2, is_followed)
+def capture_some_columns(story, table):
+    story.original.run(f"SELECT outbox.capture('{table.name}', columns => '{{{table.key}, {table.label}}}')")
+    story.model.limit(table, "list of columns")
+
+
+@step(1, is_followed)
+def capture_some_rows(story, table):
+    story.original.run(f"DELETE FROM {table.name} WHERE {table.label} ~ 'private'")
+    story.original.run(f"SELECT outbox.capture('{table.name}', condition => $${table.label} !~ 'private'$$)")
+    story.model.limit(table, "condition")
+
+
+@step(3, lambda model, table: is_followed(model, table) and table.limits & {"list of columns", "condition"}, undoes=True)
+def capture_everything(story, table):
+    capture.take(story, table)
+
+
+# ---- lists
+
+
+def exclude_future(story, entry):
+    """People forget that a list replaces the earlier one."""
+    story.model.exclude_future = [*story.chance.choice([story.model.exclude_future, []]), entry]
+    return capture_schema(story, f"exclude_future => {array(story.model.exclude_future)}")
+
+
+@step(3, is_followed)
+def exclude_new_column(story, table):
+    """The person types the entry in any form, and corrects it only after a warning."""
+    name = story.new_name("hush")
+    right = [f"{table.name}.{name}", f"*.{name}", f"public.{table.name}.{name}"]
+    entry = story.chance.choice([*right, *right, name, f"{table.name}.{name.title()}", f"'{table.name}.{name}'", f"%.{name}"])
+    if any(name in warning.lower() for warning in exclude_future(story, entry)):
+        story.model.exclude_future.pop()
+        exclude_future(story, right[0])
+    table.secrets[name], table.was_limited = "secret", True
+    alter(story, table, f"ADD {name} text")
+
+
+@step(2, can_add_table)
+def exclude_new_table(story, _):
+    table = new_table(story)
+    exclude_future(story, story.chance.choice([table.name, f"public.{table.name}", f"{table.name}*"]))
+    story.model.limit(table, "excluded")
+    story.original.run(creation(story.model, table))
+
+
+@step(2, both_follow)
+def call_with_other_list(story, _):
+    story.model.exclude_future = [story.new_name("later")]
+    capture_schema(story, f"exclude_future => {array(story.model.exclude_future)}" + story.chance.choice(["", ", exclude => '{}'"]))
+
+
+def copy_excludes(model):
+    return any("excluded in copy" in [*table.limits, *table.secrets.values()] for table in model.tables)
+
+
+@step(2, lambda model, table: table.is_equal and not copy_excludes(model))
+def exclude_in_copy(story, table):
+    column = story.new_name("hush")
+    entry = story.chance.choice([table.name, f"public.{table.name}", f'"{table.name}"', f"{table.name}.{column}", f"*.{column}"])
+    mirror_schema(story, f"exclude => {array([entry])}")
+    story.stage.rest()
+    if column in entry:
+        table.secrets[column], table.was_limited = "excluded in copy", True
+        alter(story, table, f"ADD {column} text")
+    else:
+        story.model.limit(table, "excluded in copy")
+
+
+@step(8, lambda model, table: not model.unfollowed and (copy_excludes(model) or not table.is_mirrored), undoes=True)
+def mirror_with_other_list(story, _):
+    """A copy has no other call by which it could ask for what it has excluded."""
+    mirror_schema(story, f"exclude => {array([story.new_name('later')])}")
+    for table in story.model.tables:
+        story.model.publish(table, "excluded in copy")
+        table.secrets = {name: reason for name, reason in table.secrets.items() if reason != "excluded in copy"}
+
+
+# ---- following
+
+
+@step(3, both_follow)
+def stop_following(story, _):
+    story.model.unfollowed = set(story.chance.choice([["original"], ["copy"], ["original", "copy"]]))
+    if "original" in story.model.unfollowed:
+        capture_schema(story, "follow => false")
+    if "copy" in story.model.unfollowed:
+        story.copy.run("SELECT outbox.mirror_schema('public', follow => false)")
+
+
+@step(15, lambda model, table: model.unfollowed, undoes=True)
+def follow_again(story, _):
+    side = story.chance.choice(sorted(story.model.unfollowed))
+    story.model.unfollowed.remove(side)
+    (capture_schema if side == "original" else mirror_schema)(story, f"follow => true, topic_prefix => '{story.pair.prefix}'")
+
+
+@step(3)
+def change_what_is_large(story, _):
+    story.model.large = set() if story.model.large else set(story.chance.choice([["original"], ["copy"], ["original", "copy"]]))
+    for side, database in (("original", story.stage.publisher), ("copy", story.copy)):
+        database.run(f"ALTER SYSTEM SET outbox.follow_max_size = '{'8kB' if side in story.model.large else '10GB'}'")
+        database.run("SELECT pg_reload_conf()")
+
+
+# ---- the tables of the copy
+
+
+def local_name(story, table):
+    return name_in_copy(table, story.copy.tables())
+
+
+def insert_own_row(story, table):
+    columns = [name for name in table.published_columns[2:] if table.columns[name] != "timestamptz"]
+    values = {table.key: str(story.new_key()), table.label: f"'own {story.model.mark(table)}'"}
+    values |= {name: f"'{story.model.mark(table)}'" for name in columns}
+    story.copy.run(f"INSERT INTO {local_name(story, table)} ({', '.join(values)}) VALUES ({', '.join(values.values())})")
+    return marks_in(values)
+
+
+@step(4, is_equal)
+def unmirror(story, table):
+    story.copy.run(f"SELECT outbox.unmirror('{local_name(story, table)}')")
+    table.is_mirrored = False
+    if story.chance.random() < 0.8:
+        story.model.keep(table, "own row", insert_own_row(story, table))
+
+
+@step(4, is_equal)
+def add_own_row(story, table):
+    """A repair finds the row, and the person accepts it."""
+    marks = insert_own_row(story, table)
+    story.copy.run(f"CALL outbox.repair_mirror('{local_name(story, table)}')")
+    story.copy.run(f"SELECT outbox.accept_differences('{local_name(story, table)}')")
+    story.model.keep(table, "own row", marks)
+
+
+@step(3, is_equal)
+def add_own_column(story, table):
+    name, column, mark = local_name(story, table), story.new_name("own"), story.model.mark(table)
+    story.copy.run(f"ALTER TABLE {name} ADD {column} text; UPDATE {name} SET {column} = {mark} WHERE {table.key} = {LASTING_KEY}")
+    story.model.keep(table, "own column", {mark} & marks_in(story.copy.content(name)))
+
+
+@step(1, lambda model, table: table.is_equal and "list of columns" not in table.limits)
+def rename_column_in_copy(story, table):
+    story.copy.run(f"ALTER TABLE {local_name(story, table)} RENAME {any_column(story, table)} TO {story.new_name('own')}")
+
+
+@step(1, is_equal)
+def rename_mirrored_table(story, table):
+    if f"{table.letter}_local" not in story.copy.tables():
+        story.copy.run(f"ALTER TABLE {table.name} RENAME TO {table.letter}_local")
+
+
+@step(12, lambda model, table: not model.unfollowed and (not table.exists or "uncaptured" in table.limits))
+def rename_ended_table(story, table):
+    if name := local_name(story, table):
+        story.model.keep(table, "renamed table", marks_in(story.copy.content(name)))
+        story.copy.run(f"ALTER TABLE {name} RENAME TO {story.new_name('kept')}")
+
+
+# ---- restores
+
+
+def restore_older_dump(story, table, database, name):
+    cluster, dbname = database.side.cluster, database.side.dbname
+    print(f"\\! pg_dump --clean -t {name} -f dump.sql {dbname}")
+    dump = cluster.dump("--clean", "-t", name, dbname=dbname)
+    write(story, table)
+    story.stage.rest()
+    print(f"\\! psql -1 -f dump.sql {dbname}")
+    cluster.restore(f"BEGIN;\n{dump}\nCOMMIT;", dbname)
+
+
+@step(2, lambda model, table: table.exists and table.key and table.storage != "partitioned" and not model.unfollowed)
+def restore_at_original(story, table):
+    restore_older_dump(story, table, story.original, table.name)
+
+
+@step(2, is_equal)
+def restore_in_copy(story, table):
+    restore_older_dump(story, table, story.copy, local_name(story, table))
