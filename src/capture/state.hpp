@@ -11,6 +11,8 @@ namespace outbox::capture {
 inline bool has_state() { return OidIsValid(pg::relation_oid("_difference")); }
 // False until it is updated to 0.5. The SQL of 0.4 has neither shapes nor the names of causes.
 inline bool has_shapes() { return OidIsValid(pg::relation_oid("_shapes")); }
+// False until it is updated to 0.6.
+inline bool has_gate() { return OidIsValid(pg::relation_oid("_gate")); }
 
 // As the extension's owner, but with the caller's search_path: the statement only calls functions of ours.
 template <class... Values>

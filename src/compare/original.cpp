@@ -27,6 +27,13 @@ bool has_default(Oid table, const char* column) {
 }
 
 // Server code.
+std::int64_t rows_since_ms(Oid table) {
+  constexpr const char* select =
+      "SELECT pg_catalog.max(time_ms) FROM outbox._rows_since WHERE source OPERATOR(pg_catalog.=) $1";
+  return capture::has_gate() ? capture::call_state(select, pg::oid_value(table))[0].int8(1) : 0;
+}
+
+// Server code.
 KeyState state_of_tuple(States& states, const capture::Table& table, TupleTableSlot* row) {
   const enqueue::Field key = table.key_of(row);
   if (table.null_in_key(row)) return states.state_without_key(key.null ? "" : pg::view_of(key.value));
@@ -48,6 +55,7 @@ Published OwnTable::describe() {
   const char* origin = pg::call([] { return capture::own_origin(); });
   Published published{table->definition().topic, origin ? origin : "",
                       table->definition().format == capture::Format::debezium};
+  published.rows_since_ms = pg::call([this] { return rows_since_ms(table_); });
   TupleDesc columns = pg::call([table] { return table->published_columns(); });
   for (int i = 0; i < columns->natts; i++) {
     const FormData_pg_attribute* column = TupleDescAttr(columns, i);

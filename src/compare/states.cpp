@@ -5,6 +5,7 @@
 #include "capture/send/send.hpp"
 #include "capture/state.hpp"
 #include "consume/arguments.hpp"
+#include "mirror/change.hpp"
 #include "pg/error.hpp"
 #include "pg/text.hpp"
 
@@ -28,6 +29,7 @@ States::States(Published published)
     : topic_(std::move(published.topic)),
       origin_(std::move(published.origin)),
       is_debezium_(published.is_debezium),
+      rows_since_ms_(published.rows_since_ms),
       digest_(std::move(published.columns)) {
   pg::call([this] {
     has_schemas_ = schema::of_topic(topic_, schema::Part::key) || schema::of_topic(topic_, schema::Part::value);
@@ -86,12 +88,13 @@ KeyState States::state_of(const kafka::Record& record) {
       state.origin = header.value == origin_ ? Origin::own : Origin::other;
   }
   if (!record.payload) return state;
+  const bool is_skipped = rows_since_ms_ > 0 && mirror::input_of(record).time_ms < rows_since_ms_;
   pg::call([&] {
     std::optional<std::uint64_t> digest;
     in_scratch([&] { digest = digest_of(*record.payload, json_nulls); });
     if (!digest) return;
     state.of = KeyState::Of::record;
-    state.digest = *digest;
+    state.digest = is_skipped ? unreadable_record : *digest;
     state.key_at = keys_.append(key);
   });
   return state;

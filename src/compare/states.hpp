@@ -16,6 +16,7 @@ struct Published {
   std::string origin;  // empty: its database names none
   bool is_debezium = false;
   std::vector<Digest::Column> columns{};
+  std::int64_t rows_since_ms = 0;  // following copies skip older records, so those count as stale
 };
 
 // Server code. The bytes that Kafka gets for a key as a table makes it.
@@ -53,6 +54,7 @@ class States {
   std::string origin_;
   bool is_debezium_ = false;
   bool has_schemas_ = false;
+  std::int64_t rows_since_ms_;
   Digest digest_;
   KeyFile keys_;
   MemoryContext scratch_ = nullptr;

@@ -10,6 +10,7 @@ class Tally {
   void add(Difference::Kind kind, std::string_view key);
   // Whether add() needs the key.
   [[nodiscard]] bool wants_key(Difference::Kind kind) const { return counts_[static_cast<int>(kind)] < most_keys; }
+  [[nodiscard]] bool is_empty() const { return counts_[0] + counts_[1] + counts_[2] == 0; }
   [[nodiscard]] Datum result(FunctionCallInfo fcinfo, int64 rows) const;
 
  private:

@@ -1,4 +1,5 @@
 // outbox.verify_table(). Server code.
+#include "capture/state.hpp"
 #include "compare/tally.hpp"
 #include "pg/error.hpp"
 
@@ -20,6 +21,8 @@ Datum verify_table(PG_FUNCTION_ARGS) {
     static_cast<Tally*>(to)->add(found.kind, found.key);
   };
   const int64 rows = find_differences(PG_GETARG_OID(0), add, &tally).rows;
+  if (tally.is_empty() && !XactReadOnly && capture::has_gate())
+    capture::call_state("SELECT outbox._remember_equality($1)", pg::oid_value(PG_GETARG_OID(0)));
   return tally.result(fcinfo, rows);
 }
 

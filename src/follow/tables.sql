@@ -38,7 +38,7 @@ CREATE TABLE outbox._followed_table (
   is_ended           boolean     NOT NULL DEFAULT false,
   is_large           boolean     NOT NULL DEFAULT false,
   keeps_rows         boolean     NOT NULL DEFAULT false,  -- a person has accepted missing or stale rows
-  keeps_keys         boolean     NOT NULL DEFAULT false,  -- a person has accepted extra ones
+  keeps_keys         boolean     NOT NULL DEFAULT false,  -- in a copy, a person has accepted extra ones
   since              timestamptz NOT NULL DEFAULT now(),
   verified_at        timestamptz,
   unexplained_rows   bigint,                              -- that a comparison has found without a cause
@@ -59,6 +59,8 @@ CREATE TABLE outbox._followed_table (
   troubled_since     timestamptz,
   repaired_at        timestamptz,
   resumes_at         timestamptz,                         -- where an ended mirror that appends rows has stopped
+  is_users           boolean     NOT NULL DEFAULT false,  -- see copy/gate.sql
+  unknown_rows       bigint,                              -- without a record, at the last comparison
   PRIMARY KEY (followed, topic, is_copy)
 );
 CREATE INDEX _followed_table_relation ON outbox._followed_table (relation);

@@ -66,7 +66,9 @@ AS $$
 BEGIN
   UPDATE outbox._followed_table SET relation = NULL
   WHERE relation IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation);
-  PERFORM outbox._measure_table(relation) FROM outbox._followed_table WHERE is_large;
+  -- The warning of the next migration must know whether its table has grown too large.
+  PERFORM outbox._measure_table(relation) FROM outbox._followed_table
+  WHERE is_large OR NOT is_copy AND NOT EXISTS (TABLE outbox._follow_task);
   PERFORM outbox._note_owners(schema) FROM outbox._followed_schema WHERE NOT is_copy;
 
   WITH schema AS MATERIALIZED (SELECT its FROM outbox._followed AS its WHERE holder IS NOT NULL AND fault IS NULL),

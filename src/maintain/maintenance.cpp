@@ -10,6 +10,7 @@
 #include "log/situation.hpp"
 #include "net/heap.hpp"
 #include "pg/lookup.hpp"
+#include "pg/sql.hpp"
 #include "process/job.hpp"
 #include "process/transaction.hpp"
 
@@ -121,6 +122,8 @@ void Maintenance::reload() {
   const uint32 consumes = found.extension && may_work() && pg::call([] { return log::needs_consumer(); }) ? 1 : 0;
   const uint32 relays = found.extension && may_work() && pg::call([] { return log::needs_relay(); }) ? 1 : 0;
   const uint32 follows = found.extension && may_work() && pg::call([] { return log::needs_follower(); }) ? 1 : 0;
+  if (found.extension && may_work() && situation_.has_sql_of("0.6"))
+    pg::call([] { pg::sql("SELECT outbox._note_emptied_tables()"); });
   transaction.commit();
   if (pg_atomic_exchange_u32(&database_->relay_wanted, relays) != relays) shared::wake_launcher();
   if (pg_atomic_exchange_u32(&database_->follower_wanted, follows) != follows) shared::wake_launcher();

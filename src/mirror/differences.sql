@@ -1,5 +1,5 @@
--- A mirror stores a *difference* when it can know that its table may differ from its topic. problem.sql has the causes,
--- and words them. As with a capture (src/capture/problem/difference.sql), a repair claims differences when it begins
+-- A mirror stores a *difference* when it can know that its table may differ from its topic. causes.sql has the causes
+-- and their words. As with a capture (src/capture/problem/difference.sql), a repair claims differences when it begins
 -- and clears those at its end, so one that comes up meanwhile stays.
 
 CREATE TABLE outbox._mirror_difference (

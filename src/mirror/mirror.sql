@@ -74,6 +74,7 @@ BEGIN
     RETURN;
   END IF;
   has_rows := outbox._has_rows(target);
+  PERFORM outbox._remember_moved_mirror(m, target);
   IF m.target IS NULL AND NOT has_rows THEN
     PERFORM outbox._unsubscribe(m.name, role);
     RETURN;
@@ -81,6 +82,8 @@ BEGIN
   PERFORM outbox._change_own_subscription(m.name, role, 'outbox.mirror');
   UPDATE outbox._mirror o SET target = $2 WHERE o.name = m.name;
   IF has_rows THEN
+    -- The table may come from an older dump.
+    PERFORM outbox._mirror_differs(m.name, 'table_replaced');
     RAISE NOTICE 'mirror "%" goes on at its positions in the table that has its name now', m.name USING
       HINT = format('If that table lacks earlier rows, call outbox.%s.',
                     CASE WHEN m.key = '{}' THEN format('seek(%L, ''earliest'')', m.name)
@@ -120,7 +123,8 @@ BEGIN
   PERFORM outbox._move_mirror(role, target, start);
   name := (SELECT m.name FROM outbox._mirror m WHERE m.target = $3);
   IF name IS NULL THEN
-    name := outbox._subscribe_table(role, target, coalesce(topic, outbox._default_topic(target)), start);
+    topic := coalesce(outbox._remember_new_mirror(target, topic), outbox._default_topic(target));
+    name := outbox._subscribe_table(role, target, topic, start);
   ELSE
     PERFORM outbox._take_mirror(name, role);
     present := outbox._follow_renames(name);
@@ -197,7 +201,9 @@ SELECT m.target, s.topic, CASE WHEN m.key = '{}' THEN 'insert' ELSE 'upsert' END
        ARRAY(SELECT f FROM unnest(m.left_out) f
              WHERE f <> ALL (m.dismissed || u.unfilled)) AS left_out,
        s.name AS subscription, s.role, s.state, s.reason, s.lag, s.consumed, s.dead,
-       u.unfilled, p.problem,
+       u.unfilled,
+       coalesce((SELECT reason FROM outbox._mirrors_without_table AS lost WHERE lost.name = m.name),
+                p.problem) AS problem,
        (SELECT max(verified_at) FROM outbox._copies WHERE relation = m.target) AS verified_at, task.work
 FROM outbox._mirror m
 LEFT JOIN outbox._shown_work task ON task.relation = m.target AND task.is_copy

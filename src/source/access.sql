@@ -76,7 +76,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{accept_differences, _value_type, _spellings, _shape_of, _is_rewritten, _guess_using, _change_of_values,
          _is_filled, _has_other_key, _has_other_condition, _change_of_column, _change_of_rows, _changes_of_partitions,
          _changes, _had_rows, _note_difference, _look_at, _is_own_change, _causes_now, _harmful_causes,
-         _settle_names, _accept_differences, _warn_of_capture, _all_problems}'
+         _settle_names, _accept_differences, _warn_of_capture, _all_problems, _keep_keys, _promise_for}'
     -- backfill
     || '{backfill, _chunk_query, _begin_backfill, _send_chunk, _has_dead_letters, _removed_by, _claim_differences,
          _clear_differences, _must_begin_anew}'
@@ -96,7 +96,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON outbox.captures, outbox._captures, outbox._capture_triggers, outbox._stored_definitions',
     'SELECT ON outbox._table_names, outbox._partition_trees, outbox._generated_columns, outbox._topic_tables',
     'SELECT ON outbox._shapes, outbox._change_cause_list, outbox._present_causes, outbox._worded_findings',
-    'SELECT ON outbox._leaving_backlog',
+    'SELECT ON outbox._leaving_backlog, outbox._acceptable_differences, outbox._rows_since',
     'SELECT ON outbox._origin, outbox._all_differences, outbox._agents, outbox._defaulted_columns',
     'SELECT ON outbox._known_differences, outbox._lasting_causes, outbox._local_causes',
     'SELECT ON outbox._difference, outbox._differences, outbox._capture_problems, outbox._relay_schema',

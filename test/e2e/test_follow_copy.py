@@ -114,3 +114,31 @@ def test_rows_without_a_key_wait_for_their_columns_and_have_a_problem_when_they_
     pair.deploy("ALTER TABLE k ADD w int; ALTER TABLE k RENAME v TO x; INSERT INTO k VALUES (2, 'b', 2)", "k")
     pair.original.run(outdating)
     pair.copy.wait_problem("Its earlier rows are not sent again")
+
+
+def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
+    secrets = ";".join(T.replace(" t ", f" {name} ") for name in ("cards", '"Token"', "users"))
+    pair = follow(f"{T}; {secrets}")
+    copy = pair.database("picky", "CREATE TABLE mine (id int PRIMARY KEY); SELECT outbox.mirror('mine'), outbox.pause_subscription('public.mine')")
+
+    def warnings_for(entries):
+        with pair.cluster.connect("picky") as session:
+            session.add_notice_handler(lambda notice: found.append(notice.message_primary))
+            found = []
+            session.execute(pair.mirror.replace("follow =>", "exclude => %s::text[], follow =>"), [entries])
+        return " ".join(found)
+
+    entries = ["public.cards", '"Token"', "users.v", "mine"]
+    assert "'mine' of exclude does not apply" in warnings_for(entries)
+    pair.wait_equal("t", copy=copy)
+    pair.original.run("ALTER TABLE cards RENAME TO pans; ALTER TABLE users RENAME v TO w; ALTER TABLE users ADD x int DEFAULT 1")
+    pair.wait_equal("users", copy=copy, without=["w"])
+    assert copy.left_out() == dict.fromkeys(["pans", "Token"], "It is excluded.")
+    assert copy.columns("users") == {"id": "integer", "x": "integer"}
+
+    assert "has copied already" in warnings_for([*entries, "t.v"])
+    advice = copy.wait_problem("column v is excluded now")
+    assert copy.content("t") == pair.original.content("t")
+    copy.run(advice.partition("run: ")[2])
+    pair.deploy("INSERT INTO t VALUES (21, 'new')", "t", copy=copy, without=["v"])
+    assert copy.columns("t") == {"id": "integer"}

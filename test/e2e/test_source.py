@@ -305,7 +305,7 @@ OF_PRODUCERS |= {"capture", "uncapture", "backfill", "accept_differences", "capt
 OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters", "DELETE on _own_differences"}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("captures", "_captures", "_capture_triggers", "_table_names", "_difference")}
 OF_PRODUCERS |= {"avro_schema", "SELECT on _relay_schema", "origin", "SELECT on _origin", "SELECT on _all_differences"}
-OF_PRODUCERS |= {"SELECT on _known_differences"}
+OF_PRODUCERS |= {"SELECT on _known_differences", "SELECT on _acceptable_differences", "SELECT on _rows_since"}
 OF_PRODUCERS |= {"SELECT on _own_captured", "SELECT on _own_differences", "SELECT on _own_ended", "DELETE on _own_ended"}
 OF_PRODUCERS |= {"SELECT on _partition_trees", "SELECT on _generated_columns"}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("_stored_definitions", "_topic_tables", "_shapes", "_change_cause_list", "_differences")}
@@ -315,6 +315,7 @@ OF_PRODUCERS |= {"allow_repair", "_send_former_key", "SELECT on _agents", "SELEC
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "_consents", "_own_order", "_leaving_backlog")}
 OF_PRODUCERS |= {"SELECT on _lasting_causes", "SELECT on _local_causes"}
 SHOW_ONLY_NAMES = {"avro_schema", "_declared_for", "_declared_meanwhile", "_reasons_to_leave_out", "_problem_of_followed"}
+SHOW_ONLY_NAMES |= {"_promise_for"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower"}
 STEPS = "SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^_' AND NOT prosecdef"

@@ -11,7 +11,7 @@ CREATE TABLE outbox._captured (
   condition      text,
   former_columns text[]  NOT NULL DEFAULT '{}',
   shares_topic   boolean NOT NULL DEFAULT false,
-  keeps_keys     boolean NOT NULL DEFAULT false,
+  keeps_keys     boolean NOT NULL DEFAULT false,  -- see outbox._convert_kept_keys()
   is_successor   boolean NOT NULL DEFAULT false
 );
 COMMENT ON TABLE outbox._captured IS
@@ -113,7 +113,7 @@ SELECT capture.source, capture.trigger, capture.name, capture.topic, capture.for
        CASE WHEN NOT remembered.is_successor THEN format('%I.%I', remembered.schema, remembered.relname)
             ELSE capture.name END COLLATE "C" AS captured_as,
        coalesce(remembered.former_columns, '{}') AS former_columns,
-       (remembered.keeps_keys OR remembered.shares_topic) IS NOT TRUE AS allows_deletes
+       remembered.shares_topic IS NOT TRUE AS allows_deletes
 FROM outbox._captures AS capture
 LEFT JOIN outbox._captured AS remembered USING (source),
      LATERAL (SELECT (SELECT min(oid) FROM pg_trigger

@@ -11,7 +11,7 @@
 --   description  A part of a sentence, with %s for each subject. It is still shown when the cause has ended, so it
 --                says what has happened, not what is.
 --   advice       For a lasting cause, the words before its `fix`, which has the statements that end it, or the rest of
---                a sentence that needs names. For any other cause, the whole advice, with %L for the table.
+--                a sentence that needs names. For any other cause, the words before the call of its remedy.
 --                NULL stands for the usual words.
 
 CREATE VIEW outbox._causes AS
@@ -33,7 +33,8 @@ FROM (TABLE outbox._lasting_causes UNION ALL TABLE outbox._local_causes) AS foun
 JOIN outbox._causes AS listed USING (cause);
 COMMENT ON VIEW outbox._present_causes IS 'the lasting causes that captures have now, with their texts and remedies';
 
--- `call` follows the statements that end a lasting cause, and `advice` stands alone. Both have %L for the table.
+-- `call` follows the statements that end a lasting cause, and `advice` stands alone. Both have %L for the table, and at a
+-- source two more places for the owner's consent (advice.sql).
 CREATE VIEW outbox._remedies (remedy, call, advice) AS
 VALUES
   ('backfill', 'CALL outbox.backfill(%L);', 'Run: CALL outbox.backfill(%L);'),

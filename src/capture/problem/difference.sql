@@ -18,7 +18,7 @@
 --       - No run claims anything while a harmful cause lasts, since the topic goes on to differ.
 --       - At a source, a backfill clears nothing while the topic has dead letters, and outbox.capture() of an empty
 --         table counts as a backfill.
---   * by outbox.accept_differences(), unless its cause still lasts.
+--   * by outbox.accept_differences(), unless its cause still lasts (accept.sql).
 --
 -- A difference belongs to the topic, so it outlasts a dump, a swap of tables, and the end of a capture.
 
@@ -51,9 +51,10 @@ SELECT capture.source, capture.name, capture.topic, capture.has_key, capture.all
          OFFSET 0) AS is_dormant
 FROM outbox._capture_states AS capture
 JOIN outbox._described_differences AS difference USING (topic)
-WHERE difference.name = capture.name
-   OR NOT EXISTS (SELECT FROM outbox._topic_tables AS other
-                  WHERE other.topic = difference.topic AND other.name = difference.name);
+WHERE difference.cause <> 'keys_kept'
+  AND (difference.name = capture.name
+       OR NOT EXISTS (SELECT FROM outbox._topic_tables AS other
+                      WHERE other.topic = difference.topic AND other.name = difference.name));
 COMMENT ON VIEW outbox._all_differences IS 'the differences of each capture, also the dormant ones';
 
 CREATE VIEW outbox._differences AS
@@ -221,43 +222,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._must_begin_anew IS 'whether the rows that an interrupted backfill has sent may be stale';
-
--- ---- clearing by the owner
-
--- The owner also accepts the lasting causes that are only about names, and other tables on the topic. A transaction
--- that has stored differences accepts only those, so that a nightly job hides nothing else.
-CREATE FUNCTION outbox._accept_differences(captured oid) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
-AS $$
-DECLARE
-  its_topic text := (SELECT topic FROM outbox._captures WHERE source = captured);
-  lasting_descriptions text[];
-  accepted record;
-BEGIN
-  PERFORM outbox._settle_names(captured, of_columns => true);
-  UPDATE outbox._own_captured
-  SET shares_topic = (SELECT count(*) > 1 FROM outbox._topic_tables WHERE topic = its_topic COLLATE "C")
-  WHERE source = captured;
-  lasting_descriptions := ARRAY(SELECT description FROM outbox._harmful_causes(captured));
-
-  WITH its AS (
-    SELECT *, noted_in = pg_current_xact_id() AS is_of_this_transaction
-    FROM outbox._differences
-    WHERE source = captured)
-  SELECT array_agg(id) AS ids,
-         bool_or(remedy <> 'backfill') AS may_leave_keys,
-         string_agg(DISTINCT description, '; ') AS descriptions,
-         count(DISTINCT description) > 1 OR NOT bool_and(is_of_this_transaction) AS may_surprise
-  INTO accepted
-  FROM its
-  WHERE description <> ALL (lasting_descriptions)
-    AND (is_of_this_transaction OR NOT EXISTS (SELECT FROM its WHERE is_of_this_transaction));
-
-  DELETE FROM outbox._own_differences WHERE id = ANY (accepted.ids);
-  UPDATE outbox._own_captured SET keeps_keys = true WHERE source = captured AND accepted.may_leave_keys;
-  IF accepted.may_surprise THEN
-    RAISE NOTICE 'accepted for table %: %', captured::regclass, accepted.descriptions;
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._accept_differences IS 'outbox.accept_differences() for a caller that is checked';

@@ -4,7 +4,6 @@
 -- To add one, put a row into the list, and that call where the event happens. causes.sql explains the columns.
 
 CREATE VIEW outbox._event_cause_list (cause, remedy, description, advice) AS
-WITH repair AS (SELECT call FROM outbox._repair_advice WHERE remedy = 'repair_with_deletes')
 VALUES
   -- captures and repairs
   ('earlier_capture', 'repair_with_deletes', 'it has records of an earlier capture of %s', NULL),
@@ -12,7 +11,10 @@ VALUES
   ('key_schema_changed', 'repair_with_deletes', 'the schema of its keys was changed', NULL),
   ('repair_unfinished', 'repair_with_deletes', 'changes have become dead letters, and a repair has not ended', NULL),
   ('keys_without_row', 'decision', 'it has keys without a row',
-   'If they are to stay, call outbox.accept_differences(). To delete all of them, run: ' || (TABLE repair)),
+   'If they are to stay, call outbox.accept_differences(). To delete all of them,'),
+  ('keys_kept', 'none', 'its keys without a row were accepted', NULL),
+  ('unlogged_emptied', 'repair_with_deletes', 'it is unlogged, and a crash or a failover has emptied it',
+   'If the lost rows are to stay on the topic, call outbox.accept_differences(). To delete them there,'),
   ('schema_registered_late', 'repair_with_deletes', 'a migration has changed its Avro schema', NULL),
 
   -- the way to Kafka
@@ -31,14 +33,17 @@ VALUES
   ('delete_not_resent', 'repair_with_deletes', 'the delete of a row was not sent', NULL),
   ('deletes_dead_at_relay', 'repair_with_deletes', 'deletes have become dead letters', NULL),
   ('changes_dead_at_relay', 'backfill', 'changes have become dead letters',
-   'Find the reason in outbox.dead_letters on the relay. When it is gone, run: '
-   || (SELECT call FROM outbox._repair_advice WHERE remedy = 'repair')),
+   'Find the reason in outbox.dead_letters on the relay. When it is gone,'),
 
   -- copies of the database, and Citus
   ('restored', 'repair_with_deletes', 'the database was restored, and the topic may have later changes', NULL),
   ('topic_ahead', 'repair_with_deletes',
    'it may have changes that this database has lost in a restore or a failover, or that a clone has published',
-   'A comparison shows them. If the table is right, run: ' || (TABLE repair)),
+   'A comparison shows them. If the table is right, and they are to be overwritten or deleted,'),
+  ('not_compared', 'repair_with_deletes',
+   'a restore or a failover may have lost changes that the topic has, and it is larger than outbox.follow_max_size',
+   'Compare the two with outbox.verify_table(), or outbox.verify_source_table() for a source. If the problem '
+   'stays and the table is right,'),
   ('replicated_before_adoption', 'repair_with_deletes',
    'logical replication wrote rows while the database awaited adoption', NULL),
   ('shards_replicated', 'repair_with_deletes',

@@ -1,22 +1,33 @@
--- From causes and differences to the problem of a capture: its remedy as data, and the advice that is worded from that.
+-- The findings of each capture, with their remedies as data. advice.sql words them.
 
 -- `fix` says how a lasting cause is ended. It is empty where no statement does that, and NULL for a difference.
 -- `target` is the table or partition that needs the remedy. Producers read this, so it has no reasons of dead letters.
--- `is_tended` is true if the follower removes the finding (src/follow/original/tended.sql).
+-- `is_tended` is true if the follower removes the finding (src/follow/original/tended.sql), and `is_tended_later` if it
+-- runs the remedy once the cause has ended. `lacks_key` says that the target must get a primary key first.
 -- Each side has its own outbox._known_differences, since a source also shows what its next look will store.
 CREATE VIEW outbox._findings AS
 SELECT found.source, found.name, found.topic, found.cause, found.description, found.rank, found.since, found.fix,
        CASE WHEN found.remedy = 'none' THEN 'none'
             WHEN NOT found.has_key THEN 'decision'
-            -- Deletes would also remove the keys that the owner has chosen to keep, or those of another table.
-            WHEN found.remedy = 'repair_with_deletes' AND NOT found.allows_deletes THEN 'repair'
+            -- This is the gate for deleting keys, which the advice and the follower both obey. Deletes would also remove
+            -- the keys that the owner has chosen to keep, or those of another table.
+            WHEN found.remedy = 'repair_with_deletes'
+              AND (NOT found.allows_deletes OR found.topic IN (TABLE outbox._kept_topics)) THEN 'repair'
             ELSE found.remedy END AS remedy,
        found.target,
        found.advice,
-       EXISTS (SELECT FROM outbox._tended_captures AS tended
-               WHERE tended.source = found.source AND (found.has_key OR found.fix IS NOT NULL)
-                 AND found.cause = ANY (CASE WHEN found.fix IS NULL THEN ended_causes ELSE lasting_causes END)
-               OFFSET 0) AS is_tended
+       CASE WHEN found.fix IS NULL THEN tended.when_ended ELSE tended.while_it_lasts END IS TRUE AS is_tended,
+       tended.when_ended IS TRUE AS is_tended_later,
+       found.has_key AND found.fix IS NOT NULL AND meaning.kind IN ('key_lost', 'replaced') IS TRUE
+         AND NOT EXISTS (SELECT FROM outbox._unique_keys AS key
+                         WHERE key.source = (SELECT oid FROM outbox._table_names
+                                             WHERE relname = (parse_ident(found.target))[2]::name
+                                               AND name = found.target)
+                           AND (key.is_primary OR meaning.kind = 'replaced')
+                         OFFSET 0) AS lacks_key,
+       meaning.kind,
+       meaning.may_be_kept,
+       CASE WHEN found.has_key THEN meaning.advised_remedy END AS advised_remedy
 FROM (
   SELECT source, name, topic, has_key, allows_deletes, cause, description COLLATE "C", rank, since, fix, remedy,
          target, advice
@@ -33,56 +44,11 @@ FROM (
          advice
   FROM outbox._known_differences
   WINDOW of_table AS (PARTITION BY source)
-) AS found;
+) AS found
+LEFT JOIN outbox._cause_meanings AS meaning ON meaning.cause = found.cause
+LEFT JOIN LATERAL (SELECT found.cause = ANY (lasting_causes) AS while_it_lasts,
+                          found.cause = ANY (ended_causes) AND found.has_key AS when_ended
+                   FROM outbox._tended_captures
+                   WHERE source = found.source
+                   LIMIT 1) AS tended ON true;
 COMMENT ON VIEW outbox._findings IS 'all that is wrong with each capture, and its remedy';
-
-CREATE VIEW outbox._worded_findings AS
-SELECT finding.source, finding.name, finding.topic, finding.cause, finding.description, finding.rank, finding.since,
-       finding.fix, finding.remedy, finding.target,
-       format('topic "%s" may differ from table %s: %s', finding.topic, finding.name, finding.description)
-         COLLATE "default" AS message,
-       CASE WHEN finding.is_tended THEN 'The schema is followed, so outbox will see to it.'
-            WHEN finding.fix IS NULL THEN format(coalesce(finding.advice, remedy.advice), finding.target)
-            ELSE concat_ws(' ', coalesce(finding.advice, 'Run these one at a time:'), nullif(finding.fix, ''),
-                           format(remedy.call, finding.target))
-       END COLLATE "default" AS advice,
-       finding.is_tended
-FROM outbox._findings AS finding
-LEFT JOIN outbox._remedies AS remedy USING (remedy);
-COMMENT ON VIEW outbox._worded_findings IS 'the findings, with a message and advice';
-
--- A program may run `remedy` for `target` when `fix` is NULL. Otherwise a person has to end the cause first.
-CREATE VIEW outbox._capture_problems AS
-SELECT DISTINCT ON (source)
-       source, name, topic, message, advice,
-       message || '. ' || advice AS problem,
-       coalesce(min(since) OVER (PARTITION BY source), pg_postmaster_start_time()) AS since,
-       cause, fix, remedy, target, is_tended
-FROM outbox._worded_findings AS finding
-ORDER BY source, is_tended, rank, finding.since, description;
-COMMENT ON VIEW outbox._capture_problems IS 'the most urgent finding of each capture that has one';
-
-CREATE FUNCTION outbox._warn_of_capture(captured oid, described_as text DEFAULT NULL) RETURNS boolean
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
-AS $$
-DECLARE
-  finding record;
-BEGIN
-  -- Most tables have no finding, and the plan that words one takes 20 MB more than these two.
-  IF NOT EXISTS (SELECT FROM outbox._causes_now(captured))
-     AND NOT EXISTS (SELECT FROM outbox._known_differences WHERE source = captured) THEN
-    RETURN false;
-  END IF;
-  SELECT message, advice INTO finding
-  FROM outbox._worded_findings
-  WHERE source = captured
-    AND (described_as IS NULL OR description = described_as COLLATE "C")
-  ORDER BY is_tended, rank, since, description
-  LIMIT 1;
-  IF FOUND THEN
-    RAISE WARNING USING MESSAGE = finding.message, HINT = finding.advice;
-  END IF;
-  RETURN FOUND;
-END
-$$;
-COMMENT ON FUNCTION outbox._warn_of_capture IS 'warns of this finding, or else of the problem; false if there is none';

@@ -84,7 +84,12 @@ CROSS JOIN LATERAL (
            CASE WHEN NOT capture.is_successor THEN format('SELECT outbox.uncapture(%L);', capture.name) END,
            CASE WHEN rival.topic IS NULL OR capture.is_successor THEN format(
              'SELECT outbox.capture(%L, %L, key => %L, columns => %L, condition => %L, format => %L%s);',
-             capture.captured_as, capture.topic, array_remove(capture.key, NULL),
+             capture.captured_as, capture.topic,
+             CASE WHEN (SELECT bool_or(its.is_primary)
+                               AND NOT bool_or(its.columns @> capture.key AND its.columns <@ capture.key)
+                        FROM outbox._unique_keys AS its
+                        WHERE its.source = holder.oid)
+                  THEN '{}' ELSE array_remove(capture.key, NULL) END,
              coalesce(listed.names, capture.columns), capture.condition, capture.format,
              CASE WHEN NOT capture.has_key THEN ', keyless => true' END) END) COLLATE "C" AS fix,
          capture.captured_as COLLATE "C" AS target

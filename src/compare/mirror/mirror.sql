@@ -73,7 +73,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SET is_claimed = true
   WHERE mirror = name
     AND NOT is_accepted
-    AND cause IN (SELECT cause FROM outbox._mirror_causes WHERE remedy <> 'decision');
+    AND cause IN (SELECT cause FROM outbox._mirror_causes WHERE remedy IN ('repair', 'repair_with_deletes'));
 
   SELECT clock_timestamp();
 $$;
@@ -82,16 +82,17 @@ COMMENT ON FUNCTION outbox._begin_mirror_repair IS 'claims the differences of a 
 CREATE FUNCTION outbox._before_repair(name text, OUT discarded bigint, OUT has_lost_topic boolean,
                                       OUT lacks_values boolean, OUT lacks_deletes boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT dead.discarded, 'topic_replaced' = ANY (stored.causes),
-         dead.unsettled > 0 OR stored.causes && '{unfilled, rounded, records_skipped, record_discarded}',
-         dead.unsettled > 0
-           OR stored.causes && '{partitions_added, deletes_missed, rows_unknown, records_skipped, record_discarded}'
+  SELECT dead.discarded, stored.has_lost_topic, dead.unsettled > 0 OR stored.loses_values,
+         dead.unsettled > 0 OR stored.loses_deletes
   FROM (SELECT count(*) FILTER (WHERE discard_reason IS NOT NULL AND settled_by <> 'outbox') AS discarded,
                count(*) FILTER (WHERE settled_at IS NULL) AS unsettled
         FROM outbox._dead_record
         WHERE subscription = name) AS dead,
-       (SELECT coalesce(array_agg(cause), '{}') AS causes
+       (SELECT bool_or(cause = 'topic_replaced') IS TRUE AS has_lost_topic,
+               bool_or(loses_values) IS TRUE AS loses_values,
+               bool_or(loses_deletes) IS TRUE AS loses_deletes
         FROM outbox._mirror_difference
+        JOIN outbox._mirror_causes USING (cause)
         WHERE mirror = name AND is_claimed) AS stored
 $$;
 COMMENT ON FUNCTION outbox._before_repair IS
@@ -144,12 +145,16 @@ DECLARE
   has_discarded boolean := outbox._settle_after_repair(name, began_at, first_offsets, kept_rows + lone_records);
   lacks_beginning boolean := 0 < ANY (first_offsets);
   cleared record;
+  are_accepted boolean := outbox._are_accepted_rows(name, kept_rows);
   failed bigint;
 BEGIN
   WITH gone AS (DELETE FROM outbox._mirror_difference WHERE mirror = name AND is_claimed RETURNING cause, subject)
   SELECT coalesce(array_agg(cause), '{}') AS causes,
          coalesce(array_agg(subject) FILTER (WHERE cause = 'unfilled'), '{}') AS filled,
-         bool_or(remedy = 'repair_with_deletes') AS needed_deletes
+         bool_or(remedy = 'repair_with_deletes') AS needed_deletes,
+         bool_or(loses_values) AS lost_values,
+         bool_or(loses_deletes) AS lost_deletes,
+         bool_or(is_by_person) AS left_records_out
   INTO cleared
   FROM gone
   JOIN outbox._mirror_causes USING (cause);
@@ -157,13 +162,14 @@ BEGIN
 
   PERFORM outbox._mirror_differs(name, remaining.cause)
   FROM (VALUES ('topic_replaced', kept_rows > 0 AND 'topic_replaced' = ANY (cleared.causes)),
-               ('rows_unknown', kept_rows > 0 AND (cleared.needed_deletes OR has_truncate
-                  OR cleared.causes && '{records_skipped, record_discarded}' AND NOT lacks_beginning)),
+               ('rows_unknown', kept_rows > 0 AND (
+                  NOT are_accepted OR has_truncate OR cleared.left_records_out AND NOT lacks_beginning
+                  OR cleared.needed_deletes AND (are_accepted IS NULL OR cleared.lost_deletes))),
                ('lone_records', lone_records > 0),
                ('order_unknown', has_tied_keys),
                ('beginning_gone', lacks_beginning
-                  AND (cleared.causes && '{truncated, records_skipped, record_discarded}'
-                       OR cleared.causes && '{unfilled, rounded}' AND kept_rows > 0)),
+                  AND ('truncated' = ANY (cleared.causes) OR cleared.left_records_out
+                       OR cleared.lost_values AND kept_rows > 0)),
                ('record_discarded', has_discarded AND 'record_discarded' = ANY (cleared.causes))
        ) AS remaining (cause, holds)
   WHERE remaining.holds;

@@ -1,5 +1,6 @@
 #include "compare/mirror/plan.hpp"
 
+#include "capture/state.hpp"
 #include "mirror/signs.hpp"
 #include "readback/whole.hpp"
 
@@ -15,6 +16,7 @@ class Planner {
   void run() {
     const auto& offsets = comparison_.offsets();
     pg::call([&] { plan_.keep_first_offsets(offsets); });
+    ask_gate();
     deletes_ &= occasion_ == Occasion::call || comparison_.reader().is_only_compacted();
     if (deletes_ && std::ranges::any_of(offsets, [](const auto& partition) { return partition.first > 0; }))
       refuse_deletes("Kafka has deleted its oldest records.",
@@ -43,6 +45,21 @@ class Planner {
     }
   };
 
+  // See follow/copy/gate.sql. The comparison knows by now which records it skips, and has yet to read the others. So a
+  // topic that the gate finds whole has a record that counts for each row.
+  void ask_gate() {
+    if (!pg::call([] { return capture::has_gate(); })) return;
+    enum : int { refuses_deletes_at = 1, spares_deleted_rows_at };
+    const pg::Row gate = pg::call([this] {
+      return pg::sql(GetLatestSnapshot(), "SELECT * FROM outbox._gate_for_repair($1, $2)",
+                     pg::oid_value(comparison_.states().target().oid), occasion_ == Occasion::call)[0];
+    });
+    spares_deleted_rows_ |= gate.boolean(spares_deleted_rows_at);
+    if (deletes_ && gate.boolean(refuses_deletes_at))
+      refuse_deletes("The original has not said yet that it has sent all rows again.",
+                     "See outbox.captures at the original. The copy learns of it while both sides are followed.");
+  }
+
   // A delete goes to the partition that its key has now. Once compaction has removed that tombstone, the record in the key's former
   // partition looks like a row that has not changed since.
   bool may_have_outlived_tombstone(const MirrorState& record) {
@@ -53,7 +70,7 @@ class Planner {
 
   void judge(Verdict verdict, const History& history) {
     if (verdict == Verdict::unknown) return plan_removal(*history.row);
-    if (verdict == Verdict::deleted && occasion_ == Occasion::no_cause) return plan_removal(*history.row);
+    if (verdict == Verdict::deleted && spares_deleted_rows_) return plan_removal(*history.row);
     if (history.records.empty() || (verdict == Verdict::equal && !history.row)) return;
     const MirrorState& newest = history.records.back();
     if (may_have_outlived_tombstone(newest)) {
@@ -153,6 +170,7 @@ class Planner {
   const CheckedMirror& mirror_;
   Occasion occasion_;
   bool deletes_;
+  bool spares_deleted_rows_ = occasion_ == Occasion::no_cause;  // a row with a tombstone counts as unknown
   Plan& plan_;
   MirrorComparison comparison_;
   std::int64_t now_ms_ = std::chrono::system_clock::now().time_since_epoch() / std::chrono::milliseconds(1);

@@ -99,6 +99,53 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._check_column_changes IS 'an error if a change would touch something of the user''s';
 
+-- A cast may round or cut a value without an error, so each value must also come back as it was.
+CREATE FUNCTION outbox._survives_cast(relation regclass, name text, type text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._as_owner_of(relation,
+                              'ALTER TABLE %s ADD CONSTRAINT outbox_cast CHECK (%I::%s::%s::text = %2$I::text)',
+                              name, type, format_type(atttypid, atttypmod))
+  FROM pg_attribute
+  WHERE attrelid = relation AND attname = name;
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s DROP CONSTRAINT outbox_cast');
+  RETURN true;
+EXCEPTION WHEN check_violation OR data_exception OR cannot_coerce OR syntax_error THEN
+  RETURN false;
+END
+$$;
+COMMENT ON FUNCTION outbox._survives_cast IS 'whether a column can get this type and lose nothing';
+
+-- Such a column is the user's from now on, and no field reaches it under one of its former names.
+CREATE FUNCTION outbox._set_columns_aside(relation regclass, was jsonb, now jsonb, OUT new_names jsonb)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  change record;
+  aside text;
+BEGIN
+  FOR change IN SELECT * FROM outbox._column_changes(relation, was, now) WHERE new_name IS NULL OR is_retyped LOOP
+    EXIT WHEN (outbox._gate_of(relation)).may_drop_values OR NOT outbox._has_rows(relation);
+    CONTINUE WHEN change.new_name IS NOT NULL AND outbox._survives_cast(relation, change.old_name, change.type);
+    aside := outbox._former_name(change.old_name, ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = relation
+                                                        UNION ALL
+                                                        SELECT name FROM outbox._columns_in(now)));
+    PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.old_name, aside);
+    UPDATE outbox._mirror
+    SET former_names = former_names - ARRAY(SELECT key FROM jsonb_each_text(former_names) WHERE value = aside)
+    WHERE target = relation;
+    new_names := coalesce(new_names, '{}') || jsonb_build_object(change.old_name, aside);
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._set_columns_aside IS 'renames the columns that would lose values which the gate protects';
+
+CREATE FUNCTION outbox._former_name(name text, taken text[]) RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox._free_name(left(name, 50 * length(name) / octet_length(name)) || '_former', '_', taken) $$;
+COMMENT ON FUNCTION outbox._former_name IS 'the name of a table or column that is set aside';
+
 -- The original sends all rows again after such a change, so values that have no cast are not needed.
 CREATE FUNCTION outbox._retype_column(relation regclass, name text, type text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -170,26 +217,33 @@ $$;
 COMMENT ON FUNCTION outbox._alter_key IS 'gives a table this primary key';
 
 -- Rows that have no value for a new key cannot stay. They go only when the topic has all of them under that key.
-CREATE FUNCTION outbox._fit_table(relation regclass, was jsonb, now jsonb, OUT is_emptied boolean)
+CREATE FUNCTION outbox._fit_table(relation regclass, was jsonb, now jsonb, OUT is_emptied boolean,
+                                  OUT set_aside jsonb)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   former_key constant smallint[] := outbox._column_numbers(relation, outbox._key_in(was));
   what constant text := 'the original has a key that the rows of this table do not have';
+  gate outbox._gate;
 BEGIN
   PERFORM outbox._check_column_changes(relation, was, now);
+  set_aside := outbox._set_columns_aside(relation, was, now);
   PERFORM outbox._alter_columns(relation, was, now), outbox._alter_key(relation, outbox._key_in(now), former_key);
   is_emptied := false;
 EXCEPTION WHEN not_null_violation OR unique_violation THEN
+  gate := outbox._gate_of(relation);
   IF now -> 'sending' = 'true' THEN
     RAISE object_in_use USING MESSAGE = 'it waits until the original has sent its rows with their new key';
   END IF;
+  PERFORM outbox._stop_altering(what, 'It waits for the original, which has yet to send all rows again.',
+                                'outbox.captures there says what to do.')
+  WHERE gate.topic_state = 'filling';
   PERFORM outbox._stop_altering(what, CASE
             WHEN outbox._users_columns(relation, was, now) <> '{}' THEN 'The values of your columns would be lost.'
-            WHEN (now -> 'complete' = 'true' AND now -> 'rows_since' IS DISTINCT FROM was -> 'rows_since') IS NOT TRUE
-              OR EXISTS (SELECT FROM outbox._copies AS its WHERE its.relation = _fit_table.relation AND keeps_keys)
+            WHEN gate.may_delete_rows IS NOT TRUE OR now -> 'rows_since' IS NOT DISTINCT FROM was -> 'rows_since'
               THEN 'The topic may lack some of them.' END,
-          format('To fill the table anew, run: TRUNCATE %s;', relation));
+          format('Save what you need in another table. To delete all rows and fill it anew, run: TRUNCATE %s;',
+                 relation));
   PERFORM outbox._as_owner_of(relation, 'TRUNCATE ONLY %s');
   PERFORM outbox._alter_columns(relation, was, now), outbox._alter_key(relation, outbox._key_in(now), former_key);
   is_emptied := true;

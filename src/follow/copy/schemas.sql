@@ -16,17 +16,52 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_copy IS 'an error unless the role may begin, change or end the following in a copy';
 
--- The call also offers the present tables for mirroring, and asks for those whose mirror a person had ended.
+CREATE FUNCTION outbox._ask_for_ended_mirrors(schema outbox._followed) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  tables text;
+BEGIN
+  PERFORM outbox._forget_renamed_tables(schema);
+  WITH asked AS (
+    UPDATE outbox._copies
+    SET is_ended = true, is_users = true
+    WHERE followed = schema.topic AND NOT is_ended AND NOT EXISTS (SELECT FROM outbox._mirror WHERE target = relation)
+    RETURNING followed, topic, relation)
+  SELECT string_agg(relation::regclass::text, ', ') INTO tables
+  FROM asked
+  JOIN outbox._wanted_tables USING (followed, topic)
+  WHERE refusal IS NULL;
+  IF tables IS NOT NULL THEN
+    RAISE NOTICE USING
+      MESSAGE = format('the mirrors of these tables were ended here, and start again: %s', tables),
+      DETAIL = 'A table that has rows waits for your decision, since you may have written them.',
+      HINT = 'See outbox.mirrors.problem. To leave a table as it is, name it in exclude.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._ask_for_ended_mirrors IS 'the follower is to make the mirrors that a person has ended';
+
+-- The call also offers the present tables for mirroring. One that was restored gets the mirror of its name.
 CREATE FUNCTION outbox._change_copy(copy regnamespace, new_exclude text[], prefix text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._refuse_other_prefix(nspname, true, prefix) FROM pg_namespace WHERE oid = copy;
   UPDATE outbox._followed_schema
   SET exclude = coalesce(new_exclude, exclude), offered_tables = ARRAY(SELECT name FROM outbox._schema_tables(copy))
   WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy;
-  UPDATE outbox._copies
-  SET is_ended = true
-  WHERE followed = (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
-    AND NOT EXISTS (SELECT FROM outbox._mirror WHERE target = relation);
+  SELECT outbox._warn_of_entries(nspname, 'exclude', new_exclude, takes_columns => true),
+         outbox._warn_of_copied(copy, new_exclude)
+  FROM pg_namespace
+  WHERE oid = copy;
+  SELECT outbox._apply_exclude(followed, topic)
+  FROM outbox._description
+  WHERE followed = (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy);
+  SELECT outbox._move_mirror(schema.role, target, NULL)
+  FROM outbox._followed AS schema
+  JOIN outbox._copies AS its ON its.followed = schema.topic
+  JOIN outbox._schema_tables(copy) ON target::text = its.local_name
+  WHERE schema.namespace = copy AND its.relation IS NULL;
+  SELECT outbox._ask_for_ended_mirrors(its) FROM outbox._followed AS its WHERE is_copy AND namespace = copy;
 $$;
 COMMENT ON FUNCTION outbox._change_copy IS 'outbox.mirror_schema() for a schema that is followed';
 

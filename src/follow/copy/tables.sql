@@ -1,18 +1,30 @@
 -- Finds, creates or renames the table for a description, and begins or ends its mirror.
 
--- `refusal` is why the table gets no mirror.
+-- `refusal` is why the table gets no mirror. The description lacks the columns that the copy excludes.
 CREATE VIEW outbox._wanted_tables AS
-SELECT read.followed, read.topic, read.description, read.written_at, read.read_at,
+SELECT read.followed, read.topic,
+       CASE WHEN excluded.columns IS NULL THEN read.description
+            ELSE outbox._without_columns(read.description, excluded.columns) END AS description,
+       read.written_at, read.read_at,
        read.description ->> 'name' AS name,
        CASE
          WHEN read.description -> 'ended' = 'true' THEN 'The original has dropped it, or no longer captures it.'
-         WHEN outbox._is_excluded(read.description ->> 'name', schema.exclude) THEN 'It is excluded.'
+         WHEN excluded.by_name IS NOT NULL THEN 'It is excluded.'
+         WHEN excluded.by_key IS NOT NULL THEN format('The entry %L excludes a column of its key.', excluded.by_key)
          WHEN NOT starts_with(read.topic, left(schema.topic, -length('_tables'))) OR read.topic = schema.topic
            THEN format('Its topic "%s" does not begin with "%s". Create it yourself, and call outbox.mirror().',
                        read.topic, left(schema.topic, -length('_tables')))
-       END COLLATE "default" AS refusal
+       END COLLATE "default" AS refusal,
+       coalesce(excluded.by_name, excluded.by_key) AS excluded_by,
+       excluded.columns AS excluded_columns,
+       excluded.ids AS excluded_ids
 FROM outbox._followed_schema AS schema
-JOIN outbox._description AS read ON (read.followed, read.origin) = (schema.topic, schema.origin);
+JOIN outbox._description AS read ON (read.followed, read.origin) = (schema.topic, schema.origin),
+LATERAL (SELECT min(entry) FILTER (WHERE NOT is_column) AS by_name,
+                min(entry) FILTER (WHERE is_column AND read.description -> 'key' ? name) AS by_key,
+                array_agg(name) FILTER (WHERE is_column) AS columns,
+                array_agg(id) AS ids
+         FROM jsonb_to_recordset(read.excluded) AS (id text, name text, is_column boolean, entry text)) AS excluded;
 COMMENT ON VIEW outbox._wanted_tables IS 'the descriptions that a copy follows';
 
 CREATE FUNCTION outbox._columns_version(relation oid) RETURNS text
@@ -56,7 +68,7 @@ DECLARE
 BEGIN
   IF holder IS NULL OR holder = newcomer THEN
     RETURN;
-  ELSIF NOT EXISTS (SELECT FROM outbox._copies WHERE followed = schema.topic AND relation = holder AND is_created) THEN
+  ELSIF (outbox._gate_of(holder)).is_users IS NOT FALSE THEN
     PERFORM outbox._stop_altering(
       what, format('Your %s has that name.', pg_describe_object('pg_class'::regclass, holder, 0)),
       'Rename or drop it.' || CASE WHEN newcomer IS NULL THEN ' To fill it, call outbox.mirror_schema() again.'
@@ -69,9 +81,8 @@ BEGIN
   JOIN pg_rewrite AS rule ON (rule.tableoid, rule.oid) = (classid, objid)
   WHERE refclassid = 'pg_class'::regclass AND refobjid = holder;
   PERFORM outbox._check_target(holder, schema.role);
-  PERFORM outbox._rename_copy(holder, outbox._free_name(
-    left(name, 50 * length(name) / octet_length(name)) || '_former', '_',
-    ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = schema.namespace)));
+  PERFORM outbox._rename_copy(holder, outbox._former_name(
+    name, ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = schema.namespace)));
   UPDATE outbox._copies SET description = description - 'name', local_name = holder WHERE relation = holder;
 END
 $$;
@@ -98,7 +109,8 @@ $$;
 COMMENT ON FUNCTION outbox._create_copy IS 'creates a table without columns';
 
 -- A topic keeps its table. A topic without one gets a mirror that the user has made for it, a table of its name that
--- is left from an ended mirror or that the user has offered, or else a new one.
+-- is left from an ended mirror or that the user has offered, or else a new one. The records of another topic could
+-- overwrite kept rows, so a table that has those is moved aside.
 CREATE FUNCTION outbox._table_for(schema outbox._followed, wanted outbox._wanted_tables, OUT its outbox._copies)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -106,13 +118,15 @@ DECLARE
   namesake constant regclass := to_regclass(format('%I.%I', schema.schema, wanted.name));
   users regclass;
 BEGIN
+  PERFORM outbox._forget_renamed_tables(schema, wanted.topic);
   DELETE FROM outbox._copies
   WHERE (followed, topic) = (wanted.followed, wanted.topic)
-    AND (relation IS NULL OR is_ended AND NOT is_created);
+    AND (relation IS NULL OR is_ended AND NOT is_created AND NOT is_users);
   SELECT * INTO its FROM outbox._copies WHERE (followed, topic) = (wanted.followed, wanted.topic);
   IF NOT FOUND THEN
     UPDATE outbox._copies SET topic = wanted.topic, resumes_at = NULL
     WHERE followed = wanted.followed AND relation = namesake AND is_ended
+      AND (is_users OR NOT is_created OR (outbox._gate_of(namesake)).may_drop_values)
     RETURNING * INTO its;
   END IF;
   IF FOUND THEN
@@ -167,49 +181,68 @@ $$;
 COMMENT ON FUNCTION outbox._await_batch IS 'keeps the batches of a mirror out until the end of the transaction';
 
 -- The records before a new rows_since are skipped, also the deletes among them, so rows that are there need a repair.
+CREATE FUNCTION outbox._note_description(its_mirror text, its outbox._copies, now jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  UPDATE outbox._mirror SET dismissed = left_out WHERE name = its_mirror AND dismissed <> left_out;
+  PERFORM outbox._mirror_differs(its_mirror, 'events_outdated')
+  WHERE now -> 'outdated_in' IS DISTINCT FROM its.description -> 'outdated_in'
+    AND now -> 'key' = '[]';
+  IF its.is_ended OR its.description -> 'rows_since' IS DISTINCT FROM now -> 'rows_since' THEN
+    DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
+    DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;
+    PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE its.description IS NOT NULL;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_description IS 'stores the differences that a new description brings to a mirror';
+
+-- A column that the copy has come to exclude is left as it is, and is the user's from then on.
 CREATE FUNCTION outbox._apply_description(schema outbox._followed, wanted outbox._wanted_tables) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
 AS $$
 DECLARE
   its outbox._copies := outbox._table_for(schema, wanted);
+  newly_excluded constant text[] := ARRAY(SELECT name FROM outbox._columns_in(its.description)
+                                          WHERE id = ANY (wanted.excluded_ids) OR name = ANY (wanted.excluded_columns));
   is_emptied boolean;
+  set_aside jsonb;
   its_mirror text;
 BEGIN
   IF its.is_created THEN
     PERFORM outbox._check_target(its.relation, schema.role), outbox._await_batch(its.relation);
     PERFORM outbox._make_room(schema, wanted.name, its.relation), outbox._rename_copy(its.relation, wanted.name)
     WHERE its.description ->> 'name' IS DISTINCT FROM wanted.name;
-    is_emptied := outbox._fit_table(its.relation, its.description, wanted.description);
+    SELECT * INTO is_emptied, set_aside
+    FROM outbox._fit_table(its.relation, outbox._without_columns(its.description, newly_excluded), wanted.description);
   END IF;
   UPDATE outbox._copies
-  SET description = wanted.description, version = outbox._columns_version(relation), is_ended = false,
-      local_name = relation::regclass,
+  SET description = wanted.description, version = outbox._columns_version(relation), local_name = relation::regclass,
       repaired_at = CASE WHEN description = wanted.description THEN repaired_at END
   WHERE (followed, topic) = (its.followed, its.topic);
   its_mirror := outbox._set_described_mirror(schema, its, outbox._key_in(wanted.description));
-  IF NOT its.is_created THEN
-    RETURN;
+  IF its.is_ended THEN
+    WITH begun AS (UPDATE outbox._copies SET is_ended = false WHERE relation = its.relation RETURNING is_users)
+    UPDATE outbox._subscription SET paused = true WHERE name = its_mirror AND true IN (TABLE begun);
   END IF;
-
-  UPDATE outbox._mirror SET dismissed = left_out WHERE name = its_mirror AND dismissed <> left_out;
-  PERFORM outbox._mirror_differs(its_mirror, 'events_outdated')
-  WHERE wanted.description -> 'outdated_in' IS DISTINCT FROM its.description -> 'outdated_in'
-    AND wanted.description -> 'key' = '[]';
-  IF its.is_ended OR its.description -> 'rows_since' IS DISTINCT FROM wanted.description -> 'rows_since' THEN
-    DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
-    DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;
-    PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE its.description IS NOT NULL;
-    PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role) WHERE is_emptied;
-  END IF;
+  PERFORM outbox._mirror_differs(its_mirror, 'column_set_aside', value, key) FROM jsonb_each_text(set_aside);
+  PERFORM outbox._mirror_differs(its_mirror, 'column_excluded', unnest(newly_excluded));
+  PERFORM outbox._note_description(its_mirror, its, wanted.description) WHERE its.is_created;
+  PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role) WHERE is_emptied;
 END
 $$;
 COMMENT ON FUNCTION outbox._apply_description IS 'the task alter';
 
+-- The findings end with the mirror, so rows that nobody has decided on count as kept from now on.
 CREATE FUNCTION outbox._end_copy(its outbox._copies) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._await_batch(its.relation);
   UPDATE outbox._copies
   SET is_ended = true,
+      keeps_keys = keeps_keys OR EXISTS (SELECT FROM outbox._copy_facts AS facts
+                                         WHERE facts.relation = its.relation AND has_kept_rows),
+      unknown_rows = CASE WHEN keeps_keys THEN unknown_rows ELSE 0 END,
       troubled_since = NULL,
       resumes_at = (SELECT to_timestamp((max(last_ms) + 1) / 1000.0)
                     FROM outbox._position JOIN outbox._mirror ON name = subscription WHERE target = its.relation)

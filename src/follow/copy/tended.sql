@@ -1,31 +1,26 @@
 -- Which findings of a mirror the follower *tends*, so that they need no step and raise no alert. It does so only for
 -- the tables that it has created.
---
---   may_be_early  Records can cause it that have come before the description which explains them. That description
---                 is sent only when the deploy is over, so the finding is tended for some minutes in any case.
-CREATE VIEW outbox._tended_mirror_cause_list (cause, may_be_early) AS
-SELECT unnest('{dead_records, stopped, column_replaced, rounded}'::text[]), true
-UNION ALL
-SELECT unnest('{unfilled, keys_rewritten, partitions_added, truncated, topic_replaced, deletes_missed, rows_replaced,
-                found_different}'::text[]), false;
-COMMENT ON VIEW outbox._tended_mirror_cause_list IS 'the causes whose remedy needs no decision';
 
--- A finding that a repair has left is not tended any more, so `since` tells from when on one is. An original that
--- says for hours that it is sending may be gone.
+-- A finding that a repair has left is not tended any more, so `promised_since` tells from when on one is. An original
+-- that says for hours that it is sending may be gone. A description is sent only when its deploy is over, so `since`
+-- gives an early finding some minutes without an alert in any case.
 CREATE VIEW outbox._tended_mirrors AS
 SELECT mirror.name AS mirror,
        listed.cause,
        listed.may_be_early,
        CASE WHEN listed.may_be_early AND coalesce(its.troubled_since, now()) > now() - interval '5 min' THEN '-infinity'
-            WHEN its.is_large OR mirror.key = '{}' OR listed.cause = 'stopped' THEN 'infinity'
-            WHEN its.description -> 'sending' = 'true'
-              AND coalesce(its.troubled_since, now()) > now() - interval '6 hours' THEN '-infinity'
-            ELSE coalesce(its.repaired_at, '-infinity') END::timestamptz AS since
+            ELSE promised.since END AS since,
+       promised.since AS promised_since
 FROM outbox._copies AS its
 JOIN outbox._mirror AS mirror ON mirror.target = its.relation
 JOIN outbox._subscription AS subscription USING (name)
-CROSS JOIN outbox._tended_mirror_cause_list AS listed
+JOIN outbox._mirror_causes AS listed ON listed.is_tended,
+LATERAL (SELECT CASE WHEN its.is_large OR mirror.key = '{}' OR listed.remedy = 'none' THEN 'infinity'
+                     WHEN its.description -> 'sending' = 'true'
+                       AND coalesce(its.troubled_since, now()) > now() - interval '6 hours' THEN '-infinity'
+                     ELSE coalesce(its.repaired_at, '-infinity') END::timestamptz AS since) AS promised
 WHERE its.is_created
+  AND NOT its.is_users
   AND NOT subscription.paused
   AND (NOT subscription.stopped OR subscription.code IN ('key_mismatch', 'topic_recreated', 'topic_deleted'));
 COMMENT ON VIEW outbox._tended_mirrors IS 'the mirrors that the follower looks after, and for which causes';
@@ -80,7 +75,7 @@ BEGIN
   PERFORM FROM outbox._copies AS its
   JOIN outbox._wanted_tables AS wanted USING (followed, topic)
   WHERE its.relation = target AND its.is_created AND wanted.refusal IS NULL AND NOT wanted.description ? 'followed'
-    AND NOT fields <@ ARRAY(SELECT name FROM outbox._columns_in(its.description))
+    AND NOT fields <@ (ARRAY(SELECT name FROM outbox._columns_in(its.description)) || wanted.excluded_columns)
     AND (wanted.description <> its.description OR extract(epoch FROM wanted.written_at) * 1000 < time_ms);
   IF FOUND THEN
     RAISE object_not_in_prerequisite_state USING

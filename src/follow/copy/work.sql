@@ -8,40 +8,44 @@ SELECT wanted.followed, wanted.topic, wanted.name, wanted.read_at,
        its.is_ended IS FALSE AND mirror.name IS NOT NULL AS is_mirrored,
        its.description IS DISTINCT FROM wanted.description
          OR its.is_created AND its.version IS DISTINCT FROM outbox._columns_version(its.relation) AS is_outdated,
-       wanted.description @> '{"sending": true}' AS is_sending,
+       wanted.description @> '{"sending": true}' OR wanted.description @> '{"filled": false}' AS is_sending,
        wanted.description @> '{"complete": true}' AS is_complete,
        mirror.name AS mirror,
        mirror.key <> '{}' AS has_key,
        subscription.paused,
        CASE WHEN subscription.stopped THEN subscription.code END AS stop,
        coalesce(found.causes, '{}') AS causes,
-       found.since > coalesce(its.repaired_at, '-infinity') AS has_news
+       found.since > coalesce(its.repaired_at, '-infinity') AS has_news,
+       its.is_users IS TRUE AS is_users,
+       found.is_by_person, found.is_unexplained, found.needs_deletes
 FROM outbox._wanted_tables AS wanted
 LEFT JOIN outbox._followed_table AS its
   ON (its.followed, its.topic, its.is_copy) = (wanted.followed, wanted.topic, true)
 LEFT JOIN outbox._mirror AS mirror ON mirror.target = its.relation
 LEFT JOIN outbox._subscription AS subscription ON subscription.name = mirror.name,
 LATERAL (SELECT array_agg(cause) AS causes,
-                max(coalesce(since, now())) FILTER (WHERE listed.cause <> 'column_replaced') AS since
+                max(coalesce(since, now())) FILTER (WHERE is_tended AND remedy <> 'decision') AS since,
+                bool_or(is_by_person) AS is_by_person,
+                bool_or(is_unexplained) IS TRUE AS is_unexplained,
+                bool_or(remedy = 'repair_with_deletes') AS needs_deletes
          FROM outbox._mirror_findings AS finding
-         LEFT JOIN outbox._tended_mirror_cause_list AS listed USING (cause)
+         JOIN outbox._mirror_causes USING (cause)
          WHERE finding.mirror = mirror.name) AS found;
 COMMENT ON VIEW outbox._copy_states IS
   'all that decides the work on a table of a copy; has_news: a finding that no repair has tried yet';
 
--- A repair would undo a person's seek or discard.
+-- The mirror of a user's table is paused until a person decides, and its table must fit the records by then.
 CREATE FUNCTION outbox._work_for_copy(its outbox._copy_states) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   RETURN CASE
-    WHEN its.paused THEN NULL
+    WHEN its.paused AND NOT its.is_users THEN NULL
     WHEN its.refusal IS NOT NULL THEN CASE WHEN its.is_mirrored THEN 'end' END
     WHEN NOT its.is_mirrored OR its.is_outdated THEN 'alter'
-    WHEN NOT its.is_created OR NOT its.has_key THEN NULL
+    WHEN NOT its.is_created OR its.is_users OR NOT its.has_key THEN NULL
     WHEN its.stop IN ('topic_recreated', 'topic_deleted') THEN 'seek'
-    WHEN its.stop IS NOT NULL OR its.is_large OR its.is_sending THEN NULL
-    WHEN its.causes && '{records_skipped, record_discarded}' THEN NULL
+    WHEN its.stop IS NOT NULL OR its.is_large OR its.is_sending OR its.is_by_person THEN NULL
     WHEN its.has_news THEN 'repair'
     WHEN its.causes = '{}' THEN
       (SELECT 'compare' FROM outbox._due_tables WHERE (followed, topic, is_copy) = (its.followed, its.topic, true))
@@ -60,10 +64,8 @@ BEGIN
   JOIN outbox._copies AS its ON its.relation = mirror.target
   JOIN outbox._wanted_tables AS wanted USING (followed, topic, description)
   WHERE stored.mirror = mirror.name AND followed = schema.topic AND its.is_created
-    AND (stored.cause = 'rows_unknown' AND its.keeps_keys
-         OR stored.cause = 'column_replaced'
-            AND (stored.subject = ANY (mirror.fields)
-                 OR mirror.fields_ms <= extract(epoch FROM wanted.written_at) * 1000));
+    AND stored.cause = 'column_replaced'
+    AND (stored.subject = ANY (mirror.fields) OR mirror.fields_ms <= extract(epoch FROM wanted.written_at) * 1000);
   UPDATE outbox._copies
   SET troubled_since = CASE WHEN troubled_since IS NULL THEN now() END
   WHERE followed = schema.topic
@@ -83,7 +85,9 @@ DECLARE
   names text[] := '{}';
   left_out outbox._left_out_table[] := '{}';
 BEGIN
-  PERFORM outbox._tidy_copies(schema);
+  PERFORM outbox._apply_exclude(followed, read.topic) FROM outbox._description AS read
+  WHERE followed = schema.topic AND excluded IS NULL AND description ? 'name';
+  PERFORM outbox._forget_renamed_tables(schema), outbox._tidy_copies(schema);
   FOR its IN SELECT * FROM outbox._copy_states WHERE followed = schema.topic ORDER BY read_at DESC LOOP
     -- Of two descriptions with one name the older one is about to be replaced, or was forgotten in a restore.
     CONTINUE WHEN its.refusal IS NULL AND its.name = ANY (names);
@@ -124,6 +128,8 @@ AS $$
 DECLARE
   its outbox._copy_states;
 BEGIN
+  -- The list may have changed while the description was being stored.
+  PERFORM outbox._apply_exclude(task.followed, task.topic) WHERE task.work = 'alter';
   SELECT * INTO its FROM outbox._copy_states WHERE (followed, topic) = (task.followed, task.topic);
   IF NOT FOUND OR outbox._work_for_copy(its) IS DISTINCT FROM task.work THEN
     NULL;
@@ -141,55 +147,9 @@ BEGIN
   ELSE
     PERFORM outbox._require_caught_up(its, allowed_lag => 10000);
     goes_on := true;
-    has_cause := NOT its.causes && '{found_different, rows_unknown}';
-    deletes := has_cause AND its.is_complete AND NOT its.keeps_keys
-               AND its.causes && '{rows_replaced, deletes_missed}' AND 'topic_replaced' <> ALL (its.causes);
+    has_cause := NOT its.is_unexplained;
+    deletes := has_cause AND its.needs_deletes;  -- The repair asks the gate.
   END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._begin_in_copy IS 'outbox._begin_task() for a following copy';
-
--- `wrong` rows are missing or stale. A finding that has come up meanwhile explains them, and brings its own repair.
-CREATE FUNCTION outbox._judge_copy(compared oid, wrong bigint, extra bigint) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  its_mirror constant text := (SELECT name FROM outbox._mirror WHERE target = compared::regclass);
-BEGIN
-  IF EXISTS (SELECT FROM outbox._mirror_findings WHERE mirror = its_mirror) THEN
-    RETURN;
-  END IF;
-  UPDATE outbox._copies SET verified_at = now() WHERE relation = compared;
-  UPDATE outbox._copies SET unexplained_rows = wrong, unexplained_at = now()
-  WHERE relation = compared AND wrong > 0;
-  PERFORM outbox._mirror_differs(its_mirror, 'found_different') WHERE wrong > 0;
-  PERFORM outbox._mirror_differs(its_mirror, 'rows_unknown')
-  FROM outbox._copies
-  WHERE relation = compared AND extra > 0 AND NOT keeps_keys;
-END
-$$;
-COMMENT ON FUNCTION outbox._judge_copy IS 'the follower has compared a mirror with its topic';
-
-CREATE FUNCTION outbox._remember_mirror_repair(mirror text, kept_rows bigint) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._copies
-  SET repaired_at = clock_timestamp(), verified_at = now(), keeps_rows = false,
-      keeps_keys = keeps_keys AND kept_rows > 0
-  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror)
-$$;
-COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';
-
-CREATE FUNCTION outbox._remember_mirror_acceptance(mirrored oid, mirror text) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  WITH accepted AS (
-    SELECT cause, remedy
-    FROM outbox._mirror_findings AS finding
-    JOIN outbox._mirror_causes USING (cause)
-    WHERE finding.mirror = _remember_mirror_acceptance.mirror AND cause <> 'dead_records')
-  UPDATE outbox._copies
-  SET keeps_rows = keeps_rows OR EXISTS (SELECT FROM accepted WHERE remedy = 'repair'),
-      keeps_keys = keeps_keys OR EXISTS (SELECT FROM accepted WHERE remedy = 'repair_with_deletes'),
-      unexplained_at = NULL
-  WHERE relation = mirrored
-$$;
-COMMENT ON FUNCTION outbox._remember_mirror_acceptance IS 'outbox.accept_differences() is about to clear differences';

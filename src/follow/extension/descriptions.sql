@@ -56,6 +56,7 @@ BEGIN
   ON CONFLICT ON CONSTRAINT _description_pkey DO UPDATE
   SET revision = excluded.revision, description = description, written_at = written_at, read_at = DEFAULT
   WHERE stored.revision <= excluded.revision;
+  PERFORM outbox._apply_exclude(followed, description ->> 'topic');
 END
 $$;
 COMMENT ON FUNCTION outbox._store_description IS 'keeps the newest description of a table';

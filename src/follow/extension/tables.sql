@@ -8,6 +8,7 @@ CREATE TABLE outbox._description (
   description jsonb       NOT NULL,
   written_at  timestamptz,
   read_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
+  excluded    jsonb,  -- see copy/excluded.sql
   PRIMARY KEY (followed, origin, topic)
 );
 COMMENT ON TABLE outbox._description IS 'the newest description that was read of each table';

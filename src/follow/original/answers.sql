@@ -13,7 +13,7 @@ BEGIN
   IF differs OR its.is_ahead AND read.columns_digest <> md5(its.description ->> 'columns') THEN
     PERFORM outbox._differs(its.source, 'topic_ahead');
   END IF;
-  DELETE FROM outbox._difference WHERE topic = its.topic AND cause = 'restored' AND NOT its.is_too_large;
+  DELETE FROM outbox._difference WHERE topic = its.topic AND cause = 'restored';
   UPDATE outbox._originals
   SET history = (TABLE outbox._history), revision = greatest(revision, read.revision), version = NULL,
       numbered_in = CASE WHEN its.is_ahead AND differs THEN NULL ELSE numbered_in END,
@@ -31,6 +31,8 @@ AS $$
 DECLARE
   its outbox._original_states := outbox._state_of_original(captured);
   has_new_keys constant boolean := extra > 0 AND NOT its.keeps_keys;
+  -- The rows that a backfill has yet to send have no record, and are no sign that the topic is ahead.
+  only_lacks_rows constant boolean := (NOT its.is_filled AND NOT its.is_ahead AND newest_id = '') IS TRUE;
 BEGIN
   -- A migration or a person has come between, so the cause of what was found is not the one that was assumed.
   IF outbox._work_for_original(its) IS DISTINCT FROM (CASE WHEN has_cause THEN 'repair' ELSE 'compare' END) THEN
@@ -38,7 +40,7 @@ BEGIN
   END IF;
   UPDATE outbox._originals SET verified_at = now() WHERE relation = captured;
   IF its.is_in_doubt OR (wrong > 0 OR has_new_keys) AND outbox._was_never_sent(newest_id) THEN
-    PERFORM outbox._end_doubt(its, differs => wrong > 0 OR has_new_keys);
+    PERFORM outbox._end_doubt(its, differs => wrong > 0 AND NOT only_lacks_rows OR has_new_keys);
     RETURN false;
   ELSIF NOT has_cause THEN
     PERFORM outbox._differs(captured, 'keys_without_row') WHERE has_new_keys;
@@ -52,22 +54,24 @@ COMMENT ON FUNCTION outbox._judge_comparison IS 'the follower has compared a tab
 
 -- ---- people
 
+CREATE FUNCTION outbox._remember_equality(captured oid) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  DELETE FROM outbox._difference
+  WHERE cause = 'not_compared' AND topic IN (SELECT topic FROM outbox._followed_table WHERE relation = captured)
+$$;
+COMMENT ON FUNCTION outbox._remember_equality IS 'outbox.verify_table() has found no difference';
+
 CREATE FUNCTION outbox._remember_acceptance(captured oid) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
-DECLARE
-  only_leave_keys constant text[] := '{partition_removed, detach_pending, partition_truncated, keys_without_row}';
 BEGIN
   IF NOT EXISTS (SELECT FROM outbox._originals WHERE relation = captured) THEN
     RETURN;
   END IF;
-  -- A transaction that has stored differences accepts only those.
   WITH accepted AS (
-    SELECT cause, remedy FROM outbox._differences WHERE source = captured
-    ORDER BY noted_in = pg_current_xact_id() DESC FETCH FIRST ROW WITH TIES)
+    SELECT * FROM outbox._acceptable_differences LEFT JOIN outbox._cause_meanings USING (cause) WHERE source = captured)
   UPDATE outbox._originals
-  SET keeps_rows = keeps_rows OR EXISTS (SELECT FROM accepted WHERE cause <> ALL (only_leave_keys)),
-      keeps_keys = keeps_keys OR EXISTS (SELECT FROM accepted WHERE remedy <> 'backfill'),
+  SET keeps_rows = keeps_rows OR EXISTS (SELECT FROM accepted WHERE only_leaves_keys IS NOT TRUE),
       deletes_partitions = CASE WHEN 'partition_removed' IN (SELECT cause FROM accepted) THEN false
                                 ELSE deletes_partitions END,
       unexplained_at = NULL
@@ -76,17 +80,16 @@ END
 $$;
 COMMENT ON FUNCTION outbox._remember_acceptance IS 'outbox.accept_differences() is about to clear differences';
 
+-- When kept keys are gone, the owner may have changed its mind or Kafka may have lost them, so outbox asks again.
 CREATE FUNCTION outbox._remember_repair(captured oid, undeleted bigint) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._originals AS its
   SET keeps_rows = false,
-      keeps_keys = keeps_keys AND undeleted > 0,
       deletes_partitions = CASE
         WHEN undeleted > 0 THEN deletes_partitions
-        WHEN NOT deletes_partitions THEN keeps_keys
-        ELSE deletes_partitions OR EXISTS (
+        WHEN deletes_partitions OR EXISTS (
           SELECT FROM outbox._difference
-          WHERE topic = its.topic AND cause = 'partition_removed' AND claimed_at IS NOT NULL) END,
+          WHERE topic = its.topic AND cause = 'partition_removed' AND claimed_at IS NOT NULL) THEN true END,
       verified_at = now()
   WHERE relation = captured
 $$;

@@ -104,18 +104,24 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._begin_records_anew IS 'sets rows_since, and makes a backfill due';
 
+-- A filled table has a record of each row after that time, unless the clock was set back. Its comparison checks that.
+CREATE VIEW outbox._rows_since AS
+SELECT relation AS source, (description ->> 'rows_since')::bigint AS time_ms FROM outbox._originals WHERE is_filled;
+COMMENT ON VIEW outbox._rows_since IS 'the time before which copies skip the records of a filled table';
+
 -- A table that was backfilled before it was followed is not sent again, unless its topic was another table's since.
+-- The answer for dropped partitions belongs to the topic.
 CREATE FUNCTION outbox._register_original(schema outbox._followed, captured oid, its_topic text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._originals SET relation = NULL WHERE relation = captured;
-  WITH former AS (DELETE FROM outbox._originals WHERE (followed, topic) = (schema.topic, its_topic) RETURNING revision)
+  WITH former AS (DELETE FROM outbox._originals WHERE (followed, topic) = (schema.topic, its_topic) RETURNING *)
   INSERT INTO outbox._followed_table (followed, topic, is_copy, relation, description, revision, history, is_filled,
-                                      keeps_keys)
+                                      deletes_partitions)
   SELECT schema.topic, its_topic, false, captured, jsonb_build_object('id', gen_random_uuid()),
          coalesce(max(former.revision), 0), (TABLE outbox._history),
          count(*) = 0 AND schema.held_epoch = 1
            AND EXISTS (SELECT FROM outbox._finished_backfills WHERE source = captured),
-         EXISTS (SELECT FROM outbox._captured WHERE source = captured AND keeps_keys)
+         bool_and(former.deletes_partitions)
   FROM former;
 $$;
 COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on its topic an id';
@@ -203,6 +209,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     AND description ? 'name'
     AND outbox._is_adopted()
     AND history = (TABLE outbox._history)
-    AND topic NOT IN (SELECT topic FROM outbox._difference WHERE cause = 'topic_ahead')
+    AND topic NOT IN (SELECT topic FROM outbox._difference JOIN outbox._cause_meanings USING (cause)
+                      WHERE kind = 'topic_newer')
 $$;
 COMMENT ON FUNCTION outbox._say_goodbye IS 'publishes the last descriptions of a schema that is no longer followed';

@@ -15,16 +15,20 @@ JOIN outbox._captures AS capture ON capture.source = named.oid
 WHERE NOT schema.is_copy;
 COMMENT ON VIEW outbox._followed_captures IS 'the captures of the followed schemas';
 
--- A finding with a `fix` is a lasting cause. It is harmful if it has a remedy (capture/problem/difference.sql).
+-- A finding with a `fix` is a lasting cause. It is harmful if it has a remedy (capture/problem/difference.sql). The fixes
+-- are run in the order of their ranks, since no other call of outbox.capture() succeeds while the key is lost.
 CREATE VIEW outbox._summed_findings AS
 SELECT source,
        array_agg(cause) AS causes,
-       every(is_tended) FILTER (WHERE fix IS NOT NULL AND listed.remedy <> 'none') AS may_end_causes,
-       min(fix) FILTER (WHERE is_tended) AS fix,
+       every(is_tended AND NOT lacks_key) FILTER (WHERE fix IS NOT NULL AND listed.remedy <> 'none') AS may_end_causes,
+       (array_agg(fix ORDER BY finding.rank, fix) FILTER (WHERE is_tended))[1] AS fix,
        every(is_tended) FILTER (WHERE fix IS NULL) AND bool_or(listed.remedy = 'repair_with_deletes') AS may_repair,
        bool_or(is_tended AND listed.remedy = 'backfill') AS may_backfill,
-       max(since) FILTER (WHERE cause IN ('key_changed', 'values_changed')) AS rewritten_at
-FROM outbox._findings
+       max(since) FILTER (WHERE kind = 'records_outdated') AS rewritten_at,
+       array_remove(array_agg(kind), NULL) AS kinds,
+       bool_or(may_be_kept AND (NOT is_tended OR kind = 'keys_in_doubt')) IS TRUE AS has_undecided_keys,
+       bool_or(finding.remedy = 'repair_with_deletes') AS needs_deletes
+FROM outbox._findings AS finding
 LEFT JOIN outbox._causes AS listed USING (cause)
 WHERE cause <> 'secret_in_generated_column'
 GROUP BY source;
@@ -36,7 +40,7 @@ CREATE VIEW outbox._original_states AS
 SELECT capture.followed, capture.source, capture.name, capture.topic, capture.trigger,
        capture.key <> '{}' AS has_key,
        its.relation IS NOT NULL AS is_registered,
-       its.description, its.writers, its.keeps_keys, its.deletes_partitions,
+       its.description, its.writers, kept.keeps_keys, its.deletes_partitions,
        its.is_large AND its.was_filled AS is_too_large,
        its.is_filled OR EXISTS (SELECT FROM outbox._finished_backfills
                                 WHERE source = capture.source AND trigger = capture.trigger) AS is_filled,
@@ -46,12 +50,16 @@ SELECT capture.followed, capture.source, capture.name, capture.topic, capture.tr
          AS has_other_shape,
        extract(epoch FROM found.rewritten_at) * 1000 > coalesce((its.description ->> 'rows_since')::bigint, 0)
          AND capture.key <> '{}' AS has_other_records,
-       its.keeps_rows OR its.keeps_keys
+       its.keeps_rows OR kept.keeps_keys
          OR EXISTS (SELECT FROM outbox._found_topic WHERE topic = capture.topic AND retention IS NOT NULL)
          AS differs_by_choice,
        (SELECT chore FROM outbox._chores WHERE source = capture.source) AS chore,
-       coalesce(found.causes, '{}') AS causes, found.may_end_causes, found.fix, found.may_repair, found.may_backfill
+       coalesce(found.causes, '{}') AS causes, found.may_end_causes, found.fix, found.may_repair, found.may_backfill,
+       coalesce(found.kinds, '{}') AS kinds,
+       kept.keeps_keys OR found.has_undecided_keys IS TRUE AS may_have_kept_keys,
+       found.needs_deletes AND NOT found.has_undecided_keys AS may_delete
 FROM outbox._followed_captures AS capture
+CROSS JOIN LATERAL (SELECT capture.topic IN (TABLE outbox._kept_topics) AS keeps_keys) AS kept
 LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.relation, its.is_copy)
                                          = (capture.followed, capture.topic, capture.source, false)
 LEFT JOIN outbox._read_descriptions AS read ON (read.followed, read.origin, read.topic)
@@ -65,11 +73,10 @@ AS $$
 BEGIN
   RETURN CASE
     WHEN NOT its.has_key OR its.is_too_large OR its.may_end_causes IS NOT NULL THEN NULL
-    WHEN its.causes && '{topic_missing, topic_refuses}' THEN NULL
+    WHEN 'parked' = ANY (its.kinds) THEN NULL
     WHEN NOT its.is_filled THEN 'backfill'
     WHEN its.may_repair THEN 'repair'
-    -- At a source, a backfill clears nothing beside dead letters.
-    WHEN its.may_backfill AND NOT its.causes && '{changes_dead_at_relay, deletes_dead_at_relay}' THEN 'backfill'
+    WHEN its.may_backfill AND 'dead_at_relay' <> ALL (its.kinds) THEN 'backfill'
   END;
 END
 $$;
@@ -78,16 +85,27 @@ COMMENT ON FUNCTION outbox._remedy_for IS 'the remedy that the follower has yet 
 CREATE FUNCTION outbox._state_to_publish(its outbox._original_states) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  is_sending constant boolean := outbox._remedy_for(its) IS NOT NULL;
 BEGIN
   RETURN jsonb_build_object(
-    'sending', outbox._remedy_for(its) IS NOT NULL,
-    'complete', its.has_key AND its.is_filled AND its.causes = '{}' AND NOT its.differs_by_choice);
+    'sending', is_sending,
+    'filled', its.has_key AND its.is_filled AND (NOT is_sending OR its.description @> '{"filled": true}'),
+    'complete', its.has_key AND its.is_filled AND its.causes = '{}' AND NOT its.differs_by_choice,
+    'kept', its.has_key AND its.may_have_kept_keys);
 END
 $$;
-COMMENT ON FUNCTION outbox._state_to_publish IS 'the fields of a description that tell a copy when to repair itself';
+COMMENT ON FUNCTION outbox._state_to_publish IS 'the fields of a description that a copy''s gate reads';
 
 -- A remedy stands between two descriptions. The first says that rows are being sent. The second is published by the
 -- task `complete`, which begins only when Kafka has all of them.
+CREATE FUNCTION outbox._claims_more_rows(state jsonb, description jsonb) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT state @> '{"complete": true}' AND NOT description @> '{"complete": true}'
+      OR state @> '{"filled": true}' AND NOT description @> '{"filled": true}'
+$$;
+COMMENT ON FUNCTION outbox._claims_more_rows IS 'whether a new state may be published only when Kafka has all rows';
+
 CREATE FUNCTION outbox._work_for_original(its outbox._original_states) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -101,11 +119,11 @@ DECLARE
     WHEN is_broken AND (NOT its.is_registered OR its.is_in_doubt OR NOT its.description ? 'name') THEN NULL
     WHEN NOT its.is_registered THEN 'describe'
     WHEN its.is_in_doubt THEN 'compare'
-    WHEN its.causes && '{restored, topic_ahead}' THEN NULL
-    WHEN NOT is_broken AND its.causes && '{partition_removed, detach_pending}' AND NOT its.deletes_partitions
-      THEN 'accept'
+    WHEN 'topic_newer' = ANY (its.kinds) THEN NULL
+    WHEN NOT is_broken AND 'partition_gone' = ANY (its.kinds) AND NOT its.deletes_partitions THEN 'accept'
     WHEN NOT is_broken AND (its.has_other_shape OR its.has_other_records) THEN 'describe'
-    WHEN NOT its.description @> state THEN CASE WHEN state -> 'complete' = 'true' THEN 'complete' ELSE 'describe' END
+    WHEN NOT its.description @> state
+      THEN CASE WHEN outbox._claims_more_rows(state, its.description) THEN 'complete' ELSE 'describe' END
     ELSE outbox._remedy_for(its)
   END;
 BEGIN
@@ -190,8 +208,9 @@ BEGIN
   UPDATE outbox._originals SET is_filled = true, was_filled = true
   WHERE relation = its.source AND its.is_filled;
   state := outbox._state_to_publish(its);
-  IF state -> 'complete' = 'true' AND NOT may_complete AND NOT its.description @> state THEN
-    state := '{"sending": true, "complete": false}';
+  IF outbox._claims_more_rows(state, its.description) AND NOT may_complete THEN
+    state := state || jsonb_build_object('sending', true, 'complete', false,
+                                         'filled', its.description @> '{"filled": true}');
   END IF;
   PERFORM outbox._publish_table(its.followed, its.topic, state);
 END
@@ -214,12 +233,6 @@ BEGIN
         IS DISTINCT FROM (task.followed, task.topic, task.work) THEN
     NULL;
   ELSIF task.work = 'recapture' THEN
-    IF NOT starts_with(its.fix, 'SELECT outbox.capture(') THEN
-      RAISE object_not_in_prerequisite_state USING
-        MESSAGE = format('table %s has lost its key', its.name),
-        DETAIL = 'The changes of a row have no order without one.',
-        HINT = 'Run: ' || its.fix;
-    END IF;
     PERFORM outbox._run_as(schema.role_oid, its.fix);
   ELSIF task.work = 'refresh' THEN
     PERFORM outbox._run_as(schema.role_oid, format('SELECT outbox.capture(%L)', its.source));
@@ -228,14 +241,16 @@ BEGIN
   ELSIF task.work IN ('describe', 'complete') THEN
     PERFORM outbox._describe_original(schema, its, may_complete => task.work = 'complete');
   ELSIF task.work = 'accept' THEN
-    DELETE FROM outbox._difference WHERE topic = its.topic AND cause IN ('partition_removed', 'detach_pending');
-    UPDATE outbox._originals SET keeps_keys = true WHERE relation = its.source;
+    DELETE FROM outbox._difference
+    WHERE topic = its.topic AND cause IN (SELECT cause FROM outbox._cause_meanings WHERE kind = 'partition_gone');
+    PERFORM outbox._keep_keys(its.topic, true);
   ELSIF its.is_in_doubt AND (its.is_too_large OR NOT its.has_key) THEN
     PERFORM outbox._end_doubt(its, differs => its.is_ahead);
+    PERFORM outbox._differs(its.source, 'not_compared') WHERE its.has_key AND NOT its.is_ahead;
   ELSIF task.work = 'backfill' AND its.writers <> '{}' AND its.writers && outbox._writers_of(its.source) THEN
     RAISE lock_not_available USING MESSAGE = 'it waits for an open transaction that has written to the table';
   ELSE
-    SELECT true, task.work = 'repair', task.work = 'repair' AND NOT its.keeps_keys INTO goes_on, has_cause, deletes;
+    SELECT true, task.work = 'repair', task.work = 'repair' AND its.may_delete INTO goes_on, has_cause, deletes;
   END IF;
 END
 $$;

@@ -85,7 +85,7 @@ SELECT capture.source, capture.trigger, capture.name, capture.topic, capture.for
            AND remembered.seen -> 'published' ? was.name
            AND (capture.now).names[was.number] IS DISTINCT FROM was.name
            AND was.name <> ALL (remembered.former_columns)) AS former_columns,
-       (remembered.keeps_keys OR remembered.shares_topic) IS NOT TRUE AS allows_deletes,
+       remembered.shares_topic IS NOT TRUE AS allows_deletes,
        capture.now,
        remembered.seen,
        capture.trigger IS NOT NULL AND (capture.now).names IS NOT NULL AS is_comparable

@@ -75,8 +75,8 @@ CROSS JOIN LATERAL (
 
 -- The relay's own name tells what it calls this source.
 CREATE OR REPLACE VIEW outbox._repair_advice (remedy, call, advice) AS
-SELECT remedy, steps, 'Run: ' || steps
+SELECT remedy, '%2$sThen, ' || on_relay, 'Run%3$s ' || on_relay
 FROM (VALUES ('repair', ''), ('repair_with_deletes', ', deletes => true')) AS listed (remedy, arguments),
      coalesce((SELECT substring(relay FROM ' as (.*) [(]') FROM outbox._relay), '...') AS source_name,
-     concat('SELECT outbox.allow_repair(%1$L); Then, as an operator of the relay: CALL outbox.repair_source_table(',
-            replace(quote_literal(source_name), '%', '%%'), ', %1$L', arguments, ');') AS steps;
+     concat('as an operator of the relay: CALL outbox.repair_source_table(',
+            replace(quote_literal(source_name), '%', '%%'), ', %1$L', arguments, ');') AS on_relay;

@@ -39,6 +39,7 @@ DECLARE
   looked_at oid;
   found jsonb := '{}';
 BEGIN
+  PERFORM outbox._note_emptied_tables();
   PERFORM outbox._topic_differs(lost, 'topic_lost') FROM jsonb_array_elements_text(news -> 'lost') lost;
   -- A newer relay may know a cause that this script does not.
   PERFORM outbox._topic_differs(told.topic, coalesce(listed.cause, 'reported_by_relay'))

@@ -102,3 +102,10 @@ IF installed = '{0,4}' THEN
                 outbox._expressions(regclass, jsonb),
                 outbox._leave_topic(regclass, text, text[]), outbox._send_truncate(regclass, outbox._definition, text);
 END IF;
+
+IF installed < '{0,6}' THEN
+  CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
+  COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
+  INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
+  ALTER TABLE IF EXISTS outbox._followed_table ADD is_users boolean NOT NULL DEFAULT false, ADD unknown_rows bigint;
+END IF;

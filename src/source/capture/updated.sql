@@ -15,3 +15,7 @@ IF installed = '{0,4}' THEN
     END LOOP;
   END;
 END IF;
+
+IF installed = '{0,5}' THEN
+  PERFORM outbox._convert_kept_keys();
+END IF;

@@ -1,7 +1,7 @@
 -- Answers the requests of a relay that compares or repairs a table. An agent (consent.sql) calls this as the owner.
 --
 --   request   arguments             rows of the answer: key, value, more
---   describe                        name, topic, format; the origin; each column as JSON, and 't' for a default
+--   describe                        name, topic, format; origin, rows_since; each column as JSON, 't' for a default
 --   rows      a place, or null      key, payload and JSON nulls of some rows; last the next place, in `more`, if any
 --   forms     keys of the topic     each in its present form, or NULL
 --   send      keys                  how many are done, and how many were sent
@@ -128,7 +128,7 @@ BEGIN
   WHEN 'describe' THEN
     PERFORM outbox._require_readable(capture);
     RETURN NEXT ARRAY[capture.name, capture.topic, capture.format];
-    RETURN NEXT ARRAY[outbox.origin()];
+    RETURN NEXT ARRAY[outbox.origin(), (SELECT time_ms::text FROM outbox._rows_since WHERE source = capture.source)];
     RETURN QUERY
     SELECT ARRAY[to_json(published)::text,
                  (SELECT 't' FROM outbox._defaulted_columns
@@ -145,8 +145,7 @@ BEGIN
     -- The relay has not settled dead letters that may be the other table's.
     PERFORM outbox._note_difference(capture.topic, capture.name, 'changes_dead_at_relay')
     WHERE other IS NOT NULL AND outbox._has_dead_letters(capture.topic);
-    UPDATE outbox._own_captured SET keeps_keys = false
-    WHERE source = capture.source AND keeps_keys AND arguments -> 1 = '0';
+    PERFORM outbox._keep_keys(capture.topic, false) WHERE arguments -> 1 = '0';
     RETURN QUERY SELECT ARRAY[message, advice] FROM outbox._capture_problems WHERE source = capture.source;
   END CASE;
 END

@@ -18,6 +18,10 @@ COMMENT ON TABLE outbox._difference IS
   'why a topic may differ from the table of that name. cause: a name in outbox._causes, and subjects: for its '
   'description; needs_repair: only in rows of 0.4; claimed_at: a repair or backfill has begun since';
 
+CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
+COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
+INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
+
 CREATE VIEW outbox._own_differences AS TABLE outbox._difference;
 COMMENT ON VIEW outbox._own_differences IS 'the differences that the current role may change: all of them';
 

@@ -1,0 +1,106 @@
+-- These functions tell the follower of a copy the results of comparisons, and what people have done to its tables.
+
+-- Only their number tells accepted rows from further ones. It is not known before the first comparison.
+CREATE FUNCTION outbox._are_accepted_rows(mirror text, found_rows bigint) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT NOT is_users AND found_rows <= coalesce(unknown_rows, found_rows)
+  FROM outbox._copies
+  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror) AND (keeps_keys OR is_users)
+$$;
+COMMENT ON FUNCTION outbox._are_accepted_rows IS
+  'whether so many rows without a record were accepted; NULL if the table is not known to have any';
+
+-- `wrong` rows are missing or stale. A finding that has come up meanwhile explains them, and brings its own repair.
+CREATE FUNCTION outbox._judge_copy(compared oid, wrong bigint, extra bigint) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its_mirror constant text := (SELECT name FROM outbox._mirror WHERE target = compared::regclass);
+BEGIN
+  IF EXISTS (SELECT FROM outbox._mirror_findings WHERE mirror = its_mirror) THEN
+    RETURN;
+  END IF;
+  PERFORM outbox._mirror_differs(its_mirror, 'found_different') WHERE wrong > 0;
+  PERFORM outbox._mirror_differs(its_mirror, 'rows_unknown')
+  WHERE extra > 0 AND outbox._are_accepted_rows(its_mirror, extra) IS NOT TRUE;
+  UPDATE outbox._copies SET verified_at = now(), unknown_rows = extra WHERE relation = compared;
+  UPDATE outbox._copies SET unexplained_rows = wrong, unexplained_at = now()
+  WHERE relation = compared AND wrong > 0;
+END
+$$;
+COMMENT ON FUNCTION outbox._judge_copy IS 'the follower has compared a mirror with its topic';
+
+-- ---- decisions
+
+CREATE FUNCTION outbox._take_table_back(copy oid) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  WITH decided AS (UPDATE outbox._copies SET is_users = false WHERE relation = copy AND is_users RETURNING relation)
+  UPDATE outbox._subscription
+  SET paused = false, version = DEFAULT
+  WHERE name IN (SELECT name FROM outbox._mirror JOIN decided ON target = relation::regclass)
+$$;
+COMMENT ON FUNCTION outbox._take_table_back IS 'a person has decided on the rows of a table, so its mirror goes on';
+
+CREATE FUNCTION outbox._remember_mirror_repair(mirror text, kept_rows bigint) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._followed_table
+  SET repaired_at = clock_timestamp(), verified_at = now(), keeps_rows = false,
+      keeps_keys = keeps_keys AND kept_rows > 0, unknown_rows = kept_rows
+  WHERE is_copy AND relation = (SELECT target FROM outbox._mirror WHERE name = mirror);
+  SELECT outbox._take_table_back(target) FROM outbox._mirror WHERE name = mirror;
+$$;
+COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';
+
+-- The answer also counts when it is given while the schema is not followed.
+CREATE FUNCTION outbox._remember_mirror_acceptance(mirrored oid, causes text[]) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  WITH accepted AS (SELECT remedy FROM outbox._mirror_causes WHERE cause = ANY (causes))
+  UPDATE outbox._followed_table
+  SET keeps_rows = keeps_rows OR 'repair' IN (TABLE accepted),
+      keeps_keys = keeps_keys OR 'repair_with_deletes' IN (TABLE accepted),
+      unknown_rows = CASE WHEN NOT is_users THEN unknown_rows END,
+      unexplained_at = NULL
+  WHERE is_copy AND relation = mirrored;
+  SELECT outbox._take_table_back(mirrored);
+$$;
+COMMENT ON FUNCTION outbox._remember_mirror_acceptance IS 'outbox.accept_differences() is about to clear these causes';
+
+-- ---- tables
+
+CREATE FUNCTION outbox._forget_renamed_tables(schema outbox._followed, only_topic text DEFAULT NULL) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._copies
+  SET relation = NULL, local_name = NULL
+  WHERE followed = schema.topic
+    AND topic = coalesce(only_topic, topic)
+    AND NOT EXISTS (SELECT FROM outbox._mirror WHERE target = relation::regclass)
+    AND (SELECT (relnamespace, relname) IS DISTINCT FROM (schema.namespace, description ->> 'name')
+         FROM pg_class WHERE oid = relation)
+$$;
+COMMENT ON FUNCTION outbox._forget_renamed_tables IS 'a table that has no mirror and another name is the user''s';
+
+-- If the follower has not ended the earlier mirror, a person has. An empty table needs no decision.
+CREATE FUNCTION outbox._remember_new_mirror(copy oid, given_topic text) RETURNS text
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  UPDATE outbox._followed_table SET is_users = (is_users OR NOT is_ended) AND outbox._has_rows(copy)
+  WHERE is_copy AND relation = copy;
+  RETURN coalesce(given_topic, (SELECT min(topic) FROM outbox._copies WHERE relation = copy));
+END
+$$;
+COMMENT ON FUNCTION outbox._remember_new_mirror IS 'a table gets a mirror; returns the given topic, or that of a copy';
+
+-- The new table may be from an older dump, so the types of its columns are not known.
+CREATE FUNCTION outbox._remember_moved_mirror(mirror outbox._mirror, successor regclass) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._followed_table
+  SET relation = successor,
+      local_name = successor,
+      description = description || jsonb_build_object(
+        'columns', ARRAY(SELECT jsonb_array_elements(description -> 'columns') - 'type'))
+  WHERE is_copy
+    AND topic = (SELECT topic FROM outbox._subscription WHERE name = mirror.name)
+    AND relation IS NOT DISTINCT FROM mirror.target::oid
+$$;
+COMMENT ON FUNCTION outbox._remember_moved_mirror IS 'the table that inherits a mirror is followed in its place';

@@ -1,0 +1,133 @@
+"""What a person has kept in a copy stays there, whatever outbox does unasked or advises."""
+
+import psycopg
+import pytest
+from harness.followed import T
+from harness.followed_at_source import also_at_a_source
+
+PARTITIONED = """CREATE TABLE t (id int PRIMARY KEY, v int, w int, x numeric, y int) PARTITION BY LIST (id);
+    CREATE TABLE p0 PARTITION OF t FOR VALUES IN (0); CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1);
+    CREATE TABLE p2 PARTITION OF t DEFAULT; INSERT INTO t SELECT n, 7, 8, 9.5, 10 FROM generate_series(0, 2) n"""
+
+
+def archive(follow):
+    """Only the copy has row 0."""
+    pair = follow(PARTITIONED)
+    pair.wait_equal("t")
+    pair.deploy("DROP TABLE p0; SELECT outbox.accept_differences('t')")
+    return pair
+
+
+def wait_repaired(pair):
+    pair.pass_a_turn()
+    pair.copy.wait(lambda: not pair.original.tasks() and not pair.copy.tasks())
+
+
+@also_at_a_source()
+def test_a_large_copy_deletes_nothing_until_the_topic_has_all_rows_again(follow):
+    pair = follow("")
+    pair.configure(follow_max_size="8kB")
+    pair.deploy(T, "t")
+    pair.original.run("ALTER TABLE t ALTER v TYPE int USING v::int")
+    assert "CALL" not in pair.copy.wait_problem("waits for the original, which")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="no rows are deleted"):
+        pair.copy.run("CALL outbox.repair_mirror('t', deletes => true)")
+    assert len(pair.copy.content("t")) == 20
+    late = pair.database("late", pair.mirror)
+    late.wait_problem("waits for the original, which")
+
+    pair.original.run("CALL outbox.backfill('t')")
+    pair.copy.run(pair.copy.wait_problem("deletes => true").partition("Run: ")[2])
+    pair.wait_equal("t")
+    pair.wait_equal("t", copy=late)
+
+
+@pytest.mark.long
+def test_a_table_is_the_users_after_unmirror_or_after_a_rename(follow):
+    pair = follow(";".join(T.replace(" t ", f" {name} ") for name in ("t", "stays", "goes")))
+    pair.wait_equal("t", "stays", "goes")
+    pair.original.run("DROP TABLE t")
+    for table in ("stays", "goes"):
+        pair.copy.run(f"SELECT outbox.unmirror('{table}'); INSERT INTO {table} VALUES (99); UPDATE {table} SET v = 'mine'")
+    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
+    pair.copy.run("ALTER TABLE t RENAME TO kept; SELECT outbox.mirror_schema('public', exclude => '{logs}')")
+    pair.original.run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (50); ALTER TABLE goes ADD w int DEFAULT 1")
+    pair.copy.wait("SELECT count(*) = 2 FROM outbox.mirrors WHERE problem ~ 'rows of yours.*To delete them' AND state = 'paused'")
+    wait_repaired(pair)
+    assert pair.copy.value("SELECT count(*) FROM stays JOIN goes USING (id, v) WHERE v = 'mine'") == 21
+
+    pair.copy.run("SELECT outbox.accept_differences('stays')")
+    pair.copy.run("CALL outbox.repair_mirror('goes', deletes => true)")
+    pair.wait_equal("t", "goes")
+    pair.copy.wait("SELECT array_agg(id) = '{99}' FROM stays WHERE v = 'mine'")
+    assert pair.copy.value("SELECT count(v) FROM kept") == 20
+
+
+@pytest.mark.long
+@also_at_a_source()
+def test_an_archive_outlasts_its_capture_and_keeps_its_values_through_migrations(follow):
+    pair = archive(follow)
+    pair.original.run("SELECT outbox.uncapture('t')")
+    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
+    pair.original.run("SELECT outbox.capture('t')")
+    pair.original.wait_problem("keys without a row")
+    pair.original.run("SELECT outbox.accept_differences('t')")
+    pair.original.run("DROP TABLE p1")
+    pair.original.run("ALTER TABLE t ALTER v TYPE timestamptz USING to_timestamp(v), DROP w, ALTER x TYPE int, ALTER y TYPE text")
+    assert "DROP COLUMN" in pair.copy.wait_problem("set aside")
+    pair.copy.wait("SELECT v = to_timestamp(7) AND x = 10 FROM t WHERE id = 2")
+    wait_repaired(pair)
+    assert pair.live_keys("t") == {0, 1, 2}
+    assert pair.copy.rows("SELECT v_former, w_former, x_former, y FROM t WHERE id < 2") == [(7, 8, 9.5, "10")] * 2
+
+    pair.copy.run(pair.copy.wait_problem("set aside").partition("run: ")[2])
+    pair.copy.run("SELECT outbox.accept_differences('t')")
+    pair.wait_equal()
+    assert len([name for name in pair.copy.columns("t") if name.endswith("_former")]) == 2
+
+
+@pytest.mark.soak
+def test_an_answer_for_a_partition_does_not_cancel_a_repair_that_is_due(follow):
+    pair = follow(PARTITIONED)
+    pair.wait_equal("t")
+    pair.original.run("ALTER TABLE t DISABLE TRIGGER USER; UPDATE t SET v = 0 WHERE id = 2; DROP TABLE p0")
+    pair.original.run("ALTER TABLE t ENABLE TRIGGER USER, DROP w")
+    pair.copy.wait_problem("set aside as w_former")
+    pair.original.run("SELECT outbox.accept_differences('t')")
+    pair.copy.wait("SELECT v = 0 FROM t WHERE id = 2")
+
+
+@pytest.mark.soak
+def test_accepted_rows_stay_through_repairs_and_hide_no_further_ones(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.original.run("DELETE FROM t WHERE id = 5")
+    pair.wait_equal("t")
+    pair.copy.run("INSERT INTO t VALUES (5), (99)")
+    pair.configure(verify_interval="1s")
+    pair.copy.wait_problem("topic knows nothing")
+    pair.copy.run("SELECT outbox.accept_differences('t'); INSERT INTO t VALUES (98)")
+    pair.copy.wait_problem("topic knows nothing")
+    pair.configure(verify_interval="0")
+    pair.copy.run("SELECT outbox.accept_differences('t')")
+    pair.copy.run("SELECT outbox.seek('public.t', 'latest')")
+    pair.copy.wait("SELECT lag = 0 FROM outbox.mirrors")
+    pair.copy.run("CALL outbox.repair_mirror('t')")
+    pair.pass_a_turn()
+    assert "topic knows nothing" in pair.copy.problems()[0]
+    assert pair.copy.value("SELECT count(*) FROM t WHERE id IN (5, 98, 99)") == 3
+
+
+@pytest.mark.parametrize("call", ["mirror('public.t')", pytest.param("mirror_schema('public')", marks=pytest.mark.soak)])
+def test_a_table_that_is_restored_in_the_copy_is_repaired_and_followed_again(follow, call):
+    pair = follow()
+    pair.wait_equal("t")
+    dump = pair.cluster.dump("--table=t", "--clean", dbname="copy")
+    pair.deploy("ALTER TABLE t ALTER id TYPE bigint, ADD w int; UPDATE t SET v = 'new', w = 1; DELETE FROM t WHERE id = 1", "t")
+    pair.cluster.restore(dump, "copy")
+    assert "outbox.mirror('public.t')" in pair.copy.problems()[0]
+    with pair.cluster.connect("copy") as session:
+        session.execute(f"SELECT outbox.{call}")
+        assert "may have older rows" in session.execute("SELECT problem FROM outbox.mirrors").fetchone()[0]
+    pair.wait_equal("t")
+    assert pair.copy.columns("t") == pair.original.columns("t")
