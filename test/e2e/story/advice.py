@@ -42,7 +42,7 @@ def prepare(story, table, prose):
             story.model.let_go(table, "archived")
             call = "repair_source_table('original', " if story.pair.is_source else "repair("
             story.stage.publisher.run(f"CALL outbox.{call}'public.{table.name}', deletes => true)")
-        story.stage.rest()
+        story.wait()
 
 
 def run(story, table, problem, statement):

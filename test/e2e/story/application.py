@@ -182,7 +182,7 @@ def can_drop(model, table):
 
 def removal(story, table):
     if story.pair.is_source and story.format == "avro":
-        story.stage.rest()  # The manual says that a drop right after a migration leaves dead letters there.
+        story.wait()  # The manual says that a drop right after a migration leaves dead letters there.
     story.model.let_go(table, "own column")
     table.exists = table.is_archive = False
     return f"DROP TABLE {table.name}"
@@ -224,7 +224,9 @@ def clone_table(story, table):
 def make_partition_of_new_table(story, table):
     whole = f"{table.letter}_whole"
     story.original.run(f"CREATE TABLE {whole} (LIKE {table.name} INCLUDING INDEXES) PARTITION BY RANGE ({table.key})")
-    story.stage.rest()
+    story.wait()
+    if story.pair.is_source:  # The manual asks for this step there.
+        story.original.run(f"SELECT outbox.uncapture('{table.name}')")
     story.original.run(f"ALTER TABLE {whole} ATTACH PARTITION {table.name} DEFAULT")
     table.name, table.storage = whole, "partitioned"
 
@@ -235,7 +237,7 @@ def drop_old_partition(story, table):
     name, key = story.new_name("part"), story.new_key()
     story.original.run(f"CREATE TABLE {name} PARTITION OF {table.name} FOR VALUES FROM ({key}) TO ({key + 1})")
     story.original.run(upsert(story.model, table, [key], "old"))
-    story.stage.rest()
+    story.wait()
     marks = marks_in(story.original.content(name)) - story.model.withheld_from_copy()
     accepts = story.chance.random() < 0.6
     story.original.run(f"DROP TABLE {name}" + (f"; SELECT outbox.accept_differences('{table.name}')" if accepts else ""))

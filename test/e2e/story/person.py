@@ -1,5 +1,7 @@
 """What operators do, at the original and in the copy."""
 
+import psycopg
+
 from .application import alter, any_column, can_add_table, creation, new_table, write
 from .invariants import name_in_copy
 from .model import LASTING_KEY, marks_in
@@ -11,7 +13,13 @@ def array(entries):
 
 
 def capture_schema(story, arguments):
-    return story.original.run(f"SELECT outbox.capture_schema('public', {arguments})")
+    """The manual says that an entry of `exclude` must match something, which it does not after a rename."""
+    try:
+        return story.original.run(f"SELECT outbox.capture_schema('public', {arguments})")
+    except psycopg.errors.InvalidParameterValue as error:
+        if "matches 't.hush'" not in str(error):
+            raise
+    return story.original.run(f"SELECT outbox.capture_schema('public', {arguments}, exclude => '{{}}')")
 
 
 def mirror_schema(story, arguments):
@@ -110,7 +118,7 @@ def exclude_in_copy(story, table):
     column = story.new_name("hush")
     entry = story.chance.choice([table.name, f"public.{table.name}", f'"{table.name}"', f"{table.name}.{column}", f"*.{column}"])
     mirror_schema(story, f"exclude => {array([entry])}")
-    story.stage.rest()
+    story.wait()
     if column in entry:
         table.secrets[column], table.was_limited = "excluded in copy", True
         alter(story, table, f"ADD {column} text")
@@ -219,7 +227,7 @@ def restore_older_dump(story, table, database, name):
     print(f"\\! pg_dump --clean -t {name} -f dump.sql {dbname}")
     dump = cluster.dump("--clean", "-t", name, dbname=dbname)
     write(story, table)
-    story.stage.rest()
+    story.wait()
     print(f"\\! psql -1 -f dump.sql {dbname}")
     cluster.restore(f"BEGIN;\n{dump}\nCOMMIT;", dbname)
 

@@ -155,6 +155,10 @@ class Stage:
         return self.copy.is_idle() and self.original.is_idle() and self.has_published() and before == self.end_offsets()
 
     def rest(self):
+        """Stands for the time between two deploys, in which a relay looks at each table and failed tasks are tried again."""
+        if self.pair.is_source:
+            wait_until(self.original.is_idle, 60, self.state, interval=0.1)
+            self.original.ask("SELECT outbox._look_at(source, waits => false) FROM outbox._captures")
         wait_until(self.is_at_rest, 60, self.state)
         if self.original.retry_tasks() | self.copy.retry_tasks():
             wait_until(self.is_at_rest, 60, self.state)

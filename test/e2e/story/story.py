@@ -79,6 +79,11 @@ class Story:
         invariants.check_withheld(self.model, self.stage)
         invariants.check_kept(self.model, self.stage)
 
+    def wait(self):
+        """Within a step, where the model is not complete yet."""
+        print("-- at rest")
+        self.stage.rest()
+
     def rest(self, further_fault=lambda problems: None):
         """Returns the problems."""
         if self.is_paused:
