@@ -82,8 +82,9 @@ BEGIN
   PERFORM outbox._change_own_subscription(m.name, role, 'outbox.mirror');
   UPDATE outbox._mirror o SET target = $2 WHERE o.name = m.name;
   IF has_rows THEN
-    -- The table may come from an older dump.
-    PERFORM outbox._mirror_differs(m.name, 'table_replaced');
+    -- The restore of an older dump drops the table first. A follower can afford to check each other one, too.
+    PERFORM outbox._mirror_differs(m.name, 'table_replaced')
+    WHERE m.target IS NULL OR target IN (SELECT relation FROM outbox._copies WHERE is_created);
     RAISE NOTICE 'mirror "%" goes on at its positions in the table that has its name now', m.name USING
       HINT = format('If that table lacks earlier rows, call outbox.%s.',
                     CASE WHEN m.key = '{}' THEN format('seek(%L, ''earliest'')', m.name)

@@ -401,6 +401,10 @@ def the_archive_outlasts_its_capture(stored):
     stored.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors WHERE target = 'events'::regclass")
     stored.original.run("INSERT INTO events VALUES (4, 1004); SELECT outbox.capture('events')")
     stored.copy.wait("SELECT count(*) FROM events WHERE id = 4")
+    # Nothing tells the archived rows from any that were deleted meanwhile, so each side asks.
+    for side, words in ((stored.original, "keys without a row"), (stored.copy, "topic knows nothing")):
+        side.wait_problem(words)
+        side.run("SELECT outbox.accept_differences('events')")
     stored.goes_on()
 
 

@@ -151,7 +151,7 @@ BEGIN
   WITH gone AS (DELETE FROM outbox._mirror_difference WHERE mirror = name AND is_claimed RETURNING cause, subject)
   SELECT coalesce(array_agg(cause), '{}') AS causes,
          coalesce(array_agg(subject) FILTER (WHERE cause = 'unfilled'), '{}') AS filled,
-         bool_or(remedy = 'repair_with_deletes') AS needed_deletes,
+         bool_or(remedy = 'repair_with_deletes' OR may_be_kept) AS needed_deletes,
          bool_or(loses_values) AS lost_values,
          bool_or(loses_deletes) AS lost_deletes,
          bool_or(is_by_person) AS left_records_out
