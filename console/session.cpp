@@ -18,7 +18,9 @@ constexpr const char* refused_person =
 // SET LOCAL leaves nothing behind on a connection that a pooler hands to another client.
 constexpr const char* begin_sql =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s'; SET LOCAL jit = off; "
-    "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL extra_float_digits = 1";
+    "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL extra_float_digits = 1; "
+    "SELECT set_config('transaction_timeout', '0', true) "
+    "WHERE current_setting('transaction_timeout', true) IS NOT NULL";
 
 std::string text_of(const PGresult* report) {
   const char* message = PQresultErrorField(report, PG_DIAG_MESSAGE_PRIMARY);

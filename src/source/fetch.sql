@@ -52,6 +52,8 @@ BEGIN
     -- The server ends the session of a relay that is frozen or cut off.
     PERFORM set_config('outbox_source.relay', relay, false), set_config('idle_session_timeout', timeout_ms::text, false),
             set_config('tcp_user_timeout', timeout_ms::text, false), set_config('synchronous_commit', 'local', true);
+    PERFORM set_config('transaction_timeout', '0', false)
+    WHERE current_setting('transaction_timeout', true) IS NOT NULL;  -- PostgreSQL 17
     INSERT INTO outbox._relay AS r VALUES (true, $1, timeout_ms * interval '1 ms', clock_timestamp())
     ON CONFLICT (one_row) DO UPDATE
     SET relay = $1, timeout = excluded.timeout,

@@ -35,6 +35,7 @@ class WithoutPassword {
 }  // namespace
 
 // The session is idle while the topic is read, for longer than a NAT gateway may keep it. If the relay is lost, the source must not keep the snapshot and the lock of a scan.
+// A source has transaction_timeout only from PostgreSQL 17 on.
 SourceSession::SourceSession(std::string source, const char* application_name) : source_(std::move(source)) {
   std::optional<relay::Options> options = relay::read_options(source_.c_str());
   if (!options) raise({Code::no_server, "its foreign server is gone"});
@@ -47,7 +48,8 @@ SourceSession::SourceSession(std::string source, const char* application_name) :
   ask(
       {"SELECT pg_catalog.set_config(name, value, false) FROM (VALUES ('search_path', 'pg_catalog, pg_temp'), "
        "('statement_timeout', '1min'), ('idle_session_timeout', '0'), ('idle_in_transaction_session_timeout', '1min'), "
-       "('lock_timeout', '50s'), ('default_transaction_isolation', 'read committed')) AS its (name, value)",
+       "('lock_timeout', '50s'), ('default_transaction_isolation', 'read committed'), ('transaction_timeout', '0')) "
+       "AS its (name, value) WHERE pg_catalog.current_setting(name, true) IS NOT NULL",
        {}});
 }
 
