@@ -21,6 +21,10 @@ CREATE TABLE outbox._dead_record (
   discard_reason  text
 );
 COMMENT ON TABLE outbox._dead_record IS 'records that have used up their attempts; settled_at: when an operator has resent or discarded it';
+-- ANALYZE would copy values into pg_statistic, where they outlast their records.
+ALTER TABLE outbox._dead_record
+  ALTER key SET STATISTICS 0, ALTER payload SET STATISTICS 0, ALTER headers SET STATISTICS 0,
+  ALTER reason SET STATISTICS 0;
 
 CREATE FUNCTION outbox._note_failed_record(version uuid, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb,
                                            "timestamp" timestamptz, error_code text, reason text, OUT dead boolean)
@@ -81,7 +85,8 @@ COMMENT ON COLUMN outbox.settled_dead_records.subscription IS 'name of the subsc
 COMMENT ON COLUMN outbox.settled_dead_records.partition IS 'partition of the record';
 COMMENT ON COLUMN outbox.settled_dead_records."offset" IS 'offset of the record';
 COMMENT ON COLUMN outbox.settled_dead_records.key_bytes IS 'key byte for byte';
-COMMENT ON COLUMN outbox.settled_dead_records.payload_bytes IS 'payload byte for byte; NULL is a tombstone';
+COMMENT ON COLUMN outbox.settled_dead_records.payload_bytes IS
+  'payload byte for byte; NULL for a tombstone, and if outbox has settled the record';
 COMMENT ON COLUMN outbox.settled_dead_records.headers IS 'headers as the function gets them';
 COMMENT ON COLUMN outbox.settled_dead_records.reason IS 'the last error, in words';
 COMMENT ON COLUMN outbox.settled_dead_records.outcome IS 'resent or discarded';

@@ -76,13 +76,28 @@ $$;
 COMMENT ON FUNCTION outbox._find_overtaken IS 'the earlier dead records of keys that were written, by the place of the key in the array';
 
 -- Conflicts are part of a mirror's daily work, so one that has ended before it was an alert leaves no row.
+--
+-- Nobody may ever look at a record that was settled here, and its values would outlast the DELETE of its row. So only
+-- its place in the topic and its SQLSTATE stay, also in the last error of the subscription, unless a repair has
+-- met that error again.
 CREATE FUNCTION outbox._settle_mirror_dead(record_id uuid, discard_reason text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
+  UPDATE outbox._subscription
+  SET last_error = place || 'SQLSTATE ' || dead.error_code
+  FROM outbox._dead_record AS dead,
+       format('partition %s, offset %s: ', dead.partition, dead."offset") AS place
+  WHERE dead.record_id = _settle_mirror_dead.record_id
+    AND name = dead.subscription
+    AND last_error = place || dead.reason
+    AND last_error_at <= dead.last_failed_at;
   DELETE FROM outbox._dead_record d WHERE d.record_id = $1 AND d.settled_at IS NULL AND d.record_id IN (TABLE outbox._new_conflicts);
-  UPDATE outbox._dead_record d SET settled_at = clock_timestamp(), settled_by = 'outbox', discard_reason = $2
-  WHERE d.record_id = $1 AND d.settled_at IS NULL;
+  UPDATE outbox._dead_record AS dead
+  SET settled_at = clock_timestamp(), settled_by = 'outbox', discard_reason = _settle_mirror_dead.discard_reason,
+      key = NULL, payload = NULL, headers = '{}', reason = 'SQLSTATE ' || error_code
+  WHERE dead.record_id = _settle_mirror_dead.record_id
+    AND settled_at IS NULL;
   DELETE FROM outbox._mirror_dead m WHERE m.record_id = $1;
 END
 $$;

@@ -390,3 +390,17 @@ def test_a_restored_mirror_goes_on_where_it_was(cluster, make_cluster, server, k
     copy.send({"id": 2, "a": "two"})
     assert (copy.rows(), copy.dead(), copy.shown("consumed")) == ([(1, "one"), (2, "two")], [], 2)
     assert copy.sql("SELECT target::text FROM outbox.mirrors ORDER BY subscription") == [("t",), (None,)]
+
+
+def test_a_dead_record_that_the_mirror_settles_leaves_no_value(copy):
+    copy.mirror("id text PRIMARY KEY, v integer")
+    key = MARK.encode()
+    copy.send(*[(key, {"id": MARK, "v": MARK})] * 2, headers={"user": MARK})
+    assert MARK in copy.dead()[0]
+    copy.cluster.sql("ANALYZE outbox._dead_record")
+    copy.send((key, None))
+    settled = copy.sql("SELECT DISTINCT key_bytes, payload_bytes, headers, reason FROM outbox.settled_dead_records")
+    assert settled == [(None, None, {}, "SQLSTATE 22P02")]
+    assert MARK not in str(copy.sql("TABLE outbox.subscriptions"))
+    sampled = copy.cluster.value("SELECT array_agg(attname::text) FROM pg_stats WHERE tablename = '_dead_record'")
+    assert not {"key", "payload", "headers", "reason"} & set(sampled)

@@ -268,3 +268,22 @@ def test_four_times_the_rows_take_no_more_memory_on_either_side(capture):
         peaks.append([*map(max, zip(*samples, strict=True))])
     print(f"kB on the relay and at the source: {peaks}")
     assert all(more < 1.25 * fewer for fewer, more in zip(*peaks, strict=True)), peaks
+
+
+@pytest.mark.newest
+def test_a_comparison_overrides_the_transaction_timeout_of_the_source(cluster_of_sources, request):
+    if not cluster_of_sources.value("SELECT current_setting('transaction_timeout', true)"):
+        pytest.skip("transaction_timeout came with PostgreSQL 17")
+    has_time = "CREATE FUNCTION has_time(integer) RETURNS boolean IMMUTABLE RETURN current_setting('transaction_timeout') = '0'"
+    table = request.getfixturevalue("capture")(f"{TABLE}; {has_time}", "condition => 'has_time(id)'")
+    table.run(f"ALTER DATABASE {table.dbname} SET transaction_timeout = '1h'")
+    assert table.verify() == (20, 0, 0, 0)
+
+
+def test_a_dead_letter_that_a_repair_settles_leaves_no_payload(capture):
+    table = capture("CREATE TABLE t (id integer PRIMARY KEY, v text)", rows=0)
+    table.run("INSERT INTO t VALUES (1, repeat('x', 3000000))")
+    table.source.wait_backlog("dead = 1")
+    table.run("DELETE FROM t")
+    table.run(REPAIR)
+    assert table.relay_session.execute("SELECT key, length(payload) FROM outbox._dead_letter").fetchall() == [(None, 0)]

@@ -33,12 +33,15 @@ CREATE FUNCTION outbox._replaced_reason() RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT 'the present state of its key counts in its place' $$;
 COMMENT ON FUNCTION outbox._replaced_reason() IS 'the discard_reason of dead letters that a resend or a repair has settled unsent';
 
+-- The old state of a row would outlast its DELETE here, so the payload goes. The header says that, as in failed.cpp.
 CREATE FUNCTION outbox._settle_unsent(first_ids bigint[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   UPDATE outbox._dead_letter d
-  SET discarded_at = clock_timestamp(), discarded_by = outbox._acting_role(), discard_reason = outbox._replaced_reason(), blocks = false
+  SET discarded_at = clock_timestamp(), discarded_by = outbox._acting_role(), blocks = false,
+      discard_reason = outbox._replaced_reason(),
+      key = NULL, payload = '', headers = d.headers || '{"outbox-omitted": "payload"}'
   WHERE d.first_id = ANY ($1) AND d.resent_at IS NULL AND d.discarded_at IS NULL;
 END
 $$;
