@@ -224,3 +224,14 @@ def test_a_backfill_waits_for_a_row_with_none_locked_and_goes_on_after_a_cancel(
     assert source.sql("SELECT count(*), count(DISTINCT key) FROM outbox.messages") == [(2500, 2500)]
     with pytest.raises(psycopg.errors.DependentObjectsStillExist):
         source.sql("SELECT outbox.revoke_producer('app')")
+
+
+@pytest.mark.parametrize("uncaptures", [True, False])
+def test_no_function_of_a_dropped_table_stays_when_outbox_is_removed(source, uncaptures):
+    source.sql("""CREATE TABLE gone (id integer PRIMARY KEY); CREATE TABLE t (id integer PRIMARY KEY);
+                  SELECT outbox.capture_schema('public', follow => true); DROP TABLE gone""")
+    if uncaptures:
+        source.sql("SELECT outbox.uncapture_schema('public'); DROP SCHEMA outbox CASCADE")
+    else:
+        source.sql("DROP SCHEMA outbox CASCADE;" + snippet("managed.md#trigger-functions-that-are-left"))
+    assert source.sql("SELECT proname FROM pg_proc WHERE pronamespace = 'public'::regnamespace") == []

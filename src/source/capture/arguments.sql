@@ -83,6 +83,28 @@ EXCEPTION WHEN SQLSTATE 'OX000' THEN
 END
 $$;
 
+-- Parsing runs the checks of domains and the immutable functions that a condition names. So it is done as the table's
+-- owner, for whom "$user" in the caller's search_path would mean another schema.
+CREATE OR REPLACE FUNCTION outbox._read_condition(source regclass, typed text, search_path text,
+                                                  OUT condition text, OUT columns text[])
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  owner constant regrole := (SELECT relowner FROM pg_class WHERE oid = source);
+  resolved constant text := replace(search_path, '"$user"', quote_ident(current_user));
+  query constant text := format('SELECT * FROM outbox._parse_condition(%L, %L, %L)', source::oid, typed, resolved);
+BEGIN
+  IF btrim(typed) <> '' AND NOT has_database_privilege(owner, current_database(), 'TEMPORARY') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('role %s, the owner of table %s, may not create temporary tables', owner, source),
+      DETAIL = 'A condition is checked on a temporary table, with the rights of the owner.',
+      HINT = format('Run: GRANT TEMPORARY ON DATABASE %I TO %s;', current_database(), owner);
+  END IF;
+  SELECT parsed.* INTO condition, columns
+  FROM jsonb_to_record(outbox._as_owner(source, query)) AS parsed (condition text, columns text[]);
+END
+$$;
+
 -- A typing mistake would publish a secret, so a new entry must match a column.
 CREATE OR REPLACE FUNCTION outbox._with_exclude(source regclass, INOUT d outbox._definition, given text[], further text[], names_columns boolean)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp

@@ -128,6 +128,7 @@ LANGUAGE plpgsql
 AS $$
 DECLARE
   refusals pg_catalog.text[];
+  query pg_catalog.text;
   chunk record;
   told_at pg_catalog.timestamptz := pg_catalog.clock_timestamp();
   is_held pg_catalog.bool;
@@ -150,7 +151,10 @@ BEGIN
     IF is_held THEN
       PERFORM pg_catalog.pg_sleep(0.5);
     ELSE
-      SELECT NULL, * INTO chunk FROM outbox._send_chunk(source, chunk.waits);
+      query := pg_catalog.format('SELECT * FROM outbox._send_chunk(%L, %L)', source::pg_catalog.oid, chunk.waits);
+      SELECT NULL, * INTO chunk
+      FROM pg_catalog.jsonb_to_record(outbox._as_owner(source, query))
+        AS answer (waits boolean, sent bigint, is_finished boolean);
     END IF;
     IF pg_catalog.clock_timestamp() > told_at + '5 s' THEN
       told_at := pg_catalog.clock_timestamp();

@@ -48,6 +48,30 @@ BEGIN
 END
 $$;
 
+-- Returns the one row of a query that may run code of the table's owner, and runs it as that role. After SET ROLE such
+-- code could reset the role, which it cannot within a SECURITY DEFINER function. No other session sees that function.
+CREATE OR REPLACE FUNCTION outbox._as_owner(source regclass, query text, OUT result jsonb)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  relation constant pg_class := (SELECT pg_class FROM pg_class WHERE oid = source);
+  body constant text := format('SELECT to_jsonb(answer) FROM (%s) AS answer', query);
+  schema constant text := CASE WHEN has_database_privilege(relation.relowner, current_database(), 'TEMPORARY')
+                               THEN 'pg_temp' ELSE relation.relnamespace::regnamespace::text END;
+  function constant text := format('%s.%I()', schema, '_outbox_' || gen_random_uuid());
+  removal constant text := 'DROP FUNCTION ' || function;
+BEGIN
+  IF relation.oid IS NULL OR pg_get_userbyid(relation.relowner) = current_user THEN
+    EXECUTE body INTO result;
+    RETURN;
+  END IF;
+  EXECUTE format('CREATE FUNCTION %1$s RETURNS jsonb LANGUAGE sql SECURITY DEFINER AS %2$L;
+                  ALTER FUNCTION %1$s OWNER TO %3$s', function, body, relation.relowner::regrole);
+  EXECUTE 'SELECT ' || function INTO result;
+  EXECUTE removal;
+END
+$$;
+
 CREATE OR REPLACE FUNCTION outbox._has_rows(source regclass, OUT has boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -62,16 +86,11 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   owner regrole := (SELECT c.relowner FROM pg_class c WHERE c.oid = source);
-  partition text := (SELECT min(p.relid::text) FROM pg_partition_tree($1) p JOIN outbox._capture_triggers t ON t.source = p.relid WHERE p.level > 0);
 BEGIN
   IF NOT has_table_privilege(owner, 'outbox.messages', 'INSERT') THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('role %s, the owner of table %s, is no producer', owner, source),
       DETAIL = 'The messages of a table are made with the rights of its owner.', HINT = format('SELECT outbox.grant_producer(%L)', owner);
-  ELSIF partition IS NOT NULL THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('partition %s is captured by itself', partition), DETAIL = 'All partitions of a captured table are captured alike.',
-      HINT = 'Call outbox.uncapture() for it first, in the same transaction.';
   ELSIF NOT captured.is_successor THEN
     d := captured.now;
   ELSE
@@ -82,6 +101,33 @@ BEGIN
   d.version := '@VERSION@';
   d.name := source;
   d.names := outbox._column_names(source);
+END
+$$;
+
+-- In a followed schema, a partition may have a capture only because it is older than its parent. That capture ends, and
+-- the parent inherits its exclusions. Any other one was chosen by a person.
+CREATE OR REPLACE FUNCTION outbox._absorb_partitions(parent regclass, is_followed boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  partition regclass;
+  own outbox._captures;
+BEGIN
+  FOR partition IN
+    SELECT relid FROM pg_partition_tree(parent) JOIN outbox._capture_triggers ON source = relid WHERE level > 0
+  LOOP
+    own := outbox._require_capture(partition, needs_trigger => true);
+    IF NOT is_followed OR (outbox._declared_for(partition)).format IS NULL
+       OR own.columns IS NOT NULL OR own.has_condition THEN
+      RAISE object_not_in_prerequisite_state USING
+        MESSAGE = format('partition %s is captured by itself', partition),
+        DETAIL = 'All partitions of a captured table are captured alike.',
+        HINT = 'Call outbox.uncapture() for it first, in the same transaction.';
+    END IF;
+    PERFORM outbox._end_capture(partition);
+    RAISE NOTICE 'table % is now published through its parent', partition USING
+      DETAIL = format('Its own capture to topic "%s" has ended.', own.topic);
+  END LOOP;
 END
 $$;
 
@@ -98,6 +144,7 @@ BEGIN
   PERFORM outbox._open_table(source, 'SHARE ROW EXCLUSIVE');
   SELECT * INTO captured FROM outbox._captures c WHERE c.source = $1;
   d := outbox._definition_for(source, captured);
+  PERFORM outbox._absorb_partitions(source, is_followed);
   IF captured.source IS NOT NULL AND (captured.now).names IS NULL THEN
     IF d.columns IS NOT NULL AND columns IS NULL OR d.exclude <> '{}' AND exclude IS NULL THEN
       RAISE object_not_in_prerequisite_state USING
@@ -122,14 +169,14 @@ BEGIN
                             columns IS NOT NULL);
   PERFORM outbox._settle_exclusions(source, d, captured.definition);
   IF condition IS NOT NULL THEN
-    SELECT * INTO d.condition, d.condition_columns FROM outbox._parse_condition(source, condition, search_path);
+    SELECT * INTO d.condition, d.condition_columns FROM outbox._read_condition(source, condition, search_path);
   ELSIF d.condition IS NOT NULL AND to_jsonb(d.condition_columns) <> captured.definition -> 'condition_columns' THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('a column in the condition of captured table %s was renamed or dropped', source),
       DETAIL = format('The condition was %s.', d.condition), HINT = 'Call outbox.capture() with the new condition, which may be ''true''.';
   ELSIF d.condition IS NOT NULL THEN
     -- A type, label or function that it names may be gone.
-    PERFORM outbox._parse_condition(source, d.condition, 'pg_catalog, pg_temp');
+    PERFORM outbox._read_condition(source, d.condition, 'pg_catalog, pg_temp');
   END IF;
   PERFORM outbox._look_at(source) WHERE captured.source IS NOT NULL;
   PERFORM outbox._leave_topic(captured) WHERE captured.topic <> d.topic;
@@ -150,7 +197,7 @@ $$;
 CREATE OR REPLACE FUNCTION outbox._leave_topic(capture outbox._captures) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._note_difference(capture.topic, capture.name, 'earlier_capture', ARRAY[capture.name])
-  WHERE capture.key <> '{}' AND outbox._has_rows(capture.source)
+  WHERE capture.key <> '{}' AND outbox._had_rows(capture.source, counts_deleted => false)
 $$;
 
 -- The triggers have the new definition. `before` is NULL for a table that was not captured. The table is locked, so it
@@ -161,7 +208,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_variable
 DECLARE
-  is_empty boolean := NOT outbox._has_rows(captured);
+  is_empty boolean := NOT outbox._had_rows(captured, counts_deleted => false);
 BEGIN
   IF is_empty OR before.topic <> definition.topic THEN
     UPDATE outbox._own_captured SET seen = NULL WHERE source = captured;
@@ -193,7 +240,7 @@ LANGUAGE sql VOLATILE AS '';
 CREATE OR REPLACE FUNCTION outbox._capture_in_schema(source regclass, topic text, format text, keyless boolean, also_exclude text[]) RETURNS void
 LANGUAGE sql VOLATILE AS $$ SELECT outbox._capture_table($1, $2, NULL, NULL, NULL, $3, NULL, $4, $5, NULL) $$;
 
-CREATE OR REPLACE FUNCTION outbox.uncapture(source regclass) RETURNS void
+CREATE OR REPLACE FUNCTION outbox._end_capture(source regclass) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET jit = off
 AS $$
 DECLARE
@@ -209,8 +256,19 @@ BEGIN
   WHERE present = captured.source;
   EXECUTE format('DROP TRIGGER IF EXISTS %2$I ON %1$s; DROP TRIGGER IF EXISTS outbox_capture_truncate ON %1$s', source,
                  coalesce((SELECT t.tgname FROM pg_trigger t WHERE t.oid = captured.trigger), 'outbox_capture'));
-  PERFORM outbox._drop_function(captured.function), outbox._tell_follower('uncapture', source);
-  PERFORM outbox._put_agents(relnamespace) FROM pg_class WHERE oid = source;
+  PERFORM outbox._drop_function(captured.function);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox.uncapture(source regclass) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET jit = off
+AS $$
+BEGIN
+  PERFORM outbox._end_capture(source);
+  PERFORM outbox._tell_follower('uncapture', source);
+  PERFORM outbox._put_agents(relnamespace), outbox._drop_unused_functions(relnamespace)
+  FROM pg_class
+  WHERE oid = source;
 END
 $$;
 COMMENT ON FUNCTION outbox.uncapture IS 'stops publishing the changes of a table';

@@ -130,3 +130,14 @@ EXCEPTION WHEN insufficient_privilege OR dependent_objects_still_exist THEN
   NULL;
 END
 $$;
+
+-- DROP TABLE leaves the trigger function, and a dump of that table needs it to be restored. So such functions go only
+-- with the last capture of their schema.
+CREATE OR REPLACE FUNCTION outbox._drop_unused_functions(schema regnamespace) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT outbox._drop_function(oid)
+  FROM pg_proc
+  WHERE pronamespace = schema
+    AND proname ~ '^_outbox_capture_[0-9a-f]{12}$'
+    AND NOT EXISTS (SELECT FROM outbox._capture_triggers JOIN pg_class ON oid = source WHERE relnamespace = schema)
+$$;
