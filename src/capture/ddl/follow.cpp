@@ -106,6 +106,16 @@ Oid partition_in(const AlterTableStmt& alter, AlterTableType type) {
   return command->subtype == type ? own_table(castNode(PartitionCmd, command->def)->name) : InvalidOid;
 }
 
+// The statement takes the same locks next.
+void before_attach(Oid attached, Relation parent, const Before& before) {
+  LockRelationOid(attached, AccessExclusiveLock);
+  refuse_secret_partition(attached, parent, before.definition);
+  if (!has_state()) return;
+  List* captured = captured_members(attached, AccessExclusiveLock);
+  for (int i = 0; i < list_length(captured); i++)
+    absorb_capture(list_nth_oid(captured, i), before.definition, before.condition);
+}
+
 void before_alter(const AlterTableStmt& alter) {
   if (alter.objtype != OBJECT_TABLE) return;
   if (const Oid detached = partition_in(alter, AT_DetachPartition); OidIsValid(detached)) keep_exclusions(detached);
@@ -113,7 +123,7 @@ void before_alter(const AlterTableStmt& alter) {
   note_named(alter.relation, AlterTableGetLockLevel(alter.cmds), any_command(alter, changes_columns),
              [&alter](Relation table, Before& before) {
                if (const Oid attached = partition_in(alter, AT_AttachPartition); OidIsValid(attached))
-                 refuse_secret_partition(attached, table, before.definition);
+                 before_attach(attached, table, before);
                if (before.lost_condition || !has_state() || !is_held_by_condition(alter, before)) return;
                require_right_on_trigger(table);
                before.lost_condition = true;

@@ -23,6 +23,23 @@ List* gone_columns(const Before& before, Relation table) {
   return names;
 }
 
+// A drop is no difference, since readers ignore the field. But it may have been meant to get rid of the values.
+void tell_of_dropped_columns(const Before& before, Relation table) {
+  const char* names = nullptr;
+  for (int i = 0; i < before.columns->natts; i++) {
+    const FormData_pg_attribute* was = TupleDescAttr(before.columns, i);
+    if (!before.definition.publishes(*was) || !TupleDescAttr(RelationGetDescr(table), i)->attisdropped) continue;
+    const char* name = quote_identifier(NameStr(was->attname));
+    names = names ? psprintf("%s, %s", names, name) : name;
+  }
+  if (!names || !has_rows(table)) return;
+  const char* table_name = name_of(RelationGetRelid(table));
+  ereport(NOTICE, (errmsg("topic \"%s\" keeps the values of dropped column %s", before.definition.topic, names),
+                   errdetail("The last record of each row has them until that row is sent again."),
+                   errhint("To let Kafka compact them away, run after the commit: CALL outbox.backfill(%s);",
+                           quote_literal_cstr(table_name))));
+}
+
 bool has_other_columns(const Before& before, Relation table) {
   TupleDesc columns = RelationGetDescr(table);
   for (int i = 0; i < before.columns->natts; i++) {
@@ -42,7 +59,8 @@ struct Review {
   const char* const old_name = quote_qualified_identifier(before.schema, before.relname);
 
   void run() const {
-    if (watch.of == Watch::Of::uncapture || !SearchSysCacheExists1(RELOID, ObjectIdGetDatum(oid))) return end();
+    if (watch.of == Watch::Of::uncapture || before.is_absorbed || !SearchSysCacheExists1(RELOID, ObjectIdGetDatum(oid)))
+      return end();
     if (before.lost_condition && !put_condition_back(before.condition)) (void)put_condition_back(without_enum_casts());
     // A statement on a partition alone writes no row of the table in outbox._captured, where it would wait for its siblings.
     if ((!before.columns || compare()) && before.definition.key) tell_of_partitions();
@@ -61,9 +79,16 @@ struct Review {
     const bool leaves_rows = before.definition.key && first_leaving(false) != nullptr;
     if (leaves_rows) leave_topic();
     leave_schemas(before.definition);
+    if (before.is_absorbed) return forget_absorbed();
     if (watch.of != Watch::Of::statement) return;
     remember(before.definition, before.condition, NIL);
     call_state("SELECT outbox._after_drop($1, $2, $3)", pg::oid_value(oid), old_name, leaves_rows);
+  }
+
+  void forget_absorbed() const {
+    call_state("SELECT outbox._forget_capture($1)", pg::oid_value(oid));
+    ereport(NOTICE, (errmsg("table %s is now published through its parent", old_name),
+                     errdetail("Its own capture to topic \"%s\" has ended.", before.definition.topic)));
   }
 
   // Migration tools replace an enum by a new type, and the labels of the condition are then those of the new one.
@@ -115,6 +140,7 @@ struct Review {
     Node* found = find_condition(table, now, watch.function);
     const char* condition = found ? condition_text(table, found) : nullptr;
     List* former_columns = remember(now, condition ? condition : before.condition, gone_columns(before, table));
+    if (now.key && is_complete(table, now, watch.function)) tell_of_dropped_columns(before, table);
     const bool excludes_more = is_migration() && list_length(now.renamed) != list_length(before.definition.renamed);
     if (now.format == Format::avro && (excludes_more || has_other_columns(before, table))) make_schema_due(now);
     if (strcmp(now.topic, before.definition.topic) != 0) {

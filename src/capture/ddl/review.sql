@@ -186,7 +186,10 @@ BEGIN
   PERFORM outbox._keep_exclusions(m.schema, m.relname, kept.exclude, kept.renamed)
   FROM outbox._captured m, outbox._exclusions_in(m.arguments) kept WHERE m.source = $1;
   DELETE FROM outbox._captured m WHERE m.source = $1;
-  PERFORM outbox._forget_backfill($1), outbox._remember_end($1);
+  PERFORM outbox._forget_backfill($1);
+  -- A table that has got the trigger of a parent is not left out.
+  PERFORM outbox._remember_end(source)
+  WHERE NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = source AND tgfoid = 'outbox._capture'::regproc);
   IF topic IN (SELECT h.topic FROM outbox._held_topic h) THEN
     RAISE WARNING USING
       MESSAGE = format('earlier changes are still parked for topic "%s", and are published when Kafka takes them', topic),

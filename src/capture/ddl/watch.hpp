@@ -21,6 +21,7 @@ struct Before {
   Oid leaf = InvalidOid;  // for sql_0_4.hpp: the table or one of its partitions, and its file
   Oid file = InvalidOid;
   bool lost_condition = false;  // it was dropped to let ALTER TABLE pass
+  bool is_absorbed = false;     // by the capture of its parent (define/triggers.hpp)
 };
 
 // A table or partition whose rows go without a message.

@@ -37,19 +37,22 @@ Relation open_table(FunctionCallInfo fcinfo, LOCKMODE mode) {
   return table_open(oid, mode);
 }
 
-// The table's trigger would take the place of the partition's.
-void refuse_captured_partitions(Relation table, Oid function) {
-  if (table->rd_rel->relkind != RELKIND_PARTITIONED_TABLE) return;
-  List* members = find_all_inheritors(RelationGetRelid(table), ShareRowExclusiveLock, nullptr);
+bool is_in_followed_schema(Oid table) {
+  return has_shapes() && call_state("SELECT FROM outbox._followed_defaults($1)", pg::oid_value(table)).count > 0;
+}
+
+// In a followed schema, a partition may have a capture only because it is older than its parent. Elsewhere a person has chosen that.
+void absorb_partitions(const Definition& definition, const char* condition) {
+  if (get_rel_relkind(definition.table) != RELKIND_PARTITIONED_TABLE) return;
+  List* partitions = list_delete_oid(captured_members(definition.table, ShareRowExclusiveLock), definition.table);
   ListCell* cell;
-  foreach (cell, members) {
-    Relation member = table_open(lfirst_oid(cell), NoLock);
-    if (triggers_of(member, function).rows)
+  foreach (cell, partitions) {
+    if (!is_in_followed_schema(definition.table) || !is_in_followed_schema(lfirst_oid(cell)))
       ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                       errmsg("partition %s is captured by itself", name_of(lfirst_oid(cell))),
                       errdetail("All partitions of a captured table are captured alike."),
                       errhint("Call outbox.uncapture() for it first, in the same transaction.")));
-    table_close(member, NoLock);
+    absorb_capture(lfirst_oid(cell), definition, condition);
   }
 }
 
@@ -129,7 +132,6 @@ void put_triggers(FunctionCallInfo fcinfo, const Arguments& given, Oid function)
   auto [remembered, present, definition, generated] = plan_capture(table, given, function);
   tell_of_generated(definition, generated);
   TriggerNames names(triggers_of(table, function));
-  if (!names.rows) refuse_captured_partitions(table, function);
   // Somebody may have replaced the row trigger by one of their own.
   if (!names.rows && (present || names.truncate)) names.rows = row_trigger_name;
   Node* condition = condition_for(given, table, definition, remembered);
@@ -145,6 +147,7 @@ void put_triggers(FunctionCallInfo fcinfo, const Arguments& given, Oid function)
                        (!text || (before->condition && strcmp(text, before->condition) == 0));
   const bool keeps_condition = !given.condition && find_condition(table, definition, function);
   table_close(table, NoLock);
+  absorb_partitions(definition, text);
   put_row_trigger(definition, names.rows);
   put_truncate_trigger(oid, names.truncate);
   if (!condition)

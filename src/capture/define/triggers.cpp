@@ -1,5 +1,7 @@
 #include "capture/define/triggers.hpp"
 
+#include "capture/ddl/watch.hpp"
+#include "capture/define/exclusions.hpp"
 #include "capture/define/trigger_arguments.hpp"
 #include "citus/citus.hpp"
 #include "pg/sql.hpp"
@@ -27,6 +29,21 @@ void put_trigger(Oid table, const char* present, const char* usual, const char* 
   run(psprintf("CREATE %s TRIGGER %s %s ON %s FOR EACH %s EXECUTE FUNCTION outbox._capture(%s)",
                present ? "OR REPLACE" : "", name, events, name_of(table), each, arguments));
   run(psprintf("ALTER TABLE %s ENABLE ALWAYS TRIGGER %s", name_of(table), name));
+}
+
+bool sends(const Definition& definition, const FormData_pg_attribute& column) {
+  return definition.publishes(column) || is_listed(definition.key, NameStr(column.attname));
+}
+
+// Null if the parent publishes no more than the partition.
+const char* withheld_part(const Before& own, const Definition& parent, const char* condition) {
+  for (int i = 0; i < own.columns->natts; i++) {
+    const FormData_pg_attribute* column = TupleDescAttr(own.columns, i);
+    if (sends(parent, *column) && !sends(own.definition, *column))
+      return psprintf("column \"%s\"", NameStr(column->attname));
+  }
+  const bool has_same_condition = own.condition && condition && strcmp(own.condition, condition) == 0;
+  return own.definition.has_condition && !has_same_condition ? "the rows outside its condition" : nullptr;
 }
 
 }  // namespace
@@ -71,6 +88,41 @@ void put_condition_trigger(Oid table, const char* present, const char* condition
 
 void drop_trigger(Oid table, const char* name) {
   if (name) run(psprintf("DROP TRIGGER %s ON %s", name, name_of(table)));
+}
+
+List* captured_members(Oid table, LOCKMODE mode) {
+  List* members = find_all_inheritors(table, mode, nullptr);
+  List* captured = NIL;
+  ListCell* cell;
+  foreach (cell, members) {
+    if (!has_triggers(lfirst_oid(cell))) continue;
+    Relation member = table_open(lfirst_oid(cell), mode);
+    const Trigger* rows = triggers_of(member, trigger_function()).rows;
+    if (rows && !rows->tgisclone) captured = lappend_oid(captured, lfirst_oid(cell));
+    table_close(member, NoLock);
+  }
+  return captured;
+}
+
+void absorb_capture(Oid partition, const Definition& parent, const char* condition) {
+  require_ownership(partition);
+  Relation table = table_open(partition, AccessExclusiveLock);
+  Before* own = note_capture(table, Reads::nothing);
+  const TriggerNames names(triggers_of(table, trigger_function()));
+  table_close(table, NoLock);
+  if (!own) return;
+  const char* name = name_of(partition);
+  if (const char* withheld = withheld_part(*own, parent, condition))
+    ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                    errmsg("the capture of table %s withholds %s, which that of %s would publish", name, withheld,
+                           name_of(parent.table)),
+                    errdetail("All partitions of a captured table are captured alike."),
+                    errhint("Capture %s with the same columns and condition. If everything may be published, run: "
+                            "SELECT outbox.capture(%s, columns => '{}', exclude => '{}', condition => 'true');",
+                            name_of(parent.table), quote_literal_cstr(name))));
+  own->is_absorbed = true;
+  keep_exclusions(partition);
+  for (const char* trigger : {names.rows, names.condition, names.truncate}) drop_trigger(partition, trigger);
 }
 
 }  // namespace outbox::capture

@@ -24,6 +24,12 @@ void put_condition_trigger(Oid table, const char* present, const char* condition
 // Does nothing for null.
 void drop_trigger(Oid table, const char* name);
 
+// The OIDs of those among a table and its partitions that are captured by themselves. All are locked in this mode.
+List* captured_members(Oid table, LOCKMODE mode);
+// Ends the capture of a partition, within a watch, because the triggers of its parent are about to take the place of its own. An error if
+// the parent would publish a column or a row that the partition withholds. `condition` is that of the parent, as text, or null.
+void absorb_capture(Oid partition, const Definition& parent, const char* condition);
+
 inline constexpr const char* row_trigger_name = "outbox_capture";
 
 }  // namespace outbox::capture
