@@ -10,7 +10,60 @@ DROP FUNCTION IF EXISTS
   outbox._remember_mirror_acceptance(oid, text),
   outbox._fit_table(regclass, jsonb, jsonb);
 
+ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
+COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
+
+CREATE TABLE outbox._withheld_table (
+  schema      name    NOT NULL,
+  name        name    NOT NULL,
+  relation    oid     NOT NULL,
+  bound_in    text    NOT NULL,
+  cause       text    NOT NULL,
+  subjects    text[]  NOT NULL,
+  is_captured boolean NOT NULL
+);
+ALTER TABLE outbox._withheld_table REPLICA IDENTITY FULL;
+COMMENT ON TABLE outbox._withheld_table IS
+  'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
+DROP FUNCTION IF EXISTS outbox._possible_secret, outbox._new_tables;
+
+-- pg_monitor gets these rights after the script (outbox._grant_new_rights()). A GRANT here would make the rights of all
+-- other roles initial ones, too, which a dump leaves out. So only those of pg_monitor are recorded as initial.
+DO $$
+DECLARE
+  opened record;
+BEGIN
+  FOR opened IN
+    SELECT oid, tableoid AS catalog, relowner AS owner, 'r'::"char" AS kind, 'SELECT' AS privilege FROM pg_class
+    WHERE oid IN (to_regclass('outbox.followed_schemas'), to_regclass('outbox.left_out_tables'))
+    UNION ALL
+    SELECT oid, tableoid, proowner, 'f', 'EXECUTE' FROM pg_proc WHERE oid = to_regproc('outbox._problem_of_followed')
+  LOOP
+    DELETE FROM pg_init_privs WHERE (objoid, classoid, objsubid) = (opened.oid, opened.catalog, 0);
+    INSERT INTO pg_init_privs
+    VALUES (opened.oid, opened.catalog, 0, 'e',
+            array_remove(acldefault(opened.kind, opened.owner), makeaclitem(0, opened.owner, 'EXECUTE', false))
+            || makeaclitem('pg_monitor'::regrole, opened.owner, opened.privilege, false));
+  END LOOP;
+END
+$$;
+
 -- ==== after functions and views
+
+SELECT pg_catalog.pg_extension_config_dump('outbox._withheld_table', '');
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._withheld_table
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._withheld_table ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._withheld_table IS
+  'leaves out what a subscription brings from another server';
+
+CREATE TRIGGER new_lists BEFORE UPDATE OF exclude, exclude_future ON outbox._captured_schema
+FOR EACH ROW EXECUTE FUNCTION outbox._before_new_lists();
+CREATE TRIGGER schema_call AFTER UPDATE OF unapplied ON outbox._captured_schema
+FOR EACH ROW EXECUTE FUNCTION outbox._after_schema_call();
+ALTER TABLE outbox._captured_schema ENABLE ALWAYS TRIGGER new_lists, ENABLE ALWAYS TRIGGER schema_call;
+COMMENT ON TRIGGER new_lists ON outbox._captured_schema IS 'keeps withheld what the old lists have withheld';
+COMMENT ON TRIGGER schema_call ON outbox._captured_schema IS 'is the last step of outbox.capture_schema()';
 
 SELECT outbox._convert_kept_keys();
 DROP VIEW IF EXISTS outbox._tended_mirror_cause_list;

@@ -102,34 +102,6 @@ COMMENT ON FUNCTION outbox._end_following IS 'stops following a schema, if it is
 
 -- ---- at the original
 
--- Few people know the columns of the frameworks that they use. A name proves nothing, so no column is left out for it.
-CREATE FUNCTION outbox._warn_of_secrets(schema_name name) RETURNS void
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
-AS $$
-DECLARE
-  suspects constant text[] := ARRAY(
-    SELECT named.relname || '.' || attname
-    FROM outbox._captures AS capture
-    JOIN outbox._table_names AS named ON named.oid = capture.source
-    JOIN pg_attribute ON attrelid = capture.source
-    WHERE named.schema = schema_name
-      AND attname ~* '(password|passwd|secret|token|(api|private|session)_?key)(_?(hash|digest))?$'
-      AND atttypid <> 'boolean'::regtype
-      AND (capture.columns IS NULL OR attname = ANY (capture.columns || capture.key))
-      AND NOT outbox._is_excluded(attname, capture.exclude)
-    ORDER BY 1);
-BEGIN
-  IF suspects <> '{}' THEN
-    RAISE WARNING USING
-      MESSAGE = format('schema "%s" publishes columns whose names suggest secrets', schema_name),
-      DETAIL = format('They are %s.', array_to_string(suspects, ', ')),
-      HINT = 'Unless that is wanted, roll back, and name these columns or their tables in exclude. '
-             'Records that were sent stay in Kafka.';
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._warn_of_secrets IS 'names the published columns of a schema that look like secrets';
-
 CREATE FUNCTION outbox._follow_original(caller text, schema_name name, follow boolean, holder_named text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -146,8 +118,7 @@ BEGIN
   END IF;
   SELECT * INTO its FROM outbox._followed_schema WHERE schema = schema_name AND NOT is_copy;
   holder_named := outbox._origin_named('take_over', holder_named, is_followed => FOUND);
-  UPDATE outbox._captured_schema SET left_out = CASE WHEN its.topic IS NOT NULL THEN '{}'::jsonb END
-  WHERE schema = schema_name;
+  UPDATE outbox._captured_schema SET left_out = '{}' WHERE schema = schema_name AND its.topic IS NOT NULL;
   -- A migration that has taken over once is run again in each test database, so this is no error.
   IF its.holder NOT IN (holder_named, outbox.origin()) THEN
     RAISE WARNING USING

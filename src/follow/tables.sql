@@ -71,7 +71,7 @@ CREATE TABLE outbox._left_out_table (
   name       text     COLLATE "C" NOT NULL,
   relation   oid,
   reason     text     NOT NULL,
-  is_lasting boolean  NOT NULL
+  is_lasting boolean  NOT NULL  -- true only in rows of 0.5; see outbox._remembered_causes
 );
 ALTER TABLE outbox._left_out_table REPLICA IDENTITY FULL;
 CREATE INDEX _left_out_table_relation ON outbox._left_out_table (relation);

@@ -36,15 +36,17 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
 $$;
 COMMENT ON FUNCTION outbox._problem_of_followed IS 'the column problem of outbox.followed_schemas';
 
--- The subquery keeps PostgreSQL from passing a DELETE on to the table.
 CREATE VIEW outbox.followed_schemas AS
 SELECT schema,
        CASE WHEN is_copy THEN 'copy' ELSE 'original' END AS side,
        topic COLLATE "default" AS topic,
        role,
        CASE WHEN is_copy THEN origin ELSE holder END AS origin,
-       outbox._problem_of_followed(topic) COLLATE "default" AS problem
-FROM (TABLE outbox._followed_schema) AS its;
+       outbox._problem_of_followed(topic) COLLATE "default" AS problem,
+       CASE WHEN is_copy THEN followed.exclude ELSE given.exclude END AS exclude,
+       CASE WHEN NOT is_copy THEN given.exclude_future END AS exclude_future
+FROM outbox._followed_schema AS followed
+LEFT JOIN outbox._captured_schema AS given USING (schema);
 COMMENT ON VIEW outbox.followed_schemas IS 'the schemas that are captured or mirrored with follow => true';
 COMMENT ON COLUMN outbox.followed_schemas.schema IS 'name of the schema';
 COMMENT ON COLUMN outbox.followed_schemas.side IS 'original or copy';
@@ -53,6 +55,8 @@ COMMENT ON COLUMN outbox.followed_schemas.role IS 'with whose rights the work is
 COMMENT ON COLUMN outbox.followed_schemas.origin IS
   'at an original, the database that holds the topics; in a copy, the one that it follows; NULL: not known yet';
 COMMENT ON COLUMN outbox.followed_schemas.problem IS 'what keeps outbox from following it; NULL: nothing does';
+COMMENT ON COLUMN outbox.followed_schemas.exclude IS 'the argument of this name, as it was last passed';
+COMMENT ON COLUMN outbox.followed_schemas.exclude_future IS 'the same; NULL in a copy';
 
 CREATE VIEW outbox.left_out_tables AS
 SELECT schema.schema,
@@ -63,8 +67,13 @@ FROM (SELECT followed, name, reason FROM outbox._left_out_table
       UNION ALL
       SELECT followed, (parse_ident(name))[2], error FROM outbox._follow_task
       WHERE failure IS NOT NULL AND (work = 'capture' OR work = 'alter' AND relation = 0)) AS its
-JOIN outbox._followed_schema AS schema ON schema.topic = its.followed;
-COMMENT ON VIEW outbox.left_out_tables IS 'the tables of followed schemas that are not captured, or not mirrored';
+JOIN outbox._followed_schema AS schema ON schema.topic = its.followed
+WHERE schema.is_copy OR (schema.schema, its.name) NOT IN (SELECT schema, name FROM outbox._withheld_reasons)
+UNION ALL
+SELECT schema, 'original', name::text COLLATE "default", reason
+FROM outbox._withheld_reasons
+JOIN outbox._captured_schema USING (schema);
+COMMENT ON VIEW outbox.left_out_tables IS 'the tables that a captured schema or a following copy leaves out';
 COMMENT ON COLUMN outbox.left_out_tables.schema IS 'name of the schema';
 COMMENT ON COLUMN outbox.left_out_tables.side IS 'original or copy';
 COMMENT ON COLUMN outbox.left_out_tables.name IS 'name of the table';
@@ -96,6 +105,8 @@ BEGIN
      OR failure = 'locked' AND failing_since < now() - interval '10 min'
      OR failure = 'waits' AND failing_since < now() - interval '6 hours'
   GROUP BY name
+  UNION ALL
+  SELECT 'possible_secret', suspect.* FROM outbox._new_suspects AS suspect
   UNION ALL
   SELECT 'unexplained_difference', relation::regclass::text, min(unexplained_at),
          format('a comparison with its topic has found %s missing or stale, and no cause. outbox repairs that',

@@ -56,7 +56,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.capture(regclass, boolean, text[], text[], text, text)', 'EXECUTE ON FUNCTION outbox._capture()',
     'SELECT ON TABLE outbox.followed_schemas, outbox.left_out_tables',
     'EXECUTE ON FUNCTION outbox._problem_of_followed', 'EXECUTE ON FUNCTION outbox._follow_schema',
-    'EXECUTE ON FUNCTION outbox._reasons_to_leave_out',
+    'EXECUTE ON FUNCTION outbox._reasons_to_leave_out', 'SELECT ON TABLE outbox.captured_schemas',
     'EXECUTE ON FUNCTION outbox.capture_schema(regnamespace, text[], text, text, boolean), outbox.uncapture_schema',
     'EXECUTE ON PROCEDURE outbox.backfill_schema, outbox._backfill_in_schema',
     'EXECUTE ON FUNCTION outbox._capture_in_schema, outbox._prepare_in_schema, outbox._schema_tables, outbox._is_excluded, outbox._default_topic, outbox._exclusions',
@@ -101,6 +101,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox._counter_metrics()', 'EXECUTE ON FUNCTION outbox._state_metrics()', 'EXECUTE ON FUNCTION outbox._open_alerts()',
     'EXECUTE ON FUNCTION outbox._consumer_metrics()', 'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
     'EXECUTE ON FUNCTION outbox._topic_backlog()',
+    'SELECT ON TABLE outbox.followed_schemas', 'EXECUTE ON FUNCTION outbox._problem_of_followed(text)',
+    'SELECT ON TABLE outbox.left_out_tables', 'SELECT ON TABLE outbox.captured_schemas',
     'SELECT ON TABLE outbox.nodes', 'EXECUTE ON FUNCTION outbox._nodes()',
     'SELECT ON TABLE outbox.sources', 'EXECUTE ON FUNCTION outbox._source_states()', 'EXECUTE ON FUNCTION outbox._source_metrics()',
     'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
@@ -255,6 +257,9 @@ CREATE FUNCTION outbox._grant_new_rights(producers_had text[], operators_had tex
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._grant_new('outbox._refuse_as_replica()', outbox._producer_rights(), $1);
   SELECT outbox._grant_new('outbox._rule(text)', outbox._operator_rights(), $2);
+  -- The rights of operators include those of pg_monitor, which the script grants only on new objects.
+  SELECT outbox._change_rights(ARRAY(SELECT unnest(outbox._monitor_rights()) EXCEPT SELECT unnest(operators_had)),
+                               'pg_monitor', true);
 $$;
 COMMENT ON FUNCTION outbox._grant_new_rights(text[], text[]) IS 'after an update: grants producers and operators what they did not have before';
 

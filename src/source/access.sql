@@ -46,7 +46,9 @@ BEGIN
     EXECUTE format('REVOKE ALL ON %s SCHEMA outbox FROM %s', granted.what, granted.role);
   END LOOP;
   GRANT USAGE ON SCHEMA outbox TO pg_monitor;
-  GRANT SELECT ON outbox.backlog TO pg_monitor;
+  GRANT SELECT ON outbox.backlog, outbox.followed_schemas, outbox.left_out_tables, outbox.captured_schemas
+  TO pg_monitor;
+  GRANT EXECUTE ON FUNCTION outbox._problem_of_followed TO pg_monitor;
 END
 $$;
 
@@ -86,7 +88,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
          _agent_name, _value_of_plain_key, _require_readable}'
     -- following
     || '{_tell_follower, _declared_for, _reasons_to_leave_out, _problem_of_followed, _role_id_prefix, _timeline,
-         _forget_backfill, _give_way, _declared_meanwhile}'
+         _forget_backfill, _give_way, _declared_meanwhile, _follow_lists, _newest_secret, _look_at_secret}'
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]
@@ -96,7 +98,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON outbox.captures, outbox._captures, outbox._capture_triggers, outbox._stored_definitions',
     'SELECT ON outbox._table_names, outbox._partition_trees, outbox._generated_columns, outbox._topic_tables',
     'SELECT ON outbox._shapes, outbox._change_cause_list, outbox._present_causes, outbox._worded_findings',
-    'SELECT ON outbox._leaving_backlog, outbox._acceptable_differences, outbox._rows_since',
+    'SELECT ON outbox._leaving_backlog, outbox._acceptable_differences, outbox._rows_since, outbox.captured_schemas',
     'SELECT ON outbox._origin, outbox._all_differences, outbox._agents, outbox._defaulted_columns',
     'SELECT ON outbox._known_differences, outbox._lasting_causes, outbox._local_causes',
     'SELECT ON outbox._difference, outbox._differences, outbox._capture_problems, outbox._relay_schema',
@@ -192,6 +194,10 @@ BEGIN
   LOOP
     EXECUTE pg_catalog.format('REVOKE ALL ON ROUTINE %s FROM %s', granted.function, granted.role);
   END LOOP;
+  GRANT EXECUTE ON FUNCTION outbox._problem_of_followed TO pg_monitor;
+  IF installed < '{0,6}' THEN
+    GRANT SELECT ON outbox.followed_schemas, outbox.left_out_tables, outbox.captured_schemas TO pg_monitor;
+  END IF;
   PERFORM outbox._change_rights('producer', a.grantee, true)
   FROM pg_catalog.pg_proc p, pg_catalog.aclexplode(p.proacl) a
   WHERE p.pronamespace = 'outbox'::regnamespace AND p.proname = '_enqueue'

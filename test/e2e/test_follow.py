@@ -83,7 +83,9 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     pair.original.run_as_superuser("CREATE ROLE other; CREATE TABLE others (id int PRIMARY KEY); ALTER TABLE others OWNER TO other")
     pair.wait_equal("t", "people", "cards", without=["hush_word", "hush_pin", "hush_key", "hush_b"])
     pair.original.run("ALTER TABLE hush_table RENAME TO harmless; ALTER TABLE backup RENAME hush_word TO word")
+    pair.original.run("ALTER TABLE guarded DISABLE ROW LEVEL SECURITY; ALTER TABLE t ADD jwt_secret text")
     pair.original.run(pair.follow)
+    assert "t.jwt_secret is published" in pair.original.wait_alert("possible_secret")
     pair.pass_a_turn()
     reasons = {
         "backup": "another table excludes its column hush_",
@@ -98,6 +100,7 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     pair.deploy("SELECT outbox.capture('guarded')", "guarded", without=["hush_key"])
     assert "hush" not in pair.all_bytes()
     assert "guarded" not in pair.original.left_out()
+    assert [code for code, _, _ in pair.original.alerts()].count("possible_secret") == 1
 
 
 @pytest.mark.soak

@@ -82,7 +82,7 @@ SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
         'EXECUTE on capture_schema', 'EXECUTE on uncapture_schema', 'EXECUTE on backfill_schema', 'EXECUTE on _capture_in_schema', 'EXECUTE on _prepare_in_schema', 'EXECUTE on _backfill_in_schema',
         'EXECUTE on _schema_tables', 'EXECUTE on _is_excluded', 'EXECUTE on _default_topic', 'EXECUTE on _exclusions', 'EXECUTE on _check_exclude',
         'EXECUTE on _plan_schema', 'EXECUTE on _check_plan', 'EXECUTE on _lock_tables', 'EXECUTE on _captured_in', 'SELECT on _captures',
-        'SELECT on _own_schemas', 'INSERT on _own_schemas', 'UPDATE on _own_schemas', 'DELETE on _own_schemas',
+        'SELECT on captured_schemas', 'SELECT on _own_schemas', 'INSERT on _own_schemas', 'UPDATE on _own_schemas', 'DELETE on _own_schemas',
         'SELECT on followed_schemas', 'SELECT on left_out_tables', 'EXECUTE on _problem_of_followed', 'EXECUTE on _follow_schema',
         'EXECUTE on _kafka_partition', 'EXECUTE on _kafka_offset']
   || ARRAY(SELECT 'SELECT on messages.' || attname COLLATE "default" FROM pg_attribute WHERE attrelid = 'outbox.messages'::regclass),
@@ -131,12 +131,14 @@ DROP SEQUENCE pg_temp._message_id;
 
 SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_monitor') r WHERE r NOT LIKE 'EXECUTE on \_%'$$,
   ARRAY['USAGE on schema', 'SELECT on lanes', 'SELECT on workers', 'SELECT on segments', 'SELECT on failures', 'SELECT on sources', 'SELECT on nodes',
+        'SELECT on followed_schemas', 'SELECT on left_out_tables', 'SELECT on captured_schemas',
         'SELECT on metrics', 'SELECT on alerts', 'SELECT on alert_rules', 'SELECT on webhooks', 'EXECUTE on version'], 'pg_monitor reads lanes, workers, segments, failures, sources, metrics, alerts and the version');
 SET ROLE tap_monitor;
 SELECT lives_ok($$SELECT * FROM outbox.lanes$$, 'pg_monitor reads lanes');
 SELECT lives_ok($$SELECT * FROM outbox.workers$$, 'pg_monitor reads workers');
 SELECT isnt_empty($$SELECT * FROM outbox.segments WHERE message_bytes > 0$$, 'pg_monitor reads segments and their sizes');
-SELECT lives_ok('SELECT * FROM outbox.' || v, 'pg_monitor reads ' || v) FROM unnest(ARRAY['metrics', 'alerts', 'alert_rules', 'webhooks', 'sources', 'nodes']) v;
+SELECT lives_ok('SELECT * FROM outbox.' || v, 'pg_monitor reads ' || v) FROM unnest(ARRAY['metrics', 'alerts', 'alert_rules', 'webhooks', 'sources', 'nodes',
+  'followed_schemas', 'left_out_tables', 'captured_schemas']) v;
 SELECT lives_ok($$SELECT * FROM outbox.version()$$, 'pg_monitor reads the version');
 SELECT lives_ok($$SELECT * FROM outbox.failures$$, 'pg_monitor reads how many messages are parked and dead');
 SELECT throws_ok($$SELECT * FROM outbox.messages$$, '42501', NULL, 'pg_monitor does not read messages');
@@ -163,7 +165,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'SELECT on settled_dead_records', 'SELECT on consumer_groups', 'SELECT on expected_acks', 'DELETE on settled_dead_records',
         'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters',
-        'SELECT on followed_schemas', 'SELECT on left_out_tables',
+        'SELECT on followed_schemas', 'SELECT on left_out_tables', 'SELECT on captured_schemas',
         'EXECUTE on read_topic', 'EXECUTE on get_payload',
         'EXECUTE on verify', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on check_kafka', 'SELECT on captures',
         'EXECUTE on verify_source_table', 'EXECUTE on repair_source_table', 'SELECT on source_captures',

@@ -32,19 +32,33 @@ CREATE TABLE outbox._captured_schema (
   topic_prefix text    NOT NULL,
   format       text    NOT NULL,
   keyless      boolean NOT NULL,
-  hidden       oid[]   NOT NULL,
+  hidden       oid[]   NOT NULL,               -- the tables that were excluded, only in rows of 0.5 and before
   exclude_future text[] NOT NULL DEFAULT '{}',
-  -- NULL unless the schema is followed. During a call it has the follower's reason for each table that it leaves out.
-  left_out     jsonb
+  left_out     jsonb,                          -- empty if the schema is or was followed, and otherwise NULL
+  unapplied    jsonb   NOT NULL DEFAULT '{}',  -- by topic, the exclusions of the tables that the last call found busy
+  suspects     jsonb                           -- see follow/original/suspects.sql
 );
-COMMENT ON TABLE outbox._captured_schema IS
-  'the arguments of the last outbox.capture_schema() for each schema; hidden: the tables that were excluded, also '
-  'under an earlier name';
+COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._captured_schema
 FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
 ALTER TABLE outbox._captured_schema ENABLE ALWAYS TRIGGER ignore_replicated;
 COMMENT ON TRIGGER ignore_replicated ON outbox._captured_schema IS
   'leaves out what a subscription brings from another server';
+
+-- A restore gives the tables other OIDs. So `relation` counts only in the database that `bound_in` names, and a row
+-- also holds for the table that has its name. There is no unique index, at which a migration could wait.
+CREATE TABLE outbox._withheld_table (
+  schema      name    NOT NULL,
+  name        name    NOT NULL,
+  relation    oid     NOT NULL,
+  bound_in    text    NOT NULL,
+  cause       text    NOT NULL,
+  subjects    text[]  NOT NULL,
+  is_captured boolean NOT NULL
+);
+ALTER TABLE outbox._withheld_table REPLICA IDENTITY FULL;
+COMMENT ON TABLE outbox._withheld_table IS
+  'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
 
 CREATE TABLE outbox._derived_schema (
   topic   text    COLLATE "C" NOT NULL,

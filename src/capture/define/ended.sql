@@ -87,9 +87,13 @@ $$;
 COMMENT ON FUNCTION outbox._exclusions_of IS 'the exclusions of a table, of its partitions and of its parents';
 
 CREATE FUNCTION outbox._pass_exclusions(relation oid, schema_name text, table_name text) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._keep_exclusions(schema_name, table_name, exclude, renamed) FROM outbox._exclusions_of(relation)
-  WHERE exclude <> '{}'
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._keep_exclusions(schema_name, table_name, exclude, renamed) FROM outbox._exclusions_of(relation)
+  WHERE exclude <> '{}';
+  PERFORM outbox._pass_causes(relation, schema_name, table_name);
+END
 $$;
 COMMENT ON FUNCTION outbox._pass_exclusions IS 'keeps the exclusions of a table for the name that it has or will have';
 

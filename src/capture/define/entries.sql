@@ -58,7 +58,8 @@ CREATE FUNCTION outbox._in_snake_case(name text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  RETURN translate(lower(regexp_replace(name COLLATE "default", '([a-z0-9])([A-Z])', E'\\1_\\2', 'g')), E' -$%\\', '__');
+  RETURN translate(lower(regexp_replace(name COLLATE "default", '([a-z0-9])([A-Z])', E'\\1_\\2', 'g')),
+                   E' -$%\\', '__');
 END
 $$;
 COMMENT ON FUNCTION outbox._in_snake_case IS 'api_key for apiKey, API-KEY and their like';
@@ -115,7 +116,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
               ELSE parts[last - 1:] END
   FROM outbox._parts_of_entry(entry) AS parts, cardinality(parts) AS last
 $$;
-COMMENT ON FUNCTION outbox._documented_form IS 'the table that an entry most likely means, and its column if it has one';
+COMMENT ON FUNCTION outbox._documented_form IS 'the table that an entry most likely means, and perhaps its column';
 
 CREATE FUNCTION outbox._warn_of_entries(schema_name text, argument text, entries text[], takes_columns boolean)
 RETURNS void

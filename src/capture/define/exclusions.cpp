@@ -48,6 +48,15 @@ List* newly_revealing(Oid table, const Definition& definition, List* changed) {
   return names;
 }
 
+// A capture with a list of columns publishes no new one.
+List* listed_by_schema(const Definition& definition, List* added) {
+  if (!added || definition.columns || !OidIsValid(pg::relation_oid("_withheld_table"))) return NIL;
+  const pg::Result listed =
+      call_state("SELECT outbox._withhold_new_columns($1, $2, $3, $4)", pg::oid_value(definition.table),
+                 list_value(added), list_value(definition.key), all_exclusions(definition));
+  return strings_in(listed[0].datum(1));
+}
+
 // Each partition has a copy of the row trigger. The lock keeps other statements from changing the triggers.
 void store_in_partitions(Oid root, const Definition& definition) {
   List* members = get_rel_relkind(root) == RELKIND_PARTITIONED_TABLE
@@ -116,11 +125,13 @@ void refuse_secret_partition(Oid partition, Relation parent, const Definition& d
 // Citus repeats a statement for each shard, so a shard changes only its own trigger.
 void follow_generated(Relation table, List* changed) {
   std::optional<Definition> definition = definition_of(table, trigger_function());
-  if (!definition || !definition->exclude || !has_exclusions_sql()) return;
+  if (!definition || !has_exclusions_sql()) return;
   const bool is_of_citus = is_shard(table, trigger_function());
   const Oid root = is_of_citus ? RelationGetRelid(table) : definition->table;
-  List* names = newly_revealing(root, *definition, changed);
-  if (!names) return;
+  List* listed = listed_by_schema(*definition, changed);
+  definition->exclude = merged(definition->exclude, listed);
+  List* names = definition->exclude ? newly_revealing(root, *definition, changed) : NIL;
+  if (!listed && !names) return;
   definition->renamed = merged(definition->renamed, names);
   store_in_partitions(root, *definition);
   if (!is_of_citus) tell_of_generated(*definition, names);

@@ -24,7 +24,8 @@ void keep_exclusions(Oid table, const char* schema = nullptr, const char* name =
 void follow_kept_exclusions(Oid table, const RenameStmt& rename);
 // Before ATTACH PARTITION.
 void refuse_secret_partition(Oid partition, Relation parent, const Definition& definition);
-// After the `changed` columns of a table have got an expression, or after it has got a partition.
+// After the `changed` columns of a table were added or have got an expression, or after it has got a partition. It also
+// excludes the new columns that the lists of the schema withhold (withheld_hooks.sql).
 void follow_generated(Relation table, List* changed);
 
 }  // namespace outbox::capture

@@ -61,39 +61,29 @@ END
 $$;
 COMMENT ON FUNCTION outbox._lock_tables IS 'locks these tables, and does not hold one of the locks while it waits long for another; returns those that it has not got';
 
--- A capture that has lost its triggers is made again, unless it chose columns or rows: a new table under its name may have other ones.
---
--- Migrations move secrets into new tables: they detach a partition, copy a table, or swap it with a new one. So after the first call a
--- table is not added if it was excluded under another name, has the very columns of an excluded table, or has a column that others exclude.
+-- withheld.sql decides what is left out. A role from an older dump has no right on its functions, and this one shows
+-- only names. Nothing reads is_hidden, but a function with another result would lose its grants in an update.
 CREATE FUNCTION outbox._plan_schema(given outbox._captured_schema, schema regnamespace)
 RETURNS TABLE (source regclass, name text, topic text, format text, exclude text[], outcome text, reason text, is_captured boolean, is_hidden boolean)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  WITH earlier AS MATERIALIZED (SELECT * FROM outbox._own_schemas s WHERE s.schema = $1.schema),
-  exclusions AS MATERIALIZED (SELECT * FROM outbox._exclusions($2, $1.exclude || $1.exclude_future)),
-  tables AS MATERIALIZED (
-    SELECT t.target, t.name, coalesce(x.is_whole, false) AS is_whole, coalesce(x.patterns, '{}') AS patterns,
-           ARRAY(SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = t.target AND a.attnum > 0 AND NOT a.attisdropped ORDER BY 1) AS names
-    FROM outbox._schema_tables($2) t
-    LEFT JOIN (SELECT e.source, bool_or(e.pattern IS NULL), array_agg(DISTINCT e.pattern) FROM exclusions e GROUP BY 1) x (source, is_whole, patterns) ON x.source = t.target),
-  renamed AS (SELECT unnest(s.hidden) FROM earlier s
-              EXCEPT SELECT e.source FROM earlier s, outbox._exclusions($2, s.exclude || s.exclude_future) e
-              WHERE e.pattern IS NULL)
-  SELECT t.target, t.name, coalesce(c.topic, $1.topic_prefix || outbox._default_topic(t.target)), coalesce(c.format, $1.format), t.patterns,
-         CASE WHEN t.is_whole THEN 'excluded' WHEN r.reason IS NOT NULL THEN 'left out' WHEN c.trigger IS NULL THEN 'captured'
-              WHEN t.patterns <@ c.exclude AND NOT c.is_outdated THEN 'unchanged' ELSE 'changed' END,
-         r.reason, c.trigger IS NOT NULL, t.is_whole OR c.source IS NULL AND t.target IN (TABLE renamed)
-  FROM tables t LEFT JOIN outbox._captures c ON c.source = t.target, LATERAL (SELECT CASE
-    WHEN t.is_whole OR c.trigger IS NOT NULL THEN NULL
-    WHEN given.left_out ? t.target::oid::text THEN given.left_out ->> t.target::oid::text
-    WHEN c.columns IS NOT NULL OR c.has_condition THEN 'Its earlier capture chose columns or rows.'
-    WHEN NOT $1.keyless AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.target AND i.indisprimary AND i.indimmediate AND NOT i.indisexclusion)
-      THEN 'It has no primary key, or a deferrable one. Pass keyless => true, or call outbox.capture() with a key.'
-    WHEN c.source IS NULL AND EXISTS (TABLE earlier) THEN 'It may hold a secret: ' || coalesce(
-      CASE WHEN t.target IN (TABLE renamed) THEN 'it was excluded under another name' END,
-      (SELECT 'it has the columns of the excluded table ' || min(o.name) FROM tables o WHERE o.is_whole AND o.names = t.names),
-      (SELECT 'another table excludes its column ' || min(n) FROM unnest(t.names) n
-       WHERE outbox._is_excluded(n, ARRAY(SELECT DISTINCT e.pattern FROM exclusions e)) AND NOT outbox._is_excluded(n, t.patterns)))
-      || '. Add to exclude, or call outbox.capture() for it.' END) r (reason)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT present.target,
+         present.name,
+         coalesce(capture.topic, given.topic_prefix || outbox._default_topic(present.target)),
+         coalesce(capture.format, given.format),
+         coalesce(declared.patterns, '{}'),
+         CASE WHEN declared.is_excluded THEN 'excluded'
+              WHEN withheld.relation IS NOT NULL THEN 'left out'
+              WHEN capture.trigger IS NULL THEN 'captured'
+              WHEN NOT declared.patterns <@ capture.exclude OR capture.is_outdated THEN 'changed'
+              ELSE 'unchanged' END,
+         withheld.reason,
+         capture.trigger IS NOT NULL,
+         declared.is_excluded IS TRUE
+  FROM outbox._schema_tables(schema) AS present
+  LEFT JOIN outbox._captures AS capture ON capture.source = present.target
+  LEFT JOIN outbox._declared_exclusions(given, outbox._uncaptured_in(given.schema)) AS declared
+    ON declared.relation = present.target
+  LEFT JOIN outbox._withheld_tables(given) AS withheld ON withheld.relation = present.target
 $$;
 COMMENT ON FUNCTION outbox._plan_schema IS 'what outbox.capture_schema() does with each table';
 
@@ -152,6 +142,7 @@ DECLARE
   busy regclass[];
   outcomes jsonb := '{}';
   new_entries text[];
+  is_first_call boolean;
 BEGIN
   IF NOT has_function_privilege('outbox.capture_schema(regnamespace, text[], text, text, boolean)', 'EXECUTE') THEN
     RAISE insufficient_privilege USING
@@ -160,7 +151,8 @@ BEGIN
   END IF;
   SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
          coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}',
-         coalesce(capture_schema.exclude_future, s.exclude_future, '{}'), s.left_out
+         coalesce(capture_schema.exclude_future, s.exclude_future, '{}'),
+         CASE WHEN follow AND s.schema IS NOT NULL THEN '{}' ELSE s.left_out END, '{}'
   INTO given FROM pg_namespace n LEFT JOIN outbox._own_schemas s ON s.schema = n.nspname WHERE n.oid = namespace;
   IF NOT FOUND THEN
     RAISE null_value_not_allowed USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are captured.', HINT = 'Pass its name, like ''public''.';
@@ -181,11 +173,16 @@ BEGIN
   -- A followed schema has been migrated without any call, so its earlier entries need not match any more.
   new_entries := given.exclude;
   IF given.left_out IS NOT NULL THEN
-    given.left_out := outbox._reasons_to_leave_out(given);
     new_entries := ARRAY(SELECT unnest(given.exclude)
                          EXCEPT SELECT unnest(s.exclude) FROM outbox._own_schemas s WHERE s.schema = given.schema);
   END IF;
   PERFORM outbox._check_exclude(namespace, new_entries);
+  -- The triggers of withheld_memory.sql act on this UPDATE, and on the one below.
+  UPDATE outbox._own_schemas
+  SET exclude = given.exclude, exclude_future = given.exclude_future, topic_prefix = given.topic_prefix,
+      format = given.format, keyless = given.keyless, left_out = given.left_out, hidden = '{}'
+  WHERE schema = given.schema;
+  is_first_call := NOT FOUND;
   changed := outbox._check_plan(given, namespace);
   PERFORM outbox._prepare_in_schema(p.source, p.topic, p.format, CASE WHEN NOT p.is_captured THEN given.keyless END, p.exclude)
   FROM outbox._plan_schema(given, namespace) p WHERE p.format = 'avro' AND p.source = ANY (changed);
@@ -197,20 +194,21 @@ BEGIN
     PERFORM outbox._capture_in_schema(planned.source, planned.topic, planned.format, CASE WHEN NOT planned.is_captured THEN given.keyless END, planned.exclude)
     WHERE planned.outcome IN ('captured', 'changed');
     outcomes := outcomes || jsonb_build_object(planned.source::oid, ARRAY[planned.outcome, planned.reason]);
-    given.hidden := CASE WHEN planned.is_hidden THEN given.hidden || planned.source::oid ELSE given.hidden END;
-    IF starts_with(planned.reason, 'It may hold a secret') THEN
-      RAISE WARNING 'table % is left out', planned.source USING DETAIL = planned.reason;
+    IF planned.outcome = 'busy' AND planned.is_captured THEN
+      given.unapplied := given.unapplied || jsonb_build_object(planned.topic, planned.exclude::text);
     END IF;
   END LOOP;
-  INSERT INTO outbox._own_schemas SELECT given.*
-  ON CONFLICT (schema) DO UPDATE SET exclude = given.exclude, topic_prefix = given.topic_prefix, format = given.format, keyless = given.keyless,
-                                    hidden = given.hidden, exclude_future = given.exclude_future;
+  INSERT INTO outbox._own_schemas SELECT given.* WHERE is_first_call
+  ON CONFLICT (schema) DO UPDATE
+  SET exclude = given.exclude, exclude_future = given.exclude_future, topic_prefix = given.topic_prefix,
+      format = given.format, keyless = given.keyless;
+  UPDATE outbox._own_schemas SET unapplied = given.unapplied WHERE schema = given.schema;
   IF num_nonnulls(follow, take_over) > 0 THEN
     PERFORM outbox._follow_schema(given.schema, follow, take_over);
   END IF;
   RETURN QUERY
   SELECT t.target, c.topic, o.value ->> 0,
-         nullif(concat_ws(' ', o.value ->> 1,
+         nullif(concat_ws(' ', CASE WHEN o.value ->> 0 <> 'excluded' THEN o.value ->> 1 END,
                           CASE c.key WHEN '{}' THEN 'Its changes are events without a key.' END,
                           (SELECT 'Excluded: ' || string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) || '.' FROM pg_attribute a
                            WHERE c.exclude <> '{}' AND a.attrelid = t.target AND a.attnum > 0 AND NOT a.attisdropped AND outbox._is_excluded(a.attname, c.exclude)),
@@ -252,12 +250,25 @@ END
 $$;
 COMMENT ON FUNCTION outbox._captured_in IS 'the captured tables of a schema, or those of them that have had no complete backfill or whose problem asks for one; an error if none is captured';
 
+-- The UPDATE stores what the lists have withheld, while the captures still show what a new table may have copied. It
+-- also ends the follower's rules, by which each table that is uncaptured here would stay out.
 CREATE FUNCTION outbox.uncapture_schema(schema regnamespace) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  WITH locked AS MATERIALIZED (SELECT tables, outbox._lock_tables(tables, 'ACCESS EXCLUSIVE') AS busy FROM outbox._captured_in($1, false) tables)
-  SELECT outbox.uncapture(t) FROM locked, unnest(tables) t WHERE t <> ALL (busy);
-  DELETE FROM outbox._own_schemas s USING pg_namespace n
-  WHERE n.oid = $1 AND s.schema = n.nspname AND NOT EXISTS (SELECT FROM outbox._captures c JOIN pg_class r ON r.oid = c.source WHERE r.relnamespace = $1);
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  schema_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = schema);
+  tables regclass[];
+  busy regclass[];
+BEGIN
+  -- outbox.capture_schema() also locks this row before the tables.
+  PERFORM FROM outbox._own_schemas AS own WHERE own.schema = schema_name FOR UPDATE;
+  tables := outbox._captured_in(schema, false);
+  busy := outbox._lock_tables(tables, 'ACCESS EXCLUSIVE');
+  UPDATE outbox._own_schemas AS own SET exclude = '{}', exclude_future = '{}', left_out = NULL
+  WHERE own.schema = schema_name AND busy = '{}';
+  PERFORM outbox.uncapture(captured) FROM unnest(tables) AS captured WHERE captured <> ALL (busy);
+  DELETE FROM outbox._own_schemas AS own WHERE own.schema = schema_name AND busy = '{}';
+END
 $$;
 COMMENT ON FUNCTION outbox.uncapture_schema IS 'stops publishing the changes of all tables of a schema';
 

@@ -1,4 +1,4 @@
--- The arguments of outbox.capture_schema(): those of the last call, and the entries of `exclude`. All of it runs with the caller's rights.
+-- The arguments of outbox.capture_schema(): those of the last call, and the entries of `exclude`.
 -- outbox-source.sql has this file, too.
 
 -- Whoever could change these rows could make the next call publish a secret.
@@ -11,6 +11,17 @@ WHERE pg_catalog.has_table_privilege('outbox._captured_schema'::regclass, 'UPDAT
        FROM pg_catalog.pg_namespace n LEFT JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid LEFT JOIN outbox._captures k ON k.source = c.oid
        WHERE n.nspname = s.schema);
 COMMENT ON VIEW outbox._own_schemas IS 'outbox._captured_schema for the schemas in which the reader owns a table, and all that are captured';
+
+-- The subquery keeps PostgreSQL from passing a DELETE on to the table.
+CREATE VIEW outbox.captured_schemas AS
+SELECT schema, exclude, exclude_future, topic_prefix, format, keyless FROM (TABLE outbox._captured_schema) AS given;
+COMMENT ON VIEW outbox.captured_schemas IS 'the arguments that outbox.capture_schema() keeps for each schema';
+COMMENT ON COLUMN outbox.captured_schemas.schema IS 'name of the schema';
+COMMENT ON COLUMN outbox.captured_schemas.exclude IS 'the tables and columns that are left out';
+COMMENT ON COLUMN outbox.captured_schemas.exclude_future IS 'the same for names that need not exist yet';
+COMMENT ON COLUMN outbox.captured_schemas.topic_prefix IS 'what the topic of a new table begins with';
+COMMENT ON COLUMN outbox.captured_schemas.format IS 'the format that a new table gets';
+COMMENT ON COLUMN outbox.captured_schemas.keyless IS 'whether tables without a primary key are captured';
 
 -- A column of a table is also one of the tables that inherit from it. If a table has the name of its schema, an entry
 -- that begins with this name means the table. A role from an older dump has no right on the functions of entries.sql.

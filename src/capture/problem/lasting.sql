@@ -36,6 +36,8 @@ VALUES
    'another database holds the topics of its schema, with the origin %s', 'See outbox.followed_schemas.'),
   ('backfill_due', 99, 'none',
    'its copies need all rows again, and it is larger than outbox.follow_max_size', 'Run:'),
+  ('exclusion_unapplied', 305, 'none',
+   'column %s is published, since the table was busy when its schema excluded the column', 'Run:'),
   ('secret_in_generated_column', 310, 'none',
    'column %s is published, although it is generated from the excluded column %s',
    'If that is wanted, call');
@@ -193,6 +195,17 @@ CROSS JOIN LATERAL (
   FROM outbox._originals
   WHERE relation = capture.source AND is_large AND was_filled AND NOT is_filled
     AND NOT EXISTS (SELECT FROM outbox._finished_backfills WHERE source = capture.source)
+
+  UNION ALL
+  SELECT 'exclusion_unapplied', ARRAY[min(quote_ident(attname))],
+         format('SELECT * FROM outbox.capture_schema(%L);', quote_ident(given.schema)), NULL
+  FROM outbox._captured_schema AS given
+  JOIN pg_attribute ON attrelid = capture.source AND attnum > 0 AND NOT attisdropped
+  WHERE given.unapplied ? capture.topic
+    AND outbox._is_excluded(attname, (given.unapplied ->> capture.topic)::text[])
+    AND NOT outbox._is_excluded(attname, capture.exclude)
+    AND (capture.columns IS NULL OR attname = ANY (capture.columns))
+  GROUP BY given.schema
 
   -- A capture of 0.4 may publish such a column, and any capture may have one in its key.
   UNION ALL

@@ -100,7 +100,7 @@ CREATE FUNCTION outbox._remember_start(captured oid, its_topic text) RETURNS voi
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  DELETE FROM outbox._left_out_table WHERE relation = captured AND is_lasting;
+  PERFORM outbox._release_table(captured);
   DELETE FROM outbox._withheld_topic
   WHERE topic = its_topic AND followed NOT IN (SELECT topic FROM outbox._followed_schema);
   INSERT INTO outbox._withheld_topic
@@ -112,12 +112,13 @@ END
 $$;
 COMMENT ON FUNCTION outbox._remember_start IS 'a table is captured';
 
+-- In a schema that was never followed, the next outbox.capture_schema() captures the table again.
 CREATE FUNCTION outbox._remember_end(uncaptured oid) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  INSERT INTO outbox._left_out_table
-  SELECT topic, relname, oid, 'Its capture was ended with outbox.uncapture().', true
-  FROM outbox._followed_schema
+  INSERT INTO outbox._withheld_table
+  SELECT schema, relname, oid, outbox._role_id_prefix(), 'uncaptured', '{}', false
+  FROM outbox._captured_schema
   JOIN outbox._table_names USING (schema)
-  WHERE oid = uncaptured AND NOT is_copy
+  WHERE oid = uncaptured AND left_out IS NOT NULL
 $$;
 COMMENT ON FUNCTION outbox._remember_end IS 'a capture has ended; a table that still exists is not captured again';

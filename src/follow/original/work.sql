@@ -154,24 +154,20 @@ AS $$
 #variable_conflict use_column
 DECLARE
   new record;
-  hidden_now oid[] := '{}';
   left_out outbox._left_out_table[] := ARRAY(
     SELECT (followed, (parse_ident(name))[2], source, 'It shares its topic, so it is captured but not followed.',
             false)::outbox._left_out_table
     FROM outbox._followed_captures
     WHERE followed = schema.topic AND topic IN (SELECT topic FROM outbox._topic_tables GROUP BY 1 HAVING count(*) > 1));
 BEGIN
+  PERFORM outbox._note_secrets(schema.schema);
   FOR new IN SELECT * FROM outbox._new_tables(schema) LOOP
-    hidden_now := CASE WHEN new.is_hidden THEN hidden_now || new.relation::oid ELSE hidden_now END;
     IF new.reason IS NULL THEN
       RETURN QUERY SELECT new.topic, new.relation::oid, new.relation::text, 'capture';
     ELSE
-      left_out := left_out || (schema.topic, new.name, new.relation, new.reason,
-                               new.is_lasting IS TRUE)::outbox._left_out_table;
+      left_out := left_out || (schema.topic, new.name, new.relation, new.reason, false)::outbox._left_out_table;
     END IF;
   END LOOP;
-  UPDATE outbox._captured_schema AS given SET hidden = hidden_now
-  WHERE given.schema = _plan_original.schema.schema AND NOT hidden @> hidden_now;
   PERFORM outbox._list_left_out(schema.topic, left_out);
 
   RETURN QUERY

@@ -1,6 +1,29 @@
 -- The exclusions that nobody has named, at a source: those of generated columns (src/capture/define/exclusions.sql),
 -- and those of earlier captures. No hook tells of a migration here, so both are found when they are needed.
 
+-- Returns the definition with the present names, and with what the lists of its schema say of them. The migration that
+-- renames a table may go on to add and fill a column that is excluded under the new name.
+CREATE OR REPLACE FUNCTION outbox._follow_lists(source regclass, stored outbox._definition, OUT now outbox._definition)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  added text[];
+BEGIN
+  IF source::text <> stored.name THEN
+    stored.exclude := outbox._merged(stored.exclude, (outbox._declared_for(source)).exclude);
+  END IF;
+  now := outbox._follow_names(source, stored);
+  IF now.names <> stored.names THEN
+    added := ARRAY(SELECT name FROM unnest(outbox._declared_meanwhile(source, stored.names)) AS name
+                   WHERE NOT outbox._is_excluded(name, now.exclude || now.renamed));
+  END IF;
+  IF added <> '{}' THEN
+    stored.exclude := outbox._merged(stored.exclude, added);
+    now := outbox._follow_names(source, stored);
+  END IF;
+END
+$$;
+
 -- Returns the definition for the table as it is now: with the present names, and without the columns that have come to
 -- be generated from excluded ones. outbox._look_at() stores the added names, so they outlast a DROP EXPRESSION.
 --
@@ -24,12 +47,7 @@ BEGIN
   IF NOT stored.renamed @> seen_renamed THEN
     stored.renamed := outbox._merged(stored.renamed, seen_renamed);
   END IF;
-  -- The migration that renames a table may go on to add and fill a column that is excluded under the new name.
-  IF source::text <> stored.name THEN
-    stored.exclude := outbox._merged(stored.exclude, (outbox._declared_for(source)).exclude
-                                                     || outbox._declared_meanwhile(source, stored.names));
-  END IF;
-  now := outbox._follow_names(source, stored);
+  now := outbox._follow_lists(source, stored);
   IF now.exclude = '{}' OR now.names IS NULL THEN
     RETURN;
   END IF;
@@ -74,6 +92,31 @@ BEGIN
       PERFORM outbox._note_difference(stored.topic, source::text, 'column_unseen');
     END IF;
   END LOOP;
+END
+$$;
+
+-- Returns the number of the last excluded column that the trigger function does not know, or NULL.
+CREATE OR REPLACE FUNCTION outbox._newest_secret(source regclass, stored outbox._definition) RETURNS integer
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT max(present.number)::integer
+  FROM outbox._follow(source, stored) AS now, unnest(now.names) WITH ORDINALITY AS present (name, number)
+  WHERE present.number > cardinality(stored.names) AND outbox._is_excluded(present.name, now.exclude || now.renamed)
+$$;
+
+-- A migration may add an excluded column, fill it and rename it before the relay looks. So the first write takes that
+-- look. It waits for nobody, and above READ COMMITTED it takes none, since that could fail the transaction.
+CREATE OR REPLACE FUNCTION outbox._look_at_secret(relation regclass, number integer) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  PERFORM FROM outbox._own_captured
+  WHERE source = relation
+    AND cardinality(numbering) < number
+    AND current_setting('transaction_isolation') = 'read committed'
+  FOR UPDATE SKIP LOCKED;
+  IF FOUND THEN
+    PERFORM outbox._look_at(relation, waits => false, notes_causes => false);
+  END IF;
 END
 $$;
 
@@ -137,6 +180,7 @@ BEGIN
        OR source <> ALL (tables) AND numbered_in = source AND members && tables
   LOOP
     followed := jsonb_populate_record(NULL::outbox._definition, earlier.definition);
+    followed.exclude := followed.exclude || ARRAY(SELECT jsonb_array_elements_text(earlier.definition -> 'declared'));
     CONTINUE WHEN followed.exclude = '{}';
     IF EXISTS (SELECT FROM pg_class WHERE oid = earlier.source) THEN
       followed := outbox._follow_names(earlier.source, followed);

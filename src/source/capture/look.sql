@@ -19,7 +19,7 @@ WHERE change.cause <> 'column_absent'
               WHERE defaulted.source = capture.source AND defaulted.name = change.subject
               OFFSET 0);
 
--- Returns the row of outbox._captured for the table as it is now. The numbering stays as it is while the trigger
+-- Returns the row of outbox._captured for the table as it is now. The numbering only grows while the trigger
 -- function has the old name of a column.
 CREATE OR REPLACE FUNCTION outbox._as_seen_now(capture outbox._captures, kept outbox._captured) RETURNS outbox._captured
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
@@ -34,8 +34,14 @@ BEGIN
   now.source := capture.source;
   now.is_ended := false;
   now.definition := capture.definition || jsonb_build_object('renamed', (capture.now).renamed);
+  -- What the lists of the schema have added must outlast them (../follow/withheld.sql).
+  IF to_jsonb((capture.now).exclude) <> capture.definition -> 'exclude' THEN
+    now.definition := now.definition || jsonb_build_object('declared', capture.exclude);
+  END IF;
   now.numbered_in := capture.source;
-  now.numbering := CASE WHEN has_pending_rename THEN kept.numbering ELSE (capture.now).names END;
+  now.numbering := CASE WHEN has_pending_rename
+                        THEN kept.numbering || (capture.now).names[cardinality(kept.numbering) + 1:]
+                        ELSE (capture.now).names END;
   now.seen := outbox._shape_of(capture.source);
   now.members := ARRAY(SELECT (jsonb_array_elements(now.seen -> 'members') ->> 'oid')::oid);
   now.former_columns := ARRAY(SELECT jsonb_array_elements_text(now.seen -> 'former_columns'));
@@ -68,7 +74,7 @@ BEGIN
   now := outbox._as_seen_now(capture, kept);
   IF now IS NOT DISTINCT FROM kept THEN
     RETURN;
-  ELSIF kept.source IS NULL THEN
+  ELSIF kept.source IS NULL OR kept.is_ended THEN
     -- The table takes the place of a dropped one with its name.
     DELETE FROM outbox._captured
     WHERE definition ->> 'name' = capture.name COLLATE "default"

@@ -108,4 +108,26 @@ IF installed < '{0,6}' THEN
   COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
   INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
   ALTER TABLE IF EXISTS outbox._followed_table ADD is_users boolean NOT NULL DEFAULT false, ADD unknown_rows bigint;
+  ALTER TYPE outbox._queries ADD ATTRIBUTE newest_secret integer;
+
+  -- src/capture/define/captures.sql explains these.
+  ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
+  COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
+
+  CREATE TABLE outbox._withheld_table (
+    schema      name    NOT NULL,
+    name        name    NOT NULL,
+    relation    oid     NOT NULL,
+    bound_in    text    NOT NULL,
+    cause       text    NOT NULL,
+    subjects    text[]  NOT NULL,
+    is_captured boolean NOT NULL
+  );
+  ALTER TABLE outbox._withheld_table REPLICA IDENTITY FULL;
+  COMMENT ON TABLE outbox._withheld_table IS
+    'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
+END IF;
+
+IF installed = '{0,5}' THEN
+  DROP FUNCTION outbox._possible_secret, outbox._new_tables;
 END IF;

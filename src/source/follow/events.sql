@@ -81,24 +81,6 @@ CREATE OR REPLACE FUNCTION outbox._declared_for(relation oid, OUT topic_prefix t
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS 'SELECT topic_prefix, format, exclude FROM outbox._followed_defaults(relation)';
 
--- Returns the new columns of a renamed table that exclude_future names, also if the schema is not followed. The table
--- may have had names that no look has seen, so an entry for a column counts unless it matches other tables only.
-CREATE OR REPLACE FUNCTION outbox._declared_meanwhile(relation regclass, known_columns text[]) RETURNS text[]
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  SELECT coalesce(array_agg(name), '{}')
-  FROM outbox._captured_schema AS given
-  JOIN pg_class ON relnamespace = to_regnamespace(quote_ident(given.schema)),
-       unnest(outbox._column_names(relation)) WITH ORDINALITY AS present (name, number),
-       unnest(given.exclude_future) AS entry,
-       regexp_match(replace(entry, '"', ''), '^(.+)[.](.+)$') AS part
-  WHERE oid = relation
-    -- A restore numbers the columns anew.
-    AND (number > cardinality(known_columns) OR array_position(known_columns, name) IS NULL)
-    AND outbox._is_excluded(name, part[2:2])
-    AND (SELECT coalesce(bool_or(source = relation AND pattern IS NOT NULL), part[1] <> given.schema)
-         FROM outbox._exclusions(relnamespace, ARRAY[entry]))
-$$;
-
 CREATE OR REPLACE FUNCTION outbox._refuse_reserved(its_topic text) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$

@@ -1,0 +1,297 @@
+-- Decides which tables of a schema are withheld, for outbox.capture_schema() and the follower alike.
+-- outbox-source.sql has this file, too.
+--
+-- To add a cause, put a row into the list, and a SELECT into one of the functions that find causes. Of several causes,
+-- the one with the lowest rank is shown. The %s of a reason is the first subject.
+--
+--   lasts  A later migration or list could hide the cause. So it is remembered (withheld_memory.sql), and holds until
+--          outbox.capture() names the table.
+--   warns  The caller of outbox.capture_schema() may not expect it.
+CREATE VIEW outbox._withholding_cause_list (cause, rank, lasts, warns, reason) AS
+VALUES
+  ('excluded', 10, false, false, 'It is excluded.'),
+  ('stored_by_0_5', 20, true, false, '%s'),
+  ('uncaptured', 21, true, false, 'Its capture was ended with outbox.uncapture().'),
+  ('chose_columns', 22, true, false, 'Its earlier capture chose columns or rows. Call outbox.capture() for it.'),
+  ('chose_rows', 23, true, false, 'Its earlier capture chose columns or rows. Call outbox.capture() for it.'),
+  ('renamed', 30, true, true,
+   'It may hold a secret: it was excluded under another name. To publish it, call outbox.capture() for it.'),
+  ('was_excluded', 31, true, true, 'An earlier list has excluded it. To publish it, call outbox.capture() for it.'),
+  ('nearly_excluded', 32, true, true,
+   'Its name nearly matches the entry %L of exclude_future. To publish it, call outbox.capture() for it.'),
+  ('no_key', 40, false, false,
+   'It has no primary key, or a deferrable one. Pass keyless => true, or call outbox.capture() with a key.'),
+  ('key_excluded', 41, true, true,
+   'Column %s of its key matches exclude_future. Call outbox.capture() for it, with another key or exclude => ''{}''.'),
+  ('like_excluded', 50, true, true,
+   'It may hold a secret: it has the columns of the excluded table %s. To publish it, call outbox.capture() for it.'),
+  ('like_conditioned', 51, true, true,
+   'It may hold a secret: it has the columns of table %s, whose capture has a condition. Call outbox.capture() for '
+   'it, with the rows to publish.'),
+  ('secret_column', 52, true, true,
+   'It may hold a secret: another table excludes its column %s. Call outbox.capture() for it, with the columns to '
+   'exclude.'),
+  ('withheld_partition', 53, true, true,
+   'It may hold a secret: its partition %s was withheld, in whole or in part. Call outbox.capture() for it.'),
+  ('row_security', 60, true, false,
+   'It has or had row-level security. To publish all its rows, call outbox.capture() for it.'),
+  ('foreign_owner', 61, false, false,
+   'Its owner %s is not among the roles of %I, who follows the schema. Call outbox.capture() for it.'),
+  ('new_owner', 62, false, false,
+   'Its owner %s has had no captured table in this schema. Call outbox.capture() for one.'),
+  ('column_missing', 70, true, true,
+   'It may hold a secret: it has no column %s, which is excluded from it and may have been renamed. Call '
+   'outbox.capture() for it, with the columns to exclude.'),
+  ('like_partitioned', 80, false, false,
+   'It has the columns of a partitioned table, and may be meant as its partition. If it is not, call '
+   'outbox.capture() for it.');
+COMMENT ON VIEW outbox._withholding_cause_list IS 'why a table of a captured schema may be left out';
+
+-- ---- what is known
+
+CREATE VIEW outbox._remembered_causes AS
+SELECT oid AS relation, stored.cause, stored.subjects
+FROM outbox._withheld_table AS stored
+JOIN outbox._table_names AS named ON (named.schema, named.relname) = (stored.schema, stored.name)
+UNION
+SELECT relation, cause, subjects
+FROM outbox._withheld_table
+WHERE bound_in = (SELECT outbox._role_id_prefix())
+-- Version 0.5 has stored these two, and its dumps still bring them.
+UNION
+SELECT unnest(hidden), 'was_excluded', '{}' FROM outbox._captured_schema
+UNION
+SELECT coalesce(named.oid, stored.relation), 'stored_by_0_5', ARRAY[stored.reason]
+FROM outbox._left_out_table AS stored
+JOIN outbox._followed_schema AS schema ON schema.topic = stored.followed AND NOT schema.is_copy
+LEFT JOIN outbox._table_names AS named ON (named.schema, named.relname) = (schema.schema, stored.name)
+WHERE stored.is_lasting;
+COMMENT ON VIEW outbox._remembered_causes IS 'the stored causes, by the tables that they concern now';
+
+CREATE VIEW outbox._partial_captures AS
+SELECT capture.source AS relation, chosen.cause, chosen.subjects
+FROM outbox._captures AS capture,
+LATERAL (SELECT 'chose_rows', outbox._names_in(capture.source)
+         WHERE capture.has_condition
+         UNION ALL
+         SELECT 'chose_columns', ARRAY(SELECT name FROM unnest(outbox._names_in(capture.source)) AS name
+                                       WHERE name <> ALL (capture.columns || array_remove(capture.key, NULL)))
+         WHERE capture.columns IS NOT NULL) AS chosen (cause, subjects);
+COMMENT ON VIEW outbox._partial_captures IS
+  'the captures with a condition or a list of columns; subjects: the columns of which they withhold values';
+
+-- The view has no rows, and only gives the functions below their type. `patterns` are those of the exact entries for
+-- the table, and `exposed` has the columns that no exclusion names. A table that has lost its trigger is not new.
+CREATE VIEW outbox._candidate AS
+SELECT NULL::oid AS relation, NULL::text AS name, NULL::text[] AS columns, NULL::text[] AS patterns,
+       NULL::text[] AS exposed, NULL::boolean AS is_excluded, NULL::boolean AS is_new, NULL::boolean AS is_successor
+WHERE false;
+COMMENT ON VIEW outbox._candidate IS 'a table that is not captured, and may be withheld';
+
+CREATE FUNCTION outbox._uncaptured_in(schema_name name) RETURNS oid[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT ARRAY(SELECT target::oid FROM outbox._schema_tables(to_regnamespace(quote_ident(schema_name)))
+               EXCEPT
+               SELECT source FROM outbox._captures WHERE trigger IS NOT NULL)
+$$;
+COMMENT ON FUNCTION outbox._uncaptured_in IS 'the tables of a schema that have no capture trigger';
+
+-- A table is new only after the first call for its schema, whose caller has chosen among the tables of that time.
+CREATE FUNCTION outbox._candidates(given outbox._captured_schema, tables oid[]) RETURNS SETOF outbox._candidate
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH lost AS MATERIALIZED (SELECT source, is_successor FROM outbox._capture_states WHERE trigger IS NULL)
+  SELECT oid, relname::text, columns, coalesce(declared.patterns, '{}'),
+         ARRAY(SELECT name FROM outbox._exclusions_of(oid) AS inherited, unnest(columns) AS name
+               WHERE is_later_call
+                 AND NOT outbox._is_excluded(name, declared.patterns || inherited.exclude || inherited.renamed)),
+         declared.is_excluded IS TRUE,
+         is_later_call AND lost.source IS NULL,
+         is_later_call AND lost.is_successor IS TRUE
+  FROM pg_class
+  LEFT JOIN outbox._declared_exclusions(given, '{}') AS declared ON declared.relation = oid
+  LEFT JOIN lost ON lost.source = oid,
+       outbox._names_in(oid) AS columns,
+       (SELECT EXISTS (SELECT FROM outbox._captured_schema WHERE schema = given.schema) AS is_later_call) AS call
+  WHERE oid = ANY (tables)
+$$;
+COMMENT ON FUNCTION outbox._candidates IS 'what the causes need to know of these tables';
+
+-- ---- the causes
+
+-- A key that `exclude` names is an error of the call instead.
+CREATE FUNCTION outbox._causes_in_arguments(given outbox._captured_schema, candidates outbox._candidate[])
+RETURNS TABLE (relation oid, cause text, subjects text[])
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT relation, unnest('{excluded, was_excluded}'::text[]), ARRAY[name] FROM unnest(candidates) WHERE is_excluded
+  UNION ALL
+  SELECT relation, 'nearly_excluded', ARRAY[entry]
+  FROM unnest(candidates), outbox._read_entries(given.schema, given.exclude_future)
+  WHERE (is_new OR relation NOT IN (SELECT source FROM outbox._captures))
+    AND NOT is_excluded AND of_column IS NULL AND NOT is_exact AND outbox._name_matches(name, of_table, is_exact)
+  UNION ALL
+  SELECT relation, 'no_key', '{}' FROM unnest(candidates)
+  WHERE NOT given.keyless AND outbox._key_names_in(relation) = '{}'
+  UNION ALL
+  SELECT relation, 'key_excluded', ARRAY[name]
+  FROM outbox._listed_columns(given, ARRAY(SELECT relation FROM unnest(candidates)))
+  WHERE entry = ANY (given.exclude_future) AND name = ANY (outbox._key_names_in(relation))
+$$;
+COMMENT ON FUNCTION outbox._causes_in_arguments IS 'the causes that follow from the arguments of the schema';
+
+-- The suspicion of a column ends when that very column is excluded from the table, too.
+CREATE FUNCTION outbox._causes_in_past(candidates outbox._candidate[])
+RETURNS TABLE (relation oid, cause text, subjects text[])
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH earlier AS MATERIALIZED (
+    SELECT relation, cause, subjects
+    FROM outbox._remembered_causes
+    JOIN outbox._withholding_cause_list USING (cause)
+    WHERE lasts
+    UNION
+    TABLE outbox._partial_captures)
+  SELECT relation, CASE WHEN cause = 'was_excluded' AND subjects[1] <> name THEN 'renamed' ELSE cause END, subjects
+  FROM unnest(candidates)
+  JOIN earlier USING (relation)
+  WHERE cause <> 'secret_column' OR NOT subjects <@ outbox._excluded_columns(relation, patterns)
+  UNION ALL
+  SELECT candidate.relation, 'withheld_partition', ARRAY[earlier.relation::regclass::text]
+  FROM unnest(candidates) AS candidate
+  JOIN earlier ON pg_partition_root(earlier.relation) = candidate.relation AND earlier.relation <> candidate.relation
+$$;
+COMMENT ON FUNCTION outbox._causes_in_past IS 'the causes that last from an earlier judgement or capture';
+
+CREATE FUNCTION outbox._secret_patterns(given outbox._captured_schema) RETURNS TABLE (pattern text, is_listed boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT of_column, true
+  FROM outbox._read_entries(given.schema::text COLLATE "default", given.exclude || given.exclude_future)
+  WHERE is_exact AND of_column <> '*' AND of_table <> given.schema
+  UNION
+  SELECT unnest(exclude) COLLATE "default", false
+  FROM outbox._captures
+  JOIN outbox._table_names ON oid = source
+  WHERE schema = given.schema
+$$;
+COMMENT ON FUNCTION outbox._secret_patterns IS 'the columns that are excluded from any table of a schema';
+
+-- Migrations move secrets into new tables: they detach a partition, copy a table, or swap it with a new one. A list of
+-- `columns` also withholds harmless ones, such as created_at. So a name that another table publishes counts only if the
+-- new table has all the withheld ones.
+CREATE FUNCTION outbox._causes_in_likeness(given outbox._captured_schema, candidates outbox._candidate[])
+RETURNS TABLE (relation oid, cause text, subjects text[])
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH new AS MATERIALIZED (
+    SELECT * FROM unnest(candidates) WHERE NOT is_excluded AND (is_new OR is_successor AND given.left_out IS NOT NULL)),
+  model (name, cause, columns) AS MATERIALIZED (
+    SELECT name, 'excluded', columns FROM unnest(candidates)
+    WHERE is_excluded OR relation IN (SELECT relation FROM outbox._remembered_causes
+                                      WHERE cause IN ('was_excluded', 'renamed', 'nearly_excluded'))
+    UNION
+    SELECT relname, cause, subjects FROM outbox._partial_captures JOIN outbox._table_names ON oid = relation
+    WHERE schema = given.schema
+    UNION
+    SELECT name, cause, subjects FROM outbox._withheld_table
+    WHERE schema = given.schema AND cause IN ('chose_columns', 'chose_rows')),
+  secret_column AS (
+    SELECT relation, exposed_name, is_listed
+    FROM new, unnest(exposed) AS exposed_name, outbox._secret_patterns(given)
+    WHERE outbox._is_excluded(exposed_name, ARRAY[pattern])
+    UNION ALL
+    SELECT relation, exposed_name, false
+    FROM new, unnest(exposed) AS exposed_name
+    JOIN model ON cause = 'chose_columns' AND exposed_name = ANY (model.columns)
+    WHERE new.columns @> model.columns
+       OR exposed_name NOT IN (SELECT name FROM outbox._published_columns WHERE schema = given.schema))
+  SELECT relation, CASE cause WHEN 'excluded' THEN 'like_excluded' ELSE 'like_conditioned' END,
+         ARRAY[min(model.name)]
+  FROM new
+  JOIN model ON cause = 'excluded' AND new.columns = model.columns
+             OR cause = 'chose_rows' AND new.columns @> model.columns
+  WHERE is_new AND model.name <> new.name
+  GROUP BY relation, cause
+  UNION ALL
+  SELECT relation, 'secret_column', outbox._merged(array_agg(exposed_name ORDER BY is_listed DESC, exposed_name), '{}')
+  FROM secret_column
+  GROUP BY relation
+$$;
+COMMENT ON FUNCTION outbox._causes_in_likeness IS 'the new tables that may hold what another table withholds';
+
+CREATE FUNCTION outbox._column_set(relation oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT array_agg((attname, atttypid) ORDER BY attname)::text
+  FROM pg_attribute
+  WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped
+$$;
+COMMENT ON FUNCTION outbox._column_set IS 'the same text for a partitioned table and a table that could be attached';
+
+-- No person reads the follower's result, so it is stricter. Its rules go on after follow => false, or the call that
+-- switches it on again would publish what it would have left out.
+CREATE FUNCTION outbox._causes_in_following(given outbox._captured_schema, candidates outbox._candidate[])
+RETURNS TABLE (relation oid, cause text, subjects text[])
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH new AS MATERIALIZED (
+    SELECT candidate.*, relrowsecurity, relowner
+    FROM unnest(candidates) AS candidate
+    JOIN pg_class ON oid = relation
+    WHERE given.left_out IS NOT NULL AND (is_new OR is_successor)
+       OR relation IN (SELECT relation FROM outbox._remembered_causes WHERE cause = 'new_owner')),
+  followed AS (SELECT role, owners FROM outbox._followed_schema WHERE schema = given.schema AND NOT is_copy),
+  captured AS (SELECT oid, relkind, relowner, relnamespace FROM outbox._captures JOIN pg_class ON oid = source
+               WHERE trigger IS NOT NULL)
+  SELECT relation, 'row_security', '{}'::text[] FROM new WHERE relrowsecurity
+  UNION ALL
+  SELECT relation, 'foreign_owner', ARRAY[relowner::regrole::text, role] FROM new, followed
+  WHERE NOT pg_has_role(to_regrole(quote_ident(role)), relowner, 'USAGE')
+  UNION ALL
+  SELECT relation, 'new_owner', ARRAY[relowner::regrole::text] FROM new
+  WHERE pg_get_userbyid(relowner) NOT IN (SELECT unnest(owners || role) FROM followed)
+    AND relowner NOT IN (SELECT relowner FROM captured WHERE relnamespace = to_regnamespace(quote_ident(given.schema)))
+  UNION ALL
+  SELECT relation, 'column_missing', ARRAY[of_column]
+  FROM new
+  JOIN outbox._read_entries(given.schema, given.exclude || given.exclude_future) ON is_exact AND of_table = name
+  WHERE strpos(of_column, '*') = 0
+    AND NOT EXISTS (SELECT FROM unnest(columns) AS present
+                    WHERE outbox._name_matches(present, of_column, exactly => entry <> ALL (given.exclude_future)))
+    AND outbox._excluded_columns(relation, (outbox._exclusions_of(relation)).renamed) = '{}'
+  UNION ALL
+  SELECT relation, 'like_partitioned', '{}' FROM new
+  WHERE outbox._column_set(relation) IN (SELECT outbox._column_set(oid) FROM captured WHERE relkind = 'p')
+$$;
+COMMENT ON FUNCTION outbox._causes_in_following IS 'the further causes in a schema that is or was followed';
+
+-- ---- the decision
+
+CREATE FUNCTION outbox._withholding_causes(given outbox._captured_schema)
+RETURNS TABLE (relation oid, cause text, subjects text[])
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  uncaptured constant oid[] := outbox._uncaptured_in(given.schema);
+  candidates outbox._candidate[];
+BEGIN
+  IF uncaptured = '{}' THEN
+    RETURN;
+  END IF;
+  candidates := ARRAY(SELECT outbox._candidates(given, uncaptured));
+  RETURN QUERY
+  SELECT * FROM outbox._causes_in_arguments(given, candidates)
+  UNION SELECT * FROM outbox._causes_in_past(candidates)
+  UNION SELECT * FROM outbox._causes_in_likeness(given, candidates)
+  UNION SELECT * FROM outbox._causes_in_following(given, candidates);
+END
+$$;
+COMMENT ON FUNCTION outbox._withholding_causes IS 'all causes for which tables of a schema are not to be captured';
+
+CREATE FUNCTION outbox._withheld_tables(given outbox._captured_schema) RETURNS TABLE (relation oid, reason text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT DISTINCT ON (relation) relation, format(reason, VARIADIC subjects)
+  FROM outbox._withholding_causes(given)
+  JOIN outbox._withholding_cause_list USING (cause)
+  ORDER BY relation, rank, subjects
+$$;
+COMMENT ON FUNCTION outbox._withheld_tables IS 'the tables of a schema that are not to be captured, and why';
+
+CREATE FUNCTION outbox._reasons_to_leave_out(given outbox._captured_schema) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT coalesce(jsonb_object_agg(relation, reason), '{}') FROM outbox._withheld_tables(given) $$;
+COMMENT ON FUNCTION outbox._reasons_to_leave_out IS 'the same as an object; it stays because dumps of 0.5 grant it';

@@ -1,0 +1,116 @@
+-- Remembers what withheld.sql has decided, so that it outlasts a list, a migration, the following and the capture of
+-- the schema. A lasting cause ends when its table is captured or dropped. outbox-source.sql has this file, too.
+
+CREATE VIEW outbox._withheld_reasons AS
+SELECT DISTINCT ON (stored.schema, stored.name)
+       stored.schema, stored.name, format(listed.reason, VARIADIC stored.subjects) AS reason, listed.warns
+FROM outbox._withheld_table AS stored
+JOIN outbox._withholding_cause_list AS listed USING (cause)
+JOIN pg_catalog.pg_namespace AS namespace ON nspname = stored.schema
+JOIN pg_catalog.pg_class ON relnamespace = namespace.oid AND relname = stored.name
+WHERE NOT stored.is_captured AND NOT relispartition
+ORDER BY stored.schema, stored.name, listed.rank, stored.subjects;
+COMMENT ON VIEW outbox._withheld_reasons IS 'why each table was left out when it was last judged';
+
+-- One statement reads and writes, so it cannot delete the row of an outbox.uncapture() that commits meanwhile. A table
+-- that has become a partition, or has left the schema, is not judged here and keeps its rows.
+CREATE FUNCTION outbox._note_withheld(given outbox._captured_schema) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  here constant text := outbox._role_id_prefix();
+  namespace constant oid := to_regnamespace(quote_ident(given.schema));
+BEGIN
+  WITH found AS MATERIALIZED (
+    SELECT given.schema, relname, relation, here, cause, subjects, bool_and(is_captured)
+    FROM (SELECT *, false AS is_captured FROM outbox._withholding_causes(given)
+          UNION ALL
+          SELECT *, true FROM outbox._partial_captures) AS causes
+    JOIN pg_class ON oid = relation
+    WHERE relnamespace = namespace
+    GROUP BY relname, relation, cause, subjects),
+  outdated AS (
+    DELETE FROM outbox._withheld_table
+    WHERE schema = given.schema
+      AND (schema, name, relation, bound_in, cause, subjects, is_captured) NOT IN (TABLE found)
+      AND NOT EXISTS (SELECT FROM pg_class
+                      WHERE oid = relation AND bound_in = here AND (relispartition OR relnamespace <> namespace)))
+  INSERT INTO outbox._withheld_table TABLE found EXCEPT TABLE outbox._withheld_table;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_withheld IS 'stores the causes that the tables of a schema have under these arguments';
+
+CREATE FUNCTION outbox._release_table(captured oid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  named constant outbox._table_names := (SELECT its FROM outbox._table_names AS its WHERE oid = captured);
+BEGIN
+  -- The table may have taken the name of another one, which stays withheld.
+  UPDATE outbox._withheld_table AS stored
+  SET schema = other.schema, name = other.relname
+  FROM outbox._table_names AS other
+  WHERE (stored.schema, stored.name) = (named.schema, named.relname)
+    AND other.oid = stored.relation AND other.oid <> captured AND bound_in = (SELECT outbox._role_id_prefix());
+  DELETE FROM outbox._withheld_table
+  WHERE (schema, name) = (named.schema, named.relname)
+     OR relation = captured AND bound_in = (SELECT outbox._role_id_prefix());
+  DELETE FROM outbox._left_out_table WHERE relation = captured;
+  INSERT INTO outbox._withheld_table
+  SELECT named.schema, named.relname, captured, outbox._role_id_prefix(), cause, subjects, true
+  FROM outbox._partial_captures
+  WHERE relation = captured;
+END
+$$;
+COMMENT ON FUNCTION outbox._release_table IS 'a table is captured, and only its definition withholds anything now';
+
+-- ---- the calls for a schema
+--
+-- They run with the caller's rights, and come here through triggers. So outbox._own_schemas decides who may do that,
+-- and a role from an older dump needs no further right.
+
+-- The follower may not have seen a table yet that the old lists concern.
+CREATE FUNCTION outbox._before_new_lists() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  IF TG_RELID <> 'outbox._captured_schema'::regclass THEN
+    RETURN NEW;
+  END IF;
+  PERFORM outbox._note_withheld(OLD);
+  IF (OLD.exclude, OLD.exclude_future) <> (NEW.exclude, NEW.exclude_future) THEN
+    PERFORM outbox._judge_new_columns(OLD.schema);
+    PERFORM outbox._exclude_from_next_capture(relation, array_agg(name))
+    FROM (SELECT relation, name FROM outbox._listed_columns(OLD, outbox._uncaptured_in(OLD.schema))
+          EXCEPT
+          SELECT relation, name FROM outbox._listed_columns(NEW, outbox._uncaptured_in(OLD.schema))) AS unlisted
+    WHERE name <> ALL (outbox._key_names_in(relation))
+    GROUP BY relation;
+  END IF;
+  RETURN NEW;
+END
+$$;
+COMMENT ON FUNCTION outbox._before_new_lists() IS 'keeps the tables and columns withheld that the old lists match';
+
+CREATE FUNCTION outbox._after_schema_call() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  left_out record;
+BEGIN
+  IF TG_RELID <> 'outbox._captured_schema'::regclass THEN
+    RETURN NULL;
+  END IF;
+  PERFORM outbox._note_withheld(NEW);
+  PERFORM outbox._wake_alerts() WHERE NEW.unapplied <> OLD.unapplied;
+  IF NEW.exclude_future <> '{}' THEN
+    PERFORM outbox._warn_of_entries(NEW.schema, 'exclude_future', NEW.exclude_future, takes_columns => true);
+    PERFORM outbox._warn_of_near_misses(NEW);
+  END IF;
+  FOR left_out IN SELECT * FROM outbox._withheld_reasons WHERE schema = NEW.schema AND warns ORDER BY name LOOP
+    RAISE WARNING 'table % is left out', format('%I.%I', NEW.schema, left_out.name) USING DETAIL = left_out.reason;
+  END LOOP;
+  RETURN NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox._after_schema_call() IS 'stores what outbox.capture_schema() has left out, and warns';
