@@ -10,7 +10,7 @@ ON_RELAY = "Then, as an operator of the relay: "
 
 def parse(problem):
     """Returns the prose and the statements."""
-    found = re.fullmatch(r"(.*?)\b[Rr]un(?: these one at a time)?: (.*;)[^;]*", problem.text, re.DOTALL)
+    found = re.fullmatch(r"(.*?)\b[Rr]un(?: these one at a time| as an operator of the relay)?: (.*;)[^;]*", problem.text, re.DOTALL)
     if not found and (call := re.search(r"(outbox\.mirror\('.*?'\)) moves", problem.text)):
         return problem.text, [f"SELECT {call[1]};"]
     return (found[1], re.findall(r"\s*(.*?;)", found[2])) if found else (problem.text, [])

@@ -4,7 +4,7 @@ import re
 
 from .model import marks_in
 
-PROMISE = "outbox will see to it"
+PROMISE = "The schema is followed, so outbox"  # will see to it, or compares the table, or captures it
 
 
 def check_withheld(model, stage):

@@ -239,4 +239,7 @@ def restore_at_original(story, table):
 
 @step(2, is_equal)
 def restore_in_copy(story, table):
-    restore_older_dump(story, table, story.copy, local_name(story, table))
+    """Only a table with the name of the mirror can inherit it."""
+    if (name := local_name(story, table)) != table.name:
+        story.copy.run(f"ALTER TABLE {name} RENAME TO {table.name}")
+    restore_older_dump(story, table, story.copy, table.name)

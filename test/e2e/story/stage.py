@@ -62,16 +62,18 @@ class Database:
                 return tables
 
     def is_idle(self):
-        """The follower has only tasks that have failed, and would plan no others."""
+        """The follower has only tasks that have failed, and would neither plan others nor leave a further table out."""
         busy = """SELECT FROM outbox._follow_task
                   WHERE (not_before > now() AND (failure = 'error' OR failure = 'waits' AND attempts > 4)) IS NOT TRUE
                   UNION ALL
                   SELECT FROM outbox._followed WHERE fault IS NULL AND (holder IS NULL OR is_read IS NOT TRUE)"""
         if self.ask(busy):
             return False
+        left_out = "TABLE outbox.left_out_tables ORDER BY name, reason"
+        before = self.ask(left_out)
         try:
             self.session().execute("BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT outbox._plan_tasks()")
-            return not self.ask(busy)
+            return not self.ask(busy) and self.ask(left_out) == before
         except (psycopg.errors.LockNotAvailable, psycopg.errors.UniqueViolation):
             return False
         finally:
@@ -168,7 +170,7 @@ class Stage:
         of_schema = "SELECT NULL, problem FROM outbox.followed_schemas"
         queries = [
             (self.original, "SELECT source::text, problem FROM outbox.captures ORDER BY 1"),
-            (self.copy, "SELECT target::text, problem FROM outbox.mirrors ORDER BY 1"),
+            (self.copy, "SELECT target::text, problem FROM outbox.mirrors WHERE target IS NOT NULL ORDER BY 1"),
             (self.copy, "SELECT substr(name, length('public.') + 1), reason FROM outbox.subscriptions WHERE code = 'error'"),
             (self.original, of_schema),
             (self.copy, of_schema),

@@ -60,7 +60,7 @@ class Story:
         self.solve_problems()
         while self.take_one_of([step for step in self.steps if step.undoes]):
             self.solve_problems()
-        self.check_end()
+        self.solve_problems(must_end=True)
 
     def take_one_of(self, steps):
         """Most steps meet on the first table."""
@@ -84,7 +84,7 @@ class Story:
         print("-- at rest")
         self.stage.rest()
 
-    def rest(self, further_fault=lambda problems: None):
+    def rest(self, needs_advice=False):
         """Returns the problems."""
         if self.is_paused:
             self.copy.run("SELECT outbox.resume_subscription(name) FROM outbox._subscription WHERE paused")
@@ -98,7 +98,9 @@ class Story:
             self.check_marks()
             self.note_suspected_tables()
             problems = self.stage.problems()
-            fault = invariants.fault_at_rest(self.model, self.stage, problems) or further_fault(problems)
+            fault = invariants.fault_at_rest(self.model, self.stage, problems)
+            if needs_advice and problems and not any(advice.parse(problem)[1] for problem in problems):
+                fault = f"nothing is missing, but problems without advice are left: {problems}"
             return not fault
 
         assert holds() or poll(holds, TIMERS_S, interval=0.5) or holds(), fault + self.stage.state()
@@ -115,22 +117,19 @@ class Story:
                     print(f"-- {table.name} is left out")
                     self.model.may_need_decision = True
 
-    def solve_problems(self):
+    def solve_problems(self, must_end=False):
         """The advice of a copy that does not follow is to repeat migrations by hand. The person rather follows again."""
         for _ in range(MOST_DECISIONS):
-            problems = [problem for problem in self.rest() if problem.database is self.original or not self.model.unfollowed]
+            problems = [its for its in self.rest(must_end) if its.database is self.original or not self.model.unfollowed]
             advised = [problem for problem in problems if advice.parse(problem)[1]]
             if not advised:
                 return
             advice.decide(self, self.decisions.choice(advised))
         raise AssertionError(f"the advice does not end the problems: {advised}")
 
-    def check_end(self):
-        self.rest(lambda problems: problems and f"nothing is missing, but problems without advice are left: {problems}")
-
     def make_late_copy(self):
         print(f"\n/* late copy */ {self.pair.mirror};")
         self.pair.copy = self.pair.database("late", self.pair.mirror)
         self.copy = self.stage.copy = Database("late copy", self.pair.copy)
         self.model.kept.clear()
-        self.solve_problems()
+        self.solve_problems(must_end=True)
