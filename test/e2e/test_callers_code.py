@@ -19,7 +19,7 @@ SAMPLES = {
     "integer": "1", "bigint": "1", "numeric": "1", "xid8": "1", "timestamp with time zone": "2030-01-01", "regclass": "pg_class",
     "outbox._captures": "(,,,,,,,,,,,,,)", "outbox._definition": "(,,,,,,,,,)", "bytea[]": "{}", "_drop_function.function": "now()",
     "outbox._agents": "(0,11,app,nothing)", "_send_keys.capture": "(1259,,,,,,,,,,,,,)",
-    "_serve_rows.request": "rows",
+    "_serve_rows.request": "rows", "_as_owner.query": "SELECT 1",
     "outbox._queries": "(,,,,,,,,,,)", "outbox._shapes": "(,,,,,,,,,,)", "outbox._column_shapes": "(,,,,,,,,,,)",
     "max_records": "0",  # a valid call would wait for Kafka
     "regnamespace": "public", "regclass[]": "{}", "outbox._captured_schema": "(public,{},p,row,f,{})",
