@@ -128,7 +128,7 @@ BEGIN
   PERFORM outbox._remember_repair($1, undeleted);
   cleared := outbox._clear_differences($1, NULL, $2);
   SELECT c.topic, c.name INTO capture FROM outbox._captures c WHERE c.source = $1;
-  PERFORM outbox._keep_keys(capture.topic, false) WHERE undeleted = 0;
+  PERFORM outbox._forget_kept_keys(capture.topic, claimed_at) WHERE undeleted = 0;
   IF undeleted > 0 THEN
     PERFORM outbox._differs($1, 'keys_without_row', warns => false) WHERE cleared > 0;
     RAISE WARNING USING

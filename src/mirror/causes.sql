@@ -46,8 +46,8 @@ FROM (VALUES
    'the entry %1$L of exclude had no effect before, so the table was copied. Its mirror is paused now',
    'To go on, take the entry out and resume the mirror. To end the mirror and keep its rows,'),
   ('column_excluded', 14, 'drop_column', '{question}',
-   'column %1$I is excluded now, and still has the values that were copied before',
-   'If they are to stay, call outbox.accept_differences(). To drop the column and delete its values,'),
+   'column %1$I is excluded now, but the table still has it',
+   'If it is to stay, call outbox.accept_differences(). To drop the column and delete its values,'),
   ('column_set_aside', 15, 'drop_column', '{question}',
    'column %2$I was dropped or retyped at the original, and its values were set aside as %1$I, since some rows may '
    'exist only here',

@@ -183,7 +183,9 @@ CREATE FUNCTION outbox._unmirror(target regclass, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._unsubscribe(m.name, caller) FROM outbox._mirror m WHERE m.target = $1;
+  PERFORM outbox._change_own_subscription(m.name, caller, 'outbox.unsubscribe'), outbox._remember_position(m.target),
+          outbox._unsubscribe(m.name, caller)
+  FROM outbox._mirror m WHERE m.target = $1;
   IF NOT FOUND THEN
     RAISE undefined_object USING
       MESSAGE = format('table %s is no mirror', coalesce(target::text, 'NULL')), DETAIL = 'outbox.mirror() was not called for it.',

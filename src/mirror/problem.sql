@@ -28,7 +28,8 @@ WHERE NOT stored.is_accepted
   AND (stored.cause NOT IN ('unfilled', 'rounded', 'column_set_aside', 'column_excluded')
        OR EXISTS (SELECT FROM pg_catalog.pg_attribute
                   WHERE attrelid = its.target
-                    AND attname = coalesce(its.former_names ->> stored.subject, stored.subject)
+                    AND attname IN (stored.subject, CASE WHEN stored.cause IN ('unfilled', 'rounded')
+                                                         THEN its.former_names ->> stored.subject END)
                   OFFSET 0))
 UNION ALL
 SELECT mirror, 'unfilled', unfilled[1], NULL, NULL
@@ -71,7 +72,6 @@ CREATE VIEW outbox._mirror_remedies (remedy, has_key, step) AS
 VALUES
   ('repair', true, 'run: CALL outbox.repair_mirror(%1$L);'),
   ('repair_with_deletes', true, 'run: CALL outbox.repair_mirror(%1$L, deletes => true);'),
-  ('repair_with_deletes', false, 'run these one at a time: TRUNCATE %1$s; SELECT outbox.accept_differences(%1$L);'),
   ('drop_column', NULL, 'run: ALTER TABLE %1$s DROP COLUMN %2$I;'),
   ('unmirror', NULL, 'run: SELECT outbox.unmirror(%1$L);'),
   ('decision', NULL, 'run: SELECT outbox.accept_differences(%1$L);'),
@@ -136,7 +136,7 @@ LATERAL (
            WHEN listed.advice IS NULL THEN upper(left(remedy.step, 1) COLLATE "C") || substr(remedy.step, 2)
            WHEN listed.remedy = 'none' THEN listed.advice
            ELSE listed.advice || ' ' || coalesce(remedy.step, 'call outbox.resend_record() for them.') END,
-           named.name, coalesce(its.former_names ->> finding.subject, finding.subject)) AS advice) AS worded
+           named.name, finding.subject) AS advice) AS worded
 ORDER BY finding.mirror, finding.is_tended, listed.rank, finding.since;
 COMMENT ON VIEW outbox._mirror_problems IS 'the most urgent finding of each mirror that has one';
 

@@ -78,7 +78,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{accept_differences, _value_type, _spellings, _shape_of, _is_rewritten, _guess_using, _change_of_values,
          _is_filled, _has_other_key, _has_other_condition, _change_of_column, _change_of_rows, _changes_of_partitions,
          _changes, _had_rows, _note_difference, _look_at, _is_own_change, _causes_now, _harmful_causes,
-         _settle_names, _accept_differences, _warn_of_capture, _all_problems, _keep_keys, _promise_for}'
+         _settle_names, _accept_differences, _warn_of_capture, _all_problems, _keep_keys, _forget_kept_keys,
+         _promise_for}'
     -- backfill
     || '{backfill, _chunk_query, _begin_backfill, _send_chunk, _has_dead_letters, _removed_by, _claim_differences,
          _clear_differences, _must_begin_anew}'

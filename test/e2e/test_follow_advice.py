@@ -89,3 +89,13 @@ def test_a_source_asks_about_a_rewritten_partition_only_if_rows_are_gone(follow)
     assert "allow_repair" not in advice
     assert pair.live_keys("t") == {0, 1}
     pair.deploy(advice, "t")
+
+
+@pytest.mark.soak
+def test_a_new_key_with_a_withheld_column_waits_for_a_person(follow):
+    pair = follow()
+    pair.deploy("CREATE TABLE u (id int PRIMARY KEY, n int, mail text); SELECT outbox.capture('u', columns => '{id, n}')")
+    pair.original.run("INSERT INTO u VALUES (1, 1, 'withheld'); ALTER TABLE u DROP id, ADD PRIMARY KEY (mail)")
+    advice = pair.original.wait_problem("has a column that is not published")
+    assert "withheld" not in repr([(record.key, record.value) for record in pair.records("u")])
+    pair.deploy(advice.partition("run: ")[2], "u")

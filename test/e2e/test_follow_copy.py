@@ -128,12 +128,15 @@ def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
             session.execute(pair.mirror.replace("follow =>", "exclude => %s::text[], follow =>"), [entries])
         return " ".join(found)
 
-    entries = ["public.cards", '"Token"', "users.v", "mine"]
+    entries = ["public.cards", '"Token"', "users.v", "mine", "x"]
     assert "'mine' of exclude does not apply" in warnings_for(entries)
     pair.wait_equal("t", copy=copy)
     pair.original.run("ALTER TABLE cards RENAME TO pans; ALTER TABLE users RENAME v TO w; ALTER TABLE users ADD x int DEFAULT 1")
     pair.wait_equal("users", copy=copy, without=["w"])
-    assert copy.left_out() == dict.fromkeys(["pans", "Token"], "It is excluded.")
+    copy.run("SELECT outbox.mirror_schema('public', follow => false)")
+    copy.run(pair.mirror)
+    pair.wait_equal("users", copy=copy, without=["w"])
+    assert copy.wait(copy.left_out) == dict.fromkeys(["pans", "Token"], "It is excluded.")
     assert copy.columns("users") == {"id": "integer", "x": "integer"}
 
     assert "has copied already" in warnings_for([*entries, "t.v"])

@@ -131,3 +131,30 @@ def test_a_table_that_is_restored_in_the_copy_is_repaired_and_followed_again(fol
         assert "may have older rows" in session.execute("SELECT problem FROM outbox.mirrors").fetchone()[0]
     pair.wait_equal("t")
     assert pair.copy.columns("t") == pair.original.columns("t")
+
+
+@pytest.mark.soak
+def test_rows_are_neither_lost_nor_doubled_by_other_ways_to_keep_them(follow):
+    tables = ";".join(T.replace(" t ", f" {name} ") for name in ("accepted", "excluded"))
+    pair = follow(f"{tables}; CREATE TABLE events (n int)", ", keyless => true")
+    pair.deploy("INSERT INTO events VALUES (1)", "accepted", "excluded", "events")
+    pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{excluded}')")
+    pair.copy.wait("SELECT count(*) = 2 FROM outbox.mirrors")
+    pair.copy.run("""INSERT INTO excluded VALUES (99); INSERT INTO accepted VALUES (99);
+                     SELECT outbox.accept_differences('accepted'), outbox.unmirror('events');
+                     SELECT outbox.mirror_schema('public', exclude => '{}')""")
+    pair.original.run("ALTER TABLE accepted ALTER v TYPE int USING v::int; INSERT INTO events VALUES (2)")
+    assert "public.excluded" in pair.copy.wait_problem("topic knows nothing")
+    pair.copy.run("SELECT outbox.accept_differences('excluded')")
+    wait_repaired(pair)
+    pair.wait_equal("events")
+    assert pair.copy.value("SELECT count(*) FROM accepted JOIN excluded USING (id)") == 21
+
+
+@pytest.mark.soak
+def test_a_renamed_table_keeps_its_rows_when_one_deploy_creates_its_original_anew(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("ALTER TABLE t RENAME TO kept; INSERT INTO kept VALUES (99, 'mine')")
+    pair.deploy("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (50)", "t")
+    assert pair.copy.rows("SELECT v FROM kept WHERE id = 99") == [("mine",)]

@@ -8,12 +8,16 @@ CREATE VIEW outbox._kept_topics AS
 SELECT topic FROM outbox._difference WHERE cause = 'keys_kept';
 COMMENT ON VIEW outbox._kept_topics IS 'the topics whose keys without a row are meant to stay';
 
-CREATE FUNCTION outbox._keep_keys(its_topic text, keeps boolean) RETURNS void
-LANGUAGE sql VOLATILE STRICT SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._note_difference(its_topic, '', 'keys_kept') WHERE keeps;
-  DELETE FROM outbox._own_differences WHERE NOT keeps AND topic = its_topic COLLATE "C" AND cause = 'keys_kept';
+CREATE FUNCTION outbox._keep_keys(its_topic text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox._note_difference(its_topic, '', 'keys_kept') $$;
+COMMENT ON FUNCTION outbox._keep_keys IS 'stores that a topic has kept keys';
+
+CREATE FUNCTION outbox._forget_kept_keys(its_topic text, began_at timestamptz) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  DELETE FROM outbox._own_differences WHERE topic = its_topic COLLATE "C" AND cause = 'keys_kept' AND since < began_at
 $$;
-COMMENT ON FUNCTION outbox._keep_keys IS 'stores whether a topic has kept keys';
+COMMENT ON FUNCTION outbox._forget_kept_keys IS 'a repair that began at this time has left no key without a row';
 
 CREATE FUNCTION outbox._convert_kept_keys() RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -67,7 +71,7 @@ BEGIN
   WHERE source = captured AND description <> ALL (lasting_descriptions);
 
   DELETE FROM outbox._own_differences WHERE id = ANY (accepted.ids);
-  PERFORM outbox._keep_keys(its_topic, true) WHERE accepted.may_leave_keys;
+  PERFORM outbox._keep_keys(its_topic) WHERE accepted.may_leave_keys;
   IF accepted.may_surprise THEN
     RAISE NOTICE 'accepted for table %: %', captured::regclass, accepted.descriptions;
   END IF;

@@ -25,8 +25,12 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
        format('topic "%s" may differ from table %s: %s', finding.topic, finding.name, finding.description)
          COLLATE "default" AS message,
        CASE WHEN finding.is_tended AND NOT finding.lacks_key THEN outbox._promise_for(
-              finding.source, CASE WHEN finding.fix IS NOT NULL OR finding.may_be_kept THEN finding.kind END,
+              finding.source, CASE WHEN finding.fix IS NOT NULL OR finding.is_undecided THEN finding.kind END,
               every(finding.is_tended AND NOT finding.lacks_key) OVER (PARTITION BY finding.source))
+            WHEN finding.fix IS NULL AND finding.advice IS NULL AND finding.is_undecided AND is_followed
+              AND finding.remedy = 'repair_with_deletes'
+              THEN 'To keep its rows in the copies, call outbox.accept_differences(). The repair deletes them. '
+                   || worded.advice
             WHEN finding.fix IS NULL AND (finding.advice IS NULL OR remedy.remedy = 'decision') THEN worded.advice
             WHEN finding.fix IS NULL THEN concat(finding.advice, ' r', substr(worded.advice, 2))
             WHEN finding.lacks_key AND finding.cause = 'key_column_dropped' AND finding.is_tended_later
@@ -41,10 +45,11 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
        finding.is_tended
 FROM outbox._findings AS finding
 LEFT JOIN outbox._remedies AS remedy ON remedy.remedy = coalesce(finding.advised_remedy, finding.remedy)
+CROSS JOIN LATERAL (SELECT (parse_ident(finding.target))[1] IN (SELECT schema FROM outbox._followed_schema
+                                                                WHERE NOT is_copy) AS is_followed) AS its,
 -- Following a schema at a source allows the repair of its tables.
-LEFT JOIN LATERAL (SELECT format('SELECT outbox.allow_repair(%L); ', finding.target) AS call
-                   WHERE (parse_ident(finding.target))[1] NOT IN (SELECT schema FROM outbox._followed_schema)
-                  ) AS consent ON true,
+LATERAL (SELECT CASE WHEN NOT is_followed THEN format('SELECT outbox.allow_repair(%L); ', finding.target) END
+                  AS call) AS consent,
 LATERAL (SELECT format(remedy.call, finding.target, consent.call) AS call,
                 format(remedy.advice, finding.target, NULL, ': ' || consent.call || 'Then,') AS advice) AS worded;
 COMMENT ON VIEW outbox._worded_findings IS 'the findings, with a message and advice';

@@ -4,15 +4,17 @@
 -- `target` is the table or partition that needs the remedy. Producers read this, so it has no reasons of dead letters.
 -- `is_tended` is true if the follower removes the finding (src/follow/original/tended.sql), and `is_tended_later` if it
 -- runs the remedy once the cause has ended. `lacks_key` says that the target must get a primary key first.
+-- `is_undecided` says that it may have left keys of which nobody has said whether they are to stay.
 -- Each side has its own outbox._known_differences, since a source also shows what its next look will store.
 CREATE VIEW outbox._findings AS
 SELECT found.source, found.name, found.topic, found.cause, found.description, found.rank, found.since, found.fix,
        CASE WHEN found.remedy = 'none' THEN 'none'
             WHEN NOT found.has_key THEN 'decision'
             -- This is the gate for deleting keys, which the advice and the follower both obey. Deletes would also remove
-            -- the keys that the owner has chosen to keep, or those of another table.
+            -- the keys that the owner has chosen to keep or has yet to decide on, and those of another table.
             WHEN found.remedy = 'repair_with_deletes'
-              AND (NOT found.allows_deletes OR found.topic IN (TABLE outbox._kept_topics)) THEN 'repair'
+              AND (NOT found.allows_deletes OR found.topic IN (TABLE outbox._kept_topics)
+                   OR NOT its.is_undecided AND bool_or(its.is_undecided) OVER (PARTITION BY found.source)) THEN 'repair'
             ELSE found.remedy END AS remedy,
        found.target,
        found.advice,
@@ -26,7 +28,7 @@ SELECT found.source, found.name, found.topic, found.cause, found.description, fo
                            AND (key.is_primary OR meaning.kind = 'replaced')
                          OFFSET 0) AS lacks_key,
        meaning.kind,
-       meaning.may_be_kept,
+       its.is_undecided,
        CASE WHEN found.has_key THEN meaning.advised_remedy END AS advised_remedy
 FROM (
   SELECT source, name, topic, has_key, allows_deletes, cause, description COLLATE "C", rank, since, fix, remedy,
@@ -50,5 +52,7 @@ LEFT JOIN LATERAL (SELECT found.cause = ANY (lasting_causes) AS while_it_lasts,
                           found.cause = ANY (ended_causes) AND found.has_key AS when_ended
                    FROM outbox._tended_captures
                    WHERE source = found.source
-                   LIMIT 1) AS tended ON true;
+                   LIMIT 1) AS tended ON true,
+LATERAL (SELECT (meaning.may_be_kept AND (tended.when_ended IS NOT TRUE OR meaning.kind = 'keys_in_doubt')) IS TRUE
+                  AS is_undecided) AS its;
 COMMENT ON VIEW outbox._findings IS 'all that is wrong with each capture, and its remedy';

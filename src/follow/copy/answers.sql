@@ -51,14 +51,16 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';
 
--- The answer also counts when it is given while the schema is not followed.
+-- The answer also counts when it is given while the schema is not followed. With nothing else to accept, it can only
+-- mean rows that a person has written and that no comparison has met yet.
 CREATE FUNCTION outbox._remember_mirror_acceptance(mirrored oid, causes text[]) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   WITH accepted AS (SELECT remedy FROM outbox._mirror_causes WHERE cause = ANY (causes))
   UPDATE outbox._followed_table
   SET keeps_rows = keeps_rows OR 'repair' IN (TABLE accepted),
-      keeps_keys = keeps_keys OR 'repair_with_deletes' IN (TABLE accepted),
-      unknown_rows = CASE WHEN NOT is_users THEN unknown_rows END,
+      keeps_keys = keeps_keys OR 'repair_with_deletes' IN (TABLE accepted)
+                   OR causes IS NULL AND unexplained_at IS NULL,
+      unknown_rows = CASE WHEN NOT is_users AND causes IS NOT NULL THEN unknown_rows END,
       unexplained_at = NULL
   WHERE is_copy AND relation = mirrored;
   SELECT outbox._take_table_back(mirrored);
@@ -67,24 +69,63 @@ COMMENT ON FUNCTION outbox._remember_mirror_acceptance IS 'outbox.accept_differe
 
 -- ---- tables
 
-CREATE FUNCTION outbox._forget_renamed_tables(schema outbox._followed, only_topic text DEFAULT NULL) RETURNS void
+CREATE VIEW outbox._renamed_copies AS
+SELECT its.followed, its.topic, its.description, mirror.name AS mirror
+FROM outbox._followed_table AS its
+JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (its.followed, true)
+JOIN outbox._table_names AS named ON named.oid = its.relation
+LEFT JOIN outbox._mirror AS mirror ON mirror.target = its.relation::regclass
+WHERE its.is_copy
+  AND (its.is_created OR mirror.name IS NULL)
+  AND (named.schema, named.relname) IS DISTINCT FROM (schema.schema, its.description ->> 'name');
+COMMENT ON VIEW outbox._renamed_copies IS 'the tables that do not have the name of their description';
+
+-- A table that has another name is the user's once its mirror has ended. If the original drops and creates a table in
+-- one deploy, only the new id tells of that end.
+CREATE FUNCTION outbox._forget_if_renamed(its_followed text, its_topic text, new_id jsonb DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  PERFORM outbox._end_subscription(mirror)
+  FROM outbox._renamed_copies
+  WHERE (followed, topic) = (its_followed, its_topic) AND (mirror IS NULL OR description -> 'id' <> new_id);
+  IF FOUND THEN
+    UPDATE outbox._copies SET relation = NULL, local_name = NULL WHERE (followed, topic) = (its_followed, its_topic);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._forget_if_renamed IS 'leaves a table to the person who has renamed it to keep it';
+
+CREATE FUNCTION outbox._forget_renamed_tables(schema outbox._followed) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._forget_if_renamed(followed, topic) FROM outbox._renamed_copies WHERE followed = schema.topic
+$$;
+COMMENT ON FUNCTION outbox._forget_renamed_tables IS 'the same for all tables of a copy';
+
+-- The next repair asks about the rows that it finds without a record, and ends this if it finds none.
+CREATE FUNCTION outbox._presume_kept_rows(copy oid) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS 'UPDATE outbox._copies SET keeps_keys = true, unknown_rows = 0 WHERE relation = copy AND NOT keeps_keys';
+COMMENT ON FUNCTION outbox._presume_kept_rows IS 'a table may have kept rows, and nothing else will tell of them';
+
+CREATE FUNCTION outbox._remember_position(copy oid) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._copies
-  SET relation = NULL, local_name = NULL
-  WHERE followed = schema.topic
-    AND topic = coalesce(only_topic, topic)
-    AND NOT EXISTS (SELECT FROM outbox._mirror WHERE target = relation::regclass)
-    AND (SELECT (relnamespace, relname) IS DISTINCT FROM (schema.namespace, description ->> 'name')
-         FROM pg_class WHERE oid = relation)
+  SET resumes_at = coalesce((SELECT to_timestamp((max(last_ms) + 1) / 1000.0)
+                             FROM outbox._position JOIN outbox._mirror ON name = subscription WHERE target = copy),
+                            resumes_at)
+  WHERE relation = copy
 $$;
-COMMENT ON FUNCTION outbox._forget_renamed_tables IS 'a table that has no mirror and another name is the user''s';
+COMMENT ON FUNCTION outbox._remember_position IS 'a mirror is about to end, and a later one must append no row twice';
 
--- If the follower has not ended the earlier mirror, a person has. An empty table needs no decision.
+-- If the follower has not ended the earlier mirror, a person has. An empty table needs no decision, and neither does
+-- one to which rows are only appended.
 CREATE FUNCTION outbox._remember_new_mirror(copy oid, given_topic text) RETURNS text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  UPDATE outbox._followed_table SET is_users = (is_users OR NOT is_ended) AND outbox._has_rows(copy)
+  UPDATE outbox._followed_table
+  SET is_users = (is_users OR NOT is_ended) AND description -> 'key' <> '[]' AND outbox._has_rows(copy)
   WHERE is_copy AND relation = copy;
   RETURN coalesce(given_topic, (SELECT min(topic) FROM outbox._copies WHERE relation = copy));
 END

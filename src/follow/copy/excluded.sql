@@ -3,7 +3,8 @@
 -- The matches are stored beside each description, so a table or column stays excluded when the original renames it, for
 -- as long as its entry is in the list.
 
--- `copied` is the description that the table's mirror has. A near match stops nothing that is in it.
+-- `copied` is the description that the table's mirror has. A near match stops nothing that is in it. A name by
+-- itself is a table, since user_* must not take user_id from all other tables.
 CREATE FUNCTION outbox._match_description(schema outbox._followed_schema, read outbox._description, copied jsonb)
 RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -18,6 +19,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     FROM described
     JOIN outbox._read_entries(schema.schema, schema.exclude) ON is_column = (of_column IS NOT NULL)
     WHERE (is_exact OR is_copied IS NOT TRUE)
+      AND (NOT is_column OR cardinality(outbox._documented_form(schema.schema, entry)) = 2)
       AND outbox._name_matches(read.description ->> 'name', of_table, is_exact)
       AND outbox._name_matches(name, of_column, is_exact) IS NOT FALSE
     UNION
@@ -89,6 +91,16 @@ AS $$
 DECLARE
   named record;
 BEGIN
+  FOR named IN
+    SELECT DISTINCT attname AS entry
+    FROM outbox._schema_tables(copy)
+    JOIN pg_attribute ON attrelid = target AND attname = ANY (exclude)
+    WHERE attname NOT IN (SELECT name FROM outbox._wanted_tables WHERE name IS NOT NULL)
+  LOOP
+    RAISE WARNING USING
+      MESSAGE = format('entry %L of exclude means a table, and there is none of that name', named.entry),
+      HINT = format('For the column, write %L.', '*.' || named.entry);
+  END LOOP;
   FOR named IN
     SELECT entry, source, pattern IS NOT NULL AS is_column,
            EXISTS (SELECT FROM outbox._copies WHERE relation = source AND (is_created OR pattern IS NULL)) AS applies

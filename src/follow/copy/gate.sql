@@ -25,8 +25,7 @@ SELECT its.relation,
        its.keeps_keys OR found.has_unexplained_rows AS has_own_rows,
        its.keeps_keys OR found.has_undecided_rows
          OR coalesce(newest -> 'kept' = 'true',
-                     newest -> 'key' <> '[]'
-                       AND '{"complete": false, "sending": false}' <@ ANY (ARRAY[newest, its.description]),
+                     newest -> 'key' <> '[]' AND newest @> '{"complete": false, "sending": false}',
                      false) AS has_kept_rows
 FROM outbox._followed_table AS its
 LEFT JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (its.followed, true)
@@ -53,6 +52,14 @@ SELECT relation, is_ended, topic_state, is_users,
        NOT is_users AND NOT has_own_rows AS may_apply_tombstones
 FROM outbox._copy_facts;
 COMMENT ON VIEW outbox._gate IS 'what may be destroyed in each table of a copy; an ordinary mirror has no row';
+
+-- Another origin knows nothing of kept rows, and an original of 0.5 gives no sign of them while it is sending.
+CREATE FUNCTION outbox._forgets_kept(was jsonb, now jsonb) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT coalesce(was -> 'kept' = 'true', was -> 'key' <> '[]' AND was @> '{"complete": false, "sending": false}')
+     AND (was -> 'origin' <> now -> 'origin' OR NOT now ? 'kept' AND now @> '{"sending": true}')
+$$;
+COMMENT ON FUNCTION outbox._forgets_kept IS 'whether a new description hides kept rows that the old one has told of';
 
 CREATE FUNCTION outbox._gate_of(copy oid) RETURNS outbox._gate
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan

@@ -118,7 +118,7 @@ DECLARE
   namesake constant regclass := to_regclass(format('%I.%I', schema.schema, wanted.name));
   users regclass;
 BEGIN
-  PERFORM outbox._forget_renamed_tables(schema, wanted.topic);
+  PERFORM outbox._forget_if_renamed(wanted.followed, wanted.topic, wanted.description -> 'id');
   DELETE FROM outbox._copies
   WHERE (followed, topic) = (wanted.followed, wanted.topic)
     AND (relation IS NULL OR is_ended AND NOT is_created AND NOT is_users);
@@ -164,7 +164,8 @@ BEGIN
      OR its.is_created AND (mirror.key <> key OR subscription.code = 'key_mismatch') THEN
     PERFORM outbox._set_mirror(schema.role, quote_ident(schema.schema), its.relation, its.topic, nullif(key, '{}'),
                                CASE key WHEN '{}' THEN 'insert' ELSE 'upsert' END, NULL,
-                               CASE key WHEN '{}' THEN to_json(its.resumes_at) #>> '{}' END);
+                               CASE WHEN key = '{}' AND (NOT its.is_users OR outbox._has_rows(its.relation))
+                                    THEN to_json(its.resumes_at) #>> '{}' END);
   END IF;
   RETURN (SELECT name FROM outbox._mirror WHERE target = its.relation);
 END
@@ -214,6 +215,7 @@ BEGIN
     PERFORM outbox._check_target(its.relation, schema.role), outbox._await_batch(its.relation);
     PERFORM outbox._make_room(schema, wanted.name, its.relation), outbox._rename_copy(its.relation, wanted.name)
     WHERE its.description ->> 'name' IS DISTINCT FROM wanted.name;
+    PERFORM outbox._presume_kept_rows(its.relation) WHERE outbox._forgets_kept(its.description, wanted.description);
     SELECT * INTO is_emptied, set_aside
     FROM outbox._fit_table(its.relation, outbox._without_columns(its.description, newly_excluded), wanted.description);
   END IF;
@@ -234,19 +236,17 @@ END
 $$;
 COMMENT ON FUNCTION outbox._apply_description IS 'the task alter';
 
--- The findings end with the mirror, so rows that nobody has decided on count as kept from now on.
+-- The findings end with the mirror, so rows that nobody has decided on count as kept from now on. A person who excludes
+-- a table may go on to write to it.
 CREATE FUNCTION outbox._end_copy(its outbox._copies) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._await_batch(its.relation);
-  UPDATE outbox._copies
-  SET is_ended = true,
-      keeps_keys = keeps_keys OR EXISTS (SELECT FROM outbox._copy_facts AS facts
-                                         WHERE facts.relation = its.relation AND has_kept_rows),
-      unknown_rows = CASE WHEN keeps_keys THEN unknown_rows ELSE 0 END,
-      troubled_since = NULL,
-      resumes_at = (SELECT to_timestamp((max(last_ms) + 1) / 1000.0)
-                    FROM outbox._position JOIN outbox._mirror ON name = subscription WHERE target = its.relation)
-  WHERE (followed, topic) = (its.followed, its.topic);
+  SELECT outbox._presume_kept_rows(relation)
+  FROM outbox._copy_facts, outbox._wanted_tables AS wanted
+  WHERE (relation, wanted.followed, wanted.topic) = (its.relation, its.followed, its.topic)
+    AND (has_kept_rows OR wanted.excluded_by IS NOT NULL AND wanted.description -> 'key' <> '[]');
+  SELECT outbox._remember_position(its.relation);
+  UPDATE outbox._copies SET is_ended = true, troubled_since = NULL WHERE (followed, topic) = (its.followed, its.topic);
   SELECT outbox._end_subscription(name) FROM outbox._mirror WHERE target = its.relation;
 $$;
 COMMENT ON FUNCTION outbox._end_copy IS 'the task end; the table and its rows stay';

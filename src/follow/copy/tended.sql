@@ -16,16 +16,17 @@ JOIN outbox._mirror AS mirror ON mirror.target = its.relation
 JOIN outbox._subscription AS subscription USING (name)
 JOIN outbox._mirror_causes AS listed ON listed.is_tended,
 LATERAL (SELECT CASE WHEN its.is_large OR mirror.key = '{}' OR listed.remedy = 'none' THEN 'infinity'
-                     WHEN its.description -> 'sending' = 'true'
-                       AND coalesce(its.troubled_since, now()) > now() - interval '6 hours' THEN '-infinity'
-                     ELSE coalesce(its.repaired_at, '-infinity') END::timestamptz AS since) AS promised
+                     WHEN NOT its.description @> '{"sending": true}' THEN coalesce(its.repaired_at, '-infinity')
+                     WHEN its.troubled_since < now() - interval '6 hours' THEN 'infinity'
+                     ELSE '-infinity' END::timestamptz AS since) AS promised
 WHERE its.is_created
   AND NOT its.is_users
   AND NOT subscription.paused
   AND (NOT subscription.stopped OR subscription.code IN ('key_mismatch', 'topic_recreated', 'topic_deleted'));
 COMMENT ON VIEW outbox._tended_mirrors IS 'the mirrors that the follower looks after, and for which causes';
 
--- A field must not reach a column that the user has added, even if it has its name.
+-- A field must not reach a column that the user has added, even if it has its name. After follow => false the user
+-- adds the original's columns, and only the excluded ones are skipped.
 CREATE FUNCTION outbox._described_limits(target regclass, OUT rows_since_ms bigint, OUT users_columns smallint[])
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
@@ -33,10 +34,12 @@ BEGIN
   SELECT description ->> 'rows_since',
          ARRAY(SELECT attnum FROM pg_attribute
                WHERE attrelid = target AND attnum > 0
-                 AND followed IN (SELECT topic FROM outbox._followed_schema)
+                 AND (followed IN (SELECT topic FROM outbox._followed_schema)
+                      OR attname IN (SELECT jsonb_array_elements(excluded) ->> 'name' FROM outbox._description AS read
+                                     WHERE (read.followed, read.topic) = (its.followed, its.topic)))
                  AND attname NOT IN (SELECT jsonb_array_elements(description -> 'columns') ->> 'name'))
   INTO rows_since_ms, users_columns
-  FROM outbox._followed_table
+  FROM outbox._followed_table AS its
   WHERE relation = target AND is_created AND NOT is_ended;
 END
 $$;

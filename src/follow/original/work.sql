@@ -26,8 +26,8 @@ SELECT source,
        bool_or(is_tended AND listed.remedy = 'backfill') AS may_backfill,
        max(since) FILTER (WHERE kind = 'records_outdated') AS rewritten_at,
        array_remove(array_agg(kind), NULL) AS kinds,
-       bool_or(may_be_kept AND (NOT is_tended OR kind = 'keys_in_doubt')) IS TRUE AS has_undecided_keys,
-       bool_or(finding.remedy = 'repair_with_deletes') AS needs_deletes
+       bool_or(is_undecided) AS has_undecided_keys,
+       bool_or(finding.remedy = 'repair_with_deletes' AND NOT is_undecided) AS may_delete
 FROM outbox._findings AS finding
 LEFT JOIN outbox._causes AS listed USING (cause)
 WHERE cause <> 'secret_in_generated_column'
@@ -57,7 +57,7 @@ SELECT capture.followed, capture.source, capture.name, capture.topic, capture.tr
        coalesce(found.causes, '{}') AS causes, found.may_end_causes, found.fix, found.may_repair, found.may_backfill,
        coalesce(found.kinds, '{}') AS kinds,
        kept.keeps_keys OR found.has_undecided_keys IS TRUE AS may_have_kept_keys,
-       found.needs_deletes AND NOT found.has_undecided_keys AS may_delete
+       found.may_delete
 FROM outbox._followed_captures AS capture
 CROSS JOIN LATERAL (SELECT capture.topic IN (TABLE outbox._kept_topics) AS keeps_keys) AS kept
 LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.relation, its.is_copy)
@@ -213,6 +213,22 @@ END
 $$;
 COMMENT ON FUNCTION outbox._describe_original IS 'the tasks describe and complete';
 
+CREATE FUNCTION outbox._require_published_key(its outbox._original_states) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF EXISTS (SELECT FROM outbox._captures AS capture JOIN outbox._unique_keys AS new USING (source)
+             WHERE source = its.source AND is_primary AND capture.columns IS NOT NULL
+               AND NOT new.columns <@ (capture.columns || capture.key)) THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('the new primary key of table %s has a column that is not published', its.name),
+      DETAIL = 'Each record has the columns of the key.',
+      HINT = 'To publish that column, run: ' || its.fix;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_published_key IS 'an error if a new key would publish what columns withholds';
+
 CREATE FUNCTION outbox._begin_at_original(schema outbox._followed, task outbox._follow_task,
                                           OUT goes_on boolean, OUT has_cause boolean, OUT deletes boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -229,6 +245,7 @@ BEGIN
         IS DISTINCT FROM (task.followed, task.topic, task.work) THEN
     NULL;
   ELSIF task.work = 'recapture' THEN
+    PERFORM outbox._require_published_key(its) WHERE 'key_lost' = ANY (its.kinds);
     PERFORM outbox._run_as(schema.role_oid, its.fix);
   ELSIF task.work = 'refresh' THEN
     PERFORM outbox._run_as(schema.role_oid, format('SELECT outbox.capture(%L)', its.source));
@@ -239,7 +256,7 @@ BEGIN
   ELSIF task.work = 'accept' THEN
     DELETE FROM outbox._difference
     WHERE topic = its.topic AND cause IN (SELECT cause FROM outbox._cause_meanings WHERE kind = 'partition_gone');
-    PERFORM outbox._keep_keys(its.topic, true);
+    PERFORM outbox._keep_keys(its.topic);
   ELSIF its.is_in_doubt AND (its.is_too_large OR NOT its.has_key) THEN
     PERFORM outbox._end_doubt(its, differs => its.is_ahead);
     PERFORM outbox._differs(its.source, 'not_compared') WHERE its.has_key AND NOT its.is_ahead;

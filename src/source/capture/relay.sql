@@ -13,7 +13,8 @@ CREATE OR REPLACE FUNCTION outbox._problem_of(captured oid) RETURNS jsonb
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  IF NOT EXISTS (SELECT FROM outbox._difference JOIN outbox._topic_tables USING (topic) WHERE source = captured)
+  IF NOT EXISTS (SELECT FROM outbox._difference JOIN outbox._topic_tables USING (topic)
+                 WHERE source = captured AND cause <> 'keys_kept')
      AND NOT EXISTS (SELECT FROM outbox._causes_now(captured)) THEN
     RETURN NULL;
   END IF;

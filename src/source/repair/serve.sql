@@ -145,7 +145,7 @@ BEGIN
     -- The relay has not settled dead letters that may be the other table's.
     PERFORM outbox._note_difference(capture.topic, capture.name, 'changes_dead_at_relay')
     WHERE other IS NOT NULL AND outbox._has_dead_letters(capture.topic);
-    PERFORM outbox._keep_keys(capture.topic, false) WHERE arguments -> 1 = '0';
+    PERFORM outbox._forget_kept_keys(capture.topic, (arguments ->> 0)::timestamptz) WHERE arguments -> 1 = '0';
     RETURN QUERY SELECT ARRAY[message, advice] FROM outbox._capture_problems WHERE source = capture.source;
   END CASE;
 END
