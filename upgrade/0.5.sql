@@ -48,6 +48,15 @@ BEGIN
 END
 $$;
 
+ALTER TABLE outbox._dead_record
+  ALTER key SET STATISTICS 0, ALTER payload SET STATISTICS 0, ALTER headers SET STATISTICS 0,
+  ALTER reason SET STATISTICS 0;
+DELETE FROM pg_catalog.pg_statistic WHERE starelid = 'outbox._dead_record'::regclass;
+-- Where a role is called outbox, a person may have settled the record.
+UPDATE outbox._dead_record
+SET key = NULL, payload = NULL, headers = '{}', reason = 'SQLSTATE ' || error_code
+WHERE settled_by = 'outbox' AND pg_catalog.to_regrole('outbox') IS NULL;
+
 -- ==== after functions and views
 
 SELECT pg_catalog.pg_extension_config_dump('outbox._withheld_table', '');
