@@ -10,6 +10,7 @@ DROP FUNCTION IF EXISTS
   outbox._remember_mirror_acceptance(oid, text),
   outbox._fit_table(regclass, jsonb, jsonb);
 
+DROP FUNCTION IF EXISTS outbox._possible_secret, outbox._new_tables;
 ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
 COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 
@@ -25,7 +26,6 @@ CREATE TABLE outbox._withheld_table (
 ALTER TABLE outbox._withheld_table REPLICA IDENTITY FULL;
 COMMENT ON TABLE outbox._withheld_table IS
   'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
-DROP FUNCTION IF EXISTS outbox._possible_secret, outbox._new_tables;
 
 -- pg_monitor gets these rights after the script (outbox._grant_new_rights()). A GRANT here would make the rights of all
 -- other roles initial ones, too, which a dump leaves out. So only those of pg_monitor are recorded as initial.

@@ -82,11 +82,11 @@ COMMENT ON VIEW outbox._partial_captures IS
 
 -- The view has no rows, and only gives the functions below their type. `patterns` are those of the exact entries for
 -- the table, and `exposed` has the columns that no exclusion names. A table that has lost its trigger is not new.
-CREATE VIEW outbox._candidate AS
+CREATE VIEW outbox._judged_table AS
 SELECT NULL::oid AS relation, NULL::text AS name, NULL::text[] AS columns, NULL::text[] AS patterns,
        NULL::text[] AS exposed, NULL::boolean AS is_excluded, NULL::boolean AS is_new, NULL::boolean AS is_successor
 WHERE false;
-COMMENT ON VIEW outbox._candidate IS 'a table that is not captured, and may be withheld';
+COMMENT ON VIEW outbox._judged_table IS 'a table that is not captured, and may be withheld';
 
 CREATE FUNCTION outbox._uncaptured_in(schema_name name) RETURNS oid[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -97,7 +97,7 @@ $$;
 COMMENT ON FUNCTION outbox._uncaptured_in IS 'the tables of a schema that have no capture trigger';
 
 -- A table is new only after the first call for its schema, whose caller has chosen among the tables of that time.
-CREATE FUNCTION outbox._candidates(given outbox._captured_schema, tables oid[]) RETURNS SETOF outbox._candidate
+CREATE FUNCTION outbox._candidates(given outbox._captured_schema, tables oid[]) RETURNS SETOF outbox._judged_table
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH lost AS MATERIALIZED (SELECT source, is_successor FROM outbox._capture_states WHERE trigger IS NULL)
   SELECT oid, relname::text, columns, coalesce(declared.patterns, '{}'),
@@ -119,7 +119,7 @@ COMMENT ON FUNCTION outbox._candidates IS 'what the causes need to know of these
 -- ---- the causes
 
 -- A key that `exclude` names is an error of the call instead.
-CREATE FUNCTION outbox._causes_in_arguments(given outbox._captured_schema, candidates outbox._candidate[])
+CREATE FUNCTION outbox._causes_in_arguments(given outbox._captured_schema, candidates outbox._judged_table[])
 RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT relation, unnest('{excluded, was_excluded}'::text[]), ARRAY[name] FROM unnest(candidates) WHERE is_excluded
@@ -139,7 +139,7 @@ $$;
 COMMENT ON FUNCTION outbox._causes_in_arguments IS 'the causes that follow from the arguments of the schema';
 
 -- The suspicion of a column ends when that very column is excluded from the table, too.
-CREATE FUNCTION outbox._causes_in_past(candidates outbox._candidate[])
+CREATE FUNCTION outbox._causes_in_past(candidates outbox._judged_table[])
 RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH earlier AS MATERIALIZED (
@@ -176,7 +176,7 @@ COMMENT ON FUNCTION outbox._secret_patterns IS 'the columns that are excluded fr
 -- Migrations move secrets into new tables: they detach a partition, copy a table, or swap it with a new one. A list of
 -- `columns` also withholds harmless ones, such as created_at. So a name that another table publishes counts only if the
 -- new table has all the withheld ones.
-CREATE FUNCTION outbox._causes_in_likeness(given outbox._captured_schema, candidates outbox._candidate[])
+CREATE FUNCTION outbox._causes_in_likeness(given outbox._captured_schema, candidates outbox._judged_table[])
 RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH new AS MATERIALIZED (
@@ -225,7 +225,7 @@ COMMENT ON FUNCTION outbox._column_set IS 'the same text for a partitioned table
 
 -- No person reads the follower's result, so it is stricter. Its rules go on after follow => false, or the call that
 -- switches it on again would publish what it would have left out.
-CREATE FUNCTION outbox._causes_in_following(given outbox._captured_schema, candidates outbox._candidate[])
+CREATE FUNCTION outbox._causes_in_following(given outbox._captured_schema, candidates outbox._judged_table[])
 RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH new AS MATERIALIZED (
@@ -267,7 +267,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   uncaptured constant oid[] := outbox._uncaptured_in(given.schema);
-  candidates outbox._candidate[];
+  candidates outbox._judged_table[];
 BEGIN
   IF uncaptured = '{}' THEN
     RETURN;

@@ -103,6 +103,10 @@ IF installed = '{0,4}' THEN
                 outbox._leave_topic(regclass, text, text[]), outbox._send_truncate(regclass, outbox._definition, text);
 END IF;
 
+IF installed = '{0,5}' THEN
+  DROP FUNCTION outbox._possible_secret, outbox._new_tables;
+END IF;
+
 IF installed < '{0,6}' THEN
   CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
   COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
@@ -126,8 +130,4 @@ IF installed < '{0,6}' THEN
   ALTER TABLE outbox._withheld_table REPLICA IDENTITY FULL;
   COMMENT ON TABLE outbox._withheld_table IS
     'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
-END IF;
-
-IF installed = '{0,5}' THEN
-  DROP FUNCTION outbox._possible_secret, outbox._new_tables;
 END IF;
