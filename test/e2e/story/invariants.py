@@ -33,6 +33,7 @@ def fault_at_rest(model, stage, problems):
             return f"a promise has not come true: {problem}"
     copies = stage.copy.tables()
     for table in model.tables:
+        table.is_in_copy = bool(name_in_copy(table, copies))
         table.is_equal = table.is_copied and not (table in troubled or table.may_be_stale or model.unfollowed)
         if table.is_equal and (found := difference(table, stage.original.content(table.name), copies)):
             return f"{table.name} has no problem, but the copy {found}"

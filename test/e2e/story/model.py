@@ -33,6 +33,7 @@ class Table:
     was_limited: bool = False  # outbox may suspect a secret in a later table of this name.
     is_left_out: bool = False  # It has done so.
     is_mirrored: bool = True
+    is_in_copy: bool = False  # At the last rest the copy had a table for it.
     is_equal: bool = False  # At the last rest its copy was equal, and it had no problem.
     is_archive: bool = False  # The person has answered that the rows of dropped partitions stay.
     may_be_stale: bool = False  # The person has accepted missing or stale rows.

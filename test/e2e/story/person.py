@@ -154,9 +154,10 @@ def follow_again(story, _):
     (capture_schema if side == "original" else mirror_schema)(story, f"follow => true, topic_prefix => '{story.pair.prefix}'")
 
 
-@step(3)
+@step(4)
 def change_what_is_large(story, _):
-    story.model.large = set() if story.model.large else set(story.chance.choice([["original"], ["copy"], ["original", "copy"]]))
+    choices = [set(), {"original"}, {"copy"}, {"original", "copy"}]
+    story.model.large = story.chance.choice([sides for sides in choices if sides != story.model.large])
     for side, database in (("original", story.stage.publisher), ("copy", story.copy)):
         database.run(f"ALTER SYSTEM SET outbox.follow_max_size = '{'8kB' if side in story.model.large else '10GB'}'")
         database.run("SELECT pg_reload_conf()")
@@ -212,11 +213,15 @@ def rename_mirrored_table(story, table):
         story.copy.run(f"ALTER TABLE {table.name} RENAME TO {table.letter}_local")
 
 
-@step(12, lambda model, table: not model.unfollowed and (not table.exists or "uncaptured" in table.limits))
+def has_ended_copy(model, table):
+    return table.is_in_copy and not model.unfollowed and (not table.exists or "uncaptured" in table.limits)
+
+
+@step(12, has_ended_copy)
 def rename_ended_table(story, table):
-    if name := local_name(story, table):
-        story.model.keep(table, "renamed table", marks_in(story.copy.content(name)))
-        story.copy.run(f"ALTER TABLE {name} RENAME TO {story.new_name('kept')}")
+    name = local_name(story, table)
+    story.model.keep(table, "renamed table", marks_in(story.copy.content(name)))
+    story.copy.run(f"ALTER TABLE {name} RENAME TO {story.new_name('kept')}")
 
 
 # ---- restores

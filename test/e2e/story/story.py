@@ -16,17 +16,17 @@ MOST_DECISIONS = 12
 
 
 class Story:
-    """Each story leaves out some kinds of steps, so that the others meet more often. One in six has only ordinary ones."""
+    """Each story leaves out some kinds of steps, so that the others meet more often. One in eight has only ordinary ones."""
 
     def __init__(self, seed):
         # Which problems arise can depend on a race, so decisions must not use up the numbers of the steps.
         self.chance, self.decisions = random.Random(f"steps {seed}"), random.Random(f"decisions {seed}")
         self.format = self.chance.choice(["row", "debezium", "avro"])
         steps = steps_of(application, person, troubles)
-        if self.chance.random() < 1 / 6:
+        if self.chance.random() < 1 / 8:
             self.steps = [step for step in steps if step.is_ordinary]
         else:
-            self.steps = [step for step in steps if step.undoes or self.chance.random() < 0.6]
+            self.steps = [step for step in steps if step.undoes or self.chance.random() < 0.7]
         self.model, self.numbers = Model(), itertools.count(1)
         self.is_paused = False
 
@@ -50,7 +50,7 @@ class Story:
         is_hasty = False
         for _ in range(length):
             step = self.take_one_of([step for step in self.steps if step.is_hasty or not is_hasty])
-            is_hasty = step and step.is_hasty and self.chance.random() < (0.8 if self.is_paused else 0.4)
+            is_hasty = step and step.is_hasty and self.chance.random() < (0.8 if self.is_paused else 0.3)
             if is_hasty:
                 self.check_marks()
             elif self.chance.random() < 0.25:

@@ -21,18 +21,18 @@ def restart(story, *databases, meanwhile=lambda: None):
             story.model.let_go(table, "own column")
 
 
-@step(1.5, is_hasty=True, is_ordinary=True)
+@step(0.7, is_hasty=True, is_ordinary=True)
 def crash_original(story, _):
     """A source crashes with its relay."""
     restart(story, story.original, story.stage.publisher)
 
 
-@step(1, is_hasty=True, is_ordinary=True)
+@step(0.4, is_hasty=True, is_ordinary=True)
 def crash_copy(story, _):
     restart(story, story.copy)
 
 
-@step(2, is_hasty=True, is_ordinary=True)
+@step(1, is_hasty=True, is_ordinary=True)
 def pause_copy(story, _):
     """It is resumed before the next rest."""
     story.copy.run("SELECT outbox.pause_subscription(name) FROM outbox.subscriptions")
@@ -45,7 +45,7 @@ def topic_of(story, table):
     return topic, wait_until(lambda: story.pair.kafka.admin.list_topics(topic).topics[topic].partitions)
 
 
-@step(1, is_followed, is_hasty=True, is_ordinary=True)
+@step(0.5, is_followed, is_hasty=True, is_ordinary=True)
 def compact(story, table):
     """Kafka needs later records for that, and copies skip those of a former key."""
     kafka, (topic, partitions) = story.pair.kafka, topic_of(story, table)
