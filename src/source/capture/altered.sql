@@ -53,6 +53,7 @@ BEGIN
   made.has_key := stored.key <> '{}';
   made.compares := stored.columns IS NOT NULL OR stored.exclude <> '{}';
   made.has_unseen_columns := outbox._unseen_columns(source, stored) <> '{}';
+  made.newest_secret := outbox._newest_secret(source, stored);
   -- After a restore without privileges anybody could attach the function to a table whose casts are their own.
   IF source::text <> stored.name THEN
     made.required_owner := (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = source);
@@ -142,6 +143,9 @@ BEGIN
     RETURN true;
   ELSIF op <> 'DELETE' AND queries.has_unseen_columns THEN
     PERFORM outbox._note_unseen(queries.source, jsonb_populate_record(NULL::outbox._definition, definition), new);
+  END IF;
+  IF queries.newest_secret IS NOT NULL THEN
+    PERFORM outbox._look_at_secret(queries.source, queries.newest_secret);
   END IF;
   BEGIN
     IF op = 'INSERT' THEN
