@@ -126,7 +126,7 @@ FROM outbox._followed_source AS its,
 LATERAL (SELECT alert ->> 'code' AS code, alert ->> 'subject' AS subject,
                 to_timestamp(substring(alert ->> 'since' FROM '^[0-9]{10}')::bigint) AS since, alert ->> 'text' AS text
          FROM jsonb_path_query(its.alerts, '$[*]') AS alert
-         WHERE alert ->> 'code' IN ('follow_stopped', 'follow_failing', 'unexplained_difference')
+         WHERE alert ->> 'code' IN ('follow_stopped', 'follow_failing', 'unexplained_difference', 'possible_secret')
          UNION ALL
          SELECT 'follow_failing', NULL, its.failing_since, its.error WHERE its.error IS NOT NULL) AS told
 WHERE its.source IN (SELECT name FROM outbox._source_states() WHERE state <> 'waiting');
