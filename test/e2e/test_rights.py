@@ -20,7 +20,7 @@ FOR_PRODUCERS += ["_capture_in_schema", "_schema_tables", "_is_excluded", "_defa
 FOR_PRODUCERS += ["_check_plan", "_lock_tables", "_captured_in", "_backfill_in_schema", "avro_schema", "origin"]
 FOR_PRODUCERS += ["_reasons_to_leave_out", "_problem_of_followed", "_follow_schema"]
 VIEWS_OF_PRODUCERS = [f"outbox.{name}" for name in ("messages", "captures", "_captures", "_own_schemas")]
-VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables"]
+VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables", "outbox.captured_schemas"]
 # Everybody may call these, and they ask for the right on their released signatures.
 WITH_FOLLOW = [
     "outbox.capture_schema(text,text[],text,text,boolean,boolean,text[],text)",

@@ -315,9 +315,11 @@ OF_PRODUCERS |= {"allow_repair", "_send_former_key", "SELECT on _agents", "SELEC
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "_consents", "_own_order", "_leaving_backlog")}
 OF_PRODUCERS |= {"SELECT on _lasting_causes", "SELECT on _local_causes"}
 SHOW_ONLY_NAMES = {"avro_schema", "_declared_for", "_declared_meanwhile", "_reasons_to_leave_out", "_problem_of_followed"}
-SHOW_ONLY_NAMES |= {"_promise_for"}
+SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower"}
+OF_MONITORS |= {"_problem_of_followed", *(f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "captured_schemas"))}
+OF_PRODUCERS |= OF_MONITORS
 STEPS = "SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^_' AND NOT prosecdef"
 
 

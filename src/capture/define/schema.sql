@@ -185,7 +185,9 @@ BEGIN
   is_first_call := NOT FOUND;
   changed := outbox._check_plan(given, namespace);
   PERFORM outbox._prepare_in_schema(p.source, p.topic, p.format, CASE WHEN NOT p.is_captured THEN given.keyless END, p.exclude)
-  FROM outbox._plan_schema(given, namespace) p WHERE p.format = 'avro' AND p.source = ANY (changed);
+  FROM outbox._plan_schema(given, namespace) p
+  WHERE (given.format = 'avro' OR EXISTS (SELECT FROM outbox._captures WHERE format = 'avro'))
+    AND p.format = 'avro' AND p.source = ANY (changed);
   busy := outbox._lock_tables(changed, 'SHARE ROW EXCLUSIVE');
   -- A migration may have renamed a column while we waited.
   PERFORM outbox._check_exclude(namespace, new_entries);

@@ -133,7 +133,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WHERE NOT given.keyless AND outbox._key_names_in(relation) = '{}'
   UNION ALL
   SELECT relation, 'key_excluded', ARRAY[name]
-  FROM outbox._listed_columns(given, ARRAY(SELECT relation FROM unnest(candidates)))
+  FROM outbox._listed_columns(given, ARRAY(SELECT relation FROM unnest(candidates) WHERE given.exclude_future <> '{}'))
   WHERE entry = ANY (given.exclude_future) AND name = ANY (outbox._key_names_in(relation))
 $$;
 COMMENT ON FUNCTION outbox._causes_in_arguments IS 'the causes that follow from the arguments of the schema';
@@ -166,10 +166,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   FROM outbox._read_entries(given.schema::text COLLATE "default", given.exclude || given.exclude_future)
   WHERE is_exact AND of_column <> '*' AND of_table <> given.schema
   UNION
-  SELECT unnest(exclude) COLLATE "default", false
-  FROM outbox._captures
-  JOIN outbox._table_names ON oid = source
-  WHERE schema = given.schema
+  SELECT unnest(exclude) COLLATE "default", false FROM outbox._captures_in(given.schema)
 $$;
 COMMENT ON FUNCTION outbox._secret_patterns IS 'the columns that are excluded from any table of a schema';
 
@@ -181,26 +178,26 @@ RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH new AS MATERIALIZED (
     SELECT * FROM unnest(candidates) WHERE NOT is_excluded AND (is_new OR is_successor AND given.left_out IS NOT NULL)),
+  partial AS MATERIALIZED (TABLE outbox._partial_captures),
   model (name, cause, columns) AS MATERIALIZED (
     SELECT name, 'excluded', columns FROM unnest(candidates)
     WHERE is_excluded OR relation IN (SELECT relation FROM outbox._remembered_causes
                                       WHERE cause IN ('was_excluded', 'renamed', 'nearly_excluded'))
     UNION
-    SELECT relname, cause, subjects FROM outbox._partial_captures JOIN outbox._table_names ON oid = relation
-    WHERE schema = given.schema
+    SELECT relname, cause, subjects FROM partial JOIN outbox._table_names ON oid = relation WHERE schema = given.schema
     UNION
     SELECT name, cause, subjects FROM outbox._withheld_table
     WHERE schema = given.schema AND cause IN ('chose_columns', 'chose_rows')),
   secret_column AS (
     SELECT relation, exposed_name, is_listed
     FROM new, unnest(exposed) AS exposed_name, outbox._secret_patterns(given)
-    WHERE outbox._is_excluded(exposed_name, ARRAY[pattern])
+    WHERE EXISTS (TABLE new) AND outbox._is_excluded(exposed_name, ARRAY[pattern])
     UNION ALL
     SELECT relation, exposed_name, false
     FROM new, unnest(exposed) AS exposed_name
     JOIN model ON cause = 'chose_columns' AND exposed_name = ANY (model.columns)
     WHERE new.columns @> model.columns
-       OR exposed_name NOT IN (SELECT name FROM outbox._published_columns WHERE schema = given.schema))
+       OR exposed_name NOT IN (SELECT name FROM outbox._published_columns(given.schema)))
   SELECT relation, CASE cause WHEN 'excluded' THEN 'like_excluded' ELSE 'like_conditioned' END,
          ARRAY[min(model.name)]
   FROM new
@@ -235,8 +232,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WHERE given.left_out IS NOT NULL AND (is_new OR is_successor)
        OR relation IN (SELECT relation FROM outbox._remembered_causes WHERE cause = 'new_owner')),
   followed AS (SELECT role, owners FROM outbox._followed_schema WHERE schema = given.schema AND NOT is_copy),
-  captured AS (SELECT oid, relkind, relowner, relnamespace FROM outbox._captures JOIN pg_class ON oid = source
-               WHERE trigger IS NOT NULL)
+  captured AS (SELECT oid, relkind, relowner, relnamespace FROM pg_class
+               WHERE oid = ANY (ARRAY(SELECT source FROM outbox._captures WHERE trigger IS NOT NULL)))
   SELECT relation, 'row_security', '{}'::text[] FROM new WHERE relrowsecurity
   UNION ALL
   SELECT relation, 'foreign_owner', ARRAY[relowner::regrole::text, role] FROM new, followed

@@ -62,25 +62,46 @@ $$;
 COMMENT ON FUNCTION outbox._declared_exclusions IS
   'what the lists exclude from each table of a schema, with the near matches in the tables that are not captured';
 
-CREATE VIEW outbox._published_columns AS
-SELECT named.schema, named.relname, capture.source, capture.topic, attname::text COLLATE "default" AS name,
-       atttypid AS type
-FROM outbox._captures AS capture
-JOIN outbox._table_names AS named ON named.oid = capture.source
-JOIN pg_catalog.pg_attribute ON attrelid = capture.source
-WHERE attnum > 0
-  AND NOT attisdropped
-  AND capture.trigger IS NOT NULL
-  AND (capture.columns IS NULL OR attname = ANY (capture.columns || capture.key))
-  AND (capture.exclude = '{}' OR NOT outbox._is_excluded(attname, capture.exclude));
-COMMENT ON VIEW outbox._published_columns IS 'the columns of captured tables that are not withheld';
+-- At a source, each row of outbox._captures takes work. In a join with the catalogs, whose statistics are old during a
+-- migration, the planner would do that work again for each table.
+CREATE FUNCTION outbox._captures_in(schema_name name, column_pattern text DEFAULT '')
+RETURNS TABLE (source oid, relname text, topic text, named_columns text[], exclude text[])
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  FOR source, relname IN
+    SELECT oid, named.relname
+    FROM outbox._table_names AS named
+    WHERE schema = schema_name
+      AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = named.oid AND attname ~* column_pattern OFFSET 0)
+  LOOP
+    SELECT capture.topic, CASE WHEN columns IS NOT NULL THEN columns || key END, capture.exclude
+    INTO topic, named_columns, exclude
+    FROM outbox._captures AS capture
+    WHERE capture.source = _captures_in.source AND trigger IS NOT NULL;
+    CONTINUE WHEN NOT FOUND;
+    RETURN NEXT;
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._captures_in IS 'the tables of a schema that have a capture trigger, and a matching column';
+
+CREATE FUNCTION outbox._published_columns(schema_name name, name_pattern text DEFAULT '')
+RETURNS TABLE (source oid, relname text, topic text, name text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT source, relname, topic, name
+  FROM outbox._captures_in(schema_name, name_pattern), unnest(outbox._names_in(source)) AS name
+  WHERE name ~* name_pattern
+    AND (named_columns IS NULL OR name = ANY (named_columns))
+    AND (exclude = '{}' OR NOT outbox._is_excluded(name, exclude))
+$$;
+COMMENT ON FUNCTION outbox._published_columns IS 'the columns of a schema that are published and match an expression';
 
 CREATE FUNCTION outbox._warn_of_near_misses(given outbox._captured_schema) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-  captured constant oid[] := ARRAY(SELECT source FROM outbox._captures JOIN outbox._table_names ON oid = source
-                                   WHERE schema = given.schema AND trigger IS NOT NULL);
+  captured constant oid[] := ARRAY(SELECT source FROM outbox._captures_in(given.schema));
   missed record;
 BEGIN
   FOR missed IN
@@ -90,11 +111,10 @@ BEGIN
           JOIN pg_class ON oid = ANY (captured) AND outbox._name_matches(relname, of_table, exactly => false)
           WHERE of_column IS NULL AND NOT is_exact
           UNION
-          SELECT entry, relname || '.' || listed.name COLLATE "default"
-          FROM outbox._listed_columns(given, captured) AS listed,
-               LATERAL (SELECT relname FROM outbox._published_columns
-                        WHERE source = listed.relation AND name = listed.name OFFSET 0) AS published
-          WHERE NOT is_exact) AS near (entry, form)
+          SELECT entry, (SELECT relname FROM pg_class WHERE oid = relation) || '.' || name COLLATE "default"
+          FROM outbox._listed_columns(given, captured)
+          WHERE NOT is_exact AND (relation, name) IN (SELECT source, name FROM outbox._published_columns(given.schema))
+         ) AS near (entry, form)
     GROUP BY entry
     ORDER BY entry
   LOOP

@@ -45,14 +45,17 @@ COMMENT ON FUNCTION outbox._exclude_from_next_capture IS 'makes a later capture 
 
 -- A dump finds the table by its name.
 CREATE FUNCTION outbox._pass_causes(renamed oid, schema_name name, table_name name) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
   INSERT INTO outbox._withheld_table
   SELECT schema_name, table_name, renamed, outbox._role_id_prefix(), cause, subjects, false
   FROM (TABLE outbox._remembered_causes UNION TABLE outbox._partial_captures) AS known
   JOIN outbox._withholding_cause_list USING (cause)
   WHERE relation = renamed AND lasts
   EXCEPT
-  TABLE outbox._withheld_table
+  TABLE outbox._withheld_table;
+END
 $$;
 COMMENT ON FUNCTION outbox._pass_causes IS 'keeps the lasting causes of a table for the name that it has or will have';
 

@@ -21,11 +21,13 @@ DECLARE
   here constant text := outbox._role_id_prefix();
   namespace constant oid := to_regnamespace(quote_ident(given.schema));
 BEGIN
-  WITH found AS MATERIALIZED (
+  WITH causes AS MATERIALIZED (
+    SELECT *, false AS is_captured FROM outbox._withholding_causes(given)
+    UNION ALL
+    SELECT *, true FROM outbox._partial_captures),
+  found AS MATERIALIZED (
     SELECT given.schema, relname, relation, here, cause, subjects, bool_and(is_captured)
-    FROM (SELECT *, false AS is_captured FROM outbox._withholding_causes(given)
-          UNION ALL
-          SELECT *, true FROM outbox._partial_captures) AS causes
+    FROM causes
     JOIN pg_class ON oid = relation
     WHERE relnamespace = namespace
     GROUP BY relname, relation, cause, subjects),

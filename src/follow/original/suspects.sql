@@ -3,12 +3,14 @@
 -- exist, and each later one raises the alert possible_secret once.
 
 -- A topic outlasts a rename and a restore of its table, so it identifies the column.
-CREATE VIEW outbox._suspect_columns AS
-SELECT schema, topic, name, topic || ' ' || name AS id, relname || '.' || name AS entry
-FROM outbox._published_columns
-WHERE name ~* '(password|passwd|secret|token|(api|private|secret|session)_?key)(_?(hash|digest))?$'
-  AND type <> 'boolean'::regtype;
-COMMENT ON VIEW outbox._suspect_columns IS 'the published columns that look like secrets';
+CREATE FUNCTION outbox._suspect_columns(schema_name name) RETURNS TABLE (topic text, name text, id text, entry text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT topic, name, topic || ' ' || name, relname || '.' || name
+  FROM outbox._published_columns(schema_name,
+                                 '(password|passwd|secret|token|(api|private|secret|session)_?key)(_?(hash|digest))?$')
+  WHERE (SELECT atttypid FROM pg_attribute WHERE attrelid = source AND attname = name) <> 'boolean'::regtype
+$$;
+COMMENT ON FUNCTION outbox._suspect_columns IS 'the published columns that look like secrets';
 
 -- Version 0.5 has stored no suspects. The columns that it has described count as reported.
 CREATE FUNCTION outbox._note_suspects(schema_name name, raises_alert boolean) RETURNS void
@@ -20,14 +22,13 @@ DECLARE
 BEGIN
   SELECT coalesce(jsonb_object_agg(id, coalesce(known -> id, jsonb_build_object('entry', entry, 'since', since))), '{}')
   INTO present
-  FROM outbox._suspect_columns AS suspect
+  FROM outbox._suspect_columns(schema_name) AS suspect
   LEFT JOIN LATERAL (
     SELECT now() AS since
     WHERE raises_alert
       AND (known IS NOT NULL
            OR NOT EXISTS (SELECT FROM outbox._originals WHERE topic = suspect.topic AND suspect.name = ANY (names)))
-  ) AS alert ON true
-  WHERE schema = schema_name;
+  ) AS alert ON true;
   UPDATE outbox._captured_schema SET suspects = present
   WHERE schema = schema_name AND suspects IS DISTINCT FROM present;
 END
@@ -39,7 +40,7 @@ CREATE FUNCTION outbox._warn_of_secrets(schema_name name) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-  entries constant text[] := ARRAY(SELECT entry FROM outbox._suspect_columns WHERE schema = schema_name ORDER BY 1);
+  entries constant text[] := ARRAY(SELECT entry FROM outbox._suspect_columns(schema_name) ORDER BY entry COLLATE "C");
 BEGIN
   PERFORM outbox._note_suspects(schema, raises_alert => since <> now())
   FROM outbox._followed_schema
