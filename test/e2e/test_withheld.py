@@ -70,9 +70,9 @@ def test_an_entry_holds_for_a_table_that_has_got_its_old_name_back(either, closi
     assert [database.sent("t"), database.sent("u")] == ["}", ',"ssn":null}']
 
 
-def test_a_column_that_was_seen_under_an_excluded_name_stays_out_through_several_renames(either, closing):
+def test_a_column_that_was_filled_under_an_excluded_name_stays_out_through_quick_renames(either, closing):
     database = closing(Database(*either))
-    database.run(f"{T}; ALTER TABLE t ADD a text; SELECT outbox.capture_schema('public', exclude_future => '{{t.ssn}}')")
-    database.run("ALTER TABLE t RENAME a TO b; ALTER TABLE t ADD ssn text; SELECT outbox.accept_differences('t')")
-    database.run("ALTER TABLE t RENAME ssn TO number")
+    database.run(f"{T}; ALTER TABLE t ADD a text; SELECT outbox.capture_schema('public', exclude_future => '{{t.ssn, PIN}}')")
+    database.run("""ALTER TABLE t RENAME a TO b; ALTER TABLE t ADD ssn text, ADD pin text; INSERT INTO t VALUES (1, 'b', 's', 'p');
+                    ALTER TABLE t RENAME ssn TO number; ALTER TABLE t RENAME pin TO code""")
     assert database.sent("t") == ',"b":null}'
