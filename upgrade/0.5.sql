@@ -76,3 +76,7 @@ COMMENT ON TRIGGER schema_call ON outbox._captured_schema IS 'is the last step o
 
 SELECT outbox._convert_kept_keys();
 DROP VIEW IF EXISTS outbox._tended_mirror_cause_list;
+
+UPDATE outbox._dead_letter
+SET key = NULL, payload = '', headers = headers || '{"outbox-omitted": "payload"}'
+WHERE discard_reason = outbox._replaced_reason();

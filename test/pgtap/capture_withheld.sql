@@ -56,6 +56,24 @@ SELECT is(pg_temp.captured_after($$DROP TABLE u; SELECT outbox.capture_schema('c
 SELECT is(pg_temp.captured_after($$SELECT outbox.capture_schema('c', '{accounts.iban}')$$), 'accounts plain t',
   'an entry for that column lets it in');
 
+CREATE SCHEMA d CREATE TABLE cards (number integer PRIMARY KEY) CREATE TABLE u (id integer PRIMARY KEY, ssn text)
+                CREATE TABLE tags (tag text PRIMARY KEY, created date) CREATE TABLE t (id integer PRIMARY KEY, created date);
+SET search_path = d, public;
+SELECT outbox.capture('u', exclude => '{ssn}'), outbox.capture('tags', columns => '{tag}') \g /dev/null
+SELECT outbox.capture_schema('d', '{cards}', exclude_future => '{emails, audit_*}', follow => true) \g /dev/null
+CREATE TABLE cards_v2 (LIKE cards INCLUDING ALL);
+CREATE TABLE people (LIKE u INCLUDING ALL);
+CREATE TABLE guarded (guarded integer PRIMARY KEY);
+ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+CREATE TABLE unguarded (LIKE guarded INCLUDING ALL);
+CREATE TABLE emails (body text PRIMARY KEY);
+ALTER TABLE emails RENAME TO letters;
+CREATE TABLE audit_log (line integer PRIMARY KEY);
+CREATE TABLE plain (audit_id integer PRIMARY KEY, email text, created date);
+SELECT is(pg_temp.captured_after($$DROP TABLE cards, u; SELECT outbox.capture_schema('d')$$), 'plain t tags',
+  'a copy is left out although its model is dropped or has only row security, and so is a table that is renamed at once');
+SELECT is((SELECT exclude FROM outbox.captures WHERE source = 'plain'::regclass), '{}', 'an entry for a table withholds no column');
+
 -- ---- columns
 
 CREATE SCHEMA n CREATE TABLE users (id integer PRIMARY KEY);

@@ -135,6 +135,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SET (exclude, topic_prefix, format, keyless, hidden, exclude_future)
     = (excluded.exclude, excluded.topic_prefix, excluded.format, excluded.keyless, excluded.hidden,
        excluded.exclude_future);
+  UPDATE outbox._withheld_table AS withheld SET schema = $1 WHERE withheld.schema = old_name;
   SELECT outbox._keep_exclusions($1, ended.relname, kept.exclude, kept.renamed)
   FROM outbox._ended_capture ended, outbox._exclusions_in(ended.arguments) kept WHERE ended.schema = old_name;
   SELECT outbox._name_differs(n.oid) FROM outbox._table_names n JOIN outbox._captured m USING (schema, relname) WHERE n.schema = $1 AND n.oid <> m.source

@@ -147,6 +147,12 @@ BEGIN
       HINT = format('Exclude it from %s first. If it may be published, run: '
                     'SELECT outbox.capture(%2$L, exclude => ''{}'', keyless => true); SELECT outbox.uncapture(%2$L);',
                     parent::regclass, partition::regclass);
+  ELSIF EXISTS (SELECT FROM outbox._remembered_causes JOIN outbox._withholding_cause_list USING (cause)
+                WHERE relation = partition AND lasts AND cause <> 'uncaptured') THEN
+    RAISE WARNING USING
+      MESSAGE = format('table %s was withheld, in whole or in part, and is published with %s from now on',
+                       partition::regclass, parent::regclass),
+      HINT = 'Unless that is wanted, roll back.';
   END IF;
 END
 $$;

@@ -261,15 +261,23 @@ DECLARE
   schema_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = schema);
   tables regclass[];
   busy regclass[];
+  was_followed boolean;
 BEGIN
   -- outbox.capture_schema() also locks this row before the tables.
-  PERFORM FROM outbox._own_schemas AS own WHERE own.schema = schema_name FOR UPDATE;
+  SELECT left_out IS NOT NULL INTO was_followed FROM outbox._own_schemas AS own WHERE own.schema = schema_name
+  FOR UPDATE;
   tables := outbox._captured_in(schema, false);
   busy := outbox._lock_tables(tables, 'ACCESS EXCLUSIVE');
-  UPDATE outbox._own_schemas AS own SET exclude = '{}', exclude_future = '{}', left_out = NULL
+  UPDATE outbox._own_schemas AS own SET exclude = '{}', exclude_future = '{}'
   WHERE own.schema = schema_name AND busy = '{}';
+  -- These tables are not uncaptured one by one, so a later call for the schema takes them again.
+  UPDATE outbox._own_schemas AS own SET left_out = NULL WHERE own.schema = schema_name;
   PERFORM outbox.uncapture(captured) FROM unnest(tables) AS captured WHERE captured <> ALL (busy);
-  DELETE FROM outbox._own_schemas AS own WHERE own.schema = schema_name AND busy = '{}';
+  IF busy = '{}' THEN
+    DELETE FROM outbox._own_schemas AS own WHERE own.schema = schema_name;
+  ELSIF was_followed THEN
+    PERFORM outbox._follow_schema(schema_name, false, NULL);
+  END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox.uncapture_schema IS 'stops publishing the changes of all tables of a schema';

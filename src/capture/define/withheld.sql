@@ -33,7 +33,7 @@ VALUES
    'exclude.'),
   ('withheld_partition', 53, true, true,
    'It may hold a secret: its partition %s was withheld, in whole or in part. Call outbox.capture() for it.'),
-  ('row_security', 60, true, false,
+  ('row_security', 42, true, false,
    'It has or had row-level security. To publish all its rows, call outbox.capture() for it.'),
   ('foreign_owner', 61, false, false,
    'Its owner %s is not among the roles of %I, who follows the schema. Call outbox.capture() for it.'),
@@ -167,12 +167,31 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WHERE is_exact AND of_column <> '*' AND of_table <> given.schema
   UNION
   SELECT unnest(exclude) COLLATE "default", false FROM outbox._captures_in(given.schema)
+  UNION
+  SELECT unnest(subjects), false FROM outbox._withheld_table WHERE schema = given.schema AND cause = 'had_secrets'
 $$;
 COMMENT ON FUNCTION outbox._secret_patterns IS 'the columns that are excluded from any table of a schema';
 
+-- A copy of a table does not inherit its row security, and neither does a detached partition. But many small tables
+-- have the same columns, so for this cause they prove nothing if a published table has them too.
+CREATE FUNCTION outbox._secret_tables(given outbox._captured_schema, excluded oid[]) RETURNS SETOF oid
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT oid
+  FROM unnest(outbox._uncaptured_in(given.schema)) AS uncaptured (oid)
+  JOIN pg_class USING (oid)
+  WHERE oid = ANY (excluded)
+     OR oid IN (SELECT relation FROM outbox._remembered_causes
+                WHERE cause IN ('was_excluded', 'renamed', 'nearly_excluded'))
+     OR given.left_out IS NOT NULL
+        AND (relrowsecurity
+             OR relkind = 'p' AND oid IN (SELECT relation FROM outbox._remembered_causes WHERE cause = 'uncaptured'))
+        AND outbox._names_in(oid) NOT IN (SELECT outbox._names_in(source) FROM outbox._captures_in(given.schema))
+$$;
+COMMENT ON FUNCTION outbox._secret_tables IS 'the withheld tables whose columns make a new table suspect';
+
 -- Migrations move secrets into new tables: they detach a partition, copy a table, or swap it with a new one. A list of
 -- `columns` also withholds harmless ones, such as created_at. So a name that another table publishes counts only if the
--- new table has all the withheld ones.
+-- new table has all columns of that capture's table.
 CREATE FUNCTION outbox._causes_in_likeness(given outbox._captured_schema, candidates outbox._judged_table[])
 RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -181,8 +200,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   partial AS MATERIALIZED (TABLE outbox._partial_captures),
   model (name, cause, columns) AS MATERIALIZED (
     SELECT name, 'excluded', columns FROM unnest(candidates)
-    WHERE is_excluded OR relation IN (SELECT relation FROM outbox._remembered_causes
-                                      WHERE cause IN ('was_excluded', 'renamed', 'nearly_excluded'))
+    WHERE relation IN (SELECT outbox._secret_tables(given, ARRAY(SELECT relation FROM unnest(candidates)
+                                                                 WHERE is_excluded)))
+    UNION
+    SELECT name, 'excluded', subjects FROM outbox._withheld_table WHERE schema = given.schema AND cause = 'had_columns'
     UNION
     SELECT relname, cause, subjects FROM partial JOIN outbox._table_names ON oid = relation WHERE schema = given.schema
     UNION
@@ -196,7 +217,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT relation, exposed_name, false
     FROM new, unnest(exposed) AS exposed_name
     JOIN model ON cause = 'chose_columns' AND exposed_name = ANY (model.columns)
-    WHERE new.columns @> model.columns
+    WHERE new.columns @> (model.columns || ARRAY(SELECT unnest(outbox._names_in(oid)) FROM outbox._table_names
+                                                 WHERE (schema, relname) = (given.schema, model.name::name)))
        OR exposed_name NOT IN (SELECT name FROM outbox._published_columns(given.schema)))
   SELECT relation, CASE cause WHEN 'excluded' THEN 'like_excluded' ELSE 'like_conditioned' END,
          ARRAY[min(model.name)]

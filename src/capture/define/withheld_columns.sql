@@ -24,11 +24,13 @@ $$;
 COMMENT ON FUNCTION outbox._key_names_in IS 'the columns of a table''s primary key, if a capture can use it';
 
 -- `names` stands for the columns of the tables, if it is passed. Many tables share a name, which is compared only once.
+-- A name by itself means a column only if it matches no table, and then no plural: emails is not the column email.
 CREATE FUNCTION outbox._listed_columns(given outbox._captured_schema, tables oid[], names text[] DEFAULT NULL)
 RETURNS TABLE (relation oid, name text, entry text, is_exact boolean)
 LANGUAGE sql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH RECURSIVE readings AS MATERIALIZED (
-    SELECT * FROM outbox._read_entries(given.schema::text COLLATE "default", given.exclude || given.exclude_future)
+    SELECT *, entry ~ '^[[:alnum:]_*"]+$' AS is_bare
+    FROM outbox._read_entries(given.schema::text COLLATE "default", given.exclude || given.exclude_future)
     WHERE of_column IS NOT NULL AND (is_exact OR entry = ANY (given.exclude_future))),
   lineage (relation, ancestor) AS (
     SELECT relation, relation FROM unnest(tables) AS relation WHERE EXISTS (TABLE readings)
@@ -38,7 +40,14 @@ LANGUAGE sql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off 
     SELECT name, array_agg(relation) AS relations, array_agg(ancestor) AS ancestors
     FROM lineage, unnest(coalesce(names, outbox._names_in(relation))) AS name
     GROUP BY name),
-  matched AS MATERIALIZED (SELECT * FROM columns JOIN readings ON outbox._name_matches(name, of_column, is_exact))
+  matched AS MATERIALIZED (
+    SELECT *
+    FROM columns
+    JOIN readings ON outbox._name_matches(name, of_column, is_exact)
+    WHERE NOT is_bare
+       OR replace(name, '_', '') ILIKE translate(of_column, '*_', '%')
+          AND NOT EXISTS (SELECT FROM outbox._table_names
+                          WHERE schema = given.schema AND outbox._is_excluded(relname, ARRAY[of_column])))
   SELECT relation, name, min(entry), bool_or(is_exact)
   FROM matched, unnest(relations, ancestors) AS having_it (relation, ancestor)
   WHERE outbox._name_matches((SELECT relname FROM pg_class WHERE oid = ancestor), of_table, is_exact)
@@ -46,7 +55,8 @@ LANGUAGE sql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off 
 $$;
 COMMENT ON FUNCTION outbox._listed_columns IS 'the columns of these tables that an entry matches, exactly or nearly';
 
--- A key cannot be left out, so withheld.sql leaves out the table for it.
+-- A key cannot be left out, so withheld.sql leaves out the table for it. A column that a followed topic has had is not
+-- new, although its table may be.
 CREATE FUNCTION outbox._declared_exclusions(given outbox._captured_schema, uncaptured oid[])
 RETURNS TABLE (relation oid, patterns text[], is_excluded boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -55,8 +65,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
         FROM outbox._exclusions(to_regnamespace(quote_ident(given.schema)), given.exclude || given.exclude_future)
         UNION ALL
         SELECT relation, name
-        FROM outbox._listed_columns(given, uncaptured)
-        WHERE NOT is_exact AND name <> ALL (outbox._key_names_in(relation))) AS declared
+        FROM outbox._listed_columns(given, uncaptured) AS listed
+        WHERE NOT is_exact AND name <> ALL (outbox._key_names_in(relation))
+          AND NOT EXISTS (SELECT FROM outbox._followed_table
+                          WHERE topic = given.topic_prefix || outbox._default_topic(listed.relation)
+                            AND listed.name = ANY (names))) AS declared
   GROUP BY source
 $$;
 COMMENT ON FUNCTION outbox._declared_exclusions IS

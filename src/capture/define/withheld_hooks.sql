@@ -50,7 +50,13 @@ AS $$
 BEGIN
   INSERT INTO outbox._withheld_table
   SELECT schema_name, table_name, renamed, outbox._role_id_prefix(), cause, subjects, false
-  FROM (TABLE outbox._remembered_causes UNION TABLE outbox._partial_captures) AS known
+  FROM (TABLE outbox._remembered_causes UNION TABLE outbox._partial_captures
+        UNION
+        SELECT oid, 'was_excluded', ARRAY[relname::text COLLATE "default"]
+        FROM outbox._captured_schema
+        JOIN outbox._table_names USING (schema),
+             outbox._matching_entries(schema, exclude_future, relname)
+        WHERE oid = renamed AND is_exact AND NOT EXISTS (SELECT FROM outbox._captured WHERE source = oid)) AS known
   JOIN outbox._withholding_cause_list USING (cause)
   WHERE relation = renamed AND lasts
   EXCEPT

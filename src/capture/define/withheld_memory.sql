@@ -14,6 +14,9 @@ COMMENT ON VIEW outbox._withheld_reasons IS 'why each table was left out when it
 
 -- One statement reads and writes, so it cannot delete the row of an outbox.uncapture() that commits meanwhile. A table
 -- that has become a partition, or has left the schema, is not judged here and keeps its rows.
+--
+-- A deploy may copy a table and drop it. So the rows 'had_columns' and 'had_secrets' keep what is needed to know the
+-- copy, until the next judgement. They withhold nothing by themselves.
 CREATE FUNCTION outbox._note_withheld(given outbox._captured_schema) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
@@ -21,8 +24,15 @@ DECLARE
   here constant text := outbox._role_id_prefix();
   namespace constant oid := to_regnamespace(quote_ident(given.schema));
 BEGIN
-  WITH causes AS MATERIALIZED (
-    SELECT *, false AS is_captured FROM outbox._withholding_causes(given)
+  WITH withheld AS MATERIALIZED (SELECT * FROM outbox._withholding_causes(given)),
+  causes AS MATERIALIZED (
+    SELECT *, false AS is_captured FROM withheld
+    UNION ALL
+    SELECT secret, 'had_columns', outbox._names_in(secret), false
+    FROM outbox._secret_tables(given, ARRAY(SELECT relation FROM withheld WHERE cause = 'excluded')) AS secret
+    WHERE EXISTS (TABLE withheld)
+    UNION ALL
+    SELECT source, 'had_secrets', exclude, true FROM outbox._captures_in(given.schema) WHERE exclude <> '{}'
     UNION ALL
     SELECT *, true FROM outbox._partial_captures),
   found AS MATERIALIZED (

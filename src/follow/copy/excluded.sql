@@ -77,6 +77,15 @@ END
 $$;
 COMMENT ON FUNCTION outbox._apply_exclude IS 'stores what a copy excludes of one described table';
 
+-- After follow => false the list is stored with the mirrors, of which there may be none.
+CREATE FUNCTION outbox._matched_entries(schema_name name) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT array_agg(DISTINCT entry)
+  FROM outbox._description, jsonb_to_recordset(excluded) AS (entry text)
+  WHERE followed = (SELECT topic FROM outbox._followed_schema WHERE schema = schema_name AND is_copy)
+$$;
+COMMENT ON FUNCTION outbox._matched_entries IS 'the entries that have excluded something from a copy, or NULL';
+
 CREATE FUNCTION outbox._without_columns(description jsonb, names text[]) RETURNS jsonb
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT description || jsonb_build_object('columns', ARRAY(

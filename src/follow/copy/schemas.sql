@@ -101,9 +101,9 @@ BEGIN
     SELECT min(mirror.exclude) AS exclude, min(mirror.topic_prefix) AS prefix INTO earlier
     FROM outbox._mirror AS mirror
     JOIN outbox._schema_tables(copy) USING (target);
-    exclude := coalesce(exclude, its.exclude, earlier.exclude);
     PERFORM outbox._take_mirrors(caller, its);
     PERFORM outbox._begin_following(caller, schema_name, true, coalesce(prefix, its.topic_prefix, earlier.prefix, ''));
+    exclude := coalesce(exclude, its.exclude, earlier.exclude, outbox._matched_entries(schema_name));
     IF its.topic IS NULL THEN
       RAISE NOTICE 'the tables of schema % are created and filled in the background', copy
       USING HINT = 'See outbox.mirrors and outbox.followed_schemas.';

@@ -111,7 +111,6 @@ IF installed < '{0,6}' THEN
   CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
   COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
   INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
-  ALTER TABLE IF EXISTS outbox._followed_table ADD is_users boolean NOT NULL DEFAULT false, ADD unknown_rows bigint;
   ALTER TYPE outbox._queries ADD ATTRIBUTE newest_secret integer;
 
   -- src/capture/define/captures.sql explains these.

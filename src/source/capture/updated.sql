@@ -19,3 +19,10 @@ END IF;
 IF installed = '{0,5}' THEN
   PERFORM outbox._convert_kept_keys();
 END IF;
+
+IF installed < '{0,6}' THEN
+  INSERT INTO outbox._withheld_table
+  SELECT schema, relname, relation, outbox._role_id_prefix(), cause, subjects, true
+  FROM outbox._partial_captures
+  JOIN outbox._table_names ON oid = relation;
+END IF;

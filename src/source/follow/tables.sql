@@ -44,3 +44,7 @@ IF installed < '{0,5}' THEN
   CREATE TABLE outbox._order (xid xid8 PRIMARY KEY, role name NOT NULL, statement text NOT NULL);
   COMMENT ON TABLE outbox._order IS 'what the agent of a role is to run in a transaction of the follower';
 END IF;
+
+IF installed = '{0,5}' THEN
+  ALTER TABLE outbox._followed_table ADD is_users boolean NOT NULL DEFAULT false, ADD unknown_rows bigint;
+END IF;
