@@ -47,6 +47,15 @@ def set_stage(make_followed, make_cluster, closing, unique):
     return set_for
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [22, 23, 36])
+def test_what_is_kept_stays_and_what_is_withheld_stays_out_in_a_short_story(set_stage, kafka, seed):
+    """These seeds draw a renamed table and a restore, an archive, and an exclusion with follow off and on. None may draw `compact`."""
+    print(f"-- OUTBOX_SEED={seed}")
+    story = Story(seed)
+    story.tell(set_stage(story, kafka), length=4)
+
+
 @pytest.mark.soak
 @also_at_a_source()
 @pytest.mark.parametrize("number", range(STORIES))

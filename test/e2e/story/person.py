@@ -36,6 +36,11 @@ def both_follow(model, table):
 # ---- captures
 
 
+def change_capture(story, table, arguments):
+    """The primary key may be a new one, whose problem the person has left for later."""
+    story.original.run(f"SELECT outbox.capture('{table.name}', key => '{{}}', {arguments})")
+
+
 @step(4, lambda model, table: table.is_captured)
 def uncapture(story, table):
     story.original.run(f"SELECT outbox.uncapture('{table.name}')")
@@ -49,22 +54,24 @@ def can_capture(model, table):
 @step(10, can_capture, undoes=True)
 def capture(story, table):
     """This names the table, but none of its secret columns."""
-    everything = ", columns => '{}', condition => 'true'" if table.limits & {"list of columns", "condition"} else ""
-    story.original.run(f"SELECT outbox.capture('{table.name}'{everything})")
+    if table.limits & {"list of columns", "condition"}:
+        change_capture(story, table, "columns => '{}', condition => 'true'")
+    else:
+        story.original.run(f"SELECT outbox.capture('{table.name}')")
     story.model.publish(table, "uncaptured", "row security", "list of columns", "condition")
     table.is_left_out = False
 
 
 @step(2, is_followed)
 def capture_some_columns(story, table):
-    story.original.run(f"SELECT outbox.capture('{table.name}', columns => '{{{table.key}, {table.label}}}')")
+    change_capture(story, table, f"columns => '{{{table.key}, {table.label}}}'")
     story.model.limit(table, "list of columns")
 
 
 @step(1, is_followed)
 def capture_some_rows(story, table):
     story.original.run(f"DELETE FROM {table.name} WHERE {table.label} ~ 'private'")
-    story.original.run(f"SELECT outbox.capture('{table.name}', condition => $${table.label} !~ 'private'$$)")
+    change_capture(story, table, f"condition => $${table.label} !~ 'private'$$")
     story.model.limit(table, "condition")
 
 

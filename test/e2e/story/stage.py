@@ -2,6 +2,7 @@
 
 import dataclasses
 import re
+import time
 
 import confluent_kafka
 import psycopg
@@ -16,6 +17,7 @@ class Database:
     def __init__(self, title, side, user="postgres"):
         self.title, self.side, self.user = title, side, user
         self.sessions, self.prepared, self.warnings = {}, [], []
+        self.next_plan_at = 0
 
     def session(self, user="postgres"):
         if user not in self.sessions:
@@ -67,8 +69,16 @@ class Database:
                   WHERE (not_before > now() AND (failure = 'error' OR failure = 'waits' AND attempts > 4)) IS NOT TRUE
                   UNION ALL
                   SELECT FROM outbox._followed WHERE fault IS NULL AND (holder IS NULL OR is_read IS NOT TRUE)"""
-        if self.ask(busy):
+        if time.monotonic() < self.next_plan_at or self.ask(busy):
             return False
+        began = time.monotonic()
+        if self.plans_nothing_new(busy):
+            return True
+        # A plan that finds work locks rows which the follower needs, and the follower gives way. So it gets most of the time.
+        self.next_plan_at = began + 5 * min(time.monotonic() - began, 2)
+        return False
+
+    def plans_nothing_new(self, busy):
         left_out = "TABLE outbox.left_out_tables ORDER BY name, reason"
         before = self.ask(left_out)
         try:
