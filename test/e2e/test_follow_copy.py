@@ -119,7 +119,8 @@ def test_rows_without_a_key_wait_for_their_columns_and_have_a_problem_when_they_
 def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
     secrets = ";".join(T.replace(" t ", f" {name} ") for name in ("cards", '"Token"', "users"))
     pair = follow(f"{T}; {secrets}")
-    copy = pair.database("picky", "CREATE TABLE mine (id int PRIMARY KEY); SELECT outbox.mirror('mine'), outbox.pause_subscription('public.mine')")
+    copy = pair.database("picky", "CREATE TABLE mine (id int PRIMARY KEY)")
+    copy.run("SELECT outbox.mirror('mine'), outbox.pause_subscription('public.mine')")
 
     def warnings_for(entries):
         with pair.cluster.connect("picky") as session:

@@ -15,8 +15,20 @@ $$;
 COMMENT ON FUNCTION outbox._schema_tables IS 'the tables of a schema, without partitions and the tables of extensions';
 
 CREATE FUNCTION outbox._is_excluded(name text, exclude text[]) RETURNS boolean
-LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
-AS $$ BEGIN RETURN EXISTS (SELECT FROM unnest($2) e WHERE $1 LIKE replace(regexp_replace(e, E'[\\\\%_]', E'\\\\\\&', 'g'), '*', '%')); END $$;
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  pattern text;
+BEGIN
+  -- This runs for each column and entry, and PL/pgSQL evaluates these expressions without starting a query.
+  FOREACH pattern IN ARRAY coalesce(exclude, '{}') LOOP
+    IF name LIKE replace(regexp_replace(pattern, E'[\\\\%_]', E'\\\\\\&', 'g'), '*', '%') THEN
+      RETURN true;
+    END IF;
+  END LOOP;
+  RETURN false;
+END
+$$;
 COMMENT ON FUNCTION outbox._is_excluded IS 'whether a name matches one of these, in which * is a wildcard';
 
 CREATE FUNCTION outbox._default_topic(target regclass) RETURNS text

@@ -33,8 +33,8 @@ FROM (TABLE outbox._lasting_causes UNION ALL TABLE outbox._local_causes) AS foun
 JOIN outbox._causes AS listed USING (cause);
 COMMENT ON VIEW outbox._present_causes IS 'the lasting causes that captures have now, with their texts and remedies';
 
--- `call` follows the statements that end a lasting cause, and `advice` stands alone. Both have %L for the table, and at a
--- source two more places for the owner's consent (advice.sql).
+-- `call` follows the statements that end a lasting cause, and `advice` stands alone. Both have %L for the table.
+-- At a source they have two more places for the owner's consent (advice.sql).
 CREATE VIEW outbox._remedies (remedy, call, advice) AS
 VALUES
   ('backfill', 'CALL outbox.backfill(%L);', 'Run: CALL outbox.backfill(%L);'),

@@ -10,8 +10,8 @@ CREATE VIEW outbox._findings AS
 SELECT found.source, found.name, found.topic, found.cause, found.description, found.rank, found.since, found.fix,
        CASE WHEN found.remedy = 'none' THEN 'none'
             WHEN NOT found.has_key THEN 'decision'
-            -- This is the gate for deleting keys, which the advice and the follower both obey. Deletes would also remove
-            -- the keys that the owner has chosen to keep or has yet to decide on, and those of another table.
+            -- This is the gate for deleting keys, which the advice and the follower both obey. Deletes would also
+            -- remove the keys that the owner has chosen to keep or has yet to decide on, and those of another table.
             WHEN found.remedy = 'repair_with_deletes'
               AND (NOT found.allows_deletes OR found.topic IN (TABLE outbox._kept_topics)
                    OR NOT its.is_undecided AND bool_or(its.is_undecided) OVER (PARTITION BY found.source)) THEN 'repair'

@@ -15,8 +15,8 @@ JOIN outbox._captures AS capture ON capture.source = named.oid
 WHERE NOT schema.is_copy;
 COMMENT ON VIEW outbox._followed_captures IS 'the captures of the followed schemas';
 
--- A finding with a `fix` is a lasting cause. It is harmful if it has a remedy (capture/problem/difference.sql). The fixes
--- are run in the order of their ranks, since no other call of outbox.capture() succeeds while the key is lost.
+-- A finding with a `fix` is a lasting cause. It is harmful if it has a remedy (capture/problem/difference.sql).
+-- The fixes are run by rank, since no other call of outbox.capture() succeeds while the key is lost.
 CREATE VIEW outbox._summed_findings AS
 SELECT source,
        array_agg(cause) AS causes,
