@@ -80,3 +80,8 @@ DROP VIEW IF EXISTS outbox._tended_mirror_cause_list;
 UPDATE outbox._dead_letter
 SET key = NULL, payload = '', headers = headers || '{"outbox-omitted": "payload"}'
 WHERE discard_reason = outbox._replaced_reason();
+
+INSERT INTO outbox._withheld_table
+SELECT schema, relname, relation, outbox._role_id_prefix(), cause, subjects, true
+FROM outbox._partial_captures
+JOIN outbox._table_names ON oid = relation;

@@ -80,7 +80,7 @@ FROM (VALUES
    'the original has replaced its older records after a migration', NULL),
   ('found_different', 54, 'repair', '{needs_key, tended, unexplained}',
    'a comparison has found missing or stale rows', NULL),
-  ('table_replaced', 55, 'repair', '{needs_key, tended, loses_values, loses_deletes, may_be_kept}',
+  ('table_replaced', 55, 'repair', '{tended, loses_values, loses_deletes, may_be_kept}',
    'it has taken the place of the mirror''s table, and may have older rows', NULL),
   ('partitions_added', 60, 'repair', '{needs_key, recurs, tended, loses_deletes}',
    'the topic has grown to %1$s partitions, so the records of a row may have been applied in the wrong order', NULL),

@@ -130,9 +130,9 @@ LATERAL (
            WHEN allowed.remedy = 'decision' AND listed.is_question
              THEN 'The topic is not complete, so it cannot tell which rows are too many. To keep those that have no '
                   'record, and have the others follow the original, ' || remedy.step
-           WHEN listed.may_be_kept AND listed.is_question AND gate.relation IS NOT NULL
-             THEN 'If the rows without a record are to stay, call outbox.accept_differences(). To delete all of them, '
-                  || remedy.step
+           WHEN finding.cause = 'topic_replaced' AND gate.relation IS NOT NULL
+             THEN 'If the rows without a record are to stay, call outbox.accept_differences(). Otherwise backfill the '
+                  'original. Then, to delete all of them, ' || remedy.step
            WHEN listed.advice IS NULL THEN upper(left(remedy.step, 1) COLLATE "C") || substr(remedy.step, 2)
            WHEN listed.remedy = 'none' THEN listed.advice
            ELSE listed.advice || ' ' || coalesce(remedy.step, 'call outbox.resend_record() for them.') END,

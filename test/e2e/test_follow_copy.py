@@ -140,6 +140,7 @@ def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
     assert copy.wait(copy.left_out) == dict.fromkeys(["pans", "Token"], "It is excluded.")
     assert copy.columns("users") == {"id": "integer", "x": "integer"}
 
+    assert warnings_for([*entries, "T", "users.X"]).count("only nearly matches") == 3
     assert "has copied already" in warnings_for([*entries, "t.v"])
     advice = copy.wait_problem("column v is excluded now")
     assert copy.content("t") == pair.original.content("t")

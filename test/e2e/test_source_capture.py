@@ -235,3 +235,9 @@ def test_no_function_of_a_dropped_table_stays_when_outbox_is_removed(source, unc
     else:
         source.sql("DROP SCHEMA outbox CASCADE;" + snippet("managed.md#trigger-functions-that-are-left"))
     assert source.sql("SELECT proname FROM pg_proc WHERE pronamespace = 'public'::regnamespace") == []
+
+
+def test_a_followed_schema_whose_last_table_was_dropped_can_be_uncaptured(source):
+    source.sql("CREATE TABLE gone (id integer PRIMARY KEY); SELECT outbox.capture_schema('public', follow => true); DROP TABLE gone")
+    source.sql("SELECT outbox.uncapture_schema('public')")
+    assert source.sql("SELECT proname FROM pg_proc WHERE pronamespace = 'public'::regnamespace") == []

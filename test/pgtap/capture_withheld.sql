@@ -73,6 +73,9 @@ CREATE TABLE plain (audit_id integer PRIMARY KEY, email text, created date);
 SELECT is(pg_temp.captured_after($$DROP TABLE cards, u; SELECT outbox.capture_schema('d')$$), 'plain t tags',
   'a copy is left out although its model is dropped or has only row security, and so is a table that is renamed at once');
 SELECT is((SELECT exclude FROM outbox.captures WHERE source = 'plain'::regclass), '{}', 'an entry for a table withholds no column');
+SELECT is(pg_temp.captured_after($$SELECT outbox.capture('plain', exclude => '{email}'); SELECT outbox.uncapture('plain');
+                                   CREATE TABLE plain_new (LIKE plain INCLUDING ALL); CREATE TABLE cards_v3 (LIKE cards_v2 INCLUDING ALL);
+                                   SELECT outbox.capture_schema('d')$$), 't tags', 'so is the copy of a copy, or of an uncaptured table with a secret');
 
 -- ---- columns
 

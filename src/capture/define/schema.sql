@@ -259,14 +259,19 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   schema_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = schema);
-  tables regclass[];
+  tables regclass[] := '{}';
   busy regclass[];
   was_followed boolean;
 BEGIN
   -- outbox.capture_schema() also locks this row before the tables.
   SELECT left_out IS NOT NULL INTO was_followed FROM outbox._own_schemas AS own WHERE own.schema = schema_name
   FOR UPDATE;
-  tables := outbox._captured_in(schema, false);
+  IF was_followed AND NOT EXISTS (SELECT FROM outbox._captures JOIN pg_class ON oid = source
+                                  WHERE relnamespace = schema) THEN
+    PERFORM outbox._follow_schema(schema_name, false, NULL);  -- All of its tables were dropped.
+  ELSE
+    tables := outbox._captured_in(schema, false);
+  END IF;
   busy := outbox._lock_tables(tables, 'ACCESS EXCLUSIVE');
   UPDATE outbox._own_schemas AS own SET exclude = '{}', exclude_future = '{}'
   WHERE own.schema = schema_name AND busy = '{}';

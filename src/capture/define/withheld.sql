@@ -169,6 +169,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT unnest(exclude) COLLATE "default", false FROM outbox._captures_in(given.schema)
   UNION
   SELECT unnest(subjects), false FROM outbox._withheld_table WHERE schema = given.schema AND cause = 'had_secrets'
+  UNION
+  SELECT unnest(exclude || renamed), false
+  FROM unnest(outbox._uncaptured_in(given.schema)) AS uncaptured, outbox._exclusions_of(uncaptured)
 $$;
 COMMENT ON FUNCTION outbox._secret_patterns IS 'the columns that are excluded from any table of a schema';
 
@@ -181,7 +184,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   JOIN pg_class USING (oid)
   WHERE oid = ANY (excluded)
      OR oid IN (SELECT relation FROM outbox._remembered_causes
-                WHERE cause IN ('was_excluded', 'renamed', 'nearly_excluded'))
+                WHERE cause IN ('was_excluded', 'renamed', 'nearly_excluded', 'like_excluded'))
      OR given.left_out IS NOT NULL
         AND (relrowsecurity
              OR relkind = 'p' AND oid IN (SELECT relation FROM outbox._remembered_causes WHERE cause = 'uncaptured'))

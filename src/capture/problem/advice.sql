@@ -31,6 +31,9 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
               AND finding.remedy = 'repair_with_deletes'
               THEN 'To keep its rows in the copies, call outbox.accept_differences(). The repair deletes them. '
                    || worded.advice
+            WHEN finding.fix IS NULL AND finding.has_key AND remedy.remedy = 'decision'
+              THEN 'They may be just those that you have accepted before, which a repair with deletes would remove '
+                   'too. To keep all of them, run: ' || worded.call
             WHEN finding.fix IS NULL AND (finding.advice IS NULL OR remedy.remedy = 'decision') THEN worded.advice
             WHEN finding.fix IS NULL THEN concat(finding.advice, ' r', substr(worded.advice, 2))
             WHEN finding.lacks_key AND finding.cause = 'key_column_dropped' AND finding.is_tended_later

@@ -13,7 +13,7 @@ SELECT found.source, found.name, found.topic, found.cause, found.description, fo
             -- This is the gate for deleting keys, which the advice and the follower both obey. Deletes would also
             -- remove the keys that the owner has chosen to keep or has yet to decide on, and those of another table.
             WHEN found.remedy = 'repair_with_deletes'
-              AND (NOT found.allows_deletes OR found.topic IN (TABLE outbox._kept_topics)
+              AND (NOT found.allows_deletes OR its.is_kept
                    OR NOT its.is_undecided AND bool_or(its.is_undecided) OVER (PARTITION BY found.source)) THEN 'repair'
             ELSE found.remedy END AS remedy,
        found.target,
@@ -29,7 +29,9 @@ SELECT found.source, found.name, found.topic, found.cause, found.description, fo
                          OFFSET 0) AS lacks_key,
        meaning.kind,
        its.is_undecided,
-       CASE WHEN found.has_key THEN meaning.advised_remedy END AS advised_remedy
+       CASE WHEN found.has_key AND NOT (its.is_kept AND meaning.advised_remedy = 'repair_with_deletes')
+            THEN meaning.advised_remedy END AS advised_remedy,
+       found.has_key
 FROM (
   SELECT source, name, topic, has_key, allows_deletes, cause, description COLLATE "C", rank, since, fix, remedy,
          target, advice
@@ -54,5 +56,6 @@ LEFT JOIN LATERAL (SELECT found.cause = ANY (lasting_causes) AS while_it_lasts,
                    WHERE source = found.source
                    LIMIT 1) AS tended ON true,
 LATERAL (SELECT (meaning.may_be_kept AND (tended.when_ended IS NOT TRUE OR meaning.kind = 'keys_in_doubt')) IS TRUE
-                  AS is_undecided) AS its;
+                  AS is_undecided,
+                found.topic IN (TABLE outbox._kept_topics) AS is_kept) AS its;
 COMMENT ON VIEW outbox._findings IS 'all that is wrong with each capture, and its remedy';

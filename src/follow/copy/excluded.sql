@@ -94,22 +94,45 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._without_columns IS 'a description that lacks these columns';
 
+-- A new copy knows no table yet, so it can only say how it reads a name by itself.
+CREATE FUNCTION outbox._warn_of_misses(schema_name name, exclude text[]) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  given text;
+  meant text[];
+BEGIN
+  FOR given IN SELECT unnest(exclude) EXCEPT SELECT unnest(outbox._matched_entries(schema_name)) LOOP
+    meant := ARRAY(
+      SELECT concat_ws('.', relname, column_name)
+      FROM outbox._table_names AS named,
+           unnest(outbox._names_in(oid) || NULL::text) AS column_name
+      JOIN outbox._read_entries(schema_name, ARRAY[given]) ON (of_column IS NULL) = (column_name IS NULL)
+      WHERE schema = schema_name
+        AND outbox._name_matches(relname, of_table, is_exact)
+        AND outbox._name_matches(column_name, of_column, is_exact) IS NOT FALSE
+      GROUP BY 1
+      HAVING NOT bool_or(is_exact));
+    IF meant <> '{}' THEN
+      RAISE WARNING USING
+        MESSAGE = format('entry %L of exclude only nearly matches what is copied, and does not stop it', given),
+        HINT = format('If that is meant, write %L.', meant);
+    ELSIF given !~ '[.*]' THEN
+      RAISE NOTICE USING
+        MESSAGE = format('entry %L of exclude is taken for a table', given),
+        HINT = format('For a column, write %L.', '*.' || given);
+    END IF;
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_misses IS 'tells of the entries that have matched nothing so far';
+
 CREATE FUNCTION outbox._warn_of_copied(copy regnamespace, exclude text[]) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   named record;
 BEGIN
-  FOR named IN
-    SELECT DISTINCT attname AS entry
-    FROM outbox._schema_tables(copy)
-    JOIN pg_attribute ON attrelid = target AND attname = ANY (exclude)
-    WHERE attname NOT IN (SELECT name FROM outbox._wanted_tables WHERE name IS NOT NULL)
-  LOOP
-    RAISE WARNING USING
-      MESSAGE = format('entry %L of exclude means a table, and there is none of that name', named.entry),
-      HINT = format('For the column, write %L.', '*.' || named.entry);
-  END LOOP;
   FOR named IN
     SELECT entry, source, pattern IS NOT NULL AS is_column,
            EXISTS (SELECT FROM outbox._copies WHERE relation = source AND (is_created OR pattern IS NULL)) AS applies

@@ -49,13 +49,13 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._followed_schema
   SET exclude = coalesce(new_exclude, exclude), offered_tables = ARRAY(SELECT name FROM outbox._schema_tables(copy))
   WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy;
-  SELECT outbox._warn_of_entries(nspname, 'exclude', new_exclude, takes_columns => true),
-         outbox._warn_of_copied(copy, new_exclude)
-  FROM pg_namespace
-  WHERE oid = copy;
   SELECT outbox._apply_exclude(followed, topic)
   FROM outbox._description
   WHERE followed = (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy);
+  SELECT outbox._warn_of_entries(nspname, 'exclude', new_exclude, takes_columns => true),
+         outbox._warn_of_misses(nspname, new_exclude), outbox._warn_of_copied(copy, new_exclude)
+  FROM pg_namespace
+  WHERE oid = copy;
   SELECT outbox._move_mirror(schema.role, target, NULL)
   FROM outbox._followed AS schema
   JOIN outbox._copies AS its ON its.followed = schema.topic

@@ -249,10 +249,9 @@ BEGIN
   PERFORM outbox._open_table(source, 'ACCESS EXCLUSIVE');
   captured := outbox._require_capture(source, false);
   PERFORM outbox._leave_topic(captured);
-  PERFORM outbox._look_at(source) WHERE captured.exclude <> '{}';
+  PERFORM outbox._look_at(source) WHERE captured.exclude <> '{}' OR pg_partition_root(source) = source;
   UPDATE outbox._own_captured
-  SET is_ended = true, seen = NULL, former_columns = '{}', shares_topic = false, keeps_keys = false,
-      repair_allowed_by = NULL
+  SET is_ended = true, seen = NULL, former_columns = '{}', shares_topic = false, repair_allowed_by = NULL
   WHERE present = captured.source;
   EXECUTE format('DROP TRIGGER IF EXISTS %2$I ON %1$s; DROP TRIGGER IF EXISTS outbox_capture_truncate ON %1$s', source,
                  coalesce((SELECT t.tgname FROM pg_trigger t WHERE t.oid = captured.trigger), 'outbox_capture'));

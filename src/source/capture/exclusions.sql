@@ -109,11 +109,12 @@ CREATE OR REPLACE FUNCTION outbox._look_at_secret(relation regclass, number inte
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  PERFORM FROM outbox._own_captured
-  WHERE source = relation
-    AND cardinality(numbering) < number
-    AND current_setting('transaction_isolation') = 'read committed'
-  FOR UPDATE SKIP LOCKED;
+  -- The view would lock the row before it applies this condition, and so for each writer.
+  IF current_setting('transaction_isolation') <> 'read committed'
+     OR NOT EXISTS (SELECT FROM outbox._captured WHERE source = relation AND cardinality(numbering) < number) THEN
+    RETURN;
+  END IF;
+  PERFORM FROM outbox._own_captured WHERE source = relation FOR UPDATE SKIP LOCKED;
   IF FOUND THEN
     PERFORM outbox._look_at(relation, waits => false, notes_causes => false);
   END IF;

@@ -73,6 +73,7 @@ CREATE OR REPLACE FUNCTION outbox._follow_schema(schema name, follow boolean, ta
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._tell_follower('follow', quote_ident(schema)::regnamespace, ARRAY[follow::text, take_over]);
   SELECT outbox._put_agents(quote_ident(schema)::regnamespace);
+  SELECT outbox._drop_unused_functions(quote_ident(schema)::regnamespace) WHERE NOT follow;
 $$;
 
 -- Trigger functions call this after a table was renamed, and outbox.capture() for a new one.
