@@ -147,3 +147,15 @@ def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
     copy.run(advice.partition("run: ")[2])
     pair.deploy("INSERT INTO t VALUES (21, 'new')", "t", copy=copy, without=["v"])
     assert copy.columns("t") == {"id": "integer"}
+
+
+@pytest.mark.soak
+def test_a_copy_that_was_away_keeps_no_values_of_an_earlier_table(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("SELECT outbox.pause_subscription('public.t')")
+    for migration in ("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)", "ALTER TABLE t ADD v text"):
+        pair.original.run(migration)
+        pair.pass_a_turn()
+    pair.copy.run("SELECT outbox.resume_subscription('public.t')")
+    pair.wait_equal("t")

@@ -110,18 +110,19 @@ SELECT relation AS source, (description ->> 'rows_since')::bigint AS time_ms FRO
 COMMENT ON VIEW outbox._rows_since IS 'the time before which copies skip the records of a filled table';
 
 -- A table that was backfilled before it was followed is not sent again, unless its topic was another table's since.
--- The answer for dropped partitions belongs to the topic.
+-- The answer for dropped partitions belongs to the topic. So do the names of columns, since a copy that was away may
+-- still have values of the earlier table under them.
 CREATE FUNCTION outbox._register_original(schema outbox._followed, captured oid, its_topic text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._originals SET relation = NULL WHERE relation = captured;
   WITH former AS (DELETE FROM outbox._originals WHERE (followed, topic) = (schema.topic, its_topic) RETURNING *)
   INSERT INTO outbox._followed_table (followed, topic, is_copy, relation, description, revision, history, is_filled,
-                                      deletes_partitions)
+                                      deletes_partitions, names)
   SELECT schema.topic, its_topic, false, captured, jsonb_build_object('id', gen_random_uuid()),
          coalesce(max(former.revision), 0), (TABLE outbox._history),
          count(*) = 0 AND schema.held_epoch = 1
            AND EXISTS (SELECT FROM outbox._finished_backfills WHERE source = captured),
-         bool_and(former.deletes_partitions)
+         bool_and(former.deletes_partitions), coalesce(max(former.names), '{}')
   FROM former;
 $$;
 COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on its topic an id';
