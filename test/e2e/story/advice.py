@@ -49,6 +49,9 @@ def run(story, table, problem, statement):
     before = marks_in(story.copy.tables())
     database = story.stage.publisher if "_source_table(" in statement else problem.database
     database.run(statement.removeprefix(ON_RELAY))
+    if call := re.search(r"Pass the result to (outbox\.set_schema\(.*\)) on the relay", problem.text):
+        ((schema,),) = database.ask(statement)
+        story.stage.publisher.run("SELECT " + call[1].replace(", schema,", f", $${schema}$$,"))
     if not table:
         return
     if "accept_differences" in statement:
