@@ -157,3 +157,15 @@ def test_a_renamed_table_keeps_its_rows_when_one_deploy_creates_its_original_ane
     pair.copy.run("ALTER TABLE t RENAME TO kept; INSERT INTO kept VALUES (99, 'mine')")
     pair.deploy("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (50)", "t")
     assert pair.copy.rows("SELECT v FROM kept WHERE id = 99") == [("mine",)]
+
+
+@pytest.mark.soak
+def test_a_new_key_waits_for_a_decision_on_kept_rows_also_if_their_table_is_renamed(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("INSERT INTO t VALUES (99); SELECT outbox.accept_differences('t')")
+    pair.original.run("ALTER TABLE t RENAME TO u; ALTER TABLE u DROP id, ADD n serial PRIMARY KEY")
+    advice = pair.copy.wait_problem("To delete all rows")
+    assert len(pair.copy.content("t")) == 21
+    pair.copy.run(advice.partition("run: ")[2].partition(";")[0])
+    pair.wait_equal("u")

@@ -213,11 +213,12 @@ DECLARE
 BEGIN
   IF its.is_created THEN
     PERFORM outbox._check_target(its.relation, schema.role), outbox._await_batch(its.relation);
-    PERFORM outbox._make_room(schema, wanted.name, its.relation), outbox._rename_copy(its.relation, wanted.name)
-    WHERE its.description ->> 'name' IS DISTINCT FROM wanted.name;
     PERFORM outbox._presume_kept_rows(its.relation) WHERE outbox._forgets_kept(its.description, wanted.description);
     SELECT * INTO is_emptied, set_aside
     FROM outbox._fit_table(its.relation, outbox._without_columns(its.description, newly_excluded), wanted.description);
+    -- An error above is rolled back, and its advice must have the name that the table has then.
+    PERFORM outbox._make_room(schema, wanted.name, its.relation), outbox._rename_copy(its.relation, wanted.name)
+    WHERE its.description ->> 'name' IS DISTINCT FROM wanted.name;
   END IF;
   UPDATE outbox._copies
   SET description = wanted.description, version = outbox._columns_version(relation), local_name = relation::regclass,
