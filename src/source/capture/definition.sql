@@ -52,9 +52,12 @@ BEGIN
     now.names := NULL;
     RETURN;
   END IF;
-  SELECT jsonb_object_agg(c.was, c.name),
+  -- A later column may have taken the name of a renamed one, and the definition means the first of the two.
+  SELECT jsonb_object_agg(c.was, c.name ORDER BY c.number DESC),
          stored.renamed || array_agg(c.name) FILTER (WHERE c.name <> c.was AND c.name <> ALL (stored.renamed) AND outbox._is_excluded(c.was, stored.exclude || stored.renamed))
-  INTO new_names, now.renamed FROM unnest(CASE WHEN is_original THEN earlier ELSE names END, names) c (was, name) WHERE c.was IS NOT NULL;
+  INTO new_names, now.renamed
+  FROM unnest(CASE WHEN is_original THEN earlier ELSE names END, names) WITH ORDINALITY c (was, name, number)
+  WHERE c.was IS NOT NULL;
   -- A key is often replaced by a wider column, which then takes its name.
   now.key := ARRAY(SELECT coalesce(new_names ->> k, CASE WHEN k = ANY (names) AND NOT outbox._is_excluded(k, now.exclude || now.renamed) THEN k END)
                    FROM unnest(stored.key) k);
