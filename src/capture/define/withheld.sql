@@ -129,6 +129,14 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WHERE (is_new OR relation NOT IN (SELECT source FROM outbox._captures))
     AND NOT is_excluded AND of_column IS NULL AND NOT is_exact AND outbox._name_matches(name, of_table, is_exact)
   UNION ALL
+  -- A source does not see a quick rename, but a primary key keeps the first name of its table.
+  SELECT relation, 'renamed', first_name
+  FROM unnest(candidates)
+  JOIN pg_constraint ON conrelid = relation AND contype = 'p',
+       regexp_matches(conname::text COLLATE "default", '^(.+)_pkey$') AS first_name
+  WHERE is_new AND first_name[1] <> name
+    AND EXISTS (SELECT FROM outbox._matching_entries(given.schema, given.exclude_future, first_name[1]) WHERE is_exact)
+  UNION ALL
   SELECT relation, 'no_key', '{}' FROM unnest(candidates)
   WHERE NOT given.keyless AND outbox._key_names_in(relation) = '{}'
   UNION ALL
