@@ -79,17 +79,20 @@ class Story:
         invariants.check_withheld(self.model, self.stage)
         invariants.check_kept(self.model, self.stage)
 
-    def wait(self):
-        """Within a step, where the model is not complete yet."""
-        print("-- at rest")
-        self.stage.rest()
-
-    def rest(self, needs_advice=False):
-        """Returns the problems."""
+    def resume(self):
         if self.is_paused:
             self.copy.run("SELECT outbox.resume_subscription(name) FROM outbox._subscription WHERE paused")
             self.is_paused = False
         print("-- at rest")
+
+    def wait(self):
+        """Within a step, where the model is not complete yet."""
+        self.resume()
+        self.stage.rest()
+
+    def rest(self, needs_advice=False):
+        """Returns the problems."""
+        self.resume()
         problems = fault = None
 
         def holds():
