@@ -99,23 +99,30 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._check_column_changes IS 'an error if a change would touch something of the user''s';
 
--- A cast may round or cut a value without an error, so each value must also come back as it was.
-CREATE FUNCTION outbox._survives_cast(relation regclass, name text, type text) RETURNS boolean
+CREATE FUNCTION outbox._holds_for_all_rows(relation regclass, condition text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._as_owner_of(relation,
-                              'ALTER TABLE %s ADD CONSTRAINT outbox_cast CHECK (%I::%s::%s::text = %2$I::text)',
-                              name, type, format_type(atttypid, atttypmod))
-  FROM pg_attribute
-  WHERE attrelid = relation AND attname = name;
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s DROP CONSTRAINT outbox_cast');
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ADD CONSTRAINT outbox_probe CHECK (%s)', condition);
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s DROP CONSTRAINT outbox_probe');
   RETURN true;
 EXCEPTION WHEN check_violation OR data_exception OR cannot_coerce OR syntax_error THEN
   RETURN false;
 END
 $$;
-COMMENT ON FUNCTION outbox._survives_cast IS 'whether a column can get this type and lose nothing';
+COMMENT ON FUNCTION outbox._holds_for_all_rows IS 'tests a condition as the owner of a table, and keeps it locked';
+
+-- A cast may round or cut a value without an error, so each value must also come back as it was.
+CREATE FUNCTION outbox._loses_values(relation regclass, name text, new_type text) RETURNS boolean
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT CASE WHEN outbox._holds_for_all_rows(relation, format('%I IS NULL', name)) THEN false
+              WHEN new_type IS NULL THEN true
+              ELSE NOT outbox._holds_for_all_rows(relation, format('%I::%s::%s::text = %1$I::text', name, new_type,
+                                                                   format_type(atttypid, atttypmod))) END
+  FROM pg_attribute
+  WHERE attrelid = relation AND attname = name
+$$;
+COMMENT ON FUNCTION outbox._loses_values IS 'whether a column loses a value by this type, or without one by a drop';
 
 -- Such a column is the user's from now on, and no field reaches it under one of its former names.
 CREATE FUNCTION outbox._set_columns_aside(relation regclass, was jsonb, now jsonb, OUT new_names jsonb)
@@ -126,8 +133,9 @@ DECLARE
   aside text;
 BEGIN
   FOR change IN SELECT * FROM outbox._column_changes(relation, was, now) WHERE new_name IS NULL OR is_retyped LOOP
-    EXIT WHEN (outbox._gate_of(relation)).may_drop_values OR NOT outbox._has_rows(relation);
-    CONTINUE WHEN change.new_name IS NOT NULL AND outbox._survives_cast(relation, change.old_name, change.type);
+    EXIT WHEN (outbox._gate_of(relation)).may_drop_values;
+    CONTINUE WHEN NOT outbox._loses_values(relation, change.old_name,
+                                           CASE WHEN change.new_name IS NOT NULL THEN change.type END);
     aside := outbox._former_name(change.old_name, ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = relation
                                                         UNION ALL
                                                         SELECT name FROM outbox._columns_in(now)));
