@@ -159,3 +159,14 @@ def test_a_copy_that_was_away_keeps_no_values_of_an_earlier_table(follow):
         pair.pass_a_turn()
     pair.copy.run("SELECT outbox.resume_subscription('public.t')")
     pair.wait_equal("t")
+
+
+@pytest.mark.soak
+def test_a_column_stays_excluded_that_is_renamed_between_two_captures(follow):
+    pair = follow("")
+    pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{t.v}')")
+    pair.deploy(T, "t", without=["v"])
+    pair.original.run("SELECT outbox.uncapture('t'); ALTER TABLE t RENAME v TO w")
+    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
+    pair.deploy("INSERT INTO t VALUES (21); SELECT outbox.capture('t')", "t", without=["w"])
+    assert pair.copy.columns("t") == {"id": "integer"}

@@ -53,7 +53,7 @@ CREATE FUNCTION outbox._identify_columns(its outbox._originals) RETURNS jsonb
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  has_same_numbers constant boolean := its.numbered_in = outbox._role_id_prefix();
+  has_same_numbers constant boolean := its.numbered_in = outbox._role_id_prefix() OR NOT its.description ? 'name';
 BEGIN
   RETURN (
     SELECT coalesce(jsonb_agg(to_jsonb(now) || jsonb_build_object('id', coalesce(was.id, gen_random_uuid()::text))
@@ -111,18 +111,21 @@ COMMENT ON VIEW outbox._rows_since IS 'the time before which copies skip the rec
 
 -- A table that was backfilled before it was followed is not sent again, unless its topic was another table's since.
 -- The answer for dropped partitions belongs to the topic. So do the names of columns, since a copy that was away may
--- still have values of the earlier table under them.
+-- still have values of the earlier table under them. The columns of a table that is captured again keep their ids, by
+-- which a copy knows those that it excludes.
 CREATE FUNCTION outbox._register_original(schema outbox._followed, captured oid, its_topic text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._originals SET relation = NULL WHERE relation = captured;
   WITH former AS (DELETE FROM outbox._originals WHERE (followed, topic) = (schema.topic, its_topic) RETURNING *)
   INSERT INTO outbox._followed_table (followed, topic, is_copy, relation, description, revision, history, is_filled,
-                                      deletes_partitions, names)
+                                      deletes_partitions, names, columns)
   SELECT schema.topic, its_topic, false, captured, jsonb_build_object('id', gen_random_uuid()),
          coalesce(max(former.revision), 0), (TABLE outbox._history),
          count(*) = 0 AND schema.held_epoch = 1
            AND EXISTS (SELECT FROM outbox._finished_backfills WHERE source = captured),
-         bool_and(former.deletes_partitions), coalesce(max(former.names), '{}')
+         bool_and(former.deletes_partitions), coalesce(max(former.names), '{}'),
+         coalesce((SELECT columns FROM former
+                   WHERE numbered_in = outbox._role_id_prefix() AND columns -> 0 ->> 'source' = captured::text), '[]')
   FROM former;
 $$;
 COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on its topic an id';
@@ -191,7 +194,7 @@ AS $$
 #variable_conflict use_variable
 BEGIN
   UPDATE outbox._originals AS its
-  SET is_ended = true, relation = NULL, description = '{}', columns = '[]'
+  SET is_ended = true, relation = NULL, description = '{}'
   WHERE (its.followed, its.topic) = (followed, topic);
   PERFORM outbox._publish_table(followed, topic, '{"ended": true}');
 END
