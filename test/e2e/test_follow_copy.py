@@ -170,3 +170,9 @@ def test_a_column_stays_excluded_that_is_renamed_between_two_captures(follow):
     pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
     pair.deploy("INSERT INTO t VALUES (21); SELECT outbox.capture('t')", "t", without=["w"])
     assert pair.copy.columns("t") == {"id": "integer"}
+
+    # An entry that has left the list does not come back from an ended table.
+    pair.original.run("SELECT outbox.uncapture('t')")
+    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
+    pair.copy.run(f"SELECT outbox.mirror_schema('public', '{{}}'), outbox.mirror_schema('public', follow => false); {pair.mirror}")
+    assert pair.copy.value("SELECT exclude FROM outbox.followed_schemas") == []

@@ -61,10 +61,13 @@ BEGIN
     JOIN outbox._description AS read ON read.followed = following.topic
     LEFT JOIN outbox._copies AS copy ON (copy.followed, copy.topic) = (read.followed, read.topic)
     LEFT JOIN outbox._mirror AS mirror ON mirror.target = copy.relation::regclass
-    WHERE (read.followed, read.topic) = (its_followed, its_topic) AND following.is_copy AND read.description ? 'name'
+    WHERE (read.followed, read.topic) = (its_followed, its_topic) AND following.is_copy
   LOOP
-    matches := CASE (its.following).exclude WHEN '{}' THEN '[]'
-                    ELSE outbox._match_description(its.following, its.read, its.copied) END;
+    -- An ended table keeps its matches for its next capture.
+    matches := CASE WHEN (its.following).exclude <> '{}' AND (its.read).description ? 'name'
+                    THEN outbox._match_description(its.following, its.read, its.copied)
+                    ELSE to_jsonb(ARRAY(SELECT value FROM jsonb_array_elements((its.read).excluded)
+                                        WHERE value ->> 'entry' = ANY ((its.following).exclude))) END;
     UPDATE outbox._description SET excluded = matches
     WHERE (followed, origin, topic) = (its_followed, (its.read).origin, its_topic)
       AND excluded IS DISTINCT FROM matches;

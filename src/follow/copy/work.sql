@@ -86,7 +86,7 @@ DECLARE
   left_out outbox._left_out_table[] := '{}';
 BEGIN
   PERFORM outbox._apply_exclude(followed, read.topic) FROM outbox._description AS read
-  WHERE followed = schema.topic AND excluded IS NULL AND description ? 'name';
+  WHERE followed = schema.topic AND excluded IS NULL;
   PERFORM outbox._forget_renamed_tables(schema), outbox._tidy_copies(schema);
   FOR its IN SELECT * FROM outbox._copy_states WHERE followed = schema.topic ORDER BY read_at DESC LOOP
     -- Of two descriptions with one name the older one is about to be replaced, or was forgotten in a restore.
