@@ -2,8 +2,9 @@
 
 import psycopg
 import pytest
-from harness.followed import T
+from harness.followed import QUICK, T
 from harness.followed_at_source import also_at_a_source
+from harness.registry import Registry
 
 PARTITIONED = """CREATE TABLE t (id int PRIMARY KEY, v int, w int, x numeric, y int) PARTITION BY LIST (id);
     CREATE TABLE p0 PARTITION OF t FOR VALUES IN (0); CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1);
@@ -169,3 +170,15 @@ def test_a_new_key_waits_for_a_decision_on_kept_rows_also_if_their_table_is_rena
     assert len(pair.copy.content("t")) == 21
     pair.copy.run(advice.partition("run: ")[2].partition(";")[0])
     pair.wait_equal("u")
+
+
+@pytest.mark.soak
+def test_the_advice_for_a_users_table_runs_although_its_records_have_a_new_schema(make_followed, make_cluster, kafka, unique, closing):
+    options = {"schema.registry.url": closing(Registry()).url}
+    pair = make_followed(make_cluster(QUICK), kafka, unique, T, ", format => 'avro'", options)
+    pair.wait_equal("t")
+    pair.copy.run("SELECT outbox.unmirror('t'); INSERT INTO t VALUES (99)")
+    pair.deploy("ALTER TABLE t RENAME id TO n")
+    pair.copy.run(pair.mirror)
+    pair.copy.run(pair.copy.wait_problem("To delete them").partition("run: ")[2])
+    pair.wait_equal("t")

@@ -126,7 +126,8 @@ void MirrorComparison::look_at(const kafka::Record& record, bool is_ahead) {
   const Position& position = positions_[record.partition];
   if (record.offset == position.last_offset && record.fingerprint() != position.last_fingerprint)
     pg::call([this] { refuse_other_log(); });
-  if (const std::optional<std::string> failure = is_ahead ? std::nullopt : schemas_.fetch_for(record))
+  if (is_ahead && !fetches_ahead_) return;
+  if (const std::optional<std::string> failure = schemas_.fetch_for(record))
     pg::call([&] {
       ereport(ERROR,
               (errcode(ERRCODE_CONNECTION_FAILURE), errmsg("could not fetch a schema of topic \"%s\"", mirror_.topic),

@@ -45,6 +45,8 @@ class MirrorComparison {
   // Returns the number of rows. `judge` does not get the keys that are left out or tied.
   std::int64_t run(const Judge& judge);
   void close();
+  // Also fetches the schemas of the records that the mirror has not consumed. The mirror must be held.
+  void fetch_ahead() { fetches_ahead_ = true; }
 
   [[nodiscard]] const MirrorStates& states() const { return states_; }
   readback::Reader& reader() { return reader_; }
@@ -86,6 +88,7 @@ class MirrorComparison {
   long long left_out_keys_ = 0;
   long long tied_keys_ = 0;
   std::string first_tied_key_;
+  bool fetches_ahead_ = false;
   bool has_unread_keys_ = false;
 };
 

@@ -55,6 +55,8 @@ class Planner {
                      pg::oid_value(comparison_.states().target().oid), occasion_ == Occasion::call)[0];
     });
     spares_deleted_rows_ |= gate.boolean(spares_deleted_rows_at);
+    // The mirror of a user's table is paused until this repair has ended, so it cannot catch up first.
+    if (deletes_ && spares_deleted_rows_) comparison_.fetch_ahead();
     if (deletes_ && gate.boolean(refuses_deletes_at))
       refuse_deletes("The original has not said yet that it has sent all rows again.",
                      "See outbox.captures at the original. The copy learns of it while both sides are followed.");
