@@ -173,7 +173,7 @@ BEGIN
   IF its_topic NOT IN (SELECT topic FROM outbox._description_topics) THEN
     PERFORM outbox._end_subscription(its_topic);
     DELETE FROM outbox._origin_claim WHERE followed = its_topic;
-    -- What a copy has excluded stays so, also under a later name.
+    -- Excluded tables and columns keep their matches, so that they stay excluded under a later name.
     DELETE FROM outbox._description WHERE followed = its_topic AND coalesce(excluded, '[]') = '[]';
   END IF;
 END

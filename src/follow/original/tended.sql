@@ -19,7 +19,7 @@ SELECT unnest('{name_taken, trigger_lost, trigger_disabled, truncate_trigger_los
        false;
 COMMENT ON VIEW outbox._tended_cause_list IS 'the causes whose remedy needs no decision';
 
--- What a cause means beyond its remedy. Most causes mean nothing more, and are not listed.
+-- This list has the meaning of a cause beyond its remedy. Most causes mean nothing more, and are not listed.
 --
 --   kind              partition_gone    The owner's answer is remembered for the next partition.
 --                     keys_in_doubt     The follower deletes no key for it.

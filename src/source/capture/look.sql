@@ -34,7 +34,7 @@ BEGIN
   now.source := capture.source;
   now.is_ended := false;
   now.definition := capture.definition || jsonb_build_object('renamed', (capture.now).renamed);
-  -- What the lists of the schema have added must outlast them (../follow/withheld.sql).
+  -- An exclusion that a list of the schema has added must outlast that list (../follow/withheld.sql).
   IF to_jsonb((capture.now).exclude) <> capture.definition -> 'exclude' THEN
     now.definition := now.definition || jsonb_build_object('declared', capture.exclude);
   END IF;
