@@ -18,7 +18,7 @@ pkg_check_modules(PROTOBUF REQUIRED IMPORTED_TARGET protobuf)
 file(STRINGS src/sources.list sources REGEX "\\.cpp$")
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS src/sources.list)
 set(publish_sources ${sources})
-list(FILTER publish_sources INCLUDE REGEX "^src/(net|kafka|json|avro|protobuf|publish|config/options|schema/registry)/")
+list(FILTER publish_sources INCLUDE REGEX "^src/(base/net|base/kafka|format|send/publish|write/config/options|write/schema/registry)/")
 list(REMOVE_ITEM sources ${publish_sources})
 
 # ---- without a server: the folders above, their tests, the embedded Kafka
@@ -28,7 +28,7 @@ target_include_directories(publish PUBLIC src)
 target_link_libraries(publish PUBLIC PkgConfig::RDKAFKA PkgConfig::LOGIN PkgConfig::PROTOBUF)
 
 # For make PROTOBUF=no; here it is for clang-tidy.
-add_library(protobuf-absent OBJECT EXCLUDE_FROM_ALL src/protobuf/absent/schema.cpp)
+add_library(protobuf-absent OBJECT EXCLUDE_FROM_ALL src/format/protobuf/absent/schema.cpp)
 target_include_directories(protobuf-absent PRIVATE src)
 
 add_executable(embedded-kafka demo/embedded_kafka.cpp)
@@ -48,8 +48,8 @@ target_link_libraries(bare-producer PRIVATE publish)
 find_package(GTest REQUIRED)
 file(GLOB unit_sources CONFIGURE_DEPENDS test/unit/*.cpp)
 # These files need no server, though their folders do. clang-tidy checks a folder as one unit, so it must not find this command for them.
-add_library(without-server OBJECT src/claim/ranges.cpp src/message/receipts.cpp src/deliver/parking/dead_keys.cpp
-                                  src/deliver/parking/parking.cpp src/compare/digest.cpp src/compare/mirror/history.cpp)
+add_library(without-server OBJECT src/send/claim/ranges.cpp src/send/message/receipts.cpp src/send/deliver/parking/dead_keys.cpp
+                                  src/send/deliver/parking/parking.cpp src/table/compare/digest.cpp src/table/compare/mirror/history.cpp)
 target_link_libraries(without-server PRIVATE publish)
 set_target_properties(without-server PROPERTIES EXPORT_COMPILE_COMMANDS OFF)
 add_executable(unit ${unit_sources})
@@ -84,8 +84,8 @@ target_link_libraries(outbox PRIVATE publish PkgConfig::LIBPQ)
 target_include_directories(outbox SYSTEM PRIVATE ${server_include})
 target_compile_definitions(outbox PRIVATE "PGDLLEXPORT=__attribute__((visibility(\"default\")))")
 # The assembler embeds make_dead.sql, and looks for it on the include path.
-set_source_files_properties(src/retry/make_dead_functions.cpp PROPERTIES
-                            INCLUDE_DIRECTORIES ${PROJECT_SOURCE_DIR} OBJECT_DEPENDS ${PROJECT_SOURCE_DIR}/src/retry/make_dead.sql)
+set_source_files_properties(src/send/retry/make_dead_functions.cpp PROPERTIES
+                            INCLUDE_DIRECTORIES ${PROJECT_SOURCE_DIR} OBJECT_DEPENDS ${PROJECT_SOURCE_DIR}/src/send/retry/make_dead.sql)
 
 # The end-to-end tests compile it by themselves; here it is for clang-tidy.
 add_library(neighbour MODULE EXCLUDE_FROM_ALL test/e2e/harness/neighbour.cpp)

@@ -35,8 +35,8 @@ SOURCE_SCRIPT := $(BUILD)/outbox-source.sql
 source-sql: $(SOURCE_SCRIPT)
 # The version is taken from RELEASE, since PGXS sets VERSION to that of PostgreSQL.
 # Some files are the extension's, too. The script is run again for an update, so it replaces what they create.
-SOURCE_PARTS := $(shell sed 's/\#.*//' src/source/parts.list)
-$(SOURCE_SCRIPT): $(SOURCE_PARTS) src/follow/tables.sql src/source/parts.list Makefile
+SOURCE_PARTS := $(shell sed 's/\#.*//' src/receive/source/parts.list)
+$(SOURCE_SCRIPT): $(SOURCE_PARTS) src/table/follow/tables.sql src/receive/source/parts.list Makefile
 	@mkdir -p $(@D)
 	@awk 'FNR == 1 && NR > 1 { print "" } $$1 == "@INCLUDE" { while ((getline line < $$2) > 0) print line; next } \
 	  /^CREATE (FUNCTION|PROCEDURE|VIEW)/ { sub(/CREATE/, "CREATE OR REPLACE") } { gsub(/@VERSION@/, "$(basename $(RELEASE))"); print }' $(SOURCE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
@@ -103,18 +103,18 @@ ifneq (,$(filter-out $(DEVELOPMENT),$(or $(MAKECMDGOALS),all)))
 
 SOURCES := $(shell sed 's/\#.*//' src/sources.list)
 SQL_SOURCES := $(filter %.sql,$(SOURCES))
-# Each folder of src/ is compiled as one unit, since its files would each parse the same 60,000 to 90,000 lines of headers. So the
+# Each folder of a group is compiled as one unit, since its files would each parse the same 60,000 to 90,000 lines of headers. So the
 # names in their anonymous namespaces must differ. The files that stand in src/ itself are the unit "src". A subfolder belongs to the
 # unit of its folder, unless it is compiled without the server's headers.
 CXX_SOURCES := $(filter %.cpp,$(SOURCES))
 PUBLISH_UNITS := net kafka login json avro protobuf publish options registry
 # make PROTOBUF=no builds without libprotobuf. The replacement is a unit of another name, so that a change of mind only links again.
 ifeq ($(PROTOBUF),no)
-CXX_SOURCES := $(filter-out src/protobuf/%,$(CXX_SOURCES)) src/protobuf/absent/schema.cpp
+CXX_SOURCES := $(filter-out src/format/protobuf/%,$(CXX_SOURCES)) src/format/protobuf/absent/schema.cpp
 PUBLISH_UNITS := $(PUBLISH_UNITS:protobuf=absent)
 endif
 folders_of = $(subst /, ,$(dir $(1)))
-unit_of = $(or $(lastword $(filter $(PUBLISH_UNITS),$(call folders_of,$(1)))),$(word 2,$(call folders_of,$(1))),src)
+unit_of = $(or $(lastword $(filter $(PUBLISH_UNITS),$(call folders_of,$(1)))),$(lastword $(wordlist 1,3,$(call folders_of,$(1)))))
 UNITS := $(sort $(foreach file,$(CXX_SOURCES),$(call unit_of,$(file))))
 SERVER_OBJS := $(patsubst %,$(BUILD)/units/%.o,$(filter-out $(PUBLISH_UNITS),$(UNITS)))
 PUBLISH_OBJS := $(PUBLISH_UNITS:%=$(PUBLISH_BUILD)/units/%.o)
@@ -200,19 +200,19 @@ $(PUBLISH_BUILD)/protobuf-flags: FORCE
 	$(call write_if_changed,'$(PROTOBUF_CFLAGS)')
 
 ifeq ($(QUICK),yes)
-$(SERVER_HEADER).gch: $(SERVER_HEADER) $(BUILD)/flags src/pg/postgres.hpp
+$(SERVER_HEADER).gch: $(SERVER_HEADER) $(BUILD)/flags src/base/pg/postgres.hpp
 	$(CXX) $(OUTBOX_CXXFLAGS) $(SERVER_FLAGS) -x c++-header -o $@ $<
 $(PUBLISH_HEADER).gch: $(PUBLISH_HEADER) $(PUBLISH_BUILD)/publish-flags
 	$(CXX) $(OUTBOX_CXXFLAGS) -x c++-header -o $@ $<
 $(SERVER_HEADER): FORCE
-	$(call write_if_changed,$(STD_HEADERS:%='#include <%>') '#include "pg/postgres.hpp"')
+	$(call write_if_changed,$(STD_HEADERS:%='#include <%>') '#include "base/pg/postgres.hpp"')
 $(PUBLISH_HEADER): FORCE
 	$(call write_if_changed,$(STD_HEADERS:%='#include <%>'))
 endif
 
 -include $(OBJS:.o=.d)
 # The assembler embeds this file, so the compiler does not list it.
-$(BUILD)/units/retry.o: src/retry/make_dead.sql
+$(BUILD)/units/retry.o: src/send/retry/make_dead.sql
 
 # Changes when another PostgreSQL, librdkafka, compiler or flag is chosen: then what knows of it is compiled again.
 $(BUILD)/flags: FORCE

@@ -1,9 +1,9 @@
 // What librdkafka alone does with the messages that the benchmark enqueues: the yardstick of `make bench`.
 //   [BATCH_SIZE=BYTES] bare-producer BOOTSTRAP TOPIC COUNT [MESSAGES_A_SECOND]
-// The configuration is made by outbox's own src/publish/config.cpp, so it is the same; payload, key and header `id` have
-// the sizes of the benchmark's. Payloads are prepared before the clock starts, and like outbox's they are not copied by
-// librdkafka. Prints: seconds from the first produce to the last report, CPU seconds of the process in between, p50 and
-// p99 of the milliseconds from produce to report (of use with a rate only).
+// The configuration is made by outbox's own src/send/publish/config.cpp, so it is the same; payload, key and header
+// `id` have the sizes of the benchmark's. Payloads are prepared before the clock starts, and like outbox's they are not
+// copied by librdkafka. Prints: seconds from the first produce to the last report, CPU seconds of the process in
+// between, p50 and p99 of the milliseconds from produce to report (of use with a rate only).
 //   bare-producer queue
 // The megabytes that librdkafka's queue takes when it is full of such messages, their payloads not counted.
 //   bare-producer version
@@ -21,7 +21,7 @@
 #include <thread>
 #include <vector>
 
-#include "publish/config.hpp"
+#include "send/publish/config.hpp"
 
 namespace {
 

@@ -5,7 +5,7 @@
 #include <string_view>
 #include <vector>
 
-#include "pg/postgres.hpp"
+#include "base/pg/postgres.hpp"
 
 namespace outbox::settings {
 

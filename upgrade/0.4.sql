@@ -46,7 +46,7 @@ ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '
 
 ALTER TABLE outbox._source_capture ADD is_tended boolean NOT NULL DEFAULT false;
 
--- The tables of src/follow/tables.sql.
+-- The tables of src/table/follow/tables.sql.
 CREATE TABLE outbox._followed_schema (
   topic           text        COLLATE "C" PRIMARY KEY,
   schema          name        NOT NULL,

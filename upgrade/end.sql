@@ -4,6 +4,6 @@ SELECT outbox._set_first_rights(b.relations, b.functions) FROM outbox._before_up
 DROP FUNCTION outbox._update_view(text, text);
 DROP TABLE outbox._before_update;
 
--- These ask for the right on their released signatures (capture/define/schema.sql).
+-- These ask for the right on their released signatures (table/capture/define/schema.sql).
 GRANT EXECUTE ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
                           outbox.mirror_schema(text, text[], text, boolean, text) TO PUBLIC;

@@ -1,4 +1,4 @@
-"""confluent-kafka with outbox's settings (src/publish/config.cpp), as a careful client would use it."""
+"""confluent-kafka with outbox's settings (src/send/publish/config.cpp), as a careful client would use it."""
 
 from confluent_kafka import Producer
 

@@ -1,19 +1,19 @@
 // What utility statements mean for our processes: a statement that changes what the worker reads wakes it at commit; one
 // that needs a database for itself sends our processes away first. Server code.
 #include "launcher/hooks.hpp"
-#include "capture/ddl/follow.hpp"
-#include "citus/citus.hpp"
-#include "config/server_options.hpp"
-#include "enqueue/message.hpp"
+#include "base/citus/citus.hpp"
+#include "base/pg/error.hpp"
+#include "base/pg/lookup.hpp"
+#include "base/pg/sql.hpp"
+#include "base/process/process.hpp"
+#include "base/shared/shared.hpp"
 #include "launcher/update.hpp"
-#include "log/guard_change.hpp"
-#include "log/guard_drop.hpp"
-#include "mirror/ddl.hpp"
-#include "pg/error.hpp"
-#include "pg/lookup.hpp"
-#include "pg/sql.hpp"
-#include "process/process.hpp"
-#include "shared/shared.hpp"
+#include "table/capture/ddl/follow.hpp"
+#include "table/mirror/ddl.hpp"
+#include "write/config/server_options.hpp"
+#include "write/enqueue/message.hpp"
+#include "write/log/guard_change.hpp"
+#include "write/log/guard_drop.hpp"
 
 namespace outbox::launcher {
 

@@ -5,12 +5,12 @@
 #include <chrono>
 #include <vector>
 
+#include "base/pg/error.hpp"
+#include "base/process/process.hpp"
+#include "base/process/retry.hpp"
+#include "base/shared/shared.hpp"
 #include "launcher/probes.hpp"
-#include "pg/error.hpp"
-#include "process/process.hpp"
-#include "process/retry.hpp"
 #include "settings.hpp"
-#include "shared/shared.hpp"
 
 extern "C" {
 PGDLLEXPORT void outbox_launcher_main(Datum argument);

@@ -1,10 +1,10 @@
 // The probe: connects to one database, and if the extension is there, gives it a place in shared memory. Then it ends.
 // Server code.
-#include "pg/error.hpp"
-#include "pg/lookup.hpp"
-#include "process/process.hpp"
+#include "base/pg/error.hpp"
+#include "base/pg/lookup.hpp"
+#include "base/process/process.hpp"
+#include "base/shared/shared.hpp"
 #include "settings.hpp"
-#include "shared/shared.hpp"
 
 extern "C" PGDLLEXPORT void outbox_probe_main(Datum argument);
 

@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "pg/error.hpp"
-#include "shared/shared.hpp"
+#include "base/pg/error.hpp"
+#include "base/shared/shared.hpp"
 
 namespace outbox::launcher {
 

@@ -5,8 +5,8 @@
 #include <algorithm>
 #include <vector>
 
-#include "process/process.hpp"
-#include "process/retry.hpp"
+#include "base/process/process.hpp"
+#include "base/process/retry.hpp"
 
 namespace outbox::launcher {
 

@@ -1,9 +1,9 @@
 // resend, resend_all, discard and replay for a database that still has the SQL of 0.1, where they are C functions: with
 // outbox.auto_update = off that can be for weeks. They do what its reference says, with its SQLSTATEs and short texts. The present ones
-// are in retry/resend.sql and message/replay.sql. Server code; the script makes them SECURITY DEFINER.
-#include "enqueue/message.hpp"
-#include "pg/error.hpp"
-#include "pg/sql.hpp"
+// are in send/retry/resend.sql and send/message/replay.sql. Server code; the script makes them SECURITY DEFINER.
+#include "base/pg/error.hpp"
+#include "base/pg/sql.hpp"
+#include "write/enqueue/message.hpp"
 
 extern "C" PGDLLEXPORT Datum outbox_replay_time(PG_FUNCTION_ARGS);
 

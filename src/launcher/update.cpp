@@ -1,8 +1,8 @@
 #include "launcher/update.hpp"
 
-#include "enqueue/message.hpp"
-#include "pg/lookup.hpp"
-#include "pg/role.hpp"
+#include "base/pg/lookup.hpp"
+#include "base/pg/role.hpp"
+#include "write/enqueue/message.hpp"
 
 namespace outbox::launcher {
 

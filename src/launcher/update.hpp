@@ -1,8 +1,8 @@
 // Whoever runs ALTER EXTENSION outbox UPDATE, what is new is granted to those who are producers, subscribers and operators.
 #pragma once
 
-#include "pg/role.hpp"
-#include "pg/sql.hpp"
+#include "base/pg/role.hpp"
+#include "base/pg/sql.hpp"
 
 namespace outbox::launcher {
 

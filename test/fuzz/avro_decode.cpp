@@ -2,13 +2,13 @@
 // encodes again. It needs clang-14 and libclang-rt-14-dev. From the top folder, as one command:
 //
 //   clang++-14 -std=c++20 -O1 -g -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -Isrc
-//     test/fuzz/avro_decode.cpp src/{avro,json}/*.cpp -o /tmp/avro_decode && /tmp/avro_decode -max_total_time=600
+//     test/fuzz/avro_decode.cpp src/format/{avro,json}/*.cpp -o /tmp/avro_decode && /tmp/avro_decode -max_total_time=600
 #include <cstdint>
 #include <cstdio>
 #include <cstdlib>
 #include <vector>
 
-#include "avro/schema.hpp"
+#include "format/avro/schema.hpp"
 
 namespace {
 

@@ -3,7 +3,7 @@
 // may fail. It needs clang with libFuzzer (Debian 12: clang-14 and libclang-rt-14-dev). From the top folder, as one command:
 //
 //   clang++ -std=c++20 -O1 -g -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -Isrc
-//     test/fuzz/protobuf.cpp src/protobuf/*.cpp src/json/json.cpp src/avro/logical.cpp $(pkg-config --cflags --libs protobuf) -o /tmp/protobuf &&
+//     test/fuzz/protobuf.cpp src/format/protobuf/*.cpp src/format/json/json.cpp src/format/avro/logical.cpp $(pkg-config --cflags --libs protobuf) -o /tmp/protobuf &&
 //     /tmp/protobuf -max_total_time=600
 //
 // PKG_CONFIG_PATH and LD_LIBRARY_PATH choose another libprotobuf. From version 22 on, leave out "address" unless the library was built with
@@ -18,8 +18,8 @@
 #include <random>
 #include <vector>
 
-#include "protobuf/library.hpp"
-#include "protobuf/schema.hpp"
+#include "format/protobuf/library.hpp"
+#include "format/protobuf/schema.hpp"
 
 namespace {
 

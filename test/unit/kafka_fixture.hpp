@@ -1,4 +1,5 @@
-// What the tests of publish/ share: librdkafka's mock cluster, a consumer, and a driver that polls until something holds.
+// What the tests of send/publish/ share: librdkafka's mock cluster, a consumer, and a driver that polls until something
+// holds.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -22,8 +23,8 @@
 #include <utility>
 #include <vector>
 
-#include "kafka/handles.hpp"
-#include "publish/publisher.hpp"
+#include "base/kafka/handles.hpp"
+#include "send/publish/publisher.hpp"
 
 namespace outbox::publish::test {
 

@@ -3,7 +3,7 @@
 
 #include <random>
 
-#include "avro/schema.hpp"
+#include "format/avro/schema.hpp"
 #include "sizes.hpp"
 
 namespace outbox::avro {

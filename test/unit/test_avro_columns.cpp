@@ -1,7 +1,7 @@
 // The Avro codec with the schemas of others, and with derived ones.
 #include <gtest/gtest.h>
 
-#include "avro/schema.hpp"
+#include "format/avro/schema.hpp"
 
 namespace outbox::avro {
 

@@ -1,7 +1,7 @@
 // Which rows and records count as equal in outbox.verify_table().
 #include <gtest/gtest.h>
 
-#include "compare/digest.hpp"
+#include "table/compare/digest.hpp"
 
 namespace outbox::compare {
 namespace {

@@ -1,7 +1,7 @@
 // How the check after a crash divides its limit among topics and partitions.
 #include <gtest/gtest.h>
 
-#include "deliver/gates/fair_shares.hpp"
+#include "send/deliver/gates/fair_shares.hpp"
 
 namespace outbox::deliver {
 namespace {

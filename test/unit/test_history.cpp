@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "compare/mirror/history.hpp"
+#include "table/compare/mirror/history.hpp"
 
 namespace outbox::compare {
 namespace {

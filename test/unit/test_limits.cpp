@@ -4,7 +4,7 @@
 #include <array>
 #include <string>
 
-#include "publish/limits.hpp"
+#include "send/publish/limits.hpp"
 
 namespace outbox::publish::test {
 namespace {

@@ -5,10 +5,10 @@
 #include <fstream>
 #include <random>
 
-#include "kafka/login/aws.hpp"
-#include "kafka/login/oauth.hpp"
-#include "kafka/login/text.hpp"
-#include "kafka/login/token_provider.hpp"
+#include "base/kafka/login/aws.hpp"
+#include "base/kafka/login/oauth.hpp"
+#include "base/kafka/login/text.hpp"
+#include "base/kafka/login/token_provider.hpp"
 
 namespace outbox::kafka {
 namespace {

@@ -4,13 +4,13 @@
 
 #include <cstdlib>
 
-#include "config/options/option_number.hpp"
-#include "config/options/pasted.hpp"
-#include "config/options/typed.hpp"
-#include "kafka/failure.hpp"
-#include "kafka/library.hpp"
-#include "kafka/options.hpp"
-#include "schema/registry/kind.hpp"
+#include "base/kafka/failure.hpp"
+#include "base/kafka/library.hpp"
+#include "base/kafka/options.hpp"
+#include "write/config/options/option_number.hpp"
+#include "write/config/options/pasted.hpp"
+#include "write/config/options/typed.hpp"
+#include "write/schema/registry/kind.hpp"
 
 namespace outbox::kafka::test {
 namespace {

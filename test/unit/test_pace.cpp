@@ -6,7 +6,7 @@
 #include <utility>
 #include <vector>
 
-#include "deliver/pace.hpp"
+#include "send/deliver/pace.hpp"
 
 namespace outbox::deliver {
 namespace {

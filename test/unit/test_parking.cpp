@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include "deliver/parking/parking.hpp"
+#include "send/deliver/parking/parking.hpp"
 
 namespace outbox::deliver {
 namespace {

@@ -1,7 +1,7 @@
 // Certificates and keys in the shapes in which people have them.
 #include <gtest/gtest.h>
 
-#include "config/options/typed.hpp"
+#include "write/config/options/typed.hpp"
 
 namespace outbox::config::test {
 namespace {

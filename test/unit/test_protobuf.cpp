@@ -2,8 +2,8 @@
 #include <google/protobuf/stubs/common.h>
 #include <gtest/gtest.h>
 
-#include "avro/schema.hpp"
-#include "protobuf/schema.hpp"
+#include "format/avro/schema.hpp"
+#include "format/protobuf/schema.hpp"
 
 namespace outbox::protobuf {
 

@@ -7,7 +7,7 @@
 #include <thread>
 
 #include "kafka_fixture.hpp"
-#include "publish/limits.hpp"
+#include "send/publish/limits.hpp"
 
 namespace outbox::publish::test {
 namespace {

@@ -3,11 +3,11 @@
 
 #include <algorithm>
 
-#include "kafka/failure.hpp"
-#include "kafka/health.hpp"
-#include "kafka/log.hpp"
+#include "base/kafka/failure.hpp"
+#include "base/kafka/health.hpp"
+#include "base/kafka/log.hpp"
 #include "kafka_fixture.hpp"
-#include "publish/reason.hpp"
+#include "send/publish/reason.hpp"
 
 namespace outbox::publish::test {
 namespace {

@@ -1,7 +1,7 @@
 // When the follower takes a deploy to be over.
 #include <gtest/gtest.h>
 
-#include "follow/quiet.hpp"
+#include "table/follow/quiet.hpp"
 
 namespace outbox::follow {
 namespace {

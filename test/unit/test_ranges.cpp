@@ -5,7 +5,7 @@
 #include <random>
 #include <tuple>
 
-#include "claim/ranges.hpp"
+#include "send/claim/ranges.hpp"
 #include "sizes.hpp"
 
 namespace outbox::claim {

@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "message/receipts.hpp"
+#include "send/message/receipts.hpp"
 #include "sizes.hpp"
 
 namespace outbox::message {

@@ -1,7 +1,7 @@
 // How soon a producer follows one that ended in a fatal error.
 #include <gtest/gtest.h>
 
-#include "publish/restart_backoff.hpp"
+#include "send/publish/restart_backoff.hpp"
 
 namespace outbox::publish {
 namespace {

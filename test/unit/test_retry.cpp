@@ -1,7 +1,7 @@
 // When something is tried again.
 #include <gtest/gtest.h>
 
-#include "process/retry.hpp"
+#include "base/process/retry.hpp"
 
 namespace outbox::process {
 namespace {

@@ -1,8 +1,8 @@
 // Snapshots as plain values: which transactions are finished, and which snapshot is past another.
 #include <gtest/gtest.h>
 
-#include "claim/batch.hpp"
-#include "claim/snapshot.hpp"
+#include "send/claim/batch.hpp"
+#include "send/claim/snapshot.hpp"
 
 namespace outbox::claim {
 namespace {

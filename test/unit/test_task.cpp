@@ -8,11 +8,11 @@
 #include <future>
 #include <new>
 
-#include "kafka/consumer.hpp"
-#include "kafka/login/token_provider.hpp"
+#include "base/kafka/consumer.hpp"
+#include "base/kafka/login/token_provider.hpp"
+#include "base/net/task.hpp"
+#include "base/net/wake.hpp"
 #include "kafka_fixture.hpp"
-#include "net/task.hpp"
-#include "net/wake.hpp"
 
 namespace {
 

@@ -1,7 +1,7 @@
 // What is asked of Kafka for missing topics, and asked again after a refusal.
 #include <gtest/gtest.h>
 
-#include "publish/lookups.hpp"
+#include "send/publish/lookups.hpp"
 
 namespace outbox::publish {
 namespace {

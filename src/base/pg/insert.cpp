@@ -1,0 +1,130 @@
+#include "base/pg/insert.hpp"
+
+#include "base/pg/role.hpp"
+
+namespace outbox::pg {
+
+namespace {
+
+// Our indexes are on plain columns, but whoever owns a table may add one that calls functions. These run as they do in REINDEX: as the
+// table's owner, restricted, and with a search_path that the writer has not chosen. Reading such an index's definition already
+// evaluates its constant parts.
+template <class F>
+void with_rights_for(Relation index, F&& body) {
+  if (heap_attisnull(index->rd_indextuple, Anum_pg_index_indexprs, nullptr) &&
+      heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, nullptr))
+    return body();
+  Assert(ActiveSnapshotSet());  // Functions in SQL and PL/pgSQL need one.
+  as_role(index->rd_rel->relowner, Restricted::yes, [&] {
+    const int guc_level = NewGUCNestLevel();
+    (void)set_config_option("search_path", "pg_catalog, pg_temp", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
+                            false);
+    body();
+    AtEOXact_GUC(false, guc_level);
+  });
+}
+
+// Expressions are compiled at their first use, into `estate`, which must last as long as `info`. A plain index needs no `estate`.
+void insert_index_entry(Relation table, Relation index, IndexInfo* info, TupleTableSlot* slot, EState* estate) {
+  Datum values[INDEX_MAX_KEYS];
+  bool nulls[INDEX_MAX_KEYS];
+  if (!info->ii_ReadyForInserts) return;
+  if (estate) {
+    ResetPerTupleExprContext(estate);
+    GetPerTupleExprContext(estate)->ecxt_scantuple = slot;
+  }
+  if (info->ii_Predicate) {
+    if (!info->ii_PredicateState) info->ii_PredicateState = ExecPrepareQual(info->ii_Predicate, estate);
+    if (!ExecQual(info->ii_PredicateState, GetPerTupleExprContext(estate))) return;
+  }
+  FormIndexDatum(info, slot, estate, values, nulls);
+  index_insert(index, values, nulls, &slot->tts_tid, table,
+               index->rd_index->indisunique ? UNIQUE_CHECK_YES : UNIQUE_CHECK_NO, false, info);
+}
+
+// Makes `estate`, in the current memory context, for the first index that needs one.
+IndexInfo* begin_inserts(Relation index, EState** estate) {
+  IndexInfo* info = nullptr;
+  with_rights_for(index, [&] { info = BuildIndexInfo(index); });
+  if (!*estate && (info->ii_Expressions || info->ii_Predicate)) *estate = CreateExecutorState();
+  return info;
+}
+
+void end_inserts([[maybe_unused]] Relation index, [[maybe_unused]] IndexInfo* info) {
+#if PG_VERSION_NUM >= 170000
+  index_insert_cleanup(index, info);
+#endif
+}
+
+}  // namespace
+
+void insert_index_entries(Relation table, HeapTuple tuple) {
+  TupleTableSlot* slot = MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsHeapTuple);
+  ExecStoreHeapTuple(tuple, slot, false);
+  EState* estate = nullptr;
+  List* indexes = RelationGetIndexList(table);
+  ListCell* cell;
+  foreach (cell, indexes) {
+    Relation index = index_open(lfirst_oid(cell), RowExclusiveLock);
+    IndexInfo* info = begin_inserts(index, &estate);
+    with_rights_for(index, [&] { insert_index_entry(table, index, info, slot, estate); });
+    end_inserts(index, info);
+    index_close(index, NoLock);
+  }
+  list_free(indexes);
+  if (estate) FreeExecutorState(estate);
+  ExecDropSingleTupleTableSlot(slot);
+}
+
+Rows::Rows(Relation table)
+    : table_(table), scratch_(AllocSetContextCreate(CurrentMemoryContext, "outbox rows", ALLOCSET_DEFAULT_SIZES)) {
+  List* indexes = RelationGetIndexList(table);
+  indexes_ = static_cast<Relation*>(palloc(sizeof(Relation) * (list_length(indexes) + 1)));
+  infos_ = static_cast<IndexInfo**>(palloc(sizeof(IndexInfo*) * (list_length(indexes) + 1)));
+  slots_ = static_cast<TupleTableSlot**>(palloc(sizeof(TupleTableSlot*) * most));
+  ListCell* cell;
+  foreach (cell, indexes) {
+    indexes_[index_count_] = index_open(lfirst_oid(cell), RowExclusiveLock);
+    infos_[index_count_] = begin_inserts(indexes_[index_count_], &estate_);
+    index_count_++;
+  }
+  list_free(indexes);
+}
+
+Rows::Row Rows::next() {
+  if (used_ == most) write();
+  if (used_ == slot_count_) slots_[slot_count_++] = table_slot_create(table_, nullptr);
+  TupleTableSlot* slot = slots_[used_++];
+  ExecClearTuple(slot);
+  memset(slot->tts_isnull, true, sizeof(bool) * slot->tts_tupleDescriptor->natts);
+  return {slot->tts_values, slot->tts_isnull};
+}
+
+void Rows::write() {
+  CHECK_FOR_INTERRUPTS();
+  for (int i = 0; i < used_; i++) ExecStoreVirtualTuple(slots_[i]);
+  MemoryContext before = MemoryContextSwitchTo(scratch_);
+  table_multi_insert(table_, slots_, used_, GetCurrentCommandId(true), 0, nullptr);
+  // Index by index, whose pages then stay in the processor's cache.
+  for (int index = 0; index < index_count_; index++)
+    with_rights_for(indexes_[index], [&] {
+      for (int i = 0; i < used_; i++) insert_index_entry(table_, indexes_[index], infos_[index], slots_[i], estate_);
+    });
+  MemoryContextSwitchTo(before);
+  MemoryContextReset(scratch_);
+  used_ = 0;
+}
+
+void Rows::finish() {
+  if (used_ > 0) write();
+  for (int i = 0; i < index_count_; i++) {
+    end_inserts(indexes_[i], infos_[i]);
+    index_close(indexes_[i], NoLock);
+  }
+  for (int i = 0; i < slot_count_; i++) ExecDropSingleTupleTableSlot(slots_[i]);
+  if (estate_) FreeExecutorState(estate_);
+  MemoryContextDelete(scratch_);
+  CommandCounterIncrement();
+}
+
+}  // namespace outbox::pg

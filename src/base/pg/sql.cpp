@@ -1,0 +1,130 @@
+#include "base/pg/sql.hpp"
+
+#include <utility>
+
+namespace outbox::pg {
+
+namespace {
+
+// As SPI wants them.
+struct Arguments {
+  explicit Arguments(std::initializer_list<Value> given) {
+    Assert(given.size() <= most);
+    for (const Value& value : given) {
+      types[count] = value.type;
+      values[count] = value.datum;
+      nulls[count++] = value.null ? 'n' : ' ';
+    }
+  }
+
+  static constexpr int most = 16;
+  int count = 0;
+  Oid types[most];
+  Datum values[most];
+  char nulls[most];
+};
+
+void connect() {
+  if (SPI_connect() != SPI_OK_CONNECT) elog(ERROR, "SPI_connect failed");
+}
+
+Result copy_rows() {
+  Result result{SPI_processed, nullptr};
+  if (!SPI_tuptable || result.count == 0) return result;
+  TupleDesc desc = CreateTupleDescCopy(SPI_tuptable->tupdesc);
+  result.rows = static_cast<Row*>(palloc(sizeof(Row) * result.count));
+  for (uint64 i = 0; i < result.count; i++) result.rows[i] = {heap_copytuple(SPI_tuptable->vals[i]), desc};
+  return result;
+}
+
+// Rewritten: a rule has made something else of it.
+Result finish(const char* sql, int status, MemoryContext outside) {
+  if (status < 0 || status == SPI_OK_REWRITTEN) elog(ERROR, "could not execute: %s", sql);
+  MemoryContextSwitchTo(outside);
+  const Result result = copy_rows();
+  SPI_finish();
+  return result;
+}
+
+}  // namespace
+
+Value::Value(std::string_view text) : Value(TEXTOID, 0) {
+  char* ascii = pnstrdup(text.data(), text.size());
+  for (char* c = ascii; *c != '\0'; c++)
+    if (IS_HIGHBIT_SET(*c)) *c = '?';
+  datum = CStringGetTextDatum(ascii);
+}
+
+Value make_array(Oid element, Datum* values, int count) {
+  int16 size;
+  bool by_value;
+  char align;
+  get_typlenbyvalalign(element, &size, &by_value, &align);
+  return {get_array_type(element), PointerGetDatum(construct_array(values, count, element, size, by_value, align))};
+}
+
+std::string_view Row::bytes(int column) const {
+  if (is_null(column)) return {};
+  MemoryContext before = MemoryContextSwitchTo(GetMemoryChunkContext(tuple));
+  const struct varlena* bytes = PG_DETOAST_DATUM_PACKED(datum(column));
+  MemoryContextSwitchTo(before);
+  return {VARDATA_ANY(bytes), VARSIZE_ANY_EXHDR(bytes)};
+}
+
+Result run(Snapshot snapshot, const char* sql, std::initializer_list<Value> values) {
+  Arguments with(values);
+  MemoryContext outside = CurrentMemoryContext;
+  connect();
+  if (snapshot) PushActiveSnapshot(snapshot);
+  const int status =
+      SPI_execute_with_args(sql, with.count, with.types, with.values, with.nulls, snapshot != nullptr, 0);
+  if (snapshot) PopActiveSnapshot();
+  return finish(sql, status, outside);
+}
+
+Result Statement::run(std::initializer_list<Value> values) {
+  Arguments with(values);
+  MemoryContext outside = CurrentMemoryContext;
+  connect();
+  if (!plan_) {
+    SPIPlanPtr made = SPI_prepare(sql_, with.count, with.types);
+    if (!made || SPI_keepplan(made) != 0) elog(ERROR, "could not prepare: %s", sql_);
+    plan_ = made;
+  }
+  return finish(sql_, SPI_execute_plan(plan_, with.values, with.nulls, false, 0), outside);
+}
+
+void Statement::forget_plan() {
+  if (plan_) SPI_freeplan(std::exchange(plan_, nullptr));
+}
+
+Cursor::Cursor(Snapshot snapshot, const char* sql, std::initializer_list<Value> values)
+    : rows_(AllocSetContextCreate(CurrentMemoryContext, "outbox cursor", ALLOCSET_DEFAULT_SIZES)) {
+  Arguments with(values);
+  connect();
+  if (snapshot) PushActiveSnapshot(snapshot);
+  portal_ =
+      SPI_cursor_open_with_args(nullptr, sql, with.count, with.types, with.values, with.nulls, snapshot != nullptr, 0);
+  if (snapshot) PopActiveSnapshot();
+  SPI_finish();
+}
+
+Result Cursor::fetch(long most) {
+  MemoryContextReset(rows_);
+  connect();
+  SPI_cursor_fetch(portal_, true, most);
+  MemoryContext before = MemoryContextSwitchTo(rows_);
+  const Result result = copy_rows();
+  MemoryContextSwitchTo(before);
+  SPI_finish();
+  return result;
+}
+
+void Cursor::close() {
+  connect();
+  SPI_cursor_close(portal_);
+  SPI_finish();
+  MemoryContextDelete(rows_);
+}
+
+}  // namespace outbox::pg

@@ -1,0 +1,129 @@
+// SQL from C++. Server code.
+//
+//   pg::sql("DELETE FROM outbox._parked WHERE lane = $1 AND topic = $2", lane, topic).count
+//   for (const pg::Row& row : pg::sql("SELECT id, reason FROM …")) use(row.int8(1), row.text(2));
+//
+// Wherever there is a transaction: each call connects to SPI and finishes. The rows belong to the caller's memory context.
+#pragma once
+
+#include <functional>
+#include <initializer_list>
+#include <string_view>
+
+#include "base/pg/postgres.hpp"
+
+namespace outbox::pg {
+
+// An argument of a statement. Its C++ type says which one it has in SQL; others are named.
+struct Value {
+  Value(bool value) : Value(BOOLOID, BoolGetDatum(value)) {}
+  Value(int32 value) : Value(INT4OID, Int32GetDatum(value)) {}
+  Value(int64 value) : Value(INT8OID, Int64GetDatum(value)) {}
+  Value(uint64 value) : Value(XID8OID, UInt64GetDatum(value)) {}
+  // Text of this database, or NULL.
+  Value(const char* text) : Value(TEXTOID, text ? CStringGetTextDatum(text) : 0, text == nullptr) {}
+  // Text that Kafka gives or takes, as topics and reasons. What is not ASCII becomes '?': the database might not be able to
+  // store it.
+  Value(std::string_view text);
+  Value(Oid type, Datum datum, bool null = false) : type(type), datum(datum), null(null) {}
+
+  Oid type;
+  Datum datum;
+  bool null;
+};
+
+inline Value oid_value(Oid oid) { return {OIDOID, ObjectIdGetDatum(oid)}; }
+
+Value make_array(Oid element, Datum* values, int count);
+
+// Of a list that is not empty. `part`: what of each becomes an element, like &Refused::id.
+template <class List, class Part = std::identity>
+Value array(const List& list, Part part = {}) {
+  auto* values = static_cast<Datum*>(palloc(sizeof(Datum) * std::size(list)));
+  Oid type = InvalidOid;
+  int count = 0;
+  for (const auto& one : list) {
+    const Value value(std::invoke(part, one));
+    type = value.type;
+    values[count++] = value.datum;
+  }
+  return make_array(type, values, count);
+}
+
+// Columns are counted from 1. NULL is 0, false, nullptr or a view without data.
+struct Row {
+  HeapTuple tuple;
+  TupleDesc desc;
+
+  [[nodiscard]] bool is_null(int column) const { return heap_attisnull(tuple, column, desc); }
+  [[nodiscard]] Datum datum(int column) const {
+    bool null;
+    return heap_getattr(tuple, column, desc, &null);
+  }
+  [[nodiscard]] bool boolean(int column) const { return DatumGetBool(datum(column)); }
+  [[nodiscard]] int32 int4(int column) const { return DatumGetInt32(datum(column)); }
+  [[nodiscard]] int64 int8(int column) const { return DatumGetInt64(datum(column)); }
+  // Of any type, as SQL shows it.
+  [[nodiscard]] char* text(int column) const { return SPI_getvalue(tuple, desc, column); }
+  // Of a text or bytea; valid as long as the row.
+  [[nodiscard]] std::string_view bytes(int column) const;
+};
+
+struct Result {
+  uint64 count = 0;  // of rows that were returned, or changed
+  Row* rows = nullptr;
+
+  [[nodiscard]] const Row* begin() const { return rows; }
+  [[nodiscard]] const Row* end() const { return rows ? rows + count : nullptr; }
+  const Row& operator[](uint64 i) const { return rows[i]; }
+};
+
+// A statement that this process runs again and again: it is parsed and planned once, not each time.
+//   static pg::Statement forget{"DELETE FROM … WHERE lane = $1"};
+//   forget(lane);
+// The plan follows changes of the tables; it must be good for any size of them, as in our processes, which plan without
+// sequential scans.
+class Statement {
+ public:
+  explicit constexpr Statement(const char* sql) : sql_(sql) {}
+  template <class... Values>
+  Result operator()(const Values&... values) {
+    return run({Value(values)...});
+  }
+  // The text that the constructor was given has changed, so the next call parses it again.
+  void forget_plan();
+
+ private:
+  Result run(std::initializer_list<Value> values);
+
+  const char* sql_;
+  SPIPlanPtr plan_ = nullptr;
+};
+
+// `snapshot`: nullptr for a new one. With one given, the statement sees just that, and cannot write.
+Result run(Snapshot snapshot, const char* sql, std::initializer_list<Value> values);
+
+template <class... Values>
+Result sql(const char* sql, const Values&... values) {
+  return run(nullptr, sql, {Value(values)...});
+}
+template <class... Values>
+Result sql(Snapshot snapshot, const char* sql, const Values&... values) {
+  return run(snapshot, sql, {Value(values)...});
+}
+
+// For rows that are too many, or too large, to have them all at once.
+class Cursor {
+ public:
+  // `snapshot`: as above.
+  Cursor(Snapshot snapshot, const char* sql, std::initializer_list<Value> values);
+  // Valid until the next call.
+  Result fetch(long most);
+  void close();
+
+ private:
+  Portal portal_;
+  MemoryContext rows_;
+};
+
+}  // namespace outbox::pg

@@ -1,0 +1,80 @@
+// Lets a background process do the work of a long call, such as a repair. Server code.
+//
+// A session that compares a table stays in one transaction, with its snapshot and its lock, and whoever has called can cancel it. Nobody
+// watches a background process. So the same code runs there as an *errand*: it leaves its transaction for each wait, and it fails as soon as
+// somebody waits for its table or has altered it. Its memory, its temporary files and its helper process outlast its transactions.
+//
+// The functions below the class are for code that serves both. Without an errand they do what a session needs.
+#pragma once
+
+#include "base/pg/role.hpp"
+
+namespace outbox::process {
+
+// Owner: the follower, which has one at a time.
+class Errand {
+ public:
+  static inline Errand* current = nullptr;
+
+  // Begins the first transaction, as `role`. `table` is locked as for a SELECT in each transaction, and may be InvalidOid. The query
+  // `check` is run in each of them, and raises an error if the errand is to end.
+  void start(Oid role, Oid table, const char* check);
+  // Commits the last transaction.
+  void finish() { commit(); }
+  // After the last transaction has committed or was aborted. It raises no error, but may end the process.
+  void release();
+
+  // Commits, frees what the last step has allocated, and rests for as long as that step has worked.
+  void next_step();
+  template <class F>
+  void outside(F wait) {
+    commit();
+    wait();
+    begin();
+  }
+  void give_way();
+  // Raises an error once steps have got no lock for some time, so that other tables get their turn.
+  void note_lock_wait(bool was_in_vain);
+
+  BufFile* create_file();
+  void forget_file(BufFile* file) { files_ = list_delete_ptr(files_, file); }
+  // nullptr: the segment is detached.
+  void keep_segment(dsm_segment* segment);
+
+ private:
+  void begin();
+  void commit();
+  void lock_table();
+
+  Oid role_ = InvalidOid;
+  Oid table_ = InvalidOid;
+  const char* check_ = nullptr;
+  const char* table_version_ = nullptr;
+  MemoryContext memory_ = nullptr;
+  MemoryContext of_step_ = nullptr;
+  List* files_ = NIL;
+  dsm_segment* segment_ = nullptr;
+  TimestampTz blocked_since_ = 0;
+  TimestampTz asked_for_waiters_at_ = 0;
+  // These belong to the present transaction.
+  List* locked_ = NIL;
+  pg::CurrentRole outer_role_;
+  int guc_level_ = 0;
+};
+
+// The caller is in no subtransaction, and has no relation open and no snapshot registered.
+template <class F>
+void wait_outside_transaction(F wait) {
+  Errand::current ? Errand::current->outside(wait) : wait();
+}
+
+inline BufFile* create_temporary_file() {
+  return Errand::current ? Errand::current->create_file() : BufFileCreateTemp(false);
+}
+
+inline void close_temporary_file(BufFile* file) {
+  if (Errand::current) Errand::current->forget_file(file);
+  BufFileClose(file);
+}
+
+}  // namespace outbox::process

@@ -1,0 +1,76 @@
+// The sources that the relay processes of this server serve: what operators see of each, and its lease. Server code.
+//
+// A lease lets the workers send the messages that were fetched from a source. It runs out unless the source keeps answering, and a lease
+// that has run out is never renewed: the next one covers only messages that are fetched after its beginning.
+#pragma once
+
+#include <chrono>
+#include <cstdint>
+#include <optional>
+
+#include "base/pg/postgres.hpp"
+#include "code.hpp"
+
+namespace outbox::shared {
+
+constexpr int max_sources = 256;
+// The header by which a message in the log names its source. Kafka does not get it.
+constexpr const char* source_header = "outbox-source";
+
+enum class SourceState : std::uint8_t { connecting, running, waiting, backing_off, unconfigured };
+
+// The messages that wait at the source. Times are by this server's clock, and 0 stands for none.
+struct SourceBacklog {
+  int64 waiting;
+  TimestampTz waiting_since;
+  TimestampTz stalled_since;  // the oldest message has not left since then, and this relay does not have it
+  TimestampTz fresh_until;
+};
+
+struct SourceStatus {
+  SourceState state;
+  Code code;
+  char reason[512];
+  TimestampTz since;
+  int64 fetched;
+  int64 pending;
+  TimestampTz oldest;  // enqueued_at of the oldest pending message, by this server's clock; 0: none
+  double rate;
+  SourceBacklog backlog;
+  TimestampTz fresh_until;
+
+  [[nodiscard]] bool is_up() const { return state == SourceState::running || state == SourceState::waiting; }
+  // A source that is up answers or fails within outbox.source_timeout, so the process has stopped working.
+  [[nodiscard]] bool is_stale() const { return is_up() && fresh_until < GetCurrentTimestamp(); }
+};
+
+struct Lease {
+  using Clock = std::chrono::steady_clock;
+  int64 first_id;  // in the log
+  Clock::time_point until;
+};
+
+// All members are under Shared::lock.
+struct Source {
+  Oid database;  // InvalidOid: the entry is free
+  char name[NAMEDATALEN];
+  Lease lease;
+  SourceStatus status;
+};
+
+// max_sources of them.
+Source* sources();
+// nullptr if all entries are in use.
+Source* add_source(const char* name);
+void remove_source(Source* source);
+void show_source(Source* source, const SourceStatus& status);
+// Whether a source of this database cannot be fetched from, or is stalled. The caller has Shared::lock.
+bool any_source_has_trouble();
+
+void begin_lease(Source* source, Lease lease);
+// False if it has run out.
+bool renew_lease(Source* source, Lease::Clock::time_point until);
+// Of a source of this database; none if it has run out.
+std::optional<Lease> lease_of(const char* name);
+
+}  // namespace outbox::shared

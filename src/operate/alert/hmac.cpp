@@ -1,0 +1,24 @@
+// The server's HMAC for SQL, where only pgcrypto would offer one: signatures of webhooks need it. Server code.
+#include "base/pg/error.hpp"
+
+namespace outbox::alert {
+
+namespace {
+
+Datum hmac_sha256(PG_FUNCTION_ARGS) {
+  bytea* key = PG_GETARG_BYTEA_PP(0);
+  bytea* data = PG_GETARG_BYTEA_PP(1);
+  uint8 digest[PG_SHA256_DIGEST_LENGTH];
+  pg_hmac_ctx* context = pg_hmac_create(PG_SHA256);
+  if (!context || pg_hmac_init(context, reinterpret_cast<const uint8*>(VARDATA_ANY(key)), VARSIZE_ANY_EXHDR(key)) < 0 ||
+      pg_hmac_update(context, reinterpret_cast<const uint8*>(VARDATA_ANY(data)), VARSIZE_ANY_EXHDR(data)) < 0 ||
+      pg_hmac_final(context, digest, sizeof digest) < 0)
+    elog(ERROR, "could not compute an HMAC");
+  pg_hmac_free(context);
+  PG_RETURN_BYTEA_P(cstring_to_text_with_len(reinterpret_cast<const char*>(digest), sizeof digest));
+}
+
+}  // namespace
+}  // namespace outbox::alert
+
+OUTBOX_SERVER_FUNCTION(outbox_hmac_sha256, outbox::alert::hmac_sha256);

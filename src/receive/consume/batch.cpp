@@ -1,0 +1,296 @@
+#include "receive/consume/batch.hpp"
+
+#include "base/citus/citus.hpp"
+#include "base/pg/role.hpp"
+#include "base/process/transaction.hpp"
+#include "receive/consume/arguments.hpp"
+#include "receive/consume/crash_mark.hpp"
+#include "receive/consume/hold.hpp"
+#include "receive/consume/lock_wait.hpp"
+#include "receive/consume/table_writer.hpp"
+#include "table/capture/send/copies.hpp"
+
+namespace outbox::consume {
+
+namespace {
+
+using kafka::Record;
+
+// Other subscriptions wait meanwhile, and so does whoever needs a row that the function has locked.
+constexpr std::chrono::milliseconds longest{100};
+// A record is in memory several times over while a mirror writes it.
+constexpr std::size_t most_bytes_of_mirror = std::size_t{2} << 20;
+
+// Server code.
+pg::Value id_value(const Record* record) { return bytea_of(id_of(*record)); }
+
+// A block with EXCEPTION that writes is a subtransaction. Beyond 64 in one transaction, the snapshots of all sessions overflow, and
+// each of them has to ask pg_subtrans.
+class Subtransactions {
+ public:
+  // Before each call: whether one more like the greediest so far fits.
+  bool have_room() {
+    const int used = MyProc->subxidStatus.count;
+    most_of_a_call_ = std::max(most_of_a_call_, used - std::exchange(used_, used));
+    return used + most_of_a_call_ <= PGPROC_MAX_CACHED_SUBXIDS;
+  }
+
+ private:
+  int used_ = 0;
+  int most_of_a_call_ = 0;
+};
+
+// Server code. What a function leaves in the session, also when it fails.
+void end_of_calls() {
+  disable_timeout(STATEMENT_TIMEOUT, false);
+  QueryCancelPending = false;
+  DropAllPreparedStatements();
+  LockReleaseSession(USER_LOCKMETHOD);
+  pgstat_report_activity(STATE_IDLE, nullptr);
+}
+
+// Server code. Message, detail and context of a function's error may all quote the record, so the log gets none of them.
+void log_failure(const Definition& subscription, const Record& record, int sqlstate) {
+  ereport(WARNING, (errcode(sqlstate),
+                    errmsg("outbox: the function of subscription \"%s\" has failed with SQLSTATE %s",
+                           subscription.name.c_str(), unpack_sql_state(sqlstate)),
+                    errdetail("The record is in partition %d at offset %lld.", record.partition,
+                              static_cast<long long>(record.offset)),
+                    errhint("See last_error in outbox.subscriptions."), errhidestmt(true)));
+}
+
+}  // namespace
+
+Batch::Outcome Batch::run(std::chrono::milliseconds lock_wait) {
+  try {
+    return call_and_commit(lock_wait);
+  } catch (const pg::ErrorInFlight&) {
+    crash_mark::clear();
+    capture::consumed.reset();
+    // No record is to blame, so the subscription waits without spending attempts.
+    if (std::exchange(capture::has_refused_loop, false)) {
+      pg::call([] { end_of_calls(); });
+      throw;
+    }
+    if (lock_wait::was_ended() || (stage_ != Stage::ours && called_ > 0)) return fail();
+    if (stage_ == Stage::mirror) pg::call([] { end_of_calls(); });
+    throw;
+  }
+}
+
+Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
+  lock_wait::forget();
+  const process::Transaction transaction(true);
+  pg::call([lock_wait] { lock_wait::limit(static_cast<int>(lock_wait.count())); });
+  std::optional<Handler> handler = lock();
+  if (handler) {
+    pg::call([] { citus::begin_on_all_nodes(); });
+    if (deduplicates_) find_repeats();
+    if (handler->is_mirror())
+      write_to_mirror(*handler);
+    else
+      call_for_each(*handler);
+    store();
+    citus::end_on_all_nodes();
+  }
+  transaction.commit();
+  if (has_news_) tell_of_failure();
+  return handler ? Outcome{End::committed, done_, has_retried_} : Outcome{End::locked};
+}
+
+std::optional<Handler> Batch::lock() {
+  static pg::Statement select{"SELECT * FROM outbox._begin_batch($1::uuid)"};
+  enum Column : int { handler = 1, timeout_ms, deduplicate, batch_size, partition, next };
+  if (subscription_.is_mirror && !pg::call([this] { return hold::keep_away(subscription_.name.c_str()); }))
+    return std::nullopt;
+  const pg::Result rows = pg::call([this] { return select(subscription_.version.c_str()); });
+  if (rows.count == 0) return std::nullopt;
+  for (const pg::Row& row : rows)
+    positions_[row.int4(partition)] = {row.int8(next), static_cast<std::size_t>(row.int4(batch_size))};
+  // After a crash the records of that partition go one by one, and those of the others do not.
+  for (std::size_t i = 0; i < most_; i++)
+    if (const auto found = positions_.find(records_[i].partition); found != positions_.end())
+      most_ = std::min(most_, std::max(i, found->second.batch_size));
+  timeout_ms_ = rows[0].int4(timeout_ms);
+  deduplicates_ = rows[0].boolean(deduplicate);
+  return pg::call([&rows] { return Handler(rows[0].datum(handler)); });
+}
+
+// A record whose id is stored with its own offset is no repeat: an operator has gone back with outbox.seek().
+void Batch::find_repeats() {
+  static pg::Statement select{"SELECT * FROM outbox._find_consumed_ids($1, $2)"};
+  std::vector<const Record*> with_id;
+  for (std::size_t i = 0; i < most_; i++)
+    if (!id_of(records_[i]).empty()) with_id.push_back(&records_[i]);
+  if (with_id.empty()) return;
+  for (const pg::Row& row :
+       pg::call([&] { return select(subscription_.name.c_str(), pg::array(with_id, id_value)); })) {
+    const Record* record = with_id.at(static_cast<std::size_t>(row.int8(1) - 1));
+    stored_ids_.insert(id_of(*record));
+    if (record->partition != row.int4(2) || record->offset != row.int8(3)) repeats_.insert(record);
+  }
+}
+
+// Also moves the position. A partition that was started again after an error may bring records that have been here.
+bool Batch::is_new(const Record& record) {
+  const auto found = positions_.find(record.partition);
+  if (found == positions_.end() || record.offset < found->second.next) return false;
+  found->second.next = record.next();
+  if (record.is_end) return false;
+  found->second.last = &record;
+  const std::string_view id = id_of(record);
+  if (!deduplicates_ || id.empty()) return true;
+  if (repeats_.contains(&record) || !ids_.insert(id).second) {
+    left_out_++;
+    return false;
+  }
+  if (!stored_ids_.contains(id)) with_new_id_.push_back(&record);
+  return true;
+}
+
+void Batch::begin_calls(const Handler& handler) const {
+  handler.begin();
+  pg::call([this] {
+    pgstat_report_activity(STATE_RUNNING, psprintf("subscription \"%s\"", subscription_.name.c_str()));
+    pg::lift_restriction();
+  });
+}
+
+void Batch::call_for_each(Handler& handler) {
+  begin_calls(handler);
+  MemoryContext of_call =
+      pg::call([] { return AllocSetContextCreate(CurrentMemoryContext, "outbox record", ALLOCSET_DEFAULT_SIZES); });
+  stage_ = Stage::calls;
+  Subtransactions subtransactions;
+  const auto until = Clock::now() + longest;
+  for (; done_ < most_ && Clock::now() < until && subtransactions.have_room(); done_++) {
+    if (!is_new(records_[done_])) continue;
+    called_++;
+    crash_mark::set(subscription_.version, records_[done_]);
+    capture::consumed = {subscription_.topic, id_of(records_[done_]), records_[done_].key, records_[done_].payload};
+    pg::call([&] {
+      enable_timeout_after(STATEMENT_TIMEOUT, timeout_ms_);
+      MemoryContext before = MemoryContextSwitchTo(of_call);
+      handler.call(arguments_of(subscription_.topic, records_[done_]), trace_of(records_[done_]));
+      CHECK_FOR_INTERRUPTS();
+      lock_wait::raise_if_ended();
+      MemoryContextSwitchTo(before);
+      MemoryContextReset(of_call);
+    });
+  }
+  capture::consumed.reset();
+  capture::has_refused_loop = false;
+  stage_ = Stage::deferred_triggers;
+  pg::call([&handler] {
+    handler.finish();
+    lock_wait::raise_if_ended();
+    end_of_calls();
+  });
+  crash_mark::clear();
+  stage_ = Stage::ours;
+}
+
+// The crash mark is on the last record, so that after a crash all of them are written one by one.
+void Batch::write_to_mirror(const Handler& handler) {
+  const std::map<std::int32_t, Position> before = positions_;
+  std::vector<const Record*> fresh;
+  for (std::size_t bytes = 0; done_ < most_ && bytes < most_bytes_of_mirror; done_++) {
+    if (!is_new(records_[done_])) continue;
+    fresh.push_back(&records_[done_]);
+    bytes += records_[done_].payload.value_or("").size();
+  }
+  begin_calls(handler);
+  stage_ = Stage::mirror;
+  if (!fresh.empty()) crash_mark::set(subscription_.version, *fresh.back());
+  const std::unique_ptr<TableWriter> mirror =
+      open_table_writer(subscription_.name.c_str(), handler, {timeout_ms_, longest, !subscription_.registry.empty()});
+  const TableWriter::Applied applied = mirror->apply(fresh);
+  if (applied.done < fresh.size()) take_back_from(*fresh[applied.done], before);
+  const std::size_t retried = done_ == records_.size() ? mirror->retry_dead() : 0;
+  pg::call([&handler] {
+    handler.finish();
+    end_of_calls();
+  });
+  crash_mark::clear();
+  stage_ = Stage::ours;
+  called_ = static_cast<std::int64_t>(applied.done - applied.dead + retried);
+  has_retried_ = retried > 0 && subscription_.is_mirror;
+  has_news_ = applied.dead > 0 || applied.has_stopped;
+}
+
+// Undoes what is_new() has noted for this record and those after it.
+void Batch::take_back_from(const Record& record, const std::map<std::int32_t, Position>& before) {
+  positions_ = before;
+  ids_.clear();
+  with_new_id_.clear();
+  left_out_ = 0;
+  for (done_ = 0; &records_[done_] != &record; done_++) is_new(records_[done_]);
+}
+
+void Batch::store() {
+  static pg::Statement remember{
+      "INSERT INTO outbox._consumed_id (consumed_at, subscription, id, partition, \"offset\") "
+      "SELECT now(), $1, unnest($2), unnest($3), unnest($4)"};
+  if (!with_new_id_.empty())
+    pg::call([this] {
+      remember(subscription_.name.c_str(), pg::array(with_new_id_, id_value),
+               pg::array(with_new_id_, &Record::partition), pg::array(with_new_id_, &Record::offset));
+    });
+  move_positions();
+}
+
+void Batch::move_positions() {
+  static pg::Statement move{"SELECT outbox._end_batch($1, $2, $3, $4, $5, $6, $7, $8)"};
+  static pg::Statement move_in_0_2{"SELECT outbox._end_batch($1, $2, $3, $4)"};
+  pg::call([this] {
+    const char* name = subscription_.name.c_str();
+    const pg::Value partitions = pg::array(positions_, [](const auto& position) { return position.first; });
+    const pg::Value nexts = pg::array(positions_, [](const auto& position) { return position.second.next; });
+    const auto of_last = [this](auto part) {
+      return pg::array(positions_, [part](const auto& position) -> std::int64_t {
+        return position.second.last ? std::invoke(part, position.second.last) : -1;
+      });
+    };
+    if (subscription_.sql_of_0_2)
+      move_in_0_2(name, partitions, nexts, called_);
+    else
+      move(name, partitions, nexts, called_, left_out_, of_last(&Record::offset), of_last(&Record::fingerprint),
+           of_last(&Record::timestamp_ms));
+  });
+}
+
+// A deferred trigger does not tell which record it has failed for, nor a mirror which row is locked: the batch is halved until it is one.
+Batch::Outcome Batch::fail() {
+  const bool halves = stage_ == Stage::deferred_triggers || (stage_ == Stage::mirror && lock_wait::was_for_row());
+  const std::size_t good = stage_ == Stage::calls ? done_ : halves ? done_ / 2 : 0;
+  char reason[1024];
+  int sqlstate = 0;
+  pg::error_message(reason, sizeof reason, &sqlstate);
+  const bool gives_way = lock_wait::was_ended() || sqlstate == ERRCODE_T_R_DEADLOCK_DETECTED;
+  pg::recover(false);
+  pg::call([] { end_of_calls(); });
+  if (good > 0) return {End::failed, good};
+  return gives_way ? Outcome{End::blocked} : count_attempt(reason, sqlstate);
+}
+
+Batch::Outcome Batch::count_attempt(const char* reason, int sqlstate) {
+  static pg::Statement note{"SELECT outbox._note_failed_record($1::uuid, $2, $3, $4, $5, $6, $7, $8, $9)"};
+  const process::Transaction transaction(true);
+  const bool dead = pg::call([&] {
+    log_failure(subscription_, records_[0], sqlstate);
+    const auto [topic, partition, offset, key, payload, headers, time] = arguments_of(subscription_.topic, records_[0]);
+    const char* state = unpack_sql_state(sqlstate);
+    return note(subscription_.version.c_str(), partition, offset, key, payload, headers, time, state, reason)[0]
+        .boolean(1);
+  });
+  if (dead) {  // its id is stored, too: a repeat must not act while the dead record can be resent
+    done_ = 1;
+    called_ = 0;
+    store();
+  }
+  transaction.commit();
+  tell_of_failure();
+  return dead ? Outcome{End::committed, 1} : Outcome{End::waits};
+}
+
+}  // namespace outbox::consume

@@ -1,0 +1,141 @@
+#include "receive/consume/feed.hpp"
+
+#include "base/process/kafka_log.hpp"
+#include "receive/consume/batch.hpp"
+
+namespace outbox::consume {
+
+namespace {
+
+bool is_of_another_log(const kafka::Record& record, const Feed::Start& start) {
+  if (record.is_end || start.last_offset < 0 || record.offset >= start.next) return false;
+  return record.offset != start.last_offset || record.fingerprint() != start.last_fingerprint;
+}
+
+}  // namespace
+
+void Feed::use(std::shared_ptr<kafka::FetchClient> shared) {
+  stop_all();
+  found_ = {};
+  if (shares_client_ || shared) fetcher_.reset();
+  shares_client_ = shared != nullptr;
+  if (shared) fetcher_ = std::make_unique<kafka::Fetcher>(std::move(shared), subscription_.topic);
+}
+
+void Feed::start(std::int32_t partition, const Start& start, std::int64_t first) {
+  if (!fetcher_)
+    fetcher_ = std::make_unique<kafka::Fetcher>(
+        std::make_shared<kafka::FetchClient>(subscription_.properties, size_.bytes(), wake_fd_), subscription_.topic);
+  if (fetcher_->is_started(partition)) return;
+  // A broker answers so when the last record is in a tiered storage that is away. That must not hold up newer records.
+  const bool readable = fetcher_->error_of(partition) != RD_KAFKA_RESP_ERR_UNKNOWN;
+  stop(partition);
+  if (!fetcher_->is_fetching() && records_.empty()) reconnects_ = fetcher_->client().reconnects();
+  starts_[partition] = start;
+  fetched_[partition] = {start.next, start.last_ms};
+  served_at_ = Clock::now();
+  fetcher_->start(partition, readable && start.last_offset >= first ? start.last_offset : start.next);
+  behind_ = true;
+}
+
+void Feed::stop(std::int32_t partition) {
+  if (!fetcher_) return;
+  fetcher_->stop(partition);
+  behind_ = behind_ && fetcher_->is_behind();
+  for (const kafka::Record& record : records_)
+    if (record.partition == partition) memory_ -= record.bytes();
+  std::erase_if(records_, [partition](const kafka::Record& record) { return record.partition == partition; });
+}
+
+void Feed::stop_all() {
+  pop(records_.size());
+  behind_ = false;
+  full_fetches_ = 0;
+  if (!fetcher_) return;
+  fetcher_->stop_all();
+  if (shares_client_) return;
+  fetcher_->take();  // an answer that was being unpacked comes into the queue after the stop
+  process::write_kafka_log(fetcher_->client().poll());
+}
+
+void Feed::pop(std::size_t count) {
+  for (; count > 0; count--) {
+    memory_ -= records_.front().bytes();
+    records_.pop_front();
+  }
+}
+
+void Feed::receive() {
+  const bool has_reconnected = fetcher_->is_fetching() && fetcher_->client().reconnects() != reconnects_;
+  const bool has_news = fetcher_->has_received() || fetcher_->has_pause() || has_reconnected;
+  Found found = has_news ? keep(fetcher_->take_received()) : Found{};
+  found.restart |= fetcher_->was_interrupted();
+  if (!found.restart && !found.other_log) return;
+  found_ = found;
+  stop_all();
+}
+
+bool Feed::is_overloaded() const {
+  constexpr int many = 8;
+  return full_fetches_ >= many || (behind_ && records_.size() > Batch::largest);
+}
+
+bool Feed::is_starved() const {
+  return shares_client_ && served_at_ < Clock::now() - std::chrono::seconds{2} && fetcher_->is_behind();
+}
+
+Feed::Found Feed::fill(std::size_t allowance) {
+  if (shares_client_ || !fetcher_) return std::exchange(found_, {});
+  process::write_kafka_log(fetcher_->client().poll());
+  if (records_.size() >= Batch::largest || memory_ > allowance / 4) return {};
+  Found found = keep(fetcher_->take());
+  // Once: next to large batches the size would go up and down, and each time the fetch begins before the gap.
+  constexpr std::uint64_t many = 16;
+  const bool in_gap = behind_ && fetcher_->empty_fetches() >= many && !std::exchange(has_met_gap_, true);
+  const bool resized = (in_gap && size_.pass_gap()) || size_.fit(allowance);
+  found.restart |= resized || fetcher_->was_interrupted();
+  if (found.restart || found.other_log) stop_all();
+  if (resized) fetcher_.reset();
+  return found;
+}
+
+// A record behind the end of a partition is new, however old the last one is. Producers may give their records any time.
+void Feed::look_for_gap(const kafka::Record& record) {
+  Fetched& before = fetched_.at(record.partition);
+  if (before.is_at_end)
+    before.last_ms = std::chrono::system_clock::now().time_since_epoch() / std::chrono::milliseconds(1);
+  else if (record.offset > before.next)
+    gap_after_ms = std::min(gap_after_ms.value_or(INT64_MAX), before.last_ms);
+  before = {record.next(), std::max(before.last_ms, record.timestamp_ms), record.is_end};
+}
+
+Feed::Found Feed::keep(std::deque<kafka::Record> fetched) {
+  // After the records: those of a new connection come later than the news of it.
+  process::write_kafka_log(fetcher_->client().poll());
+  const std::uint64_t reconnects = fetcher_->client().reconnects();
+  if (std::exchange(reconnects_, reconnects) != reconnects) return {.restart = true};
+  if (behind_ || !fetched.empty()) behind_ = fetcher_->is_behind();
+  const std::size_t before = records_.size();
+  std::size_t memory = 0;
+  for (kafka::Record& record : fetched) {
+    const Start& start = starts_.at(record.partition);
+    if (is_of_another_log(record, start)) return {.other_log = record.partition};
+    if (!record.is_end) memory += record.bytes();
+    if (record.is_end || record.offset >= start.next) look_for_gap(record);
+    if (record.next() <= start.next) continue;
+    if (shares_client_) record.copy_out();
+    memory_ += records_.emplace_back(std::move(record)).bytes();
+  }
+  if (shares_client_) {
+    if (!fetched.empty()) served_at_ = Clock::now();
+    if (memory > 0 && records_.size() > before) full_fetches_++;
+    if (!behind_) full_fetches_ = 0;
+    return {};
+  }
+  if (memory == 0) return {};
+  size_.note(memory, behind_);
+  memory_of_a_fetch_ = std::max(memory, memory_of_a_fetch_ - memory_of_a_fetch_ / 4);
+  return {};
+}
+
+}  // namespace outbox::consume

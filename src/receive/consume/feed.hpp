@@ -1,0 +1,95 @@
+// The records that wait for a subscription's function: fetched within an allowance of memory, and from the log that the positions belong
+// to. C++ code.
+//
+// An offset means something only on the log that it came from, and a topic can be made anew, lose its end, or be mirrored to another
+// cluster. So a partition is always fetched from the last record that was consumed. If another record stands there, or between there and
+// the position, it is another log. If none does, compaction or retention has removed it, and nothing is known. After a reconnect or a
+// refused fetch, all partitions are started in this way again.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <memory>
+#include <optional>
+
+#include "base/kafka/fetcher.hpp"
+#include "receive/consume/fetch_size.hpp"
+#include "receive/consume/reader.hpp"
+
+namespace outbox::consume {
+
+// Owner: a subscription.
+class Feed {
+ public:
+  struct Start {
+    std::int64_t next;
+    std::int64_t last_offset;  // negative: there is no record to compare
+    std::int64_t last_fingerprint;
+    std::int64_t last_ms = 0;  // the time of the last record
+  };
+  struct Found {
+    bool restart = false;                     // all partitions were stopped
+    std::optional<std::int32_t> other_log{};  // the partition that is on one
+  };
+
+  Feed(const Definition& subscription, int wake_fd) : subscription_(subscription), wake_fd_(wake_fd) {}
+
+  // Stops all partitions. They start again on this client, which other subscriptions use too; nullptr: on one of its own.
+  void use(std::shared_ptr<kafka::FetchClient> shared);
+  [[nodiscard]] bool shares_client() const { return shares_client_; }
+  // On a shared client, after each FetchClient::receive().
+  void receive();
+  // It needs more than a shared client can give without holding up the other subscriptions.
+  [[nodiscard]] bool is_overloaded() const;
+  // Kafka has records for it, and the shared client brings none: it is busy with others, or with aborted records.
+  [[nodiscard]] bool is_starved() const;
+
+  // Does nothing where the partition is being fetched. `first`: where its log begins.
+  void start(std::int32_t partition, const Start& start, std::int64_t first);
+  // These drop the records, too. They are fetched again, so that they take no memory meanwhile.
+  void stop(std::int32_t partition);
+  void stop_all();
+
+  // Takes what Kafka has sent, unless enough records wait.
+  Found fill(std::size_t allowance);
+  [[nodiscard]] const std::deque<kafka::Record>& records() const { return records_; }
+  void pop(std::size_t count);
+  // The oldest time of a record that a gap in the offsets follows, since it was last reset.
+  std::optional<std::int64_t> gap_after_ms;
+  [[nodiscard]] std::size_t memory() const { return memory_; }
+
+  [[nodiscard]] bool has_work() const { return !records_.empty() || behind_; }
+  [[nodiscard]] bool is_fetching() const { return fetcher_ && fetcher_->is_fetching(); }
+  // Of its recent fetches; 0: none has had a record yet.
+  [[nodiscard]] std::size_t memory_of_a_fetch() const { return memory_of_a_fetch_; }
+  [[nodiscard]] kafka::Health health() const { return fetcher_ ? fetcher_->health() : kafka::Health{}; }
+
+ private:
+  struct Fetched {
+    std::int64_t next;
+    std::int64_t last_ms;  // no later record is older than this
+    bool is_at_end = false;
+  };
+
+  Found keep(std::deque<kafka::Record> fetched);
+  void look_for_gap(const kafka::Record& record);
+
+  const Definition& subscription_;
+  int wake_fd_;
+  FetchSize size_;
+  std::unique_ptr<kafka::Fetcher> fetcher_;
+  bool shares_client_ = false;
+  std::uint64_t reconnects_ = 0;  // of the client, when no partition was started
+  Found found_;                   // by receive(), for the next fill()
+  int full_fetches_ = 0;          // in a row: they had new records, and Kafka had more
+  Clock::time_point served_at_{};
+  std::map<std::int32_t, Start> starts_;
+  std::map<std::int32_t, Fetched> fetched_;
+  std::deque<kafka::Record> records_;
+  std::size_t memory_ = 0;  // of records_
+  std::size_t memory_of_a_fetch_ = 0;
+  bool behind_ = false;
+  bool has_met_gap_ = false;
+};
+
+}  // namespace outbox::consume

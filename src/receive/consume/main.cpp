@@ -1,0 +1,251 @@
+// A consumer process of one database: gives its share of the subscriptions and watched groups their turns.
+// It holds no lane, so a function of the users holds up no message. The launcher keeps it running
+// while maintenance says that there is work for it. C++ code.
+#include <sys/resource.h>
+
+#include <algorithm>
+#ifdef __GLIBC__
+#include <malloc.h>
+#endif
+
+#include "base/net/wake.hpp"
+#include "base/pg/sql.hpp"
+#include "base/process/job.hpp"
+#include "base/process/retry.hpp"
+#include "base/process/transaction.hpp"
+#include "receive/consume/crash_mark.hpp"
+#include "receive/consume/crew.hpp"
+#include "receive/consume/lock_wait.hpp"
+#include "receive/consume/turns.hpp"
+#include "receive/consume/wait.hpp"
+#include "write/config/foreign_server.hpp"
+#include "write/log/situation.hpp"
+
+extern "C" PGDLLEXPORT void outbox_consumer_main(Datum argument);
+
+namespace outbox::consume {
+
+namespace {
+
+using namespace std::chrono_literals;
+using shared::WorkerState;
+
+// Everything is announced but files of certificates that change.
+constexpr auto reload_interval = 30s;
+
+class WatchedGroup final : public Reader {
+ public:
+  using Reader::Reader;
+
+ private:
+  State note(const Answer& offsets, const kafka::Health& health) override {
+    static pg::Statement note{"SELECT outbox._note_group($1::uuid, $2::jsonb, $3)"};
+    const std::string answer = to_json(offsets);
+    pg::call([&] { note(definition.version.c_str(), answer.c_str(), health.reason.c_str()); });
+    const bool lags = std::ranges::any_of(
+        offsets, [](const auto& partition) { return std::max(partition.committed, partition.first) < partition.end; });
+    return lags ? State::stalled : State::idle;
+  }
+};
+
+// In a transaction.
+std::vector<Definition> read_definitions(const log::Situation& situation) {
+  std::vector<Definition> all;
+  std::map<std::string, config::KafkaServer> servers;
+  constexpr const char* select = "SELECT * FROM outbox._sources ORDER BY is_group, name, topic";
+  for (const pg::Row& row : pg::call([] { return pg::sql(select); })) {
+    const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
+    Definition definition{text(1), text(2), text(3), row.boolean(4)};
+    definition.sql_of_0_2 = !situation.has_sql_of("0.3");
+    definition.is_mirror = situation.has_sql_of("0.5") && row.boolean(6);
+    const auto [known, is_new] = servers.try_emplace(text(5) ? text(5) : "");
+    if (is_new) known->second = config::read_kafka_server(text(5));
+    const config::KafkaServer& server = known->second;
+    if (server.settings) {
+      definition.properties = server.settings->properties;
+      definition.files = server.files;
+      definition.registry = server.registry;
+    } else {
+      definition.code = server.code;
+      definition.reason = server.reason;
+    }
+    all.push_back(std::move(definition));
+  }
+  return all;
+}
+
+// Lifetime: the process.
+class Consumers final : public process::Job {
+ public:
+  explicit Consumers(const process::Place& place) : place_(place), turns_(place.slot, wake_.write_end()) {}
+
+  bool turn(bool woken) override;
+  [[nodiscard]] long sleep_ms() const override;
+  [[nodiscard]] int wake_fd() const override { return wake_.read_end(); }
+  void back_off(const char* why) override;
+  [[nodiscard]] bool says(const char* why) const override { return error_ == why; }
+
+ private:
+  void turn_readers();
+  void reload();
+  void take_share();
+  void add(Definition definition);
+  void answer_waits();
+  void forget_old();
+
+  process::Place place_;
+  net::WakePipe wake_;
+  std::vector<Definition> definitions_;  // of all consumer processes
+  Crew crew_;                            // for which readers_ is the share
+  std::vector<std::unique_ptr<Reader>> readers_;
+  Turns turns_;
+  Clock::duration last_batch_{};
+  Clock::time_point next_reload_{};
+  Clock::time_point forget_at_{};
+  process::Retry after_error_{250ms, 30s};
+  std::string error_;
+};
+
+bool Consumers::turn(bool) {
+  wake_.drain();
+  if (!after_error_.due()) return true;
+  if (process::control_changed || next_reload_ <= Clock::now()) reload();
+  take_share();
+  answer_waits();
+  turns_.receive();
+  turn_readers();
+  const auto began = Clock::now();
+  turns_.run_batch();
+  last_batch_ = Clock::now() - began;
+  turns_.share_memory();  // those that it lets in start their partitions at once, in the next turn
+  if (!readers_.empty() && forget_at_ <= Clock::now()) forget_old();
+  after_error_.at_once();
+  return true;
+}
+
+// The answers for hundreds of readers come at once, and their transactions would hold up a record. So they get a share of the time, and
+// the next turn goes on where this one has stopped.
+void Consumers::turn_readers() {
+  const auto until = Clock::now() + std::max<Clock::duration>(10ms, last_batch_ / 2);
+  std::ptrdiff_t served = 0;
+  for (const auto& reader : readers_) {
+    const bool in_time = Clock::now() < until;
+    reader->turn(in_time);
+    served += in_time ? 1 : 0;
+  }
+  std::rotate(readers_.begin(), readers_.begin() + served, readers_.end());
+  for (const auto& reader : readers_) reader->asking_client()->send();
+}
+
+void Consumers::reload() {
+  process::control_changed = false;
+  next_reload_ = Clock::now() + reload_interval;
+  const process::Transaction transaction(true);
+  process::watched_table = pg::call([] { return pg::relation_oid("_segment"); });
+  process::watched_topics = pg::call([] { return pg::relation_oid("_topic"); });
+  log::Catalogs found = pg::call([] { return log::read_catalogs(); });
+  found.paused = false;  // outbox.pause() is about publishing
+  const log::Situation situation = log::situation_of(found);
+  pg::call([&situation] { process::give_way_to_update(!situation.earlier_version.empty()); });
+  const bool works = found.extension && situation.may_publish();
+  definitions_ = works ? read_definitions(situation) : std::vector<Definition>{};
+  crew_ = {};
+  transaction.commit();
+  if (works && situation.has_sql_of("0.3")) crash_mark::note_last_crash();
+  error_.clear();
+  shared::set_worker_state(place_.slot, situation.state, situation.code, situation.reason.c_str());
+}
+
+void Consumers::take_share() {
+  Crew crew(place_);
+  if (crew == crew_) return;
+  crew_ = std::move(crew);
+  std::vector<Definition> wanted = crew_.share_of(definitions_);
+  std::erase_if(readers_, [&](const auto& reader) {
+    const bool goes = std::erase(wanted, reader->definition) == 0;
+    if (goes) turns_.remove(reader.get());
+    return goes;
+  });
+  for (Definition& definition : wanted) add(std::move(definition));
+}
+
+// The subscriptions of a Kafka server ask through one client. A group's name is an option of its client.
+void Consumers::add(Definition definition) {
+  const auto sibling = std::ranges::find_if(readers_, [&definition](const auto& reader) {
+    const Definition& other = reader->definition;
+    return other.is_group == definition.is_group && (!definition.is_group || other.name == definition.name) &&
+           other.properties == definition.properties && other.files == definition.files;
+  });
+  auto client = sibling != readers_.end()
+                    ? (*sibling)->asking_client()
+                    : std::make_shared<kafka::AskingClient>(
+                          definition.properties, definition.is_group ? definition.name : "", wake_.write_end());
+  if (definition.is_group) {
+    readers_.push_back(std::make_unique<WatchedGroup>(std::move(definition), std::move(client)));
+    return;
+  }
+  auto subscription = std::make_unique<Subscription>(std::move(definition), std::move(client), wake_.write_end());
+  turns_.add(subscription.get());
+  readers_.push_back(std::move(subscription));
+}
+
+void Consumers::answer_waits() {
+  if (readers_.empty() || (pg_atomic_exchange_u32(&place_.slot->told, 0) & told_of_wait) == 0) return;
+  const process::Transaction transaction(true);
+  const std::uint64_t request = pg::call([] {
+    if (!OidIsValid(pg::relation_oid("_requested_ends"))) return uint64{0};  // the session is gone, and its SQL with it
+    return DatumGetUInt64(pg::sql("SELECT outbox._begin_request()")[0].datum(1));
+  });
+  transaction.commit();
+  for (const auto& reader : readers_) reader->request_ends(request);
+}
+
+void Consumers::forget_old() {
+  forget_at_ = Clock::now() + 10s;
+#ifdef __GLIBC__
+  malloc_trim(0);  // what a backlog has taken goes back to the system
+#endif
+  const process::Transaction transaction(true);
+  if (pg::call([] { return pg::sql("SELECT outbox._forget_consumed()")[0].boolean(1); })) forget_at_ = {};
+  transaction.commit();
+}
+
+long Consumers::sleep_ms() const {
+  const auto now = Clock::now();
+  Clock::time_point wake = process::control_changed ? now : std::min(next_reload_, turns_.next());
+  if (settings::consumers_per_database > 1) wake = std::min(wake, now + 1s);  // nobody tells of a long call
+  for (const auto& reader : readers_) wake = std::min({wake, forget_at_, reader->next()});
+  return std::chrono::ceil<std::chrono::milliseconds>(std::max({wake, after_error_.at(), now}) - now).count();
+}
+
+void Consumers::back_off(const char* why) {
+  after_error_.later();
+  process::control_changed = true;
+  error_ = why;
+  shared::set_worker_state(place_.slot, WorkerState::backing_off, Code::error, why);
+}
+
+// librdkafka has a thread and three descriptors for each broker of each client. The server keeps to max_files_per_process by its own
+// count, so a higher limit changes nothing for it.
+void prepare_for_many_clients() {
+  if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) {
+    files.rlim_cur = files.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &files);
+  }
+#ifdef __GLIBC__
+  mallopt(M_ARENA_MAX, 1);  // each arena would keep the most memory that its threads have ever had
+#endif
+}
+
+}  // namespace
+}  // namespace outbox::consume
+
+void outbox_consumer_main(Datum) {
+  using namespace outbox;
+  const process::Place place = process::begin();
+  consume::prepare_for_many_clients();
+  consume::lock_wait::take_signal();
+  consume::crash_mark::open(place.process - shared::place_of(shared::Role::consumer));
+  process::live(place, [](const process::Place& taken) -> process::Job* { return new consume::Consumers(taken); });
+  proc_exit(0);
+}

@@ -1,0 +1,98 @@
+-- Alerts and metrics get their rows about subscriptions, watched groups and acknowledgements from here.
+
+CREATE FUNCTION outbox._reading_needs(topic text) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT ARRAY['database', 'consumer process', 'server ' || coalesce(nullif(outbox._server_of($1), ''), outbox._default_server())] $$;
+COMMENT ON FUNCTION outbox._reading_needs(text) IS 'what must work for a topic to be read, as in outbox._problems.needs: the database, a process, the Kafka server';
+
+CREATE FUNCTION outbox._is_of_server(code text) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT $1 IN ('no_server', 'bad_options', 'brokers_down', 'tls_failed', 'login_refused', 'no_token', 'no_acknowledgement') $$;
+COMMENT ON FUNCTION outbox._is_of_server(text) IS 'whether a code says that a whole Kafka server cannot be used';
+
+-- The error of a function may quote a payload, so alerts go without it. A group has no code, only the words of
+-- base/kafka/health.cpp.
+CREATE VIEW outbox._consumer_problems (code, subject, since, text, worse_at, broken, needs) AS
+SELECT 'dead_records', d.subscription COLLATE "default", min(d.last_failed_at),
+       outbox._plural(count(*), 'dead record') || ', see outbox.dead_records', max(d.last_failed_at), NULL::text, NULL::text[]
+FROM outbox.dead_records d WHERE NOT EXISTS (SELECT FROM outbox._new_conflicts c WHERE c.record_id = d.record_id)
+GROUP BY d.subscription HAVING NOT outbox._is_tended(min(d.subscription), 'dead_records')
+UNION ALL
+SELECT CASE WHEN s.stopped THEN 'subscription_stopped' ELSE 'subscription_failing' END, s.name COLLATE "default", least(s.since, p.since),
+       coalesce(s.reason, 'its function fails for a record, see last_error in outbox.subscriptions'), NULL,
+       CASE WHEN outbox._is_of_server(s.code) THEN needs[3] ELSE 'subscription ' || s.name COLLATE "default" END,
+       CASE WHEN outbox._is_of_server(s.code) OR s.code = 'cannot_read' THEN needs END
+FROM outbox._subscription s, outbox._reading_needs(s.topic) needs,
+     LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
+WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused AND s.name NOT IN (SELECT t.name FROM outbox._mirrors_without_table t))
+  AND NOT (s.stopped AND outbox._is_tended(s.name, 'stopped'))
+UNION ALL
+-- On a silent topic no batch fails, so nothing has noted since when the table is gone.
+SELECT 'subscription_failing', s.name COLLATE "default", pg_catalog.pg_postmaster_start_time(), t.reason, NULL,
+       'subscription ' || s.name COLLATE "default", NULL
+FROM outbox._subscription s JOIN outbox._mirrors_without_table t USING (name) WHERE NOT s.stopped AND NOT s.paused
+UNION ALL
+-- A restore adds the indexes after the rows, so a copy raises no alert before it is adopted.
+SELECT 'mirror_broken', p.mirror COLLATE "default", p.since, p.problem, NULL, NULL,
+       ARRAY['subscription ' || p.mirror COLLATE "default"]
+FROM outbox._broken_mirrors() p
+UNION ALL
+-- Between two batches records wait, too. A process in a long call notes nothing, so the call itself counts.
+SELECT 'subscription_stalled', s.name COLLATE "default", coalesce(c.since, p.since),
+       coalesce(c.reason, format('records wait in partition %s, and %s', p.partition, CASE WHEN s.paused THEN 'it is paused'
+         ELSE 'its position does not move: see outbox.subscriptions, and whether a producer has left a transaction open' END)), NULL,
+       CASE WHEN c.since IS NOT NULL THEN 'consumer process' END,
+       CASE WHEN c.since IS NULL AND NOT s.paused THEN outbox._reading_needs(s.topic) END || ('subscription ' || s.name COLLATE "default")
+FROM outbox._subscription s
+LEFT JOIN LATERAL (SELECT q.partition, q.waiting_since FROM outbox._position q
+                   WHERE q.subscription = s.name AND q.waiting_since < now() - interval '2 s' ORDER BY 2, 1 LIMIT 1) p (partition, since) ON true
+LEFT JOIN outbox._workers() c ON c.code = 'long_call' AND starts_with(c.reason, format('subscription "%s" has been ', s.name))
+WHERE NOT s.stopped AND coalesce(c.since, p.since) IS NOT NULL AND NOT pg_is_in_recovery()
+UNION ALL
+SELECT p.code, g.topic || ' ' || g.name, p.since, p.text, NULL, p.broken, needs || its
+FROM outbox._group_state g, outbox._reading_needs(g.topic) needs, concat_ws(' ', 'group', g.topic, g.name) its, LATERAL (
+  SELECT 'group_unreadable', g.error_since, g.error,
+         CASE WHEN g.process_code IS NOT NULL THEN needs[2]
+              WHEN g.error ~ '^(all brokers are down|no TLS connection|Kafka does not let this client in)' THEN needs[3] ELSE its END
+  UNION ALL
+  SELECT 'group_stalled', min(w.since),
+         format('records wait in partition %s and the group does not commit, see outbox.consumer_groups', (array_agg(w.n - 1 ORDER BY w.since, w.n))[1])
+           || coalesce('; that was seen before this error: ' || g.error, ''), NULL
+  FROM unnest(g.waiting_since) WITH ORDINALITY w (since, n)) p (code, since, text, broken)
+WHERE p.since IS NOT NULL AND NOT pg_is_in_recovery()
+UNION ALL
+SELECT 'ack_late', e.topic COLLATE "default" || ' ' || e.consumer, e.late_since,
+       format('"%s" has not acknowledged message %s within %s, see outbox.expected_acks', e.consumer, e.late, e.timeout), NULL, NULL, NULL
+FROM outbox._expected_ack e WHERE e.late IS NOT NULL AND e.timeout IS NOT NULL;
+COMMENT ON VIEW outbox._consumer_problems IS 'the rows of outbox._problems about subscriptions, groups and acknowledgements';
+
+CREATE FUNCTION outbox._consumer_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT m.name, jsonb_build_object('subscription', s.name), m.type, m.value::numeric, m.help
+  FROM outbox.subscriptions s, LATERAL (VALUES
+    ('outbox_records_consumed_total', 'counter', s.consumed, 'Records for which the function of a subscription has succeeded.'),
+    ('outbox_records_deduplicated_total', 'counter', s.deduplicated, 'Records that a subscription has left out for their repeated header id.'),
+    ('outbox_subscription_lag_records', 'gauge', s.lag, 'Offsets that a subscription is behind its topic.'),
+    ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
+  WHERE m.value IS NOT NULL ORDER BY m.name, s.name;
+  RETURN QUERY
+  SELECT 'outbox_mirror_broken', jsonb_build_object('subscription', m.name, 'topic', s.topic), 'gauge',
+         (p.mirror IS NOT NULL)::integer::numeric,
+         '1 while the table of a mirror may differ from its topic; outbox.mirrors has the problem.'
+  FROM outbox._mirror m
+  JOIN outbox._subscription s USING (name)
+  LEFT JOIN outbox._mirror_problems p ON p.mirror = m.name
+  ORDER BY m.name;
+  RETURN QUERY
+  SELECT 'outbox_group_lag_records', jsonb_build_object('topic', g.topic, 'group', g."group"), 'gauge', sum(g.lag),
+         'Offsets that a watched consumer group is behind its topic.'
+  FROM outbox.consumer_groups g GROUP BY g.topic, g."group" HAVING every(g.lag IS NOT NULL);
+  RETURN QUERY
+  SELECT 'outbox_acks_ignored_total', '{}'::jsonb, 'counter', c.acks_ignored::numeric, 'Acknowledgements of messages that are not in the log.'
+  FROM outbox._database_counters() c;
+END
+$$;
+COMMENT ON FUNCTION outbox._consumer_metrics() IS 'the rows of outbox.metrics about subscriptions, groups and acknowledgements';

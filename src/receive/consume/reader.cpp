@@ -1,0 +1,120 @@
+#include "receive/consume/reader.hpp"
+
+#include <algorithm>
+
+#include "base/process/kafka_log.hpp"
+#include "base/process/transaction.hpp"
+#include "base/shared/shared.hpp"
+
+namespace outbox::consume {
+
+namespace {
+
+constexpr std::chrono::seconds interval{1};
+constexpr std::chrono::seconds longest_rest{30};
+// The rate of a subscription is 0 only after two answers without a batch.
+constexpr int answers_before_rest = 3;
+
+// All readers ask at the same moments, so that their questions go in one request.
+Clock::time_point next_round() { return std::chrono::round<std::chrono::seconds>(Clock::now() + interval); }
+
+}  // namespace
+
+std::string to_json(const Answer& offsets) {
+  std::string json;
+  const auto add = [&json](const std::string& name, std::int64_t offset) {
+    if (offset >= 0) json += ",\"" + name + "\":" + std::to_string(offset);
+  };
+  for (const kafka::PartitionOffsets& partition : offsets) {
+    json += (json.empty() ? "{\"partition\":" : ",{\"partition\":") + std::to_string(partition.partition);
+    add("first_offset", partition.first);
+    add("end_offset", partition.end);
+    add("at_time", partition.at_time);
+    add("committed", partition.committed);
+    json += '}';
+  }
+  return '[' + json + ']';
+}
+
+void tell_of_failure() {
+  if (shared::Database* database = shared::find(MyDatabaseId))
+    shared::wake_maintenance(database, shared::told_of_failures);
+}
+
+Reader::Reader(Definition wanted, std::shared_ptr<kafka::AskingClient> client)
+    : definition(std::move(wanted)), offsets_(std::move(client), definition.topic) {}
+
+void Reader::turn(bool may_ask) {
+  process::write_kafka_log(offsets_.client()->consumer().poll());
+  try {
+    if (may_ask) take_answer();
+    if (may_ask && ask_at_ <= Clock::now()) ask();
+    if (retry_at_ <= Clock::now() && work()) forget_error();
+  } catch (const pg::ErrorInFlight&) {
+    back_off();
+  }
+}
+
+void Reader::back_off() {
+  char text[512];
+  pg::error_message(text, sizeof text, nullptr);
+  pg::recover(error_ != text);
+  error_ = text;
+  retry_at_ = Clock::now() + interval;
+}
+
+Clock::time_point Reader::next() const {
+  return offsets_.has_answer() ? Clock::time_point{} : std::min(ask_at_, std::max(next_work(), retry_at_));
+}
+
+void Reader::request_ends(std::uint64_t request) {
+  request_ = request;
+  if (ask_at_ != Clock::time_point::max()) ask_soon();
+}
+
+void Reader::ask() {
+  ask_at_ = next_round();
+  if (rests_until_ <= Clock::now()) {
+    const process::Transaction transaction(true);
+    times_ = question();
+    transaction.commit();
+  }
+  asked_request_ = std::exchange(request_, 0);
+  offsets_.ask(times_);
+  ask_at_ = Clock::time_point::max();
+}
+
+void Reader::take_answer() {
+  std::optional<Answer> answer = offsets_.answer();
+  if (!answer) return;
+  ask_at_ = request_ != 0 ? Clock::now() : next_round();
+  const kafka::Health now = health();
+  const bool is_news = *answer != last_answer_ || now.reason != last_reason_;
+  State state = State::idle;
+  if (is_news || asked_request_ != 0 || rests_until_ <= Clock::now()) {
+    const int before = std::exchange(idle_answers_, 0);
+    rests_until_ = {};
+    last_answer_ = std::move(*answer);
+    last_reason_ = now.reason;
+    const process::Transaction transaction(true);
+    state = note(last_answer_, now);
+    transaction.commit();
+    if (state == State::idle) idle_answers_ = is_news ? 1 : std::min(before + 1, answers_before_rest);
+    if (idle_answers_ == answers_before_rest) rests_until_ = Clock::now() + longest_rest;
+  }
+  if (state == State::stalled || now.code != Code::none) tell_of_failure();
+}
+
+// Our own texts are in the database's encoding, and Kafka's are made to fit any.
+kafka::Health Reader::health() const {
+  if (definition.code != Code::none) return {kafka::Health::State::unconfigured, definition.code, definition.reason};
+  if (!error_.empty()) return {kafka::Health::State::backing_off, Code::error, error_};
+  kafka::Health found = offsets_.health();
+  if (found.code == Code::none) found = trouble_of_work();
+  if (found.code == Code::lock_wait) return found;
+  std::ranges::replace_if(
+      found.reason, [](char c) { return IS_HIGHBIT_SET(c); }, '?');
+  return found;
+}
+
+}  // namespace outbox::consume

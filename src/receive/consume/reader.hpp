@@ -1,0 +1,91 @@
+// A reader is a subscription or a watched group. Kafka is asked for the offsets of its topic again and again. While an idle
+// reader gets the same answer, it rests: it runs no transaction, but for one now and then that repairs what others may have changed.
+// Owner: a consumer process, until the definition changes. C++ code.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/kafka/offsets.hpp"
+
+namespace outbox::consume {
+
+using kafka::Clock;
+using Answer = std::vector<kafka::PartitionOffsets>;
+
+// A row of outbox._sources, with its Kafka server.
+struct Definition {
+  std::string version;  // a UUID, new with each change by an operator
+  std::string name;     // of the subscription or the group
+  std::string topic;
+  bool is_group = false;
+  std::vector<kafka::Property> properties{};
+  std::string files{};
+  std::vector<kafka::Property> registry{};
+  Code code = Code::none;  // why there are no properties
+  std::string reason{};
+  // The extension is not updated yet: positions have no last record, and crashes are not noted.
+  bool sql_of_0_2 = false;
+  bool is_mirror = false;  // false until the extension is updated to 0.5
+  bool operator==(const Definition&) const = default;
+};
+
+class Reader {
+ public:
+  Reader(Definition wanted, std::shared_ptr<kafka::AskingClient> client);
+  virtual ~Reader() = default;
+
+  // Its errors are its own: the other readers go on. `may_ask`: there is time for the transactions around a question to Kafka.
+  void turn(bool may_ask);
+  [[nodiscard]] Clock::time_point next() const;
+  // Has Kafka asked at once for outbox.wait_consumed(). `request`: see wait.sql.
+  void request_ends(std::uint64_t request);
+  [[nodiscard]] const std::shared_ptr<kafka::AskingClient>& asking_client() const { return offsets_.client(); }
+
+  const Definition definition;
+
+ protected:
+  // idle: the same answer again would change nothing. stalled: records wait, and nobody takes them.
+  enum class State : std::uint8_t { idle, busy, stalled };
+
+  // In a transaction, before Kafka is asked.
+  virtual kafka::Times question() { return {}; }
+  // In a transaction.
+  virtual State note(const Answer& offsets, const kafka::Health& health) = 0;
+  // Outside of transactions. False: it is not known yet whether the last error is over.
+  virtual bool work() { return true; }
+  [[nodiscard]] virtual kafka::Health trouble_of_work() const { return {}; }
+  [[nodiscard]] virtual Clock::time_point next_work() const { return Clock::time_point::max(); }
+  [[nodiscard]] std::uint64_t asked_request() const { return asked_request_; }
+  void ask_soon() { ask_at_ = {}; }
+  // In a handler of pg::ErrorInFlight: shows the error, and lets work() wait for a while.
+  void back_off();
+  void forget_error() { error_.clear(); }
+  [[nodiscard]] Clock::time_point retry_at() const { return retry_at_; }
+
+ private:
+  void ask();
+  void take_answer();
+  [[nodiscard]] kafka::Health health() const;
+
+  kafka::OffsetReader offsets_;
+  Clock::time_point ask_at_{};  // max: the answer is awaited
+  Clock::time_point retry_at_{};
+  std::string error_;
+  kafka::Times times_;  // of the last question()
+  Answer last_answer_;
+  std::string last_reason_;
+  int idle_answers_ = 0;  // in a row, and all the same
+  Clock::time_point rests_until_{};
+  std::uint64_t request_ = 0;        // for the next question; 0: none
+  std::uint64_t asked_request_ = 0;  // for the question that is under way
+};
+
+// As outbox._answer takes it.
+std::string to_json(const Answer& offsets);
+
+// Has maintenance look whether something is an alert.
+void tell_of_failure();
+
+}  // namespace outbox::consume

@@ -1,0 +1,215 @@
+#include "receive/consume/subscription.hpp"
+
+#include "base/process/transaction.hpp"
+#include "receive/consume/lock_wait.hpp"
+
+namespace outbox::consume {
+
+using namespace std::chrono_literals;
+
+kafka::Times Subscription::question() {
+  static pg::Statement select{
+      "SELECT q.partition, q.time_ms, to_json(q), q.next FROM outbox._question q WHERE q.subscription = $1"};
+  kafka::Times times;
+  std::string asked;
+  for (const pg::Row& row : pg::call([this] { return select(definition.name.c_str()); })) {
+    if (!row.is_null(2)) times[row.int4(1)] = row.int8(2);
+    asked_positions_[row.int4(1)] = row.int8(4);
+    asked.append(asked.empty() ? "" : ",").append(pg::call([&row] { return row.bytes(3); }));
+  }
+  asked_ = '[' + asked + ']';
+  return times;
+}
+
+std::int64_t Subscription::lag_in(const Answer& offsets) {
+  std::int64_t lag = 0;
+  for (const kafka::PartitionOffsets& partition : offsets)
+    lag += std::max<std::int64_t>(partition.end - asked_positions_[partition.partition], 0);
+  return lag;
+}
+
+Reader::State Subscription::note(const Answer& offsets, const kafka::Health& health) {
+  static pg::Statement note{"SELECT * FROM outbox._note_offsets($1::uuid, $2::jsonb, $3::jsonb, $4, $5)"};
+  enum Column : int { checked = 1, ask_again, stalled };
+  const std::string answer = to_json(offsets);
+  const pg::Row noted = pg::call([&] {
+    return note(definition.version.c_str(), asked_.c_str(), answer.c_str(), name_of(health.code),
+                health.reason.c_str())[0];
+  });
+  static pg::Statement note_ends{"SELECT outbox._note_ends($1::uuid, $2, $3::jsonb)"};
+  if (asked_request() != 0 && (noted.boolean(checked) || health.code == Code::topic_missing))
+    pg::call([&] { note_ends(definition.version.c_str(), uint64{asked_request()}, answer.c_str()); });
+  static pg::Statement has_retries{"SELECT outbox._has_retries($1)"};
+  if (definition.is_mirror && noted.boolean(checked))
+    has_retries_ = pg::call([&] { return has_retries(definition.name.c_str())[0].boolean(1); });
+  const std::int64_t lag = lag_in(offsets);
+  if (noted.boolean(ask_again)) {
+    ask_soon();
+  } else if (noted.boolean(checked)) {
+    start_at_ = {};
+    first_offsets_.clear();
+    for (const kafka::PartitionOffsets& partition : offsets)
+      if (partition.first >= 0) first_offsets_[partition.partition] = partition.first;
+    if (lag > 0 && feed_.is_starved()) queue_for_own_client();
+    records_wait_ |= !may_fetch_ && lag > 0;
+    has_backlog_ |= !may_fetch_ && std::cmp_greater(lag, Batch::largest);
+  }
+  if (!definition.sql_of_0_2 && noted.boolean(stalled)) return State::stalled;
+  // A topic that is gone stops the subscription after a while, and a partition with an error is started again with each answer.
+  const bool has_begun = std::ranges::any_of(asked_positions_, [](const auto& entry) { return entry.second > 0; });
+  const bool retries = health.code == Code::topic_missing ? has_begun : health.code != Code::none && !offsets.empty();
+  return lag > 0 || retries ? State::busy : State::idle;
+}
+
+void Subscription::begin_fetching(std::shared_ptr<kafka::FetchClient> shared) {
+  feed_.use(std::move(shared));
+  may_fetch_ = true;
+  records_wait_ = has_backlog_ = false;
+  start_at_ = {};
+}
+
+void Subscription::end_fetching() {
+  may_fetch_ = false;
+  records_wait_ = has_backlog_ = feed_.has_work();
+  feed_.use(nullptr);
+}
+
+void Subscription::queue_for_own_client() {
+  end_fetching();
+  records_wait_ = has_backlog_ = true;
+}
+
+bool Subscription::work() {
+  if (!may_fetch_) {
+    feed_.stop_all();  // it drops what still comes
+    return false;
+  }
+  fill();
+  if (start_at_ <= Clock::now()) start_partitions();
+  if (feed_.has_work()) return false;
+  blocked_.reset();  // another process has had the record
+  return true;
+}
+
+Clock::time_point Subscription::next_work() const { return may_fetch_ ? start_at_ : Clock::time_point::max(); }
+
+kafka::Health Subscription::trouble_of_work() const {
+  if (blocked_ && !blocked_->reason.empty())
+    return {kafka::Health::State::backing_off, Code::lock_wait, blocked_->reason};
+  return schemas_.health().code != Code::none && feed_.has_work() ? schemas_.health() : feed_.health();
+}
+
+void Subscription::start_partitions() {
+  static pg::Statement select{"SELECT * FROM outbox._to_fetch f WHERE f.version = $1::uuid"};
+  enum Column : int { partition = 2, next, wait_ms, last_offset, last_fingerprint, last_ms };
+  const process::Transaction transaction(true);
+  const pg::Result rows = pg::call([this] { return select(definition.version.c_str()); });
+  start_at_ = Clock::time_point::max();
+  for (const pg::Row& row : rows) {
+    const std::chrono::milliseconds wait{row.int8(wait_ms)};
+    const auto first = first_offsets_.find(row.int4(partition));
+    Feed::Start start{row.int8(next), -1, 0};
+    if (!definition.sql_of_0_2 && !row.is_null(last_offset))
+      start = {start.next, row.int8(last_offset), row.int8(last_fingerprint)};
+    if (definition.is_mirror) start.last_ms = std::max<std::int64_t>(row.int8(last_ms), 0);
+    if (wait > 0ms)
+      start_at_ = std::min(start_at_, Clock::now() + wait);
+    else if (first != first_offsets_.end())
+      feed_.start(first->first, start, first->second);
+  }
+  transaction.commit();
+}
+
+void Subscription::fill() {
+  static pg::Statement stop{"SELECT outbox._stop_on_other_log($1::uuid, $2)"};
+  const Feed::Found found = feed_.fill(allowance_);
+  if (found.restart && feed_.shares_client())
+    start_at_ = {};
+  else if (found.restart)  // after an outage all subscriptions have a backlog at once
+    queue_for_own_client();
+  if (!found.other_log) return;
+  const process::Transaction transaction(true);
+  pg::call([this, partition = *found.other_log] { stop(definition.version.c_str(), partition); });
+  transaction.commit();
+  start_at_ = Clock::time_point::max();
+  tell_of_failure();
+}
+
+Clock::time_point Subscription::batch_at() const {
+  return feed_.records().empty() && !has_retries_ ? Clock::time_point::max() : std::max(batch_at_, retry_at());
+}
+
+// A row that many want is got only by queueing for it. So the record that has met its lock waits longer, alone in its batch. Not
+// each time, as the other subscriptions wait, too.
+void Subscription::run_batch() {
+  const bool queues = blocked_ && blocked_->by_row && (blocked_->tries <= 2 || blocked_->tries % 10 == 0);
+  const std::size_t most = std::min(std::exchange(most_, Batch::largest), ceiling_);
+  const auto began = Clock::now();
+  try {
+    const std::size_t ready = are_gaps_noted() ? schemas_.ready(feed_.records(), queues ? 1 : most) : 0;
+    if (ready == 0) {
+      batch_at_ = schemas_.next();
+      return;
+    }
+    act_on(Batch(definition, feed_.records(), ready).run(queues ? 200ms : 20ms));
+    if (Clock::now() < began + 1s) ceiling_ = std::min(2 * ceiling_, Batch::largest);
+    forget_error();
+    fill();  // librdkafka wakes us only for a queue that was empty
+  } catch (const pg::ErrorInFlight&) {
+    back_off();
+    if (Clock::now() > began + 1s) slow_down(Clock::now() - began);
+  }
+}
+
+bool Subscription::are_gaps_noted() {
+  if (!definition.is_mirror || !feed_.gap_after_ms) return true;
+  if (!gaps_.note(*feed_.gap_after_ms, asking_client()->consumer().handle())) return false;
+  feed_.gap_after_ms.reset();
+  return true;
+}
+
+// A batch that has run into its timeout has held up the other subscriptions, so they get a longer time than that. It may just have had
+// too many records. So the next batch has one, and only quick batches double that number.
+void Subscription::slow_down(Clock::duration failed_after) {
+  batch_at_ = Clock::now() + (std::exchange(ceiling_, 1) == 1 ? 4 : 1) * failed_after;
+}
+
+void Subscription::act_on(const Batch::Outcome& outcome) {
+  switch (outcome.end) {
+    case Batch::End::committed:
+      // A mirror goes on as long as its dead records leave, and the next answer of Kafka tells whether any is left.
+      has_retries_ = outcome.has_retried;
+      feed_.pop(outcome.count);
+      blocked_.reset();
+      break;
+    case Batch::End::failed:
+      most_ = outcome.count;
+      break;
+    case Batch::End::waits:
+      feed_.stop(feed_.records().front().partition);
+      start_at_ = {};
+      blocked_.reset();
+      break;
+    case Batch::End::blocked:
+      give_way();
+      break;
+    case Batch::End::locked:
+      batch_at_ = Clock::now() + 100ms;
+      break;
+  }
+}
+
+// Who is in the way takes a look at all locks, so that is asked only after a second.
+void Subscription::give_way() {
+  Blocked& blocked = blocked_ ? *blocked_ : blocked_.emplace(Blocked{});
+  blocked.by_row = lock_wait::was_for_row();
+  blocked.tries++;
+  blocked.retry.later();
+  batch_at_ = blocked.retry.at();
+  if (Clock::now() < blocked.since + 1s) return;
+  const process::Transaction transaction(false);
+  blocked.reason = pg::call([] { return lock_wait::describe(); });
+  transaction.commit();
+}
+
+}  // namespace outbox::consume

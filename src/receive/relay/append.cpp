@@ -1,0 +1,176 @@
+#include "receive/relay/append.hpp"
+
+#include <algorithm>
+#include <optional>
+
+#include "base/pg/insert.hpp"
+#include "base/process/transaction.hpp"
+#include "receive/relay/checks.hpp"
+#include "receive/relay/known.hpp"
+#include "send/retry/stored_in.hpp"
+#include "send/retry/write.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+// Server code. Writes many messages at a time into the log and into outbox._released.
+class LogWriter {
+ public:
+  LogWriter() : released_table_(open_released()), released_(released_table_) {}
+
+  void add(const Checked& checked, const enqueue::Kept& kept, Appended* appended) {
+    const enqueue::Reserved reserved = enqueue::reserve(checked.message, &kept);
+    if (reserved.leaf == leaf_) {
+      table_close(reserved.leaf, NoLock);
+    } else {
+      close_leaf();
+      rows_.emplace(leaf_ = reserved.leaf);
+    }
+    const enqueue::Stamp& place = reserved.place;
+    const enqueue::Field id{Int64GetDatum(place.id), false};
+    const enqueue::Field xid{FullTransactionIdGetDatum(GetTopFullTransactionId()), false};
+    const enqueue::Field message_id{UUIDPGetDatum(place.message_id), false};
+    const enqueue::Field segment{Int32GetDatum(place.segment), false};
+    const enqueue::Field lane{Int32GetDatum(place.lane), false};
+    const enqueue::Field time{TimestampTzGetDatum(place.enqueued_at), false};
+    const enqueue::Message& message = checked.message;
+    if (rows_)
+      fill(rows_->next(), {id,
+                           xid,
+                           time,
+                           message_id,
+                           segment,
+                           lane,
+                           {message.topic, false},
+                           message.key,
+                           message.payload,
+                           message.headers});
+    fill(released_.next(), {message_id, id, segment, lane, xid});
+    enqueue::count_at_commit(place.lane, place.enqueued_at);
+    appended->id = place.id;
+    appended->xid = DatumGetUInt64(xid.value);
+    appended->segment = place.segment;
+    appended->lane = place.lane;
+  }
+
+  void finish() {
+    close_leaf();
+    released_.finish();
+    table_close(released_table_, NoLock);
+  }
+
+ private:
+  static Relation open_released() {
+    Relation table = table_open(pg::relation_oid("_released"), RowExclusiveLock);
+    pg::require_columns(table, {UUIDOID, INT8OID, INT4OID, INT4OID, XID8OID}, 0);
+    return table;
+  }
+  static void fill(pg::Rows::Row row, std::initializer_list<enqueue::Field> fields) {
+    for (int i = 0; const enqueue::Field& field : fields) {
+      row.values[i] = field.value;
+      row.nulls[i++] = field.null;
+    }
+  }
+  void close_leaf() {
+    if (!rows_) return;
+    rows_->finish();
+    table_close(leaf_, NoLock);
+  }
+
+  Relation released_table_;
+  pg::Rows released_;
+  Relation leaf_ = nullptr;
+  std::optional<pg::Rows> rows_;
+};
+
+// Server code.
+enqueue::Failed failure_of_excessive(const SourceRow& row) {
+  return {
+      psprintf(
+          "The row of the source has %lld bytes, which is too large to be fetched. The dead letter is without its %s.",
+          static_cast<long long>(row.excessive_size),
+          row.topic.empty() ? "topic, key, payload and headers" : "headers"),
+      enqueue::message_too_large};
+}
+
+// Server code. A row that becomes a dead letter keeps the id 0 in `appended`.
+void write_rows(std::span<const SourceRow* const> rows, const char* source, Appended* appended) {
+  const Checked* checked = check_rows(rows, source);
+  LogWriter writer;
+  for (std::size_t i = 0; i < rows.size(); i++) {
+    const enqueue::Kept kept{reinterpret_cast<const pg_uuid_t*>(rows[i]->message_id.data()), checked[i].enqueued_at};
+    const enqueue::Failed failed = rows[i]->excessive_size != 0 ? failure_of_excessive(*rows[i]) : checked[i].failed;
+    if (failed.reason)
+      enqueue::store_dead_letter(checked[i].message, &kept, failed);
+    else
+      writer.add(checked[i], kept, &appended[i]);
+  }
+  writer.finish();
+}
+
+struct Sorted {
+  std::vector<const SourceRow*> fresh;
+  std::vector<const SourceRow*> known;
+  std::vector<retry::Withdrawn> parked;  // under an earlier lease; they are among the fresh ones
+  const SourceRow* awaited = nullptr;
+};
+
+Sorted sort_out(std::vector<SourceRow>& rows, const Appending& how) {
+  const std::vector<Known> states = substitute_taken_ids(rows, how.source);
+  Sorted sorted;
+  for (std::size_t i = 0; i < rows.size(); i++) {
+    const Known& known = states[i];
+    const bool is_uncovered = known.id < how.first_id && !known.resent && !known.is_repeat;
+    if (is_uncovered && known.state == Known::State::pending) return {{}, {}, {}, &rows[i]};
+    const bool is_withdrawn = is_uncovered && known.state == Known::State::parked;
+    if (is_withdrawn) sorted.parked.push_back({known.id, rows[i].message_id});
+    if (is_withdrawn || (known.state == Known::State::new_or_withdrawn && !known.is_repeat))
+      sorted.fresh.push_back(&rows[i]);
+    else if (!how.is_rescan)
+      sorted.known.push_back(&rows[i]);
+  }
+  return sorted;
+}
+
+}  // namespace
+
+Appending::Result append_chunk(std::vector<SourceRow>& rows, const Appending& how, Outstanding& outstanding) {
+  if (rows.empty()) return {};
+  const process::Transaction transaction(true);
+  const Sorted sorted = sort_out(rows, how);
+  std::vector<Appended> appended;
+  if (!sorted.fresh.empty()) {
+    for (const SourceRow* row : sorted.fresh) appended.push_back({outstanding_of(*row), 0, 0, 0, 0, row->size()});
+    pg::call([&] {
+      // The worker would withdraw them only when their topic takes messages again.
+      if (!sorted.parked.empty()) retry::delete_parked(pg::array(sorted.parked, &retry::Withdrawn::id));
+      retry::forget_withdrawn(sorted.parked);
+      write_rows(sorted.fresh, how.source.c_str(), appended.data());
+    });
+  }
+  transaction.commit();
+  for (const SourceRow* row : sorted.known) outstanding.add_slow(outstanding_of(*row));
+  for (const Appended& row : appended)
+    if (row.id == 0)
+      outstanding.add_slow(row);
+    else
+      outstanding.add(row);
+  return {appended.size(), sorted.awaited};
+}
+
+bool is_pending(const MessageId& id) {
+  const process::Transaction transaction(true);
+  const bool pending = look_up_states({&id, 1})[0].state == Known::State::pending;
+  transaction.commit();
+  return pending;
+}
+
+std::int64_t next_log_id() {
+  const process::Transaction transaction(true);
+  const std::int64_t id = pg::call([] { return nextval_internal(pg::relation_oid("_message_id"), false); });
+  transaction.commit();
+  return id;
+}
+
+}  // namespace outbox::relay

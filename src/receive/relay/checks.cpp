@@ -1,0 +1,151 @@
+#include "receive/relay/checks.hpp"
+
+#include "base/shared/sources.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+// A dead letter needs a topic that can be stored and shown.
+constexpr std::string_view no_topic = "outbox.illegal-topic";
+
+Datum varlena_of(std::string_view bytes) {
+  return PointerGetDatum(cstring_to_text_with_len(bytes.data(), static_cast<int>(bytes.size())));
+}
+
+enqueue::Field field_of(std::optional<std::string_view> bytes) {
+  return bytes ? enqueue::Field{varlena_of(*bytes), false} : enqueue::Field{};
+}
+
+// An error if the bytes are no UTF-8, or if this database lacks a character.
+char* text_of(std::string_view bytes) {
+  const int size = static_cast<int>(bytes.size());
+  pg_verify_mbstr(PG_UTF8, bytes.data(), size, false);
+  return pg_any_to_server(pnstrdup(bytes.data(), size), size, PG_UTF8);
+}
+
+bool has_header(const enqueue::Field& headers, std::string_view name) {
+  JsonbContainer* root = headers.null ? nullptr : &DatumGetJsonbP(headers.value)->root;
+  JsonbValue value;
+  return root && JsonContainerIsObject(root) &&
+         getKeyJsonValueFromContainer(root, name.data(), static_cast<int>(name.size()), &value);
+}
+
+// A source marks the rows of a capture with the format avro by this header, which no producer can give. True: it was there.
+bool remove_avro_mark(enqueue::Field& headers) {
+  constexpr std::string_view name = "outbox-format";
+  if (!has_header(headers, name)) return false;
+  headers.value = DirectFunctionCall2(jsonb_delete, headers.value, varlena_of(name));
+  return true;
+}
+
+// Only outbox gives a message an origin, and a captured row has an operation too.
+bool is_description(const enqueue::Message& message) {
+  return has_header(message.headers, enqueue::origin_header) && !has_header(message.headers, "op");
+}
+
+// `checked` gets each part once that has passed, so that a dead letter keeps all that is right.
+// Inlined, its variables would stand in a frame that an error jumps to.
+[[gnu::noinline]] void check_row(const SourceRow& row, Checked* checked) {
+  constexpr TimestampTz year_1970 = -int64{POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE} * USECS_PER_DAY;
+  const Datum topic = CStringGetTextDatum(text_of(row.topic));
+  enqueue::check_topic(DatumGetTextPP(topic));
+  checked->message.topic = topic;
+  bool is_avro = false;
+  if (row.headers) {
+    enqueue::Field headers =
+        enqueue::given_headers({DirectFunctionCall1(jsonb_in, CStringGetDatum(text_of(*row.headers))), false});
+    is_avro = remove_avro_mark(headers);
+    if (!headers.null) enqueue::check_headers(DatumGetJsonbP(headers.value), true);
+    checked->message.headers = headers;
+  }
+  if (row.enqueued_at < year_1970 || !IS_VALID_TIMESTAMP(row.enqueued_at))
+    ereport(ERROR,
+            (errcode(ERRCODE_DATETIME_VALUE_OUT_OF_RANGE), errmsg("enqueued_at is no time that a record can have")));
+  checked->enqueued_at = row.enqueued_at;
+  // A repair has read a former key from the topic, so no schema applies to it.
+  const bool has_former_key = has_header(checked->message.headers, enqueue::former_key_header);
+  const enqueue::Field key = checked->message.key;
+  if (has_former_key) checked->message.key.null = true;
+  const enqueue::Forms forms{schema::Form::unknown, row.is_text ? schema::Form::text : schema::Form::bytes};
+  if (row.taken_id)
+    checked->failed = {psprintf("its message_id %s belongs to a message of another source or topic; it is resent with "
+                                "the id of this dead letter",
+                                DatumGetCString(DirectFunctionCall1(uuid_out, PointerGetDatum(row.taken_id->data())))),
+                       enqueue::invalid_record};
+  else if (row.dead_reason)
+    checked->failed = {
+        psprintf("an earlier relay has made it a dead letter: %s", text_of(row.dead_reason->substr(0, 400))), 0};
+  else if (is_avro && !enqueue::has_schemas(checked->message))
+    checked->failed = {"The topic has no schema for the format avro. Until it has, a resend would publish JSON.",
+                       enqueue::invalid_record};
+  else
+    checked->failed = enqueue::make_publishable(&checked->message, forms, is_description(checked->message));
+  if (has_former_key) checked->message.key = key;
+}
+
+// To be called for the error in flight, which it clears. An error that is not about the row is raised again, and pg::recover()
+// ends the subtransaction together with the transaction.
+enqueue::Failed failure_of_row(bool loses_headers) {
+  const int category = ERRCODE_TO_CATEGORY(geterrcode());
+  if (category != ERRCODE_DATA_EXCEPTION && category != ERRCODE_PROGRAM_LIMIT_EXCEEDED) PG_RE_THROW();
+  const ErrorData* error = CopyErrorData();
+  FlushErrorState();
+  const int shown = pg_mbcliplen(error->message, static_cast<int>(strlen(error->message)), 400);
+  return {psprintf("the row of the source is no valid message: %.*s%s", shown, error->message,
+                   loses_headers ? "; the dead letter is without its headers" : ""),
+          enqueue::invalid_record};
+}
+
+// Goes on until a row fails, in one subtransaction that writes nothing. Returns the number of the next row.
+std::size_t check_from(std::size_t first, std::span<const SourceRow* const> rows, Checked* checked) {
+  MemoryContext memory = CurrentMemoryContext;
+  ResourceOwner owner = CurrentResourceOwner;
+  volatile std::size_t next = first;
+  BeginInternalSubTransaction(nullptr);
+  MemoryContextSwitchTo(memory);
+  PG_TRY();
+  {
+    while (next < rows.size()) {
+      check_row(*rows[next], &checked[next]);
+      next = next + 1;
+    }
+    ReleaseCurrentSubTransaction();
+  }
+  PG_CATCH();
+  {
+    if (next == rows.size()) PG_RE_THROW();
+    MemoryContextSwitchTo(memory);
+    checked[next].failed = failure_of_row(rows[next]->headers && checked[next].message.headers.null);
+    RollbackAndReleaseCurrentSubTransaction();
+    next = next + 1;
+  }
+  PG_END_TRY();
+  MemoryContextSwitchTo(memory);
+  CurrentResourceOwner = owner;
+  return next;
+}
+
+}  // namespace
+
+Checked* check_rows(std::span<const SourceRow* const> rows, const char* source) {
+  auto* checked = static_cast<Checked*>(palloc(sizeof(Checked) * rows.size()));
+  const Datum topic = varlena_of(no_topic);
+  const TimestampTz now = GetCurrentTimestamp();
+  for (std::size_t i = 0; i < rows.size(); i++)
+    checked[i] = {{topic, field_of(rows[i]->key), field_of(rows[i]->payload), {}, true}, now, {}};
+  for (std::size_t next = 0; next < rows.size();) next = check_from(next, rows, checked);
+
+  StringInfo json = makeStringInfo();
+  appendStringInfo(json, "{\"%s\":", shared::source_header);
+  escape_json(json, source);
+  appendStringInfoChar(json, '}');
+  const Datum header = DirectFunctionCall1(jsonb_in, CStringGetDatum(json->data));
+  for (std::size_t i = 0; i < rows.size(); i++) {
+    enqueue::Field& headers = checked[i].message.headers;
+    headers = {headers.null ? header : DirectFunctionCall2(jsonb_concat, headers.value, header), false};
+  }
+  return checked;
+}
+
+}  // namespace outbox::relay

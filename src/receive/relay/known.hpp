@@ -1,0 +1,35 @@
+// The states of messages that the relay has fetched, by their message ids. C++ code, in a transaction.
+//
+// The log is append-only, so a message cannot be marked there as withdrawn. Instead a fetched message counts only while outbox._released
+// has a row for it, and to withdraw it is to delete that row (retry::forget_withdrawn). It is then like one that was never fetched.
+#pragma once
+
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/pg/sql.hpp"
+#include "receive/relay/protocol.hpp"
+
+namespace outbox::relay {
+
+struct Known {
+  // blocking: dead, and later messages of its key wait for it. done: published or discarded.
+  enum class State : std::uint8_t { new_or_withdrawn, pending, parked, dead, blocking, done };
+  State state = State::new_or_withdrawn;
+  std::int64_t id = 0;  // in the log
+  bool resent = false;
+  bool is_repeat = false;  // the same id has stood before it in the list
+  std::string reason;      // of a dead letter
+};
+
+// One for each id. There is one id at least.
+std::vector<Known> look_up_states(std::span<const MessageId> ids);
+
+// Producers can give ids, so a row may have that of a message of another source or topic. It must not be taken for that message. It gets
+// a substitute id, under which it becomes a dead letter and is resent or discarded. Returns the states of the rows' ids after that.
+std::vector<Known> substitute_taken_ids(std::span<SourceRow> rows, const std::string& source);
+
+inline pg::Value uuid_value(const MessageId& id) { return {UUIDOID, PointerGetDatum(id.data())}; }
+
+}  // namespace outbox::relay

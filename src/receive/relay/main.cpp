@@ -1,0 +1,133 @@
+// The relay process of one database: gives each source its turn. The launcher keeps it running while maintenance says that there are
+// sources. C++ code.
+#include <unistd.h>
+
+#include <algorithm>
+
+#include "base/pg/sql.hpp"
+#include "base/process/job.hpp"
+#include "base/process/transaction.hpp"
+#include "receive/relay/options.hpp"
+#include "receive/relay/source.hpp"
+#include "settings.hpp"
+#include "write/log/situation.hpp"
+
+extern "C" PGDLLEXPORT void outbox_relay_main(Datum argument);
+
+namespace outbox::relay {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+// About 100 MB. A source that has few of them goes on all the same.
+constexpr std::size_t most_slow_rows = 1'000'000;
+constexpr std::size_t few_slow_rows = 1'000;
+
+// Server code. A promoted standby has another place than its primary, and so takes over like any other relay.
+char* name_of_relay(const char* source) {
+  char host[256] = "";
+  (void)gethostname(host, sizeof host - 1);
+  const identity::Identity ours = identity::current();
+  const uint32 place =
+      hash_bytes(reinterpret_cast<const unsigned char*>(ours.place), static_cast<int>(strlen(ours.place)));
+  return psprintf("%s:%s/%s as %s (%llx-%x-%x)", host, GetConfigOption("port", false, false),
+                  get_database_name(MyDatabaseId), source, static_cast<unsigned long long>(ours.system_identifier),
+                  place, ours.extension);
+}
+
+// In a transaction.
+std::vector<Definition> read_definitions(int32 generation) {
+  std::vector<Definition> all;
+  constexpr const char* select =
+      "SELECT s.name, s.xmin::text FROM outbox._source s WHERE s.generation = $1 ORDER BY s.name";
+  for (const pg::Row& row : pg::call([generation] { return pg::sql(select, generation); })) {
+    const char* name = pg::call([&row] { return row.text(1); });
+    all.push_back({name, printable(pg::call([name] { return name_of_relay(name); })), read_options(name),
+                   settings::source_timeout, pg::call([&row] { return row.text(2); })});
+  }
+  return all;
+}
+
+// Lifetime: the process.
+class Relay final : public process::Job {
+ public:
+  explicit Relay(const process::Place& place) : place_(place) {}
+
+  bool turn(bool woken) override;
+  [[nodiscard]] long sleep_ms() const override;
+  [[nodiscard]] int wake_fd() const override { return sockets_.fd(); }
+  void back_off(const char* why) override;
+  [[nodiscard]] bool says(const char* why) const override { return error_ == why; }
+
+ private:
+  void reload();
+
+  process::Place place_;
+  Sockets sockets_;
+  std::vector<std::unique_ptr<Source>> sources_;
+  Clock::time_point reload_at_{};
+  process::Retry after_error_{250ms, 30s};
+  std::string error_;
+};
+
+bool Relay::turn(bool /*woken*/) {
+  if (after_error_.due() && (process::control_changed || reload_at_ <= Clock::now())) reload();
+  sockets_.poll();
+  std::size_t slow = 0;
+  for (const auto& source : sources_) slow += source->slow();
+  for (const auto& source : sources_) source->turn(slow < most_slow_rows || source->slow() < few_slow_rows);
+  return true;
+}
+
+void Relay::reload() {
+  process::control_changed = false;
+  reload_at_ = Clock::now() + 30s;
+  const process::Transaction transaction(true);
+  process::watched_table = pg::call([] { return pg::relation_oid("_segment"); });
+  log::Catalogs found = pg::call([] { return log::read_catalogs(); });
+  found.paused = false;  // outbox.pause() is about publishing
+  log::Situation situation = log::situation_of(found);
+  const bool works = found.extension && situation.may_publish() && situation.has_sql_of("0.3");
+  std::vector<Definition> wanted = works ? read_definitions(found.generation) : std::vector<Definition>{};
+  transaction.commit();
+  std::erase_if(sources_, [&wanted](const auto& source) { return std::erase(wanted, source->definition) == 0; });
+  for (Definition& definition : wanted) {
+    if (shared::Source* entry = shared::add_source(definition.name.c_str()))
+      sources_.push_back(std::make_unique<Source>(std::move(definition), entry, sockets_));
+    else
+      situation = {shared::WorkerState::backing_off, Code::max_sources,
+                   "this server has " + std::to_string(shared::max_sources) + " sources already: use a further relay"};
+  }
+  error_.clear();
+  after_error_.at_once();
+  shared::set_worker_state(place_.slot, situation.state, situation.code, situation.reason.c_str());
+}
+
+long Relay::sleep_ms() const {
+  const auto now = Clock::now();
+  Clock::time_point wake = std::max(process::control_changed ? now : reload_at_, after_error_.at());
+  for (const auto& source : sources_) wake = std::min(wake, source->next());
+  return std::chrono::ceil<std::chrono::milliseconds>(std::max(wake, now) - now).count();
+}
+
+void Relay::back_off(const char* why) {
+  after_error_.later();
+  process::control_changed = true;
+  error_ = why;
+  shared::set_worker_state(place_.slot, shared::WorkerState::backing_off, Code::error, why);
+}
+
+}  // namespace
+}  // namespace outbox::relay
+
+void outbox_relay_main(Datum /*argument*/) {
+  using namespace outbox;
+  const process::Place place = process::begin();
+  // libpq would offer this password to every source that has none. In the image it is that of the relay's own superuser.
+  unsetenv("PGPASSWORD");
+  // To plan for an array of thousands of ids takes longer than to look them up.
+  SetConfigOption("plan_cache_mode", "force_generic_plan", PGC_SUSET, PGC_S_OVERRIDE);
+  process::live(place, [](const process::Place& taken) -> process::Job* { return new relay::Relay(taken); });
+  proc_exit(0);
+}

@@ -1,0 +1,85 @@
+// The rows of a source that were fetched and are still there, until the source may forget them. Owner: Source; it lasts for one lease.
+// C++ code.
+//
+// Most messages are published a moment later, which the cursors of the lanes tell. Those that are parked or dead, or were fetched under an
+// earlier lease, are *slow*: they are looked up by their message ids, in rounds. A key's rows leave the source oldest first, since a relay
+// that begins anew sends what is left: so a row behind a slow one of its key is slow, too. A dead letter stays at the source with a note,
+// by which another relay knows not to send it, and then keeps no row behind it.
+#pragma once
+
+#include <deque>
+#include <unordered_map>
+#include <unordered_set>
+#include <vector>
+
+#include "receive/relay/protocol.hpp"
+#include "send/message/state.hpp"
+
+namespace outbox::relay {
+
+struct OutstandingRow {
+  std::int64_t source_id = 0;
+  MessageId message_id{};
+  MessageId id_at_source{};      // another one if message_id is a substitute
+  std::int64_t enqueued_at = 0;  // TimestampTz, by the source's clock
+  std::uint64_t key = 0;         // a hash of topic and key; 0: it has no place in an order
+  bool is_noted_dead = false;
+  bool is_done = false;  // it only waits for earlier rows of its key
+};
+OutstandingRow outstanding_of(const SourceRow& row);
+
+// With the place of its row in the log.
+struct Appended : OutstandingRow {
+  std::int64_t id = 0;
+  std::uint64_t xid = 0;
+  std::int32_t segment = 0;
+  std::int32_t lane = 0;
+  std::size_t bytes = 0;
+};
+
+class Outstanding {
+ public:
+  void add(const Appended& row);
+  void add_slow(const OutstandingRow& row);
+
+  // In a transaction. Throws Trouble if the relay does not have a message any more.
+  void poll(const message::Progress& progress);
+  [[nodiscard]] Clock::time_point next_poll() const;
+  // The oldest of the rows that the source can be told about.
+  std::vector<Settlement> take_settled();
+  [[nodiscard]] std::size_t settled() const { return settled_.size(); }
+
+  // While Kafka is away the backlog stays at the source.
+  [[nodiscard]] bool has_room() const;
+  [[nodiscard]] std::size_t slow() const { return slow_.size(); }
+  [[nodiscard]] std::size_t pending() const { return appended_.size() + slow_.size() - noted_dead_; }
+  // enqueued_at of the oldest pending one; 0: there is none.
+  [[nodiscard]] std::int64_t oldest() const;
+
+ private:
+  void poll_appended(const message::Progress& progress);
+  void look_up_slow();
+  void end_round();
+  void release_key(OutstandingRow& row);
+
+  std::vector<Appended> appended_;
+  std::size_t bytes_ = 0;
+  std::deque<OutstandingRow> slow_;
+  std::unordered_map<std::uint64_t, std::uint32_t> slow_keys_;  // how many rows each has
+  std::size_t noted_dead_ = 0;
+  std::int64_t oldest_slow_ = 0;
+  std::deque<Settlement> settled_;
+
+  // A round moves the rows that stay to the front of slow_.
+  struct Round {
+    std::size_t read = 0;
+    std::size_t kept = 0;
+    std::unordered_set<std::uint64_t> blocked_keys;
+    std::int64_t oldest = 0;
+    Clock::duration took{};
+  } round_;
+  Clock::time_point round_at_{};
+  Clock::time_point poll_at_{};
+};
+
+}  // namespace outbox::relay

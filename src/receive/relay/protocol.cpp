@@ -1,0 +1,252 @@
+#include "receive/relay/protocol.hpp"
+
+#include <algorithm>
+#include <cstring>
+
+#include "version.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr std::size_t chunk_bytes = 4'000'000;
+// Twice the largest message of a source. With the rows before it, such a row stays below the largest answer of a Link.
+constexpr std::size_t largest_row = 128'000'000;
+
+[[noreturn]] void refuse_answer() {
+  throw Trouble(Code::source_refuses,
+                "the source gives an answer that outbox-source.sql would not give: run that again");
+}
+
+// The columns of one row of an answer, from left to right.
+class Fields {
+ public:
+  Fields(const Answer& answer, int row, int columns) : result_(answer.get()), row_(row) {
+    if (row >= PQntuples(result_) || PQnfields(result_) != columns) refuse_answer();
+  }
+  [[nodiscard]] bool is_null() const { return PQgetisnull(result_, row_, column_) != 0; }
+  std::optional<std::string_view> bytes() {
+    const bool null = is_null();
+    const int column = column_++;
+    if (null) return std::nullopt;
+    return std::string_view(PQgetvalue(result_, row_, column), PQgetlength(result_, row_, column));
+  }
+  std::string_view exactly(std::size_t size) {
+    const std::string_view value = bytes().value_or("");
+    if (value.size() != size) refuse_answer();
+    return value;
+  }
+  // NULL is 0.
+  std::int64_t integer(std::size_t size) {
+    std::uint64_t value = 0;
+    for (const char byte : exactly(is_null() ? 0 : size)) value = value << 8U | static_cast<unsigned char>(byte);
+    return static_cast<std::int64_t>(value);
+  }
+
+ private:
+  const PGresult* result_;
+  int row_;
+  int column_ = 0;
+};
+
+Parameter unless_empty(const std::string& text) {
+  return {text, text.empty() ? Parameter::Format::null : Parameter::Format::text};
+}
+Parameter milliseconds(Clock::duration time) { return {std::to_string(time / std::chrono::milliseconds(1))}; }
+Parameter flag(bool value) { return {value ? "t" : "f"}; }
+
+void put(std::string& to, std::uint64_t value, int size) {
+  for (int shift = 8 * (size - 1); shift >= 0; shift -= 8) to += static_cast<char>(value >> shift);
+}
+
+// PostgreSQL's binary format of an array of one dimension, without nulls. `write` appends an element with its length.
+template <class Write>
+Parameter array_of(Oid element, std::span<const Settlement> rows, Write write) {
+  Parameter array{"", Parameter::Format::binary};
+  for (const std::uint64_t word : std::array<std::uint64_t, 5>{1, 0, element, rows.size(), 1})
+    put(array.bytes, word, 4);
+  for (const Settlement& row : rows) write(array.bytes, row);
+  return array;
+}
+
+constexpr Oid type_bigint = 20;
+constexpr Oid type_text = 25;
+constexpr Oid type_uuid = 2950;
+
+void add_ids(Request& request, std::span<const Settlement> rows) {
+  request.parameters.push_back(array_of(type_bigint, rows, [](std::string& to, const Settlement& row) {
+    put(to, sizeof row.id, 4);
+    put(to, row.id, sizeof row.id);
+  }));
+  request.parameters.push_back(array_of(type_uuid, rows, [](std::string& to, const Settlement& row) {
+    put(to, row.message_id.size(), 4);
+    to.append(reinterpret_cast<const char*>(row.message_id.data()), row.message_id.size());
+  }));
+}
+
+}  // namespace
+
+// A proxy that keeps a client on its session once it has changed a setting is as good as a pooler in session mode.
+Request greeting_request() {
+  return {
+      "SELECT pg_backend_pid(), to_regproc('outbox._await_window') IS NOT NULL "
+      "FROM set_config('outbox_source.greeted', 'on', false)",
+      {}};
+}
+
+Greeted read_greeted(const Answer& answer) {
+  Fields fields(answer, 0, 2);
+  return {fields.integer(4), fields.integer(1) != 0};
+}
+
+Request take_request(const std::string& relay, std::chrono::milliseconds timeout) {
+  return {"SELECT holder, pid, wait_ms FROM outbox._take($1, $2), set_config('outbox_source.relay_version', $3, false)",
+          {{relay}, milliseconds(timeout), {sql_version}}};
+}
+
+Taken read_taken(const Answer& answer) {
+  Fields fields(answer, 0, 3);
+  Taken taken;
+  if (const auto holder = fields.bytes()) taken.other_relay = printable(*holder);
+  taken.pid = fields.integer(4);
+  taken.wait = std::chrono::milliseconds(fields.integer(4));
+  return taken;
+}
+
+Request window_request(const std::string& relay, const std::string& seen) {
+  return {"SELECT * FROM outbox._open_window($1, $2)", {{relay}, unless_empty(seen)}};
+}
+
+Request await_request(const std::string& relay, const std::string& seen, Clock::duration wait, Clock::duration step) {
+  return {"CALL outbox._await_window($1,$2,$3,$4,NULL,NULL,NULL,NULL,NULL)",
+          {{relay}, unless_empty(seen), milliseconds(wait), milliseconds(step)}};
+}
+
+Window read_window(const Answer& answer, std::string seen) {
+  Fields fields(answer, 0, 5);
+  Window window{std::move(seen),        std::string(fields.bytes().value_or("")),
+                fields.integer(8),      fields.integer(8),
+                fields.integer(1) != 0, fields.integer(8)};
+  if (window.end.empty()) refuse_answer();
+  return window;
+}
+
+Request fetch_request(const std::string& relay, const Window& window, bool with_dead) {
+  return {"SELECT * FROM outbox._fetch($1, $2, $3, $4, $5, $6, $7)",
+          {{relay},
+           unless_empty(window.seen),
+           unless_empty(window.end),
+           {std::to_string(window.after_id)},
+           {std::to_string(window.last_id)},
+           flag(window.few),
+           flag(with_dead)}};
+}
+
+Request measured_fetch_request(const std::string& relay, const Window& window, bool with_dead) {
+  Window part = window;
+  if (window.span > 0 && window.span < window.last_id - window.after_id) {
+    part.last_id = window.after_id + window.span;
+    part.few = false;  // a window of few rows is read to its end
+  }
+  Request request = fetch_request(relay, part, with_dead);
+  request.sql = R"(
+    SELECT id, message_id, enqueued_at, is_text, CASE WHEN body <= $9 THEN topic END, CASE WHEN body <= $9 THEN key END,
+           CASE WHEN body <= $9 THEN payload END, CASE WHEN bytes <= $9 THEN headers END, substr(dead_reason, 1, 400),
+           CASE WHEN bytes > $9 THEN bytes END
+    FROM (SELECT f.*, body, bytes, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before
+          FROM outbox._fetch($1, $2, $3, $4, $5, $6, $7) f,
+               LATERAL (SELECT coalesce(length(topic), 0)::bigint + coalesce(length(key), 0) + coalesce(length(payload), 0)) b (body),
+               LATERAL (SELECT body + coalesce(length(headers), 0)) a (bytes)) m
+    WHERE bytes_before < $8)";
+  request.parameters.push_back({std::to_string(chunk_bytes)});
+  request.parameters.push_back({std::to_string(largest_row)});
+  return request;
+}
+
+Chunk read_chunk(const Answer& answer, const Window& window) {
+  constexpr int most_rows = 10'000;
+  const bool is_measured = PQnfields(answer.get()) == 10;
+  std::size_t bytes = 0;
+  const int count = PQntuples(answer.get());
+  if (count == 0 || count > most_rows) refuse_answer();
+  Chunk chunk{{}, window.after_id};
+  for (int i = 0; i < count; i++) {
+    Fields fields(answer, i, is_measured ? 10 : 9);
+    SourceRow row;
+    row.id = fields.integer(8);
+    if (row.id <= chunk.reached_id) refuse_answer();
+    chunk.reached_id = row.id;
+    if (fields.is_null()) continue;
+    std::memcpy(row.message_id.data(), fields.exactly(row.message_id.size()).data(), row.message_id.size());
+    row.enqueued_at = fields.integer(8);
+    row.is_text = fields.integer(1) != 0;
+    row.topic = fields.bytes().value_or("");
+    for (auto* field : {&row.key, &row.payload, &row.headers, &row.dead_reason}) *field = fields.bytes();
+    if (is_measured) row.excessive_size = fields.integer(8);
+    bytes += row.excessive_size != 0 ? chunk_bytes : row.topic.size() + row.size();
+    chunk.rows.push_back(row);
+  }
+  // The source has also read the rows that were cut off. It would read them again for each chunk if the next request had no end.
+  if (bytes >= chunk_bytes)
+    chunk.next_span = 2 * std::min<std::int64_t>(chunk.reached_id - chunk.rows.front().id + 1, most_rows);
+  return chunk;
+}
+
+Request settle_request(const std::string& relay, std::vector<Settlement> rows) {
+  const auto order = [](const Settlement& row) { return std::pair(!row.dead_reason.empty(), row.id); };
+  std::ranges::sort(rows, {}, order);
+  const auto first_dead = std::ranges::find_if(rows, [](const Settlement& row) { return !row.dead_reason.empty(); });
+  const std::span<const Settlement> dead(first_dead, rows.end());
+  Request request{"SELECT outbox._settle($1, $2, $3, $4, $5, $6)", {{relay}}};
+  add_ids(request, {rows.begin(), first_dead});
+  add_ids(request, dead);
+  request.parameters.push_back(array_of(type_text, dead, [](std::string& to, const Settlement& row) {
+    put(to, row.dead_reason.size(), 4);
+    to += row.dead_reason;
+  }));
+  return request;
+}
+
+// The view reads the whole table, so it is not asked where that is large.
+Request count_request(bool can_watch) {
+  return {can_watch ? "SELECT * FROM outbox._count_waiting()"
+                    : "SELECT waiting, waiting_since, clock_timestamp() FROM outbox.backlog "
+                      "WHERE (SELECT pg_relation_size('outbox._outgoing') < 100000000)",
+          {}};
+}
+
+std::optional<Count> read_count(const Answer& answer) {
+  if (PQntuples(answer.get()) == 0) return std::nullopt;
+  Fields fields(answer, 0, 3);
+  return Count{fields.integer(8), fields.integer(8), fields.integer(8)};
+}
+
+Request captures_request(const std::string& relay, const std::string& digest, std::optional<std::int64_t> after,
+                         const std::string& news) {
+  return {"SELECT digest, textsend(tables), reached, textsend(problems) FROM outbox._captured_tables($1, $2, $3, $4)",
+          {{relay}, {digest}, unless_empty(after ? std::to_string(*after) : ""), unless_empty(news)}};
+}
+
+CapturedTables read_captures(const Answer& answer) {
+  Fields fields(answer, 0, 4);
+  return {std::string(fields.bytes().value_or("")), std::optional<std::string>(fields.bytes()), fields.integer(8),
+          std::optional<std::string>(fields.bytes())};
+}
+
+Request tidy_request(const std::string& relay, bool old_keys) {
+  return {old_keys ? "SELECT more, current_setting('outbox_source.version', true) FROM outbox._tidy($1, $2)"
+                   : "SELECT outbox._tidy($1, $2)",
+          {{relay}, flag(old_keys)}};
+}
+
+Tidied read_tidied(const Answer& answer) {
+  const bool has_version = PQnfields(answer.get()) == 2;
+  Fields fields(answer, 0, has_version ? 2 : 1);
+  Tidied tidied{fields.integer(1) != 0, std::nullopt};
+  if (has_version) tidied.version = printable(fields.bytes().value_or("").substr(0, 20));
+  return tidied;
+}
+
+bool is_newer(const std::string& version) { return strverscmp(version.c_str(), sql_version) > 0; }
+
+}  // namespace outbox::relay

@@ -1,0 +1,119 @@
+// The calls of receive/source/fetch.sql and watch.sql as requests, and their answers as values. An answer of another
+// shape throws Trouble. Sources are updated late, so all requests work with the script of every released version,
+// except those to await a window and for captured tables. No server calls.
+#pragma once
+
+#include <array>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "receive/relay/link.hpp"
+
+namespace outbox::relay {
+
+using MessageId = std::array<std::uint8_t, 16>;
+
+struct Greeted {
+  std::int64_t pid = 0;    // of the session that has answered
+  bool can_watch = false;  // the source has the routines of receive/source/watch.sql
+};
+Request greeting_request();
+Greeted read_greeted(const Answer& answer);
+
+struct Taken {
+  std::optional<std::string> other_relay;  // that has the source
+  std::int64_t pid = 0;                    // of its session
+  std::chrono::milliseconds wait{};        // until the last relay has stopped sending
+};
+Request take_request(const std::string& relay, std::chrono::milliseconds timeout);
+Taken read_taken(const Answer& answer);
+
+// The rows that are finished in `end` and not in `seen`, as far as their ids are above `after_id`.
+struct Window {
+  std::string seen;  // empty: all rows
+  std::string end;
+  std::int64_t after_id = 0;
+  std::int64_t last_id = 0;
+  bool few = false;
+  std::int64_t opened_at = 0;  // TimestampTz, by the source's clock
+  std::int64_t span = 0;       // the next measured fetch asks for this many ids; 0: for all that are left
+  [[nodiscard]] bool is_open() const { return after_id < last_id; }
+};
+Request window_request(const std::string& relay, const std::string& seen);
+// Its answer is a window too. The source waits up to `wait` for one that has rows, and releases scheduled messages meanwhile.
+Request await_request(const std::string& relay, const std::string& seen, Clock::duration wait, Clock::duration step);
+Window read_window(const Answer& answer, std::string seen);
+
+// The views are of the answer. Nothing in them is checked yet.
+struct SourceRow {
+  std::int64_t id = 0;
+  MessageId message_id{};
+  std::int64_t enqueued_at = 0;  // TimestampTz
+  bool is_text = false;
+  std::string_view topic;
+  std::optional<std::string_view> key;
+  std::optional<std::string_view> payload;
+  std::optional<std::string_view> headers;
+  std::optional<std::string_view> dead_reason;
+  // Not 0: the row has this many bytes, which no answer can hold. It comes without its headers, and if the rest is still too large,
+  // without topic, key and payload.
+  std::int64_t excessive_size = 0;
+  // The row has this id at the source. Another message has it here, so `message_id` is a substitute (known.hpp).
+  std::optional<MessageId> taken_id;
+  [[nodiscard]] std::size_t size() const {
+    return key.value_or("").size() + payload.value_or("").size() + headers.value_or("").size();
+  }
+};
+struct Chunk {
+  std::vector<SourceRow> rows;
+  std::int64_t reached_id = 0;
+  std::int64_t next_span = 0;
+};
+Request fetch_request(const std::string& relay, const Window& window, bool with_dead);
+// The source limits an answer by the column `size` of its rows, which can be far too small: the script of 0.3 does not count every
+// header's name, and the owner can write any row. This request limits the answer by its real bytes, at some cost to the source.
+Request measured_fetch_request(const std::string& relay, const Window& window, bool with_dead);
+Chunk read_chunk(const Answer& answer, const Window& window);
+
+// A row that the source is to delete, or to note as a dead letter.
+struct Settlement {
+  std::int64_t id = 0;
+  MessageId message_id{};
+  std::string dead_reason;  // empty: to be deleted
+};
+Request settle_request(const std::string& relay, std::vector<Settlement> rows);
+
+// The messages that wait at the source. Both times are TimestampTz, by the source's clock.
+struct Count {
+  std::int64_t waiting = 0;
+  std::int64_t since = 0;  // 0: none waits
+  std::int64_t counted_at = 0;
+};
+Request count_request(bool can_watch);
+// None if the source is too large to be counted.
+std::optional<Count> read_count(const Answer& answer);
+
+// See table/source/capture/relay.sql. The texts are JSON in UTF-8.
+struct CapturedTables {
+  std::string digest;
+  std::optional<std::string> tables;
+  std::int64_t reached = 0;
+  std::optional<std::string> problems;
+};
+Request captures_request(const std::string& relay, const std::string& digest, std::optional<std::int64_t> after,
+                         const std::string& news);
+CapturedTables read_captures(const Answer& answer);
+
+Request tidy_request(const std::string& relay, bool old_keys);
+struct Tidied {
+  bool has_released = false;           // scheduled messages
+  std::optional<std::string> version;  // of the source's script; it comes with the answer to `old_keys`
+};
+Tidied read_tidied(const Answer& answer);
+// Whether a version of the script, such as "0.10", is newer than this library.
+bool is_newer(const std::string& version);
+
+}  // namespace outbox::relay

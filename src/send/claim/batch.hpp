@@ -1,0 +1,107 @@
+// Messages read from the log, with the memory they stand in. Plain values: no server header, no librdkafka.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+#include "send/claim/arena.hpp"
+#include "send/publish/publisher.hpp"
+
+namespace outbox::claim {
+
+// Where a record comes from and what became of it.
+struct Origin {
+  std::int64_t id = 0;
+  std::uint64_t xid = 0;
+  std::int64_t enqueued_at = 0;  // TimestampTz
+  std::array<std::uint8_t, 16> message_id{};
+  std::int32_t segment = 0;
+  std::uint32_t bytes = 0;  // key and payload
+  std::uint32_t window = 0;
+  const char* source = nullptr;  // from which a relay has fetched it; in the batch's arena
+
+  enum class Fate : std::uint8_t { open, published, dead, parked, withdrawn };
+  Fate fate = Fate::open;
+  std::int32_t partition = -1;
+  std::int64_t offset = -1;
+};
+
+// Owner: the worker. Lives until the last of its records was taken into a lane's progress.
+struct Batch {
+  Arena arena;
+  std::vector<publish::Header> headers;   // of all records, one after another
+  std::vector<std::size_t> header_begin;  // where each record's begin
+  std::vector<publish::Record> records;
+  std::vector<Origin> origins;       // parallel to records
+  std::vector<std::uint32_t> order;  // indexes of the records in the order of their tickets; empty: as they stand
+  std::uint64_t first_ticket = 0;
+  std::int64_t committed_from = 0;  // TimestampTz: none of its messages was committed earlier
+  std::int32_t lane = 0;
+  bool again = false;              // of parked messages, not of a window
+  std::uint64_t wal_position = 0;  // the commits of its messages are on disk, before this position; 0: not known yet
+  bool cleared = false;            // the standbys have these commits, and what Kafka has already is left out
+  bool any_acknowledged = false;
+  std::size_t submitted = 0;
+  std::size_t passed = 0;  // records taken into progress
+
+  // What it costs in memory, here and in librdkafka.
+  [[nodiscard]] std::size_t cost() const {
+    constexpr std::size_t each_header = 160;
+    constexpr std::size_t each_record = 300;
+    return arena.bytes() + headers.size() * each_header + records.size() * each_record;
+  }
+  [[nodiscard]] std::size_t index_of(std::uint64_t ticket) const {
+    return order.empty() ? ticket - first_ticket : order[ticket - first_ticket];
+  }
+  [[nodiscard]] bool done() const { return passed == records.size(); }
+
+  void reserve(std::size_t messages) {
+    headers.reserve(messages);
+    header_begin.reserve(messages);
+    records.reserve(messages);
+    origins.reserve(messages);
+  }
+  // As new, but with the memory.
+  void clear() {
+    arena.clear();
+    headers.clear();
+    header_begin.clear();
+    records.clear();
+    origins.clear();
+    order.clear();
+    again = cleared = any_acknowledged = false;
+    wal_position = 0;
+    submitted = passed = 0;
+    committed_from = 0;
+  }
+};
+
+// Finished batches, whose memory the next ones use.
+class SpareBatches {
+ public:
+  std::unique_ptr<Batch> take() {
+    if (batches_.empty()) return std::make_unique<Batch>();
+    std::unique_ptr<Batch> batch = std::move(batches_.back());
+    batches_.pop_back();
+    return batch;
+  }
+  void put(std::unique_ptr<Batch> batch) {
+    constexpr std::size_t most = 32;  // more than are on their way in a rush, whose reports come in bursts
+    if (batches_.size() == most) return;
+    batch->clear();
+    batches_.push_back(std::move(batch));
+  }
+  void clear() { batches_ = std::vector<std::unique_ptr<Batch>>(); }
+
+ private:
+  std::vector<std::unique_ptr<Batch>> batches_;
+};
+
+struct Budget {
+  std::size_t messages = 2'000;  // what was read is still in the processor's cache when it is handed to librdkafka
+  std::size_t cost = 8 * 1024 * 1024;
+};
+
+}  // namespace outbox::claim

@@ -1,0 +1,85 @@
+#include "send/deliver/gates/standby_gate.hpp"
+
+#include <algorithm>
+
+#include "base/pg/error.hpp"
+#include "base/shared/shared.hpp"
+#include "settings.hpp"
+
+namespace outbox::deliver {
+
+namespace {
+
+bool waits_for_synchronous_standbys() {
+  if (SyncRepStandbyNames == nullptr || SyncRepStandbyNames[0] == '\0') return false;
+  return settings::wait_for_standbys == settings::standbys_on ||
+         pg_atomic_read_u32(&shared::get()->commits_are_local) == 0;
+}
+
+// Server code. Walsenders keep this position up by the rule of synchronous_standby_names, whether or not a commit waits.
+XLogRecPtr confirmed_by_synchronous_standbys() {
+  LWLockAcquire(SyncRepLock, LW_SHARED);
+  const XLogRecPtr confirmed = WalSndCtl->lsn[SYNC_REP_WAIT_FLUSH];
+  LWLockRelease(SyncRepLock);
+  return confirmed;
+}
+
+// Server code. Null if the slot's standby has flushed the position; else what is the matter with the slot.
+const char* slot_problem(const char* name, XLogRecPtr position) {
+  const char* problem = "does not exist on this server";
+  LWLockAcquire(ReplicationSlotControlLock, LW_SHARED);
+  if (ReplicationSlot* slot = SearchNamedReplicationSlot(name, false)) {
+    SpinLockAcquire(&slot->mutex);
+    const XLogRecPtr flushed = slot->data.restart_lsn;
+    const bool active = slot->active_pid != 0;
+    SpinLockRelease(&slot->mutex);
+    problem = !SlotIsPhysical(slot) ? "is not a physical slot"
+              : flushed >= position ? nullptr
+              : active              ? "has a standby that is behind"
+                                    : "has no standby connected";
+  }
+  LWLockRelease(ReplicationSlotControlLock);
+  return problem;
+}
+
+// Empty if all standbys have the position.
+std::string standby_behind(XLogRecPtr position) {
+  if (settings::wait_for_standbys == settings::standbys_off) return {};
+  if (waits_for_synchronous_standbys() && pg::call([] { return confirmed_by_synchronous_standbys(); }) < position)
+    return "the synchronous standby has not confirmed their commits; see pg_stat_replication, or change "
+           "synchronous_standby_names";
+  for (const std::string& slot : settings::names_in(settings::standby_slots)) {
+    const char* name = slot.c_str();
+    if (const char* problem = pg::call([=] { return slot_problem(name, position); }))
+      return "replication slot \"" + slot + "\" " + problem +
+             "; see pg_replication_slots, or change outbox.standby_slots";
+  }
+  return {};
+}
+
+}  // namespace
+
+bool StandbyGate::passes(std::uint64_t wal_position) {
+  std::string reason = standby_behind(wal_position);
+  if (reason.empty()) return true;
+  if (closed_) return false;  // the worker shows the wait of its first Kafka server
+  if (wal_position != awaited_) since_ = Clock::now();
+  awaited_ = wal_position;
+  reason_ = std::move(reason);
+  closed_ = true;
+  return false;
+}
+
+std::optional<StandbyGate::Clock::time_point> StandbyGate::next() const {
+  using std::chrono::milliseconds;
+  if (!closed_) return std::nullopt;
+  const auto now = Clock::now();
+  return now + std::clamp<Clock::duration>((now - since_) / 16, std::chrono::microseconds(500), milliseconds(100));
+}
+
+std::optional<std::string> StandbyGate::reason() const {
+  if (!closed_ || Clock::now() - since_ < std::chrono::seconds(1)) return std::nullopt;
+  return "messages wait for a standby: " + reason_;
+}
+
+}  // namespace outbox::deliver

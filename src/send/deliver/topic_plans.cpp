@@ -1,0 +1,117 @@
+#include "send/deliver/topic_plans.hpp"
+
+#include <array>
+#include <set>
+#include <utility>
+
+#include "base/pg/sql.hpp"
+#include "base/process/transaction.hpp"
+#include "write/topic/rule.hpp"
+
+namespace outbox::deliver {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr const char* compaction_lag = "min.compaction.lag.ms";
+
+// Compaction is to begin after a week, so that consumers still see each change. A shorter max.compaction.lag.ms would conflict with
+// that. One in the topic's rule is known here, while one of the brokers shows only in Kafka's refusal.
+void add_compaction_lag(publish::TopicPlan& plan) {
+  if (!plan.is_reported || !plan.create_with) return;
+  const auto has = [&plan](const char* setting) { return plan.create_with->contains(setting); };
+  if (has("cleanup.policy") && !has("max.compaction.lag.ms")) plan.if_allowed[compaction_lag] = "604800000";
+}
+
+// Server code.
+void log_creation(const publish::Finding& found) {
+  ereport(LOG, (errmsg("outbox has created topic \"%s\"", found.topic.c_str()),
+                found.lacks_settings
+                    ? errdetail("Kafka has refused a %s of one week, so the brokers' default applies.", compaction_lag)
+                    : 0));
+}
+
+}  // namespace
+
+void TopicPlans::reloaded(bool anew) {
+  is_wanted_ = true;
+  if (anew) inspected_.clear();
+}
+
+void TopicPlans::inspect_if_due() {
+  const auto now = Clock::now();
+  if (now < next()) return;
+  is_wanted_ = false;
+  if (!situation_.may_publish() || !situation_.has_sql_of("0.4")) return;
+  not_before_ = now + 500ms;
+  std::map<std::string, Inspected> inspected;
+  const process::Transaction transaction(true);
+  static pg::Statement survey{"SELECT topic, server, rule FROM outbox._survey_topics()"};
+  for (const pg::Row& row : pg::call([] { return survey(); })) {
+    const auto [topic, server, rule] = pg::call([&] { return std::array{row.bytes(1), row.bytes(2), row.bytes(3)}; });
+    const Connection* connection = servers_.find(std::string(server));
+    if (!connection || !connection->publisher || (server.empty() && !is_first_worker_)) continue;
+    Inspected& last = inspected[std::string(topic)] = inspected_[std::string(topic)];
+    if (last.rule == rule && now < last.again_at) continue;
+    last = {std::string(rule), now + 50s};
+    connection->publisher->inspect(topic);
+  }
+  transaction.commit();
+  inspected_ = std::move(inspected);
+}
+
+void TopicPlans::answer() {
+  for (const auto& connection : servers_) {
+    if (!connection->publisher) continue;
+    plan(*connection->publisher);
+    // Messages keep the server that their topic had when they were enqueued.
+    for (publish::Finding& finding : connection->publisher->take_findings())
+      if (connection->server == topic::rule_of(finding.topic).server) findings_.push_back(std::move(finding));
+  }
+  if (!findings_.empty()) store_findings();
+}
+
+void TopicPlans::plan(publish::Publisher& publisher) const {
+  const std::vector<std::string> topics = publisher.unplanned();
+  if (topics.empty()) return;
+  std::map<std::string, publish::TopicPlan> plans;
+  if (situation_.has_sql_of("0.4")) {
+    const process::Transaction transaction(true);
+    static pg::Statement read{"SELECT * FROM outbox._topic_plans($1)"};
+    std::set<std::string> with_own_lag;  // their rule sets the lag, or removes it with a null
+    const auto as_text = [](const std::string& topic) { return std::string_view(topic); };
+    for (const pg::Row& row : pg::call([&] { return read(pg::array(topics, as_text)); })) {
+      const auto [topic, key, value] = pg::call([&] { return std::array{row.bytes(1), row.bytes(5), row.bytes(6)}; });
+      publish::TopicPlan& plan = plans[std::string(topic)];
+      plan.is_reported = row.boolean(2);
+      plan.insists = row.boolean(3);
+      if (row.boolean(4) && !plan.create_with) plan.create_with.emplace();
+      if (plan.create_with && !row.is_null(6)) plan.create_with->emplace(key, value);
+      if (key == compaction_lag) with_own_lag.emplace(topic);
+    }
+    transaction.commit();
+    for (auto& [topic, plan] : plans)
+      if (!with_own_lag.contains(topic)) add_compaction_lag(plan);
+  }
+  publisher.plan(plans, situation_.may_publish());
+}
+
+void TopicPlans::store_findings() {
+  const process::Transaction transaction(true);
+  pg::call([this] {
+    static pg::Statement note{"SELECT outbox._note_topic($1, $2, $3)"};
+    for (const publish::Finding& found : findings_)
+      note(std::string_view(found.topic), int64{found.missing_at_ms}, found.retention);
+  });
+  transaction.commit();
+  for (const publish::Finding& found : std::exchange(findings_, {})) {
+    if (found.missing_at_ms > 0) pg::call([&] { log_creation(found); });
+    // Kafka logs each request of a client that lacks the right for it, so a topic that is well is inspected less often.
+    const auto last = inspected_.find(found.topic);
+    if (last != inspected_.end() && found.retention && !*found.retention && found.missing_at_ms == 0)
+      last->second.again_at = Clock::now() + 5min;
+  }
+}
+
+}  // namespace outbox::deliver

@@ -1,0 +1,212 @@
+#include "send/publish/opening.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/kafka/failure.hpp"
+#include "send/publish/reason.hpp"
+
+namespace outbox::publish {
+
+namespace {
+
+using State = Topic::State;
+
+// 50, 100, 200, 400, 800, 800 … ms, while records wait.
+void back_off(Topic& topic, Clock::time_point now) {
+  constexpr std::chrono::milliseconds first{50};
+  constexpr std::uint32_t doublings = 4;
+  topic.next_lookup = now + first * (1U << std::min(topic.lookups_in_vain++, doublings));
+}
+
+// 1, 2, 3, 4, 4 … s, and then at a full second, so that one request serves many missing topics.
+void look_up_later(Topic& topic, Clock::time_point now) {
+  constexpr std::uint32_t longest = 4;
+  const std::chrono::seconds pause(std::min(++topic.lookups_in_vain, longest));
+  topic.next_lookup = std::chrono::round<std::chrono::seconds>(now + pause);
+}
+
+void take_limits(TopicLimits& limits, const std::optional<Limits>& read, Clock::time_point now) {
+  limits.read_at = now;
+  limits.wanted = limits.used = false;
+  limits.outdated = !read;
+  if (!read) return;
+  if (read->max_message_bytes != limits.known.max_message_bytes) limits.learnt = no_limit;
+  limits.known = *read;
+}
+
+}  // namespace
+
+void Opening::admit(SlotId id) {
+  const Record& record = records_[id].record;
+  Topic& topic = *records_[id].topic;
+  if (!record.again) {
+    if (topic.refusing) {
+      if (topic.state == State::refusing && !topic.asked) topics_.schedule(topic, topic.next_lookup);
+      return records_.give_back(id, *topic.refusing, true);
+    }
+    if (record.key && topic.partition_count > 0) {
+      if (auto& stuck = topic.partition_of(*record.key).stuck) return records_.give_back(id, *stuck, true);
+    }
+  }
+  if (topic.state == State::open) {
+    if (Partition* partition = sender_.enqueue(id)) topics_.mark_ready(*partition);
+    return;
+  }
+  topic.waiting.push_back(id);
+  if (topic.state != State::unknown && topic.state != State::refusing) return;
+  if (topic.state == State::refusing) topic.next_lookup = {};
+  topic.state = State::looking_up;
+  topics_.schedule(topic);
+}
+
+void Opening::reopen(Topic& topic) {
+  if (topic.state != State::open) return;
+  topic.state = State::draining;
+  topics_.schedule(topic);
+}
+
+void Opening::watch(Topic& topic, rd_kafka_resp_err_t error, Clock::time_point now) {
+  if (topic.state == State::unknown) {
+    begin_refusing(topic, error, true, now);
+    topic.next_lookup = now;
+  }
+  if (topic.state != State::refusing) return;
+  topic.refusing->last_given_back = now;
+  topics_.schedule(topic, topic.next_lookup);
+}
+
+void Opening::inspect(Topic& topic) {
+  topic.plan_until = {};
+  if (!std::exchange(topic.asked, true)) questions_.push_back({topic.name, settings_.check_limits, true, true});
+}
+
+void Opening::tend_due(Clock::time_point now) {
+  while (Topic* topic = topics_.take_due(now)) tend(*topic, now);
+  if (!questions_.empty()) creator_.ask(std::exchange(questions_, {}), now);
+}
+
+void Opening::tend(Topic& topic, Clock::time_point now) {
+  if (topic.state == State::draining && topic.in_flight == 0) on_drained(topic, now);
+  if (topic.state == State::open && topic.limits.wanted) return ask(topic, false, now);
+  const bool is_missing =
+      topic.state == State::refusing && topic.refusing->found_by_lookup && topic.refusing->matters(now);
+  if (topic.state != State::looking_up && !is_missing) return;
+  if (now < topic.next_lookup) return topics_.schedule(topic, topic.next_lookup);
+  ask(topic, is_missing, now);
+}
+
+// If a lookup is under way, the topic is tended again after its answer.
+void Opening::ask(Topic& topic, bool routine, Clock::time_point now) {
+  constexpr std::chrono::seconds limits_last{50};  // so the refresh of each minute reads them
+  if (std::exchange(topic.asked, true)) return;
+  const TopicLimits& limits = topic.limits;
+  const bool is_old = !limits.read_at || now - *limits.read_at >= limits_last;
+  const bool wants_limits = limits.wanted || (is_old && (limits.used || topic.state != State::open));
+  questions_.push_back({topic.name, settings_.check_limits && wants_limits, routine});
+}
+
+void Opening::refresh(Clock::time_point now) {
+  topics_.for_each([&](Topic& topic) {
+    if (topic.state == State::open) ask(topic, true, now);
+    // Records without a key avoid a stuck partition, so none of them would find out that it works again.
+    for (Partition& partition : topic.partitions)
+      if (partition.stuck && partition.in_flight == 0 && !partition.stuck->matters(now)) partition.stuck.reset();
+  });
+  topics_.forget_if([now](const Topic& topic) {
+    return topic.state == State::unknown || (topic.state == State::refusing && !topic.refusing->matters(now));
+  });
+}
+
+void Opening::on_drained(Topic& topic, Clock::time_point now) {
+  if (const auto error = std::exchange(topic.error, RD_KAFKA_RESP_ERR_NO_ERROR))
+    return begin_refusing(topic, error, false, now);
+  topic.state = State::looking_up;
+  back_off(topic, now);
+}
+
+void Opening::on_answer(const Answer& answer, Clock::time_point now) {
+  Topic& topic = topics_.get(answer.question.topic);
+  topic.asked = false;
+  topics_.schedule(topic);
+  if (answer.question.wants_limits && (answer.metadata || !answer.question.routine)) {
+    take_limits(topic.limits, answer.limits, now);
+    if (topic.state == State::open) {
+      for (Partition& partition : topic.partitions) topics_.mark_ready(partition);
+    } else if (!answer.limits) {
+      topic.limits.read_at.reset();  // the lookup that finds the topic asks for them again
+    }
+  }
+  const bool is_coming = creator_.on_answer(topic, answer);
+  const auto error = answer.metadata ? answer.metadata->error : RD_KAFKA_RESP_ERR__TIMED_OUT;
+  if (error == RD_KAFKA_RESP_ERR_NO_ERROR) return on_found(topic, *answer.metadata);
+  // The reports of an open topic tell when it is gone.
+  if (topic.state != State::looking_up && topic.state != State::refusing) return;
+  if (kafka::classify(error) == kafka::Failure::topic) return on_missing(topic, error, is_coming, now);
+  topic.missing_since.reset();  // an outage does not count against the topic
+  if (topic.state == State::refusing) look_up_later(topic, now);
+  if (topic.state == State::looking_up && !answer.question.routine) back_off(topic, now);
+}
+
+void Opening::on_found(Topic& topic, const TopicMetadata& metadata) {
+  const bool was_missing = std::exchange(topic.missing_since, std::nullopt).has_value();
+  if (topic.refusing && topic.refusing->found_by_lookup) {
+    topics_.works_again(topic, topic.refusing);
+    topic.lookups_in_vain = 0;
+    if (topic.state == State::refusing) topic.state = State::looking_up;
+  }
+  if (topic.state == State::looking_up) return open(topic, metadata, was_missing);
+  if (topic.state != State::open) return;
+  if (std::cmp_not_equal(metadata.has_leader.size(), topic.partition_count)) return reopen(topic);
+  for (std::size_t i = 0; i < metadata.has_leader.size(); ++i) topic.partitions[i].has_leader = metadata.has_leader[i];
+}
+
+void Opening::open(Topic& topic, const TopicMetadata& metadata, bool was_missing) {
+  records_.collect(topic);
+  if (was_missing)  // the errors that its records have met were those of a deleted topic
+    for (const SlotId id : topic.waiting) records_[id].first_topic_error = {};
+  topic.partition_count = static_cast<std::int32_t>(metadata.has_leader.size());
+  for (std::size_t i = 0; i < metadata.has_leader.size(); ++i) {
+    if (i == topic.partitions.size()) topic.partitions.emplace_back(topic, static_cast<std::int32_t>(i));
+    topic.partitions[i].has_leader = metadata.has_leader[i];
+  }
+  // A producer that has had the topic may still believe that it is missing, or has fewer partitions.
+  for (const Route route : all_routes)
+    if (topic.handles[route]) producers_.find(route)->refresh(topic.handles[route].get());
+  topic.state = State::open;
+  for (const SlotId id : std::exchange(topic.waiting, {}))
+    if (Partition* partition = sender_.enqueue(id)) topics_.mark_ready(*partition);
+}
+
+void Opening::on_missing(Topic& topic, rd_kafka_resp_err_t error, bool is_coming, Clock::time_point now) {
+  constexpr std::chrono::milliseconds to_appear{10'000};  // among hundreds of new topics, on all brokers
+  if (!topic.missing_since) topic.missing_since = now;
+  const auto grace_ends = *topic.missing_since + (is_coming ? to_appear : Topic::grace);
+  const bool is_hopeless = !is_coming && (topic.refusing || !topic.not_created.empty());
+  if (is_hopeless || now >= grace_ends || error == RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION)
+    return begin_refusing(topic, error, true, now);
+  back_off(topic, now);
+  topic.next_lookup = std::min(topic.next_lookup, grace_ends);
+}
+
+// A name that Kafka does not accept will never do, so its records are refused for good.
+void Opening::begin_refusing(Topic& topic, rd_kafka_resp_err_t error, bool found_by_lookup, Clock::time_point now) {
+  const std::string reason = scrub_(topic.not_created.empty() ? topic_reason(topic.name, error) : topic.not_created);
+  records_.collect(topic);
+  topic.missing_since.reset();
+  topic.limits.read_at.reset();
+  if (error == RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION) {
+    for (const SlotId id : std::exchange(topic.waiting, {})) records_.refuse(id, {error, reason});
+    topics_.works_again(topic, topic.refusing);
+    topic.state = State::unknown;
+    topic.next_lookup = now + Topic::grace;
+    return;
+  }
+  if (!topic.refusing) topic.lookups_in_vain = 0;
+  topic.refusing = Trouble{error, reason, topic.refusing ? topic.refusing->last_given_back : now, found_by_lookup};
+  topic.state = State::refusing;
+  look_up_later(topic, now);
+  for (const SlotId id : std::exchange(topic.waiting, {})) records_.give_back(id, *topic.refusing, false);
+}
+
+}  // namespace outbox::publish

@@ -1,0 +1,34 @@
+// Reads what is parked, for the worker that has the lane. C++ code, in a transaction.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string_view>
+#include <vector>
+
+#include "base/pg/postgres.hpp"
+#include "send/claim/batch.hpp"
+#include "send/retry/round.hpp"
+
+namespace outbox::retry {
+
+// The refusing topics of a lane. A time that no back-off of ours can have set (a clock was set back) is due.
+std::vector<Due> read_schedule(int32 lane);
+
+// `id`: of the dead letter, where it is one.
+using KeySink = std::function<void(std::string_view topic, std::optional<std::string_view> key, std::int64_t id)>;
+// Of the parked messages of a lane.
+void read_keys(int32 lane, const KeySink& take);
+// Of the dead letters that block their key, of all lanes.
+void read_dead_keys(const KeySink& take);
+
+// The next parked messages of a topic behind `place`, at most `most`, without those that wait behind a dead letter. The
+// budget may end it sooner.
+Fed feed(int32 lane, std::string_view topic, std::int64_t place, std::size_t most, const claim::Budget& budget,
+         claim::Batch& batch);
+
+// False: somebody else has locked the topic's row, so an attempt must wait.
+bool lock_topic(int32 lane, std::string_view topic);
+
+}  // namespace outbox::retry

@@ -1,0 +1,31 @@
+// Adds the exclusions that nobody has named: those of generated columns (exclusions.sql), and those of an earlier
+// capture (ended.sql). Until the extension is updated to 0.5, these functions do nothing. Server code.
+#pragma once
+
+#include "table/capture/define/definition.hpp"
+
+namespace outbox::capture {
+
+// ---- for outbox.capture()
+
+// For a table without a row trigger. Unless the caller `has_list` of exclusions, doubt about the names is an error.
+void inherit_exclusions(Definition& definition, bool has_list);
+// A generated column that outbox has excluded is published again if `columns` names it.
+void admit_named_columns(Definition& definition);
+// Returns the names that it has added. An error if one of them is in the key.
+List* exclude_generated(Definition& definition);
+void tell_of_generated(const Definition& definition, List* names);
+
+// ---- for DDL
+
+// Before a table loses its row trigger, or gets another name without having one. Null stands for the present name.
+void keep_exclusions(Oid table, const char* schema = nullptr, const char* name = nullptr);
+// After a column of a table without a row trigger was renamed.
+void follow_kept_exclusions(Oid table, const RenameStmt& rename);
+// Before ATTACH PARTITION.
+void refuse_secret_partition(Oid partition, Relation parent, const Definition& definition);
+// After the `changed` columns of a table were added or have got an expression, or after it has got a partition. It also
+// excludes the new columns that the lists of the schema withhold (withheld_hooks.sql).
+void follow_generated(Relation table, List* changed);
+
+}  // namespace outbox::capture

@@ -1,0 +1,51 @@
+#include "table/capture/send/headers.hpp"
+
+#include "base/citus/citus.hpp"
+#include "table/capture/send/failed.hpp"
+#include "table/capture/state.hpp"
+
+namespace outbox::capture {
+
+// Each node of Citus would have an origin of its own, and mirrors would take them for several databases.
+const char* own_origin() {
+  if (!has_shapes() || citus::is_present()) return nullptr;
+  return pg::as_owner([] { return pg::sql(GetLatestSnapshot(), "SELECT outbox.origin()")[0].text(1); });
+}
+
+namespace {
+
+// The origin of a database never changes while it has this view, which is gone with the extension and new in 0.5.
+Datum own_headers(Operation operation) {
+  constexpr const char* names[] = {"insert", "update", "delete", "read"};
+  static MemoryContext memory = AllocSetContextCreate(TopMemoryContext, "outbox headers", ALLOCSET_SMALL_SIZES);
+  static Datum parsed[lengthof(names)];
+  static std::optional<Oid> parsed_for;
+  static LocalTransactionId checked_in = InvalidLocalTransactionId;
+  if (checked_in != pg::local_transaction_id() && parsed_for != pg::relation_oid("_shapes")) {
+    const char* origin = own_origin();
+    const char* more = origin ? psprintf(R"(, "%s": "%s")", enqueue::origin_header.data(), origin) : "";
+    parsed_for.reset();
+    MemoryContextReset(memory);
+    MemoryContext before = MemoryContextSwitchTo(memory);
+    for (std::size_t i = 0; i < lengthof(names); i++)
+      parsed[i] = DirectFunctionCall1(jsonb_in, CStringGetDatum(psprintf(R"({"op": "%s"%s})", names[i], more)));
+    MemoryContextSwitchTo(before);
+    parsed_for = pg::relation_oid("_shapes");
+  }
+  checked_in = pg::local_transaction_id();
+  return parsed[static_cast<std::size_t>(operation)];
+}
+
+}  // namespace
+
+enqueue::Field headers_of(Operation operation, const char* json_nulls) {
+  const enqueue::Field headers = enqueue::with_transaction_headers({own_headers(operation), false});
+  if (!json_nulls) return headers;
+  StringInfo header = makeStringInfo();
+  appendStringInfo(header, R"({"%s": )", enqueue::json_nulls_header.data());
+  escape_json(header, json_nulls);
+  appendStringInfoChar(header, '}');
+  return with_header(headers, header->data);
+}
+
+}  // namespace outbox::capture

@@ -1,0 +1,48 @@
+#include "table/capture/state.hpp"
+
+#include <algorithm>
+
+#include "table/capture/define/trigger_arguments.hpp"
+
+namespace outbox::capture {
+
+namespace {
+
+pg::Value subjects_of(Cause cause) {
+  return {TEXTARRAYOID, text_array(cause.subject ? lappend(NIL, pstrdup(cause.subject)) : NIL), !cause.subject};
+}
+
+// The SQL of 0.4 stores a description. It gets the words of the name, and asks for a repair.
+const char* in_words(Cause cause) {
+  char* words = pstrdup(cause.name);
+  std::replace(words, words + strlen(words), '_', ' ');
+  return cause.subject ? psprintf("%s (%s)", words, cause.subject) : words;
+}
+
+}  // namespace
+
+void note_difference(const char* topic, const char* table_name, Cause cause) {
+  if (has_shapes())
+    call_state("SELECT outbox._note_difference($1, $2, $3, $4)", topic, table_name, cause.name, subjects_of(cause));
+  else if (has_state())
+    call_state("SELECT outbox._note_difference($1, $2, $3, true)", topic, table_name, in_words(cause));
+}
+
+void note_difference(Oid table, Cause cause, bool warns) {
+  if (has_shapes())
+    call_state("SELECT outbox._differs($1, $2, $3, $4, $5)", pg::oid_value(table), cause.name, subjects_of(cause),
+               pg::oid_value(cause.partition), warns);
+  else
+    call_state("SELECT outbox._differs($1, $2, true, NULL, $3)", pg::oid_value(table), in_words(cause), warns);
+}
+
+void note_causes(Oid table, List* known, bool warns) {
+  if (!has_state()) return;
+  constexpr const char* of_0_4 =
+      "SELECT outbox._differs($1, cause, true, NULL, $3) FROM pg_catalog.unnest(outbox._causes_of($1)) cause "
+      "WHERE cause OPERATOR(pg_catalog.<>) ALL ($2)";
+  call_state(has_shapes() ? "SELECT outbox._note_causes($1, $2, $3)" : of_0_4, pg::oid_value(table),
+             pg::Value(TEXTARRAYOID, text_array(known)), warns);
+}
+
+}  // namespace outbox::capture

@@ -1,0 +1,40 @@
+// The way from C++ to the SQL of problem/. Server code.
+#pragma once
+
+#include "base/pg/role.hpp"
+#include "base/pg/sql.hpp"
+#include "table/capture/define/definition.hpp"
+
+namespace outbox::capture {
+
+// False until the extension is updated to 0.4: then nothing is remembered of a capture.
+inline bool has_state() { return OidIsValid(pg::relation_oid("_difference")); }
+// False until it is updated to 0.5. The SQL of 0.4 has neither shapes nor the names of causes.
+inline bool has_shapes() { return OidIsValid(pg::relation_oid("_shapes")); }
+// False until it is updated to 0.6.
+inline bool has_gate() { return OidIsValid(pg::relation_oid("_gate")); }
+
+// As the extension's owner, but with the caller's search_path: the statement only calls functions of ours.
+template <class... Values>
+pg::Result call_state(const char* sql, const Values&... values) {
+  return pg::as_owner([&] { return pg::sql(sql, values...); });
+}
+
+struct Cause {
+  const char* name;               // in outbox._causes
+  const char* subject = nullptr;  // for its description
+  Oid partition = InvalidOid;
+};
+
+// These store a difference: for a topic without a warning, or for a captured table.
+void note_difference(const char* topic, const char* table_name, Cause cause);
+void note_difference(Oid table, Cause cause, bool warns);
+// Stores one for each lasting cause of a table, unless its description is among the `known` ones.
+void note_causes(Oid table, List* known = NIL, bool warns = false);
+
+// False if the table has no problem.
+inline bool warn_of_problem(Oid table) {
+  return has_state() && call_state("SELECT outbox._warn_of_capture($1)", pg::oid_value(table))[0].boolean(1);
+}
+
+}  // namespace outbox::capture

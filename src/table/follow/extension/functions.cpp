@@ -1,0 +1,52 @@
+// The C functions of table/follow/ that SQL calls. Each of them changes the role. Server code.
+#include "base/pg/error.hpp"
+#include "base/pg/role.hpp"
+#include "base/pg/sql.hpp"
+
+namespace outbox::follow {
+
+namespace {
+
+pg::Value argument(FunctionCallInfo fcinfo, Oid type, int i) { return {type, PG_GETARG_DATUM(i), PG_ARGISNULL(i)}; }
+
+// Producers may call this function, and outbox._own_schemas shows whether the schema is theirs.
+Datum follow_schema(PG_FUNCTION_ARGS) {
+  const pg::Value schema = argument(fcinfo, NAMEOID, 0);
+  if (pg::sql("SELECT FROM outbox._own_schemas WHERE schema OPERATOR(pg_catalog.=) $1", schema).count == 0)
+    ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("permission denied to follow the schema"),
+                    errdetail("Only a role that owns all of its captured tables may do that."),
+                    errhint("Call outbox.capture_schema() as that role.")));
+  const char* caller = GetUserNameFromId(GetUserId(), false);
+  pg::as_owner([&] {
+    pg::sql("SELECT outbox._follow_original($1, $2, $3, $4)", caller, schema, argument(fcinfo, BOOLOID, 1),
+            argument(fcinfo, TEXTOID, 2));
+  });
+  PG_RETURN_VOID();
+}
+
+Datum mirror_schema(PG_FUNCTION_ARGS) {
+  const char* caller = GetUserNameFromId(GetUserId(), false);
+  const char* search_path = namespace_search_path;
+  return pg::as_owner([&] {
+    return pg::sql("SELECT outbox._mirror_or_follow($1, $2, $3::pg_catalog.regnamespace, $4, $5, $6, $7)", caller,
+                   search_path, argument(fcinfo, TEXTOID, 0), argument(fcinfo, TEXTARRAYOID, 1),
+                   argument(fcinfo, TEXTOID, 2), argument(fcinfo, BOOLOID, 3), argument(fcinfo, TEXTOID, 4))[0]
+        .datum(1);
+  });
+}
+
+Datum run_as(PG_FUNCTION_ARGS) {
+  const char* statement = text_to_cstring(PG_GETARG_TEXT_PP(1));
+  const int guc_level = NewGUCNestLevel();
+  pg::as_role(PG_GETARG_OID(0), pg::Restricted::yes, [statement] { pg::sql(statement); });
+  AtEOXact_GUC(false, guc_level);
+  PG_RETURN_VOID();
+}
+
+}  // namespace
+
+}  // namespace outbox::follow
+
+OUTBOX_SERVER_FUNCTION(outbox_follow_schema, outbox::follow::follow_schema);
+OUTBOX_SERVER_FUNCTION(outbox_mirror_or_follow, outbox::follow::mirror_schema);
+OUTBOX_SERVER_FUNCTION(outbox_run_as, outbox::follow::run_as);

@@ -1,0 +1,133 @@
+#include "table/follow/extension/own_site.hpp"
+
+#include <utility>
+
+#include "base/process/transaction.hpp"
+#include "table/capture/backfill/chunk.hpp"
+#include "table/capture/backfill/steps.hpp"
+#include "table/capture/state.hpp"
+#include "table/compare/unasked.hpp"
+#include "table/follow/task.hpp"
+
+namespace outbox::follow {
+
+namespace {
+
+using compare::Occasion;
+
+// A row of outbox._next_task().
+struct Task {
+  std::string id;
+  std::string work;
+  std::string topic;
+  std::string name;
+  Oid table;
+  Oid role;
+  bool is_of_copy;
+  bool has_begun;
+};
+
+std::optional<Task> next_task() {
+  static pg::Statement next{
+      "SELECT * FROM outbox._next_task(outbox._may_publish()) "
+      "WHERE EXISTS (TABLE outbox._follow_task) AND NOT outbox._has_copied_servers()"};
+  std::optional<Task> task;
+  const process::Transaction transaction(true);
+  for (const pg::Row& row : pg::call([] { return next(); })) {
+    const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
+    task = {
+        text(1),        text(2),       text(3), text(4), DatumGetObjectId(row.datum(5)), DatumGetObjectId(row.datum(6)),
+        row.boolean(7), row.boolean(8)};
+  }
+  transaction.commit();
+  return task;
+}
+
+// Server code. True if the backfill is complete.
+bool backfill_for_a_while(const Task& task) {
+  const auto end = Site::Clock::now() + slice_of_backfill;
+  bool has_begun = task.has_begun;
+  bool is_complete = false;
+  capture::run_steps([&] {
+    if (has_begun && capture::waits_for_backlog())
+      capture::pause_steps();
+    else
+      is_complete = capture::send_chunk(task.table, !std::exchange(has_begun, true)).finished;
+    return !is_complete && Site::Clock::now() < end;
+  });
+  return is_complete;
+}
+
+// Server code. Work that fits into one transaction is done by outbox._begin_task() itself. False if the task has more to do.
+bool work_on(const Task& task) {
+  if (!task.is_of_copy && (task.work == "complete" || task.work == "end")) compare::await_published(task.topic.c_str());
+  const pg::Row order = capture::call_state("SELECT * FROM outbox._begin_task($1::uuid)", task.id.c_str())[0];
+  enum : int { goes_on = 1, has_cause, deletes };
+  if (!order.boolean(goes_on)) return true;
+  if (task.work == "backfill") return backfill_for_a_while(task);
+
+  const Occasion occasion = order.boolean(has_cause) ? Occasion::cause : Occasion::no_cause;
+  if (!task.is_of_copy)
+    compare::repair_unasked(task.table, occasion, order.boolean(deletes));
+  else if (task.work == "repair")
+    compare::repair_mirror_unasked(task.table, occasion, order.boolean(deletes));
+  else
+    compare::verify_mirror_unasked(task.table);
+  return true;
+}
+
+// Runs a statement in a transaction of its own, and returns its value.
+std::string ask(pg::Statement& statement) {
+  const process::Transaction transaction(true);
+  const char* value = pg::call([&statement] { return statement()[0].text(1); });
+  std::string text = value ? value : "";
+  transaction.commit();
+  return text;
+}
+
+void store_outcome(const Task& task, const Outcome& outcome) {
+  const process::Transaction transaction(true);
+  pg::call([&] {
+    if (outcome.failure)
+      pg::sql("SELECT outbox._fail_task($1::uuid, $2, $3)", task.id.c_str(), outcome.failure->sqlstate.c_str(),
+              outcome.failure->text.c_str());
+    else
+      pg::sql("SELECT outbox._end_task($1::uuid, $2)", task.id.c_str(), outcome.is_done);
+  });
+  transaction.commit();
+}
+
+}  // namespace
+
+Site::Signatures OwnSite::look() {
+  static pg::Statement catalogs{"SELECT outbox._catalog_signature(with_triggers => true)"};
+  static pg::Statement migrations{"SELECT outbox._catalog_signature(with_triggers => false)"};
+  static pg::Statement news{"SELECT outbox._news_signature()"};
+  static pg::Statement tend{"SELECT outbox._tend_readings()"};
+  if (std::exchange(relations_changed, false)) {
+    std::string present = ask(catalogs);
+    if (present != catalogs_) migrations_ = ask(migrations);
+    catalogs_ = std::move(present);
+  }
+  ask(tend);
+  return {migrations_, catalogs_ + ' ' + ask(news)};
+}
+
+void OwnSite::plan_tasks() {
+  static pg::Statement plan{"SELECT outbox._plan_tasks()"};
+  ask(plan);
+}
+
+bool OwnSite::run_next_task() {
+  const std::optional<Task> next = next_task();
+  if (!next) return false;
+  const Task& task = *next;
+  show(task.work + ' ' + task.name);
+  // A chunk of a backfill locks its table itself, and keeps nothing of it for the next one.
+  run_task(
+      task.role, task.work == "backfill" ? InvalidOid : task.table, "SELECT outbox._check_task('" + task.id + "')",
+      [&task] { return work_on(task); }, [&task](const Outcome& outcome) { store_outcome(task, outcome); });
+  return true;
+}
+
+}  // namespace outbox::follow

@@ -1,0 +1,102 @@
+// The follower of one database: gives its sites their turns, for one task at a time. README.md has the model. The launcher
+// keeps it running while maintenance says that a schema is followed. C++ code.
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "base/net/heap.hpp"
+#include "base/pg/invalidation.hpp"
+#include "base/process/job.hpp"
+#include "base/process/retry.hpp"
+#include "base/process/transaction.hpp"
+#include "table/capture/backfill/steps.hpp"
+#include "table/follow/extension/own_site.hpp"
+#include "table/follow/sources/sources.hpp"
+#include "write/log/situation.hpp"
+
+extern "C" PGDLLEXPORT void outbox_follower_main(Datum argument);
+
+namespace outbox::follow {
+
+namespace {
+
+using namespace std::chrono_literals;
+using Clock = Quiet::Clock;
+
+// Lifetime: the process.
+class Follower final : public process::Job {
+ public:
+  explicit Follower(const process::Place& place) : slot_(place.slot) {}
+
+  bool turn(bool woken) override;
+  [[nodiscard]] long sleep_ms() const override;
+  void back_off(const char* why) override;
+  [[nodiscard]] bool says(const char* why) const override { return error_ == why; }
+
+ private:
+  void reload();
+
+  shared::Worker* slot_;
+  bool may_work_ = false;
+  OwnSite own_{slot_};
+  Sources sources_{slot_};
+  bool is_busy_ = false;  // the last turn has run a task
+  process::Retry after_error_{250ms, 30s};
+  std::string error_;
+};
+
+bool Follower::turn(bool /*woken*/) {
+  if (!after_error_.due()) return true;
+  if (process::control_changed || !may_work_) reload();
+  const bool was_busy = std::exchange(is_busy_, false);
+  if (may_work_) {
+    is_busy_ = own_.turn();
+    is_busy_ |= sources_.turn();
+  } else {
+    sources_.leave();
+  }
+  if (!is_busy_) shared::set_worker_state(slot_, shared::WorkerState::idle, Code::none, "");
+  if (was_busy && !is_busy_) net::trim_heap();
+  error_.clear();
+  after_error_.at_once();
+  return true;
+}
+
+// A restore brings the followed schemas before the identity, so a database without one is left alone.
+void Follower::reload() {
+  process::control_changed = false;
+  const process::Transaction transaction(true);
+  process::watched_table = pg::call([] { return pg::relation_oid("_segment"); });
+  log::Catalogs found = pg::call([] { return log::read_catalogs(); });
+  found.paused = false;  // outbox.pause() stops only the tasks that publish
+  may_work_ = found.extension && found.verdict == identity::Verdict::ours && log::situation_of(found).may_publish() &&
+              pg::call([] { return log::needs_follower(); });
+  transaction.commit();
+}
+
+long Follower::sleep_ms() const {
+  const auto now = Clock::now();
+  const auto wake = !after_error_.due() ? after_error_.at() : is_busy_ ? now : may_work_ ? own_.next_watch() : now + 1s;
+  return std::chrono::ceil<std::chrono::milliseconds>(std::max(wake, now) - now).count();
+}
+
+void Follower::back_off(const char* why) {
+  after_error_.later();
+  process::control_changed = OwnSite::relations_changed = true;
+  error_ = why;
+  shared::set_worker_state(slot_, shared::WorkerState::backing_off, Code::error, why);
+}
+
+}  // namespace
+
+}  // namespace outbox::follow
+
+void outbox_follower_main(Datum /*argument*/) {
+  using namespace outbox;
+  net::keep_large_blocks_apart();
+  const process::Place place = process::begin();
+  capture::set_up_steps_in_background();
+  pg::on_relation_change([](Oid) { follow::OwnSite::relations_changed = true; });
+  process::live(place, [](const process::Place& taken) -> process::Job* { return new follow::Follower(taken); });
+  proc_exit(0);
+}

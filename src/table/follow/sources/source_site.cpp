@@ -1,0 +1,137 @@
+#include "table/follow/sources/source_site.hpp"
+
+#include <utility>
+
+#include "base/pg/sql.hpp"
+#include "base/pg/text.hpp"
+#include "base/process/transaction.hpp"
+#include "table/capture/backfill/steps.hpp"
+#include "table/compare/source/repair.hpp"
+#include "write/enqueue/message.hpp"
+#include "write/schema/convert.hpp"
+
+namespace outbox::follow {
+
+namespace {
+
+using compare::text_in;
+
+// True if the backfill is complete. An answer without a row says that the source waits for its backlog.
+bool backfill_for_a_while(compare::SourceTable& table, bool has_begun) {
+  const auto end = Site::Clock::now() + slice_of_backfill;
+  std::string arguments = has_begun ? "false" : "null";
+  for (;;) {
+    const relay::Answer answer = table.ask("backfill", arguments);
+    if (text_in(answer, 0, 0) == "true") return true;
+    if (const auto next = compare::field_of(answer, 0, 1))
+      arguments = *next;
+    else
+      pg::call([] { capture::pause_steps(500); });
+    if (Site::Clock::now() > end) return false;
+    pg::call([] { process::Errand::current->next_step(); });
+  }
+}
+
+}  // namespace
+
+SourceSite::SourceSite(shared::Worker* slot, const std::string& source) : Site(slot) {
+  const process::Transaction transaction(true);
+  session_ = std::make_unique<compare::SourceSession>(source, "outbox follower");
+  transaction.commit();
+}
+
+// The caller is in a transaction, since an error of the source is converted to the encoding of this database.
+relay::Answer SourceSite::ask(const char* request, std::vector<relay::Parameter> arguments) {
+  arguments.insert(arguments.begin(), {request});
+  arguments.resize(4);
+  return session_->ask({"SELECT outbox._serve_follower($1, ARRAY[$2, $3, $4])", std::move(arguments)});
+}
+
+Site::Signatures SourceSite::look() {
+  const process::Transaction transaction(true);
+  const char* news = pg::call([this] {
+    const char* json = brings_news_ ? pg::sql("SELECT outbox._news_for_source($1)", session_->source())[0].text(1) : "";
+    return pg::in_utf8(json ? json : "");
+  });
+  const relay::Answer answer = ask("watch", {{news}});
+  transaction.commit();
+  brings_news_ = false;
+  return {text_in(answer, 0, 0), text_in(answer, 1, 0)};
+}
+
+void SourceSite::plan_tasks() {
+  const process::Transaction transaction(false);
+  ask("plan");
+  transaction.commit();
+  has_planned_ = true;
+}
+
+bool SourceSite::run_next_task() {
+  const process::Transaction transaction(true);
+  const relay::Answer next = ask("next");
+  const Task task{text_in(next, 0, 0), text_in(next, 1, 0), text_in(next, 2, 0), text_in(next, 3, 0),
+                  text_in(next, 4, 0) == "true"};
+  const Oid owner = GetUserId();
+  const std::string check = pg::call([&] {
+    return psprintf("SELECT outbox._check_source_task(%s, %s)", quote_literal_cstr(session_->source()),
+                    quote_literal_cstr(schema::in_database_encoding(task.topic.c_str())));
+  });
+  transaction.commit();
+  if (task.id.empty()) return false;
+
+  show(relay::printable(task.work + ' ' + task.table) + " at source " + session_->source());
+  const auto work = [&] {
+    bool is_done = false;
+    pg::enter([&] { is_done = work_on(task); });
+    return is_done;
+  };
+  run_task(owner, InvalidOid, check, work, [&](const Outcome& outcome) { store_outcome(task, outcome); });
+  return true;
+}
+
+// False if the task has more to do.
+bool SourceSite::work_on(const Task& task) {
+  pg::call([&task] { enqueue::check_topic(cstring_to_text(task.topic.c_str())); });
+  if (task.work == "complete" || task.work == "end") session_->await_published(task.topic.c_str());
+  const relay::Answer begun = ask("begin", {{task.id}});
+  if (PQntuples(begun.get()) == 0) return true;
+  if (task.work == "register") {
+    register_schemas(task, begun);
+    return true;
+  }
+  compare::SourceTable table(*session_, task.table);
+  if (task.work == "backfill") return backfill_for_a_while(table, task.has_begun);
+
+  const auto may_send = [&](int64 wrong, int64 extra) {
+    return text_in(ask("judge", {{task.id}, {std::to_string(wrong)}, {std::to_string(extra)}}), 0, 0) == "true";
+  };
+  const auto occasion = task.work == "repair" ? compare::Occasion::cause : compare::Occasion::no_cause;
+  compare::repair(table, occasion, text_in(begun, 0, 0) == "true", may_send);
+  return true;
+}
+
+// The relay's next look at the source tells it of the schemas, and that ends the task.
+void SourceSite::register_schemas(const Task& task, const relay::Answer& schemas) {
+  for (int row = 0; const char* part : {"value", "key"}) {
+    const std::string text = text_in(schemas, row++, 0);
+    if (text.empty()) continue;
+    pg::call([&] {
+      pg::sql("SELECT outbox._register_for_source($1, $2, $3, $4)", session_->source(), task.topic.c_str(), part,
+              pg_any_to_server(text.c_str(), static_cast<int>(text.size()), PG_UTF8));
+    });
+  }
+}
+
+void SourceSite::store_outcome(const Task& task, const Outcome& outcome) {
+  const process::Transaction transaction(false);
+  if (const std::optional<Failure>& failure = outcome.failure) {
+    session_->recover();
+    const char* text = failure->text.c_str();
+    ask("fail", {{task.id}, {failure->sqlstate}, {pg::call([text] { return pg::in_utf8(text); })}});
+  } else {
+    ask("end", {{task.id}, {outcome.is_done ? "true" : "false"}});
+  }
+  transaction.commit();
+}
+
+}  // namespace outbox::follow

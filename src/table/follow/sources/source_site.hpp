@@ -1,0 +1,48 @@
+// The followed schemas of a source, for as long as one connection to it lasts. The source plans and begins its tasks with the SQL that the
+// extension has too (table/source/follow/serve.sql). This class does the parts that need Kafka, a registry or many
+// transactions. C++ code.
+#pragma once
+
+#include <memory>
+#include <vector>
+
+#include "table/compare/source/session.hpp"
+#include "table/follow/site.hpp"
+#include "table/follow/task.hpp"
+
+namespace outbox::follow {
+
+class SourceSite final : public Site {
+ public:
+  SourceSite(shared::Worker* slot, const std::string& source);
+
+  // The next look tells the source the settings, and what has been read from Kafka.
+  void bring_news() { brings_news_ = true; }
+  [[nodiscard]] bool has_news_to_bring() const { return brings_news_; }
+  [[nodiscard]] bool has_planned() const { return has_planned_; }
+
+ private:
+  // The answer to the request `next`.
+  struct Task {
+    std::string id;
+    std::string work;
+    std::string topic;
+    std::string table;  // in UTF-8
+    bool has_begun;
+  };
+
+  Signatures look() override;
+  void plan_tasks() override;
+  bool run_next_task() override;
+
+  relay::Answer ask(const char* request, std::vector<relay::Parameter> arguments = {});
+  bool work_on(const Task& task);
+  void register_schemas(const Task& task, const relay::Answer& schemas);
+  void store_outcome(const Task& task, const Outcome& outcome);
+
+  std::unique_ptr<compare::SourceSession> session_;
+  bool brings_news_ = true;
+  bool has_planned_ = false;
+};
+
+}  // namespace outbox::follow

@@ -1,0 +1,260 @@
+-- The exclusions that nobody has named, at a source: those of generated columns
+-- (src/table/capture/define/exclusions.sql), and those of earlier captures. No hook tells of a migration here, so both
+-- are found when they are needed.
+
+-- Returns the definition with the present names, and with what the lists of its schema say of them. The migration that
+-- renames a table may go on to add and fill a column that is excluded under the new name.
+CREATE OR REPLACE FUNCTION outbox._follow_lists(source regclass, stored outbox._definition, OUT now outbox._definition)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  added text[];
+BEGIN
+  IF source::text <> stored.name THEN
+    stored.exclude := outbox._merged(stored.exclude, (outbox._declared_for(source)).exclude);
+  END IF;
+  now := outbox._follow_names(source, stored);
+  IF now.names <> stored.names THEN
+    added := ARRAY(SELECT name FROM unnest(outbox._declared_meanwhile(source, stored.names)) AS name
+                   WHERE NOT outbox._is_excluded(name, now.exclude || now.renamed));
+  END IF;
+  IF added <> '{}' THEN
+    stored.exclude := outbox._merged(stored.exclude, added);
+    now := outbox._follow_names(source, stored);
+  END IF;
+END
+$$;
+
+-- Returns the definition for the table as it is now: with the present names, and without the columns that have come to
+-- be generated from excluded ones. outbox._look_at() stores the added names, so they outlast a DROP EXPRESSION.
+--
+-- A definition of 0.4 has no version. It goes on publishing the generated columns that it has published so far.
+CREATE OR REPLACE FUNCTION outbox._follow(source regclass, stored outbox._definition, OUT now outbox._definition)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  seen_renamed text[];
+  seen_count integer;
+  stays_published text[] := '{}';
+BEGIN
+  IF stored.exclude <> '{}' THEN
+    SELECT seen.renamed, CASE WHEN captured.numbered_in = captured.source THEN cardinality(captured.numbering) END
+    INTO seen_renamed, seen_count
+    FROM outbox._captured captured, jsonb_populate_record(NULL::outbox._definition, captured.definition) seen
+    WHERE captured.source = _follow.source
+      AND (seen.names, seen.columns, seen.exclude) IS NOT DISTINCT FROM (stored.names, stored.columns, stored.exclude);
+  END IF;
+  -- The names that a look has added are followed through a rename, too.
+  IF NOT stored.renamed @> seen_renamed THEN
+    stored.renamed := outbox._merged(stored.renamed, seen_renamed);
+  END IF;
+  now := outbox._follow_lists(source, stored);
+  IF now.exclude = '{}' OR now.names IS NULL THEN
+    RETURN;
+  END IF;
+  IF stored.version IS NULL THEN
+    stays_published := array_remove(coalesce(now.names[:seen_count], stored.names), NULL);
+  END IF;
+  now.renamed := now.renamed || ARRAY(
+    SELECT name FROM outbox._revealing_columns(source, now.columns, now.key, now.exclude || now.renamed)
+    WHERE NOT is_key AND name <> ALL (stays_published));
+END
+$$;
+
+-- Above READ COMMITTED a transaction does not see the expression of a column that was added after its snapshot, nor
+-- why one that was renamed since is excluded. So it leaves out each such column, unless outbox.capture() has judged it.
+CREATE OR REPLACE FUNCTION outbox._unseen_columns(source regclass, stored outbox._definition) RETURNS text[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF stored.exclude = '{}' OR stored.columns IS NOT NULL
+     OR current_setting('transaction_isolation') = 'read committed' THEN
+    RETURN '{}';
+  END IF;
+  RETURN ARRAY(SELECT name
+               FROM unnest(outbox._column_names(source)) WITH ORDINALITY present (name, number)
+               LEFT JOIN pg_attribute in_snapshot ON attrelid = source AND attnum = number::smallint
+               WHERE (attname IS NULL OR attname <> name AND array_position(stored.names, attname::text) IS NULL)
+                 AND name IS NOT NULL
+                 AND array_position(stored.names, name) IS DISTINCT FROM number);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._note_unseen(source regclass, stored outbox._definition, new anyelement) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  name text;
+  has_value boolean;
+BEGIN
+  FOREACH name IN ARRAY outbox._unseen_columns(source, stored) LOOP
+    EXECUTE format('SELECT num_nonnulls(($1).%I) = 1', name) INTO has_value USING new;
+    IF has_value AND NOT outbox._is_excluded(name, stored.exclude || stored.renamed) THEN
+      PERFORM outbox._note_difference(stored.topic, source::text, 'column_unseen');
+    END IF;
+  END LOOP;
+END
+$$;
+
+-- Returns the number of the last excluded column that the trigger function does not know, or NULL.
+CREATE OR REPLACE FUNCTION outbox._newest_secret(source regclass, stored outbox._definition) RETURNS integer
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT max(present.number)::integer
+  FROM outbox._follow(source, stored) AS now, unnest(now.names) WITH ORDINALITY AS present (name, number)
+  WHERE present.number > cardinality(stored.names) AND outbox._is_excluded(present.name, now.exclude || now.renamed)
+$$;
+
+-- A migration may add an excluded column, fill it and rename it before the relay looks. So the first write takes that
+-- look. It waits for nobody, and above READ COMMITTED it takes none, since that could fail the transaction.
+CREATE OR REPLACE FUNCTION outbox._look_at_secret(relation regclass, number integer) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  -- The view would lock the row before it applies this condition, and so for each writer.
+  IF current_setting('transaction_isolation') <> 'read committed'
+     OR NOT EXISTS (SELECT FROM outbox._captured WHERE source = relation AND cardinality(numbering) < number) THEN
+    RETURN;
+  END IF;
+  PERFORM FROM outbox._own_captured WHERE source = relation FOR UPDATE SKIP LOCKED;
+  IF FOUND THEN
+    PERFORM outbox._look_at(relation, waits => false, notes_causes => false);
+  END IF;
+END
+$$;
+
+-- ---- earlier captures
+
+-- Returns the exclusions of a parent as a definition of its former partition, whose columns may have another order. If
+-- they have other names, the definition keeps those of the parent, and outbox._follow_names() judges the doubt.
+CREATE OR REPLACE FUNCTION outbox._for_partition(partition regclass, parent outbox._definition,
+                                                 OUT definition outbox._definition)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  names text[] := outbox._column_names(partition);
+BEGIN
+  definition.name := partition;
+  definition.exclude := parent.exclude;
+  definition.renamed := outbox._merged(parent.renamed, outbox._excluded_columns(partition, parent.exclude));
+  definition.names := parent.names;
+  IF array_remove(names, NULL) <@ parent.names AND array_remove(parent.names, NULL) <@ names THEN
+    definition.names := names;
+  END IF;
+END
+$$;
+
+-- A partition that has left its captured table gets a row like that of an ended capture.
+CREATE OR REPLACE FUNCTION outbox._keep_for_detached(parent outbox._definition, earlier oid[], members oid[])
+RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  INSERT INTO outbox._captured (source, definition, is_ended, numbered_in, numbering)
+  SELECT detached.oid, to_jsonb(kept), true,
+         CASE WHEN kept.names = outbox._column_names(detached.oid) THEN detached.oid END, kept.names
+  FROM unnest(earlier) member
+  JOIN pg_class detached ON detached.oid = member,
+       outbox._for_partition(detached.oid, parent) kept
+  WHERE parent.exclude <> '{}' AND member <> ALL (_keep_for_detached.members)
+  ON CONFLICT (source) DO NOTHING
+$$;
+
+-- Returns the captures whose exclusions concern a table, with their present names. The `kind` of a capture is:
+--   own:       an earlier one of this table, or else one of a table that had its name
+--   partition: an ended one of a partition of this table
+--   parent:    an ended one of a parent, or one of a table from which this one was detached since the last look
+CREATE OR REPLACE FUNCTION outbox._earlier_captures(relation regclass)
+RETURNS TABLE (kind text, exclude text[], renamed text[], is_sure boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  tables oid[] := (SELECT tree.members FROM outbox._partition_trees tree WHERE tree.source = relation);
+  parents oid[] := ARRAY(SELECT relid FROM pg_partition_ancestors(relation) WHERE relid <> relation);
+  earlier record;
+  followed outbox._definition;
+BEGIN
+  FOR earlier IN
+    (SELECT 'own' AS kind, source, definition FROM outbox._captured
+     WHERE source = relation OR definition ->> 'name' = relation::text ORDER BY source = relation DESC LIMIT 1)
+    UNION ALL
+    SELECT 'partition', source, definition FROM outbox._captured WHERE source = ANY (tables) AND source <> relation
+    UNION ALL
+    SELECT 'parent', source, definition FROM outbox._captured
+    WHERE source = ANY (parents)
+       OR source <> ALL (tables) AND numbered_in = source AND members && tables
+  LOOP
+    followed := jsonb_populate_record(NULL::outbox._definition, earlier.definition);
+    followed.exclude := followed.exclude || ARRAY(SELECT jsonb_array_elements_text(earlier.definition -> 'declared'));
+    CONTINUE WHEN followed.exclude = '{}';
+    IF EXISTS (SELECT FROM pg_class WHERE oid = earlier.source) THEN
+      followed := outbox._follow_names(earlier.source, followed);
+    END IF;
+    IF earlier.kind = 'parent' AND followed.names IS NOT NULL THEN
+      followed := outbox._follow_names(relation, outbox._for_partition(relation, followed));
+    ELSIF earlier.kind = 'partition' THEN
+      followed.renamed := outbox._merged(followed.renamed, outbox._excluded_columns(relation, followed.exclude));
+    END IF;
+    RETURN QUERY SELECT earlier.kind, followed.exclude, followed.renamed, followed.names IS NOT NULL;
+  END LOOP;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._exclusions_of(relation oid, OUT exclude text[], OUT renamed text[])
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  WITH earlier AS (SELECT * FROM outbox._earlier_captures(relation))
+  SELECT ARRAY(SELECT unnest(exclude) FROM earlier), ARRAY(SELECT unnest(renamed) FROM earlier)
+$$;
+
+-- A table that is captured already inherits only from new partitions, and only if it would publish their secrets.
+CREATE OR REPLACE FUNCTION outbox._inherit_exclusions(source regclass, INOUT definition outbox._definition,
+                                                      is_new boolean, has_list boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  earlier record;
+BEGIN
+  IF NOT is_new AND outbox._secret_of_partition(source, definition) IS NULL THEN
+    RETURN;
+  END IF;
+  FOR earlier IN SELECT * FROM outbox._earlier_captures(source) WHERE is_new OR kind = 'partition' LOOP
+    IF NOT earlier.is_sure AND NOT has_list THEN
+      PERFORM outbox._refuse_unknown_names(source, outbox._merged(earlier.exclude, earlier.renamed));
+    END IF;
+    definition.exclude := outbox._merged(definition.exclude, earlier.exclude);
+    definition.renamed := outbox._merged(definition.renamed, earlier.renamed);
+  END LOOP;
+END
+$$;
+
+-- Returns a published column that was excluded from a table before it became a partition of this one, or NULL.
+CREATE OR REPLACE FUNCTION outbox._secret_of_partition(source regclass, definition outbox._definition) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  IF (SELECT relkind FROM pg_class WHERE oid = source) <> 'p' THEN
+    RETURN NULL;
+  END IF;
+  RETURN (SELECT min(name)
+          FROM outbox._earlier_captures(source) earlier,
+               unnest(outbox._published(source, definition) || definition.key) name
+          WHERE earlier.kind = 'partition' AND outbox._is_excluded(name, earlier.exclude || earlier.renamed));
+END
+$$;
+
+CREATE OR REPLACE VIEW outbox._own_ended WITH (security_barrier) AS
+SELECT captured.source FROM outbox._captured captured
+WHERE captured.is_ended
+  AND (SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid = captured.source);
+
+-- outbox.capture() has decided on the exclusions, also for the partitions. `before` is the definition in the trigger.
+CREATE OR REPLACE FUNCTION outbox._settle_exclusions(relation regclass, definition outbox._definition, before jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  added text[] := ARRAY(SELECT name FROM unnest(definition.renamed) name
+                        WHERE (before -> 'renamed' ? name) IS NOT TRUE);
+  members oid[] := (SELECT tree.members FROM outbox._partition_trees tree WHERE tree.source = relation);
+BEGIN
+  PERFORM outbox._tell_of_generated(relation, added, definition.exclude || definition.renamed) WHERE added <> '{}';
+  DELETE FROM outbox._own_ended WHERE source = ANY (members) AND source <> relation;
+END
+$$;

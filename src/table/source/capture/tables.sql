@@ -1,0 +1,132 @@
+-- The state of captures that their triggers cannot hold: the tables as 0.4 has made them, and then the later changes.
+
+IF installed < '{0,4}' THEN
+  CREATE TYPE outbox._definition AS (topic text, format text, key text[], columns text[], condition text, condition_columns text[], exclude text[],
+                                     renamed text[], name text, names text[]);
+  COMMENT ON TYPE outbox._definition IS 'a capture; columns: NULL for all; renamed: later names of excluded columns; name and names: of the table and of its columns, NULL for a dropped one';
+  CREATE TYPE outbox._capture_mark AS ENUM ();
+  COMMENT ON TYPE outbox._capture_mark IS 'the triggers of captured tables name this type, so that they are dropped with the schema';
+
+  CREATE TABLE outbox._captured (
+    source               regclass PRIMARY KEY,
+    definition           jsonb    NOT NULL,
+    is_ended             boolean  NOT NULL DEFAULT false,
+    numbered_in          oid,
+    numbering            text[],
+    seen                 jsonb,
+    last_key             text[],
+    backfill_rows        bigint,
+    backfill_started_at  timestamptz,
+    backfill_advanced_at timestamptz,
+    backfill_finished_at timestamptz,
+    retention            text
+  );
+  CREATE INDEX _captured_name ON outbox._captured ((definition ->> 'name'));
+  COMMENT ON TABLE outbox._captured IS 'captures as they were seen last. is_ended: the row stays for its exclusions; numbering: the names of the columns by position, before any rename that the definition lacks; numbered_in: the OID that the table had then, which a restore changes; seen: its shape; last_key: the columns of the index, and then their values up to which the backfill has come; retention: by which Kafka deletes old records of its topic, as the relay has found';
+
+  CREATE TABLE outbox._difference (
+    topic         text        COLLATE "C" NOT NULL,
+    cause         text        NOT NULL,
+    needs_deletes boolean     NOT NULL,
+    since         timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(),
+    is_claimed    boolean     NOT NULL DEFAULT false,
+    id            uuid        PRIMARY KEY DEFAULT pg_catalog.gen_random_uuid()
+  );
+  CREATE INDEX _difference_topic ON outbox._difference (topic);
+  COMMENT ON TABLE outbox._difference IS 'events after which a topic may differ from its table; needs_deletes: a backfill is not enough; is_claimed: one has begun since';
+
+  CREATE TABLE outbox._relay_schema (topic text COLLATE "C" PRIMARY KEY, hashes jsonb NOT NULL);
+  COMMENT ON TABLE outbox._relay_schema IS 'the topics of captured tables that the relay knows; hashes: "outbox.derived" of each part that has a schema there, empty if that is not derived';
+
+  CREATE TABLE outbox._captured_schema (
+    schema       name    PRIMARY KEY,
+    exclude      text[]  NOT NULL,
+    topic_prefix text    NOT NULL,
+    format       text    NOT NULL,
+    keyless      boolean NOT NULL,
+    hidden       oid[]   NOT NULL
+  );
+  COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema; hidden: the tables that were excluded, also under an earlier name';
+END IF;
+
+IF installed = '{0,4}' THEN
+  DROP VIEW outbox._own_captured, outbox._own_differences;
+END IF;
+
+IF installed < '{0,5}' THEN
+  -- A definition has the version of the script that has made it. Those of 0.4 have NULL.
+  ALTER TYPE outbox._definition ADD ATTRIBUTE version text;
+
+  CREATE TABLE outbox._origin (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row), origin text NOT NULL);
+  COMMENT ON TABLE outbox._origin IS 'the result of outbox.origin(), from when a relay has taken the source';
+
+  CREATE TYPE outbox._queries AS (
+    definition jsonb, source regclass, topic text, format text, has_key boolean, compares boolean, required_owner name,
+    has_unseen_columns boolean, states text, is_present text, present text);
+  COMMENT ON TYPE outbox._queries IS 'how the changes of a table are read after a migration';
+
+  ALTER TABLE outbox._captured
+    ADD members        oid[],
+    ADD accepted_name  text,
+    ADD repair_allowed_by name,
+    ADD former_columns text[]  NOT NULL DEFAULT '{}',
+    ADD shares_topic   boolean NOT NULL DEFAULT false,
+    ADD keeps_keys     boolean NOT NULL DEFAULT false;
+  UPDATE outbox._captured SET members = ARRAY(SELECT jsonb_object_keys(seen -> 'files')::oid), seen = NULL;
+  CREATE INDEX _captured_topic ON outbox._captured ((definition ->> 'topic') COLLATE "C");
+  COMMENT ON COLUMN outbox._captured.members IS 'the table and its partitions, which inherit its exclusions';
+
+  ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}', ADD left_out jsonb;
+
+  -- The table becomes that of the extension (src/table/capture/problem/extension/store.sql).
+  ALTER TABLE outbox._difference RENAME needs_deletes TO needs_repair;
+  ALTER TABLE outbox._difference
+    ALTER needs_repair DROP NOT NULL,
+    ALTER cause TYPE text COLLATE "C",
+    ADD name       text COLLATE "C" NOT NULL DEFAULT '',
+    ADD partition  oid,
+    ADD noted_in   xid8 NOT NULL DEFAULT '0',
+    ADD claimed_at timestamptz,
+    ADD subjects   text[];
+  UPDATE outbox._difference SET claimed_at = '-infinity' WHERE is_claimed;
+  ALTER TABLE outbox._difference DROP is_claimed, ALTER noted_in SET DEFAULT pg_current_xact_id();
+  COMMENT ON TABLE outbox._difference IS
+    'why a topic may differ from the table of that name. cause: a name in outbox._causes, and subjects: for its '
+    'description; needs_repair: only in rows of 0.4; claimed_at: a backfill has begun since';
+END IF;
+
+IF installed = '{0,4}' THEN
+  DROP FUNCTION outbox._note_difference(text, text, boolean), outbox._warn_of_capture(regclass),
+                outbox._shape(outbox._captures), outbox._changes(outbox._captures, jsonb, jsonb),
+                outbox._causes(outbox._captures), outbox._look_at(regclass, boolean),
+                outbox._expressions(regclass, jsonb),
+                outbox._leave_topic(regclass, text, text[]), outbox._send_truncate(regclass, outbox._definition, text);
+END IF;
+
+IF installed = '{0,5}' THEN
+  DROP FUNCTION outbox._possible_secret, outbox._new_tables;
+END IF;
+
+IF installed < '{0,6}' THEN
+  CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
+  COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
+  INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
+  ALTER TYPE outbox._queries ADD ATTRIBUTE newest_secret integer;
+
+  -- src/table/capture/define/captures.sql explains these.
+  ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
+  COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
+
+  CREATE TABLE outbox._withheld_table (
+    schema      name    NOT NULL,
+    name        name    NOT NULL,
+    relation    oid     NOT NULL,
+    bound_in    text    NOT NULL,
+    cause       text    NOT NULL,
+    subjects    text[]  NOT NULL,
+    is_captured boolean NOT NULL
+  );
+  ALTER TABLE outbox._withheld_table REPLICA IDENTITY FULL;
+  COMMENT ON TABLE outbox._withheld_table IS
+    'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
+END IF;

@@ -1,0 +1,50 @@
+-- The state of followed schemas at a source: that of the extension, and what the relay has told it.
+
+IF installed < '{0,5}' THEN
+  @INCLUDE src/table/follow/tables.sql
+
+  CREATE TABLE outbox._following (
+    one_row         boolean PRIMARY KEY DEFAULT true CHECK (one_row),
+    verify_interval interval,
+    max_bytes       bigint,
+    is_paused       boolean,
+    went_back_at    timestamptz,
+    bound_in        text
+  );
+  COMMENT ON TABLE outbox._following IS
+    'the settings of the relay; went_back_at: when it has noticed lost transactions; bound_in: where the OIDs are from';
+
+  CREATE TABLE outbox._readings (
+    followed   text COLLATE "C" PRIMARY KEY,
+    partitions bigint,
+    is_at_end  boolean,
+    is_paused  boolean,
+    reason     text,
+    retention  text
+  );
+  COMMENT ON TABLE outbox._readings IS 'the view of this name on the relay';
+
+  CREATE TABLE outbox._read_descriptions (
+    followed       text COLLATE "C",
+    origin         text,
+    topic          text COLLATE "C",
+    revision       bigint,
+    columns_digest text,
+    PRIMARY KEY (followed, origin, topic)
+  );
+  COMMENT ON TABLE outbox._read_descriptions IS 'the rows of that view on the relay that this database never sent';
+
+  CREATE TABLE outbox._pulse (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row), pulse bigint, last_id bigint);
+  COMMENT ON TABLE outbox._pulse IS 'counts the looks of a relay at which there had been new messages';
+
+  CREATE TABLE outbox._unregistered_topic (topic text COLLATE "C" NOT NULL);
+  ALTER TABLE outbox._unregistered_topic REPLICA IDENTITY FULL;
+  COMMENT ON TABLE outbox._unregistered_topic IS 'the topics that wait here until the relay has their Avro schemas';
+
+  CREATE TABLE outbox._order (xid xid8 PRIMARY KEY, role name NOT NULL, statement text NOT NULL);
+  COMMENT ON TABLE outbox._order IS 'what the agent of a role is to run in a transaction of the follower';
+END IF;
+
+IF installed = '{0,5}' THEN
+  ALTER TABLE outbox._followed_table ADD is_users boolean NOT NULL DEFAULT false, ADD unknown_rows bigint;
+END IF;

@@ -1,0 +1,90 @@
+-- How a source keeps columns withheld through migrations, also in a schema that is not followed. The extension has a
+-- hook for that (src/table/capture/define/withheld_hooks.sql). Here a new column is judged whenever the definition of
+-- its table is read, until a look has stored the result.
+
+-- A restore numbers the columns anew, and then only their names tell them apart.
+CREATE OR REPLACE FUNCTION outbox._unjudged_columns(relation regclass, known_columns text[]) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT coalesce(array_agg(present.name), '{}')
+  FROM unnest(outbox._column_names(relation)) WITH ORDINALITY AS present (name, number)
+  WHERE present.name IS NOT NULL
+    AND (present.number > cardinality(known_columns) OR array_position(known_columns, present.name) IS NULL)
+    AND NOT EXISTS (
+      SELECT FROM outbox._captured, jsonb_to_recordset(seen -> 'columns') AS was (number integer, name text)
+      WHERE source = relation
+        AND seen -> 'published' ? was.name
+        AND CASE WHEN numbered_in = source THEN was.number = present.number ELSE was.name = present.name END)
+$$;
+
+-- A table may have got its old name back. A rename also writes the table's row type, which otherwise only a new owner
+-- or schema does, while the dependency of that type stays as CREATE TABLE has written it.
+CREATE OR REPLACE FUNCTION outbox._may_have_been_renamed(relation regclass) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT NOT EXISTS (SELECT FROM outbox._captured WHERE source = relation AND definition ->> 'name' = relation::text)
+      OR EXISTS (SELECT FROM pg_class
+                 JOIN pg_type AS type ON type.oid = reltype
+                 JOIN pg_depend AS creation ON (classid, objid, deptype) = ('pg_type'::regclass, reltype, 'i')
+                 WHERE pg_class.oid = relation AND type.xmin <> creation.xmin)
+$$;
+
+-- Returns the columns that the lists withhold, and that the definition with the `known_columns` lacks. A renamed table
+-- may have had names that no look has seen, so an entry for a column counts for it if the entry matches no table.
+CREATE OR REPLACE FUNCTION outbox._declared_meanwhile(relation regclass, known_columns text[]) RETURNS text[]
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  judged constant text[] := ARRAY(SELECT jsonb_array_elements_text(definition -> 'declared') FROM outbox._captured
+                                  WHERE source = relation AND definition -> 'names' = to_jsonb(known_columns));
+  given outbox._captured_schema;
+  added text[];
+BEGIN
+  SELECT its.* INTO given FROM outbox._captured_schema AS its JOIN outbox._table_names USING (schema)
+  WHERE oid = relation AND exclude || exclude_future <> '{}';
+  added := CASE WHEN FOUND THEN outbox._unjudged_columns(relation, known_columns) ELSE '{}' END;
+  IF added = '{}' THEN
+    RETURN judged;
+  END IF;
+  RETURN judged || ARRAY(
+    SELECT name FROM outbox._listed_columns(given, ARRAY[relation::oid], added)
+    UNION
+    SELECT added_name
+    FROM unnest(added) AS added_name, outbox._read_entries(given.schema, given.exclude_future)
+    WHERE outbox._may_have_been_renamed(relation)
+      AND of_column <> '*'
+      AND outbox._name_matches(added_name, of_column, exactly => false)
+      AND NOT is_exact
+      AND of_table <> given.schema
+      AND NOT EXISTS (SELECT FROM outbox._table_names
+                      WHERE schema = given.schema AND outbox._is_excluded(relname, ARRAY[of_table]))
+    ORDER BY 1);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._judge_new_columns(schema_name name) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT outbox._look_at(source, notes_causes => false)
+  FROM outbox._captured
+  JOIN outbox._table_names ON oid = source
+  WHERE schema = schema_name AND NOT is_ended AND numbering IS DISTINCT FROM outbox._column_names(oid)
+$$;
+
+-- The table gets a row like that of an ended capture.
+CREATE OR REPLACE FUNCTION outbox._exclude_from_next_capture(relation oid, names text[]) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  INSERT INTO outbox._captured AS kept (source, definition, is_ended, numbered_in, numbering)
+  SELECT relation,
+         jsonb_build_object('name', relation::regclass::text, 'names', numbering, 'renamed', inherited.renamed,
+                            'exclude', outbox._merged(inherited.exclude, names)),
+         true, relation, numbering
+  FROM outbox._exclusions_of(relation) AS inherited, outbox._column_names(relation) AS present (numbering)
+  ON CONFLICT (source) DO UPDATE
+  SET definition = jsonb_set(kept.definition, '{exclude}', excluded.definition -> 'exclude')
+$$;
+
+IF installed < '{0,6}' THEN
+  CREATE TRIGGER new_lists BEFORE UPDATE OF exclude, exclude_future ON outbox._captured_schema
+  FOR EACH ROW EXECUTE FUNCTION outbox._before_new_lists();
+  CREATE TRIGGER schema_call AFTER UPDATE OF unapplied ON outbox._captured_schema
+  FOR EACH ROW EXECUTE FUNCTION outbox._after_schema_call();
+  ALTER TABLE outbox._captured_schema ENABLE ALWAYS TRIGGER new_lists, ENABLE ALWAYS TRIGGER schema_call;
+END IF;

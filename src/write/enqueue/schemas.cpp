@@ -1,0 +1,55 @@
+// Gives key and payload of a message the encoding that the schemas of its topic ask for. Server code.
+#include "write/enqueue/message.hpp"
+
+namespace outbox::enqueue {
+
+namespace {
+
+struct Misfit {
+  schema::Part part = schema::Part::key;
+  schema::Encoded failed{};
+};
+
+// After a misfit the message is as it was.
+Misfit encode_parts(Message* message, Forms forms) {
+  const Datum headers = message->headers.null ? 0 : message->headers.value;
+  const auto encode = [message, headers](schema::Part part, Field field, schema::Form form) {
+    return field.null ? schema::Encoded{} : schema::encode(topic_of(*message), part, field.value, form, headers);
+  };
+  const schema::Encoded key = encode(schema::Part::key, message->key, forms.key);
+  if (key.misfit) return {schema::Part::key, key};
+  const schema::Encoded payload = encode(schema::Part::value, message->payload, forms.payload);
+  if (payload.misfit) return {schema::Part::value, payload};
+  message->key.value = key.bytes;
+  message->payload.value = payload.bytes;
+  return {};
+}
+
+}  // namespace
+
+bool has_schemas(const Message& message) {
+  return schema::of_topic(topic_of(message), schema::Part::value) &&
+         (message.key.null || schema::of_topic(topic_of(message), schema::Part::key));
+}
+
+void apply_schemas(Message* message, Forms forms) {
+  const Misfit misfit = encode_parts(message, forms);
+  if (misfit.failed.misfit) schema::refuse_misfit(topic_of(*message), misfit.part, misfit.failed);
+}
+
+// The reason goes to the writer of a captured table, to alerts and to the server log, so it must quote nothing of the message.
+Failed make_publishable(Message* message, Forms forms, bool is_description) {
+  if (!is_description && is_reserved(topic_of(*message)))
+    return {"The topic is reserved for the descriptions of tables.", invalid_record};
+  Message encoded = *message;
+  const Misfit misfit = encode_parts(&encoded, forms);
+  if (misfit.failed.misfit)
+    return {psprintf("The %s does not fit its topic's schema: %s", misfit.part == schema::Part::key ? "key" : "payload",
+                     misfit.failed.misfit),
+            invalid_record};
+  if (const char* reason = why_too_large(encoded)) return {reason, message_too_large};
+  *message = encoded;
+  return {};
+}
+
+}  // namespace outbox::enqueue

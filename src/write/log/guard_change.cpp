@@ -1,0 +1,107 @@
+// Our tables are the extension's: the triggers here refuse UPDATE, DELETE and TRUNCATE, and guard_statement() refuses triggers of
+// others. Both let our own processes and the extension's scripts through. Server code.
+#include "write/log/guard_change.hpp"
+
+#include "base/pg/error.hpp"
+#include "base/pg/lookup.hpp"
+#include "settings.hpp"
+
+namespace outbox::log {
+
+namespace {
+
+// The consumer process runs functions of the users, and is guarded as their sessions are.
+bool is_our_process() {
+  return MyBgworkerEntry && strcmp(MyBgworkerEntry->bgw_library_name, "outbox") == 0 &&
+         strcmp(MyBgworkerEntry->bgw_type, "outbox consumer") != 0;
+}
+
+bool may_change_anything() {
+  return settings::allow_data_loss || is_our_process() || creating_extension || IsBinaryUpgrade;
+}
+
+bool in_our_schema(Oid relation) { return get_rel_namespace(relation) == pg::schema_oid(); }
+
+[[noreturn]] void refuse(const char* table, const char* what, const char* why) {
+  const char* hint = "SET outbox.allow_data_loss = on allows the command, but messages can be lost.";
+  if (strcmp(table, "_dead_letter") == 0) hint = "outbox.discard() discards a dead letter.";
+  if (strcmp(table, "_parked") == 0 || strcmp(table, "_held_topic") == 0)
+    hint =
+        "outbox.set_topic(topic, attempts => 1) turns parked messages into dead letters, which outbox.discard() can "
+        "discard.";
+  ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                  errmsg("%s is not possible on table \"outbox.%s\"", what, table), errdetail("%s", why),
+                  errhint("%s", hint)));
+  pg_unreachable();
+}
+
+// ---- rows
+
+const char* name_of_event(TriggerEvent event) {
+  if (TRIGGER_FIRED_BY_TRUNCATE(event)) return "TRUNCATE";
+  return TRIGGER_FIRED_BY_DELETE(event) ? "DELETE" : "UPDATE";
+}
+
+TriggerData* called_as_trigger(FunctionCallInfo fcinfo) {
+  if (!CALLED_AS_TRIGGER(fcinfo))
+    ereport(ERROR, (errcode(ERRCODE_E_R_I_E_TRIGGER_PROTOCOL_VIOLATED),
+                    errmsg("the function can only be called as a trigger")));
+  return reinterpret_cast<TriggerData*>(fcinfo->context);
+}
+
+HeapTuple row_of(const TriggerData* trigger) {
+  if (!TRIGGER_FIRED_FOR_ROW(trigger->tg_event)) return nullptr;
+  return TRIGGER_FIRED_BY_UPDATE(trigger->tg_event) ? trigger->tg_newtuple : trigger->tg_trigtuple;
+}
+
+// What another server has replicated means nothing here: its transaction ids are not ours, and it publishes itself.
+bool is_replicated(const TriggerData* trigger) { return TRIGGER_FIRED_FOR_ROW(trigger->tg_event) && IsLogicalWorker(); }
+
+Datum ignore_replicated(PG_FUNCTION_ARGS) {
+  const TriggerData* trigger = called_as_trigger(fcinfo);
+  if (is_replicated(trigger)) return PointerGetDatum(nullptr);
+  return PointerGetDatum(row_of(trigger));
+}
+
+Datum guard_change(PG_FUNCTION_ARGS) {
+  const TriggerData* trigger = called_as_trigger(fcinfo);
+  if (is_replicated(trigger)) return PointerGetDatum(nullptr);
+  Relation table = trigger->tg_relation;
+  // A segment that was moved to another schema is the operator's.
+  if (!TRIGGER_FIRED_BY_INSERT(trigger->tg_event) && !may_change_anything() && in_our_schema(RelationGetRelid(table)))
+    refuse(RelationGetRelationName(table), name_of_event(trigger->tg_event),
+           "The extension alone writes to its tables; what is published is removed with its segment.");
+  return PointerGetDatum(row_of(trigger));
+}
+
+// ---- statements
+
+// The name of a table of ours that the caller could change, or nullptr. Whoever could not is told so by the statement.
+const char* our_table(const RangeVar* name) {
+  const Oid relation = name ? RangeVarGetRelid(name, NoLock, true) : InvalidOid;
+  if (!OidIsValid(relation) || !in_our_schema(relation) || !OidIsValid(pg::extension_oid())) return nullptr;
+  const char kind = get_rel_relkind(relation);
+  const char* table = get_rel_name(relation);
+  if (!table || table[0] != '_' || (kind != RELKIND_RELATION && kind != RELKIND_PARTITIONED_TABLE)) return nullptr;
+  return pg::owns_relation(relation, GetUserId()) ? table : nullptr;
+}
+
+void guard_trigger(const CreateTrigStmt* trigger) {
+  const char* table = our_table(trigger->relation);
+  // Our own, in a roll and in a restore.
+  if (!table || (list_length(trigger->funcname) == 2 && strcmp(strVal(linitial(trigger->funcname)), "outbox") == 0))
+    return;
+  refuse(table, "CREATE TRIGGER", "outbox.enqueue() bypasses triggers, so the trigger would not fire.");
+}
+
+}  // namespace
+
+void guard_statement(Node* statement) {
+  if (IsA(statement, CreateTrigStmt) && !may_change_anything())
+    guard_trigger(reinterpret_cast<CreateTrigStmt*>(statement));
+}
+
+}  // namespace outbox::log
+
+OUTBOX_SERVER_FUNCTION(outbox_guard_change, outbox::log::guard_change);
+OUTBOX_SERVER_FUNCTION(outbox_ignore_replicated, outbox::log::ignore_replicated);

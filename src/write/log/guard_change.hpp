@@ -1,0 +1,12 @@
+// What an owner or a superuser may not do to the tables of the extension, unless outbox.allow_data_loss is on. Server code.
+#pragma once
+
+#include "base/pg/postgres.hpp"
+
+namespace outbox::log {
+
+// Raises an error if a utility statement is a CREATE TRIGGER on one of our tables: enqueue writes past it. What relies on triggers,
+// as pg_repack does, would lose messages.
+void guard_statement(Node* statement);
+
+}  // namespace outbox::log

@@ -1,0 +1,106 @@
+#include "write/log/situation.hpp"
+
+#include <algorithm>
+
+#include "base/pg/lookup.hpp"
+#include "settings.hpp"
+#include "version.hpp"
+
+namespace outbox::log {
+
+using shared::WorkerState;
+
+namespace {
+
+bool table_has_row(const char* name) {
+  Oid oid = pg::relation_oid(name);
+  Relation relation = OidIsValid(oid) ? pg::try_open(oid, AccessShareLock) : nullptr;
+  if (!relation) return false;
+  SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, GetActiveSnapshot(), 0, nullptr);
+  const bool found = HeapTupleIsValid(systable_getnext(scan));
+  systable_endscan(scan);
+  table_close(relation, AccessShareLock);
+  return found;
+}
+
+const char* missing_part() {
+  static const char* const parts[] = {"_identity",     "_segment",  "_segment_event", "_layout",   "_archive_function",
+                                      "_lane",         "_message",  "_message_id",    "_progress", "_dead_letter",
+                                      "_pause",        "_topic",    "_held_topic",    "_parked",   "_parked_message",
+                                      "_parked_place", "_overtaken"};
+  for (const char* part : parts)
+    if (!OidIsValid(pg::relation_oid(part))) return part;
+  return nullptr;
+}
+
+}  // namespace
+
+bool needs_consumer() { return table_has_row("_subscription") || table_has_row("_watched_group"); }
+
+bool needs_relay() { return table_has_row("_source"); }
+
+bool needs_follower() { return table_has_row("_followed_schema") || table_has_row("_followed_source"); }
+
+Catalogs read_catalogs() {
+  Catalogs found;
+  const char* version = pg::extension_version();
+  found.extension = version != nullptr;
+  if (!found.extension) return found;
+  strlcpy(found.version, version, sizeof found.version);
+  found.extension_oid = pg::extension_oid();
+  if ((found.missing = missing_part()) != nullptr) return found;
+  found.paused = table_has_row("_pause");
+  found.verdict = identity::check(&found.generation, found.why, sizeof found.why);
+  if (found.verdict == identity::Verdict::promoted) identity::store_promoted(found.generation);
+  if (found.verdict == identity::Verdict::foreign) identity::store_copied();
+  return found;
+}
+
+namespace {
+
+bool is_earlier(const char* version) {
+  return std::ranges::any_of(earlier_sql_versions, [=](const char* known) { return strcmp(version, known) == 0; });
+}
+
+Situation judge(const Catalogs& found) {
+  if (!found.extension) return {WorkerState::running, Code::none, "", true};
+  if (found.missing)
+    return {WorkerState::incompatible, Code::part_missing,
+            std::string("outbox.") + found.missing +
+                " is missing: restore it, or discard what is in the outbox with SET outbox.allow_data_loss = on; "
+                "DROP EXTENSION outbox CASCADE; and create it again"};
+  if (strcmp(found.version, sql_version) != 0 && !is_earlier(found.version))
+    return {WorkerState::incompatible, Code::unknown_version,
+            std::string("the library is version ") + library_version + " and does not know version " + found.version +
+                " of the extension, which this database has: install the matching library "
+                "and restart the server"};
+  if (found.verdict == identity::Verdict::foreign)
+    return {WorkerState::awaiting_adoption, Code::copy,
+            std::string(found.why) + ": to publish from here, SELECT outbox.adopt()"};
+  if (found.paused) return {WorkerState::paused, Code::paused, "outbox.pause() was called: SELECT outbox.resume()"};
+  if (!settings::enabled)
+    return {WorkerState::paused, Code::disabled,
+            "outbox.enabled is off: set it on and reload the configuration to publish"};
+  return {WorkerState::running, Code::none, ""};
+}
+
+}  // namespace
+
+bool Situation::has_sql_of(std::string_view version) const {
+  // The list is in the order of the releases, and the present version comes behind its end.
+  return std::ranges::find(earlier_sql_versions, earlier_version) >= std::ranges::find(earlier_sql_versions, version);
+}
+
+Situation situation_of(const Catalogs& found) {
+  Situation situation = judge(found);
+  if (!found.extension || situation.state == WorkerState::incompatible || !is_earlier(found.version)) return situation;
+  situation.earlier_version = found.version;
+  if (situation.state != WorkerState::running) return situation;
+  situation.code = Code::update_needed;
+  situation.reason = std::string("version ") + found.version +
+                     " of the extension is installed, the library is version " + library_version +
+                     ": ALTER EXTENSION outbox UPDATE";
+  return situation;
+}
+
+}  // namespace outbox::log

@@ -1,0 +1,45 @@
+// What the catalogs say about a database: is the extension there and complete, whose messages are these, may we work?
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "base/pg/postgres.hpp"
+#include "base/shared/shared.hpp"
+#include "write/log/identity.hpp"
+
+namespace outbox::log {
+
+// Server code, in a transaction with an active snapshot.
+struct Catalogs {
+  bool extension = false;
+  Oid extension_oid = InvalidOid;
+  bool paused = false;
+  char version[64] = "";
+  const char* missing = nullptr;  // a part of it that somebody has dropped or renamed
+  identity::Verdict verdict = identity::Verdict::none_yet;
+  int32 generation = 0;
+  char why[256] = "";
+};
+Catalogs read_catalogs();
+// Server code. Whether there is a subscription or a watched group.
+bool needs_consumer();
+// Server code. Whether there is a source.
+bool needs_relay();
+// Server code. Whether a schema is followed.
+bool needs_follower();
+
+// What a look at the catalogs found.
+struct Situation {
+  shared::WorkerState state = shared::WorkerState::not_running;
+  Code code = Code::none;
+  std::string reason;
+  bool extension_gone = false;
+  std::string earlier_version{};  // of the SQL, which the library works with until the extension is updated; else empty
+  [[nodiscard]] bool may_publish() const { return state == shared::WorkerState::running; }
+  // Whether the database has the SQL of this version or of a later one.
+  [[nodiscard]] bool has_sql_of(std::string_view version) const;
+};
+Situation situation_of(const Catalogs& found);
+
+}  // namespace outbox::log

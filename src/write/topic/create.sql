@@ -1,0 +1,127 @@
+-- Which missing topics the worker creates, and with what (send/deliver/topic_plans.hpp).
+
+-- A JSON null is right for every setting: it removes a default of ours.
+CREATE FUNCTION outbox._fault_of_topic_setting(name text, value jsonb) RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT CASE
+    WHEN name = 'partitions' THEN
+      CASE WHEN value #>> '{}' !~ '^[1-9][0-9]{0,4}$' THEN 'partitions is a whole number from 1 to 99999.' END
+    WHEN name = 'replicas' THEN
+      CASE WHEN value #>> '{}' !~ '^[1-9][0-9]{0,2}$' THEN 'replicas is a whole number from 1 to 999.' END
+    WHEN name COLLATE "C" !~ '^([a-z][a-z0-9_-]*([.][a-z0-9_-]+)+|preallocate)$' OR length(name) > 249 THEN
+      'Besides partitions and replicas it has the configurations of a topic, as Kafka names them.'
+    WHEN jsonb_typeof(value) IN ('array', 'object') OR octet_length(value::text) > 10000 THEN
+      'The value of a configuration is a number, a boolean, or a string of up to 10 kB.'
+  END
+$$;
+COMMENT ON FUNCTION outbox._fault_of_topic_setting IS 'what is wrong with an entry of create_with; NULL if nothing is';
+
+CREATE FUNCTION outbox._check_create_with(given jsonb) RETURNS void
+LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  allowed CONSTANT text := 'create_with is true, false, or an object such as {"partitions": 6, "replicas": 3, "retention.ms": -1}.';
+BEGIN
+  IF jsonb_typeof(given) NOT IN ('object', 'boolean') THEN
+    PERFORM outbox._refuse_setting(format('create_with cannot be a JSON %s', jsonb_typeof(given)), 'The rule is not changed.', allowed);
+  ELSIF jsonb_typeof(given) = 'object' THEN
+    PERFORM outbox._refuse_setting(
+      format('create_with cannot have "%s": %s', left(setting.key, 100), left(setting.value::text, 100)),
+      fault, allowed)
+    FROM jsonb_each(given) AS setting,
+         outbox._fault_of_topic_setting(setting.key, setting.value) AS fault
+    WHERE fault IS NOT NULL;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_create_with IS 'an error unless a topic can be asked for with this';
+
+-- PostgreSQL prefers text to outbox._topic_name (any_type.sql), so a call without the last two arguments fits only the released variant.
+CREATE FUNCTION outbox.set_topic(
+  name_or_prefix outbox._topic_name, attempts integer DEFAULT NULL, backoff interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
+  order_on_failure text DEFAULT NULL, strict boolean DEFAULT NULL, max_message_bytes integer DEFAULT NULL,
+  server name DEFAULT NULL, old_timestamps text DEFAULT NULL, dead_letter_topic text DEFAULT NULL, create_with jsonb DEFAULT NULL,
+  keep_payload boolean DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._check_create_with($11), outbox.set_topic($1::text, $2, $3, $4, $5, $6, $7, $8, $9, $10);
+  UPDATE outbox._topic t SET create_with = coalesce($11, t.create_with), keep_payload = coalesce($12, t.keep_payload) WHERE t.pattern = $1::text;
+END
+$$;
+COMMENT ON FUNCTION outbox.set_topic(outbox._topic_name, integer, interval, interval, text, boolean, integer, name, text, text, jsonb, boolean) IS
+  'the same, and what a missing topic is created with: true, false, or an object with partitions, replicas and configurations; keep_payload: false removes payloads from the log once Kafka has them';
+
+-- A compacted topic takes no record without a key, so one keyless table decides for all that share its topic.
+CREATE VIEW outbox._captured_topics AS
+SELECT c.topic, bool_and(c.has_key) AS has_key
+FROM (SELECT k.topic, k.key <> '{}' FROM outbox._captures k
+      UNION ALL SELECT s.topic, s.has_key FROM outbox._source_capture s
+      UNION ALL SELECT f.topic, true FROM outbox._description_topics f WHERE NOT f.is_copy) c (topic, has_key)
+GROUP BY c.topic;
+COMMENT ON VIEW outbox._captured_topics IS 'the topics of captured tables and of their descriptions';
+
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OF arguments OR DELETE ON outbox._captured FOR EACH ROW EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._captured ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._captured IS 'tells the worker that a topic may have to be created';
+
+-- The rule is read from its table, since the cache of outbox._rule() may be older than a message that was committed with the rule.
+-- Events without a key are never compacted, whatever their prefix has.
+CREATE FUNCTION outbox._topic_plans(topics text[])
+RETURNS TABLE (topic text, is_captured boolean, insists boolean, creates boolean, key text, value text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN QUERY
+  WITH captured AS MATERIALIZED (SELECT coalesce(jsonb_object_agg(c.topic, c.has_key), '{}') AS has_key FROM outbox._captured_topics c)
+  SELECT n.topic, c.has_key ? n.topic, r.create_with IS NOT NULL, r.create_with IS DISTINCT FROM 'false', e.key, e.value
+  FROM captured c CROSS JOIN unnest($1) n (topic)
+  LEFT JOIN LATERAL (SELECT t.create_with FROM outbox._topic t
+                     WHERE t.pattern = ANY (n.topic || ARRAY(SELECT left(n.topic, i) || '*' FROM generate_series(0, length(n.topic)) i))
+                     ORDER BY t.pattern = n.topic DESC, length(t.pattern) DESC LIMIT 1) r ON true
+  LEFT JOIN LATERAL jsonb_each_text(
+    (CASE WHEN c.has_key -> n.topic = 'true' THEN '{"cleanup.policy": "compact"}'::jsonb ELSE '{}' END
+     || CASE WHEN jsonb_typeof(r.create_with) = 'object' THEN r.create_with ELSE '{}' END
+     || CASE WHEN n.topic IN (SELECT f.topic FROM outbox._description_topics f)
+             THEN '{"partitions": 1, "cleanup.policy": "compact"}'::jsonb ELSE '{}' END)
+    - CASE c.has_key -> n.topic WHEN 'false' THEN 'cleanup.policy' ELSE '' END) e ON true
+  WHERE c.has_key ? n.topic OR r.create_with IS NOT NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox._topic_plans IS
+  'for those of the topics that are captured or have create_with: a row for each entry that they are created with, '
+  'and one at least; the value is NULL where the rule removes a setting';
+
+CREATE FUNCTION outbox._survey_topics() RETURNS TABLE (topic text, server text, rule text)
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  DELETE FROM outbox._found_topic f WHERE f.topic NOT IN (SELECT c.topic FROM outbox._captured_topics c);
+  SELECT c.topic, coalesce(t.server, ''), concat(c.has_key, t.server, t.create_with)
+  FROM outbox._captured_topics c CROSS JOIN LATERAL outbox._rule(c.topic COLLATE "default") r
+  LEFT JOIN outbox._topic t ON t.pattern = r.rule
+  WHERE c.topic NOT IN (SELECT w.topic FROM outbox._withheld_topic w);
+$$;
+COMMENT ON FUNCTION outbox._survey_topics IS 'the topics of captured tables, with a text that changes when their rule does; forgets all other topics';
+
+-- A first backfill may be complete before its topic is created, so the backfill alone does not tell that a topic was lost. It was lost if it
+-- had been found before it was missing. Another worker may have found the new one since.
+CREATE FUNCTION outbox._note_topic(topic text, missing_at_ms bigint, retention text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  known outbox._found_topic;
+BEGIN
+  SELECT * INTO known FROM outbox._found_topic f WHERE f.topic = $1;
+  IF known.since < to_timestamp(missing_at_ms / 1000.0) THEN
+    PERFORM outbox._note_difference(c.topic, c.name, 'topic_lost')
+    FROM outbox._captures c WHERE c.topic = $1 AND c.key <> '{}' AND outbox._has_rows(c.source);
+    UPDATE outbox._source_capture s SET is_lost = true WHERE s.topic = $1;
+  END IF;
+  IF known.topic IS NULL THEN
+    INSERT INTO outbox._found_topic (topic, retention) VALUES ($1, nullif($3, '')) ON CONFLICT DO NOTHING;
+  ELSIF $3 <> coalesce(known.retention, '') THEN
+    UPDATE outbox._found_topic f SET retention = nullif($3, '') WHERE f.topic = $1;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_topic IS 'the topic of a captured table exists. missing_at_ms: when it was missing, if the worker has created it, else 0; retention: empty for none, NULL if it was not read';
