@@ -46,13 +46,14 @@ add_executable(bare-producer bench/bare_producer.cpp)
 target_link_libraries(bare-producer PRIVATE publish)
 
 find_package(GTest REQUIRED)
-file(GLOB unit_sources CONFIGURE_DEPENDS test/unit/*.cpp)
+file(GLOB_RECURSE unit_sources CONFIGURE_DEPENDS test/unit/*.cpp)
 # These files need no server, though their folders do. clang-tidy checks a folder as one unit, so it must not find this command for them.
 add_library(without-server OBJECT src/send/claim/ranges.cpp src/send/message/receipts.cpp src/send/deliver/parking/dead_keys.cpp
                                   src/send/deliver/parking/parking.cpp src/table/compare/digest.cpp src/table/compare/mirror/history.cpp)
 target_link_libraries(without-server PRIVATE publish)
 set_target_properties(without-server PROPERTIES EXPORT_COMPILE_COMMANDS OFF)
 add_executable(unit ${unit_sources})
+target_include_directories(unit PRIVATE test/unit)
 target_link_libraries(unit PRIVATE publish without-server GTest::gtest_main)
 # Half of the time to compile. The preset dev does without, so that each file still includes what it uses.
 set(std_headers <algorithm> <array> <chrono> <functional> <memory> <optional> <string> <unordered_map> <vector>)

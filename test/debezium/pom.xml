@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The jars of the Debezium that test/e2e/test_debezium.py compares with. Nothing is built from this file. -->
+<!-- The jars of the Debezium that test/e2e/table/test_capture_like_debezium.py compares with. Nothing is built from this file. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>outbox</groupId>

@@ -15,13 +15,13 @@ from harness.source import WITHOUT_LIBRARY, Source
 from harness.subscriber import Subscriber
 from harness.topics import Topics
 
-pytest.register_assert_rewrite("stored_by_0_2", "stored_by_0_3", "stored_by_0_4", "stored_by_0_5")
+pytest.register_assert_rewrite("upgrade.stored_by_0_2", "upgrade.stored_by_0_3", "upgrade.stored_by_0_4", "upgrade.stored_by_0_5")
 
 _numbers = itertools.count(1)
 
 
 # needs installations of two major versions: PG_CONFIG and this one
-collect_ignore = [] if "OUTBOX_OLDER_PG_CONFIG" in os.environ else ["test_pg_upgrade.py"]
+collect_ignore = [] if "OUTBOX_OLDER_PG_CONFIG" in os.environ else ["upgrade/test_pg_upgrade.py"]
 
 
 def pytest_report_header():

@@ -14,7 +14,7 @@ from counts import Counts
 from installation import install_other
 
 BASICS = ("-k", "test_each_step_of_a_message", "--timeout=5400")
-ERROR_PATHS = ("-k", "test_interruptions or test_own_indexes")
+ERROR_PATHS = ("-k", "test_cancelled_processes or test_indexes_on_our_tables")
 
 
 def run(context: Context) -> Counts:

@@ -56,7 +56,7 @@ def run_current_protobuf(context: Context) -> Counts:
     settings = [f"PG_CONFIG={context.build_pg_config}", f"BUILD={folder}", "CXX=g++", "OPTIMIZE=-O0", "PROTOBUF=yes"]
     flags = shlex.split(context.read("pkg-config", "--cflags", "--libs", "protobuf", "gtest_main")[1])
     program, report = folder / "unit", folder / "report.xml"
-    link = ["g++", "-std=c++20", "-Isrc", "-o", program, "test/unit/test_protobuf.cpp", *units, *flags, f"-Wl,-rpath,{libraries}"]
+    link = ["g++", "-std=c++20", "-Isrc", "-o", program, "test/unit/format/test_protobuf.cpp", *units, *flags, f"-Wl,-rpath,{libraries}"]
     if context.run("make", "-s", *settings, *units, cwd=ROOT) or context.run(*link, cwd=ROOT):
         raise Failed(f"the tests do not build with libprotobuf {current_protobuf.VERSION}")
     status = context.run(program, "--gtest_brief=1", f"--gtest_output=xml:{report}")

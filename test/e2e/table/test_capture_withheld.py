@@ -1,0 +1,79 @@
+"""What was withheld stays withheld, across transactions, sessions and dumps. test/pgtap/capture_withheld.sql has each cause."""
+
+import pytest
+from harness.source import Source
+
+from table import test_capture_secrets as secrets
+from table import test_source_capture as at_source
+from table.test_capture_secrets import Database
+
+either, managed = secrets.either, secrets.managed
+T = "CREATE TABLE t (id integer PRIMARY KEY)"
+
+
+def outcomes(database, arguments=""):
+    return dict(database.run(f"SELECT source::text, outcome FROM outbox.capture_schema('public'{arguments})"))
+
+
+@pytest.mark.majors
+def test_each_cause_withholds_at_a_source_too(managed, unique):
+    at_source.test_the_pgtap_tests_of_captures_pass_for_an_owner_without_superuser(managed, Source(managed, unique), "capture_withheld.sql")
+
+
+def test_a_doubtful_entry_gets_a_warning_with_the_right_form(either, closing):
+    database, hints = closing(Database(*either)), []
+    database.run(f"{T}; ALTER TABLE t ADD api_key text; SELECT outbox.capture('t')")
+    database.session.add_notice_handler(lambda notice: hints.append(notice.message_hint))
+    outcomes(database, ", exclude_future => $${cards, public.users.pin, 'users.ssn', %.iban, logs.*, t.apiKey}$$")
+    assert hints == ["Write 'users.ssn'.", "Write '*.iban'.", "Write 'logs'.", "If that is meant, write '{t.api_key}'."]
+
+
+def test_a_dump_carries_what_an_earlier_list_has_withheld(either, closing):
+    cluster, dbname = either
+    database = closing(Database(cluster, dbname))
+    database.run(f"{T}; SELECT outbox.capture_schema('public', exclude_future => '{{cards, SSN}}')")
+    database.run("CREATE TABLE cards (number integer PRIMARY KEY); ALTER TABLE t ADD ssn text")
+    outcomes(database, ", exclude_future => '{}'")
+    name = cluster.createdb(f"{dbname}_copy")
+    cluster.restore(cluster.dump(dbname=dbname), name)
+    with Database(cluster, name) as copy:
+        assert outcomes(copy) == {"cards": "left out", "t": "unchanged"}
+        assert copy.sent("t") == "}"
+        copy.run("SET ROLE pg_monitor; TABLE outbox.followed_schemas; TABLE outbox.captured_schemas")
+        assert copy.run("SELECT name FROM outbox.left_out_tables").fetchall() == [("cards",)]
+    cluster.dropdb(name)
+
+
+def test_a_busy_table_withholds_later_columns_and_has_a_problem_for_a_present_one(either, closing):
+    database = closing(Database(*either))
+    database.run(f"{T}; ALTER TABLE t ADD pin text; SELECT outbox.capture_schema('public')")
+    # Only a race makes a table busy. test_capture_schema.py has one.
+    locking = database.run("SELECT pg_get_functiondef('outbox._lock_tables'::regproc)").fetchone()[0]
+    database.run(locking.replace("busy := '{}';", "busy := tables;"))
+    assert outcomes(database, ", exclude_future => '{t.pin, t.ssn}'") == {"t": "busy"}
+    database.run(f"{locking}; ALTER TABLE t ADD ssn text")
+    assert database.sent("t") == ',"pin":null}'
+    cause, advice = database.problem("t").split("Run: ")
+    assert "column pin is published, since the table was busy" in cause
+    database.run(advice)
+    assert database.sent("t") == "}"
+    assert "busy" not in database.problem("t")
+
+
+def test_an_entry_holds_for_a_table_that_has_got_its_old_name_back(either, closing):
+    database = closing(Database(*either))
+    database.run(
+        f"{T}; CREATE TABLE u (id integer PRIMARY KEY); SELECT outbox.capture_schema('public', exclude_future => '{{people.ssn}}')"
+    )
+    database.run(
+        "ALTER TABLE t RENAME TO people; ALTER TABLE people ADD ssn text; ALTER TABLE people RENAME TO t; ALTER TABLE u ADD ssn text"
+    )
+    assert [database.sent("t"), database.sent("u")] == ["}", ',"ssn":null}']
+
+
+def test_a_column_that_was_filled_under_an_excluded_name_stays_out_through_quick_renames(either, closing):
+    database = closing(Database(*either))
+    database.run(f"{T}; ALTER TABLE t ADD a text; SELECT outbox.capture_schema('public', exclude_future => '{{t.ssn, PIN}}')")
+    database.run("""ALTER TABLE t RENAME a TO b; ALTER TABLE t ADD ssn text, ADD pin text; INSERT INTO t VALUES (1, 'b', 's', 'p');
+                    ALTER TABLE t RENAME ssn TO number; ALTER TABLE t RENAME pin TO code""")
+    assert database.sent("t") == ',"b":null}'

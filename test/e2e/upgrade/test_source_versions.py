@@ -1,0 +1,196 @@
+"""A source and its relay are updated at different times: each works with the other's versions, and an update loses nothing."""
+
+import re
+
+import pytest
+from harness import Cluster, install_outbox, released, wait_until
+from harness.followed import QUICK
+from harness.load import Load, check
+from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script, wait_source
+from psycopg import errors
+
+from upgrade.stored_by_0_5 import StoredBy05
+from upgrade.test_upgrade import wait_updated, with_present_library
+
+VERSIONS = released.since("0.3")  # earlier ones had no sources
+END_OF_STEPS = "-- outbox.backlog. "
+
+
+@pytest.fixture(scope="module")
+def managed():
+    with Cluster(WITHOUT_LIBRARY) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module", params=released.to_update(VERSIONS))
+def old_script(request):
+    return released_script(request.param)
+
+
+def present_version():
+    return re.match(r"-- outbox-source.sql ([0-9.]+):", source_script())[1]
+
+
+def future_script():
+    """The script of a version 0.100, which adds a column to the table of messages."""
+    step = "IF installed < '{0,100}' THEN ALTER TABLE outbox._outgoing ADD future integer; END IF;\n"
+    assert source_script().count(END_OF_STEPS) == 1
+    return source_script().replace(f"'{present_version()}'", "'0.100'").replace(END_OF_STEPS, step + END_OF_STEPS)
+
+
+def run_present_script(source):
+    """The script gives way to the relay's follower, as it does to a producer."""
+    try:
+        source.sql(source_script())
+    except errors.LockNotAvailable:
+        return False
+    return True
+
+
+def schema_of(source):
+    """Definitions, owners, comments and rights. pg_dump lists grants in the order in which they were made, and may add a random key."""
+    lines = source.cluster.dump("--schema-only", dbname=source.dbname).splitlines()
+    return sorted(line for line in lines if not line.startswith("\\"))
+
+
+def test_the_script_has_the_version_of_the_extension(shared_cluster):
+    assert present_version() == shared_cluster.value("SELECT default_version FROM pg_available_extensions WHERE name = 'outbox'")
+
+
+@pytest.mark.majors
+@pytest.mark.parametrize("user", ["owner", "postgres"])
+def test_an_updated_source_is_the_same_as_a_new_one_whoever_updates_it(managed, old_script, unique, user):
+    old = Source(managed, unique, script=old_script)
+    with old.connect(user) as session:
+        session.execute(source_script())
+        assert session.execute("SELECT current_user::text, current_setting('role')").fetchone() == (user, "none")
+    assert old.value("SELECT version FROM outbox.backlog", user="app") == present_version()
+    assert schema_of(old) == schema_of(Source(managed, f"{unique}_new"))
+
+
+def test_an_old_source_goes_on_before_and_after_its_update_with_messages_waiting(managed, old_script, cluster, kafka, unique):
+    install_outbox(cluster, kafka)
+    topic = kafka.create_topic(unique, partitions=3)
+    source = Source(managed, unique, script=old_script).add_to(cluster)
+    first = source.value("SELECT outbox.enqueue(%s, 'x', dedup_key => 'k', publish_at => 'infinity')", [topic], user="app")
+    with Load(managed, topic, unique, writers=2) as load:
+        load.wait_for_more(20)
+        wait_source(cluster, "state = 'running' AND code IS NULL AND fetched > 0")
+        kafka.consume(topic, until=1)
+        cluster.sql("SELECT outbox.pause()")
+        load.wait_for_more(20)
+        source.sql(source_script())
+        assert source.value("SELECT waiting > 0 AND scheduled = 1 FROM outbox.backlog")
+        load.wait_for_more(20)
+        cluster.sql("SELECT outbox.resume()")
+    source.wait_empty()
+    check(load, kafka.read_all(topic))
+    assert source.value("SELECT outbox.enqueue(%s, 'x', dedup_key => 'k')", [topic], user="app") == first
+    assert "permission denied" not in cluster.log
+
+
+STORED_BY_0_4 = """
+CREATE TABLE plain (id integer PRIMARY KEY, v text, hash text);
+CREATE TABLE unseen (LIKE plain INCLUDING ALL); CREATE TABLE rekeyed (LIKE plain INCLUDING ALL);
+CREATE TABLE half (LIKE plain INCLUDING ALL);
+SELECT outbox.capture_schema('public', '{*.hash}'), outbox.capture('plain', condition => 'id % 2 = 1');
+INSERT INTO unseen VALUES (1); INSERT INTO rekeyed VALUES (1); INSERT INTO half SELECT generate_series(1, 1500);
+ALTER TABLE half ADD w integer DEFAULT 7; SELECT outbox.capture('half'), outbox.capture('rekeyed', format => 'debezium');
+"""
+
+
+@pytest.mark.soak
+def test_the_problems_and_the_interrupted_backfill_of_a_source_of_0_4_go_on(managed, unique):
+    source = Source(managed, unique, script=released_script("0.4"))
+    source.sql(STORED_BY_0_4)
+    with source.connect("owner", autocommit=True) as session:
+        session.execute("SELECT outbox._begin_backfill('half'); SELECT outbox._send_chunk('half', false); INSERT INTO plain VALUES (1)")
+        source.sql("ALTER TABLE unseen RENAME v TO w")
+        source.sql(source_script())
+        session.execute("SET jit = off")
+        problems = "SELECT name, remedy, split_part(message, ': ', 2) FROM outbox._capture_problems ORDER BY 1"
+        assert session.execute(problems).fetchall() == [
+            ("public.half", "backfill", "column w was added with a value"),
+            ("public.rekeyed", "repair_with_deletes", "the keys of its messages were changed"),
+            ("public.unseen", "backfill", "a column was renamed to w"),
+        ]
+        fits = "SELECT name, outbox._fits(source, definition) FROM outbox._captures ORDER BY 1"
+        assert [name for name, does in source.sql(fits) if not does] == ["public.unseen"]
+        session.execute("INSERT INTO plain VALUES (3, 'a', 'secret'); INSERT INTO unseen VALUES (2, 'b', 'secret'); DELETE FROM unseen")
+        session.execute("CALL outbox.backfill_schema('public')")
+    assert source.sql("SELECT source::text FROM outbox.captures WHERE problem IS NOT NULL") == [("rekeyed",)]
+    sent = dict(source.sql("SELECT topic, count(*) FROM outbox.messages WHERE payload NOT LIKE '%secret%' GROUP BY 1"))
+    assert (sent["public.half"], sent["public.plain"], sent["public.unseen"]) == (2 * 1500, 4, 2)
+    source.sql("ALTER TABLE plain ADD g text GENERATED ALWAYS AS (hash) STORED; SELECT outbox._look_at('plain')")
+    source.sql("ALTER TABLE plain RENAME g TO h; INSERT INTO plain VALUES (5, 'a', 'secret')")
+    assert source.sql("SELECT payload FROM outbox.messages WHERE payload LIKE '%secret%'") == []
+    source.sql("ALTER TABLE plain ADD w integer DEFAULT 7")
+    assert "column w was added" in source.value("SELECT problem FROM outbox.captures WHERE source = 'plain'::regclass")
+
+
+def test_an_update_that_alters_a_table_gives_way_to_a_producer_and_changes_nothing(managed, unique):
+    source = Source(managed, unique)
+    before = schema_of(source)
+    with source.connect() as producer:
+        producer.execute("SELECT outbox.enqueue('t', 'x')")
+        with pytest.raises(errors.LockNotAvailable):
+            source.sql(future_script())
+    assert schema_of(source) == before
+    source.sql(future_script() * 2)
+    assert source.sql("SELECT payload, future FROM outbox._outgoing") == [(b"x", None)]
+
+
+def test_an_older_script_changes_nothing_even_in_a_psql_that_goes_on_after_errors(managed, unique):
+    source = Source(managed, unique, script=future_script())
+    before = schema_of(source)
+    with pytest.raises(errors.ObjectNotInPrerequisiteState, match="has version 0.100"):
+        source.sql(source_script())
+    managed.run("psql", "-Xq", "-U", "owner", "-d", unique, "-f", "-", input=source_script())
+    assert schema_of(source) == before
+
+
+def test_a_released_script_fails_over_the_present_one(managed, old_script, unique):
+    source = Source(managed, unique)
+    with pytest.raises((errors.InvalidTableDefinition, errors.ObjectNotInPrerequisiteState)):
+        source.sql(old_script)
+
+
+def test_the_relay_says_that_a_source_is_newer_and_fetches_from_it(managed, shared_cluster, database, kafka, unique):
+    install_outbox(shared_cluster, kafka, database)
+    topic = kafka.create_topic(unique)
+    Source(managed, f"{unique}_same").add_to(shared_cluster, database).sql("SELECT outbox.enqueue(%s, 'x')", [topic])
+    Source(managed, unique, script=future_script()).add_to(shared_cluster, database).sql("SELECT outbox.enqueue(%s, 'x')", [topic])
+    kafka.consume(topic, until=2)
+    says = "code = 'newer_source' AND reason ~ 'version 0.100'"
+    wait_source(shared_cluster, f"state = 'running' AND CASE name WHEN '{unique}' THEN {says} ELSE code IS NULL END", database)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)  # the release may have to be compiled
+@pytest.mark.parametrize("version", released.to_compile(VERSIONS))
+def test_a_released_relay_serves_a_source_of_the_present_version(managed, kafka, unique, version):
+    topic = kafka.create_topic(unique, partitions=1)
+    source = Source(managed, unique)
+    source.sql("SELECT outbox.enqueue(%(t)s, 'now'), outbox.enqueue(%(t)s, 'due', publish_at => now())", {"t": topic}, user="app")
+    with released.installed(version) as pg_config, Cluster(pg_config=pg_config) as relay:
+        install_outbox(relay, kafka)
+        assert relay.value("SELECT extversion FROM pg_extension WHERE extname = 'outbox'") == version
+        source.add_to(relay).wait_backlog("waiting + dead + scheduled = 0")
+    assert sorted(record.value for record in kafka.read_all(topic)) == [b"due", b"now"]
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("version", released.since("0.5"))
+@pytest.mark.parametrize("first, second", [("script", "relay"), ("relay", "script")])
+def test_a_following_source_goes_on_whether_its_script_or_its_relay_is_updated_first(make_cluster, kafka, unique, version, first, second):
+    source = Source(make_cluster(WITHOUT_LIBRARY), script=released_script(version))
+    with released.installed(version) as pg_config, Cluster(QUICK, pg_config=pg_config) as relay:
+        stored = StoredBy05(relay, kafka, unique, source, held_rows=(10, 20))
+        for updated in (first, second):
+            if updated == "script":
+                wait_until(lambda: run_present_script(source), 120, "the source is updated")
+            else:
+                with_present_library(relay)
+                wait_updated(version, stored.original.relay, stored.copy)
+            stored.goes_on()
