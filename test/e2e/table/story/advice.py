@@ -2,6 +2,8 @@
 
 import re
 
+from harness import wait_until
+
 from . import person
 from .model import marks_in
 
@@ -52,6 +54,7 @@ def run(story, table, problem, statement):
     if call := re.search(r"Pass the result to (outbox\.set_schema\(.*\)) on the relay", problem.text):
         ((schema,),) = database.ask(statement)
         story.stage.publisher.run("SELECT " + call[1].replace(", schema,", f", $${schema}$$,"))
+        wait_until(lambda: problem not in story.stage.problems())  # The source hears of it at the relay's next look.
     if not table:
         return
     if "accept_differences" in statement:
