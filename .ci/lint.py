@@ -25,6 +25,7 @@ HOURS = 4
 SQL_COLUMNS = 120
 EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"  # for a clone without older commits
 FROM_PYPI = ("ruff==0.17.8", "mypy==2.5.0")  # Debian 12 has no ruff
+ACTIONLINT = "1.7.12"  # from conda-forge
 
 Changes = dict[str, list[tuple[int, int]]]  # for each file the first and the last line of each changed piece
 
@@ -35,7 +36,7 @@ def main() -> int:
     changes = changed_lines(base)
     print(f"---- {len(changes)} files with changed lines since {base[:12]}", flush=True)
     counts = {"passed": 0, "failed": 0, "skipped": 0}
-    for linter in (clang_format, includes, sql_width, shellcheck, ruff, mypy, clang_tidy):
+    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, ruff, mypy, clang_tidy):
         try:
             result = "passed" if linter(changes) else "failed"
             why = ""
@@ -142,6 +143,21 @@ def sql_width(changes: Changes) -> bool:
 
 def shellcheck(changes: Changes) -> bool:
     return run_and_filter(["shellcheck", "--format=gcc"], files_of({".sh", "sh", "bash"}, changes), changes)
+
+
+def actionlint(changes: Changes) -> bool:
+    """Checks a changed workflow as a whole, because a change on one line can break another."""
+    files = [file for file in files_of({".yml", ".yaml"}, changes) if file.startswith(".github/workflows/")]
+    if not files:
+        return True
+    return run_all([[shutil.which("actionlint") or fetch_actionlint(), *files]])
+
+
+def fetch_actionlint() -> str:
+    def install(folder: pathlib.Path) -> None:
+        cache.run("micromamba", "create", "-q", "-y", "-p", folder / "env", "-c", "conda-forge", f"actionlint={ACTIONLINT}")
+
+    return str(cache.cached(f"actionlint-{ACTIONLINT}", install) / "env/bin/actionlint")
 
 
 def ruff(changes: Changes) -> bool:
