@@ -70,7 +70,7 @@ memcheck:
 	@test/run memcheck
 
 bench:
-	@bench/run
+	@bench/run $(MEASURES)
 
 bench-peers:
 	@bench/run peers

@@ -6,7 +6,7 @@ import itertools
 import os
 
 import pytest
-from harness import SEED, Cluster, EmbeddedKafka, RealKafka, resources
+from harness import SEED, Cluster, EmbeddedKafka, RealKafka, figures, resources
 from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import FollowedAtSource
@@ -47,6 +47,14 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.xdist_group(item.module.__name__))
             item.add_marker("long")
     items.sort(key=lambda item: not (item.get_closest_marker("long") or item.get_closest_marker("slow")))
+
+
+@pytest.fixture(autouse=True)
+def report_figures(request):
+    yield
+    taken = figures.take()
+    request.node.user_properties += taken
+    assert not taken or request.node.get_closest_marker("timed"), "the benchmark finds a test that calls measured() by the marker `timed`"
 
 
 @pytest.fixture

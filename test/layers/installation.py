@@ -51,7 +51,7 @@ def _install_other(context: Context, version: str, librdkafka: str) -> Context:
         "PG_CONFIG": pg_config.strip(),
         "BUILD": f"build/postgresql-{version}",
         "OUTBOX_LIBRDKAFKA": str(folder / "server") if librdkafka else "",
-        # Valgrind is slow enough with optimised code, and the full sizes measure times.
+        # Valgrind and the full sizes are slow enough with optimised code.
         "OUTBOX_QUICK": "no" if version == "assert" or e2e.FULL else "yes",
     }
     return install(context.having(folder, **settings))

@@ -4,7 +4,7 @@ import contextlib
 import statistics
 
 import pytest
-from harness import assert_fast, install_outbox, processes, released, wait_until
+from harness import install_outbox, measured, processes, released, wait_until
 from harness.browser import Browser
 from harness.console import Console
 from harness.console_stage import Stage
@@ -55,6 +55,7 @@ def load(browser, url):
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topics(browser, cluster, kafka, closing):
     stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="warehouse.orders", role="ops")
     message_id = stage.dead_letter()
@@ -88,7 +89,7 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
         return document.documentElement.scrollHeight;
     })"""
     assert browser.evaluate(height) == 900
-    assert_fast(max(seconds.values()) < 1, str(seconds))
+    measured("seconds to load the slowest page", max(seconds.values()), below=1)
 
 
 @pytest.mark.soak

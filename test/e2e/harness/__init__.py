@@ -3,12 +3,13 @@
 from . import dumpers  # noqa: F401
 from .cluster import Cluster
 from .embedded_kafka import EmbeddedKafka
+from .figures import measured
 from .install import install_outbox
 from .processes import free_port, free_ports
 from .real_kafka import RealKafka
 from .records import Reader, Record, consume
 from .sizes import FULL, SEED, seeded, size
-from .waiting import assert_fast, limit, wait_until
+from .waiting import limit, wait_until
 
 __all__ = [
     "FULL",
@@ -18,12 +19,12 @@ __all__ = [
     "Reader",
     "RealKafka",
     "Record",
-    "assert_fast",
     "consume",
     "free_port",
     "free_ports",
     "install_outbox",
     "limit",
+    "measured",
     "seeded",
     "size",
     "wait_until",

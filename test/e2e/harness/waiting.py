@@ -1,16 +1,18 @@
 """Waiting is always polling for a condition, with a limit that ends a test which hangs.
 
-No result of `make test` depends on how fast the machine is. `make soak` has the machine to itself: there a limit is the time that
-something may take.
+No result of a test depends on how fast the machine is. Only the benchmark has the machine to itself. It sets OUTBOX_TIMED, and then a
+limit is the time that something may take.
 """
 
 import contextlib
 import contextvars
+import os
 import time
 
-from .sizes import FULL
+from .sizes import size
 
 HANGS_S = 120
+TIMED = "OUTBOX_TIMED" in os.environ
 
 # While a thread polls, its questions share their connections: a new session costs the server many times what a question does.
 kept_connections = contextvars.ContextVar("kept_connections", default=None)
@@ -18,12 +20,7 @@ kept_connections = contextvars.ContextVar("kept_connections", default=None)
 
 def limit(seconds):
     """How long to wait for what takes at most `seconds` on a quiet machine."""
-    return seconds if FULL else max(seconds, HANGS_S)
-
-
-def assert_fast(condition, found):
-    """For how long something took, and for moments that a busy machine misses: looked at in the full size only."""
-    assert condition or not FULL, found
+    return seconds if TIMED else max(seconds * size(1, 5), HANGS_S)
 
 
 def poll(predicate, seconds, interval=None):

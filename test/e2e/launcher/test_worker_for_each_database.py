@@ -271,6 +271,7 @@ def create_server(cluster, database, **options):
     cluster.sql(f"CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_kafka OPTIONS ({server_options(options)})", dbname=database)
 
 
+@pytest.mark.timed
 def test_a_foreign_server_created_changed_or_dropped_is_picked_up_at_once(server, embedded, make_embedded, unique):
     other = make_embedded()
     for broker in (embedded, other):
@@ -296,6 +297,7 @@ def test_a_foreign_server_created_changed_or_dropped_is_picked_up_at_once(server
     server.dropdb(unique)
 
 
+@pytest.mark.timed
 def test_a_renamed_server_or_wrapper_owner_counts_at_once(server, with_outbox):
     server.sql("ALTER SERVER kafka RENAME TO other", dbname=with_outbox)
     assert "kafka" in wait_state(server, with_outbox, "unconfigured")

@@ -4,7 +4,7 @@ import contextlib
 import subprocess
 
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 from harness.cluster import bindir
 from harness.load import assert_nothing_is_left, drain
 from harness.processes import server_user
@@ -65,6 +65,7 @@ def text(thirds):
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_disk_memory_latency_and_dead_tuples_do_not_grow_although_a_snapshot_is_old(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3, config={"message.timestamp.type": "LogAppendTime"})
     install_outbox(cluster, kafka)
@@ -83,7 +84,7 @@ def test_disk_memory_latency_and_dead_tuples_do_not_grow_although_a_snapshot_is_
         records = reader.read_all()
         reader.assert_nothing_more()
     assert_nothing_is_left(cluster)
-    assert ended - begun > SECONDS * 0.8, "a segment a second"
+    measured("segments a second", (ended - begun) / SECONDS, at_least=0.8)
     thirds, late = samples.thirds(), thirds_of_latency(latencies(records))
     print(f"{len(records)} messages in {ended - begun} segments, {len(samples.all)} samples; first / middle / last third:")
     print(text(thirds))
@@ -91,7 +92,7 @@ def test_disk_memory_latency_and_dead_tuples_do_not_grow_although_a_snapshot_is_
     assert {"memory of outbox worker, kB", "memory of outbox maintenance, kB", "memory of sessions, kB"} <= thirds.keys()
     assert thirds["dead tuples counted in _message_N"][1] > 0, "there are dead tuples to be seen"
     assert grown(thirds) == {}
-    assert grown(late, noise=NOISE) == {}
+    measured("percentiles of the latency that have grown", len(grown(late, noise=NOISE)), below=1)
 
 
 # ---- the look itself

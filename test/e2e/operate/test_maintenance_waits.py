@@ -6,7 +6,7 @@ import subprocess
 import time
 
 import pytest
-from harness import assert_fast, install_outbox, size, wait_until
+from harness import install_outbox, measured, size, wait_until
 from harness.background import LockWaits
 from harness.cluster import bindir
 from harness.load import Load, assert_nothing_is_left, check, drain
@@ -130,7 +130,7 @@ def assert_goes_on(cluster, load, segments):
     started = time.monotonic()
     drain(cluster)
     took = time.monotonic() - started
-    assert_fast(took < SOON_S, f"{took} s")
+    measured("seconds until all is published", took, below=SOON_S)
 
 
 def age(cluster, segment):
@@ -140,6 +140,7 @@ def age(cluster, segment):
 
 
 @pytest.mark.parametrize("holder", HOLDERS, ids=lambda holder: holder.__name__)
+@pytest.mark.timed
 def test_a_reader_of_all_segments_holds_up_drops_only_and_is_named(cluster, kafka, unique, holder):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -183,6 +184,7 @@ def test_maintenance_does_not_queue_for_an_expired_segment_that_is_locked(cluste
 
 
 @pytest.mark.parametrize("isolation", ["REPEATABLE READ", *size([], ["SERIALIZABLE"])])
+@pytest.mark.timed
 def test_an_old_snapshot_without_locks_holds_up_neither_rolls_nor_publishing_nor_drops(cluster, kafka, unique, isolation):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -216,6 +218,7 @@ def prepare(cluster, topic, gid):
         session.execute(f"PREPARE TRANSACTION '{gid}'")
 
 
+@pytest.mark.timed
 def test_an_orphaned_prepared_transaction_holds_up_its_own_segment_only_and_is_named(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)

@@ -4,7 +4,7 @@ import contextlib
 import re
 
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 from harness.background import InBackground
 from harness.load import Load, assert_nothing_is_left, check, drain
 from harness.segments import BUSY, configure, roll, states, tables, wait_dropped, wait_only_open
@@ -23,6 +23,7 @@ def assert_no_trouble(cluster):
     assert troubles == []
 
 
+@pytest.mark.timed
 def test_a_roll_every_second_under_16_writers_and_one_that_sleeps_loses_nothing_and_disturbs_nobody(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -46,11 +47,12 @@ def test_a_roll_every_second_under_16_writers_and_one_that_sleeps_loses_nothing_
     # the load was what it should be
     long = sum(seconds > 2 for seconds in load.seconds)
     print(f"{last} segments in {SECONDS} s, {load.counts}, {long} transactions of more than 2 s, {max(load.seconds):.1f} s")
-    assert last - asleep_in > SECONDS * 0.8, "a roll every second"
-    assert load.counts["committed"] > SECONDS * 5
-    assert load.counts["committed in two phases"] > SECONDS / 2
-    assert load.counts["savepoints rolled back"] > SECONDS / 2
-    assert long > SECONDS / 5
+    measured("rolls a second", (last - asleep_in) / SECONDS, at_least=0.8)
+    measured("long transactions a second", long / SECONDS, at_least=0.2)
+    assert last > asleep_in and long
+    for what, rate in {"committed": 5, "committed in two phases": 0.5, "savepoints rolled back": 0.5}.items():
+        assert load.counts[what], what
+        measured(f"{what}, a second", load.counts[what] / SECONDS, at_least=rate)
 
 
 # ---- hundreds of segments

@@ -1,18 +1,10 @@
-"""Nothing depends on vacuum, analyze or an operator: not how fast a poll is, and not that the disk is cleaned up."""
+"""Nothing depends on vacuum, analyze or an operator: not how many rows are read, and not that the disk is cleaned up."""
 
-import statistics
-import time
 
 import pytest
 from harness import install_outbox, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
-from harness.segments import Watch, configure, roll, states, wait_only_open, wait_opened, wait_states
-
-PUBLISHED = 3_000_000
-PENDING = 10
-SAMPLES = 1000
-POLL = 1.3
-LOOK_UP_MS = 3
+from harness.segments import Watch, configure, states, wait_only_open, wait_opened
 
 
 @pytest.fixture
@@ -36,94 +28,6 @@ def test_dead_letters_are_fetched_by_their_keys_although_the_statistics_know_one
     left_alone.restart()
     assert left_alone.sql("SELECT dead FROM outbox.failures") == [(100,)]
     assert 100 <= left_alone.value("SELECT idx_tup_fetch FROM pg_stat_all_tables WHERE relname = '_message_1'") < 2000
-
-
-# ---- how fast a poll is
-
-
-class Poll:
-    """A database with its own topic; what is done in it is timed."""
-
-    def __init__(self, cluster, kafka, name, published):
-        self.cluster, self.name = cluster, cluster.createdb_with_extension(name)
-        self.topic = kafka.create_topic(name, partitions=3)
-        install_outbox(cluster, kafka, name)
-        self.connection = cluster.connect(name, autocommit=True)
-        self.seconds = {"poll": [], "get_message": [], "restart": []}
-        self._enqueue(1)
-        self.drain()
-        for _ in range(published // 50_000):
-            self._enqueue(50_000)
-        self.drain()
-        self.first = self.connection.execute("SELECT message_id FROM outbox._message ORDER BY id LIMIT 1").fetchone()[0]
-
-    def _enqueue(self, count):
-        query = "SELECT count(outbox.enqueue(%s, lpad(i::text, 100, 'x'), (i %% 1000)::text)) FROM generate_series(1, %s) i"
-        self.connection.execute(query, [self.topic, count])
-
-    def drain(self):
-        assert self.connection.execute("SELECT outbox.drain('300 s')").fetchone()[0]
-
-    def poll(self):
-        """From the commit of ten messages to Kafka's acknowledgement of the last."""
-        self._enqueue(PENDING)
-        began = time.monotonic()
-        while self.connection.execute("SELECT pending FROM outbox.lanes").fetchone()[0] > 0:
-            assert time.monotonic() - began < 10
-        self.seconds["poll"].append(time.monotonic() - began)
-
-    def get_message(self):
-        began = time.monotonic()
-        (state,) = self.connection.execute("SELECT state FROM outbox.get_message(%s)", [self.first]).fetchone()
-        self.seconds["get_message"].append(time.monotonic() - began)
-        assert state == "published"
-        return self.seconds["get_message"][-1]
-
-    def restart(self):
-        """From the start of a worker, which knows nothing, to the acknowledgement of ten."""
-        old = self.cluster.wait_worker(self.name)
-        self._enqueue(PENDING)
-        self.cluster.sql("SELECT pg_terminate_backend(%s)", [old])
-        new = self.cluster.wait_worker(self.name, other_than=[old])
-        self.drain()
-        age = "SELECT extract(epoch FROM clock_timestamp() - backend_start)::float8 FROM pg_stat_activity WHERE pid = %s"
-        self.seconds["restart"].append(self.connection.execute(age, [new]).fetchone()[0])
-
-    def median_ms(self, what):
-        return 1000 * statistics.median(self.seconds[what])
-
-
-def measure(polls, what, times):
-    """In turns: the machine is the same for all."""
-    for poll in polls:
-        poll.seconds[what].clear()
-    for _ in range(times):
-        for poll in polls:
-            getattr(poll, what)()
-    medians = [poll.median_ms(what) for poll in polls]
-    print(f"{what}: {medians[1]:.2f} ms beside {PUBLISHED} published, {medians[0]:.2f} ms on an empty log")
-    return medians
-
-
-@pytest.mark.soak
-def test_a_poll_beside_millions_of_published_messages_is_as_fast_as_on_an_empty_log(left_alone, kafka, unique):
-    polls = [Poll(left_alone, kafka, f"{unique}_{n}", n) for n in (0, PUBLISHED)]
-    full = polls[1]
-    # the index by which a message is found gets its summaries a moment after the messages, and that takes a core
-    wait_until(lambda: full.get_message() < 0.02, 60, "found in milliseconds")
-    empty_ms, full_ms = measure(polls, "poll", SAMPLES)
-    assert full_ms < POLL * empty_ms, "a poll"
-    empty_ms, full_ms = measure(polls, "restart", 20)
-    assert full_ms < POLL * empty_ms + 20, "a restart"
-    empty_ms, full_ms = measure(polls, "get_message", SAMPLES)
-    assert full_ms < 3 * empty_ms + LOOK_UP_MS, "get_message()"
-    never = "SELECT bool_and(reltuples = -1) FROM pg_class WHERE relname ~ '^_(message|progress)_1$'"
-    assert left_alone.value(never, dbname=full.name), "never analyzed"
-    for poll in polls:
-        roll(left_alone, poll.name)
-        wait_states(left_alone, lambda s: s[1] == "archived", 60, "archived", poll.name)
-    empty_ms, full_ms = measure(polls, "get_message", SAMPLES)
-    assert full_ms < 3 * empty_ms + LOOK_UP_MS, "get_message()"
 
 
 # ---- what is cleaned up

@@ -7,7 +7,7 @@ import time
 import confluent_kafka
 import pytest
 from confluent_kafka.admin import NewTopic
-from harness import assert_fast, limit, size, wait_until
+from harness import limit, measured, size, wait_until
 from harness.subscriber import ARGUMENTS, Subscriber, produce
 
 NOTES = "SELECT sum(calls) FROM pg_stat_user_functions WHERE funcname = '_note_offsets'"
@@ -48,6 +48,7 @@ class Many(Subscriber):
         return self.cluster.value('SELECT extract(epoch FROM max(at - "timestamp")) FROM got')
 
 
+@pytest.mark.timed
 def test_subscriptions_that_keep_up_share_a_client_and_rest(cluster, kafka, unique):
     cluster.configure(track_functions="pl")
     cluster.reload()
@@ -58,7 +59,7 @@ def test_subscriptions_that_keep_up_share_a_client_and_rest(cluster, kafka, uniq
     wait_until(lambda: time.monotonic() - seen.setdefault(cluster.value(NOTES), time.monotonic()) > 2.5, 30)
     assert cluster.sql("SELECT DISTINCT state, lag, rate, consumed FROM outbox.subscriptions") == [("running", 0, 0, 1)]
     slowest = many.slowest_of(many.topics[::3])
-    assert_fast(slowest < 0.1, slowest)
+    measured("seconds for the slowest record", slowest, below=0.1)
     assert many.of_process("VmHWM") < 200_000
 
 

@@ -6,7 +6,7 @@ import pathlib
 import time
 
 import pytest
-from harness import assert_fast, install_outbox, seeded, size, wait_until
+from harness import install_outbox, measured, seeded, size, wait_until
 from harness.load import Load, check
 from harness.source import WITHOUT_LIBRARY, Source, wait_source
 
@@ -68,6 +68,7 @@ def threads_for_broker(pid, broker):
     return found
 
 
+@pytest.mark.timed
 def test_a_lost_lease_ends_the_producers_that_have_its_messages_together_and_no_other(source, make_cluster, make_embedded):
     relay = make_cluster({"outbox.source_timeout": "2s", "outbox.check_after_crash": "off"})
     bystander, hanging, names = make_embedded(brokers=2), make_embedded(), ("a", "b", "c", "d")
@@ -92,7 +93,7 @@ def test_a_lost_lease_ends_the_producers_that_have_its_messages_together_and_no_
     wait_until(lambda: relay.value("SELECT count(*) = 0 FROM outbox.messages WHERE state = 'pending'"))
     took = time.monotonic() - lost_at
     assert of_bystander & threads_for_broker(worker, 2)
-    assert_fast(took < 2 + 2, f"{took} s for the rest of the lease and the grace")
+    measured("seconds for the rest of the lease and the grace", took, below=2 + 2)
     print(f"withdrawn after {took:.1f} s")
 
     hanging.delay(0)

@@ -7,7 +7,7 @@ import time
 
 import confluent_kafka
 import pytest
-from harness import Cluster, assert_fast, install_outbox, size, wait_until
+from harness import Cluster, install_outbox, measured, size, wait_until
 from harness.distant_kafka import DistantKafka
 from harness.subscriber import ARGUMENTS, Subscriber, produce
 
@@ -54,6 +54,7 @@ def test_a_large_batch_for_fifty_subscriptions_that_are_up_to_date_keeps_to_the_
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_long_run_of_aborted_records_is_passed_quickly(subscriber, kafka):
     options = {"bootstrap.servers": kafka.bootstrap, "transactional.id": subscriber.topic, "batch.num.messages": 1}
     producer = confluent_kafka.Producer(options)
@@ -67,7 +68,7 @@ def test_a_long_run_of_aborted_records_is_passed_quickly(subscriber, kafka):
     began = time.monotonic()
     subscriber.subscribe()
     subscriber.wait_got("a")
-    assert_fast(time.monotonic() - began < 5, time.monotonic() - began)
+    measured("seconds to pass them", time.monotonic() - began, below=5)
 
 
 @pytest.mark.soak
@@ -84,6 +85,7 @@ def test_records_that_compress_a_thousandfold_in_200_partitions_keep_to_the_budg
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_it_catches_up_over_a_link_of_20_mbit(cluster, kafka, unique, closing):
     topic = kafka.create_topic(unique, partitions=48)
     for partition in range(48):

@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 from harness.background import InBackground
 from harness.load import assert_nothing_is_left, drain
 from harness.processes import rss_anon_kb
@@ -75,6 +75,7 @@ def check(kafka, topic, rounds):
     assert count == MESSAGES * rounds
 
 
+@pytest.mark.timed
 def test_a_backlog_over_20_segments_drains_as_fast_as_in_one_with_bounded_memory(make_cluster, kafka, unique):
     cluster = make_cluster({"max_wal_size": "4GB", "shared_buffers": "256MB"})
     topic = kafka.create_topic(unique, partitions=PARTITIONS)
@@ -89,7 +90,7 @@ def test_a_backlog_over_20_segments_drains_as_fast_as_in_one_with_bounded_memory
         print(f"{MESSAGES} messages over {segments} segments: {rates[segments]:,.0f}/s; MB at most: {peaks[segments]}")
     wait_only_open(cluster, timeout=120)
     assert_nothing_is_left(cluster)
-    assert rates[SEGMENTS] > 0.75 * rates[1], rates
+    measured("rate over many segments / in one", rates[SEGMENTS] / rates[1], at_least=0.75)
     for name, mb in peaks[SEGMENTS].items():
         assert mb < MEMORY_MB, peaks
         assert mb < 1.25 * peaks[1][name] + 16, peaks

@@ -5,7 +5,7 @@ import pathlib
 import re
 
 import pytest
-from harness import assert_fast, install_outbox, size, wait_until
+from harness import install_outbox, measured, size, wait_until
 from harness.load import assert_nothing_is_left, drain
 
 COUNT = size(100_000, 1_000_000)
@@ -46,6 +46,7 @@ def numbers(records):
 
 
 @pytest.mark.long
+@pytest.mark.timed
 def test_a_big_transaction_is_resumed_where_the_terminated_worker_left_it(cluster, kafka, topic):
     install_outbox(cluster, kafka)
     cluster.sql("SELECT outbox.enqueue(%s, '', '-1')", [kafka.create_topic(topic + "_first", partitions=1)])
@@ -56,7 +57,7 @@ def test_a_big_transaction_is_resumed_where_the_terminated_worker_left_it(cluste
         commit_big(cluster, topic, COUNT)
         acknowledged = wait_published(c, COUNT // 2)
         assert c.execute("SELECT pg_terminate_backend(%s)", [pid]).fetchone()[0]
-        assert_fast(acknowledged < COUNT * 0.9, f"{acknowledged} were sent already")
+        measured("messages sent before the worker ends", acknowledged, below=COUNT * 0.9)
     cluster.wait_worker(other_than=[pid])
     drain(cluster)
     found = numbers(kafka.read_all(topic))
@@ -115,6 +116,7 @@ def test_a_big_transaction_leaves_no_more_memory_in_use_than_a_smaller_one(clust
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_message_of_another_topic_committed_meanwhile_arrives_right_after_a_big_transaction(cluster, kafka, topic):
     other = kafka.create_topic(topic + "_other", partitions=1, config={"message.timestamp.type": "LogAppendTime"})
     install_outbox(cluster, kafka)
@@ -125,7 +127,7 @@ def test_a_message_of_another_topic_committed_meanwhile_arrives_right_after_a_bi
         commit_big(cluster, topic, COUNT)
         acknowledged = wait_published(c, COUNT // 10)
         c.execute("SELECT outbox.enqueue(%s, 'meanwhile')", [other])
-        assert_fast(c.execute(PUBLISHED).fetchone()[0] < COUNT * 0.9, "the big one was sent already")
+        measured("messages sent before the other one", c.execute(PUBLISHED).fetchone()[0], below=COUNT * 0.9)
     drain(cluster)
     others = {r.value: r.timestamp for r in kafka.read_all(other)}
     big = sorted(r.timestamp for r in kafka.read_all(topic))
@@ -136,5 +138,5 @@ def test_a_message_of_another_topic_committed_meanwhile_arrives_right_after_a_bi
         f" it arrived {later_ms} ms after the last and before {behind} of them"
     )
     assert behind < COUNT / 4  # what librdkafka still had in the queues of other partitions
-    assert_fast(later_ms < max(1000, (big[-1] - big[0]) / 4), f"{later_ms} ms after it")
+    measured("milliseconds after the big transaction", later_ms, below=max(1000, (big[-1] - big[0]) / 4))
     assert_nothing_is_left(cluster)

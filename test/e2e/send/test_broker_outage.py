@@ -7,7 +7,7 @@ import time
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, seeded, size, wait_until
+from harness import install_outbox, measured, seeded, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
 
 SAMPLE = """
@@ -57,8 +57,8 @@ class Samples:
         """busy: the share of the samples in which the worker may have been met in a transaction."""
         assert self.error is None, self.error
         assert len(self.all) > 50, "the worker was hardly seen"
-        assert_fast(self.longest < 2, f"a transaction of {self.longest} s")
-        assert_fast(sum(self.all) / len(self.all) < busy, f"in a transaction in {sum(self.all)} of {len(self.all)} samples")
+        measured("seconds of the longest transaction", self.longest, below=2)
+        measured("share of the samples in a transaction", sum(self.all) / len(self.all), below=busy)
 
     def wait_without_transaction(self, number):
         """Until the worker was seen so many times, and 50 times running without a transaction."""
@@ -82,7 +82,7 @@ def wait_recovered(cluster, seconds):
     started = time.monotonic()
     drain(cluster, seconds=60)
     took = time.monotonic() - started
-    assert_fast(took < seconds, f"{took} s until the backlog was published")
+    measured("seconds until the backlog is published", took, below=seconds)
     wait_until(lambda: worker_state(cluster)[0] in ("idle", "running"), 5, lambda: f"fine again: {worker_state(cluster)}")
 
 
@@ -101,6 +101,7 @@ def topic(own_kafka):
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_broker_that_is_down_at_the_start_holds_back_messages_and_no_transaction(cluster, own_kafka, topic):
     own_kafka.stop()
     install_outbox(cluster, own_kafka)
@@ -124,6 +125,7 @@ def test_a_broker_that_is_down_at_the_start_holds_back_messages_and_no_transacti
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_broker_that_is_killed_under_load_loses_nothing_and_keeps_the_order(cluster, own_kafka, topic):
     install_outbox(cluster, own_kafka)
     rng = seeded("broker kills")
@@ -144,6 +146,7 @@ def test_a_broker_that_is_killed_under_load_loses_nothing_and_keeps_the_order(cl
     assert_nothing_is_left(cluster)
 
 
+@pytest.mark.timed
 def test_a_broker_that_hangs_holds_back_messages_and_no_transaction(cluster, own_kafka, topic):
     install_outbox(cluster, own_kafka)
     with Load(cluster, topic) as load:
@@ -211,6 +214,7 @@ def assert_every_message_is_counted_once(cluster, kafka, load):
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_fast_shutdown_takes_less_than_5_s_while_the_broker_is_away(cluster, own_kafka, topic):
     install_outbox(cluster, own_kafka)
     loads = []

@@ -7,7 +7,7 @@ import time
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, limit, seeded, size, wait_until
+from harness import install_outbox, limit, measured, seeded, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
 
 
@@ -64,7 +64,7 @@ def plan(rng, count):
     return kinds
 
 
-def assert_repeats_are_recent(records, kills):
+def measure_old_repeats(records, kills):
     """What is repeated was first appended shortly before a kill; nothing begins again further back.
 
     3 s: PostgreSQL loses up to 0.6 s of asynchronous commits, a slow machine adds to that.
@@ -76,10 +76,11 @@ def assert_repeats_are_recent(records, kills):
         else:
             first[record.id] = record.timestamp / 1000
     old = [first[i] for i in repeats if not any(kill - 3 < first[i] < kill + 2 for kill in kills)]
-    assert_fast(not old, f"{len(old)} repeats were first sent long before a kill: {sorted(old)[:5]}, kills: {kills}")
+    measured("repeats that were first sent long before a kill", len(old), below=1)
 
 
 @pytest.mark.long
+@pytest.mark.timed
 def test_nothing_is_missing_after_kills_at_random_points_under_load(cluster, own_kafka):
     topic = own_kafka.create_topic("t", partitions=3, config={"message.timestamp.type": "LogAppendTime"})
     install_outbox(cluster, own_kafka)
@@ -96,12 +97,13 @@ def test_nothing_is_missing_after_kills_at_random_points_under_load(cluster, own
         records = reader.read_all()
         repeated = check(load, records, repeats=True)
         reader.assert_nothing_more()
-    assert_repeats_are_recent(records, kills)
+    measure_old_repeats(records, kills)
     assert_nothing_is_left(cluster)
     print(load.counts, len(records), "records, repeated:", repeated)
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_worker_that_is_terminated_again_and_again_is_back_within_5_s(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -118,6 +120,7 @@ def test_a_worker_that_is_terminated_again_and_again_is_back_within_5_s(cluster,
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_big_window_goes_on_where_it_was_left_when_the_worker_died_in_it(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka, options={"batch.num.messages": 50})  # slow enough to be met halfway
@@ -135,7 +138,7 @@ def test_a_big_window_goes_on_where_it_was_left_when_the_worker_died_in_it(clust
         for kill in (terminate_worker, kill_worker, stop_immediately, terminate_worker):
             before = published()
             wait_until(lambda before=before: published() > min(before + 100, count - 1), 60, "more is published", interval=0.002)
-            assert_fast(published() < count, "the worker is done already")
+            measured("messages sent before the kill", published(), below=count)
             kill(cluster, kafka)
             # counted again soon, not only when all is sent
             wait_until(lambda: cluster.value("SELECT pending FROM outbox.lanes") is not None, 10, "pending is counted")

@@ -7,7 +7,7 @@ import threading
 import time
 
 import pytest
-from harness import assert_fast, install_outbox, limit, size, wait_until
+from harness import install_outbox, limit, measured, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
 from harness.processes import send
 from harness.segments import configure, describe, states, wait_states
@@ -149,13 +149,14 @@ def latencies(connection, topic, lane, key, going_on):
         began = time.monotonic()
         enqueue(connection, topic, "light", key)
         while connection.execute(PENDING, [lane]).fetchone()[0] != 0:
-            assert time.monotonic() - began < 60, "published within a minute"
+            assert time.monotonic() - began < limit(60), "it is not published"
         found.append(time.monotonic() - began)
     return found
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("workers", size([1], [1, 2]))
+@pytest.mark.timed
 def test_a_rush_in_one_lane_does_not_slow_another(cluster, kafka, unique, workers):
     topic = kafka.create_topic(unique, partitions=6)
     configure(cluster, workers_per_database=workers)
@@ -181,8 +182,8 @@ def test_a_rush_in_one_lane_does_not_slow_another(cluster, kafka, unique, worker
     assert published(kafka, topic) == MANY + len(before) + len(beside) + 40
     # in the lane of the rush a message waits for half of it, or for all
     assert len(beside) > 2, "others were published meanwhile"
-    assert_fast(statistics.median(beside) < rush / 40, "the median")
-    assert_fast(max(beside) < rush / 8, "the longest")
+    measured("median seconds beside the rush", statistics.median(beside), below=rush / 40)
+    measured("most seconds beside the rush", max(beside), below=rush / 8)
     assert_nothing_is_left(cluster)
 
 
@@ -198,6 +199,7 @@ def assert_all_lanes_publish(cluster, topic, keys, within_s):
             assert c.execute("SELECT outbox.wait_published(%s, %s)", [message_id, left]).fetchone()[0], describe_lanes(cluster)
 
 
+@pytest.mark.timed
 def test_a_worker_that_dies_hands_its_lanes_on_within_five_seconds(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     configure(cluster, workers_per_database=2)

@@ -5,7 +5,7 @@ import contextlib
 import time
 
 import pytest
-from harness import assert_fast, install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 from harness.load import assert_nothing_is_left, drain
 
 
@@ -192,6 +192,7 @@ def test_pending_is_never_0_while_a_commit_is_unpublished(shared_cluster, databa
 
 
 @pytest.mark.parametrize("stop_mode", ["fast", "immediate"])
+@pytest.mark.timed
 def test_a_prepared_transaction_outlives_a_restart(cluster, kafka, topic, reader, stop_mode):
     install_outbox(cluster, kafka)
     commit(cluster, topic, ["before"])
@@ -222,7 +223,7 @@ def test_a_prepared_transaction_outlives_a_restart(cluster, kafka, topic, reader
     reader.read(until=sent + 2, timeout=30)
     took = time.monotonic() - started
     assert values(reader.records)[sent:] == ["kept 1", "kept 2"]
-    assert_fast(took < 1, f"{took} s after COMMIT PREPARED")
+    measured("seconds after COMMIT PREPARED", took, below=1)
     drain(cluster)
     reader.assert_nothing_more()
     assert_nothing_is_left(cluster)

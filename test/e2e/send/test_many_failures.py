@@ -1,7 +1,7 @@
 """Failures by the ten thousands: what one costs does not grow with how many there are."""
 
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 
 pytestmark = pytest.mark.soak
 
@@ -24,6 +24,7 @@ def embedded(make_embedded):
 
 
 # Looked for key by key among all that the topic has, they took more than a minute.
+@pytest.mark.timed
 def test_as_many_dead_letters_as_keys_that_block_them_are_made_in_seconds(cluster, embedded):
     install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.set_topic('bad', attempts => 1, order_on_failure => 'block_key')")
@@ -37,6 +38,7 @@ def test_as_many_dead_letters_as_keys_that_block_them_are_made_in_seconds(cluste
 
 
 # An archived segment has no index of single messages.
+@pytest.mark.timed
 def test_what_is_parked_of_an_archived_segment_goes_out_in_seconds(cluster, embedded):
     install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.set_topic('bad', attempts => 100000, backoff => '200 ms', backoff_cap => '1 s')")
@@ -52,6 +54,7 @@ def test_what_is_parked_of_an_archived_segment_goes_out_in_seconds(cluster, embe
 
 # As much of it as is read ahead. A new topic may wait for the lookups of the missing ones.
 @pytest.mark.parametrize("topics", [1, 100, 3000, 10_000])
+@pytest.mark.timed
 def test_a_good_message_behind_nothing_but_poison_arrives_in_seconds(topics, cluster, kafka, unique):
     install_outbox(cluster, kafka)
     good = kafka.create_topic(unique, partitions=1, config={"message.timestamp.type": "LogAppendTime"})
@@ -65,8 +68,7 @@ def test_a_good_message_behind_nothing_but_poison_arrives_in_seconds(topics, clu
         (committed,) = c.execute("SELECT clock_timestamp()").fetchone()
     (record,) = kafka.consume(good, until=1, timeout=30)
     took = record.timestamp / 1000 - committed.timestamp()
-    print(f"it arrived after {took:.3f} s")
-    assert took < 2 + topics / 500, f"{took} s"
+    measured("seconds until it arrives", took, below=2 + topics / 500)
     wait_until(lambda: count(cluster, "parked_messages") == number, 60)
     tried = "SELECT count(*) FROM outbox._held_topic WHERE attempts > 0 AND reason LIKE '%not created yet%'"
     wait_until(lambda: cluster.value(tried) == topics, 10 + topics / 200, lambda: cluster.value(tried))

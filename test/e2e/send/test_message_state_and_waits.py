@@ -6,7 +6,7 @@ import time
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, seeded, size, wait_until
+from harness import install_outbox, measured, seeded, size, wait_until
 
 
 @pytest.fixture
@@ -68,21 +68,6 @@ def test_pending_counts_exactly_while_paused_and_falls_to_zero_with_the_last_ack
     assert value(c, "SELECT outbox.drain('2 min')")
     # drain() returns when the worker has written the acknowledgements down, so the counter was there before
     assert c.execute("SELECT pending, oldest_pending_age FROM outbox.lanes").fetchone() == (0, None)
-
-
-@pytest.mark.soak
-def test_pending_falls_to_zero_within_50_ms_of_the_last_acknowledgement(outbox, kafka):
-    """The consumer's clock starts later than the acknowledgement and sees no earlier than the broker; the best of some counts."""
-    c, topic = outbox
-    delays = []
-    with kafka.reader(topic) as reader:
-        for n in range(20):
-            c.execute("SELECT outbox.enqueue(%s, 'x')", [topic])
-            reader.read(until=n + 2)
-            seen = time.monotonic()
-            wait_until(lambda: value(c, PENDING) == 0, 5, interval=0.001)
-            delays.append(time.monotonic() - seen)
-    assert sorted(delays)[len(delays) // 2] < 0.05, delays
 
 
 def test_pending_is_null_until_counted_after_a_start_and_right_then(cluster, kafka, unique):
@@ -262,6 +247,7 @@ def test_drain_waits_for_what_was_committed_before_it_and_for_nothing_later(shar
 # ---- volume
 
 
+@pytest.mark.timed
 def test_a_large_transaction_does_not_hold_up_another_topic(shared_cluster, database, outbox, kafka):
     """The other topic's message commits later; what commits while a large window is being read is not forgotten either."""
     c, topic = outbox
@@ -282,8 +268,8 @@ def test_a_large_transaction_does_not_hold_up_another_topic(shared_cluster, data
     records = kafka.consume(other, until=2 + len(sent))
     assert [r.id for r in records] == [str(i) for i in (before, *sent, last)]
     assert len(kafka.read_all(topic)) == count + 1
-    assert_fast(sent, "something was committed while the large transaction was being published")
-    assert_fast(elapsed < 60, elapsed)
+    measured("commits while the large transaction is published", len(sent), at_least=1)
+    measured("seconds until the last one is published", elapsed, below=60)
 
 
 @pytest.mark.soak

@@ -237,6 +237,7 @@ def published_within(c, topic, seconds):
     return c.execute("SELECT outbox.wait_published(%s, make_interval(secs => %s))", [sent, limit(seconds)]).fetchone()[0]
 
 
+@pytest.mark.timed
 def test_an_operator_who_is_not_ready_yet_does_not_hold_up_the_lane_when_the_topic_works(cluster, kafka, unique):
     missing, good = f"{unique}.missing", kafka.create_topic(unique)
     install_outbox(cluster, kafka)
@@ -255,6 +256,7 @@ def test_an_operator_who_is_not_ready_yet_does_not_hold_up_the_lane_when_the_top
     assert_in_order(kafka.read_all(missing), 100)
 
 
+@pytest.mark.timed
 def test_a_segment_with_large_parked_messages_goes_without_holding_up_the_lane(cluster, kafka, unique):
     missing, good = f"{unique}.missing", kafka.create_topic(unique)
     install_outbox(cluster, kafka)

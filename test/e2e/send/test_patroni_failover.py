@@ -6,7 +6,7 @@ import signal
 import statistics
 
 import pytest
-from harness import assert_fast, install_outbox, processes, size, wait_until
+from harness import install_outbox, measured, processes, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
 from harness.patroni import Patroni
 
@@ -83,11 +83,12 @@ def topic(kafka, unique, monkeypatch):
     return kafka.create_topic(unique, partitions=3, config={"message.timestamp.type": "LogAppendTime"})
 
 
+@pytest.mark.timed
 def test_switchovers_and_killed_primaries_leave_each_message_once_and_with_its_row(closing, kafka, topic):
     patroni = closing(Patroni())
     first = fail_over(patroni, kafka, topic, size(WAYS[:3], WAYS * 2))
     assert any(node.rewinds for node in patroni.nodes), "no old primary was rewound"
-    assert_fast(max(first) < 10, first)
+    measured("most seconds from a promotion to the first record", max(first), below=10)
 
 
 def test_in_strict_mode_publishing_goes_on_when_the_old_primary_is_back_as_a_standby(closing, kafka, topic):

@@ -245,6 +245,7 @@ def test_messages_of_an_unknown_topic_do_not_hold_up_other_topics(shared_cluster
     assert {r["error_code"] for r in rows} == {UNKNOWN_TOPIC} and dead_letters(shared_cluster, database) == []
 
 
+@pytest.mark.timed
 def test_a_topic_works_soon_after_it_was_created(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     lost = enqueue_one(shared_cluster, database, unique, "too early")

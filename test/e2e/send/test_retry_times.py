@@ -1,7 +1,7 @@
 """When a held topic is tried next: next_attempt_at as an operator or a clock that was set has left it."""
 
 import pytest
-from harness import assert_fast, install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 from harness.sizes import size
 
 CAP_S = 300
@@ -114,6 +114,7 @@ def test_a_time_within_the_cap_is_waited_for(shared_cluster, database, missing):
     assert shared_cluster.value(query, [set_at], dbname=database) > 1.9
 
 
+@pytest.mark.timed
 def test_later_back_offs_are_neither_zero_nor_endless(shared_cluster, database, missing):
     """Set to and fro all the time, and left alone in between."""
     park(shared_cluster, database, missing, backoff="200 ms", backoff_cap="1 s")
@@ -131,7 +132,7 @@ def test_later_back_offs_are_neither_zero_nor_endless(shared_cluster, database, 
     shared_cluster.sql(measure, [seconds], dbname=database)
     wait_tried(shared_cluster, database, missing, begin, cap_s=1)
     tried = held(shared_cluster, database, missing)[0] - begin
-    assert_fast(seconds / 1.5 <= tried, f"{tried} attempts in {seconds} s")
+    measured(f"attempts in {seconds} s", tried, at_least=seconds / 1.5)
     assert tried <= seconds * 8, f"{tried} attempts in {seconds} s, of 2 a second at most"
 
 

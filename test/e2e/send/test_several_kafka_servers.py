@@ -8,7 +8,7 @@ import time
 
 import psycopg
 import pytest
-from harness import free_port, install_outbox, wait_until
+from harness import free_port, install_outbox, measured, wait_until
 
 
 def add_server(cluster, kafka, name="second"):
@@ -105,6 +105,7 @@ def test_messages_go_out_while_another_cluster_is_away(cluster, make_embedded, o
 
 @pytest.mark.soak
 @pytest.mark.parametrize("outage", OUTAGES)
+@pytest.mark.timed
 def test_one_cluster_that_is_away_does_not_delay_the_other(cluster, make_embedded, outage):
     _, away = two_servers(cluster, make_embedded, "here", "away", partitions=4)
     for topic in ("here", "away"):
@@ -138,7 +139,7 @@ def test_one_cluster_that_is_away_does_not_delay_the_other(cluster, make_embedde
         rates.append(round_of_each())
     print("messages/s with both, with one away:", *(f"{normal:,.0f} {without:,.0f};" for normal, without in rates))
     print("one away / both: {:.2f}, at most {:.2f}".format(*slower()))
-    assert slower()[1] >= 0.9, slower()
+    measured("rate with one away / with both, plus two standard errors", slower()[1], at_least=0.9)
 
     with away.reader("away") as reader:
         records = reader.read(until=waiting)

@@ -1,7 +1,7 @@
 """What vacuum does to the message log while messages wait in it: places are reused, tables rewritten; every message arrives once."""
 
 import pytest
-from harness import RealKafka, assert_fast, install_outbox, size, wait_until
+from harness import RealKafka, install_outbox, measured, size, wait_until
 from harness.load import assert_nothing_is_left, drain
 
 pytestmark = pytest.mark.slow
@@ -115,7 +115,7 @@ def stop_in_the_middle(cluster, kafka, connection):
 
     wait_until(silent, 10, "no more reports come")
     published, pending = reports[-1]
-    assert_fast(published + READ_AHEAD < COUNT and pending > READ_AHEAD, f"{published} were sent already")
+    measured("messages left when the worker stops", min(COUNT - published, pending), at_least=READ_AHEAD + 1)
     return published
 
 
@@ -141,6 +141,7 @@ STATEMENTS = ["VACUUM outbox._message_1", "VACUUM FULL outbox._message_1"]
 
 
 @pytest.mark.parametrize("statement", size(STATEMENTS[1:], [*STATEMENTS, "CLUSTER outbox._message_1 USING _message_1_window"]))
+@pytest.mark.timed
 def test_a_segment_vacuumed_in_the_middle_of_its_window_loses_and_repeats_nothing(cluster, setup, kafka, topic, statement):
     c = setup
     with c.transaction():

@@ -5,7 +5,7 @@ import re
 import time
 
 import pytest
-from harness import assert_fast, install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 
 
 def seconds_until(cluster, pending, limit):
@@ -28,6 +28,7 @@ def wait_for_lock(cluster):
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_a_commit_during_a_lock_wait_of_the_worker_is_read_when_the_wait_is_over(cluster, embedded):
     topic = started(cluster, embedded)
     # else the timer of the worker's lock_timeout, a second after the wait began, would wake it
@@ -40,9 +41,10 @@ def test_a_commit_during_a_lock_wait_of_the_worker_is_read_when_the_wait_is_over
         cluster.sql("SELECT outbox.enqueue(%s, 'its latch is lost')", [topic])
         locker.rollback()
     took = seconds_until(cluster, 0, 10)
-    assert took < 0.6, f"{took} s"  # without: a second after the wait began
+    measured("seconds until it is published", took, below=0.6)  # A lost wake-up would take a second.
 
 
+@pytest.mark.timed
 def test_an_error_is_tried_again_when_its_pause_is_over(cluster, embedded):
     topic = started(cluster, embedded)
     with cluster.connect() as locker, cluster.connect(autocommit=True) as writer:
@@ -53,7 +55,7 @@ def test_an_error_is_tried_again_when_its_pause_is_over(cluster, embedded):
         wait_until(lambda: "lock timeout" in cluster.log, 20, "the worker gives the lock up")
         locker.rollback()
     took = seconds_until(cluster, 0, 30)
-    assert_fast(took < 3, f"{took} s")
+    measured("seconds until it is published", took, below=3)
 
 
 def test_looks_that_find_nothing_do_not_hold_up_a_message_while_a_missing_topic_is_looked_up(cluster, kafka, unique):

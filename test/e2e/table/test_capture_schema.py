@@ -6,7 +6,7 @@ import time
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, seeded, size, wait_until
+from harness import install_outbox, measured, seeded, size, wait_until
 from harness.background import InBackground
 
 BACKFILLED = "SELECT array_agg(source::text ORDER BY source::text) FROM outbox.captures WHERE backfill_finished_at IS NOT NULL"
@@ -79,6 +79,7 @@ def test_a_backfill_of_a_schema_goes_on_after_a_cancel(shared_cluster, database,
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_hundreds_of_tables_are_captured_and_mirrored_beside_traffic(cluster, kafka, unique):
     names = [f"t{n}" for n in range(size(20, 500))]
     copy = cluster.createdb("copy")
@@ -108,7 +109,7 @@ def test_hundreds_of_tables_are_captured_and_mirrored_beside_traffic(cluster, ka
         wait_until(lambda: session.execute(call, [f"{unique}."]).fetchone()[0])
         session.execute("CALL outbox.backfill_schema('public')")
     print(f"the longest write took {max(waits):.2f} s")
-    assert_fast(max(waits) < 3, f"a write took {max(waits)} s")
+    measured("seconds of the slowest write", max(waits), below=3)
     assert cluster.value("SELECT outbox.drain('2 min')")
     cluster.sql("SELECT outbox.mirror_schema('public', topic_prefix => %s)", [f"{unique}."], dbname=copy)
     rows = " UNION ALL ".join(f"SELECT '{name}', id, n FROM {name}" for name in names) + " ORDER BY 1, 2"

@@ -6,7 +6,7 @@ import time
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, wait_until
+from harness import install_outbox, measured, wait_until
 from harness.source import WITHOUT_LIBRARY
 from harness.wagtail import DATABASE, DEPLOYS, SECRET, Wagtail
 from harness.waiting import poll
@@ -94,7 +94,7 @@ def assert_catches_up(site, copy, what):
         wait_until(equal, limit, report)
         took = time.monotonic() - began
         print(f"{what}: equal after {took:.1f} s")
-        assert_fast(took <= limit, f"{what}: {took:.1f} s")
+        measured(f"{what}: seconds until it is equal", took, below=limit)
         wait_until(is_settled, limit, f"{what}: no work and no problem", interval=1)
         for cluster in (site.publisher, copy):
             assert sql(cluster, "SELECT code, subject, text FROM outbox.alerts") == [], what  # the view also has those that have ended
@@ -124,6 +124,7 @@ def following_copy(cluster, kafka):
 
 
 @pytest.mark.parametrize("where", ["extension", "source"])
+@pytest.mark.timed
 def test_copies_follow_four_deploys_of_wagtail_and_its_tests_publish_nothing(make_cluster, own_kafka, where):
     site = Wagtail(make_cluster(WITHOUT_LIBRARY), own_kafka, make_cluster()) if where == "source" else Wagtail(make_cluster(), own_kafka)
     absent = following_copy(make_cluster(), own_kafka)

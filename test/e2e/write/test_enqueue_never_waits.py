@@ -5,7 +5,7 @@ import threading
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, size, wait_until
+from harness import install_outbox, measured, size, wait_until
 from harness.background import InBackground, LockWaits
 from harness.load import assert_nothing_is_left, drain
 
@@ -47,6 +47,7 @@ CHANGES_OF_THE_LOG = {("relation", "outbox worker", ""), ("relation", "client ba
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_64_clients_worker_and_maintenance_wait_for_no_lock_but_that_of_extending_a_table(make_cluster, kafka, unique):
     cluster = make_cluster({"autovacuum_naptime": "1s", "max_connections": CLIENTS + 20, "deadlock_timeout": "100ms"})
     topic = kafka.create_topic(unique, partitions=3)
@@ -66,8 +67,9 @@ def test_64_clients_worker_and_maintenance_wait_for_no_lock_but_that_of_extendin
     )
     assert others == {}
     assert waits.turns and maintenance.turns
-    assert_fast(changes < maintenance.turns, changes)
-    assert_fast(waits.turns > 2000 and maintenance.turns > 30, (waits.turns, maintenance.turns))
+    measured("waits for a change of the log", changes, below=maintenance.turns)
+    measured("samples", waits.turns, at_least=2000)
+    measured("rolls", maintenance.turns, at_least=30)
     assert cluster.value("SELECT sum(deadlocks) FROM pg_stat_database") == 0
     assert "deadlock" not in cluster.log
     ids = [r.id for r in kafka.read_all(topic)]

@@ -1,7 +1,7 @@
 """Messages with publish_at: not before their time, in order, once; and what happens to them while they wait."""
 
 import pytest
-from harness import assert_fast, install_outbox, seeded, segments, size, wait_until
+from harness import install_outbox, measured, seeded, segments, size, wait_until
 from harness.install import pg_upgrade
 
 APPEND_TIME = {"message.timestamp.type": "LogAppendTime"}
@@ -30,6 +30,7 @@ def published(c, kafka, topic):
 
 
 @pytest.mark.majors
+@pytest.mark.timed
 def test_the_time_decides_then_the_call_and_none_is_early(outbox, kafka):
     c, topic = outbox
     count, rng = size(3000, 100_000), seeded("times")
@@ -43,7 +44,7 @@ def test_the_time_decides_then_the_call_and_none_is_early(outbox, kafka):
     assert [int(record.value) for record in records] == sorted(range(count), key=delays.__getitem__)
     late = [record.timestamp - now_ms - delays[int(record.value)] for record in records]
     assert min(late) >= 0
-    assert_fast(max(late) < 2000, max(late))
+    measured("most milliseconds after its time", max(late), below=2000)
     assert len(published(c, kafka, topic)) == count
 
 
@@ -72,6 +73,7 @@ def test_drain_waits_for_what_is_due_and_for_nothing_else(outbox, kafka):
         assert [*map(int, published(c, kafka, topic))] == [*range(2000)]
 
 
+@pytest.mark.timed
 def test_the_worker_hears_of_an_earlier_time_however_it_is_committed(outbox, unique):
     """A look at the catalogs would find it too, half a minute later."""
     c, topic = outbox
@@ -79,7 +81,7 @@ def test_the_worker_hears_of_an_earlier_time_however_it_is_committed(outbox, uni
     def assert_published(message):
         assert value(c, "SELECT outbox.wait_published(%s, '2 min')", message)
         late = value(c, "SELECT extract(epoch FROM now() - %s)", began)
-        assert_fast(late < 5, late)
+        measured("seconds after its time", late, below=5)
 
     began = value(c, "SELECT now()")
     later = schedule(c, topic, "x", "1 year")

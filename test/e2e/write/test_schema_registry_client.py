@@ -3,10 +3,11 @@
 import base64
 import concurrent.futures
 import json
+import time
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, wait_until
+from harness import install_outbox, limit, measured, wait_until
 from harness.registry import Registry, framed
 from harness.tokens import Endpoint
 
@@ -104,6 +105,7 @@ def test_an_id_is_asked_for_alone_where_its_subject_is_forbidden_unless_that_nam
 
 
 @pytest.mark.soak
+@pytest.mark.timed
 def test_tries_end_with_the_registrys_words_and_at_once_when_they_are_cancelled(connect, closing):
     registry = closing(Endpoint(in_turn((503, "no leader"))))
     session = connect({URL: registry.url})
@@ -115,7 +117,9 @@ def test_tries_end_with_the_registrys_words_and_at_once_when_they_are_cancelled(
         call = pool.submit(set_schema, session)
         wait_until(lambda: len(registry.requests) >= 7, interval=0.01)
         session.cancel()
-        assert_fast(concurrent.futures.wait([call], timeout=0.5).done, "it has waited for the end of the pause")
+        began = time.monotonic()
+        concurrent.futures.wait([call], timeout=limit(10))
+        measured("seconds until the cancel ends it", time.monotonic() - began, below=0.5)
         assert isinstance(call.exception(), psycopg.errors.QueryCanceled)
 
 

@@ -5,11 +5,12 @@ import concurrent.futures
 import datetime
 import decimal
 import json
+import time
 import uuid
 
 import psycopg
 import pytest
-from harness import assert_fast, install_outbox, wait_until
+from harness import install_outbox, limit, measured, wait_until
 from harness.receiver import Receiver
 from harness.registry import Registry, framed
 from harness.source import Source
@@ -316,6 +317,7 @@ def test_the_404_of_a_proxy_is_a_registry_that_is_away(empty, closing):
     refused("08001", empty.install(proxy.url).set_schema, COUNT)
 
 
+@pytest.mark.timed
 def test_a_set_schema_that_hangs_can_be_cancelled(empty, closing):
     silent = closing(Receiver())
     silent.answers.clear()
@@ -324,7 +326,9 @@ def test_a_set_schema_that_hangs_can_be_cancelled(empty, closing):
         call = pool.submit(session.execute, "SELECT outbox.set_schema('t', %s)", [json.dumps(COUNT)])
         wait_until(lambda: silent.posts or call.done())
         session.cancel()
-        assert_fast(concurrent.futures.wait([call], timeout=2).done, "it took more than 2 s")
+        began = time.monotonic()
+        concurrent.futures.wait([call], timeout=limit(10))
+        measured("seconds until the cancel ends it", time.monotonic() - began, below=2)
         refused("57014", call.result)
         assert session.execute("TABLE outbox.schemas").fetchall() == []
 

@@ -4,6 +4,7 @@ import os
 import pathlib
 import time
 
+import pytest
 from harness import install_outbox, wait_until
 from harness.load import drain
 from harness.segments import configure, describe, states, wait_opened
@@ -58,6 +59,7 @@ def test_a_segment_is_closed_when_it_is_large_enough_with_what_is_in_its_toast_t
     wait_opened(cluster, 3, 10)
 
 
+@pytest.mark.timed
 def test_a_change_of_the_settings_counts_at_once(cluster, embedded):
     start(cluster, embedded)
     enqueue(cluster)

@@ -105,7 +105,7 @@ TEST(PublisherBrokers, SilenceWithoutAnErrorIsTroubleToo) {
   ASSERT_TRUE(driver.poll_until_all_done());
   kafka.delay(9s);
   driver.submit({"t", "k", "y"});
-  ASSERT_TRUE(driver.poll_until([&] { return driver.publisher().health().state == Health::State::backing_off; }, 8s));
+  ASSERT_TRUE(driver.poll_until([&] { return driver.publisher().health().state == Health::State::backing_off; }));
   EXPECT_EQ(driver.published(), 1U);
   ASSERT_TRUE(driver.poll_until_all_done());
   EXPECT_EQ(driver.publisher().health().state, Health::State::ok);

@@ -116,11 +116,9 @@ TEST_F(RefusingByReports, ItSaysThatTheTopicIsForbidden) {
   EXPECT_EQ(driver.outcome(1)->error_code, RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED);
 }
 
-TEST_F(RefusingByReports, ARecordTriedAgainIsGivenBackAgainAtOnceAndAllThatAreTriedWithIt) {
-  const auto begin = Clock::now();
+TEST_F(RefusingByReports, ARecordTriedAgainIsGivenBackAgainAndAllThatAreTriedWithIt) {
   for (int i = 0; i < 5; ++i) driver.submit({.topic = "t", .key = "k", .payload = "x", .again = true});
   ASSERT_TRUE(driver.poll_until_all_done());
-  EXPECT_LT(Clock::now() - begin, 2000ms);
   EXPECT_EQ(driver.given_back(), 25U);
 }
 
