@@ -50,8 +50,9 @@ dist:
 	@mkdir -p build
 	git archive --prefix=outbox-$(RELEASE)/ -o build/outbox-$(RELEASE).zip HEAD
 
+# GROUP counts only on the command line, since some shells set it to the user's group.
 test:
-	@test/run
+	@test/run $(if $(filter command line,$(origin GROUP)),group '$(GROUP)')
 
 test-more:
 	@test/setup more

@@ -46,6 +46,13 @@ WITHOUT_OWN_SERVER = {"unit", "asan", "protobuf", "memcheck"}
 def main() -> int:
     words = sys.argv[1:]
     names = []
+    if words[:1] == ["group"]:
+        group = " ".join(words[1:])
+        if group not in e2e.GROUPS:
+            print(f'no group "{group}"; there are: {" ".join(e2e.GROUPS)}')
+            return 2
+        os.environ["OUTBOX_GROUP"] = group
+        words = ["unit", "e2e"]
     while words and words[0] in NAMES:
         names.append(words.pop(0))
     if words and not names and not words[0].startswith("-"):
@@ -110,6 +117,8 @@ def run(start: Context, names: list[str], arguments: list[str]) -> Counts:
                 return counts
             beside = [threads.submit(run_beside, name, LAYERS[name], start) for name in names if name != "e2e"]
             counts.add(run_layer("e2e", lambda its: e2e.run(its, arguments), start), "e2e.")
+            if start.group:
+                counts.add(run_layer("more", more.run_rest_of_group, start), "17.")
             for layer in beside:
                 counts.add(layer.result())
     return counts

@@ -41,6 +41,11 @@ class Context:
         """That of the PostgreSQL with headers, of which `pg_config` may be a copy."""
         return self.environment.get("OUTBOX_BUILD_PG_CONFIG", self.pg_config)
 
+    @property
+    def group(self) -> str:
+        """The folder of test/unit and test/e2e to which this run keeps; empty for all."""
+        return self.environment.get("OUTBOX_GROUP", "")
+
     def say(self, text: str) -> None:
         print(text, file=self.output, flush=True)
 

@@ -1,6 +1,6 @@
-"""What `make test` has no time for: the tests marked `slow`; the unit tests under sanitizers, with a current librdkafka; those of
-Protobuf with a current libprotobuf; the other major versions of PostgreSQL; and on 17, with the librdkafka of Debian 13,
-also the tests marked `more` and once more those marked `twice`."""
+"""What `make test` has no time for: the end-to-end tests that are not marked `basic`; the unit tests under sanitizers, with a current
+librdkafka; those of Protobuf with a current libprotobuf; the other major versions of PostgreSQL; and on 17, with the librdkafka of
+Debian 13, also the tests marked `more` and once more those marked `twice`."""
 
 from __future__ import annotations
 
@@ -29,11 +29,18 @@ def run(context: Context) -> Counts:
             threads.submit(run_beside, "protobuf", unit.run_current_protobuf, context),
             threads.submit(run_beside, "majors", lambda its: majors.run(its, others), context),
         ]
-        counts = e2e.run_several(context, "-m", "slow and not soak")
+        counts = e2e.run_several(context, "-m", f"not basic and {e2e.IN_CI}")
         counts.add(run_selected(context), "17.")
         for layer in beside:
             counts.add(layer.result())
     return counts
+
+
+def run_rest_of_group(context: Context) -> Counts:
+    """The tests that run only on 17. Most groups have none, and need no build for it."""
+    marked = ("-m", "more and not soak")
+    # The test of pg_upgrade is collected only if this variable is set.
+    return run_selected(context, marked) if e2e.has_tests(context.having(OUTBOX_OLDER_PG_CONFIG=""), *marked) else Counts()
 
 
 def run_selected(context: Context, arguments: Sequence[str] = ()) -> Counts:

@@ -4,19 +4,38 @@ from __future__ import annotations
 
 import concurrent.futures
 import fcntl
+import json
+import pathlib
 import shlex
 import subprocess
 
-from context import ROOT, Context, Failed
+from context import ROOT, TEST, Context, Failed
 from counts import Counts, of_junit
 
 PARTS = 4  # at a time: most of their time is waiting
 
 
 def run(context: Context) -> Counts:
+    if not (TEST / "unit" / context.group).is_dir():
+        return Counts()
     preset = "asan" if context.environment.get("OUTBOX_SANITIZE") else "unit"
     build(context, preset)
+    if context.group:
+        context = context.having(GTEST_FILTER=filter_of_group(context, preset))
     return run_parts(context, preset)
+
+
+def filter_of_group(context: Context, preset: str) -> str:
+    """GoogleTest selects only by name, but its list has the file of each test."""
+    listed = context.folder / "unit.json"
+    if context.run(ROOT / f"build/{preset}/unit", "--gtest_list_tests", f"--gtest_output=json:{listed}", stdout=subprocess.DEVNULL):
+        raise Failed("the unit tests cannot be listed")
+    return ":".join(
+        f"{suite['name']}.{test['name']}"
+        for suite in json.loads(listed.read_text())["testsuites"]
+        for test in suite["testsuite"]
+        if pathlib.Path(test["file"]).parent.name == context.group
+    )
 
 
 def run_parts(context: Context, preset: str) -> Counts:

@@ -152,6 +152,7 @@ def test_the_relay_goes_on_after_a_lock_timeout_in_the_subtransaction_that_check
     assert unexpected_lines(cluster.log) == []
 
 
+@pytest.mark.basic
 def test_a_cancel_between_two_turns_is_no_error(cluster, kafka, unique):
     """A cancel may meet a turn by chance, so the worker gets up to ten."""
     install_outbox(cluster, kafka)

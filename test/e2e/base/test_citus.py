@@ -104,6 +104,7 @@ def test_a_transaction_without_distributed_tables_can_still_be_prepared(citus, k
     assert len(kafka.consume(unique, until=1)) == 1
 
 
+@pytest.mark.basic
 def test_a_distributed_function_enqueues_on_its_node_and_prepares_only_another_one(citus, kafka, unique):
     first, second = (id_on(citus, worker) for worker in citus.workers)
     before = prepares(citus)

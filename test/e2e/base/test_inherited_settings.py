@@ -132,6 +132,7 @@ def install(connection, kafka):
 @pytest.mark.parametrize(
     "give", [by_database, *(pytest.param(its, marks=pytest.mark.soak) for its in (by_role, by_database_to_another_role))]
 )
+@pytest.mark.basic
 def test_settings_inherited_from_database_and_role_do_not_touch_the_worker(cluster, embedded, give):
     topic = embedded.create_topic("t")
     database = cluster.createdb("strange")

@@ -23,6 +23,7 @@ def warnings_of(cluster, database, *statements):
     return notices
 
 
+@pytest.mark.basic
 def test_each_statement_that_chooses_scram_warns(shared_cluster, database, old_library):
     create = "CREATE SERVER {} FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" 'x:1'{})"
     warning = ("WARNING", f"librdkafka {old_library} cannot authenticate with SCRAM-SHA-512 to Kafka 4 brokers;")

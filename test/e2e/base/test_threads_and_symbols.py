@@ -28,6 +28,7 @@ def threads(pid):
     return found
 
 
+@pytest.mark.basic
 def test_the_threads_of_librdkafka_block_all_signals(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique)
     install_outbox(shared_cluster, kafka, database)
@@ -52,6 +53,7 @@ def test_no_process_but_the_worker_has_threads(cluster, kafka, unique):
         assert {name: found for pid, name in others.items() if (found := threads(pid))} == {}
 
 
+@pytest.mark.basic
 def test_the_library_exports_nothing_but_what_postgresql_looks_up():
     library = pathlib.Path(subprocess.check_output([pg_config(), "--pkglibdir"], text=True).strip()) / "outbox.so"
     listed = subprocess.check_output(["nm", "-D", "--defined-only", library], text=True)

@@ -96,6 +96,7 @@ def test_a_mirror_shows_the_columns_of_its_table_only_to_the_owner(stage, kafka,
     assert '"of the record"' in reasons[3] and '"of the record"' in stage.error(resend(3), "ops")[1]
 
 
+@pytest.mark.basic
 def test_a_function_shows_what_it_has_read_only_to_its_role(stage, kafka, unique):
     stage.sql(f"""
         CREATE TABLE t (n int CONSTRAINT positive CHECK (n > 0), own text DEFAULT {THE_SECRET});

@@ -29,6 +29,7 @@ def run(*arguments):
     return done.returncode, done.stdout + done.stderr
 
 
+@pytest.mark.basic
 def test_the_command_line_says_what_is_wrong(shared_cluster, closing):
     taken = closing(Console(shared_cluster)).port
     for arguments, expected, words in [
@@ -46,6 +47,7 @@ def test_the_command_line_says_what_is_wrong(shared_cluster, closing):
         assert status == expected and words in text, text
 
 
+@pytest.mark.basic
 def test_a_dead_letter_is_found_by_its_key_and_corrected_byte_for_byte(stage):
     key, payload = b"\xfb\xff\x00'", bytes(range(256)) * 12
     message_id = stage.dead_letter(payload, key)
@@ -109,6 +111,7 @@ def test_a_head_that_does_not_end_is_refused_at_the_limit(shared_cluster, closin
     assert console.request("GET", "/").status == 200
 
 
+@pytest.mark.basic
 def test_only_the_own_page_is_served_also_through_a_tunnel(stage):
     message_id, console = stage.dead_letter(), stage.console
     for host in ("shop.example", "localhost.example:80", "127.0.0.1.example", "127.0.0.11", ""):
@@ -124,6 +127,7 @@ def test_only_the_own_page_is_served_also_through_a_tunnel(stage):
     assert console.post("discard", tunnel, ids=[message_id], reason="own").text == "1"
 
 
+@pytest.mark.basic
 def test_a_monitor_gets_counts_and_no_messages(stage):
     message_id, console = stage.dead_letter(), stage.console_of_monitor()
     overview = console.get("overview")
@@ -137,6 +141,7 @@ def test_a_monitor_gets_counts_and_no_messages(stage):
     assert not console.get("overview")["operator"], "the views of operators call functions that this role may not execute"
 
 
+@pytest.mark.basic
 def test_metrics_describe_each_family_once_and_escape_labels(stage):
     install_outbox(stage.cluster, stage.kafka, stage.database, server='a"b\\c\nd')
     stage.sql("SELECT outbox.set_topic(%s, server => %s)", stage.topic, 'a"b\\c\nd')

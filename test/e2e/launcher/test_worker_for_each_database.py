@@ -52,6 +52,7 @@ def with_outbox(server, embedded, unique):
 # ---- with the extension
 
 
+@pytest.mark.basic
 def test_a_worker_comes_with_create_extension_and_goes_with_drop_extension(server, embedded, unique):
     server.createdb(unique)
     embedded.create_topic(unique)
@@ -93,6 +94,7 @@ def test_each_process_is_named_by_its_role(server, with_outbox):
     wait_until(lambda: server.backends("outbox probe") == [], 10, "probes end")
 
 
+@pytest.mark.basic
 def test_drop_extension_is_refused_with_the_number_of_unpublished_messages(server, with_outbox, embedded):
     assert publishes(server, with_outbox, with_outbox)
     server.sql("SELECT outbox.pause()", dbname=with_outbox)
@@ -119,6 +121,7 @@ def test_drop_extension_is_refused_with_the_number_of_unpublished_messages(serve
 # ---- databases
 
 
+@pytest.mark.basic
 def test_drop_rename_and_template_use_of_a_database_just_work(server, with_outbox):
     for _ in range(3):
         server.wait_worker(with_outbox)
@@ -227,6 +230,7 @@ def kill_a_backend(cluster):
 # ---- what is missing
 
 
+@pytest.mark.basic
 def test_without_the_library_loaded_enqueue_works_and_workers_says_what_is_missing(make_cluster, embedded):
     cluster = make_cluster({"shared_preload_libraries": ""})
     embedded.create_topic("t", partitions=1)
@@ -272,6 +276,7 @@ def create_server(cluster, database, **options):
 
 
 @pytest.mark.timed
+@pytest.mark.basic
 def test_a_foreign_server_created_changed_or_dropped_is_picked_up_at_once(server, embedded, make_embedded, unique):
     other = make_embedded()
     for broker in (embedded, other):
@@ -370,6 +375,7 @@ def test_enabled_off_and_on_count_at_reload(cluster, embedded):
     assert cluster.value("SELECT outbox.wait_published(%s, '2 min')", [message_id])
 
 
+@pytest.mark.basic
 def test_a_pause_lasts_over_restart_and_crash_until_resume(cluster, embedded):
     embedded.create_topic("t", partitions=1)
     install_outbox(cluster, embedded)

@@ -69,6 +69,7 @@ def test_the_same_answer_of_kafka_writes_nothing_and_the_lag_is_unknown_without_
         assert cluster.sql(METRIC) == []
 
 
+@pytest.mark.basic
 def test_kafka_away_is_one_alert_and_one_all_clear(make_cluster, embedded):
     cluster = make_cluster({"jit": "off"})  # as in the functions that read outbox._problems
     for topic in ("orders", "in"):

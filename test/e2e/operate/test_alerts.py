@@ -162,6 +162,7 @@ def test_a_problem_is_no_alert_before_its_time_and_a_restart_does_not_tell_it_an
     assert cluster.sql(alerts) == [before]
 
 
+@pytest.mark.basic
 def test_more_dead_letters_are_told_before_the_hour_is_over(cluster, embedded):
     install_outbox(cluster, embedded)
     embedded.inject("Produce", "INVALID_RECORD", 100)

@@ -151,6 +151,7 @@ def test_a_lock_on_no_more_than_the_toast_table_holds_up_the_drop_and_is_named(c
     wait_dropped(cluster, segment)
 
 
+@pytest.mark.basic
 def test_segments_go_when_retention_is_over_and_not_before(cluster, topic):
     configure(cluster, retention="1h")
     first = closed_segment(cluster)
@@ -283,6 +284,7 @@ def test_what_is_known_of_dropped_segments_is_forgotten_but_not_under_an_old_sna
 # ---- detach
 
 
+@pytest.mark.basic
 def test_detached_segments_are_moved_and_outlive_the_extension(cluster, embedded, topic):
     configure(cluster, archive_mode="detach", retention="1s")
     segment = closed_segment(cluster, "moved")
@@ -345,6 +347,7 @@ def taken(cluster):
     return cluster.sql("SELECT segment, payload, as_role, path FROM archiver.taken ORDER BY segment")
 
 
+@pytest.mark.basic
 def test_the_function_takes_each_segment_once_as_its_role_and_then_retention_counts(cluster, archiver):
     numbers = [closed_segment(cluster, f"in {n}", messages=1) for n in (1, 2, 3)]
     wait_archived(cluster, *numbers)

@@ -54,6 +54,7 @@ def last_fault(rows, step):
     return rows[-1]
 
 
+@pytest.mark.basic
 def test_a_healthy_server_passes_each_step_and_gets_no_record(check, kafka, unique):
     topic = kafka.create_topic(unique, partitions=2)
     assert [row[:3] for row in check(kafka.bootstrap, topic)] == [
@@ -72,6 +73,7 @@ def test_a_healthy_server_passes_each_step_and_gets_no_record(check, kafka, uniq
     assert kafka.read_all(topic) == []
 
 
+@pytest.mark.basic
 def test_a_missing_topic_is_named(check, kafka, unique):
     assert faults(check(kafka.bootstrap, unique)) == [("topic", unique)]
 

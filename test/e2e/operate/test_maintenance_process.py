@@ -78,6 +78,7 @@ def test_all_processes_leave_a_database_that_is_dropped_renamed_or_copied(cluste
     assert "terminating connection" not in cluster.log
 
 
+@pytest.mark.basic
 def test_maintenance_comes_back_when_it_was_ended(cluster, embedded, unique):
     embedded.create_topic(unique)
     install_outbox(cluster, embedded)

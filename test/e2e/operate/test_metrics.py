@@ -20,6 +20,7 @@ def wait_for(c, **expected):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_a_known_workload_is_counted_and_the_counts_outlast_the_worker(c, shared_cluster, database, embedded):
     for topic in ("missing", "dead"):
         embedded.topic_error(topic, "UNKNOWN_TOPIC_OR_PART")

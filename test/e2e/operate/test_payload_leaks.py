@@ -125,6 +125,7 @@ def test_the_search_finds_a_value_in_each_place(stage):
         assert stage.leaks().keys() >= places
 
 
+@pytest.mark.basic
 def test_the_error_of_a_call_has_the_value_only_for_the_caller(stage):
     topic = stage.with_schemas("t")
     insert = "INSERT INTO outbox.messages (topic, payload, key, headers) VALUES (%s, %s, %s, %s::jsonb)"

@@ -43,6 +43,7 @@ def wait_for(cluster, text):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_a_segment_shrinks_and_no_file_has_the_payloads_while_all_else_stays(db):
     for length, count in ((2048, 500), (100, 20), (20_000, 2)):
         enqueue(db, "gone", count, length)

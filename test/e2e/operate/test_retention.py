@@ -62,6 +62,7 @@ class Late:
 
 
 @pytest.mark.parametrize("kind", ["plain", "prepared", *size([], ["savepoint", "old snapshot"])])
+@pytest.mark.basic
 def test_what_a_transaction_wrote_three_rolls_before_and_commits_after_retention_is_delivered(cluster, kafka, unique, kind):
     topic = kafka.create_topic(unique, partitions=1)
     install_outbox(cluster, kafka)

@@ -82,6 +82,7 @@ def attempt(connection, statement):
 # ---- the producer
 
 
+@pytest.mark.basic
 def test_a_producer_enqueues_in_every_way_and_does_nothing_else(server, db, kafka, unique, make_role):
     topic = kafka.create_topic(unique, partitions=1)
     install_outbox(server, kafka, db)
@@ -201,6 +202,7 @@ def test_a_restore_without_privileges_opens_nothing(server, db, embedded, make_r
         server.dropdb(copy)
 
 
+@pytest.mark.basic
 def test_operators_read_payloads_and_pg_monitor_does_not(server, db, kafka, unique, make_role):
     topic = kafka.create_topic(unique)
     install_outbox(server, kafka, db)

@@ -50,6 +50,7 @@ def topic(shared_cluster, database, kafka, unique):
 @pytest.mark.twice
 @pytest.mark.majors
 @pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
+@pytest.mark.basic
 def test_a_clean_topic_is_clean_over_segments_lanes_and_replays(shared_cluster, database, kafka, unique, timestamps):
     topic = kafka.create_topic(unique, partitions=3, config={"message.timestamp.type": timestamps})
     install_outbox(shared_cluster, kafka, database)
@@ -75,6 +76,7 @@ def test_an_exact_copy_is_a_repeat_and_other_records_are_foreign(shared_cluster,
     assert verify(shared_cluster, topic, database) == expected
 
 
+@pytest.mark.basic
 def test_a_topic_that_was_written_anew_shows_what_is_missing_changed_and_out_of_order(shared_cluster, database, kafka, topic):
     ids = publish(shared_cluster, topic, 12, database)
     r = kafka.read_all(topic)

@@ -19,6 +19,7 @@ def signed(key, text):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_each_format_is_as_its_receiver_wants_it(shared_cluster, database, closing):
     template = '{"key": "{{secret}}", "alert": {"title": "{{code}} {{status}} – größer", "body": "{{message}}"}}'
     answers = {"dingtalk": '{"errcode":0,"errmsg":"ok"}', "feishu": '{"code":0,"msg":"success"}', "slack": "ok", "json": "", template: ""}

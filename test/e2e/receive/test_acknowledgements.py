@@ -40,6 +40,7 @@ def test_the_function_of_the_last_acknowledgement_sees_them_all(db, shared_clust
     assert value(db, "SELECT array_agg(acks ORDER BY acks) FROM seen") == [1, 1, 2]
 
 
+@pytest.mark.basic
 def test_only_messages_with_the_headers_are_acked_or_late(db):
     db.execute("""SELECT outbox.expect_ack('orders', 'payment', '1 ms', headers => '{"type": "Placed"}')""")
     enqueue = "SELECT outbox.enqueue('orders', %(t)s::text, headers => jsonb_build_object('type', %(t)s::text))"

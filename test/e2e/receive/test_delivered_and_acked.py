@@ -30,6 +30,7 @@ def commit(kafka, group, topic, offsets):
     consumer.close()
 
 
+@pytest.mark.basic
 def test_a_message_is_delivered_to_all_groups_and_then_acked_by_all_consumers(cluster, kafka, unique):
     topic, acks = kafka.create_topic(unique, partitions=1), kafka.create_topic(f"{unique}.acks", partitions=1)
     install_outbox(cluster, kafka)

@@ -49,6 +49,7 @@ class Many(Subscriber):
 
 
 @pytest.mark.timed
+@pytest.mark.basic
 def test_subscriptions_that_keep_up_share_a_client_and_rest(cluster, kafka, unique):
     cluster.configure(track_functions="pl")
     cluster.reload()

@@ -48,6 +48,7 @@ def warnings_of(session):
 
 @pytest.mark.twice
 @pytest.mark.majors
+@pytest.mark.basic
 def test_it_starts_at_the_newest_records_the_oldest_a_time_or_an_offset(session, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     assert read(session, topic) == ""
@@ -77,6 +78,7 @@ def test_timestamps_that_fall_do_not_change_the_order_of_a_partition_and_leave_n
         assert found == [list(range(len(one)) if start == "earliest" else range(20 - len(one), 20)) for one in found]
 
 
+@pytest.mark.basic
 def test_rows_have_the_columns_of_a_subscription_also_without_key_or_payload(session, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     produce(kafka, topic, [b""], timestamp=BEGIN_MS, headers=[("a", b"1"), ("b", b"\xff"), ("a", None), ("c", b"")])

@@ -40,6 +40,7 @@ def values(kafka, topic):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_a_message_keeps_its_id_time_and_headers_and_is_an_ordinary_one_on_the_relay(source, relay, kafka, topic):
     message_id = source.value("""SELECT outbox.enqueue(%s, 'é', 42, '{"type": ["a", null]}')""", [topic], user="app")
     enqueued_at = source.value("SELECT enqueued_at FROM outbox.messages")
@@ -59,6 +60,7 @@ def test_a_message_keeps_its_id_time_and_headers_and_is_an_ordinary_one_on_the_r
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_late_commits_savepoints_and_prepared_transactions_arrive_once_and_in_order(source, relay, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     source.add_to(relay)
@@ -99,6 +101,7 @@ def test_parked_messages_stay_at_the_source_and_go_out_once_after_a_new_connecti
     assert relay.sql("SELECT state, count(*) FROM outbox.messages GROUP BY 1") == [("published", 35)]
 
 
+@pytest.mark.basic
 def test_a_dead_letter_stays_at_the_source_until_it_is_resent_or_discarded(source, relay, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": 2000})
     large = "SELECT outbox.enqueue(%s, repeat('1', 3000), 1)"

@@ -196,6 +196,7 @@ def test_the_source_beyond_the_limit_is_refused(shared_cluster, database):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_the_relay_waits_at_an_idle_source_until_a_message_is_there(source, make_relay):
     # One wait lasts for longer than the test, so only a message can end it.
     relay = make_relay({"outbox.source_timeout": "10min"})

@@ -240,6 +240,7 @@ UNION ALL SELECT nspname, nspacl::text FROM pg_namespace WHERE nspname = 'outbox
 
 
 @pytest.mark.parametrize("options", [[], ["--single-transaction"]], ids=["statement by statement", "in one transaction"])
+@pytest.mark.basic
 def test_the_owner_of_the_database_runs_the_script_in_psql_without_a_word(options, managed, empty):
     done = managed.run("psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-U", "owner", "-d", empty, *options, "-f", "-", input=source_script() * 2)
     assert (done.stdout, done.stderr or "") == ("", "")
@@ -346,6 +347,7 @@ def test_default_privileges_give_no_right(grantee, managed, empty):
     assert rights(managed, empty, "stranger") == set()
 
 
+@pytest.mark.basic
 def test_a_producer_sees_no_message_and_cannot_fetch_and_a_relay_cannot_enqueue(source):
     source.sql(f"SELECT outbox.enqueue('t', 'secret'), outbox.enqueue('t', 'secret', {LATER})", user="app")
     assert source.sql("SELECT 1 FROM outbox.messages WHERE payload::integer = 1 OR true", user="app") == []
@@ -505,6 +507,7 @@ def test_the_limit_of_a_message_is_that_of_the_settings(source):
             source.sql(f"UPDATE outbox.settings SET {change}")
 
 
+@pytest.mark.basic
 def test_the_backlog_counts_what_is_committed_and_names_the_relay_while_it_is_connected(source):
     counts = "SELECT waiting, waiting_since, dead, scheduled, relay FROM outbox.backlog"
     assert source.sql(counts, user="monitor") == [(0, None, 0, 0, None)]

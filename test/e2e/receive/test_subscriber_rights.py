@@ -13,6 +13,7 @@ from harness.subscriber import ARGUMENTS
 pytestmark = pytest.mark.majors
 
 
+@pytest.mark.basic
 def test_a_subscriber_consumes_and_resends_as_long_as_it_is_one(subscriber, cluster):
     cluster.psql("CREATE ROLE shop LOGIN; SELECT outbox.grant_subscriber('shop'); GRANT ALL ON got, got_n_seq TO shop")
     subscriber.define("ASSERT payload <> 'x';")

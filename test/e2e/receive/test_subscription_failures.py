@@ -11,6 +11,7 @@ from harness.subscriber import Subscriber
 FAILS_FOR_X = "IF payload = 'x' THEN RAISE 'no x please'; END IF;"
 
 
+@pytest.mark.basic
 def test_a_record_that_fails_holds_up_its_partition_only(subscriber, cluster):
     cluster.sql("SELECT outbox.set_alert('subscription_failing', after => '0')")
     subscriber.define(FAILS_FOR_X)
@@ -27,6 +28,7 @@ def test_a_record_that_fails_holds_up_its_partition_only(subscriber, cluster):
     subscriber.wait_alerts()
 
 
+@pytest.mark.basic
 def test_after_its_attempts_it_is_dead_and_can_be_resent_or_discarded(subscriber, cluster):
     subscriber.define(FAILS_FOR_X)
     subscriber.produce("xx", headers={"id": "1"})

@@ -22,6 +22,7 @@ SELECT * FROM (SELECT "offset", row_number() OVER (PARTITION BY partition ORDER 
 
 @pytest.mark.long
 @pytest.mark.parametrize("processes", size([2], [1, 2]))
+@pytest.mark.basic
 def test_effects_happen_once_and_in_order_while_the_process_is_ended_and_killed(subscriber, cluster, processes):
     cluster.configure(**{"outbox.consumers_per_database": processes})
     cluster.reload()

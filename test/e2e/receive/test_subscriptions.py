@@ -10,6 +10,7 @@ from harness import wait_until
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_the_function_gets_each_part_of_a_record_and_can_enqueue(subscriber, cluster, kafka):
     out = kafka.create_topic(f"{subscriber.topic}.out", partitions=1)
     subscriber.define(f"PERFORM outbox.enqueue('{out}', payload);")
@@ -52,6 +53,7 @@ def test_it_runs_as_the_role_that_subscribed_and_leaves_nothing_in_the_process(s
     subscriber.wait_got("abc")
 
 
+@pytest.mark.basic
 def test_a_repeated_id_is_left_out_also_after_a_seek_until_it_is_forgotten(subscriber, cluster):
     subscriber.produce("aA", headers={"id": "1"})
     subscriber.produce("bc", headers={"id": ""})
@@ -70,6 +72,7 @@ def test_a_repeated_id_is_left_out_also_after_a_seek_until_it_is_forgotten(subsc
     subscriber.wait_got("abcabcdd")
 
 
+@pytest.mark.basic
 def test_it_starts_and_seeks_where_it_is_told_and_reads_all_of_a_new_partition(subscriber, cluster, kafka):
     subscriber.produce("ab", timestamp=int(time.time() - 7200) * 1000)
     subscriber.produce("cd")

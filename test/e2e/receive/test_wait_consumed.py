@@ -11,6 +11,7 @@ def wait(cluster, name="s", timeout=None, **connection):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_it_waits_for_what_was_produced_just_before_also_with_an_old_snapshot(subscriber, cluster):
     assert wait(cluster, None)
     subscriber.define("PERFORM pg_sleep(0.05);")

@@ -10,6 +10,7 @@ from harness.load import Event, Load, assert_nothing_is_left, check, drain, late
 
 
 @pytest.mark.long
+@pytest.mark.basic
 def test_the_topic_holds_exactly_what_eight_writers_committed_in_lock_order(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)

@@ -66,6 +66,7 @@ def resend_until_published(cluster, dbname, message_id):
     wait_until(resent, 30)
 
 
+@pytest.mark.basic
 def test_a_correction_is_sent_and_the_original_is_kept(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
     other = kafka.create_topic(f"{unique}_other", partitions=1)
@@ -184,6 +185,7 @@ def test_resend_all_twice_at_once_sends_each_once_and_each_key_in_order(shared_c
     assert_once_each(kafka, topic, ids)
 
 
+@pytest.mark.basic
 def test_resend_all_keeps_the_order_of_each_key(shared_cluster, database, kafka, dead):
     topic, ids = dead
     assert shared_cluster.value("SELECT outbox.resend_all()", dbname=database) == len(ids)
@@ -193,6 +195,7 @@ def test_resend_all_keeps_the_order_of_each_key(shared_cluster, database, kafka,
     assert len(keys) == 5 and all(numbers == sorted(numbers) for numbers in keys.values())
 
 
+@pytest.mark.basic
 def test_a_discarded_message_is_never_sent_and_says_why(shared_cluster, database, kafka, dead):
     topic, ids = dead
     with shared_cluster.connect(database, autocommit=True) as c:
@@ -209,6 +212,7 @@ def test_a_discarded_message_is_never_sent_and_says_why(shared_cluster, database
     assert shared_cluster.value("SELECT state FROM outbox.get_message(%s)", [ids[0]], dbname=database) == "dead"
 
 
+@pytest.mark.basic
 def test_explain_follows_a_message_to_kafka(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     # The second attempt comes when the test asks for it, however slow the machine is.

@@ -1,5 +1,6 @@
 """outbox.set_topic(dead_letter_topic => …): a copy of each dead letter goes to a Kafka topic, with the reason in headers."""
 
+import pytest
 from harness import install_outbox, wait_until
 
 SMALL_LIMIT = {"max.message.bytes": 2000}
@@ -15,6 +16,7 @@ def headers_of(record):
     return {name: value.decode() for name, value in record.headers}
 
 
+@pytest.mark.basic
 def test_a_copy_of_a_dead_letter_goes_to_its_topic(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
     dead = kafka.create_topic(f"{unique}.dead", partitions=1)

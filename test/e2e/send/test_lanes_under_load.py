@@ -68,6 +68,7 @@ def wait_for_publishing(kafka, topic, more, timeout=20):
 
 
 @pytest.mark.long
+@pytest.mark.basic
 def test_1_to_4_to_2_lanes_under_load_with_two_workers_one_of_them_stopped_keep_every_keys_order(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     configure(cluster, workers_per_database=2)

@@ -46,6 +46,7 @@ def here(shared_cluster, database, kafka):
     return lambda **kwargs: shared_cluster.connect(database, **kwargs)
 
 
+@pytest.mark.basic
 def test_a_low_id_that_commits_last_arrives_last_and_holds_nobody_up(shared_cluster, database, here, topic, reader):
     others = [f"other {i}" for i in range(50)]
     with here() as low:
@@ -132,6 +133,7 @@ def test_subtransactions_beyond_what_a_snapshot_holds_are_published_as_a_whole(
     reader.assert_nothing_more()
 
 
+@pytest.mark.basic
 def test_nested_savepoints_keep_what_their_outermost_commits(shared_cluster, database, here, topic, reader):
     with here() as c:
         enqueue(c, topic, "top 1")

@@ -44,6 +44,7 @@ def test_pending_is_never_zero_while_something_is_pending(shared_cluster, databa
                 assert str(message_id) in {r.id for r in reader.read_all()}, n
 
 
+@pytest.mark.basic
 def test_pending_counts_exactly_while_paused_and_falls_to_zero_with_the_last_acknowledgement(outbox):
     c, topic = outbox
     c.execute("SELECT outbox.pause()")
@@ -103,6 +104,7 @@ def test_a_prepared_transaction_counts_once_the_worker_has_read_it(outbox):
     assert value(c, PENDING) == 0
 
 
+@pytest.mark.basic
 def test_counters_count_messages_bytes_and_failures_since_reset(outbox, kafka):
     c, topic = outbox
     c.execute("SELECT outbox.reset_counters()")
@@ -139,6 +141,7 @@ def test_the_views_answer_while_the_parent_table_is_locked(shared_cluster, datab
 # ---- places
 
 
+@pytest.mark.basic
 def test_every_message_shows_the_partition_and_offset_where_consumers_find_it(outbox, kafka):
     c, topic = outbox
     count = size(2000, 50_000)
@@ -195,6 +198,7 @@ def test_one_message_among_many_is_found_in_milliseconds(outbox, kafka):
 # ---- waiting
 
 
+@pytest.mark.basic
 def test_wait_published_tells_true_false_or_why_it_cannot(shared_cluster, database, outbox):
     c, topic = outbox
     wait = "SELECT outbox.wait_published(%s, '1 s')"
@@ -219,6 +223,7 @@ def test_wait_published_tells_true_false_or_why_it_cannot(shared_cluster, databa
     assert value(c, "SELECT outbox.wait_published(%s, '2 min')", [waiting])
 
 
+@pytest.mark.basic
 def test_drain_waits_for_what_was_committed_before_it_and_for_nothing_later(shared_cluster, database, outbox, kafka):
     c, topic = outbox
     stop = threading.Event()

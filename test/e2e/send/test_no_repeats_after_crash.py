@@ -55,6 +55,7 @@ def test_a_promoted_standby_takes_its_receipts_from_the_topic(forgetful, kafka, 
     assert_receipts_are_true(standby, records)
 
 
+@pytest.mark.basic
 def test_only_an_equal_record_counts_and_a_key_is_sent_from_its_first_missing_message_on(forgetful, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     standby = forgetful(

@@ -72,6 +72,7 @@ def test_a_refused_message_is_dead_and_later_ones_of_its_key_go_on(order, own_cl
 
 
 @PRE_CHECKS
+@pytest.mark.basic
 def test_block_key_keeps_later_ones_until_an_operator_has_resent_it(own_cluster, kafka, unique):
     install_outbox(own_cluster, kafka, options=ONE_BATCH)
     topic = topic_with(own_cluster, "postgres", kafka, unique, order_on_failure="block_key")

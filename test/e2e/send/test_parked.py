@@ -50,6 +50,7 @@ def assert_in_order(records, number):
 
 
 @pytest.mark.parametrize("seconds", size([3], [10, 40]))
+@pytest.mark.basic
 def test_a_topic_that_is_created_later_gets_everything_in_order(seconds, cluster, kafka, unique):
     install_outbox(cluster, kafka)
     stop = threading.Event()
@@ -104,6 +105,7 @@ def test_a_missing_topic_is_also_looked_for_after_a_new_start(anew, cluster, kaf
     assert kafka.consume(unique, until=1)[0].value == b"0"
 
 
+@pytest.mark.basic
 def test_attempts_are_used_up_and_the_key_goes_on_with_the_next(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     cluster.sql("SELECT outbox.set_topic(%s, attempts => 3, backoff => '100 ms', backoff_cap => '200 ms')", [unique])

@@ -66,6 +66,7 @@ def own_headers(record):
     return [(name, value) for name, value in record.headers if name != "id"]
 
 
+@pytest.mark.basic
 def test_every_payload_key_and_header_arrives_byte_for_byte(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(shared_cluster, kafka, database)
@@ -103,6 +104,7 @@ def as_text(value):
         return None
 
 
+@pytest.mark.basic
 def test_an_insert_into_messages_arrives_like_an_enqueue(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     install_outbox(shared_cluster, kafka, database)
@@ -216,6 +218,7 @@ def java_partition(key, partitions):
     return (murmur2(key) & 0x7FFFFFFF) % partitions
 
 
+@pytest.mark.basic
 def test_partitions_are_those_of_java_clients(shared_cluster, database, kafka, unique):
     known = [(b"TT0124", 15, 10), (b"354afe16-939a-4ea8-8e17-8bb0840b6886", 10, 4)]
     for key, partitions, partition in known:

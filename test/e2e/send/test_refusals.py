@@ -97,6 +97,7 @@ def test_small_messages_whose_sum_exceeds_the_limit_all_arrive(shared_cluster, d
     assert dead_letters(shared_cluster, database) == []
 
 
+@pytest.mark.basic
 def test_only_the_message_too_large_for_its_topic_is_dead(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
     install_outbox(shared_cluster, kafka, database)
@@ -151,6 +152,7 @@ def test_a_raised_limit_lets_a_resent_message_through(shared_cluster, database, 
 # ---- what a dead letter tells, and how it comes back
 
 
+@pytest.mark.basic
 def test_a_dead_letter_tells_everything_and_comes_back_with_the_same_id(shared_cluster, database, kafka, unique):
     headers = '{"a": ["1", null], "b": "2"}'
     install_outbox(shared_cluster, kafka, database)

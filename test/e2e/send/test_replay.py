@@ -38,6 +38,7 @@ def replay(connection, topic, since=None, until=None, target=None):
     return value(connection, "SELECT outbox.replay(%s, %s, %s, %s)", [topic, since, until, target])
 
 
+@pytest.mark.basic
 def test_what_is_published_is_published_again_in_order_with_its_id_and_a_header(outbox, kafka):
     c, topic = outbox
     other = kafka.create_topic(f"{topic}-other", partitions=1)

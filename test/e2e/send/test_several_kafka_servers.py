@@ -88,6 +88,7 @@ OUTAGES = [is_down, is_not_there, says_nothing]
 
 
 @pytest.mark.parametrize("outage", OUTAGES)
+@pytest.mark.basic
 def test_messages_go_out_while_another_cluster_is_away(cluster, make_embedded, outage):
     _, away = two_servers(cluster, make_embedded, "here", "away", partitions=4)
     for topic in ("here", "away"):
@@ -235,6 +236,7 @@ def test_a_server_does_not_lose_its_lanes_while_a_rule_comes_to_name_it(cluster,
     assert cluster.value("SELECT count(*) FROM outbox.lanes WHERE server = 'second'") == 1
 
 
+@pytest.mark.basic
 def test_a_topic_moves_to_another_server_under_way(cluster, make_embedded):
     first, second = make_embedded(), make_embedded()
     for kafka in (first, second):

@@ -118,6 +118,7 @@ def test_with_wait_for_standbys_off_such_a_commit_leaves_a_message_without_its_r
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_message(make_primary, closing, kafka, topic):
     primary = make_primary({"outbox.standby_slots": "far", "wal_sender_timeout": 0})
     standby = closing(standby_on_slot(primary, "far"))
@@ -140,6 +141,7 @@ def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_mess
     check(load, kafka.read_all(topic), repeats=True)
 
 
+@pytest.mark.basic
 def test_the_wait_is_shown_and_told_and_outlasts_a_shutdown_until_the_standby_is_back(make_primary, closing, kafka, topic):
     primary = make_primary({"synchronous_standby_names": "*"})
     standby = closing(primary.standby())

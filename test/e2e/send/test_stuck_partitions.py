@@ -38,6 +38,7 @@ def first_appearances(records):
     return keys
 
 
+@pytest.mark.basic
 def test_a_partition_without_leader_is_parked_and_arrives_in_order_afterwards(make_cluster, make_embedded):
     kafka = make_embedded()
     cluster = make_cluster({"outbox.topic_stall_timeout": "2s"})

@@ -3,6 +3,7 @@
 import threading
 
 import psycopg
+import pytest
 from harness import install_outbox, seeded, size
 from harness.load import drain
 
@@ -10,6 +11,7 @@ from harness.load import drain
 QUIET = {"wal_writer_delay": "10s", "wal_writer_flush_after": "100MB", "autovacuum": "off"}
 
 
+@pytest.mark.basic
 def test_an_asynchronous_commit_that_reached_kafka_outlives_a_crash(make_cluster, embedded, unique):
     cluster = make_cluster(QUIET)
     topic = embedded.create_topic(unique, partitions=1)

@@ -19,6 +19,7 @@ def parked(cluster):
     return cluster.value("SELECT count(*) FROM outbox.parked_messages")
 
 
+@pytest.mark.basic
 def test_each_step_of_a_message(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3, config={"max.message.bytes": 3000})
     install_outbox(cluster, kafka)

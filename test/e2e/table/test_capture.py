@@ -127,6 +127,7 @@ def test_a_backfill_holds_back_while_the_backlog_is_large(make_cluster, embedded
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_a_backfill_walks_a_key_of_several_columns_in_any_order_and_keeps_to_the_condition(shared_cluster, database):
     shared_cluster.psql(
         """CREATE TABLE customers (a timestamptz NOT NULL, b text NOT NULL, n integer);
@@ -173,6 +174,7 @@ def test_in_a_subscription_the_headers_start_anew_with_the_trace_of_each_record(
     assert shared_cluster.sql(answers, dbname=database) == [("not traced", None), ("traced", {"traceparent": "00-a-b-01"})]
 
 
+@pytest.mark.basic
 def test_each_step_of_a_message_of_a_captured_table_up_to_verify(cluster, kafka, unique):
     """Small, since make memcheck runs it under valgrind."""
     topic = kafka.create_topic(unique)

@@ -27,6 +27,7 @@ def notices_of(session, statement):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_an_attached_table_is_published_through_its_parent(session):
     session.execute("SELECT outbox.capture('t'), outbox.capture('whole')")
     nested = "CREATE TABLE part (LIKE t) PARTITION BY RANGE (id);" + ATTACH.replace("whole", "part") + ";" + ATTACH.replace(" t ", " part ")

@@ -70,6 +70,7 @@ def set_all(session, settings):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_the_json_of_a_row_is_that_of_row_to_json(shared_cluster, database):
     chance = seeded("json of rows")
     with shared_cluster.connect(database, autocommit=True) as session:

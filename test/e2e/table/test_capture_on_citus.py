@@ -44,6 +44,7 @@ def problems(citus, table):
 NONE = [[(None,)]] * 3
 
 
+@pytest.mark.basic
 def test_its_owner_captures_and_backfills_a_distributed_table_and_each_node_lists_it_once(citus, kafka, table):
     citus.run(f"CREATE ROLE {table} LOGIN")
     citus.run(f"ALTER TABLE {table} OWNER TO {table}")

@@ -26,6 +26,7 @@ def capture(shared_cluster, database, kafka, unique, closing):
     return make
 
 
+@pytest.mark.basic
 def test_a_statement_warns_with_the_problem_and_an_alert_lasts_until_the_repair(capture):
     table = capture(PARTITIONED)
     table.run(FILL)
@@ -56,6 +57,7 @@ def test_a_swap_of_tables_warns_twice_and_the_advice_brings_back_what_the_old_ta
     assert table.equals_topic()
 
 
+@pytest.mark.basic
 def test_a_backfill_clears_only_what_it_can_put_right(capture):
     table = capture(PARTITIONED)
     table.run(f"{FILL}; ALTER TABLE t ADD x integer DEFAULT 1")

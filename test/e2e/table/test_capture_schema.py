@@ -48,6 +48,7 @@ def test_no_table_stays_locked_while_a_busy_one_is_waited_for(shared_cluster, da
     assert session.execute("SELECT count(*) FROM outbox.captures").fetchone()[0] == captured
 
 
+@pytest.mark.basic
 def test_a_backfill_of_a_schema_goes_on_after_a_cancel(shared_cluster, database, tables):
     session, other = tables
     notices = []

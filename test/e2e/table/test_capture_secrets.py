@@ -99,6 +99,7 @@ def test_a_dump_carries_the_exclusions_of_generated_columns_and_of_ended_capture
     cluster.dropdb(name)
 
 
+@pytest.mark.basic
 def test_backfill_repair_and_resend_leave_a_generated_column_out(shared_cluster, database, kafka, unique, closing):
     definition = f"CREATE TABLE t ({COLUMNS}, v text, {SEARCH}); INSERT INTO t (id) VALUES (1), (2)"
     table = closing(Captured(shared_cluster, database, kafka, kafka.create_topic(unique), definition, "exclude => '{ssn}'"))

@@ -11,6 +11,7 @@ from harness.followed_at_source import also_at_a_source
 @pytest.mark.parametrize(
     "make_followed", [pytest.param("extension", marks=pytest.mark.majors), pytest.param("source", marks=pytest.mark.newest)], indirect=True
 )
+@pytest.mark.basic
 def test_deploys_need_no_step_and_raise_no_alert(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -66,6 +67,7 @@ def test_ten_migrations_cost_one_backfill(follow):
 
 
 @also_at_a_source()
+@pytest.mark.basic
 def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     users = "CREATE TABLE users (id int PRIMARY KEY, hush_word text); INSERT INTO users VALUES (1, 'hush')"
     future = "{hush_*, cards.hush_pin, *.hush_key, pans.hush_a, people.hush_b}"

@@ -66,6 +66,7 @@ def test_a_table_is_the_users_after_unmirror_or_after_a_rename(follow):
 
 @pytest.mark.long
 @also_at_a_source()
+@pytest.mark.basic
 def test_an_archive_outlasts_its_capture_and_keeps_its_values_through_migrations(follow):
     pair = archive(follow)
     pair.original.run("SELECT outbox.uncapture('t')")

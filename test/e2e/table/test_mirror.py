@@ -85,6 +85,7 @@ def copy(server, kafka, unique):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_the_records_of_a_key_act_in_their_order_and_absent_fields_keep_their_columns(copy):
     copy.mirror("id int PRIMARY KEY, a text NOT NULL, b text DEFAULT 'default'")
     copy.send(
@@ -120,6 +121,7 @@ def test_tables_whose_names_give_one_topic_are_not_both_filled_from_it(copy):
     copy.sql(f"SELECT outbox.unmirror_schema('{copy.name}')")
 
 
+@pytest.mark.basic
 def test_a_mirror_follows_added_and_renamed_columns(copy):
     copy.mirror("id int PRIMARY KEY, a text")
     copy.sql("ALTER TABLE t RENAME id TO nr; ALTER TABLE t RENAME a TO b; ALTER TABLE t ADD c int")
@@ -188,6 +190,7 @@ def test_rows_that_are_much_larger_than_their_records_are_written_a_few_at_a_tim
     assert copy.sql("SELECT count(*), count(DISTINCT xmin::text) > 1 FROM t") == [(10, True)]
 
 
+@pytest.mark.basic
 def test_the_mode_insert_appends_once_and_refuses_changes(copy):
     copy.mirror("n serial, a text CHECK (a <> 'bad')")
     copy.send({"a": "x"}, {"a": "repeated"}, headers={"id": "1"})
@@ -206,6 +209,7 @@ def test_an_older_version_overwrites_no_newer_one_and_settles_no_newer_dead_reco
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_a_dead_record_is_alone_and_never_overwrites_what_came_later(copy):
     copy.mirror("id smallint PRIMARY KEY, a text, b varchar(3)")
     bad = {"a": "dead", "b": MARK}

@@ -57,6 +57,7 @@ def assert_mirrors_and_takes_over(copy, prefix):
 
 
 @pytest.mark.parametrize(("user", "keep_owners"), [("owner", False), pytest.param("postgres", True, marks=pytest.mark.soak)])
+@pytest.mark.basic
 def test_a_copy_is_made_from_the_dump_of_an_original_with_extensions(user, keep_owners, make_cluster, kafka, unique):
     original, copy = make_cluster(), make_cluster()
     original.psql("CREATE ROLE owner LOGIN; CREATE ROLE app; CREATE DATABASE shop OWNER owner")

@@ -235,6 +235,7 @@ def test_a_new_mirror_of_a_topic_whose_first_records_are_gone(make_pair, own_kaf
     pair.assert_repaired("rows may be missing")
 
 
+@pytest.mark.basic
 def test_a_column_that_is_added_or_renamed_at_the_original_first(make_pair):
     pair = make_pair()
     pair.write(FILL)

@@ -101,6 +101,7 @@ def random_history(chance, number):
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_random_tables_give_the_bytes_of_the_extension(shared_cluster, source):
     chance = seeded("same bytes")
     history = [step for number in range(size(25, 1000)) for step in random_history(chance, number)]

@@ -29,6 +29,7 @@ def capture(capture_at_source):
     return make
 
 
+@pytest.mark.basic
 def test_the_relay_needs_consent_and_gets_only_what_is_published(capture):
     table = capture("CREATE TABLE t (id integer PRIMARY KEY, secret text)", "exclude => '{secret}', condition => 'id <= 2'")
     [(relation, agent)] = table.source.sql("SELECT relation, agent FROM outbox._table_to_compare('t')", user="relay")
@@ -74,6 +75,7 @@ def test_both_are_for_operators_and_refuse_what_they_cannot_compare(capture, uni
         table.run("SELECT outbox.verify_table('log')")
 
 
+@pytest.mark.basic
 def test_changes_that_a_source_cannot_notice_are_found_and_repaired(capture):
     table = capture(RANGED)
     for change, found in [

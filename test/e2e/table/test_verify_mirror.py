@@ -34,6 +34,7 @@ def mirrored(copy):  # noqa: F811
 
 
 @pytest.mark.majors
+@pytest.mark.basic
 def test_only_the_rows_that_differ_are_written_and_columns_of_the_copy_do_not_count(mirrored):
     mirrored.mirror("id int PRIMARY KEY, a text, n numeric(5, 2), tags text[], own timestamptz DEFAULT now()")
     mirrored.send(*({"id": key, "a": "first", "n": 1.5, "tags": ["x"]} for key in range(1, 8)), {"id": 2, "a": "second"}, (b"7", None))
@@ -216,6 +217,7 @@ def test_a_repair_holds_only_its_own_mirror_and_a_cancel_lets_that_go_on(mirrore
     assert mirrored.rows() == [(1, "wrong"), (2, None)]
 
 
+@pytest.mark.basic
 def test_each_step_of_a_message_in_a_mirror_up_to_its_repair(cluster, kafka, unique):
     """Small, since make memcheck runs it under valgrind."""
     columns = "id int, k text, doc jsonb, v real, PRIMARY KEY (id, k)"

@@ -55,6 +55,7 @@ def finds_and_repairs(table, sent):
     ("definition", "arguments", "sent"), [(TABLE, "", 6), (HASHED, "format => 'debezium'", 9)], ids=["row", "debezium"]
 )
 @also_at_a_source()
+@pytest.mark.basic
 def test_what_was_planted_is_found_and_nothing_else_is_sent(capture, definition, arguments, sent):
     finds_and_repairs(capture(definition, arguments), sent)
 

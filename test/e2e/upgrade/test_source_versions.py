@@ -53,6 +53,7 @@ def schema_of(source):
     return sorted(line for line in lines if not line.startswith("\\"))
 
 
+@pytest.mark.basic
 def test_the_script_has_the_version_of_the_extension(shared_cluster):
     assert present_version() == shared_cluster.value("SELECT default_version FROM pg_available_extensions WHERE name = 'outbox'")
 
@@ -68,6 +69,7 @@ def test_an_updated_source_is_the_same_as_a_new_one_whoever_updates_it(managed, 
     assert schema_of(old) == schema_of(Source(managed, f"{unique}_new"))
 
 
+@pytest.mark.basic
 def test_an_old_source_goes_on_before_and_after_its_update_with_messages_waiting(managed, old_script, cluster, kafka, unique):
     install_outbox(cluster, kafka)
     topic = kafka.create_topic(unique, partitions=3)

@@ -1,6 +1,6 @@
 """A database with a released version of the extension goes on with the present one, by each way that leads there.
 
-Compiling the releases costs most. So `make test-more` takes the main ways from the newest release, and updates the script of the oldest one
+Compiling the releases costs most. So CI takes the main ways from the newest release, and updates the script of the oldest one
 under the present library. `make soak` takes all ways from all releases.
 """
 
@@ -478,6 +478,7 @@ def add_released_script(folder, version):
 @pytest.mark.twice
 @pytest.mark.newest
 @pytest.mark.parametrize("version", released.to_update(released.COMMITS))
+@pytest.mark.basic
 def test_the_library_has_the_functions_of_a_released_script_and_the_update_makes_it_a_new_one(version, extensions, make_cluster):
     pg_config, folder = extensions
     add_released_script(folder, version)

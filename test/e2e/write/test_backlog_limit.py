@@ -48,6 +48,7 @@ def drain(cluster, dbname="postgres"):
     assert cluster.value("SELECT outbox.drain('2 min')", dbname=dbname)
 
 
+@pytest.mark.basic
 def test_at_the_limit_messages_are_refused_until_kafka_has_taken_some(cluster, embedded, topic):
     install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.enqueue(%s, 'first')", [topic])

@@ -187,6 +187,7 @@ SELECT (SELECT coalesce(jsonb_object_agg(option_name, option_value), '{}') FROM 
        (SELECT coalesce(jsonb_object_agg(option_name, option_value), '{}') FROM pg_user_mappings, pg_options_to_table(umoptions))"""
 
 
+@pytest.mark.basic
 def test_the_file_of_each_provider_gives_the_right_options_however_it_is_saved(shared_cluster, database):
     with shared_cluster.connect(database) as session:
         said = []

@@ -31,6 +31,7 @@ def race(cluster, database, sessions, statement, rollbacks):
     return answers[:rollbacks], answers[rollbacks:]
 
 
+@pytest.mark.basic
 def test_20_sessions_with_one_dedup_key_make_one_message_and_after_retention_a_new_one(cluster, embedded):
     install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.roll()")
@@ -44,6 +45,7 @@ def test_20_sessions_with_one_dedup_key_make_one_message_and_after_retention_a_n
     assert [record.id for record in embedded.read_all("orders")] == [str(first), str(second)]
 
 
+@pytest.mark.basic
 def test_of_50_consumers_one_acts_and_if_it_rolls_back_one_other_without_a_preloaded_library(make_cluster):
     cluster = make_cluster({"shared_preload_libraries": ""})
     cluster.create_extension()

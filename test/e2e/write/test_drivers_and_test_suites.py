@@ -21,6 +21,7 @@ def app(shared_cluster, database, unique):
     return unique
 
 
+@pytest.mark.basic
 def test_values_of_python_reach_kafka_without_a_cast(shared_cluster, database, app, kafka):
     topic, key = kafka.create_topic(app, partitions=1), uuid.uuid4()
     install_outbox(shared_cluster, kafka, database)
@@ -127,6 +128,7 @@ def test_after_a_reset_nothing_of_before_is_published_and_what_comes_is(shared_c
     assert [r.value for r in embedded.read_all("missing")] == [b"next test"]
 
 
+@pytest.mark.basic
 def test_a_suite_needs_neither_kafka_nor_a_preloaded_library_and_may_use_a_template(make_cluster):
     cluster = make_cluster({"shared_preload_libraries": ""})
     cluster.psql(

@@ -113,6 +113,7 @@ def test_serializable_transactions_with_different_ids_do_not_fail_each_other(con
     assert payloads(connect) == ["1", "2", "3", "4", "before"]
 
 
+@pytest.mark.basic
 def test_every_look_up_finds_a_given_id(session, kafka, topic, unique):
     def value(query, *params):
         return session.execute(query, params).fetchone()[0]
@@ -135,6 +136,7 @@ def test_every_look_up_finds_a_given_id(session, kafka, topic, unique):
     assert value("SELECT explanation FROM outbox.explain(gen_random_uuid())").startswith("unknown or not committed")
 
 
+@pytest.mark.basic
 def test_an_id_is_taken_while_the_database_has_its_message(session, kafka, topic, unique):
     small = kafka.create_topic(f"{unique}.small", partitions=1, config={"max.message.bytes": 1000})
     session.execute(INSERT, [IDS[0], topic, "given"])

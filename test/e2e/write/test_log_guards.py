@@ -56,6 +56,7 @@ def first_column(outbox, table):
 
 
 @pytest.mark.parametrize("table", size(["_segment", "_lane", "_message", "_progress_1"], CONFIGURATION + LOGS))
+@pytest.mark.basic
 def test_rows_are_not_changed_or_removed(outbox, table):
     column = first_column(outbox, table)
     for statement in (

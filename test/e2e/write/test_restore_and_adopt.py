@@ -139,6 +139,7 @@ def test_a_dump_restored_into_another_cluster_waits_for_adopt(make_cluster, kafk
         check_ids(target, third, len(pending) + len(new))
 
 
+@pytest.mark.basic
 def test_pg_dump_into_an_empty_database_keeps_pending_messages_and_dead_letters(make_cluster, kafka, unique):
     topic = kafka.create_topic(unique)
     cluster = make_cluster()
@@ -331,6 +332,7 @@ def test_a_copied_data_directory_waits_for_adopt_and_the_original_does_not(clust
         assert contents(reader.read_all()[len(records) :]) == pending, "the original goes on where it was"
 
 
+@pytest.mark.basic
 def test_a_clone_by_template_waits_for_adopt_and_the_original_does_not(cluster, kafka, unique):
     topic = kafka.create_topic(unique)
     source = cluster.createdb("source")

@@ -31,6 +31,7 @@ def published(c, kafka, topic):
 
 @pytest.mark.majors
 @pytest.mark.timed
+@pytest.mark.basic
 def test_the_time_decides_then_the_call_and_none_is_early(outbox, kafka):
     c, topic = outbox
     count, rng = size(3000, 100_000), seeded("times")
@@ -103,6 +104,7 @@ def test_the_worker_hears_of_an_earlier_time_however_it_is_committed(outbox, uni
     assert c.execute("SELECT state, kafka_offset FROM outbox.explain(%s)", [later]).fetchall() == [("published", 3)]
 
 
+@pytest.mark.basic
 def test_a_message_is_sent_or_cancelled_as_the_answer_said(outbox, kafka):
     c, topic = outbox
     rng, kept, in_time = seeded("cancel"), [], 0

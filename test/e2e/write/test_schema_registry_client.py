@@ -87,6 +87,7 @@ def test_the_next_address_is_asked_after_a_passing_failure_and_not_after_a_refus
     assert second.requests == []
 
 
+@pytest.mark.basic
 def test_a_registry_that_is_busy_or_lags_behind_is_asked_again_and_one_that_lacks_a_subject_is_not(connect, closing):
     registry = closing(Endpoint(in_turn((429, "slow down"), FOUND, NOT_FOUND, FOUND)))
     session = connect({URL: registry.url})

@@ -29,6 +29,7 @@ def transactions(cluster, dbname="postgres"):
     return cluster.value("SELECT xact_commit + xact_rollback FROM pg_stat_database WHERE datname = %s", [dbname], dbname="template1")
 
 
+@pytest.mark.basic
 def test_a_segment_is_closed_when_it_is_old_enough_and_has_messages(cluster, embedded):
     start(cluster, embedded, segment_max_age="2s")
     enqueue(cluster)

@@ -82,6 +82,7 @@ def test_transactions_with_snapshots_older_than_three_rolls_are_delivered(shared
     assert values(kafka.read_all(topic)) == expected
 
 
+@pytest.mark.basic
 def test_a_rolled_segment_is_drained_only_after_its_last_writer_and_what_that_wrote_is_delivered(
     shared_cluster, database, kafka, unique
 ):

@@ -50,6 +50,7 @@ def last_error(cluster, database):
     return wait_until(lambda: cluster.value("SELECT min(last_error) FROM outbox.topics", dbname=database))
 
 
+@pytest.mark.basic
 def test_the_topics_of_empty_tables_are_created_compacted(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     topics = {f"{unique}.{n}" for n in range(size(3, 500))}
@@ -126,6 +127,7 @@ def test_brokers_that_compact_within_a_day_refuse_only_a_lag_that_was_asked_for(
         assert f"{unique}.asked" not in topics_of(kafka)
 
 
+@pytest.mark.basic
 def test_one_rule_applies_as_a_whole(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     with shared_cluster.connect(database) as c:

@@ -29,6 +29,7 @@ def servers_of(cluster, database, topic):
 
 
 @pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
+@pytest.mark.basic
 def test_an_open_transaction_hears_of_a_rule(shared_cluster, servers, isolation):
     with shared_cluster.connect(servers) as c:
         c.execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}")

@@ -63,6 +63,7 @@ def run_blocks(cluster, database, copy, replacements):
 
 
 @pytest.mark.long
+@pytest.mark.basic
 def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports, kafka, unique):
     prefix = f"{unique}."
     kafka.create_topic(f"{prefix}orders", partitions=1)
@@ -102,6 +103,7 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
     wait_until(lambda: shared_cluster.sql("SELECT dead FROM outbox.mirrors", dbname=reports) == [(0,)] * 3)
 
 
+@pytest.mark.basic
 def test_the_two_statements_of_the_readme_make_a_copy(shared_cluster, database, reports, kafka, unique):
     original, copy = Side(shared_cluster, database), Side(shared_cluster, shared_cluster.createdb_with_extension(reports))
     original.run("CREATE TABLE orders (id bigint PRIMARY KEY, status text NOT NULL); INSERT INTO orders VALUES (42, 'placed')")
