@@ -45,6 +45,19 @@ def _bindir(of):
     return pathlib.Path(subprocess.check_output([of, "--bindir"], text=True).strip())
 
 
+def _execute(connection, query, params):
+    """A query that a wait repeats is prepared, since the views of tables take much longer to plan than to run.
+
+    One with parameters is not, because it could get a generic plan that users do not get.
+    """
+    try:
+        return connection.execute(query, params, prepare=False if params else None)
+    except psycopg.errors.FeatureNotSupported as error:
+        if "cached plan must not change result type" not in str(error):
+            raise
+        return connection.execute(query, params, prepare=False)
+
+
 class Cluster(Resource):
     """Made and started by the constructor; close() ends every process and removes the folder.
 
@@ -249,11 +262,11 @@ class Cluster(Resource):
     def sql(self, query, params=None, dbname="postgres", **kwargs):
         """Run one statement, committed; returns the rows (a list of tuples) or None. Outside of a wait it has a connection of its own."""
         with self._session(**{"dbname": dbname, "user": "postgres", **kwargs}) as c:
-            cursor = c.execute(query, params)
+            cursor = _execute(c, query, params)
             return cursor.fetchall() if cursor.description else None
 
     def _session(self, **settings):
-        settings |= {"host": self.host, "port": self.port, "autocommit": True, "prepare_threshold": None}
+        settings |= {"host": self.host, "port": self.port, "autocommit": True, "prepare_threshold": 1}
         kept, key = kept_connections.get(), repr(settings)
         if kept is None:
             return psycopg.connect(**settings)

@@ -101,12 +101,10 @@ def processes_in(folder):
     """Pids of the processes whose working directory is this folder: for a data directory, all of a server's."""
     wanted = str(folder)
     found = []
-    for entry in pathlib.Path("/proc").iterdir():
-        if not entry.name.isdigit():
-            continue
+    for pid in filter(str.isdigit, os.listdir("/proc")):
         try:
-            if os.readlink(entry / "cwd") == wanted and is_alive(entry.name):
-                found.append(int(entry.name))
+            if os.readlink(f"/proc/{pid}/cwd") == wanted and is_alive(pid):
+                found.append(int(pid))
         except OSError:
             continue
     return found
