@@ -91,7 +91,7 @@ lint-format:
 	clang-format --dry-run -Werror $(CXX_FILES)
 
 lint-includes:
-	test/check-includes "$$($(PG_CONFIG) --includedir-server)"
+	test/check-order "$$($(PG_CONFIG) --includedir-server)"
 
 compile-commands:
 	cmake --preset dev -Wno-dev --log-level=WARNING -DPG_CONFIG=$(PG_CONFIG)

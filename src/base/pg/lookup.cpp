@@ -101,6 +101,17 @@ Oid relation_oid(const char* name) {
   return OidIsValid(schema) ? get_relname_relid(name, schema) : InvalidOid;
 }
 
+bool has_row(const char* name, Snapshot snapshot) {
+  const Oid oid = relation_oid(name);
+  Relation relation = OidIsValid(oid) ? try_open(oid, AccessShareLock) : nullptr;
+  if (!relation) return false;
+  SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, snapshot, 0, nullptr);
+  const bool found = HeapTupleIsValid(systable_getnext(scan));
+  systable_endscan(scan);
+  table_close(relation, AccessShareLock);
+  return found;
+}
+
 Oid leaf_oid(const char* base, int32 segment) {
   char name[NAMEDATALEN];
   pg_snprintf(name, sizeof name, "%s_%d", base, segment);

@@ -28,6 +28,8 @@ const char* option_value(List* options, const char* name);
 
 // An object of the schema outbox by name; InvalidOid if there is none.
 Oid relation_oid(const char* name);
+// Whether a table of the schema outbox exists and is not empty. It runs no SQL.
+bool has_row(const char* name, Snapshot snapshot = GetActiveSnapshot());
 // `base` is "_message" or "_progress".
 Oid leaf_oid(const char* base, int32 segment);
 // The valid index of a relation on just these plain columns, ascending, without a predicate; InvalidOid if there is none.

@@ -225,3 +225,7 @@ COMMENT ON COLUMN outbox.alerts.ended_at IS 'when it was seen to be over; NULL: 
 COMMENT ON COLUMN outbox.alerts.text IS 'what is wrong, in words';
 COMMENT ON COLUMN outbox.alerts.told_at IS 'when it was told last, not counting its end';
 COMMENT ON COLUMN outbox.alerts.times_told IS 'how often, not counting its end';
+
+CREATE FUNCTION outbox._wake_alerts() RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_wake_alerts';
+COMMENT ON FUNCTION outbox._wake_alerts() IS 'maintenance looks for alerts when this transaction commits';

@@ -4,10 +4,6 @@
 CREATE FOREIGN DATA WRAPPER outbox_webhook;
 COMMENT ON FOREIGN DATA WRAPPER outbox_webhook IS 'receivers of alerts; outbox.set_webhook() makes its servers';
 
-CREATE FUNCTION outbox._this_database() RETURNS text
-LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'outbox_this_database';
-COMMENT ON FUNCTION outbox._this_database() IS 'the option outbox.database of foreign servers that are this database''s own';
-
 CREATE VIEW outbox._webhook AS
 SELECT substr(s.srvname, length('outbox_webhook_') + 1) COLLATE "default" AS name, s.oid AS server, o.format, o.database
 FROM pg_foreign_server s JOIN pg_foreign_data_wrapper w ON w.oid = s.srvfdw, LATERAL (

@@ -12,6 +12,7 @@
 #include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
 #include "operate/alert/watch.hpp"
+#include "operate/maintain/demand.hpp"
 #include "write/log/situation.hpp"
 
 extern "C" PGDLLEXPORT void outbox_maintenance_main(Datum argument);
@@ -119,9 +120,9 @@ void Maintenance::reload() {
   if (may_work() && !situation_.extension_gone) log_ = read_overview(found.generation);
   if (log_.unknown != 0)
     next_reload_ = Clock::now() + std::chrono::seconds(10);  // nobody tells that its table was dropped
-  const uint32 consumes = found.extension && may_work() && pg::call([] { return log::needs_consumer(); }) ? 1 : 0;
-  const uint32 relays = found.extension && may_work() && pg::call([] { return log::needs_relay(); }) ? 1 : 0;
-  const uint32 follows = found.extension && may_work() && pg::call([] { return log::needs_follower(); }) ? 1 : 0;
+  const uint32 consumes = found.extension && may_work() && pg::call([] { return needs_consumer(); }) ? 1 : 0;
+  const uint32 relays = found.extension && may_work() && pg::call([] { return needs_relay(); }) ? 1 : 0;
+  const uint32 follows = found.extension && may_work() && pg::call([] { return needs_follower(); }) ? 1 : 0;
   if (found.extension && may_work() && situation_.has_sql_of("0.6"))
     pg::call([] { pg::sql("SELECT outbox._note_emptied_tables()"); });
   transaction.commit();

@@ -63,7 +63,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._check_role(text, text, text, text) IS 'an error if the name of a bound registration''s role belongs to another role now';
-
-CREATE FUNCTION outbox._acting_role() RETURNS text
-LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'outbox_acting_role';
-COMMENT ON FUNCTION outbox._acting_role() IS 'who is recorded as having done something: inside a registered function its role, else session_user';

@@ -1,17 +1,6 @@
-CREATE FUNCTION outbox._kafka_options(options text[], catalog oid) RETURNS void
-LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_kafka_options';
-COMMENT ON FUNCTION outbox._kafka_options(text[], oid) IS 'checks options of a Kafka server or user mapping with librdkafka';
-
-CREATE FOREIGN DATA WRAPPER outbox_kafka VALIDATOR outbox._kafka_options;
-COMMENT ON FOREIGN DATA WRAPPER outbox_kafka IS 'Kafka clusters: options of a server are librdkafka''s own property names; secrets go into the user mapping of the server''s owner';
-
 CREATE FUNCTION outbox.version(OUT outbox text, OUT postgresql text, OUT librdkafka text)
 LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_version';
 COMMENT ON FUNCTION outbox.version() IS 'versions of this library, of the server and of librdkafka';
-
-CREATE FUNCTION outbox._default_server() RETURNS text
-LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_default_server';
-COMMENT ON FUNCTION outbox._default_server() IS 'the setting outbox.server';
 
 CREATE FUNCTION outbox._lane_counters(
   OUT lane integer, OUT pending bigint, OUT oldest_pending_at timestamptz, OUT published bigint, OUT bytes bigint,
@@ -81,33 +70,3 @@ COMMENT ON VIEW outbox.failures IS 'a row for each topic with messages that are 
 COMMENT ON COLUMN outbox.failures.topic IS 'Kafka topic';
 COMMENT ON COLUMN outbox.failures.parked IS 'messages that wait for the topic, or behind an earlier message of their key';
 COMMENT ON COLUMN outbox.failures.dead IS 'messages in outbox.dead_letters';
-
-CREATE TABLE outbox._pause (
-  paused    boolean     PRIMARY KEY DEFAULT true CHECK (paused),
-  paused_at timestamptz NOT NULL,
-  paused_by text        NOT NULL
-);
-COMMENT ON TABLE outbox._pause IS 'one row while publishing is paused';
-
-CREATE TRIGGER announce AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON outbox._pause
-FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
-ALTER TABLE outbox._pause ENABLE ALWAYS TRIGGER announce;
-COMMENT ON TRIGGER announce ON outbox._pause IS 'tells the worker about changes';
-CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._pause
-FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
-ALTER TABLE outbox._pause ENABLE ALWAYS TRIGGER ignore_replicated;
-COMMENT ON TRIGGER ignore_replicated ON outbox._pause IS 'leaves out what a subscription brings from another server';
-
-CREATE FUNCTION outbox.pause() RETURNS void
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$
-  INSERT INTO outbox._pause (paused_at, paused_by) VALUES (clock_timestamp(), outbox._acting_role()) ON CONFLICT DO NOTHING;
-$$;
-COMMENT ON FUNCTION outbox.pause() IS 'stops publishing in this database, also over restarts, until outbox.resume(); enqueue goes on';
-
-CREATE FUNCTION outbox.resume() RETURNS void
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$
-  DELETE FROM outbox._pause;
-$$;
-COMMENT ON FUNCTION outbox.resume() IS 'ends outbox.pause()';

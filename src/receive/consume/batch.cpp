@@ -4,11 +4,11 @@
 #include "base/pg/role.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/consume/arguments.hpp"
+#include "receive/consume/consumed.hpp"
 #include "receive/consume/crash_mark.hpp"
 #include "receive/consume/hold.hpp"
 #include "receive/consume/lock_wait.hpp"
 #include "receive/consume/table_writer.hpp"
-#include "table/capture/send/copies.hpp"
 
 namespace outbox::consume {
 
@@ -66,9 +66,9 @@ Batch::Outcome Batch::run(std::chrono::milliseconds lock_wait) {
     return call_and_commit(lock_wait);
   } catch (const pg::ErrorInFlight&) {
     crash_mark::clear();
-    capture::consumed.reset();
+    consumed.reset();
     // No record is to blame, so the subscription waits without spending attempts.
-    if (std::exchange(capture::has_refused_loop, false)) {
+    if (std::exchange(has_refused_loop, false)) {
       pg::call([] { end_of_calls(); });
       throw;
     }
@@ -167,7 +167,7 @@ void Batch::call_for_each(Handler& handler) {
     if (!is_new(records_[done_])) continue;
     called_++;
     crash_mark::set(subscription_.version, records_[done_]);
-    capture::consumed = {subscription_.topic, id_of(records_[done_]), records_[done_].key, records_[done_].payload};
+    consumed = {subscription_.topic, id_of(records_[done_]), records_[done_].key, records_[done_].payload};
     pg::call([&] {
       enable_timeout_after(STATEMENT_TIMEOUT, timeout_ms_);
       MemoryContext before = MemoryContextSwitchTo(of_call);
@@ -178,8 +178,8 @@ void Batch::call_for_each(Handler& handler) {
       MemoryContextReset(of_call);
     });
   }
-  capture::consumed.reset();
-  capture::has_refused_loop = false;
+  consumed.reset();
+  has_refused_loop = false;
   stage_ = Stage::deferred_triggers;
   pg::call([&handler] {
     handler.finish();

@@ -70,10 +70,6 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._store_dead_letter IS 'stores a message of a captured table or of a source that has failed a check';
 
-CREATE FUNCTION outbox._text(value bytea) RETURNS text
-LANGUAGE c STABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'outbox_text';
-COMMENT ON FUNCTION outbox._text(bytea) IS 'bytes as text where they are UTF-8 that the database encoding can show, else NULL';
-
 CREATE VIEW outbox.dead_letters AS
 SELECT d.message_id, d.topic, outbox._text(d.key) AS key, outbox._text(d.payload) AS payload,
        d.key AS key_bytes, d.payload AS payload_bytes, d.headers, d.enqueued_at,
@@ -153,3 +149,17 @@ BEGIN
   END LOOP;
 END
 $$;
+
+CREATE FUNCTION outbox._is_of_row(letter outbox._dead_letter, relayed_from text DEFAULT NULL) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT coalesce(letter.headers ? 'op', false) AND NOT letter.corrected
+         AND letter.headers ->> 'outbox-source' IS NOT DISTINCT FROM relayed_from
+$$;
+COMMENT ON FUNCTION outbox._is_of_row IS 'whether a capture, here or at that source, may have made this dead letter';
+
+CREATE FUNCTION outbox._replaced_reason() RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT 'the present state of its key counts in its place' $$;
+COMMENT ON FUNCTION outbox._replaced_reason() IS
+  'the discard_reason of dead letters that a resend or a repair has settled unsent';

@@ -9,6 +9,7 @@
 #include "base/process/job.hpp"
 #include "base/process/retry.hpp"
 #include "base/process/transaction.hpp"
+#include "operate/maintain/demand.hpp"
 #include "table/capture/backfill/steps.hpp"
 #include "table/follow/extension/own_site.hpp"
 #include "table/follow/sources/sources.hpp"
@@ -70,7 +71,7 @@ void Follower::reload() {
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() stops only the tasks that publish
   may_work_ = found.extension && found.verdict == identity::Verdict::ours && log::situation_of(found).may_publish() &&
-              pg::call([] { return log::needs_follower(); });
+              pg::call([] { return maintain::needs_follower(); });
   transaction.commit();
 }
 

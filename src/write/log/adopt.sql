@@ -60,7 +60,7 @@ BEGIN
 
   SELECT (i.system_identifier, i.database) = (t.system_identifier, t.database) INTO is_same_database
   FROM outbox._identity i, outbox._this_identity() t WHERE i.generation = old_generation;
-  PERFORM outbox._after_restore(is_same_database), outbox._rebind_followed_tables(), outbox._convert_kept_keys();
+  PERFORM outbox._after_restore(is_same_database);
   INSERT INTO outbox._identity
   SELECT old_generation + 1, t.system_identifier, t.database, t.extension, t.timeline, t.place, clock_timestamp()
   FROM outbox._this_identity() t;

@@ -12,17 +12,6 @@ using shared::WorkerState;
 
 namespace {
 
-bool table_has_row(const char* name) {
-  Oid oid = pg::relation_oid(name);
-  Relation relation = OidIsValid(oid) ? pg::try_open(oid, AccessShareLock) : nullptr;
-  if (!relation) return false;
-  SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, GetActiveSnapshot(), 0, nullptr);
-  const bool found = HeapTupleIsValid(systable_getnext(scan));
-  systable_endscan(scan);
-  table_close(relation, AccessShareLock);
-  return found;
-}
-
 const char* missing_part() {
   static const char* const parts[] = {"_identity",     "_segment",  "_segment_event", "_layout",   "_archive_function",
                                       "_lane",         "_message",  "_message_id",    "_progress", "_dead_letter",
@@ -35,12 +24,6 @@ const char* missing_part() {
 
 }  // namespace
 
-bool needs_consumer() { return table_has_row("_subscription") || table_has_row("_watched_group"); }
-
-bool needs_relay() { return table_has_row("_source"); }
-
-bool needs_follower() { return table_has_row("_followed_schema") || table_has_row("_followed_source"); }
-
 Catalogs read_catalogs() {
   Catalogs found;
   const char* version = pg::extension_version();
@@ -49,7 +32,7 @@ Catalogs read_catalogs() {
   strlcpy(found.version, version, sizeof found.version);
   found.extension_oid = pg::extension_oid();
   if ((found.missing = missing_part()) != nullptr) return found;
-  found.paused = table_has_row("_pause");
+  found.paused = pg::has_row("_pause");
   found.verdict = identity::check(&found.generation, found.why, sizeof found.why);
   if (found.verdict == identity::Verdict::promoted) identity::store_promoted(found.generation);
   if (found.verdict == identity::Verdict::foreign) identity::store_copied();

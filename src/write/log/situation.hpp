@@ -22,12 +22,6 @@ struct Catalogs {
   char why[256] = "";
 };
 Catalogs read_catalogs();
-// Server code. Whether there is a subscription or a watched group.
-bool needs_consumer();
-// Server code. Whether there is a source.
-bool needs_relay();
-// Server code. Whether a schema is followed.
-bool needs_follower();
 
 // What a look at the catalogs found.
 struct Situation {

@@ -95,13 +95,10 @@ COMMENT ON FUNCTION outbox._ask_registry(text, text, text, text, text, text, tex
 CREATE FUNCTION outbox._use_schema(topic text, part text, subject text, id integer, type text DEFAULT '', message text DEFAULT NULL) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT outbox._topic_differs($1, 'key_schema_changed')
-  WHERE $2 = 'key' AND NOT EXISTS (SELECT FROM outbox._topic_schema t WHERE (t.topic, t.part, t.id) = ($1, 'key', $4) AND t.message IS NOT DISTINCT FROM $6)
-    AND (EXISTS (SELECT FROM outbox._captures c WHERE c.topic = $1 COLLATE "C" AND outbox._has_rows(c.source))
-         -- A relay cannot see whether a source's table has rows, and gets its first schema after the capture has begun.
-         OR EXISTS (SELECT FROM outbox._source_capture AS capture
-                    JOIN outbox._topic_schema AS earlier ON earlier.topic = capture.topic AND earlier.part = 'key'
-                    WHERE capture.topic = $1 COLLATE "C"));
+  SELECT outbox._before_new_key_schema($1)
+  WHERE $2 = 'key'
+    AND NOT EXISTS (SELECT FROM outbox._topic_schema t
+                    WHERE (t.topic, t.part, t.id) = ($1, 'key', $4) AND t.message IS NOT DISTINCT FROM $6);
   INSERT INTO outbox._topic_schema VALUES ($1, $2, $3, $4, clock_timestamp(), $5, $6)
   ON CONFLICT ON CONSTRAINT _topic_schema_pkey DO UPDATE SET subject = $3, id = $4, set_at = excluded.set_at, message = $6;
 $$;

@@ -1,5 +1,6 @@
 #include "table/capture/send/copies.hpp"
 
+#include "receive/consume/consumed.hpp"
 #include "settings.hpp"
 #include "table/capture/state.hpp"
 #include "write/config/foreign_server.hpp"
@@ -52,6 +53,7 @@ bool is_published_by_original(const Definition& definition) {
 }
 
 void refuse_loop(const Definition& definition, const enqueue::Message& message) {
+  using consume::consumed;
   if (!consumed || consumed->topic != definition.topic || !are_equal(message.key, consumed->key) || !has_state())
     return;
   if (!consumed->is_own)
@@ -59,7 +61,7 @@ void refuse_loop(const Definition& definition, const enqueue::Message& message) 
                                   are_equal(message.payload, consumed->payload))[0]
                            .boolean(1);
   if (*consumed->is_own) return;
-  has_refused_loop = true;
+  consume::has_refused_loop = true;
   const char* name = name_of(definition.table);
   ereport(ERROR, (errcode(ERRCODE_INVALID_RECURSION),
                   errmsg("table %s is captured to topic \"%s\", which this subscription copies into it", name,

@@ -1,9 +1,6 @@
 // A dump carries a capture into every copy of its table. These checks keep a copy from feeding the topic of the original. Server code.
 #pragma once
 
-#include <optional>
-#include <string_view>
-
 #include "table/capture/define/definition.hpp"
 #include "write/enqueue/message.hpp"
 
@@ -15,18 +12,6 @@ bool is_copy(const Definition& definition);
 // Whether logical replication or a restore writes this row into a database that awaits adoption. The original has published such rows,
 // and outbox.adopt() would publish their whole history again.
 bool is_published_by_original(const Definition& definition);
-
-// The record that a subscription's function is handling. The consumer process sets it around the call.
-struct Consumed {
-  std::string_view topic;
-  std::string_view id;
-  std::optional<std::string_view> key;
-  std::optional<std::string_view> payload;
-  std::optional<bool> is_own{};
-};
-inline std::optional<Consumed> consumed;
-// Set with the error of refuse_loop(), which is no fault of the record. The consumer process clears it.
-inline bool has_refused_loop = false;
 
 // An error if the message would return a record of another database to its topic and key: it would overwrite the original's newer rows,
 // and come back for ever. A database may react to its own changes.

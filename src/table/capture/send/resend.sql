@@ -12,14 +12,6 @@ CREATE FUNCTION outbox._current_row(source oid, given bytea, OUT outcome text, O
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_current_row';
 COMMENT ON FUNCTION outbox._current_row IS 'locks the row with a key, and returns its message; outcome is row, none, locked, failed (it has no message) or unreadable';
 
-CREATE FUNCTION outbox._is_of_row(letter outbox._dead_letter, relayed_from text DEFAULT NULL) RETURNS boolean
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT coalesce(letter.headers ? 'op', false) AND NOT letter.corrected
-         AND letter.headers ->> 'outbox-source' IS NOT DISTINCT FROM relayed_from
-$$;
-COMMENT ON FUNCTION outbox._is_of_row IS 'whether a capture, here or at that source, may have made this dead letter';
-
 CREATE FUNCTION outbox._only_table_of(topic text) RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -28,10 +20,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._only_table_of IS 'the table that is captured to a topic; NULL if there is none or several, or if it has no key';
-
-CREATE FUNCTION outbox._replaced_reason() RETURNS text
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT 'the present state of its key counts in its place' $$;
-COMMENT ON FUNCTION outbox._replaced_reason() IS 'the discard_reason of dead letters that a resend or a repair has settled unsent';
 
 -- The old state of a row would outlast its DELETE here, so the payload goes. The header says that, as in failed.cpp.
 CREATE FUNCTION outbox._settle_unsent(first_ids bigint[]) RETURNS void

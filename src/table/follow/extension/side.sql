@@ -79,24 +79,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._await_published IS 'makes a task wait unless the worker publishes its topic at once';
 
--- Attempts are not counted, so the messages stay parked until an operator cancels them.
-CREATE FUNCTION outbox._postpone_withheld(lane integer, topic text, error_code integer, reason text) RETURNS boolean
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-#variable_conflict use_variable
-BEGIN
-  UPDATE outbox._held_topic AS held
-  SET next_attempt_at = clock_timestamp() + least((outbox._rule(topic)).backoff_cap, '30 s'),
-      error_code = error_code,
-      reason = reason
-  WHERE held.lane = lane AND held.topic = topic
-    AND NOT EXISTS (SELECT FROM outbox._parked AS parked
-                    WHERE parked.lane = lane AND parked.topic = topic AND parked.place <= held.given_up_place);
-  RETURN FOUND;
-END
-$$;
-COMMENT ON FUNCTION outbox._postpone_withheld IS 'a topic is still withheld; false if that counts as an attempt';
-
 -- Of an older record nothing tells, since its message may have left the log.
 CREATE FUNCTION outbox._was_never_sent(id text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$

@@ -34,9 +34,10 @@ BEGIN
       HINT = 'Unless it had stopped before, call outbox.repair() with deletes => true '
              'for each table in outbox.captures.';
   END IF;
+  PERFORM outbox._rebind_followed_tables(), outbox._convert_kept_keys();
 END
 $$;
-COMMENT ON FUNCTION outbox._after_restore IS 'what outbox.adopt() means for captured tables';
+COMMENT ON FUNCTION outbox._after_restore IS 'what outbox.adopt() means for captured and followed tables';
 
 CREATE FUNCTION outbox._note_trouble() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp

@@ -28,10 +28,6 @@ COMMENT ON VIEW outbox._own_differences IS 'the differences that the current rol
 CREATE VIEW outbox._own_captured AS TABLE outbox._captured;
 COMMENT ON VIEW outbox._own_captured IS 'the captures that the current role may change: all of them';
 
-CREATE FUNCTION outbox._wake_alerts() RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_wake_alerts';
-COMMENT ON FUNCTION outbox._wake_alerts() IS 'maintenance looks for alerts when this transaction commits';
-
 CREATE FUNCTION outbox._note_difference(topic text, table_name text, cause text, subjects text[] DEFAULT NULL,
                                         partition oid DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -1,0 +1,12 @@
+// Which further processes a database needs. Maintenance tells the launcher. Server code.
+#pragma once
+
+#include "base/pg/lookup.hpp"
+
+namespace outbox::maintain {
+
+inline bool needs_consumer() { return pg::has_row("_subscription") || pg::has_row("_watched_group"); }
+inline bool needs_relay() { return pg::has_row("_source"); }
+inline bool needs_follower() { return pg::has_row("_followed_schema") || pg::has_row("_followed_source"); }
+
+}  // namespace outbox::maintain
