@@ -85,3 +85,13 @@ INSERT INTO outbox._withheld_table
 SELECT schema, relname, relation, outbox._role_id_prefix(), cause, subjects, true
 FROM outbox._partial_captures
 JOIN outbox._table_names ON oid = relation;
+
+DROP EVENT TRIGGER outbox_forget_dropped_targets;
+CREATE EVENT TRIGGER outbox_forget_dropped_targets ON sql_drop
+WHEN TAG IN ('DROP TABLE', 'DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION', 'DROP ACCESS METHOD',
+             'DROP FOREIGN TABLE', 'DROP SERVER', 'DROP FOREIGN DATA WRAPPER',
+             'DROP TYPE', 'DROP DOMAIN', 'DROP COLLATION', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP LANGUAGE',
+             'DROP OPERATOR', 'DROP OPERATOR CLASS', 'DROP OPERATOR FAMILY', 'DROP VIEW', 'DROP MATERIALIZED VIEW')
+EXECUTE FUNCTION outbox._forget_dropped_targets();
+ALTER EVENT TRIGGER outbox_forget_dropped_targets ENABLE ALWAYS;
+COMMENT ON EVENT TRIGGER outbox_forget_dropped_targets IS 'notes that the table of a mirror was dropped';

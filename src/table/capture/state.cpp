@@ -19,7 +19,32 @@ const char* in_words(Cause cause) {
   return cause.subject ? psprintf("%s (%s)", words, cause.subject) : words;
 }
 
+// A restore brings the triggers without any row of ours.
+bool has_any_trigger() {
+  ScanKeyData keys[2];
+  ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+              ObjectIdGetDatum(ProcedureRelationId));
+  ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(trigger_function()));
+  Relation catalog = table_open(DependRelationId, AccessShareLock);
+  SysScanDesc scan = systable_beginscan(catalog, DependReferenceIndexId, true, nullptr, 2, keys);
+  HeapTuple row = systable_getnext(scan);
+  while (row && reinterpret_cast<Form_pg_depend>(GETSTRUCT(row))->classid != TriggerRelationId)
+    row = systable_getnext(scan);
+  const bool found = row != nullptr;
+  systable_endscan(scan);
+  table_close(catalog, AccessShareLock);
+  return found;
+}
+
 }  // namespace
+
+// SnapshotSelf also shows what was committed while the statement waited for its lock.
+bool is_in_use() {
+  if (!has_state()) return false;
+  for (const char* table : {"_captured", "_captured_schema", "_ended_capture", "_withheld_table"})
+    if (pg::has_row(table, SnapshotSelf)) return true;
+  return has_any_trigger();
+}
 
 void note_difference(const char* topic, const char* table_name, Cause cause) {
   if (has_shapes())

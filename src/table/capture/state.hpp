@@ -14,6 +14,10 @@ inline bool has_shapes() { return OidIsValid(pg::relation_oid("_shapes")); }
 // False until it is updated to 0.6.
 inline bool has_gate() { return OidIsValid(pg::relation_oid("_gate")); }
 
+// False in a database that only enqueues: no table has a capture trigger, and nothing is remembered of an earlier one.
+// The hook for DDL runs no SQL there. The answer is not cached, so every session sees the first capture at once.
+bool is_in_use();
+
 // As the extension's owner, but with the caller's search_path: the statement only calls functions of ours.
 template <class... Values>
 pg::Result call_state(const char* sql, const Values&... values) {

@@ -7,12 +7,14 @@ namespace outbox::mirror {
 
 namespace {
 
+// A database without mirrors runs no SQL for them. SnapshotSelf sees a first one as soon as it is committed.
 bool may_be_mirrored(Oid table) {
   if (!OidIsValid(table) || creating_extension || XactReadOnly) return false;
   const char kind = get_rel_relkind(table);
   return (kind == RELKIND_RELATION || kind == RELKIND_PARTITIONED_TABLE) &&
          get_rel_persistence(table) == RELPERSISTENCE_PERMANENT && get_rel_namespace(table) != pg::schema_oid() &&
-         OidIsValid(pg::relation_oid("_mirror_difference")) && OidIsValid(pg::extension_oid());
+         OidIsValid(pg::relation_oid("_mirror_difference")) && OidIsValid(pg::extension_oid()) &&
+         pg::has_row("_mirror", SnapshotSelf);
 }
 
 // IsA() and castNode() would mean the Node of this namespace.

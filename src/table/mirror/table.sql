@@ -42,7 +42,14 @@ END
 $$;
 COMMENT ON FUNCTION outbox._forget_dropped_targets() IS 'notes that the table of a mirror was dropped';
 
-CREATE EVENT TRIGGER outbox_forget_dropped_targets ON sql_drop EXECUTE FUNCTION outbox._forget_dropped_targets();
+-- These commands can drop a table, most of them by CASCADE from its parent, its type or its partition key. Without the
+-- list, an ALTER TABLE that drops a column would call the function, too.
+CREATE EVENT TRIGGER outbox_forget_dropped_targets ON sql_drop
+WHEN TAG IN ('DROP TABLE', 'DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION', 'DROP ACCESS METHOD',
+             'DROP FOREIGN TABLE', 'DROP SERVER', 'DROP FOREIGN DATA WRAPPER',
+             'DROP TYPE', 'DROP DOMAIN', 'DROP COLLATION', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP LANGUAGE',
+             'DROP OPERATOR', 'DROP OPERATOR CLASS', 'DROP OPERATOR FAMILY', 'DROP VIEW', 'DROP MATERIALIZED VIEW')
+EXECUTE FUNCTION outbox._forget_dropped_targets();
 ALTER EVENT TRIGGER outbox_forget_dropped_targets ENABLE ALWAYS;
 COMMENT ON EVENT TRIGGER outbox_forget_dropped_targets IS 'notes that the table of a mirror was dropped';
 

@@ -235,16 +235,16 @@ void follow_expressions(const RangeVar* name, List* changed) {
 // A table that has got a name may have taken it from a captured one, as in a swap. That one is not locked for this.
 void follow_name(const char* schema, const char* name) {
   const Oid table = schema ? get_relname_relid(name, get_namespace_oid(schema, true)) : RelnameGetRelid(name);
-  if (OidIsValid(table) && get_rel_persistence(table) != RELPERSISTENCE_TEMP && has_state())
+  if (OidIsValid(table) && get_rel_persistence(table) != RELPERSISTENCE_TEMP && is_in_use())
     call_state("SELECT outbox._name_differs($1)", pg::oid_value(table));
 }
 
 void follow_schema(const RenameStmt& rename) {
-  if (has_state()) call_state("SELECT outbox._names_differ($1, $2)", rename.newname, rename.subname);
+  if (is_in_use()) call_state("SELECT outbox._names_differ($1, $2)", rename.newname, rename.subname);
 }
 
 void follow_type(Oid type) {
-  if (OidIsValid(type) && has_state()) call_state("SELECT outbox._type_differs($1)", pg::oid_value(type));
+  if (OidIsValid(type) && is_in_use()) call_state("SELECT outbox._type_differs($1)", pg::oid_value(type));
 }
 
 void follow_composite(const RangeVar* name) { follow_type(get_rel_type_id(RangeVarGetRelid(name, NoLock, true))); }

@@ -15,7 +15,8 @@ bool has_exclusions_sql() { return OidIsValid(pg::relation_oid("_generated_colum
 
 // Maintenance detaches the tables of the log under locks that enqueuers wait for.
 bool may_have_been_captured(Oid table) {
-  return get_rel_persistence(table) != RELPERSISTENCE_TEMP && get_rel_namespace(table) != pg::schema_oid();
+  return get_rel_persistence(table) != RELPERSISTENCE_TEMP && get_rel_namespace(table) != pg::schema_oid() &&
+         is_in_use();
 }
 
 pg::Value list_value(List* names) { return {TEXTARRAYOID, text_array(names)}; }
