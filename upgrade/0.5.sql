@@ -4,7 +4,7 @@ CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAUL
 COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
 INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
 
-ALTER TABLE outbox._followed_table ADD is_users boolean NOT NULL DEFAULT false, ADD unknown_rows bigint;
+ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint;
 ALTER TABLE outbox._description ADD excluded jsonb;
 DROP FUNCTION IF EXISTS
   outbox._remember_mirror_acceptance(oid, text),
@@ -57,6 +57,16 @@ UPDATE outbox._dead_record
 SET key = NULL, payload = NULL, headers = '{}', reason = 'SQLSTATE ' || error_code
 WHERE settled_by = 'outbox' AND pg_catalog.to_regrole('outbox') IS NULL;
 
+-- Public views depend on the first two, which therefore go only when the new ones have taken their place.
+ALTER VIEW IF EXISTS outbox._originals RENAME TO _originals_of_0_5;
+ALTER VIEW IF EXISTS outbox._copies RENAME TO _copies_of_0_5;
+DROP FUNCTION IF EXISTS
+  outbox._plan_followed, outbox._identify_columns, outbox._outdates_records, outbox._begin_records_anew,
+  outbox._end_doubt, outbox._remedy_for, outbox._state_to_publish, outbox._work_for_original,
+  outbox._describe_original, outbox._state_of_original, outbox._table_for, outbox._set_described_mirror,
+  outbox._end_copy, outbox._work_for_copy, outbox._require_caught_up, outbox._take_mirrors;
+DROP VIEW IF EXISTS outbox._original_states, outbox._summed_findings, outbox._copy_states;
+
 -- ==== after functions and views
 
 SELECT pg_catalog.pg_extension_config_dump('outbox._withheld_table', '');
@@ -75,7 +85,7 @@ COMMENT ON TRIGGER new_lists ON outbox._captured_schema IS 'keeps withheld what 
 COMMENT ON TRIGGER schema_call ON outbox._captured_schema IS 'is the last step of outbox.capture_schema()';
 
 SELECT outbox._convert_kept_keys();
-DROP VIEW IF EXISTS outbox._tended_mirror_cause_list;
+DROP VIEW IF EXISTS outbox._tended_mirror_cause_list, outbox._originals_of_0_5, outbox._copies_of_0_5;
 
 UPDATE outbox._dead_letter
 SET key = NULL, payload = '', headers = headers || '{"outbox-omitted": "payload"}'

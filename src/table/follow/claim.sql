@@ -49,21 +49,22 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 #variable_conflict use_variable
 DECLARE
-  schema outbox._withheld_schemas := (SELECT its FROM outbox._withheld_schemas AS its WHERE its.followed = followed);
+  schema outbox._withheld_schemas := (SELECT withheld FROM outbox._withheld_schemas AS withheld
+                                      WHERE withheld.followed = followed);
 BEGIN
   IF schema.reason IS NULL THEN
-    DELETE FROM outbox._withheld_topic AS its WHERE its.followed = followed;
+    DELETE FROM outbox._withheld_topic AS withheld WHERE withheld.followed = followed;
     RETURN;
   END IF;
-  UPDATE outbox._withheld_topic AS its SET reason = schema.reason
-  WHERE its.followed = followed AND its.reason <> schema.reason;
+  UPDATE outbox._withheld_topic AS withheld SET reason = schema.reason
+  WHERE withheld.followed = followed AND withheld.reason <> schema.reason;
   INSERT INTO outbox._withheld_topic
   SELECT capture.topic, schema.reason, followed
   FROM outbox._captures AS capture
   JOIN outbox._table_names AS named ON named.oid = capture.source
   WHERE named.schema = schema.schema
     AND capture.topic <> ALL (schema.older_topics)
-    AND capture.topic NOT IN (SELECT its.topic FROM outbox._withheld_topic AS its);
+    AND capture.topic NOT IN (SELECT withheld.topic FROM outbox._withheld_topic AS withheld);
 END
 $$;
 COMMENT ON FUNCTION outbox._withhold_topics IS 'withholds or releases the topics of a schema, as its claim stands';

@@ -106,7 +106,7 @@ CREATE FUNCTION outbox._follow_original(caller text, schema_name name, follow bo
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  its outbox._followed_schema;
+  following outbox._followed_schema;
 BEGIN
   IF follow THEN
     PERFORM outbox._withhold_topics(outbox._begin_following(caller, schema, false, topic_prefix))
@@ -116,18 +116,18 @@ BEGIN
   ELSIF NOT follow THEN
     PERFORM outbox._end_following(schema_name, false);
   END IF;
-  SELECT * INTO its FROM outbox._followed_schema WHERE schema = schema_name AND NOT is_copy;
+  SELECT * INTO following FROM outbox._followed_schema WHERE schema = schema_name AND NOT is_copy;
   holder_named := outbox._origin_named('take_over', holder_named, is_followed => FOUND);
-  UPDATE outbox._captured_schema SET left_out = '{}' WHERE schema = schema_name AND its.topic IS NOT NULL;
+  UPDATE outbox._captured_schema SET left_out = '{}' WHERE schema = schema_name AND following.topic IS NOT NULL;
   -- A migration that has taken over once is run again in each test database, so this is no error.
-  IF its.holder NOT IN (holder_named, outbox.origin()) THEN
+  IF following.holder NOT IN (holder_named, outbox.origin()) THEN
     RAISE WARNING USING
       MESSAGE = format('schema "%s" is not taken over', schema_name),
-      DETAIL = format('The origin %s holds its topics, and not %s.', its.holder, holder_named),
+      DETAIL = format('The origin %s holds its topics, and not %s.', following.holder, holder_named),
       HINT = 'See outbox.followed_schemas.';
   END IF;
   UPDATE outbox._followed_schema SET take_over = holder_named
-  WHERE topic = its.topic AND holder_named <> outbox.origin();
+  WHERE topic = following.topic AND holder_named <> outbox.origin();
 END
 $$;
 COMMENT ON FUNCTION outbox._follow_original IS 'outbox._follow_schema() for a role that is checked';

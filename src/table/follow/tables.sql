@@ -28,39 +28,40 @@ CREATE TABLE outbox._followed_schema (
 COMMENT ON TABLE outbox._followed_schema IS 'the schemas that are captured or mirrored with follow => true';
 
 -- A row outlasts its table, since a later table on the same topic meets the old records.
+-- The views in state.sql explain the columns of each side.
 CREATE TABLE outbox._followed_table (
   followed           text        COLLATE "C" NOT NULL,
   topic              text        COLLATE "C" NOT NULL,
   is_copy            boolean     NOT NULL,
-  relation           oid,                                 -- see outbox._rebind_followed_tables()
-  description        jsonb,                               -- as it was last published or applied
-  version            text,                                -- of the table at that time
+  relation           oid,
+  description        jsonb,
+  version            text,
   is_ended           boolean     NOT NULL DEFAULT false,
   is_large           boolean     NOT NULL DEFAULT false,
-  keeps_rows         boolean     NOT NULL DEFAULT false,  -- a person has accepted missing or stale rows
-  keeps_keys         boolean     NOT NULL DEFAULT false,  -- in a copy, a person has accepted extra ones
+  keeps_rows         boolean     NOT NULL DEFAULT false,
+  keeps_keys         boolean     NOT NULL DEFAULT false,
   since              timestamptz NOT NULL DEFAULT now(),
   verified_at        timestamptz,
-  unexplained_rows   bigint,                              -- that a comparison has found without a cause
+  unexplained_rows   bigint,
   unexplained_at     timestamptz,
   -- Only an original has these.
   revision           bigint      NOT NULL DEFAULT 0,
-  columns            jsonb       NOT NULL DEFAULT '[]',   -- rows of outbox._described_columns
-  numbered_in        text,                                -- the database in which they had their numbers
-  names              text[]      NOT NULL DEFAULT '{}',   -- that published columns have ever had
-  history            text,                                -- see outbox._history
-  is_filled          boolean     NOT NULL DEFAULT false,  -- by a backfill after rows_since
-  was_filled         boolean     NOT NULL DEFAULT false,  -- by any backfill
-  writers            text[]      NOT NULL DEFAULT '{}',   -- the transactions that were writing at rows_since
-  deletes_partitions boolean,                             -- a person's answer for a dropped partition
+  columns            jsonb       NOT NULL DEFAULT '[]',
+  numbered_in        text,
+  names              text[]      NOT NULL DEFAULT '{}',
+  history            text,
+  is_filled          boolean     NOT NULL DEFAULT false,
+  was_filled         boolean     NOT NULL DEFAULT false,
+  writers            text[]      NOT NULL DEFAULT '{}',
+  deletes_partitions boolean,
   -- Only a copy has these.
-  local_name         text,                                -- with its schema
-  is_created         boolean     NOT NULL DEFAULT false,  -- by the follower
+  local_name         text,
+  is_created         boolean     NOT NULL DEFAULT false,
   troubled_since     timestamptz,
   repaired_at        timestamptz,
-  resumes_at         timestamptz,                         -- where an ended mirror that appends rows has stopped
-  is_users           boolean     NOT NULL DEFAULT false,  -- see copy/gate.sql
-  unknown_rows       bigint,                              -- without a record, at the last comparison
+  resumes_at         timestamptz,
+  belongs_to_user    boolean     NOT NULL DEFAULT false,
+  extra_rows         bigint,
   PRIMARY KEY (followed, topic, is_copy)
 );
 CREATE INDEX _followed_table_relation ON outbox._followed_table (relation);

@@ -10,12 +10,12 @@ AS $$
 BEGIN
   RETURN (
     SELECT sum(hashtext(concat(
-             its.oid, relname, relowner, relrowsecurity,
-             ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = its.oid AND attnum > 0 ORDER BY attnum),
-             ARRAY(SELECT xmin FROM pg_index WHERE indrelid = its.oid ORDER BY indexrelid),
-             ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = its.oid AND with_triggers ORDER BY oid))))
+             member.oid, relname, relowner, relrowsecurity,
+             ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = member.oid AND attnum > 0 ORDER BY attnum),
+             ARRAY(SELECT xmin FROM pg_index WHERE indrelid = member.oid ORDER BY indexrelid),
+             ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = member.oid AND with_triggers ORDER BY oid))))
     FROM outbox._followed_schema AS schema
-    JOIN pg_class AS its ON relnamespace = to_regnamespace(quote_ident(schema.schema))
+    JOIN pg_class AS member ON relnamespace = to_regnamespace(quote_ident(schema.schema))
     WHERE relkind IN ('r', 'p') AND (with_triggers OR NOT schema.is_copy));
 END
 $$;
@@ -35,7 +35,7 @@ BEGIN
            UNION ALL SELECT xmin FROM outbox._difference) AS changed),
     (SELECT count(*) FROM outbox._due_tables),
     ARRAY(SELECT fault FROM outbox._followed),
-    (SELECT its FROM outbox._follow_settings AS its),
+    (SELECT settings FROM outbox._follow_settings AS settings),
     outbox._local_news());
 END
 $$;
@@ -71,10 +71,11 @@ BEGIN
   WHERE is_large OR NOT is_copy AND NOT EXISTS (TABLE outbox._follow_task);
   PERFORM outbox._note_owners(schema) FROM outbox._followed_schema WHERE NOT is_copy;
 
-  WITH schema AS MATERIALIZED (SELECT its FROM outbox._followed AS its WHERE holder IS NOT NULL AND fault IS NULL),
+  WITH ready AS MATERIALIZED (SELECT following FROM outbox._followed AS following
+                              WHERE holder IS NOT NULL AND fault IS NULL),
   planned AS MATERIALIZED (
-    SELECT (its).topic AS followed, plan.*
-    FROM schema, outbox._plan_followed(its) AS plan
+    SELECT (following).topic AS followed, plan.*
+    FROM ready, outbox._plan_followed(following) AS plan
     WHERE plan.work IS NOT NULL),
   obsolete AS (
     DELETE FROM outbox._follow_task WHERE (followed, topic, relation, name, work) NOT IN (TABLE planned))
@@ -137,8 +138,8 @@ CREATE FUNCTION outbox._begin_task(task_id uuid, OUT goes_on boolean, OUT has_ca
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  task outbox._follow_task := (SELECT its FROM outbox._follow_task AS its WHERE id = task_id);
-  schema outbox._followed := (SELECT its FROM outbox._followed AS its WHERE topic = task.followed);
+  task outbox._follow_task := (SELECT stored FROM outbox._follow_task AS stored WHERE id = task_id);
+  schema outbox._followed := (SELECT stored FROM outbox._followed AS stored WHERE topic = task.followed);
 BEGIN
   PERFORM outbox._measure_table(task.relation) WHERE NOT task.has_begun;
   IF schema.is_copy THEN
@@ -172,7 +173,7 @@ DECLARE
   kind constant text := CASE WHEN error_code = '55006' THEN 'waits'
                              WHEN error_code IN ('55P03', '40P01', '40001', '57014') THEN 'locked'
                              ELSE 'error' END;
-  before outbox._follow_task := (SELECT its FROM outbox._follow_task AS its WHERE id = task);
+  before outbox._follow_task := (SELECT stored FROM outbox._follow_task AS stored WHERE id = task);
   longest constant interval := CASE WHEN kind = 'waits' OR before.work NOT IN ('backfill', 'repair', 'compare')
                                     THEN '10 s' ELSE '5 min' END;
 BEGIN

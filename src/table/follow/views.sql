@@ -25,7 +25,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
     (SELECT format('topic "%s" cannot be read: %s', schema.topic, reason)
      FROM outbox._readings AS reading
      WHERE reading.followed = schema.topic AND reason IS NOT NULL),
-    (SELECT hindrance FROM outbox._hindered_schemas AS its WHERE its.followed = schema.topic),
+    (SELECT hindrance FROM outbox._hindered_schemas AS hindered WHERE hindered.followed = schema.topic),
     (SELECT format('outbox could not %s table %s: %s', work, name, error)
      FROM outbox._follow_task AS task
      WHERE task.followed = schema.topic AND failure = 'error'
@@ -61,14 +61,14 @@ COMMENT ON COLUMN outbox.followed_schemas.exclude_future IS 'the same; NULL in a
 CREATE VIEW outbox.left_out_tables AS
 SELECT schema.schema,
        CASE WHEN schema.is_copy THEN 'copy' ELSE 'original' END AS side,
-       its.name COLLATE "default" AS name,
-       its.reason
+       left_out.name COLLATE "default" AS name,
+       left_out.reason
 FROM (SELECT followed, name, reason FROM outbox._left_out_table
       UNION ALL
       SELECT followed, (parse_ident(name))[2], error FROM outbox._follow_task
-      WHERE failure IS NOT NULL AND (work = 'capture' OR work = 'alter' AND relation = 0)) AS its
-JOIN outbox._followed_schema AS schema ON schema.topic = its.followed
-WHERE schema.is_copy OR (schema.schema, its.name) NOT IN (SELECT schema, name FROM outbox._withheld_reasons)
+      WHERE failure IS NOT NULL AND (work = 'capture' OR work = 'alter' AND relation = 0)) AS left_out
+JOIN outbox._followed_schema AS schema ON schema.topic = left_out.followed
+WHERE schema.is_copy OR (schema.schema, left_out.name) NOT IN (SELECT schema, name FROM outbox._withheld_reasons)
 UNION ALL
 SELECT schema, 'original', name::text COLLATE "default", reason
 FROM outbox._withheld_reasons
@@ -93,8 +93,8 @@ BEGIN
   FROM outbox._followed
   WHERE fault IS NOT NULL AND take_over IS NULL AND claimed_at IS NULL
   UNION ALL
-  SELECT 'follow_failing', schema::text COLLATE "default", its.since, hindrance
-  FROM outbox._hindered_schemas AS its
+  SELECT 'follow_failing', schema::text COLLATE "default", hindered.since, hindrance
+  FROM outbox._hindered_schemas AS hindered
   WHERE hindrance IS NOT NULL
   UNION ALL
   SELECT 'follow_failing', name COLLATE "default", min(failing_since),

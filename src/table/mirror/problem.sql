@@ -47,11 +47,11 @@ FROM outbox._follow_task AS task
 JOIN outbox._mirror AS its ON its.target = task.relation::regclass
 WHERE task.work = 'alter' AND task.failure = 'error'
 UNION ALL
-SELECT its.name, CASE WHEN is_users THEN 'users_table' ELSE 'awaits_rows' END, NULL, NULL, troubled_since
+SELECT its.name, CASE WHEN belongs_to_user THEN 'users_table' ELSE 'awaits_rows' END, NULL, NULL, troubled_since
 FROM outbox._copies
 JOIN outbox._mirror AS its ON its.target = relation::regclass
 WHERE NOT is_ended
-  AND (is_users OR is_created AND its.key <> '{}' AND description @> '{"filled": false, "sending": false}')
+  AND (belongs_to_user OR is_created AND its.key <> '{}' AND description @> '{"filled": false, "sending": false}')
 UNION ALL
 SELECT name, 'stopped', NULL, NULL, since
 FROM outbox._subscription

@@ -36,7 +36,7 @@ DECLARE
 BEGIN
   IF dropped <> '{}' THEN
     UPDATE outbox._mirror m SET target = NULL WHERE m.target = ANY (dropped);
-    UPDATE outbox._followed_table SET relation = NULL WHERE is_copy AND relation = ANY (dropped);
+    UPDATE outbox._all_copies SET relation = NULL WHERE relation = ANY (dropped);
   END IF;
 END
 $$;

@@ -56,7 +56,7 @@ BEGIN
   RETURNING started_at INTO began_at;
   IF FOUND AND finished THEN
     PERFORM outbox._clear_differences(outbox._captured_table(source), source, began_at);
-    UPDATE outbox._originals SET keeps_rows = false WHERE relation = source AND keeps_rows;
+    UPDATE outbox._originals SET accepts_stale_rows = false WHERE relation = source AND accepts_stale_rows;
   END IF;
 END
 $$;

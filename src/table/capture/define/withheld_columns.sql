@@ -67,9 +67,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
         SELECT relation, name
         FROM outbox._listed_columns(given, uncaptured) AS listed
         WHERE NOT is_exact AND name <> ALL (outbox._key_names_in(relation))
-          AND NOT EXISTS (SELECT FROM outbox._followed_table
+          AND NOT EXISTS (SELECT FROM outbox._all_originals
                           WHERE topic = given.topic_prefix || outbox._default_topic(listed.relation)
-                            AND listed.name = ANY (names))) AS declared
+                            AND listed.name = ANY (used_column_names))) AS declared
   GROUP BY source
 $$;
 COMMENT ON FUNCTION outbox._declared_exclusions IS

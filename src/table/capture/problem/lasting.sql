@@ -193,7 +193,7 @@ CROSS JOIN LATERAL (
   UNION ALL
   SELECT 'backfill_due', NULL, format('CALL outbox.backfill(%L);', capture.name), NULL
   FROM outbox._originals
-  WHERE relation = capture.source AND is_large AND was_filled AND NOT is_filled
+  WHERE relation = capture.source AND is_large AND was_ever_filled AND NOT is_filled
     AND NOT EXISTS (SELECT FROM outbox._finished_backfills WHERE source = capture.source)
 
   UNION ALL

@@ -3,9 +3,9 @@
 -- Only their number tells accepted rows from further ones. It is not known before the first comparison.
 CREATE FUNCTION outbox._are_accepted_rows(mirror text, found_rows bigint) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT NOT is_users AND found_rows <= coalesce(unknown_rows, found_rows)
+  SELECT NOT belongs_to_user AND found_rows <= coalesce(extra_rows, found_rows)
   FROM outbox._copies
-  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror) AND (keeps_keys OR is_users)
+  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror) AND (keeps_extra_rows OR belongs_to_user)
 $$;
 COMMENT ON FUNCTION outbox._are_accepted_rows IS
   'whether so many rows without a record were accepted; NULL if the table is not known to have any';
@@ -23,7 +23,7 @@ BEGIN
   PERFORM outbox._mirror_differs(its_mirror, 'found_different') WHERE wrong > 0;
   PERFORM outbox._mirror_differs(its_mirror, 'rows_unknown')
   WHERE extra > 0 AND outbox._are_accepted_rows(its_mirror, extra) IS NOT TRUE;
-  UPDATE outbox._copies SET verified_at = now(), unknown_rows = extra WHERE relation = compared;
+  UPDATE outbox._copies SET verified_at = now(), extra_rows = extra WHERE relation = compared;
   UPDATE outbox._copies SET unexplained_rows = wrong, unexplained_at = now()
   WHERE relation = compared AND wrong > 0;
 END
@@ -34,7 +34,9 @@ COMMENT ON FUNCTION outbox._judge_copy IS 'the follower has compared a mirror wi
 
 CREATE FUNCTION outbox._take_table_back(copy oid) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  WITH decided AS (UPDATE outbox._copies SET is_users = false WHERE relation = copy AND is_users RETURNING relation)
+  WITH decided AS (UPDATE outbox._copies SET belongs_to_user = false
+                   WHERE relation = copy AND belongs_to_user
+                   RETURNING relation)
   UPDATE outbox._subscription
   SET paused = false, version = DEFAULT
   WHERE name IN (SELECT name FROM outbox._mirror JOIN decided ON target = relation::regclass)
@@ -43,10 +45,10 @@ COMMENT ON FUNCTION outbox._take_table_back IS 'a person has decided on the rows
 
 CREATE FUNCTION outbox._remember_mirror_repair(mirror text, kept_rows bigint) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._followed_table
-  SET repaired_at = clock_timestamp(), verified_at = now(), keeps_rows = false,
-      keeps_keys = keeps_keys AND kept_rows > 0, unknown_rows = kept_rows
-  WHERE is_copy AND relation = (SELECT target FROM outbox._mirror WHERE name = mirror);
+  UPDATE outbox._all_copies
+  SET repaired_at = clock_timestamp(), verified_at = now(), accepts_stale_rows = false,
+      keeps_extra_rows = keeps_extra_rows AND kept_rows > 0, extra_rows = kept_rows
+  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror);
   SELECT outbox._take_table_back(target) FROM outbox._mirror WHERE name = mirror;
 $$;
 COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';
@@ -56,13 +58,13 @@ COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has 
 CREATE FUNCTION outbox._remember_mirror_acceptance(mirrored oid, causes text[]) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   WITH accepted AS (SELECT remedy FROM outbox._mirror_causes WHERE cause = ANY (causes))
-  UPDATE outbox._followed_table
-  SET keeps_rows = keeps_rows OR 'repair' IN (TABLE accepted),
-      keeps_keys = keeps_keys OR 'repair_with_deletes' IN (TABLE accepted)
+  UPDATE outbox._all_copies
+  SET accepts_stale_rows = accepts_stale_rows OR 'repair' IN (TABLE accepted),
+      keeps_extra_rows = keeps_extra_rows OR 'repair_with_deletes' IN (TABLE accepted)
                    OR causes IS NULL AND unexplained_at IS NULL,
-      unknown_rows = CASE WHEN NOT is_users AND causes IS NOT NULL THEN unknown_rows END,
+      extra_rows = CASE WHEN NOT belongs_to_user AND causes IS NOT NULL THEN extra_rows END,
       unexplained_at = NULL
-  WHERE is_copy AND relation = mirrored;
+  WHERE relation = mirrored;
   SELECT outbox._take_table_back(mirrored);
 $$;
 COMMENT ON FUNCTION outbox._remember_mirror_acceptance IS 'outbox.accept_differences() is about to clear these causes';
@@ -70,14 +72,13 @@ COMMENT ON FUNCTION outbox._remember_mirror_acceptance IS 'outbox.accept_differe
 -- ---- tables
 
 CREATE VIEW outbox._renamed_copies AS
-SELECT its.followed, its.topic, its.description, mirror.name AS mirror
-FROM outbox._followed_table AS its
-JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (its.followed, true)
-JOIN outbox._table_names AS named ON named.oid = its.relation
-LEFT JOIN outbox._mirror AS mirror ON mirror.target = its.relation::regclass
-WHERE its.is_copy
-  AND (its.is_created OR mirror.name IS NULL)
-  AND (named.schema, named.relname) IS DISTINCT FROM (schema.schema, its.description ->> 'name');
+SELECT copy.followed, copy.topic, copy.description, mirror.name AS mirror
+FROM outbox._all_copies AS copy
+JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (copy.followed, true)
+JOIN outbox._table_names AS named ON named.oid = copy.relation
+LEFT JOIN outbox._mirror AS mirror ON mirror.target = copy.relation::regclass
+WHERE (copy.is_created OR mirror.name IS NULL)
+  AND (named.schema, named.relname) IS DISTINCT FROM (schema.schema, copy.description ->> 'name');
 COMMENT ON VIEW outbox._renamed_copies IS 'the tables that do not have the name of their description';
 
 -- A table that has another name is the user's once its mirror has ended. If the original drops and creates a table in
@@ -105,7 +106,7 @@ COMMENT ON FUNCTION outbox._forget_renamed_tables IS 'the same for all tables of
 -- The next repair asks about the rows that it finds without a record, and ends this if it finds none.
 CREATE FUNCTION outbox._presume_kept_rows(copy oid) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
-AS 'UPDATE outbox._copies SET keeps_keys = true, unknown_rows = 0 WHERE relation = copy AND NOT keeps_keys';
+AS 'UPDATE outbox._copies SET keeps_extra_rows = true, extra_rows = 0 WHERE relation = copy AND NOT keeps_extra_rows';
 COMMENT ON FUNCTION outbox._presume_kept_rows IS 'a table may have kept rows, and nothing else will tell of them';
 
 CREATE FUNCTION outbox._remember_position(copy oid) RETURNS void
@@ -124,9 +125,9 @@ CREATE FUNCTION outbox._remember_new_mirror(copy oid, given_topic text) RETURNS 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  UPDATE outbox._followed_table
-  SET is_users = (is_users OR NOT is_ended) AND description -> 'key' <> '[]' AND outbox._has_rows(copy)
-  WHERE is_copy AND relation = copy;
+  UPDATE outbox._all_copies
+  SET belongs_to_user = (belongs_to_user OR NOT is_ended) AND description -> 'key' <> '[]' AND outbox._has_rows(copy)
+  WHERE relation = copy;
   RETURN coalesce(given_topic, (SELECT min(topic) FROM outbox._copies WHERE relation = copy));
 END
 $$;
@@ -135,13 +136,12 @@ COMMENT ON FUNCTION outbox._remember_new_mirror IS 'a table gets a mirror; retur
 -- The new table may be from an older dump, so the types of its columns are not known.
 CREATE FUNCTION outbox._remember_moved_mirror(mirror outbox._mirror, successor regclass) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._followed_table
+  UPDATE outbox._all_copies
   SET relation = successor,
       local_name = successor,
       description = description || jsonb_build_object(
         'columns', ARRAY(SELECT jsonb_array_elements(description -> 'columns') - 'type'))
-  WHERE is_copy
-    AND topic = (SELECT topic FROM outbox._subscription WHERE name = mirror.name)
+  WHERE topic = (SELECT topic FROM outbox._subscription WHERE name = mirror.name)
     AND relation IS NOT DISTINCT FROM mirror.target::oid
 $$;
 COMMENT ON FUNCTION outbox._remember_moved_mirror IS 'the table that inherits a mirror is followed in its place';

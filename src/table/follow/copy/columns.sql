@@ -4,16 +4,16 @@
 CREATE FUNCTION outbox._local_type(type text, modifier integer, is_array boolean, extension text, fallback text)
 RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT coalesce(min(format_type(its.oid, CASE WHEN typmodin <> 0 THEN greatest(modifier, -1) END)),
+  SELECT coalesce(min(format_type(known.oid, CASE WHEN typmodin <> 0 THEN greatest(modifier, -1) END)),
                   CASE fallback WHEN 'jsonb' THEN 'jsonb' ELSE 'text' END)
          || CASE WHEN is_array THEN '[]' ELSE '' END
-  FROM pg_type AS its
+  FROM pg_type AS known
   WHERE typname = type::name
     AND typtype IN ('b', 'r', 'm')
     AND typarray <> 0
     AND CASE WHEN extension IS NULL THEN typnamespace = 'pg_catalog'::regnamespace AND typname !~ '^(reg|aclitem$)'
              ELSE EXISTS (SELECT FROM pg_depend JOIN pg_extension ON pg_extension.oid = refobjid
-                          WHERE classid = 'pg_type'::regclass AND objid = its.oid AND deptype = 'e'
+                          WHERE classid = 'pg_type'::regclass AND objid = known.oid AND deptype = 'e'
                             AND extname = extension AND extname <> 'outbox') END
 $$;
 COMMENT ON FUNCTION outbox._local_type IS 'the type that a described column gets in this database, as SQL names it';
@@ -208,7 +208,8 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   numbers constant smallint[] := outbox._column_numbers(relation, key);
-  present pg_constraint := (SELECT its FROM pg_constraint AS its WHERE conrelid = relation AND contype = 'p');
+  present pg_constraint := (SELECT primary_key FROM pg_constraint AS primary_key
+                            WHERE conrelid = relation AND contype = 'p');
 BEGIN
   IF present.conkey = numbers OR key = '{}' AND former_key = '{}' THEN
     RETURN;

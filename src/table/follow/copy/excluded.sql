@@ -38,10 +38,10 @@ COMMENT ON FUNCTION outbox._match_description IS 'the column excluded of outbox.
 CREATE FUNCTION outbox._pause_newly_excluded(schema outbox._followed_schema, read outbox._description, mirror text)
 RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._subscription AS its
+  UPDATE outbox._subscription AS subscription
   SET paused = true, version = DEFAULT
   FROM outbox._wanted_tables AS wanted
-  WHERE its.name = mirror
+  WHERE subscription.name = mirror
     AND (wanted.followed, wanted.topic) = (read.followed, read.topic)
     AND wanted.excluded_by IS NOT NULL
     AND NOT outbox._is_excluded(wanted.name, schema.exclude)
@@ -53,10 +53,10 @@ CREATE FUNCTION outbox._apply_exclude(its_followed text, its_topic text) RETURNS
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its record;
+  described record;
   matches jsonb;
 BEGIN
-  FOR its IN
+  FOR described IN
     SELECT following, read, mirror.name AS mirror, CASE WHEN NOT copy.is_ended THEN copy.description END AS copied
     FROM outbox._followed_schema AS following
     JOIN outbox._description AS read ON read.followed = following.topic
@@ -65,17 +65,17 @@ BEGIN
     WHERE (read.followed, read.topic) = (its_followed, its_topic) AND following.is_copy
   LOOP
     -- An ended table keeps its matches for its next capture.
-    matches := CASE WHEN (its.following).exclude <> '{}' AND (its.read).description ? 'name'
-                    THEN outbox._match_description(its.following, its.read, its.copied)
-                    ELSE to_jsonb(ARRAY(SELECT value FROM jsonb_array_elements((its.read).excluded)
-                                        WHERE value ->> 'entry' = ANY ((its.following).exclude))) END;
+    matches := CASE WHEN (described.following).exclude <> '{}' AND (described.read).description ? 'name'
+                    THEN outbox._match_description(described.following, described.read, described.copied)
+                    ELSE to_jsonb(ARRAY(SELECT value FROM jsonb_array_elements((described.read).excluded)
+                                        WHERE value ->> 'entry' = ANY ((described.following).exclude))) END;
     UPDATE outbox._description SET excluded = matches
-    WHERE (followed, origin, topic) = (its_followed, (its.read).origin, its_topic)
+    WHERE (followed, origin, topic) = (its_followed, (described.read).origin, its_topic)
       AND excluded IS DISTINCT FROM matches;
-    PERFORM outbox._pause_newly_excluded(its.following, its.read, its.mirror)
-    WHERE (its.read).excluded IS NULL AND matches <> '[]';
+    PERFORM outbox._pause_newly_excluded(described.following, described.read, described.mirror)
+    WHERE (described.read).excluded IS NULL AND matches <> '[]';
     DELETE FROM outbox._mirror_difference
-    WHERE mirror = its.mirror AND cause = 'table_excluded' AND subject <> ALL ((its.following).exclude);
+    WHERE mirror = described.mirror AND cause = 'table_excluded' AND subject <> ALL ((described.following).exclude);
   END LOOP;
 END
 $$;

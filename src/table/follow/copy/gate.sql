@@ -13,31 +13,31 @@
 
 -- A description that is not applied yet already tells of the topic. After follow => false only the last one is known.
 CREATE VIEW outbox._copy_facts AS
-SELECT its.relation,
-       its.is_ended,
-       CASE WHEN newest -> 'key' = '[]' OR NOT its.is_created THEN 'whole'
+SELECT copy.relation,
+       copy.is_ended,
+       CASE WHEN newest -> 'key' = '[]' OR NOT copy.is_created THEN 'whole'
             WHEN newest @> '{"filled": false}' THEN 'filling'
             WHEN newest @> '{"complete": true}' OR schema.topic IS NULL THEN 'whole'
             WHEN newest @> '{"sending": true}' THEN 'filling'
             ELSE 'partial' END AS topic_state,
        newest ?| '{filled, followed}' AS tells_of_filling,
-       its.is_users OR NOT its.is_ended AND mirror.name IS NULL AS is_users,
-       its.keeps_keys OR found.has_unexplained_rows AS has_own_rows,
-       its.keeps_keys OR found.has_undecided_rows
+       copy.belongs_to_user OR NOT copy.is_ended AND mirror.name IS NULL AS belongs_to_user,
+       copy.keeps_extra_rows OR found.has_unexplained_rows AS has_own_rows,
+       copy.keeps_extra_rows OR found.has_undecided_rows
          OR coalesce(newest -> 'kept' = 'true',
                      newest -> 'key' <> '[]' AND newest @> '{"complete": false, "sending": false}',
                      false) AS has_kept_rows
-FROM outbox._followed_table AS its
-LEFT JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (its.followed, true)
-LEFT JOIN outbox._mirror AS mirror ON mirror.target = its.relation::regclass,
+FROM outbox._all_copies AS copy
+LEFT JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (copy.followed, true)
+LEFT JOIN outbox._mirror AS mirror ON mirror.target = copy.relation::regclass,
 coalesce((SELECT description FROM outbox._description
-          WHERE (followed, origin, topic) = (its.followed, schema.origin, its.topic) AND description ? 'name'),
-         its.description) AS newest,
+          WHERE (followed, origin, topic) = (copy.followed, schema.origin, copy.topic) AND description ? 'name'),
+         copy.description) AS newest,
 LATERAL (SELECT count(*) > 0 AS has_undecided_rows, bool_or(is_unexplained) IS TRUE AS has_unexplained_rows
          FROM outbox._mirror_difference AS stored
          JOIN outbox._mirror_causes USING (cause)
          WHERE stored.mirror = mirror.name AND may_be_kept) AS found
-WHERE its.is_copy AND (its.is_created OR its.is_users);
+WHERE copy.is_created OR copy.belongs_to_user;
 COMMENT ON VIEW outbox._copy_facts IS 'what the gate knows of each table; has_own_rows: they were kept on this side';
 
 --   may_drop_values       A column may be dropped, or lose values by a change of its type.
@@ -45,11 +45,11 @@ COMMENT ON VIEW outbox._copy_facts IS 'what the gate knows of each table; has_ow
 --   may_delete_if_told    A person may have them deleted.
 --   may_apply_tombstones  A repair may delete a row whose last record is a tombstone. A person may have put it back.
 CREATE VIEW outbox._gate AS
-SELECT relation, is_ended, topic_state, is_users,
-       NOT is_users AND NOT has_kept_rows AS may_drop_values,
-       NOT is_users AND NOT has_kept_rows AND topic_state = 'whole' AS may_delete_rows,
+SELECT relation, is_ended, topic_state, belongs_to_user,
+       NOT belongs_to_user AND NOT has_kept_rows AS may_drop_values,
+       NOT belongs_to_user AND NOT has_kept_rows AND topic_state = 'whole' AS may_delete_rows,
        topic_state = 'whole' OR topic_state = 'partial' AND tells_of_filling AS may_delete_if_told,
-       NOT is_users AND NOT has_own_rows AS may_apply_tombstones
+       NOT belongs_to_user AND NOT has_own_rows AS may_apply_tombstones
 FROM outbox._copy_facts;
 COMMENT ON VIEW outbox._gate IS 'what may be destroyed in each table of a copy; an ordinary mirror has no row';
 

@@ -25,7 +25,7 @@ BEGIN
   PERFORM outbox._forget_renamed_tables(schema);
   WITH asked AS (
     UPDATE outbox._copies
-    SET is_ended = true, is_users = true
+    SET is_ended = true, belongs_to_user = true
     WHERE followed = schema.topic AND NOT is_ended AND NOT EXISTS (SELECT FROM outbox._mirror WHERE target = relation)
     RETURNING followed, topic, relation)
   SELECT string_agg(relation::regclass::text, ', ') INTO tables
@@ -58,24 +58,24 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   WHERE oid = copy;
   SELECT outbox._move_mirror(schema.role, target, NULL)
   FROM outbox._followed AS schema
-  JOIN outbox._copies AS its ON its.followed = schema.topic
-  JOIN outbox._schema_tables(copy) ON target::text = its.local_name
-  WHERE schema.namespace = copy AND its.relation IS NULL;
-  SELECT outbox._ask_for_ended_mirrors(its) FROM outbox._followed AS its WHERE is_copy AND namespace = copy;
+  JOIN outbox._copies AS stored ON stored.followed = schema.topic
+  JOIN outbox._schema_tables(copy) ON target::text = stored.local_name
+  WHERE schema.namespace = copy AND stored.relation IS NULL;
+  SELECT outbox._ask_for_ended_mirrors(stored) FROM outbox._followed AS stored WHERE is_copy AND namespace = copy;
 $$;
 COMMENT ON FUNCTION outbox._change_copy IS 'outbox.mirror_schema() for a schema that is followed';
 
-CREATE FUNCTION outbox._take_mirrors(caller text, copy outbox._followed_schema) RETURNS void
+CREATE FUNCTION outbox._take_mirrors(caller text, following outbox._followed_schema) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._subscription
   SET handler.role = caller, role_id = outbox._role_id(caller), version = DEFAULT
-  WHERE (handler).role = copy.role
+  WHERE (handler).role = following.role
     AND ((handler).role, role_id) <> (caller, outbox._role_id(caller))
     AND name IN (SELECT mirror.name
-                 FROM outbox._copies AS its
-                 JOIN outbox._mirror AS mirror ON mirror.target = its.relation
-                 JOIN pg_class ON oid = its.relation
-                 WHERE its.followed = copy.topic AND pg_has_role(caller, relowner, 'USAGE'))
+                 FROM outbox._copies AS copy
+                 JOIN outbox._mirror AS mirror ON mirror.target = copy.relation
+                 JOIN pg_class ON oid = copy.relation
+                 WHERE copy.followed = following.topic AND pg_has_role(caller, relowner, 'USAGE'))
 $$;
 COMMENT ON FUNCTION outbox._take_mirrors IS 'the mirrors of a copy go on as the role that follows it from now on';
 
@@ -85,7 +85,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   schema_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = copy);
-  its outbox._followed_schema;
+  following outbox._followed_schema;
   earlier record;
 BEGIN
   IF NOT has_function_privilege(caller, 'outbox.mirror_schema(regnamespace, text[], text)', 'EXECUTE') THEN
@@ -94,24 +94,25 @@ BEGIN
       DETAIL = 'The role is no subscriber.',
       HINT = 'See outbox.grant_subscriber().';
   END IF;
-  SELECT * INTO its FROM outbox._followed_schema WHERE schema = schema_name AND is_copy;
+  SELECT * INTO following FROM outbox._followed_schema WHERE schema = schema_name AND is_copy;
   accepted := outbox._origin_named('accept_origin', accepted, is_followed => coalesce(follow, FOUND));
-  PERFORM outbox._check_copy(caller, copy) WHERE follow OR its.is_copy;
+  PERFORM outbox._check_copy(caller, copy) WHERE follow OR following.is_copy;
   IF follow AND copy IS NOT NULL THEN
     SELECT min(mirror.exclude) AS exclude, min(mirror.topic_prefix) AS prefix INTO earlier
     FROM outbox._mirror AS mirror
     JOIN outbox._schema_tables(copy) USING (target);
-    PERFORM outbox._take_mirrors(caller, its);
-    PERFORM outbox._begin_following(caller, schema_name, true, coalesce(prefix, its.topic_prefix, earlier.prefix, ''));
-    exclude := coalesce(exclude, its.exclude, earlier.exclude, outbox._matched_entries(schema_name));
-    IF its.topic IS NULL THEN
+    PERFORM outbox._take_mirrors(caller, following);
+    PERFORM outbox._begin_following(caller, schema_name, true,
+                                    coalesce(prefix, following.topic_prefix, earlier.prefix, ''));
+    exclude := coalesce(exclude, following.exclude, earlier.exclude, outbox._matched_entries(schema_name));
+    IF following.topic IS NULL THEN
       RAISE NOTICE 'the tables of schema % are created and filled in the background', copy
       USING HINT = 'See outbox.mirrors and outbox.followed_schemas.';
     END IF;
-  ELSIF NOT follow AND its.is_copy THEN
+  ELSIF NOT follow AND following.is_copy THEN
     PERFORM outbox._end_following(schema_name, true);
-    UPDATE outbox._mirror SET exclude = its.exclude, topic_prefix = its.topic_prefix
-    WHERE target IN (SELECT relation FROM outbox._followed_table WHERE followed = its.topic AND is_copy);
+    UPDATE outbox._mirror SET exclude = following.exclude, topic_prefix = following.topic_prefix
+    WHERE target IN (SELECT relation FROM outbox._all_copies WHERE followed = following.topic);
     RETURN 0;
   END IF;
   UPDATE outbox._followed_schema SET accepted_origin = accepted, origins = outbox._merged(origins, ARRAY[accepted])
@@ -133,10 +134,9 @@ CREATE FUNCTION outbox._release_copy(caller text, copy regnamespace) RETURNS boo
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  DELETE FROM outbox._followed_table
-  WHERE is_copy
-    AND (followed IN (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
-         OR relation IN (SELECT target FROM outbox._schema_tables(copy)));
+  DELETE FROM outbox._all_copies
+  WHERE followed IN (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
+     OR relation IN (SELECT target FROM outbox._schema_tables(copy));
   PERFORM outbox._check_copy(caller, copy), outbox._end_following(schema, true)
   FROM outbox._followed
   WHERE is_copy AND namespace = copy;

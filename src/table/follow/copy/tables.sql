@@ -68,7 +68,7 @@ DECLARE
 BEGIN
   IF holder IS NULL OR holder = newcomer THEN
     RETURN;
-  ELSIF (outbox._gate_of(holder)).is_users IS NOT FALSE THEN
+  ELSIF (outbox._gate_of(holder)).belongs_to_user IS NOT FALSE THEN
     PERFORM outbox._stop_altering(
       what, format('Your %s has that name.', pg_describe_object('pg_class'::regclass, holder, 0)),
       'Rename or drop it.' || CASE WHEN newcomer IS NULL THEN ' To fill it, call outbox.mirror_schema() again.'
@@ -111,7 +111,7 @@ COMMENT ON FUNCTION outbox._create_copy IS 'creates a table without columns';
 -- A topic keeps its table. A topic without one gets a mirror that the user has made for it, a table of its name that
 -- is left from an ended mirror or that the user has offered, or else a new one. The records of another topic could
 -- overwrite kept rows, so a table that has those is moved aside.
-CREATE FUNCTION outbox._table_for(schema outbox._followed, wanted outbox._wanted_tables, OUT its outbox._copies)
+CREATE FUNCTION outbox._table_for(schema outbox._followed, wanted outbox._wanted_tables, OUT copy outbox._copies)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -121,13 +121,13 @@ BEGIN
   PERFORM outbox._forget_if_renamed(wanted.followed, wanted.topic, wanted.description -> 'id');
   DELETE FROM outbox._copies
   WHERE (followed, topic) = (wanted.followed, wanted.topic)
-    AND (relation IS NULL OR is_ended AND NOT is_created AND NOT is_users);
-  SELECT * INTO its FROM outbox._copies WHERE (followed, topic) = (wanted.followed, wanted.topic);
+    AND (relation IS NULL OR is_ended AND NOT is_created AND NOT belongs_to_user);
+  SELECT * INTO copy FROM outbox._copies WHERE (followed, topic) = (wanted.followed, wanted.topic);
   IF NOT FOUND THEN
     UPDATE outbox._copies SET topic = wanted.topic, resumes_at = NULL
     WHERE followed = wanted.followed AND relation = namesake AND is_ended
-      AND (is_users OR NOT is_created OR (outbox._gate_of(namesake)).may_drop_values)
-    RETURNING * INTO its;
+      AND (belongs_to_user OR NOT is_created OR (outbox._gate_of(namesake)).may_drop_values)
+    RETURNING * INTO copy;
   END IF;
   IF FOUND THEN
     RETURN;
@@ -139,35 +139,35 @@ BEGIN
                 UNION ALL
                 SELECT namesake WHERE wanted.name = ANY (schema.offered_tables))
     AND NOT EXISTS (SELECT FROM outbox._copies WHERE relation = oid);
-  its.relation := coalesce(users, outbox._create_copy(schema, wanted.name));
-  INSERT INTO outbox._copies (followed, topic, is_copy, relation, is_created, is_ended)
-  VALUES (wanted.followed, wanted.topic, true, its.relation, users IS NULL, true)
-  RETURNING * INTO its;
+  copy.relation := coalesce(users, outbox._create_copy(schema, wanted.name));
+  INSERT INTO outbox._followed_table (followed, topic, is_copy, relation, is_created, is_ended)
+  VALUES (wanted.followed, wanted.topic, true, copy.relation, users IS NULL, true);
+  SELECT * INTO copy FROM outbox._all_copies WHERE (followed, topic) = (wanted.followed, wanted.topic);
 END
 $$;
 COMMENT ON FUNCTION outbox._table_for IS 'the table for a description; is_ended: it has yet to be mirrored';
 
-CREATE FUNCTION outbox._set_described_mirror(schema outbox._followed, its outbox._copies, key text[]) RETURNS text
+CREATE FUNCTION outbox._set_described_mirror(schema outbox._followed, copy outbox._copies, key text[]) RETURNS text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  mirror outbox._mirror := (SELECT present FROM outbox._mirror AS present WHERE target = its.relation);
+  mirror outbox._mirror := (SELECT present FROM outbox._mirror AS present WHERE target = copy.relation);
   subscription outbox._subscription := (SELECT present FROM outbox._subscription AS present WHERE name = mirror.name);
 BEGIN
   -- outbox.mirror() would move the mirror of a table that a person has renamed.
-  PERFORM outbox._stop_altering(format('the original has a table %s now', its.relation::regclass),
+  PERFORM outbox._stop_altering(format('the original has a table %s now', copy.relation::regclass),
                                 format('The mirror of table %s has that name.', target),
                                 'Call outbox.unmirror() for it.')
   FROM outbox._mirror
-  WHERE mirror.name IS NULL AND name = its.relation::regclass::text AND target IS NOT NULL;
-  IF subscription.topic IS DISTINCT FROM its.topic
-     OR its.is_created AND (mirror.key <> key OR subscription.code = 'key_mismatch') THEN
-    PERFORM outbox._set_mirror(schema.role, quote_ident(schema.schema), its.relation, its.topic, nullif(key, '{}'),
+  WHERE mirror.name IS NULL AND name = copy.relation::regclass::text AND target IS NOT NULL;
+  IF subscription.topic IS DISTINCT FROM copy.topic
+     OR copy.is_created AND (mirror.key <> key OR subscription.code = 'key_mismatch') THEN
+    PERFORM outbox._set_mirror(schema.role, quote_ident(schema.schema), copy.relation, copy.topic, nullif(key, '{}'),
                                CASE key WHEN '{}' THEN 'insert' ELSE 'upsert' END, NULL,
-                               CASE WHEN key = '{}' AND (NOT its.is_users OR outbox._has_rows(its.relation))
-                                    THEN to_json(its.resumes_at) #>> '{}' END);
+                               CASE WHEN key = '{}' AND (NOT copy.belongs_to_user OR outbox._has_rows(copy.relation))
+                                    THEN to_json(copy.resumes_at) #>> '{}' END);
   END IF;
-  RETURN (SELECT name FROM outbox._mirror WHERE target = its.relation);
+  RETURN (SELECT name FROM outbox._mirror WHERE target = copy.relation);
 END
 $$;
 COMMENT ON FUNCTION outbox._set_described_mirror IS 'makes or changes the mirror of a table, and returns its name';
@@ -182,18 +182,18 @@ $$;
 COMMENT ON FUNCTION outbox._await_batch IS 'keeps the batches of a mirror out until the end of the transaction';
 
 -- The records before a new rows_since are skipped, also the deletes among them, so rows that are there need a repair.
-CREATE FUNCTION outbox._note_description(its_mirror text, its outbox._copies, now jsonb) RETURNS void
+CREATE FUNCTION outbox._note_description(its_mirror text, copy outbox._copies, now jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   UPDATE outbox._mirror SET dismissed = left_out WHERE name = its_mirror AND dismissed <> left_out;
   PERFORM outbox._mirror_differs(its_mirror, 'events_outdated')
-  WHERE now -> 'outdated_in' IS DISTINCT FROM its.description -> 'outdated_in'
+  WHERE now -> 'outdated_in' IS DISTINCT FROM copy.description -> 'outdated_in'
     AND now -> 'key' = '[]';
-  IF its.is_ended OR its.description -> 'rows_since' IS DISTINCT FROM now -> 'rows_since' THEN
+  IF copy.is_ended OR copy.description -> 'rows_since' IS DISTINCT FROM now -> 'rows_since' THEN
     DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
     DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;
-    PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE its.description IS NOT NULL;
+    PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE copy.description IS NOT NULL;
   END IF;
 END
 $$;
@@ -204,34 +204,37 @@ CREATE FUNCTION outbox._apply_description(schema outbox._followed, wanted outbox
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
 AS $$
 DECLARE
-  its outbox._copies := outbox._table_for(schema, wanted);
-  newly_excluded constant text[] := ARRAY(SELECT name FROM outbox._columns_in(its.description)
+  copy outbox._copies := outbox._table_for(schema, wanted);
+  newly_excluded constant text[] := ARRAY(SELECT name FROM outbox._columns_in(copy.description)
                                           WHERE id = ANY (wanted.excluded_ids) OR name = ANY (wanted.excluded_columns));
   is_emptied boolean;
   set_aside jsonb;
   its_mirror text;
 BEGIN
-  IF its.is_created THEN
-    PERFORM outbox._check_target(its.relation, schema.role), outbox._await_batch(its.relation);
-    PERFORM outbox._presume_kept_rows(its.relation) WHERE outbox._forgets_kept(its.description, wanted.description);
+  IF copy.is_created THEN
+    PERFORM outbox._check_target(copy.relation, schema.role), outbox._await_batch(copy.relation);
+    PERFORM outbox._presume_kept_rows(copy.relation) WHERE outbox._forgets_kept(copy.description, wanted.description);
     SELECT * INTO is_emptied, set_aside
-    FROM outbox._fit_table(its.relation, outbox._without_columns(its.description, newly_excluded), wanted.description);
+    FROM outbox._fit_table(copy.relation, outbox._without_columns(copy.description, newly_excluded),
+                           wanted.description);
     -- An error above is rolled back, and its advice must have the name that the table has then.
-    PERFORM outbox._make_room(schema, wanted.name, its.relation), outbox._rename_copy(its.relation, wanted.name)
-    WHERE its.description ->> 'name' IS DISTINCT FROM wanted.name;
+    PERFORM outbox._make_room(schema, wanted.name, copy.relation), outbox._rename_copy(copy.relation, wanted.name)
+    WHERE copy.description ->> 'name' IS DISTINCT FROM wanted.name;
   END IF;
   UPDATE outbox._copies
-  SET description = wanted.description, version = outbox._columns_version(relation), local_name = relation::regclass,
+  SET description = wanted.description,
+      applied_version = outbox._columns_version(relation),
+      local_name = relation::regclass,
       repaired_at = CASE WHEN description = wanted.description THEN repaired_at END
-  WHERE (followed, topic) = (its.followed, its.topic);
-  its_mirror := outbox._set_described_mirror(schema, its, outbox._key_in(wanted.description));
-  IF its.is_ended THEN
-    WITH begun AS (UPDATE outbox._copies SET is_ended = false WHERE relation = its.relation RETURNING is_users)
+  WHERE (followed, topic) = (copy.followed, copy.topic);
+  its_mirror := outbox._set_described_mirror(schema, copy, outbox._key_in(wanted.description));
+  IF copy.is_ended THEN
+    WITH begun AS (UPDATE outbox._copies SET is_ended = false WHERE relation = copy.relation RETURNING belongs_to_user)
     UPDATE outbox._subscription SET paused = true WHERE name = its_mirror AND true IN (TABLE begun);
   END IF;
   PERFORM outbox._mirror_differs(its_mirror, 'column_set_aside', value, key) FROM jsonb_each_text(set_aside);
   PERFORM outbox._mirror_differs(its_mirror, 'column_excluded', unnest(newly_excluded));
-  PERFORM outbox._note_description(its_mirror, its, wanted.description) WHERE its.is_created;
+  PERFORM outbox._note_description(its_mirror, copy, wanted.description) WHERE copy.is_created;
   PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role) WHERE is_emptied;
 END
 $$;
@@ -239,15 +242,16 @@ COMMENT ON FUNCTION outbox._apply_description IS 'the task alter';
 
 -- The findings end with the mirror, so rows that nobody has decided on count as kept from now on. A person who excludes
 -- a table may go on to write to it.
-CREATE FUNCTION outbox._end_copy(its outbox._copies) RETURNS void
+CREATE FUNCTION outbox._end_copy(copy outbox._copies) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._await_batch(its.relation);
+  SELECT outbox._await_batch(copy.relation);
   SELECT outbox._presume_kept_rows(relation)
   FROM outbox._copy_facts, outbox._wanted_tables AS wanted
-  WHERE (relation, wanted.followed, wanted.topic) = (its.relation, its.followed, its.topic)
+  WHERE (relation, wanted.followed, wanted.topic) = (copy.relation, copy.followed, copy.topic)
     AND (has_kept_rows OR wanted.excluded_by IS NOT NULL AND wanted.description -> 'key' <> '[]');
-  SELECT outbox._remember_position(its.relation);
-  UPDATE outbox._copies SET is_ended = true, troubled_since = NULL WHERE (followed, topic) = (its.followed, its.topic);
-  SELECT outbox._end_subscription(name) FROM outbox._mirror WHERE target = its.relation;
+  SELECT outbox._remember_position(copy.relation);
+  UPDATE outbox._copies SET is_ended = true, troubled_since = NULL
+  WHERE (followed, topic) = (copy.followed, copy.topic);
+  SELECT outbox._end_subscription(name) FROM outbox._mirror WHERE target = copy.relation;
 $$;
 COMMENT ON FUNCTION outbox._end_copy IS 'the task end; the table and its rows stay';

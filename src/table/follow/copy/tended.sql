@@ -8,19 +8,20 @@ CREATE VIEW outbox._tended_mirrors AS
 SELECT mirror.name AS mirror,
        listed.cause,
        listed.may_be_early,
-       CASE WHEN listed.may_be_early AND coalesce(its.troubled_since, now()) > now() - interval '5 min' THEN '-infinity'
+       CASE WHEN listed.may_be_early AND coalesce(copy.troubled_since, now()) > now() - interval '5 min'
+              THEN '-infinity'
             ELSE promised.since END AS since,
        promised.since AS promised_since
-FROM outbox._copies AS its
-JOIN outbox._mirror AS mirror ON mirror.target = its.relation
+FROM outbox._copies AS copy
+JOIN outbox._mirror AS mirror ON mirror.target = copy.relation
 JOIN outbox._subscription AS subscription USING (name)
 JOIN outbox._mirror_causes AS listed ON listed.is_tended,
-LATERAL (SELECT CASE WHEN its.is_large OR mirror.key = '{}' OR listed.remedy = 'none' THEN 'infinity'
-                     WHEN NOT its.description @> '{"sending": true}' THEN coalesce(its.repaired_at, '-infinity')
-                     WHEN its.troubled_since < now() - interval '6 hours' THEN 'infinity'
+LATERAL (SELECT CASE WHEN copy.is_large OR mirror.key = '{}' OR listed.remedy = 'none' THEN 'infinity'
+                     WHEN NOT copy.description @> '{"sending": true}' THEN coalesce(copy.repaired_at, '-infinity')
+                     WHEN copy.troubled_since < now() - interval '6 hours' THEN 'infinity'
                      ELSE '-infinity' END::timestamptz AS since) AS promised
-WHERE its.is_created
-  AND NOT its.is_users
+WHERE copy.is_created
+  AND NOT copy.belongs_to_user
   AND NOT subscription.paused
   AND (NOT subscription.stopped OR subscription.code IN ('key_mismatch', 'topic_recreated', 'topic_deleted'));
 COMMENT ON VIEW outbox._tended_mirrors IS 'the mirrors that the follower looks after, and for which causes';
@@ -36,10 +37,10 @@ BEGIN
                WHERE attrelid = target AND attnum > 0
                  AND (followed IN (SELECT topic FROM outbox._followed_schema)
                       OR attname IN (SELECT jsonb_array_elements(excluded) ->> 'name' FROM outbox._description AS read
-                                     WHERE (read.followed, read.topic) = (its.followed, its.topic)))
+                                     WHERE (read.followed, read.topic) = (copy.followed, copy.topic)))
                  AND attname NOT IN (SELECT jsonb_array_elements(description -> 'columns') ->> 'name'))
   INTO rows_since_ms, users_columns
-  FROM outbox._followed_table AS its
+  FROM outbox._all_copies AS copy
   WHERE relation = target AND is_created AND NOT is_ended;
 END
 $$;
@@ -49,20 +50,21 @@ CREATE FUNCTION outbox._require_origins(mirror text, origins text[]) RETURNS boo
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  copy record;
+  following record;
 BEGIN
   SELECT schema.schema, schema.origin,
          (SELECT min(met) FROM unnest(_require_origins.origins) AS met WHERE met <> ALL (schema.origins)) AS other
-  INTO copy
-  FROM outbox._followed_table AS its
-  JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (its.followed, its.is_copy)
-  WHERE its.is_copy AND NOT its.is_ended AND its.relation = (SELECT target FROM outbox._mirror WHERE name = mirror);
-  IF copy.other IS NOT NULL THEN
+  INTO following
+  FROM outbox._all_copies AS copy
+  JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (copy.followed, true)
+  WHERE NOT copy.is_ended AND copy.relation = (SELECT target FROM outbox._mirror WHERE name = mirror);
+  IF following.other IS NOT NULL THEN
     RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('the topic has records of the origin %s, and this copy follows %s', copy.other, copy.origin),
+      MESSAGE = format('the topic has records of the origin %s, and this copy follows %s',
+                       following.other, following.origin),
       DETAIL = 'Another database has published to it.',
       HINT = format('To apply them, run: SELECT outbox.mirror_schema(%L, accept_origin => %L);',
-                    quote_ident(copy.schema), copy.other);
+                    quote_ident(following.schema), following.other);
   END IF;
   RETURN FOUND;
 END
@@ -75,11 +77,11 @@ CREATE FUNCTION outbox._require_description(target regclass, fields text[], time
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM FROM outbox._copies AS its
+  PERFORM FROM outbox._copies AS copy
   JOIN outbox._wanted_tables AS wanted USING (followed, topic)
-  WHERE its.relation = target AND its.is_created AND wanted.refusal IS NULL AND NOT wanted.description ? 'followed'
-    AND NOT fields <@ (ARRAY(SELECT name FROM outbox._columns_in(its.description)) || wanted.excluded_columns)
-    AND (wanted.description <> its.description OR extract(epoch FROM wanted.written_at) * 1000 < time_ms);
+  WHERE copy.relation = target AND copy.is_created AND wanted.refusal IS NULL AND NOT wanted.description ? 'followed'
+    AND NOT fields <@ (ARRAY(SELECT name FROM outbox._columns_in(copy.description)) || wanted.excluded_columns)
+    AND (wanted.description <> copy.description OR extract(epoch FROM wanted.written_at) * 1000 < time_ms);
   IF FOUND THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = 'it waits until its table has the new columns of the original',

@@ -2,26 +2,25 @@
 
 CREATE VIEW outbox._copy_states AS
 SELECT wanted.followed, wanted.topic, wanted.name, wanted.read_at,
-       coalesce(wanted.refusal, CASE WHEN NOT its.is_ended AND mirror.name IS NULL
+       coalesce(wanted.refusal, CASE WHEN NOT copy.is_ended AND mirror.name IS NULL
          THEN 'Its mirror was ended here. To have it again, call outbox.mirror_schema().' END) AS refusal,
-       its.relation, its.is_created, its.is_large, its.keeps_keys,
-       its.is_ended IS FALSE AND mirror.name IS NOT NULL AS is_mirrored,
-       its.description IS DISTINCT FROM wanted.description
-         OR its.is_created AND its.version IS DISTINCT FROM outbox._columns_version(its.relation) AS is_outdated,
+       copy.relation, copy.is_created, copy.is_large,
+       copy.is_ended IS FALSE AND mirror.name IS NOT NULL AS is_mirrored,
+       copy.description IS DISTINCT FROM wanted.description
+         OR copy.is_created
+            AND copy.applied_version IS DISTINCT FROM outbox._columns_version(copy.relation) AS is_outdated,
        wanted.description @> '{"sending": true}' OR wanted.description @> '{"filled": false}' AS is_sending,
-       wanted.description @> '{"complete": true}' AS is_complete,
        mirror.name AS mirror,
        mirror.key <> '{}' AS has_key,
        subscription.paused,
-       CASE WHEN subscription.stopped THEN subscription.code END AS stop,
+       CASE WHEN subscription.stopped THEN subscription.code END AS stop_code,
        coalesce(found.causes, '{}') AS causes,
-       found.since > coalesce(its.repaired_at, '-infinity') AS has_news,
-       its.is_users IS TRUE AS is_users,
+       found.since > coalesce(copy.repaired_at, '-infinity') AS has_new_finding,
+       copy.belongs_to_user IS TRUE AS belongs_to_user,
        found.is_by_person, found.is_unexplained, found.needs_deletes
 FROM outbox._wanted_tables AS wanted
-LEFT JOIN outbox._followed_table AS its
-  ON (its.followed, its.topic, its.is_copy) = (wanted.followed, wanted.topic, true)
-LEFT JOIN outbox._mirror AS mirror ON mirror.target = its.relation
+LEFT JOIN outbox._all_copies AS copy ON (copy.followed, copy.topic) = (wanted.followed, wanted.topic)
+LEFT JOIN outbox._mirror AS mirror ON mirror.target = copy.relation
 LEFT JOIN outbox._subscription AS subscription ON subscription.name = mirror.name,
 LATERAL (SELECT array_agg(cause) AS causes,
                 max(coalesce(since, now())) FILTER (WHERE is_tended AND remedy <> 'decision') AS since,
@@ -32,23 +31,23 @@ LATERAL (SELECT array_agg(cause) AS causes,
          JOIN outbox._mirror_causes USING (cause)
          WHERE finding.mirror = mirror.name) AS found;
 COMMENT ON VIEW outbox._copy_states IS
-  'all that decides the work on a table of a copy; has_news: a finding that no repair has tried yet';
+  'all that decides the work on a table of a copy; has_new_finding: one that no repair has tried yet';
 
 -- The mirror of a user's table is paused until a person decides, and its table must fit the records by then.
-CREATE FUNCTION outbox._work_for_copy(its outbox._copy_states) RETURNS text
+CREATE FUNCTION outbox._work_for_copy(state outbox._copy_states) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   RETURN CASE
-    WHEN its.paused AND NOT its.is_users THEN NULL
-    WHEN its.refusal IS NOT NULL THEN CASE WHEN its.is_mirrored THEN 'end' END
-    WHEN NOT its.is_mirrored OR its.is_outdated THEN 'alter'
-    WHEN NOT its.is_created OR its.is_users OR NOT its.has_key THEN NULL
-    WHEN its.stop IN ('topic_recreated', 'topic_deleted') THEN 'seek'
-    WHEN its.stop IS NOT NULL OR its.is_large OR its.is_sending OR its.is_by_person THEN NULL
-    WHEN its.has_news THEN 'repair'
-    WHEN its.causes = '{}' THEN
-      (SELECT 'compare' FROM outbox._due_tables WHERE (followed, topic, is_copy) = (its.followed, its.topic, true))
+    WHEN state.paused AND NOT state.belongs_to_user THEN NULL
+    WHEN state.refusal IS NOT NULL THEN CASE WHEN state.is_mirrored THEN 'end' END
+    WHEN NOT state.is_mirrored OR state.is_outdated THEN 'alter'
+    WHEN NOT state.is_created OR state.belongs_to_user OR NOT state.has_key THEN NULL
+    WHEN state.stop_code IN ('topic_recreated', 'topic_deleted') THEN 'seek'
+    WHEN state.stop_code IS NOT NULL OR state.is_large OR state.is_sending OR state.is_by_person THEN NULL
+    WHEN state.has_new_finding THEN 'repair'
+    WHEN state.causes = '{}' THEN
+      (SELECT 'compare' FROM outbox._due_tables WHERE (followed, topic, is_copy) = (state.followed, state.topic, true))
   END;
 END
 $$;
@@ -61,9 +60,9 @@ AS $$
 BEGIN
   DELETE FROM outbox._mirror_difference AS stored
   USING outbox._mirror AS mirror
-  JOIN outbox._copies AS its ON its.relation = mirror.target
+  JOIN outbox._copies AS copy ON copy.relation = mirror.target
   JOIN outbox._wanted_tables AS wanted USING (followed, topic, description)
-  WHERE stored.mirror = mirror.name AND followed = schema.topic AND its.is_created
+  WHERE stored.mirror = mirror.name AND followed = schema.topic AND copy.is_created
     AND stored.cause = 'column_replaced'
     AND (stored.subject = ANY (mirror.fields) OR mirror.fields_ms <= extract(epoch FROM wanted.written_at) * 1000);
   UPDATE outbox._copies
@@ -81,24 +80,24 @@ RETURNS TABLE (topic text, relation oid, name text, work text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its outbox._copy_states;
+  state outbox._copy_states;
   names text[] := '{}';
   left_out outbox._left_out_table[] := '{}';
 BEGIN
   PERFORM outbox._apply_exclude(followed, read.topic) FROM outbox._description AS read
   WHERE followed = schema.topic AND excluded IS NULL;
   PERFORM outbox._forget_renamed_tables(schema), outbox._tidy_copies(schema);
-  FOR its IN SELECT * FROM outbox._copy_states WHERE followed = schema.topic ORDER BY read_at DESC LOOP
+  FOR state IN SELECT * FROM outbox._copy_states WHERE followed = schema.topic ORDER BY read_at DESC LOOP
     -- Of two descriptions with one name the older one is about to be replaced, or was forgotten in a restore.
-    CONTINUE WHEN its.refusal IS NULL AND its.name = ANY (names);
-    names := CASE WHEN its.refusal IS NULL THEN names || its.name ELSE names END;
-    its.name := coalesce(its.name, (SELECT relname FROM pg_class WHERE oid = its.relation));
-    CONTINUE WHEN its.name IS NULL;
-    IF its.refusal IS NOT NULL THEN
-      left_out := left_out || (schema.topic, its.name, NULL, its.refusal, false)::outbox._left_out_table;
+    CONTINUE WHEN state.refusal IS NULL AND state.name = ANY (names);
+    names := CASE WHEN state.refusal IS NULL THEN names || state.name ELSE names END;
+    state.name := coalesce(state.name, (SELECT relname FROM pg_class WHERE oid = state.relation));
+    CONTINUE WHEN state.name IS NULL;
+    IF state.refusal IS NOT NULL THEN
+      left_out := left_out || (schema.topic, state.name, NULL, state.refusal, false)::outbox._left_out_table;
     END IF;
-    SELECT its.topic, coalesce(its.relation, 0), format('%I.%I', schema.schema, its.name),
-           outbox._work_for_copy(its)
+    SELECT state.topic, coalesce(state.relation, 0), format('%I.%I', schema.schema, state.name),
+           outbox._work_for_copy(state)
     INTO topic, relation, name, work;
     RETURN NEXT;
   END LOOP;
@@ -108,13 +107,13 @@ $$;
 COMMENT ON FUNCTION outbox._plan_copy IS 'the next work on each table of a following copy';
 
 -- The ends of partitions are asked for once a second. A busy mirror is never quite at the end, and need not be.
-CREATE FUNCTION outbox._require_caught_up(its outbox._copy_states, allowed_lag integer) RETURNS void
+CREATE FUNCTION outbox._require_caught_up(state outbox._copy_states, allowed_lag integer) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  IF its.read_at BETWEEN now() - interval '2 s' AND now() AND allowed_lag = 0
-     OR its.stop IS NULL AND (SELECT sum(end_offset - next) > allowed_lag OR count(next) < count(*)
-                              FROM outbox._position WHERE subscription = its.mirror) THEN
+  IF state.read_at BETWEEN now() - interval '2 s' AND now() AND allowed_lag = 0
+     OR state.stop_code IS NULL AND (SELECT sum(end_offset - next) > allowed_lag OR count(next) < count(*)
+                              FROM outbox._position WHERE subscription = state.mirror) THEN
     RAISE object_in_use USING MESSAGE = 'it waits until the mirror has caught up';
   END IF;
 END
@@ -126,29 +125,29 @@ CREATE FUNCTION outbox._begin_in_copy(schema outbox._followed, task outbox._foll
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its outbox._copy_states;
+  state outbox._copy_states;
 BEGIN
   -- The list may have changed while the description was being stored.
   PERFORM outbox._apply_exclude(task.followed, task.topic) WHERE task.work = 'alter';
-  SELECT * INTO its FROM outbox._copy_states WHERE (followed, topic) = (task.followed, task.topic);
-  IF NOT FOUND OR outbox._work_for_copy(its) IS DISTINCT FROM task.work THEN
+  SELECT * INTO state FROM outbox._copy_states WHERE (followed, topic) = (task.followed, task.topic);
+  IF NOT FOUND OR outbox._work_for_copy(state) IS DISTINCT FROM task.work THEN
     NULL;
   ELSIF task.work = 'alter' THEN
     PERFORM outbox._apply_description(schema, wanted)
     FROM outbox._wanted_tables AS wanted
     WHERE (followed, topic) = (task.followed, task.topic) AND refusal IS NULL;
   ELSIF task.work = 'seek' THEN
-    PERFORM outbox._seek(its.mirror, 'earliest', NULL, schema.role);
+    PERFORM outbox._seek(state.mirror, 'earliest', NULL, schema.role);
   ELSIF task.work = 'end' THEN
-    PERFORM outbox._require_caught_up(its, allowed_lag => 0) WHERE its.name IS NULL;
-    PERFORM outbox._check_own(its.mirror, schema.role, 'outbox.mirror'), outbox._end_copy(stored)
+    PERFORM outbox._require_caught_up(state, allowed_lag => 0) WHERE state.name IS NULL;
+    PERFORM outbox._check_own(state.mirror, schema.role, 'outbox.mirror'), outbox._end_copy(stored)
     FROM outbox._copies AS stored
     WHERE (followed, topic) = (task.followed, task.topic);
   ELSE
-    PERFORM outbox._require_caught_up(its, allowed_lag => 10000);
+    PERFORM outbox._require_caught_up(state, allowed_lag => 10000);
     goes_on := true;
-    has_cause := NOT its.is_unexplained;
-    deletes := has_cause AND its.needs_deletes;  -- The repair asks the gate.
+    has_cause := NOT state.is_unexplained;
+    deletes := has_cause AND state.needs_deletes;  -- The repair asks the gate.
   END IF;
 END
 $$;

@@ -125,7 +125,7 @@ BEGIN
   ELSIF is_stopped THEN
     PERFORM outbox._seek(followed, 'earliest', NULL, current_user);
     DELETE FROM outbox._origin_claim AS claim WHERE claim.followed = followed;
-    UPDATE outbox._originals AS its SET version = NULL WHERE its.followed = followed;
+    UPDATE outbox._originals AS original SET described_version = NULL WHERE original.followed = followed;
   END IF;
 END
 $$;

@@ -17,7 +17,7 @@ BEGIN
                            LIMIT 10000) AS dead),
     (SELECT count(*) FROM outbox._held_topic),
     (SELECT sum(uuid_hash(version)) FROM outbox._subscription),
-    (SELECT count(*) FROM outbox._followed_table WHERE troubled_since < now() - interval '5 min'));
+    (SELECT count(*) FROM outbox._all_copies WHERE troubled_since < now() - interval '5 min'));
 END
 $$;
 COMMENT ON FUNCTION outbox._local_news() IS 'the part of outbox._news_signature() that only the extension has';
@@ -40,12 +40,12 @@ END
 $$;
 COMMENT ON FUNCTION outbox._tend_readings() IS 'acts on the claims, and reads the topics that are needed now';
 
-CREATE FUNCTION outbox._plan_followed(its outbox._followed)
+CREATE FUNCTION outbox._plan_followed(following outbox._followed)
 RETURNS TABLE (topic text, relation oid, name text, work text)
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT * FROM outbox._plan_original(its) WHERE NOT its.is_copy
+  SELECT * FROM outbox._plan_original(following) WHERE NOT following.is_copy
   UNION ALL
-  SELECT * FROM outbox._plan_copy(its) WHERE its.is_copy
+  SELECT * FROM outbox._plan_copy(following) WHERE following.is_copy
 $$;
 COMMENT ON FUNCTION outbox._plan_followed IS 'the next work on each table of a followed schema';
 

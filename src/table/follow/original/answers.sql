@@ -2,23 +2,23 @@
 
 -- The difference takes the place of the doubt, and ends when a person repairs the table or accepts it. Equal rows do
 -- not end the doubt if the topic describes other columns, since a copy would drop the newer ones.
-CREATE FUNCTION outbox._end_doubt(its outbox._original_states, differs boolean) RETURNS void
+CREATE FUNCTION outbox._end_doubt(state outbox._original_states, differs boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   read outbox._read_descriptions;
 BEGIN
   SELECT * INTO read FROM outbox._read_descriptions
-  WHERE (followed, origin, topic) = (its.followed, outbox.origin(), its.topic);
-  IF differs OR its.is_ahead AND read.columns_digest <> md5(its.description ->> 'columns') THEN
-    PERFORM outbox._differs(its.source, 'topic_ahead');
+  WHERE (followed, origin, topic) = (state.followed, outbox.origin(), state.topic);
+  IF differs OR state.is_ahead AND read.columns_digest <> md5(state.description ->> 'columns') THEN
+    PERFORM outbox._differs(state.source, 'topic_ahead');
   END IF;
-  DELETE FROM outbox._difference WHERE topic = its.topic AND cause = 'restored';
+  DELETE FROM outbox._difference WHERE topic = state.topic AND cause = 'restored';
   UPDATE outbox._originals
-  SET history = (TABLE outbox._history), revision = greatest(revision, read.revision), version = NULL,
-      numbered_in = CASE WHEN its.is_ahead AND differs THEN NULL ELSE numbered_in END,
-      is_filled = is_filled AND NOT (its.is_ahead AND differs)
-  WHERE relation = its.source;
+  SET history = (TABLE outbox._history), revision = greatest(revision, read.revision), described_version = NULL,
+      numbered_in = CASE WHEN state.is_ahead AND differs THEN NULL ELSE numbered_in END,
+      is_filled = is_filled AND NOT (state.is_ahead AND differs)
+  WHERE relation = state.source;
 END
 $$;
 COMMENT ON FUNCTION outbox._end_doubt IS 'stores whether a topic may be newer than its table';
@@ -29,18 +29,18 @@ RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  its outbox._original_states := outbox._state_of_original(captured);
-  has_new_keys constant boolean := extra > 0 AND NOT its.keeps_keys;
+  state outbox._original_states := outbox._state_of_original(captured);
+  has_new_keys constant boolean := extra > 0 AND NOT state.keeps_keys;
   -- The rows that a backfill has yet to send have no record, and are no sign that the topic is ahead.
-  only_lacks_rows constant boolean := (NOT its.is_filled AND NOT its.is_ahead AND newest_id = '') IS TRUE;
+  only_lacks_rows constant boolean := (NOT state.is_filled AND NOT state.is_ahead AND newest_id = '') IS TRUE;
 BEGIN
   -- A migration or a person has come between, so the cause of what was found is not the one that was assumed.
-  IF outbox._work_for_original(its) IS DISTINCT FROM (CASE WHEN has_cause THEN 'repair' ELSE 'compare' END) THEN
+  IF outbox._work_for_original(state) IS DISTINCT FROM (CASE WHEN has_cause THEN 'repair' ELSE 'compare' END) THEN
     RETURN false;
   END IF;
   UPDATE outbox._originals SET verified_at = now() WHERE relation = captured;
-  IF its.is_in_doubt OR (wrong > 0 OR has_new_keys) AND outbox._was_never_sent(newest_id) THEN
-    PERFORM outbox._end_doubt(its, differs => wrong > 0 AND NOT only_lacks_rows OR has_new_keys);
+  IF state.is_in_doubt OR (wrong > 0 OR has_new_keys) AND outbox._was_never_sent(newest_id) THEN
+    PERFORM outbox._end_doubt(state, differs => wrong > 0 AND NOT only_lacks_rows OR has_new_keys);
     RETURN false;
   ELSIF NOT has_cause THEN
     PERFORM outbox._differs(captured, 'keys_without_row') WHERE has_new_keys;
@@ -57,7 +57,7 @@ COMMENT ON FUNCTION outbox._judge_comparison IS 'the follower has compared a tab
 CREATE FUNCTION outbox._remember_equality(captured oid) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   DELETE FROM outbox._difference
-  WHERE cause = 'not_compared' AND topic IN (SELECT topic FROM outbox._followed_table WHERE relation = captured)
+  WHERE cause = 'not_compared' AND topic IN (SELECT topic FROM outbox._all_originals WHERE relation = captured)
 $$;
 COMMENT ON FUNCTION outbox._remember_equality IS 'outbox.verify_table() has found no difference';
 
@@ -71,7 +71,7 @@ BEGIN
   WITH accepted AS (
     SELECT * FROM outbox._acceptable_differences LEFT JOIN outbox._cause_meanings USING (cause) WHERE source = captured)
   UPDATE outbox._originals
-  SET keeps_rows = keeps_rows OR EXISTS (SELECT FROM accepted WHERE only_leaves_keys IS NOT TRUE),
+  SET accepts_stale_rows = accepts_stale_rows OR EXISTS (SELECT FROM accepted WHERE only_leaves_keys IS NOT TRUE),
       deletes_partitions = CASE WHEN 'partition_removed' IN (SELECT cause FROM accepted) THEN false
                                 ELSE deletes_partitions END,
       unexplained_at = NULL
@@ -83,13 +83,13 @@ COMMENT ON FUNCTION outbox._remember_acceptance IS 'outbox.accept_differences() 
 -- When kept keys are gone, the owner may have changed its mind or Kafka may have lost them, so outbox asks again.
 CREATE FUNCTION outbox._remember_repair(captured oid, undeleted bigint) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._originals AS its
-  SET keeps_rows = false,
+  UPDATE outbox._originals AS original
+  SET accepts_stale_rows = false,
       deletes_partitions = CASE
         WHEN undeleted > 0 THEN deletes_partitions
         WHEN deletes_partitions OR EXISTS (
           SELECT FROM outbox._difference
-          WHERE topic = its.topic AND cause = 'partition_removed' AND claimed_at IS NOT NULL) THEN true END,
+          WHERE topic = original.topic AND cause = 'partition_removed' AND claimed_at IS NOT NULL) THEN true END,
       verified_at = now()
   WHERE relation = captured
 $$;

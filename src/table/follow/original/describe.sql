@@ -7,29 +7,29 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   first_user_oid constant oid := 16384;
-  its pg_type := (SELECT pg_type FROM pg_type WHERE oid = type);
+  known pg_type := (SELECT pg_type FROM pg_type WHERE oid = type);
   element jsonb;
   extension text;
   fallback text;
 BEGIN
-  IF its.typtype = 'd' THEN
-    RETURN outbox._describe_type(its.typbasetype, its.typtypmod);
-  ELSIF its.typsubscript = 'array_subscript_handler'::regproc THEN
-    element := outbox._describe_type(its.typelem, modifier);
+  IF known.typtype = 'd' THEN
+    RETURN outbox._describe_type(known.typbasetype, known.typtypmod);
+  ELSIF known.typsubscript = 'array_subscript_handler'::regproc THEN
+    element := outbox._describe_type(known.typelem, modifier);
     RETURN CASE WHEN element ? 'array' THEN '{"type": "jsonb"}' ELSE element || '{"array": true}' END;
-  ELSIF type < first_user_oid AND its.typtype <> 'c' AND its.typname !~ '^(reg|aclitem$|pg_node_tree$)' THEN
-    RETURN jsonb_strip_nulls(jsonb_build_object('type', its.typname, 'modifier', nullif(modifier, -1)));
+  ELSIF type < first_user_oid AND known.typtype <> 'c' AND known.typname !~ '^(reg|aclitem$|pg_node_tree$)' THEN
+    RETURN jsonb_strip_nulls(jsonb_build_object('type', known.typname, 'modifier', nullif(modifier, -1)));
   END IF;
   PERFORM FROM pg_cast WHERE castsource = type AND casttarget = 'json'::regtype AND castmethod = 'f';
-  fallback := CASE WHEN FOUND OR its.typtype = 'c' THEN 'jsonb' ELSE 'text' END;
+  fallback := CASE WHEN FOUND OR known.typtype = 'c' THEN 'jsonb' ELSE 'text' END;
   SELECT extname INTO extension
   FROM pg_depend
   JOIN pg_extension ON oid = refobjid
-  WHERE classid = 'pg_type'::regclass AND objid = type AND deptype = 'e' AND its.typtype = 'b';
+  WHERE classid = 'pg_type'::regclass AND objid = type AND deptype = 'e' AND known.typtype = 'b';
   IF NOT FOUND THEN
     RETURN jsonb_build_object('type', fallback);
   END IF;
-  RETURN jsonb_strip_nulls(jsonb_build_object('type', its.typname, 'modifier', nullif(modifier, -1),
+  RETURN jsonb_strip_nulls(jsonb_build_object('type', known.typname, 'modifier', nullif(modifier, -1),
                                               'extension', extension, 'fallback', fallback));
 END
 $$;
@@ -37,46 +37,47 @@ COMMENT ON FUNCTION outbox._describe_type IS 'the type of a column, as a descrip
 
 -- The columns of the key are in each record, even if `columns` does not list them.
 CREATE VIEW outbox._described_columns AS
-SELECT capture.source, NULL::text AS id, its.number, its.name, its.family, its.is_array, its.room,
-       array_position(capture.key, its.name) AS place_in_key,
+SELECT capture.source, NULL::text AS id, shape.number, shape.name, shape.family, shape.is_array, shape.room,
+       array_position(capture.key, shape.name) AS place_in_key,
        (SELECT outbox._describe_type(atttypid, atttypmod) FROM pg_catalog.pg_attribute
-        WHERE attrelid = its.source AND attnum = its.number) AS type
+        WHERE attrelid = shape.source AND attnum = shape.number) AS type
 FROM outbox._captures AS capture
-JOIN outbox._column_shapes AS its USING (source)
-WHERE NOT its.is_virtual
-  AND (capture.columns IS NULL OR its.name = ANY (capture.columns || capture.key))
-  AND NOT outbox._is_excluded(its.name, capture.exclude);
+JOIN outbox._column_shapes AS shape USING (source)
+WHERE NOT shape.is_virtual
+  AND (capture.columns IS NULL OR shape.name = ANY (capture.columns || capture.key))
+  AND NOT outbox._is_excluded(shape.name, capture.exclude);
 COMMENT ON VIEW outbox._described_columns IS 'the published columns of captured tables, still without their ids';
 
 -- A restore numbers the columns anew, so after one they are recognised by their names.
-CREATE FUNCTION outbox._identify_columns(its outbox._originals) RETURNS jsonb
+CREATE FUNCTION outbox._identify_columns(original outbox._originals) RETURNS jsonb
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  has_same_numbers constant boolean := its.numbered_in = outbox._role_id_prefix() OR NOT its.description ? 'name';
+  has_same_numbers constant boolean := original.numbered_in = outbox._role_id_prefix()
+                                       OR NOT original.description ? 'name';
 BEGIN
   RETURN (
     SELECT coalesce(jsonb_agg(to_jsonb(now) || jsonb_build_object('id', coalesce(was.id, gen_random_uuid()::text))
                               ORDER BY now.number), '[]')
     FROM outbox._described_columns AS now
-    LEFT JOIN jsonb_populate_recordset(NULL::outbox._described_columns, its.columns) AS was
+    LEFT JOIN jsonb_populate_recordset(NULL::outbox._described_columns, original.described_columns) AS was
       ON CASE WHEN has_same_numbers THEN was.number = now.number ELSE was.name = now.name END
-    WHERE now.source = its.relation);
+    WHERE now.source = original.relation);
 END
 $$;
 COMMENT ON FUNCTION outbox._identify_columns IS 'the present rows of outbox._described_columns, with their lasting ids';
 
 -- Older records mislead a copy if they have another key, values that the present type cannot hold, or a field whose
 -- name means another column now. The rows are not sent again for the last two if a person has accepted stale ones.
-CREATE FUNCTION outbox._outdates_records(its outbox._originals, columns jsonb) RETURNS boolean
+CREATE FUNCTION outbox._outdates_records(original outbox._originals, columns jsonb) RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT bool_or(was.place_in_key IS DISTINCT FROM now.place_in_key
-                 OR (now.place_in_key IS NOT NULL OR NOT its.keeps_rows)
+                 OR (now.place_in_key IS NOT NULL OR NOT original.accepts_stale_rows)
                     AND ((was.family, was.is_array) <> (now.family, now.is_array)
                          OR now.room < was.room
                          OR now.name IS DISTINCT FROM was.name
-                            AND (now.place_in_key IS NOT NULL OR now.name = ANY (its.names)))) IS TRUE
-  FROM jsonb_populate_recordset(NULL::outbox._described_columns, its.columns) AS was
+                            AND (now.place_in_key IS NOT NULL OR now.name = ANY (original.used_column_names)))) IS TRUE
+  FROM jsonb_populate_recordset(NULL::outbox._described_columns, original.described_columns) AS was
   FULL JOIN jsonb_populate_recordset(NULL::outbox._described_columns, columns) AS now USING (id)
 $$;
 COMMENT ON FUNCTION outbox._outdates_records IS 'whether a table with these columns must begin its records anew';
@@ -93,14 +94,14 @@ COMMENT ON FUNCTION outbox._writers_of IS 'the open transactions that have writt
 
 -- A copy skips all records before rows_since, so each row needs a later one. A backfill would miss a row that an open
 -- transaction has inserted before that time, and therefore waits for those writers.
-CREATE FUNCTION outbox._begin_records_anew(its outbox._originals) RETURNS void
+CREATE FUNCTION outbox._begin_records_anew(original outbox._originals) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._forget_backfill(its.relation);
+  SELECT outbox._forget_backfill(original.relation);
   UPDATE outbox._originals
   SET description = description || jsonb_build_object('rows_since', floor(extract(epoch FROM clock_timestamp()) * 1000))
-  WHERE (followed, topic) = (its.followed, its.topic);
-  UPDATE outbox._originals SET is_filled = false, writers = outbox._writers_of(relation)
-  WHERE (followed, topic) = (its.followed, its.topic);
+  WHERE (followed, topic) = (original.followed, original.topic);
+  UPDATE outbox._originals SET is_filled = false, awaited_writers = outbox._writers_of(relation)
+  WHERE (followed, topic) = (original.followed, original.topic);
 $$;
 COMMENT ON FUNCTION outbox._begin_records_anew IS 'sets rows_since, and makes a backfill due';
 
@@ -123,9 +124,10 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
          coalesce(max(former.revision), 0), (TABLE outbox._history),
          count(*) = 0 AND schema.held_epoch = 1
            AND EXISTS (SELECT FROM outbox._finished_backfills WHERE source = captured),
-         bool_and(former.deletes_partitions), coalesce(max(former.names), '{}'),
-         coalesce((SELECT columns FROM former
-                   WHERE numbered_in = outbox._role_id_prefix() AND columns -> 0 ->> 'source' = captured::text), '[]')
+         bool_and(former.deletes_partitions), coalesce(max(former.used_column_names), '{}'),
+         coalesce((SELECT described_columns FROM former
+                   WHERE numbered_in = outbox._role_id_prefix()
+                     AND described_columns -> 0 ->> 'source' = captured::text), '[]')
   FROM former;
 $$;
 COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on its topic an id';
@@ -145,44 +147,46 @@ CREATE FUNCTION outbox._describe_shape(captured oid, has_other_records boolean) 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its outbox._originals := (SELECT stored FROM outbox._originals AS stored WHERE relation = captured);
-  its_version constant text := (SELECT version FROM outbox._captures JOIN outbox._capture_versions USING (trigger)
+  original outbox._originals := (SELECT stored FROM outbox._originals AS stored WHERE relation = captured);
+  present_version constant text := (SELECT version FROM outbox._captures JOIN outbox._capture_versions USING (trigger)
                                 WHERE source = captured);
   table_name constant text := (SELECT relname FROM pg_class WHERE oid = captured);
   capture outbox._captures;
   present jsonb;
 BEGIN
-  PERFORM outbox._confirm_new_name(captured) WHERE its.description ->> 'name' <> table_name;
+  PERFORM outbox._confirm_new_name(captured) WHERE original.description ->> 'name' <> table_name;
   SELECT * INTO capture FROM outbox._captures WHERE source = captured;
-  present := outbox._identify_columns(its);
+  present := outbox._identify_columns(original);
   UPDATE outbox._originals
-  SET columns = present,
+  SET described_columns = present,
       numbered_in = outbox._role_id_prefix(),
-      names = outbox._merged(names, ARRAY(SELECT jsonb_array_elements(present) ->> 'name')),
-      version = its_version,
+      used_column_names = outbox._merged(used_column_names, ARRAY(SELECT jsonb_array_elements(present) ->> 'name')),
+      described_version = present_version,
       description = description || jsonb_build_object(
         'name', table_name, 'format', capture.format, 'key', capture.key,
         'columns', ARRAY(SELECT type || jsonb_build_object('id', id, 'name', name)
                          FROM jsonb_populate_recordset(NULL::outbox._described_columns, present)))
-  WHERE (followed, topic) = (its.followed, its.topic);
+  WHERE (followed, topic) = (original.followed, original.topic);
   UPDATE outbox._originals
   SET description = description || jsonb_build_object('outdated_in', revision + 1)
-  WHERE (followed, topic) = (its.followed, its.topic)
+  WHERE (followed, topic) = (original.followed, original.topic)
     AND capture.key = '{}'
-    AND CASE WHEN its.numbered_in IS NULL THEN its.revision > 0 ELSE outbox._outdates_records(its, present) END;
-  PERFORM outbox._begin_records_anew(its)
+    AND CASE WHEN original.numbered_in IS NULL THEN original.revision > 0
+             ELSE outbox._outdates_records(original, present) END;
+  PERFORM outbox._begin_records_anew(original)
   WHERE capture.key <> '{}'
     AND (has_other_records
-         OR CASE WHEN its.numbered_in IS NULL THEN NOT its.is_filled ELSE outbox._outdates_records(its, present) END);
+         OR CASE WHEN original.numbered_in IS NULL THEN NOT original.is_filled
+                 ELSE outbox._outdates_records(original, present) END);
 END
 $$;
 COMMENT ON FUNCTION outbox._describe_shape IS 'brings the stored description of a table up to date';
 
 CREATE FUNCTION outbox._publish_table(followed text, topic text, state jsonb) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  UPDATE outbox._originals AS its
+  UPDATE outbox._originals AS original
   SET revision = revision + 1, description = description - 'followed' || state
-  WHERE (its.followed, its.topic) = (_publish_table.followed, _publish_table.topic)
+  WHERE (original.followed, original.topic) = (_publish_table.followed, _publish_table.topic)
   RETURNING outbox._publish_description(followed, '/' || topic,
                                         description || jsonb_build_object('topic', topic, 'revision', revision))
 $$;
@@ -193,9 +197,9 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_variable
 BEGIN
-  UPDATE outbox._originals AS its
+  UPDATE outbox._originals AS original
   SET is_ended = true, relation = NULL, description = '{}'
-  WHERE (its.followed, its.topic) = (followed, topic);
+  WHERE (original.followed, original.topic) = (followed, topic);
   PERFORM outbox._publish_table(followed, topic, '{"ended": true}');
 END
 $$;
@@ -205,11 +209,11 @@ COMMENT ON FUNCTION outbox._end_original IS 'tells copies that no table of the s
 CREATE FUNCTION outbox._say_goodbye(followed text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT CASE WHEN topic IN (SELECT topic FROM outbox._captures)
-              THEN outbox._publish_table(its.followed, topic,
+              THEN outbox._publish_table(original.followed, topic,
                                          '{"followed": false, "sending": false, "complete": false}')
-              ELSE outbox._end_original(its.followed, topic) END
-  FROM outbox._originals AS its
-  WHERE its.followed = _say_goodbye.followed
+              ELSE outbox._end_original(original.followed, topic) END
+  FROM outbox._originals AS original
+  WHERE original.followed = _say_goodbye.followed
     AND description ? 'name'
     AND outbox._is_adopted()
     AND history = (TABLE outbox._history)

@@ -61,19 +61,20 @@ CREATE FUNCTION outbox._capture_new_table(schema outbox._followed, new_table oid
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-  its record;
+  planned record;
   taken text[] := ARRAY(SELECT topic FROM outbox._topic_tables WHERE source IS DISTINCT FROM new_table) || schema.topic;
   topic text;
   arguments text;
 BEGIN
   -- A call that is just changing the lists must either see this capture, or be seen by it.
   PERFORM FROM outbox._captured_schema AS given WHERE given.schema = _capture_new_table.schema.schema FOR SHARE;
-  FOR its IN SELECT * FROM outbox._new_tables(schema) WHERE relation = new_table AND reason IS NULL LOOP
-    topic := outbox._free_name(its.topic, '.', taken);
-    arguments := format('(%L, %L, %L, %L, %L)', new_table, topic, its.format, its.keyless, its.exclude);
-    PERFORM outbox._run_as(schema.role_oid, 'SELECT outbox._prepare_in_schema' || arguments) WHERE its.format = 'avro';
+  FOR planned IN SELECT * FROM outbox._new_tables(schema) WHERE relation = new_table AND reason IS NULL LOOP
+    topic := outbox._free_name(planned.topic, '.', taken);
+    arguments := format('(%L, %L, %L, %L, %L)', new_table, topic, planned.format, planned.keyless, planned.exclude);
+    PERFORM outbox._run_as(schema.role_oid, 'SELECT outbox._prepare_in_schema' || arguments)
+    WHERE planned.format = 'avro';
     PERFORM outbox._run_as(schema.role_oid, 'SELECT outbox._capture_in_schema' || arguments);
-    RAISE LOG 'outbox has captured the new table % to topic "%"', its.relation, topic;
+    RAISE LOG 'outbox has captured the new table % to topic "%"', planned.relation, topic;
   END LOOP;
 END
 $$;
@@ -94,7 +95,8 @@ AS $$
 DECLARE
   added outbox._left_out_table;
 BEGIN
-  DELETE FROM outbox._left_out_table AS its WHERE its.followed = _list_left_out.followed AND its <> ALL (wanted);
+  DELETE FROM outbox._left_out_table AS left_out
+  WHERE left_out.followed = _list_left_out.followed AND left_out <> ALL (wanted);
   FOR added IN
     INSERT INTO outbox._left_out_table SELECT * FROM unnest(wanted) EXCEPT TABLE outbox._left_out_table RETURNING *
   LOOP

@@ -27,7 +27,8 @@ BEGIN
     SELECT now() AS since
     WHERE raises_alert
       AND (known IS NOT NULL
-           OR NOT EXISTS (SELECT FROM outbox._originals WHERE topic = suspect.topic AND suspect.name = ANY (names)))
+           OR NOT EXISTS (SELECT FROM outbox._originals
+                          WHERE topic = suspect.topic AND suspect.name = ANY (used_column_names)))
   ) AS alert ON true;
   UPDATE outbox._captured_schema SET suspects = present
   WHERE schema = schema_name AND suspects IS DISTINCT FROM present;

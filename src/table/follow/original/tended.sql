@@ -65,20 +65,19 @@ SELECT named.oid AS source,
                     OR EXISTS (SELECT FROM pg_catalog.pg_index
                                WHERE indrelid = named.oid AND indisprimary AND indimmediate OFFSET 0)
                     OR EXISTS (SELECT FROM outbox._difference
-                               WHERE topic = its.topic AND since > now() - interval '1 min'))) AS lasting_causes,
+                               WHERE topic = original.topic AND since > now() - interval '1 min'))) AS lasting_causes,
        ARRAY(SELECT cause FROM outbox._tended_cause_list
              UNION ALL
              SELECT cause FROM outbox._cause_meanings
-             WHERE kind = 'partition_gone' AND its.deletes_partitions IS NOT NULL
+             WHERE kind = 'partition_gone' AND original.deletes_partitions IS NOT NULL
                 OR kind = 'dead_at_relay' AND EXISTS (SELECT FROM outbox._difference
-                                                      WHERE topic = its.topic AND cause = 'schema_registered_late')
-                OR cause = 'restored' AND its.history <> (TABLE outbox._history)) AS ended_causes
+                                                      WHERE topic = original.topic AND cause = 'schema_registered_late')
+                OR cause = 'restored' AND original.history <> (TABLE outbox._history)) AS ended_causes
 FROM outbox._followed_schema AS schema
 JOIN outbox._table_names AS named USING (schema)
-LEFT JOIN outbox._followed_table AS its ON its.followed = schema.topic AND its.relation = named.oid
-                                       AND NOT its.is_copy
+LEFT JOIN outbox._all_originals AS original ON original.followed = schema.topic AND original.relation = named.oid
 WHERE NOT schema.is_copy
-  AND (its.is_large AND its.was_filled) IS NOT TRUE
+  AND (original.is_large AND original.was_ever_filled) IS NOT TRUE
   AND NOT EXISTS (SELECT FROM outbox._left_out_table AS left_out
                   WHERE left_out.followed = schema.topic AND left_out.relation = named.oid);
 COMMENT ON VIEW outbox._tended_captures IS 'the tables that the follower looks after, and for which causes';

@@ -20,7 +20,8 @@ COMMENT ON VIEW outbox._followed_captures IS 'the captures of the followed schem
 CREATE VIEW outbox._summed_findings AS
 SELECT source,
        array_agg(cause) AS causes,
-       every(is_tended AND NOT lacks_key) FILTER (WHERE fix IS NOT NULL AND listed.remedy <> 'none') AS may_end_causes,
+       bool_or(is_harmful) AS is_broken,
+       every(is_tended AND NOT lacks_key) FILTER (WHERE is_harmful) AS may_recapture,
        (array_agg(fix ORDER BY finding.rank, fix) FILTER (WHERE is_tended))[1] AS fix,
        every(is_tended) FILTER (WHERE fix IS NULL) AND bool_or(listed.remedy = 'repair_with_deletes') AS may_repair,
        bool_or(is_tended AND listed.remedy = 'backfill') AS may_backfill,
@@ -29,111 +30,115 @@ SELECT source,
        bool_or(is_undecided) AS has_undecided_keys,
        bool_or(finding.remedy = 'repair_with_deletes' AND NOT is_undecided) AS may_delete
 FROM outbox._findings AS finding
-LEFT JOIN outbox._causes AS listed USING (cause)
+LEFT JOIN outbox._causes AS listed USING (cause),
+LATERAL (SELECT fix IS NOT NULL AND listed.remedy <> 'none' AS is_harmful) AS judged
 WHERE cause <> 'secret_in_generated_column'
 GROUP BY source;
-COMMENT ON VIEW outbox._summed_findings IS 'the findings of each capture; may_end_causes is NULL if none is harmful';
+COMMENT ON VIEW outbox._summed_findings IS 'the findings of each capture; is_broken: one of them is harmful';
 
 --   is_ahead     The topic has a description from our origin that this database never sent.
 --   is_in_doubt  The topic may have rows that are newer than the table's, so it is only compared.
 CREATE VIEW outbox._original_states AS
 SELECT capture.followed, capture.source, capture.name, capture.topic, capture.trigger,
        capture.key <> '{}' AS has_key,
-       its.relation IS NOT NULL AS is_registered,
-       its.description, its.writers, kept.keeps_keys, its.deletes_partitions,
-       its.is_large AND its.was_filled AS is_too_large,
-       its.is_filled OR EXISTS (SELECT FROM outbox._finished_backfills
+       original.relation IS NOT NULL AS is_registered,
+       original.description, original.awaited_writers, kept.keeps_keys,
+       original.deletes_partitions IS FALSE AS keeps_dropped_partitions,
+       original.is_large AND original.was_ever_filled AS is_too_large,
+       original.is_filled OR EXISTS (SELECT FROM outbox._finished_backfills
                                 WHERE source = capture.source AND trigger = capture.trigger) AS is_filled,
-       read.revision > its.revision IS TRUE AS is_ahead,
-       read.revision > its.revision IS TRUE OR its.history <> (TABLE outbox._history) AS is_in_doubt,
-       its.version IS DISTINCT FROM (SELECT version FROM outbox._capture_versions WHERE trigger = capture.trigger)
+       read.revision > original.revision IS TRUE AS is_ahead,
+       read.revision > original.revision IS TRUE OR original.history <> (TABLE outbox._history) AS is_in_doubt,
+       original.described_version
+         IS DISTINCT FROM (SELECT version FROM outbox._capture_versions WHERE trigger = capture.trigger)
          AS has_other_shape,
-       extract(epoch FROM found.rewritten_at) * 1000 > coalesce((its.description ->> 'rows_since')::bigint, 0)
+       extract(epoch FROM found.rewritten_at) * 1000 > coalesce((original.description ->> 'rows_since')::bigint, 0)
          AND capture.key <> '{}' AS has_other_records,
-       its.keeps_rows OR kept.keeps_keys
+       original.accepts_stale_rows OR kept.keeps_keys
          OR EXISTS (SELECT FROM outbox._found_topic WHERE topic = capture.topic AND retention IS NOT NULL)
          AS differs_by_choice,
        (SELECT chore FROM outbox._chores WHERE source = capture.source) AS chore,
-       coalesce(found.causes, '{}') AS causes, found.may_end_causes, found.fix, found.may_repair, found.may_backfill,
+       coalesce(found.causes, '{}') AS causes,
+       found.is_broken IS TRUE AS is_broken,
+       found.may_recapture, found.fix, found.may_repair, found.may_backfill,
        coalesce(found.kinds, '{}') AS kinds,
        kept.keeps_keys OR found.has_undecided_keys IS TRUE AS may_have_kept_keys,
        found.may_delete
 FROM outbox._followed_captures AS capture
 CROSS JOIN LATERAL (SELECT capture.topic IN (TABLE outbox._kept_topics) AS keeps_keys) AS kept
-LEFT JOIN outbox._followed_table AS its ON (its.followed, its.topic, its.relation, its.is_copy)
-                                         = (capture.followed, capture.topic, capture.source, false)
-LEFT JOIN outbox._read_descriptions AS read ON (read.followed, read.origin, read.topic)
-                                             = (capture.followed, (SELECT outbox.origin()), capture.topic)
+LEFT JOIN outbox._all_originals AS original
+  ON (original.followed, original.topic, original.relation) = (capture.followed, capture.topic, capture.source)
+LEFT JOIN outbox._read_descriptions AS read
+  ON (read.followed, read.origin, read.topic) = (capture.followed, (SELECT outbox.origin()), capture.topic)
 LEFT JOIN outbox._summed_findings AS found ON found.source = capture.source;
 COMMENT ON VIEW outbox._original_states IS 'all that decides the work on a captured table';
 
-CREATE FUNCTION outbox._remedy_for(its outbox._original_states) RETURNS text
+CREATE FUNCTION outbox._remedy_for(state outbox._original_states) RETURNS text
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   RETURN CASE
-    WHEN NOT its.has_key OR its.is_too_large OR its.may_end_causes IS NOT NULL THEN NULL
-    WHEN 'parked' = ANY (its.kinds) THEN NULL
-    WHEN NOT its.is_filled THEN 'backfill'
-    WHEN its.may_repair THEN 'repair'
-    WHEN its.may_backfill AND 'dead_at_relay' <> ALL (its.kinds) THEN 'backfill'
+    WHEN NOT state.has_key OR state.is_too_large OR state.is_broken THEN NULL
+    WHEN 'parked' = ANY (state.kinds) THEN NULL
+    WHEN NOT state.is_filled THEN 'backfill'
+    WHEN state.may_repair THEN 'repair'
+    WHEN state.may_backfill AND 'dead_at_relay' <> ALL (state.kinds) THEN 'backfill'
   END;
 END
 $$;
 COMMENT ON FUNCTION outbox._remedy_for IS 'the remedy that the follower has yet to run for a table, or NULL';
 
-CREATE FUNCTION outbox._state_to_publish(its outbox._original_states) RETURNS jsonb
+CREATE FUNCTION outbox._flags_to_publish(state outbox._original_states) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  is_sending constant boolean := outbox._remedy_for(its) IS NOT NULL;
+  is_sending constant boolean := outbox._remedy_for(state) IS NOT NULL;
 BEGIN
   RETURN jsonb_build_object(
     'sending', is_sending,
-    'filled', its.has_key AND its.is_filled AND (NOT is_sending OR its.description @> '{"filled": true}'),
-    'complete', its.has_key AND its.is_filled AND its.causes = '{}' AND NOT its.differs_by_choice,
-    'kept', its.has_key AND its.may_have_kept_keys);
+    'filled', state.has_key AND state.is_filled AND (NOT is_sending OR state.description @> '{"filled": true}'),
+    'complete', state.has_key AND state.is_filled AND state.causes = '{}' AND NOT state.differs_by_choice,
+    'kept', state.has_key AND state.may_have_kept_keys);
 END
 $$;
-COMMENT ON FUNCTION outbox._state_to_publish IS 'the fields of a description that a copy''s gate reads';
+COMMENT ON FUNCTION outbox._flags_to_publish IS 'the fields of a description that a copy''s gate reads';
 
 -- A remedy stands between two descriptions. The first says that rows are being sent. The second is published by the
 -- task `complete`, which begins only when Kafka has all of them.
-CREATE FUNCTION outbox._claims_more_rows(state jsonb, description jsonb) RETURNS boolean
+CREATE FUNCTION outbox._claims_more_rows(flags jsonb, description jsonb) RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT state @> '{"complete": true}' AND NOT description @> '{"complete": true}'
-      OR state @> '{"filled": true}' AND NOT description @> '{"filled": true}'
+  SELECT flags @> '{"complete": true}' AND NOT description @> '{"complete": true}'
+      OR flags @> '{"filled": true}' AND NOT description @> '{"filled": true}'
 $$;
-COMMENT ON FUNCTION outbox._claims_more_rows IS 'whether a new state may be published only when Kafka has all rows';
+COMMENT ON FUNCTION outbox._claims_more_rows IS 'whether new flags may be published only when Kafka has all rows';
 
-CREATE FUNCTION outbox._work_for_original(its outbox._original_states) RETURNS text
+CREATE FUNCTION outbox._work_for_original(state outbox._original_states) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  is_broken constant boolean := its.may_end_causes IS NOT NULL;
-  state constant jsonb := outbox._state_to_publish(its);
+  flags constant jsonb := outbox._flags_to_publish(state);
   work text := CASE
-    WHEN 'place_taken' = ANY (its.causes) AND its.trigger IS NULL THEN NULL  -- It is a new table.
-    WHEN its.may_end_causes THEN 'recapture'
-    WHEN its.chore = 'register' THEN 'register'
-    WHEN is_broken AND (NOT its.is_registered OR its.is_in_doubt OR NOT its.description ? 'name') THEN NULL
-    WHEN NOT its.is_registered THEN 'describe'
-    WHEN its.is_in_doubt THEN 'compare'
-    WHEN 'topic_newer' = ANY (its.kinds) THEN NULL
-    WHEN NOT is_broken AND 'partition_gone' = ANY (its.kinds) AND NOT its.deletes_partitions THEN 'accept'
-    WHEN NOT is_broken AND (its.has_other_shape OR its.has_other_records) THEN 'describe'
-    WHEN NOT its.description @> state
-      THEN CASE WHEN outbox._claims_more_rows(state, its.description) THEN 'complete' ELSE 'describe' END
-    ELSE outbox._remedy_for(its)
+    WHEN 'place_taken' = ANY (state.causes) AND state.trigger IS NULL THEN NULL  -- It is a new table.
+    WHEN state.may_recapture THEN 'recapture'
+    WHEN state.chore = 'register' THEN 'register'
+    WHEN state.is_broken AND (NOT state.is_registered OR state.is_in_doubt OR NOT state.description ? 'name') THEN NULL
+    WHEN NOT state.is_registered THEN 'describe'
+    WHEN state.is_in_doubt THEN 'compare'
+    WHEN 'topic_newer' = ANY (state.kinds) THEN NULL
+    WHEN NOT state.is_broken AND 'partition_gone' = ANY (state.kinds) AND state.keeps_dropped_partitions THEN 'accept'
+    WHEN NOT state.is_broken AND (state.has_other_shape OR state.has_other_records) THEN 'describe'
+    WHEN NOT state.description @> flags
+      THEN CASE WHEN outbox._claims_more_rows(flags, state.description) THEN 'complete' ELSE 'describe' END
+    ELSE outbox._remedy_for(state)
   END;
 BEGIN
-  IF work IS NULL AND its.has_key AND its.causes = '{}' AND NOT its.is_too_large THEN
+  IF work IS NULL AND state.has_key AND state.causes = '{}' AND NOT state.is_too_large THEN
     SELECT 'compare' INTO work
     FROM outbox._due_tables
-    WHERE (followed, topic, is_copy) = (its.followed, its.topic, false);
+    WHERE (followed, topic, is_copy) = (state.followed, state.topic, false);
   END IF;
   -- A refresh only saves time, and needs a lock that a busy table may not give.
-  RETURN coalesce(work, CASE WHEN its.causes = '{}' THEN its.chore END);
+  RETURN coalesce(work, CASE WHEN state.causes = '{}' THEN state.chore END);
 END
 $$;
 COMMENT ON FUNCTION outbox._work_for_original IS 'the next task of a captured table, or NULL';
@@ -142,7 +147,7 @@ CREATE FUNCTION outbox._state_of_original(captured oid) RETURNS outbox._original
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  RETURN (SELECT its FROM outbox._original_states AS its WHERE its.source = captured LIMIT 1);
+  RETURN (SELECT state FROM outbox._original_states AS state WHERE state.source = captured LIMIT 1);
 END
 $$;
 COMMENT ON FUNCTION outbox._state_of_original IS 'the row of outbox._original_states for one table';
@@ -171,9 +176,10 @@ BEGIN
   PERFORM outbox._list_left_out(schema.topic, left_out);
 
   RETURN QUERY
-  SELECT its.topic::text COLLATE "default", its.source, its.name COLLATE "default", outbox._work_for_original(its)
-  FROM outbox._original_states AS its
-  WHERE its.followed = schema.topic AND its.source NOT IN (SELECT relation FROM unnest(left_out))
+  SELECT state.topic::text COLLATE "default", state.source, state.name COLLATE "default",
+         outbox._work_for_original(state)
+  FROM outbox._original_states AS state
+  WHERE state.followed = schema.topic AND state.source NOT IN (SELECT relation FROM unnest(left_out))
   UNION ALL
   SELECT topic, 0, coalesce(description ->> 'name', topic), 'end'
   FROM outbox._originals
@@ -183,47 +189,47 @@ END
 $$;
 COMMENT ON FUNCTION outbox._plan_original IS 'the next work on each table of a captured schema';
 
-CREATE FUNCTION outbox._describe_original(schema outbox._followed, its outbox._original_states, may_complete boolean)
+CREATE FUNCTION outbox._describe_original(schema outbox._followed, state outbox._original_states, may_complete boolean)
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  state jsonb;
+  flags jsonb;
 BEGIN
-  IF NOT its.is_registered THEN
-    PERFORM outbox._register_original(schema, its.source, its.topic);
-    its := outbox._state_of_original(its.source);
-    IF its.is_in_doubt THEN
+  IF NOT state.is_registered THEN
+    PERFORM outbox._register_original(schema, state.source, state.topic);
+    state := outbox._state_of_original(state.source);
+    IF state.is_in_doubt THEN
       RETURN;
     END IF;
   END IF;
-  IF its.may_end_causes IS NULL AND (its.has_other_shape OR its.has_other_records) THEN
-    PERFORM outbox._describe_shape(its.source, its.has_other_records);
-    its := outbox._state_of_original(its.source);
+  IF NOT state.is_broken AND (state.has_other_shape OR state.has_other_records) THEN
+    PERFORM outbox._describe_shape(state.source, state.has_other_records);
+    state := outbox._state_of_original(state.source);
   END IF;
-  UPDATE outbox._originals SET is_filled = true, was_filled = true
-  WHERE relation = its.source AND its.is_filled;
-  state := outbox._state_to_publish(its);
-  IF outbox._claims_more_rows(state, its.description) AND NOT may_complete THEN
-    state := state || jsonb_build_object('sending', true, 'complete', false,
-                                         'filled', its.description @> '{"filled": true}');
+  UPDATE outbox._originals SET is_filled = true, was_ever_filled = true
+  WHERE relation = state.source AND state.is_filled;
+  flags := outbox._flags_to_publish(state);
+  IF outbox._claims_more_rows(flags, state.description) AND NOT may_complete THEN
+    flags := flags || jsonb_build_object('sending', true, 'complete', false,
+                                         'filled', state.description @> '{"filled": true}');
   END IF;
-  PERFORM outbox._publish_table(its.followed, its.topic, state);
+  PERFORM outbox._publish_table(state.followed, state.topic, flags);
 END
 $$;
 COMMENT ON FUNCTION outbox._describe_original IS 'the tasks describe and complete';
 
-CREATE FUNCTION outbox._require_published_key(its outbox._original_states) RETURNS void
+CREATE FUNCTION outbox._require_published_key(state outbox._original_states) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   IF EXISTS (SELECT FROM outbox._captures AS capture JOIN outbox._unique_keys AS new USING (source)
-             WHERE source = its.source AND is_primary AND capture.columns IS NOT NULL
+             WHERE source = state.source AND is_primary AND capture.columns IS NOT NULL
                AND NOT new.columns <@ (capture.columns || capture.key)) THEN
     RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('the new primary key of table %s has a column that is not published', its.name),
+      MESSAGE = format('the new primary key of table %s has a column that is not published', state.name),
       DETAIL = 'Each record has the columns of the key.',
-      HINT = 'To publish that column, run: ' || its.fix;
+      HINT = 'To publish that column, run: ' || state.fix;
   END IF;
 END
 $$;
@@ -234,36 +240,37 @@ CREATE FUNCTION outbox._begin_at_original(schema outbox._followed, task outbox._
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  its outbox._original_states := outbox._state_of_original(task.relation);
+  state outbox._original_states := outbox._state_of_original(task.relation);
 BEGIN
   IF task.work = 'capture' THEN
     PERFORM outbox._capture_new_table(schema, task.relation);
   ELSIF task.work = 'end' THEN
     PERFORM outbox._end_original(task.followed, task.topic)
     WHERE (task.followed, task.topic) NOT IN (SELECT followed, topic FROM outbox._followed_captures);
-  ELSIF (its.followed, its.topic, outbox._work_for_original(its))
+  ELSIF (state.followed, state.topic, outbox._work_for_original(state))
         IS DISTINCT FROM (task.followed, task.topic, task.work) THEN
     NULL;
   ELSIF task.work = 'recapture' THEN
-    PERFORM outbox._require_published_key(its) WHERE 'key_lost' = ANY (its.kinds);
-    PERFORM outbox._run_as(schema.role_oid, its.fix);
+    PERFORM outbox._require_published_key(state) WHERE 'key_lost' = ANY (state.kinds);
+    PERFORM outbox._run_as(schema.role_oid, state.fix);
   ELSIF task.work = 'refresh' THEN
-    PERFORM outbox._run_as(schema.role_oid, format('SELECT outbox.capture(%L)', its.source));
+    PERFORM outbox._run_as(schema.role_oid, format('SELECT outbox.capture(%L)', state.source));
   ELSIF task.work = 'register' THEN
     goes_on := true;
   ELSIF task.work IN ('describe', 'complete') THEN
-    PERFORM outbox._describe_original(schema, its, may_complete => task.work = 'complete');
+    PERFORM outbox._describe_original(schema, state, may_complete => task.work = 'complete');
   ELSIF task.work = 'accept' THEN
     DELETE FROM outbox._difference
-    WHERE topic = its.topic AND cause IN (SELECT cause FROM outbox._cause_meanings WHERE kind = 'partition_gone');
-    PERFORM outbox._keep_keys(its.topic);
-  ELSIF its.is_in_doubt AND (its.is_too_large OR NOT its.has_key) THEN
-    PERFORM outbox._end_doubt(its, differs => its.is_ahead);
-    PERFORM outbox._differs(its.source, 'not_compared') WHERE its.has_key AND NOT its.is_ahead;
-  ELSIF task.work = 'backfill' AND its.writers <> '{}' AND its.writers && outbox._writers_of(its.source) THEN
+    WHERE topic = state.topic AND cause IN (SELECT cause FROM outbox._cause_meanings WHERE kind = 'partition_gone');
+    PERFORM outbox._keep_keys(state.topic);
+  ELSIF state.is_in_doubt AND (state.is_too_large OR NOT state.has_key) THEN
+    PERFORM outbox._end_doubt(state, differs => state.is_ahead);
+    PERFORM outbox._differs(state.source, 'not_compared') WHERE state.has_key AND NOT state.is_ahead;
+  ELSIF task.work = 'backfill' AND state.awaited_writers <> '{}'
+        AND state.awaited_writers && outbox._writers_of(state.source) THEN
     RAISE lock_not_available USING MESSAGE = 'it waits for an open transaction that has written to the table';
   ELSE
-    SELECT true, task.work = 'repair', task.work = 'repair' AND its.may_delete INTO goes_on, has_cause, deletes;
+    SELECT true, task.work = 'repair', task.work = 'repair' AND state.may_delete INTO goes_on, has_cause, deletes;
   END IF;
 END
 $$;

@@ -30,13 +30,13 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   RETURN QUERY
-  SELECT its.source,
-         concat(its.signature, its.went_back_at, relay.since, outbox._may_publish(),
+  SELECT reported.source,
+         concat(reported.signature, reported.went_back_at, relay.since, outbox._may_publish(),
                 (SELECT settings FROM outbox._follow_settings AS settings),
                 ARRAY(SELECT reading FROM outbox._readings AS reading WHERE followed = ANY (topics) ORDER BY followed),
                 (SELECT sum(next) FROM outbox._position WHERE subscription = ANY (topics)))
-  FROM outbox._followed_source AS its
-  JOIN outbox._source_states() AS relay ON relay.name = its.source
+  FROM outbox._followed_source AS reported
+  JOIN outbox._source_states() AS relay ON relay.name = reported.source
   WHERE relay.state = 'running' AND NOT outbox._has_copied_servers();
 END
 $$;
@@ -50,9 +50,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     'is_paused', NOT outbox._may_publish(),
     'pulse', pulse,
     'went_back_at', went_back_at,
-    'readings', ARRAY(SELECT its FROM outbox._readings AS its WHERE followed = ANY (topics)),
-    'claims', ARRAY(SELECT its FROM outbox._origin_claim AS its WHERE followed = ANY (topics)),
-    'descriptions', ARRAY(SELECT its FROM outbox._read_descriptions AS its WHERE followed = ANY (topics)))::text
+    'readings', ARRAY(SELECT stored FROM outbox._readings AS stored WHERE followed = ANY (topics)),
+    'claims', ARRAY(SELECT claim FROM outbox._origin_claim AS claim WHERE followed = ANY (topics)),
+    'descriptions', ARRAY(SELECT read FROM outbox._read_descriptions AS read WHERE followed = ANY (topics)))::text
   FROM outbox._followed_source, outbox._follow_settings
   WHERE source = source_name
 $$;
@@ -120,14 +120,14 @@ COMMENT ON FUNCTION outbox._note_visit IS 'stores why the follower cannot work a
 
 -- Whatever a source sends must not fail the alerts of this database, so its fields are checked.
 CREATE VIEW outbox._problems_of_followed_sources AS
-SELECT its.source, told.code, concat_ws(': ', its.source, left(told.subject, 200)) AS subject,
-       least(told.since, now()) AS since, format('at source "%s": %s', its.source, left(told.text, 3000)) AS text
-FROM outbox._followed_source AS its,
+SELECT reported.source, told.code, concat_ws(': ', reported.source, left(told.subject, 200)) AS subject,
+       least(told.since, now()) AS since, format('at source "%s": %s', reported.source, left(told.text, 3000)) AS text
+FROM outbox._followed_source AS reported,
 LATERAL (SELECT alert ->> 'code' AS code, alert ->> 'subject' AS subject,
                 to_timestamp(substring(alert ->> 'since' FROM '^[0-9]{10}')::bigint) AS since, alert ->> 'text' AS text
-         FROM jsonb_path_query(its.alerts, '$[*]') AS alert
+         FROM jsonb_path_query(reported.alerts, '$[*]') AS alert
          WHERE alert ->> 'code' IN ('follow_stopped', 'follow_failing', 'unexplained_difference', 'possible_secret')
          UNION ALL
-         SELECT 'follow_failing', NULL, its.failing_since, its.error WHERE its.error IS NOT NULL) AS told
-WHERE its.source IN (SELECT name FROM outbox._source_states() WHERE state <> 'waiting');
+         SELECT 'follow_failing', NULL, reported.failing_since, reported.error WHERE reported.error IS NOT NULL) AS told
+WHERE reported.source IN (SELECT name FROM outbox._source_states() WHERE state <> 'waiting');
 COMMENT ON VIEW outbox._problems_of_followed_sources IS 'outbox._follow_problems() of the sources of this relay';

@@ -26,10 +26,10 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 CREATE OR REPLACE VIEW outbox._lacking_schemas AS
-SELECT its.source::oid, (definition ->> 'topic') COLLATE "C" AS topic
-FROM outbox._captured AS its
+SELECT captured.source::oid, (definition ->> 'topic') COLLATE "C" AS topic
+FROM outbox._captured AS captured
 WHERE definition ->> 'format' = 'avro' AND NOT is_ended
-  AND EXISTS (SELECT FROM outbox._tables_in_care WHERE source = its.source)
+  AND EXISTS (SELECT FROM outbox._tables_in_care WHERE source = captured.source)
   AND NOT EXISTS (SELECT FROM outbox._relay_schema WHERE topic = definition ->> 'topic' AND hashes ? 'value');
 
 -- Each window reads outbox._unregistered_topic, for which the view would be too slow. Only the relay deletes from it.

@@ -13,20 +13,20 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS 'INSERT INTO outbox._follow_event (event, subject, arguments) VALUES (event, subject, arguments)';
 
 -- The rule for a schema is that of outbox._own_schemas.
-CREATE OR REPLACE FUNCTION outbox._owns_subject(its outbox._follow_event) RETURNS boolean
+CREATE OR REPLACE FUNCTION outbox._owns_subject(request outbox._follow_event) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 BEGIN
-  IF its.event <> 'follow' THEN
-    RETURN (SELECT pg_has_role(its.caller, relowner, 'USAGE') FROM pg_class WHERE oid = its.subject);
+  IF request.event <> 'follow' THEN
+    RETURN (SELECT pg_has_role(request.caller, relowner, 'USAGE') FROM pg_class WHERE oid = request.subject);
   END IF;
   RETURN (SELECT bool_and(is_owner OR source IS NULL) AND bool_or(is_owner)
           FROM pg_namespace AS schema
           LEFT JOIN pg_class ON relnamespace = schema.oid
           LEFT JOIN outbox._stored_definitions ON source = pg_class.oid,
-          coalesce(pg_has_role(its.caller, relowner, 'USAGE'),
-                   has_schema_privilege(its.caller, schema.oid, 'CREATE')) AS is_owner
-          WHERE schema.oid = its.subject);
+          coalesce(pg_has_role(request.caller, relowner, 'USAGE'),
+                   has_schema_privilege(request.caller, schema.oid, 'CREATE')) AS is_owner
+          WHERE schema.oid = request.subject);
 END
 $$;
 
@@ -56,7 +56,7 @@ BEGIN
   WHEN 'repair' THEN
     PERFORM outbox._remember_repair(NEW.subject, undeleted => NEW.arguments[1]::bigint);
   WHEN 'backfill' THEN
-    UPDATE outbox._originals SET keeps_rows = false WHERE relation = NEW.subject AND keeps_rows;
+    UPDATE outbox._originals SET accepts_stale_rows = false WHERE relation = NEW.subject AND accepts_stale_rows;
   END CASE;
   RETURN NULL;
 END

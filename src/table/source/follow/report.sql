@@ -17,8 +17,8 @@ BEGIN
       outbox._catalog_signature(with_triggers => true), outbox._news_signature(), current_date,
       (SELECT sum(attempts + 1) FROM outbox._follow_task WHERE not_before <= now()),
       (SELECT count(*) FROM outbox._followed_schema WHERE claimed_at < now() - interval '1 min'))),
-    'alerts', ARRAY(SELECT to_jsonb(its) || jsonb_build_object('since', extract(epoch FROM since))
-                    FROM outbox._follow_problems() AS its
+    'alerts', ARRAY(SELECT to_jsonb(problem) || jsonb_build_object('since', extract(epoch FROM since))
+                    FROM outbox._follow_problems() AS problem
                     ORDER BY code, subject));
 END
 $$;

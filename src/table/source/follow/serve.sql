@@ -17,22 +17,22 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   claims constant outbox._origin_claim[] := ARRAY(
-    SELECT its FROM jsonb_populate_recordset(NULL::outbox._origin_claim, news -> 'claims') AS its
+    SELECT candidate FROM jsonb_populate_recordset(NULL::outbox._origin_claim, news -> 'claims') AS candidate
     WHERE followed = reading.followed);
   ahead constant outbox._read_descriptions[] := ARRAY(
     SELECT read FROM jsonb_populate_recordset(NULL::outbox._read_descriptions, news -> 'descriptions') AS read
     LEFT JOIN outbox._originals AS sent USING (followed, topic)
     WHERE (followed, origin) = (reading.followed, outbox.origin()) AND read.revision > coalesce(sent.revision, 0));
 BEGIN
-  DELETE FROM outbox._readings AS its WHERE followed = reading.followed AND its <> reading;
+  DELETE FROM outbox._readings AS candidate WHERE followed = reading.followed AND candidate <> reading;
   INSERT INTO outbox._readings SELECT reading.* ON CONFLICT DO NOTHING;
   IF reading.is_at_end IS NOT TRUE THEN
     RETURN;
   END IF;
-  DELETE FROM outbox._origin_claim AS its WHERE followed = reading.followed AND its <> ALL (claims);
-  UPDATE outbox._originals SET version = NULL WHERE followed = reading.followed AND FOUND AND claims = '{}';
+  DELETE FROM outbox._origin_claim AS candidate WHERE followed = reading.followed AND candidate <> ALL (claims);
+  UPDATE outbox._originals SET described_version = NULL WHERE followed = reading.followed AND FOUND AND claims = '{}';
   INSERT INTO outbox._origin_claim SELECT * FROM unnest(claims) ON CONFLICT DO NOTHING;
-  DELETE FROM outbox._read_descriptions AS its WHERE followed = reading.followed AND its <> ALL (ahead);
+  DELETE FROM outbox._read_descriptions AS candidate WHERE followed = reading.followed AND candidate <> ALL (ahead);
   INSERT INTO outbox._read_descriptions SELECT * FROM unnest(ahead) ON CONFLICT DO NOTHING;
 END
 $$;
@@ -41,7 +41,7 @@ CREATE OR REPLACE FUNCTION outbox._take_news(news jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  before constant outbox._following := (SELECT its FROM outbox._following AS its);
+  before constant outbox._following := (SELECT stored FROM outbox._following AS stored);
   told outbox._following := jsonb_populate_record(NULL::outbox._following, news);
 BEGIN
   IF (news ->> 'pulse')::bigint > (SELECT pulse FROM outbox._pulse) THEN
@@ -52,7 +52,7 @@ BEGIN
   told.went_back_at := greatest(told.went_back_at, before.went_back_at);
   told.bound_in := outbox._role_id_prefix();
   PERFORM outbox._rebind_followed_tables() WHERE told.bound_in <> before.bound_in;
-  DELETE FROM outbox._following AS its WHERE its <> told;
+  DELETE FROM outbox._following AS stored WHERE stored <> told;
   INSERT INTO outbox._following SELECT told.* ON CONFLICT DO NOTHING;
   DELETE FROM outbox._readings
   WHERE followed NOT IN (SELECT jsonb_array_elements(news -> 'readings') ->> 'followed');
@@ -62,9 +62,9 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION outbox._plan_followed(its outbox._followed)
+CREATE OR REPLACE FUNCTION outbox._plan_followed(following outbox._followed)
 RETURNS TABLE (topic text, relation oid, name text, work text)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT * FROM outbox._plan_original(its)';
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT * FROM outbox._plan_original(following)';
 
 CREATE OR REPLACE FUNCTION outbox._version_of(captured oid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp

@@ -13,8 +13,8 @@ JOIN outbox._captured ON topic = definition ->> 'topic' COLLATE "C" AND NOT is_e
 
 -- outbox.capture() forgets a backfill when the definition changes.
 CREATE OR REPLACE VIEW outbox._finished_backfills AS
-SELECT source::oid, (SELECT min(trigger) FROM outbox._capture_triggers WHERE source = its.source) AS trigger
-FROM outbox._captured AS its
+SELECT source::oid, (SELECT min(trigger) FROM outbox._capture_triggers WHERE source = captured.source) AS trigger
+FROM outbox._captured AS captured
 WHERE backfill_finished_at IS NOT NULL;
 
 CREATE OR REPLACE FUNCTION outbox._forget_backfill(captured oid) RETURNS void
@@ -41,7 +41,7 @@ BEGIN
   RETURN (SELECT concat(sum(hashtext(state)), (TABLE outbox._history))
           FROM (SELECT concat(source::oid, backfill_finished_at - 'epoch', retention) FROM outbox._captured
                 UNION ALL SELECT concat(topic, hashes) FROM outbox._relay_schema
-                UNION ALL SELECT xmin::text FROM outbox._read_descriptions) AS its (state));
+                UNION ALL SELECT xmin::text FROM outbox._read_descriptions) AS changed (state));
 END
 $$;
 
@@ -89,21 +89,22 @@ CREATE OR REPLACE FUNCTION outbox._is_adopted() RETURNS boolean LANGUAGE sql IMM
 CREATE OR REPLACE FUNCTION outbox._role_id(role text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT NULL';
 
 CREATE OR REPLACE VIEW outbox._following_roles AS
-SELECT its.topic AS followed,
+SELECT following.topic AS followed,
        role.oid AS role_oid,
        CASE WHEN NOT has_table_privilege(role.oid, 'outbox.messages'::regclass, 'INSERT') THEN 'is no producer any more'
             WHEN agent.function IS NULL THEN 'has lost its function _outbox_agent. Pass follow => true again'
        END AS fault
-FROM outbox._followed_schema AS its
-JOIN pg_roles AS role ON role.rolname = its.role
-LEFT JOIN outbox._agents AS agent ON (agent.schema, agent.owner) = (to_regnamespace(quote_ident(its.schema)), rolname);
+FROM outbox._followed_schema AS following
+JOIN pg_roles AS role ON role.rolname = following.role
+LEFT JOIN outbox._agents AS agent
+  ON (agent.schema, agent.owner) = (to_regnamespace(quote_ident(following.schema)), rolname);
 
 -- The owner of this script calls no function of another role. So the relay calls the agent afterwards (serve.sql).
 CREATE OR REPLACE FUNCTION outbox._run_as(role oid, statement text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   DELETE FROM outbox._order WHERE xid <> pg_current_xact_id();
-  INSERT INTO outbox._order AS its VALUES (pg_current_xact_id(), pg_get_userbyid(role), statement)
-  ON CONFLICT (xid) DO UPDATE SET statement = its.statement || '; ' || excluded.statement;
+  INSERT INTO outbox._order AS earlier VALUES (pg_current_xact_id(), pg_get_userbyid(role), statement)
+  ON CONFLICT (xid) DO UPDATE SET statement = earlier.statement || '; ' || excluded.statement;
 $$;
 
 CREATE OR REPLACE VIEW outbox._own_order AS

@@ -46,5 +46,14 @@ IF installed < '{0,5}' THEN
 END IF;
 
 IF installed = '{0,5}' THEN
-  ALTER TABLE outbox._followed_table ADD is_users boolean NOT NULL DEFAULT false, ADD unknown_rows bigint;
+  ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint;
+
+  -- Public views depend on the first two, which therefore go only when the new ones have taken their place.
+  ALTER VIEW outbox._originals RENAME TO _originals_of_0_5;
+  ALTER VIEW outbox._copies RENAME TO _copies_of_0_5;
+  DROP FUNCTION
+    outbox._plan_followed, outbox._identify_columns, outbox._outdates_records, outbox._begin_records_anew,
+    outbox._end_doubt, outbox._remedy_for, outbox._state_to_publish, outbox._work_for_original,
+    outbox._describe_original, outbox._state_of_original, outbox._owns_subject;
+  DROP VIEW outbox._original_states, outbox._summed_findings;
 END IF;

@@ -38,7 +38,7 @@ DECLARE
   given outbox._captured_schema;
   added text[];
 BEGIN
-  SELECT its.* INTO given FROM outbox._captured_schema AS its JOIN outbox._table_names USING (schema)
+  SELECT stored.* INTO given FROM outbox._captured_schema AS stored JOIN outbox._table_names USING (schema)
   WHERE oid = relation AND exclude || exclude_future <> '{}';
   added := CASE WHEN FOUND THEN outbox._unjudged_columns(relation, known_columns) ELSE '{}' END;
   IF added = '{}' THEN
