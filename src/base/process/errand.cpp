@@ -34,9 +34,17 @@ bool is_wanted_alone(List* tables) {
   return is_wanted;
 }
 
+// A process that exits releases its session locks only by aborting a transaction. Between two transactions they would
+// stay until the server is restarted.
+void release_locks_at_exit() {
+  static bool is_registered = false;
+  if (!std::exchange(is_registered, true)) on_shmem_exit([](int, Datum) { LockReleaseSession(DEFAULT_LOCKMETHOD); }, 0);
+}
+
 }  // namespace
 
 void Errand::start(Oid role, Oid table, const char* check) {
+  release_locks_at_exit();
   role_ = role;
   table_ = table;
   memory_ = AllocSetContextCreate(TopMemoryContext, "outbox errand", ALLOCSET_DEFAULT_SIZES);

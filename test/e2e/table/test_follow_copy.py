@@ -176,3 +176,18 @@ def test_a_column_stays_excluded_that_is_renamed_between_two_captures(follow):
     pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
     pair.copy.run(f"SELECT outbox.mirror_schema('public', '{{}}'), outbox.mirror_schema('public', follow => false); {pair.mirror}")
     assert pair.copy.value("SELECT exclude FROM outbox.followed_schemas") == []
+
+
+def test_a_follower_that_ends_between_two_transactions_of_a_repair_releases_the_mirror(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    holders = "FROM pg_locks WHERE classid = 'outbox._subscription'::regclass AND mode = 'ExclusiveLock' AND granted"
+    pair.copy.run("SELECT outbox.pause_subscription('public.t'); TRUNCATE t")
+    with pair.copy.cluster.connect(pair.copy.dbname) as blocker:
+        blocker.execute("INSERT INTO t VALUES (1)")  # The repair cannot end.
+        pair.copy.run("SELECT outbox.resume_subscription('public.t')")
+        pair.copy.wait(f"""SELECT count(pg_terminate_backend(pid)) {holders}
+                           AND pid IN (SELECT pid FROM pg_stat_activity WHERE xact_start IS NULL AND wait_event IS NOT NULL)""")
+        # A further follower could inherit the lock with the place of the first one.
+        pair.copy.run("SELECT outbox.mirror_schema('public', follow => false)")
+    pair.copy.wait(f"SELECT count(*) = 0 {holders}")
