@@ -99,6 +99,19 @@ SELECT is(pg_temp.captured_after($$SELECT outbox.uncapture_schema('n'); SELECT o
   'clients users', 'a wildcard that matches a key leaves its table out');
 SELECT pg_temp.sends('INSERT INTO clients VALUES (1)', ARRAY['insert 1 {"id":1}'], 'a new capture leaves out what nearly matches');
 
+CREATE SCHEMA w CREATE TABLE t (id integer PRIMARY KEY, name text) CREATE TABLE cards (id integer PRIMARY KEY, number text)
+                CREATE TABLE tags (id integer PRIMARY KEY, name text) CREATE TABLE migrations (version text PRIMARY KEY);
+SET search_path = w, public;
+SELECT outbox.capture('t', columns => '{id, name}') \g /dev/null
+SELECT outbox.capture_schema('w', '{cards, tags, migrations}', exclude_future => '{t.apiKey}') \g /dev/null
+ALTER TABLE t ADD api_key text DEFAULT 'SECRET';
+SELECT pg_temp.sends($$SELECT outbox.capture('t', columns => '{}'); INSERT INTO t VALUES (1)$$, ARRAY['insert 1 {"id":1,"name":null}'],
+  'a column that nearly matches stays out when a list of columns ends');
+CREATE TABLE cards_new (LIKE cards INCLUDING ALL, expires date);
+CREATE TABLE plain (id integer PRIMARY KEY, name text, version text);
+SELECT is(pg_temp.captured_after($$SELECT outbox.capture_schema('w')$$), 'plain t',
+  'an excluded table that is rebuilt with a further column is left out, but common columns prove nothing');
+
 SELECT is_empty($$SELECT outbox._text(payload) FROM stored WHERE position('SECRET' IN payload) > 0$$, 'no withheld value has reached the log');
 SELECT * FROM finish();
 ROLLBACK;

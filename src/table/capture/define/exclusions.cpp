@@ -49,12 +49,12 @@ List* newly_revealing(Oid table, const Definition& definition, List* changed) {
   return names;
 }
 
-// A capture with a list of columns publishes no new one.
+// A list of columns may end later, so only the columns that it names need no judgement.
 List* listed_by_schema(const Definition& definition, List* added) {
-  if (!added || definition.columns || !OidIsValid(pg::relation_oid("_withheld_table"))) return NIL;
+  if (!added || !OidIsValid(pg::relation_oid("_withheld_table"))) return NIL;
   const pg::Result listed =
       call_state("SELECT outbox._withhold_new_columns($1, $2, $3, $4)", pg::oid_value(definition.table),
-                 list_value(added), list_value(definition.key), all_exclusions(definition));
+                 list_value(added), list_value(merged(definition.key, definition.columns)), all_exclusions(definition));
   return strings_in(listed[0].datum(1));
 }
 

@@ -200,6 +200,19 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 $$;
 COMMENT ON FUNCTION outbox._secret_tables IS 'the withheld tables whose columns make a new table suspect';
 
+-- A rebuild often adds columns. But many tables have the few columns of a small one, such as id and name.
+CREATE FUNCTION outbox._is_rebuilt(schema_name name, old_columns text[], new_columns text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  IF new_columns = old_columns OR NOT new_columns @> old_columns OR cardinality(old_columns) < 2 THEN
+    RETURN new_columns = old_columns;
+  END IF;
+  RETURN NOT EXISTS (SELECT FROM outbox._captures_in(schema_name) WHERE outbox._names_in(source) @> old_columns);
+END
+$$;
+COMMENT ON FUNCTION outbox._is_rebuilt IS 'whether a new table may have been filled from a withheld one';
+
 -- Migrations move secrets into new tables: they detach a partition, copy a table, or swap it with a new one. A list of
 -- `columns` also withholds harmless ones, such as created_at. So a name that another table publishes counts only if the
 -- new table has all columns of that capture's table.
@@ -234,7 +247,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT relation, CASE cause WHEN 'excluded' THEN 'like_excluded' ELSE 'like_conditioned' END,
          ARRAY[min(model.name)]
   FROM new
-  JOIN model ON cause = 'excluded' AND new.columns = model.columns
+  JOIN model ON cause = 'excluded' AND outbox._is_rebuilt(given.schema, model.columns, new.columns)
              OR cause = 'chose_rows' AND new.columns @> model.columns
   WHERE is_new AND model.name <> new.name
   GROUP BY relation, cause

@@ -3,7 +3,7 @@
 
 -- The workers of Citus have no lists, so their shards would publish a column that is shown as excluded here. The test
 -- of xmin leaves alone a column that ADD COLUMN IF NOT EXISTS has found.
-CREATE FUNCTION outbox._withhold_new_columns(captured oid, added text[], key text[], exclude text[]) RETURNS text[]
+CREATE FUNCTION outbox._withhold_new_columns(captured oid, added text[], named text[], exclude text[]) RETURNS text[]
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
@@ -20,7 +20,7 @@ BEGIN
     SELECT name, entry, is_exact
     FROM outbox._listed_columns(given, ARRAY[captured], added)
     JOIN pg_attribute ON attrelid = captured AND attname = name
-    WHERE age(pg_attribute.xmin) <= 0 AND name <> ALL (key) AND NOT outbox._is_excluded(name, exclude)
+    WHERE age(pg_attribute.xmin) <= 0 AND name <> ALL (named) AND NOT outbox._is_excluded(name, exclude)
   LOOP
     names := names || listed.name;
     CONTINUE WHEN listed.is_exact;
