@@ -5,7 +5,7 @@
 --   remedy         repair or repair_with_deletes: outbox.repair_mirror() clears it. decision: only accepting does.
 --                  drop_column, unmirror: that or accepting does. none: it ends when its advice is followed.
 --   description    A part of a sentence, with %1$I for the subject and %2$I for the other one.
---   advice         What comes before the remedy.
+--   advice         What comes before the remedy, with %1$L for the table.
 --
 -- Each trait becomes a column:
 --   needs_key      It does not concern a mirror that only appends rows.
@@ -40,18 +40,18 @@ FROM (VALUES
    'Create that index again, or call outbox.mirror() with another key.'),
   ('users_table', 12, 'repair_with_deletes', '{question}',
    'its mirror was ended here, so it may have rows of yours',
-   'With either answer the mirror applies all records again, also to rows that you have changed. To keep the other '
-   'rows, call outbox.accept_differences(). To delete them,'),
+   'With either answer the mirror applies all changes and deletes of the original, also to rows that you have '
+   'changed. To keep the rows that only you have, call outbox.accept_differences(%1$L). To delete them,'),
   ('table_excluded', 13, 'unmirror', '{question}',
    'the entry %1$L of exclude had no effect before, so the table was copied. Its mirror is paused now',
    'To go on, take the entry out and resume the mirror. To end the mirror and keep its rows,'),
   ('column_excluded', 14, 'drop_column', '{question}',
    'column %1$I is excluded now, but the table still has it',
-   'If it is to stay, call outbox.accept_differences(). To drop the column and delete its values,'),
+   'If it is to stay, call outbox.accept_differences(%1$L). To drop the column and delete its values,'),
   ('column_set_aside', 15, 'drop_column', '{question}',
    'column %2$I was dropped or retyped at the original, and its values were set aside as %1$I, since some rows may '
    'exist only here',
-   'If they are to stay, call outbox.accept_differences(). To drop the column and delete its values,'),
+   'If they are to stay, call outbox.accept_differences(%1$L). To drop the column and delete its values,'),
   ('awaits_rows', 16, 'none', '{needs_key}',
    'it waits for the original, which has yet to send all rows again', 'outbox.captures there says what to do.'),
   ('second_origin', 20, 'decision', '{recurs}',
@@ -67,7 +67,7 @@ FROM (VALUES
    'Its earlier rows are not sent again. Correct or delete them here. Then'),
   ('rounded', 40, 'repair', '{recurs, tended, early, loses_values}',
    'column %1$I has rounded values',
-   'If that is wanted, call outbox.accept_differences(). Otherwise give the column a more exact type, and'),
+   'If that is wanted, call outbox.accept_differences(%1$L). Otherwise give the column a more exact type, and'),
   ('topic_replaced', 50, 'repair_with_deletes', '{needs_key, tended, may_be_kept, question}',
    'the topic was lost or replaced, with deletes that were not read',
    'Backfill the original, and seek to ''earliest''. When the topic has all rows again,'),
@@ -75,7 +75,7 @@ FROM (VALUES
    'the mirror was behind for longer than Kafka keeps the tombstones of deleted rows', NULL),
   ('rows_unknown', 52, 'repair_with_deletes', '{needs_key, loses_deletes, unexplained, may_be_kept, question}',
    'it has rows of which the topic knows nothing',
-   'If they are to stay, call outbox.accept_differences(). To delete all of them,'),
+   'If they are to stay, call outbox.accept_differences(%1$L). To delete all of them,'),
   ('rows_replaced', 53, 'repair_with_deletes', '{needs_key, tended}',
    'the original has replaced its older records after a migration', NULL),
   ('found_different', 54, 'repair', '{needs_key, tended, unexplained}',
@@ -96,10 +96,10 @@ FROM (VALUES
    'and'),
   ('records_skipped', 65, 'repair', '{needs_key, loses_values, loses_deletes, by_person}',
    'a seek may have skipped records',
-   'If that is wanted, call outbox.accept_differences(). Otherwise'),
+   'If that is wanted, call outbox.accept_differences(%1$L). Otherwise'),
   ('record_discarded', 66, 'repair', '{needs_key, loses_values, loses_deletes, by_person}',
    'a dead record was discarded',
-   'If its row is meant to differ, call outbox.accept_differences(). Otherwise'),
+   'If its row is meant to differ, call outbox.accept_differences(%1$L). Otherwise'),
   ('order_unknown', 70, 'repair', '{needs_key}',
    'some rows have records of the same time in several partitions, and nothing tells which is the last',
    'Publish those rows again, as a backfill of the original does. Then'),

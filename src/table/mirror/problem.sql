@@ -131,8 +131,8 @@ LATERAL (
              THEN 'The topic is not complete, so it cannot tell which rows are too many. To keep those that have no '
                   'record, and have the others follow the original, ' || remedy.step
            WHEN finding.cause = 'topic_replaced' AND gate.relation IS NOT NULL
-             THEN 'If the rows without a record are to stay, call outbox.accept_differences(). Otherwise backfill the '
-                  'original. Then, to delete all of them, ' || remedy.step
+             THEN 'If the rows without a record are to stay, call outbox.accept_differences(%1$L). Otherwise backfill '
+                  'the original. Then, to delete all of them, ' || remedy.step
            WHEN listed.advice IS NULL THEN upper(left(remedy.step, 1) COLLATE "C") || substr(remedy.step, 2)
            WHEN listed.remedy = 'none' THEN listed.advice
            ELSE listed.advice || ' ' || coalesce(remedy.step, 'call outbox.resend_record() for them.') END,

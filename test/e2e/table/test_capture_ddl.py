@@ -104,3 +104,15 @@ def test_a_copy_follows_a_parent_that_takes_the_name_of_its_partition(follow):
     pair.wait_equal("t")
     pair.deploy(f"{WHOLE}; {ATTACH}; ALTER TABLE t RENAME TO old; ALTER TABLE whole RENAME TO t; DELETE FROM t WHERE id = 1", "t")
     pair.deploy("INSERT INTO t VALUES (21)", "t")
+
+
+def test_the_warning_of_a_taken_name_says_what_each_answer_does_to_a_followed_schema(session):
+    session.execute("BEGIN; SELECT outbox.capture_schema('public', follow => true)")
+    said = notices_of(session, "ALTER TABLE t RENAME TO u; CREATE TABLE t (id int PRIMARY KEY)")
+    assert "to a topic of its own" in said and "copies then delete" in said and "accept_differences('public.u')" in said
+
+
+@pytest.mark.parametrize(("side", "argument"), [("capture", "exclude_future"), ("mirror", "exclude")])
+def test_ending_a_schema_warns_that_its_list_is_forgotten(session, side, argument):
+    session.execute(f"BEGIN; SELECT outbox.{side}_schema('public', follow => true, {argument} => '{{cards}}')")
+    assert f"{argument} => '{{cards}}'" in notices_of(session, f"SELECT outbox.un{side}_schema('public')")

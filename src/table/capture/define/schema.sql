@@ -262,9 +262,12 @@ DECLARE
   tables regclass[] := '{}';
   busy regclass[];
   was_followed boolean;
+  forgotten text[];
 BEGIN
   -- outbox.capture_schema() also locks this row before the tables.
-  SELECT left_out IS NOT NULL INTO was_followed FROM outbox._own_schemas AS own WHERE own.schema = schema_name
+  SELECT left_out IS NOT NULL, exclude_future INTO was_followed, forgotten
+  FROM outbox._own_schemas AS own
+  WHERE own.schema = schema_name
   FOR UPDATE;
   IF was_followed AND NOT EXISTS (SELECT FROM outbox._captures JOIN pg_class ON oid = source
                                   WHERE relnamespace = schema) THEN
@@ -282,6 +285,10 @@ BEGIN
     DELETE FROM outbox._own_schemas AS own WHERE own.schema = schema_name;
   ELSIF was_followed THEN
     PERFORM outbox._follow_schema(schema_name, false, NULL);
+  END IF;
+  IF busy = '{}' AND forgotten <> '{}' THEN
+    RAISE WARNING 'the list exclude_future of schema % is forgotten', schema
+    USING HINT = format('If you capture the schema again, pass exclude_future => %L.', forgotten);
   END IF;
 END
 $$;

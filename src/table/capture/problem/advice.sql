@@ -29,19 +29,19 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
               every(finding.is_tended AND NOT finding.lacks_key) OVER (PARTITION BY finding.source))
             WHEN finding.fix IS NULL AND finding.advice IS NULL AND finding.is_undecided AND is_followed
               AND finding.remedy = 'repair_with_deletes'
-              THEN 'To keep its rows in the copies, call outbox.accept_differences(). The repair deletes them. '
+              THEN format('To keep its rows in the copies, call %s. The repair deletes them. ', acceptance.call)
                    || worded.advice
             WHEN finding.fix IS NULL AND finding.has_key AND remedy.remedy = 'decision'
               THEN 'They may be just those that you have accepted before, which a repair with deletes would remove '
                    'too. To keep all of them, run: ' || worded.call
             WHEN finding.fix IS NULL AND (finding.advice IS NULL OR remedy.remedy = 'decision') THEN worded.advice
-            WHEN finding.fix IS NULL THEN concat(finding.advice, ' r', substr(worded.advice, 2))
+            WHEN finding.fix IS NULL THEN concat(listed.advice, ' r', substr(worded.advice, 2))
             WHEN finding.lacks_key AND finding.cause = 'key_column_dropped' AND finding.is_tended_later
               THEN 'No change is sent until the table has a primary key. Add one, and outbox goes on by itself.'
             ELSE concat_ws(' ',
               CASE WHEN finding.lacks_key AND finding.cause <> 'key_not_unique'
                    THEN format('Table %s needs a primary key first.', finding.target) END,
-              coalesce(finding.advice, 'Run these one at a time:'),
+              coalesce(listed.advice, 'Run these one at a time:'),
               nullif(finding.fix, ''),
               CASE WHEN NOT finding.is_tended_later THEN worded.call END)
        END COLLATE "default" AS advice,
@@ -50,6 +50,14 @@ FROM outbox._findings AS finding
 LEFT JOIN outbox._remedies AS remedy ON remedy.remedy = coalesce(finding.advised_remedy, finding.remedy)
 CROSS JOIN LATERAL (SELECT (parse_ident(finding.target))[1] IN (SELECT schema FROM outbox._followed_schema
                                                                 WHERE NOT is_copy) AS is_followed) AS its,
+format('outbox.accept_differences(%L)', finding.name) AS acceptance (call),
+LATERAL (SELECT CASE WHEN finding.cause = 'name_taken' AND is_followed
+                     THEN format('The schema is followed, so outbox captures the new table to a topic of its own. If '
+                                 'outbox.left_out_tables lists it instead, call %s. Only if it is to replace the '
+                                 'renamed table, whose rows copies then delete, run these one at a time:',
+                                 acceptance.call)
+                     ELSE replace(finding.advice, 'outbox.accept_differences()', acceptance.call)
+                END AS advice) AS listed,
 -- Following a schema at a source allows the repair of its tables.
 LATERAL (SELECT CASE WHEN NOT is_followed THEN format('SELECT outbox.allow_repair(%L); ', finding.target) END
                   AS call) AS consent,

@@ -133,6 +133,8 @@ COMMENT ON FUNCTION outbox.mirror_schema(text, text[], text, boolean, text) IS
 CREATE FUNCTION outbox._release_copy(caller text, copy regnamespace) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  forgotten constant text[] := (SELECT exclude FROM outbox._followed WHERE is_copy AND namespace = copy);
 BEGIN
   DELETE FROM outbox._all_copies
   WHERE followed IN (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
@@ -140,6 +142,10 @@ BEGIN
   PERFORM outbox._check_copy(caller, copy), outbox._end_following(schema, true)
   FROM outbox._followed
   WHERE is_copy AND namespace = copy;
+  IF forgotten <> '{}' THEN
+    RAISE WARNING 'the list exclude of schema % is forgotten', copy
+    USING HINT = format('If you mirror the schema again, pass exclude => %L.', forgotten);
+  END IF;
   RETURN FOUND;
 END
 $$;

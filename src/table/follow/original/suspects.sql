@@ -6,8 +6,8 @@
 CREATE FUNCTION outbox._suspect_columns(schema_name name) RETURNS TABLE (topic text, name text, id text, entry text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT topic, name, topic || ' ' || name, relname || '.' || name
-  FROM outbox._published_columns(schema_name,
-                                 '(password|passwd|secret|token|(api|private|secret|session)_?key)(_?(hash|digest))?$')
+  FROM outbox._published_columns(
+    schema_name, '(password|passwd|secret|token|(access|api|consumer|private|secret|session)_?key)(_?(hash|digest))?$')
   WHERE (SELECT atttypid FROM pg_attribute WHERE attrelid = source AND attname = name) <> 'boolean'::regtype
 $$;
 COMMENT ON FUNCTION outbox._suspect_columns IS 'the published columns that look like secrets';

@@ -15,6 +15,8 @@ def parse(problem):
     found = re.fullmatch(r"(.*?)\b[Rr]un(?: these one at a time| as an operator of the relay)?: (.*;)[^;]*", problem.text, re.DOTALL)
     if not found and (call := re.search(r"(outbox\.mirror\('.*?'\)) moves", problem.text)):
         return problem.text, [f"SELECT {call[1]};"]
+    if mine := re.search(r"Your table public\.(\w+) has that name\. Rename or drop it", problem.text):
+        return "", [f"ALTER TABLE {mine[1]} RENAME TO {mine[1]}_mine;"]
     return (found[1], re.findall(r"\s*(.*?;)", found[2])) if found else (problem.text, [])
 
 
@@ -22,7 +24,7 @@ def decide(story, problem):
     print(f"-- {problem}")
     table = story.model.table_named(problem.table)
     prose, statements = parse(problem)
-    is_offered = "accept_differences()" in prose or re.search("partition .* (dropped|detached)", prose)
+    is_offered = "accept_differences(" in prose or re.search("partition .* (dropped|detached)", prose)
     if table and "may differ" in prose and story.decisions.random() < (0.6 if is_offered else 0.03):
         problem.database.run(f"SELECT outbox.accept_differences('{problem.table}')")
         note_acceptance(story, table, problem)
