@@ -134,7 +134,8 @@ BEGIN
     RAISE WARNING USING
       MESSAGE = format('topic "%s" has %s without a row in table %s', capture.topic, outbox._plural(undeleted, 'key'), capture.name),
       DETAIL = 'They are not deleted, since another database may feed the same topic. outbox.verify_table() shows some of them.',
-      HINT = format('If they are to stay, call outbox.accept_differences(). To delete all of them, run: CALL outbox.repair(%L, deletes => true);', capture.name);
+      HINT = format('If they are to stay, call outbox.accept_differences(%L). To delete all of them, '
+                    'run: CALL outbox.repair(%1$L, deletes => true);', capture.name);
   ELSE
     PERFORM outbox._warn_of_capture($1);
   END IF;

@@ -183,3 +183,11 @@ def test_the_advice_for_a_users_table_runs_although_its_records_have_a_new_schem
     pair.copy.run(pair.mirror)
     pair.copy.run(pair.copy.wait_problem("To delete them").partition("run: ")[2])
     pair.wait_equal("t")
+
+
+def test_the_advice_for_a_new_key_of_a_large_table_says_what_copies_lose(follow):
+    pair = follow("")
+    pair.configure(follow_max_size="8kB")
+    pair.deploy(T, "t")
+    pair.original.run("ALTER TABLE t DROP id, ADD k serial PRIMARY KEY")
+    assert "lose the values of columns that were added there" in pair.original.wait_problem("deletes => true")

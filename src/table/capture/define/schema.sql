@@ -265,7 +265,9 @@ DECLARE
   forgotten text[];
 BEGIN
   -- outbox.capture_schema() also locks this row before the tables.
-  SELECT left_out IS NOT NULL, exclude_future INTO was_followed, forgotten
+  SELECT left_out IS NOT NULL,
+         exclude_future || ARRAY(SELECT entry FROM unnest(exclude) AS entry WHERE strpos(entry, '*') > 0)
+  INTO was_followed, forgotten
   FROM outbox._own_schemas AS own
   WHERE own.schema = schema_name
   FOR UPDATE;
@@ -287,7 +289,7 @@ BEGIN
     PERFORM outbox._follow_schema(schema_name, false, NULL);
   END IF;
   IF busy = '{}' AND forgotten <> '{}' THEN
-    RAISE WARNING 'the list exclude_future of schema % is forgotten', schema
+    RAISE WARNING 'the exclusions for later tables of schema % are forgotten', schema
     USING HINT = format('If you capture the schema again, pass exclude_future => %L.', forgotten);
   END IF;
 END

@@ -24,6 +24,10 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
        finding.fix, finding.remedy, finding.target,
        format('topic "%s" may differ from table %s: %s', finding.topic, finding.name, finding.description)
          COLLATE "default" AS message,
+       CASE WHEN is_followed AND NOT finding.is_tended_later AND finding.remedy = 'repair_with_deletes'
+                 AND (finding.kind = 'key_lost' OR finding.cause = 'key_changed')
+            THEN 'The repair replaces the rows of the copies, which lose the values of columns that were added there. '
+            ELSE '' END ||
        CASE WHEN finding.is_tended AND NOT finding.lacks_key THEN outbox._promise_for(
               finding.source, CASE WHEN finding.fix IS NOT NULL OR finding.is_undecided THEN finding.kind END,
               every(finding.is_tended AND NOT finding.lacks_key) OVER (PARTITION BY finding.source))

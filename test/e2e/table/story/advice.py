@@ -32,6 +32,8 @@ def decide(story, problem):
         return
     if table and table.is_captured:
         prepare(story, table, prose)
+    if table and "columns that were added there" in prose:
+        story.model.let_go(table, "own column")
     for statement in statements:
         if re.search(r"\b(delete|drop)s?\b", prose.rpartition(". ")[2], re.IGNORECASE):
             note_loss(story, table, problem, statement)
