@@ -8,7 +8,7 @@
 #include "base/process/process.hpp"
 #include "base/shared/shared.hpp"
 #include "launcher/update.hpp"
-#include "table/capture/ddl/follow.hpp"
+#include "table/capture/ddl/utility_hook.hpp"
 #include "table/mirror/ddl.hpp"
 #include "write/config/server_options.hpp"
 #include "write/enqueue/message.hpp"

@@ -32,7 +32,7 @@ END
 $$;
 \set sent '$$SELECT string_agg(concat_ws('' '', headers ->> ''op'', outbox._text(key), outbox._text(payload)), ''; '' ORDER BY id) FROM (SELECT * FROM outbox._message ORDER BY id OFFSET 3) m$$'
 
--- ---- problems; test/e2e/migrations.py has the causes that a source has, too
+-- ---- problems; test/e2e/table/migrations.py has the causes that a source has, too
 
 SELECT alike(pg_temp.after(statements), problem, statements) FROM (VALUES
   ('TRUNCATE low', $$topic "public.t" may differ from table public.t: partition public.low was truncated. Run: CALL outbox.repair('public.t', deletes => true);$$),

@@ -1,4 +1,4 @@
-// The archiving of a drained segment. The segment loses the payloads that are not kept (removal.hpp), is frozen, and loses the index that
+// The archiving of a drained segment. The segment loses the payloads that are not kept (payload_removal.hpp), is frozen, and loses the index that
 // only publishing needs. With outbox.archive_mode = function, a function of the users takes it. All of this may take long, so a process of
 // its own does it.
 #pragma once

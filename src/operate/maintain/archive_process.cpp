@@ -10,7 +10,7 @@
 #include "base/process/transaction.hpp"
 #include "operate/maintain/drop.hpp"
 #include "operate/maintain/maintenance.hpp"
-#include "operate/maintain/removal.hpp"
+#include "operate/maintain/payload_removal.hpp"
 #include "settings.hpp"
 #include "write/log/situation.hpp"
 

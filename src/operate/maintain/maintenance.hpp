@@ -30,7 +30,7 @@ struct Overview {
   bool any_gone = false;                   // there are rows of segments that are gone
   TimestampTz function_registered_at = 0;  // the archive function; 0: there is none
   std::int32_t unknown = 0;                // see find_unknown(); 0: none
-  std::int32_t removal_rules = 0;          // see removal.hpp
+  std::int32_t removal_rules = 0;          // see payload_removal.hpp
 
   // Pointers to segments are null if there is none.
   [[nodiscard]] const log::Entry* open() const;

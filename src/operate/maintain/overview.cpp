@@ -3,7 +3,7 @@
 #include "base/pg/error.hpp"
 #include "operate/maintain/archive.hpp"
 #include "operate/maintain/maintenance.hpp"
-#include "operate/maintain/removal.hpp"
+#include "operate/maintain/payload_removal.hpp"
 #include "settings.hpp"
 
 namespace outbox::maintain {

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/process/job.hpp"
-#include "send/deliver/gates/withheld.hpp"
+#include "send/deliver/gates/withheld_topics.hpp"
 #include "send/deliver/in_flight.hpp"
 #include "send/deliver/kafka_servers.hpp"
 #include "send/deliver/lane_share.hpp"

@@ -16,7 +16,7 @@ bool has_index_of_window(Oid table) {
   return OidIsValid(index);
 }
 
-// Server code. Then the segment may have lost their payloads (operate/maintain/removal.hpp).
+// Server code. Then the segment may have lost their payloads (operate/maintain/payload_removal.hpp).
 bool are_saved(int32 segment) {
   static pg::Statement saved{"SELECT FROM outbox._segment_event e WHERE e.segment = $1 AND e.note = 'parked saved'"};
   return saved(segment).count > 0;

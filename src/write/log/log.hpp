@@ -18,7 +18,7 @@ struct Entry {
   bool taken;                // by the archive function
   int failures;              // of the archive function
   TimestampTz failed_at;
-  int32 removed_under;            // it has no payload that these rules remove (removal.hpp); 0: not looked at
+  int32 removed_under;            // it has no payload that these rules remove; 0: not looked at
   TransactionId parked_saved_by;  // from then on its parked messages are read from outbox._parked_message
 };
 

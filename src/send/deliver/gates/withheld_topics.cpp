@@ -1,4 +1,4 @@
-#include "send/deliver/gates/withheld.hpp"
+#include "send/deliver/gates/withheld_topics.hpp"
 
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"

@@ -1,4 +1,4 @@
--- These functions decide which topics lose their payloads in a drained segment. removal.hpp removes them.
+-- These functions decide which topics lose their payloads in a drained segment. payload_removal.hpp removes them.
 
 -- ANALYZE would copy payloads into the catalogs, where they would outlast their removal. A segment gets this when it is opened.
 ALTER TABLE outbox._message ALTER payload SET STATISTICS 0;

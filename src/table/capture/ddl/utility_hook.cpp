@@ -1,4 +1,4 @@
-#include "table/capture/ddl/follow.hpp"
+#include "table/capture/ddl/utility_hook.hpp"
 
 #include "base/citus/citus.hpp"
 #include "table/capture/define/exclusions.hpp"

@@ -1,4 +1,4 @@
-#include "operate/maintain/removal.hpp"
+#include "operate/maintain/payload_removal.hpp"
 
 #include <algorithm>
 #include <span>

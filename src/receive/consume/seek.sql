@@ -1,0 +1,37 @@
+-- outbox.seek() moves a subscription to an offset, a time, or an end of its topic.
+
+CREATE FUNCTION outbox._seek(name text, place text, partition integer, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  to_offset bigint := substring(place FROM '^[0-9]{1,18}$');
+  to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
+BEGIN
+  PERFORM outbox._change_own_subscription($1, caller, 'outbox.seek');
+  PERFORM outbox._warn_of_repeats($1)
+  WHERE to_time < 'infinity'
+     OR EXISTS (SELECT FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3 AND p.next > to_offset);
+  PERFORM outbox._mirror_seeks($1, to_offset, to_time, $3);
+  UPDATE outbox._position p
+  SET next = to_offset, start_at = to_time, last_offset = NULL, waiting_since = NULL, attempts = 0,
+      first_failed_at = NULL, next_attempt_at = NULL,
+      crashed_at = NULL
+  WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);
+  IF $3 IS NULL AND to_offset IS NULL THEN
+    UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;
+  ELSIF NOT FOUND THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = CASE WHEN $3 IS NULL THEN 'an offset needs a partition'
+                     ELSE format('subscription "%s" has no partition %s', $1, $3) END,
+      DETAIL = 'Partitions are known once Kafka has answered.', HINT = 'See position in outbox.subscriptions.';
+  END IF;
+  UPDATE outbox._subscription s SET stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox._seek IS 'outbox.seek() for a role, with its start as text';
+
+CREATE FUNCTION outbox.seek(name text, start anycompatible, partition integer DEFAULT NULL) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_seek';
+COMMENT ON FUNCTION outbox.seek IS
+  'moves all partitions, or one, to earliest, latest, a time or an offset; the function is called again for records '
+  'that it has had';
