@@ -106,6 +106,8 @@ def run(start: Context, names: list[str], arguments: list[str]) -> Counts:
     with concurrent.futures.ThreadPoolExecutor() as threads:
         installed = threads.submit(install, start, start.folder / "postgresql") if set(names) - WITHOUT_OWN_SERVER else None
         with broker(names) as environment:
+            if "unit" in names:
+                unit.build_early(start)
             start = (installed.result() if installed else start).having(start.folder, **environment)
             if names == ["soak"]:
                 return soak.run(start, arguments)

@@ -18,11 +18,21 @@ PARTS = 4  # at a time: most of their time is waiting
 def run(context: Context) -> Counts:
     if not (TEST / "unit" / context.group).is_dir():
         return Counts()
-    preset = "asan" if context.environment.get("OUTBOX_SANITIZE") else "unit"
+    preset = preset_of(context)
     build(context, preset)
     if context.group:
         context = context.having(GTEST_FILTER=filter_of_group(context, preset))
     return run_parts(context, preset)
+
+
+def preset_of(context: Context) -> str:
+    return "asan" if context.environment.get("OUTBOX_SANITIZE") else "unit"
+
+
+def build_early(context: Context) -> None:
+    """Beside the servers of the end-to-end tests the compiler would get so little time that the unit tests ended last."""
+    if (TEST / "unit" / context.group).is_dir():
+        build(context, preset_of(context))
 
 
 def filter_of_group(context: Context, preset: str) -> str:
