@@ -120,10 +120,10 @@ def clang_tidy(changes: Changes) -> bool:
 
 
 def has_changed_code(file: str, changes: Changes) -> bool:
-    """A file that has moved changes the includes of many others."""
+    """A file that has moved changes the includes and comments of many others."""
     lines = pathlib.Path(file).read_text().splitlines()
     changed = (line for first, last in changes[file] for line in lines[first - 1 : last])
-    return any(not line.startswith(("#include", "namespace", "}  // namespace")) for line in changed)
+    return any(not line.lstrip().startswith(("#include", "//", "namespace", "}  // namespace")) for line in changed)
 
 
 def includes(_changes: Changes) -> bool:
