@@ -191,3 +191,19 @@ def test_a_follower_that_ends_between_two_transactions_of_a_repair_releases_the_
         # A further follower could inherit the lock with the place of the first one.
         pair.copy.run("SELECT outbox.mirror_schema('public', follow => false)")
     pair.copy.wait(f"SELECT count(*) = 0 {holders}")
+
+
+@pytest.mark.soak
+def test_what_a_copy_excludes_stays_out_when_a_renamed_table_comes_on_another_topic(follow):
+    pair = follow("")
+    pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{t.pin, cards}')")
+    for deploy in (
+        "CREATE TABLE t (id int PRIMARY KEY, pin text); CREATE TABLE cards (number int PRIMARY KEY)",
+        "ALTER TABLE t RENAME pin TO code; ALTER TABLE t RENAME TO u; ALTER TABLE cards RENAME TO harmless",
+        "SELECT outbox.uncapture('u'), outbox.uncapture('harmless')",
+        "SELECT outbox.capture('u'), outbox.capture('harmless'); INSERT INTO u VALUES (1, 'secret')",
+    ):
+        pair.original.run(deploy)
+        pair.pass_a_turn()
+    pair.copy.wait("SELECT count(*) FROM u")
+    assert pair.copy.rows("SELECT *, to_regclass('harmless') FROM u") == [(1, None)]

@@ -4,6 +4,20 @@
 -- The matches are stored beside each description, so a table or column stays excluded when the original renames it, for
 -- as long as its entry is in the list.
 
+-- A table that was renamed and is captured again comes on another topic, and with other ids.
+CREATE FUNCTION outbox._matches_of_namesakes(read outbox._description) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT coalesce(jsonb_agg(match), '[]')
+  FROM outbox._description AS other
+  LEFT JOIN outbox._all_copies AS copy USING (followed, topic),
+       jsonb_array_elements(other.excluded) AS match
+  WHERE other.followed = read.followed
+    AND other.excluded <> '[]'
+    AND read.description -> 'name'
+        = CASE match -> 'is_column' WHEN 'true' THEN copy.description ELSE match END -> 'name'
+$$;
+COMMENT ON FUNCTION outbox._matches_of_namesakes IS 'the stored matches that a table without a mirror may inherit';
+
 -- `copied` is the description that the table's mirror has. A near match stops nothing that is in it. A name by
 -- itself is a table, since user_* must not take user_id from all other tables.
 CREATE FUNCTION outbox._match_description(schema outbox._followed_schema, read outbox._description, copied jsonb)
@@ -26,7 +40,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     UNION
     SELECT now.id, now.name, is_column, was.entry
     FROM described AS now
-    JOIN jsonb_to_recordset(read.excluded) AS was (id text, name text, is_column boolean, entry text) USING (is_column)
+    JOIN jsonb_to_recordset(coalesce(read.excluded, '[]')
+                            || CASE WHEN copied IS NULL THEN outbox._matches_of_namesakes(read) ELSE '[]' END)
+      AS was (id text, name text, is_column boolean, entry text) USING (is_column)
     WHERE (was.id = now.id OR was.name = now.name)
       AND was.entry = ANY (schema.exclude))
   SELECT coalesce(jsonb_agg(matched ORDER BY id, entry), '[]') FROM matched
