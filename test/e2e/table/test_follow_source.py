@@ -133,7 +133,7 @@ def test_the_follower_leaves_an_idle_source_and_says_when_it_cannot_come_back(fo
     assert "too many connections" in pair.original.wait_alert("follow_failing")
     pair.original.run_as_superuser("ALTER ROLE relay CONNECTION LIMIT 2")
     pair.wait_equal("t")
-    pair.relay.wait("SELECT every(ended_at IS NOT NULL) FROM outbox.alerts", 120)
+    pair.relay.wait("SELECT count(*) = 0 FROM outbox.alerts WHERE ended_at IS NULL", 120)
 
 
 @soak
