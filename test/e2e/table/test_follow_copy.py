@@ -207,3 +207,14 @@ def test_what_a_copy_excludes_stays_out_when_a_renamed_table_comes_on_another_to
         pair.pass_a_turn()
     pair.copy.wait("SELECT count(*) FROM u")
     assert pair.copy.rows("SELECT *, to_regclass('harmless') FROM u") == [(1, None)]
+
+
+@pytest.mark.soak
+def test_a_table_that_has_ended_while_the_original_did_not_follow_leaves_no_problem(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.original.run("SELECT outbox.capture_schema('public', follow => false)")
+    pair.copy.wait_problem("no longer describes")
+    pair.original.run("DROP TABLE t; CREATE TABLE u (id int PRIMARY KEY);" + pair.follow)
+    pair.copy.wait("SELECT array_agg(target::text) = '{u}' FROM outbox.mirrors")
+    assert not pair.copy.problems()

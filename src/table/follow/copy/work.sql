@@ -65,6 +65,13 @@ BEGIN
   WHERE stored.mirror = mirror.name AND followed = schema.topic AND copy.is_created
     AND stored.cause = 'column_replaced'
     AND (stored.subject = ANY (mirror.fields) OR mirror.fields_ms <= extract(epoch FROM wanted.written_at) * 1000);
+  -- A table without a running mirror applies no further description, so it would say for ever that the original has
+  -- stopped following.
+  UPDATE outbox._copies
+  SET description = description - 'followed'
+  WHERE followed = schema.topic
+    AND description ? 'followed'
+    AND topic NOT IN (SELECT topic FROM outbox._wanted_tables WHERE description ? 'followed');
   UPDATE outbox._copies
   SET troubled_since = CASE WHEN troubled_since IS NULL THEN now() END
   WHERE followed = schema.topic
