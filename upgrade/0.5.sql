@@ -12,6 +12,7 @@ DROP FUNCTION IF EXISTS
 
 DROP FUNCTION IF EXISTS outbox._possible_secret, outbox._new_tables;
 ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
+ALTER TABLE outbox._captured_schema ADD rewrite_topics boolean NOT NULL DEFAULT true;
 COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 
 CREATE TABLE outbox._withheld_table (
@@ -67,6 +68,14 @@ DROP FUNCTION IF EXISTS
   outbox._end_copy, outbox._work_for_copy, outbox._require_caught_up, outbox._take_mirrors;
 DROP VIEW IF EXISTS outbox._original_states, outbox._summed_findings, outbox._copy_states;
 
+ALTER TABLE outbox._follow_task ADD is_urgent boolean NOT NULL DEFAULT false;
+ALTER TABLE outbox._mirror ADD awaits_since timestamptz, ADD refilled_from bigint;
+CREATE UNLOGGED TABLE outbox._written_key (relation oid, key_hash bytea, PRIMARY KEY (relation, key_hash));
+COMMENT ON TABLE outbox._written_key IS 'the keys that a mirror has written since its repair began';
+DROP FUNCTION IF EXISTS
+  outbox._next_task, outbox._open_mirror, outbox._described_limits, outbox._columns_in, outbox._changes,
+  outbox._change_of_rows, outbox._is_filled;
+
 -- ==== after functions and views
 
 SELECT pg_catalog.pg_extension_config_dump('outbox._withheld_table', '');
@@ -105,3 +114,9 @@ WHEN TAG IN ('DROP TABLE', 'DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION', 'DROP 
 EXECUTE FUNCTION outbox._forget_dropped_targets();
 ALTER EVENT TRIGGER outbox_forget_dropped_targets ENABLE ALWAYS;
 COMMENT ON EVENT TRIGGER outbox_forget_dropped_targets IS 'notes that the table of a mirror was dropped';
+
+-- Version 0.5 has ignored what an original of 0.6 says of older records, and their rewrite may never come.
+SELECT outbox._note_unfilled(relation, name)
+FROM outbox._copies, outbox._columns_in(description)
+WHERE is_created AND description @> '{"complete": false}' AND description -> 'key' <> '[]'
+  AND num_nonnulls(former, absent) > 0;

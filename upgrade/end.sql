@@ -6,4 +6,5 @@ DROP TABLE outbox._before_update;
 
 -- These ask for the right on their released signatures (table/capture/define/schema.sql).
 GRANT EXECUTE ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
+                          outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean),
                           outbox.mirror_schema(text, text[], text, boolean, text) TO PUBLIC;

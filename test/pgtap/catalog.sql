@@ -118,7 +118,7 @@ SELECT has_function('outbox', 'adopt', ARRAY[]::name[], 'adopt has no required a
 SELECT set_eq(
   $$SELECT config::regclass::text FROM pg_extension, unnest(extconfig) config WHERE extname = 'outbox'$$,
   $$SELECT c.oid::regclass::text FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'S')
-    AND c.relname NOT IN ('_requested_ends', '_crash_sentinel')$$,  -- their rows would mean nothing in another cluster
+    AND c.relname NOT IN ('_requested_ends', '_crash_sentinel', '_written_key')$$,  -- of no use in another cluster
   'every table with rows of its own and every sequence is in a dump');
 SELECT is_empty(
   $$SELECT condition FROM pg_extension, unnest(extconfig, extcondition) t (member, condition)

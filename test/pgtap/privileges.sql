@@ -29,6 +29,7 @@ SELECT outbox.grant_operator('tap_operator'), outbox.grant_operator('tap_both') 
 -- These ask for the right on their released signatures, as sql/follow.sql shows.
 CREATE FUNCTION pg_temp.open_signatures() RETURNS SETOF regprocedure LANGUAGE sql AS $$
   VALUES ('outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text)'::regprocedure),
+         ('outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean)'),
          ('outbox.mirror_schema(text, text[], text, boolean, text)')
 $$;
 

@@ -57,6 +57,7 @@ void Errand::start(Oid role, Oid table, const char* check) {
 void Errand::begin() {
   SetCurrentStatementStartTimestamp();
   StartTransactionCommand();
+  give_way_if_told();
   locked_ = NIL;
   PushActiveSnapshot(GetTransactionSnapshot());
   pg::as_owner([this] {
@@ -109,6 +110,11 @@ void Errand::give_way() {
   if (!TimestampDifferenceExceeds(asked_for_waiters_at_, now, every_ms)) return;
   asked_for_waiters_at_ = now;
   if (is_wanted_alone(locked_)) yield_to("a migration");
+  give_way_if_told();
+}
+
+void Errand::give_way_if_told() const {
+  if (told_ && (pg_atomic_read_u32(told_) & urgent_bits_) != 0) yield_to("a migration");
 }
 
 void Errand::note_lock_wait(bool was_in_vain) {

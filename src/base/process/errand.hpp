@@ -33,6 +33,11 @@ class Errand {
     begin();
   }
   void give_way();
+  // From now on it also gives way while one of these bits is set, for work that is more urgent.
+  void give_way_to(pg_atomic_uint32* told, uint32 bits) {
+    told_ = told;
+    urgent_bits_ = bits;
+  }
   // Raises an error once steps have got no lock for some time, so that other tables get their turn.
   void note_lock_wait(bool was_in_vain);
 
@@ -45,6 +50,7 @@ class Errand {
   void begin();
   void commit();
   void lock_table();
+  void give_way_if_told() const;
 
   Oid role_ = InvalidOid;
   Oid table_ = InvalidOid;
@@ -54,6 +60,8 @@ class Errand {
   MemoryContext of_step_ = nullptr;
   List* files_ = NIL;
   dsm_segment* segment_ = nullptr;
+  pg_atomic_uint32* told_ = nullptr;
+  uint32 urgent_bits_ = 0;
   TimestampTz blocked_since_ = 0;
   TimestampTz asked_for_waiters_at_ = 0;
   // These belong to the present transaction.

@@ -326,13 +326,22 @@ void ask_for_progress(Database* database) {
     if (Latch* latch = worker_at(database, i)->latch) SetLatch(latch);
 }
 
-void wake_maintenance(Database* database, uint32 of) {
-  Worker* maintenance = worker_at(database, place_of(Role::maintenance));
-  if ((pg_atomic_read_u32(&maintenance->told) & of) != 0) return;
-  if ((pg_atomic_fetch_or_u32(&maintenance->told, of) & of) != 0) return;
-  Latch* latch = maintenance->latch;
+namespace {
+
+void tell_process(Worker* process, uint32 of) {
+  if ((pg_atomic_read_u32(&process->told) & of) == of) return;
+  if ((pg_atomic_fetch_or_u32(&process->told, of) & of) == of) return;
+  Latch* latch = process->latch;
   if (latch) SetLatch(latch);
 }
+
+}  // namespace
+
+void wake_maintenance(Database* database, uint32 of) {
+  tell_process(worker_at(database, place_of(Role::maintenance)), of);
+}
+
+void wake_follower(Database* database, uint32 of) { tell_process(worker_at(database, place_of(Role::follower)), of); }
 
 void wake_launcher() {
   pg_memory_barrier();

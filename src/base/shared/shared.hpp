@@ -215,6 +215,11 @@ constexpr uint32 told_of_archive = 4;
 constexpr uint32 told_of_failures = 8;
 // Cheap when many come at a time.
 void wake_maintenance(Database* database, uint32 of);
+// What Worker::told of the follower says: a followed table has other columns; there is a new table.
+constexpr uint32 told_of_columns = 16;
+constexpr uint32 told_of_tables = 32;
+constexpr uint32 told_of_migration = told_of_columns | told_of_tables;
+void wake_follower(Database* database, uint32 of);
 void wake_launcher();
 // The numbers of messages that were enqueued, published or have failed. Under Shared::lock.
 void reset_counters(Database* database);

@@ -291,6 +291,7 @@ GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 SELECT outbox._set_first_rights('{}', '{}');
 -- These ask for the right on their released signatures (table/capture/define/schema.sql).
 GRANT EXECUTE ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
+                          outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean),
                           outbox.mirror_schema(text, text[], text, boolean, text) TO PUBLIC;
 
 -- What a dump must carry. The segments themselves are ordinary tables, not members of the extension.

@@ -95,7 +95,7 @@ Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
   }
   transaction.commit();
   if (has_news_) tell_of_failure();
-  return handler ? Outcome{End::committed, done_, has_retried_} : Outcome{End::locked};
+  return handler ? Outcome{End::committed, done_, has_retried_, awaits_description_} : Outcome{End::locked};
 }
 
 std::optional<Handler> Batch::lock() {
@@ -215,6 +215,7 @@ void Batch::write_to_mirror(const Handler& handler) {
   stage_ = Stage::ours;
   called_ = static_cast<std::int64_t>(applied.done - applied.dead + retried);
   has_retried_ = retried > 0 && subscription_.is_mirror;
+  awaits_description_ = applied.awaits_description;
   has_news_ = applied.dead > 0 || applied.has_stopped;
 }
 

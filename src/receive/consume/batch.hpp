@@ -30,7 +30,8 @@ class Batch {
   struct Outcome {
     End end;
     std::size_t count = 0;
-    bool has_retried = false;  // a mirror has written dead records
+    bool has_retried = false;         // a mirror has written dead records
+    bool awaits_description = false;  // see TableWriter::Applied
   };
 
   static constexpr std::size_t largest = 1000;
@@ -74,6 +75,7 @@ class Batch {
   std::int64_t called_ = 0;
   std::int64_t left_out_ = 0;
   bool has_retried_ = false;
+  bool awaits_description_ = false;
   bool has_news_ = false;  // for alerts
   enum class Stage : std::uint8_t { ours, calls, deferred_triggers, mirror } stage_ = Stage::ours;
 };

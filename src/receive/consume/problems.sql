@@ -26,6 +26,7 @@ FROM outbox._subscription s, outbox._reading_needs(s.topic) needs,
      LATERAL (SELECT min(q.first_failed_at) FROM outbox._position q WHERE q.subscription = s.name) p (since)
 WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused AND s.name NOT IN (SELECT t.name FROM outbox._mirrors_without_table t))
   AND NOT (s.stopped AND outbox._is_tended(s.name, 'stopped'))
+  AND s.name NOT IN (TABLE outbox._mirrors_in_migration)
 UNION ALL
 -- On a silent topic no batch fails, so nothing has noted since when the table is gone.
 SELECT 'subscription_failing', s.name COLLATE "default", pg_catalog.pg_postmaster_start_time(), t.reason, NULL,
@@ -48,6 +49,7 @@ LEFT JOIN LATERAL (SELECT q.partition, q.waiting_since FROM outbox._position q
                    WHERE q.subscription = s.name AND q.waiting_since < now() - interval '2 s' ORDER BY 2, 1 LIMIT 1) p (partition, since) ON true
 LEFT JOIN outbox._workers() c ON c.code = 'long_call' AND starts_with(c.reason, format('subscription "%s" has been ', s.name))
 WHERE NOT s.stopped AND coalesce(c.since, p.since) IS NOT NULL AND NOT pg_is_in_recovery()
+  AND s.name NOT IN (TABLE outbox._mirrors_in_migration)
 UNION ALL
 SELECT p.code, g.topic || ' ' || g.name, p.since, p.text, NULL, p.broken, needs || its
 FROM outbox._group_state g, outbox._reading_needs(g.topic) needs, concat_ws(' ', 'group', g.topic, g.name) its, LATERAL (

@@ -14,6 +14,7 @@ FROM outbox._subscription AS subscription
 JOIN pg_catalog.pg_locks AS lock ON lock.objid = hashtext(subscription.name)::oid
 WHERE lock.classid = 'outbox._subscription'::regclass
   AND lock.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database())
+  AND lock.objsubid = 0
   AND lock.mode = 'ExclusiveLock'
   AND lock.granted;
 COMMENT ON VIEW outbox._held_subscriptions IS 'the mirrors that a repair holds (hold.hpp)';

@@ -88,6 +88,7 @@ bool Subscription::work() {
   if (start_at_ <= Clock::now()) start_partitions();
   if (feed_.has_work()) return false;
   blocked_.reset();  // another process has had the record
+  awaits_description_since_.reset();
   return true;
 }
 
@@ -96,6 +97,9 @@ Clock::time_point Subscription::next_work() const { return may_fetch_ ? start_at
 kafka::Health Subscription::trouble_of_work() const {
   if (blocked_ && !blocked_->reason.empty())
     return {kafka::Health::State::backing_off, Code::lock_wait, blocked_->reason};
+  if (awaits_description_since_ && Clock::now() > *awaits_description_since_ + 1s)
+    return {kafka::Health::State::backing_off, Code::awaits_description,
+            "it waits until its table has the new columns of the original"};
   return schemas_.health().code != Code::none && feed_.has_work() ? schemas_.health() : feed_.health();
 }
 
@@ -181,6 +185,10 @@ void Subscription::act_on(const Batch::Outcome& outcome) {
       has_retries_ = outcome.has_retried;
       feed_.pop(outcome.count);
       blocked_.reset();
+      if (outcome.awaits_description)
+        await_description();
+      else
+        awaits_description_since_.reset();
       break;
     case Batch::End::failed:
       most_ = outcome.count;
@@ -197,6 +205,13 @@ void Subscription::act_on(const Batch::Outcome& outcome) {
       batch_at_ = Clock::now() + 100ms;
       break;
   }
+}
+
+// Most descriptions come within a second.
+void Subscription::await_description() {
+  const auto now = Clock::now();
+  if (!awaits_description_since_) awaits_description_since_ = now;
+  batch_at_ = now + std::clamp<Clock::duration>((now - *awaits_description_since_) / 8, 50ms, 2s);
 }
 
 // Who is in the way takes a look at all locks, so that is asked only after a second.

@@ -51,6 +51,7 @@ class Subscription final : public Reader {
   void fill();
   void act_on(const Batch::Outcome& outcome);
   void give_way();
+  void await_description();
   bool are_gaps_noted();
   void slow_down(Clock::duration failed_after);
 
@@ -80,6 +81,7 @@ class Subscription final : public Reader {
   std::size_t ceiling_ = Batch::largest;  // of all batches, see slow_down()
   Clock::time_point batch_at_{};
   std::optional<Blocked> blocked_;
+  std::optional<Clock::time_point> awaits_description_since_;
 };
 
 }  // namespace outbox::consume

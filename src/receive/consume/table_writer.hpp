@@ -21,7 +21,8 @@ class TableWriter {
   struct Applied {
     std::size_t done = 0;  // how many of the first records were written or are dead
     std::size_t dead = 0;
-    bool has_stopped = false;  // the next record has stopped the subscription
+    bool has_stopped = false;         // the next record has stopped the subscription
+    bool awaits_description = false;  // the next record has come before the news of a migration
   };
 
   virtual ~TableWriter() = default;

@@ -76,8 +76,9 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
          _send_truncate}'
     -- problems
     || '{accept_differences, _value_type, _spellings, _shape_of, _is_rewritten, _guess_using, _change_of_values,
-         _is_filled, _has_other_key, _has_other_condition, _change_of_column, _change_of_rows, _changes_of_partitions,
-         _changes, _had_rows, _note_difference, _look_at, _is_own_change, _causes_now, _harmful_causes,
+         _change_by_default, _has_other_key, _has_other_condition, _change_of_column, _changes_of_rows,
+         _changes_of_partitions, _changes_between, _had_rows, _note_difference, _look_at, _is_own_change,
+         _causes_now, _harmful_causes,
          _settle_names, _accept_differences, _warn_of_capture, _all_problems, _keep_keys, _forget_kept_keys,
          _promise_for}'
     -- backfill
@@ -89,7 +90,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
          _agent_name, _value_of_plain_key, _require_readable}'
     -- following
     || '{_tell_follower, _declared_for, _reasons_to_leave_out, _problem_of_followed, _role_id_prefix, _timeline,
-         _forget_backfill, _give_way, _declared_meanwhile, _follow_lists, _newest_secret, _look_at_secret}'
+         _forget_backfill, _give_way, _declared_meanwhile, _follow_lists, _newest_secret, _look_at_secret,
+         _new_shape, _note_shape, _note_present_shape}'
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]
@@ -105,6 +107,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON outbox._difference, outbox._differences, outbox._capture_problems, outbox._relay_schema',
     'SELECT (source, definition, numbered_in, numbering, seen, members) ON outbox._captured',
     'SELECT ON outbox.followed_schemas, outbox.left_out_tables, outbox._consents, outbox._own_order',
+    'SELECT ON outbox._light_causes, outbox._unrewritten_tables',
+    'SELECT (relation) ON outbox._originals',
     'INSERT (event, subject, arguments) ON outbox._follow_event',
     'SELECT, DELETE ON outbox._own_ended',
     'SELECT, UPDATE (noted_in, claimed_at), DELETE ON outbox._own_differences',

@@ -137,6 +137,8 @@ DECLARE
                              THEN '{outbox-origin, outbox-json-nulls}'::text[] END;
   withheld text[] := string_to_array(concat(current_setting('outbox_source.withheld', true)), ' ');
   released text[] := string_to_array(current_setting('outbox_source.released', true), ' ');
+  held_above jsonb := nullif(current_setting('outbox_source.held_above', true), '');
+  released_above jsonb := nullif(current_setting('outbox_source.released_above', true), '');
 BEGIN
   -- A small window is found by its xids, since a transaction that commits late has ids far behind the others.
   IF few THEN
@@ -149,7 +151,8 @@ BEGIN
           FROM outbox._outgoing m
           WHERE (m.xid = ANY (ARRAY(SELECT x FROM pg_snapshot_xip(seen) x WHERE pg_visible_in_snapshot(x, window_end)))
                  OR m.xid >= pg_snapshot_xmax(seen) AND m.xid < pg_snapshot_xmax(window_end))
-            AND pg_visible_in_snapshot(m.xid, window_end) AND m.id - after_id > 0 AND m.topic <> ALL (withheld)) w
+            AND pg_visible_in_snapshot(m.xid, window_end) AND m.id - after_id > 0 AND m.topic <> ALL (withheld)
+            AND (m.id > (held_above -> m.topic)::bigint) IS NOT TRUE) w
     WHERE w.bytes_before < 4000000 ORDER BY w.id;
   END IF;
   WHILE NOT few AND NOT FOUND AND after_id < last_id AND clock_timestamp() < statement_timestamp() + interval '200 ms' LOOP
@@ -160,7 +163,9 @@ BEGIN
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM (SELECT * FROM outbox._outgoing o
                 WHERE o.id > after_id AND o.id <= least(last_id, after_id + step) AND pg_visible_in_snapshot(o.xid, window_end)
-                  AND (pg_visible_in_snapshot(o.xid, seen) IS NOT TRUE OR o.topic = ANY (released))
+                  AND (pg_visible_in_snapshot(o.xid, seen) IS NOT TRUE OR o.topic = ANY (released)
+                       OR o.id > (released_above -> o.topic)::bigint)
+                  AND (o.id > (held_above -> o.topic)::bigint) IS NOT TRUE
                   AND o.topic <> ALL (withheld) AND (with_dead OR o.dead_reason IS NULL)
                 ORDER BY o.id LIMIT 2000) m) w
     WHERE w.bytes_before < 4000000 ORDER BY w.id;

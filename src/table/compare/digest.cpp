@@ -2,6 +2,10 @@
 
 #include <algorithm>
 #include <functional>
+#include <map>
+#include <utility>
+
+#include "format/json/json.hpp"
 
 namespace outbox::compare {
 
@@ -95,6 +99,38 @@ std::optional<std::uint64_t> Digest::of(std::string_view json, std::string_view 
     if (value != "null" || columns_[column].has_default) sum += hash_of_field(column, value);
   }
   return members.is_well_formed() ? std::optional(sum) : std::nullopt;
+}
+
+OlderRows::OlderRows(const mirror::Description& description) {
+  const auto quote = [](std::string& name) { json::append_quoted(std::exchange(name, {}), name); };
+  if (std::ranges::any_of(description.columns, [](const auto& one) { return one.absent || !one.former.empty(); }))
+    columns_ = description.columns;
+  for (mirror::Description::Column& column : columns_) {
+    quote(column.name);
+    std::ranges::for_each(column.former, quote);
+  }
+}
+
+std::optional<OlderRows::Row> OlderRows::of_today(std::string_view json, std::string_view json_nulls) const {
+  if (columns_.empty()) return std::nullopt;
+  std::map<std::string_view, std::string_view> fields;
+  Members members(json);
+  for (std::string_view name, value; members.next(name, value);) fields[name] = value;
+  Row row;
+  bool is_older = false;
+  for (const mirror::Description::Column& column : columns_) {
+    auto field = fields.find(column.name);
+    is_older |= field == fields.end();
+    for (auto name = column.former.rbegin(); field == fields.end() && name != column.former.rend(); ++name)
+      field = fields.find(*name);
+    const bool is_absent = field == fields.end();
+    row.json.append(row.json.empty() ? "{" : ",").append(column.name).append(":");
+    is_absent ? row.json.append(column.absent.value_or("null")) : row.json.append(field->second);
+    if (is_absent ? column.absent == "null" : json_nulls.find(field->first) != std::string_view::npos)
+      row.json_nulls += column.name;
+  }
+  row.json += '}';
+  return is_older && members.is_well_formed() ? std::optional(std::move(row)) : std::nullopt;
 }
 
 std::optional<std::string_view> member_of(std::string_view json, std::string_view name) {

@@ -11,6 +11,8 @@
 #include <string_view>
 #include <vector>
 
+#include "table/mirror/description.hpp"
+
 namespace outbox::compare {
 
 class Digest {
@@ -26,6 +28,22 @@ class Digest {
 
  private:
   std::vector<Column> columns_;
+};
+
+// Reads the row of an older record as a row of today, with the present names and with the values of later columns.
+class OlderRows {
+ public:
+  struct Row {
+    std::string json;
+    std::string json_nulls;  // only good for Digest::of()
+  };
+  explicit OlderRows(const mirror::Description& description);
+
+  // nullopt if the row stays as it is.
+  [[nodiscard]] std::optional<Row> of_today(std::string_view json, std::string_view json_nulls) const;
+
+ private:
+  std::vector<mirror::Description::Column> columns_;  // with quoted names; none if no row would change
 };
 
 // The text of a member of a JSON object. `name` has its quotes.

@@ -34,6 +34,14 @@ std::int64_t rows_since_ms(Oid table) {
 }
 
 // Server code.
+const char* description_to_read_by(Oid table) {
+  constexpr const char* select =
+      "SELECT description FROM outbox._unrewritten_tables WHERE source OPERATOR(pg_catalog.=) $1";
+  const pg::Result rows = capture::has_gate() ? capture::call_state(select, pg::oid_value(table)) : pg::Result{};
+  return rows.count > 0 ? pg::in_utf8(rows[0].text(1)) : "";
+}
+
+// Server code.
 KeyState state_of_tuple(States& states, const capture::Table& table, TupleTableSlot* row) {
   const enqueue::Field key = table.key_of(row);
   if (table.null_in_key(row)) return states.state_without_key(key.null ? "" : pg::view_of(key.value));
@@ -56,6 +64,7 @@ Published OwnTable::describe() {
   Published published{table->definition().topic, origin ? origin : "",
                       table->definition().format == capture::Format::debezium};
   published.rows_since_ms = pg::call([this] { return rows_since_ms(table_); });
+  published.description = mirror::Description::parse(pg::call([this] { return description_to_read_by(table_); }));
   TupleDesc columns = pg::call([table] { return table->published_columns(); });
   for (int i = 0; i < columns->natts; i++) {
     const FormData_pg_attribute* column = TupleDescAttr(columns, i);

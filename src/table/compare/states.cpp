@@ -17,6 +17,13 @@ namespace {
 constexpr std::uint64_t failed_row = 1;
 constexpr std::uint64_t unreadable_record = 2;
 
+// Whoever reads through a description takes no default for an absent field.
+std::vector<Digest::Column> columns_to_digest(const Published& published) {
+  std::vector<Digest::Column> columns = published.columns;
+  for (Digest::Column& column : columns) column.has_default &= published.description.columns.empty();
+  return columns;
+}
+
 }  // namespace
 
 std::string_view key_on_topic(const char* topic, std::string_view key) {
@@ -30,7 +37,8 @@ States::States(Published published)
       origin_(std::move(published.origin)),
       is_debezium_(published.is_debezium),
       rows_since_ms_(published.rows_since_ms),
-      digest_(std::move(published.columns)) {
+      digest_(columns_to_digest(published)),
+      older_rows_(published.description) {
   pg::call([this] {
     has_schemas_ = schema::of_topic(topic_, schema::Part::key) || schema::of_topic(topic_, schema::Part::value);
     scratch_ = capture::make_row_context();
@@ -42,11 +50,29 @@ void States::close() {
   pg::call([this] { MemoryContextDelete(scratch_); });
 }
 
-// Server code. nullopt for Debezium's envelope of a delete. The id of a schema and the times of an envelope do not count.
-std::optional<std::uint64_t> States::digest_of(std::string_view payload, std::string_view json_nulls) const {
-  std::optional<std::string_view> json = schema::id_in(payload) != 0 ? schema::try_decode(payload) : payload;
-  if (json && is_debezium_) json = member_of(*json, "\"after\"");
+// Server code. The id of a schema and the times of an envelope do not count.
+std::optional<std::string_view> States::row_in(std::string_view payload) const {
+  const std::optional<std::string_view> json = schema::id_in(payload) != 0 ? schema::try_decode(payload) : payload;
+  return json && is_debezium_ ? member_of(*json, "\"after\"") : json;
+}
+
+// Server code. A row takes the way of a message, through the schema and back, which may round its values.
+std::string_view States::encoded(std::string_view payload) const {
+  if (!has_schemas_) return payload;
+  const schema::Encoded result =
+      schema::encode(topic_, schema::Part::value, consume::bytea_of(payload).datum, schema::Form::text);
+  return result.misfit ? payload : pg::view_of(result.bytes);
+}
+
+// Server code. nullopt for Debezium's envelope of a delete.
+std::optional<std::uint64_t> States::digest_of(std::string_view payload, std::string_view json_nulls) {
+  std::optional<std::string_view> json = row_in(payload);
   if (is_debezium_ && json == "null") return std::nullopt;
+  pg::enter([&] { of_today_ = older_rows_.of_today(json.value_or(""), json_nulls); });
+  if (of_today_) {
+    json = is_debezium_ ? std::string_view(of_today_->json) : row_in(encoded(of_today_->json));
+    json_nulls = of_today_->json_nulls;
+  }
   return json ? digest_.of(*json, json_nulls).value_or(unreadable_record) : unreadable_record;
 }
 
@@ -56,19 +82,12 @@ KeyState States::state_without_key(std::string_view shown) {
   return {.key = {0, static_cast<std::uint64_t>(key_at)}, .digest = failed_row, .key_at = key_at};
 }
 
-// The row takes the way of a message, through the schema and back, which may round its values.
 KeyState States::state_of_row(std::string_view key, std::optional<std::string_view> payload,
                               std::string_view json_nulls) {
   KeyState state{.key = hash_of(has_schemas_ ? key_on_topic(topic(), key) : key),
                  .digest = failed_row,
                  .key_at = keys_.append(key)};
-  if (!payload) return state;
-  if (has_schemas_) {
-    const schema::Encoded encoded =
-        schema::encode(topic_, schema::Part::value, consume::bytea_of(*payload).datum, schema::Form::text);
-    if (!encoded.misfit) payload = pg::view_of(encoded.bytes);
-  }
-  state.digest = digest_of(*payload, json_nulls).value_or(failed_row);
+  if (payload) state.digest = digest_of(encoded(*payload), json_nulls).value_or(failed_row);
   return state;
 }
 

@@ -16,7 +16,8 @@ struct Published {
   std::string origin;  // empty: its database names none
   bool is_debezium = false;
   std::vector<Digest::Column> columns{};
-  std::int64_t rows_since_ms = 0;  // following copies skip older records, so those count as stale
+  std::int64_t rows_since_ms = 0;     // following copies skip older records, so those count as stale
+  mirror::Description description{};  // empty unless older records are read through it
 };
 
 // Server code. The bytes that Kafka gets for a key as a table makes it.
@@ -48,7 +49,9 @@ class States {
   [[nodiscard]] std::string key_of(const KeyState& state) const { return keys_.read(state.key_at); }
 
  private:
-  [[nodiscard]] std::optional<std::uint64_t> digest_of(std::string_view payload, std::string_view json_nulls) const;
+  [[nodiscard]] std::optional<std::string_view> row_in(std::string_view payload) const;
+  [[nodiscard]] std::string_view encoded(std::string_view payload) const;
+  [[nodiscard]] std::optional<std::uint64_t> digest_of(std::string_view payload, std::string_view json_nulls);
 
   std::string topic_;
   std::string origin_;
@@ -56,6 +59,8 @@ class States {
   bool has_schemas_ = false;
   std::int64_t rows_since_ms_;
   Digest digest_;
+  OlderRows older_rows_;
+  std::optional<OlderRows::Row> of_today_;  // It is a member, since an error of the server skips destructors.
   KeyFile keys_;
   MemoryContext scratch_ = nullptr;
 };

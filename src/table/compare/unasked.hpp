@@ -17,7 +17,6 @@ enum class Occasion : uint8 {
 void repair_unasked(Oid table, Occasion occasion, bool deletes);
 // Deletes rows only if the topic cannot have forgotten them, and none at all without a cause.
 void repair_mirror_unasked(Oid table, Occasion occasion, bool deletes);
-// Does not hold the mirror.
 void verify_mirror_unasked(Oid table);
 
 // Waits until all that is committed for the topic is published or dead. An error if that takes too long.

@@ -77,7 +77,7 @@ DECLARE
 BEGIN
   PERFORM outbox._append_description(
     followed, convert_to(origin || key, 'UTF8'),
-    convert_to((value || jsonb_build_object('version', 1, 'origin', origin))::text, 'UTF8'),
+    convert_to(('{"version": 1}' || value || jsonb_build_object('origin', origin))::text, 'UTF8'),
     jsonb_build_object('outbox-origin', origin));
 END
 $$;

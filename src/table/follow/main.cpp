@@ -50,6 +50,11 @@ bool Follower::turn(bool /*woken*/) {
   if (!after_error_.due()) return true;
   if (process::control_changed || !may_work_) reload();
   const bool was_busy = std::exchange(is_busy_, false);
+  if ((pg_atomic_exchange_u32(&slot_->told, 0) & shared::told_of_migration) != 0) {
+    OwnSite::relations_changed = true;
+    own_.watch_soon();
+    sources_.watch_soon();
+  }
   if (may_work_) {
     is_busy_ = own_.turn();
     is_busy_ |= sources_.turn();
@@ -77,6 +82,7 @@ void Follower::reload() {
 
 long Follower::sleep_ms() const {
   const auto now = Clock::now();
+  if (after_error_.due() && (pg_atomic_read_u32(&slot_->told) & shared::told_of_migration) != 0) return 0;
   const auto wake = !after_error_.due() ? after_error_.at() : is_busy_ ? now : may_work_ ? own_.next_watch() : now + 1s;
   return std::chrono::ceil<std::chrono::milliseconds>(std::max(wake, now) - now).count();
 }

@@ -81,7 +81,7 @@ BEGIN
   WHERE (schema, is_copy) = (schema_name, of_copy) AND NOT is_copy AND holder = outbox.origin()
   FOR UPDATE;
   DELETE FROM outbox._followed_schema WHERE (schema, is_copy) = (schema_name, of_copy) RETURNING * INTO ended;
-  PERFORM outbox._close_descriptions(ended.topic);
+  PERFORM outbox._close_descriptions(ended.topic), outbox._wake_alerts();
   DELETE FROM outbox._follow_task WHERE followed = ended.topic;
   DELETE FROM outbox._left_out_table WHERE followed = ended.topic;
   UPDATE outbox._followed_table SET version = NULL WHERE followed = ended.topic;
@@ -138,6 +138,7 @@ AS $$
 BEGIN
   IF NEW.schema = OLD.schema THEN
     PERFORM outbox._refuse_other_prefix(NEW.schema, false, NEW.topic_prefix);
+    PERFORM outbox._change_rewriting(NEW) WHERE NEW.rewrite_topics <> OLD.rewrite_topics;
   ELSE
     PERFORM outbox._end_following(OLD.schema, false);
   END IF;

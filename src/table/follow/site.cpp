@@ -3,7 +3,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/pg/error.hpp"
 #include "settings.hpp"
+#include "table/capture/backfill/steps.hpp"
 
 namespace outbox::follow {
 
@@ -17,7 +19,8 @@ Site::Clock::duration deploy_delay() { return std::chrono::milliseconds(settings
 
 bool Site::turn() {
   if (next_watch_ <= Clock::now()) watch();
-  const bool has_run = quiet_.has_come(Clock::now(), deploy_delay()) && work();
+  if (is_told_) return false;  // No long task must begin before that watch.
+  const bool has_run = work_on_urgent() || (quiet_.has_come(Clock::now(), deploy_delay()) && work());
   if (has_run) worked_at_ = Clock::now();
   return has_run;
 }
@@ -25,16 +28,18 @@ bool Site::turn() {
 // Temporary tables change relations all the time, so the watch keeps to a small part of a core.
 void Site::watch() {
   const auto began = Clock::now();
+  is_told_ = false;
   const Signatures before = std::exchange(seen_, look());
   if (seen_.migrations != before.migrations) quiet_.note_change(began, deploy_delay());
-  has_news_ |= seen_.news != before.news;
+  if (seen_.news != before.news) has_news_ = may_have_urgent_ = true;
+  rested_at_ = began + (Clock::now() - began) * 4;
   const auto shortest = std::clamp<Clock::duration>(deploy_delay() / 4, 50ms, 1s);
   next_watch_ = began + std::clamp<Clock::duration>((Clock::now() - began) * 20, shortest, 2 * shortest);
 }
 
 void Site::plan() {
   const auto began = Clock::now();
-  plan_tasks();
+  plan_tasks(Tasks::all);
   has_news_ = false;
   planned_at_ = worked_at_ = Clock::now();
   planning_time_ = planned_at_ - began;
@@ -45,12 +50,40 @@ void Site::plan() {
 bool Site::work() {
   constexpr auto in_any_case = 10min;
   if (Clock::now() - planned_at_ >= (has_news_ ? 10 * planning_time_ : in_any_case)) plan();
-  bool has_run = run_next_task();
+  bool has_run = run_next_task(Tasks::all);
   if (!has_run && has_news_) {
     plan();
-    has_run = run_next_task();
+    has_run = run_next_task(Tasks::all);
   }
   return has_run;
+}
+
+// Without news since the last plan, work() takes the urgent tasks first.
+bool Site::work_on_urgent() {
+  if (std::exchange(may_have_urgent_, false)) plan_tasks(Tasks::urgent);
+  return has_news_ && run_next_task(Tasks::urgent);
+}
+
+bool Site::backfill_for_a_while(const std::function<Chunk()>& send) const {
+  const auto end = Clock::now() + 2s;
+  bool has_sent = false;
+  do {
+    pg::call([] { process::Errand::current->next_step(); });
+    const Chunk chunk = send();
+    if (chunk == Chunk::last) return true;
+    if (chunk == Chunk::waits) pg::call([] { capture::pause_steps(50); });
+    has_sent |= chunk == Chunk::sent;
+  } while (Clock::now() < end && (pg_atomic_read_u32(&slot_->told) & shared::told_of_migration) == 0);
+  if (!has_sent)
+    pg::call([] { ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE), errmsg("it waits while Kafka is behind"))); });
+  return false;
+}
+
+// The errand begins anew afterwards. Some applications create tables all the time, and it must still come to its end.
+void Site::give_way_to_migrations(int attempts) const {
+  constexpr int most_attempts = 3;
+  process::Errand::current->give_way_to(&slot_->told,
+                                        attempts < most_attempts ? shared::told_of_migration : shared::told_of_columns);
 }
 
 }  // namespace outbox::follow

@@ -2,6 +2,8 @@
 // tasks are planned, and when they run. C++ code, outside of transactions.
 #pragma once
 
+#include <algorithm>
+#include <functional>
 #include <string>
 
 #include "base/shared/shared.hpp"
@@ -21,6 +23,11 @@ class Site {
 
   // Runs one task at most, and returns whether it has.
   bool turn();
+  // For a migration that was just committed.
+  void watch_soon() {
+    next_watch_ = std::min(next_watch_, rested_at_);
+    is_told_ = true;
+  }
   [[nodiscard]] Clock::time_point next_watch() const { return next_watch_; }
   // For how long there has been neither news nor a task.
   [[nodiscard]] Clock::duration idle_time() const { return has_news_ ? Clock::duration{} : Clock::now() - worked_at_; }
@@ -33,9 +40,18 @@ class Site {
   };
 
   virtual Signatures look() = 0;
-  virtual void plan_tasks() = 0;
+  // Urgent tasks are those for which records wait. They do not wait for the end of a deploy, or for a whole plan.
+  enum class Tasks : bool { urgent, all };
+  virtual void plan_tasks(Tasks which) = 0;
   // False if no task is due. The error of a task is stored with it, and is not raised.
-  virtual bool run_next_task() = 0;
+  virtual bool run_next_task(Tasks which) = 0;
+
+  // Runs the steps of a backfill for a slice of time, so that other tasks need not wait for a large table. True if it is
+  // complete. An error if it has only waited.
+  enum class Chunk : std::uint8_t { sent, last, waits };
+  bool backfill_for_a_while(const std::function<Chunk()>& send) const;
+  // Makes the present errand, a comparison or a repair, give way to the migrations of other tables.
+  void give_way_to_migrations(int attempts) const;
 
   void show(const std::string& work) const {
     shared::set_worker_state(slot_, shared::WorkerState::running, Code::none, work.c_str());
@@ -45,12 +61,16 @@ class Site {
   void watch();
   void plan();
   bool work();
+  bool work_on_urgent();
 
   shared::Worker* slot_;
   Signatures seen_;
   Quiet quiet_;
-  bool has_news_ = true;  // since the last plan
+  bool is_told_ = false;         // of a migration, since the last watch
+  bool has_news_ = true;         // since the last plan
+  bool may_have_urgent_ = true;  // since the last plan of urgent tasks
   Clock::time_point next_watch_{};
+  Clock::time_point rested_at_{};  // from the last watch
   Clock::time_point planned_at_{};
   Clock::time_point worked_at_{};
   Clock::duration planning_time_{};

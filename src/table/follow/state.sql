@@ -32,6 +32,15 @@ CREATE VIEW outbox._originals AS
 SELECT * FROM outbox._all_originals WHERE followed IN (SELECT topic FROM outbox._followed_schema WHERE NOT is_copy);
 COMMENT ON VIEW outbox._originals IS 'the same for the schemas that are captured with follow now';
 
+CREATE VIEW outbox._unrewritten_tables AS
+SELECT original.relation AS source, original.description
+FROM outbox._all_originals AS original
+WHERE EXISTS (SELECT FROM outbox._followed_schema JOIN outbox._captured_schema USING (schema)
+              WHERE topic = original.followed AND NOT is_copy AND NOT rewrite_topics)
+  AND NOT EXISTS (SELECT FROM outbox._left_out_table WHERE relation = original.relation)
+  AND NOT EXISTS (TABLE outbox._old_relay);
+COMMENT ON VIEW outbox._unrewritten_tables IS 'the tables whose older records are read through their description';
+
 CREATE VIEW outbox._all_copies AS
 SELECT followed,
        topic,
@@ -61,9 +70,16 @@ SELECT * FROM outbox._all_copies WHERE followed IN (SELECT topic FROM outbox._fo
 COMMENT ON VIEW outbox._copies IS 'the same for the schemas that are mirrored with follow now';
 
 CREATE VIEW outbox._shown_work AS
-SELECT task.relation, schema.is_copy, min(concat_ws(': ', task.work, task.error)) AS work
+SELECT task.relation, schema.is_copy, min(concat_ws(': ', task.work, refill.progress, task.error)) AS work
 FROM outbox._follow_task AS task
 JOIN outbox._followed_schema AS schema ON schema.topic = task.followed
+LEFT JOIN LATERAL (
+  SELECT format('the table is being refilled, %s%s rows are sent',
+                coalesce((SELECT rows FROM outbox._backfilled_rows WHERE source = task.relation), 0),
+                ' of about ' || (description ->> 'rows')) AS progress
+  FROM outbox._all_originals
+  WHERE (followed, topic) = (task.followed, task.topic) AND task.work = 'backfill' AND was_ever_filled AND NOT is_filled
+) AS refill ON true
 WHERE NOT task.is_done
 GROUP BY task.relation, schema.is_copy;
 COMMENT ON VIEW outbox._shown_work IS 'the column work of outbox.captures and outbox.mirrors';

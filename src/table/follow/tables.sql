@@ -110,6 +110,7 @@ CREATE TABLE outbox._follow_task (
   not_before    timestamptz NOT NULL DEFAULT now(),
   failing_since timestamptz,
   failure       text,                  -- waits, locked or error
-  error         text
+  error         text,
+  is_urgent     boolean     NOT NULL DEFAULT false  -- see urgent.sql
 );
 COMMENT ON TABLE outbox._follow_task IS 'the next work on each table of a followed schema';

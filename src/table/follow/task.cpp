@@ -41,7 +41,7 @@ void run_task(Oid role, Oid table, const std::string& check, const std::function
   try {
     pg::call([&] {
       errand.start(role, table, check.c_str());
-      outcome.is_done = work();
+      pg::enter([&] { outcome.is_done = work(); });
       errand.finish();
     });
   } catch (const pg::ErrorInFlight&) {

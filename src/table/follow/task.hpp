@@ -1,7 +1,6 @@
 // The tasks of all sites run in the errand of this file, which also words their failures. C++ code, outside of transactions.
 #pragma once
 
-#include <chrono>
 #include <functional>
 #include <optional>
 #include <string>
@@ -9,9 +8,6 @@
 #include "base/pg/postgres.hpp"
 
 namespace outbox::follow {
-
-// A large table is sent in slices, so that a new one need not wait for it.
-constexpr std::chrono::seconds slice_of_backfill{2};
 
 struct Failure {
   std::string sqlstate;
@@ -26,7 +22,7 @@ struct Outcome {
   std::optional<Failure> failure;
 };
 
-// The first three arguments are those of Errand::start(). `work` is server code, and returns false if the task has more to do. Its error
+// The first three arguments are those of Errand::start(). `work` returns false if the task has more to do. Its error
 // is not raised, but given to `store`.
 void run_task(Oid role, Oid table, const std::string& check, const std::function<bool()>& work,
               const std::function<void(const Outcome&)>& store);

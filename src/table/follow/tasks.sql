@@ -97,7 +97,8 @@ COMMENT ON FUNCTION outbox._plan_tasks() IS 'stores the next task of each table 
 -- Short tasks come first, and those of existing tables before those of new ones, which may need their names. A time
 -- far ahead is from a clock that was set back.
 CREATE FUNCTION outbox._next_task(may_publish boolean)
-RETURNS TABLE (id uuid, work text, topic text, name text, relation oid, role oid, is_copy boolean, has_begun boolean)
+RETURNS TABLE (id uuid, work text, topic text, name text, relation oid, role oid, is_copy boolean, has_begun boolean,
+               is_urgent boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
@@ -106,13 +107,13 @@ BEGIN
   RETURN QUERY
   WITH schema AS MATERIALIZED (SELECT * FROM outbox._followed WHERE fault IS NULL AND is_read)
   SELECT task.id, task.work, task.topic COLLATE "default", task.name COLLATE "default",
-         task.relation, schema.role_oid, schema.is_copy, task.has_begun
+         task.relation, schema.role_oid, schema.is_copy, task.has_begun, task.is_urgent
   FROM outbox._follow_task AS task
   JOIN schema ON schema.topic = task.followed
   WHERE NOT task.is_done
     AND (schema.is_copy OR may_publish)
     AND (task.not_before <= now() OR task.not_before > now() + interval '1 hour')
-  ORDER BY array_position(first_to_last, task.work), task.work = 'compare', task.relation = 0,
+  ORDER BY task.is_urgent DESC, array_position(first_to_last, task.work), task.work = 'compare', task.relation = 0,
            task.not_before, task.name
   LIMIT 1;
 END
@@ -159,7 +160,7 @@ CREATE FUNCTION outbox._end_task(task uuid, is_finished boolean) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._follow_task
   SET is_done = is_finished, has_begun = NOT is_finished, not_before = now(), failure = NULL, error = NULL,
-      failing_since = NULL, attempts = CASE WHEN is_finished THEN attempts ELSE 0 END
+      failing_since = NULL, is_urgent = false, attempts = CASE WHEN is_finished THEN attempts ELSE 0 END
   WHERE id = task
 $$;
 COMMENT ON FUNCTION outbox._end_task IS 'a task is done, or a backfill lets other tasks have their turn';

@@ -72,8 +72,18 @@ Node ChangeReader::open_envelope(const Node& root) {
   return op_ == 'd' ? before : after;
 }
 
-void ChangeReader::find_fields(const Node& row) {
+void ChangeReader::refuse_if_early() const {
+  if (may_be_early_) throw Misfit{ERRCODE_DATATYPE_MISMATCH, "the record does not fit the description of its table"};
+}
+
+void ChangeReader::note_left_out(std::string_view field) {
   constexpr std::size_t most_left_out = 100;
+  if (std::ranges::count(target_.excluded_fields, field) == 0) refuse_if_early();
+  if (left_out.size() < most_left_out && field != deleted_field && !left_out.contains(field))
+    left_out.emplace(json::clipped(field));
+}
+
+void ChangeReader::find_fields(const Node& row) {
   bool has_found = false;
   int column = -1;
   for (const json::Value* name = row.value->first(); name != row.value->next(); name = name->next()->next()) {
@@ -81,8 +91,7 @@ void ChangeReader::find_fields(const Node& row) {
         ++column < std::ssize(fields_) && !name->text.empty() && target_.columns[column].field == name->text;
     if (!is_next) column = target_.column_of(name->text);
     if (column < 0) {
-      if (left_out.size() < most_left_out && name->text != deleted_field && !left_out.contains(name->text))
-        left_out.emplace(json::clipped(name->text));
+      note_left_out(name->text);
       continue;
     }
     has_found = true;
@@ -105,6 +114,7 @@ void ChangeReader::parse(const Input& input) {
   fields_.assign(target_.columns.size(), {});
   key_.reset();
   without_row_ = nullptr;
+  may_be_early_ = input.may_be_early;
   dialect_ = {is_of_capture(input.op) ? Writer::outbox : Writer::unknown, false, &is_rounded_};
   // The delete of a table without a key has the old row as its value.
   op_ = input.payload && input.op != "delete" ? '\0' : 'd';
@@ -195,7 +205,10 @@ Datum ChangeReader::convert_literal(int column) {
   if (is_rounded_ && target_.columns[column].is_key)
     throw Misfit{ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE, "the key would be rounded: give the column a more exact type"};
   const Datum value = pg::call([&] { return target_.columns[column].read(literal_.c_str(), literal_.size()); });
-  if (is_rounded_) rounded.insert(column);
+  if (is_rounded_) {
+    refuse_if_early();
+    rounded.insert(column);
+  }
   return value;
 }
 
@@ -203,10 +216,28 @@ void ChangeReader::read_value(int column, Change& change) {
   change.given[column] = true;
   change.nulls[column] = fields_[column].is_null();
   if (!change.nulls[column]) {
+    if (may_be_early_ && is_of_wider_type(fields_[column].value->text, reading_->shape)) refuse_if_early();
     value_literal(column);
     change.values[column] = convert_literal(column);
   } else if (!reading_->is_key && !reading_->input.fn_strict) {  // A domain may refuse NULL.
     pg::call([&] { target_.columns[column].read(nullptr, 0); });
+  }
+}
+
+// A capture's record is a whole row, so it is older than the columns that it lacks. A record that is newer than the
+// description lacks a column because that was dropped.
+void ChangeReader::read_absent(const Input& input, Change& change) {
+  dialect_.has_json_in_strings = false;
+  for (int column = 0; column < std::ssize(fields_); column++) {
+    reading_ = &target_.columns[column];
+    if (fields_[column].value || !reading_->is_described || reading_->is_key) continue;
+    change.given[column] = reading_->absent || (input.has_id && input.time_ms < target_.description.as_of_ms);
+    if (!reading_->absent) continue;
+    refuse_if_early();
+    fields_[column] = {reading_->absent};
+    value_literal(column);
+    change.values[column] = convert_literal(column);
+    change.nulls[column] = false;
   }
 }
 
@@ -271,6 +302,8 @@ Change ChangeReader::read(const Input& input) {
                           !(target_.version && target_.version->column == column);
     if (fields_[column].value && !is_stale) read_value(column, change);
   }
+  if (target_.is_described() && !change.deletes && is_of_capture(input.op) && !input.is_overtaken)
+    read_absent(input, change);
   read_key(input, change);
   if (target_.version && !change.deletes && change.nulls[target_.version->column]) {
     reading_ = &target_.columns[target_.version->column];

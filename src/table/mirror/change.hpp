@@ -35,6 +35,7 @@ struct Input {
   std::int64_t time_ms = 0;  // when it was made, which a broker's own timestamp does not tell
   bool has_id = false;
   bool is_obsolete = false;   // it is older than Target::rows_since_ms
+  bool may_be_early = false;  // it is newer than the table's description, so it is read exactly or not at all
   bool tells_fields = false;  // see ChangeReader::fields
   // Only a repair has this: no record, but the key_text() of a row that is to be deleted.
   std::optional<std::string_view> unwanted_row{};
@@ -98,6 +99,9 @@ class ChangeReader {
   bool key_literal(const Input& input, std::size_t part);
   void value_literal(int column);
   void read_value(int column, Change& change);
+  void read_absent(const Input& input, Change& change);
+  void note_left_out(std::string_view field);
+  void refuse_if_early() const;
   void find_json_nulls(std::string_view header);
   Change removal_of(const Input& input);
   Datum convert_literal(int column);
@@ -112,6 +116,7 @@ class ChangeReader {
   std::optional<Content> value_;
   std::optional<Content> key_;
   Dialect dialect_;
+  bool may_be_early_ = false;
   char op_ = 0;  // of an envelope; 'd' also for a tombstone
   const char* without_row_ = nullptr;
   std::vector<Node> fields_;  // by column

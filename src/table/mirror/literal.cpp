@@ -12,8 +12,6 @@ namespace {
 using json::Json;
 using Kind = Shape::Kind;
 
-constexpr int deepest_value = 1000;
-
 [[noreturn]] void refuse_value(const char* why) { throw Misfit{ERRCODE_INVALID_TEXT_REPRESENTATION, why}; }
 
 bool is_json(std::string_view text) try {

@@ -11,6 +11,8 @@
 
 namespace outbox::mirror {
 
+constexpr int deepest_value = 1000;
+
 // The kind of a type, as far as its literals depend on it. A domain has the shape of its base type.
 struct Shape {
   enum class Kind : std::uint8_t {
@@ -35,6 +37,7 @@ struct Shape {
   Kind kind = Kind::other;
   Rounds rounds = Rounds::never;
   int scale = 0;               // of a numeric or a time that declares it
+  int length = 0;              // of a varchar that declares it
   bool ignores_zone = false;   // its text is read by timestamp_in()
   char delimiter = ',';        // between the elements of an array of this type
   std::string name{};          // of a composite's attribute, in UTF-8
@@ -54,6 +57,8 @@ struct Dialect {
 void append_literal(const Node& node, const Shape& shape, Dialect dialect, std::string& to);
 // True if the type rounds the value. Throws Misfit for a number that it would misread, or round to its declared scale.
 bool check_precision(std::string_view literal, const Shape& shape);
+// Whether a capture would have written the value otherwise for this type, which pads or trims it without an error.
+bool is_of_wider_type(std::string_view literal, const Shape& shape);
 void append_bytea(std::string_view bytes, std::string& to);
 
 }  // namespace outbox::mirror

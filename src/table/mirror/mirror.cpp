@@ -3,6 +3,9 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
+#include "base/pg/role.hpp"
+#include "receive/consume/arguments.hpp"
+#include "receive/consume/hold.hpp"
 #include "table/mirror/failure.hpp"
 #include "table/mirror/key_text.hpp"
 #include "table/mirror/signs.hpp"
@@ -14,15 +17,35 @@ namespace {
 // A few bytes of Avro can stand for a large row. A try whose rows take more memory than this fails, and so is halved.
 constexpr std::size_t most_of_a_try = std::size_t{16} << 20;
 
+// Server code.
+pg::Value keys_in_sql(std::span<const Written> rows) {
+  return pg::array(rows, [](const Written& one) { return consume::bytea_of(one.key); });
+}
+
+// These two are the ends of table/compare/mirror/written.sql.
+void note_written(const Target& target, std::span<const Written> rows) {
+  static pg::Statement note{"SELECT outbox._note_written($1, $2)"};
+  pg::call([&] { note(pg::oid_value(target.oid), keys_in_sql(rows)); });
+}
+
+pg::Result places_of_unwritten(const Target& target, std::span<const Written> rows) {
+  static pg::Statement select{"SELECT outbox._places_of_unwritten($1, $2)"};
+  return pg::call([&] { return pg::as_owner([&] { return select(pg::oid_value(target.oid), keys_in_sql(rows)); }); });
+}
+
 }  // namespace
 
 Mirror::Mirror(const char* subscription, const consume::Handler& handler, Limits limits, For purpose)
     : limits_(limits),
       purpose_(purpose),
+      is_repair_(purpose == For::repair),
       target_(subscription),
       reader_(target_),
       attempts_(target_, handler, limits.timeout_ms) {
   target_.skips_equal |= purpose == For::repair;
+  is_watched_ = target_.is_described() && !pg::call([subscription] {
+                  return consume::hold::keep_away(subscription, consume::hold::Kind::watches);
+                });
   // A deferred constraint would fail at the commit, which tells no record. A resend is part of its caller's transaction.
   if (target_.has_triggers && purpose != For::resend) pg::call([] { pg::sql("SET CONSTRAINTS ALL IMMEDIATE"); });
 }
@@ -42,17 +65,32 @@ void Mirror::write(std::span<const Input> inputs, Method method, bool& is_readin
       }
     });
     is_reading = false;
+    if (is_repair_ && target_.is_described() && !changes.empty()) leave_out_written(changes);
     // A change of this setting drops all plans of the process.
     if (target_.as_replica && target_.has_triggers)
       pg::call([] { set_setting("session_replication_role", "replica"); });
     const std::vector<const Change*> last = write_changes(target_, changes, method);
-    if (target_.has_dead)
+    if (target_.has_dead || is_watched_)
       attempts_.with_fixed_formats([&] {
         for (const Change* change : last)
           if (!change->input->unwanted_row) written.push_back({change, key_text(target_, change->values)});
       });
   });
-  overtake_dead(written);
+  if (target_.has_dead) overtake_dead(written);
+  if (is_watched_ && !written.empty()) note_written(target_, written);
+}
+
+// What a repair has planned for these rows is older than what they have now. A dead record knows by itself whether it was
+// overtaken.
+void Mirror::leave_out_written(std::vector<Change>& changes) {
+  if (!changes[0].input->record_id.null) return;
+  std::vector<Written> planned;
+  attempts_.with_fixed_formats([&] {
+    for (const Change& change : changes) planned.push_back({&change, key_text(target_, change.values)});
+  });
+  std::vector<Change> rest;
+  for (const pg::Row& row : places_of_unwritten(target_, planned)) rest.push_back(changes[row.int8(1) - 1]);
+  changes = std::move(rest);
 }
 
 // A record with an older version than a dead one has not overtaken it.
@@ -89,9 +127,10 @@ std::optional<Mirror::Failure> Mirror::try_to_write(std::span<const Input> input
   // A former key that its column refuses is skipped. As a dead record it could be resent when it means the row that lives on.
   if (is_reading && inputs.size() == 1 && inputs[0].has_former_key) return std::nullopt;
   pg::call([&] { explain_failure(*error, column); });
+  const bool lacks_schema = is_reading && !column && error->sqlerrcode == ERRCODE_UNDEFINED_OBJECT;
+  if (is_reading && inputs[0].may_be_early && !lacks_schema) return Failure{error, Failure::Cause::early};
   if (was_comparing && error->sqlerrcode != ERRCODE_QUERY_CANCELED && purpose_ != For::repair)
     return Failure{error, Failure::Cause::key_mismatch};
-  const bool lacks_schema = is_reading && !column && error->sqlerrcode == ERRCODE_UNDEFINED_OBJECT;
   return Failure{error, lacks_schema && !limits_.has_registry ? Failure::Cause::no_registry : Failure::Cause::record};
 }
 
@@ -118,11 +157,32 @@ void Mirror::stop(const Input& input) const {
   pg::call([&] { stop(target_.subscription, input.partition, input.offset); });
 }
 
-Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
-  std::vector<Input> inputs(records.size());
-  std::ranges::transform(records, inputs.begin(), [](const kafka::Record* record) { return input_of(*record); });
-  for (Input& input : inputs) input.is_obsolete = input.time_ms < target_.rows_since_ms;
+// A tombstone with a key of other columns would delete the wrong row, so the inputs end before such records.
+std::vector<Input> Mirror::inputs_of(std::span<const kafka::Record* const> records) const {
+  std::vector<Input> inputs;
+  inputs.reserve(records.size());
+  for (const kafka::Record* record : records) {
+    Input input = input_of(*record);
+    const bool may_wait = purpose_ == For::batch && target_.is_described() && is_of_capture(input.op);
+    if (may_wait && input.time_ms >= target_.other_key_since_ms) break;
+    input.is_obsolete = input.time_ms < target_.rows_since_ms;
+    input.may_be_early = may_wait && input.time_ms >= target_.description.as_of_ms;
+    inputs.push_back(std::move(input));
+  }
   ask_for_fields(inputs);
+  return inputs;
+}
+
+// The first record does not fit. If it is not to wait, it is tried again as any mirror would.
+bool Mirror::awaits_description(std::span<Input> rest) const {
+  static pg::Statement ask{"SELECT outbox._await_description($1, $2)"};
+  const pg::Row waits_from = pg::call([&] { return ask(target_.subscription, rest[0].time_ms)[0]; });
+  for (Input& input : rest) input.may_be_early &= !waits_from.is_null(1) && input.time_ms >= waits_from.int8(1);
+  return rest[0].may_be_early;
+}
+
+Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
+  std::vector<Input> inputs = inputs_of(records);
   auto until = std::chrono::steady_clock::now() + limits_.batch;
   Applied applied;
   for (std::size_t count = inputs.size(); applied.done < inputs.size() && !applied.has_stopped;) {
@@ -134,6 +194,9 @@ Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
       applied.done += std::exchange(count, 2 * count);
     } else if (count > 1) {
       count /= 2;
+    } else if (failure->cause == Failure::Cause::early) {
+      if (awaits_description(std::span(inputs).subspan(applied.done))) inputs.resize(applied.done);
+      count = inputs.size();
     } else if (failure->cause == Failure::Cause::no_registry) {
       if (applied.done > 0) break;
       pg::call([&] { raise_no_registry(inputs[0].partition, inputs[0].offset); });
@@ -147,6 +210,7 @@ Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
       if (applied.dead++ == 0) until = std::chrono::steady_clock::now() + limits_.batch;
     }
   }
+  applied.awaits_description = applied.done == inputs.size() && inputs.size() < records.size();
   note_losses(target_, reader_);
   if (purpose_ == For::batch) note_signs(target_, std::span(inputs).first(applied.done), reader_);
   return applied;

@@ -8,6 +8,9 @@
 // holds the value may be behind the record that wants it, or ahead of it. Waiting would not help in the second case. So the record is dead
 // too, and is tried again whenever the mirror has caught up, until it is written or a later record of its key replaces it. All other
 // dead records are tried once more after the table was altered.
+//
+// In a following copy, a record that does not fit may just have come before its description. The batch then ends before
+// that record (table/follow/copy/early.sql).
 #pragma once
 
 #include "receive/consume/table_writer.hpp"
@@ -39,7 +42,7 @@ class Mirror final : public consume::TableWriter {
 
   struct Failure {
     ErrorData* error;
-    enum class Cause : std::uint8_t { record, key_mismatch, no_registry } cause;
+    enum class Cause : std::uint8_t { record, key_mismatch, no_registry, early } cause;
   };
 
   std::optional<Failure> try_to_write(std::span<const Input> inputs, Method method);
@@ -51,15 +54,20 @@ class Mirror final : public consume::TableWriter {
   void write_swapped(std::vector<Input> dead);
   bool would_fit(std::span<Input> dead, std::size_t count);
   [[nodiscard]] bool may_retry() const;
+  [[nodiscard]] std::vector<Input> inputs_of(std::span<const kafka::Record* const> records) const;
+  bool awaits_description(std::span<Input> rest) const;
+  void leave_out_written(std::vector<Change>& changes);
   void overtake_dead(std::span<const Written> written);
   void make_dead(const kafka::Record& record, const Input& input, const ErrorData& error);
   void stop(const Input& input) const;
 
   Limits limits_;
   For purpose_;
+  bool is_repair_;  // also while its errors are treated as those of a resend
   Target target_;
   ChangeReader reader_;
   Attempts attempts_;
+  bool is_watched_ = false;  // by a repair, see receive/consume/hold.hpp
   int subtransactions_ = 0;  // that have committed
   // Of retry_dead().
   std::size_t retried_ = 0;  // records that were written

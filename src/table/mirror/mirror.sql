@@ -207,7 +207,8 @@ SELECT m.target, s.topic, CASE WHEN m.key = '{}' THEN 'insert' ELSE 'upsert' END
        u.unfilled,
        coalesce((SELECT reason FROM outbox._mirrors_without_table AS lost WHERE lost.name = m.name),
                 p.problem) AS problem,
-       (SELECT max(verified_at) FROM outbox._copies WHERE relation = m.target) AS verified_at, task.work
+       (SELECT max(verified_at) FROM outbox._copies WHERE relation = m.target) AS verified_at,
+       coalesce(task.work, (SELECT min(work) FROM outbox._refilled_mirrors WHERE mirror = m.name)) AS work
 FROM outbox._mirror m
 LEFT JOIN outbox._shown_work task ON task.relation = m.target AND task.is_copy
 JOIN outbox.subscriptions s ON s.name = m.name

@@ -100,4 +100,13 @@ bool check_precision(std::string_view literal, const Shape& shape) {
   return false;
 }
 
+bool is_of_wider_type(std::string_view literal, const Shape& shape) {
+  const auto begins_character = [](char byte) { return (byte & 0xC0) != 0x80; };
+  if (shape.length > 0)
+    return literal.ends_with(' ') && std::ranges::count_if(literal, begins_character) > shape.length;
+  if (shape.kind != Shape::Kind::integer && (shape.rounds != Shape::Rounds::to_scale || literal == "NaN")) return false;
+  const std::size_t point = literal.find('.');
+  return std::cmp_not_equal(point == std::string_view::npos ? 0 : literal.size() - point - 1, std::max(shape.scale, 0));
+}
+
 }  // namespace outbox::mirror

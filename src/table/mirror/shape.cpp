@@ -49,6 +49,7 @@ Shape Shape::of(Oid type, int32 typmod) {
   // The scale of a numeric is a signed number of 11 bits.
   if (shape.rounds == Rounds::to_scale) shape.scale = (((typmod - VARHDRSZ) & 0x7ff) ^ 0x400) - 0x400;
   if (shape.rounds == Rounds::to_places_of_seconds) shape.scale = typmod;
+  if (type == VARCHAROID && typmod > VARHDRSZ) shape.length = typmod - VARHDRSZ;
   shape.ignores_zone = type == TIMESTAMPOID;
   if (type == BOXOID) shape.delimiter = ';';
   if (shape.kind == Kind::array) shape.parts.push_back(of(pg::call([type] { return get_element_type(type); }), typmod));

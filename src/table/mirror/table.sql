@@ -18,7 +18,9 @@ CREATE TABLE outbox._mirror (
   fields_ms      bigint,
   reads_since    timestamptz NOT NULL DEFAULT now(),
   table_version  text,
-  retried_until  timestamptz
+  retried_until  timestamptz,
+  awaits_since   timestamptz,  -- see table/follow/copy/early.sql
+  refilled_from  bigint        -- what it had consumed at the last heavy migration of its original
 );
 COMMENT ON TABLE outbox._mirror IS 'the subscriptions that are mirrors. target: NULL if it was dropped; key: empty in the mode insert; former_names: the present name for each earlier one; exclude, topic_prefix: of the last outbox.mirror_schema()';
 COMMENT ON COLUMN outbox._mirror.dismissed IS 'the fields in left_out that have not come since outbox.mirror()';
@@ -260,7 +262,8 @@ COMMENT ON FUNCTION outbox._check_target IS 'an error unless the role may have a
 CREATE FUNCTION outbox._open_mirror(name text, has_triggers boolean, OUT key smallint[], OUT version smallint, OUT former_names text[],
                                     OUT former_columns smallint[], OUT as_replica boolean, OUT has_dead boolean,
                                     OUT has_conflicts boolean, OUT has_due boolean, OUT partitions integer,
-                                    OUT date_style text, OUT rows_since_ms bigint, OUT users_columns smallint[])
+                                    OUT date_style text, OUT rows_since_ms bigint, OUT users_columns smallint[],
+                                    OUT description text, OUT excluded_fields text[], OUT other_key_since_ms bigint)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
@@ -302,7 +305,8 @@ BEGIN
             AND setrole = 0
             AND starts_with(setting, 'DateStyle='))
   INTO partitions, date_style;
-  SELECT * INTO rows_since_ms, users_columns FROM outbox._described_limits(m.target);
+  SELECT * INTO rows_since_ms, users_columns, description, excluded_fields, other_key_since_ms
+  FROM outbox._described_limits(m.target);
 END
 $$;
 COMMENT ON FUNCTION outbox._open_mirror IS 'what a batch must know about the locked table of a mirror; an error if no record can be written to it';

@@ -102,6 +102,7 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
   if (keeps_problems)
     for (const Datum number : pg::call([&row] { return elements_of(row, own_columns_at); }))
       leave_alone(DatumGetInt16(number) - 1);
+  if (row.desc->natts > own_columns_at) read_description(row);
 
   std::vector<int> wanted;
   for (const Datum number : pg::call([&row] { return elements_of(row, key_at); }))
@@ -114,6 +115,24 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
 void Target::leave_alone(int column) {
   std::erase_if(by_field_, [column](const auto& field) { return field.second == column; });
   columns[column].field.clear();
+}
+
+void Target::read_description(const pg::Row& opened) {
+  enum : int { description_at = 13, excluded_at, other_key_at };
+  if (opened.is_null(description_at)) return;
+  description = Description::parse(pg::call([&opened] { return pg::in_utf8(opened.text(description_at)); }));
+  skips_equal |= description.is_rewriting;
+  if (!opened.is_null(other_key_at)) other_key_since_ms = opened.int8(other_key_at);
+  for (const Datum field : pg::call([&opened] { return elements_of(opened, excluded_at); }))
+    excluded_fields.emplace_back(pg::call([field] { return pg::in_utf8(TextDatumGetCString(field)); }));
+  for (const Description::Column& described : description.columns) {
+    const int column = column_of(described.name);
+    if (column < 0) continue;
+    columns[column].is_described = true;
+    if (described.absent)
+      columns[column].absent = &absent_values_.emplace_back(*described.absent, deepest_value).root();
+    for (const std::string& former : described.former) by_field_.emplace(former, column);
+  }
 }
 
 void Target::read_columns(Relation table) {

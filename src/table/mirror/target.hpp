@@ -2,10 +2,12 @@
 // lock, so a mirror follows every ALTER TABLE. C++ code.
 #pragma once
 
+#include <deque>
 #include <span>
 #include <unordered_map>
 
 #include "base/pg/sql.hpp"
+#include "table/mirror/description.hpp"
 #include "table/mirror/literal.hpp"
 
 namespace outbox::mirror {
@@ -20,6 +22,8 @@ struct Column {
   bool is_citext = false;
   bool is_deterministic = true;  // false for a text whose collation takes different bytes for equal
   bool is_key = false;
+  bool is_described = false;
+  const json::Value* absent = nullptr;  // see Description::Column
 
   [[nodiscard]] const char* name() const { return NameStr(attribute->attname); }
   [[nodiscard]] bool is_writable() const { return !attribute->attisdropped && attribute->attgenerated == '\0'; }
@@ -49,6 +53,7 @@ struct Target {
   // The index in `columns` for a field, also under a former name of the column; -1 if there is none.
   [[nodiscard]] int column_of(std::string_view field) const;
   [[nodiscard]] bool has(std::string_view field) const { return column_of(field) >= 0; }
+  [[nodiscard]] bool is_described() const { return !description.columns.empty(); }
   [[nodiscard]] bool appends() const { return key.empty(); }
 
   const char* subscription;
@@ -71,14 +76,20 @@ struct Target {
   std::vector<Column> columns;  // one for each attribute of `desc`
   std::vector<Ordered> key;
   std::optional<Ordered> version;
+  // Only a table that a follower has created has these.
+  Description description;
+  std::vector<std::string_view> excluded_fields;
+  std::int64_t other_key_since_ms = INT64_MAX;  // later records have a key that the table has yet to get
 
  private:
   void read_columns(Relation table);
   void leave_alone(int column);
+  void read_description(const pg::Row& opened);
   void find_key(Relation table, std::span<const int> wanted);
   void find_version(int column);
 
   std::unordered_map<std::string_view, int> by_field_;
+  std::deque<json::Document> absent_values_;
 };
 
 }  // namespace outbox::mirror

@@ -68,13 +68,13 @@ class FollowedAtSource(Followed):
 
     is_source = True
 
-    def __init__(self, of_sources, *arguments, **options):
-        self.of_sources, self.relay = of_sources, None
+    def __init__(self, of_sources, *arguments, script=None, **options):
+        self.of_sources, self.script, self.relay = of_sources, script, None
         super().__init__(*arguments, **options)
 
     def make_original(self, name, statements):
         self.relay = self.relay or self.database("relay", "")
-        source = Source(self.of_sources, name)
+        source = Source(self.of_sources, name, script=self.script)
         source.sql("GRANT CREATE ON SCHEMA public TO PUBLIC", user="postgres")
         side = SourceSide(source, self.relay)
         side.run(statements)

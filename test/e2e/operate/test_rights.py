@@ -24,6 +24,7 @@ VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables", "out
 # Everybody may call these, and they ask for the right on their released signatures.
 WITH_FOLLOW = [
     "outbox.capture_schema(text,text[],text,text,boolean,boolean,text[],text)",
+    "outbox.capture_schema(name,text[],text,text,boolean,boolean,text[],text,boolean)",
     "outbox.mirror_schema(text,text[],text,boolean,text)",
 ]
 

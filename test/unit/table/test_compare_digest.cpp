@@ -44,5 +44,20 @@ TEST(Digest, FindsOnlyAMemberOfTheTopLevel) {
   EXPECT_FALSE(member_of(R"({"before":{"after":1}})", "\"after\""));
 }
 
+TEST(OlderRows, GetPresentNamesAndTheValuesOfLaterColumns) {
+  const OlderRows rows(mirror::Description::parse(
+      R"({"columns": [{"name": "a", "former": ["x", "y"], "absent": "7"}, {"name": "b", "absent": "null"}]})"));
+  const auto today = [&rows](const char* json, const char* json_nulls = "") {
+    const OlderRows::Row row = rows.of_today(json, json_nulls).value_or(OlderRows::Row{"as it is", ""});
+    return row.json + row.json_nulls;
+  };
+  EXPECT_EQ(today(R"({"x":1,"b":2,"gone":3})"), R"({"a":1,"b":2})");
+  EXPECT_EQ(today(R"({"y":null,"b":2})"), R"({"a":null,"b":2})");
+  EXPECT_EQ(today(R"({"y":null,"b":2})", R"(["y"])"), R"({"a":null,"b":2}"a")");
+  EXPECT_EQ(today("{}"), R"({"a":7,"b":null}"b")");
+  EXPECT_EQ(today(R"({"a":null,"b":null})"), "as it is");
+  EXPECT_EQ(today(R"({"x":)"), "as it is");
+}
+
 }  // namespace
 }  // namespace outbox::compare

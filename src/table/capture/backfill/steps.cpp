@@ -51,8 +51,9 @@ void set_up_steps_in_background() {
   SetConfigOption("jit", "off", PGC_SUSET, PGC_S_OVERRIDE);
 }
 
+// Nobody has chosen the time of an errand, so it keeps the queue shorter.
 const char* waits_for_backlog() {
-  constexpr int64 most = 100'000;
+  const int64 most = process::Errand::current ? 10'000 : 100'000;
   shared::Database* database = shared::get() ? shared::find(MyDatabaseId) : nullptr;
   const int64 limit = settings::backlog_limit > 0 ? std::min<int64>(most, settings::backlog_limit / 2) : most;
   if (!database || shared::backlog_of(database).messages <= limit) return nullptr;

@@ -22,6 +22,9 @@ DECLARE
 BEGIN
   PERFORM outbox._note_changes(captured, seen::jsonb, shape::jsonb,
                                jsonb_build_object('is_migration', is_migration, 'using', conversions), warns);
+  PERFORM outbox._wake_follower(of_columns => true)
+  FROM outbox._originals
+  WHERE relation = captured AND seen::jsonb -> 'columns' <> shape::jsonb -> 'columns';
 END
 $$;
 COMMENT ON FUNCTION outbox._review_shapes IS
@@ -112,6 +115,10 @@ DECLARE
   earlier oid;
 BEGIN
   PERFORM outbox._exclude_for_new_name(named);
+  PERFORM outbox._wake_follower(of_columns => false)
+  FROM outbox._followed_schema
+  JOIN pg_class ON oid = named AND relnamespace = to_regnamespace(quote_ident(schema))
+  WHERE NOT is_copy AND NOT relispartition;
   FOR earlier IN SELECT m.source FROM outbox._table_names n JOIN outbox._captured m USING (schema, relname) WHERE n.oid = $1 AND m.source <> $1 LOOP
     IF EXISTS (SELECT FROM pg_class c WHERE c.oid = earlier) THEN
       PERFORM outbox._differs(earlier, cause, subjects) FROM outbox._harmful_causes(earlier) WHERE cause = 'name_taken';

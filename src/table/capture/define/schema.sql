@@ -152,7 +152,7 @@ BEGIN
   SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
          coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}',
          coalesce(capture_schema.exclude_future, s.exclude_future, '{}'),
-         CASE WHEN follow AND s.schema IS NOT NULL THEN '{}' ELSE s.left_out END, '{}'
+         CASE WHEN follow AND s.schema IS NOT NULL THEN '{}' ELSE s.left_out END, '{}', NULL, true
   INTO given FROM pg_namespace n LEFT JOIN outbox._own_schemas s ON s.schema = n.nspname WHERE n.oid = namespace;
   IF NOT FOUND THEN
     RAISE null_value_not_allowed USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are captured.', HINT = 'Pass its name, like ''public''.';

@@ -27,6 +27,11 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
        CASE WHEN is_followed AND NOT finding.is_tended_later AND finding.remedy = 'repair_with_deletes'
                  AND (finding.kind = 'key_lost' OR finding.cause = 'key_changed')
             THEN 'The repair replaces the rows of the copies, which lose the values of columns that were added there. '
+            WHEN NOT finding.is_tended
+                 AND every(finding.cause IN (SELECT cause FROM outbox._light_causes)) OVER (PARTITION BY finding.source)
+                 AND EXISTS (SELECT FROM outbox._originals WHERE relation = finding.source AND is_large OFFSET 0)
+            THEN 'Following copies need no backfill. If its other consumers can read older records too, you may pass '
+                 'rewrite_topics => false to outbox.capture_schema() in place of this step. '
             ELSE '' END ||
        CASE WHEN finding.is_tended AND NOT finding.lacks_key THEN outbox._promise_for(
               finding.source, CASE WHEN finding.fix IS NOT NULL OR finding.is_undecided THEN finding.kind END,

@@ -19,6 +19,7 @@ VALUES
   ('partition_rewritten', 'repair_with_deletes', 'partition %s was truncated or rewritten'),
   ('partition_attached', 'backfill', 'partition %s was attached with its rows'),
   ('column_filled', 'backfill', 'column %s was added with a value'),
+  ('column_computed', 'backfill', 'column %s was added with a value'),
   ('column_absent', 'backfill', 'column %s has a default, which a copy takes where older records lack it'),
   ('column_name_reused', 'backfill', 'column %s has the name of an earlier one'),
   ('column_renamed', 'backfill', 'a column was renamed to %s'),
@@ -26,8 +27,16 @@ VALUES
   ('column_excluded', 'backfill',
    'column %s is excluded now, and older records have it until Kafka has compacted them away'),
   ('values_changed', 'backfill', 'the values of column %s were changed'),
+  ('column_widened', 'backfill', 'the values of column %s were changed'),
+  ('column_rewritten', 'repair_with_deletes', 'column %s has a new type, and a USING may have changed its values'),
   ('type_altered', 'backfill', 'a label or attribute in the type of column %s was changed');
-COMMENT ON VIEW outbox._change_cause_list IS 'the causes that outbox._changes() finds, or the hook for a partition';
+COMMENT ON VIEW outbox._change_cause_list IS 'the causes that two shapes show, or the hook for a partition';
+
+-- After these, a reader who has the table's description still gets the present row from an older record
+-- (src/table/follow/original/older_records.sql). `needs_description` says that no following copy can do without it.
+CREATE VIEW outbox._light_causes (cause, needs_description) AS
+VALUES ('column_filled', true), ('column_renamed', true), ('column_absent', false), ('column_widened', false);
+COMMENT ON VIEW outbox._light_causes IS 'the causes that are dormant with rewrite_topics => false';
 
 -- A column that was added without values is NULL in the rows whose records lack it, and a copy agrees as long as it
 -- has no default to put there. Until then the difference `column_absent` is *dormant*: it is stored, and not shown.
@@ -51,7 +60,7 @@ COMMENT ON FUNCTION outbox._is_rewritten IS 'whether the table has a new file, o
 
 -- A source does not see the statement, and assumes an expression wherever one may have been. It makes two exceptions,
 -- or most migrations would be a problem: a wider integer, and a column that has kept its type while the new type of
--- another one explains the rewrite.
+-- another one explains the rewrite. A followed table is compared then, which needs nobody ('column_rewritten').
 CREATE FUNCTION outbox._guess_using(seen outbox._shapes, shape outbox._shapes,
                                     was outbox._column_shapes, now outbox._column_shapes) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -75,7 +84,10 @@ DECLARE
   converted_by text;
   is_changed boolean;
 BEGIN
-  IF (was.family, was.is_array) <> (now.family, now.is_array) THEN
+  IF (was.family, was.is_array, now.family, now.is_array) = ('integer', false, 'numeric', false) AND now.room >= 0
+     AND hook IS NOT NULL AND hook -> 'using' ->> now.name IS DISTINCT FROM 'expression' THEN
+    RETURN 'column_widened';
+  ELSIF (was.family, was.is_array) <> (now.family, now.is_array) THEN
     RETURN 'values_changed';
   ELSIF now.spellings ? (hook ->> 'altered_type') OR EXISTS (
     SELECT FROM jsonb_each(was.spellings) AS earlier (type, spellings)
@@ -103,15 +115,16 @@ COMMENT ON FUNCTION outbox._change_of_values IS 'the cause if the values of a co
 
 -- A constant default is not written into the rows, but kept in the catalog of each partition. Any other default
 -- rewrites the table. At a source, the default may have been dropped since.
-CREATE FUNCTION outbox._is_filled(seen outbox._shapes, shape outbox._shapes, added outbox._column_shapes, hook jsonb)
-RETURNS boolean
+CREATE FUNCTION outbox._change_by_default(seen outbox._shapes, shape outbox._shapes, added outbox._column_shapes,
+                                          hook jsonb) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._is_rewritten(seen, shape) AND (added.may_have_default OR hook IS NULL)
-         OR EXISTS (SELECT FROM unnest(shape.members) AS member
-                    JOIN pg_attribute ON attrelid = member.oid AND attname = added.name::name
-                    WHERE atthasmissing)
+  SELECT CASE WHEN EXISTS (SELECT FROM unnest(shape.members) AS member
+                           JOIN pg_attribute ON attrelid = member.oid AND attname = added.name::name
+                           WHERE atthasmissing) THEN 'column_filled'
+              WHEN outbox._is_rewritten(seen, shape) AND (added.may_have_default OR hook IS NULL) THEN 'column_computed'
+         END
 $$;
-COMMENT ON FUNCTION outbox._is_filled IS 'whether a new column has got values in the rows that the table had';
+COMMENT ON FUNCTION outbox._change_by_default IS 'the cause if a new column has got values in the rows, or NULL';
 
 -- ---- columns
 
@@ -138,7 +151,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._has_other_condition IS 'whether other rows may meet the condition now';
 
--- `was` is NULL for a new column.
+-- `was` is NULL for a new column. A look may find several changes of one column, and a light one must hide no other.
 CREATE FUNCTION outbox._change_of_column(seen outbox._shapes, shape outbox._shapes,
                                          was outbox._column_shapes, now outbox._column_shapes, hook jsonb) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
@@ -148,40 +161,42 @@ BEGIN
     RETURN CASE WHEN was.name = ANY (seen.published) AND outbox._is_excluded(now.name, shape.exclude)
                 THEN 'column_excluded' END;
   ELSIF was.number IS NULL THEN
-    RETURN CASE WHEN outbox._is_filled(seen, shape, now, hook) THEN 'column_filled'
-                WHEN now.name = ANY (seen.published || shape.former_columns) THEN 'column_name_reused' END;
-  ELSIF was.name <> now.name THEN
-    RETURN 'column_renamed';
+    RETURN CASE WHEN now.name = ANY (seen.published || shape.former_columns) THEN 'column_name_reused'
+                ELSE outbox._change_by_default(seen, shape, now, hook) END;
   ELSIF was.name <> ALL (seen.published) THEN
     RETURN 'column_published';
   END IF;
-  RETURN outbox._change_of_values(seen, shape, was, now, hook);
+  RETURN coalesce(outbox._change_of_values(seen, shape, was, now, hook), CASE
+    WHEN hook IS NULL AND was.declared_type <> now.declared_type AND outbox._is_rewritten(seen, shape)
+      AND EXISTS (SELECT FROM outbox._originals WHERE relation = shape.source)
+      THEN CASE WHEN was.name = now.name THEN 'column_rewritten' ELSE 'values_changed' END
+    WHEN was.name <> now.name THEN 'column_renamed' END);
 END
 $$;
 COMMENT ON FUNCTION outbox._change_of_column IS 'the cause if the field of a column differs on the topic, or NULL';
 
--- The remedy of the first cause also removes the later ones.
-CREATE FUNCTION outbox._change_of_rows(seen outbox._shapes, shape outbox._shapes, hook jsonb,
-                                       OUT cause text, OUT subject text)
+-- The remedy for a key or a condition also removes all other causes. The second subject is a column's old name.
+CREATE FUNCTION outbox._changes_of_rows(seen outbox._shapes, shape outbox._shapes, hook jsonb)
+RETURNS TABLE (cause text, subjects text[])
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 BEGIN
-  IF outbox._has_other_key(seen, shape, hook) THEN
-    cause := 'key_changed';
-  ELSIF outbox._has_other_condition(seen, shape, hook) THEN
-    cause := 'condition_changed';
-  ELSE
-    SELECT change, quote_ident(now.name) INTO cause, subject
-    FROM unnest(shape.columns) AS now
-    LEFT JOIN unnest(seen.columns) AS was USING (number),
-         outbox._change_of_column(seen, shape, was, now, hook) AS change
-    WHERE change IS NOT NULL
-    ORDER BY number
-    LIMIT 1;
+  cause := CASE WHEN outbox._has_other_key(seen, shape, hook) THEN 'key_changed'
+                WHEN outbox._has_other_condition(seen, shape, hook) THEN 'condition_changed' END;
+  IF cause IS NOT NULL THEN
+    RETURN NEXT;
+    RETURN;
   END IF;
+  RETURN QUERY
+  SELECT change, array_remove(ARRAY[quote_ident(now.name), quote_ident(nullif(was.name, now.name))], NULL)
+  FROM unnest(shape.columns) AS now
+  LEFT JOIN unnest(seen.columns) AS was USING (number),
+       outbox._change_of_column(seen, shape, was, now, hook) AS change
+  WHERE change IS NOT NULL
+  ORDER BY change IN (SELECT light.cause FROM outbox._light_causes AS light), number;
 END
 $$;
-COMMENT ON FUNCTION outbox._change_of_rows IS 'the first cause that concerns all rows, or NULL';
+COMMENT ON FUNCTION outbox._changes_of_rows IS 'the causes that concern all rows, with the light ones last';
 
 -- ---- partitions
 
@@ -210,14 +225,13 @@ COMMENT ON FUNCTION outbox._changes_of_partitions IS 'each partition, with a cau
 
 -- Events without a key are never compared. A restore gives a table another OID and renumbers its columns, so a shape
 -- from before it tells nothing. A change of an empty table leaves no difference.
-CREATE FUNCTION outbox._changes(seen_json jsonb, shape_json jsonb, hook jsonb)
-RETURNS TABLE (cause text, subject text, partition oid)
+CREATE FUNCTION outbox._changes_between(seen_json jsonb, shape_json jsonb, hook jsonb)
+RETURNS TABLE (cause text, subjects text[], partition oid)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   seen outbox._shapes;
   shape outbox._shapes;
-  may_leave_keys boolean;
 BEGIN
   IF seen_json = shape_json AND NOT coalesce(hook ? 'altered_type', false) THEN
     RETURN;
@@ -227,21 +241,24 @@ BEGIN
   IF (shape.key <> '{}' AND seen.source = shape.source) IS NOT TRUE THEN
     RETURN;
   END IF;
-  SELECT change.cause, change.subject, listed.remedy <> 'backfill' INTO cause, subject, may_leave_keys
-  FROM outbox._change_of_rows(seen, shape, hook) AS change
-  JOIN outbox._change_cause_list AS listed USING (cause);
-  IF FOUND AND outbox._had_rows(shape.source, counts_deleted => may_leave_keys) THEN
-    RETURN NEXT;
-  ELSIF NOT FOUND THEN
+  RETURN QUERY
+  SELECT change.cause, change.subjects, NULL::oid
+  FROM outbox._changes_of_rows(seen, shape, hook) AS change
+  WHERE outbox._had_rows(shape.source, counts_deleted => change.cause IN (
+    SELECT listed.cause FROM outbox._change_cause_list AS listed WHERE listed.remedy <> 'backfill'));
+  IF NOT FOUND THEN
     RETURN QUERY
-    SELECT 'column_absent', quote_ident(now.name), NULL::oid
+    SELECT 'column_absent', ARRAY[quote_ident(now.name)], NULL::oid
     FROM unnest(shape.columns) AS now
     WHERE CASE WHEN now.name = ANY (shape.published) AND now.number NOT IN (SELECT number FROM unnest(seen.columns))
                THEN outbox._had_rows(shape.source, counts_deleted => false) END;
   END IF;
   IF hook IS NULL THEN
-    RETURN QUERY SELECT * FROM outbox._changes_of_partitions(seen, shape) AS change WHERE change.cause IS NOT NULL;
+    RETURN QUERY
+    SELECT change.cause, ARRAY[change.subject], change.partition
+    FROM outbox._changes_of_partitions(seen, shape) AS change
+    WHERE change.cause IS NOT NULL;
   END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox._changes IS 'the differences that the step from one shape to another has left on the topic';
+COMMENT ON FUNCTION outbox._changes_between IS 'the differences that the step between two shapes has left on the topic';

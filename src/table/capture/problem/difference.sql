@@ -48,7 +48,9 @@ SELECT capture.source, capture.name, capture.topic, capture.has_key, capture.all
        difference.cause = 'column_absent' AND NOT EXISTS (
          SELECT FROM outbox._defaulted_columns AS defaulted
          WHERE defaulted.source = capture.source AND defaulted.name = difference.subjects[1]
-         OFFSET 0) AS is_dormant
+         OFFSET 0)
+       OR difference.cause IN (SELECT cause FROM outbox._light_causes)
+          AND EXISTS (SELECT FROM outbox._unrewritten_tables WHERE source = capture.source OFFSET 0) AS is_dormant
 FROM outbox._capture_states AS capture
 JOIN outbox._described_differences AS difference USING (topic)
 WHERE difference.cause <> 'keys_kept'
@@ -118,8 +120,9 @@ CREATE FUNCTION outbox._note_changes(captured oid, seen jsonb, shape jsonb, hook
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 BEGIN
-  PERFORM outbox._differs(captured, change.cause, ARRAY[change.subject], change.partition, warns)
-  FROM outbox._changes(seen, shape, hook) AS change;
+  PERFORM outbox._differs(captured, change.cause, change.subjects, change.partition,
+                          warns AND (change.ordinality = 1 OR change.cause = 'column_absent'))
+  FROM outbox._changes_between(seen, shape, hook) WITH ORDINALITY AS change;
 END
 $$;
 COMMENT ON FUNCTION outbox._note_changes IS 'stores a difference for each change between two shapes of a table';

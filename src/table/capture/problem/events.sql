@@ -15,6 +15,7 @@ VALUES
   ('keys_kept', 'none', 'its keys without a row were accepted', NULL),
   ('unlogged_emptied', 'repair_with_deletes', 'it is unlogged, and a crash or a failover has emptied it',
    'If the lost rows are to stay on the topic, call outbox.accept_differences(). To delete them there,'),
+  ('column_unexplained', 'backfill', 'older records lack the values of column %s, or have another name for it', NULL),
   ('schema_registered_late', 'repair_with_deletes', 'a migration has changed its Avro schema', NULL),
 
   -- the way to Kafka

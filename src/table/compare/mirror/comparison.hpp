@@ -45,7 +45,7 @@ class MirrorComparison {
   // Returns the number of rows. `judge` does not get the keys that are left out or tied.
   std::int64_t run(const Judge& judge);
   void close();
-  // Also fetches the schemas of the records that the mirror has not consumed. The mirror must be held.
+  // Also fetches the schemas of the records that the mirror has not consumed. The mirror may have to wait for them.
   void fetch_ahead() { fetches_ahead_ = true; }
 
   [[nodiscard]] const MirrorStates& states() const { return states_; }

@@ -144,6 +144,9 @@ AS $$
 DECLARE
   has_discarded boolean := outbox._settle_after_repair(name, began_at, first_offsets, kept_rows + lone_records);
   lacks_beginning boolean := 0 < ANY (first_offsets);
+  came_meanwhile constant uuid[] := ARRAY(
+    SELECT id FROM outbox._mirror_difference JOIN outbox._mirror_causes USING (cause)
+    WHERE mirror = name AND since > began_at AND is_tended AND NOT may_be_early);
   cleared record;
   are_accepted boolean := outbox._are_accepted_rows(name, kept_rows);
   failed bigint;
@@ -174,6 +177,8 @@ BEGIN
        ) AS remaining (cause, holds)
   WHERE remaining.holds;
   PERFORM outbox._remember_mirror_repair(name, kept_rows);
+  -- The follower takes a difference that is older than the end of a repair for one that no repair can remove.
+  UPDATE outbox._mirror_difference SET since = clock_timestamp() WHERE id = ANY (came_meanwhile);
 
   SELECT count(*) INTO failed FROM outbox._dead_record WHERE subscription = name AND settled_at IS NULL;
   IF failed > 0 THEN

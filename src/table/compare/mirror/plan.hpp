@@ -1,4 +1,4 @@
-// Compares a mirror that is held, and hands on what its repair has to do: the records to write, and the rows to delete. C++ code, as the
+// Compares a mirror, and hands on what its repair has to do: the records to write, and the rows to delete. C++ code, as the
 // extension's owner.
 //
 // The comparison keeps only digests. So the records that are needed are read from the topic a second time.

@@ -1,7 +1,10 @@
-// CALL outbox.repair_mirror(): holds the mirror, compares it, and writes what differs in steps that commit. Server code.
+// CALL outbox.repair_mirror(): compares a mirror, and writes what differs in steps that commit. Server code.
 //
-// While the mirror is held its positions stand still, so no step can overwrite a row with a record that is older than the mirror's. The
-// steps write as a batch does, with the same rights, triggers and dead records.
+// No step must overwrite a row with a record that is older than the mirror's. So an ordinary mirror is held, and its
+// positions stand still. The table of a following copy gets whole rows, and a row that its mirror writes meanwhile needs
+// no repair. That mirror goes on, and the steps leave those rows out (written.sql).
+//
+// The steps write as a batch does, with the same rights, triggers and dead records.
 #include "base/pg/text.hpp"
 #include "operate/readback/whole.hpp"
 #include "receive/consume/hold.hpp"
@@ -59,6 +62,8 @@ class MirrorRepair {
       retry_deletes();
     else if (stage_ == Stage::compare)
       compare();
+    else if (stage_ == Stage::release)
+      release();
     else if (!plan_.unknown_rows.are_done())
       write(plan_.unknown_rows, remove_some);
     else if (!plan_.records.are_done())
@@ -69,7 +74,7 @@ class MirrorRepair {
   }
 
  private:
-  enum class Stage : uint8 { claim, retry, compare, write, ended };
+  enum class Stage : uint8 { claim, retry, compare, write, release, ended };
 
   // A seek, or another key, would make the comparison wrong.
   [[nodiscard]] CheckedMirror check(bool for_writing) const {
@@ -82,12 +87,36 @@ class MirrorRepair {
     pg_unreachable();
   }
 
-  // The claim and the comparison lock no row of the table, so they can wait as long as any reader would.
-  // The follower waits just for the batch that is under way.
+  [[nodiscard]] bool is_described() const {
+    constexpr const char* select = "SELECT description IS NOT NULL FROM outbox._described_limits($1)";
+    return capture::has_gate() && capture::call_state(select, pg::oid_value(table_))[0].boolean(1);
+  }
+
+  void forget_written() const { capture::call_state("SELECT outbox._forget_written($1)", pg::oid_value(table_)); }
+
+  // A step that locks no row of the table can wait as long as any reader would. The follower waits just for the batch that
+  // is under way.
+  void wait_for_batch() const { capture::set_for_step("lock_timeout", occasion_ == Occasion::call ? nullptr : "1s"); }
+
+  // A batch that meets the lock of a step tries again after 100 ms, and might meet one each time.
+  void let_batches_in() {
+    constexpr int every_ms = 500;
+    constexpr int pause_ms = 150;
+    if (holds_ || !TimestampDifferenceExceeds(paused_at_, GetCurrentTimestamp(), every_ms)) return;
+    capture::pause_steps(pause_ms);
+    paused_at_ = GetCurrentTimestamp();
+  }
+
   void claim() {
-    capture::set_for_step("lock_timeout", occasion_ == Occasion::call ? nullptr : "500ms");
-    hold_ = consume::hold::tag_of(CheckedMirror(table_, repair_mirror_name, false).subscription);
-    consume::hold::take(hold_);
+    using consume::hold::Kind;
+    wait_for_batch();
+    const char* subscription = CheckedMirror(table_, repair_mirror_name, false).subscription;
+    consume::hold::take(watch_ = consume::hold::tag_of(subscription, Kind::watches));
+    holds_ = !is_described();
+    if (holds_)
+      consume::hold::take(hold_ = consume::hold::tag_of(subscription, Kind::holds));
+    else
+      forget_written();
     const CheckedMirror mirror(table_, repair_mirror_name, true);
     strlcpy(version_, mirror.version, sizeof version_);
     began_at_ = capture::call_state("SELECT outbox._begin_mirror_repair($1)", mirror.subscription)[0].int8(1);
@@ -134,6 +163,7 @@ class MirrorRepair {
   }
 
   void write(WorkList& list, std::int64_t (*write_some)(mirror::Mirror&, WorkList&)) {
+    let_batches_in();
     const char* waits_for = capture::waits_for_lock([&] {
       int64 done = 0;
       with_writer([&](mirror::Mirror& writer) { done = write_some(writer, list); });
@@ -153,7 +183,7 @@ class MirrorRepair {
     (void)capture::waits_for_lock(
         [&] { with_writer([&](mirror::Mirror& writer) { has_retried = writer.retry_dead() > 0; }); });
     if (has_retried) return;
-    capture::set_for_step("lock_timeout", nullptr);
+    wait_for_batch();
     const CheckedMirror mirror = check(true);
     ereport(NOTICE, (errmsg("repair of %s has found %lld rows to write and %lld to delete", name_, plan_.rows_to_write,
                             plan_.rows_to_delete + plan_.unknown_rows.count())));
@@ -162,7 +192,13 @@ class MirrorRepair {
                         int64{plan_.lone_records}, plan_.has_tied_keys, plan_.has_truncate,
                         pg::Value(INT8ARRAYOID, plan_.first_offsets));
     // The lock of the subscription keeps batches out until this step has committed.
-    consume::hold::release(hold_);
+    if (holds_) consume::hold::release(hold_);
+    stage_ = Stage::release;
+  }
+
+  void release() {
+    if (!holds_) forget_written();
+    consume::hold::release(watch_);
     stage_ = Stage::ended;
   }
 
@@ -171,7 +207,10 @@ class MirrorRepair {
   Occasion occasion_;
   bool deletes_;
   Stage stage_ = Stage::claim;
+  LOCKTAG watch_{};  // It also keeps a second repair away.
   LOCKTAG hold_{};
+  bool holds_ = false;
+  TimestampTz paused_at_ = 0;
   char version_[40] = "";
   TimestampTz began_at_ = 0;
   TimestampTz retried_until_ = DT_NOBEGIN;

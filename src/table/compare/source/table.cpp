@@ -48,6 +48,7 @@ Published SourceTable::describe() {
   const relay::Answer answer = ask("describe");
   Published published{text_in(answer, 0, 1), text_in(answer, 1, 0), text_in(answer, 0, 2) == "debezium"};
   published.rows_since_ms = std::strtoll(text_in(answer, 1, 1).c_str(), nullptr, 10);
+  published.description = mirror::Description::parse(text_in(answer, 1, 2));
   for (int row = 2; row < PQntuples(answer.get()); row++)
     published.columns.push_back({text_in(answer, row, 0), field_of(answer, row, 1).has_value()});
   pg::call([&published] { enqueue::check_topic(cstring_to_text(published.topic.c_str())); });

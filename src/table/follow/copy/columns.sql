@@ -1,5 +1,5 @@
--- Gives a table that the follower has created the columns and the key of a description. `was` is the description that
--- the table has, and `now` the new one. Names are only ever quoted, and types are looked up, never pasted.
+-- Gives a table that the follower has created the columns of a description. `was` is the description that the table
+-- has, and `now` the new one. Names and values are only ever quoted, and types are looked up, never pasted.
 
 CREATE FUNCTION outbox._local_type(type text, modifier integer, is_array boolean, extension text, fallback text)
 RETURNS text
@@ -115,7 +115,10 @@ COMMENT ON FUNCTION outbox._holds_for_all_rows IS 'tests a condition as the owne
 -- A cast may round or cut a value without an error, so each value must also come back as it was.
 CREATE FUNCTION outbox._loses_values(relation regclass, name text, new_type text) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT CASE WHEN outbox._holds_for_all_rows(relation, format('%I IS NULL', name)) THEN false
+  SELECT CASE WHEN atttypid = 'varchar'::regtype AND new_type ~ '^(text|character varying[(0-9)]*)$'
+                   AND (new_type !~ '[0-9]' OR atttypmod - 4 BETWEEN 0 AND substring(new_type FROM '[0-9]+')::integer)
+                THEN false  -- A longer text needs no scan.
+              WHEN outbox._holds_for_all_rows(relation, format('%I IS NULL', name)) THEN false
               WHEN new_type IS NULL THEN true
               ELSE NOT outbox._holds_for_all_rows(relation, format('%I::%s::%s::text = %1$I::text', name, new_type,
                                                                    format_type(atttypid, atttypmod))) END
@@ -154,6 +157,36 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT outbox._free_name(left(name, 50 * length(name) / octet_length(name)) || '_former', '_', taken) $$;
 COMMENT ON FUNCTION outbox._former_name IS 'the name of a table or column that is set aside';
 
+CREATE FUNCTION outbox._note_unfilled(relation regclass, column_name text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox._mirror_differs(name, 'unfilled', column_name) FROM outbox._mirror WHERE target = relation $$;
+COMMENT ON FUNCTION outbox._note_unfilled IS 'a column lacks values that the topic has';
+
+CREATE FUNCTION outbox._literal_of(json_text text, type oid) RETURNS text
+LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_literal_of';
+COMMENT ON FUNCTION outbox._literal_of IS 'the text that a mirror gives the input function of a type for a value';
+
+-- The rows get the value as those of the original did, without a rewrite. The settings are those of a capture.
+CREATE FUNCTION outbox._add_column(relation regclass, name text, type text, absent text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY'
+SET IntervalStyle = 'postgres' SET lc_monetary = 'C' SET array_nulls = on SET xmloption = content
+AS $$
+BEGIN
+  IF absent IS NOT NULL THEN
+    BEGIN
+      PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ADD %I %s DEFAULT %L',
+                                  name, type, outbox._literal_of(absent, type::regtype));
+      PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I DROP DEFAULT', name);
+      RETURN;
+    EXCEPTION WHEN data_exception THEN
+      PERFORM outbox._note_unfilled(relation, name);
+    END;
+  END IF;
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ADD %I %s', name, type);
+END
+$$;
+COMMENT ON FUNCTION outbox._add_column IS 'adds a column, with the value that it has in the records that lack it';
+
 -- The original sends all rows again after such a change, so values that have no cast are not needed.
 CREATE FUNCTION outbox._retype_column(relation regclass, name text, type text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -167,6 +200,7 @@ EXCEPTION WHEN data_exception OR cannot_coerce OR syntax_error THEN
   FROM outbox._mirror
   WHERE target = relation AND key = '{}';
   PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING NULL', name, type);
+  PERFORM outbox._note_unfilled(relation, name);
 END
 $$;
 COMMENT ON FUNCTION outbox._retype_column IS 'changes the type of a column, and keeps its values if it can';
@@ -176,11 +210,14 @@ CREATE FUNCTION outbox._alter_columns(relation regclass, was jsonb, now jsonb) R
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  mirror constant outbox._mirror := (SELECT stored FROM outbox._mirror AS stored WHERE target = relation);
   change record;
 BEGIN
   FOR change IN
-    SELECT *, md5(old_name) AS interim
-    FROM outbox._column_changes(relation, was, now) WITH ORDINALITY, unnest('{true, false}'::boolean[]) AS makes_room
+    SELECT changed.*, new.former, new.absent, makes_room, md5(old_name) AS interim
+    FROM outbox._column_changes(relation, was, now) WITH ORDINALITY AS changed
+    LEFT JOIN outbox._columns_in(now) AS new ON new.name = new_name,
+         unnest('{true, false}'::boolean[]) AS makes_room
     ORDER BY makes_room DESC, ordinality
   LOOP
     IF change.makes_room THEN
@@ -188,74 +225,19 @@ BEGIN
       PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.old_name, change.interim)
       WHERE change.old_name <> change.new_name;
     ELSIF change.old_name IS NULL THEN
-      PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ADD %I %s', change.new_name, change.type);
+      PERFORM outbox._add_column(relation, change.new_name, change.type, change.absent);
+      PERFORM outbox._note_unfilled(relation, change.new_name)
+      WHERE change.former && (mirror.left_out || mirror.fields);
     ELSIF change.new_name IS NOT NULL THEN
       PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.interim, change.new_name)
       WHERE change.old_name <> change.new_name;
       PERFORM outbox._retype_column(relation, change.new_name, change.type) WHERE change.is_retyped;
-      -- Records that came before the description were made to fit the old type.
-      PERFORM outbox._mirror_differs(name, 'unfilled', change.new_name)
-      FROM outbox._mirror
-      WHERE change.is_retyped AND target = relation AND key <> '{}';
+      -- Early records that have not waited have lost this field, or were made to fit the old type.
+      PERFORM outbox._note_unfilled(relation, change.new_name)
+      WHERE change.old_name <> change.new_name AND change.former && mirror.left_out
+         OR change.is_retyped AND mirror.key <> '{}' AND (NOT now ? 'as_of' OR NOT isfinite(mirror.awaits_since));
     END IF;
   END LOOP;
 END
 $$;
 COMMENT ON FUNCTION outbox._alter_columns IS 'drops, renames, adds and retypes columns';
-
-CREATE FUNCTION outbox._alter_key(relation regclass, key text[], former_key smallint[]) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  numbers constant smallint[] := outbox._column_numbers(relation, key);
-  present pg_constraint := (SELECT primary_key FROM pg_constraint AS primary_key
-                            WHERE conrelid = relation AND contype = 'p');
-BEGIN
-  IF present.conkey = numbers OR key = '{}' AND former_key = '{}' THEN
-    RETURN;
-  END IF;
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s DROP CONSTRAINT %I', present.conname) WHERE present.oid > 0;
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I DROP NOT NULL', attname)
-  FROM pg_attribute
-  WHERE attrelid = relation AND attnum = ANY (former_key) AND NOT attisdropped;
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ADD PRIMARY KEY (%s)', string_agg(quote_ident(name), ', '))
-  FROM unnest(key) AS name
-  HAVING count(*) > 0;
-END
-$$;
-COMMENT ON FUNCTION outbox._alter_key IS 'gives a table this primary key';
-
--- Rows that have no value for a new key cannot stay. They go only when the topic has all of them under that key.
-CREATE FUNCTION outbox._fit_table(relation regclass, was jsonb, now jsonb, OUT is_emptied boolean,
-                                  OUT set_aside jsonb)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  former_key constant smallint[] := outbox._column_numbers(relation, outbox._key_in(was));
-  what constant text := 'the original has a key that the rows of this table do not have';
-  gate outbox._gate;
-BEGIN
-  PERFORM outbox._check_column_changes(relation, was, now);
-  set_aside := outbox._set_columns_aside(relation, was, now);
-  PERFORM outbox._alter_columns(relation, was, now), outbox._alter_key(relation, outbox._key_in(now), former_key);
-  is_emptied := false;
-EXCEPTION WHEN not_null_violation OR unique_violation THEN
-  gate := outbox._gate_of(relation);
-  IF now -> 'sending' = 'true' THEN
-    RAISE object_in_use USING MESSAGE = 'it waits until the original has sent its rows with their new key';
-  END IF;
-  PERFORM outbox._stop_altering(what, 'It waits for the original, which has yet to send all rows again.',
-                                'outbox.captures there says what to do.')
-  WHERE gate.topic_state = 'filling';
-  PERFORM outbox._stop_altering(what, CASE
-            WHEN outbox._users_columns(relation, was, now) <> '{}' THEN 'The values of your columns would be lost.'
-            WHEN gate.may_delete_rows IS NOT TRUE OR now -> 'rows_since' IS NOT DISTINCT FROM was -> 'rows_since'
-              THEN 'The topic may lack some of them.' END,
-          format('Save what you need in another table. To delete all rows and fill it anew, run: TRUNCATE %s;',
-                 relation));
-  PERFORM outbox._as_owner_of(relation, 'TRUNCATE ONLY %s');
-  PERFORM outbox._alter_columns(relation, was, now), outbox._alter_key(relation, outbox._key_in(now), former_key);
-  is_emptied := true;
-END
-$$;
-COMMENT ON FUNCTION outbox._fit_table IS 'makes all changes of columns and key, or none';

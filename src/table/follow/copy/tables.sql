@@ -187,6 +187,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   UPDATE outbox._mirror SET dismissed = left_out WHERE name = its_mirror AND dismissed <> left_out;
+  PERFORM outbox._end_waiting(its_mirror, copy.description, now);
   PERFORM outbox._mirror_differs(its_mirror, 'events_outdated')
   WHERE now -> 'outdated_in' IS DISTINCT FROM copy.description -> 'outdated_in'
     AND now -> 'key' = '[]';
@@ -194,10 +195,22 @@ BEGIN
     DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
     DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;
     PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE copy.description IS NOT NULL;
+    UPDATE outbox._mirror SET refilled_from = (SELECT consumed FROM outbox._subscription WHERE name = its_mirror)
+    WHERE name = its_mirror AND copy.description IS NOT NULL;
   END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._note_description IS 'stores the differences that a new description brings to a mirror';
+
+-- A table of the user's has an ordinary mirror, which reads no record through a description.
+CREATE FUNCTION outbox._note_skipped_rewrite(its_mirror text, was jsonb, now jsonb) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  DELETE FROM outbox._mirror_difference
+  WHERE mirror = its_mirror AND cause = 'topic_not_rewritten' AND now @> '{"version": 1, "complete": true}';
+  SELECT outbox._mirror_differs(its_mirror, 'topic_not_rewritten')
+  WHERE now -> 'version' = '2' AND (was -> 'version', was -> 'columns') IS DISTINCT FROM ('2', now -> 'columns');
+$$;
+COMMENT ON FUNCTION outbox._note_skipped_rewrite IS 'the same for a table that the follower has not created';
 
 -- A column that the copy has come to exclude is left as it is, and is the user's from then on.
 CREATE FUNCTION outbox._apply_description(schema outbox._followed, wanted outbox._wanted_tables) RETURNS void
@@ -235,6 +248,7 @@ BEGIN
   PERFORM outbox._mirror_differs(its_mirror, 'column_set_aside', value, key) FROM jsonb_each_text(set_aside);
   PERFORM outbox._mirror_differs(its_mirror, 'column_excluded', unnest(newly_excluded));
   PERFORM outbox._note_description(its_mirror, copy, wanted.description) WHERE copy.is_created;
+  PERFORM outbox._note_skipped_rewrite(its_mirror, copy.description, wanted.description) WHERE NOT copy.is_created;
   PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role) WHERE is_emptied;
 END
 $$;

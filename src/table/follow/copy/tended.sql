@@ -28,23 +28,35 @@ COMMENT ON VIEW outbox._tended_mirrors IS 'the mirrors that the follower looks a
 
 -- A field must not reach a column that the user has added, even if it has its name. After follow => false the user
 -- adds the original's columns, and only the excluded ones are skipped.
-CREATE FUNCTION outbox._described_limits(target regclass, OUT rows_since_ms bigint, OUT users_columns smallint[])
+--
+-- The records with a new key must not reach the table before that key does.
+CREATE FUNCTION outbox._described_limits(target regclass, OUT rows_since_ms bigint, OUT users_columns smallint[],
+                                         OUT description text, OUT excluded_fields text[],
+                                         OUT other_key_since_ms bigint)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  SELECT description ->> 'rows_since',
+  SELECT copy.description ->> 'rows_since',
          ARRAY(SELECT attnum FROM pg_attribute
                WHERE attrelid = target AND attnum > 0
                  AND (followed IN (SELECT topic FROM outbox._followed_schema)
                       OR attname IN (SELECT jsonb_array_elements(excluded) ->> 'name' FROM outbox._description AS read
                                      WHERE (read.followed, read.topic) = (copy.followed, copy.topic)))
-                 AND attname NOT IN (SELECT jsonb_array_elements(description -> 'columns') ->> 'name'))
-  INTO rows_since_ms, users_columns
+                 AND attname NOT IN (SELECT jsonb_array_elements(copy.description -> 'columns') ->> 'name')),
+         copy.description,
+         wanted.excluded_columns,
+         CASE WHEN wanted.description -> 'rows_since' IS DISTINCT FROM copy.description -> 'rows_since'
+                   AND outbox._has_new_key(copy.description, wanted.description)
+              THEN wanted.description ->> 'rows_since' END
+  INTO rows_since_ms, users_columns, description, excluded_fields, other_key_since_ms
   FROM outbox._all_copies AS copy
+  LEFT JOIN LATERAL (SELECT its.description, its.excluded_columns FROM outbox._wanted_tables AS its
+                     WHERE (its.followed, its.topic) = (copy.followed, copy.topic)
+                     OFFSET 0) AS wanted ON true
   WHERE relation = target AND is_created AND NOT is_ended;
 END
 $$;
-COMMENT ON FUNCTION outbox._described_limits IS 'the records and the columns that a batch of a created table skips';
+COMMENT ON FUNCTION outbox._described_limits IS 'what a batch of a created table needs of its description';
 
 CREATE FUNCTION outbox._require_origins(mirror text, origins text[]) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
@@ -72,22 +84,12 @@ $$;
 COMMENT ON FUNCTION outbox._require_origins IS
   'an error if a batch has an origin that the copy has not accepted; false for a mirror that is not followed';
 
--- No repair can correct a row that has no key, so its record must not come before the description of its fields.
-CREATE FUNCTION outbox._require_description(target regclass, fields text[], time_ms bigint) RETURNS void
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  PERFORM FROM outbox._copies AS copy
-  JOIN outbox._wanted_tables AS wanted USING (followed, topic)
-  WHERE copy.relation = target AND copy.is_created AND wanted.refusal IS NULL AND NOT wanted.description ? 'followed'
-    AND NOT fields <@ (ARRAY(SELECT name FROM outbox._columns_in(copy.description)) || wanted.excluded_columns)
-    AND (wanted.description <> copy.description OR extract(epoch FROM wanted.written_at) * 1000 < time_ms);
-  IF FOUND THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'it waits until its table has the new columns of the original',
-      DETAIL = 'The original describes them when its deploy is over.',
-      HINT = 'See outbox.followed_schemas.';
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._require_description IS 'makes a mirror that appends rows wait for a migration';
+CREATE VIEW outbox._refilled_mirrors AS
+SELECT name AS mirror,
+       format('refill: the table is being refilled, %s%s rows have come',
+              consumed - refilled_from, ' of about ' || (description ->> 'rows')) AS work
+FROM outbox._mirror
+JOIN outbox._subscription USING (name)
+JOIN outbox._copies ON relation = target::oid AND NOT is_ended
+WHERE refilled_from IS NOT NULL AND description @> '{"sending": true, "filled": false}';
+COMMENT ON VIEW outbox._refilled_mirrors IS 'how far a copy is with the rows that are sent after a heavy migration';

@@ -7,11 +7,13 @@ AS 'SELECT outbox._append(followed, key, payload, headers, NULL, clock_timestamp
 COMMENT ON FUNCTION outbox._append_description IS 'enqueues a message for a topic that producers cannot write to';
 
 CREATE FUNCTION outbox._columns_in(description jsonb)
-RETURNS TABLE (id text, name text, type text, modifier integer, "array" boolean, extension text, fallback text)
+RETURNS TABLE (id text, name text, type text, modifier integer, "array" boolean, extension text, fallback text,
+               former text[], absent text)
 LANGUAGE sql IMMUTABLE ROWS 10 SET search_path = pg_catalog, pg_temp AS $$
   SELECT *
   FROM jsonb_to_recordset(description -> 'columns')
-    AS (id text, name text, type text, modifier integer, "array" boolean, extension text, fallback text)
+    AS (id text, name text, type text, modifier integer, "array" boolean, extension text, fallback text,
+        former text[], absent text)
 $$;
 COMMENT ON FUNCTION outbox._columns_in IS 'the columns of a description, in their order';
 
@@ -30,6 +32,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     WHEN description ->> 'id' IS NULL OR (octet_length(description ->> 'name') BETWEEN 1 AND 63) IS NOT TRUE
       THEN 'the table needs an id, and a name of 1 to 63 bytes'
     WHEN description ->> 'rows_since' !~ '^[0-9]{1,14}$' THEN 'rows_since is no time in milliseconds'
+    WHEN (description -> 'as_of')::text !~ '^[0-9]{1,14}$' THEN 'as_of is no time in milliseconds'
+    WHEN description ->> 'rows' !~ '^[0-9]{1,18}$' THEN 'rows is no number'
     WHEN (jsonb_typeof(description -> 'columns'), jsonb_typeof(description -> 'key'))
          IS DISTINCT FROM ('array', 'array') THEN 'columns and key must be arrays'
     WHEN jsonb_array_length(description -> 'columns') > 1600 THEN 'it has more than 1600 columns'
@@ -37,6 +41,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
             WHEN count(*) > least(count(DISTINCT id), count(DISTINCT name), count(type))
               OR bool_or(octet_length(name) NOT BETWEEN 1 AND 63)
               THEN 'each column needs a type, and an id and a name of its own, with 1 to 63 bytes'
+            WHEN bool_or(octet_length(absent::json::text) > 10000)
+              THEN 'the value of an absent field is larger than 10 kB'
             WHEN NOT outbox._key_in(description) <@ coalesce(array_agg(name), '{}')
               THEN 'its key names a column that it does not have' END
           FROM outbox._columns_in(description))
@@ -50,6 +56,13 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_variable
 BEGIN
+  PERFORM outbox._wake_follower(of_columns => (older.description -> 'columns' <> description -> 'columns') IS TRUE)
+  FROM outbox._followed_schema AS schema
+  LEFT JOIN outbox._description AS older
+    ON (older.followed, older.origin, older.topic) = (followed, schema.origin, description ->> 'topic')
+  WHERE schema.topic = followed AND schema.is_copy
+    AND (older.description -> 'as_of', older.description -> 'columns')
+        IS DISTINCT FROM (description -> 'as_of', description -> 'columns');
   INSERT INTO outbox._description AS stored (followed, origin, topic, revision, description, written_at)
   VALUES (followed, description ->> 'origin', description ->> 'topic', (description ->> 'revision')::bigint,
           description, written_at)
@@ -79,7 +92,7 @@ BEGIN
   value := CASE WHEN length(payload) <= 1000000 THEN convert_from(payload, 'UTF8') END;
   fault := CASE
     WHEN value IS NULL THEN 'it is larger than 1 MB'
-    WHEN value -> 'version' IS DISTINCT FROM '1' THEN 'it has a version that this outbox does not know'
+    WHEN (value -> 'version' IN ('1', '2')) IS NOT TRUE THEN 'it has a version that this outbox does not know'
     WHEN value ->> 'origin' IS DISTINCT FROM origin THEN 'its origin is not that of its header'
     WHEN value ? 'claim' THEN CASE WHEN (value ->> 'claim' ~ '^[0-9]{1,9}$') IS NOT TRUE THEN 'it has no epoch' END
     ELSE outbox._fault_of_description(value) END;

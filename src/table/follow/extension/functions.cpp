@@ -35,12 +35,14 @@ Datum mirror_schema(PG_FUNCTION_ARGS) {
   });
 }
 
+// Only outbox._finds_rows_as() declares the result.
 Datum run_as(PG_FUNCTION_ARGS) {
   const char* statement = text_to_cstring(PG_GETARG_TEXT_PP(1));
   const int guc_level = NewGUCNestLevel();
-  pg::as_role(PG_GETARG_OID(0), pg::Restricted::yes, [statement] { pg::sql(statement); });
+  const uint64 rows =
+      pg::as_role(PG_GETARG_OID(0), pg::Restricted::yes, [statement] { return pg::sql(statement).count; });
   AtEOXact_GUC(false, guc_level);
-  PG_RETURN_VOID();
+  PG_RETURN_BOOL(rows > 0);
 }
 
 }  // namespace

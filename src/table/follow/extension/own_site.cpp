@@ -15,65 +15,42 @@ namespace {
 
 using compare::Occasion;
 
-// A row of outbox._next_task().
-struct Task {
-  std::string id;
-  std::string work;
-  std::string topic;
-  std::string name;
-  Oid table;
-  Oid role;
-  bool is_of_copy;
-  bool has_begun;
-};
+using Task = OwnSite::Task;
 
-std::optional<Task> next_task() {
+// The SQL of 0.5 knows no urgent tasks.
+std::optional<Task> next_task(bool only_urgent) {
   static pg::Statement next{
-      "SELECT * FROM outbox._next_task(outbox._may_publish()) "
+      "SELECT next.*, attempts FROM outbox._next_task(outbox._may_publish()) AS next "
+      "JOIN outbox._follow_task USING (id) "
       "WHERE EXISTS (TABLE outbox._follow_task) AND NOT outbox._has_copied_servers()"};
   std::optional<Task> task;
   const process::Transaction transaction(true);
   for (const pg::Row& row : pg::call([] { return next(); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
-    task = {
-        text(1),        text(2),       text(3), text(4), DatumGetObjectId(row.datum(5)), DatumGetObjectId(row.datum(6)),
-        row.boolean(7), row.boolean(8)};
+    constexpr int is_urgent = 9;
+    if (only_urgent && !(row.desc->natts > is_urgent && row.boolean(is_urgent))) break;
+    task = {text(1),
+            text(2),
+            text(3),
+            text(4),
+            DatumGetObjectId(row.datum(5)),
+            DatumGetObjectId(row.datum(6)),
+            row.boolean(7),
+            row.boolean(8),
+            row.int4(row.desc->natts)};
   }
   transaction.commit();
   return task;
 }
 
-// Server code. True if the backfill is complete.
-bool backfill_for_a_while(const Task& task) {
-  const auto end = Site::Clock::now() + slice_of_backfill;
-  bool has_begun = task.has_begun;
-  bool is_complete = false;
-  capture::run_steps([&] {
-    if (has_begun && capture::waits_for_backlog())
-      capture::pause_steps();
-    else
-      is_complete = capture::send_chunk(task.table, !std::exchange(has_begun, true)).finished;
-    return !is_complete && Site::Clock::now() < end;
-  });
-  return is_complete;
-}
-
-// Server code. Work that fits into one transaction is done by outbox._begin_task() itself. False if the task has more to do.
-bool work_on(const Task& task) {
-  if (!task.is_of_copy && (task.work == "complete" || task.work == "end")) compare::await_published(task.topic.c_str());
-  const pg::Row order = capture::call_state("SELECT * FROM outbox._begin_task($1::uuid)", task.id.c_str())[0];
-  enum : int { goes_on = 1, has_cause, deletes };
-  if (!order.boolean(goes_on)) return true;
-  if (task.work == "backfill") return backfill_for_a_while(task);
-
-  const Occasion occasion = order.boolean(has_cause) ? Occasion::cause : Occasion::no_cause;
+// Server code.
+void compare_or_repair(const Task& task, Occasion occasion, bool deletes) {
   if (!task.is_of_copy)
-    compare::repair_unasked(task.table, occasion, order.boolean(deletes));
+    compare::repair_unasked(task.table, occasion, deletes);
   else if (task.work == "repair")
-    compare::repair_mirror_unasked(task.table, occasion, order.boolean(deletes));
+    compare::repair_mirror_unasked(task.table, occasion, deletes);
   else
     compare::verify_mirror_unasked(task.table);
-  return true;
 }
 
 // Runs a statement in a transaction of its own, and returns its value.
@@ -113,20 +90,54 @@ Site::Signatures OwnSite::look() {
   return {migrations_, catalogs_ + ' ' + ask(news)};
 }
 
-void OwnSite::plan_tasks() {
+void OwnSite::plan_tasks(Tasks which) {
   static pg::Statement plan{"SELECT outbox._plan_tasks()"};
-  ask(plan);
+  static pg::Statement plan_urgent{"SELECT outbox._plan_urgent_tasks()"};
+  const process::Transaction transaction(true);
+  pg::call([which] {
+    if (which == Tasks::all)
+      plan();
+    else if (capture::has_gate())
+      plan_urgent();
+  });
+  transaction.commit();
 }
 
-bool OwnSite::run_next_task() {
-  const std::optional<Task> next = next_task();
+bool OwnSite::backfill(const Task& task) const {
+  bool has_begun = task.has_begun;
+  return backfill_for_a_while([&] {
+    return pg::call([&] {
+      if (capture::waits_for_backlog()) return Chunk::waits;
+      return capture::send_chunk(task.table, !std::exchange(has_begun, true)).finished ? Chunk::last : Chunk::sent;
+    });
+  });
+}
+
+// Work that fits into one transaction is done by outbox._begin_task() itself. False if the task has more to do.
+bool OwnSite::work_on(const Task& task) const {
+  const pg::Row order = pg::call([&task] {
+    if (!task.is_of_copy && (task.work == "complete" || task.work == "end"))
+      compare::await_published(task.topic.c_str());
+    return capture::call_state("SELECT * FROM outbox._begin_task($1::uuid)", task.id.c_str())[0];
+  });
+  enum : int { goes_on = 1, has_cause, deletes };
+  if (!order.boolean(goes_on)) return true;
+  if (task.work == "backfill") return backfill(task);
+  give_way_to_migrations(task.attempts);
+  const Occasion occasion = order.boolean(has_cause) ? Occasion::cause : Occasion::no_cause;
+  pg::call([&] { compare_or_repair(task, occasion, order.boolean(deletes)); });
+  return true;
+}
+
+bool OwnSite::run_next_task(Tasks which) {
+  const std::optional<Task> next = next_task(which == Tasks::urgent);
   if (!next) return false;
   const Task& task = *next;
   show(task.work + ' ' + task.name);
   // A chunk of a backfill locks its table itself, and keeps nothing of it for the next one.
   run_task(
       task.role, task.work == "backfill" ? InvalidOid : task.table, "SELECT outbox._check_task('" + task.id + "')",
-      [&task] { return work_on(task); }, [&task](const Outcome& outcome) { store_outcome(task, outcome); });
+      [&] { return work_on(task); }, [&task](const Outcome& outcome) { store_outcome(task, outcome); });
   return true;
 }
 

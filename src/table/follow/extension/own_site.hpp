@@ -10,12 +10,28 @@ class OwnSite final : public Site {
   // The catalogs are read only after this was set.
   static inline bool relations_changed = true;
 
+  // A row of outbox._next_task().
+  struct Task {
+    std::string id;
+    std::string work;
+    std::string topic;
+    std::string name;
+    Oid table;
+    Oid role;
+    bool is_of_copy;
+    bool has_begun;
+    int attempts;
+  };
+
   using Site::Site;
 
  private:
   Signatures look() override;
-  void plan_tasks() override;
-  bool run_next_task() override;
+  void plan_tasks(Tasks which) override;
+  bool run_next_task(Tasks which) override;
+
+  [[nodiscard]] bool work_on(const Task& task) const;
+  [[nodiscard]] bool backfill(const Task& task) const;
 
   std::string catalogs_;
   std::string migrations_;

@@ -22,6 +22,10 @@ CREATE FUNCTION outbox._run_as(role oid, statement text) RETURNS void
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_run_as';
 COMMENT ON FUNCTION outbox._run_as IS 'runs a statement with no more rights than the role has';
 
+CREATE FUNCTION outbox._finds_rows_as(role oid, query text) RETURNS boolean
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_run_as';
+COMMENT ON FUNCTION outbox._finds_rows_as IS 'the same for a query; true if it has returned a row';
+
 CREATE FUNCTION outbox._follow_schema(schema name, follow boolean, take_over text) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_follow_schema';
 COMMENT ON FUNCTION outbox._follow_schema IS 'what outbox.capture_schema() does for these arguments';

@@ -49,6 +49,24 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._plan_followed IS 'the next work on each table of a followed schema';
 
+-- Another table or another name may have to wait for the tasks of other tables, so the whole plan sees to those.
+CREATE VIEW outbox._local_urgent_tasks AS
+SELECT copy.followed, copy.topic, copy.relation, format('%I.%I', schema.schema, wanted.name) AS name, 'alter' AS work
+FROM outbox._copies AS copy
+JOIN outbox._wanted_tables AS wanted USING (followed, topic)
+JOIN outbox._followed_schema AS schema ON schema.topic = copy.followed
+WHERE NOT copy.is_ended
+  AND wanted.refusal IS NULL
+  AND wanted.description -> 'as_of' IS DISTINCT FROM copy.description -> 'as_of'
+  AND (wanted.description -> 'id', wanted.name) = (copy.description -> 'id', copy.description ->> 'name')
+  AND EXISTS (SELECT FROM outbox._mirror JOIN outbox._subscription USING (name)
+              WHERE target = copy.relation::regclass AND NOT paused);
+COMMENT ON VIEW outbox._local_urgent_tasks IS 'the tables of copies whose original has described other columns';
+
+CREATE FUNCTION outbox._wake_follower(of_columns boolean) RETURNS void
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_wake_follower';
+COMMENT ON FUNCTION outbox._wake_follower IS 'tells the follower of a migration, when this transaction has committed';
+
 CREATE FUNCTION outbox._may_publish() RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$

@@ -40,7 +40,10 @@ CREATE VIEW outbox._described_columns AS
 SELECT capture.source, NULL::text AS id, shape.number, shape.name, shape.family, shape.is_array, shape.room,
        array_position(capture.key, shape.name) AS place_in_key,
        (SELECT outbox._describe_type(atttypid, atttypmod) FROM pg_catalog.pg_attribute
-        WHERE attrelid = shape.source AND attnum = shape.number) AS type
+        WHERE attrelid = shape.source AND attnum = shape.number) AS type,
+       (SELECT relnatts FROM pg_catalog.pg_class WHERE oid = shape.source) AS last_number,
+       NULL::text[] AS former,  -- older_records.sql adds these two.
+       NULL::text AS absent
 FROM outbox._captures AS capture
 JOIN outbox._column_shapes AS shape USING (source)
 WHERE NOT shape.is_virtual
@@ -73,12 +76,14 @@ CREATE FUNCTION outbox._outdates_records(original outbox._originals, columns jso
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT bool_or(was.place_in_key IS DISTINCT FROM now.place_in_key
                  OR (now.place_in_key IS NOT NULL OR NOT original.accepts_stale_rows)
-                    AND ((was.family, was.is_array) <> (now.family, now.is_array)
-                         OR now.room < was.room
+                    AND (NOT is_widened AND (was.family <> now.family OR now.room < was.room)
+                         OR was.is_array <> now.is_array
                          OR now.name IS DISTINCT FROM was.name
                             AND (now.place_in_key IS NOT NULL OR now.name = ANY (original.used_column_names)))) IS TRUE
   FROM jsonb_populate_recordset(NULL::outbox._described_columns, original.described_columns) AS was
-  FULL JOIN jsonb_populate_recordset(NULL::outbox._described_columns, columns) AS now USING (id)
+  FULL JOIN jsonb_populate_recordset(NULL::outbox._described_columns, columns) AS now USING (id),
+  LATERAL (SELECT (was.family, now.family) = ('integer', 'numeric') AND now.place_in_key IS NULL
+                  AND original.description -> 'key' <> '[]' AS is_widened) AS its
 $$;
 COMMENT ON FUNCTION outbox._outdates_records IS 'whether a table with these columns must begin its records anew';
 
@@ -98,7 +103,10 @@ CREATE FUNCTION outbox._begin_records_anew(original outbox._originals) RETURNS v
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._forget_backfill(original.relation);
   UPDATE outbox._originals
-  SET description = description || jsonb_build_object('rows_since', floor(extract(epoch FROM clock_timestamp()) * 1000))
+  SET description = description || jsonb_build_object(
+    'rows_since', floor(extract(epoch FROM clock_timestamp()) * 1000),
+    'rows', (SELECT sum(reltuples::bigint) FROM outbox._partition_trees JOIN pg_class ON oid = ANY (members)
+             WHERE source = original.relation AND relkind = 'r' AND reltuples > 0))
   WHERE (followed, topic) = (original.followed, original.topic);
   UPDATE outbox._originals SET is_filled = false, awaited_writers = outbox._writers_of(relation)
   WHERE (followed, topic) = (original.followed, original.topic);
@@ -147,37 +155,41 @@ CREATE FUNCTION outbox._describe_shape(captured oid, has_other_records boolean) 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
+  as_of constant bigint := floor(extract(epoch FROM clock_timestamp()) * 1000);
   original outbox._originals := (SELECT stored FROM outbox._originals AS stored WHERE relation = captured);
   present_version constant text := (SELECT version FROM outbox._captures JOIN outbox._capture_versions USING (trigger)
                                 WHERE source = captured);
   table_name constant text := (SELECT relname FROM pg_class WHERE oid = captured);
   capture outbox._captures;
   present jsonb;
+  is_outdated boolean;
 BEGIN
   PERFORM outbox._confirm_new_name(captured) WHERE original.description ->> 'name' <> table_name;
   SELECT * INTO capture FROM outbox._captures WHERE source = captured;
   present := outbox._identify_columns(original);
+  is_outdated := CASE WHEN has_other_records THEN true
+                      WHEN original.numbered_in IS NOT NULL THEN outbox._outdates_records(original, present)
+                      WHEN capture.key = '{}' THEN original.revision > 0
+                      ELSE NOT original.is_filled END;
+  IF NOT is_outdated AND original.numbered_in IS NOT NULL THEN
+    present := outbox._with_past(original, present);
+  END IF;
+  PERFORM outbox._note_unexplained(original, present);
   UPDATE outbox._originals
   SET described_columns = present,
       numbered_in = outbox._role_id_prefix(),
       used_column_names = outbox._merged(used_column_names, ARRAY(SELECT jsonb_array_elements(present) ->> 'name')),
       described_version = present_version,
       description = description || jsonb_build_object(
-        'name', table_name, 'format', capture.format, 'key', capture.key,
-        'columns', ARRAY(SELECT type || jsonb_build_object('id', id, 'name', name)
+        'name', table_name, 'format', capture.format, 'key', capture.key, 'as_of', as_of,
+        'columns', ARRAY(SELECT type || jsonb_strip_nulls(jsonb_build_object('id', id, 'name', name,
+                                                                             'former', former, 'absent', absent))
                          FROM jsonb_populate_recordset(NULL::outbox._described_columns, present)))
   WHERE (followed, topic) = (original.followed, original.topic);
   UPDATE outbox._originals
   SET description = description || jsonb_build_object('outdated_in', revision + 1)
-  WHERE (followed, topic) = (original.followed, original.topic)
-    AND capture.key = '{}'
-    AND CASE WHEN original.numbered_in IS NULL THEN original.revision > 0
-             ELSE outbox._outdates_records(original, present) END;
-  PERFORM outbox._begin_records_anew(original)
-  WHERE capture.key <> '{}'
-    AND (has_other_records
-         OR CASE WHEN original.numbered_in IS NULL THEN NOT original.is_filled
-                 ELSE outbox._outdates_records(original, present) END);
+  WHERE (followed, topic) = (original.followed, original.topic) AND is_outdated AND capture.key = '{}';
+  PERFORM outbox._begin_records_anew(original) WHERE is_outdated AND capture.key <> '{}';
 END
 $$;
 COMMENT ON FUNCTION outbox._describe_shape IS 'brings the stored description of a table up to date';

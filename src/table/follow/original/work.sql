@@ -95,13 +95,15 @@ DECLARE
   is_sending constant boolean := outbox._remedy_for(state) IS NOT NULL;
 BEGIN
   RETURN jsonb_build_object(
+    'version', outbox._version_to_publish(state.source, state.topic),
     'sending', is_sending,
+    'rewriting', is_sending AND state.is_filled,
     'filled', state.has_key AND state.is_filled AND (NOT is_sending OR state.description @> '{"filled": true}'),
     'complete', state.has_key AND state.is_filled AND state.causes = '{}' AND NOT state.differs_by_choice,
     'kept', state.has_key AND state.may_have_kept_keys);
 END
 $$;
-COMMENT ON FUNCTION outbox._flags_to_publish IS 'the fields of a description that a copy''s gate reads';
+COMMENT ON FUNCTION outbox._flags_to_publish IS 'the fields of a description that tell the state of its topic';
 
 -- A remedy stands between two descriptions. The first says that rows are being sent. The second is published by the
 -- task `complete`, which begins only when Kafka has all of them.
@@ -250,6 +252,8 @@ BEGIN
   ELSIF (state.followed, state.topic, outbox._work_for_original(state))
         IS DISTINCT FROM (task.followed, task.topic, task.work) THEN
     NULL;
+  ELSIF task.is_urgent AND NOT outbox._is_urgent(state) THEN
+    NULL;  -- A heavy migration has followed the light one.
   ELSIF task.work = 'recapture' THEN
     PERFORM outbox._require_published_key(state) WHERE 'key_lost' = ANY (state.kinds);
     PERFORM outbox._run_as(schema.role_oid, state.fix);

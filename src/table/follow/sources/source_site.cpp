@@ -5,34 +5,13 @@
 #include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
 #include "base/process/transaction.hpp"
-#include "table/capture/backfill/steps.hpp"
 #include "table/compare/source/repair.hpp"
 #include "write/enqueue/message.hpp"
 #include "write/schema/convert.hpp"
 
 namespace outbox::follow {
 
-namespace {
-
 using compare::text_in;
-
-// True if the backfill is complete. An answer without a row says that the source waits for its backlog.
-bool backfill_for_a_while(compare::SourceTable& table, bool has_begun) {
-  const auto end = Site::Clock::now() + slice_of_backfill;
-  std::string arguments = has_begun ? "false" : "null";
-  for (;;) {
-    const relay::Answer answer = table.ask("backfill", arguments);
-    if (text_in(answer, 0, 0) == "true") return true;
-    if (const auto next = compare::field_of(answer, 0, 1))
-      arguments = *next;
-    else
-      pg::call([] { capture::pause_steps(500); });
-    if (Site::Clock::now() > end) return false;
-    pg::call([] { process::Errand::current->next_step(); });
-  }
-}
-
-}  // namespace
 
 SourceSite::SourceSite(shared::Worker* slot, const std::string& source) : Site(slot) {
   const process::Transaction transaction(true);
@@ -59,34 +38,46 @@ Site::Signatures SourceSite::look() {
   return {text_in(answer, 0, 0), text_in(answer, 1, 0)};
 }
 
-void SourceSite::plan_tasks() {
+// A source plans its urgent tasks when it is watched.
+void SourceSite::plan_tasks(Tasks which) {
+  if (which == Tasks::urgent) return;
   const process::Transaction transaction(false);
   ask("plan");
   transaction.commit();
   has_planned_ = true;
 }
 
-bool SourceSite::run_next_task() {
+bool SourceSite::run_next_task(Tasks which) {
   const process::Transaction transaction(true);
   const relay::Answer next = ask("next");
-  const Task task{text_in(next, 0, 0), text_in(next, 1, 0), text_in(next, 2, 0), text_in(next, 3, 0),
-                  text_in(next, 4, 0) == "true"};
+  const Task task{
+      text_in(next, 0, 0),           text_in(next, 1, 0),
+      text_in(next, 2, 0),           text_in(next, 3, 0),
+      text_in(next, 4, 0) == "true", static_cast<int>(std::strtol(text_in(next, 6, 0).c_str(), nullptr, 10))};
   const Oid owner = GetUserId();
   const std::string check = pg::call([&] {
     return psprintf("SELECT outbox._check_source_task(%s, %s)", quote_literal_cstr(session_->source()),
                     quote_literal_cstr(schema::in_database_encoding(task.topic.c_str())));
   });
   transaction.commit();
-  if (task.id.empty()) return false;
+  if (task.id.empty() || (which == Tasks::urgent && text_in(next, 5, 0) != "true")) return false;
 
   show(relay::printable(task.work + ' ' + task.table) + " at source " + session_->source());
-  const auto work = [&] {
-    bool is_done = false;
-    pg::enter([&] { is_done = work_on(task); });
-    return is_done;
-  };
-  run_task(owner, InvalidOid, check, work, [&](const Outcome& outcome) { store_outcome(task, outcome); });
+  run_task(
+      owner, InvalidOid, check, [&] { return work_on(task); },
+      [&](const Outcome& outcome) { store_outcome(task, outcome); });
   return true;
+}
+
+// An answer without a row says that the source waits for its backlog.
+bool SourceSite::backfill(compare::SourceTable& table, bool has_begun) const {
+  std::string arguments = has_begun ? "false" : "null";
+  return backfill_for_a_while([&] {
+    const relay::Answer answer = table.ask("backfill", arguments);
+    if (PQntuples(answer.get()) == 0) return Chunk::waits;
+    arguments = text_in(answer, 0, 1);
+    return text_in(answer, 0, 0) == "true" ? Chunk::last : Chunk::sent;
+  });
 }
 
 // False if the task has more to do.
@@ -100,8 +91,9 @@ bool SourceSite::work_on(const Task& task) {
     return true;
   }
   compare::SourceTable table(*session_, task.table);
-  if (task.work == "backfill") return backfill_for_a_while(table, task.has_begun);
+  if (task.work == "backfill") return backfill(table, task.has_begun);
 
+  give_way_to_migrations(task.attempts);
   const auto may_send = [&](int64 wrong, int64 extra) {
     return text_in(ask("judge", {{task.id}, {std::to_string(wrong)}, {std::to_string(extra)}}), 0, 0) == "true";
   };
@@ -110,7 +102,6 @@ bool SourceSite::work_on(const Task& task) {
   return true;
 }
 
-// The relay's next look at the source tells it of the schemas, and that ends the task.
 void SourceSite::register_schemas(const Task& task, const relay::Answer& schemas) {
   for (int row = 0; const char* part : {"value", "key"}) {
     const std::string text = text_in(schemas, row++, 0);

@@ -6,7 +6,7 @@
 #include <memory>
 #include <vector>
 
-#include "table/compare/source/session.hpp"
+#include "table/compare/source/table.hpp"
 #include "table/follow/site.hpp"
 #include "table/follow/task.hpp"
 
@@ -29,13 +29,15 @@ class SourceSite final : public Site {
     std::string topic;
     std::string table;  // in UTF-8
     bool has_begun;
+    int attempts;
   };
 
   Signatures look() override;
-  void plan_tasks() override;
-  bool run_next_task() override;
+  void plan_tasks(Tasks which) override;
+  bool run_next_task(Tasks which) override;
 
   relay::Answer ask(const char* request, std::vector<relay::Parameter> arguments = {});
+  bool backfill(compare::SourceTable& table, bool has_begun) const;
   bool work_on(const Task& task);
   void register_schemas(const Task& task, const relay::Answer& schemas);
   void store_outcome(const Task& task, const Outcome& outcome);

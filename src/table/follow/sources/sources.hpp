@@ -14,6 +14,10 @@ class Sources {
 
   // Gives each visit a turn, and returns whether a task has run. The failure of a source is stored, and is not raised.
   bool turn();
+  void watch_soon() {
+    for (auto& [name, source] : sources_)
+      if (source.visit) source.visit->watch_soon();
+  }
   void leave() { sources_.clear(); }
 
  private:

@@ -12,6 +12,12 @@ BEGIN
   IF report IS NOT NULL THEN
     INSERT INTO outbox._followed_source SELECT source_name, its_topics WHERE its_topics <> '{}' ON CONFLICT DO NOTHING;
     UPDATE outbox._followed_source SET topics = its_topics WHERE source = source_name AND topics <> its_topics;
+    PERFORM outbox._wake_follower(of_columns)
+    FROM outbox._followed_source,
+         string_to_array(signature, ' ') AS was,
+         string_to_array(report ->> 'signature', ' ') AS now,
+         coalesce(now[1] NOT IN ('', was[1]), false) AS of_columns
+    WHERE source = source_name AND cardinality(now) = 3 AND (of_columns OR now[2] <> was[2]);
     UPDATE outbox._followed_source
     SET origin = report ->> 'origin', signature = report ->> 'signature', alerts = report -> 'alerts'
     WHERE source = source_name;
@@ -97,6 +103,8 @@ BEGIN
       DETAIL = 'The format avro would change the schema of its records.',
       HINT = 'Capture the table to another topic, or call outbox.reset_schema() on the relay.';
   END IF;
+  -- The source releases messages for this schema, so no crash must take it back.
+  PERFORM set_config('synchronous_commit', 'local', true);
   PERFORM outbox._ask_registry(its_topic, its_part, coalesce(present.subject, its_topic || '-' || its_part), derived,
                                NULL, NULL, 'AVRO', is_migration => false);
 EXCEPTION WHEN check_violation THEN

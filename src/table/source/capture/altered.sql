@@ -54,6 +54,7 @@ BEGIN
   made.compares := stored.columns IS NOT NULL OR stored.exclude <> '{}';
   made.has_unseen_columns := outbox._unseen_columns(source, stored) <> '{}';
   made.newest_secret := outbox._newest_secret(source, stored);
+  made.new_shape := outbox._new_shape(source);
   -- After a restore without privileges anybody could attach the function to a table whose casts are their own.
   IF source::text <> stored.name THEN
     made.required_owner := (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = source);
@@ -164,6 +165,9 @@ BEGIN
     PERFORM outbox._note_difference(queries.topic, queries.source::text, 'row_unreadable');
     RETURN false;
   END;
+  IF queries.new_shape IS NOT NULL THEN
+    PERFORM outbox._note_shape(queries.source, queries.new_shape);
+  END IF;
   RETURN outbox._send_change(
     queries.source, queries.topic, queries.format, queries.has_key, queries.compares, false, before, after,
     CASE WHEN before IS NOT NULL AND before[1] IS DISTINCT FROM after[1]
@@ -204,6 +208,7 @@ BEGIN
     PERFORM outbox._look_at(captured);
     UPDATE outbox._own_captured SET seen = seen || '{"is_truncated": true}' WHERE source = captured;
   END IF;
+  PERFORM outbox._note_present_shape(captured);
   EXECUTE format('SELECT count(outbox._send_change($1, $2, $3, $4, false, false, %s, NULL, NULL, NULL)) FROM %s t',
                  outbox._for_row((outbox._expressions(captured, definition)).old_state, 't'), outbox._rows_of(captured))
   USING captured, topic, definition ->> 'format', definition -> 'key' <> '[]';

@@ -82,6 +82,7 @@ BEGIN
       MESSAGE = format('the key or the condition of captured table %s does not fit it any more', source),
       DETAIL = 'A column, the unique index or a NOT NULL constraint was dropped.', HINT = 'See the problem in outbox.captures.';
   END IF;
+  PERFORM outbox._note_present_shape(source);
   SELECT m.sent, true INTO sent, is_finished;
   FOR next IN EXECUTE query LOOP
     is_finished := false;

@@ -7,7 +7,8 @@ SELECT trigger.tgrelid AS source,
        trigger.oid AS trigger,
        function.oid AS function,
        function.prosrc,
-       function.proowner AS runs_as
+       function.proowner AS runs_as,
+       strpos(function.prosrc, 'outbox._note_shape(') > 0 AS notes_shapes
 FROM pg_trigger AS trigger
 JOIN pg_proc AS function ON function.oid = trigger.tgfoid,
      (SELECT 29 AS after_each_change_of_a_row) AS kind
@@ -53,6 +54,8 @@ SELECT found.source,
          ((followed.now).names, (followed.now).renamed, named.name)
              IS DISTINCT FROM (stored.names, stored.renamed, stored.name)
            AND NOT outbox._fits(found.source, found.definition)
+         OR EXISTS (SELECT FROM outbox._capture_triggers WHERE trigger = found.trigger AND NOT notes_shapes OFFSET 0)
+            AND named.schema IN (SELECT schema FROM outbox._captured_schema WHERE left_out IS NOT NULL)
          OR (SELECT proowner FROM pg_proc WHERE oid = found.function)
              <> (SELECT relowner FROM pg_class WHERE oid = found.source)) AS is_outdated,
        found.function,

@@ -9,15 +9,17 @@ SELECT source, name, topic, has_key, allows_deletes, cause, description, remedy,
 FROM outbox._differences
 UNION ALL
 SELECT capture.source, capture.name, capture.topic, capture.has_key, capture.allows_deletes,
-       listed.cause, format(listed.description, change.subject), listed.remedy, NULL, NULL, NULL
+       listed.cause, format(listed.description, VARIADIC change.subjects), listed.remedy, NULL, NULL, NULL
 FROM outbox._capture_states AS capture,
-     outbox._changes(capture.seen, CASE WHEN capture.is_comparable THEN outbox._shape_of(capture.source) END,
-                     hook => NULL) AS change
+     outbox._changes_between(capture.seen, CASE WHEN capture.is_comparable THEN outbox._shape_of(capture.source) END,
+                             hook => NULL) AS change
 JOIN outbox._change_cause_list AS listed USING (cause)
-WHERE change.cause <> 'column_absent'
-   OR EXISTS (SELECT FROM outbox._defaulted_columns AS defaulted
-              WHERE defaulted.source = capture.source AND defaulted.name = change.subject
-              OFFSET 0);
+WHERE (change.cause <> 'column_absent'
+       OR EXISTS (SELECT FROM outbox._defaulted_columns AS defaulted
+                  WHERE defaulted.source = capture.source AND defaulted.name = change.subjects[1]
+                  OFFSET 0))
+  AND (change.cause NOT IN (SELECT cause FROM outbox._light_causes)
+       OR NOT EXISTS (SELECT FROM outbox._unrewritten_tables WHERE source = capture.source OFFSET 0));
 
 -- Returns the row of outbox._captured for the table as it is now. The numbering only grows while the trigger
 -- function has the old name of a column.

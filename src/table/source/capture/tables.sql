@@ -111,10 +111,11 @@ IF installed < '{0,6}' THEN
   CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
   COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
   INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
-  ALTER TYPE outbox._queries ADD ATTRIBUTE newest_secret integer;
+  ALTER TYPE outbox._queries ADD ATTRIBUTE newest_secret integer, ADD ATTRIBUTE new_shape text;
 
   -- src/table/capture/define/captures.sql explains these.
   ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
+  ALTER TABLE outbox._captured_schema ADD rewrite_topics boolean NOT NULL DEFAULT true;
   COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 
   CREATE TABLE outbox._withheld_table (

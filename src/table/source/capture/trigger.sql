@@ -40,9 +40,13 @@ DECLARE
   present_after bytea[];
   fits boolean;
   is_changed_again boolean;
+  new_shape text;
 BEGIN
   BEGIN
     fits := TG_LEVEL = 'ROW' AND %1$s = outbox._named(%2$L) AND outbox._fits(outbox._named(%2$L), %3$s);
+    IF fits THEN
+      new_shape := outbox._new_shape(%2$L::regclass);
+    END IF;
     IF fits AND TG_OP <> 'INSERT' THEN
       before := CASE WHEN %2$L::regclass IS NOT NULL THEN %4$s END;
     END IF;
@@ -61,6 +65,9 @@ BEGIN
     fits := false;
   END;
   IF fits THEN
+    IF new_shape IS NOT NULL THEN
+      PERFORM outbox._note_shape(%1$s, new_shape);
+    END IF;
     fits := outbox._send_change(%1$s, %8$L, %9$L, %10$L, %11$L, false, before, after, present_before, present_after);
   ELSIF (CASE WHEN has_schema_privilege('outbox', 'USAGE')
               THEN has_table_privilege('outbox.messages'::text, 'INSERT') END) THEN

@@ -19,6 +19,7 @@ END IF;
 IF installed = '{0,5}' THEN
   PERFORM outbox._convert_kept_keys();
   DROP VIEW outbox._originals_of_0_5, outbox._copies_of_0_5;
+  DROP FUNCTION outbox._changes, outbox._change_of_rows, outbox._is_filled;
 END IF;
 
 IF installed < '{0,6}' THEN

@@ -1,6 +1,6 @@
 -- The tasks that only a source has. The extension's hook does the same during a migration.
---   register  The relay gives the topic the Avro schemas of the present columns.
---   refresh   The table gets a trigger function for its present names, which is faster.
+--   register  The relay gives the topic the Avro schemas of the present columns (register.sql).
+--   refresh   The table gets a trigger function for its present names, which is faster, and which notes its shapes.
 
 -- A capture without its key has no schemas, and a person has to rewrite a condition.
 CREATE OR REPLACE VIEW outbox._chores AS
@@ -14,16 +14,6 @@ SELECT source,
             WHEN is_outdated AND to_jsonb((now).condition_columns) = definition -> 'condition_columns' THEN 'refresh'
        END AS chore
 FROM outbox._captures AS capture;
-
--- Changes since the migration were encoded with the former schema, or have become dead letters.
-CREATE OR REPLACE FUNCTION outbox._schemas_to_register(captured oid) RETURNS text[]
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._note_difference(topic, name, 'schema_registered_late')
-  FROM outbox._captures
-  JOIN outbox._relay_schema USING (topic)
-  WHERE source = captured AND key <> '{}' AND hashes <> '{}';
-  SELECT ARRAY[outbox.avro_schema(captured, 'value'), outbox.avro_schema(captured, 'key')];
-$$;
 
 CREATE OR REPLACE VIEW outbox._lacking_schemas AS
 SELECT captured.source::oid, (definition ->> 'topic') COLLATE "C" AS topic

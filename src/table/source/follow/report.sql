@@ -2,7 +2,7 @@
 -- there is news, so an idle source costs no further connection and next to no traffic.
 
 -- The signature changes whenever the follower may have something to do, and once a day in any case. A claim that is not
--- read back is sent again after a minute.
+-- read back is sent again after a minute. Its first two words tell of altered columns, and of any other migration.
 CREATE OR REPLACE FUNCTION outbox._follow_report() RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = on
 AS $$
@@ -13,7 +13,8 @@ BEGIN
   RETURN jsonb_build_object(
     'topics', ARRAY(SELECT topic FROM outbox._followed_schema ORDER BY topic),
     'origin', outbox.origin(),
-    'signature', md5(concat(
+    'signature', concat((SELECT sum(hashtext(version)) FROM outbox._altered_originals), ' ',
+                        outbox._catalog_signature(with_triggers => false), ' ') || md5(concat(
       outbox._catalog_signature(with_triggers => true), outbox._news_signature(), current_date,
       (SELECT sum(attempts + 1) FROM outbox._follow_task WHERE not_before <= now()),
       (SELECT count(*) FROM outbox._followed_schema WHERE claimed_at < now() - interval '1 min'))),
@@ -47,8 +48,11 @@ DECLARE
   report constant jsonb := outbox._follow_report();
   before constant bigint := coalesce((SELECT pulse FROM outbox._pulse), 0);
   present_id constant bigint := (SELECT last_value FROM outbox._message_id);
+  relay_version constant text := concat(current_setting('outbox_source.relay_version', true));
   members jsonb := '{}';
 BEGIN
+  DELETE FROM outbox._relay_version WHERE version <> relay_version;
+  INSERT INTO outbox._relay_version VALUES (true, relay_version) ON CONFLICT DO NOTHING;
   DELETE FROM outbox._unregistered_topic WHERE topic NOT IN (SELECT topic FROM outbox._lacking_schemas);
   PERFORM outbox._withhold_unregistered();
   IF report <> '{}' THEN
@@ -81,6 +85,6 @@ BEGIN
   END IF;
   PERFORM set_config('outbox_source.withheld', array_to_string(withheld, ' '), false),
           set_config('outbox_source.released', array_to_string(released, ' '), false);
-  RETURN released IS NOT NULL;
+  RETURN outbox._releases_shapes() OR released IS NOT NULL;
 END
 $$;

@@ -3,7 +3,8 @@
 --   request  arguments                  answer
 --   watch    the relay's news, if any   a signature of migrations, and one of all that may bring a task
 --   plan
---   next                                the id, work, topic and table of a task that is due, and whether it has begun
+--   next                                the id, work, topic and table of a task that is due, whether it has begun,
+--                                       whether it is urgent, and how often it has failed
 --   begin    task                       nothing if it is done; else whether it deletes, or the schemas to register
 --   judge    task, wrong, extra         whether a comparison may send what it has found
 --   end      task, whether it is done
@@ -64,7 +65,11 @@ $$;
 
 CREATE OR REPLACE FUNCTION outbox._plan_followed(following outbox._followed)
 RETURNS TABLE (topic text, relation oid, name text, work text)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT * FROM outbox._plan_original(following)';
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT * FROM outbox._plan_original(following)
+  UNION ALL
+  SELECT topic, relation, name, work FROM outbox._local_urgent_tasks WHERE followed = following.topic
+$$;
 
 CREATE OR REPLACE FUNCTION outbox._version_of(captured oid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
@@ -88,6 +93,18 @@ BEGIN
 END
 $$;
 
+-- The owner of this script cannot lock a table. But asking for its size waits for a migration that is under way.
+CREATE OR REPLACE FUNCTION outbox._require_unaltered(captured oid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM pg_relation_size(captured);
+  IF outbox._version_of(captured) <> current_setting('outbox_source.table_version') THEN
+    RAISE lock_not_available USING MESSAGE = 'it has given way to a migration';
+  END IF;
+END
+$$;
+
 CREATE OR REPLACE FUNCTION outbox._begin_for_relay(task outbox._follow_task) RETURNS text[]
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -95,12 +112,23 @@ DECLARE
   begun record;
 BEGIN
   PERFORM outbox._check_task(task.id), set_config('outbox_source.task', task.id::text, false),
-          set_config('outbox_source.table_version', outbox._version_of(task.relation), false);
+          set_config('outbox_source.table_version', outbox._version_of(task.relation), false),
+          set_config('outbox_source.shape', '', false);
+  IF task.work = 'register' AND task.relation = 0 THEN
+    RETURN outbox._schemas_to_register(task);
+  END IF;
   PERFORM outbox._look_at(task.relation);
+  PERFORM outbox._note_interim_names(original) FROM outbox._originals AS original
+  WHERE relation = task.relation AND task.work = 'describe';
   begun := outbox._begin_task(task.id);
+  IF task.work IN ('describe', 'register') THEN
+    PERFORM outbox._note_present_shape(task.relation);
+    PERFORM outbox._mark_described(task.relation);
+    PERFORM outbox._require_unaltered(task.relation);
+  END IF;
   UPDATE outbox._follow_task SET has_begun = true WHERE id = task.id AND work IN ('repair', 'compare');
   RETURN CASE WHEN begun.goes_on IS NOT TRUE THEN NULL
-              WHEN task.work = 'register' THEN outbox._schemas_to_register(task.relation)
+              WHEN task.work = 'register' THEN outbox._schemas_to_register(task)
               ELSE ARRAY[begun.deletes::text] END;
 END
 $$;
@@ -121,14 +149,19 @@ BEGIN
     PERFORM outbox._take_news(nullif(arguments[1], '')::jsonb), outbox._settle_claims();
     answer := ARRAY[outbox._catalog_signature(with_triggers => false),
                     md5(concat(outbox._catalog_signature(with_triggers => true), outbox._news_signature()))];
+    IF answer[2] IS DISTINCT FROM current_setting('outbox_source.watched', true) THEN
+      PERFORM set_config('outbox_source.watched', answer[2], false), outbox._plan_urgent_tasks();
+    END IF;
   WHEN 'plan' THEN
-    PERFORM outbox._plan_tasks();
+    PERFORM outbox._tidy_shapes(), outbox._plan_tasks();
   WHEN 'next' THEN
     PERFORM outbox._fail_task(id, '57014', 'it has lost its connection.')
     FROM outbox._follow_task
     WHERE has_begun AND work <> 'backfill';
-    SELECT ARRAY[id::text, work, topic, name, has_begun::text] INTO answer
-    FROM outbox._next_task(may_publish => NOT (SELECT is_paused FROM outbox._following));
+    SELECT ARRAY[id::text, work, topic, name, has_begun::text, is_urgent::text,
+                 (SELECT attempts::text FROM outbox._follow_task WHERE id = next.id)]
+    INTO answer
+    FROM outbox._next_task(may_publish => NOT (SELECT is_paused FROM outbox._following)) AS next;
   WHEN 'begin' THEN
     answer := outbox._begin_for_relay(task);
     SELECT outbox._agent_to_call(namespace, role) INTO agent
@@ -139,8 +172,11 @@ BEGIN
                                              arguments[3]::bigint, newest_id => NULL)::text];
   WHEN 'end' THEN
     DELETE FROM outbox._order;
+    PERFORM outbox._end_registration(task, is_refused => false) WHERE task.work = 'register';
     PERFORM outbox._end_task(task.id, arguments[2]::boolean);
   WHEN 'fail' THEN
+    PERFORM outbox._end_registration(task, is_refused => true)
+    WHERE task.work = 'register' AND arguments[2] IN ('22023', '42710');  -- See outbox._register_for_source().
     PERFORM outbox._fail_task(task.id, arguments[2], arguments[3]);
   END CASE;
 END

@@ -17,6 +17,11 @@ SELECT source::oid, (SELECT min(trigger) FROM outbox._capture_triggers WHERE sou
 FROM outbox._captured AS captured
 WHERE backfill_finished_at IS NOT NULL;
 
+CREATE OR REPLACE VIEW outbox._backfilled_rows AS SELECT source::oid, backfill_rows AS rows FROM outbox._captured;
+
+CREATE OR REPLACE VIEW outbox._old_relay AS
+SELECT version FROM outbox._relay_version WHERE version ~ '^(0[.]5([.]|$)|$)';
+
 CREATE OR REPLACE FUNCTION outbox._forget_backfill(captured oid) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._own_captured
@@ -41,6 +46,8 @@ BEGIN
   RETURN (SELECT concat(sum(hashtext(state)), (TABLE outbox._history))
           FROM (SELECT concat(source::oid, backfill_finished_at - 'epoch', retention) FROM outbox._captured
                 UNION ALL SELECT concat(topic, hashes) FROM outbox._relay_schema
+                UNION ALL SELECT xmin::text FROM outbox._sent_shape
+                UNION ALL TABLE outbox._old_relay
                 UNION ALL SELECT xmin::text FROM outbox._read_descriptions) AS changed (state));
 END
 $$;
@@ -135,6 +142,7 @@ $$;
 CREATE OR REPLACE FUNCTION outbox._close_descriptions(its_topic text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   DELETE FROM outbox._readings WHERE followed = its_topic;
+  DELETE FROM outbox._sent_shape WHERE followed = its_topic;
   DELETE FROM outbox._origin_claim WHERE followed = its_topic;
   DELETE FROM outbox._read_descriptions WHERE followed = its_topic;
 $$;

@@ -47,6 +47,7 @@ END IF;
 
 IF installed = '{0,5}' THEN
   ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint;
+  ALTER TABLE outbox._follow_task ADD is_urgent boolean NOT NULL DEFAULT false;
 
   -- Public views depend on the first two, which therefore go only when the new ones have taken their place.
   ALTER VIEW outbox._originals RENAME TO _originals_of_0_5;
@@ -54,6 +55,30 @@ IF installed = '{0,5}' THEN
   DROP FUNCTION
     outbox._plan_followed, outbox._identify_columns, outbox._outdates_records, outbox._begin_records_anew,
     outbox._end_doubt, outbox._remedy_for, outbox._state_to_publish, outbox._work_for_original,
-    outbox._describe_original, outbox._state_of_original, outbox._owns_subject;
+    outbox._describe_original, outbox._state_of_original, outbox._owns_subject, outbox._next_task,
+    outbox._schemas_to_register;
   DROP VIEW outbox._original_states, outbox._summed_findings;
+END IF;
+
+IF installed < '{0,6}' THEN
+  -- Writers must not wait for each other, so nothing is unique.
+  CREATE TABLE outbox._sent_shape (
+    followed      text    COLLATE "C" NOT NULL,
+    topic         text    COLLATE "C" NOT NULL,
+    source        oid     NOT NULL,
+    after_id      bigint  NOT NULL,  -- the ids of its messages are higher
+    digest        text    NOT NULL,
+    names         text[]  NOT NULL,  -- of the published columns, by their numbers
+    schemas       text[],            -- those of Avro, for the value and for the key
+    is_held       boolean NOT NULL,
+    is_described  boolean NOT NULL DEFAULT false,
+    registered_at timestamptz
+  );
+  ALTER TABLE outbox._sent_shape REPLICA IDENTITY FULL;
+  CREATE INDEX _sent_shape_source ON outbox._sent_shape (source, after_id);
+  CREATE INDEX _sent_shape_new ON outbox._sent_shape (after_id) WHERE is_held OR NOT is_described;
+  COMMENT ON TABLE outbox._sent_shape IS 'the columns with which followed tables have sent changes';
+
+  CREATE TABLE outbox._relay_version (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row), version text NOT NULL);
+  COMMENT ON TABLE outbox._relay_version IS 'the version of the relay that has looked last; empty before 0.5';
 END IF;

@@ -1,7 +1,8 @@
 -- Answers the requests of a relay that compares or repairs a table. An agent (consent.sql) calls this as the owner.
 --
 --   request   arguments             rows of the answer: key, value, more
---   describe                        name, topic, format; origin, rows_since; each column as JSON, 't' for a default
+--   describe                        name, topic, format; origin, rows_since, a description to read older records by;
+--                                   each column as JSON, 't' for a default
 --   rows      a place, or null      key, payload and JSON nulls of some rows; last the next place, in `more`, if any
 --   forms     keys of the topic     each in its present form, or NULL
 --   send      keys                  how many are done, and how many were sent
@@ -56,10 +57,11 @@ $$;
 
 -- Withheld messages do not count, since no wait would make them fewer.
 CREATE OR REPLACE VIEW outbox._leaving_backlog AS
-SELECT count(*) > 100000 AS is_large
+SELECT count(*) > 20000 AS is_large
 FROM outbox._outgoing
 WHERE dead_reason IS NULL
-  AND topic NOT IN (SELECT topic FROM outbox._withheld_topic UNION ALL TABLE outbox._unregistered_topic);
+  AND topic NOT IN (SELECT topic FROM outbox._withheld_topic UNION ALL TABLE outbox._unregistered_topic
+                    UNION ALL SELECT topic FROM outbox._sent_shape WHERE is_held);
 
 CREATE OR REPLACE FUNCTION outbox._serve_rows(capture outbox._captures, request text, arguments jsonb)
 RETURNS TABLE (key bytea, value bytea, more bytea)
@@ -83,6 +85,7 @@ BEGIN
     SELECT is_finished::text::bytea, waits::text::bytea, NULL::bytea
     FROM outbox._send_chunk(capture.source, waits => arguments = 'true');
   ELSE
+    PERFORM outbox._note_present_shape(capture.source);
     RETURN QUERY
     SELECT done::text::bytea, sent::text::bytea, NULL::bytea
     FROM outbox._send_keys(capture, arguments, deletes => request = 'delete');
@@ -128,7 +131,8 @@ BEGIN
   WHEN 'describe' THEN
     PERFORM outbox._require_readable(capture);
     RETURN NEXT ARRAY[capture.name, capture.topic, capture.format];
-    RETURN NEXT ARRAY[outbox.origin(), (SELECT time_ms::text FROM outbox._rows_since WHERE source = capture.source)];
+    RETURN NEXT ARRAY[outbox.origin(), (SELECT time_ms::text FROM outbox._rows_since WHERE source = capture.source),
+                      (SELECT description::text FROM outbox._unrewritten_tables WHERE source = capture.source)];
     RETURN QUERY
     SELECT ARRAY[to_json(published)::text,
                  (SELECT 't' FROM outbox._defaulted_columns

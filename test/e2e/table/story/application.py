@@ -181,8 +181,6 @@ def can_drop(model, table):
 
 
 def removal(story, table):
-    if story.pair.is_source and story.format == "avro":
-        story.wait()  # The manual says that a drop right after a migration leaves dead letters there.
     story.model.let_go(table, "own column")
     table.exists = table.is_archive = False
     return f"DROP TABLE {table.name}"

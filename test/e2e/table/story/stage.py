@@ -154,6 +154,9 @@ class Stage:
             FROM outbox._subscription AS its LEFT JOIN outbox._position ON subscription = name
             WHERE NOT stopped AND NOT paused
               AND name NOT IN (SELECT name FROM outbox.subscriptions WHERE code = 'error' AND reason !~ '^it waits')
+              AND (code = 'awaits_description' AND name IN (
+                     SELECT mirror.name FROM outbox._mirror AS mirror JOIN outbox._follow_task ON relation = target
+                     WHERE work = 'alter' AND failure <> 'locked')) IS NOT TRUE
             GROUP BY name, topic""")
         ends = self.end_offsets().items()
         return all(read.get(str(number), 0) >= end for topic, read in reading for (its, number), end in ends if its == topic)

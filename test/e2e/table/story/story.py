@@ -22,6 +22,7 @@ class Story:
         # Which problems arise can depend on a race, so decisions must not use up the numbers of the steps.
         self.chance, self.decisions = random.Random(f"steps {seed}"), random.Random(f"decisions {seed}")
         self.format = self.chance.choice(["row", "debezium", "avro"])
+        self.rewrites_topics = seed % 2 == 0
         steps = steps_of(application, person, troubles)
         if self.chance.random() < 1 / 8:
             self.steps = [step for step in steps if step.is_ordinary]
@@ -42,6 +43,8 @@ class Story:
         if self.chance.random() < 0.5:
             table.secrets["hush"], table.was_limited = "secret", True
             arguments += ", exclude => '{t.hush}'"
+        if not self.rewrites_topics:
+            arguments += ", rewrite_topics => false"
         return application.creation(self.model, table), arguments
 
     def tell(self, stage, length):

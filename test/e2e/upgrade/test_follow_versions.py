@@ -1,0 +1,81 @@
+"""Originals, relays and copies of 0.5 and of today work together."""
+
+import contextlib
+
+import psycopg
+import pytest
+from harness import SEED, released, size
+from harness.followed import QUICK, Followed, T
+from harness.followed_at_source import FollowedAtSource
+from harness.registry import Registry
+from harness.source import WITHOUT_LIBRARY, released_script
+
+from table.story import application, troubles
+from table.story.stage import Stage
+from table.story.story import Story
+from upgrade.test_upgrade import wait_updated, with_present_library
+
+pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
+MIGRATIONS = [application.add_column, application.rename_column, application.drop_column, application.retype_column]
+MIGRATIONS += [application.set_default, application.rename_table, application.create_table, application.rename_key]
+MIGRATIONS += [troubles.crash_copy, troubles.pause_copy]
+NO_REWRITE = "SELECT outbox.capture_schema('public', rewrite_topics => false)"
+
+
+@pytest.fixture(scope="module")
+def server_of_0_5():
+    with released.installed("0.5") as pg_config:
+        yield pg_config
+
+
+@pytest.fixture
+def mix(server_of_0_5, make_cluster, kafka, unique):
+    def make(older, *arguments):
+        cluster = make_cluster(QUICK, pg_config=server_of_0_5 if older in ("original", "relay") else None)
+        copy_cluster = make_cluster(QUICK, pg_config=server_of_0_5 if older == "copy" else None)
+        if older in ("original", "copy"):
+            return Followed(cluster, kafka, unique, *arguments, copy_cluster=copy_cluster)
+        script = released_script("0.5") if older == "source" else None
+        return FollowedAtSource(make_cluster(WITHOUT_LIBRARY), cluster, kafka, unique, *arguments, copy_cluster=copy_cluster, script=script)
+
+    return make
+
+
+@pytest.mark.parametrize("older", ["original", "copy", "relay", "source"])
+@pytest.mark.parametrize("number", range(size(1, 3)))
+def test_a_story_of_migrations_with_0_5_on_one_side(mix, closing, older, number):
+    print(f"-- OUTBOX_SEED={SEED + number}")
+    story = Story(SEED + number)
+    story.steps, story.rewrites_topics = MIGRATIONS, True
+    options = {"schema.registry.url": closing(Registry()).url} if story.format == "avro" else None
+    story.tell(closing(contextlib.closing(Stage(mix(older, *story.opening(), options)))), length=12)
+
+
+def test_a_copy_of_0_5_refuses_the_description_of_a_topic_that_is_not_rewritten(mix):
+    pair = mix("copy", T, ", rewrite_topics => false")
+    pair.wait_equal("t")
+    pair.original.run("ALTER TABLE t ADD w int DEFAULT 7")
+    pair.copy.wait_alert("dead_records")
+    assert "w" not in pair.copy.columns("t")
+    pair.deploy(NO_REWRITE.replace("false", "true"), "t")
+
+
+def test_an_updated_copy_gets_the_values_that_it_has_ignored(mix):
+    pair = mix("copy", T)
+    pair.wait_equal("t")
+    pair.configure(follow_max_size="0")
+    pair.original.run("ALTER TABLE t ADD w int DEFAULT 7")
+    pair.copy.wait(lambda: "w" in pair.copy.columns("t"))
+    with_present_library(pair.copy.cluster)
+    wait_updated("0.5", pair.copy)
+    pair.deploy(NO_REWRITE, "t")
+
+
+def test_a_source_keeps_the_rewrite_with_a_relay_of_0_5(mix):
+    pair = mix("relay", T, ", rewrite_topics => false")
+    pair.wait_equal("t")
+    pair.deploy("ALTER TABLE t ADD w int DEFAULT 7", "t")
+    assert len(pair.records("t")) == 40
+    pair.original.run(NO_REWRITE.replace("false", "true"))
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs a relay"):
+        pair.original.run(NO_REWRITE)
