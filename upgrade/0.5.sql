@@ -120,3 +120,12 @@ SELECT outbox._note_unfilled(relation, name)
 FROM outbox._copies, outbox._columns_in(description)
 WHERE is_created AND description @> '{"complete": false}' AND description -> 'key' <> '[]'
   AND num_nonnulls(former, absent) > 0;
+
+-- It has refused the descriptions without which older records cannot be read.
+WITH refused AS (
+  DELETE FROM outbox._dead_record
+  WHERE subscription IN (SELECT followed FROM outbox._readings) AND settled_at IS NULL
+    AND CASE WHEN reason LIKE '%it has a version that this outbox does not know%'
+             THEN convert_from(payload, 'UTF8')::jsonb -> 'version' = '2' END
+  RETURNING *)
+SELECT outbox._read_description(topic, partition, "offset", key, payload, headers, "timestamp") FROM refused;

@@ -114,7 +114,8 @@ void Errand::give_way() {
 }
 
 void Errand::give_way_if_told() const {
-  if (told_ && (pg_atomic_read_u32(told_) & urgent_bits_) != 0) yield_to("a migration");
+  if (told_ && (pg_atomic_read_u32(told_) & urgent_bits_) != 0)
+    ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE), errmsg("it has given way to a migration")));
 }
 
 void Errand::note_lock_wait(bool was_in_vain) {

@@ -10,7 +10,8 @@ LATERAL (SELECT version FROM outbox._topic_tables JOIN outbox._capture_versions 
 WHERE original.described_version <> present.version;
 COMMENT ON VIEW outbox._altered_originals IS 'the tables that were altered since they were described';
 
--- A new name or a heavy change may be one step of a swap, which must be seen whole.
+-- A new name or a heavy change may be one step of a swap, which must be seen whole. The default of a column that looks
+-- like a secret is not published at once either, since the deploy may be about to exclude it.
 CREATE FUNCTION outbox._is_urgent(state outbox._original_states) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
@@ -21,7 +22,10 @@ BEGIN
     AND state.is_registered AND NOT state.is_broken AND state.has_other_records IS NOT TRUE
     AND description ->> 'name' = (SELECT relname FROM pg_class WHERE oid = state.source)
     AND NOT EXISTS (SELECT FROM outbox._left_out_table WHERE relation = state.source)
-    AND NOT outbox._outdates_records(original, outbox._identify_columns(original));
+    AND NOT outbox._outdates_records(original, outbox._identify_columns(original))
+    AND NOT EXISTS (SELECT FROM outbox._described_columns AS added
+                    WHERE source = state.source AND name <> ALL (used_column_names) AND name ~* outbox._suspect_names()
+                      AND length(outbox._absent_value(added)) > length('false'));
   RETURN FOUND;
 END
 $$;

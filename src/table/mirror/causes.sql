@@ -66,7 +66,7 @@ FROM (VALUES
    'the original has no key, and was created anew or has changed the type or the meaning of a column',
    'Its earlier rows are not sent again. Correct or delete them here. Then'),
   ('topic_not_rewritten', 36, 'decision', '{needs_key}',
-   'the original has added or renamed a column without sending its rows again, and outbox has not created this table',
+   'the original has changed its columns without sending its rows again, and outbox has not created this table',
    'Backfill the original. Or, if the table was filled before and has had the same migration,'),
   ('rounded', 40, 'repair', '{recurs, tended, early, loses_values}',
    'column %1$I has rounded values',

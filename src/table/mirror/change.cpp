@@ -231,9 +231,9 @@ void ChangeReader::read_absent(const Input& input, Change& change) {
   for (int column = 0; column < std::ssize(fields_); column++) {
     reading_ = &target_.columns[column];
     if (fields_[column].value || !reading_->is_described || reading_->is_key) continue;
-    change.given[column] = reading_->absent || (input.has_id && input.time_ms < target_.description.as_of_ms);
-    if (!reading_->absent) continue;
-    refuse_if_early();
+    if (reading_->absent) refuse_if_early();
+    change.given[column] = input.has_id && input.time_ms < target_.description.as_of_ms;
+    if (!reading_->absent || !change.given[column]) continue;
     fields_[column] = {reading_->absent};
     value_literal(column);
     change.values[column] = convert_literal(column);

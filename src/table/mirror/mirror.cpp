@@ -147,6 +147,11 @@ void Mirror::make_dead(const kafka::Record& record, const Input& input, const Er
     const auto read = [&] { remains = reader_.remains_of(input, convert); };
     if (target_.appends() || !attempts_.run([&] { attempts_.as_reader(read); })) break;
   }
+  // The mirror may have written the row during the repair, and a later try of this record would undo that.
+  if (is_repair_ && target_.is_described() && remains.key) {
+    const Written planned{nullptr, *remains.key};
+    if (places_of_unwritten(target_, {&planned, 1}).count == 0) return;
+  }
   store_dead(target_, record, kept, remains);
   target_.has_dead = !target_.appends();
   target_.has_conflicts |= target_.has_dead && is_conflict(kept);

@@ -1,5 +1,8 @@
 """A refill or a repair shows how far it is, and keeps neither readers, nor its mirror, nor other tables waiting."""
 
+import os
+import signal
+
 import pytest
 from harness.followed import T
 
@@ -65,8 +68,31 @@ def test_a_refill_shows_how_far_it_is_and_waits_while_kafka_is_behind(follow):
         pair.configure(follow_delay="300ms")
         pair.original.wait("SELECT work ~ '^backfill: the table is being refilled, 15 of about 20 rows are sent' FROM outbox.captures")
         pair.copy.wait("SELECT work ~ '^refill: the table is being refilled, [0-9]+ of about 20 rows have come' FROM outbox.mirrors")
-        pair.original.run(f"SELECT count(outbox.enqueue('{pair.prefix}missing', 'x')) FROM generate_series(1, 12000)")
-        pair.original.wait("SELECT work ~ 'it waits while Kafka is behind' FROM outbox.captures")
-    pair.kafka.create_topic(f"{pair.prefix}missing")
+        worker = pair.original.value("SELECT pid FROM outbox.workers WHERE worker = 1")
+        os.kill(worker, signal.SIGSTOP)
+        try:
+            pair.original.run("INSERT INTO t SELECT generate_series(100, 12000)")
+            locker.commit()
+            pair.original.wait("SELECT work ~ 'it waits while Kafka is behind' FROM outbox.captures")
+        finally:
+            os.kill(worker, signal.SIGCONT)
     pair.wait_equal("t")
     assert pair.copy.value("SELECT work FROM outbox.mirrors") is None
+
+
+@soak
+def test_a_repair_makes_no_dead_record_of_what_the_mirror_has_replaced(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.deploy("UPDATE t SET v = 'too long' WHERE id < 20; UPDATE t SET v = 'v' WHERE id = 20", "t")
+    pair.copy.run(f"{BRAKE}; DELETE FROM t; ALTER TABLE t ALTER v TYPE varchar(3)")
+    with pair.cluster.connect("copy", autocommit=True) as session, pair.cluster.connect("copy") as brake:
+        brake.execute("SELECT pg_advisory_xact_lock(1)")
+        session.pgconn.send_query(b"CALL outbox.repair_mirror('t')")
+        pair.copy.wait("SELECT is_called FROM tries")
+        pair.original.run("UPDATE t SET v = 'new' WHERE id < 20")
+        pair.copy.wait("SELECT count(*) = 19 FROM t")
+        brake.commit()
+        assert session.pgconn.get_result().error_message == b""
+        assert session.pgconn.get_result() is None
+    assert pair.copy.rows("SELECT reason FROM outbox.dead_records") == []

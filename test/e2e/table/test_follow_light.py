@@ -100,8 +100,9 @@ def test_light_migrations_send_no_row_again_and_start_no_comparison(follow_as, f
         pair.wait_equal("u", copy=copy)
         assert copy.rows("SELECT id FROM u WHERE d IS NULL") == [(9,)]
         assert not was_repaired(copy)
-        assert copy.rows("SELECT reason FROM outbox._dead_record") == copy.alerts() == []
+        assert copy.rows("SELECT reason FROM outbox._dead_record") == []
         assert copy.rows("SELECT missing, stale, extra FROM outbox.verify_mirror('u')") == [(0, 0, 0)]
+    assert pair.copy.alerts() == pair.original.alerts() == []
     assert (rows_sent(pair), was_repaired(pair.original), description(pair)["version"]) == (20, False, 2)
     comparison = "verify_source_table('original', 'public.u')" if pair.is_source else "verify_table('u')"
     assert pair.original.rows(f"SELECT missing, stale, extra FROM outbox.{comparison}") == [(0, 0, 0)]
@@ -142,7 +143,7 @@ def test_what_a_description_cannot_explain_is_sent_again(follow):
         "ALTER TABLE t RENAME w TO away; UPDATE t SET away = 'y' WHERE id = 3; ALTER TABLE t RENAME away TO w",
         "ALTER TABLE t ADD x int; UPDATE t SET x = 1 WHERE id = 4; ALTER TABLE t DROP x; ALTER TABLE t ADD x int DEFAULT 2",
         "ALTER TABLE t ADD lost int DEFAULT 3; CLUSTER t USING t_pkey",
-        "ALTER TABLE t ADD r float DEFAULT random()",
+        "ALTER TABLE t ADD drawn float DEFAULT random()",
         "ALTER TABLE t ALTER x TYPE bigint USING x * 2",
         "CREATE TYPE two AS (a int, b int); ALTER TABLE t ADD c two DEFAULT '(1, 2)'",
         "ALTER TABLE p ADD w int DEFAULT 1; INSERT INTO p2 VALUES (2); ALTER TABLE p ATTACH PARTITION p2 FOR VALUES IN (2)",
@@ -188,7 +189,8 @@ def test_a_record_waits_for_its_description_only_for_a_while(follow):
     pair.original.run("ALTER TABLE t ADD w int; INSERT INTO t VALUES (21, 'v', 1)")
     pair.copy.wait("SELECT code = 'awaits_description' FROM outbox.subscriptions WHERE name = 'public.t'")
     assert pair.copy.value("SELECT count(*) FROM t") == 20
-    pair.copy.wait("SELECT count(*) = 21 FROM t", 300)
+    pair.copy.run("UPDATE outbox._mirror SET awaits_since = awaits_since - interval '10 min'")
+    pair.copy.wait("SELECT count(*) = 21 FROM t")
     pair.copy.run(f"SELECT outbox.resume_subscription('{pair.topic}')")
     pair.wait_equal("t")
 
@@ -204,3 +206,23 @@ def test_an_avro_table_at_a_source_may_be_dropped_right_after_its_migrations(fol
     assert pair.relay.rows("SELECT reason FROM outbox._dead_letter") == []
     assert [pair.all_bytes().count(value) for value in ("first", "second", "third")] == [1, 1, 1]
     pair.original.wait("SELECT count(*) = 0 FROM outbox._sent_shape")
+
+
+@soak
+def test_a_description_neither_invents_nor_reveals_values(follow):
+    pair = follow(f"{T}; ALTER TABLE t ADD span interval(0)", NO_REWRITE)
+    pair.wait_equal("t")
+    pair.deploy("ALTER TABLE t ALTER span TYPE interval; UPDATE t SET span = '0.25 s'", "t")
+    pair.deploy("ALTER TABLE t ADD status text DEFAULT 'new'; UPDATE t SET status = 'paid'; ALTER TABLE t RENAME v TO w", "t")
+    late = pair.database("late", pair.mirror.replace("follow =>", "exclude => '{t.v}', follow =>"))
+    pair.wait_equal("t", copy=late, without=["w"])
+    assert "w" not in late.columns("t")
+
+    pair.copy.run("CREATE VIEW in_the_way AS SELECT status FROM t")
+    pair.original.run("ALTER TABLE t DROP status; UPDATE t SET w = 'later'")
+    pair.copy.wait("SELECT every(w = 'later') FROM t")
+    assert pair.copy.rows("SELECT DISTINCT status FROM t") == [("paid",)]
+
+    pair.configure(follow_delay="1h")
+    pair.original.run("ALTER TABLE t ADD api_key text DEFAULT 'unsaid'")
+    assert pair.original.rows("SELECT has_other_shape, outbox._is_urgent(its) FROM outbox._original_states its") == [(True, False)]

@@ -77,8 +77,8 @@ def test_a_released_topic_is_fetched_whole_and_in_order(source):
 @soak
 @at_a_source
 def test_what_a_look_misses_is_found_by_the_regular_comparison(follow):
-    plain, parted = ("disabled", "lent", "widened", "kept"), ("undone", "filled")
-    tables = [f"CREATE TABLE {name} (id int PRIMARY KEY, v int, w int); INSERT INTO {name} VALUES (1, 1), (2, 2)" for name in plain]
+    plain, parted = ("disabled", "lent"), ("undone", "filled")
+    tables = [f"CREATE TABLE {name} (id int PRIMARY KEY, v int); INSERT INTO {name} VALUES (1, 1), (2, 2)" for name in plain]
     tables += [f"CREATE TABLE {name} (id int PRIMARY KEY) PARTITION BY LIST (id)" for name in parted]
     pair = follow(";".join(tables))
     pair.wait_equal(*plain, *parted)
@@ -88,15 +88,13 @@ def test_what_a_look_misses_is_found_by_the_regular_comparison(follow):
     pair.original.run("""
         ALTER TABLE disabled DISABLE TRIGGER outbox_capture; UPDATE disabled SET v = 7;
         ALTER TABLE disabled ENABLE ALWAYS TRIGGER outbox_capture;
-        ALTER TABLE widened ALTER v TYPE bigint USING v * 7;
-        ALTER TABLE kept ALTER v TYPE int USING v * 7, ALTER w TYPE bigint;
         CREATE TABLE f1 (LIKE filled); INSERT INTO f1 VALUES (1); ALTER TABLE filled ATTACH PARTITION f1 FOR VALUES IN (1);
         CREATE TABLE u1 PARTITION OF undone FOR VALUES IN (1); INSERT INTO undone VALUES (1); DROP TABLE u1""")
     pair.pass_a_turn()
     assert [name for name in plain + parted if pair.original.content(name) == pair.copy.content(name)] == []
     pair.configure(verify_interval="3s")
     advice = pair.original.wait_problem("public.undone: it has keys without a row")
-    pair.original.wait(lambda: sum(code == "unexplained_difference" for code, _, _ in pair.original.alerts()) == 5)
+    pair.original.wait(lambda: sum(code == "unexplained_difference" for code, _, _ in pair.original.alerts()) == 3)
     pair.configure(verify_interval="0")
     pair.deploy(advice, *plain, *parted)
 

@@ -58,6 +58,12 @@ def test_a_copy_of_0_5_refuses_the_description_of_a_topic_that_is_not_rewritten(
     pair.copy.wait_alert("dead_records")
     assert "w" not in pair.copy.columns("t")
     pair.deploy(NO_REWRITE.replace("false", "true"), "t")
+    pair.original.run(f"{NO_REWRITE}; ALTER TABLE t RENAME w TO x")
+    pair.copy.wait("SELECT count(*) > 0 FROM outbox._dead_record WHERE position('former' IN payload) > 0")
+    with_present_library(pair.copy.cluster)
+    wait_updated("0.5", pair.copy)
+    pair.wait_equal("t")
+    assert pair.copy.rows("TABLE outbox.dead_records") == []
 
 
 def test_an_updated_copy_gets_the_values_that_it_has_ignored(mix):

@@ -28,14 +28,15 @@ VALUES
    'column %s is excluded now, and older records have it until Kafka has compacted them away'),
   ('values_changed', 'backfill', 'the values of column %s were changed'),
   ('column_widened', 'backfill', 'the values of column %s were changed'),
-  ('column_rewritten', 'repair_with_deletes', 'column %s has a new type, and a USING may have changed its values'),
+  ('column_rewritten', 'backfill', 'column %s has a new type, and a USING may have changed its values'),
+  ('key_rewritten', 'repair_with_deletes', 'column %s has a new type, and a USING may have changed its values'),
   ('type_altered', 'backfill', 'a label or attribute in the type of column %s was changed');
 COMMENT ON VIEW outbox._change_cause_list IS 'the causes that two shapes show, or the hook for a partition';
 
 -- After these, a reader who has the table's description still gets the present row from an older record
--- (src/table/follow/original/older_records.sql). `needs_description` says that no following copy can do without it.
-CREATE VIEW outbox._light_causes (cause, needs_description) AS
-VALUES ('column_filled', true), ('column_renamed', true), ('column_absent', false), ('column_widened', false);
+-- (src/table/follow/original/older_records.sql).
+CREATE VIEW outbox._light_causes (cause) AS
+VALUES ('column_filled'), ('column_renamed'), ('column_absent'), ('column_widened');
 COMMENT ON VIEW outbox._light_causes IS 'the causes that are dormant with rewrite_topics => false';
 
 -- A column that was added without values is NULL in the rows whose records lack it, and a copy agrees as long as it
@@ -60,7 +61,7 @@ COMMENT ON FUNCTION outbox._is_rewritten IS 'whether the table has a new file, o
 
 -- A source does not see the statement, and assumes an expression wherever one may have been. It makes two exceptions,
 -- or most migrations would be a problem: a wider integer, and a column that has kept its type while the new type of
--- another one explains the rewrite. A followed table is compared then, which needs nobody ('column_rewritten').
+-- another one explains the rewrite. A followed table gets a cause all the same, since its remedy needs nobody.
 CREATE FUNCTION outbox._guess_using(seen outbox._shapes, shape outbox._shapes,
                                     was outbox._column_shapes, now outbox._column_shapes) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -169,7 +170,8 @@ BEGIN
   RETURN coalesce(outbox._change_of_values(seen, shape, was, now, hook), CASE
     WHEN hook IS NULL AND was.declared_type <> now.declared_type AND outbox._is_rewritten(seen, shape)
       AND EXISTS (SELECT FROM outbox._originals WHERE relation = shape.source)
-      THEN CASE WHEN was.name = now.name THEN 'column_rewritten' ELSE 'values_changed' END
+      THEN CASE WHEN now.name = ANY (shape.key || shape.condition_columns) THEN 'key_rewritten'
+                ELSE 'column_rewritten' END
     WHEN was.name <> now.name THEN 'column_renamed' END);
 END
 $$;

@@ -232,10 +232,12 @@ BEGIN
       PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.interim, change.new_name)
       WHERE change.old_name <> change.new_name;
       PERFORM outbox._retype_column(relation, change.new_name, change.type) WHERE change.is_retyped;
-      -- Early records that have not waited have lost this field, or were made to fit the old type.
+      -- Early records that have not waited have lost this field, or were made to fit the old type. A mirror
+      -- cannot tell that it rounds an interval.
       PERFORM outbox._note_unfilled(relation, change.new_name)
       WHERE change.old_name <> change.new_name AND change.former && mirror.left_out
-         OR change.is_retyped AND mirror.key <> '{}' AND (NOT now ? 'as_of' OR NOT isfinite(mirror.awaits_since));
+         OR change.is_retyped AND mirror.key <> '{}'
+            AND (NOT now ? 'as_of' OR NOT isfinite(mirror.awaits_since) OR starts_with(change.type, 'interval'));
     END IF;
   END LOOP;
 END

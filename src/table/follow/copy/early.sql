@@ -4,7 +4,8 @@
 -- No description may come, so the mirror gives up after a while. It then treats records as any mirror does until the
 -- next migration, and a repair makes up for that.
 
--- A description of 0.5 has no `as_of`. One that is read already only waits for a lock, as that of a long report.
+-- A description may be queued behind the changes of a large UPDATE. One that is read already only waits for a lock, as
+-- that of a long report. Those of 0.5 have no `as_of`.
 CREATE FUNCTION outbox._await_description(its_mirror text, time_ms bigint) RETURNS bigint
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
@@ -16,7 +17,7 @@ DECLARE
 BEGIN
   SELECT coalesce((copy.description ->> 'as_of')::bigint,
                   CASE WHEN wanted.description = copy.description THEN extract(epoch FROM written_at) * 1000 END, 0),
-         CASE WHEN wanted.description = copy.description THEN '2 min' ELSE '1 hour' END
+         CASE WHEN wanted.description = copy.description THEN '10 min' ELSE '1 hour' END
   INTO early_from, longest_wait
   FROM outbox._copies AS copy
   JOIN outbox._wanted_tables AS wanted USING (followed, topic)
@@ -29,7 +30,7 @@ BEGIN
                     WHERE relation = copy.relation AND work = 'alter' AND failure <> 'locked' AND attempts > 1);
   IF time_ms < early_from THEN
     RETURN early_from;
-  ELSIF now() < greatest(coalesce(mirror.awaits_since, now()), pg_postmaster_start_time()) + longest_wait THEN
+  ELSIF now() < coalesce(mirror.awaits_since, now()) + longest_wait THEN
     UPDATE outbox._mirror SET awaits_since = now() WHERE name = its_mirror AND awaits_since IS NULL;
     RETURN early_from;
   END IF;

@@ -23,11 +23,12 @@ COMMENT ON FUNCTION outbox._matches_of_namesakes IS 'the stored matches that a t
 CREATE FUNCTION outbox._match_description(schema outbox._followed_schema, read outbox._description, copied jsonb)
 RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  WITH described (id, name, is_column, is_copied) AS (
-    SELECT read.description ->> 'id', read.description ->> 'name', false, copied IS NOT NULL
+  WITH described (id, name, is_column, is_copied, former) AS (
+    SELECT read.description ->> 'id', read.description ->> 'name', false, copied IS NOT NULL, NULL::text[]
     UNION ALL
     SELECT id, name, true, copied -> 'columns' @> ANY (ARRAY[jsonb_build_array(jsonb_build_object('id', id)),
-                                                             jsonb_build_array(jsonb_build_object('name', name))])
+                                                             jsonb_build_array(jsonb_build_object('name', name))]),
+           former
     FROM outbox._columns_in(read.description)),
   matched AS (
     SELECT id, name, is_column, entry
@@ -36,7 +37,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WHERE (is_exact OR is_copied IS NOT TRUE)
       AND (NOT is_column OR cardinality(outbox._documented_form(schema.schema, entry)) = 2)
       AND outbox._name_matches(read.description ->> 'name', of_table, is_exact)
-      AND outbox._name_matches(name, of_column, is_exact) IS NOT FALSE
+      AND (outbox._name_matches(name, of_column, is_exact) IS NOT FALSE
+           OR is_copied IS NOT TRUE AND true IN (SELECT outbox._name_matches(unnest(former), of_column, is_exact)))
     UNION
     SELECT now.id, now.name, is_column, was.entry
     FROM described AS now

@@ -107,7 +107,7 @@ bool OwnSite::backfill(const Task& task) const {
   bool has_begun = task.has_begun;
   return backfill_for_a_while([&] {
     return pg::call([&] {
-      if (capture::waits_for_backlog()) return Chunk::waits;
+      if (has_begun && capture::waits_for_backlog()) return Chunk::waits;
       return capture::send_chunk(task.table, !std::exchange(has_begun, true)).finished ? Chunk::last : Chunk::sent;
     });
   });

@@ -67,7 +67,9 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mod
 AS $$
 BEGIN
   PERFORM FROM outbox._difference JOIN outbox._light_causes USING (cause), outbox._unrewritten_tables
-  WHERE topic = its_topic AND needs_description AND source = captured;
+  WHERE topic = its_topic AND source = captured
+    AND (cause <> 'column_absent'
+         OR subjects[1] IN (SELECT name FROM outbox._defaulted_columns AS its WHERE its.source = captured));
   RETURN CASE WHEN FOUND THEN 2 ELSE 1 END;
 END
 $$;

@@ -2,12 +2,16 @@
 -- they use. A name proves nothing, so no column is left out for it. The call that begins to follow warns of those that
 -- exist, and each later one raises the alert possible_secret once.
 
+CREATE FUNCTION outbox._suspect_names() RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT '(password|passwd|secret|token|(access|api|consumer|private|secret|session)_?key)(_?(hash|digest))?$' $$;
+COMMENT ON FUNCTION outbox._suspect_names() IS 'a regular expression for the names that suggest secrets';
+
 -- A topic outlasts a rename and a restore of its table, so it identifies the column.
 CREATE FUNCTION outbox._suspect_columns(schema_name name) RETURNS TABLE (topic text, name text, id text, entry text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT topic, name, topic || ' ' || name, relname || '.' || name
-  FROM outbox._published_columns(
-    schema_name, '(password|passwd|secret|token|(access|api|consumer|private|secret|session)_?key)(_?(hash|digest))?$')
+  FROM outbox._published_columns(schema_name, outbox._suspect_names())
   WHERE (SELECT atttypid FROM pg_attribute WHERE attrelid = source AND attname = name) <> 'boolean'::regtype
 $$;
 COMMENT ON FUNCTION outbox._suspect_columns IS 'the published columns that look like secrets';

@@ -12,7 +12,7 @@ UNION ALL
 SELECT unnest('{name_taken, trigger_lost, trigger_disabled, truncate_trigger_lost, condition_lost, key_nullable,
                 column_name_taken, key_changed, condition_changed, partition_truncated, partition_attached,
                 column_filled, column_absent, column_name_reused, column_renamed, column_published, column_excluded,
-                column_computed, column_widened, column_rewritten, column_unexplained,
+                column_computed, column_widened, column_rewritten, key_rewritten, column_unexplained,
                 values_changed, type_altered, earlier_capture, table_type_altered, key_schema_changed,
                 repair_unfinished, topic_deleted, topic_lost, overtaken, delete_not_resent,
                 schema_registered_late, truncate_unseen, column_unseen, null_key, row_unreadable,
