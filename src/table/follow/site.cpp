@@ -80,8 +80,11 @@ bool Site::backfill_for_a_while(const std::function<Chunk()>& send) const {
 }
 
 // The errand begins anew afterwards. Some applications create tables all the time, and it must still come to its end.
-void Site::give_way_to_migrations(int attempts) const {
+void Site::give_way_to_migrations(const std::string& task) {
   constexpr int most_attempts = 3;
+  constexpr std::size_t most_tasks = 1000;
+  if (attempts_.size() > most_tasks) attempts_.clear();
+  const int attempts = attempts_[task]++;
   process::Errand::current->give_way_to(&slot_->told,
                                         attempts < most_attempts ? shared::told_of_migration : shared::told_of_columns);
 }

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <functional>
+#include <map>
 #include <string>
 
 #include "base/shared/shared.hpp"
@@ -51,7 +52,7 @@ class Site {
   enum class Chunk : std::uint8_t { sent, last, waits };
   bool backfill_for_a_while(const std::function<Chunk()>& send) const;
   // Makes the present errand, a comparison or a repair, give way to the migrations of other tables.
-  void give_way_to_migrations(int attempts) const;
+  void give_way_to_migrations(const std::string& task);
 
   void show(const std::string& work) const {
     shared::set_worker_state(slot_, shared::WorkerState::running, Code::none, work.c_str());
@@ -66,9 +67,10 @@ class Site {
   shared::Worker* slot_;
   Signatures seen_;
   Quiet quiet_;
-  bool is_told_ = false;         // of a migration, since the last watch
-  bool has_news_ = true;         // since the last plan
-  bool may_have_urgent_ = true;  // since the last plan of urgent tasks
+  std::map<std::string, int> attempts_;  // of the latest comparisons and repairs, by their task
+  bool is_told_ = false;                 // of a migration, since the last watch
+  bool has_news_ = true;                 // since the last plan
+  bool may_have_urgent_ = true;          // since the last plan of urgent tasks
   Clock::time_point next_watch_{};
   Clock::time_point rested_at_{};  // from the last watch
   Clock::time_point planned_at_{};

@@ -316,8 +316,9 @@ OF_PRODUCERS |= {f"{right} on _own_schemas" for right in ("SELECT", "INSERT", "U
 OF_PRODUCERS |= {"allow_repair", "_send_former_key", "SELECT on _agents", "SELECT on _defaulted_columns"}
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "_consents", "_own_order", "_leaving_backlog")}
 OF_PRODUCERS |= {"SELECT on _lasting_causes", "SELECT on _local_causes"}
+OF_PRODUCERS |= {"_note_shape", "SELECT on _light_causes", "SELECT on _unrewritten_tables"}
 SHOW_ONLY_NAMES = {"avro_schema", "_declared_for", "_declared_meanwhile", "_reasons_to_leave_out", "_problem_of_followed"}
-SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema"}
+SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema", "_new_shape"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower"}
 OF_MONITORS |= {"_problem_of_followed", *(f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "captured_schemas"))}
@@ -402,7 +403,7 @@ def calls_that_go_through(source, role):
 
 
 CALLS_OF_PRODUCERS = {"_enqueue", "cancel", "reschedule", "consume_once"}
-CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters"}
+CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters", "_note_shape"}
 CALLS_OF_RELAYS_IN_0_3 = {"_take", "_open_window", "_fetch", "_settle", "_tidy"}
 CALLS_OF_RELAYS = CALLS_OF_RELAYS_IN_0_3 | {"_count_waiting", "_captured_tables", "_table_to_compare", "_last_unpublished"}
 CALLS_OF_RELAYS |= {"_answer_follower"}

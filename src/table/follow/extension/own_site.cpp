@@ -20,24 +20,17 @@ using Task = OwnSite::Task;
 // The SQL of 0.5 knows no urgent tasks.
 std::optional<Task> next_task(bool only_urgent) {
   static pg::Statement next{
-      "SELECT next.*, attempts FROM outbox._next_task(outbox._may_publish()) AS next "
-      "JOIN outbox._follow_task USING (id) "
+      "SELECT * FROM outbox._next_task(outbox._may_publish()) "
       "WHERE EXISTS (TABLE outbox._follow_task) AND NOT outbox._has_copied_servers()"};
   std::optional<Task> task;
   const process::Transaction transaction(true);
   for (const pg::Row& row : pg::call([] { return next(); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     constexpr int is_urgent = 9;
-    if (only_urgent && !(row.desc->natts > is_urgent && row.boolean(is_urgent))) break;
-    task = {text(1),
-            text(2),
-            text(3),
-            text(4),
-            DatumGetObjectId(row.datum(5)),
-            DatumGetObjectId(row.datum(6)),
-            row.boolean(7),
-            row.boolean(8),
-            row.int4(row.desc->natts)};
+    if (only_urgent && !(row.desc->natts >= is_urgent && row.boolean(is_urgent))) break;
+    task = {
+        text(1),        text(2),       text(3), text(4), DatumGetObjectId(row.datum(5)), DatumGetObjectId(row.datum(6)),
+        row.boolean(7), row.boolean(8)};
   }
   transaction.commit();
   return task;
@@ -114,7 +107,7 @@ bool OwnSite::backfill(const Task& task) const {
 }
 
 // Work that fits into one transaction is done by outbox._begin_task() itself. False if the task has more to do.
-bool OwnSite::work_on(const Task& task) const {
+bool OwnSite::work_on(const Task& task) {
   const pg::Row order = pg::call([&task] {
     if (!task.is_of_copy && (task.work == "complete" || task.work == "end"))
       compare::await_published(task.topic.c_str());
@@ -123,7 +116,7 @@ bool OwnSite::work_on(const Task& task) const {
   enum : int { goes_on = 1, has_cause, deletes };
   if (!order.boolean(goes_on)) return true;
   if (task.work == "backfill") return backfill(task);
-  give_way_to_migrations(task.attempts);
+  give_way_to_migrations(task.id);
   const Occasion occasion = order.boolean(has_cause) ? Occasion::cause : Occasion::no_cause;
   pg::call([&] { compare_or_repair(task, occasion, order.boolean(deletes)); });
   return true;

@@ -20,7 +20,6 @@ class OwnSite final : public Site {
     Oid role;
     bool is_of_copy;
     bool has_begun;
-    int attempts;
   };
 
   using Site::Site;
@@ -30,7 +29,7 @@ class OwnSite final : public Site {
   void plan_tasks(Tasks which) override;
   bool run_next_task(Tasks which) override;
 
-  [[nodiscard]] bool work_on(const Task& task) const;
+  bool work_on(const Task& task);
   [[nodiscard]] bool backfill(const Task& task) const;
 
   std::string catalogs_;

@@ -50,10 +50,8 @@ void SourceSite::plan_tasks(Tasks which) {
 bool SourceSite::run_next_task(Tasks which) {
   const process::Transaction transaction(true);
   const relay::Answer next = ask("next");
-  const Task task{
-      text_in(next, 0, 0),           text_in(next, 1, 0),
-      text_in(next, 2, 0),           text_in(next, 3, 0),
-      text_in(next, 4, 0) == "true", static_cast<int>(std::strtol(text_in(next, 6, 0).c_str(), nullptr, 10))};
+  const Task task{text_in(next, 0, 0), text_in(next, 1, 0), text_in(next, 2, 0), text_in(next, 3, 0),
+                  text_in(next, 4, 0) == "true"};
   const Oid owner = GetUserId();
   const std::string check = pg::call([&] {
     return psprintf("SELECT outbox._check_source_task(%s, %s)", quote_literal_cstr(session_->source()),
@@ -93,7 +91,7 @@ bool SourceSite::work_on(const Task& task) {
   compare::SourceTable table(*session_, task.table);
   if (task.work == "backfill") return backfill(table, task.has_begun);
 
-  give_way_to_migrations(task.attempts);
+  give_way_to_migrations(task.id);
   const auto may_send = [&](int64 wrong, int64 extra) {
     return text_in(ask("judge", {{task.id}, {std::to_string(wrong)}, {std::to_string(extra)}}), 0, 0) == "true";
   };

@@ -29,7 +29,6 @@ class SourceSite final : public Site {
     std::string topic;
     std::string table;  // in UTF-8
     bool has_begun;
-    int attempts;
   };
 
   Signatures look() override;

@@ -4,7 +4,7 @@
 --   watch    the relay's news, if any   a signature of migrations, and one of all that may bring a task
 --   plan
 --   next                                the id, work, topic and table of a task that is due, whether it has begun,
---                                       whether it is urgent, and how often it has failed
+--                                       and whether it is urgent
 --   begin    task                       nothing if it is done; else whether it deletes, or the schemas to register
 --   judge    task, wrong, extra         whether a comparison may send what it has found
 --   end      task, whether it is done
@@ -158,10 +158,8 @@ BEGIN
     PERFORM outbox._fail_task(id, '57014', 'it has lost its connection.')
     FROM outbox._follow_task
     WHERE has_begun AND work <> 'backfill';
-    SELECT ARRAY[id::text, work, topic, name, has_begun::text, is_urgent::text,
-                 (SELECT attempts::text FROM outbox._follow_task WHERE id = next.id)]
-    INTO answer
-    FROM outbox._next_task(may_publish => NOT (SELECT is_paused FROM outbox._following)) AS next;
+    SELECT ARRAY[id::text, work, topic, name, has_begun::text, is_urgent::text] INTO answer
+    FROM outbox._next_task(may_publish => NOT (SELECT is_paused FROM outbox._following));
   WHEN 'begin' THEN
     answer := outbox._begin_for_relay(task);
     SELECT outbox._agent_to_call(namespace, role) INTO agent

@@ -31,7 +31,7 @@ $$;
 -- A migration waits for all writers, so the messages of one shape have lower ids than those of the next. An old
 -- snapshot would show the catalog as it was before the migration, and then the schemas are left to the follower.
 CREATE OR REPLACE FUNCTION outbox._note_shape(captured regclass, expected_digest text) RETURNS void
-LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   last_digest constant text := (SELECT digest FROM outbox._sent_shape
