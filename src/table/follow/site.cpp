@@ -19,8 +19,8 @@ Site::Clock::duration deploy_delay() { return std::chrono::milliseconds(settings
 
 bool Site::turn() {
   if (next_watch_ <= Clock::now()) watch();
-  if (is_told_) return false;  // No long task must begin before that watch.
-  const bool has_run = work_on_urgent() || (quiet_.has_come(Clock::now(), deploy_delay()) && work());
+  // No long task must begin before the watch that looks at a new migration.
+  const bool has_run = work_on_urgent() || (!is_told_ && quiet_.has_come(Clock::now(), deploy_delay()) && work());
   if (has_run) worked_at_ = Clock::now();
   return has_run;
 }

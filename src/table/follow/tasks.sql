@@ -95,7 +95,7 @@ COMMENT ON FUNCTION outbox._plan_tasks() IS 'stores the next task of each table 
 -- ---- running
 
 -- Short tasks come first, and those of existing tables before those of new ones, which may need their names. A time
--- far ahead is from a clock that was set back.
+-- far ahead is from a clock that was set back. An urgent task of a copy does not wait for further descriptions.
 CREATE FUNCTION outbox._next_task(may_publish boolean)
 RETURNS TABLE (id uuid, work text, topic text, name text, relation oid, role oid, is_copy boolean, has_begun boolean,
                is_urgent boolean)
@@ -105,13 +105,14 @@ DECLARE
   first_to_last constant text[] := '{recapture, register, accept, end, describe, alter, seek, capture, complete}';
 BEGIN
   RETURN QUERY
-  WITH schema AS MATERIALIZED (SELECT * FROM outbox._followed WHERE fault IS NULL AND is_read)
+  WITH schema AS MATERIALIZED (SELECT * FROM outbox._followed WHERE fault IS NULL)
   SELECT task.id, task.work, task.topic COLLATE "default", task.name COLLATE "default",
          task.relation, schema.role_oid, schema.is_copy, task.has_begun, task.is_urgent
   FROM outbox._follow_task AS task
   JOIN schema ON schema.topic = task.followed
   WHERE NOT task.is_done
     AND (schema.is_copy OR may_publish)
+    AND (schema.is_read OR schema.is_copy AND task.is_urgent)
     AND (task.not_before <= now() OR task.not_before > now() + interval '1 hour')
   ORDER BY task.is_urgent DESC, array_position(first_to_last, task.work), task.work = 'compare', task.relation = 0,
            task.not_before, task.name
@@ -178,8 +179,8 @@ DECLARE
   longest constant interval := CASE WHEN kind = 'waits' OR before.work NOT IN ('backfill', 'repair', 'compare')
                                     THEN '10 s' ELSE '5 min' END;
 BEGIN
-  -- The error of outbox.capture() advises a person.
-  words := CASE WHEN error_code = '55P03' AND before.work IN ('capture', 'recapture', 'refresh')
+  -- The error of outbox.capture() advises a person, and that of a lock timeout does not say what is in the way.
+  words := CASE WHEN error_code = '55P03' AND before.work IN ('capture', 'recapture', 'refresh', 'describe', 'alter')
                 THEN 'it waits for an open transaction that uses the table.' ELSE left(words, 2000) END;
   IF kind = 'error' AND before.id IS NOT NULL AND before.error IS DISTINCT FROM words THEN
     RAISE WARNING 'outbox could not % table %', before.work, before.name USING DETAIL = words;

@@ -64,7 +64,7 @@ BEGIN
   END LOOP;
   PERFORM outbox._make_urgent(followed, topic, relation, name, work)
   FROM outbox._local_urgent_tasks
-  WHERE followed = ANY (ready);
+  WHERE followed = ANY (ready) AND (topic, work) NOT IN (SELECT topic, work FROM outbox._follow_task WHERE is_urgent);
   -- The migration that had the lock may just have ended.
   UPDATE outbox._follow_task SET not_before = now() WHERE is_urgent AND work = 'describe' AND failure = 'locked';
 END

@@ -216,7 +216,7 @@ void ChangeReader::read_value(int column, Change& change) {
   change.given[column] = true;
   change.nulls[column] = fields_[column].is_null();
   if (!change.nulls[column]) {
-    if (may_be_early_ && is_of_wider_type(fields_[column].value->text, reading_->shape)) refuse_if_early();
+    if (may_be_early_ && is_of_wider_type(*fields_[column].value, reading_->shape)) refuse_if_early();
     value_literal(column);
     change.values[column] = convert_literal(column);
   } else if (!reading_->is_key && !reading_->input.fn_strict) {  // A domain may refuse NULL.

@@ -58,7 +58,7 @@ void append_literal(const Node& node, const Shape& shape, Dialect dialect, std::
 // True if the type rounds the value. Throws Misfit for a number that it would misread, or round to its declared scale.
 bool check_precision(std::string_view literal, const Shape& shape);
 // Whether a capture would have written the value otherwise for this type, which pads or trims it without an error.
-bool is_of_wider_type(std::string_view literal, const Shape& shape);
+bool is_of_wider_type(const json::Value& value, const Shape& shape);
 void append_bytea(std::string_view bytes, std::string& to);
 
 }  // namespace outbox::mirror

@@ -100,7 +100,14 @@ bool check_precision(std::string_view literal, const Shape& shape) {
   return false;
 }
 
-bool is_of_wider_type(std::string_view literal, const Shape& shape) {
+bool is_of_wider_type(const json::Value& value, const Shape& shape) {
+  if (shape.kind == Shape::Kind::array && value.kind == json::Json::array) {
+    for (const json::Value* item = value.first(); item != value.next(); item = item->next())
+      if (is_of_wider_type(*item, item->kind == json::Json::array ? shape : shape.parts[0])) return true;
+    return false;
+  }
+  if (value.kind == json::Json::null) return false;
+  const std::string_view literal = value.text;
   const auto begins_character = [](char byte) { return (byte & 0xC0) != 0x80; };
   if (shape.length > 0)
     return literal.ends_with(' ') && std::ranges::count_if(literal, begins_character) > shape.length;

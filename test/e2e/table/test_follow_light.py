@@ -210,8 +210,9 @@ def test_an_avro_table_at_a_source_may_be_dropped_right_after_its_migrations(fol
 
 @soak
 def test_a_description_neither_invents_nor_reveals_values(follow):
-    pair = follow(f"{T}; ALTER TABLE t ADD span interval(0)", NO_REWRITE)
+    pair = follow(f"{T}; ALTER TABLE t ADD span interval(0), ADD codes varchar(3)[]", NO_REWRITE)
     pair.wait_equal("t")
+    pair.deploy("ALTER TABLE t ALTER codes TYPE varchar(9)[]; UPDATE t SET codes = ARRAY[NULL, 'abc   ']", "t")
     pair.deploy("ALTER TABLE t ALTER span TYPE interval; UPDATE t SET span = '0.25 s'", "t")
     pair.deploy("ALTER TABLE t ADD status text DEFAULT 'new'; UPDATE t SET status = 'paid'; ALTER TABLE t RENAME v TO w", "t")
     late = pair.database("late", pair.mirror.replace("follow =>", "exclude => '{t.v}', follow =>"))
@@ -226,3 +227,30 @@ def test_a_description_neither_invents_nor_reveals_values(follow):
     pair.configure(follow_delay="1h")
     pair.original.run("ALTER TABLE t ADD api_key text DEFAULT 'unsaid'")
     assert pair.original.rows("SELECT has_other_shape, outbox._is_urgent(its) FROM outbox._original_states its") == [(True, False)]
+
+
+@soak
+def test_autovacuum_in_the_copy_gives_way_to_a_migration(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("""ALTER TABLE t SET (fillfactor = 10, autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
+                     INSERT INTO t SELECT generate_series(100, 200000); DELETE FROM t WHERE id >= 100""")
+    pair.cluster.configure(autovacuum="on", autovacuum_naptime="1s")
+    pair.cluster.reload()
+    pair.copy.wait("SELECT count(*) FROM pg_stat_progress_vacuum WHERE datname = 'copy' AND relid = 't'::regclass")
+    pair.deploy("ALTER TABLE t ADD w int", "t")
+
+
+@soak
+@pytest.mark.parametrize("make_followed", ["source"], indirect=True)
+def test_a_writer_whose_snapshot_is_older_than_a_wider_avro_type_needs_no_step(follow_as):
+    pair = follow_as("avro", WIDE, NO_REWRITE)
+    pair.wait_equal("t")
+    pair.configure(follow_delay="1h")
+    with pair.original.source.connect() as writer:
+        writer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        pair.original.run("ALTER TABLE t ALTER price TYPE numeric(12, 2)")
+        writer.execute("UPDATE t SET price = 1234567 WHERE id = 2")
+    pair.original.source.wait_backlog("waiting = 0")
+    pair.configure(follow_delay="300ms")
+    pair.wait_equal("t")

@@ -111,6 +111,9 @@ bool OwnSite::work_on(const Task& task) {
   const pg::Row order = pg::call([&task] {
     if (!task.is_of_copy && (task.work == "complete" || task.work == "end"))
       compare::await_published(task.topic.c_str());
+    // Only the check for deadlocks makes autovacuum give way, and our wait for a lock would end before that.
+    if (task.work == "alter")
+      (void)set_config_option("deadlock_timeout", "20ms", PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
     return capture::call_state("SELECT * FROM outbox._begin_task($1::uuid)", task.id.c_str())[0];
   });
   enum : int { goes_on = 1, has_cause, deletes };

@@ -31,6 +31,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WHEN shape.topic IS NULL THEN NOT EXISTS (
       SELECT FROM outbox._sent_shape
       WHERE topic = its_topic AND schemas = wanted AND registered_at > now() - interval '1 min')
+    WHEN outbox._has_dead_letters(its_topic) THEN true  -- A writer's old snapshot does not show a new type.
     WHEN wanted[2]::json ->> 'outbox.derived' <> hashes ->> 'key' THEN true
     WHEN shape.schemas IS NULL AND NOT array_remove(shape.names, NULL) <@ outbox._column_names(shape.source) THEN true
     ELSE wanted[1]::json ->> 'outbox.derived' <> hashes ->> 'value'
