@@ -23,8 +23,8 @@ VIEWS_OF_PRODUCERS = [f"outbox.{name}" for name in ("messages", "captures", "_ca
 VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables", "outbox.captured_schemas"]
 # Everybody may call these, and they ask for the right on their released signatures.
 WITH_FOLLOW = [
-    "outbox.capture_schema(text,text[],text,text,boolean,boolean,text[],text)",
     "outbox.capture_schema(name,text[],text,text,boolean,boolean,text[],text,boolean)",
+    "outbox.capture_schema(text,text[],text,text,boolean,boolean,text[],text)",
     "outbox.mirror_schema(text,text[],text,boolean,text)",
 ]
 
