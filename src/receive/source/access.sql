@@ -68,7 +68,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     -- exclusions
     || '{_unseen_columns, _note_unseen, _excluded_columns, _merged, _revealing_columns, _generated_to_exclude,
          _unless_named, _tell_of_generated, _refuse_unknown_names, _for_partition, _earlier_captures,
-         _inherit_exclusions, _secret_of_partition, _settle_exclusions}'
+         _inherit_exclusions, _secret_of_partition, _settle_exclusions, _secrets_of_dropped}'
     -- the trigger
     || '{_for_row, _json_sql, _as_jackson, _key_sql, _json_nulls_sql, _state_sql, _expressions, _fits, _named,
          _send_change, _capture_settings, _trigger_body, _put_triggers, _drop_function, _states_query, _queries_for,

@@ -317,7 +317,14 @@ OF_PRODUCERS |= {"allow_repair", "_send_former_key", "SELECT on _agents", "SELEC
 OF_PRODUCERS |= {f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "_consents", "_own_order", "_leaving_backlog")}
 OF_PRODUCERS |= {"SELECT on _lasting_causes", "SELECT on _local_causes"}
 OF_PRODUCERS |= {"_note_shape", "SELECT on _light_causes", "SELECT on _unrewritten_tables"}
-SHOW_ONLY_NAMES = {"avro_schema", "_declared_for", "_declared_meanwhile", "_reasons_to_leave_out", "_problem_of_followed"}
+SHOW_ONLY_NAMES = {
+    "avro_schema",
+    "_declared_for",
+    "_declared_meanwhile",
+    "_secrets_of_dropped",
+    "_reasons_to_leave_out",
+    "_problem_of_followed",
+}
 SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema", "_new_shape"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower"}

@@ -77,3 +77,16 @@ def test_a_column_that_was_filled_under_an_excluded_name_stays_out_through_quick
     database.run("""ALTER TABLE t RENAME a TO b; ALTER TABLE t ADD ssn text, ADD pin text; INSERT INTO t VALUES (1, 'b', 's', 'p');
                     ALTER TABLE t RENAME ssn TO number; ALTER TABLE t RENAME pin TO code""")
     assert database.sent("t") == ',"b":null}'
+
+
+@pytest.mark.parametrize("is_judged", [False, True])
+def test_a_table_inherits_from_one_that_was_renamed_and_dropped_in_the_same_deploy(either, closing, is_judged):
+    database = closing(Database(*either))
+    database.run(f"{T}; ALTER TABLE t ADD pin text; SELECT outbox.capture_schema('public', exclude_future => '{{t.pin}}')")
+    database.run("ALTER TABLE t RENAME TO u; DROP TABLE u; CREATE TABLE u (id integer PRIMARY KEY, pin text)")
+    if is_judged:
+        outcomes(database)
+    database.run("SELECT outbox.capture('u')")
+    assert database.sent("u") == "}"
+    database.run("SELECT outbox.capture('u', exclude => '{}')")
+    assert database.sent("u") == ',"pin":null}'

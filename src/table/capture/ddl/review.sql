@@ -157,6 +157,10 @@ DECLARE
   successor oid := (SELECT n.oid FROM outbox._captured m JOIN outbox._table_names n USING (schema, relname) WHERE m.source = $1);
 BEGIN
   PERFORM outbox._forget_backfill($1);
+  -- The table may have been renamed since it was captured, and a new one may take either name.
+  PERFORM outbox._keep_exclusions(last_name[1], last_name[2], kept.exclude, kept.renamed)
+  FROM outbox._captured m, outbox._exclusions_in(m.arguments) kept, parse_ident($2) last_name
+  WHERE m.source = $1 AND (m.schema, m.relname) <> (last_name[1]::name, last_name[2]::name);
   IF successor IS NOT NULL THEN
     PERFORM outbox._name_differs(successor);
   ELSIF leaves_rows THEN

@@ -221,6 +221,9 @@ BEGIN
     definition.exclude := outbox._merged(definition.exclude, earlier.exclude);
     definition.renamed := outbox._merged(definition.renamed, earlier.renamed);
   END LOOP;
+  IF is_new AND NOT has_list THEN
+    definition.exclude := outbox._merged(definition.exclude, outbox._secrets_of_dropped(source));
+  END IF;
 END
 $$;
 

@@ -60,6 +60,28 @@ BEGIN
 END
 $$;
 
+-- Nothing tells the last name of a dropped table. So a new table that is suspected of its secrets, or is not judged
+-- yet, may have taken its place. Returns those columns.
+CREATE OR REPLACE FUNCTION outbox._secrets_of_dropped(new_table regclass) RETURNS text[]
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  schema_name constant name := (SELECT schema FROM outbox._table_names WHERE oid = new_table);
+BEGIN
+  RETURN ARRAY(
+    SELECT DISTINCT secret
+    FROM outbox._withheld_table AS judged, unnest(outbox._excluded_columns(new_table, judged.subjects)) AS secret
+    WHERE judged.schema = schema_name
+      AND secret <> ALL (outbox._key_names_in(new_table))
+      AND (cause = 'had_secrets' AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation)
+           OR cause = 'secret_column' AND relation = new_table)
+      AND EXISTS (SELECT FROM outbox._captured, jsonb_to_record(definition) AS was (exclude text[], declared text[],
+                                                                                    renamed text[])
+                  WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = source)
+                    AND outbox._is_excluded(secret, exclude || declared || renamed)));
+END
+$$;
+
 CREATE OR REPLACE FUNCTION outbox._judge_new_columns(schema_name name) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT outbox._look_at(source, notes_causes => false)
