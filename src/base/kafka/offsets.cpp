@@ -14,6 +14,11 @@ constexpr int timeout_ms = 3000;  // also how long the end of the process may wa
 
 using Request = rd_kafka_resp_err_t (*)(rd_kafka_t*, rd_kafka_topic_partition_list_t*, int);
 
+bool is_of_broker(rd_kafka_resp_err_t error) {
+  return error == RD_KAFKA_RESP_ERR__TIMED_OUT || error == RD_KAFKA_RESP_ERR__TIMED_OUT_QUEUE ||
+         error == RD_KAFKA_RESP_ERR__TRANSPORT;
+}
+
 // The end is the high watermark, as for kafka-consumer-groups.sh: records behind an open transaction are lag, too.
 std::vector<Property> options_for_asking(const std::string& group) {
   std::vector<Property> fixed{{"isolation.level", "read_uncommitted"}};
@@ -28,17 +33,23 @@ struct OffsetInquiry {
   rd_kafka_t* client;
   std::map<std::string, Offsets, std::less<>> topics;
   std::vector<std::pair<std::string, std::int32_t>> with_leader{};
+  std::map<std::string, std::set<std::int32_t>> leaders{};
   rd_kafka_resp_err_t failure{};  // of a request for offsets; none is sent after it
 
-  // Without `only`, librdkafka asks for all topics that the client has a handle of.
-  void list_partitions(rd_kafka_topic_t* only) {
-    const rd_kafka_metadata_t* raw = nullptr;
-    const auto error = rd_kafka_metadata(client, 0, only, &raw, timeout_ms);
-    for (auto& [name, found] : topics) found.error = error ? error : RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
-    if (error) return;
-    const MetadataHandle metadata(raw);
-    for (const auto& described : std::span(raw->topics, static_cast<std::size_t>(raw->topic_cnt)))
-      if (const auto topic = topics.find(described.topic); topic != topics.end()) note(described, topic->second);
+  // For a nullptr, librdkafka asks for all topics that the client has a handle of.
+  void list_partitions(const std::vector<rd_kafka_topic_t*>& handles) {
+    for (auto& [name, found] : topics) found.error = RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
+    for (rd_kafka_topic_t* handle : handles) {
+      const rd_kafka_metadata_t* raw = nullptr;
+      if (const auto error = rd_kafka_metadata(client, 0, handle, &raw, timeout_ms)) {
+        for (auto& [name, found] : topics) found = {error, {}};
+        with_leader.clear();
+        return;
+      }
+      const MetadataHandle metadata(raw);
+      for (const auto& described : std::span(raw->topics, static_cast<std::size_t>(raw->topic_cnt)))
+        if (const auto topic = topics.find(described.topic); topic != topics.end()) note(described, topic->second);
+    }
   }
 
   void note(const rd_kafka_metadata_topic_t& described, Offsets& found) {
@@ -51,6 +62,7 @@ struct OffsetInquiry {
         continue;
       }
       with_leader.emplace_back(described.topic, partition.id);
+      leaders[described.topic].insert(partition.leader);
       found.partitions[static_cast<std::size_t>(partition.id)].replicas = partition.replica_cnt;
       found.partitions[static_cast<std::size_t>(partition.id)].in_sync = partition.isr_cnt;
     }
@@ -93,7 +105,7 @@ struct OffsetInquiry {
 
 Offsets read_offsets_at(rd_kafka_t* client, rd_kafka_topic_t* topic, std::int64_t time_ms) {
   OffsetInquiry inquiry{client, {{rd_kafka_topic_name(topic), {}}}};
-  inquiry.list_partitions(topic);
+  inquiry.list_partitions({topic});
   inquiry.read_offsets(inquiry.all(std::max<std::int64_t>(time_ms, 0)), false);
   return inquiry.topics.begin()->second;
 }
@@ -101,35 +113,59 @@ Offsets read_offsets_at(rd_kafka_t* client, rd_kafka_topic_t* topic, std::int64_
 // Before 2.3 librdkafka has only blocking calls for offsets, so a round has a thread. Only that touches `inquiry` until it has ended.
 struct AskingClient::Round {
   OffsetInquiry inquiry;
-  TopicHandle first_topic;
   Times times;
+  Company company;
+  std::vector<TopicHandle> handles{};
   net::Task<> task{};
   bool has_ended = false;  // the task's end was taken
+
+  [[nodiscard]] bool is_over() const { return has_ended || task.has_ended(); }
+  [[nodiscard]] bool is_of_all() const { return company && company->empty(); }
 };
 
 AskingClient::AskingClient(const std::vector<Property>& properties, const std::string& group, int wake_fd)
     : consumer_({}, properties, options_for_asking(group)), of_group_(!group.empty()), wake_fd_(wake_fd) {}
 
-std::shared_ptr<AskingClient::Round> AskingClient::ask(const std::string& topic, Times times, bool alone) {
-  std::shared_ptr<Round> round = alone ? nullptr : next_;
-  if (!round) round = std::make_shared<Round>(Round{{consumer_.handle(), {}}, consumer_.open(topic), std::move(times)});
+std::shared_ptr<AskingClient::Round> AskingClient::ask(const std::string& topic, Times times, const Company& company) {
+  const auto joined = std::ranges::find_if(waiting_, [&company](const auto& other) {
+    return company && !other.expired() && other.lock()->company == company;
+  });
+  auto round = joined != waiting_.end() ? joined->lock() : nullptr;
+  if (!round) {
+    round = std::make_shared<Round>(Round{{consumer_.handle(), {}}, std::move(times), company});
+    waiting_.push_back(round);
+  }
   round->inquiry.topics.try_emplace(topic);
-  if (alone)
-    start(*round);
-  else
-    next_ = round;
   return round;
 }
 
 void AskingClient::send() {
-  if (next_) start(*std::exchange(next_, nullptr));
+  std::erase_if(running_, [](const auto& round) { return round.expired() || round.lock()->is_over(); });
+  std::erase_if(waiting_, [this](const auto& waiting) {
+    const auto round = waiting.lock();
+    if (!round) return true;
+    const auto is_rival = [&round](const auto& other) { return other.lock()->is_of_all() == round->is_of_all(); };
+    if (std::ranges::count_if(running_, is_rival) >= most_rounds) return false;
+    start(*round);
+    running_.push_back(round);
+    return true;
+  });
 }
 
-void AskingClient::start(Round& round) const {
+// librdkafka describes either one topic or all, and all of thousands take much time.
+void AskingClient::start(Round& round) {
+  const std::size_t few = std::clamp<std::size_t>(readers_ / 50, 1, 20);
+  std::vector<rd_kafka_topic_t*> handles;
+  if (round.inquiry.topics.size() > few)
+    handles.push_back(nullptr);
+  else
+    for (const auto& [topic, offsets] : round.inquiry.topics)
+      if (TopicHandle handle = consumer_.open(topic))
+        handles.push_back(round.handles.emplace_back(std::move(handle)).get());
   round.task = net::Task<>(
-      [&round, of_group = of_group_] {
-        if (!round.first_topic) return;
-        round.inquiry.list_partitions(round.inquiry.topics.size() == 1 ? round.first_topic.get() : nullptr);
+      [&round, handles, of_group = of_group_] {
+        if (!round.inquiry.client) return;
+        round.inquiry.list_partitions(handles);
         round.inquiry.read_offsets(round.times, of_group);
       },
       wake_fd_);
@@ -137,19 +173,25 @@ void AskingClient::start(Round& round) const {
 
 // A look-up by time can be a slow read from tiered storage.
 void OffsetReader::ask(Times times) {
-  const bool alone = has_failed_ || !times.empty();
-  round_ = client_->ask(topic_, std::move(times), alone);
+  const AskingClient::Company company = times.empty() ? company_ : std::nullopt;
+  round_ = client_->ask(topic_, std::move(times), company);
 }
 
-bool OffsetReader::has_answer() const { return round_ && (round_->has_ended || round_->task.has_ended()); }
+bool OffsetReader::has_answer() const { return round_ && round_->is_over(); }
 
 std::optional<std::vector<PartitionOffsets>> OffsetReader::answer() {
   if (!has_answer()) return std::nullopt;
   const auto round = std::exchange(round_, nullptr);
   if (!std::exchange(round->has_ended, true)) round->task.take();
   const Offsets& found = round->inquiry.topics.at(topic_);
-  has_failed_ = round->inquiry.failure && found.error == round->inquiry.failure;
-  if (has_failed_ && round->inquiry.topics.size() > 1) {
+  const bool has_failed = round->inquiry.failure && found.error == round->inquiry.failure;
+  if (!has_failed)
+    company_.emplace();
+  else if (is_of_broker(found.error))
+    company_ = round->inquiry.leaders[topic_];
+  else
+    company_.reset();
+  if (has_failed && round->inquiry.topics.size() > 1 && company_ != round->company) {
     ask({});
     return std::nullopt;
   }

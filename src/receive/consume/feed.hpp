@@ -37,6 +37,9 @@ class Feed {
   // Stops all partitions. They start again on this client, which other subscriptions use too; nullptr: on one of its own.
   void use(std::shared_ptr<kafka::FetchClient> shared);
   [[nodiscard]] bool shares_client() const { return shares_client_; }
+  // It has a client of its own that it does not use now. close_idle_client() ends its threads and connections.
+  [[nodiscard]] bool has_idle_client() const { return !shares_client_ && fetcher_ && !is_fetching() && !has_work(); }
+  void close_idle_client() { fetcher_.reset(); }
   // On a shared client, after each FetchClient::receive().
   void receive();
   // It needs more than a shared client can give without holding up the other subscriptions.

@@ -4,6 +4,8 @@
 #include <sys/resource.h>
 
 #include <algorithm>
+#include <map>
+#include <set>
 #ifdef __GLIBC__
 #include <malloc.h>
 #endif
@@ -11,6 +13,7 @@
 #include "base/net/wake.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
+#include "base/process/kafka_log.hpp"
 #include "base/process/retry.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/consume/crash_mark.hpp"
@@ -48,8 +51,10 @@ class WatchedGroup final : public Reader {
   }
 };
 
+using StoredStates = std::map<std::string, std::string>;  // by version
+
 // In a transaction.
-std::vector<Definition> read_definitions(const log::Situation& situation) {
+std::vector<Definition> read_definitions(const log::Situation& situation, StoredStates& states) {
   std::vector<Definition> all;
   std::map<std::string, config::KafkaServer> servers;
   constexpr const char* select = "SELECT * FROM outbox._sources ORDER BY is_group, name, topic";
@@ -58,6 +63,7 @@ std::vector<Definition> read_definitions(const log::Situation& situation) {
     Definition definition{text(1), text(2), text(3), row.boolean(4)};
     definition.sql_of_0_2 = !situation.has_sql_of("0.3");
     definition.is_mirror = situation.has_sql_of("0.5") && row.boolean(6);
+    if (situation.has_sql_of("0.6") && !row.is_null(7)) states[definition.version] = text(7);
     const auto [known, is_new] = servers.try_emplace(text(5) ? text(5) : "");
     if (is_new) known->second = config::read_kafka_server(text(5));
     const config::KafkaServer& server = known->second;
@@ -87,6 +93,7 @@ class Consumers final : public process::Job {
 
  private:
   void turn_readers();
+  [[nodiscard]] Clock::time_point reload_at() const;
   void reload();
   void take_share();
   void add(Definition definition);
@@ -98,9 +105,10 @@ class Consumers final : public process::Job {
   std::vector<Definition> definitions_;  // of all consumer processes
   Crew crew_;                            // for which readers_ is the share
   std::vector<std::unique_ptr<Reader>> readers_;
+  std::set<std::shared_ptr<kafka::AskingClient>> asking_clients_;  // of the readers
   Turns turns_;
   Clock::duration last_batch_{};
-  Clock::time_point next_reload_{};
+  Clock::time_point reloaded_at_{};
   Clock::time_point forget_at_{};
   process::Retry after_error_{250ms, 30s};
   std::string error_;
@@ -109,7 +117,7 @@ class Consumers final : public process::Job {
 bool Consumers::turn(bool) {
   wake_.drain();
   if (!after_error_.due()) return true;
-  if (process::control_changed || next_reload_ <= Clock::now()) reload();
+  if (reload_at() <= Clock::now()) reload();
   take_share();
   answer_waits();
   turns_.receive();
@@ -127,6 +135,7 @@ bool Consumers::turn(bool) {
 // the next turn goes on where this one has stopped.
 void Consumers::turn_readers() {
   const auto until = Clock::now() + std::max<Clock::duration>(10ms, last_batch_ / 2);
+  for (const auto& client : asking_clients_) process::write_kafka_log(client->consumer().poll());
   std::ptrdiff_t served = 0;
   for (const auto& reader : readers_) {
     const bool in_time = Clock::now() < until;
@@ -134,12 +143,19 @@ void Consumers::turn_readers() {
     served += in_time ? 1 : 0;
   }
   std::rotate(readers_.begin(), readers_.begin() + served, readers_.end());
-  for (const auto& reader : readers_) reader->asking_client()->send();
+  for (const auto& client : asking_clients_) client->send();
+}
+
+// A reload reads all subscriptions, and a copy announces its mirrors one by one. So with many of them it waits a little.
+// Meanwhile a subscription that was changed runs no batch, since it has another version.
+Clock::time_point Consumers::reload_at() const {
+  const std::chrono::milliseconds pause(definitions_.size());
+  return reloaded_at_ + (process::control_changed ? pause : reload_interval);
 }
 
 void Consumers::reload() {
   process::control_changed = false;
-  next_reload_ = Clock::now() + reload_interval;
+  reloaded_at_ = Clock::now();
   const process::Transaction transaction(true);
   process::watched_table = pg::call([] { return pg::relation_oid("_segment"); });
   process::watched_topics = pg::call([] { return pg::relation_oid("_topic"); });
@@ -148,7 +164,9 @@ void Consumers::reload() {
   const log::Situation situation = log::situation_of(found);
   pg::call([&situation] { process::give_way_to_update(!situation.earlier_version.empty()); });
   const bool works = found.extension && situation.may_publish();
-  definitions_ = works ? read_definitions(situation) : std::vector<Definition>{};
+  StoredStates states;
+  definitions_ = works ? read_definitions(situation, states) : std::vector<Definition>{};
+  for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
   crew_ = {};
   transaction.commit();
   if (works && situation.has_sql_of("0.3")) crash_mark::note_last_crash();
@@ -161,12 +179,22 @@ void Consumers::take_share() {
   if (crew == crew_) return;
   crew_ = std::move(crew);
   std::vector<Definition> wanted = crew_.share_of(definitions_);
+  std::map<std::string, const Definition*> missing;  // by version
+  for (const Definition& definition : wanted) missing[definition.version] = &definition;
   std::erase_if(readers_, [&](const auto& reader) {
-    const bool goes = std::erase(wanted, reader->definition) == 0;
-    if (goes) turns_.remove(reader.get());
-    return goes;
+    const auto same = missing.find(reader->definition.version);
+    const bool stays = same != missing.end() && *same->second == reader->definition;
+    if (stays)
+      missing.erase(same);
+    else
+      turns_.remove(reader.get());
+    return !stays;
   });
-  for (Definition& definition : wanted) add(std::move(definition));
+  for (Definition& definition : wanted)
+    if (missing.contains(definition.version)) add(std::move(definition));
+  std::erase_if(asking_clients_, [this](const auto& client) {
+    return std::ranges::count(readers_, client, &Reader::asking_client) == 0;
+  });
 }
 
 // The subscriptions of a Kafka server ask through one client. A group's name is an option of its client.
@@ -180,6 +208,7 @@ void Consumers::add(Definition definition) {
                     ? (*sibling)->asking_client()
                     : std::make_shared<kafka::AskingClient>(
                           definition.properties, definition.is_group ? definition.name : "", wake_.write_end());
+  asking_clients_.insert(client);
   if (definition.is_group) {
     readers_.push_back(std::make_unique<WatchedGroup>(std::move(definition), std::move(client)));
     return;
@@ -212,7 +241,7 @@ void Consumers::forget_old() {
 
 long Consumers::sleep_ms() const {
   const auto now = Clock::now();
-  Clock::time_point wake = process::control_changed ? now : std::min(next_reload_, turns_.next());
+  Clock::time_point wake = std::min(reload_at(), turns_.next());
   if (settings::consumers_per_database > 1) wake = std::min(wake, now + 1s);  // nobody tells of a long call
   for (const auto& reader : readers_) wake = std::min({wake, forget_at_, reader->next()});
   return std::chrono::ceil<std::chrono::milliseconds>(std::max({wake, after_error_.at(), now}) - now).count();

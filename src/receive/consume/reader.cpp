@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "base/process/kafka_log.hpp"
 #include "base/process/transaction.hpp"
 #include "base/shared/shared.hpp"
 
@@ -17,6 +16,10 @@ constexpr int answers_before_rest = 3;
 
 // All readers ask at the same moments, so that their questions go in one request.
 Clock::time_point next_round() { return std::chrono::round<std::chrono::seconds>(Clock::now() + interval); }
+Clock::time_point next_seldom_round() {
+  using TenSeconds = std::chrono::duration<std::int64_t, std::deca>;
+  return std::chrono::ceil<TenSeconds>(next_round());
+}
 
 }  // namespace
 
@@ -45,7 +48,10 @@ Reader::Reader(Definition wanted, std::shared_ptr<kafka::AskingClient> client)
     : definition(std::move(wanted)), offsets_(std::move(client), definition.topic) {}
 
 void Reader::turn(bool may_ask) {
-  process::write_kafka_log(offsets_.client()->consumer().poll());
+  if (asks_seldom_ && !may_ask_seldom()) {
+    asks_seldom_ = false;
+    ask_at_ = std::min(ask_at_, next_round());
+  }
   try {
     if (may_ask) take_answer();
     if (may_ask && ask_at_ <= Clock::now()) ask();
@@ -67,12 +73,19 @@ Clock::time_point Reader::next() const {
   return offsets_.has_answer() ? Clock::time_point{} : std::min(ask_at_, std::max(next_work(), retry_at_));
 }
 
+void Reader::note_stored_state(const std::string& state) {
+  if (std::exchange(stored_state_, state) == state) return;
+  rests_until_ = {};
+  idle_answers_ = std::min(idle_answers_, 1);  // The question that is under way may have older positions.
+}
+
 void Reader::request_ends(std::uint64_t request) {
   request_ = request;
   if (ask_at_ != Clock::time_point::max()) ask_soon();
 }
 
 void Reader::ask() {
+  asks_seldom_ = false;
   ask_at_ = next_round();
   if (rests_until_ <= Clock::now()) {
     const process::Transaction transaction(true);
@@ -100,8 +113,11 @@ void Reader::take_answer() {
     state = note(last_answer_, now);
     transaction.commit();
     if (state == State::idle) idle_answers_ = is_news ? 1 : std::min(before + 1, answers_before_rest);
-    if (idle_answers_ == answers_before_rest) rests_until_ = Clock::now() + longest_rest;
+    if (idle_answers_ == answers_before_rest)
+      rests_until_ = stored_state_.empty() ? Clock::now() + longest_rest : Clock::time_point::max();
   }
+  asks_seldom_ = Clock::now() < std::min(rests_until_, ask_at_) && now.code == Code::none && may_ask_seldom();
+  if (asks_seldom_) ask_at_ = next_seldom_round();
   if (state == State::stalled || now.code != Code::none) tell_of_failure();
 }
 

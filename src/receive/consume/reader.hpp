@@ -1,5 +1,5 @@
 // A reader is a subscription or a watched group. Kafka is asked for the offsets of its topic again and again. While an idle
-// reader gets the same answer, it rests: it runs no transaction, but for one now and then that repairs what others may have changed.
+// reader gets the same answer, it rests: it runs no transaction, until somebody else changes what is stored of it.
 // Owner: a consumer process, until the definition changes. C++ code.
 #pragma once
 
@@ -39,6 +39,8 @@ class Reader {
   // Its errors are its own: the other readers go on. `may_ask`: there is time for the transactions around a question to Kafka.
   void turn(bool may_ask);
   [[nodiscard]] Clock::time_point next() const;
+  // `state` is outbox._sources.stored_state. If it is empty, each rest ends after a while.
+  void note_stored_state(const std::string& state);
   // Has Kafka asked at once for outbox.wait_consumed(). `request`: see wait.sql.
   void request_ends(std::uint64_t request);
   [[nodiscard]] const std::shared_ptr<kafka::AskingClient>& asking_client() const { return offsets_.client(); }
@@ -55,6 +57,8 @@ class Reader {
   virtual State note(const Answer& offsets, const kafka::Health& health) = 0;
   // Outside of transactions. False: it is not known yet whether the last error is over.
   virtual bool work() { return true; }
+  // It learns of new records without a question.
+  [[nodiscard]] virtual bool may_ask_seldom() const { return false; }
   [[nodiscard]] virtual kafka::Health trouble_of_work() const { return {}; }
   [[nodiscard]] virtual Clock::time_point next_work() const { return Clock::time_point::max(); }
   [[nodiscard]] std::uint64_t asked_request() const { return asked_request_; }
@@ -71,11 +75,13 @@ class Reader {
 
   kafka::OffsetReader offsets_;
   Clock::time_point ask_at_{};  // max: the answer is awaited
+  bool asks_seldom_ = false;
   Clock::time_point retry_at_{};
   std::string error_;
   kafka::Times times_;  // of the last question()
   Answer last_answer_;
   std::string last_reason_;
+  std::string stored_state_;
   int idle_answers_ = 0;  // in a row, and all the same
   Clock::time_point rests_until_{};
   std::uint64_t request_ = 0;        // for the next question; 0: none

@@ -1,8 +1,13 @@
 -- These views give the consumer process its work, and show its state to operators.
 
 CREATE VIEW outbox._sources AS
-SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), outbox._default_server()) AS server,
-       NOT s.is_group AND s.name IN (SELECT m.name FROM outbox._mirror m) AS is_mirror
+SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), (SELECT outbox._default_server())) AS server,
+       NOT s.is_group AND s.name IN (SELECT m.name FROM outbox._mirror m) AS is_mirror,
+       -- A mirror that has dead records looks for a change of its table, which this does not show.
+       (SELECT concat(its.xmin, ARRAY(SELECT xmin FROM outbox._position WHERE subscription = its.name))
+        FROM outbox._subscription AS its
+        WHERE its.version = s.version
+          AND (SELECT table_version FROM outbox._mirror WHERE name = its.name) IS NULL) AS stored_state
 FROM (SELECT version, name, topic, false AS is_group FROM outbox._subscription WHERE NOT stopped
       UNION ALL
       SELECT version, name, topic, true FROM outbox._watched_group) s;

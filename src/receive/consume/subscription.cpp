@@ -61,7 +61,8 @@ Reader::State Subscription::note(const Answer& offsets, const kafka::Health& hea
   return lag > 0 || retries ? State::busy : State::idle;
 }
 
-void Subscription::begin_fetching(std::shared_ptr<kafka::FetchClient> shared) {
+void Subscription::begin_fetching(std::shared_ptr<kafka::FetchClient> shared, bool is_quiet) {
+  is_on_quiet_client_ = is_quiet;
   feed_.use(std::move(shared));
   may_fetch_ = true;
   records_wait_ = has_backlog_ = false;
@@ -69,7 +70,7 @@ void Subscription::begin_fetching(std::shared_ptr<kafka::FetchClient> shared) {
 }
 
 void Subscription::end_fetching() {
-  may_fetch_ = false;
+  may_fetch_ = is_on_quiet_client_ = false;
   records_wait_ = has_backlog_ = feed_.has_work();
   feed_.use(nullptr);
 }

@@ -27,10 +27,12 @@ class Subscription final : public Reader {
   [[nodiscard]] bool has_backlog() const { return has_backlog_; }
   [[nodiscard]] bool has_own_client() const { return may_fetch_ && !feed_.shares_client(); }
   // `shared`: see Feed::use().
-  void begin_fetching(std::shared_ptr<kafka::FetchClient> shared);
+  void begin_fetching(std::shared_ptr<kafka::FetchClient> shared, bool is_quiet = false);
+  [[nodiscard]] bool is_on_quiet_client() const { return is_on_quiet_client_; }
   // It drops its records. If it has work, that counts as a backlog.
   void end_fetching();
   void receive() { feed_.receive(); }
+  void close_idle_client() { feed_.close_idle_client(); }
   // The memory that one fetch should take.
   void allow(std::size_t memory) { allowance_ = memory; }
   [[nodiscard]] const Feed& feed() const { return feed_; }
@@ -43,6 +45,9 @@ class Subscription final : public Reader {
   kafka::Times question() override;
   State note(const Answer& offsets, const kafka::Health& health) override;
   bool work() override;
+  [[nodiscard]] bool may_ask_seldom() const override {
+    return is_on_quiet_client_ && feed_.is_fetching() && !feed_.has_work();
+  }
   [[nodiscard]] kafka::Health trouble_of_work() const override;
   [[nodiscard]] Clock::time_point next_work() const override;
   [[nodiscard]] std::int64_t lag_in(const Answer& offsets);
@@ -69,6 +74,7 @@ class Subscription final : public Reader {
   Gaps gaps_;
   bool has_retries_ = false;  // of a mirror's dead records
   bool may_fetch_ = false;
+  bool is_on_quiet_client_ = false;
   bool records_wait_ = false;
   bool has_backlog_ = false;
   std::size_t allowance_ = 0;

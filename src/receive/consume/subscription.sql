@@ -27,6 +27,7 @@ CREATE TABLE outbox._subscription (
   role_id       text,  -- see registration.sql
   deduplicated  bigint      NOT NULL DEFAULT 0
 ) WITH (fillfactor = 20);
+CREATE INDEX _subscription_version ON outbox._subscription (version);
 COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
 
 CREATE TABLE outbox._position (

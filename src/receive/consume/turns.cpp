@@ -26,6 +26,13 @@ constexpr std::size_t usual_batch = 6'000'000;
 // Of one Kafka server. A topic can be on each of them once.
 std::size_t most_shared_clients() { return std::max<std::size_t>(for_fetches() * 3 / 8 / usual_batch, 1); }
 
+// A partition that is started joins only the next fetch. So does one that librdkafka has passed over because the queue
+// was full. The wait of a fetch is therefore short, or else the queue has room for a few records.
+std::vector<kafka::Property> options_of_shared_client(bool is_quiet) {
+  if (!is_quiet) return {{"fetch.wait.max.ms", "75"}};
+  return {{"fetch.wait.max.ms", "500"}, {"queued.min.messages", "32"}, {"queued.max.messages.kbytes", "256"}};
+}
+
 }  // namespace
 
 void Turns::remove(const Reader* reader) {
@@ -56,30 +63,43 @@ void Turns::relieve_shared_clients() {
   }
 }
 
-// A partition that is started joins only the next fetch. So does one that librdkafka has passed over just before the queue was emptied.
-// The wait of a fetch is therefore short.
-std::shared_ptr<kafka::FetchClient> Turns::shared_client_for(const Subscription& subscription) {
+std::shared_ptr<kafka::FetchClient> Turns::shared_client_for(const Subscription& subscription, bool is_quiet) {
   std::size_t count = 0;
   for (const SharedClient& shared : shared_clients_) {
     if (shared.server != subscription.asking_client()) continue;
-    if (!shared.client->is_open(subscription.definition.topic)) return shared.client;
     count++;
+    if (shared.is_quiet != is_quiet) continue;
+    if (!shared.client->is_open(subscription.definition.topic)) return shared.client;
+    if (is_quiet) return nullptr;
   }
   if (count >= most_shared_clients()) return nullptr;
   auto client = std::make_shared<kafka::FetchClient>(subscription.definition.properties, shared_fetch_bytes(), wake_fd_,
-                                                     std::vector<kafka::Property>{{"fetch.wait.max.ms", "75"}});
-  shared_clients_.push_back({subscription.asking_client(), client});
+                                                     options_of_shared_client(is_quiet));
+  shared_clients_.push_back({subscription.asking_client(), client, is_quiet});
   return client;
 }
 
-// A move costs a fetch of each partition's last record, so a subscription keeps its own client over a short pause.
+bool Turns::move_to_shared_client(Subscription& subscription, bool is_quiet) {
+  const auto client = shared_client_for(subscription, is_quiet);
+  if (client) subscription.begin_fetching(client, is_quiet);
+  return client != nullptr;
+}
+
+// A move costs a fetch of each partition's last record. So a subscription keeps its client over a short pause, and
+// leaves the quiet one only after its second batch.
 void Turns::fill_shared_clients() {
+  constexpr std::size_t many_subscriptions = 100;
+  const bool has_quiet_client = queue_.size() > many_subscriptions && most_shared_clients() > 1;
   const auto long_ago = Clock::now() - 30s;
   for (const Entry& entry : queue_) {
     Subscription& one = *entry.subscription;
     const bool is_idle = !one.feed().has_work() && std::max(entry.fetching_since, entry.last_batch_at) < long_ago;
-    if (one.has_own_client() ? !is_idle : !one.wants_to_fetch() || one.has_backlog()) continue;
-    if (auto client = shared_client_for(one)) one.begin_fetching(std::move(client));
+    const bool is_quiet = has_quiet_client && (one.is_on_quiet_client() ? entry.previous_batch_at < long_ago : is_idle);
+    if (one.feed().shares_client()) {
+      if (is_quiet != one.is_on_quiet_client() && !one.feed().has_work()) move_to_shared_client(one, is_quiet);
+    } else if (one.has_own_client() ? is_idle : one.wants_to_fetch() && !one.has_backlog()) {
+      if (!is_quiet || !move_to_shared_client(one, true)) move_to_shared_client(one, false);
+    }
   }
   std::erase_if(shared_clients_, [](const SharedClient& shared) { return shared.client.use_count() == 1; });
 }
@@ -138,6 +158,17 @@ void Turns::share_memory() {
   relieve_shared_clients();
   fill_shared_clients();
   share_own_clients();
+  close_idle_clients();
+}
+
+// A client has a thread for each broker. So only the subscriptions that are next in the queue keep theirs while they wait.
+void Turns::close_idle_clients() {
+  constexpr int most_idle_clients = 8;
+  int count = 0;
+  for (const Entry& entry : queue_) {
+    Subscription& one = *entry.subscription;
+    if (one.feed().has_idle_client() && !one.has_own_client() && ++count > most_idle_clients) one.close_idle_client();
+  }
 }
 
 void Turns::share_own_clients() {
@@ -189,13 +220,14 @@ void Turns::run_batch() {
   pg::call([this, name] { shared::set_batch(self_, name); });
   chosen->subscription->run_batch();
   pg::call([this] { shared::set_batch(self_, nullptr); });
-  chosen->last_batch_at = Clock::now();
+  chosen->previous_batch_at = std::exchange(chosen->last_batch_at, Clock::now());
   chosen->last_batch = chosen->last_batch_at - began;
   chosen->used = clock_ + chosen->last_batch;
 }
 
+// Fetcher::was_interrupted() needs a turn each second.
 Clock::time_point Turns::next() const {
-  Clock::time_point next = Clock::time_point::max();
+  Clock::time_point next = shared_clients_.empty() ? Clock::time_point::max() : Clock::now() + 1s;
   for (const Entry& entry : queue_) {
     next = std::min(next, batch_at(entry));
     if (entry.subscription->needs_to_fetch()) next = std::min(next, Clock::now() + 10ms);

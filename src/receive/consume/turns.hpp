@@ -4,6 +4,10 @@
 // up fetch through one client, with a small limit, for the memory of one. That client never waits for a subscription. One that has a
 // backlog, or whose records pile up, drops them and queues for a client of its own. It comes back when it is idle.
 //
+// The quiet client. Each fetch names all partitions of its client, and librdkafka finds each topic of the answer by a
+// linear search. So in a process with many subscriptions, those that seldom get a record have a shared client of their
+// own, whose fetches wait longer. A record still ends that wait at once.
+//
 // Own clients. A subscription holds two fetches: one that it works on, and the next. Each gets an allowance for a fetch (fetch_size.hpp).
 // But Kafka always sends a whole batch, which can be larger, and can come at any time to whoever has a fetch open. So only as many
 // subscriptions fetch as fit. A subscription gives up its place to one that has records at once if it is idle, else after a second.
@@ -39,19 +43,24 @@ class Turns {
     Clock::duration used{};             // by its batches, on the scale of clock_
     Clock::duration last_batch{};       // how long it took
     Clock::time_point last_batch_at{};  // when it ended
+    Clock::time_point previous_batch_at{};
     Clock::time_point fetching_since{};
   };
   using Place = std::list<Entry>::iterator;
   struct SharedClient {
     std::shared_ptr<kafka::AskingClient> server;  // there is one for each Kafka server
     std::shared_ptr<kafka::FetchClient> client;
+    bool is_quiet;
   };
 
   void relieve_shared_clients();
-  [[nodiscard]] std::shared_ptr<kafka::FetchClient> shared_client_for(const Subscription& subscription);
+  [[nodiscard]] std::shared_ptr<kafka::FetchClient> shared_client_for(const Subscription& subscription, bool is_quiet);
+  // False if there is no such client for it.
+  bool move_to_shared_client(Subscription& subscription, bool is_quiet);
   void fill_shared_clients();
   [[nodiscard]] std::size_t for_own_clients() const;
   void share_own_clients();
+  void close_idle_clients();
   [[nodiscard]] static std::size_t memory_at_work(const Entry& entry);
   [[nodiscard]] static std::size_t memory_of(const Entry& entry);
   [[nodiscard]] std::size_t memory_in_use() const;

@@ -13,6 +13,11 @@ from harness.subscriber import ARGUMENTS, Subscriber, produce
 NOTES = "SELECT sum(calls) FROM pg_stat_user_functions WHERE funcname = '_note_offsets'"
 
 
+def of_process(cluster, field):
+    (process,) = cluster.backends("outbox consumer")
+    return int(re.search(rf"{field}:\s*(\d+)", pathlib.Path(f"/proc/{process['pid']}/status").read_text())[1])
+
+
 class Many(Subscriber):
     """A subscription for each of `count` topics, with the name of its topic."""
 
@@ -36,8 +41,7 @@ class Many(Subscriber):
         assert self.cluster.value("SELECT every(outbox.wait_consumed(n, %s)) FROM unnest(%s::text[]) n", [f"{limit(60)} s", names])
 
     def of_process(self, field):
-        (process,) = self.cluster.backends("outbox consumer")
-        return int(re.search(rf"{field}:\s*(\d+)", pathlib.Path(f"/proc/{process['pid']}/status").read_text())[1])
+        return of_process(self.cluster, field)
 
     def slowest_of(self, topics):
         """Seconds from the producer to the function."""
@@ -71,6 +75,8 @@ def test_200_subscriptions_with_a_backlog_keep_to_the_budget_and_come_back_to_th
         migration.execute("LOCK got")
         for _ in range(20):
             many.send(many.topics * 100)
+        wait_until(lambda: cluster.value("SELECT count(*) > 50 FROM outbox.subscriptions WHERE code = 'lock_wait'"), 120)
+        assert many.of_process("Threads") < 120
     many.wait_for([None])
     assert cluster.sql("SELECT DISTINCT consumed FROM outbox.subscriptions") == [(2001,)]
     wait_until(lambda: many.of_process("Threads") < 15, 60, lambda: many.of_process("Threads"))
@@ -117,3 +123,43 @@ def test_a_broker_that_is_down_hides_only_the_lag_of_its_own_topics(cluster, mak
     assert cluster.value("SELECT outbox.wait_consumed('s')")
     assert subscriber.got() == "a"
     subscriber.wait("state = 'running' AND lag = 0")
+
+
+@pytest.mark.soak
+def test_idle_subscriptions_run_no_transaction_and_miss_nothing_when_they_get_busy(cluster, kafka, unique):
+    cluster.configure(track_functions="pl")
+    cluster.reload()
+    many = Many(cluster, kafka, unique, 110)
+    seen = {}  # when each number of calls was first seen
+    wait_until(lambda: time.monotonic() - seen.setdefault(cluster.value(NOTES), time.monotonic()) > 40, 180, interval=1)
+    for count in range(1, 6):
+        many.send(many.topics[:10])
+        wait_until(lambda count=count: cluster.value("SELECT count(*) FROM got") == 110 + 10 * count)
+    cluster.sql("UPDATE outbox._position SET end_offset = NULL")
+    kafka.delete_topic(many.topics[-1])
+    states = "SELECT code, lag, count(*) FROM outbox.subscriptions GROUP BY 1, 2 ORDER BY 3"
+    wait_until(lambda: cluster.sql(states) == [("topic_deleted", None, 1), (None, 0, 109)], 120, lambda: cluster.sql(states), interval=1)
+
+
+@pytest.mark.soak
+def test_a_slow_broker_takes_few_threads(cluster, make_embedded):
+    kafka = make_embedded(brokers=3)
+    for number in range(150):
+        kafka.create_topic(f"t{number}", 1)
+        kafka.set_leader(f"t{number}", 0, 1 + number % 3)
+    subscriber = Subscriber(cluster, kafka, "t0")
+    cluster.sql("SELECT outbox.subscribe('t' || n, 't' || n, 'take') FROM generate_series(0, 149) AS n")
+    assert cluster.value("SELECT outbox.wait_consumed()")
+    threads = [of_process(cluster, "Threads")]
+
+    def without_lag():
+        threads.append(of_process(cluster, "Threads"))
+        return cluster.value("SELECT count(*) FROM outbox.subscriptions WHERE lag IS NULL")
+
+    kafka.delay(4000, 3)
+    wait_until(lambda: without_lag() == 50, 120)
+    subscriber.produce("a")
+    wait_until(lambda: subscriber.got() == "a")
+    kafka.delay(0, 3)
+    wait_until(lambda: without_lag() == 0, 120)
+    assert max(threads) <= threads[0] + 16
