@@ -158,6 +158,9 @@ KAFKA_SYSTEM = $(patsubst -I%,-isystem %,$(KAFKA_CFLAGS))
 
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 $(if $(wildcard $(PGXS)),,$(error $(PG_CONFIG) does not lead to PGXS (Debian: postgresql-server-dev-NN)))
+SERVER_MAJOR := $(shell $(PG_CONFIG) --version | sed -E 's/^[^0-9]*([0-9]+).*/\1/')
+$(if $(filter 14 15 16 17 18,$(SERVER_MAJOR)),,$(error outbox needs PostgreSQL 14 to 18, and $(PG_CONFIG) belongs to \
+  PostgreSQL $(SERVER_MAJOR). Choose another one with PG_CONFIG))
 # PGXS compiles bitcode with flags of C, whatever the language
 override with_llvm = no
 include $(PGXS)
