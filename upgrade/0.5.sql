@@ -76,6 +76,12 @@ DROP FUNCTION IF EXISTS
   outbox._next_task, outbox._open_mirror, outbox._described_limits, outbox._columns_in, outbox._changes,
   outbox._change_of_rows, outbox._is_filled;
 
+CREATE INDEX _subscription_version ON outbox._subscription (version);
+DROP FUNCTION IF EXISTS outbox._plan_tasks, outbox._catalog_signature, outbox._news_signature, outbox._local_news;
+CREATE INDEX _follow_task_order ON outbox._follow_task (
+  is_urgent DESC, array_position('{recapture, register, accept, end, describe, alter, seek, capture, complete}', work),
+  (work = 'compare'), (relation = 0), not_before, name) WHERE NOT is_done;
+
 -- ==== after functions and views
 
 SELECT pg_catalog.pg_extension_config_dump('outbox._withheld_table', '');
@@ -129,3 +135,5 @@ WITH refused AS (
              THEN convert_from(payload, 'UTF8')::jsonb -> 'version' = '2' END
   RETURNING *)
 SELECT outbox._read_description(topic, partition, "offset", key, payload, headers, "timestamp") FROM refused;
+
+CREATE INDEX _captured_topic ON outbox._captured (((outbox._trigger_arguments(arguments))[1]) COLLATE "C");

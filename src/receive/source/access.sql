@@ -80,7 +80,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
          _changes_of_partitions, _changes_between, _had_rows, _note_difference, _look_at, _is_own_change,
          _causes_now, _harmful_causes,
          _settle_names, _accept_differences, _warn_of_capture, _all_problems, _keep_keys, _forget_kept_keys,
-         _promise_for}'
+         _promise_for, _capture_problem}'
     -- backfill
     || '{backfill, _chunk_query, _begin_backfill, _send_chunk, _has_dead_letters, _removed_by, _claim_differences,
          _clear_differences, _must_begin_anew}'

@@ -59,6 +59,8 @@ void TopicPlans::inspect_if_due() {
   }
   transaction.commit();
   inspected_ = std::move(inspected);
+  // Messages wait during a survey, which takes a while for thousands of tables.
+  not_before_ += inspected_.size() * 5ms;
 }
 
 void TopicPlans::answer() {

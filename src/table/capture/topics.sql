@@ -3,8 +3,7 @@
 -- A compacted topic takes no record without a key, so one keyless table decides for all that share its topic.
 CREATE VIEW outbox._captured_topics AS
 SELECT topic, bool_and(has_key) AS has_key
-FROM (SELECT topic, key <> '{}' FROM outbox._captures
-      UNION ALL SELECT topic, has_key FROM outbox._source_capture
+FROM (SELECT topic, has_key FROM outbox._topic_tables
       UNION ALL SELECT topic, true FROM outbox._description_topics WHERE NOT is_copy) AS captured (topic, has_key)
 GROUP BY topic;
 COMMENT ON VIEW outbox._captured_topics IS 'the topics of captured tables and of their descriptions';
@@ -16,9 +15,10 @@ COMMENT ON TRIGGER announce ON outbox._captured IS 'tells the worker that a topi
 
 CREATE FUNCTION outbox._survey_topics() RETURNS TABLE (topic text, server text, rule text)
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  DELETE FROM outbox._found_topic f WHERE f.topic NOT IN (SELECT c.topic FROM outbox._captured_topics c);
+  WITH captured AS MATERIALIZED (TABLE outbox._captured_topics),
+  forgotten AS (DELETE FROM outbox._found_topic f WHERE f.topic NOT IN (SELECT c.topic FROM captured c))
   SELECT c.topic, coalesce(t.server, ''), concat(c.has_key, t.server, t.create_with)
-  FROM outbox._captured_topics c CROSS JOIN LATERAL outbox._rule(c.topic COLLATE "default") r
+  FROM captured c CROSS JOIN LATERAL outbox._rule(c.topic COLLATE "default") r
   LEFT JOIN outbox._topic t ON t.pattern = r.rule
   WHERE c.topic NOT IN (SELECT w.topic FROM outbox._withheld_topic w);
 $$;

@@ -19,7 +19,7 @@ SELECT schema.*,
            THEN format('this copy follows the origin %s, and %s has taken over. If that is wanted, run: '
                        'SELECT outbox.mirror_schema(%L, accept_origin => %2$L);',
                        schema.origin, schema.holder, quote_ident(schema.schema))
-         WHEN NOT schema.is_copy AND schema.holder <> outbox.origin()
+         WHEN NOT schema.is_copy AND schema.holder <> (SELECT outbox.origin())
            THEN format('another database holds its topics, with the origin %s. If this one is to replace it, run: '
                        'SELECT outbox.capture_schema(%L, take_over => %1$L);',
                        schema.holder, quote_ident(schema.schema))
@@ -60,10 +60,9 @@ BEGIN
   WHERE withheld.followed = followed AND withheld.reason <> schema.reason;
   INSERT INTO outbox._withheld_topic
   SELECT capture.topic, schema.reason, followed
-  FROM outbox._captures AS capture
-  JOIN outbox._table_names AS named ON named.oid = capture.source
-  WHERE named.schema = schema.schema
-    AND capture.topic <> ALL (schema.older_topics)
+  FROM unnest(outbox._tables_in(schema.schema)) AS its,
+       LATERAL (SELECT topic FROM outbox._captures WHERE source = its OFFSET 0) AS capture
+  WHERE capture.topic <> ALL (schema.older_topics)
     AND capture.topic NOT IN (SELECT withheld.topic FROM outbox._withheld_topic AS withheld);
 END
 $$;
@@ -122,6 +121,16 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._note_holder IS 'a claim has won, or a copy has accepted its origin';
 
+CREATE VIEW outbox._unsettled_schemas AS
+SELECT topic AS followed
+FROM outbox._followed_schema
+WHERE num_nonnulls(take_over, claimed_at, accepted_origin) > 0
+   OR (SELECT (origin, epoch) = (holder, holder_epoch) FROM outbox._origin_claim WHERE followed = topic
+       ORDER BY epoch DESC, "offset" LIMIT 1) IS NOT TRUE
+UNION SELECT followed FROM outbox._withheld_schemas
+UNION SELECT followed FROM outbox._withheld_topic;
+COMMENT ON VIEW outbox._unsettled_schemas IS 'the followed schemas for whose claims something may have to be done';
+
 CREATE FUNCTION outbox._settle_claims() RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
@@ -129,7 +138,7 @@ DECLARE
   schema outbox._followed;
   best outbox._origin_claim;
 BEGIN
-  FOR schema IN SELECT * FROM outbox._followed LOOP
+  FOR schema IN SELECT * FROM outbox._followed WHERE topic = ANY (ARRAY(TABLE outbox._unsettled_schemas)) LOOP
     SELECT * INTO best FROM outbox._origin_claim WHERE followed = schema.topic ORDER BY epoch DESC, "offset" LIMIT 1;
     IF NOT schema.is_read THEN
       NULL;

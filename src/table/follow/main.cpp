@@ -39,6 +39,7 @@ class Follower final : public process::Job {
 
   shared::Worker* slot_;
   bool may_work_ = false;
+  bool has_sources_ = false;
   OwnSite own_{slot_};
   Sources sources_{slot_};
   bool is_busy_ = false;  // the last turn has run a task
@@ -51,16 +52,15 @@ bool Follower::turn(bool /*woken*/) {
   if (process::control_changed || !may_work_) reload();
   const bool was_busy = std::exchange(is_busy_, false);
   if ((pg_atomic_exchange_u32(&slot_->told, 0) & shared::told_of_migration) != 0) {
-    OwnSite::relations_changed = true;
+    pg::call([] { AcceptInvalidationMessages(); });
     own_.watch_soon();
     sources_.watch_soon();
   }
-  if (may_work_) {
-    is_busy_ = own_.turn();
+  if (may_work_) is_busy_ = own_.turn();
+  if (may_work_ && has_sources_)
     is_busy_ |= sources_.turn();
-  } else {
+  else
     sources_.leave();
-  }
   if (!is_busy_) shared::set_worker_state(slot_, shared::WorkerState::idle, Code::none, "");
   if (was_busy && !is_busy_) net::trim_heap();
   error_.clear();
@@ -77,6 +77,7 @@ void Follower::reload() {
   found.paused = false;  // outbox.pause() stops only the tasks that publish
   may_work_ = found.extension && found.verdict == identity::Verdict::ours && log::situation_of(found).may_publish() &&
               pg::call([] { return maintain::needs_follower(); });
+  has_sources_ = may_work_ && pg::call([] { return maintain::needs_relay(); });
   transaction.commit();
 }
 
@@ -89,7 +90,8 @@ long Follower::sleep_ms() const {
 
 void Follower::back_off(const char* why) {
   after_error_.later();
-  process::control_changed = OwnSite::relations_changed = true;
+  process::control_changed = true;
+  OwnSite::note_relation(InvalidOid);
   error_ = why;
   shared::set_worker_state(slot_, shared::WorkerState::backing_off, Code::error, why);
 }
@@ -103,7 +105,7 @@ void outbox_follower_main(Datum /*argument*/) {
   net::keep_large_blocks_apart();
   const process::Place place = process::begin();
   capture::set_up_steps_in_background();
-  pg::on_relation_change([](Oid) { follow::OwnSite::relations_changed = true; });
+  pg::on_relation_change(follow::OwnSite::note_relation);
   process::live(place, [](const process::Place& taken) -> process::Job* { return new follow::Follower(taken); });
   proc_exit(0);
 }

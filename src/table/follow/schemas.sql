@@ -37,6 +37,28 @@ END
 $$;
 COMMENT ON FUNCTION outbox._refuse_other_prefix IS 'an error if a call would change the prefix of a followed schema';
 
+-- Each schema and each table has a topic, and librdkafka's time grows with the square of their number.
+CREATE FUNCTION outbox._check_follow_limits(further_tables integer) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  most_schemas constant integer := 500;
+  most_tables constant integer := 5000;
+  tables bigint := further_tables + (SELECT count(relation) FROM outbox._copies WHERE NOT is_ended);
+BEGIN
+  IF tables + (SELECT count(*) FROM outbox._captured) > most_tables THEN
+    tables := tables + (SELECT count(*) FROM outbox._followed_captures);
+  END IF;
+  IF tables > most_tables OR (SELECT count(*) FROM outbox._followed_schema) > most_schemas THEN
+    RAISE program_limit_exceeded USING
+      MESSAGE = format('too many followed %s', CASE WHEN tables > most_tables THEN 'tables' ELSE 'schemas' END),
+      DETAIL = format('A database can follow %s schemas with %s tables in all.', most_schemas, most_tables),
+      HINT = 'Exclude the tables that nobody needs, or spread the schemas over several databases.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_follow_limits IS 'an error if a database would follow too many schemas or tables';
+
 CREATE FUNCTION outbox._begin_following(caller text, schema_name name, of_copy boolean, prefix text) RETURNS text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -64,6 +86,7 @@ BEGIN
   INSERT INTO outbox._followed_schema (topic, schema, is_copy, topic_prefix, role, role_id, older_topics)
   VALUES (followed, schema_name, of_copy, prefix, caller, outbox._role_id(caller),
           ARRAY(SELECT topic FROM outbox._found_topic EXCEPT SELECT topic FROM outbox._withheld_topic));
+  PERFORM outbox._check_follow_limits(further_tables => 0);
   RETURN followed;
 END
 $$;

@@ -13,6 +13,9 @@ using namespace std::chrono_literals;
 
 namespace {
 
+// Not all that brings a task is news: a table may just have grown.
+constexpr auto plan_all_every = 10min;
+
 Site::Clock::duration deploy_delay() { return std::chrono::milliseconds(settings::follow_delay); }
 
 }  // namespace
@@ -31,25 +34,26 @@ void Site::watch() {
   is_told_ = false;
   const Signatures before = std::exchange(seen_, look());
   if (seen_.migrations != before.migrations) quiet_.note_change(began, deploy_delay());
-  if (seen_.news != before.news) has_news_ = may_have_urgent_ = true;
-  rested_at_ = began + (Clock::now() - began) * 4;
+  if (seen_.news != before.news) has_news_ = true;
+  rested_at_ = began + (Clock::now() - began) * 8;
   const auto shortest = std::clamp<Clock::duration>(deploy_delay() / 4, 50ms, 1s);
   next_watch_ = began + std::clamp<Clock::duration>((Clock::now() - began) * 20, shortest, 2 * shortest);
 }
 
 void Site::plan() {
   const auto began = Clock::now();
-  plan_tasks(Tasks::all);
+  const bool plans_all = planned_.news.empty() || began - planned_.all_at >= plan_all_every;
+  plan_tasks(Tasks::all, plans_all ? "" : planned_.news, seen_.news);
+  planned_ = {seen_.news, plans_all ? began : planned_.all_at};
   has_news_ = false;
   planned_at_ = worked_at_ = Clock::now();
   planning_time_ = planned_at_ - began;
 }
 
-// Planning looks at all tables. While there are tasks it gets a tenth of the time, since each task checks for itself that it is still
-// needed. True if a task was run.
+// Planning looks at all tables of the schemas that have news. While there are tasks it gets a tenth of the time, since
+// each task checks for itself that it is still needed. True if a task was run.
 bool Site::work() {
-  constexpr auto in_any_case = 10min;
-  if (Clock::now() - planned_at_ >= (has_news_ ? 10 * planning_time_ : in_any_case)) plan();
+  if (Clock::now() >= (has_news_ ? planned_at_ + 10 * planning_time_ : planned_.all_at + plan_all_every)) plan();
   bool has_run = run_next_task(Tasks::all);
   if (!has_run && has_news_) {
     plan();
@@ -60,7 +64,8 @@ bool Site::work() {
 
 // Without news since the last plan, work() takes the urgent tasks first.
 bool Site::work_on_urgent() {
-  if (std::exchange(may_have_urgent_, false)) plan_tasks(Tasks::urgent);
+  if (news_of_urgent_plan_ != seen_.news)
+    plan_tasks(Tasks::urgent, std::exchange(news_of_urgent_plan_, seen_.news), seen_.news);
   return has_news_ && run_next_task(Tasks::urgent);
 }
 

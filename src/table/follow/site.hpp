@@ -6,6 +6,7 @@
 #include <functional>
 #include <map>
 #include <string>
+#include <utility>
 
 #include "base/shared/shared.hpp"
 #include "table/follow/quiet.hpp"
@@ -16,8 +17,14 @@ class Site {
  public:
   using Clock = Quiet::Clock;
 
+  // What the last plan has covered.
+  struct Planned {
+    std::string news;  // empty: nothing
+    Clock::time_point all_at{};
+  };
+
   // `slot` shows the task that runs.
-  explicit Site(shared::Worker* slot) : slot_(slot) {}
+  Site(shared::Worker* slot, Planned planned) : slot_(slot), planned_(std::move(planned)) {}
   Site(const Site&) = delete;
   Site& operator=(const Site&) = delete;
   virtual ~Site() = default;
@@ -30,6 +37,7 @@ class Site {
     is_told_ = true;
   }
   [[nodiscard]] Clock::time_point next_watch() const { return next_watch_; }
+  [[nodiscard]] const Planned& planned() const { return planned_; }
   // For how long there has been neither news nor a task.
   [[nodiscard]] Clock::duration idle_time() const { return has_news_ ? Clock::duration{} : Clock::now() - worked_at_; }
 
@@ -43,7 +51,8 @@ class Site {
   virtual Signatures look() = 0;
   // Urgent tasks are those for which records wait. They do not wait for the end of a deploy, or for a whole plan.
   enum class Tasks : bool { urgent, all };
-  virtual void plan_tasks(Tasks which) = 0;
+  // Plans the schemas whose news differ between two signatures, or all of them if `earlier` is empty.
+  virtual void plan_tasks(Tasks which, const std::string& earlier, const std::string& news) = 0;
   // False if no task is due. The error of a task is stored with it, and is not raised.
   virtual bool run_next_task(Tasks which) = 0;
 
@@ -66,11 +75,12 @@ class Site {
 
   shared::Worker* slot_;
   Signatures seen_;
+  Planned planned_;
+  std::string news_of_urgent_plan_;
   Quiet quiet_;
   std::map<std::string, int> attempts_;  // of the latest comparisons and repairs, by their task
   bool is_told_ = false;                 // of a migration, since the last watch
   bool has_news_ = true;                 // since the last plan
-  bool may_have_urgent_ = true;          // since the last plan of urgent tasks
   Clock::time_point next_watch_{};
   Clock::time_point rested_at_{};  // from the last watch
   Clock::time_point planned_at_{};

@@ -113,4 +113,8 @@ CREATE TABLE outbox._follow_task (
   error         text,
   is_urgent     boolean     NOT NULL DEFAULT false  -- see urgent.sql
 );
+-- It has the order of outbox._next_task().
+CREATE INDEX _follow_task_order ON outbox._follow_task (
+  is_urgent DESC, array_position('{recapture, register, accept, end, describe, alter, seek, capture, complete}', work),
+  (work = 'compare'), (relation = 0), not_before, name) WHERE NOT is_done;
 COMMENT ON TABLE outbox._follow_task IS 'the next work on each table of a followed schema';

@@ -1,46 +1,6 @@
 -- The follower's process (site.hpp) calls these functions. Tasks are derived from the present state, so any of them may
 -- be lost or run twice. They are stored to show the work, and to remember failures.
 
--- ---- watching
-
--- The follower's own triggers are no migration. The xmin of a table is left out, since a TRUNCATE changes it.
-CREATE FUNCTION outbox._catalog_signature(with_triggers boolean) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
-AS $$
-BEGIN
-  RETURN (
-    SELECT sum(hashtext(concat(
-             member.oid, relname, relowner, relrowsecurity,
-             ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = member.oid AND attnum > 0 ORDER BY attnum),
-             ARRAY(SELECT xmin FROM pg_index WHERE indrelid = member.oid ORDER BY indexrelid),
-             ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = member.oid AND with_triggers ORDER BY oid))))
-    FROM outbox._followed_schema AS schema
-    JOIN pg_class AS member ON relnamespace = to_regnamespace(quote_ident(schema.schema))
-    WHERE relkind IN ('r', 'p') AND (with_triggers OR NOT schema.is_copy));
-END
-$$;
-COMMENT ON FUNCTION outbox._catalog_signature IS
-  'changes with the tables of the captured schemas; with_triggers: also with their triggers, and with the copies';
-
-CREATE FUNCTION outbox._news_signature() RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  RETURN concat_ws(' ',
-    (SELECT sum(hashtext(xmin::text))
-     FROM (SELECT xmin FROM outbox._followed_schema
-           UNION ALL SELECT xmin FROM outbox._captured_schema
-           UNION ALL SELECT xmin FROM outbox._followed_table
-           UNION ALL SELECT xmin FROM outbox._follow_task WHERE is_done
-           UNION ALL SELECT xmin FROM outbox._difference) AS changed),
-    (SELECT count(*) FROM outbox._due_tables),
-    ARRAY(SELECT fault FROM outbox._followed),
-    (SELECT settings FROM outbox._follow_settings AS settings),
-    outbox._local_news());
-END
-$$;
-COMMENT ON FUNCTION outbox._news_signature() IS 'changes with all else that may bring a task or an alert';
-
 -- ---- planning
 
 -- The size is NULL while a partition is locked.
@@ -60,37 +20,51 @@ $$;
 COMMENT ON FUNCTION outbox._measure_table IS 'notes whether a table is above outbox.follow_max_size';
 
 -- A task that is needed again right after it was done has not helped, and must not run hot.
-CREATE FUNCTION outbox._plan_tasks() RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._plan_tasks_of(its_topic text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
   UPDATE outbox._followed_table SET relation = NULL
-  WHERE relation IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation);
+  WHERE followed = its_topic AND relation IS NOT NULL
+    AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation OFFSET 0);
   -- The warning of the next migration must know whether its table has grown too large.
   PERFORM outbox._measure_table(relation) FROM outbox._followed_table
-  WHERE is_large OR NOT is_copy AND NOT EXISTS (TABLE outbox._follow_task);
-  PERFORM outbox._note_owners(schema) FROM outbox._followed_schema WHERE NOT is_copy;
+  WHERE followed = its_topic
+    AND (is_large OR NOT is_copy AND NOT EXISTS (SELECT FROM outbox._follow_task WHERE followed = its_topic));
+  PERFORM outbox._note_owners(schema) FROM outbox._followed_schema WHERE topic = its_topic AND NOT is_copy;
 
   WITH ready AS MATERIALIZED (SELECT following FROM outbox._followed AS following
-                              WHERE holder IS NOT NULL AND fault IS NULL),
+                              WHERE topic = its_topic AND holder IS NOT NULL AND fault IS NULL),
   planned AS MATERIALIZED (
     SELECT (following).topic AS followed, plan.*
     FROM ready, outbox._plan_followed(following) AS plan
     WHERE plan.work IS NOT NULL),
   obsolete AS (
-    DELETE FROM outbox._follow_task WHERE (followed, topic, relation, name, work) NOT IN (TABLE planned))
+    DELETE FROM outbox._follow_task
+    WHERE followed = its_topic AND ((followed, topic, relation, name, work) IN (TABLE planned)) IS NOT TRUE)
   INSERT INTO outbox._follow_task (followed, topic, relation, name, work)
-  TABLE planned EXCEPT SELECT followed, topic, relation, name, work FROM outbox._follow_task;
+  TABLE planned EXCEPT SELECT followed, topic, relation, name, work FROM outbox._follow_task WHERE followed = its_topic;
 
   PERFORM outbox._fail_task(id, CASE WHEN attempts >= 8
                                       AND work = ANY ('{backfill, repair, recapture, refresh, register}')
                                      THEN '55000' ELSE '55006' END, 'it is needed once more.')
   FROM outbox._follow_task
-  WHERE is_done;
+  WHERE followed = its_topic AND is_done;
+END
+$$;
+COMMENT ON FUNCTION outbox._plan_tasks_of IS 'stores the next task of each table of a schema that needs one';
+
+-- A plan that has met the end of a following may have left tasks behind.
+CREATE FUNCTION outbox._plan_tasks(schemas text[] DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  DELETE FROM outbox._follow_task WHERE followed NOT IN (SELECT topic FROM outbox._followed_schema);
+  PERFORM outbox._plan_tasks_of(topic) FROM outbox._followed_schema WHERE schemas IS NULL OR topic = ANY (schemas);
   PERFORM outbox._wake_alerts();
 END
 $$;
-COMMENT ON FUNCTION outbox._plan_tasks() IS 'stores the next task of each table that needs one';
+COMMENT ON FUNCTION outbox._plan_tasks IS 'the same for the schemas with these topics, or for all';
 
 -- ---- running
 
@@ -102,21 +76,27 @@ RETURNS TABLE (id uuid, work text, topic text, name text, relation oid, role oid
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  first_to_last constant text[] := '{recapture, register, accept, end, describe, alter, seek, capture, complete}';
+  due_tasks CURSOR FOR
+    SELECT * FROM outbox._follow_task AS due
+    WHERE NOT is_done AND (not_before <= now() OR not_before > now() + interval '1 hour')
+    ORDER BY due.is_urgent DESC,
+             array_position('{recapture, register, accept, end, describe, alter, seek, capture, complete}', due.work),
+             due.work = 'compare', due.relation = 0, not_before, due.name;
+  waiting_schemas text[] := '{}';
 BEGIN
-  RETURN QUERY
-  WITH schema AS MATERIALIZED (SELECT * FROM outbox._followed WHERE fault IS NULL)
-  SELECT task.id, task.work, task.topic COLLATE "default", task.name COLLATE "default",
-         task.relation, schema.role_oid, schema.is_copy, task.has_begun, task.is_urgent
-  FROM outbox._follow_task AS task
-  JOIN schema ON schema.topic = task.followed
-  WHERE NOT task.is_done
-    AND (schema.is_copy OR may_publish)
-    AND (schema.is_read OR schema.is_copy AND task.is_urgent)
-    AND (task.not_before <= now() OR task.not_before > now() + interval '1 hour')
-  ORDER BY task.is_urgent DESC, array_position(first_to_last, task.work), task.work = 'compare', task.relation = 0,
-           task.not_before, task.name
-  LIMIT 1;
+  FOR task IN due_tasks LOOP
+    CONTINUE WHEN task.followed = ANY (waiting_schemas);
+    RETURN QUERY
+    SELECT task.id, task.work, task.topic COLLATE "default", task.name COLLATE "default",
+           task.relation, schema.role_oid, schema.is_copy, task.has_begun, task.is_urgent
+    FROM outbox._followed AS schema
+    WHERE schema.topic = task.followed
+      AND schema.fault IS NULL
+      AND (schema.is_copy OR may_publish)
+      AND (schema.is_read OR schema.is_copy AND task.is_urgent);
+    EXIT WHEN FOUND;
+    waiting_schemas := waiting_schemas || task.followed;
+  END LOOP;
 END
 $$;
 COMMENT ON FUNCTION outbox._next_task IS 'the task that is to be run now, if there is one';

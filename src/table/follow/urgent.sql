@@ -46,11 +46,14 @@ END
 $$;
 COMMENT ON FUNCTION outbox._make_urgent IS 'stores an urgent task';
 
-CREATE FUNCTION outbox._plan_urgent_tasks() RETURNS void
+CREATE FUNCTION outbox._plan_urgent_tasks(schemas text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  ready constant text[] := ARRAY(SELECT topic FROM outbox._followed WHERE holder IS NOT NULL AND fault IS NULL);
+  ready constant text[] := ARRAY(
+    SELECT topic FROM outbox._followed
+    WHERE topic = ANY (coalesce(schemas, ARRAY(SELECT topic FROM outbox._followed_schema)))
+      AND holder IS NOT NULL AND fault IS NULL);
   planned constant text[] := ARRAY(SELECT topic FROM outbox._follow_task WHERE is_urgent);
   altered oid;
   state outbox._original_states;
@@ -69,4 +72,4 @@ BEGIN
   UPDATE outbox._follow_task SET not_before = now() WHERE is_urgent AND work = 'describe' AND failure = 'locked';
 END
 $$;
-COMMENT ON FUNCTION outbox._plan_urgent_tasks() IS 'stores the tasks for which records wait';
+COMMENT ON FUNCTION outbox._plan_urgent_tasks IS 'stores the tasks for which records wait, in these schemas or in all';

@@ -61,7 +61,8 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET 
 AS $$
 BEGIN
   RETURN QUERY
-  WITH captured AS MATERIALIZED (SELECT coalesce(jsonb_object_agg(c.topic, c.has_key), '{}') AS has_key FROM outbox._captured_topics c)
+  WITH captured AS MATERIALIZED (SELECT coalesce(jsonb_object_agg(c.topic, c.has_key), '{}') AS has_key
+                                 FROM outbox._captured_topics c WHERE c.topic = ANY ($1))
   SELECT n.topic, c.has_key ? n.topic, r.create_with IS NOT NULL, r.create_with IS DISTINCT FROM 'false', e.key, e.value
   FROM captured c CROSS JOIN unnest($1) n (topic)
   LEFT JOIN LATERAL (SELECT t.create_with FROM outbox._topic t

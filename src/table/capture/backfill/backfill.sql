@@ -13,8 +13,13 @@ CREATE TABLE outbox._backfill (
 COMMENT ON TABLE outbox._backfill IS 'how far the latest backfill of a table has come: up to last_key in that index of the table or partition leaf';
 
 CREATE FUNCTION outbox._captured_table(member oid) RETURNS oid
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT c.source FROM (SELECT $1 UNION SELECT a.relid FROM pg_partition_ancestors($1) a) m (source) JOIN outbox._captures c USING (source)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN (SELECT source FROM outbox._captures
+          WHERE source = ANY (member || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(member)))
+          LIMIT 1);
+END
 $$;
 COMMENT ON FUNCTION outbox._captured_table IS 'the table itself, or the captured table of which it is a partition';
 

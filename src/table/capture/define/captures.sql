@@ -138,16 +138,39 @@ COMMENT ON VIEW outbox._capture_states IS
   'captures with what is remembered of them. captured_as: the name that the table had then; is_successor: it has taken '
   'the name of a dropped one; former_columns: names that records may still have';
 
--- No index leads from a topic to its triggers. So a query that looks up many topics reads the triggers only once.
+CREATE INDEX _captured_topic ON outbox._captured (((outbox._trigger_arguments(arguments))[1]) COLLATE "C");
+
+CREATE FUNCTION outbox._unremembered_captures() RETURNS SETOF outbox._captures
+LANGUAGE plpgsql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  tables constant oid[] := ARRAY(
+    SELECT tgrelid FROM pg_trigger
+    WHERE tgnargs > 0 AND tgfoid = 'outbox._capture'::regproc AND tgparentid = 0
+      AND tgrelid NOT IN (SELECT source FROM outbox._captured));
+BEGIN
+  IF tables <> '{}' THEN
+    RETURN QUERY SELECT * FROM outbox._captures WHERE trigger IS NOT NULL AND source = ANY (tables);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._unremembered_captures() IS 'the captures that have no row in outbox._captured';
+
+-- No index leads from a topic to its triggers, so the one of outbox._captured is used. The triggers that have no such
+-- row, as after a restore, are read once for each query.
 CREATE VIEW outbox._topic_tables AS
-WITH fed AS MATERIALIZED (
-  SELECT capture.topic, capture.source, capture.trigger, capture.name, remembered.shares_topic IS TRUE AS shares_topic,
-         capture.key <> '{}' AS has_key, NULL::text AS relayed_from
-  FROM outbox._captures AS capture
-  LEFT JOIN outbox._captured AS remembered USING (source)
-  UNION ALL
-  SELECT topic, NULL, NULL, format('%s of source "%s"', name, source), false, has_key, source
-  FROM outbox._source_capture)
-TABLE fed;
+SELECT (outbox._trigger_arguments(arguments))[1] COLLATE "C" AS topic, source, trigger.oid AS trigger, named.name,
+       shares_topic, (outbox._trigger_arguments(arguments))[3] <> '{}' AS has_key, NULL::text AS relayed_from
+FROM outbox._captured
+CROSS JOIN LATERAL (SELECT name FROM outbox._table_names WHERE oid = source OFFSET 0) AS named
+LEFT JOIN LATERAL (SELECT oid, tgparentid FROM pg_trigger
+                   WHERE tgrelid = source AND tgfoid = 'outbox._capture'::regproc AND tgnargs > 0
+                   OFFSET 0) AS trigger ON true
+WHERE coalesce(trigger.tgparentid, 0) = 0
+UNION ALL
+SELECT topic, source, trigger, name, false, key <> '{}', NULL FROM outbox._unremembered_captures()
+UNION ALL
+SELECT topic, NULL, NULL, format('%s of source "%s"', name, source) COLLATE "C", false, has_key, source
+FROM outbox._source_capture;
 COMMENT ON VIEW outbox._topic_tables IS
   'the tables that feed each topic; source is NULL for a table in the database that relayed_from names';

@@ -5,11 +5,27 @@ SELECT c.oid, n.nspname AS schema, c.relname, format('%I.%I', n.nspname, c.relna
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p');
 COMMENT ON VIEW outbox._table_names IS 'tables, with names that do not depend on the search_path';
 
+-- pg_class has no index by schema, so this function and the next one go through pg_depend.
+CREATE FUNCTION outbox._tables_in(schema_name name) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  namespace constant oid := to_regnamespace(quote_ident(schema_name));
+BEGIN
+  RETURN ARRAY(SELECT objid FROM pg_depend
+               WHERE (refclassid, refobjid) = ('pg_namespace'::regclass, namespace)
+                 AND (SELECT tableoid = classid AND relkind IN ('r', 'p') FROM pg_class WHERE oid = objid));
+END
+$$;
+COMMENT ON FUNCTION outbox._tables_in IS 'all tables and partitions of a schema';
+
 CREATE FUNCTION outbox._schema_tables(schema regnamespace) RETURNS TABLE (target regclass, name text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT c.oid::regclass, c.relname::text FROM pg_class c
-  WHERE c.relnamespace = $1 AND c.relkind IN ('r', 'p') AND NOT c.relispartition
+  WHERE c.oid = ANY (ARRAY(SELECT objid FROM pg_depend
+                           WHERE refclassid = 'pg_namespace'::regclass AND refobjid = $1))
+    AND c.relnamespace = $1 AND c.relkind IN ('r', 'p') AND NOT c.relispartition
     AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
 $$;
 COMMENT ON FUNCTION outbox._schema_tables IS 'the tables of a schema, without partitions and the tables of extensions';

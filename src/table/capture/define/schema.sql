@@ -80,7 +80,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
          capture.trigger IS NOT NULL,
          declared.is_excluded IS TRUE
   FROM outbox._schema_tables(schema) AS present
-  LEFT JOIN outbox._captures AS capture ON capture.source = present.target
+  LEFT JOIN LATERAL (SELECT * FROM outbox._captures WHERE source = present.target OFFSET 0) AS capture ON true
   LEFT JOIN outbox._declared_exclusions(given, outbox._uncaptured_in(given.schema)) AS declared
     ON declared.relation = present.target
   LEFT JOIN outbox._withheld_tables(given) AS withheld ON withheld.relation = present.target
@@ -214,9 +214,11 @@ BEGIN
                           CASE c.key WHEN '{}' THEN 'Its changes are events without a key.' END,
                           (SELECT 'Excluded: ' || string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) || '.' FROM pg_attribute a
                            WHERE c.exclude <> '{}' AND a.attrelid = t.target AND a.attnum > 0 AND NOT a.attisdropped AND outbox._is_excluded(a.attname, c.exclude)),
-                          'Problem: ' || c.problem), '')
+                          'Problem: ' || ((SELECT outbox._capture_problem(namespace)::jsonb) ->> o.key)), '')
   FROM outbox._schema_tables(namespace) t
-  JOIN jsonb_each(outcomes) o ON o.key::oid = t.target LEFT JOIN outbox.captures c ON c.source = t.target
+  JOIN jsonb_each(outcomes) o ON o.key::oid = t.target
+  LEFT JOIN LATERAL (SELECT topic COLLATE "default" AS topic, key, exclude FROM outbox._captures
+                     WHERE source = t.target OFFSET 0) c ON true
   ORDER BY t.name;
 END
 $$;

@@ -80,6 +80,18 @@ LATERAL (SELECT 'chose_rows', outbox._names_in(capture.source)
 COMMENT ON VIEW outbox._partial_captures IS
   'the captures with a condition or a list of columns; subjects: the columns of which they withhold values';
 
+CREATE FUNCTION outbox._partial_captures_of(tables oid[]) RETURNS SETOF outbox._partial_captures
+LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off
+SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT partial.*
+  FROM unnest(tables) AS its, LATERAL (SELECT * FROM outbox._partial_captures WHERE relation = its OFFSET 0) AS partial;
+END
+$$;
+COMMENT ON FUNCTION outbox._partial_captures_of IS 'the same for these tables';
+
 -- The view has no rows, and only gives the functions below their type. `patterns` are those of the exact entries for
 -- the table, and `exposed` has the columns that no exclusion names. A table that has lost its trigger is not new.
 CREATE VIEW outbox._judged_table AS
@@ -91,15 +103,15 @@ COMMENT ON VIEW outbox._judged_table IS 'a table that is not captured, and may b
 CREATE FUNCTION outbox._uncaptured_in(schema_name name) RETURNS oid[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT ARRAY(SELECT target::oid FROM outbox._schema_tables(to_regnamespace(quote_ident(schema_name)))
-               EXCEPT
-               SELECT source FROM outbox._captures WHERE trigger IS NOT NULL)
+               WHERE NOT EXISTS (SELECT FROM outbox._captures WHERE source = target AND trigger IS NOT NULL OFFSET 0))
 $$;
 COMMENT ON FUNCTION outbox._uncaptured_in IS 'the tables of a schema that have no capture trigger';
 
 -- A table is new only after the first call for its schema, whose caller has chosen among the tables of that time.
 CREATE FUNCTION outbox._candidates(given outbox._captured_schema, tables oid[]) RETURNS SETOF outbox._judged_table
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  WITH lost AS MATERIALIZED (SELECT source, is_successor FROM outbox._capture_states WHERE trigger IS NULL)
+  WITH lost AS MATERIALIZED (SELECT source, is_successor FROM outbox._capture_states
+                             WHERE source = ANY (tables) AND trigger IS NULL)
   SELECT oid, relname::text, columns, coalesce(declared.patterns, '{}'),
          ARRAY(SELECT name FROM outbox._exclusions_of(oid) AS inherited, unnest(columns) AS name
                WHERE is_later_call
@@ -156,7 +168,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     JOIN outbox._withholding_cause_list USING (cause)
     WHERE lasts
     UNION
-    TABLE outbox._partial_captures)
+    SELECT partial.*
+    FROM unnest(candidates) AS candidate,
+         outbox._partial_captures_of((SELECT members FROM outbox._partition_trees WHERE source = candidate.relation))
+           AS partial)
   SELECT relation, CASE WHEN cause = 'was_excluded' AND subjects[1] <> name THEN 'renamed' ELSE cause END, subjects
   FROM unnest(candidates)
   JOIN earlier USING (relation)
@@ -221,7 +236,7 @@ RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH new AS MATERIALIZED (
     SELECT * FROM unnest(candidates) WHERE NOT is_excluded AND (is_new OR is_successor AND given.left_out IS NOT NULL)),
-  partial AS MATERIALIZED (TABLE outbox._partial_captures),
+  partial AS MATERIALIZED (SELECT * FROM outbox._partial_captures_of(outbox._tables_in(given.schema))),
   model (name, cause, columns) AS MATERIALIZED (
     SELECT name, 'excluded', columns FROM unnest(candidates)
     WHERE relation IN (SELECT outbox._secret_tables(given, ARRAY(SELECT relation FROM unnest(candidates)
@@ -278,8 +293,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WHERE given.left_out IS NOT NULL AND (is_new OR is_successor)
        OR relation IN (SELECT relation FROM outbox._remembered_causes WHERE cause = 'new_owner')),
   followed AS (SELECT role, owners FROM outbox._followed_schema WHERE schema = given.schema AND NOT is_copy),
-  captured AS (SELECT oid, relkind, relowner, relnamespace FROM pg_class
-               WHERE oid = ANY (ARRAY(SELECT source FROM outbox._captures WHERE trigger IS NOT NULL)))
+  captured AS NOT MATERIALIZED (
+    SELECT oid, relkind, relowner, relnamespace FROM pg_class
+    WHERE EXISTS (SELECT FROM outbox._captures WHERE source = oid AND trigger IS NOT NULL OFFSET 0))
   SELECT relation, 'row_security', '{}'::text[] FROM new WHERE relrowsecurity
   UNION ALL
   SELECT relation, 'foreign_owner', ARRAY[relowner::regrole::text, role] FROM new, followed

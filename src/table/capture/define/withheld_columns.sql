@@ -83,10 +83,9 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET 
 AS $$
 BEGIN
   FOR source, relname IN
-    SELECT oid, named.relname
-    FROM outbox._table_names AS named
-    WHERE schema = schema_name
-      AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = named.oid AND attname ~* column_pattern OFFSET 0)
+    SELECT member, (SELECT pg_class.relname FROM pg_class WHERE oid = member)
+    FROM unnest(outbox._tables_in(schema_name)) AS member
+    WHERE EXISTS (SELECT FROM pg_attribute WHERE attrelid = member AND attname ~* column_pattern OFFSET 0)
   LOOP
     SELECT capture.topic, CASE WHEN columns IS NOT NULL THEN columns || key END, capture.exclude
     INTO topic, named_columns, exclude

@@ -34,7 +34,7 @@ BEGIN
     UNION ALL
     SELECT source, 'had_secrets', exclude, true FROM outbox._captures_in(given.schema) WHERE exclude <> '{}'
     UNION ALL
-    SELECT *, true FROM outbox._partial_captures),
+    SELECT *, true FROM outbox._partial_captures_of(outbox._tables_in(given.schema))),
   found AS MATERIALIZED (
     SELECT given.schema, relname, relation, here, cause, subjects, bool_and(is_captured)
     FROM causes

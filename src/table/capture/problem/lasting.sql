@@ -188,7 +188,7 @@ CROSS JOIN LATERAL (
   UNION ALL
   SELECT 'other_origin', ARRAY[holder], '', NULL
   FROM outbox._followed_schema
-  WHERE schema = (parse_ident(capture.name))[1] AND NOT is_copy AND holder <> outbox.origin()
+  WHERE schema = (SELECT (parse_ident(capture.name))[1]::name) AND NOT is_copy AND holder <> (SELECT outbox.origin())
 
   UNION ALL
   SELECT 'backfill_due', NULL, format('CALL outbox.backfill(%L);', capture.name), NULL

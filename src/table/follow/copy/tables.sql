@@ -101,7 +101,7 @@ BEGIN
       DETAIL = format('outbox creates at most %s tables in a schema.', most_tables),
       HINT = 'Drop tables that the original no longer has, or pass exclude to outbox.mirror_schema().';
   END IF;
-  PERFORM outbox._make_room(schema, name, NULL);
+  PERFORM outbox._check_follow_limits(further_tables => 1), outbox._make_room(schema, name, NULL);
   PERFORM outbox._run_as(schema.role_oid, format('CREATE TABLE %I.%I ()', schema.schema, name));
   RETURN format('%I.%I', schema.schema, name);
 END

@@ -64,6 +64,7 @@ BEGIN
   JOIN outbox._wanted_tables AS wanted USING (followed, topic, description)
   WHERE stored.mirror = mirror.name AND followed = schema.topic AND copy.is_created
     AND stored.cause = 'column_replaced'
+    AND EXISTS (SELECT FROM outbox._mirror_difference WHERE cause = 'column_replaced')
     AND (stored.subject = ANY (mirror.fields) OR mirror.fields_ms <= extract(epoch FROM wanted.written_at) * 1000);
   -- A table without a running mirror applies no further description, so it would say for ever that the original has
   -- stopped following.
@@ -71,13 +72,14 @@ BEGIN
   SET description = description - 'followed'
   WHERE followed = schema.topic
     AND description ? 'followed'
-    AND topic NOT IN (SELECT topic FROM outbox._wanted_tables WHERE description ? 'followed');
+    AND topic NOT IN (SELECT topic FROM outbox._wanted_tables
+                      WHERE followed = schema.topic AND description ? 'followed');
   UPDATE outbox._copies
   SET troubled_since = CASE WHEN troubled_since IS NULL THEN now() END
   WHERE followed = schema.topic
-    AND (troubled_since IS NULL) = (relation IN (SELECT target FROM outbox._mirror
-                                                 JOIN outbox._mirror_findings ON mirror = name
-                                                 WHERE target IS NOT NULL));
+    AND (troubled_since IS NULL) = EXISTS (
+      SELECT FROM outbox._mirror_findings
+      WHERE mirror = (SELECT name FROM outbox._mirror WHERE target = relation::regclass));
 END
 $$;
 COMMENT ON FUNCTION outbox._tidy_copies IS 'clears the findings that are explained, and notes since when others last';

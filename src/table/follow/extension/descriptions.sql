@@ -161,7 +161,8 @@ AS $$
 BEGIN
   PERFORM outbox._check_topic(its_topic);
   IF NOT (of_copy AND its_topic IN (SELECT unnest(topics) FROM outbox._followed_source))
-     AND its_topic IN (SELECT name FROM outbox._subscription UNION ALL SELECT topic FROM outbox._captured_topics) THEN
+     AND its_topic IN (SELECT name FROM outbox._subscription UNION ALL
+                       SELECT topic FROM outbox._captured_topics WHERE topic = its_topic) THEN
     RETURN false;
   END IF;
   PERFORM outbox._keep_reading(its_topic);

@@ -1,5 +1,8 @@
 #include "table/follow/extension/own_site.hpp"
 
+#include <algorithm>
+#include <array>
+#include <span>
 #include <utility>
 
 #include "base/process/transaction.hpp"
@@ -21,13 +24,15 @@ using Task = OwnSite::Task;
 std::optional<Task> next_task(bool only_urgent) {
   static pg::Statement next{
       "SELECT * FROM outbox._next_task(outbox._may_publish()) "
-      "WHERE EXISTS (TABLE outbox._follow_task) AND NOT outbox._has_copied_servers()"};
+      "WHERE $1 AND EXISTS (TABLE outbox._follow_task) AND NOT outbox._has_copied_servers()"};
+  static pg::Statement has_urgent{"SELECT EXISTS (SELECT FROM outbox._follow_task WHERE is_urgent)"};
   std::optional<Task> task;
   const process::Transaction transaction(true);
-  for (const pg::Row& row : pg::call([] { return next(); })) {
+  const bool may_have_one = !only_urgent || pg::call([] { return capture::has_gate() && has_urgent()[0].boolean(1); });
+  for (const pg::Row& row : pg::call([may_have_one] { return next(may_have_one); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     constexpr int is_urgent = 9;
-    if (only_urgent && !(row.desc->natts >= is_urgent && row.boolean(is_urgent))) break;
+    if (only_urgent && !row.boolean(is_urgent)) break;
     task = {
         text(1),        text(2),       text(3), text(4), DatumGetObjectId(row.datum(5)), DatumGetObjectId(row.datum(6)),
         row.boolean(7), row.boolean(8)};
@@ -46,14 +51,13 @@ void compare_or_repair(const Task& task, Occasion occasion, bool deletes) {
     compare::verify_mirror_unasked(task.table);
 }
 
-// Runs a statement in a transaction of its own, and returns its value.
-std::string ask(pg::Statement& statement) {
-  const process::Transaction transaction(true);
-  const char* value = pg::call([&statement] { return statement()[0].text(1); });
-  std::string text = value ? value : "";
-  transaction.commit();
-  return text;
-}
+// An invalidation must not allocate, so the list has a fixed size.
+struct ChangedRelations {
+  std::array<Oid, 1024> oids{};
+  std::size_t count = 0;
+  bool are_all = false;
+};
+ChangedRelations changed_relations{.are_all = true};
 
 void store_outcome(const Task& task, const Outcome& outcome) {
   const process::Transaction transaction(true);
@@ -69,29 +73,47 @@ void store_outcome(const Task& task, const Outcome& outcome) {
 
 }  // namespace
 
-Site::Signatures OwnSite::look() {
-  static pg::Statement catalogs{"SELECT outbox._catalog_signature(with_triggers => true)"};
-  static pg::Statement migrations{"SELECT outbox._catalog_signature(with_triggers => false)"};
-  static pg::Statement news{"SELECT outbox._news_signature()"};
-  static pg::Statement tend{"SELECT outbox._tend_readings()"};
-  if (std::exchange(relations_changed, false)) {
-    std::string present = ask(catalogs);
-    if (present != catalogs_) migrations_ = ask(migrations);
-    catalogs_ = std::move(present);
-  }
-  ask(tend);
-  return {migrations_, catalogs_ + ' ' + ask(news)};
+void OwnSite::note_relation(Oid changed) {
+  auto& [oids, count, are_all] = changed_relations;
+  are_all |= !OidIsValid(changed) || count == oids.size();
+  if (!are_all && std::ranges::count(std::span(oids).first(count), changed) == 0) oids.at(count++) = changed;
 }
 
-void OwnSite::plan_tasks(Tasks which) {
-  static pg::Statement plan{"SELECT outbox._plan_tasks()"};
-  static pg::Statement plan_urgent{"SELECT outbox._plan_urgent_tasks()"};
+// The list is taken before the snapshot, which therefore shows all of those changes.
+Site::Signatures OwnSite::look() {
+  static pg::Statement tend{"SELECT outbox._tend_readings()"};
+  static pg::Statement watch{
+      "SELECT migrations, news, catalogs::text "
+      "FROM outbox._catalog_signatures($1::jsonb, string_to_array(rtrim($2), ' ')::oid[]) AS catalogs, "
+      "outbox._signatures(catalogs)"};
+  static pg::Statement watch_0_5{
+      "SELECT concat(outbox._catalog_signature(false)), "
+      "concat(outbox._catalog_signature(true), outbox._news_signature()), '{}'"};
+  const ChangedRelations changed = std::exchange(changed_relations, {});
+  std::string oids;
+  for (const Oid oid : std::span(changed.oids).first(changed.count)) oids += std::to_string(oid) + ' ';
   const process::Transaction transaction(true);
-  pg::call([which] {
-    if (which == Tasks::all)
-      plan();
-    else if (capture::has_gate())
-      plan_urgent();
+  const auto [migrations, news, catalogs] = pg::call([&] {
+    tend();
+    const pg::Row row =
+        (capture::has_gate() ? watch(changed.are_all ? "{}" : catalogs_.c_str(), oids.c_str()) : watch_0_5())[0];
+    return std::array{row.text(1), row.text(2), row.text(3)};
+  });
+  catalogs_ = catalogs;
+  Signatures seen{migrations, news};
+  transaction.commit();
+  return seen;
+}
+
+void OwnSite::plan_tasks(Tasks which, const std::string& earlier, const std::string& news) {
+  static pg::Statement plan{"SELECT outbox._plan_tasks(outbox._schemas_with_news($1, $2))"};
+  static pg::Statement plan_urgent{"SELECT outbox._plan_urgent_tasks(outbox._schemas_with_news($1, $2))"};
+  const process::Transaction transaction(true);
+  pg::call([&] {
+    if (capture::has_gate())
+      (which == Tasks::all ? plan : plan_urgent)(earlier.c_str(), news.c_str());
+    else if (which == Tasks::all)
+      pg::sql("SELECT outbox._plan_tasks()");
   });
   transaction.commit();
 }

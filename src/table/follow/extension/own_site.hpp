@@ -7,8 +7,8 @@ namespace outbox::follow {
 
 class OwnSite final : public Site {
  public:
-  // The catalogs are read only after this was set.
-  static inline bool relations_changed = true;
+  // The catalogs of a schema are read again only after a call for one of its tables, or for InvalidOid.
+  static void note_relation(Oid changed);
 
   // A row of outbox._next_task().
   struct Task {
@@ -22,18 +22,17 @@ class OwnSite final : public Site {
     bool has_begun;
   };
 
-  using Site::Site;
+  explicit OwnSite(shared::Worker* slot) : Site(slot, {}) {}
 
  private:
   Signatures look() override;
-  void plan_tasks(Tasks which) override;
+  void plan_tasks(Tasks which, const std::string& earlier, const std::string& news) override;
   bool run_next_task(Tasks which) override;
 
   bool work_on(const Task& task);
   [[nodiscard]] bool backfill(const Task& task) const;
 
-  std::string catalogs_;
-  std::string migrations_;
+  std::string catalogs_;  // the result of outbox._catalog_signatures()
 };
 
 }  // namespace outbox::follow

@@ -15,7 +15,8 @@ FROM outbox._followed_schema AS schema
 JOIN pg_catalog.pg_roles AS role ON role.rolname = schema.role
 JOIN (VALUES (false, 'outbox._capture', 'producer'), (true, 'outbox.mirror', 'subscriber'))
   AS needed (is_copy, function, kind) USING (is_copy)
-WHERE schema.role_id = outbox._role_id(schema.role) OR NOT outbox._is_bound(schema.role_id);
+WHERE schema.role_id = (SELECT outbox._role_id_prefix()) || role.oid
+   OR starts_with(schema.role_id, (SELECT outbox._role_id_prefix())) IS NOT TRUE;
 COMMENT ON VIEW outbox._following_roles IS 'the role of each followed schema if it still exists, and what it lacks';
 
 CREATE FUNCTION outbox._run_as(role oid, statement text) RETURNS void

@@ -1,26 +1,33 @@
 -- These functions give the follower what only the extension has. A source has their twins in
 -- table/source/follow/side.sql.
 
-CREATE FUNCTION outbox._local_news() RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  RETURN concat_ws(' ',
-    (SELECT sum(hashtext(xmin::text))
-     FROM (SELECT xmin FROM outbox._description
-           UNION ALL SELECT xmin FROM outbox._identity
-           UNION ALL SELECT xmin FROM outbox._backfill WHERE finished_at IS NOT NULL
-           UNION ALL SELECT xmin FROM outbox._found_topic WHERE retention IS NOT NULL
-           UNION ALL SELECT xmin FROM outbox._mirror
-           UNION ALL SELECT xmin FROM outbox._mirror_difference) AS changed),
-    (SELECT count(*) FROM (SELECT FROM outbox._dead_letter WHERE resent_at IS NULL AND discarded_at IS NULL
-                           LIMIT 10000) AS dead),
-    (SELECT count(*) FROM outbox._held_topic),
-    (SELECT sum(uuid_hash(version)) FROM outbox._subscription),
-    (SELECT count(*) FROM outbox._all_copies WHERE troubled_since < now() - interval '5 min'));
-END
-$$;
-COMMENT ON FUNCTION outbox._local_news() IS 'the part of outbox._news_signature() that only the extension has';
+CREATE VIEW outbox._local_news (followed, state) AS
+SELECT followed, xmin::text FROM outbox._description
+UNION ALL
+SELECT NULL, xmin::text FROM outbox._identity
+UNION ALL
+SELECT followed, backfill.xmin::text
+FROM outbox._backfill AS backfill
+JOIN outbox._followed_table ON relation = source
+WHERE finished_at IS NOT NULL
+UNION ALL
+SELECT followed, state
+FROM (SELECT topic, xmin::text FROM outbox._found_topic WHERE retention IS NOT NULL
+      UNION ALL SELECT topic, 'held' FROM outbox._held_topic
+      UNION ALL (SELECT topic, 'dead' FROM outbox._dead_letter WHERE resent_at IS NULL AND discarded_at IS NULL
+                 LIMIT 10000)
+      UNION ALL SELECT topic, version::text FROM outbox._subscription) AS of_topic (topic, state)
+JOIN outbox._followed_table USING (topic)
+UNION ALL
+SELECT followed, state
+FROM (SELECT target, xmin::text FROM outbox._mirror
+      UNION ALL
+      SELECT target, stored.xmin::text FROM outbox._mirror_difference AS stored JOIN outbox._mirror ON name = mirror
+     ) AS of_mirror (target, state)
+JOIN outbox._followed_table ON relation = target::oid
+UNION ALL
+SELECT followed, 'troubled' FROM outbox._all_copies WHERE troubled_since < now() - interval '5 min';
+COMMENT ON VIEW outbox._local_news IS 'the rows of outbox._news that only the extension has';
 
 CREATE FUNCTION outbox._tend_readings() RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -30,10 +37,13 @@ BEGIN
     RETURN;
   END IF;
   PERFORM outbox._settle_claims();
-  PERFORM outbox._keep_reading(topic) FROM outbox._description_topics;
+  PERFORM outbox._keep_reading(topic) FROM outbox._description_topics AS needed
+  WHERE (SELECT stopped FROM outbox._subscription WHERE name = needed.topic) IS NOT FALSE;
   -- The row of a source that follows nothing any more has kept this process alive until now.
   DELETE FROM outbox._followed_source WHERE topics = '{}' OR source NOT IN (SELECT name FROM outbox._source);
-  PERFORM outbox._close_descriptions(followed) FROM outbox._readings;
+  PERFORM outbox._close_descriptions(name) FROM outbox._subscription
+  WHERE starts_with((handler).function, 'outbox._read_description')
+    AND name NOT IN (SELECT topic FROM outbox._description_topics);
 EXCEPTION WHEN lock_not_available THEN
   NULL;  -- Somebody is just beginning or ending to follow.
 END

@@ -5,9 +5,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   UPDATE outbox._followed_schema
   SET owners = outbox._merged(owners, present.names)
   FROM (SELECT array_agg(DISTINCT pg_get_userbyid(relowner)::text COLLATE "default") AS names
-        FROM outbox._captures
-        JOIN pg_class ON oid = source
-        WHERE trigger IS NOT NULL AND relnamespace = to_regnamespace(quote_ident(schema_name))) AS present
+        FROM outbox._captures_in(schema_name),
+             LATERAL (SELECT relowner FROM pg_class WHERE oid = source OFFSET 0) AS its) AS present
   WHERE schema = schema_name AND NOT is_copy AND NOT present.names <@ owners
 $$;
 COMMENT ON FUNCTION outbox._note_owners IS 'remembers who has agreed that tables of theirs are published';
@@ -62,14 +61,17 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   planned record;
-  taken text[] := ARRAY(SELECT topic FROM outbox._topic_tables WHERE source IS DISTINCT FROM new_table) || schema.topic;
   topic text;
   arguments text;
 BEGIN
   -- A call that is just changing the lists must either see this capture, or be seen by it.
   PERFORM FROM outbox._captured_schema AS given WHERE given.schema = _capture_new_table.schema.schema FOR SHARE;
   FOR planned IN SELECT * FROM outbox._new_tables(schema) WHERE relation = new_table AND reason IS NULL LOOP
-    topic := outbox._free_name(planned.topic, '.', taken);
+    PERFORM outbox._check_follow_limits(further_tables => 1);
+    topic := outbox._free_name(planned.topic, '.', schema.topic || ARRAY(
+      SELECT taken.topic FROM outbox._topic_tables AS taken
+      WHERE taken.topic BETWEEN planned.topic COLLATE "C" AND planned.topic || '/' COLLATE "C"
+        AND source IS DISTINCT FROM new_table));
     arguments := format('(%L, %L, %L, %L, %L)', new_table, topic, planned.format, planned.keyless, planned.exclude);
     PERFORM outbox._run_as(schema.role_oid, 'SELECT outbox._prepare_in_schema' || arguments)
     WHERE planned.format = 'avro';

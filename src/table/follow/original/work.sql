@@ -145,14 +145,22 @@ END
 $$;
 COMMENT ON FUNCTION outbox._work_for_original IS 'the next task of a captured table, or NULL';
 
-CREATE FUNCTION outbox._state_of_original(captured oid) RETURNS outbox._original_states
+-- The view is large, so one plan of it serves all callers.
+CREATE FUNCTION outbox._states_of_originals(tables oid[]) RETURNS SETOF outbox._original_states
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  RETURN (SELECT state FROM outbox._original_states AS state WHERE state.source = captured LIMIT 1);
+  RETURN QUERY
+  SELECT state.*
+  FROM unnest(tables) AS its, LATERAL (SELECT * FROM outbox._original_states WHERE source = its LIMIT 1) AS state;
 END
 $$;
-COMMENT ON FUNCTION outbox._state_of_original IS 'the row of outbox._original_states for one table';
+COMMENT ON FUNCTION outbox._states_of_originals IS 'the rows of outbox._original_states for these tables';
+
+CREATE FUNCTION outbox._state_of_original(captured oid) RETURNS outbox._original_states
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS 'SELECT * FROM outbox._states_of_originals(ARRAY[captured])';
+COMMENT ON FUNCTION outbox._state_of_original IS 'the same for one table';
 
 CREATE FUNCTION outbox._plan_original(schema outbox._followed)
 RETURNS TABLE (topic text, relation oid, name text, work text)
@@ -161,14 +169,15 @@ AS $$
 #variable_conflict use_column
 DECLARE
   new record;
+  tables constant oid[] := outbox._tables_in(schema.schema);
   left_out outbox._left_out_table[] := ARRAY(
-    SELECT (followed, (parse_ident(name))[2], source, 'It shares its topic, so it is captured but not followed.',
+    SELECT (schema.topic, (parse_ident(name))[2], source, 'It shares its topic, so it is captured but not followed.',
             false)::outbox._left_out_table
-    FROM outbox._followed_captures
-    WHERE followed = schema.topic AND topic IN (SELECT topic FROM outbox._topic_tables GROUP BY 1 HAVING count(*) > 1));
+    FROM unnest(tables) AS its, LATERAL (SELECT * FROM outbox._captures WHERE source = its OFFSET 0) AS capture
+    WHERE (SELECT count(*) > 1 FROM outbox._topic_tables WHERE topic = capture.topic));
 BEGIN
   PERFORM outbox._note_secrets(schema.schema);
-  FOR new IN SELECT * FROM outbox._new_tables(schema) LOOP
+  FOR new IN SELECT * FROM outbox._new_tables(schema) WHERE outbox._uncaptured_in(schema.schema) <> '{}' LOOP
     IF new.reason IS NULL THEN
       RETURN QUERY SELECT new.topic, new.relation::oid, new.relation::text, 'capture';
     ELSE
@@ -178,15 +187,16 @@ BEGIN
   PERFORM outbox._list_left_out(schema.topic, left_out);
 
   RETURN QUERY
-  SELECT state.topic::text COLLATE "default", state.source, state.name COLLATE "default",
-         outbox._work_for_original(state)
-  FROM outbox._original_states AS state
-  WHERE state.followed = schema.topic AND state.source NOT IN (SELECT relation FROM unnest(left_out))
+  WITH captured AS MATERIALIZED (
+    SELECT topic, source, name, outbox._work_for_original(state) AS work
+    FROM outbox._states_of_originals(outbox._tables_in(schema.schema)) AS state)
+  SELECT topic::text COLLATE "default", source, name COLLATE "default", work
+  FROM captured
+  WHERE source NOT IN (SELECT relation FROM unnest(left_out))
   UNION ALL
   SELECT topic, 0, coalesce(description ->> 'name', topic), 'end'
   FROM outbox._originals
-  WHERE followed = schema.topic AND NOT is_ended
-    AND topic NOT IN (SELECT topic FROM outbox._followed_captures WHERE followed = schema.topic);
+  WHERE followed = schema.topic AND NOT is_ended AND topic NOT IN (SELECT topic FROM captured);
 END
 $$;
 COMMENT ON FUNCTION outbox._plan_original IS 'the next work on each table of a captured schema';

@@ -13,7 +13,8 @@ namespace outbox::follow {
 
 using compare::text_in;
 
-SourceSite::SourceSite(shared::Worker* slot, const std::string& source) : Site(slot) {
+SourceSite::SourceSite(shared::Worker* slot, const std::string& source, Planned planned)
+    : Site(slot, std::move(planned)) {
   const process::Transaction transaction(true);
   session_ = std::make_unique<compare::SourceSession>(source, "outbox follower");
   transaction.commit();
@@ -39,10 +40,10 @@ Site::Signatures SourceSite::look() {
 }
 
 // A source plans its urgent tasks when it is watched.
-void SourceSite::plan_tasks(Tasks which) {
+void SourceSite::plan_tasks(Tasks which, const std::string& earlier, const std::string& /*news*/) {
   if (which == Tasks::urgent) return;
   const process::Transaction transaction(false);
-  ask("plan");
+  ask("plan", {{earlier}});
   transaction.commit();
   has_planned_ = true;
 }

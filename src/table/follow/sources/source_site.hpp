@@ -14,7 +14,7 @@ namespace outbox::follow {
 
 class SourceSite final : public Site {
  public:
-  SourceSite(shared::Worker* slot, const std::string& source);
+  SourceSite(shared::Worker* slot, const std::string& source, Planned planned);
 
   // The next look tells the source the settings, and what has been read from Kafka.
   void bring_news() { brings_news_ = true; }
@@ -32,7 +32,7 @@ class SourceSite final : public Site {
   };
 
   Signatures look() override;
-  void plan_tasks(Tasks which) override;
+  void plan_tasks(Tasks which, const std::string& earlier, const std::string& news) override;
   bool run_next_task(Tasks which) override;
 
   relay::Answer ask(const char* request, std::vector<relay::Parameter> arguments = {});

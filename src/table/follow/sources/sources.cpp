@@ -54,7 +54,8 @@ void Sources::read_signatures() {
 // well once its tasks were planned.
 bool Sources::turn_of(const std::string& name, Source& source) {
   constexpr std::chrono::seconds linger{30};
-  SourceSite& visit = source.visit ? *source.visit : source.visit.emplace(slot_, name);
+  SourceSite& visit =
+      source.visit ? *source.visit : source.visit.emplace(slot_, name, std::exchange(source.planned, {}));
   if (std::exchange(source.has_news, false)) visit.bring_news();
   const bool had_planned = visit.has_planned();
   const bool has_run = visit.turn();
@@ -62,7 +63,10 @@ bool Sources::turn_of(const std::string& name, Source& source) {
     source.after_error.at_once();
     note_visit(name, nullptr);
   }
-  if (visit.idle_time() > linger && !visit.has_news_to_bring()) source.visit.reset();
+  if (visit.idle_time() > linger && !visit.has_news_to_bring()) {
+    source.planned = visit.planned();
+    source.visit.reset();
+  }
   return has_run;
 }
 

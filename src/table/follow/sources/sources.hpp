@@ -25,6 +25,7 @@ class Sources {
     std::string signature;
     bool has_news = true;
     std::optional<SourceSite> visit;
+    Site::Planned planned;  // by the last visit, unless that has failed
     process::Retry after_error{std::chrono::milliseconds(250), std::chrono::seconds(30)};
   };
 

@@ -1,14 +1,19 @@
 -- A source shows its captures and their problems in one view.
 
--- Returns a JSON object with the problem of each table. The plan of outbox._capture_problems is large: it is worth
--- keeping, and far too slow to compile.
-CREATE OR REPLACE FUNCTION outbox._all_problems() RETURNS jsonb
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+-- Returns a JSON object with the problem of each table of a schema, or for 0 of all tables. The plan of
+-- outbox._capture_problems is large: it is worth keeping, and far too slow to compile.
+CREATE OR REPLACE FUNCTION outbox._capture_problem(schema oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  RETURN (SELECT jsonb_object_agg(source, problem) FROM outbox._capture_problems);
+  RETURN (SELECT jsonb_object_agg(its, (SELECT problem FROM outbox._capture_problems WHERE source = its))::text
+          FROM (SELECT source FROM outbox._captures WHERE $1 = 0
+                UNION SELECT target::oid FROM outbox._schema_tables($1)) AS tables (its));
 END
 $$;
+
+CREATE OR REPLACE FUNCTION outbox._all_problems() RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._capture_problem(0)::jsonb';
 
 CREATE OR REPLACE VIEW outbox.captures AS
 SELECT capture.source::regclass AS source,

@@ -6,16 +6,19 @@
 CREATE OR REPLACE FUNCTION outbox._follow_report() RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = on
 AS $$
+DECLARE
+  signatures record;
 BEGIN
   IF NOT EXISTS (TABLE outbox._followed_schema) THEN
     RETURN '{}';
   END IF;
+  signatures := outbox._signatures(outbox._catalog_signatures());
   RETURN jsonb_build_object(
     'topics', ARRAY(SELECT topic FROM outbox._followed_schema ORDER BY topic),
     'origin', outbox.origin(),
     'signature', concat((SELECT sum(hashtext(version)) FROM outbox._altered_originals), ' ',
-                        outbox._catalog_signature(with_triggers => false), ' ') || md5(concat(
-      outbox._catalog_signature(with_triggers => true), outbox._news_signature(), current_date,
+                        signatures.migrations, ' ') || md5(concat(
+      signatures.news, current_date,
       (SELECT sum(attempts + 1) FROM outbox._follow_task WHERE not_before <= now()),
       (SELECT count(*) FROM outbox._followed_schema WHERE claimed_at < now() - interval '1 min'))),
     'alerts', ARRAY(SELECT to_jsonb(problem) || jsonb_build_object('since', extract(epoch FROM since))

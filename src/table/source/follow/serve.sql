@@ -2,7 +2,7 @@
 --
 --   request  arguments                  answer
 --   watch    the relay's news, if any   a signature of migrations, and one of all that may bring a task
---   plan
+--   plan     the second signature as of the last plan, if any
 --   next                                the id, work, topic and table of a task that is due, whether it has begun,
 --                                       and whether it is urgent
 --   begin    task                       nothing if it is done; else whether it deletes, or the schemas to register
@@ -138,6 +138,7 @@ CREATE OR REPLACE FUNCTION outbox._answer_follower(request text, arguments text[
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
+  watched constant text := current_setting('outbox_source.watched', true);
   task outbox._follow_task;
 BEGIN
   PERFORM outbox._require_role('relay');
@@ -147,13 +148,13 @@ BEGIN
   CASE request
   WHEN 'watch' THEN
     PERFORM outbox._take_news(nullif(arguments[1], '')::jsonb), outbox._settle_claims();
-    answer := ARRAY[outbox._catalog_signature(with_triggers => false),
-                    md5(concat(outbox._catalog_signature(with_triggers => true), outbox._news_signature()))];
-    IF answer[2] IS DISTINCT FROM current_setting('outbox_source.watched', true) THEN
-      PERFORM set_config('outbox_source.watched', answer[2], false), outbox._plan_urgent_tasks();
+    SELECT ARRAY[migrations, news] INTO answer FROM outbox._signatures(outbox._catalog_signatures());
+    IF answer[2] IS DISTINCT FROM watched THEN
+      PERFORM set_config('outbox_source.watched', answer[2], false),
+              outbox._plan_urgent_tasks(outbox._schemas_with_news(watched, answer[2]));
     END IF;
   WHEN 'plan' THEN
-    PERFORM outbox._tidy_shapes(), outbox._plan_tasks();
+    PERFORM outbox._tidy_shapes(), outbox._plan_tasks(outbox._schemas_with_news(arguments[1], watched));
   WHEN 'next' THEN
     PERFORM outbox._fail_task(id, '57014', 'it has lost its connection.')
     FROM outbox._follow_task

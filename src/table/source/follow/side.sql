@@ -39,19 +39,6 @@ EXCEPTION WHEN lock_not_available THEN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION outbox._local_news() RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  RETURN (SELECT concat(sum(hashtext(state)), (TABLE outbox._history))
-          FROM (SELECT concat(source::oid, backfill_finished_at - 'epoch', retention) FROM outbox._captured
-                UNION ALL SELECT concat(topic, hashes) FROM outbox._relay_schema
-                UNION ALL SELECT xmin::text FROM outbox._sent_shape
-                UNION ALL TABLE outbox._old_relay
-                UNION ALL SELECT xmin::text FROM outbox._read_descriptions) AS changed (state));
-END
-$$;
-
 -- ---- history
 
 -- The restore of a dump changes at least one part of the result.
@@ -84,6 +71,17 @@ $$;
 CREATE OR REPLACE VIEW outbox._history AS
 SELECT concat_ws('/', outbox._role_id_prefix(), outbox._timeline(), extract(epoch FROM went_back_at)) AS history
 FROM outbox._following;
+
+CREATE OR REPLACE VIEW outbox._local_news (followed, state) AS
+SELECT schema.topic, concat(source::oid, backfill_finished_at - 'epoch', retention, hashes)
+FROM outbox._captured
+JOIN outbox._table_names ON oid = source
+JOIN outbox._followed_schema AS schema USING (schema)
+LEFT JOIN outbox._relay_schema AS known ON known.topic = definition ->> 'topic' COLLATE "C"
+UNION ALL SELECT followed, xmin::text FROM outbox._sent_shape
+UNION ALL SELECT followed, xmin::text FROM outbox._read_descriptions
+UNION ALL SELECT NULL, version FROM outbox._old_relay
+UNION ALL SELECT NULL, history FROM outbox._history;
 
 -- A source keeps no log of what it has sent, and is adopted when a relay adds it.
 CREATE OR REPLACE FUNCTION outbox._was_never_sent(id text) RETURNS boolean LANGUAGE sql IMMUTABLE AS 'SELECT false';

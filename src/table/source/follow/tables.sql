@@ -48,6 +48,10 @@ END IF;
 IF installed = '{0,5}' THEN
   ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint;
   ALTER TABLE outbox._follow_task ADD is_urgent boolean NOT NULL DEFAULT false;
+  CREATE INDEX _follow_task_order ON outbox._follow_task (
+    is_urgent DESC,
+    array_position('{recapture, register, accept, end, describe, alter, seek, capture, complete}', work),
+    (work = 'compare'), (relation = 0), not_before, name) WHERE NOT is_done;
 
   -- Public views depend on the first two, which therefore go only when the new ones have taken their place.
   ALTER VIEW outbox._originals RENAME TO _originals_of_0_5;
@@ -56,7 +60,8 @@ IF installed = '{0,5}' THEN
     outbox._plan_followed, outbox._identify_columns, outbox._outdates_records, outbox._begin_records_anew,
     outbox._end_doubt, outbox._remedy_for, outbox._state_to_publish, outbox._work_for_original,
     outbox._describe_original, outbox._state_of_original, outbox._owns_subject, outbox._next_task,
-    outbox._schemas_to_register;
+    outbox._schemas_to_register, outbox._plan_tasks, outbox._catalog_signature, outbox._news_signature,
+    outbox._local_news;
   DROP VIEW outbox._original_states, outbox._summed_findings;
 END IF;
 

@@ -2,15 +2,19 @@
 
 -- The plan of outbox._capture_problems is large: it is worth keeping, and far too slow to compile. A view calls
 -- functions with its reader's rights, and a role from an older dump may execute no new one. So this function of 0.3
--- keeps its signature, and now returns a JSON object with the problem of each table.
+-- keeps its signature, and its argument is a schema now.
 CREATE FUNCTION outbox._capture_problem(row_trigger oid) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  RETURN (SELECT jsonb_object_agg(source, problem)::text FROM outbox._capture_problems);
+  RETURN (SELECT jsonb_object_agg(its, (SELECT problem FROM outbox._capture_problems WHERE source = its))::text
+          FROM (SELECT source FROM outbox._captures WHERE $1 = 0
+                UNION SELECT target::oid FROM outbox._schema_tables($1)) AS tables (its));
 END
 $$;
-COMMENT ON FUNCTION outbox._capture_problem(oid) IS 'the problems of all captures; the argument is not used';
+COMMENT ON FUNCTION outbox._capture_problem(oid) IS
+  'a JSON object with the problem of each table of a schema; 0: of all';
 
 CREATE VIEW outbox.captures AS
 SELECT capture.source::regclass AS source,
