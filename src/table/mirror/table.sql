@@ -63,8 +63,9 @@ SELECT m.name,
             ELSE format('its table was dropped; call outbox.mirror() for a new table of that name, or outbox.unsubscribe(%L)', m.name)
        END COLLATE "default" AS reason
 FROM outbox._mirror m
-LEFT JOIN LATERAL (SELECT o.oid FROM parse_ident(m.name) part, pg_catalog.pg_class o JOIN pg_catalog.pg_namespace n ON n.oid = o.relnamespace
-                   WHERE n.nspname = part[1]::name AND o.relname = part[2]::name AND o.relkind IN ('r', 'p')
+LEFT JOIN LATERAL (SELECT o.oid FROM parse_ident(m.name) part, pg_catalog.pg_class o
+                   WHERE o.relnamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = part[1]::name)
+                     AND o.relname = part[2]::name AND o.relkind IN ('r', 'p')
                      AND NOT EXISTS (SELECT FROM outbox._mirror t WHERE t.target = o.oid::regclass) LIMIT 1) c ON true
 WHERE m.target IS NULL OR c.oid IS NOT NULL;
 COMMENT ON VIEW outbox._mirrors_without_table IS 'the mirrors that wait because their table was dropped or has lost its name to another one';

@@ -202,6 +202,7 @@ CROSS JOIN LATERAL (
   FROM outbox._captured_schema AS given
   JOIN pg_attribute ON attrelid = capture.source AND attnum > 0 AND NOT attisdropped
   WHERE given.unapplied ? capture.topic
+    AND EXISTS (SELECT FROM outbox._captured_schema WHERE unapplied <> '{}')
     AND outbox._is_excluded(attname, (given.unapplied ->> capture.topic)::text[])
     AND NOT outbox._is_excluded(attname, capture.exclude)
     AND (capture.columns IS NULL OR attname = ANY (capture.columns))
