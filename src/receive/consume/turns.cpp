@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <functional>
 #include <tuple>
+#include <utility>
 
 #include "base/pg/error.hpp"
 #include "base/process/kafka_log.hpp"
@@ -64,18 +65,23 @@ void Turns::relieve_shared_clients() {
 }
 
 std::shared_ptr<kafka::FetchClient> Turns::shared_client_for(const Subscription& subscription, bool is_quiet) {
+  constexpr std::size_t topics_for_a_client = 500;
+  std::optional<std::size_t> share;
+  if (is_quiet)
+    share = std::hash<std::string>{}(subscription.definition.topic) %
+            std::min(1 + queue_.size() / topics_for_a_client, most_shared_clients() - 1);
   std::size_t count = 0;
   for (const SharedClient& shared : shared_clients_) {
     if (shared.server != subscription.asking_client()) continue;
     count++;
-    if (shared.is_quiet != is_quiet) continue;
+    if (shared.quiet_share != share) continue;
     if (!shared.client->is_open(subscription.definition.topic)) return shared.client;
     if (is_quiet) return nullptr;
   }
   if (count >= most_shared_clients()) return nullptr;
   auto client = std::make_shared<kafka::FetchClient>(subscription.definition.properties, shared_fetch_bytes(), wake_fd_,
                                                      options_of_shared_client(is_quiet));
-  shared_clients_.push_back({subscription.asking_client(), client, is_quiet});
+  shared_clients_.push_back({subscription.asking_client(), client, share});
   return client;
 }
 

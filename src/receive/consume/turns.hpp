@@ -4,8 +4,8 @@
 // up fetch through one client, with a small limit, for the memory of one. That client never waits for a subscription. One that has a
 // backlog, or whose records pile up, drops them and queues for a client of its own. It comes back when it is idle.
 //
-// The quiet client. Each fetch names all partitions of its client, and librdkafka finds each topic of the answer by a
-// linear search. So in a process with many subscriptions, those that seldom get a record have a shared client of their
+// Quiet clients. Each fetch names all partitions of its client, and librdkafka finds each topic of the answer by a
+// linear search. So in a process with many subscriptions, those that seldom get a record have shared clients of their
 // own, whose fetches wait longer. A record still ends that wait at once.
 //
 // Own clients. A subscription holds two fetches: one that it works on, and the next. Each gets an allowance for a fetch (fetch_size.hpp).
@@ -50,7 +50,7 @@ class Turns {
   struct SharedClient {
     std::shared_ptr<kafka::AskingClient> server;  // there is one for each Kafka server
     std::shared_ptr<kafka::FetchClient> client;
-    bool is_quiet;
+    std::optional<std::size_t> quiet_share;  // which of the topics a quiet client takes
   };
 
   void relieve_shared_clients();

@@ -137,8 +137,9 @@ AS $$
 DECLARE
   schema outbox._followed;
   best outbox._origin_claim;
+  unsettled constant text[] := ARRAY(TABLE outbox._unsettled_schemas);
 BEGIN
-  FOR schema IN SELECT * FROM outbox._followed WHERE topic = ANY (ARRAY(TABLE outbox._unsettled_schemas)) LOOP
+  FOR schema IN SELECT * FROM outbox._followed WHERE unsettled <> '{}' AND topic = ANY (unsettled) LOOP
     SELECT * INTO best FROM outbox._origin_claim WHERE followed = schema.topic ORDER BY epoch DESC, "offset" LIMIT 1;
     IF NOT schema.is_read THEN
       NULL;

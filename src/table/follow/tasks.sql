@@ -61,7 +61,8 @@ AS $$
 BEGIN
   DELETE FROM outbox._follow_task WHERE followed NOT IN (SELECT topic FROM outbox._followed_schema);
   PERFORM outbox._plan_tasks_of(topic) FROM outbox._followed_schema WHERE schemas IS NULL OR topic = ANY (schemas);
-  PERFORM outbox._wake_alerts();
+  -- The check for alerts reads all tables, so a plan asks for it only if it has met something.
+  PERFORM outbox._wake_alerts() WHERE schemas IS NULL OR EXISTS (SELECT FROM outbox._follow_problems());
 END
 $$;
 COMMENT ON FUNCTION outbox._plan_tasks IS 'the same for the schemas with these topics, or for all';

@@ -169,11 +169,15 @@ AS $$
 #variable_conflict use_column
 DECLARE
   new record;
-  tables constant oid[] := outbox._tables_in(schema.schema);
+  state outbox._original_states;
+  next_work text;
+  topics text[] := '{}';
+  light_causes constant text[] := ARRAY(TABLE outbox._light_causes);
   left_out outbox._left_out_table[] := ARRAY(
     SELECT (schema.topic, (parse_ident(name))[2], source, 'It shares its topic, so it is captured but not followed.',
             false)::outbox._left_out_table
-    FROM unnest(tables) AS its, LATERAL (SELECT * FROM outbox._captures WHERE source = its OFFSET 0) AS capture
+    FROM unnest(outbox._tables_in(schema.schema)) AS its,
+         LATERAL (SELECT * FROM outbox._captures WHERE source = its OFFSET 0) AS capture
     WHERE (SELECT count(*) > 1 FROM outbox._topic_tables WHERE topic = capture.topic));
 BEGIN
   PERFORM outbox._note_secrets(schema.schema);
@@ -186,17 +190,19 @@ BEGIN
   END LOOP;
   PERFORM outbox._list_left_out(schema.topic, left_out);
 
+  FOR state IN SELECT * FROM outbox._states_of_originals(outbox._tables_in(schema.schema)) LOOP
+    topics := topics || state.topic;
+    next_work := CASE WHEN state.source NOT IN (SELECT relation FROM unnest(left_out))
+                      THEN outbox._work_for_original(state) END;
+    IF state.causes <> '{}' AND (next_work IS NULL OR NOT state.causes <@ light_causes) THEN
+      PERFORM outbox._wake_alerts();
+    END IF;
+    RETURN QUERY SELECT state.topic COLLATE "default", state.source, state.name COLLATE "default", next_work;
+  END LOOP;
   RETURN QUERY
-  WITH captured AS MATERIALIZED (
-    SELECT topic, source, name, outbox._work_for_original(state) AS work
-    FROM outbox._states_of_originals(outbox._tables_in(schema.schema)) AS state)
-  SELECT topic::text COLLATE "default", source, name COLLATE "default", work
-  FROM captured
-  WHERE source NOT IN (SELECT relation FROM unnest(left_out))
-  UNION ALL
-  SELECT topic, 0, coalesce(description ->> 'name', topic), 'end'
+  SELECT topic COLLATE "default", 0::oid, coalesce(description ->> 'name', topic) COLLATE "default", 'end'
   FROM outbox._originals
-  WHERE followed = schema.topic AND NOT is_ended AND topic NOT IN (SELECT topic FROM captured);
+  WHERE followed = schema.topic AND NOT is_ended AND topic NOT IN (SELECT unnest(topics));
 END
 $$;
 COMMENT ON FUNCTION outbox._plan_original IS 'the next work on each table of a captured schema';

@@ -34,7 +34,11 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   IF outbox._store_difference(topic, table_name, cause, subjects, partition) THEN
-    PERFORM outbox._wake_alerts();
+    -- After a light migration of a followed table, the follower's plan decides whether there may be an alert.
+    PERFORM outbox._wake_alerts()
+    WHERE cause NOT IN (TABLE outbox._light_causes)
+       OR NOT EXISTS (SELECT FROM outbox._originals AS original
+                      WHERE original.topic = _note_difference.topic AND relation IS NOT NULL);
   END IF;
 END
 $$;
