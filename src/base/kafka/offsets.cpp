@@ -16,7 +16,8 @@ using Request = rd_kafka_resp_err_t (*)(rd_kafka_t*, rd_kafka_topic_partition_li
 
 bool is_of_broker(rd_kafka_resp_err_t error) {
   return error == RD_KAFKA_RESP_ERR__TIMED_OUT || error == RD_KAFKA_RESP_ERR__TIMED_OUT_QUEUE ||
-         error == RD_KAFKA_RESP_ERR__TRANSPORT;
+         error == RD_KAFKA_RESP_ERR__TRANSPORT || error == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN ||
+         error == RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE || error == RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
 }
 
 // The end is the high watermark, as for kafka-consumer-groups.sh: records behind an open transaction are lag, too.
@@ -28,7 +29,7 @@ std::vector<Property> options_for_asking(const std::string& group) {
 
 }  // namespace
 
-// The requests for the offsets of some topics: one of each kind to each broker, however many topics there are.
+// The requests for the offsets of some topics, which go to each broker together.
 struct OffsetInquiry {
   rd_kafka_t* client;
   std::map<std::string, Offsets, std::less<>> topics;
@@ -68,10 +69,17 @@ struct OffsetInquiry {
     }
   }
 
-  // For the partitions that have a leader and a time.
+  // For the partitions that have a leader and a time. librdkafka's time for a request grows with the square of its size.
   void ask(Request request, const Times& times, std::int64_t PartitionOffsets::*into) {
-    const PartitionsHandle list(rd_kafka_topic_partition_list_new(static_cast<int>(with_leader.size())));
-    for (const auto& [topic, partition] : with_leader)
+    constexpr std::size_t most = 250;
+    for (std::size_t first = 0; first < with_leader.size(); first += most)
+      ask_for(std::span(with_leader).subspan(first, std::min(most, with_leader.size() - first)), request, times, into);
+  }
+
+  void ask_for(std::span<const std::pair<std::string, std::int32_t>> partitions, Request request, const Times& times,
+               std::int64_t PartitionOffsets::*into) {
+    const PartitionsHandle list(rd_kafka_topic_partition_list_new(static_cast<int>(partitions.size())));
+    for (const auto& [topic, partition] : partitions)
       if (times.contains(partition))
         rd_kafka_topic_partition_list_add(list.get(), topic.c_str(), partition)->offset = times.at(partition);
     if (failure || list->cnt == 0) return;

@@ -125,8 +125,8 @@ CREATE VIEW outbox._unsettled_schemas AS
 SELECT topic AS followed
 FROM outbox._followed_schema
 WHERE num_nonnulls(take_over, claimed_at, accepted_origin) > 0
-   OR (SELECT (origin, epoch) = (holder, holder_epoch) FROM outbox._origin_claim WHERE followed = topic
-       ORDER BY epoch DESC, "offset" LIMIT 1) IS NOT TRUE
+   OR ((topic, holder, holder_epoch) IN (SELECT DISTINCT ON (followed) followed, origin, epoch FROM outbox._origin_claim
+                                         ORDER BY followed, epoch DESC, "offset")) IS NOT TRUE
 UNION SELECT followed FROM outbox._withheld_schemas
 UNION SELECT followed FROM outbox._withheld_topic;
 COMMENT ON VIEW outbox._unsettled_schemas IS 'the followed schemas for whose claims something may have to be done';

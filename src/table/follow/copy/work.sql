@@ -112,8 +112,8 @@ BEGIN
   END LOOP;
   PERFORM outbox._list_left_out(schema.topic, left_out);
   PERFORM outbox._wake_alerts()
-  WHERE EXISTS (SELECT FROM outbox._copies WHERE followed = schema.topic AND NOT is_ended
-                  AND (troubled_since IS NOT NULL OR local_name IS DISTINCT FROM relation::regclass::text));
+  WHERE EXISTS (SELECT FROM outbox._copies AS copy WHERE followed = schema.topic AND NOT is_ended
+                  AND (troubled_since IS NOT NULL OR local_name IS DISTINCT FROM copy.relation::regclass::text));
 END
 $$;
 COMMENT ON FUNCTION outbox._plan_copy IS 'the next work on each table of a following copy';
