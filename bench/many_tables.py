@@ -81,7 +81,7 @@ class Pair:
 @contextlib.contextmanager
 def new_pair(pg_config: str | None) -> Iterator[Pair]:
     with (
-        RealKafka({"num.partitions": "1"}) as kafka,
+        RealKafka({"num.partitions": "1"}, heap="3g") as kafka,
         Cluster(SETTINGS, pg_config=pg_config) as original,
         Cluster(SETTINGS, pg_config=pg_config) as copy,
     ):

@@ -14,10 +14,13 @@ constexpr int timeout_ms = 3000;  // also how long the end of the process may wa
 
 using Request = rd_kafka_resp_err_t (*)(rd_kafka_t*, rd_kafka_topic_partition_list_t*, int);
 
-bool is_of_broker(rd_kafka_resp_err_t error) {
+// A change of leaders is over after some seconds, and concerns many topics. What lasts longer is of single partitions.
+bool is_of_broker(rd_kafka_resp_err_t error, int failures) {
+  constexpr int during_a_change = 15;
+  if (error == RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE || error == RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION)
+    return failures <= during_a_change;
   return error == RD_KAFKA_RESP_ERR__TIMED_OUT || error == RD_KAFKA_RESP_ERR__TIMED_OUT_QUEUE ||
-         error == RD_KAFKA_RESP_ERR__TRANSPORT || error == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN ||
-         error == RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE || error == RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
+         error == RD_KAFKA_RESP_ERR__TRANSPORT || error == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN;
 }
 
 // The end is the high watermark, as for kafka-consumer-groups.sh: records behind an open transaction are lag, too.
@@ -193,9 +196,10 @@ std::optional<std::vector<PartitionOffsets>> OffsetReader::answer() {
   if (!std::exchange(round->has_ended, true)) round->task.take();
   const Offsets& found = round->inquiry.topics.at(topic_);
   const bool has_failed = round->inquiry.failure && found.error == round->inquiry.failure;
+  failures_ = has_failed ? failures_ + 1 : 0;
   if (!has_failed)
     company_.emplace();
-  else if (is_of_broker(found.error))
+  else if (is_of_broker(found.error, failures_))
     company_ = round->inquiry.leaders[topic_];
   else
     company_.reset();

@@ -97,6 +97,7 @@ class OffsetReader {
   std::string topic_;
   TopicHandle handle_;  // keeps the topic in the client's requests for metadata
   rd_kafka_resp_err_t error_{};
+  int failures_ = 0;  // in a row
   AskingClient::Company company_{std::in_place};
   std::shared_ptr<AskingClient::Round> round_;
 };

@@ -128,6 +128,7 @@ BEGIN
   END IF;
   PERFORM FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped FOR NO KEY UPDATE SKIP LOCKED;
   IF NOT FOUND THEN  -- an operator's change is not committed yet, and the lag grows meanwhile
+    stalled := true;  -- The reader must not rest before all of its answer is stored.
     UPDATE outbox._position p
     SET end_offset = c.end_offset, waiting_since = CASE WHEN p.next < c.end_offset THEN coalesce(p.waiting_since, now()) END
     FROM outbox._news_of_positions(its.name, answer) c

@@ -116,7 +116,8 @@ void Reader::take_answer() {
     if (idle_answers_ == answers_before_rest)
       rests_until_ = stored_state_.empty() ? Clock::now() + longest_rest : Clock::time_point::max();
   }
-  asks_seldom_ = Clock::now() < std::min(rests_until_, ask_at_) && now.code == Code::none && may_ask_seldom();
+  asks_seldom_ = Clock::now() < std::min(rests_until_, ask_at_) && now.code == Code::none && !stored_state_.empty() &&
+                 may_ask_seldom();
   if (asks_seldom_) ask_at_ = next_seldom_round();
   if (state == State::stalled || now.code != Code::none) tell_of_failure();
 }

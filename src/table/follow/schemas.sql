@@ -49,7 +49,7 @@ BEGIN
   IF tables + (SELECT count(*) FROM outbox._captured) > most_tables THEN
     tables := tables + (SELECT count(*) FROM outbox._followed_captures);
   END IF;
-  IF tables > most_tables OR (SELECT count(*) FROM outbox._followed_schema) > most_schemas THEN
+  IF tables > most_tables OR further_tables = 0 AND (SELECT count(*) FROM outbox._followed_schema) > most_schemas THEN
     RAISE program_limit_exceeded USING
       MESSAGE = format('too many followed %s', CASE WHEN tables > most_tables THEN 'tables' ELSE 'schemas' END),
       DETAIL = format('A database can follow %s schemas with %s tables in all.', most_schemas, most_tables),

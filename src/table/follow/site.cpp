@@ -42,7 +42,9 @@ void Site::watch() {
 
 void Site::plan() {
   const auto began = Clock::now();
-  const bool plans_all = planned_.news.empty() || began - planned_.all_at >= plan_all_every;
+  // News that have come and gone again do not tell their schema.
+  const bool plans_all =
+      planned_.news.empty() || planned_.news == seen_.news || began - planned_.all_at >= plan_all_every;
   plan_tasks(Tasks::all, plans_all ? "" : planned_.news, seen_.news);
   planned_ = {seen_.news, plans_all ? began : planned_.all_at};
   has_news_ = false;

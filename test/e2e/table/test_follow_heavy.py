@@ -3,6 +3,7 @@
 import os
 import signal
 
+import psycopg
 import pytest
 from harness.followed import T
 
@@ -96,3 +97,18 @@ def test_a_repair_makes_no_dead_record_of_what_the_mirror_has_replaced(follow):
         assert session.pgconn.get_result().error_message == b""
         assert session.pgconn.get_result() is None
     assert pair.copy.rows("SELECT reason FROM outbox.dead_records") == []
+
+
+@soak
+def test_a_mirror_is_not_ended_by_old_ends_of_its_partitions(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    with pair.cluster.connect("copy") as session:
+        session.execute("""
+            SELECT outbox._store_description(followed, description - 'name' || '{"ended": true}', now()) FROM outbox._description;
+            UPDATE outbox._description SET read_at = now() - interval '1 min'""")
+        with pytest.raises(psycopg.errors.ObjectInUse):
+            session.execute("SELECT outbox._require_caught_up(state, allowed_lag => 0) FROM outbox._copy_states AS state")
+    pair.original.run("INSERT INTO t VALUES (21); DROP TABLE t")
+    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
+    assert pair.copy.value("SELECT count(*) FROM t") == 21

@@ -118,12 +118,16 @@ END
 $$;
 COMMENT ON FUNCTION outbox._plan_copy IS 'the next work on each table of a following copy';
 
--- The ends of partitions are asked for once a second. A busy mirror is never quite at the end, and need not be.
+-- A busy mirror is never quite at the end, and need not be. One that is to be ended must know its ends, unless its
+-- topic is gone.
 CREATE FUNCTION outbox._require_caught_up(state outbox._copy_states, allowed_lag integer) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   IF state.read_at BETWEEN now() - interval '2 s' AND now() AND allowed_lag = 0
+     OR allowed_lag = 0 AND state.stop_code IS NULL
+        AND (SELECT every(end_offset IS NOT NULL) FROM outbox._position WHERE subscription = state.mirror) IS NOT TRUE
+        AND (SELECT code FROM outbox._subscription WHERE name = state.mirror) IS DISTINCT FROM 'topic_missing'
      OR state.stop_code IS NULL AND (SELECT sum(end_offset - next) > allowed_lag OR count(next) < count(*)
                               FROM outbox._position WHERE subscription = state.mirror) THEN
     RAISE object_in_use USING MESSAGE = 'it waits until the mirror has caught up';

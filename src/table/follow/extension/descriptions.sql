@@ -50,6 +50,16 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._fault_of_description IS 'why a description cannot be used; NULL if it can';
 
+-- A mirror must have all records before it is ended, and the stored ends of its partitions may be old. With a new
+-- version it asks Kafka again, and no earlier answer counts.
+CREATE FUNCTION outbox._ask_for_ends(copy regclass) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._subscription SET version = DEFAULT WHERE name = (SELECT name FROM outbox._mirror WHERE target = copy);
+  UPDATE outbox._position SET end_offset = NULL
+  WHERE subscription = (SELECT name FROM outbox._mirror WHERE target = copy);
+$$;
+COMMENT ON FUNCTION outbox._ask_for_ends IS 'forgets where the partitions of a mirror end';
+
 -- A repeat or a replay must not bring an older description back.
 CREATE FUNCTION outbox._store_description(followed text, description jsonb, written_at timestamptz) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -69,6 +79,10 @@ BEGIN
   ON CONFLICT ON CONSTRAINT _description_pkey DO UPDATE
   SET revision = excluded.revision, description = description, written_at = written_at, read_at = DEFAULT
   WHERE stored.revision <= excluded.revision;
+  IF FOUND AND description -> 'ended' = 'true' THEN
+    PERFORM outbox._ask_for_ends(copy.relation) FROM outbox._copies AS copy
+    WHERE (copy.followed, copy.topic) = (followed, description ->> 'topic') AND NOT copy.is_ended;
+  END IF;
   PERFORM outbox._apply_exclude(followed, description ->> 'topic');
 END
 $$;

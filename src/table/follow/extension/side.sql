@@ -6,6 +6,8 @@ SELECT followed, xmin::text FROM outbox._description
 UNION ALL
 SELECT NULL, xmin::text FROM outbox._identity
 UNION ALL
+SELECT topic, retention FROM outbox._found_topic JOIN outbox._followed_schema USING (topic) WHERE retention IS NOT NULL
+UNION ALL
 SELECT followed, backfill.xmin::text
 FROM outbox._backfill AS backfill
 JOIN outbox._followed_table ON relation = source

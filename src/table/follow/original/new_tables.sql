@@ -70,7 +70,7 @@ BEGIN
     PERFORM outbox._check_follow_limits(further_tables => 1);
     topic := outbox._free_name(planned.topic, '.', schema.topic || ARRAY(
       SELECT taken.topic FROM outbox._topic_tables AS taken
-      WHERE taken.topic BETWEEN planned.topic COLLATE "C" AND planned.topic || '/' COLLATE "C"
+      WHERE taken.topic >= planned.topic COLLATE "C" AND taken.topic < planned.topic || '/' COLLATE "C"
         AND source IS DISTINCT FROM new_table));
     arguments := format('(%L, %L, %L, %L, %L)', new_table, topic, planned.format, planned.keyless, planned.exclude);
     PERFORM outbox._run_as(schema.role_oid, 'SELECT outbox._prepare_in_schema' || arguments)
