@@ -191,3 +191,15 @@ def test_the_advice_for_a_new_key_of_a_large_table_says_what_copies_lose(follow)
     pair.deploy(T, "t")
     pair.original.run("ALTER TABLE t DROP id, ADD k serial PRIMARY KEY")
     assert "lose the values of columns that were added there" in pair.original.wait_problem("deletes => true")
+
+
+@pytest.mark.soak
+def test_a_missed_delete_does_not_take_the_place_of_an_accepted_row(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    for statement in ("INSERT INTO t VALUES (21)", "CALL outbox.repair_mirror('t')", "SELECT outbox.accept_differences('t')"):
+        pair.copy.run(statement)
+    pair.original.run("SELECT outbox.uncapture('t')")
+    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
+    pair.original.run("SELECT outbox.capture('t'); UPDATE t SET id = 21 WHERE id = 1")
+    assert pair.copy.wait_problem("knows nothing")

@@ -255,7 +255,7 @@ $$;
 COMMENT ON FUNCTION outbox._apply_description IS 'the task alter';
 
 -- The findings end with the mirror, so rows that nobody has decided on count as kept from now on. A person who excludes
--- a table may go on to write to it.
+-- a table may go on to write to it. Deletes are missed from now on, so the next repair asks about accepted rows again.
 CREATE FUNCTION outbox._end_copy(copy outbox._copies) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._await_batch(copy.relation);
@@ -264,7 +264,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   WHERE (relation, wanted.followed, wanted.topic) = (copy.relation, copy.followed, copy.topic)
     AND (has_kept_rows OR wanted.excluded_by IS NOT NULL AND wanted.description -> 'key' <> '[]');
   SELECT outbox._remember_position(copy.relation);
-  UPDATE outbox._copies SET is_ended = true, troubled_since = NULL
+  UPDATE outbox._copies SET is_ended = true, troubled_since = NULL, extra_rows = 0
   WHERE (followed, topic) = (copy.followed, copy.topic);
   SELECT outbox._end_subscription(name) FROM outbox._mirror WHERE target = copy.relation;
 $$;

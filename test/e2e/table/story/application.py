@@ -182,7 +182,7 @@ def can_drop(model, table):
 
 def removal(story, table):
     story.model.let_go(table, "own column")
-    table.exists = table.is_archive = False
+    table.exists = False  # The answer for dropped partitions belongs to the topic, and stays.
     return f"DROP TABLE {table.name}"
 
 

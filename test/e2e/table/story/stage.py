@@ -159,7 +159,14 @@ class Stage:
                      WHERE work = 'alter' AND failure <> 'locked')) IS NOT TRUE
             GROUP BY name, topic""")
         ends = self.end_offsets().items()
-        return all(read.get(str(number), 0) >= end for topic, read in reading for (its, number), end in ends if its == topic)
+        behind = {topic for topic, read in reading for (its, number), end in ends if its == topic and read.get(str(number), 0) < end}
+        return not behind or behind <= self.awaiting_a_person()
+
+    def awaiting_a_person(self):
+        """The topics whose mirror waits for a description that the original sends only when its problem is solved."""
+        waiting = set(self.copy.ask("SELECT topic FROM outbox._subscription WHERE code = 'awaits_description'"))
+        troubled = "SELECT topic FROM outbox.captures WHERE problem ~ 'Run these'"
+        return {topic for (topic,) in waiting and waiting & set(self.original.ask(troubled))}
 
     def is_at_rest(self):
         """Work flows in this order. The last task of the copy may have started a mirror."""
