@@ -4,9 +4,10 @@ import contextlib
 import functools
 import itertools
 import os
+import shutil
 
 import pytest
-from harness import SEED, Cluster, EmbeddedKafka, RealKafka, figures, resources
+from harness import SEED, Cluster, EmbeddedKafka, RealKafka, cache, current_librdkafka, figures, processes, resources
 from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import FollowedAtSource
@@ -148,6 +149,22 @@ def capture_at_source(cluster_of_sources, shared_cluster, database, kafka, uniqu
     source = Source(cluster_of_sources, unique)
     yield lambda *table: closing(CapturedAtSource(source, shared_cluster, database, kafka, kafka.create_topic(unique), *table))
     cluster_of_sources.dropdb(unique)
+
+
+@pytest.fixture(scope="module", params=["installed", "current"])
+def with_librdkafka(request):
+    """The environment of a server. Its user may not be able to read the cache."""
+    if request.param == "installed":
+        yield {}
+        return
+    try:
+        libraries = current_librdkafka.prefix() / "lib"
+    except cache.Unavailable as reason:
+        pytest.skip(f"no current librdkafka: {reason}")
+    folder = processes.make_folder("librdkafka-", for_server=True)
+    shutil.copytree(libraries, folder / "lib", symlinks=True)
+    yield {"LD_LIBRARY_PATH": str(folder / "lib")}
+    processes.remove_folder(folder)
 
 
 @pytest.fixture

@@ -1,11 +1,10 @@
 """A function that fails, and positions that Kafka does not have any more."""
 
 import json
-import shutil
 
 import psycopg
 import pytest
-from harness import cache, current_librdkafka, processes, wait_until
+from harness import wait_until
 from harness.subscriber import Subscriber
 
 FAILS_FOR_X = "IF payload = 'x' THEN RAISE 'no x please'; END IF;"
@@ -94,22 +93,6 @@ def test_a_topic_that_stays_deleted_stops_it(subscriber, cluster, kafka):
     subscriber.wait("code IN ('topic_missing', 'topic_deleted')")
     cluster.sql("UPDATE outbox._subscription SET since = since - interval '1 min'")
     subscriber.wait("state = 'stopped' AND code = 'topic_deleted'")
-
-
-@pytest.fixture(scope="module", params=["installed", "current"])
-def with_librdkafka(request):
-    """The environment of a server. Its user may not be able to read the cache."""
-    if request.param == "installed":
-        yield {}
-        return
-    try:
-        libraries = current_librdkafka.prefix() / "lib"
-    except cache.Unavailable as reason:
-        pytest.skip(f"no current librdkafka: {reason}")
-    folder = processes.make_folder("librdkafka-", for_server=True)
-    shutil.copytree(libraries, folder / "lib", symlinks=True)
-    yield {"LD_LIBRARY_PATH": str(folder / "lib")}
-    processes.remove_folder(folder)
 
 
 @pytest.mark.soak
