@@ -46,6 +46,8 @@ std::optional<std::int64_t> tombstone_retention_ms(const Configuration& topic);
 struct Creation {
   rd_kafka_resp_err_t error = RD_KAFKA_RESP_ERR_NO_ERROR;
   std::string words{};  // Kafka's, for an error
+
+  [[nodiscard]] bool topic_exists() const { return !error || error == RD_KAFKA_RESP_ERR_TOPIC_ALREADY_EXISTS; }
 };
 
 // Has a result for each topic. The entries "partitions" and "replicas" give these numbers; the brokers' defaults stand for whatever is

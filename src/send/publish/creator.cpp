@@ -58,8 +58,7 @@ bool Creator::on_answer(Topic& topic, const Answer& answer) {
   if (!answer.creation) return false;
   const auto error = answer.creation->error;
   if (!error) report(answer.missing_at_ms, "");
-  if (!error || error == RD_KAFKA_RESP_ERR_TOPIC_ALREADY_EXISTS || kafka::classify(error) == kafka::Failure::broker)
-    return true;
+  if (answer.creation->topic_exists() || kafka::classify(error) == kafka::Failure::broker) return true;
   const bool is_unsupported =
       error == RD_KAFKA_RESP_ERR__UNSUPPORTED_FEATURE || error == RD_KAFKA_RESP_ERR_UNSUPPORTED_VERSION;
   topic.is_left_to_brokers = is_unsupported && !topic.plan.insists;

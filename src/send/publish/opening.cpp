@@ -35,6 +35,19 @@ void take_limits(TopicLimits& limits, const std::optional<Limits>& read, Clock::
   limits.known = *read;
 }
 
+// A broker that has just started, or is busy, calls topics unknown that exist. For the code UNKNOWN_TOPIC_OR_PART a captured table
+// asks for a backfill (outbox._note_trouble), so records get librdkafka's own code where Kafka has also said that the topic exists.
+rd_kafka_resp_err_t of_existing_topic(rd_kafka_resp_err_t error) {
+  return error == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART ? RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC : error;
+}
+
+// Any broker answers a lookup from its own copy of the metadata, but the controller answers a request to create a topic.
+rd_kafka_resp_err_t error_of(const Answer& answer) {
+  if (!answer.metadata) return RD_KAFKA_RESP_ERR__TIMED_OUT;
+  const bool exists = answer.creation && answer.creation->topic_exists();
+  return exists ? of_existing_topic(answer.metadata->error) : answer.metadata->error;
+}
+
 }  // namespace
 
 void Opening::admit(SlotId id) {
@@ -119,8 +132,9 @@ void Opening::refresh(Clock::time_point now) {
 }
 
 void Opening::on_drained(Topic& topic, Clock::time_point now) {
+  // A lookup has found the topic since the first of these errors.
   if (const auto error = std::exchange(topic.error, RD_KAFKA_RESP_ERR_NO_ERROR))
-    return begin_refusing(topic, error, false, now);
+    return begin_refusing(topic, of_existing_topic(error), false, now);
   topic.state = State::looking_up;
   back_off(topic, now);
 }
@@ -138,8 +152,8 @@ void Opening::on_answer(const Answer& answer, Clock::time_point now) {
     }
   }
   const bool is_coming = creator_.on_answer(topic, answer);
-  const auto error = answer.metadata ? answer.metadata->error : RD_KAFKA_RESP_ERR__TIMED_OUT;
-  if (error == RD_KAFKA_RESP_ERR_NO_ERROR) return on_found(topic, *answer.metadata);
+  const auto error = error_of(answer);
+  if (answer.metadata && error == RD_KAFKA_RESP_ERR_NO_ERROR) return on_found(topic, *answer.metadata);
   // The reports of an open topic tell when it is gone.
   if (topic.state != State::looking_up && topic.state != State::refusing) return;
   if (kafka::classify(error) == kafka::Failure::topic) return on_missing(topic, error, is_coming, now);

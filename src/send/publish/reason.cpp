@@ -60,6 +60,10 @@ std::string topic_reason(std::string_view topic, rd_kafka_resp_err_t error) {
              " has a name that Kafka does not accept; resend the message with another topic: "
              "outbox.resend(message_id, '{\"topic\": ...}')";
     case RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC:
+      return quoted(topic) +
+             " exists, but a broker does not know it; that passes by itself if the broker has just started or is "
+             "busy; how long its messages are tried again is " +
+             in_rule("attempts, backoff and backoff_cap");
     case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
       return quoted(topic) +
              " is unknown to Kafka and not created yet; create it, or set auto.create.topics.enable for the "

@@ -1,6 +1,7 @@
 """A real broker behind a wire on which produce requests fail for the moment, as they do while leaders change."""
 
 import asyncio
+import collections
 import struct
 import threading
 
@@ -65,7 +66,7 @@ class TroubledKafka:
 
     async def _requests(self, client, broker, answers):
         while True:
-            request = await _read(client)
+            request = self._edit_request(await _read(client), answers)
             api = struct.unpack_from(">h", request)[0]
             trouble = self._next_trouble(*_place(request)) if api == PRODUCE else None
             if trouble != NOT_LEADER_OR_FOLLOWER:
@@ -86,7 +87,41 @@ class TroubledKafka:
             elif api == API_VERSIONS:
                 answer = _with_produce_version(answer)
             await asyncio.sleep(due - self._loop.time())
-            _write(client, answer)
+            _write(client, self._edit_answer(answer))
+
+    def _edit_request(self, request, _connection):
+        return request
+
+    def _edit_answer(self, answer):
+        return answer
+
+
+class LaggingKafka(TroubledKafka):
+    """Its metadata lacks `topic` for the clients in `hidden_from`, "producers" and "others", although the controller knows the topic.
+
+    `asked` counts the requests of each of the two for the topic's metadata.
+    """
+
+    def __init__(self, kafka, topic):
+        super().__init__(kafka, lambda *_: None)
+        self.hidden_from = ()
+        self.asked = collections.Counter()
+        self._producers = set()
+        # The broker is asked for another name of the same length, so no version of the protocol has to be parsed.
+        self._name, self._missing_name = topic.encode(), topic.swapcase().encode()
+
+    def _edit_request(self, request, connection):
+        (api,) = struct.unpack_from(">h", request)
+        if api == PRODUCE:
+            self._producers.add(connection)
+        if api != METADATA or self._name not in request:
+            return request
+        client = "producers" if connection in self._producers else "others"
+        self.asked[client] += 1
+        return request.replace(self._name, self._missing_name) if client in self.hidden_from else request
+
+    def _edit_answer(self, answer):
+        return answer.replace(self._missing_name, self._name)
 
 
 async def _read(reader):

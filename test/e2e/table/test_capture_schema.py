@@ -116,9 +116,5 @@ def test_hundreds_of_tables_are_captured_and_mirrored_beside_traffic(cluster, ka
     rows = " UNION ALL ".join(f"SELECT '{name}', id, n FROM {name}" for name in names) + " ORDER BY 1, 2"
     expected = cluster.sql(rows)
     wait_until(lambda: cluster.sql(rows, dbname=copy) == expected, 120, interval=0.5)
-    # A broker that creates hundreds of topics may call one unknown for which it has taken a message. That looks like a deletion.
-    problems = "SELECT problem FROM outbox.captures WHERE problem IS NOT NULL"
-    assert [problem for (problem,) in cluster.sql(problems) if "Kafka did not know it" not in problem] == []
-    cluster.sql("CALL outbox.backfill_schema('public')")
-    assert cluster.sql(problems) == []
+    assert cluster.sql("SELECT problem FROM outbox.captures WHERE problem IS NOT NULL") == []
     assert cluster.value("SELECT count(*) FROM outbox.messages WHERE payload LIKE '%SECRET%'") == 0
