@@ -26,7 +26,8 @@ Configs configs_in(const EventHandle& event) {
 }
 
 AdminOptionsHandle admin_options(rd_kafka_t* client, rd_kafka_admin_op_t kind) {
-  constexpr int request_timeout_ms = 5000;
+  // Kafka may create a topic after the request has timed out, and then nobody learns that the topic is new.
+  const int request_timeout_ms = kind == RD_KAFKA_ADMIN_OP_CREATETOPICS ? 10'000 : 5000;
   AdminOptionsHandle options(rd_kafka_AdminOptions_new(client, kind));
   std::array<char, 256> text{};
   rd_kafka_AdminOptions_set_request_timeout(options.get(), request_timeout_ms, text.data(), text.size());

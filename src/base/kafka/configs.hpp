@@ -51,7 +51,7 @@ struct Creation {
 };
 
 // Has a result for each topic. The entries "partitions" and "replicas" give these numbers; the brokers' defaults stand for whatever is
-// left out. Waits as describe_configs() does.
+// left out. Waits as describe_configs() does, but ten seconds at most.
 std::map<std::string, Creation> create_topics(rd_kafka_t* client, const std::map<std::string, Configuration>& topics,
                                               const std::atomic<bool>& stopped);
 

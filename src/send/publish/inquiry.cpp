@@ -8,6 +8,7 @@ namespace {
 
 constexpr std::chrono::milliseconds shortest_timeout{250};
 constexpr std::chrono::milliseconds longest_timeout{3000};
+constexpr std::chrono::milliseconds longest_when_slow{10'000};  // as long as a producer waits by default
 
 TopicMetadata metadata_of(const rd_kafka_metadata_topic_t& topic) {
   if (topic.err != RD_KAFKA_RESP_ERR_NO_ERROR && topic.err != RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE)
@@ -68,25 +69,31 @@ Metadata Inquiry::by_name(std::span<const std::string> names) {
 Metadata Inquiry::list_all() { return connect() ? metadata(true, nullptr) : Metadata{RD_KAFKA_RESP_ERR__FAIL}; }
 
 // Nothing interrupts rd_kafka_metadata(), and the end of the process waits for it. So its timeout starts short, and grows only
-// while a connected broker takes longer.
+// while a connected broker takes longer. A slow broker is given up for another one. If that is slow too, it gets more time, or no
+// topic could be opened or created on a cluster that still acknowledges records.
 Metadata Inquiry::metadata(bool all, rd_kafka_topic_t* only) {
   constexpr std::chrono::seconds to_connect{2};  // with TLS and SASL, from a busy machine
   const auto give_up_connecting = Clock::now() + to_connect;
   const rd_kafka_metadata_t* raw = nullptr;
+  const auto longest = is_slow_ ? longest_when_slow : longest_timeout;
   for (;;) {
-    timeout_ = std::clamp(timeout_, shortest_timeout, longest_timeout);
+    timeout_ = std::clamp(timeout_, shortest_timeout, longest);
     const auto asked_at = Clock::now();
     const auto error =
         rd_kafka_metadata(client_->handle(), all ? 1 : 0, only, &raw, static_cast<int>(timeout_.count()));
     const bool timed_out = error == RD_KAFKA_RESP_ERR__TIMED_OUT;
-    const bool gives_up = timed_out ? timeout_ == longest_timeout : Clock::now() >= give_up_connecting;
+    const bool gives_up = timed_out ? timeout_ == longest : Clock::now() >= give_up_connecting;
     const bool unconnected = error == RD_KAFKA_RESP_ERR__TRANSPORT;
-    timeout_ = unconnected || gives_up ? shortest_timeout
-                                       : 2 * std::chrono::ceil<std::chrono::milliseconds>(Clock::now() - asked_at);
+    timeout_ = 2 * std::chrono::ceil<std::chrono::milliseconds>(Clock::now() - asked_at);
     if (error == RD_KAFKA_RESP_ERR_NO_ERROR) break;
-    if (timed_out && gives_up) close_at_ = {};  // librdkafka would ask the same broker again
+    if (unconnected || gives_up) timeout_ = shortest_timeout;
+    if (timed_out && gives_up) {
+      close_at_ = {};  // librdkafka would ask the same broker again
+      is_slow_ = true;
+    }
     if (stopped_ || gives_up || !(timed_out || unconnected)) return {error};
   }
+  if (timeout_ < longest_timeout) is_slow_ = false;
   const kafka::MetadataHandle answer(raw);
   const std::span brokers(raw->brokers, static_cast<std::size_t>(raw->broker_cnt));
   const auto controller = rd_kafka_controllerid(client_->handle(), 0);

@@ -64,6 +64,7 @@ class Inquiry {
   std::unordered_map<std::string, kafka::TopicHandle> handles_;  // they end before their client
   Clock::time_point close_at_{};
   std::chrono::milliseconds timeout_{0};  // twice what the last answer took
+  bool is_slow_ = false;                  // a broker was given up, and none has answered quickly since
   bool has_controller_ = false;           // DescribeConfigs goes through it, and would wait for it
   bool describes_configs_ = true;
   bool describes_brokers_ = true;

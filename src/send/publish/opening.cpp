@@ -90,8 +90,33 @@ void Opening::watch(Topic& topic, rd_kafka_resp_err_t error, Clock::time_point n
 }
 
 void Opening::inspect(Topic& topic) {
+  topic.inspect_at = Clock::time_point{};
+  topics_.schedule(topic);
+}
+
+// A lookup that is under way may have an older plan, so the inspection follows its answer.
+void Opening::inspect_if_due(Topic& topic, Clock::time_point now) {
+  if (!topic.inspect_at || topic.asked) return;
+  if (now < *topic.inspect_at) return topics_.schedule(topic, *topic.inspect_at);
+  topic.inspect_at.reset();
   topic.plan_until = {};
-  if (!std::exchange(topic.asked, true)) questions_.push_back({topic.name, settings_.check_limits, true, true});
+  topic.asked = true;
+  questions_.push_back({topic.name, settings_.check_limits, true, true});
+}
+
+// No record waits for an inspection, so nothing else would ask again soon, or show why the topic is not created.
+void Opening::on_inspected(Topic& topic, const Answer& answer, Clock::time_point now) {
+  // An idle client of lookups is closed a little later, and a new one would have to connect to the slow brokers again.
+  constexpr std::chrono::seconds pause{4};
+  constexpr std::chrono::minutes between_warnings{1};  // An outage concerns all topics.
+  if (!answer.question.create_with) return;
+  if (answer.creation && !topic.not_created.empty()) return producers_.warn(scrub_(topic.not_created));
+  const auto error = answer.creation ? answer.creation->error : error_of(answer);
+  if (kafka::classify(error) != kafka::Failure::broker) return;
+  if (!topic.inspect_at) topic.inspect_at = std::chrono::round<std::chrono::seconds>(now + pause);
+  if (now < next_warning_) return;
+  next_warning_ = now + between_warnings;
+  producers_.warn(inspection_warning(topic.name, error));
 }
 
 void Opening::tend_due(Clock::time_point now) {
@@ -100,6 +125,7 @@ void Opening::tend_due(Clock::time_point now) {
 }
 
 void Opening::tend(Topic& topic, Clock::time_point now) {
+  inspect_if_due(topic, now);
   if (topic.state == State::draining && topic.in_flight == 0) on_drained(topic, now);
   if (topic.state == State::open && topic.limits.wanted) return ask(topic, false, now);
   const bool is_missing =
@@ -152,6 +178,7 @@ void Opening::on_answer(const Answer& answer, Clock::time_point now) {
     }
   }
   const bool is_coming = creator_.on_answer(topic, answer);
+  if (answer.question.inspects) on_inspected(topic, answer, now);
   const auto error = error_of(answer);
   if (answer.metadata && error == RD_KAFKA_RESP_ERR_NO_ERROR) return on_found(topic, *answer.metadata);
   // The reports of an open topic tell when it is gone.

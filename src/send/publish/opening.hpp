@@ -51,6 +51,8 @@ class Opening {
  private:
   void tend(Topic& topic, Clock::time_point now);
   void ask(Topic& topic, bool routine, Clock::time_point now);
+  void inspect_if_due(Topic& topic, Clock::time_point now);
+  void on_inspected(Topic& topic, const Answer& answer, Clock::time_point now);
   void on_drained(Topic& topic, Clock::time_point now);
   void on_found(Topic& topic, const TopicMetadata& metadata);
   void on_missing(Topic& topic, rd_kafka_resp_err_t error, bool is_coming, Clock::time_point now);
@@ -65,6 +67,7 @@ class Opening {
   Records& records_;
   Sender& sender_;
   std::vector<Question> questions_;  // asked together at the end of tend_due()
+  Clock::time_point next_warning_{};
 };
 
 }  // namespace outbox::publish

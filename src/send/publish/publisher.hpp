@@ -129,7 +129,8 @@ class Publisher {
   // seconds for the next ten minutes.
   void watch(std::string_view topic, int error_code);
 
-  // Has a topic looked up, and created if that is its plan, although no record waits for it.
+  // Has a topic looked up, and created if that is its plan, although no record waits for it. While Kafka gives no
+  // answer, it is asked again. take_log() says why a topic is not created.
   void inspect(std::string_view topic);
   // After poll(): the topics whose lookups wait for plan(). One that `plans` lacks gets the default.
   [[nodiscard]] std::vector<std::string> unplanned() const;

@@ -125,6 +125,7 @@ struct Topic {
 
   TopicPlan plan;
   Clock::time_point plan_until{};
+  std::optional<Clock::time_point> inspect_at;  // see Publisher::inspect()
   std::string not_created;          // why Kafka has refused to create it
   bool is_left_to_brokers = false;  // they take no request to create a topic
 

@@ -6,6 +6,7 @@ import pytest
 from confluent_kafka.admin import ConfigResource
 from harness import RealKafka, install_outbox, size, wait_until
 from harness.captured import Captured
+from harness.distant_kafka import DistantKafka
 from harness.load import drain
 
 FILLED = "CREATE TABLE t (id integer PRIMARY KEY, v text); INSERT INTO t SELECT i, 'v' FROM generate_series(1, 30) i"
@@ -228,3 +229,19 @@ def test_a_user_who_may_only_write_publishes_to_what_exists_and_is_told_what_is_
     cluster.sql("UPDATE outbox.parked_messages SET next_attempt_at = now()")
     assert shape_of(eager_kafka, new)[1] == COMPACTED
     eager_kafka.consume(new, until=30)
+
+
+@pytest.mark.soak
+def test_a_refusal_is_logged_when_no_message_could_show_it(shared_cluster, capture, kafka, unique):
+    capture(kafka, f"""SELECT outbox.set_topic('{unique}', create_with => '{{"replicas": 3}}')""")
+    wait_until(lambda: f'topic "{unique}" is missing, and Kafka refuses to create it' in shared_cluster.log)
+
+
+@pytest.mark.soak
+def test_a_broker_that_takes_seconds_for_each_answer_creates_a_topic(make_cluster, with_librdkafka, kafka, unique, closing):
+    cluster = make_cluster(environment=with_librdkafka)
+    install_outbox(cluster, closing(DistantKafka(kafka, 4)))
+    cluster.sql(f"{FILLED}; SELECT outbox.capture('t', '{unique}')")
+    wait_until(lambda: f'outbox has created topic "{unique}"' in cluster.log)
+    assert f'topic "{unique}" cannot be looked up or created for now' in cluster.log
+    assert shape_of(kafka, unique)[1] == COMPACTED
