@@ -98,6 +98,7 @@ Metadata Inquiry::metadata(bool all, rd_kafka_topic_t* only) {
   const std::span brokers(raw->brokers, static_cast<std::size_t>(raw->broker_cnt));
   const auto controller = rd_kafka_controllerid(client_->handle(), 0);
   has_controller_ = std::ranges::find(brokers, controller, &rd_kafka_metadata_broker_t::id) != brokers.end();
+  expects_controller_ |= has_controller_ || brokers.empty();
   Metadata found;
   for (const auto& topic : std::span(raw->topics, static_cast<std::size_t>(raw->topic_cnt)))
     if (topic.topic != nullptr) found.topics.emplace(topic.topic, metadata_of(topic));
@@ -125,8 +126,11 @@ std::unordered_map<std::string, Limits> Inquiry::read_limits(std::span<const std
 
 std::map<std::string, kafka::Creation> Inquiry::create(const std::map<std::string, kafka::Configuration>& topics) {
   if (has_controller_) return kafka::create_topics(client_->handle(), topics, stopped_);
+  // Kafka lists no broker that has missed its heartbeats, although such a broker still answers. That passes, whereas a cluster
+  // that never names a controller is not asked again.
+  const auto error = expects_controller_ ? RD_KAFKA_RESP_ERR_NOT_CONTROLLER : RD_KAFKA_RESP_ERR__UNSUPPORTED_FEATURE;
   std::map<std::string, kafka::Creation> results;
-  for (const auto& [name, entries] : topics) results[name] = {RD_KAFKA_RESP_ERR__UNSUPPORTED_FEATURE};
+  for (const auto& [name, entries] : topics) results[name] = {error};
   return results;
 }
 

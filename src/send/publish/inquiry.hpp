@@ -66,6 +66,7 @@ class Inquiry {
   std::chrono::milliseconds timeout_{0};  // twice what the last answer took
   bool is_slow_ = false;                  // a broker was given up, and none has answered quickly since
   bool has_controller_ = false;           // DescribeConfigs goes through it, and would wait for it
+  bool expects_controller_ = false;       // there was one, or Kafka has listed no broker at all
   bool describes_configs_ = true;
   bool describes_brokers_ = true;
 };

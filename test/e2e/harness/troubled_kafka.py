@@ -160,3 +160,17 @@ def _produce_error(request, error):
     topic, partition = _place(request)
     answer = struct.pack(">iih", struct.unpack_from(">i", request, 4)[0], 1, len(topic)) + topic.encode()
     return answer + struct.pack(">iihqqqi", 1, partition, error, -1, -1, -1, 0)
+
+
+class FencedKafka(TroubledKafka):
+    """While `is_fenced`, the controller is not among the brokers of its metadata, as when all of them have missed their heartbeats."""
+
+    def __init__(self, kafka):
+        super().__init__(kafka, lambda *_: None)
+        self.is_fenced = False
+        # The controller's id follows that of the cluster.
+        cluster_id = kafka.admin.list_topics(timeout=120).cluster_id.encode()
+        self._listed, self._unlisted = (cluster_id + struct.pack(">i", controller) for controller in (1, 2))
+
+    def _edit_answer(self, answer):
+        return answer.replace(self._listed, self._unlisted) if self.is_fenced else answer

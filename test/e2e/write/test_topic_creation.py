@@ -8,6 +8,7 @@ from harness import RealKafka, install_outbox, size, wait_until
 from harness.captured import Captured
 from harness.distant_kafka import DistantKafka
 from harness.load import drain
+from harness.troubled_kafka import FencedKafka
 
 FILLED = "CREATE TABLE t (id integer PRIMARY KEY, v text); INSERT INTO t SELECT i, 'v' FROM generate_series(1, 30) i"
 COMPACTED = {"cleanup.policy": "compact", "min.compaction.lag.ms": "604800000"}
@@ -245,3 +246,15 @@ def test_a_broker_that_takes_seconds_for_each_answer_creates_a_topic(make_cluste
     wait_until(lambda: f'outbox has created topic "{unique}"' in cluster.log)
     assert f'topic "{unique}" cannot be looked up or created for now' in cluster.log
     assert shape_of(kafka, unique)[1] == COMPACTED
+
+
+@pytest.mark.soak
+def test_a_topic_is_created_when_the_controller_is_back(shared_cluster, database, capture, kafka, unique, closing):
+    fenced = closing(FencedKafka(kafka))
+    table = capture(fenced)
+    wait_found(table)
+    fenced.is_fenced = True
+    table.run(f"SELECT outbox.capture('t', '{unique}.new'); UPDATE t SET v = 'new'")
+    last_error(shared_cluster, database)
+    fenced.is_fenced = False
+    assert shape_of(kafka, f"{unique}.new")[1] == COMPACTED
