@@ -18,7 +18,7 @@ from .topics import Topics
 from .waiting import wait_until
 
 
-def _new_id():
+def new_id():
     return base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
 
 
@@ -31,7 +31,9 @@ class RealKafka(Resource, Topics):
     There, and only there, rights are checked: a user may nothing until grant(). The plain listener may do everything.
     """
 
-    def __init__(self, properties=None, *, secure=False, heap="1g", classes=None):
+    JAVA_OPTIONS: tuple[str, ...] = ()
+
+    def __init__(self, properties=None, *, secure=False, heap="1g", classes=None, port=None):
         try:
             self._jars = kafka_jars.jars()
             self._classes = classes or f"-XX:SharedArchiveFile={self._recorded_classes()}"
@@ -39,7 +41,7 @@ class RealKafka(Resource, Topics):
             pytest.skip(f"no real Kafka: {reason}")
         self.folder = processes.make_folder("kafka-")
         self.log_path = self.folder / "broker.log"
-        self.port = processes.free_ports(3)
+        self.port = port or processes.free_ports(3)
         Topics.__init__(self, f"127.0.0.1:{self.port}")
         self.secure_bootstrap = f"localhost:{self.port + 2}" if secure else None
         self.ca = self.folder / "tls" / "ca.pem" if secure else None
@@ -48,11 +50,14 @@ class RealKafka(Resource, Topics):
         self.register()
         try:
             kafka_config.write(self.folder, self.port, properties or {}, secure)
-            self._format(kafka_config.scram_users() if secure else [])
-            self.start()
+            self._set_up(kafka_config.scram_users() if secure else [])
         except BaseException:
             self.close()
             raise
+
+    def _set_up(self, users):
+        self._format(1, new_id(), users)
+        self.start()
 
     # ---- the process
 
@@ -69,7 +74,7 @@ class RealKafka(Resource, Topics):
     def _java(self, heap):
         options = [
             *("-Xlog:cds=off", self._classes),
-            *("-Xms64m", f"-Xmx{heap}", "-XX:+UseSerialGC"),
+            *("-Xms64m", f"-Xmx{heap}", "-XX:+UseSerialGC", *self.JAVA_OPTIONS),
             # a killed broker leaves its files in its own folder
             *("-XX:-UsePerfData", f"-Djava.io.tmpdir={self.folder}"),
             f"-Dlog4j2.configurationFile={kafka_jars.LOG_CONFIG}",
@@ -90,17 +95,18 @@ class RealKafka(Resource, Topics):
             raise AssertionError(f"{name} {args} failed:\n{done.stdout}")
         return done.stdout
 
-    def _format(self, users):
-        """Kafka's tool takes as long as half a start, so it runs once: what it writes differs only in the two ids."""
+    def _format(self, node_id, cluster_id, users):
+        """Kafka's tool takes as long as half a start, so it runs once: what it writes differs only in the ids."""
 
         def run_tool(folder):
-            self.tool("kafka.tools.StorageTool", "format", f"--cluster-id={_new_id()}", "-c", self.folder / "server.properties", *users)
+            self.tool("kafka.tools.StorageTool", "format", f"--cluster-id={new_id()}", "-c", self.folder / "server.properties", *users)
             (self.folder / "log").rename(self.folder / "formatted")
             shutil.copy(self.folder / "formatted/bootstrap.checkpoint", folder)
 
         formatted = cache.cached(f"{self._jars.name}-formatted-{hashlib.sha256(repr(users).encode()).hexdigest()[:12]}", run_tool)
         shutil.copytree(formatted, self.folder / "log")
-        (self.folder / "log/meta.properties").write_text(f"version=1\nnode.id=1\ncluster.id={_new_id()}\ndirectory.id={_new_id()}\n")
+        ids = f"version=1\nnode.id={node_id}\ncluster.id={cluster_id}\ndirectory.id={new_id()}\n"
+        (self.folder / "log/meta.properties").write_text(ids)
 
     def start(self, timeout=120):
         """Start and wait until it answers a metadata request."""

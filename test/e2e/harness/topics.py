@@ -11,6 +11,8 @@ from .waiting import wait_until
 class Topics(Readable):
     """Makes, changes and reads them; needs no more than the broker's address."""
 
+    REPLICAS = 1
+
     def __init__(self, bootstrap):
         self.bootstrap = bootstrap
         self._admin = None
@@ -24,7 +26,7 @@ class Topics(Readable):
 
     def create_topic(self, name, partitions=3, config=None):
         """Create a topic and wait until it has its leaders; config: {"max.message.bytes": 2000}. Returns the name."""
-        topic = NewTopic(name, num_partitions=partitions, replication_factor=1, config=_texts(config))
+        topic = NewTopic(name, num_partitions=partitions, replication_factor=self.REPLICAS, config=_texts(config))
         self.admin.create_topics([topic], request_timeout=30)[name].result()
         wait_until(lambda: self._has_leaders(name, partitions), 30, f"leaders of {name}")
         return name
