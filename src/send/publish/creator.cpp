@@ -49,6 +49,7 @@ void Creator::plan(const std::map<std::string, TopicPlan>& plans, bool may_creat
 }
 
 bool Creator::on_answer(Topic& topic, const Answer& answer) {
+  topic.creation_delayed_by = RD_KAFKA_RESP_ERR_NO_ERROR;
   if (!answer.metadata) return false;
   const auto report = [&](std::int64_t missing_at_ms, const char* retention) {
     if (topic.plan.is_reported) findings_.push_back({topic.name, missing_at_ms, retention, answer.lacks_settings});
@@ -58,7 +59,8 @@ bool Creator::on_answer(Topic& topic, const Answer& answer) {
   if (!answer.creation) return false;
   const auto error = answer.creation->error;
   if (!error) report(answer.missing_at_ms, "");
-  if (answer.creation->topic_exists() || kafka::classify(error) == kafka::Failure::broker) return true;
+  if (kafka::classify(error) == kafka::Failure::broker) topic.creation_delayed_by = error;
+  if (answer.creation->topic_exists() || topic.creation_delayed_by) return true;
   const bool is_unsupported =
       error == RD_KAFKA_RESP_ERR__UNSUPPORTED_FEATURE || error == RD_KAFKA_RESP_ERR_UNSUPPORTED_VERSION;
   topic.is_left_to_brokers = is_unsupported && !topic.plan.insists;

@@ -48,6 +48,11 @@ rd_kafka_resp_err_t error_of(const Answer& answer) {
   return exists ? of_existing_topic(answer.metadata->error) : answer.metadata->error;
 }
 
+std::string reason_of(const Topic& topic, rd_kafka_resp_err_t error) {
+  if (topic.creation_delayed_by) return delayed_creation_reason(topic.name, topic.creation_delayed_by);
+  return topic.not_created.empty() ? topic_reason(topic.name, error) : topic.not_created;
+}
+
 }  // namespace
 
 void Opening::admit(SlotId id) {
@@ -116,7 +121,7 @@ void Opening::on_inspected(Topic& topic, const Answer& answer, Clock::time_point
   if (!topic.inspect_at) topic.inspect_at = std::chrono::round<std::chrono::seconds>(now + pause);
   if (now < next_warning_) return;
   next_warning_ = now + between_warnings;
-  producers_.warn(inspection_warning(topic.name, error));
+  producers_.warn(delayed_creation_reason(topic.name, error));
 }
 
 void Opening::tend_due(Clock::time_point now) {
@@ -232,7 +237,7 @@ void Opening::on_missing(Topic& topic, rd_kafka_resp_err_t error, bool is_coming
 
 // A name that Kafka does not accept will never do, so its records are refused for good.
 void Opening::begin_refusing(Topic& topic, rd_kafka_resp_err_t error, bool found_by_lookup, Clock::time_point now) {
-  const std::string reason = scrub_(topic.not_created.empty() ? topic_reason(topic.name, error) : topic.not_created);
+  const std::string reason = scrub_(reason_of(topic, error));
   records_.collect(topic);
   topic.missing_since.reset();
   topic.limits.read_at.reset();

@@ -87,7 +87,7 @@ std::string creation_reason(std::string_view topic, rd_kafka_resp_err_t error, c
          (words.empty() ? rd_kafka_err2str(error) : words);
 }
 
-std::string inspection_warning(std::string_view topic, rd_kafka_resp_err_t error) {
+std::string delayed_creation_reason(std::string_view topic, rd_kafka_resp_err_t error) {
   return quoted(topic) + " cannot be looked up or created for now (" + rd_kafka_err2str(error) +
          "); Kafka is asked again every few seconds";
 }

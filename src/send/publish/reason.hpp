@@ -21,7 +21,7 @@ std::string topic_reason(std::string_view topic, rd_kafka_resp_err_t error);
 // For a missing topic that Kafka has refused to create. `words`: its own, where it has any.
 std::string creation_reason(std::string_view topic, rd_kafka_resp_err_t error, const std::string& words);
 // For a topic that may have to be created, while the brokers are in trouble.
-std::string inspection_warning(std::string_view topic, rd_kafka_resp_err_t error);
+std::string delayed_creation_reason(std::string_view topic, rd_kafka_resp_err_t error);
 // Why librdkafka cannot start, with what to do.
 std::string configuration_reason(std::string error);
 // For a client that Kafka gives no producer id. `error`: librdkafka's words.

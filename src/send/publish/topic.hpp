@@ -126,8 +126,10 @@ struct Topic {
   TopicPlan plan;
   Clock::time_point plan_until{};
   std::optional<Clock::time_point> inspect_at;  // see Publisher::inspect()
-  std::string not_created;          // why Kafka has refused to create it
-  bool is_left_to_brokers = false;  // they take no request to create a topic
+  std::string not_created;                      // why Kafka has refused to create it
+  bool is_left_to_brokers = false;              // they take no request to create a topic
+  // The trouble of the brokers that the last lookup has met when it asked them to create the topic.
+  rd_kafka_resp_err_t creation_delayed_by = RD_KAFKA_RESP_ERR_NO_ERROR;
 
   // As Java clients choose it. The topic has partitions.
   Partition& partition_of(std::string_view key);

@@ -255,6 +255,6 @@ def test_a_topic_is_created_when_the_controller_is_back(shared_cluster, database
     wait_found(table)
     fenced.is_fenced = True
     table.run(f"SELECT outbox.capture('t', '{unique}.new'); UPDATE t SET v = 'new'")
-    last_error(shared_cluster, database)
+    assert "cannot be looked up or created for now" in last_error(shared_cluster, database)
     fenced.is_fenced = False
     assert shape_of(kafka, f"{unique}.new")[1] == COMPACTED
