@@ -99,3 +99,11 @@ def test_a_new_key_with_a_withheld_column_waits_for_a_person(follow):
     advice = pair.original.wait_problem("has a column that is not published")
     assert "withheld" not in repr([(record.key, record.value) for record in pair.records("u")])
     pair.deploy(advice.partition("run: ")[2], "u")
+
+
+@pytest.mark.soak
+def test_the_advice_for_a_new_key_warns_of_the_copies_after_following_has_ended(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.original.run("SELECT outbox.capture_schema('public', follow => false); ALTER TABLE t DROP id, ADD k serial PRIMARY KEY")
+    assert "columns that were added there" in pair.original.wait_problem("a column of its key was dropped")

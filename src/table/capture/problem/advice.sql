@@ -24,7 +24,10 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
        finding.fix, finding.remedy, finding.target,
        format('topic "%s" may differ from table %s: %s', finding.topic, finding.name, finding.description)
          COLLATE "default" AS message,
-       CASE WHEN is_followed AND NOT finding.is_tended_later AND finding.remedy = 'repair_with_deletes'
+       CASE WHEN NOT finding.is_tended_later AND finding.remedy = 'repair_with_deletes'
+                 -- The copies go on after follow => false.
+                 AND (parse_ident(finding.target))[1] IN (SELECT schema FROM outbox._captured_schema
+                                                          WHERE left_out IS NOT NULL)
                  AND (finding.kind = 'key_lost' OR finding.cause = 'key_changed')
             THEN 'The repair replaces the rows of the copies, which lose the values of columns that were added there. '
             WHEN NOT finding.is_tended

@@ -12,6 +12,8 @@ ON_RELAY = "Then, as an operator of the relay: "
 
 def parse(problem):
     """Returns the prose and the statements."""
+    if "needs a primary key first" in problem.text:
+        return problem.text, []  # A later migration adds one.
     found = re.fullmatch(r"(.*?)\b[Rr]un(?: these one at a time| as an operator of the relay)?: (.*;)[^;]*", problem.text, re.DOTALL)
     if not found and (call := re.search(r"(outbox\.mirror\('.*?'\)) moves", problem.text)):
         return problem.text, [f"SELECT {call[1]};"]
