@@ -178,7 +178,7 @@ bool Fetcher::is_behind() const {
 bool Fetcher::was_interrupted() {
   const auto now = Clock::now();
   if (now < look_at_) return false;
-  look_at_ = now + std::chrono::milliseconds{500};
+  look_at_ = now + std::chrono::milliseconds{250};
   return std::ranges::any_of(
       started_, [this](const auto& entry) { return entry.second.read_up_to >= 0 && high_watermark(entry.first) < 0; });
 }
