@@ -26,7 +26,8 @@ def follow(session, schema, tables):
     session.execute(f"CREATE SCHEMA {schema}")
     for number in range(tables):
         session.execute(f"CREATE TABLE {schema}.t{number} (id int PRIMARY KEY)")
-    session.execute(f"SELECT outbox.capture_schema('{schema}', follow => true); UPDATE outbox._followed_schema SET holder = outbox.origin()")
+    session.execute(f"SELECT outbox.capture_schema('{schema}', follow => true)")
+    session.execute("UPDATE outbox._followed_schema SET holder = outbox.origin()")
 
 
 def test_a_migration_has_only_its_own_schema_planned_and_no_other_capture_read(session):
