@@ -17,7 +17,7 @@ class Site {
  public:
   using Clock = Quiet::Clock;
 
-  // What the last plan has covered.
+  // A site remembers the signature of its last plan, and when it has last planned all schemas.
   struct Planned {
     std::string news;  // empty: nothing
     Clock::time_point all_at{};
