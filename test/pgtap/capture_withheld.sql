@@ -112,6 +112,16 @@ CREATE TABLE plain (id integer PRIMARY KEY, name text, version text);
 SELECT is(pg_temp.captured_after($$SELECT outbox.capture_schema('w')$$), 'plain t',
   'an excluded table that is rebuilt with a further column is left out, but common columns prove nothing');
 
+CREATE SCHEMA replaced CREATE TABLE t (id integer PRIMARY KEY, pin text) CREATE TABLE same (key integer PRIMARY KEY, pin text);
+SET search_path = replaced, public;
+SELECT outbox.capture('t', exclude => '{pin}') \g /dev/null
+SELECT outbox.capture_schema('replaced', '{same.pin}', follow => true) \g /dev/null
+DROP TABLE t, same;
+CREATE TABLE t (id integer PRIMARY KEY, renamed_pin text DEFAULT 'SECRET');
+CREATE TABLE same (key integer PRIMARY KEY, pin text DEFAULT 'SECRET');
+SELECT pg_temp.sends($$SELECT outbox.capture_schema('replaced'); INSERT INTO t VALUES (1); INSERT INTO same VALUES (2)$$,
+  ARRAY['insert 2 {"key":2}'], 'a table that comes back without its excluded column is left out, also if no list names that');
+
 SELECT is_empty($$SELECT outbox._text(payload) FROM stored WHERE position('SECRET' IN payload) > 0$$, 'no withheld value has reached the log');
 SELECT * FROM finish();
 ROLLBACK;

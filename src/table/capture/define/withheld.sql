@@ -313,6 +313,17 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
                     WHERE outbox._name_matches(present, of_column, exactly => entry <> ALL (given.exclude_future)))
     AND outbox._excluded_columns(relation, (outbox._exclusions_of(relation)).renamed) = '{}'
   UNION ALL
+  -- No list need name what a table inherits from the dropped one, and a source does not see a rename before the drop.
+  SELECT relation, 'column_missing', ARRAY[secret]
+  FROM new, outbox._exclusions_of(relation) AS inherited, unnest(inherited.exclude) AS secret
+  WHERE strpos(secret, '*') = 0
+    AND outbox._excluded_columns(relation, ARRAY[secret]) = '{}'
+    AND NOT EXISTS (SELECT FROM outbox._read_entries(given.schema, given.exclude || given.exclude_future)
+                    WHERE is_exact AND of_column = secret AND outbox._name_matches(name, of_table, exactly => true))
+    AND NOT EXISTS (SELECT FROM outbox._all_originals
+                    WHERE topic = given.topic_prefix || outbox._default_topic(new.relation)
+                      AND used_column_names @> exposed)
+  UNION ALL
   SELECT relation, 'like_partitioned', '{}' FROM new
   WHERE outbox._column_set(relation) IN (SELECT outbox._column_set(oid) FROM captured WHERE relkind = 'p')
 $$;

@@ -35,6 +35,8 @@ SELECT finding.source, finding.name, finding.topic, finding.cause, finding.descr
                  AND EXISTS (SELECT FROM outbox._originals WHERE relation = finding.source AND is_large OFFSET 0)
             THEN 'Following copies need no backfill. If its other consumers can read older records too, you may pass '
                  'rewrite_topics => false to outbox.capture_schema() in place of this step. '
+            WHEN finding.cause = 'place_taken' AND NOT finding.is_tended
+            THEN concat((SELECT min(reason) || ' ' FROM outbox._left_out_table WHERE relation = finding.source))
             ELSE '' END ||
        CASE WHEN finding.is_tended AND NOT finding.lacks_key THEN outbox._promise_for(
               finding.source, CASE WHEN finding.fix IS NOT NULL OR finding.is_undecided THEN finding.kind END,
