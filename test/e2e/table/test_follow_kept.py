@@ -203,3 +203,11 @@ def test_a_missed_delete_does_not_take_the_place_of_an_accepted_row(follow):
     pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
     pair.original.run("SELECT outbox.capture('t'); UPDATE t SET id = 21 WHERE id = 1")
     assert pair.copy.wait_problem("knows nothing")
+
+
+def test_a_delete_that_a_heavy_migration_skips_does_not_pass_for_an_accepted_row(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("INSERT INTO t VALUES (21); SELECT outbox.accept_differences('t')")
+    pair.original.run("ALTER TABLE t ADD w int, ALTER v TYPE int USING 0; UPDATE t SET w = 0; DELETE FROM t WHERE id = 1")
+    assert pair.copy.wait("SELECT count(*) FROM outbox._mirror_findings WHERE cause = 'rows_unknown'")

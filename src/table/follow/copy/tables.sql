@@ -195,6 +195,9 @@ BEGIN
     DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
     DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;
     PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE copy.description IS NOT NULL;
+    -- Accepted rows that were never counted cannot be told from those whose delete is skipped, so the repair asks.
+    UPDATE outbox._copies SET extra_rows = 0
+    WHERE relation = copy.relation AND keeps_extra_rows AND extra_rows IS NULL AND NOT copy.is_ended;
     UPDATE outbox._mirror SET refilled_from = (SELECT consumed FROM outbox._subscription WHERE name = its_mirror)
     WHERE name = its_mirror AND copy.description IS NOT NULL;
   END IF;
