@@ -9,6 +9,7 @@
 #include "base/shared/shared.hpp"
 #include "launcher/update.hpp"
 #include "table/capture/ddl/utility_hook.hpp"
+#include "table/capture/send/statement.hpp"
 #include "table/mirror/ddl.hpp"
 #include "write/config/server_options.hpp"
 #include "write/enqueue/message.hpp"
@@ -132,8 +133,14 @@ void lock_all_of_ours(Node* statement) {
 
 void run(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params,
          QueryEnvironment* environment, DestReceiver* destination, QueryCompletion* completion) {
-  (previous ? previous : standard_ProcessUtility)(pstmt, text, read_only_tree, context, params, environment,
-                                                  destination, completion);
+  const auto run_next = [&] {
+    (previous ? previous : standard_ProcessUtility)(pstmt, text, read_only_tree, context, params, environment,
+                                                    destination, completion);
+  };
+  if (IsA(pstmt->utilityStmt, CopyStmt))
+    capture::Statement(nullptr).run(run_next);
+  else
+    run_next();
 }
 
 void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessUtilityContext context,
@@ -183,6 +190,7 @@ void define_hooks() {
   object_access_hook = object_access;
   previous = ProcessUtility_hook;
   ProcessUtility_hook = utility;
+  capture::define_executor_hook();
 }
 
 }  // namespace outbox::launcher

@@ -1,5 +1,9 @@
 #include "base/pg/insert.hpp"
 
+#include <algorithm>
+#include <span>
+#include <utility>
+
 #include "base/pg/role.hpp"
 
 namespace outbox::pg {
@@ -56,6 +60,24 @@ void end_inserts([[maybe_unused]] Relation index, [[maybe_unused]] IndexInfo* in
 #endif
 }
 
+// BRIN does nothing for a row whose page has no summary, but would find that out anew for each row. The rows are in the table
+// already, so a summary that is begun later includes them.
+bool needs_entries(Relation index, std::span<TupleTableSlot*> rows) {
+  if (index->rd_rel->relam != BRIN_AM_OID || !index->rd_index->indisvalid || BrinGetAutoSummarize(index)) return true;
+  BlockNumber pages_per_range = 0;
+  BrinRevmap* revmap = open_brin_revmap(index, &pages_per_range);
+  Buffer buffer = InvalidBuffer;
+  BlockNumber last_page = InvalidBlockNumber;
+  const bool has_summary = std::ranges::any_of(rows, [&](const TupleTableSlot* row) {
+    const BlockNumber page = ItemPointerGetBlockNumber(&row->tts_tid);
+    return std::exchange(last_page, page) != page && lock_brin_summary(revmap, page, &buffer);
+  });
+  if (has_summary) LockBuffer(buffer, BUFFER_LOCK_UNLOCK);
+  if (BufferIsValid(buffer)) ReleaseBuffer(buffer);
+  brinRevmapTerminate(revmap);
+  return has_summary;
+}
+
 }  // namespace
 
 void insert_index_entries(Relation table, HeapTuple tuple) {
@@ -92,27 +114,37 @@ Rows::Rows(Relation table)
 }
 
 Rows::Row Rows::next() {
-  if (used_ == most) write();
-  if (used_ == slot_count_) slots_[slot_count_++] = table_slot_create(table_, nullptr);
-  TupleTableSlot* slot = slots_[used_++];
-  ExecClearTuple(slot);
+  if (used_ == slot_count_) {
+    MemoryContext before = MemoryContextSwitchTo(memory_);
+    slots_[slot_count_++] = table_slot_create(table_, nullptr);
+    MemoryContextSwitchTo(before);
+  }
+  TupleTableSlot* slot = slots_[used_];
   memset(slot->tts_isnull, true, sizeof(bool) * slot->tts_tupleDescriptor->natts);
   return {slot->tts_values, slot->tts_isnull};
 }
 
+void Rows::add() {
+  bytes_ += ExecFetchSlotHeapTuple(ExecStoreVirtualTuple(slots_[used_++]), true, nullptr)->t_len;
+  if (used_ == most || bytes_ >= most_bytes) write();
+}
+
 void Rows::write() {
   CHECK_FOR_INTERRUPTS();
-  for (int i = 0; i < used_; i++) ExecStoreVirtualTuple(slots_[i]);
   MemoryContext before = MemoryContextSwitchTo(scratch_);
   table_multi_insert(table_, slots_, used_, GetCurrentCommandId(true), 0, nullptr);
   // Index by index, whose pages then stay in the processor's cache.
-  for (int index = 0; index < index_count_; index++)
+  for (int index = 0; index < index_count_; index++) {
+    if (!needs_entries(indexes_[index], {slots_, slots_ + used_})) continue;
     with_rights_for(indexes_[index], [&] {
       for (int i = 0; i < used_; i++) insert_index_entry(table_, indexes_[index], infos_[index], slots_[i], estate_);
     });
+  }
   MemoryContextSwitchTo(before);
   MemoryContextReset(scratch_);
+  for (int i = 0; i < used_; i++) ExecClearTuple(slots_[i]);
   used_ = 0;
+  bytes_ = 0;
 }
 
 void Rows::finish() {

@@ -16,16 +16,19 @@ class Rows {
   };
   // The table is open for insertion.
   explicit Rows(Relation table);
-  // One row more, for the caller to fill. What its Datums point to must stay until finish().
+  // The caller fills the row of next(), and add() then copies it.
   Row next();
+  void add();
   // Closes the indexes, and makes the rows visible to the transaction's next command.
   void finish();
 
  private:
   static constexpr int most = 500;
+  static constexpr Size most_bytes = 65536;  // as in COPY
   void write();
 
   Relation table_;
+  MemoryContext memory_ = CurrentMemoryContext;
   MemoryContext scratch_;  // It is reset after each write().
   EState* estate_ = nullptr;
   int index_count_ = 0;
@@ -34,6 +37,7 @@ class Rows {
   TupleTableSlot** slots_;
   int slot_count_ = 0;
   int used_ = 0;
+  Size bytes_ = 0;  // of the slots that are used
 };
 
 }  // namespace outbox::pg

@@ -366,6 +366,23 @@ inline bool send_to_queue(shm_mq_handle* queue, const void* data, Size size) {
 #endif
 }
 
+inline void insert_index_tuples(ResultRelInfo* table, TupleTableSlot* row, EState* estate) {
+#if PG_VERSION_NUM >= 160000
+  (void)ExecInsertIndexTuples(table, row, estate, false, false, nullptr, NIL, false);
+#else
+  (void)ExecInsertIndexTuples(table, row, estate, false, false, nullptr, NIL);
+#endif
+}
+
+// `place` goes from 1 to pgstat_fetch_stat_numbackends().
+inline const PgBackendStatus& backend_status(int place) {
+#if PG_VERSION_NUM >= 160000
+  return pgstat_get_local_beentry_by_index(place)->backendStatus;
+#else
+  return pgstat_fetch_stat_local_beentry(place)->backendStatus;
+#endif
+}
+
 inline Relation try_open(Oid relation, LOCKMODE mode) { return try_relation_open(relation, mode); }
 
 }  // namespace outbox::pg

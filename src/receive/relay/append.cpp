@@ -1,14 +1,13 @@
 #include "receive/relay/append.hpp"
 
 #include <algorithm>
-#include <optional>
 
-#include "base/pg/insert.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/relay/checks.hpp"
 #include "receive/relay/known.hpp"
 #include "send/retry/stored_in.hpp"
 #include "send/retry/write.hpp"
+#include "write/enqueue/batch.hpp"
 
 namespace outbox::relay {
 
@@ -20,34 +19,13 @@ class LogWriter {
   LogWriter() : released_table_(open_released()), released_(released_table_) {}
 
   void add(const Checked& checked, const enqueue::Kept& kept, Appended* appended) {
-    const enqueue::Reserved reserved = enqueue::reserve(checked.message, &kept);
-    if (reserved.leaf == leaf_) {
-      table_close(reserved.leaf, NoLock);
-    } else {
-      close_leaf();
-      rows_.emplace(leaf_ = reserved.leaf);
-    }
-    const enqueue::Stamp& place = reserved.place;
+    const enqueue::Stamp place = log_.add(checked.message, &kept);
     const enqueue::Field id{Int64GetDatum(place.id), false};
     const enqueue::Field xid{FullTransactionIdGetDatum(GetTopFullTransactionId()), false};
     const enqueue::Field message_id{UUIDPGetDatum(place.message_id), false};
     const enqueue::Field segment{Int32GetDatum(place.segment), false};
     const enqueue::Field lane{Int32GetDatum(place.lane), false};
-    const enqueue::Field time{TimestampTzGetDatum(place.enqueued_at), false};
-    const enqueue::Message& message = checked.message;
-    if (rows_)
-      fill(rows_->next(), {id,
-                           xid,
-                           time,
-                           message_id,
-                           segment,
-                           lane,
-                           {message.topic, false},
-                           message.key,
-                           message.payload,
-                           message.headers});
-    fill(released_.next(), {message_id, id, segment, lane, xid});
-    enqueue::count_at_commit(place.lane, place.enqueued_at);
+    enqueue::add_row(released_, std::array{message_id, id, segment, lane, xid});
     appended->id = place.id;
     appended->xid = DatumGetUInt64(xid.value);
     appended->segment = place.segment;
@@ -55,7 +33,7 @@ class LogWriter {
   }
 
   void finish() {
-    close_leaf();
+    log_.finish();
     released_.finish();
     table_close(released_table_, NoLock);
   }
@@ -66,22 +44,10 @@ class LogWriter {
     pg::require_columns(table, {UUIDOID, INT8OID, INT4OID, INT4OID, XID8OID}, 0);
     return table;
   }
-  static void fill(pg::Rows::Row row, std::initializer_list<enqueue::Field> fields) {
-    for (int i = 0; const enqueue::Field& field : fields) {
-      row.values[i] = field.value;
-      row.nulls[i++] = field.null;
-    }
-  }
-  void close_leaf() {
-    if (!rows_) return;
-    rows_->finish();
-    table_close(leaf_, NoLock);
-  }
 
   Relation released_table_;
   pg::Rows released_;
-  Relation leaf_ = nullptr;
-  std::optional<pg::Rows> rows_;
+  enqueue::Batch log_;
 };
 
 // Server code.

@@ -76,6 +76,7 @@ void insert_parked(int32 of_lane, int32 of_layout, std::span<const Parked> parke
     set(Column::message_id, PointerGetDatum(one.message_id.data()));
     set(Column::enqueued_at, TimestampTzGetDatum(one.enqueued_at));
     set(Column::parked_at, TimestampTzGetDatum(now));
+    rows.add();
   }
   rows.finish();
   table_close(table, NoLock);

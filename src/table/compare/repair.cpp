@@ -159,7 +159,7 @@ class Repair {
     const TimestampTz began = GetCurrentTimestamp();
     Step step;
     keys.begin_step();
-    rows.table().as_owner([&] {
+    rows.table().send_many([&] {
       for (bool goes_on = true;
            goes_on && step.keys < Min(keys.left(), capture::most_rows) && step.bytes < capture::most_bytes;) {
         CHECK_FOR_INTERRUPTS();

@@ -1,5 +1,8 @@
 // The insert: one row into the open leaf and its indexes, without SPI, planner and executor (5 µs against 13). Server code.
 #include "base/pg/insert.hpp"
+
+#include <span>
+
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
@@ -53,6 +56,25 @@ const char* server_of(const Message& message) {
   return topic::any_rules() ? topic::rule_of(topic_of(message)).server : "";
 }
 
+void insert_fields(Relation table, std::span<const Field> fields) {
+  const int natts = RelationGetNumberOfAttributes(table);
+  Assert(natts >= std::ssize(fields));
+  auto* values = static_cast<Datum*>(palloc0(sizeof(Datum) * natts));
+  auto* nulls = static_cast<bool*>(palloc(sizeof(bool) * natts));
+  memset(nulls, true, sizeof(bool) * natts);
+  for (int i = 0; const Field& field : fields) {
+    values[i] = field.value;
+    nulls[i++] = field.null;
+  }
+  HeapTuple tuple = heap_form_tuple(RelationGetDescr(table), values, nulls);
+  tuple->t_tableOid = RelationGetRelid(table);
+  heap_insert(table, tuple, GetCurrentCommandId(true), 0, nullptr);
+  pg::insert_index_entries(table, tuple);
+  heap_freetuple(tuple);
+  pfree(values);
+  pfree(nulls);
+}
+
 }  // namespace
 
 void require_shape(Relation leaf) {
@@ -85,24 +107,7 @@ int32 lane_of(const Message& message, int64 id, int32 lanes) {
   return static_cast<int32>(hash_field(message.key, hash) % static_cast<uint32>(lanes));
 }
 
-void insert_row(Relation table, std::initializer_list<Field> fields) {
-  const int natts = RelationGetNumberOfAttributes(table);
-  Assert(natts >= std::ssize(fields));
-  auto* values = static_cast<Datum*>(palloc0(sizeof(Datum) * natts));
-  auto* nulls = static_cast<bool*>(palloc(sizeof(bool) * natts));
-  memset(nulls, true, sizeof(bool) * natts);
-  for (int i = 0; const Field& field : fields) {
-    values[i] = field.value;
-    nulls[i++] = field.null;
-  }
-  HeapTuple tuple = heap_form_tuple(RelationGetDescr(table), values, nulls);
-  tuple->t_tableOid = RelationGetRelid(table);
-  heap_insert(table, tuple, GetCurrentCommandId(true), 0, nullptr);
-  pg::insert_index_entries(table, tuple);
-  heap_freetuple(tuple);
-  pfree(values);
-  pfree(nulls);
-}
+void insert_row(Relation table, std::initializer_list<Field> fields) { insert_fields(table, fields); }
 
 Reserved reserve(const Message& message, const Kept* kept) {
   OpenSegment chosen;
@@ -115,20 +120,23 @@ Reserved reserve(const Message& message, const Kept* kept) {
   return {leaf, {uuid, number, chosen.segment, lane_number, enqueued}};
 }
 
+LogRow row_of(const Message& message, const Stamp& place) {
+  return {{{Int64GetDatum(place.id), false},
+           {FullTransactionIdGetDatum(GetTopFullTransactionId()), false},
+           {TimestampTzGetDatum(place.enqueued_at), false},
+           {UUIDPGetDatum(place.message_id), false},
+           {Int32GetDatum(place.segment), false},
+           {Int32GetDatum(place.lane), false},
+           {message.topic, false},
+           message.key,
+           message.payload,
+           message.headers}};
+}
+
 void write(const Message& message, const Reserved& reserved, Refusal refusal) {
   if (settings::backlog_limit > 0) check_backlog(topic_of(message), refusal);
-  const Stamp& place = reserved.place;
-  insert_row(reserved.leaf, {{Int64GetDatum(place.id), false},
-                             {FullTransactionIdGetDatum(GetTopFullTransactionId()), false},
-                             {TimestampTzGetDatum(place.enqueued_at), false},
-                             {UUIDPGetDatum(place.message_id), false},
-                             {Int32GetDatum(place.segment), false},
-                             {Int32GetDatum(place.lane), false},
-                             {message.topic, false},
-                             message.key,
-                             message.payload,
-                             message.headers});
-  count_at_commit(place.lane, place.enqueued_at);
+  insert_fields(reserved.leaf, row_of(message, reserved.place));
+  count_at_commit(reserved.place.lane, reserved.place.enqueued_at);
 }
 
 Stamp insert(const Message& message, const Kept* kept) {

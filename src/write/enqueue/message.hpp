@@ -1,6 +1,7 @@
 // A message on its way from the caller's arguments into the log. Server code: datums, no destructors.
 #pragma once
 
+#include <array>
 #include <initializer_list>
 #include <string_view>
 
@@ -136,6 +137,8 @@ struct Reserved {
 };
 Reserved reserve(const Message& message, const Kept* kept = nullptr);
 void write(const Message& message, const Reserved& reserved, Refusal refusal);
+using LogRow = std::array<Field, Column::columns>;
+LogRow row_of(const Message& message, const Stamp& place);
 // For a message that has failed a check where no caller can be given the error. It does not go through the log, so the worker never has
 // to load it.
 struct Failed {

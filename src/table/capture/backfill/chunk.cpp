@@ -26,7 +26,7 @@ class Chunk {
   // True if the leaf has no more rows.
   bool send_rows() {
     bool ended = false;
-    table_.as_owner([&] {
+    table_.send_many([&] {
       ended = index_.walk(parse_last_key(), GetActiveSnapshot(), row_, [this] { return take_row(); });
       if (!TTS_EMPTY(last_)) note_last_key();
     });

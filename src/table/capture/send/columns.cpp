@@ -10,7 +10,10 @@ namespace outbox::capture {
 namespace {
 
 void append_bytes(StringInfo json, std::string_view bytes) {
-  appendBinaryStringInfo(json, bytes.data(), static_cast<int>(bytes.size()));
+  const int size = static_cast<int>(bytes.size());
+  if (size >= json->maxlen - json->len) enlargeStringInfo(json, size);
+  *std::ranges::copy(bytes, json->data + json->len).out = '\0';
+  json->len += size;
 }
 
 void append_in_quotes(StringInfo json, std::string_view bytes) {
@@ -58,6 +61,17 @@ void append_hex(StringInfo json, Datum value) {
   appendStringInfoChar(json, '"');
 }
 
+void append_uuid(StringInfo json, Datum value) {
+  char text[2 * UUID_LEN + 4];
+  char* end = text;
+  for (const char* bytes = DatumGetPointer(value); const int size : {4, 2, 2, 2, 6}) {
+    if (end != text) *end++ = '-';
+    end += hex_encode(bytes, size, end);
+    bytes += size;
+  }
+  append_in_quotes(json, {text, end});
+}
+
 void append_jsonb(StringInfo json, Datum value) {
   Jsonb* whole = DatumGetJsonbP(value);
   (void)JsonbToCString(json, &whole->root, static_cast<int>(VARSIZE(whole)));
@@ -92,7 +106,7 @@ Append append_for(Oid type) {
     case BPCHAROID:
       return [](StringInfo json, Datum value) { append_text(json, pg::view_of(value)); };
     case UUIDOID:
-      return [](StringInfo json, Datum value) { append_in_quotes(json, output_of(uuid_out, value)); };
+      return append_uuid;
     case JSONOID:
       return [](StringInfo json, Datum value) { append_bytes(json, pg::view_of(value)); };
     case JSONBOID:
@@ -142,7 +156,8 @@ Columns::Columns(TupleDesc whole, List* chosen)
     Oid type = TupleDescAttr(desc, i)->atttypid;
     if (type >= FirstGenbkiObjectId) type = getBaseType(type);
     const Append append = append_for(type);
-    writers_[i] = {type, append, append ? nullptr : to_json_for(type)};
+    const std::string_view name = NameStr(TupleDescAttr(desc, i)->attname);
+    writers_[i] = {name, needs_escapes(name), type, append, append ? nullptr : to_json_for(type)};
   }
 }
 
@@ -153,7 +168,7 @@ Datum Columns::json_of(TupleTableSlot* row) const {
   slot_getallattrs(row);
   for (int i = 0; i < desc->natts; i++) {
     if (i > 0) appendStringInfoCharMacro(json, ',');
-    append_text(json, NameStr(TupleDescAttr(desc, i)->attname));
+    (writers_[i].escapes_name ? append_text : append_in_quotes)(json, writers_[i].name);
     appendStringInfoCharMacro(json, ':');
     bool null = false;
     const Datum value = slot_getattr(row, list_nth_int(numbers, i), &null);

@@ -4,6 +4,8 @@
 // changing the settings costs as much once more. So the common types are written here, in a way that no setting affects.
 #pragma once
 
+#include <string_view>
+
 #include "base/pg/postgres.hpp"
 
 namespace outbox::capture {
@@ -28,6 +30,8 @@ class Columns {
 
  private:
   struct Writer {
+    std::string_view name;
+    bool escapes_name;
     Oid type;
     void (*append)(StringInfo json, Datum value);
     FmgrInfo* to_json;  // for a type without `append`

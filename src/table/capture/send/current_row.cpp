@@ -158,6 +158,7 @@ CurrentRows::Found CurrentRows::lock_in(Leaf& leaf, Datum key, bool may_wait) {
   if (result == TM_WouldBlock) return Found::locked;
   if (result != TM_Ok || !leaf.table.includes(leaf.row)) return Found::none;
   found_in_ = &leaf.table;
+  found_in_->batch = table_.batch;
   row_ = leaf.row;
   return pg::view_of(leaf.table.key_of(leaf.row).value) == pg::view_of(key) ? Found::row : Found::equal_row;
 }

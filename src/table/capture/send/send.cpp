@@ -51,7 +51,12 @@ enqueue::Failed known_too_large(const Table& table, TupleTableSlot* before, Tupl
 }
 
 // A backfill and a repair hold back by themselves, so outbox.backlog_limit does not refuse them.
-void write_message(const enqueue::Message& message, enqueue::Refusal refusal) {
+void write_message(const Table& table, const enqueue::Message& message, enqueue::Refusal refusal) {
+  if (table.batch) {
+    if (settings::backlog_limit > 0) enqueue::check_backlog(enqueue::topic_of(message), refusal);
+    table.batch->add(message);
+    return;
+  }
   const enqueue::Reserved reserved = enqueue::reserve(message);
   enqueue::write(message, reserved, refusal);
   table_close(reserved.leaf, NoLock);
@@ -65,7 +70,7 @@ void enqueue_or_keep(Table& table, enqueue::Message message, Operation operation
           : enqueue::make_publishable(&message, {schema::Form::unknown, schema::Form::text});
   if (failed.reason) return keep_failed(table, message, failed, true);
   refuse_loop(table.definition(), message);
-  write_message(message, operation == Operation::read ? enqueue::Refusal::never : enqueue::Refusal::possible);
+  write_message(table, message, operation == Operation::read ? enqueue::Refusal::never : enqueue::Refusal::possible);
 }
 
 }  // namespace
@@ -116,8 +121,8 @@ void send_removal(Table& table, Datum key, TupleTableSlot* with_key) {
   enqueue::Message message{table.topic(), {key, false}, {}, headers_of(Operation::remove), true};
   message.payload = content_of(table, Operation::remove, with_key, nullptr).payload;
   if (!message.payload.null && !enqueue::make_publishable(&message, {schema::Form::bytes, schema::Form::text}).reason)
-    write_message(message, enqueue::Refusal::never);
-  write_message({table.topic(), {key, false}, {}, message.headers}, enqueue::Refusal::never);
+    write_message(table, message, enqueue::Refusal::never);
+  write_message(table, {table.topic(), {key, false}, {}, message.headers}, enqueue::Refusal::never);
 }
 
 // A key of bytes may be no text for a header. Bytes are equal in the same way everywhere, so no consumer needs the header then.
@@ -132,7 +137,7 @@ void send_former_key(Table& table, Datum key, TupleTableSlot* row) {
     }
   }
   appendStringInfoChar(header, '}');
-  write_message({table.topic(), {key, false}, {}, with_header(headers_of(Operation::remove), header->data)},
+  write_message(table, {table.topic(), {key, false}, {}, with_header(headers_of(Operation::remove), header->data)},
                 enqueue::Refusal::never);
 }
 

@@ -6,7 +6,7 @@
 #include "base/pg/role.hpp"
 #include "table/capture/define/definition.hpp"
 #include "table/capture/send/columns.hpp"
-#include "write/enqueue/message.hpp"
+#include "write/enqueue/batch.hpp"
 
 namespace outbox::capture {
 
@@ -30,6 +30,16 @@ class Table {
       pg::amend_error([&body] { body(); }, [this](ErrorData& error) { protect_values(error); });
       AtEOXact_GUC(false, guc_level);
     });
+  }
+
+  // The same for a `body` that sends many rows. Their messages are in the log when it has returned.
+  template <class F>
+  void send_many(F body) {
+    enqueue::Batch many;
+    batch = &many;
+    as_owner(body);
+    batch = nullptr;
+    many.finish();
   }
 
   bool includes(TupleTableSlot* row);
@@ -58,6 +68,8 @@ class Table {
 
   // How many more changes may become dead letters; failed.hpp counts it down.
   std::optional<int> room_for_dead_letters;
+  // Takes the messages. Without one, each is written at once.
+  enqueue::Batch* batch = nullptr;
 
  private:
   // Each includes those before it.

@@ -11,6 +11,7 @@
 #include "table/capture/send/copies.hpp"
 #include "table/capture/send/key_index.hpp"
 #include "table/capture/send/send.hpp"
+#include "table/capture/send/statement.hpp"
 #include "table/capture/state.hpp"
 
 namespace outbox::capture {
@@ -91,7 +92,10 @@ Table* table_to_send(Relation relation, Oid function) {
 void capture_row(FmgrInfo* function, const TriggerData& trigger) {
   if (!function->fn_extra) {
     MemoryContext before = MemoryContextSwitchTo(function->fn_mcxt);
-    function->fn_extra = new (palloc(sizeof(void*))) Table*(table_to_send(trigger.tg_relation, function->fn_oid));
+    Table* table = table_to_send(trigger.tg_relation, function->fn_oid);
+    if (table && Statement::innermost)
+      table->batch = Statement::innermost->batch_for(trigger.tg_relation, function->fn_oid);
+    function->fn_extra = new (palloc(sizeof(void*))) Table*(table);
     MemoryContextSwitchTo(before);
   }
   Table* table = *static_cast<Table**>(function->fn_extra);
@@ -114,7 +118,7 @@ void send_removal_of_all(Relation relation, Oid function) {
   Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
   TableScanDesc scan = table_beginscan(relation, snapshot, 0, nullptr);
   TupleTableSlot* row = table_slot_create(relation, nullptr);
-  table.as_owner([&] {
+  table.send_many([&] {
     while (table_scan_getnextslot(scan, ForwardScanDirection, row)) {
       CHECK_FOR_INTERRUPTS();
       MemoryContext before = MemoryContextSwitchTo(of_row);
