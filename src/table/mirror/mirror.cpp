@@ -43,6 +43,9 @@ Mirror::Mirror(const char* subscription, const consume::Handler& handler, Limits
       reader_(target_),
       attempts_(target_, handler, limits.timeout_ms) {
   target_.skips_equal |= purpose == For::repair;
+  // The plan for a small table may read all of it, and that of a partitioned one can take much memory.
+  constexpr BlockNumber small = 100;
+  target_.keeps_plans = purpose == For::batch && target_.pages > small;
   is_watched_ = target_.is_described() && !pg::call([subscription] {
                   return consume::hold::keep_away(subscription, consume::hold::Kind::watches);
                 });

@@ -1,6 +1,7 @@
 #include "table/mirror/statement.hpp"
 
 #include "base/pg/error.hpp"
+#include "table/mirror/plans.hpp"
 
 namespace outbox::mirror {
 
@@ -28,17 +29,6 @@ std::string comparison(const Target& target, const char* left, const Ordered& or
   });
 }
 
-// Server code. The planner would rather scan a table of some 100,000 rows than look up 1,000 keys, though these are mostly in memory. The
-// settings hold for this plan only, and not for the table's triggers.
-void plan_by_index(SPIPlanPtr plan) {
-  const int level = NewGUCNestLevel();
-  for (const char* setting :
-       {"enable_seqscan", "enable_hashjoin", "enable_mergejoin", "enable_bitmapscan", "enable_memoize", "jit"})
-    (void)set_config_option(setting, "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-  if (CachedPlan* made = SPI_plan_get_cached_plan(plan)) ReleaseCachedPlan(made, nullptr);
-  AtEOXact_GUC(true, level);
-}
-
 }  // namespace
 
 Statements::Statements(const Target& target, std::span<const Change* const> changes)
@@ -56,12 +46,10 @@ Statements::Statements(const Target& target, std::span<const Change* const> chan
 
 uint64 Statements::run(const std::string& sql) const {
   return pg::call([&] {
-    Oid type = get_array_type(target_.row_type);
     Datum rows = rows_;
     SPI_connect();
-    SPIPlanPtr plan = SPI_prepare_cursor(sql.c_str(), 1, &type, CURSOR_OPT_GENERIC_PLAN);
-    if (plan) plan_by_index(plan);
-    if (!plan || SPI_execute_plan(plan, &rows, nullptr, false, 0) < 0) elog(ERROR, "cannot run \"%s\"", sql.c_str());
+    SPIPlanPtr plan = (target_.keeps_plans ? kept_plan : new_plan)(sql.c_str(), get_array_type(target_.row_type));
+    if (SPI_execute_plan(plan, &rows, nullptr, false, 0) < 0) elog(ERROR, "cannot run \"%s\"", sql.c_str());
     const uint64 count = SPI_processed;
     SPI_finish();
     return count;

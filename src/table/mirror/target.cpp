@@ -4,6 +4,7 @@
 
 #include "base/pg/error.hpp"
 #include "base/pg/text.hpp"
+#include "table/mirror/plain_values.hpp"
 
 namespace outbox::mirror {
 
@@ -67,6 +68,7 @@ const char* iso_date_style(const char* of_database) {
 }  // namespace
 
 Datum Column::read(const char* utf8, std::size_t size) {
+  if (const auto value = read_plain_value(input.fn_oid, attribute->atttypmod, {utf8, size})) return *value;
   char* text = utf8 ? pg_any_to_server(utf8, static_cast<int>(size), PG_UTF8) : nullptr;
   return InputFunctionCall(&input, text, input_parameter, attribute->atttypmod);
 }
@@ -139,6 +141,7 @@ void Target::read_columns(Relation table) {
   pg::call([this, table] {
     name = quote_qualified_identifier(get_namespace_name(RelationGetNamespace(table)), RelationGetRelationName(table));
     desc = CreateTupleDescCopyConstr(RelationGetDescr(table));
+    if (table->rd_rel->relkind == RELKIND_RELATION) pages = RelationGetNumberOfBlocks(table);
   });
   oid = RelationGetRelid(table);
   row_type = table->rd_rel->reltype;
@@ -190,6 +193,7 @@ void Target::find_key(Relation table, std::span<const int> wanted) {
         columns[column].is_key = true;
       }
       index_close(index, NoLock);
+      key_index = list_nth_oid(indexes, i);
       if (fits) return;
     }
     ereport(ERROR, (errcode(ERRCODE_INVALID_COLUMN_REFERENCE), errmsg("the key of table %s has no unique index", name),

@@ -62,6 +62,7 @@ struct Target {
   Oid row_type = InvalidOid;
   Oid owner = InvalidOid;
   TupleDesc desc = nullptr;
+  BlockNumber pages = 0;  // none if it is partitioned
   bool is_partitioned = false;
   bool has_triggers = false;
   bool as_replica = false;
@@ -69,12 +70,14 @@ struct Target {
   bool has_conflicts = false;              // dead records that a unique index has refused
   bool has_due = false;                    // dead records that were not tried since the table was altered
   bool skips_equal = false;                // an UPDATE leaves out the rows that would stay as they are
+  bool keeps_plans = false;                // see plans.hpp
   bool keeps_problems = false;             // false until the extension is updated to 0.5
   int partitions = 0;                      // of the topic
   std::int64_t rows_since_ms = INT64_MIN;  // older records are skipped, see table/follow/README.md
   const char* date_style = "ISO, MDY";
   std::vector<Column> columns;  // one for each attribute of `desc`
   std::vector<Ordered> key;
+  Oid key_index = InvalidOid;
   std::optional<Ordered> version;
   // Only a table that a follower has created has these.
   Description description;

@@ -4,6 +4,7 @@
 #include <functional>
 
 #include "base/pg/error.hpp"
+#include "table/mirror/load.hpp"
 #include "table/mirror/misfit.hpp"
 #include "table/mirror/statement.hpp"
 
@@ -66,6 +67,13 @@ void upsert(const Target& target, std::span<const Change* const> alike, Method m
   statements.insert();
 }
 
+// The new rows come last, since they may take unique values that the others give up.
+void write_alike(const Target& target, Changes alike, Method method) {
+  const Changes new_rows = take_new_rows(target, alike);
+  if (!alike.empty()) target.appends() ? Statements(target, alike).insert() : upsert(target, alike, method);
+  load_rows(target, new_rows);
+}
+
 void write_round(const Target& target, Changes round, Method method) {
   Changes need_row;
   for (const Change* change : round)
@@ -76,7 +84,7 @@ void write_round(const Target& target, Changes round, Method method) {
   if (rest != round.begin()) Statements(target, {round.begin(), rest}).remove();
   while (rest != round.end()) {
     const auto end = std::stable_partition(rest, round.end(), std::bind_front(are_alike, *rest));
-    upsert(target, {rest, end}, method);
+    write_alike(target, {rest, end}, method);
     rest = end;
   }
 }
@@ -85,10 +93,11 @@ void write_round(const Target& target, Changes round, Method method) {
 void append_rows(const Target& target, std::span<const Change> changes) {
   Changes alike;
   for (const Change& change : changes) {
-    if (!alike.empty() && !are_alike(alike.back(), &change)) Statements(target, std::exchange(alike, {})).insert();
+    if (!alike.empty() && !are_alike(alike.back(), &change))
+      write_alike(target, std::exchange(alike, {}), Method::update);
     alike.push_back(&change);
   }
-  if (!alike.empty()) Statements(target, alike).insert();
+  write_alike(target, alike, Method::update);
 }
 
 }  // namespace

@@ -224,7 +224,8 @@ def test_each_step_of_a_message_in_a_mirror_up_to_its_repair(cluster, kafka, uni
     with Copied(cluster, "postgres", kafka, kafka.create_topic(unique, 1), columns) as pair:
         pair.write("INSERT INTO t SELECT generate_series(1, 3), 'k', 'null', 0.123456789; DELETE FROM t WHERE id = 3")
         pair.run("UPDATE copy SET doc = NULL; DELETE FROM copy WHERE id = 2; INSERT INTO copy VALUES (3, 'k'), (4, 'k')")
-        assert pair.verify_copy() == (3, 1, 1, 2)
+        pair.write("INSERT INTO t SELECT generate_series(1, 10), 'enough rows for a batch'")
+        assert pair.verify_copy() == (13, 1, 1, 2)
         pair.run("CALL outbox.repair_mirror('copy', deletes => true)")
         assert pair.odd_rows() == []
 
