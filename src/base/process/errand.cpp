@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/pg/sql.hpp"
+#include "base/process/others.hpp"
 
 namespace outbox::process {
 
@@ -92,10 +93,11 @@ void Errand::commit() {
 void Errand::next_step() {
   constexpr long longest_rest_ms = 100;
   const long worked_ms = TimestampDifferenceMilliseconds(GetCurrentTransactionStartTimestamp(), GetCurrentTimestamp());
+  holds_back_ = always_rests_ || others_work();
   commit();
   if (of_step_) {
     MemoryContextReset(of_step_);
-    pg_usleep(std::min(worked_ms, longest_rest_ms) * 1000);
+    if (holds_back_) pg_usleep(std::min(worked_ms, longest_rest_ms) * 1000);
   } else {
     of_step_ = AllocSetContextCreate(memory_, "outbox step", ALLOCSET_DEFAULT_SIZES);
   }

@@ -24,8 +24,12 @@ class Errand {
   // After the last transaction has committed or was aborted. It raises no error, but may end the process.
   void release();
 
-  // Commits, frees what the last step has allocated, and rests for as long as that step has worked.
+  // Commits, and frees what the last step has allocated. While others work, it rests for as long as that step has taken.
   void next_step();
+  // For work in another server, whose sessions cannot be seen from here.
+  void always_rest() { always_rests_ = true; }
+  // Whether it has rested before the present step.
+  [[nodiscard]] bool holds_back() const { return holds_back_; }
   template <class F>
   void outside(F wait) {
     commit();
@@ -62,6 +66,8 @@ class Errand {
   dsm_segment* segment_ = nullptr;
   pg_atomic_uint32* told_ = nullptr;
   uint32 urgent_bits_ = 0;
+  bool always_rests_ = false;
+  bool holds_back_ = true;
   TimestampTz blocked_since_ = 0;
   TimestampTz asked_for_waiters_at_ = 0;
   // These belong to the present transaction.

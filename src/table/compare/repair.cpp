@@ -161,7 +161,7 @@ class Repair {
     keys.begin_step();
     rows.table().send_many([&] {
       for (bool goes_on = true;
-           goes_on && step.keys < Min(keys.left(), capture::most_rows) && step.bytes < capture::most_bytes;) {
+           goes_on && step.keys < Min(keys.left(), capture::most_rows()) && step.bytes < capture::most_bytes;) {
         CHECK_FOR_INTERRUPTS();
         const WorkList::Entry next = keys.next();
         MemoryContext before = MemoryContextSwitchTo(of_key);

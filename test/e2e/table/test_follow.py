@@ -1,5 +1,7 @@
 """After `follow => true` on both sides, an ordinary deploy needs no step."""
 
+import contextlib
+
 import psycopg
 import pytest
 from harness import wait_until
@@ -265,3 +267,21 @@ def test_a_task_that_fails_is_shown_and_tried_again(follow):
     pair.cluster.reload()
     pair.original.wait("SELECT verified_at FROM outbox.captures")
     assert "FATAL:  temporary" not in pair.cluster.log
+
+
+def test_a_first_copy_takes_small_steps_only_while_others_work_and_is_not_compared(follow):
+    def largest_step(table):
+        pair.kafka.create_topic(f"{pair.prefix}public.{table}", 1)
+        pair.original.run(f"CREATE TABLE {table} (id int PRIMARY KEY); INSERT INTO {table} SELECT generate_series(1, 3000)")
+        wait_until(lambda: len(pair.records(table)) == 3000, 60)  # A query would be work.
+        return pair.original.value(f"SELECT count(*) FROM outbox._message WHERE topic ~ '{table}$' GROUP BY xid ORDER BY 1 DESC LIMIT 1")
+
+    pair = follow("")
+    assert largest_step("alone") == 1000
+    with pair.cluster.connect() as holder, contextlib.closing(pair.cluster.connect()) as waiter:
+        holder.execute("SELECT pg_advisory_lock(1)")
+        waiter.pgconn.send_query(b"SELECT pg_advisory_lock(1)")
+        wait_until(lambda: pair.cluster.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
+        assert largest_step("beside") == 200
+    pair.wait_equal("alone", "beside")
+    assert [side.value("SELECT count(verified_at) FROM outbox._followed_table") for side in (pair.original, pair.copy)] == [0, 0]

@@ -86,7 +86,7 @@ class Chunk {
     MemoryContextReset(of_row_);
     if (result == TM_WouldBlock) return false;
     ExecCopySlot(last_, row_);
-    return ++rows_ < most_rows && bytes_ < most_bytes;
+    return ++rows_ < most_rows() && bytes_ < most_bytes;
   }
 
   Relation leaf_;

@@ -45,7 +45,6 @@ void set_up_step() {
 }
 
 void set_up_steps_in_background() {
-  most_rows = 200;
   SetConfigOption("lock_timeout", short_lock_timeout(), PGC_SUSET, PGC_S_OVERRIDE);
   SetConfigOption("synchronous_commit", "off", PGC_SUSET, PGC_S_OVERRIDE);
   SetConfigOption("jit", "off", PGC_SUSET, PGC_S_OVERRIDE);

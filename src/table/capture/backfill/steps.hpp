@@ -6,8 +6,8 @@
 
 namespace outbox::capture {
 
-// Writers of a step's rows wait for its commit.
-inline int most_rows = 1000;
+// Writers of a step's rows wait for its commit. Nobody has asked for an errand, so it takes smaller steps while others work.
+inline int most_rows() { return process::Errand::current && process::Errand::current->holds_back() ? 200 : 1000; }
 constexpr int64 most_bytes = int64{4} * 1024 * 1024;
 
 // An error unless the procedure may commit.
@@ -15,7 +15,7 @@ void require_commits(FunctionCallInfo fcinfo, const char* name, const char* hint
 // Checks the first argument, a table, and that the procedure may commit. `name` is like "outbox.backfill()".
 Oid begin_steps(FunctionCallInfo fcinfo, const char* name);
 void set_up_step();
-// The same once and for all, for a process whose steps are those of errands. Nobody waits for these, so they are smaller.
+// The same once and for all, for a process whose steps are those of errands.
 void set_up_steps_in_background();
 // Until the step ends. nullptr: the value that the session began with.
 void set_for_step(const char* setting, const char* value);

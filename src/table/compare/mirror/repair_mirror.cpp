@@ -24,7 +24,7 @@ std::vector<std::string> next_entries(WorkList& list) {
   std::vector<std::string> entries;
   pg::call([&list] { list.begin_step(); });
   for (std::int64_t bytes = 0;
-       std::ssize(entries) < std::min<int64>(list.left(), capture::most_rows) && bytes < capture::most_bytes;)
+       std::ssize(entries) < std::min<int64>(list.left(), capture::most_rows()) && bytes < capture::most_bytes;)
     bytes += std::ssize(entries.emplace_back(pg::call([&list] { return pg::view_of(list.next().bytes); })));
   return entries;
 }

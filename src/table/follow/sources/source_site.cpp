@@ -4,6 +4,7 @@
 
 #include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
+#include "base/process/errand.hpp"
 #include "base/process/transaction.hpp"
 #include "table/compare/source/repair.hpp"
 #include "write/enqueue/message.hpp"
@@ -81,6 +82,7 @@ bool SourceSite::backfill(compare::SourceTable& table, bool has_begun) const {
 
 // False if the task has more to do.
 bool SourceSite::work_on(const Task& task) {
+  process::Errand::current->always_rest();
   pg::call([&task] { enqueue::check_topic(cstring_to_text(task.topic.c_str())); });
   if (task.work == "complete" || task.work == "end") session_->await_published(task.topic.c_str());
   const relay::Answer begun = ask("begin", {{task.id}});
