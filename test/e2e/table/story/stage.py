@@ -79,7 +79,7 @@ class Database:
         return False
 
     def plans_nothing_new(self, busy):
-        left_out = "TABLE outbox.left_out_tables ORDER BY name, reason"
+        left_out = "SELECT name FROM outbox.left_out_tables ORDER BY name"  # Of two alike tables, each can become the reason of the other.
         before = self.ask(left_out)
         try:
             self.session().execute("BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT outbox._plan_tasks()")
