@@ -4,6 +4,7 @@
 
 #include "base/citus/citus.hpp"
 #include "base/pg/lookup.hpp"
+#include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
 #include "table/capture/attempt.hpp"
 #include "table/capture/define/condition.hpp"
