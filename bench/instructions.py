@@ -1,0 +1,62 @@
+"""The instructions that one event takes, in this code and in releases. Unlike CPU time, they do not depend on the machine's load."""
+
+import pathlib
+
+import psycopg
+import release
+from harness import Cluster, install_outbox
+from harness.cluster import bindir
+from report import Line
+from stage import PARTITIONS, SETTINGS, Stage
+
+MESSAGES = 300
+RELEASES = ("0.5", "0.4")
+
+
+def start_under_callgrind(cluster: Cluster) -> None:
+    program = cluster.folder / "counted"
+    options = "--tool=callgrind --trace-children=yes --instr-atstart=no --separate-threads=yes --fair-sched=yes"
+    options += f" --callgrind-out-file={cluster.folder}/count.%p"
+    program.write_text(f'#!/bin/sh\nexec valgrind -q {options} {bindir(cluster.pg_config)}/postgres "$@"\n')
+    program.chmod(0o755)
+    cluster.run("pg_ctl", "start", "-D", cluster.data, "-p", program, "-l", cluster.log_path, "-o", f"-p {cluster.port} -k {cluster.host}")
+
+
+def tell_callgrind(cluster: Cluster, pids: list[int], *command: str) -> None:
+    for pid in pids:
+        cluster.run("/usr/bin/vgdb", f"--pid={pid}", *command)
+
+
+def send_one_by_one(session: psycopg.Connection, watcher: psycopg.Connection, topic: str, count: int) -> None:
+    for key in range(count):
+        session.execute("SELECT outbox.enqueue(%s, repeat('x', 200), %s)", [topic, str(key)])
+        watcher.execute("SELECT outbox.drain('1 minute')")
+
+
+def total_in(dump: pathlib.Path) -> int:
+    return next(int(line.split()[1]) for line in dump.read_text().splitlines() if line.startswith("totals:"))
+
+
+def count(stage: Stage, version: str | None) -> list[float]:
+    """For each message: of the session, and of the worker's main thread. The other threads are librdkafka's."""
+    topic = stage.kafka.create_topic(f"bench-instructions-{version}", PARTITIONS)
+    with Cluster(SETTINGS, pg_config=version and release.install(version)) as cluster:
+        install_outbox(cluster, stage.kafka)
+        cluster.stop()
+        start_under_callgrind(cluster)
+        session, watcher = cluster.connect(autocommit=True), cluster.connect(autocommit=True)
+        pids = [session.info.backend_pid, cluster.wait_worker()]
+        tell_callgrind(cluster, pids, "instrumentation", "on")
+        send_one_by_one(session, watcher, topic, 30)
+        tell_callgrind(cluster, pids, "zero")
+        send_one_by_one(session, watcher, topic, MESSAGES)
+        tell_callgrind(cluster, pids, "dump")
+        return [total_in(cluster.folder / f"count.{pid}.1-01") / MESSAGES for pid in pids]
+
+
+def measure(stage: Stage) -> list[Line]:
+    counts = [count(stage, version) for version in (None, *RELEASES)]
+    return [
+        Line(f"instructions of {process} for one message: this code; {'; '.join(RELEASES)}", "; ".join(f"{one:,.0f}" for one in figures))
+        for process, figures in zip(("the session", "the worker"), zip(*counts, strict=True), strict=True)
+    ]
