@@ -1,5 +1,5 @@
-// Reads times and UUIDs in the one form that a capture writes. PostgreSQL's input functions know many forms, and take ten times
-// as long. Server code, with the time zone UTC.
+// Reads times and UUIDs in the one form that a capture writes. PostgreSQL's input functions know many forms, and are slow
+// for that reason. Server code, with the time zone UTC.
 #pragma once
 
 #include <optional>
@@ -9,7 +9,7 @@
 
 namespace outbox::mirror {
 
-// What the function `input` would return. Nothing for any other type or text, which is left to that function.
+// Returns the value that the function `input` would make of the text, or nothing if the caller has to call it.
 std::optional<Datum> read_plain_value(Oid input, int32 typmod, std::string_view text);
 
 }  // namespace outbox::mirror
