@@ -122,6 +122,15 @@ CREATE TABLE same (key integer PRIMARY KEY, pin text DEFAULT 'SECRET');
 SELECT pg_temp.sends($$SELECT outbox.capture_schema('replaced'); INSERT INTO t VALUES (1); INSERT INTO same VALUES (2)$$,
   ARRAY['insert 2 {"key":2}'], 'a table that comes back without its excluded column is left out, also if no list names that');
 
+CREATE SCHEMA starred CREATE TABLE t (id integer PRIMARY KEY, pin text) CREATE TABLE plain (key integer PRIMARY KEY);
+SET search_path = starred, public;
+SELECT outbox.capture_schema('starred', '{*.pin}', follow => true) \g /dev/null
+DROP TABLE t, plain;
+CREATE TABLE t (id integer PRIMARY KEY, renamed_pin text DEFAULT 'SECRET');
+CREATE TABLE plain (key integer PRIMARY KEY, n integer);
+SELECT pg_temp.sends($$SELECT outbox.capture_schema('starred'); INSERT INTO t VALUES (1); INSERT INTO plain VALUES (2)$$,
+  ARRAY['insert 2 {"key":2,"n":null}'], 'with a wildcard for the table, that holds only where the column was');
+
 SELECT is_empty($$SELECT outbox._text(payload) FROM stored WHERE position('SECRET' IN payload) > 0$$, 'no withheld value has reached the log');
 SELECT * FROM finish();
 ROLLBACK;

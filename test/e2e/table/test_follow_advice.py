@@ -107,3 +107,14 @@ def test_the_advice_for_a_new_key_warns_of_the_copies_after_following_has_ended(
     pair.wait_equal("t")
     pair.original.run("SELECT outbox.capture_schema('public', follow => false); ALTER TABLE t DROP id, ADD k serial PRIMARY KEY")
     assert "columns that were added there" in pair.original.wait_problem("a column of its key was dropped")
+
+
+@pytest.mark.soak
+@also_at_a_source()
+def test_the_advice_for_a_table_that_comes_back_without_its_secret_excludes_the_new_columns(follow):
+    pair = follow(f"{T}; ALTER TABLE t ADD pin text", ", exclude => '{*.pin}'")
+    pair.wait_equal("t", without=["pin"])
+    pair.original.run("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, v text, code text); INSERT INTO t VALUES (1, 'new', 'SECRET')")
+    advice = pair.original.wait_problem("It may hold a secret")
+    pair.deploy(advice.partition("one at a time: ")[2].partition(";")[0], "t", without=["code"])
+    assert "SECRET" not in pair.all_bytes()

@@ -281,13 +281,43 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._column_set IS 'the same text for a partitioned table and a table that could be attached';
 
+-- A source does not see a rename just before a drop. So what the dropped table has excluded counts too, if the new one
+-- has a column that the topic never had. An entry like *.pin is also given to the tables that lack such a column.
+CREATE FUNCTION outbox._missing_secrets(given outbox._captured_schema, new outbox._judged_table) RETURNS SETOF text
+LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH listed AS (
+    SELECT * FROM outbox._read_entries(given.schema, given.exclude || given.exclude_future)
+    WHERE is_exact AND outbox._name_matches(new.name, of_table, exactly => true)),
+  inherited (secret) AS (
+    SELECT unnest(exclude) COLLATE "default" FROM outbox._exclusions_of(new.relation)
+    EXCEPT
+    SELECT of_column FROM listed
+    UNION
+    SELECT unnest(subjects) FROM outbox._withheld_table
+    WHERE schema = given.schema AND name = new.name AND cause = 'had_secret_columns')
+  SELECT of_column
+  FROM listed
+  WHERE of_table = new.name AND strpos(of_column, '*') = 0
+    AND NOT EXISTS (SELECT FROM unnest(new.columns) AS present
+                    WHERE outbox._name_matches(present, of_column, exactly => entry <> ALL (given.exclude_future)))
+    AND outbox._excluded_columns(new.relation, (outbox._exclusions_of(new.relation)).renamed) = '{}'
+  UNION ALL
+  SELECT secret COLLATE "default"
+  FROM inherited
+  WHERE strpos(secret, '*') = 0 AND secret <> ALL (new.columns)
+    AND NOT EXISTS (SELECT FROM outbox._all_originals
+                    WHERE topic = given.topic_prefix || outbox._default_topic(new.relation)
+                      AND used_column_names @> new.exposed)
+$$;
+COMMENT ON FUNCTION outbox._missing_secrets IS 'the excluded columns that a new table may have under another name';
+
 -- No person reads the follower's result, so it is stricter. Its rules go on after follow => false, or the call that
 -- switches it on again would publish what it would have left out.
 CREATE FUNCTION outbox._causes_in_following(given outbox._captured_schema, candidates outbox._judged_table[])
 RETURNS TABLE (relation oid, cause text, subjects text[])
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH new AS MATERIALIZED (
-    SELECT candidate.*, relrowsecurity, relowner
+    SELECT candidate, relation, relrowsecurity, relowner
     FROM unnest(candidates) AS candidate
     JOIN pg_class ON oid = relation
     WHERE given.left_out IS NOT NULL AND (is_new OR is_successor)
@@ -305,24 +335,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WHERE pg_get_userbyid(relowner) NOT IN (SELECT unnest(owners || role) FROM followed)
     AND relowner NOT IN (SELECT relowner FROM captured WHERE relnamespace = to_regnamespace(quote_ident(given.schema)))
   UNION ALL
-  SELECT relation, 'column_missing', ARRAY[of_column]
-  FROM new
-  JOIN outbox._read_entries(given.schema, given.exclude || given.exclude_future) ON is_exact AND of_table = name
-  WHERE strpos(of_column, '*') = 0
-    AND NOT EXISTS (SELECT FROM unnest(columns) AS present
-                    WHERE outbox._name_matches(present, of_column, exactly => entry <> ALL (given.exclude_future)))
-    AND outbox._excluded_columns(relation, (outbox._exclusions_of(relation)).renamed) = '{}'
-  UNION ALL
-  -- No list need name what a table inherits from the dropped one, and a source does not see a rename before the drop.
-  SELECT relation, 'column_missing', ARRAY[secret]
-  FROM new, outbox._exclusions_of(relation) AS inherited, unnest(inherited.exclude) AS secret
-  WHERE strpos(secret, '*') = 0
-    AND outbox._excluded_columns(relation, ARRAY[secret]) = '{}'
-    AND NOT EXISTS (SELECT FROM outbox._read_entries(given.schema, given.exclude || given.exclude_future)
-                    WHERE is_exact AND of_column = secret AND outbox._name_matches(name, of_table, exactly => true))
-    AND NOT EXISTS (SELECT FROM outbox._all_originals
-                    WHERE topic = given.topic_prefix || outbox._default_topic(new.relation)
-                      AND used_column_names @> exposed)
+  SELECT relation, 'column_missing', ARRAY[secret] FROM new, outbox._missing_secrets(given, candidate) AS secret
   UNION ALL
   SELECT relation, 'like_partitioned', '{}' FROM new
   WHERE outbox._column_set(relation) IN (SELECT outbox._column_set(oid) FROM captured WHERE relkind = 'p')

@@ -15,7 +15,7 @@ COMMENT ON VIEW outbox._withheld_reasons IS 'why each table was left out when it
 -- One statement reads and writes, so it cannot delete the row of an outbox.uncapture() that commits meanwhile. A table
 -- that has become a partition, or has left the schema, is not judged here and keeps its rows.
 --
--- A deploy may copy a table and drop it. So the rows 'had_columns' and 'had_secrets' keep what is needed to know the
+-- A deploy may copy a table and drop it. So the rows whose cause begins with 'had_' keep what is needed to know the
 -- copy, until the next judgement. They withhold nothing by themselves.
 CREATE FUNCTION outbox._note_withheld(given outbox._captured_schema) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
@@ -32,7 +32,11 @@ BEGIN
     FROM outbox._secret_tables(given, ARRAY(SELECT relation FROM withheld WHERE cause = 'excluded')) AS secret
     WHERE EXISTS (TABLE withheld)
     UNION ALL
-    SELECT source, 'had_secrets', exclude, true FROM outbox._captures_in(given.schema) WHERE exclude <> '{}'
+    SELECT source, had.*, true
+    FROM outbox._captures_in(given.schema),
+    LATERAL (VALUES ('had_secrets', exclude),
+                    ('had_secret_columns', outbox._excluded_columns(source, exclude))) AS had (cause, subjects)
+    WHERE exclude <> '{}' AND subjects <> '{}'
     UNION ALL
     SELECT *, true FROM outbox._partial_captures_of(outbox._tables_in(given.schema))),
   found AS MATERIALIZED (

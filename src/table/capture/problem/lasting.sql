@@ -69,6 +69,14 @@ WHERE index.indisunique
   AND index.indpred IS NULL;
 COMMENT ON VIEW outbox._unique_keys IS 'the unique indexes that a capture can use for its key';
 
+CREATE VIEW outbox._doubtful_columns AS
+SELECT attrelid AS source, original.topic, attname::text AS name
+FROM pg_attribute, outbox._all_originals AS original
+WHERE attnum > 0 AND NOT attisdropped AND attname <> ALL (original.used_column_names)
+  AND attrelid IN (SELECT relation FROM outbox._withheld_table WHERE cause IN ('column_missing', 'secret_column'))
+  AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisprimary AND attnum = ANY (indkey) OFFSET 0);
+COMMENT ON VIEW outbox._doubtful_columns IS 'of the tables that may hold a secret, the columns that a topic never had';
+
 -- Each SELECT gives the name of a cause, the subjects for its description, the statements that end it, and the table
 -- that needs the remedy afterwards, if that is another one. OFFSET 0 keeps the planner from scanning a whole catalog
 -- for each capture.
@@ -85,7 +93,7 @@ CROSS JOIN LATERAL (
          concat_ws(' ',
            CASE WHEN NOT capture.is_successor THEN format('SELECT outbox.uncapture(%L);', capture.name) END,
            CASE WHEN rival.topic IS NULL OR capture.is_successor THEN format(
-             'SELECT outbox.capture(%L, %L, key => %L, columns => %L, condition => %L, format => %L%s);',
+             'SELECT outbox.capture(%L, %L, key => %L, columns => %L, condition => %L, format => %L%s%s);',
              capture.captured_as, capture.topic,
              CASE WHEN (SELECT bool_or(its.is_primary)
                                AND NOT bool_or(its.columns @> capture.key AND its.columns <@ capture.key)
@@ -93,7 +101,12 @@ CROSS JOIN LATERAL (
                         WHERE its.source = holder.oid)
                   THEN '{}' ELSE array_remove(capture.key, NULL) END,
              coalesce(listed.names, capture.columns), capture.condition, capture.format,
-             CASE WHEN NOT capture.has_key THEN ', keyless => true' END) END) COLLATE "C" AS fix,
+             CASE WHEN NOT capture.has_key THEN ', keyless => true' END,
+             (SELECT format(', exclude => %L', capture.exclude || array_agg(name) COLLATE "C")
+              FROM outbox._doubtful_columns
+              WHERE source = holder.oid AND topic = capture.topic AND capture.columns IS NULL
+                AND name <> ALL (capture.exclude || array_remove(capture.key, NULL))
+              HAVING count(*) > 0)) END) COLLATE "C" AS fix,
          capture.captured_as COLLATE "C" AS target
   FROM (SELECT oid
         FROM outbox._table_names

@@ -36,9 +36,6 @@ def decide(story, problem):
         prepare(story, table, prose)
     if table and "columns that were added there" in prose:
         story.model.let_go(table, "own column")
-    if table and "with the columns to exclude" in prose:
-        secrets = ",".join(name for name, reason in table.secrets.items() if reason == "secret")
-        statements[0] = statements[0].removesuffix(");") + f", exclude => '{{{secrets}}}');"
     for statement in statements:
         if re.search(r"\b(delete|drop)s?\b", prose.rpartition(". ")[2], re.IGNORECASE):
             note_loss(story, table, problem, statement)
