@@ -13,6 +13,7 @@ DROP FUNCTION IF EXISTS
 DROP FUNCTION IF EXISTS outbox._possible_secret, outbox._new_tables;
 ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
 ALTER TABLE outbox._captured_schema ADD rewrite_topics boolean NOT NULL DEFAULT true;
+ALTER TABLE outbox._captured_schema ADD include text[] NOT NULL DEFAULT '{*}';
 COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 
 CREATE TABLE outbox._withheld_table (
@@ -81,6 +82,10 @@ DROP FUNCTION IF EXISTS outbox._plan_tasks, outbox._catalog_signature, outbox._n
 CREATE INDEX _follow_task_order ON outbox._follow_task (
   is_urgent DESC, array_position('{recapture, register, accept, end, describe, alter, seek, capture, complete}', work),
   (work = 'compare'), (relation = 0), not_before, name) WHERE NOT is_done;
+
+ALTER TABLE outbox._followed_schema ADD include text[] NOT NULL DEFAULT '{*}', ADD from_schema name;
+ALTER TABLE outbox._mirror ADD include text[], ADD from_schema name;
+DROP FUNCTION IF EXISTS outbox._mirror_schema, outbox._mirror_or_follow, outbox._change_copy, outbox._begin_following;
 
 -- ==== after functions and views
 

@@ -5,6 +5,10 @@ DROP FUNCTION outbox._update_view(text, text);
 DROP TABLE outbox._before_update;
 
 -- These ask for the right on their released signatures (table/capture/define/schema.sql).
-GRANT EXECUTE ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
-                          outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean),
-                          outbox.mirror_schema(text, text[], text, boolean, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
+  outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]),
+  outbox._capture_schema,
+  outbox.mirror_schema(text, text[], text, boolean, text),
+  outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
+TO PUBLIC;

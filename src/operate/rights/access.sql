@@ -42,6 +42,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON PROCEDURE outbox.backfill_schema, outbox._backfill_in_schema',
     'EXECUTE ON FUNCTION outbox._capture_in_schema, outbox._prepare_in_schema, outbox._schema_tables, outbox._is_excluded, outbox._default_topic, outbox._exclusions',
     'EXECUTE ON FUNCTION outbox._check_exclude, outbox._plan_schema, outbox._check_plan, outbox._lock_tables, outbox._captured_in',
+    'EXECUTE ON FUNCTION outbox._read_include, outbox._is_included, outbox._unmatched_entries',
+    'EXECUTE ON FUNCTION outbox._warn_of_include, outbox._uncapture_unlisted',
     'SELECT ON TABLE outbox._captures', 'SELECT, INSERT, UPDATE, DELETE ON TABLE outbox._own_schemas',
     'SELECT ON TABLE outbox.captures', 'EXECUTE ON FUNCTION outbox._trigger_arguments(bytea)', 'EXECUTE ON FUNCTION outbox._capture_condition(oid)',
     'EXECUTE ON FUNCTION outbox._capture_problem(oid)',
@@ -290,9 +292,13 @@ $$;
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 SELECT outbox._set_first_rights('{}', '{}');
 -- These ask for the right on their released signatures (table/capture/define/schema.sql).
-GRANT EXECUTE ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
-                          outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean),
-                          outbox.mirror_schema(text, text[], text, boolean, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
+  outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]),
+  outbox._capture_schema,
+  outbox.mirror_schema(text, text[], text, boolean, text),
+  outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
+TO PUBLIC;
 
 -- What a dump must carry. The segments themselves are ordinary tables, not members of the extension.
 SELECT pg_catalog.pg_extension_config_dump('outbox._identity', '');

@@ -3,7 +3,8 @@
 -- first. The topic has one partition, so all readers agree on that, and nobody publishes before it has read its own.
 
 CREATE VIEW outbox._followed AS
-SELECT schema.*,
+SELECT topic, schema.schema, is_copy, topic_prefix, schema.role, role_id, since, holder, holder_epoch, held_epoch,
+       claimed_at, take_over, older_topics, owners, origin, accepted_origin, origins, exclude, offered_tables,
        namespace.oid AS namespace,
        role.role_oid,
        coalesce(reading.partitions = 1 AND reading.is_at_end, false) AS is_read,
@@ -23,7 +24,8 @@ SELECT schema.*,
            THEN format('another database holds its topics, with the origin %s. If this one is to replace it, run: '
                        'SELECT outbox.capture_schema(%L, take_over => %1$L);',
                        schema.holder, quote_ident(schema.schema))
-       END COLLATE "default" AS fault
+       END COLLATE "default" AS fault,
+       include
 FROM outbox._followed_schema AS schema
 LEFT JOIN pg_catalog.pg_namespace AS namespace ON namespace.nspname = schema.schema
 LEFT JOIN outbox._following_roles AS role ON role.followed = schema.topic

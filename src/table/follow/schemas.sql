@@ -59,11 +59,13 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_follow_limits IS 'an error if a database would follow too many schemas or tables';
 
-CREATE FUNCTION outbox._begin_following(caller text, schema_name name, of_copy boolean, prefix text) RETURNS text
+CREATE FUNCTION outbox._begin_following(caller text, schema_name name, of_copy boolean, prefix text,
+                                        original_name name DEFAULT NULL) RETURNS text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  followed constant text := prefix || regexp_replace(schema_name, '[^a-zA-Z0-9._-]', '_', 'g') || '._tables';
+  followed constant text :=
+    prefix || regexp_replace(coalesce(original_name, schema_name), '[^a-zA-Z0-9._-]', '_', 'g') || '._tables';
 BEGIN
   IF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
     RAISE feature_not_supported USING
@@ -83,8 +85,8 @@ BEGIN
       DETAIL = 'It would describe the tables of the schema. A followed schema, a capture or a subscription has it.',
       HINT = 'A copy needs a database of its own. Otherwise choose another topic_prefix.';
   END IF;
-  INSERT INTO outbox._followed_schema (topic, schema, is_copy, topic_prefix, role, role_id, older_topics)
-  VALUES (followed, schema_name, of_copy, prefix, caller, outbox._role_id(caller),
+  INSERT INTO outbox._followed_schema (topic, schema, is_copy, topic_prefix, role, role_id, from_schema, older_topics)
+  VALUES (followed, schema_name, of_copy, prefix, caller, outbox._role_id(caller), nullif(original_name, schema_name),
           ARRAY(SELECT topic FROM outbox._found_topic EXCEPT SELECT topic FROM outbox._withheld_topic));
   PERFORM outbox._check_follow_limits(further_tables => 0);
   RETURN followed;

@@ -23,6 +23,8 @@ CREATE TABLE outbox._followed_schema (
   origins         text[]      NOT NULL DEFAULT '{}',  -- whose records it applies
   exclude         text[]      NOT NULL DEFAULT '{}',
   offered_tables  text[]      NOT NULL DEFAULT '{}',  -- those that it had at the last outbox.mirror_schema()
+  include         text[]      NOT NULL DEFAULT '{*}',
+  from_schema     name,                               -- its name at the original, if that is another one
   UNIQUE (schema, is_copy)
 );
 COMMENT ON TABLE outbox._followed_schema IS 'the schemas that are captured or mirrored with follow => true';

@@ -5,6 +5,10 @@ CREATE VIEW outbox._hindered_schemas AS
 SELECT schema.topic AS followed, schema.schema, greatest(schema.since, pg_postmaster_start_time()) AS since,
        CASE
          WHEN reading.is_paused THEN format('subscription "%s" is paused', schema.topic)
+         WHEN schema.holder IS NULL AND schema.is_copy
+           THEN format('no original has been found on topic "%s" yet. If that lasts, check that the original has '
+                       'passed follow => true, and that from_schema and topic_prefix are its schema and its prefix',
+                       schema.topic)
          WHEN schema.holder IS NULL THEN format('no claim has been read from topic "%s" yet', schema.topic)
          WHEN reading.retention IS NOT NULL
            THEN format('topic "%s" will forget who holds it, and its tables. Set its cleanup.policy to compact',
@@ -22,16 +26,18 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
   SELECT coalesce(
     schema.fault,
     outbox._missing_worker(schema.is_copy),
-    (SELECT format('topic "%s" cannot be read: %s', schema.topic, reason)
+    (SELECT concat(CASE WHEN schema.is_copy AND schema.holder IS NULL THEN hindrance || '. Besides, ' END,
+                   format('topic "%s" cannot be read: %s', schema.topic, reason))
      FROM outbox._readings AS reading
      WHERE reading.followed = schema.topic AND reason IS NOT NULL),
-    (SELECT hindrance FROM outbox._hindered_schemas AS hindered WHERE hindered.followed = schema.topic),
+    hindrance,
     (SELECT format('outbox could not %s table %s: %s', work, name, error)
      FROM outbox._follow_task AS task
      WHERE task.followed = schema.topic AND failure = 'error'
      ORDER BY failing_since
      LIMIT 1))
-  FROM outbox._followed AS schema
+  FROM outbox._followed AS schema,
+  LATERAL (SELECT hindrance FROM outbox._hindered_schemas WHERE followed = schema.topic) AS hindered
   WHERE topic = followed
 $$;
 COMMENT ON FUNCTION outbox._problem_of_followed IS 'the column problem of outbox.followed_schemas';
@@ -44,7 +50,9 @@ SELECT schema,
        CASE WHEN is_copy THEN origin ELSE holder END AS origin,
        outbox._problem_of_followed(topic) COLLATE "default" AS problem,
        CASE WHEN is_copy THEN followed.exclude ELSE given.exclude END AS exclude,
-       CASE WHEN NOT is_copy THEN given.exclude_future END AS exclude_future
+       CASE WHEN NOT is_copy THEN given.exclude_future END AS exclude_future,
+       CASE WHEN is_copy THEN followed.include ELSE given.include END AS include,
+       CASE WHEN is_copy THEN coalesce(from_schema, schema) END AS from_schema
 FROM outbox._followed_schema AS followed
 LEFT JOIN outbox._captured_schema AS given USING (schema);
 COMMENT ON VIEW outbox.followed_schemas IS 'the schemas that are captured or mirrored with follow => true';
@@ -57,6 +65,8 @@ COMMENT ON COLUMN outbox.followed_schemas.origin IS
 COMMENT ON COLUMN outbox.followed_schemas.problem IS 'what keeps outbox from following it; NULL: nothing does';
 COMMENT ON COLUMN outbox.followed_schemas.exclude IS 'the argument of this name, as it was last passed';
 COMMENT ON COLUMN outbox.followed_schemas.exclude_future IS 'the same; NULL in a copy';
+COMMENT ON COLUMN outbox.followed_schemas.include IS 'the only tables that are taken';
+COMMENT ON COLUMN outbox.followed_schemas.from_schema IS 'in a copy, the name of the schema at the original';
 
 CREATE VIEW outbox.left_out_tables AS
 SELECT schema.schema,

@@ -5,7 +5,54 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS 'SELECT ARRAY(SELECT source FROM outbox._exclusions(schema, exclude) WHERE pattern IS NULL)';
 COMMENT ON FUNCTION outbox._excluded_tables IS 'the present tables of a schema that a list names exactly';
 
-CREATE FUNCTION outbox._mirror_schema(role text, search_path text, schema regnamespace, exclude text[], topic_prefix text) RETURNS integer
+CREATE FUNCTION outbox._name_at_original(copy regnamespace, given name) RETURNS name
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  own constant name := (SELECT nspname FROM pg_namespace WHERE oid = copy);
+  earlier constant name := coalesce(
+    (SELECT coalesce(from_schema, own) FROM outbox._followed_schema WHERE schema = own AND is_copy),
+    (SELECT coalesce(from_schema, own) FROM outbox._mirror JOIN outbox._schema_tables(copy) USING (target)
+     WHERE topic_prefix IS NOT NULL LIMIT 1));
+BEGIN
+  IF given <> earlier THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('schema %s is a copy of schema "%s"', copy, earlier),
+      DETAIL = 'Its tables keep their topics.',
+      HINT = 'Leave from_schema out, or call outbox.unmirror_schema() first.';
+  END IF;
+  RETURN coalesce(given, earlier, own);
+END
+$$;
+COMMENT ON FUNCTION outbox._name_at_original IS 'the argument from_schema, or what stands for it';
+
+CREATE FUNCTION outbox._topic_to_mirror(prefix text, original_name name, target regclass) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT prefix || regexp_replace(original_name || '.' || relname, '[^a-zA-Z0-9._-]', '_', 'g')
+  FROM pg_class
+  WHERE oid = target
+$$;
+COMMENT ON FUNCTION outbox._topic_to_mirror IS 'the topic that outbox.capture_schema() gives the original of a table';
+
+CREATE FUNCTION outbox._unmirror_unlisted(role text, schema regnamespace, new_include text[]) RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  leaving constant regclass[] := (
+    SELECT array_agg(target) FROM outbox._mirror JOIN outbox._schema_tables(schema) AS present USING (target)
+    WHERE topic_prefix IS NOT NULL AND outbox._is_included(present.name, coalesce(include, '{*}'))
+      AND NOT outbox._is_included(present.name, new_include));
+BEGIN
+  PERFORM outbox._warn_of_include(new_include, ARRAY(SELECT name FROM outbox._schema_tables(schema)));
+  PERFORM outbox._unsubscribe(name, role) FROM outbox._mirror WHERE target = ANY (leaving);
+  PERFORM outbox._tell_of_ending_mirrors(leaving);
+END
+$$;
+COMMENT ON FUNCTION outbox._unmirror_unlisted IS 'ends the mirrors of the tables that a new list include lacks';
+
+CREATE FUNCTION outbox._mirror_schema(role text, search_path text, schema regnamespace, exclude text[],
+                                      topic_prefix text, original_name name DEFAULT NULL,
+                                      new_include text[] DEFAULT NULL) RETURNS integer
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -23,7 +70,7 @@ BEGIN
   IF schema IS NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are mirrored.', HINT = 'Pass its name, like ''public''.';
   ELSIF EXISTS (SELECT FROM outbox._followed f WHERE f.namespace = $3 AND f.is_copy) THEN
-    PERFORM outbox._check_copy(role, schema), outbox._change_copy(schema, exclude, topic_prefix);
+    PERFORM outbox._check_copy(role, schema), outbox._change_copy(schema, exclude, topic_prefix, new_include);
     RETURN 0;
   ELSIF unmatched IS NOT NULL THEN
     RAISE invalid_parameter_value USING
@@ -35,12 +82,15 @@ BEGIN
       MESSAGE = 'a table in exclude is a mirror', DETAIL = 'It would go on being filled from its topic.', HINT = format('Run: SELECT %s;', mirrored);
   END IF;
   SELECT coalesce($4, min(m.exclude), '{}'), coalesce($5, min(m.topic_prefix), '') INTO exclude, topic_prefix FROM outbox._mirror m WHERE m.name = ANY (own);
+  original_name := outbox._name_at_original(schema, original_name);
+  PERFORM outbox._unmirror_unlisted(role, schema, new_include);
+  SELECT coalesce(new_include, min(include), '{*}') INTO new_include FROM outbox._mirror WHERE name = ANY (own);
   excluded := outbox._excluded_tables(schema, exclude);
   added := ARRAY(SELECT t.target FROM outbox._schema_tables(schema) t
-                 WHERE t.target <> ALL (excluded)
+                 WHERE t.target <> ALL (excluded) AND outbox._is_included(t.name, new_include)
                    AND NOT EXISTS (SELECT FROM outbox._mirror m WHERE m.target = t.target) ORDER BY t.name);
   SELECT format('tables %s would be filled from one topic, "%s"', string_agg(t.target::text, ' and ' ORDER BY t.name), f.topic) INTO twins
-  FROM outbox._schema_tables(schema) t, concat($5, outbox._default_topic(t.target)) f (topic)
+  FROM outbox._schema_tables(schema) t, outbox._topic_to_mirror(topic_prefix, original_name, t.target) f (topic)
   WHERE t.target = ANY (added)
      OR EXISTS (SELECT FROM outbox._mirror m JOIN outbox._subscription s USING (name) WHERE m.target = t.target AND s.topic = f.topic)
   GROUP BY f.topic HAVING count(*) > 1 AND bool_or(t.target = ANY (added));
@@ -51,10 +101,14 @@ BEGIN
   END IF;
   PERFORM outbox._check_target(a, role) FROM unnest(added) a;
   PERFORM outbox._refuse_loops(ARRAY(SELECT t.relation FROM unnest(added) a, outbox._target_triggers(a) t
-                                     WHERE t.captured_to = topic_prefix || outbox._default_topic(a)));
-  PERFORM outbox._set_mirror(role, search_path, a, topic_prefix || outbox._default_topic(a), NULL, NULL, NULL, NULL) FROM unnest(added) a;
-  UPDATE outbox._mirror m SET exclude = $4, topic_prefix = $5
-  WHERE (m.name = ANY (own) OR m.target = ANY (added)) AND (m.exclude, m.topic_prefix) IS DISTINCT FROM ($4, $5);
+                                     WHERE t.captured_to = outbox._topic_to_mirror(topic_prefix, original_name, a)));
+  PERFORM outbox._set_mirror(role, search_path, a, topic, NULL, NULL, NULL, NULL)
+  FROM unnest(added) a, outbox._topic_to_mirror(topic_prefix, original_name, a) topic;
+  UPDATE outbox._mirror m
+  SET exclude = $4, topic_prefix = $5, include = new_include, from_schema = other_name
+  FROM nullif(original_name, (SELECT nspname FROM pg_namespace WHERE oid = schema)) AS other_name
+  WHERE (m.name = ANY (own) OR m.target = ANY (added))
+    AND (m.exclude, m.topic_prefix, m.include) IS DISTINCT FROM ($4, $5, new_include);
   SELECT string_agg(m.target::text, ', ') INTO keyless FROM outbox._mirror m WHERE m.target = ANY (added) AND m.key = '{}';
   IF keyless IS NOT NULL THEN
     RAISE WARNING USING

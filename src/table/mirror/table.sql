@@ -20,7 +20,9 @@ CREATE TABLE outbox._mirror (
   table_version  text,
   retried_until  timestamptz,
   awaits_since   timestamptz,  -- see table/follow/copy/early.sql
-  refilled_from  bigint        -- what it had consumed at the last heavy migration of its original
+  refilled_from  bigint,       -- what it had consumed at the last heavy migration of its original
+  include        text[],
+  from_schema    name
 );
 COMMENT ON TABLE outbox._mirror IS 'the subscriptions that are mirrors. target: NULL if it was dropped; key: empty in the mode insert; former_names: the present name for each earlier one; exclude, topic_prefix: of the last outbox.mirror_schema()';
 COMMENT ON COLUMN outbox._mirror.dismissed IS 'the fields in left_out that have not come since outbox.mirror()';

@@ -27,6 +27,17 @@ class Side:
 
     run_as_superuser = run
 
+    def connect(self, **options):
+        return self.cluster.connect(self.dbname, **options)
+
+    def notices(self, statements):
+        """Runs them, and returns all that they say."""
+        said = []
+        with self.connect(autocommit=True) as session:
+            session.add_notice_handler(lambda notice: said.append(f"{notice.message_primary}: {notice.message_detail}"))
+            session.execute(statements)
+        return "\n".join(said)
+
     def rows(self, query):
         return self.cluster.sql(query, dbname=self.dbname)
 

@@ -38,6 +38,9 @@ class SourceSide(Side):
         with self.source.connect(autocommit=True) as session:
             session.execute(statements)
 
+    def connect(self, **options):
+        return self.source.connect(**options)
+
     def rows(self, query):
         if ON_RELAY.search(query):
             return self.relay.rows(query)

@@ -37,7 +37,8 @@ CREATE TABLE outbox._captured_schema (
   left_out     jsonb,                          -- empty if the schema is or was followed, and otherwise NULL
   unapplied    jsonb   NOT NULL DEFAULT '{}',  -- by topic, the exclusions of the tables that the last call found busy
   suspects     jsonb,                          -- see table/follow/original/suspects.sql
-  rewrite_topics boolean NOT NULL DEFAULT true
+  rewrite_topics boolean NOT NULL DEFAULT true,
+  include      text[]  NOT NULL DEFAULT '{*}'
 );
 COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._captured_schema

@@ -123,13 +123,8 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_plan IS 'an error if outbox.capture_schema() cannot do that; returns the tables whose triggers change';
 
--- The released signature has a regnamespace. A further one with defaults is no rival only if it differs in that first
--- argument, and PostgreSQL then prefers the text for a literal. So most calls come here, also those of a role from an
--- older dump. Everybody may therefore execute this function, and it asks for the right on the released one.
-CREATE FUNCTION outbox.capture_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
-                                      format text DEFAULT NULL, keyless boolean DEFAULT NULL,
-                                      follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
-                                      take_over text DEFAULT NULL)
+CREATE FUNCTION outbox._capture_schema(schema text, exclude text[], topic_prefix text, format text, keyless boolean,
+                                       follow boolean, exclude_future text[], take_over text, new_include text[])
 RETURNS TABLE (source regclass, topic text, outcome text, detail text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
@@ -143,6 +138,7 @@ DECLARE
   outcomes jsonb := '{}';
   new_entries text[];
   is_first_call boolean;
+  earlier_include text[];
 BEGIN
   IF NOT has_function_privilege('outbox.capture_schema(regnamespace, text[], text, text, boolean)', 'EXECUTE') THEN
     RAISE insufficient_privilege USING
@@ -151,8 +147,9 @@ BEGIN
   END IF;
   SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
          coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}',
-         coalesce(capture_schema.exclude_future, s.exclude_future, '{}'),
-         CASE WHEN follow AND s.schema IS NOT NULL THEN '{}' ELSE s.left_out END, '{}', NULL, true
+         coalesce(_capture_schema.exclude_future, s.exclude_future, '{}'),
+         CASE WHEN follow AND s.schema IS NOT NULL THEN '{}' ELSE s.left_out END, '{}', NULL, true,
+         coalesce(s.include, '{*}')
   INTO given FROM pg_namespace n LEFT JOIN outbox._own_schemas s ON s.schema = n.nspname WHERE n.oid = namespace;
   IF NOT FOUND THEN
     RAISE null_value_not_allowed USING MESSAGE = 'schema must not be null', DETAIL = 'Its tables are captured.', HINT = 'Pass its name, like ''public''.';
@@ -177,10 +174,15 @@ BEGIN
                          EXCEPT SELECT unnest(s.exclude) FROM outbox._own_schemas s WHERE s.schema = given.schema);
   END IF;
   PERFORM outbox._check_exclude(namespace, new_entries);
+  IF new_include IS NOT NULL THEN
+    earlier_include := (SELECT include FROM outbox._own_schemas WHERE schema = given.schema);
+    given.include := outbox._read_include(ARRAY[given.schema::text], new_include);
+    PERFORM outbox._warn_of_include(given.include, ARRAY(SELECT name FROM outbox._schema_tables(namespace)));
+  END IF;
   -- The triggers of withheld_memory.sql act on this UPDATE, and on the one below.
   UPDATE outbox._own_schemas
   SET exclude = given.exclude, exclude_future = given.exclude_future, topic_prefix = given.topic_prefix,
-      format = given.format, keyless = given.keyless, left_out = given.left_out, hidden = '{}'
+      format = given.format, keyless = given.keyless, left_out = given.left_out, hidden = '{}', include = given.include
   WHERE schema = given.schema;
   is_first_call := NOT FOUND;
   changed := outbox._check_plan(given, namespace);
@@ -188,6 +190,9 @@ BEGIN
   FROM outbox._plan_schema(given, namespace) p
   WHERE (given.format = 'avro' OR EXISTS (SELECT FROM outbox._captures WHERE format = 'avro'))
     AND p.format = 'avro' AND p.source = ANY (changed);
+  IF new_include IS NOT NULL THEN
+    PERFORM outbox._uncapture_unlisted(given, earlier_include, changed);
+  END IF;
   busy := outbox._lock_tables(changed, 'SHARE ROW EXCLUSIVE');
   -- A migration may have renamed a column while we waited.
   PERFORM outbox._check_exclude(namespace, new_entries);
@@ -203,7 +208,7 @@ BEGIN
   INSERT INTO outbox._own_schemas SELECT given.* WHERE is_first_call
   ON CONFLICT (schema) DO UPDATE
   SET exclude = given.exclude, exclude_future = given.exclude_future, topic_prefix = given.topic_prefix,
-      format = given.format, keyless = given.keyless;
+      format = given.format, keyless = given.keyless, include = given.include;
   UPDATE outbox._own_schemas SET unapplied = given.unapplied WHERE schema = given.schema;
   IF num_nonnulls(follow, take_over) > 0 THEN
     PERFORM outbox._follow_schema(given.schema, follow, take_over);
@@ -221,6 +226,20 @@ BEGIN
                      WHERE source = t.target OFFSET 0) c ON true
   ORDER BY t.name;
 END
+$$;
+COMMENT ON FUNCTION outbox._capture_schema IS 'the work of all signatures of outbox.capture_schema()';
+
+-- The released signature has a regnamespace. A further one with defaults is no rival only if it differs in that first
+-- argument, and PostgreSQL then prefers the text for a literal. So most calls come here, also those of a role from an
+-- older dump. Everybody may therefore execute this function, and it asks for the right on the released one.
+CREATE FUNCTION outbox.capture_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+                                      format text DEFAULT NULL, keyless boolean DEFAULT NULL,
+                                      follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
+                                      take_over text DEFAULT NULL)
+RETURNS TABLE (source regclass, topic text, outcome text, detail text)
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT *
+  FROM outbox._capture_schema(schema, exclude, topic_prefix, format, keyless, follow, exclude_future, take_over, NULL)
 $$;
 COMMENT ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text) IS
   'the same; with follow, new tables are captured and remedies are run in the background';

@@ -14,7 +14,7 @@ COMMENT ON VIEW outbox._own_schemas IS 'outbox._captured_schema for the schemas 
 
 -- The subquery keeps PostgreSQL from passing a DELETE on to the table.
 CREATE VIEW outbox.captured_schemas AS
-SELECT schema, exclude, exclude_future, topic_prefix, format, keyless, rewrite_topics
+SELECT schema, exclude, exclude_future, topic_prefix, format, keyless, rewrite_topics, include
 FROM (TABLE outbox._captured_schema) AS given;
 COMMENT ON VIEW outbox.captured_schemas IS 'the arguments that outbox.capture_schema() keeps for each schema';
 COMMENT ON COLUMN outbox.captured_schemas.schema IS 'name of the schema';
@@ -24,6 +24,7 @@ COMMENT ON COLUMN outbox.captured_schemas.topic_prefix IS 'what the topic of a n
 COMMENT ON COLUMN outbox.captured_schemas.format IS 'the format that a new table gets';
 COMMENT ON COLUMN outbox.captured_schemas.keyless IS 'whether tables without a primary key are captured';
 COMMENT ON COLUMN outbox.captured_schemas.rewrite_topics IS 'whether rows are sent again after a light migration';
+COMMENT ON COLUMN outbox.captured_schemas.include IS 'the only tables that are taken';
 
 -- A column of a table is also one of the tables that inherit from it. If a table has the name of its schema, an entry
 -- that begins with this name means the table. A role from an older dump has no right on the functions of entries.sql.

@@ -33,9 +33,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   matched AS (
     SELECT id, name, is_column, entry
     FROM described
-    JOIN outbox._read_entries(schema.schema, schema.exclude) ON is_column = (of_column IS NOT NULL)
+    JOIN unnest(ARRAY[schema.schema, schema.from_schema]) AS schema_name ON schema_name IS NOT NULL
+    JOIN outbox._read_entries(schema_name, schema.exclude) ON is_column = (of_column IS NOT NULL)
     WHERE (is_exact OR is_copied IS NOT TRUE)
-      AND (NOT is_column OR cardinality(outbox._documented_form(schema.schema, entry)) = 2)
+      AND (NOT is_column OR cardinality(outbox._documented_form(schema_name, entry)) = 2)
       AND outbox._name_matches(read.description ->> 'name', of_table, is_exact)
       AND (outbox._name_matches(name, of_column, is_exact) IS NOT FALSE
            OR is_copied IS NOT TRUE AND true IN (SELECT outbox._name_matches(unnest(former), of_column, is_exact)))

@@ -43,19 +43,21 @@ $$;
 COMMENT ON FUNCTION outbox._ask_for_ended_mirrors IS 'the follower is to make the mirrors that a person has ended';
 
 -- The call also offers the present tables for mirroring. One that was restored gets the mirror of its name.
-CREATE FUNCTION outbox._change_copy(copy regnamespace, new_exclude text[], prefix text) RETURNS void
+CREATE FUNCTION outbox._change_copy(copy regnamespace, new_exclude text[], prefix text, new_include text[])
+RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._refuse_other_prefix(nspname, true, prefix) FROM pg_namespace WHERE oid = copy;
   UPDATE outbox._followed_schema
   SET exclude = coalesce(new_exclude, exclude), offered_tables = ARRAY(SELECT name FROM outbox._schema_tables(copy))
   WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy;
+  SELECT outbox._change_include(topic, new_include) FROM outbox._followed WHERE is_copy AND namespace = copy;
   SELECT outbox._apply_exclude(followed, topic)
   FROM outbox._description
   WHERE followed = (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy);
-  SELECT outbox._warn_of_entries(nspname, 'exclude', new_exclude, takes_columns => true),
-         outbox._warn_of_misses(nspname, new_exclude), outbox._warn_of_copied(copy, new_exclude)
-  FROM pg_namespace
-  WHERE oid = copy;
+  SELECT outbox._warn_of_entries(coalesce(from_schema, schema), 'exclude', new_exclude, takes_columns => true),
+         outbox._warn_of_misses(schema, new_exclude), outbox._warn_of_copied(copy, new_exclude)
+  FROM outbox._followed_schema
+  WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy;
   SELECT outbox._move_mirror(schema.role, target, NULL)
   FROM outbox._followed AS schema
   JOIN outbox._copies AS stored ON stored.followed = schema.topic
@@ -80,7 +82,8 @@ $$;
 COMMENT ON FUNCTION outbox._take_mirrors IS 'the mirrors of a copy go on as the role that follows it from now on';
 
 CREATE FUNCTION outbox._mirror_or_follow(caller text, search_path text, copy regnamespace, exclude text[], prefix text,
-                                         follow boolean, accepted text) RETURNS integer
+                                         follow boolean, accepted text, original_name name DEFAULT NULL,
+                                         include text[] DEFAULT NULL) RETURNS integer
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -97,13 +100,17 @@ BEGIN
   SELECT * INTO following FROM outbox._followed_schema WHERE schema = schema_name AND is_copy;
   accepted := outbox._origin_named('accept_origin', accepted, is_followed => coalesce(follow, FOUND));
   PERFORM outbox._check_copy(caller, copy) WHERE follow OR following.is_copy;
+  original_name := outbox._name_at_original(copy, original_name);
+  include := outbox._read_include(ARRAY[schema_name, original_name]::text[], include);
   IF follow AND copy IS NOT NULL THEN
-    SELECT min(mirror.exclude) AS exclude, min(mirror.topic_prefix) AS prefix INTO earlier
+    SELECT min(mirror.exclude) AS exclude, min(mirror.include) AS include, min(mirror.topic_prefix) AS prefix
+    INTO earlier
     FROM outbox._mirror AS mirror
     JOIN outbox._schema_tables(copy) USING (target);
     PERFORM outbox._take_mirrors(caller, following);
     PERFORM outbox._begin_following(caller, schema_name, true,
-                                    coalesce(prefix, following.topic_prefix, earlier.prefix, ''));
+                                    coalesce(prefix, following.topic_prefix, earlier.prefix, ''), original_name);
+    include := coalesce(include, following.include, earlier.include);
     exclude := coalesce(exclude, following.exclude, earlier.exclude, outbox._matched_entries(schema_name));
     IF following.topic IS NULL THEN
       RAISE NOTICE 'the tables of schema % are created and filled in the background', copy
@@ -111,13 +118,15 @@ BEGIN
     END IF;
   ELSIF NOT follow AND following.is_copy THEN
     PERFORM outbox._end_following(schema_name, true);
-    UPDATE outbox._mirror SET exclude = following.exclude, topic_prefix = following.topic_prefix
+    UPDATE outbox._mirror
+    SET exclude = following.exclude, include = following.include, topic_prefix = following.topic_prefix,
+        from_schema = following.from_schema
     WHERE target IN (SELECT relation FROM outbox._all_copies WHERE followed = following.topic);
     RETURN 0;
   END IF;
   UPDATE outbox._followed_schema SET accepted_origin = accepted, origins = outbox._merged(origins, ARRAY[accepted])
   WHERE schema = schema_name AND is_copy AND accepted IS NOT NULL;
-  RETURN outbox._mirror_schema(caller, search_path, copy, exclude, prefix);
+  RETURN outbox._mirror_schema(caller, search_path, copy, exclude, prefix, original_name, include);
 END
 $$;
 COMMENT ON FUNCTION outbox._mirror_or_follow IS 'the further signature of outbox.mirror_schema(), for a role';
@@ -128,6 +137,44 @@ CREATE FUNCTION outbox.mirror_schema(schema text, exclude text[] DEFAULT NULL, t
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_or_follow';
 COMMENT ON FUNCTION outbox.mirror_schema(text, text[], text, boolean, text) IS
   'the same; with follow, tables are created, altered and repaired in the background as their original describes them';
+
+CREATE FUNCTION outbox._schema_named(argument text, given text) RETURNS name
+LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  parts constant text[] := regexp_match(btrim(given, E' \t\r\n'), '^(?:"((?:[^"]|"")+)"|([^"., ]+))$');
+BEGIN
+  IF parts IS NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('%s cannot be %L', argument, left(given, 100)),
+      DETAIL = 'It is the name of one schema, which is written as in SQL.',
+      HINT = 'Pass a name like ''public''. The beginning of the topics belongs in topic_prefix.';
+  END IF;
+  RETURN coalesce(replace(parts[1], '""', '"'), lower(parts[2] COLLATE "C"));
+END
+$$;
+COMMENT ON FUNCTION outbox._schema_named IS 'reads a name as regnamespace does, although the schema need not exist';
+
+-- With from_schema the local name is a free choice, so a schema that does not exist is no typing mistake.
+CREATE FUNCTION outbox._schema_for_copy(caller text, given text, may_create boolean) RETURNS regnamespace
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF may_create AND given IS NOT NULL AND to_regnamespace(given) IS NULL THEN
+    PERFORM outbox._run_as(quote_ident(caller)::regrole,
+                           format('CREATE SCHEMA %I', outbox._schema_named('schema', given)));
+  END IF;
+  RETURN given;
+END
+$$;
+COMMENT ON FUNCTION outbox._schema_for_copy IS 'the schema that outbox.mirror_schema() is to fill';
+
+CREATE FUNCTION outbox.mirror_schema(schema name, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+                                     follow boolean DEFAULT NULL, accept_origin text DEFAULT NULL,
+                                     from_schema text DEFAULT NULL, include text[] DEFAULT NULL) RETURNS integer
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_from_schema';
+COMMENT ON FUNCTION outbox.mirror_schema(name, text[], text, boolean, text, text, text[]) IS
+  'the same; from_schema is the name of the schema at the original, and include lists the only tables to take';
 
 -- The tables are the user's from then on, who may write to them.
 CREATE FUNCTION outbox._release_copy(caller text, copy regnamespace) RETURNS boolean

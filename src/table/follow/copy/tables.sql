@@ -10,6 +10,7 @@ SELECT read.followed, read.topic,
        CASE
          WHEN read.description -> 'ended' = 'true' THEN 'The original has dropped it, or no longer captures it.'
          WHEN excluded.by_name IS NOT NULL THEN 'It is excluded.'
+         WHEN NOT outbox._is_included(read.description ->> 'name', schema.include) THEN 'It is not in include.'
          WHEN excluded.by_key IS NOT NULL THEN format('The entry %L excludes a column of its key.', excluded.by_key)
          WHEN NOT starts_with(read.topic, left(schema.topic, -length('_tables'))) OR read.topic = schema.topic
            THEN format('Its topic "%s" does not begin with "%s". Create it yourself, and call outbox.mirror().',
@@ -265,7 +266,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._presume_kept_rows(relation)
   FROM outbox._copy_facts, outbox._wanted_tables AS wanted
   WHERE (relation, wanted.followed, wanted.topic) = (copy.relation, copy.followed, copy.topic)
-    AND (has_kept_rows OR wanted.excluded_by IS NOT NULL AND wanted.description -> 'key' <> '[]');
+    AND (has_kept_rows OR wanted.name IS NOT NULL AND wanted.description -> 'key' <> '[]');
   SELECT outbox._remember_position(copy.relation);
   UPDATE outbox._copies SET is_ended = true, troubled_since = NULL, extra_rows = 0
   WHERE (followed, topic) = (copy.followed, copy.topic);

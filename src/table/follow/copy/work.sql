@@ -110,6 +110,11 @@ BEGIN
     INTO topic, relation, name, work;
     RETURN NEXT;
   END LOOP;
+  -- The first call could not warn of these, since it knew no table yet.
+  left_out := left_out || ARRAY(
+    SELECT (schema.topic, entry, NULL, 'This entry of include matches no table.', false)::outbox._left_out_table
+    FROM outbox._unmatched_entries(schema.include, outbox._described_names(schema.topic)) AS entry
+    WHERE schema.include <> '{*}');
   PERFORM outbox._list_left_out(schema.topic, left_out);
   PERFORM outbox._wake_alerts()
   WHERE EXISTS (SELECT FROM outbox._copies AS copy WHERE followed = schema.topic AND NOT is_ended

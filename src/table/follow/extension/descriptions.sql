@@ -83,7 +83,7 @@ BEGIN
     PERFORM outbox._ask_for_ends(copy.relation) FROM outbox._copies AS copy
     WHERE (copy.followed, copy.topic) = (followed, description ->> 'topic') AND NOT copy.is_ended;
   END IF;
-  PERFORM outbox._apply_exclude(followed, description ->> 'topic');
+  PERFORM outbox._apply_exclude(followed, description ->> 'topic'), outbox._include_new_name(followed, description);
 END
 $$;
 COMMENT ON FUNCTION outbox._store_description IS 'keeps the newest description of a table';

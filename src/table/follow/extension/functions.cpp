@@ -35,6 +35,21 @@ Datum mirror_schema(PG_FUNCTION_ARGS) {
   });
 }
 
+Datum mirror_from_schema(PG_FUNCTION_ARGS) {
+  constexpr const char* select =
+      "SELECT outbox._mirror_or_follow($1, $2, outbox._schema_for_copy($1, $3, $6 AND $8 IS NOT NULL), $4, $5, $6, $7, "
+      "outbox._schema_named('from_schema', $8), $9)";
+  const char* caller = GetUserNameFromId(GetUserId(), false);
+  const char* search_path = namespace_search_path;
+  const char* schema = PG_ARGISNULL(0) ? nullptr : NameStr(*PG_GETARG_NAME(0));
+  return pg::as_owner([&] {
+    return pg::sql(select, caller, search_path, schema, argument(fcinfo, TEXTARRAYOID, 1), argument(fcinfo, TEXTOID, 2),
+                   argument(fcinfo, BOOLOID, 3), argument(fcinfo, TEXTOID, 4), argument(fcinfo, TEXTOID, 5),
+                   argument(fcinfo, TEXTARRAYOID, 6))[0]
+        .datum(1);
+  });
+}
+
 // Only outbox._finds_rows_as() declares the result.
 Datum run_as(PG_FUNCTION_ARGS) {
   const char* statement = text_to_cstring(PG_GETARG_TEXT_PP(1));
@@ -51,4 +66,5 @@ Datum run_as(PG_FUNCTION_ARGS) {
 
 OUTBOX_SERVER_FUNCTION(outbox_follow_schema, outbox::follow::follow_schema);
 OUTBOX_SERVER_FUNCTION(outbox_mirror_or_follow, outbox::follow::mirror_schema);
+OUTBOX_SERVER_FUNCTION(outbox_mirror_from_schema, outbox::follow::mirror_from_schema);
 OUTBOX_SERVER_FUNCTION(outbox_run_as, outbox::follow::run_as);

@@ -6,7 +6,8 @@
 CREATE FUNCTION outbox.capture_schema(schema name, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
                                       format text DEFAULT NULL, keyless boolean DEFAULT NULL,
                                       follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
-                                      take_over text DEFAULT NULL, rewrite_topics boolean DEFAULT NULL)
+                                      take_over text DEFAULT NULL, rewrite_topics boolean DEFAULT NULL,
+                                      include text[] DEFAULT NULL)
 RETURNS TABLE (source regclass, topic text, outcome text, detail text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
@@ -19,8 +20,8 @@ BEGIN
     WHERE own.schema = schema_name AND own.rewrite_topics <> rewrite_topics;
   END IF;
   RETURN QUERY
-  SELECT * FROM outbox.capture_schema(schema::text COLLATE "default", exclude, topic_prefix, format, keyless, follow,
-                                      exclude_future, take_over);
+  SELECT * FROM outbox._capture_schema(schema::text COLLATE "default", exclude, topic_prefix, format, keyless, follow,
+                                       exclude_future, take_over, include);
   IF rewrite_topics IS NOT FALSE THEN
     RETURN;
   ELSIF (schema_name, 'original') NOT IN (SELECT its.schema, its.side FROM outbox.followed_schemas AS its) THEN
@@ -36,8 +37,8 @@ BEGIN
     HINT = 'Following copies read them from version 0.6 on. Ordinary mirrors need the rewrite.';
 END
 $$;
-COMMENT ON FUNCTION outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean) IS
-  'the same; without rewrite_topics, no row is sent again after a light migration';
+COMMENT ON FUNCTION outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]) IS
+  'the same; include lists the only tables to take; without rewrite_topics, no row is sent again after a light migration';
 
 -- The tables are described anew, since version 0.5 may have stored differences that no description explains.
 CREATE FUNCTION outbox._change_rewriting(given outbox._captured_schema) RETURNS void

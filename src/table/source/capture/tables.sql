@@ -116,6 +116,7 @@ IF installed < '{0,6}' THEN
   -- src/table/capture/define/captures.sql explains these.
   ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
   ALTER TABLE outbox._captured_schema ADD rewrite_topics boolean NOT NULL DEFAULT true;
+  ALTER TABLE outbox._captured_schema ADD include text[] NOT NULL DEFAULT '{*}';
   COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 
   CREATE TABLE outbox._withheld_table (

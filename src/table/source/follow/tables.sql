@@ -47,6 +47,7 @@ END IF;
 
 IF installed = '{0,5}' THEN
   ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint;
+  ALTER TABLE outbox._followed_schema ADD include text[] NOT NULL DEFAULT '{*}', ADD from_schema name;
   ALTER TABLE outbox._follow_task ADD is_urgent boolean NOT NULL DEFAULT false;
   CREATE INDEX _follow_task_order ON outbox._follow_task (
     is_urgent DESC,
@@ -61,7 +62,7 @@ IF installed = '{0,5}' THEN
     outbox._end_doubt, outbox._remedy_for, outbox._state_to_publish, outbox._work_for_original,
     outbox._describe_original, outbox._state_of_original, outbox._owns_subject, outbox._next_task,
     outbox._schemas_to_register, outbox._plan_tasks, outbox._catalog_signature, outbox._news_signature,
-    outbox._local_news;
+    outbox._local_news, outbox._begin_following;
   DROP VIEW outbox._original_states, outbox._summed_findings;
 END IF;
 
