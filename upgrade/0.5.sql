@@ -84,6 +84,7 @@ CREATE INDEX _follow_task_order ON outbox._follow_task (
   (work = 'compare'), (relation = 0), not_before, name) WHERE NOT is_done;
 
 ALTER TABLE outbox._followed_schema ADD include text[] NOT NULL DEFAULT '{*}', ADD from_schema name;
+ALTER TABLE outbox._mirror_difference ADD column_number smallint;
 ALTER TABLE outbox._mirror ADD include text[], ADD from_schema name;
 DROP FUNCTION IF EXISTS outbox._mirror_schema, outbox._mirror_or_follow, outbox._change_copy, outbox._begin_following;
 

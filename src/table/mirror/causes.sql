@@ -52,6 +52,10 @@ FROM (VALUES
    'column %2$I was dropped or retyped at the original, and its values were set aside as %1$I, since some rows may '
    'exist only here',
    'If they are to stay, call outbox.accept_differences(%1$L). To drop the column and delete its values,'),
+  ('column_needed', 15, 'drop_column', '{question}',
+   'column %1$I is gone at the original and gets no more values, but it has stayed for %2$s',
+   'If it is to stay, call outbox.accept_differences(%1$L). Otherwise remove what uses it. outbox then drops the '
+   'column, unless the table has kept rows. To drop it and delete their values too,'),
   ('awaits_rows', 16, 'none', '{needs_key}',
    'it waits for the original, which has yet to send all rows again', 'outbox.captures there says what to do.'),
   ('second_origin', 20, 'decision', '{recurs}',

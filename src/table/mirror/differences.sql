@@ -10,7 +10,8 @@ CREATE TABLE outbox._mirror_difference (
   other       text,
   since       timestamptz NOT NULL DEFAULT clock_timestamp(),
   is_claimed  boolean     NOT NULL DEFAULT false,
-  is_accepted boolean     NOT NULL DEFAULT false
+  is_accepted boolean     NOT NULL DEFAULT false,
+  column_number smallint  -- see table/follow/copy/needed_columns.sql
 );
 CREATE INDEX _mirror_difference_mirror ON outbox._mirror_difference (mirror);
 COMMENT ON TABLE outbox._mirror_difference IS

@@ -25,7 +25,7 @@ WHERE NOT stored.is_accepted
        OR ARRAY[stored.subject::name] = ARRAY(
          SELECT attname FROM pg_catalog.pg_attribute
          WHERE attrelid = its.target AND attname IN (stored.subject, stored.other)))
-  AND (stored.cause NOT IN ('unfilled', 'rounded', 'column_set_aside', 'column_excluded')
+  AND (stored.cause NOT IN ('unfilled', 'rounded', 'column_set_aside', 'column_excluded', 'column_needed')
        OR EXISTS (SELECT FROM pg_catalog.pg_attribute
                   WHERE attrelid = its.target
                     AND attname IN (stored.subject, CASE WHEN stored.cause IN ('unfilled', 'rounded')

@@ -62,20 +62,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._stop_altering IS 'the error for what stands in the way; nothing if obstacle is NULL';
 
--- DROP COLUMN removes indexes and constraints even without CASCADE.
-CREATE FUNCTION outbox._dependents(relation regclass, column_name text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT 'In its way: ' || string_agg(DISTINCT coalesce(pg_describe_object('pg_class'::regclass, rule.ev_class, 0),
-                                                        pg_describe_object(classid, objid, objsubid)), ', ') || '.'
-  FROM pg_depend
-  JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
-  LEFT JOIN pg_rewrite AS rule ON (rule.tableoid, rule.oid) = (classid, objid) AND rule.ev_class <> relation
-  WHERE refclassid = 'pg_class'::regclass AND refobjid = relation AND attname = column_name
-    AND NOT EXISTS (SELECT FROM pg_constraint WHERE (tableoid, oid) = (classid, objid) AND contype IN ('p', 'n'))
-    AND NOT EXISTS (SELECT FROM pg_attrdef WHERE (tableoid, oid) = (classid, objid) AND adnum = attnum)
-$$;
-COMMENT ON FUNCTION outbox._dependents IS 'a sentence with the objects of the user that depend on a column, or NULL';
-
 CREATE FUNCTION outbox._users_columns(relation regclass, was jsonb, now jsonb) RETURNS text[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped
@@ -86,12 +72,11 @@ COMMENT ON FUNCTION outbox._users_columns IS 'the columns that the follower has 
 
 CREATE FUNCTION outbox._check_column_changes(relation regclass, was jsonb, now jsonb) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._stop_altering(
-           format('column %I %s at the original', old_name,
-                  CASE WHEN new_name IS NULL THEN 'is gone' ELSE 'has the type ' || type END),
-           outbox._dependents(relation, old_name), 'Remove that, or change the column yourself.')
+  SELECT outbox._stop_altering(format('column %I is gone at the original', old_name),
+                               'In its way: ' || outbox._dependents(relation, old_name) || '.',
+                               'Remove that, or change the column yourself.')
   FROM outbox._column_changes(relation, was, now)
-  WHERE new_name IS NULL OR is_retyped;
+  WHERE new_name IS NULL;
   SELECT outbox._stop_altering(format('the original has a column %I now', name),
                                'A column of yours has that name.', 'Rename or drop yours.')
   FROM unnest(outbox._users_columns(relation, was, now)) AS name
@@ -139,6 +124,11 @@ BEGIN
     EXIT WHEN (outbox._gate_of(relation)).may_drop_values;
     CONTINUE WHEN NOT outbox._loses_values(relation, change.old_name,
                                            CASE WHEN change.new_name IS NOT NULL THEN change.type END);
+    -- Views would follow the rename, and show old values.
+    PERFORM outbox._stop_altering(format('column %I has the type %s at the original', change.old_name, change.type),
+                                  'Kept rows would lose values by it, so it is to be set aside. In its way: '
+                                    || outbox._dependents(relation, change.old_name) || '.',
+                                  'Remove that, or change the column yourself.');
     aside := outbox._former_name(change.old_name, ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = relation
                                                         UNION ALL
                                                         SELECT name FROM outbox._columns_in(now)));
@@ -187,24 +177,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._add_column IS 'adds a column, with the value that it has in the records that lack it';
 
--- The original sends all rows again after such a change, so values that have no cast are not needed.
-CREATE FUNCTION outbox._retype_column(relation regclass, name text, type text) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', name, type);
-EXCEPTION WHEN data_exception OR cannot_coerce OR syntax_error THEN
-  PERFORM outbox._stop_altering(format('column %I has the type %s at the original', _retype_column.name, type),
-                                'Its values have no cast to it, and rows without a key are not sent again.',
-                                'Change the column yourself.')
-  FROM outbox._mirror
-  WHERE target = relation AND key = '{}';
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING NULL', name, type);
-  PERFORM outbox._note_unfilled(relation, name);
-END
-$$;
-COMMENT ON FUNCTION outbox._retype_column IS 'changes the type of a column, and keeps its values if it can';
-
 -- Two columns may have swapped their names, so each renamed one first gets a name that nothing has.
 CREATE FUNCTION outbox._alter_columns(relation regclass, was jsonb, now jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -212,6 +184,7 @@ AS $$
 DECLARE
   mirror constant outbox._mirror := (SELECT stored FROM outbox._mirror AS stored WHERE target = relation);
   change record;
+  new_types jsonb := '{}';
 BEGIN
   FOR change IN
     SELECT changed.*, new.former, new.absent, makes_room, md5(old_name) AS interim
@@ -231,7 +204,9 @@ BEGIN
     ELSIF change.new_name IS NOT NULL THEN
       PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s RENAME %I TO %I', change.interim, change.new_name)
       WHERE change.old_name <> change.new_name;
-      PERFORM outbox._retype_column(relation, change.new_name, change.type) WHERE change.is_retyped;
+      IF change.is_retyped THEN
+        new_types := new_types || jsonb_build_object(change.new_name, change.type);
+      END IF;
       -- Early records that have not waited have lost this field, or were made to fit the old type. A mirror
       -- cannot tell that it rounds an interval.
       PERFORM outbox._note_unfilled(relation, change.new_name)
@@ -240,6 +215,7 @@ BEGIN
             AND (NOT now ? 'as_of' OR NOT isfinite(mirror.awaits_since) OR starts_with(change.type, 'interval'));
     END IF;
   END LOOP;
+  PERFORM outbox._retype_columns(relation, new_types) WHERE new_types <> '{}';
 END
 $$;
 COMMENT ON FUNCTION outbox._alter_columns IS 'drops, renames, adds and retypes columns';

@@ -5,7 +5,8 @@
 -- next migration, and a repair makes up for that.
 
 -- A description may be queued behind the changes of a large UPDATE. One that is read already only waits for a lock, as
--- that of a long report. Those of 0.5 have no `as_of`.
+-- that of a long report. Those of 0.5 have no `as_of`. Where an object of the user's is in the way of a new type, the
+-- mirror has a problem and waits for a person, since its records would be dead ones.
 CREATE FUNCTION outbox._await_description(its_mirror text, time_ms bigint) RETURNS bigint
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
@@ -14,21 +15,31 @@ DECLARE
   mirror constant outbox._mirror := (SELECT stored FROM outbox._mirror AS stored WHERE name = its_mirror);
   early_from bigint;
   longest_wait interval;
+  awaits_person boolean;
 BEGIN
   SELECT coalesce((copy.description ->> 'as_of')::bigint,
                   CASE WHEN wanted.description = copy.description THEN extract(epoch FROM written_at) * 1000 END, 0),
-         CASE WHEN wanted.description = copy.description THEN '10 min' ELSE '1 hour' END
-  INTO early_from, longest_wait
+         CASE WHEN wanted.description = copy.description THEN '10 min' ELSE '1 hour' END,
+         task.lacks_type
+  INTO early_from, longest_wait, awaits_person
   FROM outbox._copies AS copy
-  JOIN outbox._wanted_tables AS wanted USING (followed, topic)
+  JOIN outbox._wanted_tables AS wanted USING (followed, topic),
+  LATERAL (SELECT count(*) > 0 AS has_failed,
+                  bool_or(failure = 'error' AND EXISTS (
+                    SELECT FROM outbox._column_changes(relation, copy.description, wanted.description)
+                    WHERE is_retyped AND new_name IS NOT NULL)) AS lacks_type
+           FROM outbox._follow_task
+           WHERE relation = copy.relation AND work = 'alter' AND failure <> 'locked' AND attempts > 1) AS task
   WHERE copy.relation = mirror.target
     AND mirror.awaits_since IS DISTINCT FROM has_given_up
     AND wanted.refusal IS NULL
     AND (NOT wanted.description ? 'followed' OR wanted.description <> copy.description)
     AND followed IN (SELECT topic FROM outbox._followed WHERE fault IS NULL)
-    AND NOT EXISTS (SELECT FROM outbox._follow_task
-                    WHERE relation = copy.relation AND work = 'alter' AND failure <> 'locked' AND attempts > 1);
+    AND (NOT task.has_failed OR task.lacks_type);
   IF time_ms < early_from THEN
+    RETURN early_from;
+  ELSIF awaits_person THEN
+    UPDATE outbox._mirror SET awaits_since = NULL WHERE name = its_mirror AND awaits_since IS NOT NULL;
     RETURN early_from;
   ELSIF now() < coalesce(mirror.awaits_since, now()) + longest_wait THEN
     UPDATE outbox._mirror SET awaits_since = now() WHERE name = its_mirror AND awaits_since IS NULL;

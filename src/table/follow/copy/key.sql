@@ -62,6 +62,8 @@ BEGIN
   IF outbox._has_new_key(was, now) AND outbox._lacks_key(relation, was, now) THEN
     RAISE not_null_violation;
   END IF;
+  PERFORM outbox._lock_views(relation, array_agg(old_name)) FROM outbox._column_changes(relation, was, now)
+  WHERE is_retyped AND new_name IS NOT NULL;
   set_aside := outbox._set_columns_aside(relation, was, now);
   PERFORM outbox._alter_columns(relation, was, now), outbox._alter_key(relation, outbox._key_in(now), former_key);
   is_emptied := false;

@@ -224,6 +224,8 @@ DECLARE
   copy outbox._copies := outbox._table_for(schema, wanted);
   newly_excluded constant text[] := ARRAY(SELECT name FROM outbox._columns_in(copy.description)
                                           WHERE id = ANY (wanted.excluded_ids) OR name = ANY (wanted.excluded_columns));
+  was constant jsonb := outbox._without_columns(copy.description, newly_excluded);
+  needed text[];
   is_emptied boolean;
   set_aside jsonb;
   its_mirror text;
@@ -231,9 +233,10 @@ BEGIN
   IF copy.is_created THEN
     PERFORM outbox._check_target(copy.relation, schema.role), outbox._await_batch(copy.relation);
     PERFORM outbox._presume_kept_rows(copy.relation) WHERE outbox._forgets_kept(copy.description, wanted.description);
+    PERFORM outbox._drop_unneeded_columns(copy.relation);
+    needed := outbox._needed_columns(copy.relation, was, wanted.description);
     SELECT * INTO is_emptied, set_aside
-    FROM outbox._fit_table(copy.relation, outbox._without_columns(copy.description, newly_excluded),
-                           wanted.description);
+    FROM outbox._fit_table(copy.relation, outbox._without_columns(was, needed), wanted.description);
     -- An error above is rolled back, and its advice must have the name that the table has then.
     PERFORM outbox._make_room(schema, wanted.name, copy.relation), outbox._rename_copy(copy.relation, wanted.name)
     WHERE copy.description ->> 'name' IS DISTINCT FROM wanted.name;
@@ -251,6 +254,7 @@ BEGIN
   END IF;
   PERFORM outbox._mirror_differs(its_mirror, 'column_set_aside', value, key) FROM jsonb_each_text(set_aside);
   PERFORM outbox._mirror_differs(its_mirror, 'column_excluded', unnest(newly_excluded));
+  PERFORM outbox._note_needed(its_mirror, copy.relation, unnest(needed));
   PERFORM outbox._note_description(its_mirror, copy, wanted.description) WHERE copy.is_created;
   PERFORM outbox._note_skipped_rewrite(its_mirror, copy.description, wanted.description) WHERE NOT copy.is_created;
   PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role) WHERE is_emptied;

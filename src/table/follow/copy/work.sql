@@ -42,6 +42,8 @@ BEGIN
     WHEN state.paused AND NOT state.belongs_to_user THEN NULL
     WHEN state.refusal IS NOT NULL THEN CASE WHEN state.is_mirrored THEN 'end' END
     WHEN NOT state.is_mirrored OR state.is_outdated THEN 'alter'
+    WHEN 'column_needed' = ANY (state.causes)
+     AND EXISTS (SELECT FROM outbox._unneeded_columns WHERE relation = state.relation) THEN 'alter'
     WHEN NOT state.is_created OR state.belongs_to_user OR NOT state.has_key THEN NULL
     WHEN state.stop_code IN ('topic_recreated', 'topic_deleted') THEN 'seek'
     WHEN state.stop_code IS NOT NULL OR state.is_large OR state.is_sending OR state.is_by_person THEN NULL

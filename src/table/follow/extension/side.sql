@@ -28,6 +28,9 @@ FROM (SELECT target, xmin::text FROM outbox._mirror
      ) AS of_mirror (target, state)
 JOIN outbox._followed_table ON relation = target::oid
 UNION ALL
+SELECT (SELECT min(followed) FROM outbox._all_copies WHERE relation = its.relation), 'unneeded'
+FROM outbox._unneeded_columns AS its
+UNION ALL
 SELECT followed, 'troubled' FROM outbox._all_copies WHERE troubled_since < now() - interval '5 min';
 COMMENT ON VIEW outbox._local_news IS 'the rows of outbox._news that only the extension has';
 
