@@ -88,7 +88,61 @@ ALTER TABLE outbox._mirror_difference ADD column_number smallint;
 ALTER TABLE outbox._mirror ADD include text[], ADD from_schema name;
 DROP FUNCTION IF EXISTS outbox._mirror_schema, outbox._mirror_or_follow, outbox._change_copy, outbox._begin_following;
 
+CREATE SEQUENCE outbox._mark_request AS bigint;
+COMMENT ON SEQUENCE outbox._mark_request IS 'counts the calls of outbox.mark(), which thus need no commit';
+
+CREATE UNLOGGED TABLE outbox._last_plan (
+  followed    text        COLLATE "C" PRIMARY KEY,
+  request     bigint      NOT NULL,
+  planned_at  timestamptz NOT NULL,
+  history     text        NOT NULL,
+  signature   text        NOT NULL,
+  differences text[]      NOT NULL,
+  members     oid[]       NOT NULL,
+  behind      jsonb       NOT NULL
+);
+COMMENT ON TABLE outbox._last_plan IS 'which tables of a schema the follower has found behind, and in which state';
+
+CREATE UNLOGGED TABLE outbox._last_mark (
+  followed      text        COLLATE "C" PRIMARY KEY,
+  mark          jsonb       NOT NULL,
+  begun_at      timestamptz NOT NULL,
+  barrier       bigint,
+  plan_digest   text        NOT NULL,
+  writes        numeric,
+  outdated_plan timestamptz
+);
+COMMENT ON TABLE outbox._last_mark IS 'the newest mark that an original has begun for each schema';
+
+CREATE TABLE outbox._read_mark (
+  followed     text        COLLATE "C" NOT NULL,
+  origin       text        NOT NULL,
+  mark         jsonb       NOT NULL,
+  read_at      timestamptz NOT NULL,
+  is_reached   boolean     NOT NULL DEFAULT false,
+  reached      jsonb       NOT NULL DEFAULT '{}',
+  copied_until timestamptz,
+  PRIMARY KEY (followed, origin)
+);
+COMMENT ON TABLE outbox._read_mark IS 'the newest mark that a copy has read of each origin';
+
+CREATE UNLOGGED TABLE outbox._awaited_mark (
+  followed text        COLLATE "C" PRIMARY KEY,
+  mark     jsonb       NOT NULL,
+  since    timestamptz NOT NULL,
+  request  xid8        NOT NULL
+);
+COMMENT ON TABLE outbox._awaited_mark IS 'the mark that a copy is to reach next';
+SELECT pg_catalog.pg_extension_config_dump('outbox._mark_request', '');
+
 -- ==== after functions and views
+
+SELECT pg_catalog.pg_extension_config_dump('outbox._read_mark', '');
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._read_mark
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._read_mark ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._read_mark IS
+  'leaves out what logical replication brings from another server';
 
 SELECT pg_catalog.pg_extension_config_dump('outbox._withheld_table', '');
 CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._withheld_table

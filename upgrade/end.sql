@@ -8,7 +8,6 @@ DROP TABLE outbox._before_update;
 GRANT EXECUTE ON FUNCTION
   outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
   outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]),
-  outbox._capture_schema,
   outbox.mirror_schema(text, text[], text, boolean, text),
   outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
 TO PUBLIC;

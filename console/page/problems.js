@@ -38,6 +38,7 @@ const ALERTS = {
     "Look for something else that writes to the topic or the copy. The alert ends after half an hour, or with outbox.accept_differences()."],
   possible_secret: [(s) => `The new column ${s} looks like a secret, and is published`, "new columns look like secrets, and are published", "tables",
     "Exclude the column if it holds a secret. The alert ends then, or after half an hour."],
+  original_silent: [(s) => `The copy of schema "${s}" hears nothing from its original`, "copies hear nothing from their originals", "tables"],
   source_stalled: [(s) => `Messages do not leave source "${s}"`, "sources have messages that do not leave", "sources",
     "Query outbox.backlog at the source to see which relay is connected."],
   source_away: [(s) => `Source "${s}" is away: its messages are not fetched`, "sources are not fetched from", "sources",

@@ -121,6 +121,7 @@ const FOLLOWED = {
   "Schema": (row) => row.schema,
   "State": (row) => element("div", {}, badge(...(row.problem ? ["warning", "held up"] : ["good", "ok"])), element("div", {class: "muted"}, linked(row.problem))),
   "Side": (row) => row.side,
+  "Copied until": (row) => time(row.copied_until),
   "Role": (row) => row.role,
   "Origin": (row) => row.origin,
 };

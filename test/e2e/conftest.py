@@ -133,7 +133,7 @@ def make_followed(request, make_cluster):
 @pytest.fixture
 def follow(make_followed, make_cluster, kafka, unique):
     """Makes a followed schema and its copy, in a cluster of the test's own."""
-    return lambda before=T, arguments="": make_followed(make_cluster(QUICK), kafka, unique, before, arguments)
+    return lambda before=T, arguments="", **more: make_followed(make_cluster(QUICK), kafka, unique, before, arguments, **more)
 
 
 @pytest.fixture(scope="session")

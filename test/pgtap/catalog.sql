@@ -39,7 +39,7 @@ SELECT set_eq(
         'capture', 'uncapture', 'backfill', 'verify_table', 'repair', 'verify_mirror', 'repair_mirror', 'origin',
         'accept_differences', 'verify', 'check_kafka', 'reset_for_tests', 'cancel', 'reschedule', 'consume_once', 'set_alert', 'set_webhook', 'drop_webhook', 'test_webhook',
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',
-        'wait_consumed', 'read_topic', 'get_payload',
+        'wait_consumed', 'mark', 'wait_copied', 'read_topic', 'get_payload',
         'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', 'resend_record', 'discard_record',
         'avro_schema', 'capture_schema', 'uncapture_schema', 'backfill_schema', 'mirror', 'mirror_schema', 'unmirror', 'unmirror_schema',
         'grant_producer', 'grant_operator', 'revoke_producer', 'revoke_operator', 'grant_subscriber', 'revoke_subscriber'], 'users meet these functions');
@@ -118,7 +118,8 @@ SELECT has_function('outbox', 'adopt', ARRAY[]::name[], 'adopt has no required a
 SELECT set_eq(
   $$SELECT config::regclass::text FROM pg_extension, unnest(extconfig) config WHERE extname = 'outbox'$$,
   $$SELECT c.oid::regclass::text FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'S')
-    AND c.relname NOT IN ('_requested_ends', '_crash_sentinel', '_written_key')$$,  -- of no use in another cluster
+    AND c.relname NOT IN ('_requested_ends', '_crash_sentinel', '_written_key',
+                          '_last_plan', '_last_mark', '_awaited_mark')$$,  -- of no use in another cluster
   'every table with rows of its own and every sequence is in a dump');
 SELECT is_empty(
   $$SELECT condition FROM pg_extension, unnest(extconfig, extcondition) t (member, condition)

@@ -29,7 +29,8 @@ SELECT outbox.grant_operator('tap_operator'), outbox.grant_operator('tap_both') 
 -- These ask for the right on their released signatures, as sql/follow.sql shows.
 CREATE FUNCTION pg_temp.open_signatures() RETURNS SETOF regprocedure LANGUAGE sql AS $$
   VALUES ('outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text)'::regprocedure),
-         ('outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean)'),
+         ('outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[])'),
+         ('outbox.mirror_schema(name, text[], text, boolean, text, text, text[])'),
          ('outbox.mirror_schema(text, text[], text, boolean, text)')
 $$;
 
@@ -79,7 +80,9 @@ SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
         'EXECUTE on accept_differences', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on avro_schema', 'EXECUTE on origin',
         'EXECUTE on capture', 'EXECUTE on uncapture', 'EXECUTE on backfill', 'EXECUTE on _capture', 'SELECT on captures',
         'EXECUTE on _trigger_arguments', 'EXECUTE on _capture_condition', 'EXECUTE on _capture_problem',
-        'EXECUTE on _reasons_to_leave_out',
+        'EXECUTE on _reasons_to_leave_out', 'EXECUTE on mark',
+        'EXECUTE on _read_include', 'EXECUTE on _is_included', 'EXECUTE on _unmatched_entries',
+        'EXECUTE on _warn_of_include', 'EXECUTE on _uncapture_unlisted', 'EXECUTE on _end_rewriting',
         'EXECUTE on capture_schema', 'EXECUTE on uncapture_schema', 'EXECUTE on backfill_schema', 'EXECUTE on _capture_in_schema', 'EXECUTE on _prepare_in_schema', 'EXECUTE on _backfill_in_schema',
         'EXECUTE on _schema_tables', 'EXECUTE on _is_excluded', 'EXECUTE on _default_topic', 'EXECUTE on _exclusions', 'EXECUTE on _check_exclude',
         'EXECUTE on _plan_schema', 'EXECUTE on _check_plan', 'EXECUTE on _lock_tables', 'EXECUTE on _captured_in', 'SELECT on _captures',
@@ -160,7 +163,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'SELECT on schemas', 'EXECUTE on set_schema', 'EXECUTE on set_schema', 'EXECUTE on reset_schema', 'EXECUTE on reset_schema', 'EXECUTE on decode', 'EXECUTE on schema_name',
         'EXECUTE on ack', 'EXECUTE on on_ack', 'EXECUTE on expect_ack', 'EXECUTE on unexpect_ack', 'EXECUTE on set_ack_topic',
         'EXECUTE on deliveries', 'EXECUTE on watch_group', 'EXECUTE on unwatch_group', 'EXECUTE on subscribe',
-        'EXECUTE on wait_consumed',
+        'EXECUTE on wait_consumed', 'EXECUTE on wait_copied', 'EXECUTE on mark',
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription', 'EXECUTE on seek',
         'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
@@ -233,7 +236,7 @@ CREATE ROLE tap_on_call;
 SELECT outbox.grant_subscriber('tap_subscriber'), outbox.grant_subscriber('tap_neighbour') \g /dev/null
 SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
   ARRAY['USAGE on schema', 'EXECUTE on subscribe', 'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription',
-        'EXECUTE on wait_consumed',
+        'EXECUTE on wait_consumed', 'EXECUTE on wait_copied',
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         'EXECUTE on origin',

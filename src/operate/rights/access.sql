@@ -42,8 +42,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON PROCEDURE outbox.backfill_schema, outbox._backfill_in_schema',
     'EXECUTE ON FUNCTION outbox._capture_in_schema, outbox._prepare_in_schema, outbox._schema_tables, outbox._is_excluded, outbox._default_topic, outbox._exclusions',
     'EXECUTE ON FUNCTION outbox._check_exclude, outbox._plan_schema, outbox._check_plan, outbox._lock_tables, outbox._captured_in',
-    'EXECUTE ON FUNCTION outbox._read_include, outbox._is_included, outbox._unmatched_entries',
-    'EXECUTE ON FUNCTION outbox._warn_of_include, outbox._uncapture_unlisted',
+    'EXECUTE ON FUNCTION outbox._read_include, outbox._is_included, outbox._unmatched_entries, outbox._end_rewriting',
+    'EXECUTE ON FUNCTION outbox._warn_of_include, outbox._uncapture_unlisted', 'EXECUTE ON FUNCTION outbox.mark',
     'SELECT ON TABLE outbox._captures', 'SELECT, INSERT, UPDATE, DELETE ON TABLE outbox._own_schemas',
     'SELECT ON TABLE outbox.captures', 'EXECUTE ON FUNCTION outbox._trigger_arguments(bytea)', 'EXECUTE ON FUNCTION outbox._capture_condition(oid)',
     'EXECUTE ON FUNCTION outbox._capture_problem(oid)',
@@ -61,7 +61,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'USAGE ON SCHEMA outbox',
     'SELECT ON TABLE outbox.subscriptions, outbox.dead_records', 'SELECT, DELETE ON TABLE outbox.settled_dead_records',
     'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
-    'EXECUTE ON FUNCTION outbox.wait_consumed',
+    'EXECUTE ON FUNCTION outbox.wait_consumed', 'EXECUTE ON FUNCTION outbox.wait_copied',
     'SELECT ON TABLE outbox.mirrors', 'SELECT ON TABLE outbox.followed_schemas, outbox.left_out_tables',
     'EXECUTE ON FUNCTION outbox._problem_of_followed',
     'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema(regnamespace, text[], text), outbox.unmirror, '
@@ -133,7 +133,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT ON TABLE outbox.subscriptions, outbox.dead_records, outbox.consumer_groups, outbox.expected_acks',
     'SELECT, DELETE ON TABLE outbox.settled_dead_records',
     'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
-    'EXECUTE ON FUNCTION outbox.wait_consumed',
+    'EXECUTE ON FUNCTION outbox.wait_consumed', 'EXECUTE ON FUNCTION outbox.wait_copied',
     'SELECT ON TABLE outbox.mirrors', 'SELECT ON TABLE outbox.followed_schemas, outbox.left_out_tables',
     'EXECUTE ON FUNCTION outbox._problem_of_followed',
     'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema(regnamespace, text[], text), outbox.unmirror, '
@@ -144,6 +144,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.verify_mirror, outbox.accept_differences', 'EXECUTE ON PROCEDURE outbox.repair_mirror',
     'SELECT ON TABLE outbox.source_captures', 'EXECUTE ON FUNCTION outbox.verify_source_table',
     'EXECUTE ON PROCEDURE outbox.repair_source_table',
+    'EXECUTE ON FUNCTION outbox.mark',
     'EXECUTE ON FUNCTION outbox.origin()', 'EXECUTE ON FUNCTION outbox._ack_record']
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';
@@ -295,7 +296,6 @@ SELECT outbox._set_first_rights('{}', '{}');
 GRANT EXECUTE ON FUNCTION
   outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
   outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]),
-  outbox._capture_schema,
   outbox.mirror_schema(text, text[], text, boolean, text),
   outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
 TO PUBLIC;

@@ -19,6 +19,7 @@
 #include "receive/consume/crash_mark.hpp"
 #include "receive/consume/crew.hpp"
 #include "receive/consume/lock_wait.hpp"
+#include "receive/consume/marks.hpp"
 #include "receive/consume/turns.hpp"
 #include "receive/consume/wait.hpp"
 #include "write/config/foreign_server.hpp"
@@ -98,6 +99,7 @@ class Consumers final : public process::Job {
   void take_share();
   void add(Definition definition);
   void answer_waits();
+  void store_ends();
   void forget_old();
 
   process::Place place_;
@@ -107,6 +109,7 @@ class Consumers final : public process::Job {
   std::vector<std::unique_ptr<Reader>> readers_;
   std::set<std::shared_ptr<kafka::AskingClient>> asking_clients_;  // of the readers
   Turns turns_;
+  Marks marks_{place_.process == shared::place_of(shared::Role::consumer)};
   Clock::duration last_batch_{};
   Clock::time_point reloaded_at_{};
   Clock::time_point forget_at_{};
@@ -122,10 +125,12 @@ bool Consumers::turn(bool) {
   answer_waits();
   turns_.receive();
   turn_readers();
+  store_ends();
   const auto began = Clock::now();
   turns_.run_batch();
   last_batch_ = Clock::now() - began;
   turns_.share_memory();  // those that it lets in start their partitions at once, in the next turn
+  marks_.turn(readers_);
   if (!readers_.empty() && forget_at_ <= Clock::now()) forget_old();
   after_error_.at_once();
   return true;
@@ -167,6 +172,8 @@ void Consumers::reload() {
   StoredStates states;
   definitions_ = works ? read_definitions(situation, states) : std::vector<Definition>{};
   for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
+  marks_.set_needed(situation.has_sql_of("0.6") &&
+                    std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
   crew_ = {};
   transaction.commit();
   if (works && situation.has_sql_of("0.3")) crash_mark::note_last_crash();
@@ -219,7 +226,8 @@ void Consumers::add(Definition definition) {
 }
 
 void Consumers::answer_waits() {
-  if (readers_.empty() || (pg_atomic_exchange_u32(&place_.slot->told, 0) & told_of_wait) == 0) return;
+  if ((pg_atomic_fetch_and_u32(&place_.slot->told, ~told_of_marks) & told_of_marks) != 0) marks_.wake();
+  if (readers_.empty() || (pg_atomic_fetch_and_u32(&place_.slot->told, ~told_of_wait) & told_of_wait) == 0) return;
   const process::Transaction transaction(true);
   const std::uint64_t request = pg::call([] {
     if (!OidIsValid(pg::relation_oid("_requested_ends"))) return uint64{0};  // the session is gone, and its SQL with it
@@ -227,6 +235,14 @@ void Consumers::answer_waits() {
   });
   transaction.commit();
   for (const auto& reader : readers_) reader->request_ends(request);
+}
+
+void Consumers::store_ends() {
+  if (std::ranges::none_of(readers_, &Reader::has_ends)) return;
+  const process::Transaction transaction(true);
+  for (const auto& reader : readers_)
+    if (reader->has_ends() && reader->store_ends()) marks_.check_soon();
+  transaction.commit();
 }
 
 void Consumers::forget_old() {
@@ -241,7 +257,8 @@ void Consumers::forget_old() {
 
 long Consumers::sleep_ms() const {
   const auto now = Clock::now();
-  Clock::time_point wake = std::min(reload_at(), turns_.next());
+  Clock::time_point wake = std::min({reload_at(), turns_.next(), marks_.next()});
+  if ((pg_atomic_read_u32(&place_.slot->told) & told_of_marks) != 0) wake = now;
   if (settings::consumers_per_database > 1) wake = std::min(wake, now + 1s);  // nobody tells of a long call
   for (const auto& reader : readers_) wake = std::min({wake, forget_at_, reader->next()});
   return std::chrono::ceil<std::chrono::milliseconds>(std::max({wake, after_error_.at(), now}) - now).count();

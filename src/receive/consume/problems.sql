@@ -89,6 +89,12 @@ BEGIN
   LEFT JOIN outbox._mirror_problems p ON p.mirror = m.name
   ORDER BY m.name;
   RETURN QUERY
+  SELECT 'outbox_copied_until_timestamp_seconds', jsonb_build_object('schema', schema), 'gauge',
+         extract(epoch FROM copied_until), 'A following copy has all that its original committed before this Unix time.'
+  FROM outbox.followed_schemas
+  WHERE copied_until IS NOT NULL
+  ORDER BY schema;
+  RETURN QUERY
   SELECT 'outbox_group_lag_records', jsonb_build_object('topic', g.topic, 'group', g."group"), 'gauge', sum(g.lag),
          'Offsets that a watched consumer group is behind its topic.'
   FROM outbox.consumer_groups g GROUP BY g.topic, g."group" HAVING every(g.lag IS NOT NULL);

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 #include "base/shared/shared.hpp"
 
@@ -80,8 +81,17 @@ void Reader::note_stored_state(const std::string& state) {
 }
 
 void Reader::request_ends(std::uint64_t request) {
+  if (request <= std::max(request_, asked_request_)) return;
   request_ = request;
   if (ask_at_ != Clock::time_point::max()) ask_soon();
+}
+
+bool Reader::store_ends() {
+  static pg::Statement note{"SELECT outbox._note_ends($1::uuid, $2, $3::jsonb)"};
+  const std::string answer = to_json(last_answer_);
+  const uint64 request = std::exchange(answered_request_, 0);
+  pg::call([&] { note(definition.version.c_str(), request, answer.c_str()); });
+  return !last_answer_.empty() && std::ranges::all_of(last_answer_, [](const auto& one) { return one.end >= 0; });
 }
 
 void Reader::ask() {
@@ -103,8 +113,10 @@ void Reader::take_answer() {
   ask_at_ = request_ != 0 ? Clock::now() : next_round();
   const kafka::Health now = health();
   const bool is_news = *answer != last_answer_ || now.reason != last_reason_;
+  const std::uint64_t request = std::exchange(asked_request_, 0);
   State state = State::idle;
-  if (is_news || asked_request_ != 0 || rests_until_ <= Clock::now()) {
+  if (is_news || rests_until_ <= Clock::now()) {
+    are_ends_accepted_ = false;
     const int before = std::exchange(idle_answers_, 0);
     rests_until_ = {};
     last_answer_ = std::move(*answer);
@@ -116,6 +128,7 @@ void Reader::take_answer() {
     if (idle_answers_ == answers_before_rest)
       rests_until_ = stored_state_.empty() ? Clock::now() + longest_rest : Clock::time_point::max();
   }
+  answered_request_ = are_ends_accepted_ ? request : 0;
   asks_seldom_ = Clock::now() < std::min(rests_until_, ask_at_) && now.code == Code::none && !stored_state_.empty() &&
                  may_ask_seldom();
   if (asks_seldom_) ask_at_ = next_seldom_round();

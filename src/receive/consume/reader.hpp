@@ -41,8 +41,12 @@ class Reader {
   [[nodiscard]] Clock::time_point next() const;
   // `state` is outbox._sources.stored_state. If it is empty, each rest ends after a while.
   void note_stored_state(const std::string& state);
-  // Has Kafka asked at once for outbox.wait_consumed(). `request`: see wait.sql.
+  // Has Kafka asked at once for outbox.wait_consumed() or a mark. `request`: see wait.sql.
   void request_ends(std::uint64_t request);
+  // The ends of many readers are stored together, so that a resting one needs no transaction of its own.
+  [[nodiscard]] bool has_ends() const { return answered_request_ != 0; }
+  // In a transaction. False if the topic is missing, or if Kafka has not told all of its ends.
+  bool store_ends();
   [[nodiscard]] const std::shared_ptr<kafka::AskingClient>& asking_client() const { return offsets_.client(); }
 
   const Definition definition;
@@ -61,7 +65,8 @@ class Reader {
   [[nodiscard]] virtual bool may_ask_seldom() const { return false; }
   [[nodiscard]] virtual kafka::Health trouble_of_work() const { return {}; }
   [[nodiscard]] virtual Clock::time_point next_work() const { return Clock::time_point::max(); }
-  [[nodiscard]] std::uint64_t asked_request() const { return asked_request_; }
+  // For note(): the answer fits the stored positions, so it may be used for a request.
+  void accept_ends() { are_ends_accepted_ = true; }
   void ask_soon() { ask_at_ = {}; }
   // In a handler of pg::ErrorInFlight: shows the error, and lets work() wait for a while.
   void back_off();
@@ -84,8 +89,10 @@ class Reader {
   std::string stored_state_;
   int idle_answers_ = 0;  // in a row, and all the same
   Clock::time_point rests_until_{};
-  std::uint64_t request_ = 0;        // for the next question; 0: none
-  std::uint64_t asked_request_ = 0;  // for the question that is under way
+  std::uint64_t request_ = 0;           // for the next question; 0: none
+  std::uint64_t asked_request_ = 0;     // for the question that is under way
+  std::uint64_t answered_request_ = 0;  // for last_answer_
+  bool are_ends_accepted_ = false;
 };
 
 // As outbox._answer takes it.

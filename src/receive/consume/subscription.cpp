@@ -36,9 +36,7 @@ Reader::State Subscription::note(const Answer& offsets, const kafka::Health& hea
     return note(definition.version.c_str(), asked_.c_str(), answer.c_str(), name_of(health.code),
                 health.reason.c_str())[0];
   });
-  static pg::Statement note_ends{"SELECT outbox._note_ends($1::uuid, $2, $3::jsonb)"};
-  if (asked_request() != 0 && (noted.boolean(checked) || health.code == Code::topic_missing))
-    pg::call([&] { note_ends(definition.version.c_str(), uint64{asked_request()}, answer.c_str()); });
+  if (noted.boolean(checked) || health.code == Code::topic_missing) accept_ends();
   static pg::Statement has_retries{"SELECT outbox._has_retries($1)"};
   if (definition.is_mirror && noted.boolean(checked))
     has_retries_ = pg::call([&] { return has_retries(definition.name.c_str())[0].boolean(1); });

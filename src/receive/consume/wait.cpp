@@ -8,6 +8,16 @@
 
 namespace outbox::consume {
 
+void tell_consumers(std::uint32_t of) {
+  shared::Database* database = shared::get() ? shared::find(MyDatabaseId) : nullptr;
+  if (!database) return;  // just after a start the launcher may not have come to this database yet
+  for (int process = shared::place_of(shared::Role::consumer); process <= shared::last_consumer(); process++) {
+    shared::Worker* worker = shared::worker_at(database, process);
+    (void)pg_atomic_fetch_or_u32(&worker->told, of);
+    if (Latch* latch = worker->latch) SetLatch(latch);
+  }
+}
+
 namespace {
 
 // The view decides which subscriptions are the caller's. The result is the first argument of outbox._still_awaited(), or nullptr.
@@ -34,16 +44,6 @@ void refuse_uncommitted(const char* awaited) {
                       errhint("Call outbox.wait_consumed() after the COMMIT.")));
 }
 
-void ask_for_ends() {
-  shared::Database* database = shared::find(MyDatabaseId);
-  if (!database) return;  // just after a start the launcher may not have come to this database yet
-  for (int process = shared::place_of(shared::Role::consumer); process <= shared::last_consumer(); process++) {
-    shared::Worker* worker = shared::worker_at(database, process);
-    (void)pg_atomic_fetch_or_u32(&worker->told, told_of_wait);
-    if (Latch* latch = worker->latch) SetLatch(latch);
-  }
-}
-
 bool wait_for(const char* all, bool by_name, TimestampTz deadline) {
   constexpr const char* select = "SELECT * FROM outbox._still_awaited($1::pg_catalog.jsonb, $2, $3)";
   const uint64 called = U64FromFullTransactionId(ReadNextFullTransactionId());
@@ -62,7 +62,7 @@ bool wait_for(const char* all, bool by_name, TimestampTz deadline) {
     }
     // Again each second: a process may have ended, or Kafka may not have told all ends.
     if (row.boolean(2) && TimestampDifferenceExceeds(asked_at, now, 1000)) {
-      ask_for_ends();
+      tell_consumers(told_of_wait);
       asked_at = now;
     }
     pfree(std::exchange(awaited, pstrdup(left)));

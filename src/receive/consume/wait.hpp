@@ -1,4 +1,4 @@
-// How outbox.wait_consumed() reaches the consumer processes. See wait.sql.
+// How outbox.wait_consumed() and marks reach the consumer processes. See wait.sql and marks.hpp.
 #pragma once
 
 #include <cstdint>
@@ -7,5 +7,9 @@ namespace outbox::consume {
 
 // In shared::Worker::told of a consumer process: a session waits for fresh end offsets.
 constexpr std::uint32_t told_of_wait = 16;
+// A mark may have to be sent, or has been read.
+constexpr std::uint32_t told_of_marks = 32;
+
+void tell_consumers(std::uint32_t of);
 
 }  // namespace outbox::consume

@@ -25,7 +25,7 @@ BEGIN
   SELECT $1, $2, $3 FROM outbox._subscription s
   WHERE s.version = $1 AND NOT $3 @? '$[*] ? (!exists(@.end_offset))'
     AND ($3 <> '[]' OR NOT EXISTS (SELECT FROM outbox._position p WHERE p.subscription = s.name AND p.next > 0))
-  ON CONFLICT ON CONSTRAINT _requested_ends_pkey DO UPDATE SET request = $2, answer = $3 WHERE e.request < $2;
+  ON CONFLICT ON CONSTRAINT _requested_ends_pkey DO UPDATE SET request = $2, answer = $3 WHERE e.request <= $2;
 END
 $$;
 COMMENT ON FUNCTION outbox._note_ends IS 'stores an answer for outbox.wait_consumed(), if it has the ends of all partitions';

@@ -39,9 +39,12 @@ bool remove_avro_mark(enqueue::Field& headers) {
   return true;
 }
 
-// Only outbox gives a message an origin, and a captured row has an operation too.
+// Only outbox gives a message an origin, and a captured row has another operation than a mark.
 bool is_description(const enqueue::Message& message) {
-  return has_header(message.headers, enqueue::origin_header) && !has_header(message.headers, "op");
+  if (!has_header(message.headers, enqueue::origin_header)) return false;
+  JsonbValue op;
+  return !getKeyJsonValueFromContainer(&DatumGetJsonbP(message.headers.value)->root, "op", 2, &op) ||
+         (op.type == jbvString && std::string_view(op.val.string.val, op.val.string.len) == "mark");
 }
 
 // `checked` gets each part once that has passed, so that a dead letter keeps all that is right.

@@ -64,7 +64,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     -- whole schemas
     || '{capture_schema, uncapture_schema, backfill_schema, _schema_tables, _exclusions, _check_exclude, _plan_schema,
          _check_plan, _lock_tables, _captured_in, _capture_in_schema, _prepare_in_schema, _backfill_in_schema,
-         _follow_schema, _capture_schema, _read_include, _is_included, _unmatched_entries, _warn_of_include,
+         _follow_schema, _end_rewriting, _read_include, _is_included, _unmatched_entries, _warn_of_include,
          _uncapture_unlisted}'
     -- exclusions
     || '{_unseen_columns, _note_unseen, _excluded_columns, _merged, _revealing_columns, _generated_to_exclude,
@@ -92,7 +92,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     -- following
     || '{_tell_follower, _declared_for, _reasons_to_leave_out, _problem_of_followed, _role_id_prefix, _timeline,
          _forget_backfill, _give_way, _declared_meanwhile, _follow_lists, _newest_secret, _look_at_secret,
-         _new_shape, _note_shape, _note_present_shape}'
+         _new_shape, _note_shape, _note_present_shape, mark}'
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]

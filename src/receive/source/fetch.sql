@@ -230,6 +230,7 @@ BEGIN
   IF (SELECT min(s.publish_at) FROM outbox._scheduled s) <= clock_timestamp() THEN
     more := outbox._release_due();
   END IF;
+  PERFORM outbox._tend_marks() WHERE EXISTS (TABLE outbox._last_plan);
   IF old_keys THEN
     PERFORM outbox._forget_old_keys(5000), outbox._ask_for_look();
     -- The relay reads the version from a setting, since that query also works where the script of 0.3 has set none.

@@ -254,9 +254,27 @@ Datum await_topic(PG_FUNCTION_ARGS) {
   }));
 }
 
+Datum set_barrier(PG_FUNCTION_ARGS) {
+  shared::Database* database = shared::find(MyDatabaseId);
+  if (!database) PG_RETURN_NULL();
+  PG_RETURN_INT64(request_sync(database));
+}
+
+// A restart counts from 0 again. Any request after it is later than the barrier, so it may stand for that.
+Datum lanes_have_passed(PG_FUNCTION_ARGS) {
+  shared::Database* database = shared::find(MyDatabaseId);
+  if (!database) PG_RETURN_BOOL(false);
+  const auto wanted = static_cast<uint64>(PG_GETARG_INT64(0));
+  const uint64 requested = pg_atomic_read_u64(&database->requested_sync);
+  const char* server = pg::call([fcinfo] { return text_to_cstring(PG_GETARG_TEXT_PP(1)); });
+  PG_RETURN_BOOL(all_passed(database, std::min(wanted, requested == 0 ? request_sync(database) : requested), server));
+}
+
 }  // namespace
 }  // namespace outbox::message
 
 OUTBOX_FUNCTION(outbox_wait_published, outbox::message::wait_published);
 OUTBOX_FUNCTION(outbox_drain, outbox::message::drain);
 OUTBOX_FUNCTION(outbox_await_topic, outbox::message::await_topic);
+OUTBOX_FUNCTION(outbox_set_barrier, outbox::message::set_barrier);
+OUTBOX_FUNCTION(outbox_lanes_have_passed, outbox::message::lanes_have_passed);

@@ -119,7 +119,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._originals
   SET relation = NULL
   WHERE followed = best.followed AND best.origin = outbox.origin() AND schema.holder <> best.origin;
-  SELECT outbox._wake_alerts();
+  SELECT outbox._wake_alerts(), outbox._wake_marks(at_commit => true);
 $$;
 COMMENT ON FUNCTION outbox._note_holder IS 'a claim has won, or a copy has accepted its origin';
 

@@ -109,6 +109,7 @@ BEGIN
   PERFORM outbox._close_descriptions(ended.topic), outbox._wake_alerts();
   DELETE FROM outbox._follow_task WHERE followed = ended.topic;
   DELETE FROM outbox._left_out_table WHERE followed = ended.topic;
+  PERFORM outbox._forget_marks(ended.topic);
   UPDATE outbox._followed_table SET version = NULL WHERE followed = ended.topic;
 
   UPDATE outbox._withheld_topic

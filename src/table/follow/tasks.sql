@@ -87,6 +87,9 @@ DECLARE
 BEGIN
   FOR task IN due_tasks LOOP
     CONTINUE WHEN task.followed = ANY (waiting_schemas);
+    -- Marks wait for the plan that follows other work, so that plan must not wait for a comparison.
+    EXIT WHEN task.work = 'compare'
+          AND EXISTS (SELECT FROM outbox._follow_task AS other WHERE is_done AND other.work <> 'compare');
     RETURN QUERY
     SELECT task.id, task.work, task.topic COLLATE "default", task.name COLLATE "default",
            task.relation, schema.role_oid, schema.is_copy, task.has_begun, task.is_urgent

@@ -31,6 +31,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
      FROM outbox._readings AS reading
      WHERE reading.followed = schema.topic AND reason IS NOT NULL),
     hindrance,
+    (SELECT silence FROM outbox._copy_ages WHERE followed = schema.topic AND heard_at < now() - interval '30 min'),
     (SELECT format('outbox could not %s table %s: %s', work, name, error)
      FROM outbox._follow_task AS task
      WHERE task.followed = schema.topic AND failure = 'error'
@@ -52,7 +53,8 @@ SELECT schema,
        CASE WHEN is_copy THEN followed.exclude ELSE given.exclude END AS exclude,
        CASE WHEN NOT is_copy THEN given.exclude_future END AS exclude_future,
        CASE WHEN is_copy THEN followed.include ELSE given.include END AS include,
-       CASE WHEN is_copy THEN coalesce(from_schema, schema) END AS from_schema
+       CASE WHEN is_copy THEN coalesce(from_schema, schema) END AS from_schema,
+       (SELECT copied_until FROM outbox._copy_ages AS age WHERE age.followed = topic) AS copied_until
 FROM outbox._followed_schema AS followed
 LEFT JOIN outbox._captured_schema AS given USING (schema);
 COMMENT ON VIEW outbox.followed_schemas IS 'the schemas that are captured or mirrored with follow => true';
@@ -67,6 +69,8 @@ COMMENT ON COLUMN outbox.followed_schemas.exclude IS 'the argument of this name,
 COMMENT ON COLUMN outbox.followed_schemas.exclude_future IS 'the same; NULL in a copy';
 COMMENT ON COLUMN outbox.followed_schemas.include IS 'the only tables that are taken';
 COMMENT ON COLUMN outbox.followed_schemas.from_schema IS 'in a copy, the name of the schema at the original';
+COMMENT ON COLUMN outbox.followed_schemas.copied_until IS
+  'in a copy, a time of the original: all that was committed before it is here; NULL: no such time is known';
 
 CREATE VIEW outbox.left_out_tables AS
 SELECT schema.schema,
@@ -115,6 +119,8 @@ BEGIN
      OR failure = 'locked' AND failing_since < now() - interval '10 min'
      OR failure = 'waits' AND failing_since < now() - interval '6 hours'
   GROUP BY name
+  UNION ALL
+  SELECT 'original_silent', schema::text COLLATE "default", heard_at, silence FROM outbox._copy_ages WHERE is_overdue
   UNION ALL
   SELECT 'possible_secret', suspect.* FROM outbox._new_suspects AS suspect
   UNION ALL

@@ -2,9 +2,27 @@
 -- for does. The functions here return JSON objects with a member for each followed schema, which the process keeps and
 -- passes back, so that watching writes nothing.
 
--- Each member has two signatures: of the migrations, and of all that the catalogs say. The follower's own triggers are
--- no migration, and neither is a change in a copy. The xmin of a table is left out, since a TRUNCATE changes it.
---
+-- A schema has two signatures: of the migrations, and of all that the catalogs say. The follower's own triggers are no
+-- migration, and neither is a change in a copy. The xmin of a table is left out, since a TRUNCATE changes it.
+CREATE FUNCTION outbox._schema_signatures(schema_name name, is_copy boolean) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN (
+    SELECT jsonb_build_array(sum(shape) FILTER (WHERE NOT is_copy), sum(shape # triggers))
+    FROM unnest(outbox._tables_in(schema_name)) AS member,
+    LATERAL (SELECT hashtext(concat(
+                      member, relname, relowner, relrowsecurity,
+                      ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = member AND attnum > 0 ORDER BY attnum),
+                      ARRAY(SELECT xmin FROM pg_index WHERE indrelid = member ORDER BY indexrelid))) AS shape,
+                    hashtext(ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = member ORDER BY oid)::text) AS triggers
+             FROM pg_class
+             WHERE oid = member
+             OFFSET 0) AS its);
+END
+$$;
+COMMENT ON FUNCTION outbox._schema_signatures IS 'what changes with the tables of a schema';
+
 -- Only the schemas of the `changed` relations are read again, and the others keep what is `known`.
 CREATE FUNCTION outbox._catalog_signatures(known jsonb DEFAULT '{}', changed oid[] DEFAULT '{}') RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
@@ -16,18 +34,7 @@ BEGIN
     UNION SELECT followed FROM outbox._left_out_table WHERE relation = ANY (changed)
     UNION SELECT followed FROM outbox._follow_task WHERE relation IN (SELECT unnest(changed)));
   RETURN (
-    SELECT coalesce(jsonb_object_agg(topic, coalesce(known -> topic, (
-             SELECT jsonb_build_array(sum(shape) FILTER (WHERE NOT is_copy), sum(shape # triggers))
-             FROM unnest(outbox._tables_in(schema)) AS member,
-             LATERAL (
-               SELECT hashtext(concat(
-                        member, relname, relowner, relrowsecurity,
-                        ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = member AND attnum > 0 ORDER BY attnum),
-                        ARRAY(SELECT xmin FROM pg_index WHERE indrelid = member ORDER BY indexrelid))) AS shape,
-                      hashtext(ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = member ORDER BY oid)::text) AS triggers
-               FROM pg_class
-               WHERE oid = member
-               OFFSET 0) AS its))), '{}')
+    SELECT coalesce(jsonb_object_agg(topic, coalesce(known -> topic, outbox._schema_signatures(schema, is_copy))), '{}')
     FROM outbox._followed_schema);
 END
 $$;
@@ -40,6 +47,10 @@ LEFT JOIN outbox._captured_schema AS given USING (schema)
 UNION ALL SELECT topic, fault FROM outbox._followed
 UNION ALL SELECT followed, xmin::text FROM outbox._followed_table
 UNION ALL SELECT followed, xmin::text FROM outbox._follow_task WHERE is_done
+UNION ALL SELECT followed, extract(epoch FROM outdated_plan)::text FROM outbox._last_mark
+          WHERE outdated_plan IS NOT NULL
+UNION ALL SELECT topic, 'unplanned' FROM outbox._followed_schema
+          WHERE NOT is_copy AND topic NOT IN (SELECT followed FROM outbox._last_plan)
 UNION ALL SELECT followed, 'due' FROM outbox._due_tables
 UNION ALL SELECT followed, stored.xmin::text FROM outbox._difference AS stored
           LEFT JOIN outbox._followed_table USING (topic)

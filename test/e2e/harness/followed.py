@@ -61,6 +61,16 @@ class Side:
                           WHERE attrelid = to_regclass('{table}') AND attnum > 0 AND NOT attisdropped""")
         )
 
+    def mark(self):
+        return self.value("SELECT outbox.mark('public')")
+
+    def has_copied(self, original, timeout="2 min"):
+        """`original` is a side or a token."""
+        token = original if isinstance(original, str) else original.mark()
+        with self.connect() as session:
+            session.add_notice_handler(lambda notice: print(notice.message_primary))
+            return session.execute("SELECT outbox.wait_copied(%s, %s)", [token, timeout]).fetchone()[0]
+
     def problems(self):
         views = " UNION ALL ".join(f"SELECT problem FROM outbox.{view}" for view in self.VIEWS_OF_PROBLEMS)
         return [problem for (problem,) in self.rows(views) if problem]
@@ -161,7 +171,8 @@ class Followed:
         self.copy.wait(f"""SELECT count(*) FROM outbox._copies WHERE description @> '{{"name": "{name}", "complete": true}}'""")
 
     def records(self, table):
-        return self.kafka.read_all(f"{self.prefix}public.{table}")
+        """Without marks, which come at times of their own."""
+        return [record for record in self.kafka.read_all(f"{self.prefix}public.{table}") if not (record.key or b"").endswith(b":mark")]
 
     def produce(self, table, key, value, **headers):
         """As another producer. `origin` is the header outbox-origin."""

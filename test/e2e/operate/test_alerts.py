@@ -14,6 +14,7 @@ OF_CONSUMERS |= {"group_unreadable", "group_stalled"}
 OF_RELAYS = {"source_away", "source_stalled"}
 # and table/test_capture_problems.py this one
 OF_CAPTURES = {"capture_broken", "mirror_broken", "follow_stopped", "follow_failing", "unexplained_difference", "possible_secret"}
+OF_CAPTURES |= {"original_silent"}
 ONLY = "SELECT outbox.set_alert(code, code = %s, after * 0) FROM outbox.alert_rules"
 WORKER = "SELECT state, code FROM outbox.workers WHERE worker = 1"
 ENQUEUE = "SELECT count(outbox.enqueue('orders', 'secret payload')) FROM generate_series(1, 8)"

@@ -324,6 +324,13 @@ SHOW_ONLY_NAMES = {
     "_secrets_of_dropped",
     "_reasons_to_leave_out",
     "_problem_of_followed",
+    "_read_include",
+    "_is_included",
+    "_unmatched_entries",
+    "_warn_of_include",
+    "_uncapture_unlisted",
+    "_end_rewriting",
+    "mark",
 }
 SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema", "_new_shape"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}

@@ -11,7 +11,7 @@ def tables(*names):
 
 
 def mirrors(side, schema):
-    return {name.partition(".")[2] for (name,) in side.rows(f"SELECT name FROM outbox.mirrors WHERE name ~ '^{schema}[.]'")}
+    return {name.partition(".")[2] for (name,) in side.rows(f"SELECT name FROM outbox.subscriptions WHERE name ~ '^{schema}[.]'")}
 
 
 def test_two_schemas_of_one_name_go_into_one_database_and_include_chooses_their_tables(follow):
@@ -19,6 +19,10 @@ def test_two_schemas_of_one_name_go_into_one_database_and_include_chooses_their_
     copy, prefix = pair.copy, f"{pair.prefix}billing."
     billing = pair.make_original("billing", f"{tables('orders')}; DELETE FROM orders WHERE id > 1")
     billing.run(pair.follow.replace(pair.prefix, prefix))
+    copy.wait(lambda: mirrors(copy, "public"))
+    with pytest.raises(psycopg.errors.DuplicateObject, match="has a copy in schema public"):
+        copy.run(f"""SELECT outbox.mirror_schema('public', follow => false);
+                     SELECT outbox.mirror_schema('shop', NULL, '{pair.prefix}', from_schema => 'public', follow => true)""")
     copy.run(f"""SELECT outbox.unmirror_schema('public');
                  SELECT outbox.mirror_schema('billing', from_schema => 'public', topic_prefix => '{prefix}', follow => true);
                  SELECT outbox.mirror_schema('shop', '{{public.order_secrets}}', '{pair.prefix}', from_schema => 'public',
@@ -37,11 +41,11 @@ def test_two_schemas_of_one_name_go_into_one_database_and_include_chooses_their_
     copy.wait(lambda: mirrors(copy, "shop") == {"purchases"})
     pair.original.run("DELETE FROM order_lines WHERE id > 5")
     copy.run("SELECT outbox.mirror_schema('shop', follow => false); SELECT outbox.mirror_schema('shop', follow => true)")
-    token = pair.original.value("SELECT outbox.mark('public')")
-    assert copy.value(f"SELECT outbox.wait_copied('{token}')") and len(copy.content("shop.order_lines")) == 20
+    token = pair.original.mark()
+    assert copy.has_copied(token) and len(copy.content("shop.order_lines")) == 20
 
     copy.run("SELECT outbox.mirror_schema('shop', include => '{*}')")
-    assert copy.value(f"SELECT outbox.wait_copied('{token}')")
+    assert copy.has_copied(token)
     assert mirrors(copy, "shop") == {"purchases", "order_lines", "users", "sessions"} and len(copy.content("shop.order_lines")) == 5
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match='is a copy of schema "public"'):
         copy.run("SELECT outbox.mirror_schema('shop', from_schema => 'other')")

@@ -6,6 +6,7 @@ After every step:
 2. A value that a person has kept is still in the copy, unless a statement was run whose advice said that it would go.
 3. No migration, write or advised statement has failed.
 4. At rest the copy is equal, or a side has a problem. "outbox will see to it" has come true.
+5. outbox.wait_copied() becomes true unless a problem needs a person, and at that moment the copy is equal.
 
 A failure prints its seed and its story as SQL. The first command tells 20 new stories, each in the extension and at a source, and
 the second repeats one:

@@ -68,8 +68,8 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_include IS 'a warning for each entry that matches none of these tables';
 
--- A table that the earlier list did not have either was captured by hand or has been renamed, and goes on. The caller
--- locks the `other_tables` next, and must not wait for them while it holds these locks.
+-- A table that the earlier list did not have either was captured by hand or has been renamed, and goes on. So does one
+-- with a topic of its own. The caller locks the `other_tables` next, and must not wait for them under these locks.
 CREATE FUNCTION outbox._uncapture_unlisted(given outbox._captured_schema, earlier text[], other_tables regclass[])
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
@@ -80,11 +80,13 @@ DECLARE
   busy regclass[];
   one regclass;
 BEGIN
-  SELECT array_agg(target ORDER BY name), array_agg(target) FILTER (WHERE outbox._is_included(name, earlier))
+  SELECT array_agg(target ORDER BY name),
+         array_agg(target) FILTER (WHERE outbox._is_included(name, earlier) AND starts_with(topic, usual_beginning))
   INTO unlisted, leaving
-  FROM outbox._schema_tables(quote_ident(given.schema)::regnamespace)
-  WHERE NOT outbox._is_included(name, given.include)
-    AND EXISTS (SELECT FROM outbox._captures WHERE source = target OFFSET 0);
+  FROM outbox._schema_tables(quote_ident(given.schema)::regnamespace),
+       concat(given.topic_prefix, split_part(outbox._default_topic(target), '.', 1), '.') AS usual_beginning,
+  LATERAL (SELECT topic FROM outbox._captures WHERE source = target OFFSET 0) AS capture
+  WHERE NOT outbox._is_included(name, given.include);
   IF leaving IS NOT NULL THEN
     busy := outbox._lock_tables(leaving || other_tables, 'ACCESS EXCLUSIVE');
   END IF;

@@ -123,14 +123,21 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_plan IS 'an error if outbox.capture_schema() cannot do that; returns the tables whose triggers change';
 
-CREATE FUNCTION outbox._capture_schema(schema text, exclude text[], topic_prefix text, format text, keyless boolean,
-                                       follow boolean, exclude_future text[], take_over text, new_include text[])
+-- The first signature has a regnamespace. A further one with defaults is no rival only if it differs in that first
+-- argument, and PostgreSQL then prefers the text for a literal. All calls come here, also those of a role from an older
+-- dump. Everybody may therefore execute the further signatures, and this one asks for the right on the first.
+CREATE FUNCTION outbox.capture_schema(schema name, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+                                      format text DEFAULT NULL, keyless boolean DEFAULT NULL,
+                                      follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
+                                      take_over text DEFAULT NULL, rewrite_topics boolean DEFAULT NULL,
+                                      include text[] DEFAULT NULL)
 RETURNS TABLE (source regclass, topic text, outcome text, detail text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 #variable_conflict use_column
 DECLARE
-  namespace constant regnamespace := schema;
+  namespace constant regnamespace := schema::text;
+  new_include constant text[] := include;
   given outbox._captured_schema;
   planned record;
   changed regclass[];
@@ -147,7 +154,7 @@ BEGIN
   END IF;
   SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
          coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}',
-         coalesce(_capture_schema.exclude_future, s.exclude_future, '{}'),
+         coalesce(capture_schema.exclude_future, s.exclude_future, '{}'),
          CASE WHEN follow AND s.schema IS NOT NULL THEN '{}' ELSE s.left_out END, '{}', NULL, true,
          coalesce(s.include, '{*}')
   INTO given FROM pg_namespace n LEFT JOIN outbox._own_schemas s ON s.schema = n.nspname WHERE n.oid = namespace;
@@ -182,7 +189,8 @@ BEGIN
   -- The triggers of withheld_memory.sql act on this UPDATE, and on the one below.
   UPDATE outbox._own_schemas
   SET exclude = given.exclude, exclude_future = given.exclude_future, topic_prefix = given.topic_prefix,
-      format = given.format, keyless = given.keyless, left_out = given.left_out, hidden = '{}', include = given.include
+      format = given.format, keyless = given.keyless, left_out = given.left_out, hidden = '{}', include = given.include,
+      rewrite_topics = coalesce(capture_schema.rewrite_topics, rewrite_topics)
   WHERE schema = given.schema;
   is_first_call := NOT FOUND;
   changed := outbox._check_plan(given, namespace);
@@ -213,6 +221,9 @@ BEGIN
   IF num_nonnulls(follow, take_over) > 0 THEN
     PERFORM outbox._follow_schema(given.schema, follow, take_over);
   END IF;
+  IF NOT rewrite_topics THEN
+    PERFORM outbox._end_rewriting(given.schema);
+  END IF;
   RETURN QUERY
   SELECT t.target, c.topic, o.value ->> 0,
          nullif(concat_ws(' ', CASE WHEN o.value ->> 0 <> 'excluded' THEN o.value ->> 1 END,
@@ -227,19 +238,18 @@ BEGIN
   ORDER BY t.name;
 END
 $$;
-COMMENT ON FUNCTION outbox._capture_schema IS 'the work of all signatures of outbox.capture_schema()';
+COMMENT ON FUNCTION outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]) IS
+  'the same; include lists the only tables to take; without rewrite_topics, no row is sent again after a light migration';
 
--- The released signature has a regnamespace. A further one with defaults is no rival only if it differs in that first
--- argument, and PostgreSQL then prefers the text for a literal. So most calls come here, also those of a role from an
--- older dump. Everybody may therefore execute this function, and it asks for the right on the released one.
+-- A name with its quotes may be too long for the type name, so the OID is passed.
 CREATE FUNCTION outbox.capture_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
                                       format text DEFAULT NULL, keyless boolean DEFAULT NULL,
                                       follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
                                       take_over text DEFAULT NULL)
 RETURNS TABLE (source regclass, topic text, outcome text, detail text)
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT *
-  FROM outbox._capture_schema(schema, exclude, topic_prefix, format, keyless, follow, exclude_future, take_over, NULL)
+  SELECT * FROM outbox.capture_schema(schema::regnamespace::oid::name, exclude, topic_prefix, format, keyless, follow,
+                                      exclude_future, take_over)
 $$;
 COMMENT ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text) IS
   'the same; with follow, new tables are captured and remedies are run in the background';
@@ -284,11 +294,12 @@ DECLARE
   busy regclass[];
   was_followed boolean;
   forgotten text[];
+  included text[];
 BEGIN
   -- outbox.capture_schema() also locks this row before the tables.
   SELECT left_out IS NOT NULL,
-         exclude_future || ARRAY(SELECT entry FROM unnest(exclude) AS entry WHERE strpos(entry, '*') > 0)
-  INTO was_followed, forgotten
+         exclude_future || ARRAY(SELECT entry FROM unnest(exclude) AS entry WHERE strpos(entry, '*') > 0), include
+  INTO was_followed, forgotten, included
   FROM outbox._own_schemas AS own
   WHERE own.schema = schema_name
   FOR UPDATE;
@@ -312,6 +323,10 @@ BEGIN
   IF busy = '{}' AND forgotten <> '{}' THEN
     RAISE WARNING 'the exclusions for later tables of schema % are forgotten', schema
     USING HINT = format('If you capture the schema again, pass exclude_future => %L.', forgotten);
+  END IF;
+  IF busy = '{}' AND included <> '{*}' THEN
+    RAISE WARNING 'the list include of schema % is forgotten', schema
+    USING HINT = format('If you capture the schema again, pass include => %L, or all tables are published.', included);
   END IF;
 END
 $$;

@@ -63,7 +63,9 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   JOIN outbox._copies AS stored ON stored.followed = schema.topic
   JOIN outbox._schema_tables(copy) ON target::text = stored.local_name
   WHERE schema.namespace = copy AND stored.relation IS NULL;
-  SELECT outbox._ask_for_ended_mirrors(stored) FROM outbox._followed AS stored WHERE is_copy AND namespace = copy;
+  SELECT outbox._ask_for_ended_mirrors(stored), outbox._reach_anew(topic)
+  FROM outbox._followed AS stored
+  WHERE is_copy AND namespace = copy;
 $$;
 COMMENT ON FUNCTION outbox._change_copy IS 'outbox.mirror_schema() for a schema that is followed';
 
@@ -80,6 +82,26 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                  WHERE copy.followed = following.topic AND pg_has_role(caller, relowner, 'USAGE'))
 $$;
 COMMENT ON FUNCTION outbox._take_mirrors IS 'the mirrors of a copy go on as the role that follows it from now on';
+
+-- A topic keeps its table after follow => false, so the new schema would stay empty.
+CREATE FUNCTION outbox._refuse_second_copy(copy regnamespace) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  other constant regnamespace := (
+    SELECT min(relnamespace) FROM outbox._all_copies JOIN pg_class ON oid = relation
+    WHERE followed = (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy) AND NOT is_ended
+    HAVING every(relnamespace <> copy));
+BEGIN
+  IF other IS NOT NULL THEN
+    RAISE duplicate_object USING
+      MESSAGE = format('this original has a copy in schema %s already', other),
+      DETAIL = 'A database can have one copy of each original schema.',
+      HINT = format('Call outbox.unmirror_schema(%L) first.', other);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_second_copy IS 'an error if another schema has followed the same original';
 
 CREATE FUNCTION outbox._mirror_or_follow(caller text, search_path text, copy regnamespace, exclude text[], prefix text,
                                          follow boolean, accepted text, original_name name DEFAULT NULL,
@@ -113,6 +135,7 @@ BEGIN
     include := coalesce(include, following.include, earlier.include);
     exclude := coalesce(exclude, following.exclude, earlier.exclude, outbox._matched_entries(schema_name));
     IF following.topic IS NULL THEN
+      PERFORM outbox._refuse_second_copy(copy);
       RAISE NOTICE 'the tables of schema % are created and filled in the background', copy
       USING HINT = 'See outbox.mirrors and outbox.followed_schemas.';
     END IF;
@@ -182,7 +205,10 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   forgotten constant text[] := (SELECT exclude FROM outbox._followed WHERE is_copy AND namespace = copy);
+  included constant text[] := (SELECT include FROM outbox._followed WHERE is_copy AND namespace = copy);
 BEGIN
+  -- The follower may just be creating a table.
+  PERFORM FROM outbox._followed_schema WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy FOR UPDATE;
   DELETE FROM outbox._all_copies
   WHERE followed IN (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
      OR relation IN (SELECT target FROM outbox._schema_tables(copy));
@@ -192,6 +218,10 @@ BEGIN
   IF forgotten <> '{}' THEN
     RAISE WARNING 'the list exclude of schema % is forgotten', copy
     USING HINT = format('If you mirror the schema again, pass exclude => %L.', forgotten);
+  END IF;
+  IF included <> '{*}' THEN
+    RAISE WARNING 'the list include of schema % is forgotten', copy
+    USING HINT = format('If you mirror the schema again, pass include => %L.', included);
   END IF;
   RETURN FOUND;
 END

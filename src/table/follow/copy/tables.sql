@@ -257,7 +257,7 @@ BEGIN
   PERFORM outbox._note_needed(its_mirror, copy.relation, unnest(needed));
   PERFORM outbox._note_description(its_mirror, copy, wanted.description) WHERE copy.is_created;
   PERFORM outbox._note_skipped_rewrite(its_mirror, copy.description, wanted.description) WHERE NOT copy.is_created;
-  PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role) WHERE is_emptied;
+  PERFORM outbox._seek(its_mirror, 'earliest', NULL, schema.role), outbox._reach_anew(copy.followed) WHERE is_emptied;
 END
 $$;
 COMMENT ON FUNCTION outbox._apply_description IS 'the task alter';

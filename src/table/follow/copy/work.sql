@@ -82,6 +82,15 @@ BEGIN
     AND (troubled_since IS NULL) = EXISTS (
       SELECT FROM outbox._mirror_findings
       WHERE mirror = (SELECT name FROM outbox._mirror WHERE target = relation::regclass));
+  -- Such a table has lost what an earlier mark has vouched for.
+  PERFORM outbox._reach_anew(followed)
+  FROM outbox._read_mark
+  JOIN outbox._all_copies USING (followed)
+  WHERE followed = schema.topic AND copied_until IS NOT NULL AND troubled_since IS NOT NULL
+    AND EXISTS (SELECT FROM outbox._mirror_findings
+                WHERE mirror = (SELECT name FROM outbox._mirror WHERE target = relation::regclass)
+                  AND cause IN ('truncated', 'table_replaced', 'unfilled'))
+  LIMIT 1;
 END
 $$;
 COMMENT ON FUNCTION outbox._tidy_copies IS 'clears the findings that are explained, and notes since when others last';
@@ -150,6 +159,14 @@ AS $$
 DECLARE
   state outbox._copy_states;
 BEGIN
+  -- outbox.unmirror_schema() must either see a new table, or be seen here.
+  IF task.relation = 0 THEN
+    PERFORM FROM outbox._followed_schema WHERE (topic, since) = (task.followed, (_begin_in_copy.schema).since)
+    FOR KEY SHARE;
+    IF NOT FOUND THEN
+      RETURN;
+    END IF;
+  END IF;
   -- The list may have changed while the description was being stored.
   PERFORM outbox._apply_exclude(task.followed, task.topic) WHERE task.work = 'alter';
   SELECT * INTO state FROM outbox._copy_states WHERE (followed, topic) = (task.followed, task.topic);

@@ -88,8 +88,8 @@ END
 $$;
 COMMENT ON FUNCTION outbox._store_description IS 'keeps the newest description of a table';
 
--- Only outbox writes the header outbox-origin, and a captured row also has the header op. So what a producer or a table
--- of another database sends to this topic is skipped.
+-- Only outbox writes the header outbox-origin, and a captured row also has the header op, which is never `mark`. So what
+-- a producer or a table of another database sends to this topic is skipped.
 CREATE FUNCTION outbox._read_description(topic text, partition integer, "offset" bigint, key bytea, payload bytea,
                                          headers jsonb, "timestamp" timestamptz) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -100,6 +100,9 @@ DECLARE
   value jsonb;
   fault text;
 BEGIN
+  IF headers ->> 'op' = 'mark' AND payload IS NOT NULL THEN
+    PERFORM outbox._store_mark(topic, origin, "offset", payload);
+  END IF;
   IF (origin COLLATE "C" ~ '^[0-9a-f]{1,32}$') IS NOT TRUE OR headers ? 'op' OR payload IS NULL THEN
     RETURN;
   END IF;
@@ -129,7 +132,8 @@ BEGIN
   END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox._read_description IS 'the function of the subscription that reads claims and descriptions';
+COMMENT ON FUNCTION outbox._read_description IS
+  'the function of the subscription that reads claims, descriptions and marks';
 
 CREATE FUNCTION outbox._subscribe_descriptions(followed text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -201,6 +205,7 @@ BEGIN
   IF its_topic NOT IN (SELECT topic FROM outbox._description_topics) THEN
     PERFORM outbox._end_subscription(its_topic);
     DELETE FROM outbox._origin_claim WHERE followed = its_topic;
+    DELETE FROM outbox._read_mark WHERE followed = its_topic;
     -- Excluded tables and columns keep their matches, so that they stay excluded under a later name.
     DELETE FROM outbox._description WHERE followed = its_topic AND coalesce(excluded, '[]') = '[]';
   END IF;

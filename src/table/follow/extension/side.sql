@@ -31,6 +31,8 @@ UNION ALL
 SELECT (SELECT min(followed) FROM outbox._all_copies WHERE relation = its.relation), 'unneeded'
 FROM outbox._unneeded_columns AS its
 UNION ALL
+SELECT followed, 'overdue' FROM outbox._copy_ages WHERE is_overdue
+UNION ALL
 SELECT followed, 'troubled' FROM outbox._all_copies WHERE troubled_since < now() - interval '5 min';
 COMMENT ON VIEW outbox._local_news IS 'the rows of outbox._news that only the extension has';
 

@@ -31,12 +31,33 @@ FOR EACH ROW EXECUTE FUNCTION outbox._announce();
 ALTER TABLE outbox._followed_source ENABLE ALWAYS TRIGGER announce;
 COMMENT ON TRIGGER announce ON outbox._followed_source IS 'tells maintenance and the worker about changes';
 
+CREATE TABLE outbox._read_mark (
+  followed     text        COLLATE "C" NOT NULL,
+  origin       text        NOT NULL,
+  mark         jsonb       NOT NULL,
+  read_at      timestamptz NOT NULL,
+  is_reached   boolean     NOT NULL DEFAULT false,
+  reached      jsonb       NOT NULL DEFAULT '{}',  -- the last mark that was reached in each history
+  copied_until timestamptz,
+  PRIMARY KEY (followed, origin)
+);
+COMMENT ON TABLE outbox._read_mark IS 'the newest mark that a copy has read of each origin';
+
+CREATE UNLOGGED TABLE outbox._awaited_mark (
+  followed text        COLLATE "C" PRIMARY KEY,
+  mark     jsonb       NOT NULL,
+  since    timestamptz NOT NULL,
+  request  xid8        NOT NULL  -- for outbox._requested_ends
+);
+COMMENT ON TABLE outbox._awaited_mark IS 'the mark that a copy is to reach next';
+SELECT pg_catalog.pg_extension_config_dump('outbox._mark_request', '');
+
 DO $$
 DECLARE
   name text;
 BEGIN
   FOREACH name IN ARRAY '{_followed_schema, _followed_table, _left_out_table, _origin_claim, _description,
-                          _withheld_topic, _follow_task, _followed_source}'::text[] LOOP
+                          _withheld_topic, _follow_task, _followed_source, _read_mark}'::text[] LOOP
     PERFORM pg_catalog.pg_extension_config_dump(format('outbox.%s', name)::regclass, '');
     EXECUTE format(
       'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s
@@ -80,3 +101,13 @@ COMMENT ON VIEW outbox._description_topics IS 'the topics of descriptions that a
 CREATE VIEW outbox._chores AS
 SELECT NULL::oid AS source, NULL::text AS chore WHERE false;
 COMMENT ON VIEW outbox._chores IS 'has rows only at a source, for the tasks that take the place of the hook for DDL';
+
+-- An idle original sends a mark every ten minutes. A copy that was switched off gets some time to read them.
+CREATE VIEW outbox._copy_ages AS
+SELECT followed, schema, copied_until, read_at AS heard_at,
+       read_at < now() - interval '11 min' AND pg_postmaster_start_time() < now() - interval '20 s' AS is_overdue,
+       'nothing has come from the original for a long time, so the copy may be out of date. See '
+       'outbox.followed_schemas and outbox.workers there' AS silence
+FROM outbox._followed_schema AS schema
+JOIN outbox._read_mark AS read ON (read.followed, read.origin) = (schema.topic, schema.origin);
+COMMENT ON VIEW outbox._copy_ages IS 'how old each following copy is, if its original sends marks';

@@ -168,10 +168,14 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_m
 AS $$
 #variable_conflict use_column
 DECLARE
+  plan outbox._last_plan := outbox._begin_plan(schema.topic);
+  is_left_out boolean;
   new record;
   state outbox._original_states;
   next_work text;
   topics text[] := '{}';
+  reasons text[] := '{}';
+  new_topics text[] := '{}';
   light_causes constant text[] := ARRAY(TABLE outbox._light_causes);
   left_out outbox._left_out_table[] := ARRAY(
     SELECT (schema.topic, (parse_ident(name))[2], source, 'It shares its topic, so it is captured but not followed.',
@@ -184,6 +188,7 @@ BEGIN
   FOR new IN SELECT * FROM outbox._new_tables(schema) WHERE outbox._uncaptured_in(schema.schema) <> '{}' LOOP
     IF new.reason IS NULL THEN
       RETURN QUERY SELECT new.topic, new.relation::oid, new.relation::text, 'capture';
+      new_topics := new_topics || new.topic;
     ELSE
       left_out := left_out || (schema.topic, new.name, new.relation, new.reason, false)::outbox._left_out_table;
     END IF;
@@ -192,8 +197,9 @@ BEGIN
 
   FOR state IN SELECT * FROM outbox._states_of_originals(outbox._tables_in(schema.schema)) LOOP
     topics := topics || state.topic;
-    next_work := CASE WHEN state.source NOT IN (SELECT relation FROM unnest(left_out))
-                      THEN outbox._work_for_original(state) END;
+    is_left_out := state.source IN (SELECT relation FROM unnest(left_out));
+    next_work := CASE WHEN NOT is_left_out THEN outbox._work_for_original(state) END;
+    reasons := reasons || outbox._why_behind(state, is_left_out, light_causes);
     IF state.causes <> '{}' AND (next_work IS NULL OR NOT state.causes <@ light_causes) THEN
       PERFORM outbox._wake_alerts();
     END IF;
@@ -203,6 +209,7 @@ BEGIN
   SELECT topic COLLATE "default", 0::oid, coalesce(description ->> 'name', topic) COLLATE "default", 'end'
   FROM outbox._originals
   WHERE followed = schema.topic AND NOT is_ended AND topic NOT IN (SELECT unnest(topics));
+  PERFORM outbox._store_plan(plan, jsonb_object(topics, reasons), new_topics);
 END
 $$;
 COMMENT ON FUNCTION outbox._plan_original IS 'the next work on each table of a captured schema';

@@ -40,7 +40,8 @@ BEGIN
          concat(reported.signature, reported.went_back_at, relay.since, outbox._may_publish(),
                 (SELECT settings FROM outbox._follow_settings AS settings),
                 ARRAY(SELECT reading FROM outbox._readings AS reading WHERE followed = ANY (topics) ORDER BY followed),
-                (SELECT sum(next) FROM outbox._position WHERE subscription = ANY (topics)))
+                (SELECT sum(hashtext(xmin::text)) FROM outbox._origin_claim WHERE followed = ANY (topics)),
+                (SELECT sum(hashtext(xmin::text)) FROM outbox._description WHERE followed = ANY (topics)))
   FROM outbox._followed_source AS reported
   JOIN outbox._source_states() AS relay ON relay.name = reported.source
   WHERE relay.state = 'running' AND NOT outbox._has_copied_servers();

@@ -67,6 +67,8 @@ IF installed = '{0,5}' THEN
 END IF;
 
 IF installed < '{0,6}' THEN
+  @INCLUDE src/table/follow/mark/tables.sql
+
   -- Writers must not wait for each other, so nothing is unique.
   CREATE TABLE outbox._sent_shape (
     followed      text    COLLATE "C" NOT NULL,

@@ -31,7 +31,10 @@ def fault_at_rest(model, stage, problems):
     for problem in problems:
         if PROMISE in problem.text and model.table_named(problem.table) not in troubled and not model.unfollowed:
             return f"a promise has not come true: {problem}"
-    copies = stage.copy.tables()
+    return difference_of_tables(model, stage, stage.copy.tables(), troubled)
+
+
+def difference_of_tables(model, stage, copies, troubled):
     for table in model.tables:
         table.is_in_copy = bool(name_in_copy(table, copies))
         table.is_equal = table.is_copied and not (table in troubled or table.may_be_stale or model.unfollowed)

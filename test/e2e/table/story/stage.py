@@ -8,6 +8,7 @@ import confluent_kafka
 import psycopg
 from harness import wait_until
 
+from .invariants import PROMISE
 from .model import marks_in
 
 
@@ -184,6 +185,20 @@ class Stage:
         wait_until(self.is_at_rest, 60, self.state)
         if self.original.retry_tasks() | self.copy.retry_tasks():
             wait_until(self.is_at_rest, 60, self.state)
+
+    def wait_copied(self, may_need_person):
+        """False if a problem has come up for which it might wait for ever."""
+        ((token,),) = self.original.rows("SELECT outbox.mark('public')")
+        wait = f"SELECT outbox.wait_copied('{token}', '2 s')"
+        has_copied = False
+
+        def is_decided():
+            nonlocal has_copied
+            ((has_copied,),) = self.copy.rows(wait)
+            return has_copied or (may_need_person and any(PROMISE not in problem.text for problem in self.problems()))
+
+        wait_until(is_decided, 90, lambda: self.copy.side.notices(wait) + self.state())
+        return has_copied
 
     def problems(self):
         """What a person sees in the public views."""

@@ -94,13 +94,15 @@ class Story:
         self.stage.rest()
 
     def rest(self, needs_advice=False):
-        """Returns the problems."""
+        """Returns the problems. A person reads them later, so there the story also waits until the followers have no more to do."""
         self.resume()
+        self.compare_when_copied()
         problems = fault = None
 
         def holds():
             nonlocal problems, fault
-            self.stage.rest()
+            if self.model.may_need_decision or self.stage.problems():
+                self.stage.rest()
             self.check_marks()
             self.note_suspected_tables()
             problems = self.stage.problems()
@@ -113,6 +115,15 @@ class Story:
         for table in self.model.tables:
             table.is_new = False
         return problems
+
+    def compare_when_copied(self):
+        """Once outbox.wait_copied() is true, no problem excuses a difference."""
+        may_need_person = self.model.may_need_decision or any(table.was_limited for table in self.model.tables)
+        if not self.model.unfollowed and self.stage.wait_copied(may_need_person):
+            copies = self.copy.tables()
+            self.note_suspected_tables()
+            fault = invariants.difference_of_tables(self.model, self.stage, copies, troubled=())
+            assert not fault, f"wait_copied was true too early: {fault}{self.stage.state()}"
 
     def note_suspected_tables(self):
         """outbox is free to leave out a new table that resembles one with a secret, if it says so."""

@@ -1,0 +1,121 @@
+-- Gives src/table/follow/mark/ at a source what src/table/follow/extension/marks.sql gives it in the extension. The
+-- relay's lasting session sends the marks, between its windows.
+
+CREATE OR REPLACE FUNCTION outbox._wake_marks(at_commit boolean) RETURNS void LANGUAGE sql VOLATILE AS '';
+
+CREATE OR REPLACE VIEW outbox._copy_ages AS
+SELECT NULL::text AS followed, NULL::name AS schema, NULL::timestamptz AS copied_until, NULL::timestamptz AS heard_at,
+       false AS is_overdue, NULL::text AS silence
+WHERE false;
+
+CREATE OR REPLACE FUNCTION outbox._request_mark() RETURNS bigint
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._require_role('producer') WHERE has_function_privilege('public', 'outbox.mark(text)', 'EXECUTE');
+  IF EXISTS (TABLE outbox._old_relay) THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'outbox.mark() needs a relay of version 0.6 or later',
+      DETAIL = 'An older relay may make dead letters of marks.',
+      HINT = 'Update outbox on the relay first.';
+  END IF;
+  RETURN nextval('outbox._mark_request');
+END
+$$;
+
+-- outbox._history has no row until a relay has come.
+CREATE OR REPLACE FUNCTION outbox._mark_history() RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT left(md5(concat(outbox._role_id_prefix(), outbox._timeline(),
+                         (SELECT extract(epoch FROM went_back_at) FROM outbox._following))), 8)
+$$;
+
+-- Returns a text that changes with what only a look would find: partitions, their files, and the values of types.
+CREATE OR REPLACE FUNCTION outbox._unseen_changes(schema_name name) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN concat_ws(' ',
+    (SELECT sum(hashtext(concat(member, (SELECT relfilenode FROM pg_class WHERE oid = member))))
+     FROM unnest(outbox._tables_in(schema_name)) AS root,
+          unnest((SELECT members[2:] FROM outbox._partition_trees WHERE source = root)) AS member),
+    (SELECT sum(hashtext(concat(oid, enumlabel))) FROM pg_enum),
+    (SELECT sum(hashtext(ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = oid ORDER BY attnum)::text))
+     FROM pg_class
+     WHERE relkind = 'c'));
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._ask_for_plan() RETURNS void
+LANGUAGE plpgsql VOLATILE
+AS $$
+BEGIN
+  RAISE INFO 'outbox has news';
+END
+$$;
+
+-- A message stays here until Kafka has it, so the barrier is an id.
+CREATE OR REPLACE FUNCTION outbox._set_barrier() RETURNS bigint
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT last_value FROM outbox._message_id';
+
+-- A source cannot tell a parked message from a backlog, so after a while the mark names what is left.
+CREATE OR REPLACE FUNCTION outbox._has_passed_barrier(topics text[], last outbox._last_mark) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  PERFORM FROM outbox._outgoing
+  WHERE id <= last.barrier AND topic IN (SELECT unnest(topics)) IS TRUE AND dead_reason IS NULL
+  ORDER BY id DESC
+  LIMIT 1;
+  RETURN NOT FOUND OR now() > last.begun_at + interval '5 min';
+END
+$$;
+
+-- A message that has held up one mark does not hold up the next. The relay deletes a dead letter that is discarded or
+-- replaced, and the difference outlasts that.
+CREATE OR REPLACE FUNCTION outbox._failed_topics(topics text[], last outbox._last_mark) RETURNS text[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN ARRAY(SELECT unnest(topics)
+               INTERSECT
+               (SELECT topic FROM outbox._outgoing WHERE last.barrier IS NOT NULL AND id <= last.barrier
+                UNION
+                SELECT topic FROM (SELECT * FROM outbox._outgoing ORDER BY id LIMIT 1000) AS oldest
+                WHERE enqueued_at < now() - interval '5 min'
+                UNION
+                SELECT topic FROM outbox._difference WHERE since >= last.begun_at));
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._forget_marks(its_followed text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  DELETE FROM outbox._last_plan WHERE followed = its_followed;
+  DELETE FROM outbox._last_mark WHERE followed = its_followed;
+$$;
+
+-- It is called several times a second, and the session remembers whether there is anything to do. Its snapshot may be
+-- that of the whole transaction, so it uses the request that it saw in the call before. No error may stop the messages.
+CREATE OR REPLACE FUNCTION outbox._tend_marks() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET lock_timeout = '20ms' SET enable_seqscan = on
+AS $$
+DECLARE
+  before constant jsonb := nullif(current_setting('outbox_source.marks', true), '');
+  request constant bigint := (TABLE outbox._last_request);
+  round constant bigint := extract(epoch FROM now()) / 4;
+  is_round constant boolean := round <> (before -> 'round')::bigint;
+  is_pending boolean := request IS DISTINCT FROM (before -> 'request')::bigint;
+BEGIN
+  IF (is_round OR before -> 'is_pending' = 'true')
+     AND current_setting('outbox_source.relay_version', true) !~ '^(0[.]5([.]|$)|$)' THEN
+    BEGIN
+      is_pending := outbox._send_marks((before -> 'request')::bigint, now(), is_round) OR is_pending;
+    EXCEPTION
+      WHEN lock_not_available OR serialization_failure THEN NULL;
+      WHEN OTHERS THEN RAISE WARNING 'outbox could not send a mark: %', SQLERRM;
+    END;
+  END IF;
+  PERFORM set_config('outbox_source.marks',
+                     jsonb_build_object('request', request, 'round', round, 'is_pending', is_pending)::text, false);
+END
+$$;
