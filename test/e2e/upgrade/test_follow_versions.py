@@ -46,9 +46,21 @@ def mix(server_of_0_5, make_cluster, kafka, unique):
 def test_a_story_of_migrations_with_0_5_on_one_side(mix, closing, older, number):
     print(f"-- OUTBOX_SEED={SEED + number}")
     story = Story(SEED + number)
-    story.steps, story.rewrites_topics = MIGRATIONS, True
+    story.steps, story.rewrites_topics, story.can_wait = MIGRATIONS, True, False
     options = {"schema.registry.url": closing(Registry()).url} if story.format == "avro" else None
     story.tell(closing(contextlib.closing(Stage(mix(older, *story.opening(), options)))), length=12)
+
+
+@pytest.mark.parametrize("older", ["original", "copy"])
+def test_marks_trouble_no_side_of_0_5(mix, older):
+    pair = mix(older, T)
+    pair.wait_equal("t")
+    if older == "copy":
+        pair.original.wait(lambda: ":mark" in pair.all_bytes())
+        pair.pass_a_turn()
+    else:
+        assert pair.copy.value("SELECT copied_until FROM outbox.followed_schemas") is None
+    assert pair.copy.rows("TABLE outbox.dead_records") == pair.copy.alerts() == []
 
 
 def test_a_copy_of_0_5_refuses_the_description_of_a_topic_that_is_not_rewritten(mix):

@@ -29,6 +29,7 @@ class Story:
         else:
             self.steps = [step for step in steps if step.undoes or self.chance.random() < 0.7]
         self.model, self.numbers = Model(), itertools.count(1)
+        self.can_wait = True  # with outbox.wait_copied(), which 0.5 lacks
         self.is_paused = False
 
     def new_name(self, stem):
@@ -101,7 +102,7 @@ class Story:
 
         def holds():
             nonlocal problems, fault
-            if self.model.may_need_decision or self.stage.problems():
+            if self.model.may_need_decision or not self.can_wait or self.stage.problems():
                 self.stage.rest()
             self.check_marks()
             self.note_suspected_tables()
@@ -119,7 +120,7 @@ class Story:
     def compare_when_copied(self):
         """Once outbox.wait_copied() is true, no problem excuses a difference."""
         may_need_person = self.model.may_need_decision or any(table.was_limited for table in self.model.tables)
-        if not self.model.unfollowed and self.stage.wait_copied(may_need_person):
+        if self.can_wait and not self.model.unfollowed and self.stage.wait_copied(may_need_person):
             copies = self.copy.tables()
             self.note_suspected_tables()
             fault = invariants.difference_of_tables(self.model, self.stage, copies, troubled=())
