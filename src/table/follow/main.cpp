@@ -84,7 +84,8 @@ void Follower::reload() {
 long Follower::sleep_ms() const {
   const auto now = Clock::now();
   if (after_error_.due() && (pg_atomic_read_u32(&slot_->told) & shared::told_of_migration) != 0) return 0;
-  const auto wake = !after_error_.due() ? after_error_.at() : is_busy_ ? now : may_work_ ? own_.next_watch() : now + 1s;
+  const auto watch = has_sources_ ? std::min(own_.next_watch(), now + 2s) : own_.next_watch();
+  const auto wake = !after_error_.due() ? after_error_.at() : is_busy_ ? now : may_work_ ? watch : now + 1s;
   return std::chrono::ceil<std::chrono::milliseconds>(std::max(wake, now) - now).count();
 }
 

@@ -28,7 +28,8 @@ bool Site::turn() {
   return has_run;
 }
 
-// Temporary tables change relations all the time, so the watch keeps to a small part of a core.
+// Temporary tables change relations all the time, so the watch keeps to a small part of a core. A migration
+// wakes the follower, so an idle site with many tables needs still less.
 void Site::watch() {
   const auto began = Clock::now();
   is_told_ = false;
@@ -37,7 +38,9 @@ void Site::watch() {
   if (seen_.news != before.news) has_news_ = true;
   rested_at_ = began + (Clock::now() - began) * 8;
   const auto shortest = std::clamp<Clock::duration>(deploy_delay() / 4, 50ms, 1s);
-  next_watch_ = began + std::clamp<Clock::duration>((Clock::now() - began) * 20, shortest, 2 * shortest);
+  const auto took = Clock::now() - began;
+  next_watch_ = began + (idle_time() > 30s ? std::clamp<Clock::duration>(took * 400, shortest, 4 * shortest)
+                                           : std::clamp<Clock::duration>(took * 20, shortest, 2 * shortest));
 }
 
 void Site::plan() {

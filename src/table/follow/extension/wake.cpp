@@ -1,7 +1,7 @@
 // Tells the follower of a migration as soon as that is committed, since a copy's records wait for it. Tells
 // the consumer processes of marks likewise. Server code.
 //
-// The follower also finds each migration by itself, within two seconds of being idle. So this signal may be lost, as
+// The follower also finds each migration by itself, within four seconds of being idle. So this signal may be lost, as
 // that of a prepared transaction is, or be needless, as after the rollback of a savepoint.
 #include <utility>
 
