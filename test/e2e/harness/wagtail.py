@@ -1,17 +1,12 @@
 """A real Django application: the Wagtail site in test/wagtail, its deploys, and the writes of its users."""
 
 import contextlib
-import dataclasses
-import hashlib
-import subprocess
-import sys
 import threading
 
-import pytest
 from psycopg import errors
 
-from . import cache
 from .background import InBackground
+from .django_app import Deploy, DjangoApp
 from .install import install_outbox
 from .sizes import seeded
 from .snippets import ROOT
@@ -21,13 +16,6 @@ from .waiting import wait_until
 PROJECT = ROOT / "test" / "wagtail"
 DATABASE = "website"
 SECRET = "never-to-be-published"
-
-
-@dataclasses.dataclass(frozen=True)
-class Deploy:
-    name: str
-    targets: list[str]  # the arguments of each `manage.py migrate`
-    content: str  # SQL: what editors add afterwards, so that later migrations have rows to change
 
 
 def _comments(count):
@@ -106,28 +94,13 @@ WRITES = {
 }
 
 
-def python():
-    """The Python of a venv that has Wagtail. The test is skipped where that cannot be had."""
-    requirements = PROJECT / "requirements.txt"
-
-    def fill(folder):
-        cache.run(sys.executable, "-m", "venv", "--without-pip", folder)  # Debian's Python may lack ensurepip
-        pip = [sys.executable, "-m", "pip", "--python", folder / "bin/python", "--disable-pip-version-check"]
-        cache.run(*pip, "install", "-q", "--only-binary=:all:", "-r", requirements)
-
-    digest = hashlib.sha256(requirements.read_bytes()).hexdigest()[:12]
-    try:
-        return cache.cached(f"wagtail-{sys.implementation.cache_tag}-{digest}", fill) / "bin/python"
-    except cache.Unavailable as reason:
-        pytest.skip(f"Wagtail: {reason}")
-
-
-class Wagtail:
+class Wagtail(DjangoApp):
     """The site before its first deploy. Its database belongs to `app`, who is a producer and no superuser."""
 
-    def __init__(self, cluster, kafka, relay=None):
+    def __init__(self, cluster, kafka, relay=None, topic_prefix=""):
         """With a `relay`, the database is a source."""
-        self.cluster, self.publisher, self.python = cluster, relay or cluster, python()
+        super().__init__(PROJECT, cluster, TOPIC_PREFIX=topic_prefix)
+        self.publisher = relay or cluster
         cluster.sql("CREATE ROLE app LOGIN CREATEDB")
         if relay:
             install_outbox(relay, kafka, relay.createdb(DATABASE))
@@ -149,19 +122,6 @@ class Wagtail:
 
     def sql(self, query):
         return self.cluster.sql(query, dbname=DATABASE, user="app")
-
-    def manage(self, *arguments):
-        """Runs manage.py and returns its output."""
-        command = [self.python, "-B", "-E", "manage.py", *arguments]
-        environment = self.cluster.environment()
-        done = subprocess.run(command, cwd=PROJECT, env=environment, capture_output=True, text=True, timeout=600, check=False)
-        assert done.returncode == 0, f"manage.py {arguments}:\n{done.stdout}{done.stderr}"
-        return done.stdout + done.stderr
-
-    def migrate(self, targets):
-        """In one process, since Django takes seconds to start. Returns how many migrations have run."""
-        calls = [f"call_command('migrate', *{target.split()})" for target in targets]
-        return self.manage("shell", "-c", "\n".join(["from django.core.management import call_command", *calls])).count("pplying ")
 
     def deploy(self, deploy):
         """Returns how many migrations have run."""
