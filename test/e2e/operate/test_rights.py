@@ -17,15 +17,16 @@ FOR_PRODUCERS += ["capture", "uncapture", "backfill", "_capture", "_trigger_argu
 FOR_PRODUCERS += ["accept_differences", "verify_table", "repair", "capture_schema", "uncapture_schema", "backfill_schema"]
 FOR_PRODUCERS += ["_prepare_in_schema", "schema_name"]
 FOR_PRODUCERS += ["_capture_in_schema", "_schema_tables", "_is_excluded", "_default_topic", "_exclusions", "_check_exclude", "_plan_schema"]
-FOR_PRODUCERS += ["_check_plan", "_lock_tables", "_captured_in", "_backfill_in_schema", "avro_schema", "origin"]
+FOR_PRODUCERS += ["_check_plan", "_lock_tables", "_captured_in", "_backfill_in_schema", "avro_schema", "origin", "mark"]
 FOR_PRODUCERS += ["_reasons_to_leave_out", "_problem_of_followed", "_follow_schema"]
 FOR_PRODUCERS += ["_read_include", "_is_included", "_unmatched_entries", "_warn_of_include", "_uncapture_unlisted", "_end_rewriting"]
 VIEWS_OF_PRODUCERS = [f"outbox.{name}" for name in ("messages", "captures", "_captures", "_own_schemas")]
 VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables", "outbox.captured_schemas"]
 # Everybody may call these, and they ask for the right on their released signatures.
 WITH_FOLLOW = [
-    "outbox.capture_schema(name,text[],text,text,boolean,boolean,text[],text,boolean)",
+    "outbox.capture_schema(name,text[],text,text,boolean,boolean,text[],text,boolean,text[])",
     "outbox.capture_schema(text,text[],text,text,boolean,boolean,text[],text)",
+    "outbox.mirror_schema(name,text[],text,boolean,text,text,text[])",
     "outbox.mirror_schema(text,text[],text,boolean,text)",
 ]
 
