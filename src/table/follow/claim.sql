@@ -10,7 +10,8 @@ SELECT topic, schema.schema, is_copy, topic_prefix, schema.role, role_id, since,
        coalesce(reading.partitions = 1 AND reading.is_at_end, false) AS is_read,
        CASE
          WHEN namespace.oid IS NULL
-           THEN 'the schema was dropped or renamed. To stop following it, create it again and pass follow => false'
+           THEN 'the schema was dropped or renamed. Give it its name back. Or, to stop following it, create it again '
+                'and pass follow => false'
          WHEN role.role_oid IS NULL
            THEN format('role "%s" was dropped or renamed. Pass follow => true as another role', schema.role)
          WHEN role.fault IS NOT NULL THEN format('role "%s" %s', schema.role, role.fault)

@@ -1,5 +1,28 @@
 -- The public views of followed schemas, and their alerts.
 
+-- A view follows its table through a swap, and then shows old rows. A topic has the first name of its table. A person
+-- who has renamed the table here, or whose view reads both tables, knows of that.
+CREATE VIEW outbox._stale_views AS
+WITH uses AS NOT MATERIALIZED (
+  SELECT refobjid AS relation, ev_class AS view
+  FROM pg_catalog.pg_depend
+  JOIN pg_catalog.pg_rewrite AS rule ON (rule.tableoid, rule.oid) = (classid, objid)
+  WHERE refclassid = 'pg_catalog.pg_class'::regclass AND rulename = '_RETURN')
+SELECT copy.followed, copy.relation::regclass, used.view::regclass
+FROM outbox._all_copies AS copy,
+     substr(copy.topic, length(copy.followed) - length('_tables') + 1) AS first_name,
+LATERAL (SELECT view, (SELECT min(relation) FROM outbox._all_copies
+                       WHERE followed = copy.followed AND description ->> 'name' = first_name
+                         AND NOT is_ended) AS successor
+         FROM uses
+         WHERE relation = copy.relation AND (copy.is_ended OR copy.description ->> 'name' <> first_name)
+           AND (SELECT relname FROM pg_catalog.pg_class WHERE oid = copy.relation) = copy.description ->> 'name'
+         OFFSET 0) AS used
+WHERE copy.is_created AND NOT copy.belongs_to_user
+  AND (copy.is_ended OR used.successor IS NOT NULL)
+  AND NOT EXISTS (SELECT FROM uses WHERE (relation, view) = (used.successor, used.view) OFFSET 0);
+COMMENT ON VIEW outbox._stale_views IS 'the views of a copy whose table was replaced, or is no longer copied';
+
 -- The follower goes on as far as it can, unlike after a fault.
 CREATE VIEW outbox._hindered_schemas AS
 SELECT schema.topic AS followed, schema.schema, greatest(schema.since, pg_postmaster_start_time()) AS since,
@@ -15,10 +38,15 @@ SELECT schema.topic AS followed, schema.schema, greatest(schema.since, pg_postma
                        schema.topic)
          WHEN EXISTS (SELECT FROM outbox._copies WHERE followed = schema.topic AND description -> 'followed' = 'false')
            THEN 'the original no longer describes its migrations. Pass follow => true there, or follow => false here'
+         ELSE (SELECT min(format('view %s reads table %s, which is no longer copied, or whose former name another '
+                                 'table has now. Define the view anew. If it is meant to read this table, rename the '
+                                 'table here', view, relation))
+               FROM outbox._stale_views
+               WHERE followed = schema.topic AND schema.is_copy)
        END COLLATE "default" AS hindrance
 FROM outbox._followed_schema AS schema
 LEFT JOIN outbox._readings AS reading ON reading.followed = schema.topic;
-COMMENT ON VIEW outbox._hindered_schemas IS 'what is wrong with the descriptions of each followed schema, or NULL';
+COMMENT ON VIEW outbox._hindered_schemas IS 'what is wrong with the descriptions or views of each schema, or NULL';
 
 -- A view calls functions with its reader's rights.
 CREATE FUNCTION outbox._problem_of_followed(followed text) RETURNS text

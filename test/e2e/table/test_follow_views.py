@@ -19,7 +19,7 @@ def test_indexes_and_layers_of_views_survive_new_types_and_a_dropped_column_stay
     copy, analyst, reader = pair.copy, f'"{unique} analyst"', f'"{unique} reader"'
     pair.wait_equal("t")
     copy.run(f"""CREATE ROLE {analyst}; CREATE ROLE {reader}; CREATE SCHEMA reports AUTHORIZATION {analyst};
-        CREATE INDEX ON t (n, lower(area)); CREATE INDEX ON t (note);
+        CREATE INDEX ON t (n, lower(area)); CREATE INDEX ON t (note); ANALYZE t;
         CREATE VIEW recent WITH (security_barrier) AS SELECT id, n, host, area FROM t WHERE n > 5 WITH LOCAL CHECK OPTION;
         COMMENT ON VIEW recent IS 'it''s 100%'; COMMENT ON COLUMN recent.n IS 'a number';
         GRANT SELECT ON recent, t TO {analyst} WITH GRANT OPTION;
@@ -36,7 +36,7 @@ def test_indexes_and_layers_of_views_survive_new_types_and_a_dropped_column_stay
     assert copy.rows(VIEWS) == before and copy.columns("recent") == pair.original.columns("t")
     assert copy.rows('TABLE reports."By %s area" ORDER BY 1') == [("north", 195), ("south", 5000000000)]
     assert copy.rows("SELECT indexname FROM pg_indexes WHERE tablename = 't' ORDER BY 1") == [("t_n_lower_idx",), ("t_pkey",)]
-    assert not copy.alerts()
+    assert copy.value("SELECT count(*) FROM pg_stats WHERE tablename = 't'") == 4 and not copy.alerts()
 
     pair.original.run("ALTER TABLE t DROP host; ALTER TABLE t RENAME area TO region; INSERT INTO t VALUES (22, 22, 'west')")
     assert copy.has_copied(pair.original)
@@ -45,6 +45,22 @@ def test_indexes_and_layers_of_views_survive_new_types_and_a_dropped_column_stay
     copy.run("DROP VIEW recent CASCADE")
     pair.wait_equal("t")
     assert dead_records(copy) == 0
+
+
+@pytest.mark.soak
+def test_a_view_that_has_stayed_with_an_old_table_is_a_problem(follow):
+    pair = follow(TABLE)
+    pair.wait_equal("t")
+    pair.copy.run("CREATE VIEW v AS TABLE t")
+    pair.deploy("ALTER TABLE t RENAME TO old", "old")
+    pair.original.run(TABLE)
+    pair.copy.wait_problem("view public.v reads table public.old")
+    pair.copy.run("CREATE OR REPLACE VIEW v AS TABLE t")
+    pair.wait_equal("t")
+    pair.original.run("DROP TABLE t")
+    pair.copy.wait_problem("view public.v reads table public.t")
+    pair.copy.run("ALTER TABLE t RENAME TO kept")
+    assert pair.copy.problems() == []
 
 
 def obstacle(statements, words, removal="DROP VIEW v CASCADE", marks=pytest.mark.soak):

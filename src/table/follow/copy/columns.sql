@@ -72,7 +72,7 @@ COMMENT ON FUNCTION outbox._users_columns IS 'the columns that the follower has 
 
 CREATE FUNCTION outbox._check_column_changes(relation regclass, was jsonb, now jsonb) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._stop_altering(format('column %I is gone at the original', old_name),
+  SELECT outbox._stop_altering(format('column %I was replaced by a new one at the original', old_name),
                                'In its way: ' || outbox._dependents(relation, old_name) || '.',
                                'Remove that, or change the column yourself.')
   FROM outbox._column_changes(relation, was, now)

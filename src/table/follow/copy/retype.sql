@@ -79,6 +79,8 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   names constant text[] := ARRAY(SELECT jsonb_object_keys(new_types));
+  analyzed constant text := (SELECT string_agg(quote_ident(name), ', ') FROM unnest(names) AS name, pg_class
+                             WHERE oid = relation AND reltuples > 0);
 BEGIN
   IF outbox._dependent_views(relation, names) <> '{}' AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = relation)
   THEN
@@ -91,6 +93,8 @@ BEGIN
     END;
   END IF;
   PERFORM outbox._retype_under_views(relation, new_types);
+  -- PostgreSQL has dropped their statistics, and autovacuum would come only after many changes.
+  PERFORM outbox._as_owner_of(relation, 'ANALYZE %s (%s)', analyzed) WHERE analyzed IS NOT NULL;
 END
 $$;
 COMMENT ON FUNCTION outbox._retype_columns IS 'changes the types of columns; an error that names what is in the way';
