@@ -24,6 +24,7 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
   // A worker that stayed would publish what it has read ahead. The next one counts anew what is pending.
   if (shared::get()) process::take_alone(MyDatabaseId);
   enqueue::use_at_commit();
+  if (OidIsValid(pg::relation_oid("_last_mark"))) pg::sql("SELECT outbox._warn_of_reset()");
   // The progress log stays: a cursor is a snapshot, which holds whatever the messages are.
   pg::sql(
       "TRUNCATE outbox._message, outbox._parked, outbox._parked_message, outbox._held_topic, outbox._overtaken, "

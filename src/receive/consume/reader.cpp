@@ -115,7 +115,7 @@ void Reader::take_answer() {
   const bool is_news = *answer != last_answer_ || now.reason != last_reason_;
   const std::uint64_t request = std::exchange(asked_request_, 0);
   State state = State::idle;
-  if (is_news || rests_until_ <= Clock::now()) {
+  if (is_news || (request != 0 && stored_state_.empty()) || rests_until_ <= Clock::now()) {
     are_ends_accepted_ = false;
     const int before = std::exchange(idle_answers_, 0);
     rests_until_ = {};

@@ -45,6 +45,7 @@ def test_the_wait_covers_rows_new_tables_and_migrations(follow):
     pair.copy.wait(lambda: pair.original.run("UPDATE t SET v = random() WHERE id = 1") or pair.copy.value(metric) > before.timestamp())
 
 
+@pytest.mark.majors
 def test_a_call_that_could_mislead_is_refused(follow):
     pair = follow(T)
     with pair.original.connect() as session:
@@ -72,8 +73,13 @@ def test_a_call_that_could_mislead_is_refused(follow):
     pair.original.run("INSERT INTO t VALUES (21)")
     token = pair.original.mark()
     wait_missing(pair, token, '"public.t" has dead records')
+    pair.copy.run(pair.mirror)
+    assert pair.copy.value(COPIED_UNTIL), "a call that takes nothing further keeps the age"
     pair.copy.run("ALTER TABLE t DROP CONSTRAINT small")
     assert_equal_at_once(pair, "t", token=token)
+
+    said = pair.original.notices("SET outbox.allow_data_loss = on; DELETE FROM t; SELECT outbox.reset_for_tests()")
+    assert "Their copies will differ" in said
 
 
 @pytest.mark.soak

@@ -3,6 +3,7 @@
 import time
 import uuid
 
+import psycopg
 import pytest
 from harness.followed import T
 from harness.followed_at_source import also_at_a_source
@@ -82,6 +83,8 @@ def test_a_database_that_has_gone_back_in_time_only_compares(follow, closing, wa
     if way == "standby":
         backup.promote()
     elif not pair.is_source:
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="was restored"):
+            pair.original.mark()
         pair.original.run("SELECT outbox.adopt()")
 
     ahead = "SELECT array_agg(source::text ORDER BY 1) FROM outbox.captures WHERE problem LIKE '%lost in a restore%'"

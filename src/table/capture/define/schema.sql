@@ -239,7 +239,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]) IS
-  'the same; include lists the only tables to take; without rewrite_topics, no row is sent again after a light migration';
+  'the same; include lists the only tables to take; without rewrite_topics, a light migration sends no row again';
 
 -- A name with its quotes may be too long for the type name, so the OID is passed.
 CREATE FUNCTION outbox.capture_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,

@@ -63,9 +63,12 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   JOIN outbox._copies AS stored ON stored.followed = schema.topic
   JOIN outbox._schema_tables(copy) ON target::text = stored.local_name
   WHERE schema.namespace = copy AND stored.relation IS NULL;
-  SELECT outbox._ask_for_ended_mirrors(stored), outbox._reach_anew(topic)
-  FROM outbox._followed AS stored
-  WHERE is_copy AND namespace = copy;
+  SELECT outbox._ask_for_ended_mirrors(stored) FROM outbox._followed AS stored WHERE is_copy AND namespace = copy;
+  SELECT outbox._reach_anew(followed)
+  FROM outbox._taken_tables
+  WHERE followed = (SELECT topic FROM outbox._followed WHERE is_copy AND namespace = copy)
+    AND (mirror IS NULL OR applied -> 'columns' <> description -> 'columns')
+  LIMIT 1;
 $$;
 COMMENT ON FUNCTION outbox._change_copy IS 'outbox.mirror_schema() for a schema that is followed';
 

@@ -35,7 +35,7 @@ CREATE FUNCTION outbox._obstacle_in_view(view regclass, following_role oid) RETU
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT 'it is no plain view' FROM pg_class WHERE oid = view AND (relkind <> 'v' OR relpersistence = 't')
   UNION ALL
-  SELECT format('role %s, who follows the schema, does not have the privileges of role %s',
+  SELECT format('role %s, who follows the schema, does not have the privileges of role %s (GRANT %2$s TO %1$s)',
                 following_role::regrole, role::regrole)
   FROM (SELECT relowner FROM pg_class WHERE oid = view
         UNION

@@ -88,8 +88,8 @@ END
 $$;
 COMMENT ON FUNCTION outbox._store_description IS 'keeps the newest description of a table';
 
--- Only outbox writes the header outbox-origin, and a captured row also has the header op, which is never `mark`. So what
--- a producer or a table of another database sends to this topic is skipped.
+-- Only outbox writes the header outbox-origin, and a captured row also has the header op, which is never `mark`. So
+-- what a producer or a table of another database sends to this topic is skipped.
 CREATE FUNCTION outbox._read_description(topic text, partition integer, "offset" bigint, key bytea, payload bytea,
                                          headers jsonb, "timestamp" timestamptz) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -73,3 +73,21 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   DELETE FROM outbox._awaited_mark WHERE followed = its_followed;
 $$;
 COMMENT ON FUNCTION outbox._forget_marks IS 'a schema is no longer followed';
+
+-- A difference would bring a repair, whose messages the next test does not expect.
+CREATE FUNCTION outbox._warn_of_reset() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  IF NOT EXISTS (TABLE outbox._last_mark) THEN
+    RETURN;
+  ELSIF EXISTS (SELECT FROM outbox.messages
+                WHERE topic IN (SELECT topic FROM outbox._originals) AND state <> 'published') THEN
+    RAISE WARNING USING
+      MESSAGE = 'changes of followed tables are removed before they were published',
+      DETAIL = 'Their copies will differ, although outbox.wait_copied() is true.',
+      HINT = 'Commit, and call outbox.drain() before the reset. outbox.repair() corrects a table afterwards.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_reset() IS 'outbox.reset_for_tests() is about to remove all messages';

@@ -46,14 +46,14 @@ COMMENT ON FUNCTION outbox._objection_to IS 'why the records before a mark would
 -- Kafka may not know a new topic on all brokers yet, so the answer that it is missing does not count. Compaction may
 -- have moved a description behind the mark, so their topic is read to its end too.
 CREATE VIEW outbox._awaited_ends AS
-SELECT awaited.followed, subscription.name, subscription.version, awaited.request,
+SELECT awaited.followed, subscription.name, subscription.version, subscription.paused, awaited.request,
        (SELECT nullif(answer, '[]') FROM outbox._requested_ends
         WHERE version = subscription.version AND request >= awaited.request) AS ends
 FROM outbox._awaited_mark AS awaited,
 LATERAL (SELECT awaited.followed
          UNION ALL
          SELECT mirror FROM outbox._taken_tables WHERE followed = awaited.followed) AS needed (name),
-LATERAL (SELECT name, version FROM outbox._subscription WHERE name = needed.name OFFSET 0) AS subscription;
+LATERAL (SELECT name, version, paused FROM outbox._subscription WHERE name = needed.name OFFSET 0) AS subscription;
 COMMENT ON VIEW outbox._awaited_ends IS 'the offsets that each subscription must reach; NULL: Kafka is to be asked';
 
 CREATE FUNCTION outbox._missing_records(its_followed text) RETURNS text
@@ -62,6 +62,7 @@ AS $$
 BEGIN
   RETURN (SELECT format('Subscription "%s" %s. See outbox.subscriptions.', name,
                         CASE WHEN ends IS NULL THEN 'has not learned from Kafka where its topic ends'
+                             WHEN is_behind AND paused THEN 'is paused'
                              WHEN is_behind THEN 'has yet to read to the end of its topic'
                              ELSE 'has dead records' END)
           FROM outbox._awaited_ends,

@@ -43,6 +43,11 @@ BEGIN
     RAISE read_only_sql_transaction USING
       MESSAGE = 'cannot call outbox.mark() in a read-only transaction', DETAIL = 'It advances a sequence.',
       HINT = 'Call it on the primary, in an ordinary transaction.';
+  ELSIF NOT outbox._is_adopted() THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'this database was restored, and publishes nothing',
+      DETAIL = 'Its token would pass for one of the database that it was made from.',
+      HINT = 'If it is to replace that one, call outbox.adopt().';
   ELSIF outbox._has_written() THEN
     RAISE active_sql_transaction USING
       MESSAGE = 'cannot call outbox.mark() in a transaction that has written',

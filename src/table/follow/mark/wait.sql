@@ -108,6 +108,8 @@ BEGIN
                              'deploy is over. See outbox.followed_schemas and outbox.alerts there.');
   END IF;
   RETURN coalesce(outbox._objection_to(its_followed, newest),
+                  (SELECT min(format('Table %s cannot be altered yet: %s', name, error)) FROM outbox._follow_task
+                   WHERE followed = its_followed AND work = 'alter' AND failure IS NOT NULL),
                   (SELECT outbox._missing_for(its) FROM outbox._awaited_mark AS its WHERE followed = its_followed),
                   problem, 'Its mark has come, and has yet to be checked.');
 END
