@@ -67,6 +67,8 @@ def run(story, table, problem, statement):
         note_acceptance(story, table, problem)
     if "outbox.capture(" in statement:
         table.is_left_out = False
+        if "has taken the place" in problem.text:
+            story.model.publish(table, "uncaptured")  # The call names the table.
     if "has taken the name of a published column" in problem.text:
         person.capture.take(story, table)  # The model knows only one list of columns.
     if "repair_mirror" in statement and table.exists:
