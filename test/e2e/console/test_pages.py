@@ -126,7 +126,7 @@ def test_a_relay_that_is_a_copy_shows_verifies_and_repairs_both_kinds_of_tables(
     url = closing(Console(pair.cluster, "relay")).url
     wanted = {
         "overview": ["Lag of subscriptions", "original: public.a may differ", "The capture trigger of"],
-        "tables": ["Tables of sources", "original: public.t", "Followed schemas", "has dropped it"],
+        "tables": ["Tables of sources", "original: public.t", "Followed schemas", "Copied until", "has dropped it"],
         "consumers": ["has dead records"],
     }
     for page, words in wanted.items():
