@@ -62,7 +62,8 @@ def test_each_step_of_a_message(cluster, kafka, unique):
     drain(cluster)
     # outbox reads its inner views without JIT, which would take seconds for some of them. To plan them without caches would take hours.
     options = "-c jit=off -c debug_discard_caches=0"
-    assert all(cluster.sql(f"SELECT * FROM outbox.{view}", options=options) is not None for view in views(cluster))
+    with cluster.connect(autocommit=True, options=options) as session:  # Each new session takes seconds under valgrind.
+        assert all(session.execute(f"SELECT * FROM outbox.{view}").description for view in views(cluster))
 
     # one is a dead letter
     cluster.psql("SET outbox.allow_data_loss = on; DROP EXTENSION outbox CASCADE")

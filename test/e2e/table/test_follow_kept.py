@@ -145,8 +145,9 @@ def test_rows_are_neither_lost_nor_doubled_by_other_ways_to_keep_them(follow):
                      SELECT outbox.accept_differences('accepted'), outbox.unmirror('events');
                      SELECT outbox.mirror_schema('public', exclude => '{}')""")
     pair.original.run("ALTER TABLE accepted ALTER v TYPE int USING v::int; INSERT INTO events VALUES (2)")
-    assert "public.excluded" in pair.copy.wait_problem("topic knows nothing")
-    pair.copy.run("SELECT outbox.accept_differences('excluded')")
+    # No comparison has counted the accepted row, so it might be one whose delete the migration has skipped.
+    pair.copy.wait("SELECT count(*) = 2 FROM outbox.mirrors WHERE problem ~ 'topic knows nothing'")
+    pair.copy.run("SELECT outbox.accept_differences('excluded'), outbox.accept_differences('accepted')")
     wait_repaired(pair)
     pair.wait_equal("events")
     assert pair.copy.value("SELECT count(*) FROM accepted JOIN excluded USING (id)") == 21

@@ -45,7 +45,6 @@ def test_the_wait_covers_rows_new_tables_and_migrations(follow):
     pair.copy.wait(lambda: pair.original.run("UPDATE t SET v = random() WHERE id = 1") or pair.copy.value(metric) > before.timestamp())
 
 
-@pytest.mark.majors
 def test_a_call_that_could_mislead_is_refused(follow):
     pair = follow(T)
     with pair.original.connect() as session:
@@ -109,6 +108,7 @@ def test_parked_and_dead_changes_hold_up_only_the_copies_that_take_their_table(f
 
 
 @pytest.mark.soak
+@pytest.mark.majors
 @also_at_a_source()
 def test_a_token_for_what_a_failover_has_lost_is_an_error(follow, make_cluster, closing):
     pair = follow(T, copy_cluster=make_cluster())

@@ -104,17 +104,18 @@ def topics(kafka):
     return [name for name in kafka.admin.list_topics(timeout=30).topics if not name.startswith("__")]
 
 
-def end_offsets(kafka):
-    with kafka.reader(*topics(kafka)) as reader:
-        return {partition: offset for partition, offset in reader.end_offsets().items() if offset}
+def published(site, kafka):
+    """Without the site's own marks, which come at times of their own."""
+    mark = f"{site.sql('SELECT outbox.origin()')[0][0]}:mark".encode()
+    return collections.Counter(record.topic for record in kafka.read_all(*topics(kafka)) if record.key != mark)
 
 
 def assert_its_tests_publish_nothing(site, kafka):
     with site.writer.held, state_on_failure(original=site.cluster):
         assert sql(site.cluster, "SELECT outbox.drain('1 min')") == [(True,)]
-        before = end_offsets(kafka)
+        before = published(site, kafka)
         assert "Ran 1 test" in site.manage("test", "--noinput")
-        assert end_offsets(kafka) == before
+        assert published(site, kafka) == before
 
 
 def following_copy(cluster, kafka):
