@@ -197,3 +197,6 @@ WITH refused AS (
 SELECT outbox._read_description(topic, partition, "offset", key, payload, headers, "timestamp") FROM refused;
 
 CREATE INDEX _captured_topic ON outbox._captured (((outbox._trigger_arguments(arguments))[1]) COLLATE "C");
+
+CREATE INDEX _dead_letter_settled ON outbox._dead_letter (greatest(resent_at, discarded_at))
+WHERE greatest(resent_at, discarded_at) IS NOT NULL;

@@ -40,6 +40,9 @@ CREATE INDEX _dead_letter_blocking ON outbox._dead_letter (id) WHERE blocks;
 CREATE INDEX _dead_letter_current ON outbox._dead_letter (first_id) WHERE resent_at IS NULL AND discarded_at IS NULL;
 -- For the dead letters of a captured table, and of one of its keys.
 CREATE INDEX _dead_letter_key ON outbox._dead_letter (topic, pg_catalog.sha256(key)) WHERE resent_at IS NULL AND discarded_at IS NULL;
+-- For those that were settled just now, which a followed schema asks for every few seconds.
+CREATE INDEX _dead_letter_settled ON outbox._dead_letter (greatest(resent_at, discarded_at))
+WHERE greatest(resent_at, discarded_at) IS NOT NULL;
 
 CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._dead_letter
 FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();

@@ -12,6 +12,7 @@
 --   recurs         Later records would bring it up again, so it is remembered when it is accepted.
 --   loses_values   Rows may lack the values of records that are not their newest.
 --   loses_deletes  The mirror may have missed tombstones.
+--   voids_marks    The table has lost what a mark has vouched for (src/table/follow/mark/README.md).
 --   by_person      A person has left records out, and an unasked repair would undo that.
 --   tended         In a table that it has created, the follower removes it (src/table/follow/copy/tended.sql).
 --   early          Records can cause it that have come before the description which explains them.
@@ -31,7 +32,8 @@ SELECT cause, rank, remedy,
        'early' = ANY (traits) AS may_be_early,
        'unexplained' = ANY (traits) AS is_unexplained,
        'may_be_kept' = ANY (traits) AS may_be_kept,
-       'question' = ANY (traits) AS is_question
+       'question' = ANY (traits) AS is_question,
+       'voids_marks' = ANY (traits) AS voids_marks
 FROM (VALUES
   ('not_altered', 5, 'none', '{}'::text[],
    'it cannot follow the original: %1$s', 'outbox then goes on by itself.'),
@@ -50,7 +52,7 @@ FROM (VALUES
    'If it is to stay, call outbox.accept_differences(%1$L). To drop the column and delete its values,'),
   ('column_set_aside', 15, 'drop_column', '{question}',
    'column %2$I was dropped or retyped at the original, and its values were set aside as %1$I, since some rows may '
-   'exist only here',
+   'exist only here. Its indexes have stayed with them',
    'If they are to stay, call outbox.accept_differences(%1$L). To drop the column and delete its values,'),
   ('column_needed', 15, 'drop_column', '{question}',
    'column %1$I is gone at the original and gets no more values, but it has stayed for %2$s',
@@ -87,15 +89,15 @@ FROM (VALUES
    'the original has replaced its older records after a migration', NULL),
   ('found_different', 54, 'repair', '{needs_key, tended, unexplained}',
    'a comparison has found missing or stale rows', NULL),
-  ('table_replaced', 55, 'repair', '{tended, loses_values, loses_deletes, may_be_kept}',
+  ('table_replaced', 55, 'repair', '{tended, loses_values, loses_deletes, may_be_kept, voids_marks}',
    'it has taken the place of the mirror''s table, and may have older rows', NULL),
   ('partitions_added', 60, 'repair', '{needs_key, recurs, tended, loses_deletes}',
    'the topic has grown to %1$s partitions, so the records of a row may have been applied in the wrong order', NULL),
   ('keys_rewritten', 61, 'repair', '{needs_key, tended}',
    'the Kafka keys were changed, so the records of a row may have been applied in the wrong order', NULL),
-  ('truncated', 62, 'repair', '{needs_key, tended}',
+  ('truncated', 62, 'repair', '{needs_key, tended, voids_marks}',
    'it was truncated', NULL),
-  ('unfilled', 63, 'repair', '{tended, loses_values}',
+  ('unfilled', 63, 'repair', '{tended, loses_values, voids_marks}',
    'records with the field %1$I came before the table had that column', NULL),
   ('dead_records', 64, 'repair', '{tended, early}',
    'records could not be written',

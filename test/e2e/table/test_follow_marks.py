@@ -57,6 +57,7 @@ def test_a_call_that_could_mislead_is_refused(follow):
         (pair.original, "CREATE TABLE u (); SELECT outbox.mark('public')", errors.ActiveSqlTransaction),
         (pair.original, "BEGIN READ ONLY; SELECT outbox.mark('public')", errors.ReadOnlySqlTransaction),
         (pair.original, "SELECT outbox.mark(NULL)", errors.NullValueNotAllowed),
+        (pair.copy, "SELECT outbox.mirror_schema('public', follow => false, include => '{u}')", errors.InvalidParameterValue),
         (pair.original, wait, errors.ObjectNotInPrerequisiteState),
         (pair.copy, "SELECT outbox.mark('public')", errors.ObjectNotInPrerequisiteState),
         (pair.copy, f"BEGIN ISOLATION LEVEL REPEATABLE READ; {wait}", errors.ActiveSqlTransaction),
@@ -166,3 +167,11 @@ def test_a_table_that_was_emptied_or_dropped_in_the_copy_does_not_count_as_copie
     assert_equal_at_once(pair, "t", token=token)
     pair.copy.run("DROP TABLE u")
     wait_missing(pair, pair.original.mark(), "Table u has yet to be created")
+
+
+@pytest.mark.soak
+def test_a_wait_warns_of_the_rows_that_a_table_without_a_key_lacks(follow):
+    pair = follow("CREATE TABLE events AS SELECT 1 AS n", ", keyless => true")
+    token = pair.original.value("SELECT outbox.mark('public')")
+    assert "have no key: public.events" in pair.copy.notices(f"SELECT outbox.wait_copied('{token}')")
+    assert pair.copy.has_copied(token) and not pair.copy.content("events")

@@ -64,6 +64,20 @@ def test_a_view_that_has_stayed_with_an_old_table_is_a_problem(follow):
     assert pair.copy.problems() == []
 
 
+@pytest.mark.soak
+def test_a_view_is_not_created_anew_with_a_cast_of_postgresql_that_would_round(follow):
+    pair = follow(TABLE)
+    pair.wait_equal("t")
+    view = "CREATE VIEW v AS SELECT id, coalesce(n, id::bigint) AS n FROM t"
+    pair.copy.run(f"{view}; CREATE VIEW meant AS SELECT sum(n)::int FROM t")
+    pair.original.run("ALTER TABLE t ALTER n TYPE numeric; INSERT INTO t VALUES (21, 1.5)")
+    pair.copy.wait_problem("view public.v, which cannot be created anew (a cast in its definition would round")
+    pair.copy.run("DROP VIEW v")
+    pair.wait_equal("t")
+    pair.copy.run(view)
+    assert pair.copy.value("SELECT n FROM v WHERE id = 21") == 1.5
+
+
 def obstacle(statements, words, removal="DROP VIEW v CASCADE", marks=pytest.mark.soak):
     return pytest.param(statements, words, removal, marks=marks, id=words)
 
@@ -80,7 +94,7 @@ def obstacle(statements, words, removal="DROP VIEW v CASCADE", marks=pytest.mark
         obstacle(
             """CREATE ROLE follows; SELECT outbox.grant_subscriber('follows'); GRANT CREATE ON SCHEMA public TO follows;
                SELECT outbox.unmirror_schema('public'); DROP TABLE t CASCADE; SET ROLE follows; {mirror}""",
-            "does not have the privileges of role postgres",
+            "does not have the privileges of role postgres. Drop",
         ),
     ],
 )

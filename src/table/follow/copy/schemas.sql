@@ -143,6 +143,12 @@ BEGIN
       USING HINT = 'See outbox.mirrors and outbox.followed_schemas.';
     END IF;
   ELSIF NOT follow AND following.is_copy THEN
+    IF include <> coalesce(following.include, '{*}') THEN
+      RAISE invalid_parameter_value USING
+        MESSAGE = 'include cannot be changed together with follow => false',
+        DETAIL = 'That call leaves all mirrors as they are.',
+        HINT = 'Pass the new list in a call of its own.';
+    END IF;
     PERFORM outbox._end_following(schema_name, true);
     UPDATE outbox._mirror
     SET exclude = following.exclude, include = following.include, topic_prefix = following.topic_prefix,

@@ -35,11 +35,13 @@ CREATE FUNCTION outbox._obstacle_in_view(view regclass, following_role oid) RETU
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT 'it is no plain view' FROM pg_class WHERE oid = view AND (relkind <> 'v' OR relpersistence = 't')
   UNION ALL
-  SELECT format('role %s, who follows the schema, does not have the privileges of role %s (GRANT %2$s TO %1$s)',
+  SELECT format('role %s, who follows the schema, does not have the privileges of role %s'
+                  || CASE WHEN rolsuper THEN '' ELSE ' (GRANT %2$s TO %1$s)' END,
                 following_role::regrole, role::regrole)
   FROM (SELECT relowner FROM pg_class WHERE oid = view
         UNION
         SELECT grantor FROM outbox._granted_rights WHERE relation = view) AS needed (role)
+  JOIN pg_roles ON oid = role
   WHERE pg_has_role(following_role, role, 'USAGE') IS NOT TRUE
   UNION ALL
   SELECT format('%s would be lost', pg_describe_object(classid, objid, objsubid))
@@ -76,11 +78,24 @@ END
 $$;
 COMMENT ON FUNCTION outbox._lock_views IS 'locks and returns the views on columns; an error if one cannot be restored';
 
+-- pg_depend has no rows for built-in functions, so they are read from the stored query.
+CREATE FUNCTION outbox._casts_to_integers(view regclass, OUT widening bigint, OUT rounding bigint)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT count(*) FILTER (WHERE castcontext = 'i'),
+         count(*) FILTER (WHERE castsource = ANY ('{numeric, real, double precision}'::regtype[]))
+  FROM pg_rewrite
+  CROSS JOIN regexp_matches(ev_action::text, ':funcid ([0-9]+)', 'g') AS called
+  JOIN pg_cast ON castfunc = called[1]::oid
+  WHERE ev_class = view AND casttarget = ANY ('{integer, bigint}'::regtype[])
+$$;
+COMMENT ON FUNCTION outbox._casts_to_integers IS 'counts the casts of a view that keep a number, and those that round';
+
 CREATE FUNCTION outbox._save_view(view regclass) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT jsonb_build_object(
     'name', view::text,
     'owner', relowner,
+    'casts', outbox._casts_to_integers(view),
     'creation', format(
       'CREATE VIEW %s %s %s AS %s', view,
       (SELECT '(' || string_agg(quote_ident(attname), ', ' ORDER BY attnum) || ')' FROM pg_attribute
@@ -112,6 +127,12 @@ DECLARE
 BEGIN
   PERFORM outbox._run_as(owner, saved ->> 'creation');
   view := saved ->> 'name';
+  -- pg_get_viewdef() spells out casts that PostgreSQL has added for the old type, as in coalesce(n::bigint, total).
+  PERFORM FROM outbox._casts_to_integers(view)
+  WHERE widening < (saved #> '{casts, widening}')::bigint AND rounding > (saved #> '{casts, rounding}')::bigint;
+  IF FOUND THEN
+    RAISE datatype_mismatch USING MESSAGE = 'a cast in its definition would round the new values';
+  END IF;
   PERFORM outbox._run_as(owner, jsonb_array_elements_text(saved -> 'comments'));
   PERFORM outbox._run_as(owner, 'REVOKE ALL ON ' || view || ' FROM ' || string_agg(DISTINCT grantee, ', '))
   FROM outbox._granted_rights

@@ -82,14 +82,13 @@ BEGIN
     AND (troubled_since IS NULL) = EXISTS (
       SELECT FROM outbox._mirror_findings
       WHERE mirror = (SELECT name FROM outbox._mirror WHERE target = relation::regclass));
-  -- Such a table has lost what an earlier mark has vouched for.
   PERFORM outbox._reach_anew(followed)
   FROM outbox._read_mark
   JOIN outbox._all_copies USING (followed)
   WHERE followed = schema.topic AND copied_until IS NOT NULL AND troubled_since IS NOT NULL
     AND EXISTS (SELECT FROM outbox._mirror_findings
                 WHERE mirror = (SELECT name FROM outbox._mirror WHERE target = relation::regclass)
-                  AND cause IN ('truncated', 'table_replaced', 'unfilled'))
+                  AND cause IN (SELECT cause FROM outbox._mirror_causes WHERE voids_marks))
   LIMIT 1;
 END
 $$;

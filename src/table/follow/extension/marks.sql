@@ -48,8 +48,10 @@ END
 $$;
 COMMENT ON FUNCTION outbox._has_passed_barrier IS 'whether the messages before a mark are published, parked or dead';
 
+-- A plan that is made while there are no dead letters would scan all of them for each topic.
 CREATE FUNCTION outbox._failed_topics(topics text[], last outbox._last_mark) RETURNS text[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
 AS $$
 BEGIN
   RETURN ARRAY(
@@ -58,10 +60,12 @@ BEGIN
       AND EXISTS (SELECT FROM generate_series(0, (SELECT max(lane) FROM outbox._parked)) AS number
                   WHERE EXISTS (SELECT FROM outbox._parked WHERE lane = number AND topic = its OFFSET 0))
     UNION
+    SELECT its FROM unnest(topics) AS its
+    WHERE EXISTS (SELECT FROM outbox._dead_letter
+                  WHERE topic = its AND resent_at IS NULL AND discarded_at IS NULL OFFSET 0)
+    UNION
     SELECT topic FROM outbox._dead_letter
-    WHERE (resent_at IS NULL AND discarded_at IS NULL
-           OR greatest(last_failed_at, resent_at, discarded_at) > last.begun_at)
-      AND topic = ANY (topics));
+    WHERE greatest(resent_at, discarded_at) > last.begun_at AND topic = ANY (topics));
 END
 $$;
 COMMENT ON FUNCTION outbox._failed_topics IS 'the topics that have parked or dead messages, or have had since a mark';

@@ -116,6 +116,24 @@ END
 $$;
 COMMENT ON FUNCTION outbox._missing_for_token IS 'why a copy has not reached a token';
 
+-- No backfill can send such rows, so waiting for them would never end.
+CREATE FUNCTION outbox._warn_of_keyless(its_followed text) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  tables constant text := (SELECT string_agg(local_name, ', ' ORDER BY local_name) FROM outbox._all_copies
+                           WHERE followed = its_followed AND NOT is_ended AND description -> 'key' = '[]');
+BEGIN
+  IF tables IS NOT NULL THEN
+    RAISE WARNING USING
+      MESSAGE = format('these tables may lack rows, since they have no key: %s', tables),
+      DETAIL = 'Their mirrors append the changes since the capture began. Earlier rows are not sent.',
+      HINT = 'Give them a primary key at the original, or exclude them from the copy.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_keyless IS 'names the tables of a copy whose first rows no mark covers';
+
 CREATE FUNCTION outbox.wait_copied(token text, timeout interval DEFAULT '1 min') RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
@@ -133,6 +151,7 @@ BEGIN
     END IF;
     PERFORM pg_sleep_for(least(greatest(waited / 10, '3 ms'), '100 ms'));
   END LOOP;
+  PERFORM outbox._warn_of_keyless(wanted ->> 'followed');
   RETURN true;
 END
 $$;
