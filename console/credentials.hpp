@@ -3,6 +3,7 @@
 
 #include <httplib.h>
 
+#include "options.hpp"
 #include "session.hpp"
 
 namespace outbox::console {
@@ -12,8 +13,9 @@ Credentials split_credentials(const std::string& text, char separator);
 Credentials basic_credentials(const httplib::Request& request);
 
 // Empty if the request has none.
-std::string token_in(const httplib::Request& request);
+std::string token_in(const Options& options, const httplib::Request& request);
 // An empty token removes the cookie.
-void set_token(const httplib::Request& request, httplib::Response& response, const std::string& token);
+void set_token(const Options& options, const httplib::Request& request, httplib::Response& response,
+               const std::string& token);
 
 }  // namespace outbox::console

@@ -73,7 +73,7 @@ struct Visitor {
 };
 
 Visitor visitor_of(const Request& request, const Console& console) {
-  const auto account = console.logins ? console.logins->find(token_in(request)) : nullptr;
+  const auto account = console.logins ? console.logins->find(token_in(console.options, request)) : nullptr;
   Database& database = database_of(request, console.databases);
   if (!account) return {database, database.own, nullptr, nullptr};
   if (!database.threads.try_acquire())
@@ -175,8 +175,8 @@ std::string login_choices(const Request& /*request*/, Response& /*response*/, co
 }
 
 std::string sign_out(const Request& request, Response& response, const Console& console) {
-  console.logins->end(token_in(request));
-  set_token(request, response, "");
+  console.logins->end(token_in(console.options, request));
+  set_token(console.options, request, response, "");
   return "null";
 }
 
@@ -184,8 +184,8 @@ std::string sign_out(const Request& request, Response& response, const Console& 
 std::string sign_in(const Request& request, Response& response, const Console& console) {
   const Database& database = database_of(request, console.databases);
   const std::shared_ptr<Account> account = console.logins->check(split_credentials(request.body, '\n'), database);
-  console.logins->end(token_in(request));
-  set_token(request, response, console.logins->begin(account));
+  console.logins->end(token_in(console.options, request));
+  set_token(console.options, request, response, console.logins->begin(account));
   Deed{account->person.role, database, "login"}.log("done");
   return "null";
 }

@@ -27,18 +27,21 @@ export function showCounts(overview, {scheduled_count: scheduled, acks}) {
 
 // A count takes the colour of the worst problem on its page, and then says how many of its things have one.
 export function showMenu({overview, topics, captures, sourceCaptures, mirrors, consumers, problems}) {
+  // A monitor knows of mirrors only from the metrics, and of the tables of sources only from their alerts.
+  const mirrorCount = mirrors.length || overview.series.filter(({name}) => name === "outbox_mirror_broken").length;
   const counts = {
     topics: topics.length,
-    tables: captures.length + sourceCaptures.length + mirrors.length,
+    tables: captures.length + sourceCaptures.length + mirrorCount,
     consumers: consumers.subscriptions.length + consumers.groups.length + consumers.acks.length,
     dead: metric(overview, "outbox_dead_letters") ?? 0,
     sources: overview.sources.length,
     alerts: metric(overview, "outbox_alerts") ?? 0,
     processes: overview.workers.length,
   };
-  for (const [page, value] of Object.entries(counts)) {
+  for (const [page, listed] of Object.entries(counts)) {
     const own = problems.filter(isOn(page));
     const troubled = new Set(own.map(({subject, key}) => subject ?? key)).size;
+    const value = page === "tables" ? Math.max(listed, troubled) : listed;
     const isPart = troubled > 0 && troubled < value && !["dead", "alerts"].includes(page);
     const tones = own.map((problem) => problem.tone);
     if (page === "alerts" && value) tones.push("warning");

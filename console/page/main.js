@@ -62,7 +62,9 @@ function draw() {
   if (failure) showFailure(failure);
   if (!state) return;
   const {database, role, operator} = state.overview;
-  show(byId("connection"), element("div", {}, breakable(`database ${database}`)), element("div", {}, breakable(`role ${role}`)));
+  const host = !byId("database").hidden && byId("database").selectedOptions[0]?.parentElement.label;
+  const lines = [`database ${database}`, host && `on ${host}`, `role ${role}`].filter(Boolean);
+  show(byId("connection"), ...lines.map((line) => element("div", {}, breakable(line))));
   document.body.classList.toggle("operator", operator);
   showMenu(state);
   if (byId("state").hidden) showCurrentEntry();
@@ -128,9 +130,16 @@ async function refresh() {
   }
 }
 
+// The chooser has no room for a host, so the hosts head its groups, and the chosen one stands below it.
 function showDatabases(names) {
   const menu = byId("database");
-  menu.replaceChildren(...names.map((name, index) => new Option(name, index)));
+  const groups = new Map();
+  for (const [index, label] of names.entries()) {
+    const [, name, host = ""] = label.match(/^(.*?)(?: on (.*))?$/s);
+    if (!groups.has(host)) groups.set(host, element("optgroup", {label: host}));
+    groups.get(host).append(new Option(name, index));
+  }
+  menu.replaceChildren(...groups.values());
   Object.assign(menu, {value: database, hidden: names.length < 2, onchange: () => location.assign(`?db=${menu.value}`)});
   watchOthers(names);
 }

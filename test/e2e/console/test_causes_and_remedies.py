@@ -328,6 +328,17 @@ def test_a_standby_that_is_away_is_named(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
+def test_the_menu_counts_mirrors_for_a_monitor_too(browser, stage, unique):
+    stage.kafka.create_topic(unique)
+    for table in ("whole", "broken"):
+        stage.sql(f"CREATE TABLE {table} (id int PRIMARY KEY); SELECT outbox.mirror('{table}', '{unique}')")
+    stage.sql("ALTER TABLE broken DROP CONSTRAINT broken_pkey")
+    ((tables,),) = stage.sql("SELECT (SELECT count(*) FROM outbox.mirrors) + count(*) FROM outbox.captures")
+    browser.open(stage.monitor.url)
+    browser.wait_text("nav [href='#tables']", f"1 of {tables}")
+    stage.sql("SELECT outbox.unmirror('whole'), outbox.unmirror('broken')")
+
+
 def test_the_menu_leads_to_another_database_and_a_change_goes_to_that_one(browser, stage, closing):
     other = stage.cluster.createdb("other")
     install_outbox(stage.cluster, stage.kafka, other)
@@ -336,6 +347,9 @@ def test_the_menu_leads_to_another_database_and_a_change_goes_to_that_one(browse
     browser.open(console.url)
     browser.find("#database:not([hidden])").send_keys("other")
     wait_until(lambda: browser.evaluate("document.querySelector('#connection')?.innerText.includes('database other')"))
+    assert browser.evaluate("document.querySelector('#database').selectedOptions[0].text") == "other"
+    browser.wait_text("#connection", f":{stage.cluster.port}")
+    browser.check_widths("databases")
     browser.go("Topics")
     browser.click("#tools", "Pause publishing")
     browser.wait_text("#tools", "Resume publishing")

@@ -107,6 +107,14 @@ def test_a_full_pooler_is_no_wrong_password_and_its_sessions_keep_no_login(stage
     assert [try_login(console, *given).status for given in (["ops", "wrong"], ["nobody"], ["stranger"])] == [401] * 3
 
 
+def test_a_restarted_console_replaces_its_cookie(console, stage, closing):
+    before = signed_in(console, "ops")
+    console.close()
+    again = closing(Console(stage.cluster, "shop", flags=["--login", "--public-url", f"{ORIGIN}/outbox", "--port", str(console.port)]))
+    assert status_of(again, before) == 401
+    assert signed_in(again, "ops")["Cookie"].rpartition("=")[0] == before["Cookie"].rpartition("=")[0]
+
+
 def test_neither_another_console_nor_the_password_of_a_proxy_is_disturbed(console, stage, closing):
     other = closing(Console(stage.cluster, "shop", flags=["--login", "--public-url", f"{ORIGIN}/outbox"]))
     assert len({signed_in(each, "ops")["Cookie"].rpartition("=")[0] for each in (console, other)}) == 2
