@@ -79,15 +79,22 @@ $$;
 COMMENT ON FUNCTION outbox._note_crash IS 'notes that a consumer process has died in the call for a record; the second time it stops the subscription';
 
 CREATE FUNCTION outbox._forget_consumed(OUT more boolean)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 DECLARE
   most constant integer := 10000;
+  forgotten constant text := 'its text was removed after outbox.inbox_retention';
   oldest tid[] := ARRAY(SELECT i.ctid FROM outbox._consumed_id i WHERE i.consumed_at < now() - current_setting('outbox.inbox_retention')::interval
                         ORDER BY i.consumed_at LIMIT most FOR UPDATE SKIP LOCKED);
 BEGIN
   DELETE FROM outbox._consumed_id i WHERE i.ctid = ANY (oldest);
   more := cardinality(oldest) = most;
+  -- An error can quote a value of its record.
+  UPDATE outbox._subscription SET last_error = forgotten
+  WHERE name = ANY (ARRAY(SELECT name FROM outbox._subscription
+                          WHERE last_error_at < now() - current_setting('outbox.inbox_retention')::interval
+                            AND last_error <> forgotten
+                          FOR NO KEY UPDATE SKIP LOCKED));
 END
 $$;
-COMMENT ON FUNCTION outbox._forget_consumed() IS 'deletes some ids that are older than outbox.inbox_retention';
+COMMENT ON FUNCTION outbox._forget_consumed() IS 'deletes some ids and errors that are older than outbox.inbox_retention';
