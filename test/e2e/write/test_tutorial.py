@@ -107,8 +107,10 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
 def test_the_two_statements_of_the_readme_make_a_copy(shared_cluster, database, reports, kafka, unique):
     original, copy = Side(shared_cluster, database), Side(shared_cluster, shared_cluster.createdb_with_extension(reports))
     original.run("CREATE TABLE orders (id bigint PRIMARY KEY, status text NOT NULL); INSERT INTO orders VALUES (42, 'placed')")
+    original.run("CREATE TABLE users (name text PRIMARY KEY)")
     statements = snippets.of_page("../README.md")["../README.md#copy-your-tables-to-another-database"]
     for side, statement in zip((original, copy), statements, strict=True):
         install_outbox(shared_cluster, kafka, side.dbname)
         side.run(statement.replace("'public'", f"'public', topic_prefix => '{unique}.'"))
     copy.wait(lambda: copy.content("orders") == original.content("orders"))
+    assert original.rows("SELECT source::text FROM outbox.captures") == [("orders",)]

@@ -1,0 +1,106 @@
+"""The statements that the manual gives to operators, run as they are printed, and the entries of its page for look-up."""
+
+import os
+import re
+import shlex
+import subprocess
+
+import pytest
+from harness import install_outbox, snippets, wait_until
+from harness.cluster import bindir
+from harness.copied import CLEANER
+from harness.followed import Side
+from harness.receiver import Receiver
+from harness.source import WITHOUT_LIBRARY
+
+PERSONAL = {link.partition("#")[2]: blocks for link, blocks in snippets.of_page("personal-data.md").items()}
+
+
+def test_each_alert_and_each_named_sqlstate_has_an_entry(shared_cluster, database):
+    docs = snippets.ROOT / "docs"
+    entries = set(re.findall(r"^### `(\w+)`", (docs / "troubleshooting.md").read_text(), re.MULTILINE))
+    alerts = {code for (code,) in shared_cluster.sql("SELECT code FROM outbox.alert_rules", dbname=database)}
+    sqlstates = {code for page in docs.glob("*.md") for code in re.findall(r"SQLSTATE `?([0-9A-Z]{5})\b", page.read_text())}
+    assert alerts and sqlstates and (alerts | sqlstates) - entries == set()
+
+
+def test_the_pages_for_senders_lead_to_a_record_and_to_a_post(cluster, kafka, unique, closing):
+    chat, topic = closing(Receiver()), kafka.create_topic(unique)
+    _settings, (connect, check), (send,), (look,) = (
+        [code.replace("127.0.0.1:9092", kafka.bootstrap).replace("'orders'", f"'{topic}'") for code in blocks]
+        for blocks in snippets.of_page("events.md").values()
+    )
+    cluster.psql(f"CREATE ROLE app; CREATE ROLE ops; CREATE TABLE orders (id int, status text); GRANT ALL ON orders TO app; {connect}")
+    assert False not in [ok for _, ok, _, _ in cluster.sql(check)]
+    cluster.psql(f"SET ROLE app; {send}")
+    (record,) = kafka.consume(topic, until=1)
+    wait_until(lambda: [(str(message), *rest) for message, *rest in cluster.sql(look)] == [(record.id, "42", "published")])
+    cluster.psql(re.sub("https://[^']+", chat.url, snippets.snippet("production.md#checklist-for-production")))
+    wait_until(lambda: chat.posts)
+
+
+@pytest.mark.newest
+def test_a_dump_is_restored_on_a_server_without_outbox(cluster, make_cluster, embedded, tmp_path):
+    install_outbox(cluster, embedded)
+    cluster.psql("""
+        CREATE USER MAPPING FOR PUBLIC SERVER kafka OPTIONS ("sasl.password" 'hush'); CREATE EXTENSION citext;
+        CREATE TABLE "My users" (email citext PRIMARY KEY); CREATE TABLE outbox (id int PRIMARY KEY);
+        CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF orders DEFAULT;
+        CREATE TRIGGER mine BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
+        CREATE ROLE app; SELECT outbox.grant_producer('app'), outbox.capture('orders', condition => 'id > 0');
+        SELECT outbox.capture_schema('public'); INSERT INTO orders VALUES (1); SELECT outbox.enqueue('t', 'hush')""")
+    developer = make_cluster(WITHOUT_LIBRARY)
+    environment = cluster.environment() | {
+        "PATH": f"{bindir(cluster.pg_config)}:{os.environ['PATH']}",
+        "PRODUCTION": f"postgresql://postgres@127.0.0.1:{cluster.port}/postgres",
+        "DEVELOPMENT": f"postgresql://postgres@127.0.0.1:{developer.port}/postgres",
+    }
+    commands = snippets.snippet("restore.md#a-dump-for-a-server-without-outbox")
+    subprocess.run(["bash", "-e", "-o", "pipefail", "-c", commands], env=environment, cwd=tmp_path, check=True)
+    assert not re.search(rf"hush|{b'hush'.hex()}|outbox\.", (tmp_path / "shop.sql").read_text())
+    assert developer.sql("SELECT extname FROM pg_extension ORDER BY 1") == [("citext",), ("plpgsql",)]
+    assert developer.sql("SELECT tgname FROM pg_trigger") == [("mine",)]
+    assert developer.sql("INSERT INTO orders SELECT id + 1 FROM orders RETURNING id") == [(2,)]
+
+
+def test_the_deadlines_leave_no_personal_data_in_the_database(cluster, kafka, unique):
+    install_outbox(cluster, kafka)
+    side = Side(cluster, "postgres")
+    topic = kafka.create_topic(unique, config={"max.message.bytes": 1000})
+    side.run(f"""CREATE ROLE ops; SELECT outbox.grant_operator('ops');
+        CREATE TABLE copy (id int PRIMARY KEY, name int); SELECT outbox.mirror('copy', '{topic}');
+        SELECT outbox.enqueue('{topic}', '{{"id": 1, "name": "Annabel"}}', key => 1);
+        SELECT outbox.enqueue('{topic}', string_agg('Annabel' || random(), '')) FROM generate_series(1, 1000)""")
+    delete, undecided = (code.replace("14 days", "0") for code in PERSONAL["delete-what-has-failed"])
+    side.wait(lambda: [kind for kind, _, _ in side.rows(undecided)] == ["dead letter", "dead record"])
+    assert len(side.rows(*PERSONAL["check-the-copies"])) == 1
+    side.run("""SELECT outbox.discard(message_id, 'old') FROM outbox.dead_letters;
+                SELECT outbox.discard_record(record_id, 'old') FROM outbox.dead_records;
+                SELECT outbox.accept_differences('copy'), outbox.roll()""")
+    cluster.psql("ALTER SYSTEM SET outbox.inbox_retention = 1;" + PERSONAL["limit-the-log"][0].replace("7d", "0"))
+    side.wait("SELECT last_error !~ 'Annabel' FROM outbox.subscriptions")
+    side.wait("SELECT count(*) = 1 FROM outbox.segments")
+    side.wait(lambda: not side.rows(*PERSONAL["check-the-copies"]))
+    name = f"Annabel|{b'Annabel'.hex()}"
+    assert re.search(name, cluster.dump())
+    side.run(f"SET ROLE ops; {delete}")
+    assert re.findall(f".*(?:{name}).*", cluster.dump()) == []
+
+
+@pytest.mark.soak
+def test_kafka_forgets_a_deleted_row_after_its_deadline(cluster, make_real_kafka):
+    kafka = make_real_kafka(CLEANER)
+    install_outbox(cluster, kafka)
+    command, rule, backfill = PERSONAL["give-kafka-a-deadline"]
+    cluster.psql(f"""{rule} CREATE TABLE customers (id int PRIMARY KEY, name text); SELECT outbox.capture('customers');
+        INSERT INTO customers SELECT 1, 'Annabel' UNION SELECT generate_series(2, 30), 'Bo';
+        DELETE FROM customers WHERE id = 1; SELECT outbox.drain()""")
+
+    def has_name():
+        return any(b"Annabel" in (record.value or b"") for record in kafka.read_all("public.customers"))
+
+    assert has_name()
+    command = command.replace("127.0.0.1:9092", kafka.bootstrap).replace("\\\n", "")
+    for its in (command, command.replace("1209600000", "1000,min.compaction.lag.ms=0")):
+        kafka.tool("kafka.admin.ConfigCommand", *shlex.split(its)[1:])
+    wait_until(lambda: cluster.psql(backfill) == "" and not has_name(), interval=1)
