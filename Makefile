@@ -19,7 +19,7 @@ BUILD ?= build
 PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
-DEVELOPMENT := setup demo test test-more unit soak memcheck bench bench-peers format lint lint-changes lint-format lint-includes \
+DEVELOPMENT := setup demo docs test test-more unit soak memcheck bench bench-peers format lint lint-changes lint-format lint-includes \
   lint-tidy compile-commands deb dist test-packages source-sql
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
@@ -30,6 +30,11 @@ setup:
 
 demo:
 	@KEEP=$(KEEP) demo/run
+
+docs:
+	@test/setup docs
+	@rm -rf build/site
+	@/usr/bin/python3 -B site/build.py build/site
 
 SOURCE_SCRIPT := $(BUILD)/outbox-source.sql
 source-sql: $(SOURCE_SCRIPT)

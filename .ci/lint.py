@@ -26,6 +26,7 @@ SQL_COLUMNS = 120
 EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"  # for a clone without older commits
 FROM_PYPI = ("ruff==0.17.8", "mypy==2.5.0")  # Debian 12 has no ruff
 ACTIONLINT = "1.7.12"  # from conda-forge
+NO_GENERATOR = 77  # an exit status of site/build.py
 
 Changes = dict[str, list[tuple[int, int]]]  # for each file the first and the last line of each changed piece
 
@@ -36,7 +37,7 @@ def main() -> int:
     changes = changed_lines(base)
     print(f"---- {len(changes)} files with changed lines since {base[:12]}", flush=True)
     counts = {"passed": 0, "failed": 0, "skipped": 0}
-    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, ruff, mypy, clang_tidy):
+    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, ruff, mypy, links, clang_tidy):
         try:
             result = "passed" if linter(changes) else "failed"
             why = ""
@@ -161,19 +162,25 @@ def fetch_actionlint() -> str:
 
 
 def ruff(changes: Changes) -> bool:
-    command = [f"{from_pypi()}/bin/ruff", "check", "--no-cache", "--output-format=concise"]
+    command = [f"{cache.from_pypi(*FROM_PYPI)}/bin/ruff", "check", "--no-cache", "--output-format=concise"]
     return run_and_filter(command, files_of({".py", "python"}, changes), changes)
 
 
 def mypy(changes: Changes) -> bool:
     """Python outside of tests."""
     files = [file for file in files_of({".py", "python"}, changes) if not file.startswith("test/")]
-    return run_and_filter([sys.executable, "-m", "mypy", "--cache-dir=build/mypy"], files, changes, PYTHONPATH=str(from_pypi()))
+    command = [sys.executable, "-m", "mypy", "--cache-dir=build/mypy"]
+    return run_and_filter(command, files, changes, PYTHONPATH=str(cache.from_pypi(*FROM_PYPI)))
 
 
-def from_pypi() -> pathlib.Path:
-    pip = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check", "--only-binary=:all:"]
-    return cache.cached("-".join(FROM_PYPI), lambda folder: cache.run(*pip, "--target", folder, *FROM_PYPI))
+def links(_changes: Changes) -> bool:
+    """Builds the whole site, because a changed heading breaks links on other pages."""
+    with tempfile.TemporaryDirectory() as folder:
+        done = run([sys.executable, "-B", "site/build.py", f"{folder}/site"])
+    if done.returncode == NO_GENERATOR:
+        raise cache.Unavailable(done.stdout.strip())
+    print(done.stdout if done.returncode else "", end="", flush=True)
+    return not done.returncode
 
 
 def run_all(commands: Iterable[list[str]]) -> bool:

@@ -6,6 +6,7 @@ import os
 import pathlib
 import shutil
 import subprocess
+import sys
 import tempfile
 
 
@@ -36,6 +37,12 @@ def cached(name, fill):
         _why_not[name] = str(reason)
         raise
     return folder
+
+
+def from_pypi(*packages):
+    """A folder for PYTHONPATH."""
+    pip = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check", "--only-binary=:all:"]
+    return cached("-".join(packages), lambda folder: run(*pip, "--target", folder, *packages))
 
 
 def _fill(folder, fill):
