@@ -28,7 +28,28 @@ std::int64_t Subscription::lag_in(const Answer& offsets) {
   return lag;
 }
 
+// A broker that has hung answers as the leader that it was, with old ends, until it has caught up with its cluster. So a replicated
+// partition counts as truncated only if it stays so. Nothing is fetched meanwhile, and afterwards the feed checks its last record.
 Reader::State Subscription::note(const Answer& offsets, const kafka::Health& health) {
+  constexpr auto longest_doubt = 10s;
+  const auto too_short = std::ranges::find_if(offsets, [this](const kafka::PartitionOffsets& its) {
+    return its.replicas > 1 && its.end >= 0 && its.end < asked_positions_[its.partition];
+  });
+  if (too_short == offsets.end()) {
+    too_short_since_.reset();
+    return store(offsets, health);
+  }
+  if (!too_short_since_) too_short_since_ = Clock::now();
+  if (Clock::now() > *too_short_since_ + longest_doubt) return store(offsets, health);
+  feed_.stop_all();
+  first_offsets_.clear();
+  store({}, {kafka::Health::State::backing_off, Code::cannot_read,
+             "a broker says that partition " + std::to_string(too_short->partition) + " ends at offset " +
+                 std::to_string(too_short->end) + ", before what was read, so Kafka is asked again"});
+  return State::busy;
+}
+
+Reader::State Subscription::store(const Answer& offsets, const kafka::Health& health) {
   static pg::Statement note{"SELECT * FROM outbox._note_offsets($1::uuid, $2::jsonb, $3::jsonb, $4, $5)"};
   enum Column : int { checked = 1, ask_again, stalled };
   const std::string answer = to_json(offsets);

@@ -51,6 +51,7 @@ class Subscription final : public Reader {
   [[nodiscard]] kafka::Health trouble_of_work() const override;
   [[nodiscard]] Clock::time_point next_work() const override;
   [[nodiscard]] std::int64_t lag_in(const Answer& offsets);
+  State store(const Answer& offsets, const kafka::Health& health);
   void queue_for_own_client();
   void start_partitions();
   void fill();
@@ -87,6 +88,7 @@ class Subscription final : public Reader {
   std::size_t ceiling_ = Batch::largest;  // of all batches, see slow_down()
   Clock::time_point batch_at_{};
   std::optional<Blocked> blocked_;
+  std::optional<Clock::time_point> too_short_since_;
   std::optional<Clock::time_point> awaits_description_since_;
 };
 

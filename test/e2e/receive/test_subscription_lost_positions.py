@@ -116,3 +116,28 @@ def test_records_that_are_left_out_for_their_id_are_counted(subscriber, cluster)
     subscriber.subscribe()
     subscriber.wait("consumed = 1 AND deduplicated = 2")
     wait_until(lambda: cluster.value("SELECT value FROM outbox.metrics WHERE name = 'outbox_records_deduplicated_total'") == 2)
+
+
+@pytest.mark.parametrize("lasts", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_a_replicated_partition_that_seems_too_short_stops_it_only_if_that_lasts(cluster, make_embedded, lasts):
+    """A position beyond the end stands for the old answer of a former leader. The trigger ends that once it was noticed."""
+    kafka = make_embedded(brokers=3)
+    write(kafka, "replicated", "a")  # A topic that it creates by itself has three replicas.
+    subscriber = Subscriber(cluster, kafka, "replicated")
+    subscriber.subscribe()
+    subscriber.wait_got("a")
+    cluster.sql(f"""
+        SET outbox.allow_data_loss = on;
+        CREATE FUNCTION recover() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN UPDATE outbox._position SET next = 1 WHERE next = 100; RETURN NULL; END';
+        CREATE TRIGGER recover AFTER UPDATE ON outbox._subscription FOR EACH ROW
+        WHEN (NEW.reason ~ 'ends at offset 1' AND NOT {lasts}) EXECUTE FUNCTION recover();
+        UPDATE outbox._position SET next = 100 WHERE partition = 0; UPDATE outbox._subscription SET version = DEFAULT""")
+    if lasts:
+        subscriber.wait("state = 'stopped' AND code = 'topic_recreated'")
+        return
+    wait_until(lambda: cluster.value("SELECT max(next) = 1 FROM outbox._position"))
+    assert subscriber.shown("state") != "stopped"
+    write(kafka, "replicated", "b")
+    subscriber.wait_got("ab")
+    subscriber.wait("state = 'running'")
