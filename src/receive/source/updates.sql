@@ -42,3 +42,19 @@ EXCEPTION WHEN lock_not_available THEN
     MESSAGE = 'sequence outbox._message_id does not belong to its column yet',
     DETAIL = 'A transaction that has enqueued is still open. The rest of the update is not affected.', HINT = 'Run outbox-source.sql again.';
 END;
+
+-- ANALYZE would copy payloads into pg_statistic, where they outlast their messages. Only a superuser can delete samples
+-- there, so a table that has some goes on replacing them. If a vacuum has the table, the next run tries again.
+DECLARE
+  queue name;
+BEGIN
+  FOR queue IN
+    VALUES ('_outgoing'), ('_scheduled')
+    EXCEPT
+    SELECT tablename FROM pg_catalog.pg_stats WHERE schemaname = 'outbox' AND attname = 'payload'
+  LOOP
+    EXECUTE pg_catalog.format('ALTER TABLE outbox.%I ALTER payload SET STATISTICS 0', queue);
+  END LOOP;
+EXCEPTION WHEN lock_not_available THEN
+  NULL;
+END;
