@@ -175,3 +175,4 @@ def test_a_wait_warns_of_the_rows_that_a_table_without_a_key_lacks(follow):
     token = pair.original.value("SELECT outbox.mark('public')")
     assert "have no key: public.events" in pair.copy.notices(f"SELECT outbox.wait_copied('{token}')")
     assert pair.copy.has_copied(token) and not pair.copy.content("events")
+    assert "is ignored" in pair.copy.notices("SELECT outbox.mirror_schema('public', follow => false, exclude => '{events}')")

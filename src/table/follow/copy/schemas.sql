@@ -149,6 +149,9 @@ BEGIN
         DETAIL = 'That call leaves all mirrors as they are.',
         HINT = 'Pass the new list in a call of its own.';
     END IF;
+    IF exclude <> following.exclude THEN
+      RAISE WARNING 'exclude is ignored together with follow => false' USING HINT = 'Pass it in a call of its own.';
+    END IF;
     PERFORM outbox._end_following(schema_name, true);
     UPDATE outbox._mirror
     SET exclude = following.exclude, include = following.include, topic_prefix = following.topic_prefix,
