@@ -22,6 +22,7 @@ GENERATOR = "zensical==0.1.6"
 DOCS, SITE = ROOT / "docs", ROOT / "site"
 UNAVAILABLE = 77  # the exit status if the generator cannot be fetched
 CODE_OR_LINK = re.compile(r"```.*?```|`[^`\n]*`|\]\((?!\w+:)(?P<path>[^)#\s]+)", re.DOTALL)
+COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 
 
@@ -37,8 +38,9 @@ def main(output: Path) -> int:
         add_assets(work / "docs", generator)
         shutil.copy(SITE / "zensical.toml", work)
         command = [sys.executable, "-m", "zensical", "build", "--strict"]
-        if subprocess.run(command, cwd=work, env=os.environ | {"PYTHONPATH": str(generator)}).returncode or faults:
-            print(*faults, "the site was not built", sep="\n")
+        done = subprocess.run(command, cwd=work, env=os.environ | {"PYTHONPATH": str(generator)}, capture_output=True, text=True)
+        if done.returncode or faults:
+            print(COLOUR.sub("", done.stdout + done.stderr), *faults, "the site was not built", sep="\n")
             return 1
         shutil.copytree(work / "site", output)
     print(f"open {output / 'index.html'}")
@@ -67,13 +69,13 @@ def gather(folder: Path) -> list[str]:
         if not found["path"]:
             return found[0]
         target = (page.parent / found["path"]).resolve()
+        if not target.exists() or not target.is_relative_to(ROOT):
+            faults.append(f"{page.relative_to(ROOT)}: the link to {found['path']} leads to no file")
+            return found[0]
         if target.is_dir():
             target /= "README.md"
             if not target.exists():
                 write(target, f"{NOT_SEARCHED}See the folder `{target.parent.relative_to(ROOT)}` of the repository.".encode())
-        elif not target.is_file() or not target.is_relative_to(ROOT):
-            faults.append(f"{page.relative_to(ROOT)}: the link to {found['path']} leads to no file")
-            return found[0]
         if target.suffix != ".md":
             write(target, target.read_bytes())
         return "](" + os.path.relpath(place_of(target), place_of(page).parent)

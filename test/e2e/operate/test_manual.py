@@ -11,7 +11,7 @@ from harness.cluster import bindir
 from harness.copied import CLEANER
 from harness.followed import Side
 from harness.receiver import Receiver
-from harness.source import WITHOUT_LIBRARY
+from harness.source import WITHOUT_LIBRARY, Source
 
 PERSONAL = {link.partition("#")[2]: blocks for link, blocks in snippets.of_page("personal-data.md").items()}
 
@@ -40,13 +40,14 @@ def test_the_pages_for_senders_lead_to_a_record_and_to_a_post(cluster, kafka, un
 
 
 @pytest.mark.newest
-def test_a_dump_is_restored_on_a_server_without_outbox(cluster, make_cluster, embedded, tmp_path):
+def test_a_dump_is_restored_on_a_server_without_outbox(cluster, make_cluster, embedded, tmp_path, closing):
     install_outbox(cluster, embedded)
-    cluster.psql("""
+    cluster.psql(f"""
         CREATE USER MAPPING FOR PUBLIC SERVER kafka OPTIONS ("sasl.password" 'hush'); CREATE EXTENSION citext;
         CREATE TABLE "My users" (email citext PRIMARY KEY); CREATE TABLE outbox (id int PRIMARY KEY);
         CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF orders DEFAULT;
         CREATE TRIGGER mine BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
+        SELECT outbox.set_webhook('chat', '{closing(Receiver()).url}/hush', 'slack');
         CREATE ROLE app; SELECT outbox.grant_producer('app'), outbox.capture('orders', condition => 'id > 0');
         SELECT outbox.capture_schema('public'); INSERT INTO orders VALUES (1); SELECT outbox.enqueue('t', 'hush')""")
     developer = make_cluster(WITHOUT_LIBRARY)
@@ -91,8 +92,8 @@ def test_the_deadlines_leave_no_personal_data_in_the_database(cluster, kafka, un
 def test_kafka_forgets_a_deleted_row_after_its_deadline(cluster, make_real_kafka):
     kafka = make_real_kafka(CLEANER)
     install_outbox(cluster, kafka)
-    command, rule, backfill = PERSONAL["give-kafka-a-deadline"]
-    cluster.psql(f"""{rule} CREATE TABLE customers (id int PRIMARY KEY, name text); SELECT outbox.capture('customers');
+    command, backfill, _ = PERSONAL["give-kafka-a-deadline"]
+    cluster.psql("""CREATE TABLE customers (id int PRIMARY KEY, name text); SELECT outbox.capture('customers');
         INSERT INTO customers SELECT 1, 'Annabel' UNION SELECT generate_series(2, 30), 'Bo';
         DELETE FROM customers WHERE id = 1; SELECT outbox.drain()""")
 
@@ -104,3 +105,20 @@ def test_kafka_forgets_a_deleted_row_after_its_deadline(cluster, make_real_kafka
     for its in (command, command.replace("1209600000", "1000,min.compaction.lag.ms=0")):
         kafka.tool("kafka.admin.ConfigCommand", *shlex.split(its)[1:])
     wait_until(lambda: cluster.psql(backfill) == "" and not has_name(), interval=1)
+
+
+@pytest.mark.soak
+def test_a_tombstone_erases_a_kept_row(follow):
+    pair = follow("""CREATE TABLE customers (id int PRIMARY KEY) PARTITION BY RANGE (id);
+                     CREATE TABLE old PARTITION OF customers DEFAULT; INSERT INTO customers VALUES (41), (42)""")
+    pair.wait_equal("customers")
+    pair.original.run("DROP TABLE old; SELECT outbox.accept_differences('customers')")
+    pair.original.run(PERSONAL["give-kafka-a-deadline"][-1].replace("public.", f"{pair.prefix}public."))
+    assert pair.copy.has_copied(pair.original)
+    assert pair.copy.rows("TABLE customers") == [(41,)] and pair.copy.problems() == pair.original.problems() == []
+
+
+def test_the_statistics_of_a_managed_database_get_no_payloads(make_cluster):
+    source = Source(make_cluster(WITHOUT_LIBRARY))
+    source.sql("SELECT outbox.enqueue('t', 'Annabel'), outbox.enqueue('t', 'Annabel', publish_at => now() + '1 day'); ANALYZE")
+    assert source.sql("SELECT attname FROM pg_stats WHERE attname IN ('is_text', 'payload')") == [("is_text",)] * 2
