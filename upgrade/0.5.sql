@@ -4,7 +4,8 @@ CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAUL
 COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
 INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
 
-ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint;
+ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint,
+  ADD extra_digest bigint;
 ALTER TABLE outbox._description ADD excluded jsonb;
 DROP FUNCTION IF EXISTS
   outbox._remember_mirror_acceptance(oid, text),

@@ -55,6 +55,7 @@ SELECT followed,
        keeps_rows AS accepts_stale_rows,   -- a person has accepted missing or stale rows
        keeps_keys AS keeps_extra_rows,     -- rows without a record are to stay
        extra_rows,                         -- how many of those the last comparison has found
+       extra_digest,                       -- a digest of their keys
        troubled_since,                     -- its mirror has had findings since then
        repaired_at,
        resumes_at,                         -- where an ended mirror that appends rows has stopped

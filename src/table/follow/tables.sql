@@ -64,6 +64,7 @@ CREATE TABLE outbox._followed_table (
   resumes_at         timestamptz,
   belongs_to_user    boolean     NOT NULL DEFAULT false,
   extra_rows         bigint,
+  extra_digest       bigint,
   PRIMARY KEY (followed, topic, is_copy)
 );
 CREATE INDEX _followed_table_relation ON outbox._followed_table (relation);

@@ -212,3 +212,19 @@ def test_a_delete_that_a_heavy_migration_skips_does_not_pass_for_an_accepted_row
     pair.copy.run("INSERT INTO t VALUES (21); SELECT outbox.accept_differences('t')")
     pair.original.run("ALTER TABLE t ADD w int, ALTER v TYPE int USING 0; UPDATE t SET w = 0; DELETE FROM t WHERE id = 1")
     assert pair.copy.wait("SELECT count(*) FROM outbox._mirror_findings WHERE cause = 'rows_unknown'")
+
+
+@pytest.mark.soak
+def test_a_skipped_delete_does_not_pass_for_an_accepted_row_that_is_gone(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("INSERT INTO t VALUES (99); SELECT outbox.accept_differences('t')")
+    pair.copy.run("CALL outbox.repair_mirror('t')")
+    pair.original.run("ALTER TABLE t ALTER v TYPE int USING v::int")
+    assert pair.copy.has_copied(pair.original), "the same rows need no further answer"
+    pair.copy.run("DELETE FROM t WHERE id = 99; SELECT outbox.pause_subscription('public.t')")
+    pair.original.run("ALTER TABLE t ALTER v TYPE text; DELETE FROM t WHERE id = 2")
+    pair.pass_a_turn()
+    pair.copy.run("SELECT outbox.resume_subscription('public.t')")
+    pair.copy.wait(lambda: "knows nothing" in str(pair.copy.problems()) or pair.copy.has_copied(pair.original, "2 s"))
+    assert "knows nothing" in str(pair.copy.problems()), pair.copy.rows("SELECT * FROM t WHERE id = 2")

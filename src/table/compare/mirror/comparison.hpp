@@ -8,6 +8,7 @@
 #include "operate/readback/notices.hpp"
 #include "operate/readback/reader.hpp"
 #include "receive/consume/schemas.hpp"
+#include "table/capture/state.hpp"
 #include "table/compare/differences.hpp"
 #include "table/compare/mirror/states.hpp"
 
@@ -29,6 +30,22 @@ template <class F>
 void enter_as_owner(F body) {
   pg::as_role(pg::extension_owner(), pg::Restricted::no, [&body] { pg::enter(body); });
 }
+
+// A digest of the keys of the rows that a table has beside its topic, in any order.
+class ExtraKeys {
+ public:
+  void add(const MirrorState& row) {
+    for (const auto part : row.key) digest_ += part;
+  }
+  // Server code. Comes before the number of those rows is judged.
+  void store(Oid table) const {
+    if (capture::has_gate())
+      capture::call_state("SELECT outbox._note_extra_keys($1, $2)", pg::oid_value(table), static_cast<int64>(digest_));
+  }
+
+ private:
+  std::uint64_t digest_ = 0;
+};
 
 class MirrorComparison {
  public:

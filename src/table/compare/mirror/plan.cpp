@@ -89,6 +89,7 @@ class Planner {
   }
 
   void plan_removal(const MirrorState& row) {
+    plan_.extra_keys.add(row);
     const std::string key = deletes_ ? comparison_.states().key_text_of(row) : "";
     if (key.empty())
       plan_.kept_rows++;

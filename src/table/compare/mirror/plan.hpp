@@ -19,6 +19,7 @@ struct Plan {
   // These members count the rows that the repair leaves as they are.
   long long kept_rows = 0;     // of which the topic knows nothing
   long long lone_records = 0;  // that may have outlived their tombstone
+  ExtraKeys extra_keys;
   bool has_tied_keys = false;
   bool has_truncate = false;  // of Debezium
   Datum first_offsets = 0;    // bigint[], by partition

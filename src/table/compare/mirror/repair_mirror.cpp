@@ -187,6 +187,7 @@ class MirrorRepair {
     const CheckedMirror mirror = check(true);
     ereport(NOTICE, (errmsg("repair of %s has found %lld rows to write and %lld to delete", name_, plan_.rows_to_write,
                             plan_.rows_to_delete + plan_.unknown_rows.count())));
+    plan_.extra_keys.store(table_);
     capture::call_state("SELECT outbox._end_mirror_repair($1, $2, $3, $4, $5, $6, $7)", mirror.subscription,
                         pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(began_at_)), int64{plan_.kept_rows},
                         int64{plan_.lone_records}, plan_.has_tied_keys, plan_.has_truncate,

@@ -41,13 +41,16 @@ void verify_mirror_unasked(Oid table) {
   const CheckedMirror mirror(table, "outbox.verify_mirror()", false);
   int64 wrong = 0;
   int64 extra = 0;
+  ExtraKeys extra_keys;
   enter_as_owner([&] {
     MirrorComparison comparison(mirror);
-    comparison.run([&](Verdict verdict, const History&) {
+    comparison.run([&](Verdict verdict, const History& history) {
+      if (verdict == Verdict::deleted || verdict == Verdict::unknown) extra_keys.add(*history.row);
       if (verdict != Verdict::equal) (verdict == Verdict::missing || verdict == Verdict::stale ? wrong : extra)++;
     });
     comparison.close();
   });
+  extra_keys.store(table);
   capture::call_state("SELECT outbox._judge_copy($1, $2, $3)", pg::oid_value(table), wrong, extra);
 }
 

@@ -1,6 +1,19 @@
 -- These functions tell the follower of a copy the results of comparisons, and what people have done to its tables.
 
--- Only their number tells accepted rows from further ones. It is not known before the first comparison.
+-- An accepted row may be gone, and a row whose delete was skipped would then make up the number. So after skipped
+-- records the rows count as accepted only if they are the very same.
+CREATE FUNCTION outbox._note_extra_keys(compared oid, digest bigint) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._all_copies
+  SET extra_digest = digest,
+      extra_rows = CASE WHEN EXISTS (SELECT FROM outbox._mirror JOIN outbox._mirror_difference ON mirror = name
+                                     WHERE target = compared::regclass AND cause = 'rows_replaced')
+                        THEN 0 ELSE extra_rows END
+  WHERE relation = compared AND extra_digest IS DISTINCT FROM digest
+$$;
+COMMENT ON FUNCTION outbox._note_extra_keys IS 'a comparison has found rows without a record that have this digest';
+
+-- Otherwise their number tells accepted rows from further ones. It is not known before the first comparison.
 CREATE FUNCTION outbox._are_accepted_rows(mirror text, found_rows bigint) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT NOT belongs_to_user AND found_rows <= coalesce(extra_rows, found_rows)

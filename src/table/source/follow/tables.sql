@@ -46,7 +46,8 @@ IF installed < '{0,5}' THEN
 END IF;
 
 IF installed = '{0,5}' THEN
-  ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint;
+  ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint,
+    ADD extra_digest bigint;
   ALTER TABLE outbox._followed_schema ADD include text[] NOT NULL DEFAULT '{*}', ADD from_schema name;
   ALTER TABLE outbox._follow_task ADD is_urgent boolean NOT NULL DEFAULT false;
   CREATE INDEX _follow_task_order ON outbox._follow_task (
