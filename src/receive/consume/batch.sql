@@ -97,4 +97,4 @@ BEGIN
                           FOR NO KEY UPDATE SKIP LOCKED));
 END
 $$;
-COMMENT ON FUNCTION outbox._forget_consumed() IS 'deletes some ids and errors that are older than outbox.inbox_retention';
+COMMENT ON FUNCTION outbox._forget_consumed() IS 'deletes some ids and errors older than outbox.inbox_retention';
