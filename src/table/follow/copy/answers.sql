@@ -6,7 +6,8 @@ CREATE FUNCTION outbox._note_extra_keys(compared oid, digest bigint) RETURNS voi
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._all_copies
   SET extra_digest = digest,
-      extra_rows = CASE WHEN EXISTS (SELECT FROM outbox._mirror JOIN outbox._mirror_difference ON mirror = name
+      extra_rows = CASE WHEN extra_rows IS NULL THEN NULL  -- A person has accepted whatever rows there are.
+                        WHEN EXISTS (SELECT FROM outbox._mirror JOIN outbox._mirror_difference ON mirror = name
                                      WHERE target = compared::regclass AND cause = 'rows_replaced')
                         THEN 0 ELSE extra_rows END
   WHERE relation = compared AND extra_digest IS DISTINCT FROM digest
