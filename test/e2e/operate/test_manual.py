@@ -24,6 +24,7 @@ def test_each_alert_and_each_named_sqlstate_has_an_entry(shared_cluster, databas
     assert alerts and sqlstates and (alerts | sqlstates) - entries == set()
 
 
+@pytest.mark.soak
 def test_the_pages_for_senders_lead_to_a_record_and_to_a_post(cluster, kafka, unique, closing):
     chat, topic = closing(Receiver()), kafka.create_topic(unique)
     _settings, (connect, check), (send,), (look,) = (
@@ -39,7 +40,6 @@ def test_the_pages_for_senders_lead_to_a_record_and_to_a_post(cluster, kafka, un
     wait_until(lambda: chat.posts)
 
 
-@pytest.mark.newest
 def test_a_dump_is_restored_on_a_server_without_outbox(cluster, make_cluster, embedded, tmp_path, closing):
     install_outbox(cluster, embedded)
     cluster.psql(f"""
@@ -64,6 +64,7 @@ def test_a_dump_is_restored_on_a_server_without_outbox(cluster, make_cluster, em
     assert developer.sql("INSERT INTO orders SELECT id + 1 FROM orders RETURNING id") == [(2,)]
 
 
+@pytest.mark.soak
 def test_the_deadlines_leave_no_personal_data_in_the_database(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     side = Side(cluster, "postgres")
