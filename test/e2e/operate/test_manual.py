@@ -10,6 +10,7 @@ from harness import install_outbox, snippets, wait_until
 from harness.cluster import bindir
 from harness.copied import CLEANER
 from harness.followed import Side
+from harness.load import drain
 from harness.receiver import Receiver
 from harness.source import WITHOUT_LIBRARY, Source
 
@@ -96,7 +97,8 @@ def test_kafka_forgets_a_deleted_row_after_its_deadline(cluster, make_real_kafka
     command, backfill, _ = PERSONAL["give-kafka-a-deadline"]
     cluster.psql("""CREATE TABLE customers (id int PRIMARY KEY, name text); SELECT outbox.capture('customers');
         INSERT INTO customers SELECT 1, 'Annabel' UNION SELECT generate_series(2, 30), 'Bo';
-        DELETE FROM customers WHERE id = 1; SELECT outbox.drain()""")
+        DELETE FROM customers WHERE id = 1""")
+    drain(cluster)
 
     def has_name():
         return any(b"Annabel" in (record.value or b"") for record in kafka.read_all("public.customers"))

@@ -172,7 +172,7 @@ def test_a_table_that_was_emptied_or_dropped_in_the_copy_does_not_count_as_copie
 @pytest.mark.soak
 def test_a_wait_warns_of_the_rows_that_a_table_without_a_key_lacks(follow):
     pair = follow("CREATE TABLE events AS SELECT 1 AS n", ", keyless => true")
-    token = pair.original.value("SELECT outbox.mark('public')")
-    assert "have no key: public.events" in pair.copy.notices(f"SELECT outbox.wait_copied('{token}')")
+    token = pair.original.mark()
     assert pair.copy.has_copied(token) and not pair.copy.content("events")
+    assert "have no key: public.events" in pair.copy.notices(f"SELECT outbox.wait_copied('{token}')")
     assert "is ignored" in pair.copy.notices("SELECT outbox.mirror_schema('public', follow => false, exclude => '{events}')")

@@ -143,7 +143,7 @@ BEGIN
       USING HINT = 'See outbox.mirrors and outbox.followed_schemas.';
     END IF;
   ELSIF NOT follow AND following.is_copy THEN
-    IF include <> coalesce(following.include, '{*}') THEN
+    IF include <> following.include THEN
       RAISE invalid_parameter_value USING
         MESSAGE = 'include cannot be changed together with follow => false',
         DETAIL = 'That call leaves all mirrors as they are.',
