@@ -194,6 +194,13 @@ std::vector<rd_kafka_resp_err_t> scattered(const std::vector<rd_kafka_resp_err_t
   return answers;
 }
 
+// After a fatal error librdkafka may still send the one batch that it has ready, even with max.in.flight=1. Kafka would refuse it for
+// the gap in its sequence, but the embedded one takes it, unless it is told to refuse the next request too.
+void repeat_each_error(std::vector<rd_kafka_resp_err_t>& answers) {
+  for (std::size_t i = answers.size() - 1; i > 0; --i)
+    if (answers[i] == fine) answers[i] = answers[i - 1];
+}
+
 struct Chaos {
   const char* name;
   TopicPolicy policy;
@@ -236,6 +243,7 @@ TEST_P(InjectedErrors, LoseNothingAndKeepTheOrderOfEachKey) {
   open_topic(driver, "t");
   auto planned = scattered(chaos.errors, chaos.one_of, answers, outbox::test::seed());
   if (refuses) std::fill_n(planned.begin() + 50, 60, refusals.front());
+  if (chaos.errors == out_of_order) repeat_each_error(planned);
   kafka.fail_next(produce_api, planned);
   for (std::size_t i = 1; i <= count; ++i) {
     ASSERT_TRUE(driver.poll_until([&] { return driver.publisher().outstanding() < most; }));
