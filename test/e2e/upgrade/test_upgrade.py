@@ -288,7 +288,8 @@ def test_dead_letters_are_made_with_the_released_extension_and_after_its_update(
 
 def test_a_dump_of_the_released_extension_is_restored_into_the_present_one(release, old, brokers, cluster):
     cluster.psql(ROLES)
-    cluster.restore(old.dump(), "postgres")
+    # In one transaction, or maintenance may end a restored alert before its dead record has come, and then open another one.
+    cluster.restore(f"BEGIN;\n{old.dump()}COMMIT;\n", "postgres")
     assert cluster.value(VERSION) != release.version
     old.stop()
     everything_is_there(cluster, old)
