@@ -89,7 +89,7 @@ def _make(version, files, folder):
             (source / "console").mkdir(exist_ok=True)
             (source / "console/console.mk").touch()
         settings = ["CC=gcc", "CXX=g++", "OPTIMIZE=-O0 -w", "BUILD=build", f"VERSION={version}", f"PG_CONFIG={_compile_for()}"]
-        settings.append("QUICK=server publish")  # older Makefiles take any word
+        settings.append("QUICK=server publish" if version == "0.4" else "QUICK=yes")
         subprocess.run(["make", "-s", f"-j{os.cpu_count()}", "-C", source, *settings, *files], check=True)
         for file in files:
             shutil.copy(source / file, folder)
