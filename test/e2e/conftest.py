@@ -40,7 +40,7 @@ def pytest_collection_modifyitems(items):
     """For several processes: who shares a server of its module stays together, and what takes long begins first."""
     for item in items:
         fixtures = [fixture for its in item._fixtureinfo.name2fixturedefs.values() for fixture in its]
-        if any(fixture.scope == "module" for fixture in fixtures):
+        if any(fixture.scope == "module" and fixture.argname != "usual_malloc" for fixture in fixtures):
             item.add_marker(pytest.mark.xdist_group(item.module.__name__))
             item.add_marker("long")
     items.sort(key=lambda item: not item.get_closest_marker("long"))
@@ -52,6 +52,15 @@ def report_figures(request):
     taken = figures.take()
     request.node.user_properties += taken
     assert not taken or request.node.get_closest_marker("timed"), "the benchmark finds a test that calls measured() by the marker `timed`"
+
+
+@pytest.fixture(autouse=True, scope="module")
+def usual_malloc(request):
+    """test/run tunes malloc for speed. A module with MEASURES_MEMORY = True starts its servers without that."""
+    with pytest.MonkeyPatch.context() as patch:
+        if getattr(request.module, "MEASURES_MEMORY", False):
+            patch.delenv("GLIBC_TUNABLES", raising=False)
+        yield
 
 
 @pytest.fixture

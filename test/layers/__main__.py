@@ -44,6 +44,8 @@ NAMES = [*LAYERS, *ON_OTHER_VERSIONS, "e2e"]
 ALL = ["sql", "pgtap", "unit", "e2e"]
 ALL_SKIPPED = 77  # an exit status, as in Automake: a run that has tested nothing is no success
 WITHOUT_OWN_SERVER = {"unit", "asan", "protobuf", "memcheck"}
+# The tests start thousands of short-lived processes, which would spend a fifth of their time on growing and trimming their heaps.
+FEWER_PAGE_FAULTS = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304:glibc.malloc.trim_threshold=33554432"
 
 
 def main() -> int:
@@ -69,6 +71,8 @@ def main() -> int:
     os.environ["OUTBOX_TMP"] = str(folder)
     # Kafka's servers live for some seconds or minutes: less time for their compiler is less time for all
     os.environ.setdefault("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1")
+    if not e2e.FULL and "memcheck" not in names:
+        os.environ.setdefault("GLIBC_TUNABLES", FEWER_PAGE_FAULTS)
     sys.path.insert(0, str(TEST / "e2e"))
     share_the_seed()
     for number in (signal.SIGINT, signal.SIGTERM):

@@ -1,12 +1,10 @@
 """A throwaway PostgreSQL cluster: its own folder, socket and port, started and stopped in every way there is."""
 
-import contextlib
 import fcntl
 import functools
 import os
 import pathlib
 import re
-import select
 import signal
 import subprocess
 
@@ -15,8 +13,9 @@ from psycopg import sql as pgsql
 
 from . import processes
 from .resources import Resource
+from .sessions import Sessions
 from .sizes import size
-from .waiting import kept_connections, limit, poll, wait_until
+from .waiting import limit, poll, wait_until
 
 DEFAULTS = {
     # No test ends the operating system, so what a killed server has written stays.
@@ -78,6 +77,7 @@ class Cluster(Resource):
         self.port = processes.free_port()
         self.options = DEFAULTS | (options or {})
         self._connections = []
+        self._sessions = Sessions()
         self.register()
         try:
             (data or (self._initdb if new_identity else self._initdb_or_copy))(self.data)
@@ -113,6 +113,7 @@ class Cluster(Resource):
 
     def run(self, program, *args, input=None, check=True, env=None):
         """Run a program of PostgreSQL as the server's user; the CompletedProcess has stdout and stderr as text."""
+        self._sessions.end()
         done = subprocess.run(
             [bindir(self.pg_config) / program, *map(str, args)],
             input=input,
@@ -204,6 +205,7 @@ class Cluster(Resource):
         One process: the server restarts all sessions; wait_ready() before anything else (a fast stop during that
         recovery hangs in PostgreSQL 15). The postmaster: it is over when the last of its processes has gone.
         """
+        self._sessions.end()
         if pid is not None:
             processes.send(pid, signal.SIGKILL)
             return
@@ -220,6 +222,7 @@ class Cluster(Resource):
 
         def try_it():
             try:
+                self._sessions.end()
                 return self.value("SELECT true")
             except psycopg.OperationalError:
                 return None
@@ -244,6 +247,7 @@ class Cluster(Resource):
         for connection in self._connections:
             connection.close()
         self._connections.clear()
+        self._sessions.end()
         if self.running:
             self._pg_ctl("stop", "-w", "-t", 15, "-m", "immediate", check=False)
         processes.end_processes(processes.processes_in(self.data))
@@ -254,29 +258,18 @@ class Cluster(Resource):
 
     def connect(self, dbname="postgres", user="postgres", autocommit=False, **kwargs):
         """A psycopg connection (a transaction begins by itself unless autocommit); closed with the cluster at the latest."""
-        connection = psycopg.connect(
-            host=self.host, port=self.port, dbname=dbname, user=user, autocommit=autocommit, **kwargs
-        )
+        connection = self._sessions.connect(host=self.host, port=self.port, dbname=dbname, user=user, autocommit=autocommit, **kwargs)
         self._connections.append(connection)
         return connection
 
     def sql(self, query, params=None, dbname="postgres", **kwargs):
-        """Run one statement, committed; returns the rows (a list of tuples) or None. Outside of a wait it has a connection of its own."""
-        with self._session(**{"dbname": dbname, "user": "postgres", **kwargs}) as c:
+        """Run one statement, committed; returns the rows (a list of tuples) or None. Use connect() for a session that is new."""
+        with self._session(query, **{"dbname": dbname, "user": "postgres", **kwargs}) as c:
             cursor = _execute(c, query, params)
             return cursor.fetchall() if cursor.description else None
 
-    def _session(self, **settings):
-        settings |= {"host": self.host, "port": self.port, "autocommit": True, "prepare_threshold": 1}
-        kept, key = kept_connections.get(), repr(settings)
-        if kept is None:
-            return psycopg.connect(**settings)
-        # An idle session has something to read only when the server has ended it.
-        if key in kept and not kept[key].closed and select.select([kept[key]], [], [], 0)[0]:
-            kept[key].close()
-        if key not in kept or kept[key].closed:
-            kept[key] = psycopg.connect(**settings)
-        return contextlib.nullcontext(kept[key])
+    def _session(self, query, **settings):
+        return self._sessions.session_for(query, **settings | {"host": self.host, "port": self.port})
 
     def value(self, query, params=None, dbname="postgres", **kwargs):
         """The first column of the first row, or None."""
@@ -315,7 +308,7 @@ class Cluster(Resource):
             "SELECT * FROM pg_stat_activity WHERE (%(type)s::text IS NULL OR backend_type = %(type)s)"
             " AND (%(db)s::text IS NULL OR datname = %(db)s) ORDER BY pid"
         )
-        with self._session(dbname="postgres", user="postgres") as c:
+        with self._session(query, dbname="postgres", user="postgres") as c:
             cursor = c.cursor(row_factory=psycopg.rows.dict_row)
             return cursor.execute(query, {"type": backend_type, "db": dbname}).fetchall()
 

@@ -11,6 +11,7 @@ from harness.processes import server_user
 from harness.samples import Samples, grown, thirds_of_latency
 from harness.segments import configure, states, transaction, wait_opened
 
+MEASURES_MEMORY = True
 SECONDS = 600
 RATE = 300
 CLIENTS = 4

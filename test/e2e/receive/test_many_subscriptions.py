@@ -10,6 +10,7 @@ from confluent_kafka.admin import NewTopic
 from harness import limit, measured, size, wait_until
 from harness.subscriber import ARGUMENTS, Subscriber, produce
 
+MEASURES_MEMORY = True
 NOTES = "SELECT sum(calls) FROM pg_stat_user_functions WHERE funcname = '_note_offsets'"
 
 

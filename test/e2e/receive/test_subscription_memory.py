@@ -11,6 +11,7 @@ from harness import Cluster, install_outbox, measured, size, wait_until
 from harness.distant_kafka import DistantKafka
 from harness.subscriber import ARGUMENTS, Subscriber, produce
 
+MEASURES_MEMORY = True
 NOTHING = f"CREATE FUNCTION nothing({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS 'BEGIN END'"
 STATES = "SELECT state, code, count(*), sum(consumed) FROM outbox.subscriptions GROUP BY 1, 2"
 

@@ -9,6 +9,7 @@ from harness.load import assert_nothing_is_left, drain
 from harness.processes import rss_anon_kb
 from harness.segments import configure, wait_only_open
 
+MEASURES_MEMORY = True
 pytestmark = pytest.mark.soak
 
 MESSAGES = 5_000_000

@@ -8,6 +8,7 @@ import pytest
 from harness import install_outbox, measured, size, wait_until
 from harness.load import assert_nothing_is_left, drain
 
+MEASURES_MEMORY = True
 COUNT = size(100_000, 1_000_000)
 FILL = (
     "SELECT count(outbox.enqueue(%s, to_char(n, 'FM00000000') || repeat('x', 192), n::text))"

@@ -10,6 +10,7 @@ import pytest
 from harness import install_outbox, measured, seeded, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
 
+MEASURES_MEMORY = True
 SAMPLE = """
 SELECT backend_xid, backend_xmin, extract(epoch FROM clock_timestamp() - xact_start)::float8
 FROM pg_stat_activity WHERE backend_type = 'outbox worker' AND datname = current_database()

@@ -9,6 +9,7 @@ import psycopg
 import pytest
 from harness import install_outbox, size, wait_until
 
+MEASURES_MEMORY = True
 HEADER = "outbox-replayed"
 
 

@@ -5,6 +5,8 @@ import re
 
 from harness import install_outbox, size, wait_until
 
+MEASURES_MEMORY = True
+
 
 def allocated_kb(pid):
     return int(re.search(r"VmData:\s+(\d+) kB", pathlib.Path(f"/proc/{pid}/status").read_text())[1])

@@ -4,6 +4,7 @@ import pytest
 from harness import install_outbox, processes, wait_until
 from harness.source import WITHOUT_LIBRARY, Source
 
+MEASURES_MEMORY = True
 MOST_KB = 20 * 1024
 
 

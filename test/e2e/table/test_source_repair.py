@@ -14,6 +14,7 @@ from psycopg import errors
 
 from table.test_verify_table import FILL, REPAIR, TABLE, finds_and_repairs, unseen
 
+MEASURES_MEMORY = True
 RANGED = f"{TABLE} PARTITION BY RANGE (id); CREATE TABLE p0 PARTITION OF t FOR VALUES FROM (0) TO (100)"
 ATTACH = "CREATE TABLE p1 (LIKE t); INSERT INTO p1 VALUES (100); ALTER TABLE t ATTACH PARTITION p1 FOR VALUES FROM (100) TO (200)"
 QUICK_RELAY = {"outbox.source_timeout": "2s"}

@@ -12,6 +12,7 @@ from harness.captured import Captured
 from harness.registry import Registry
 from harness.subscriber import produce
 
+MEASURES_MEMORY = True
 TABLE = "CREATE TABLE t (id integer PRIMARY KEY, v text)"
 HASHED = f"{TABLE} PARTITION BY HASH (id);" + "".join(
     f"CREATE TABLE p{n} PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER {n});" for n in range(2)
