@@ -78,7 +78,7 @@ void write_rows(std::span<const SourceRow* const> rows, const char* source, Appe
 struct Sorted {
   std::vector<const SourceRow*> fresh;
   std::vector<const SourceRow*> known;
-  std::vector<retry::Withdrawn> parked;  // under an earlier lease; they are among the fresh ones
+  std::vector<retry::Lapsed> parked;  // under an earlier lease; they are among the fresh ones
   const SourceRow* awaited = nullptr;
 };
 
@@ -89,9 +89,9 @@ Sorted sort_out(std::vector<SourceRow>& rows, const Appending& how) {
     const Known& known = states[i];
     const bool is_uncovered = known.id < how.first_id && !known.resent && !known.is_repeat;
     if (is_uncovered && known.state == Known::State::pending) return {{}, {}, {}, &rows[i]};
-    const bool is_withdrawn = is_uncovered && known.state == Known::State::parked;
-    if (is_withdrawn) sorted.parked.push_back({known.id, rows[i].message_id});
-    if (is_withdrawn || (known.state == Known::State::new_or_withdrawn && !known.is_repeat))
+    const bool has_lapsed = is_uncovered && known.state == Known::State::parked;
+    if (has_lapsed) sorted.parked.push_back({known.id, rows[i].message_id});
+    if (has_lapsed || (known.state == Known::State::new_or_lapsed && !known.is_repeat))
       sorted.fresh.push_back(&rows[i]);
     else if (!how.is_rescan)
       sorted.known.push_back(&rows[i]);
@@ -109,9 +109,9 @@ Appending::Result append_chunk(std::vector<SourceRow>& rows, const Appending& ho
   if (!sorted.fresh.empty()) {
     for (const SourceRow* row : sorted.fresh) appended.push_back({outstanding_of(*row), 0, 0, 0, 0, row->size()});
     pg::call([&] {
-      // The worker would withdraw them only when their topic takes messages again.
-      if (!sorted.parked.empty()) retry::delete_parked(pg::array(sorted.parked, &retry::Withdrawn::id));
-      retry::forget_withdrawn(sorted.parked);
+      // The worker would let them lapse only when their topic takes messages again.
+      if (!sorted.parked.empty()) retry::delete_parked(pg::array(sorted.parked, &retry::Lapsed::id));
+      retry::forget_lapsed(sorted.parked);
       write_rows(sorted.fresh, how.source.c_str(), appended.data());
     });
   }

@@ -2,7 +2,7 @@
 //
 // The columns of the log cannot change, so a message names its source in the *source header* (shared::source_header). That header puts
 // the message under the lease of the source. Kafka does not get it (send/claim/fetch.cpp). Whoever appends the message
-// again must strip it, as resend and replay do, or the copy would need a lease too and could be withdrawn, although no
+// again must strip it, as resend and replay do, or the copy would need a lease too and could lapse, although no
 // source would bring it again.
 #pragma once
 
@@ -18,7 +18,7 @@ struct Appending {
   bool is_rescan;         // rows that the relay has are outstanding already
   struct Result {
     std::size_t count = 0;  // of rows that were new
-    // A message that was fetched under an earlier lease is still pending, and the worker has to publish or withdraw it first. Nothing
+    // A message that was fetched under an earlier lease is still pending, and the worker has to publish it or let it lapse first. Nothing
     // was appended then.
     const SourceRow* awaited = nullptr;
   };

@@ -66,7 +66,7 @@ std::vector<Known> substitute_taken_ids(std::span<SourceRow> rows, const std::st
   bool has_changed = false;
   for (std::size_t i = 0; i < rows.size(); i++) {
     SourceRow& row = rows[i];
-    const bool is_noted = states[i].state != Known::State::new_or_withdrawn;
+    const bool is_noted = states[i].state != Known::State::new_or_lapsed;
     // The ids that this database has generated are in no table.
     const bool may_be_ours = is_version_7(row.message_id) && !is_generated(row);
     if (!is_noted && !may_be_ours && !states[i].is_repeat && !row.dead_reason) continue;

@@ -1,7 +1,7 @@
 // The states of messages that the relay has fetched, by their message ids. C++ code, in a transaction.
 //
-// The log is append-only, so a message cannot be marked there as withdrawn. Instead a fetched message counts only while outbox._released
-// has a row for it, and to withdraw it is to delete that row (retry::forget_withdrawn). It is then like one that was never fetched.
+// The log is append-only, so a message cannot be marked there as lapsed. Instead a fetched message counts only while outbox._released
+// has a row for it, and it lapses when that row is deleted (retry::forget_lapsed). It is then like one that was never fetched.
 #pragma once
 
 #include <span>
@@ -15,8 +15,8 @@ namespace outbox::relay {
 
 struct Known {
   // blocking: dead, and later messages of its key wait for it. done: published or discarded.
-  enum class State : std::uint8_t { new_or_withdrawn, pending, parked, dead, blocking, done };
-  State state = State::new_or_withdrawn;
+  enum class State : std::uint8_t { new_or_lapsed, pending, parked, dead, blocking, done };
+  State state = State::new_or_lapsed;
   std::int64_t id = 0;  // in the log
   bool resent = false;
   bool is_repeat = false;  // the same id has stood before it in the list

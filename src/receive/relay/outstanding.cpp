@@ -104,7 +104,7 @@ void Outstanding::look_up_slow() {
   for (const Known& known : look_up_states(ids)) {
     OutstandingRow row = slow_[round_.read++];
     row.is_done |= known.state == Known::State::done;
-    if (known.state == Known::State::new_or_withdrawn && !row.is_done)
+    if (known.state == Known::State::new_or_lapsed && !row.is_done)
       throw Trouble(Code::error,
                     "a fetched message has left the relay before its delivery was confirmed; it is fetched again");
     if (row.is_done && !round_.blocked_keys.contains(row.key)) {

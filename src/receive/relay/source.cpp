@@ -117,8 +117,8 @@ void Source::ask_for_window(Session& session) {
 }
 
 // This check is all that keeps the source from deleting rows that were never sent. A row counts as published when the cursor of its lane
-// has passed it, but a cursor also passes withdrawn messages. Workers withdraw a message only after its lease has run out, and such a lease
-// is never renewed. So if the lease still holds now, after the cursors were read, none of these rows was withdrawn.
+// has passed it, but a cursor also passes lapsed messages. A message lapses only after its lease has run out, and such a lease
+// is never renewed. So if the lease still holds now, after the cursors were read, none of these rows has lapsed.
 void Source::settle_under_lease(Session& session) {
   if (!shared::lease_of(definition.name.c_str()))
     throw Trouble(Code::source_unreachable, "the source did not answer within outbox.source_timeout");

@@ -22,7 +22,7 @@ struct Origin {
   std::uint32_t window = 0;
   const char* source = nullptr;  // from which a relay has fetched it; in the batch's arena
 
-  enum class Fate : std::uint8_t { open, published, dead, parked, withdrawn };
+  enum class Fate : std::uint8_t { open, published, dead, parked, lapsed };
   Fate fate = Fate::open;
   std::int32_t partition = -1;
   std::int64_t offset = -1;

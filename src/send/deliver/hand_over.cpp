@@ -74,7 +74,7 @@ void Worker::hand_over() {
       claim::Batch& batch = *connection->waiting.front();
       if (!batch.cleared) {
         if (!standbys_.passes(batch.wal_position) || !leave_out_published(*connection, batch)) break;
-        if (Lane* lane = lanes_.find(batch.lane)) outcomes_without_kafka_ |= leases_.withdraw_uncovered(*lane, batch);
+        if (Lane* lane = lanes_.find(batch.lane)) outcomes_without_kafka_ |= leases_.leave_out_lapsed(*lane, batch);
         group_by_partition(batch, *connection->publisher);
         batch.cleared = true;
       }
@@ -130,7 +130,7 @@ void Worker::hand_over_again(Connection& connection) {
 }
 
 // Only the Kafka servers that have a message without a lease get new publishers. Their messages come through hand_over() again, which
-// withdraws those of that source.
+// leaves out those of that source.
 void Worker::stop_without_lease() {
   const std::set<std::int32_t> lost = leases_.lost_in_flight(in_flight_);
   if (lost.empty()) return;

@@ -110,15 +110,15 @@ void Lane::park(claim::Batch& batch, std::size_t index) {
   uncounted_.outcomes++;
 }
 
-void Lane::withdraw(claim::Batch& batch, std::size_t index) {
+void Lane::leave_out(claim::Batch& batch, std::size_t index, claim::Origin::Fate why) {
   claim::Origin& origin = batch.origins[index];
-  origin.fate = claim::Origin::Fate::withdrawn;
+  origin.fate = why;
   if (!batch.again) {
     uncounted_.outcomes++;
     return;
   }
-  progress_.changes().withdrawn.push_back({origin.id, origin.message_id});
-  parking_.withdraw(batch.records[index], origin.id, progress_.changes());
+  progress_.changes().lapsed.push_back({origin.id, origin.message_id});
+  parking_.leave_out(batch.records[index], origin.id, progress_.changes());
   batch.passed++;
   if (batch.done()) std::erase(sent_again_, &batch);
 }

@@ -54,8 +54,8 @@ class Lane {
   void take(claim::Batch& batch, const publish::Outcome& outcome);
   // Instead of handing it to Kafka: an earlier message of its key is parked.
   void park(claim::Batch& batch, std::size_t index);
-  // Instead of handing it to Kafka: its source has no lease for it, see leases.hpp.
-  void withdraw(claim::Batch& batch, std::size_t index);
+  // Instead of handing it to Kafka: the cursor passes it without a receipt. `why` is lapsed (leases.hpp).
+  void leave_out(claim::Batch& batch, std::size_t index, claim::Origin::Fate why);
   // Moves the cursor over what has an outcome. Batches that are finished are forgotten here.
   void advance();
 

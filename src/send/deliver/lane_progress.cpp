@@ -48,8 +48,8 @@ void LaneProgress::pass(const publish::Record& record, const claim::Origin& orig
     receipts_.add({origin.id, record.topic, origin.partition, origin.offset});
   else if (origin.fate == claim::Origin::Fate::parked)
     pass_parked(record, origin);
-  else if (origin.fate == claim::Origin::Fate::withdrawn)
-    changes_.withdrawn.push_back({origin.id, origin.message_id});
+  else if (origin.fate == claim::Origin::Fate::lapsed)
+    changes_.lapsed.push_back({origin.id, origin.message_id});
   else
     pass_refused(origin);
   moved_ = true;

@@ -18,7 +18,7 @@ COMMENT ON FUNCTION outbox._published_at(integer, integer, xid8, bigint) IS 'whe
 
 -- With segment and id, so that one message can be looked for in one partition. Parked and dead messages have no receipt: it is
 -- not looked for. Copies of parked messages are made just before their segment goes. A message of a source that is
--- not in outbox._released was withdrawn. Where a row has lost its payload (operate/maintain/payload_removal.hpp), a
+-- not in outbox._released has lapsed. Where a row has lost its payload (operate/maintain/payload_removal.hpp), a
 -- parked or dead message shows that of its copy.
 CREATE VIEW outbox._located_message AS
 SELECT m.segment, m.id, m.message_id, m.topic, outbox._text(m.key) AS key, outbox._text(b.payload) AS payload,

@@ -56,7 +56,7 @@ struct GivenUp {
 };
 
 // Fetched from a source, and not sent since the lease of that has run out.
-struct Withdrawn {
+struct Lapsed {
   std::int64_t id = 0;
   std::array<std::uint8_t, 16> message_id{};
 };
@@ -77,16 +77,16 @@ struct Changes {
   claim::Arena texts;
   std::unordered_map<std::string, Cause> refusing;  // by topic; with the first messages that are parked for it
   std::map<std::string, std::uint64_t> overtaken;   // by topic, in the order in which all workers lock its rows
-  std::vector<Withdrawn> withdrawn;
+  std::vector<Lapsed> lapsed;
 
   // Of parked messages that were tried again.
-  std::vector<std::int64_t> sent;  // or withdrawn
+  std::vector<std::int64_t> sent;  // or left out
   std::vector<GivenUp> given_up;
   std::unordered_map<std::string, Cause> failed;  // topics that were tried in vain: another attempt
   std::unordered_set<std::string> worked;         // topics of `sent` and `given_up`
 
   [[nodiscard]] bool empty() const {
-    return refused.empty() && parked.empty() && refusing.empty() && overtaken.empty() && withdrawn.empty() &&
+    return refused.empty() && parked.empty() && refusing.empty() && overtaken.empty() && lapsed.empty() &&
            sent.empty() && given_up.empty() && failed.empty() && worked.empty();
   }
   void clear() { *this = {}; }

@@ -57,15 +57,15 @@ void count_overtaken(std::string_view topic, std::uint64_t messages) {
 
 }  // namespace
 
-void forget_withdrawn(const std::vector<Withdrawn>& withdrawn) {
+void forget_lapsed(const std::vector<Lapsed>& lapsed) {
   static pg::Statement forget{
       "DELETE FROM outbox._released r USING ROWS FROM (pg_catalog.unnest($1), pg_catalog.unnest($2)) u (message_id, "
       "id) "
       "WHERE r.message_id = u.message_id AND r.id = u.id"};
-  const auto message_id = [](const Withdrawn& message) {
+  const auto message_id = [](const Lapsed& message) {
     return pg::Value(UUIDOID, PointerGetDatum(message.message_id.data()));
   };
-  if (!withdrawn.empty()) forget(pg::array(withdrawn, message_id), pg::array(withdrawn, &Withdrawn::id));
+  if (!lapsed.empty()) forget(pg::array(lapsed, message_id), pg::array(lapsed, &Lapsed::id));
 }
 
 Written write_changes(int32 lane, int32 layout, const Changes& changes) {
@@ -84,7 +84,7 @@ Written write_changes(int32 lane, int32 layout, const Changes& changes) {
   make_dead_of_parked(lane, changes.given_up);
   pg::call([&] {
     release_sent(changes.sent);
-    forget_withdrawn(changes.withdrawn);
+    forget_lapsed(changes.lapsed);
   });
   for (const auto& entry : changes.failed) {
     if (!is_free(entry.first)) continue;

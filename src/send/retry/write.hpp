@@ -14,6 +14,6 @@ namespace outbox::retry {
 Written write_changes(int32 lane, int32 layout, const Changes& changes);
 
 // Server code. Without its row in outbox._released the relay does not know a message of a source, and no view shows it.
-void forget_withdrawn(const std::vector<Withdrawn>& withdrawn);
+void forget_lapsed(const std::vector<Lapsed>& lapsed);
 
 }  // namespace outbox::retry

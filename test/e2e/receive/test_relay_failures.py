@@ -94,7 +94,7 @@ def test_a_lost_lease_ends_the_producers_that_have_its_messages_together_and_no_
     took = time.monotonic() - lost_at
     assert of_bystander & threads_for_broker(worker, 2)
     measured("seconds for the rest of the lease and the grace", took, below=2 + 2)
-    print(f"withdrawn after {took:.1f} s")
+    print(f"lapsed after {took:.1f} s")
 
     hanging.delay(0)
     source.add_to(relay).wait_empty()

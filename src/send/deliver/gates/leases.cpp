@@ -23,14 +23,14 @@ class Coverage {
 
 }  // namespace
 
-bool Leases::withdraw_uncovered(Lane& lane, claim::Batch& batch) {
+bool Leases::leave_out_lapsed(Lane& lane, claim::Batch& batch) {
   bool any = false;
   Coverage coverage;
   const char* noted = nullptr;
   for (std::size_t i = 0; i < batch.origins.size(); i++) {
     const claim::Origin& origin = batch.origins[i];
     if (coverage.lacks(origin)) {
-      lane.withdraw(batch, i);
+      lane.leave_out(batch, i, claim::Origin::Fate::lapsed);
       any = true;
     } else if (const auto& lease = coverage.lease();
                lease && origin.source && origin.source != noted && origin.fate == claim::Origin::Fate::open) {

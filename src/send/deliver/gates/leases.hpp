@@ -1,5 +1,5 @@
 // Messages that a relay has fetched are sent only under the lease of their source (base/shared/sources.hpp). Without it
-// another relay may have sent them, and newer ones of their keys. So they are withdrawn: the cursor passes them without
+// another relay may have sent them, and newer ones of their keys. So they lapse: the cursor passes them without
 // a receipt, and they are fetched again if the source still has them. Owner: Worker. C++ code.
 #pragma once
 
@@ -16,8 +16,8 @@ namespace outbox::deliver {
 
 class Leases {
  public:
-  // Before a batch is handed over. True if some of its messages were withdrawn.
-  bool withdraw_uncovered(Lane& lane, claim::Batch& batch);
+  // Before a batch is handed over. True if some of its messages have lapsed.
+  bool leave_out_lapsed(Lane& lane, claim::Batch& batch);
   // The lanes that have handed over a message which has lost its lease since. librdkafka gives it up only together with its producer.
   [[nodiscard]] std::set<std::int32_t> lost_in_flight(const InFlight& in_flight);
   // When the first lease runs out, unless it is renewed.

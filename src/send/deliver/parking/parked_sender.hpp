@@ -22,7 +22,7 @@ class ParkedSender {
   // In a transaction with SQL, after lanes were shared out: takes over what is parked in them, or for them in lanes of an earlier
   // layout, and sees which keys an operator has freed. Returns when it wants to look again.
   Clock::time_point reload(const LogView& log);
-  // `messages_wait`: new ones can be read; they do not wait for the attempts of thousands of topics. True: a lane that had paused reads
+  // `messages_wait`: new ones can be read; they do not wait for the attempts of thousands of topics. True: a lane that stood still reads
   // again, and nobody tells of what was committed meanwhile.
   bool send(bool messages_wait);
   [[nodiscard]] Clock::time_point next(Clock::time_point now) const;

@@ -11,7 +11,7 @@ namespace {
 
 constexpr std::size_t most_keys = 500'000;
 constexpr std::size_t most_outstanding = 4'000;  // parked messages of a topic on their way at a time
-constexpr auto noisy_time = 5s;                  // until another pause, when one was not enough
+constexpr auto noisy_time = 5s;                  // until another standstill, when one was not enough
 
 void add_key(Parking::Topic& topic, std::uint64_t hash) {
   if (hash == 0 || topic.all_keys) return;
@@ -24,9 +24,9 @@ void add_key(Parking::Topic& topic, std::uint64_t hash) {
 }  // namespace
 
 void Parking::enter(Topic& topic, State state) {
-  if (topic.state == State::catching_up) pause_.leave(topic.quiet_until != Clock::time_point::max());
+  if (topic.state == State::catching_up) standstill_.leave(topic.quiet_until != Clock::time_point::max());
   if (state == State::catching_up) {
-    pause_.join();
+    standstill_.join();
     topic.quiet_until = Clock::time_point::max();
   }
   topic.state = state;
@@ -38,10 +38,10 @@ void Parking::feed_from_now_on(Topic& topic) {
   topic.refusing = false;
 }
 
-void Parking::pause_or_read(Clock::time_point now) {
-  if (!pause_.begins(now)) return;
+void Parking::stand_still_or_read(Clock::time_point now) {
+  if (!standstill_.begins(now)) return;
   for (auto& [name, topic] : topics_)
-    if (topic.state == State::catching_up) topic.quiet_until = now + Pause::longest;
+    if (topic.state == State::catching_up) topic.quiet_until = now + Standstill::longest;
 }
 
 void Parking::begin_anew(std::string_view name) {
@@ -133,7 +133,7 @@ void Parking::take(const publish::Record& record, std::int64_t id, std::int32_t 
   count_outcome(at, changes);
 }
 
-void Parking::withdraw(const publish::Record& record, std::int64_t id, retry::Changes& changes) {
+void Parking::leave_out(const publish::Record& record, std::int64_t id, retry::Changes& changes) {
   ended_.push_back(id);
   changes.sent.push_back(id);
   count_outcome(topics_.try_emplace(std::string(record.topic)).first, changes);
@@ -159,7 +159,7 @@ void Parking::end_round(ByText<Topic>::iterator at, retry::Changes& changes) {
     topic.fed = 0;
     topic.anew = false;
     schedule_wanted = true;
-  } else if (topic.state == State::probing) {  // it stands behind a dead letter, or was withdrawn
+  } else if (topic.state == State::probing) {  // it stands behind a dead letter, or was left out
     enter(topic, State::feeding);
   } else if (topic.state == State::waiting && topic.anew) {
     feed_from_now_on(topic);
@@ -194,7 +194,7 @@ std::vector<std::string> Parking::exhausted() const {
 
 // In turn: thousands that are due again and again must not keep others waiting.
 Parking::Step Parking::next_step(Clock::time_point now, const Quiet& quiet, bool room) {
-  pause_or_read(now);
+  stand_still_or_read(now);
   auto at = topics_.find(last_step_);
   for (std::size_t looked_at = 0; looked_at < topics_.size(); looked_at++) {
     if (at == topics_.end() || ++at == topics_.end()) at = topics_.begin();
@@ -254,11 +254,11 @@ void Parking::fed(const std::string& name, const retry::Fed& fed, Clock::time_po
     case State::probing:
       break;
   }
-  pause_or_read(now);
+  stand_still_or_read(now);
 }
 
 std::optional<Parking::Clock::time_point> Parking::next(Clock::time_point now, bool quiet, bool room) const {
-  std::optional<Clock::time_point> earliest = pause_.next(now);
+  std::optional<Clock::time_point> earliest = standstill_.next(now);
   for (const auto& [name, topic] : topics_) {
     if (topic.rests()) continue;
     Clock::time_point at = Clock::time_point::max();

@@ -7,7 +7,7 @@
 //      └── refused again: one ──┴────────────────────────┼─┘◄───────────────────────┘ not quiet in time
 //          attempt more
 //
-// New messages of a key that has parked ones are parked behind them; pause.hpp says how that ends.
+// New messages of a key that has parked ones are parked behind them; standstill.hpp says how that ends.
 #pragma once
 
 #include <chrono>
@@ -21,7 +21,7 @@
 #include <vector>
 
 #include "send/deliver/parking/dead_keys.hpp"
-#include "send/deliver/parking/pause.hpp"
+#include "send/deliver/parking/standstill.hpp"
 #include "send/message/receipts.hpp"
 #include "send/publish/publisher.hpp"
 #include "send/retry/changes.hpp"
@@ -75,7 +75,7 @@ class Parking {
   void take(const publish::Record& record, std::int64_t id, std::int32_t segment, const publish::Outcome& outcome,
             retry::Changes& changes);
   // A parked message that is not sent after all. That says nothing about its topic.
-  void withdraw(const publish::Record& record, std::int64_t id, retry::Changes& changes);
+  void leave_out(const publish::Record& record, std::int64_t id, retry::Changes& changes);
   // Its topic is there again.
   void works(std::string_view topic);
   // What take() has noted is written.
@@ -103,7 +103,7 @@ class Parking {
   [[nodiscard]] std::optional<Clock::time_point> next(Clock::time_point now, bool quiet, bool room) const;
 
   // The lane is to read nothing.
-  [[nodiscard]] bool wants_quiet() const { return pause_.under_way(); }
+  [[nodiscard]] bool wants_quiet() const { return standstill_.under_way(); }
   [[nodiscard]] std::size_t outstanding() const { return outstanding_; }
   [[nodiscard]] bool empty() const { return topics_.empty(); }
   // What is tried when is to be read from the tables again.
@@ -114,14 +114,14 @@ class Parking {
   void end_round(ByText<Topic>::iterator at, retry::Changes& changes);
   void enter(Topic& topic, State state);
   void feed_from_now_on(Topic& topic);
-  void pause_or_read(Clock::time_point now);
+  void stand_still_or_read(Clock::time_point now);
 
   const DeadKeys* dead_;
   IsLax is_lax_;
   ByText<Topic> topics_;
   std::string last_step_;  // the topic of the last step
   std::size_t outstanding_ = 0;
-  Pause pause_;
+  Standstill standstill_;
   std::unordered_set<std::int64_t> under_way_;  // ids of rows that are still in the tables
   std::vector<std::int64_t> ended_;             // of these: published or dead, which is not written yet
 };

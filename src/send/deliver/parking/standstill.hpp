@@ -10,7 +10,7 @@
 
 namespace outbox::deliver {
 
-class Pause {
+class Standstill {
  public:
   using Clock = std::chrono::steady_clock;
   static constexpr std::chrono::seconds longest{1};
