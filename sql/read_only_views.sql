@@ -28,7 +28,7 @@ SELECT statement, r.* FROM unnest(ARRAY[
   $$DELETE FROM outbox.settled_dead_letters$$]) statement,
   refusal(statement) r;
 \x
--- The others PostgreSQL refuses, in its own words.
+-- The others are refused with the same SQLSTATE.
 SELECT statement, r.state FROM unnest(ARRAY[
   $$UPDATE outbox.messages SET payload = 'other'$$, $$DELETE FROM outbox.messages$$,
   $$INSERT INTO outbox.parked_messages (topic) VALUES ('x')$$, $$DELETE FROM outbox.parked_messages$$,

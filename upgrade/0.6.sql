@@ -1,1 +1,40 @@
 -- What has changed since 0.6, other than functions and views.
+
+CREATE TABLE outbox._paused_topic (
+  pattern   text        COLLATE "C" PRIMARY KEY,
+  paused_at timestamptz NOT NULL,
+  paused_by text        NOT NULL
+);
+COMMENT ON TABLE outbox._paused_topic IS 'the paused topics, by name or by prefix with a "*" at its end';
+
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON outbox._paused_topic
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._paused_topic
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._paused_topic ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER announce ON outbox._paused_topic IS 'tells the worker about changes';
+COMMENT ON TRIGGER ignore_replicated ON outbox._paused_topic IS
+  'leaves out what a subscription brings from another server';
+SELECT pg_extension_config_dump('outbox._paused_topic', '');
+
+CREATE TABLE outbox._withdrawn (
+  id      bigint  PRIMARY KEY,
+  xid     xid8    NOT NULL,
+  segment integer NOT NULL,
+  lane    integer NOT NULL
+) WITH (vacuum_truncate = off);
+COMMENT ON TABLE outbox._withdrawn IS 'the rows of the log that were withdrawn, until their cursor has passed them';
+
+CREATE TRIGGER announce AFTER INSERT ON outbox._withdrawn
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+CREATE TRIGGER ignore_replicated BEFORE INSERT ON outbox._withdrawn
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+CREATE TRIGGER guard_change BEFORE UPDATE OR DELETE OR TRUNCATE ON outbox._withdrawn
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+ALTER TABLE outbox._withdrawn
+  ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_change;
+COMMENT ON TRIGGER announce ON outbox._withdrawn IS 'tells the worker about changes';
+COMMENT ON TRIGGER ignore_replicated ON outbox._withdrawn IS
+  'leaves out what a subscription brings from another server';
+COMMENT ON TRIGGER guard_change ON outbox._withdrawn IS 'refuses UPDATE, DELETE and TRUNCATE';
+SELECT pg_extension_config_dump('outbox._withdrawn', '');

@@ -11,3 +11,5 @@ GRANT EXECUTE ON FUNCTION
   outbox.mirror_schema(text, text[], text, boolean, text),
   outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
 TO PUBLIC;
+-- outbox.topics calls this, and the operators in an older dump have no right to it.
+GRANT EXECUTE ON FUNCTION outbox._newest_held_pause() TO PUBLIC;

@@ -192,6 +192,7 @@ void define_hooks() {
   previous = ProcessUtility_hook;
   ProcessUtility_hook = utility;
   capture::define_executor_hook();
+  log::define_view_guard();
 }
 
 }  // namespace outbox::launcher

@@ -31,7 +31,7 @@ CREATE FUNCTION pg_temp.open_signatures() RETURNS SETOF regprocedure LANGUAGE sq
   VALUES ('outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text)'::regprocedure),
          ('outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[])'),
          ('outbox.mirror_schema(name, text[], text, boolean, text, text, text[])'),
-         ('outbox.mirror_schema(text, text[], text, boolean, text)')
+         ('outbox.mirror_schema(text, text[], text, boolean, text)'), ('outbox._newest_held_pause()')
 $$;
 
 -- Everything else that a role may do in the schema: its right, and on what.
@@ -63,7 +63,7 @@ SELECT is_empty($$SELECT pg_temp.rights_of('tap_default')$$, 'default privileges
 SELECT is_empty($$SELECT pg_temp.rights_of('tap_nobody')$$, 'PUBLIC has no other right');
 SELECT set_eq(
   $$SELECT oid::regprocedure FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND (proacl IS NULL OR EXISTS (SELECT FROM aclexplode(proacl) WHERE grantee = 0))$$,
-  'SELECT pg_temp.open_signatures()', 'only the two signatures with follow are granted to PUBLIC');
+  'SELECT pg_temp.open_signatures()', 'only the signatures with follow and a function of outbox.topics are granted to PUBLIC');
 SET ROLE tap_nobody;
 SELECT throws_ok($$SELECT outbox.enqueue('orders', 'p')$$, '42501', NULL, 'a role without rights cannot enqueue');
 SELECT throws_ok($$INSERT INTO outbox.messages (topic) VALUES ('orders')$$, '42501', NULL, 'nor insert');
@@ -175,8 +175,9 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on verify', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on check_kafka', 'SELECT on captures',
         'EXECUTE on verify_source_table', 'EXECUTE on repair_source_table', 'SELECT on source_captures',
         'EXECUTE on origin', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
-        -- These two have a second signature.
-        'EXECUTE on cancel', 'EXECUTE on expect_ack'], 'an operator sees and mends, but does not enqueue or grant');
+        'EXECUTE on pause_topic', 'EXECUTE on resume_topic', 'EXECUTE on withdraw', 'EXECUTE on withdraw_all', 'EXECUTE on discard_all',
+        -- These have further signatures.
+        'EXECUTE on cancel', 'EXECUTE on expect_ack', 'EXECUTE on resend_all', 'EXECUTE on replay', 'EXECUTE on replay'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
              AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters', 'DELETE on settled_dead_records')$$,
   'an operator writes to no table');

@@ -44,6 +44,7 @@ constexpr Counter counters_of_a_lane[] = {&Lane::started,          &Lane::finish
                                           &Lane::check_before};
 
 void clear_counters(Database* database) {
+  pg_atomic_write_u64(&database->doubtful_id, 0);
   for (int i = 0; i < settings::max_lanes; i++) {
     Lane* lane = lane_at(database, i);
     for (Counter counter : counters_of_a_lane) pg_atomic_write_u64(&(lane->*counter), 0);
@@ -75,6 +76,8 @@ void initialize_database(Database* database) {
   pg_atomic_init_u32(&database->progress_wanted, 0);
   pg_atomic_init_u64(&database->requested_sync, 0);
   pg_atomic_init_u64(&database->completed_sync, 0);
+  pg_atomic_init_u64(&database->requested_hold, 0);
+  pg_atomic_init_u64(&database->doubtful_id, 0);
   pg_atomic_init_u64(&database->counted_since, 0);
   pg_atomic_init_u32(&database->lanes_used, 0);
   pg_atomic_init_u64(&database->awaiting_adoption, 0);
@@ -93,6 +96,8 @@ void initialize_database(Database* database) {
     pg_atomic_init_u32(&worker->pid, 0);
     pg_atomic_init_u32(&worker->told, 0);
     pg_atomic_init_u32(&worker->healthy, 0);
+    pg_atomic_init_u64(&worker->completed_hold, 0);
+    pg_atomic_init_u64(&worker->newest_pause, 0);
   }
   for (int i = 0; i < settings::max_lanes; i++) {
     Lane* lane = lane_at(database, i);
@@ -276,12 +281,20 @@ Backlog backlog_of(Database* database) {
 }
 
 void forget_backlog(Database* database) {
+  pg_atomic_write_u64(&database->doubtful_id, 0);
   for (int i = 0; i < instance->lanes_each; i++) {
     Lane* lane = lane_at(database, i);
     pg_atomic_write_u64(&lane->unacknowledged, 0);
     pg_atomic_write_u64(&lane->seen, pg_atomic_read_u64(&lane->started));
   }
   pg_atomic_write_u64(&database->awaiting_adoption, 0);
+}
+
+void note_doubt(Database* database, int64 id) {
+  uint64 known = pg_atomic_read_u64(&database->doubtful_id);
+  while (static_cast<int64>(known) < id &&
+         !pg_atomic_compare_exchange_u64(&database->doubtful_id, &known, static_cast<uint64>(id))) {
+  }
 }
 
 void wake_worker(Database* database) {

@@ -70,6 +70,10 @@ struct Worker {
   Latch* latch;              // of a PGPROC, which outlives the process; under Shared::lock for writing
   pg_atomic_uint32 told;     // of something that it has not read yet; further commits do not wake it
   pg_atomic_uint32 healthy;  // it has done a whole turn: its end is no failure to start
+  // Of a process that publishes (send/deliver/hold.cpp): the newest Database::requested_hold that it has fulfilled, and the
+  // time of the newest pause of a topic that it holds.
+  pg_atomic_uint64 completed_hold;
+  pg_atomic_uint64 newest_pause;
   // Under Shared::lock.
   WorkerState state;
   TimestampTz since;
@@ -126,6 +130,8 @@ struct Database {
   pg_atomic_uint32 progress_wanted;
   pg_atomic_uint64 requested_sync;  // outbox.drain() raises it
   pg_atomic_uint64 completed_sync;  // fulfilled while there was no lane at all
+  pg_atomic_uint64 requested_hold;  // outbox.withdraw() raises it
+  pg_atomic_uint64 doubtful_id;     // messages up to this id may be in Kafka without a receipt
   pg_atomic_uint64 counted_since;
   pg_atomic_uint64 enqueued;
   pg_atomic_uint64 acks_ignored;
@@ -197,6 +203,9 @@ struct Backlog {
 Backlog backlog_of(Database* database);
 // The extension was dropped and created again: what was pending is gone.
 void forget_backlog(Database* database);
+
+// The message was handed to librdkafka, and no receipt says what became of it.
+void note_doubt(Database* database, int64 id);
 
 // All processes that look at the database.
 void wake_worker(Database* database);

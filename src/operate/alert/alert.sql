@@ -46,17 +46,23 @@ HAVING NOT bool_or(starts_with(coalesce(event.note, ''), 'payloads removed'));
 COMMENT ON VIEW outbox._due_steps IS 'since when a segment is to be drained, to be dropped, or to lose its payloads';
 
 -- pg_monitor, webhooks and the server log get these texts, so none may quote a message. The reason of a misfit that version 0.3 has stored
--- does. It is told by its wording, and cut short.
+-- does. It is told by its wording, and cut short. So is an operator's reason for a withdrawal.
 CREATE VIEW outbox._problems (code, subject, since, text, worse_at, broken, needs) AS
 SELECT 'dead_letters', d.topic COLLATE "default", min(d.last_failed_at),
        format('%s, see outbox.dead_letters: %s', outbox._plural(count(*), 'dead letter'),
-              regexp_replace(max(d.reason COLLATE "C"), '(does not fit the schema of its topic):.*', E'\\1')) COLLATE "default",
+              regexp_replace(max(d.reason COLLATE "C"), '(does not fit the schema of its topic|^withdrawn by [^:]*):.*',
+                             E'\\1')) COLLATE "default",
        max(d.last_failed_at), NULL::text, NULL::text[]
 FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL
 GROUP BY d.topic HAVING count(*) >= (SELECT r.threshold FROM outbox.alert_rules r WHERE r.code = 'dead_letters')
 UNION ALL
 SELECT 'topic_refusing', h.topic COLLATE "default", min(h.first_failed_at), 'its messages are parked: ' || max(h.reason), NULL, NULL, NULL
-FROM outbox._refused_topics h GROUP BY h.topic
+FROM outbox._refused_topics h
+WHERE NOT EXISTS (SELECT FROM outbox._topic_pauses AS pause WHERE h.topic LIKE pause.topics)
+GROUP BY h.topic
+UNION ALL
+SELECT 'topic_paused', pattern COLLATE "default", paused_at, 'it is ' || reason, NULL, NULL, NULL
+FROM outbox._topic_pauses
 UNION ALL
 SELECT 'pending_age', l.server COLLATE "default", min(c.oldest_committed_at),
        'messages wait for this Kafka server; ' || (outbox._explain_lane((array_agg(l.lane ORDER BY c.oldest_committed_at))[1])).explanation, NULL,

@@ -31,6 +31,7 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
       "outbox._dead_letter, outbox._scheduled, outbox._released, outbox._seen, outbox._ack, outbox._consumed_id, "
       "outbox._dead_record");
   if (OidIsValid(pg::relation_oid("_difference"))) pg::sql("TRUNCATE outbox._difference");
+  if (OidIsValid(pg::relation_oid("_withdrawn"))) pg::sql("TRUNCATE outbox._withdrawn");
   PG_RETURN_VOID();
 }
 

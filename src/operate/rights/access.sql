@@ -107,6 +107,13 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.wait_published(uuid, interval)',
     'EXECUTE ON FUNCTION outbox.drain(interval)',
     'EXECUTE ON FUNCTION outbox.pause()', 'EXECUTE ON FUNCTION outbox.resume()',
+    'EXECUTE ON FUNCTION outbox.pause_topic(text)', 'EXECUTE ON FUNCTION outbox.resume_topic(text)',
+    'EXECUTE ON FUNCTION outbox.withdraw(uuid, text)',
+    'EXECUTE ON FUNCTION outbox.withdraw_all(text, text, timestamptz, timestamptz, text, jsonb)',
+    'EXECUTE ON FUNCTION outbox.discard_all(text, text, timestamptz, timestamptz, integer, integer)',
+    'EXECUTE ON FUNCTION outbox.resend_all(outbox._topic_name, timestamptz, timestamptz, integer, integer, text)',
+    'EXECUTE ON FUNCTION outbox.replay(outbox._topic_name, timestamptz, timestamptz, text, text)',
+    'EXECUTE ON FUNCTION outbox.replay(uuid)', 'EXECUTE ON FUNCTION outbox._newest_held_pause()',
     'EXECUTE ON FUNCTION outbox.roll()', 'EXECUTE ON FUNCTION outbox.set_lanes(integer, name)',
     'EXECUTE ON FUNCTION outbox.set_topic(text, integer, interval, interval, text, boolean, integer, name, text, text)',
     'EXECUTE ON FUNCTION outbox.set_topic(outbox._topic_name, integer, interval, interval, text, boolean, integer, name, text, text, jsonb, boolean)',
@@ -216,7 +223,9 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._r
 COMMENT ON FUNCTION outbox.revoke_subscriber(regrole) IS 'takes back what outbox.grant_subscriber() granted';
 CREATE FUNCTION outbox.grant_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._change_rights(outbox._operator_rights(), $1, true)';
-COMMENT ON FUNCTION outbox.grant_operator(regrole) IS 'lets a role read messages, errors and dead letters, and pause, resume, roll, set lanes and topics, drain, adopt, resend, discard and replay';
+COMMENT ON FUNCTION outbox.grant_operator(regrole) IS
+  'lets a role read messages, errors and dead letters, and pause, resume, roll, set lanes and topics, drain, adopt, '
+  'withdraw, resend, discard and replay';
 CREATE FUNCTION outbox.revoke_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._operator_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_operator(regrole) IS 'takes back what outbox.grant_operator() granted';
@@ -299,6 +308,8 @@ GRANT EXECUTE ON FUNCTION
   outbox.mirror_schema(text, text[], text, boolean, text),
   outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
 TO PUBLIC;
+-- outbox.topics calls this, and the operators in an older dump have no right to it.
+GRANT EXECUTE ON FUNCTION outbox._newest_held_pause() TO PUBLIC;
 
 -- What a dump must carry. The segments themselves are ordinary tables, not members of the extension.
 SELECT pg_catalog.pg_extension_config_dump('outbox._identity', '');
@@ -314,6 +325,8 @@ SELECT pg_catalog.pg_extension_config_dump('outbox._parked_message', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._parked_place', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._overtaken', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._pause', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._paused_topic', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._withdrawn', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._topic', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._found_topic', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._message_id', '');

@@ -57,6 +57,10 @@ BEGIN
     ('outbox_dead_letters', f.dead, 'Dead letters that nobody has resent or discarded.')) m (name, value, help)
   ORDER BY m.name, f.topic;
   RETURN QUERY
+  SELECT 'outbox_topic_paused', jsonb_build_object('topic', p.pattern), 1::bigint,
+         '1 for each name or prefix that outbox.pause_topic() has paused.'
+  FROM outbox._paused_topic p ORDER BY p.pattern;
+  RETURN QUERY
   SELECT 'outbox_capture_broken', jsonb_build_object('table', c.name, 'topic', c.topic), (p.source IS NOT NULL)::integer::bigint,
          '1 while the topic of a captured table may differ from it; outbox.captures has the problem.'
   FROM outbox._captures c LEFT JOIN outbox._capture_problems p USING (source) ORDER BY c.name;

@@ -22,7 +22,7 @@ struct Origin {
   std::uint32_t window = 0;
   const char* source = nullptr;  // from which a relay has fetched it; in the batch's arena
 
-  enum class Fate : std::uint8_t { open, published, dead, parked, lapsed };
+  enum class Fate : std::uint8_t { open, published, dead, parked, lapsed, withdrawn };
   Fate fate = Fate::open;
   std::int32_t partition = -1;
   std::int64_t offset = -1;
@@ -42,6 +42,7 @@ struct Batch {
   bool again = false;              // of parked messages, not of a window
   std::uint64_t wal_position = 0;  // the commits of its messages are on disk, before this position; 0: not known yet
   bool cleared = false;            // the standbys have these commits, and what Kafka has already is left out
+  bool is_checked = false;         // for withdrawn messages, since the pauses were read
   bool any_acknowledged = false;
   std::size_t submitted = 0;
   std::size_t passed = 0;  // records taken into progress
@@ -88,7 +89,7 @@ struct Batch {
     records.clear();
     origins.clear();
     order.clear();
-    again = cleared = any_acknowledged = false;
+    again = cleared = is_checked = any_acknowledged = false;
     wal_position = 0;
     submitted = passed = copied = 0;
     committed_from = 0;

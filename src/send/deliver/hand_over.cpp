@@ -1,5 +1,6 @@
 // Messages that were read go to the publishers, and their outcomes come back.
 #include <algorithm>
+#include <functional>
 #include <numeric>
 #include <set>
 #include <utility>
@@ -66,12 +67,13 @@ void Worker::hand_over() {
   standbys_.begin_turn();
   for (const auto& connection : servers_) {
     connection->waits_for_tails = false;
-    if (!connection->publisher || !situation_.may_publish()) continue;
+    if (!connection->publisher || !may_send()) continue;
     // All new batches note their position now, so that they wait for a distant standby together.
     for (claim::Batch* batch : connection->waiting)
       if (batch->wal_position == 0) batch->wal_position = flush_commits_of(*batch);
     while (!connection->waiting.empty()) {
       claim::Batch& batch = *connection->waiting.front();
+      if (!withdrawals_.lets_pass(batch)) break;
       if (!batch.cleared) {
         if (!standbys_.passes(batch.wal_position) || !leave_out_published(*connection, batch)) break;
         if (Lane* lane = lanes_.find(batch.lane)) outcomes_without_kafka_ |= leases_.leave_out_lapsed(*lane, batch);
@@ -93,7 +95,10 @@ bool Worker::hand_over(Connection& connection, claim::Batch& batch) {
     if (batch.origins[index].fate != claim::Origin::Fate::open) continue;
     const publish::Record& record = batch.records[index];
     const std::int64_t id = batch.origins[index].id;
-    if (lane && !batch.again && lane->parking().blocks(record, id)) {
+    if (lane && (pauses_.has(record.topic) || (batch.again && lane->parking().is_paused(record.topic)))) {
+      lane->park_paused(batch, index);
+      outcomes_without_kafka_ = true;
+    } else if (lane && !batch.again && lane->parking().blocks(record, id)) {
       lane->park(batch, index);
       outcomes_without_kafka_ = true;
     } else if (lane && batch.again && lane->parking().is_behind_dead(record, id)) {
@@ -108,6 +113,8 @@ bool Worker::hand_over(Connection& connection, claim::Batch& batch) {
       outcomes_without_kafka_ = true;
     } else if (!connection.publisher->submit(record)) {
       return false;
+    } else if (lane) {
+      lane->note_handed_over(id);
     }
   }
   return true;
@@ -123,10 +130,20 @@ void Worker::hand_over_again(Connection& connection) {
     const auto is_open = [](const claim::Origin& origin) { return origin.fate == claim::Origin::Fate::open; };
     if (std::ranges::none_of(batch->origins, is_open)) continue;
     if (batch->submitted > 0) lane->crash_check().begin_anew();
+    for (std::size_t place = 0; place < batch->submitted; place++) {
+      const claim::Origin& origin = batch->origins[batch->index_of(batch->first_ticket + place)];
+      if (is_open(origin)) shared::note_doubt(place_.database, origin.id);
+    }
     batch->submitted = 0;
     batch->cleared = false;
     connection.waiting.push_back(batch.get());
   }
+}
+
+void Worker::replace_publishers(const std::vector<Connection*>& connections) {
+  servers_.renew(connections);
+  apply_outcomes();
+  for (Connection* connection : connections) hand_over_again(*connection);
 }
 
 // Only the Kafka servers that have a message without a lease get new publishers. Their messages come through hand_over() again, which
@@ -141,9 +158,7 @@ void Worker::stop_without_lease() {
     };
     if (connection->publisher && std::ranges::any_of(lanes_, has_lost)) concerned.push_back(connection.get());
   }
-  servers_.renew(concerned);
-  apply_outcomes();
-  for (Connection* connection : concerned) hand_over_again(*connection);
+  replace_publishers(concerned);
 }
 
 void Worker::take_reports() {
@@ -187,6 +202,8 @@ void Worker::apply_outcomes() {
   place_.database->latency.add(latency);
   for (const auto& lane : lanes_) lane->advance();
   reader_.go_on();
+  // A batch whose messages were all withdrawn is done before its turn.
+  for (const auto& connection : servers_) std::erase_if(connection->waiting, std::mem_fn(&claim::Batch::done));
   in_flight_.forget_done();
 }
 

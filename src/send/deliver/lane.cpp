@@ -15,15 +15,16 @@ bool is_lax(std::string_view topic) { return topic::rule_of(topic).order == topi
 
 }  // namespace
 
-Lane::Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, shared::Lane* counters,
+Lane::Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, shared::Database* database,
            std::uint32_t worker, DeadKeys* dead)
     : number(lane),
       server(std::move(to_server)),
-      counters_(counters),
-      windows_(lane, std::move(cursor), counters),
+      database_(database),
+      counters_(shared::lane_at(database, lane)),
+      windows_(lane, std::move(cursor), counters_),
       progress_(dead),
       parking_(dead, is_lax),
-      crash_check_(counters) {
+      crash_check_(counters_) {
   // The lane's last owner has counted, and that still tells how much waits, until we have counted ourselves.
   pg_atomic_write_u32(&counters_->counted, 0);
   pg_atomic_write_u64(&counters_->oldest, 0);
@@ -33,7 +34,10 @@ Lane::Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, sha
 }
 
 Lane::~Lane() {
-  if (quiet() && sent_again_.empty()) crash_check_.release_cleanly();
+  if (quiet() && sent_again_.empty())
+    crash_check_.release_cleanly();
+  else
+    shared::note_doubt(database_, handed_up_to_);
   pg_atomic_write_u32(&counters_->counted, 0);
   pg_atomic_write_u32(&counters_->worker_pid, 0);
   pg_atomic_write_u32(&counters_->worker, 0);
@@ -68,6 +72,10 @@ void Lane::take(claim::Batch& batch, const publish::Outcome& outcome) {
   origin.offset = outcome.offset;
   if (outcome.overtaken_by > 0) progress_.changes().overtaken[std::string(record.topic)] += outcome.overtaken_by;
   if (outcome.repeats > 0) pg_atomic_fetch_add_u64(&counters_->repeated, outcome.repeats);
+  // The publisher may have given up a producer that had the message. A parked one counts each sending as a repeat.
+  const bool was_sent_twice = outcome.repeats > (batch.again ? 1U : 0U);
+  if (outcome.kind != Kind::published && (was_sent_twice || publish::is_stuck(outcome.error_code)))
+    shared::note_doubt(database_, origin.id);
   if (outcome.kind == Kind::published) {
     origin.fate = claim::Origin::Fate::published;
     batch.any_acknowledged = true;
@@ -97,8 +105,21 @@ void Lane::take_again(claim::Batch& batch, std::size_t index, const publish::Out
   else if (origin.fate == claim::Origin::Fate::open)
     origin.fate = claim::Origin::Fate::parked;
   parking_.take(record, origin.id, origin.segment, outcome, progress_.changes());
+  count_again(batch);
+}
+
+void Lane::count_again(claim::Batch& batch) {
   batch.passed++;
   if (batch.done()) std::erase(sent_again_, &batch);
+}
+
+void Lane::park_paused(claim::Batch& batch, std::size_t index) {
+  const publish::Record& record = batch.records[index];
+  if (!parking_.is_paused(record.topic)) parking_.pause(record.topic);
+  if (!batch.again) return park(batch, index);
+  batch.origins[index].fate = claim::Origin::Fate::parked;
+  parking_.put_back(record, batch.origins[index].id, progress_.changes());
+  count_again(batch);
 }
 
 void Lane::park(claim::Batch& batch, std::size_t index) {
@@ -117,10 +138,9 @@ void Lane::leave_out(claim::Batch& batch, std::size_t index, claim::Origin::Fate
     uncounted_.outcomes++;
     return;
   }
-  progress_.changes().lapsed.push_back({origin.id, origin.message_id});
+  if (why == claim::Origin::Fate::lapsed) progress_.changes().lapsed.push_back({origin.id, origin.message_id});
   parking_.leave_out(batch.records[index], origin.id, progress_.changes());
-  batch.passed++;
-  if (batch.done()) std::erase(sent_again_, &batch);
+  count_again(batch);
 }
 
 void Lane::count() {

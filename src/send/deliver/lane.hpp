@@ -4,6 +4,7 @@
 // Reports come in any order; the lane's cursor follows the longest run of records that have an outcome.
 #pragma once
 
+#include <algorithm>
 #include <chrono>
 #include <deque>
 #include <memory>
@@ -33,8 +34,8 @@ struct Load {
 class Lane {
  public:
   // `worker`: its number, from 1. `dead`: keys that wait for an operator.
-  Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, shared::Lane* counters, std::uint32_t worker,
-       DeadKeys* dead);
+  Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, shared::Database* database,
+       std::uint32_t worker, DeadKeys* dead);
   ~Lane();
   Lane(const Lane&) = delete;
   Lane& operator=(const Lane&) = delete;
@@ -54,7 +55,10 @@ class Lane {
   void take(claim::Batch& batch, const publish::Outcome& outcome);
   // Instead of handing it to Kafka: an earlier message of its key is parked.
   void park(claim::Batch& batch, std::size_t index);
-  // Instead of handing it to Kafka: the cursor passes it without a receipt. `why` is lapsed (leases.hpp).
+  // Instead of handing it to Kafka: its topic is paused. A message that is parked already stays so.
+  void park_paused(claim::Batch& batch, std::size_t index);
+  void note_handed_over(std::int64_t id) { handed_up_to_ = std::max(handed_up_to_, id); }
+  // Instead of handing it to Kafka: the cursor passes it without a receipt. `why` is lapsed (leases.hpp) or withdrawn.
   void leave_out(claim::Batch& batch, std::size_t index, claim::Origin::Fate why);
   // Moves the cursor over what has an outcome. Batches that are finished are forgotten here.
   void advance();
@@ -89,10 +93,12 @@ class Lane {
 
  private:
   void take_again(claim::Batch& batch, std::size_t index, const publish::Outcome& outcome);
+  void count_again(claim::Batch& batch);
   void count();
   void show_oldest();
   void tell_sync();
 
+  shared::Database* database_;
   shared::Lane* counters_;
   // Added to the shared counters by advance(), as an atomic addition for each message shows in a profile.
   struct Uncounted {
@@ -107,6 +113,7 @@ class Lane {
   std::deque<claim::Batch*> sent_;
   std::vector<claim::Batch*> sent_again_;  // of parked messages
   std::chrono::steady_clock::time_point late_at_{};
+  std::int64_t handed_up_to_ = 0;  // the largest id that a publisher has got
   std::string trouble_;
   std::uint64_t sync_told_ = 0;
 };

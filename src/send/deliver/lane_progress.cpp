@@ -50,7 +50,7 @@ void LaneProgress::pass(const publish::Record& record, const claim::Origin& orig
     pass_parked(record, origin);
   else if (origin.fate == claim::Origin::Fate::lapsed)
     changes_.lapsed.push_back({origin.id, origin.message_id});
-  else
+  else if (origin.fate != claim::Origin::Fate::withdrawn)
     pass_refused(origin);
   moved_ = true;
 }

@@ -89,7 +89,7 @@ void LaneShare::claim(std::size_t most, const LogView& log) {
     shared::begin_lane(counters, server.c_str());
     lanes_.push_back(std::make_unique<Lane>(number, server,
                                             message::read_cursor(read.rows, log.group(), number, read.snapshot),
-                                            counters, static_cast<std::uint32_t>(place_.process) + 1, dead_));
+                                            place_.database, static_cast<std::uint32_t>(place_.process) + 1, dead_));
   }
   pg::call([&read] { UnregisterSnapshot(read.snapshot); });
   claiming_ = false;

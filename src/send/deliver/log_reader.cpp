@@ -21,13 +21,14 @@ Pace::Seconds cpu_time() {
 }  // namespace
 
 LogReader::LogReader(const process::Place& place, LogView& log, LaneShare& lanes, InFlight& in_flight,
-                     KafkaServers& servers, WithheldTopics& withheld)
+                     KafkaServers& servers, WithheldTopics& withheld, Pauses& pauses)
     : place_(place),
       log_(log),
       lanes_(lanes),
       in_flight_(in_flight),
       servers_(servers),
       withheld_(withheld),
+      pauses_(pauses),
       pace_(cpu_time) {}
 
 bool LogReader::all_have_unread() const { return !lanes_.empty() && std::ranges::all_of(lanes_, has_unread); }
@@ -81,6 +82,7 @@ void LogReader::read_lanes(bool count_only) {
   });
   if (log_.look_if_rolled(snapshot)) {
     withheld_.read(snapshot);
+    pauses_.check(snapshot);
     const claim::TransactionSnapshot now = claim::from_server(snapshot);
     auto finished_here = finished.begin();
     for (const auto& lane : lanes_)

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/process/job.hpp"
+#include "send/deliver/gates/pauses.hpp"
 #include "send/deliver/gates/withheld_topics.hpp"
 #include "send/deliver/in_flight.hpp"
 #include "send/deliver/kafka_servers.hpp"
@@ -20,7 +21,7 @@ class LogReader {
  public:
   using Clock = std::chrono::steady_clock;
   LogReader(const process::Place& place, LogView& log, LaneShare& lanes, InFlight& in_flight, KafkaServers& servers,
-            WithheldTopics& withheld);
+            WithheldTopics& withheld, Pauses& pauses);
 
   // Something may have been committed.
   void want() { wanted_ = true; }
@@ -46,6 +47,7 @@ class LogReader {
   InFlight& in_flight_;
   KafkaServers& servers_;
   WithheldTopics& withheld_;
+  Pauses& pauses_;
   Pace pace_;
   bool wanted_ = true;
   bool starved_ = false;  // a lane had to let a snapshot pass by, as too much of it is on its way

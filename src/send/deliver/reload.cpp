@@ -30,6 +30,12 @@ void watch_tables() {
 }  // namespace
 
 void Worker::reload() {
+  const std::uint64_t request = pg_atomic_read_u64(&place_.database->requested_hold);
+  read_catalogs();
+  hold(request);
+}
+
+void Worker::read_catalogs() {
   process::control_changed = false;
   next_reload_ = Clock::now() + reload_interval;
   process::known_owner = InvalidOid;
@@ -42,6 +48,8 @@ void Worker::reload() {
     pg_atomic_write_u64(&place_.database->awaiting_adoption, 0);
   const bool holds =
       found.extension && (situation_.state == WorkerState::running || situation_.state == WorkerState::paused);
+  pauses_.read(pg::call([] { return GetActiveSnapshot(); }));
+  withdrawals_.reload(holds, pauses_.any());
   // Also during outbox.pause(), so that a due message is in the log before those that are enqueued later.
   schedule_.begin_anew(place_.process == 0 && holds && outbox::settings::enabled && situation_.has_sql_of("0.2") &&
                        found.verdict != identity::Verdict::none_yet);

@@ -23,17 +23,23 @@ Worker::Worker(const process::Place& place)
       lanes_(place, &dead_keys_),
       topics_(situation_, servers_, place.process == 0),
       schedule_(place.database),
-      reader_(place, log_, lanes_, in_flight_, servers_, withheld_),
+      withdrawals_(lanes_, in_flight_, place.process == 0),
+      reader_(place, log_, lanes_, in_flight_, servers_, withheld_, pauses_),
       parked_(dead_keys_, lanes_, in_flight_, servers_),
       progress_(place, log_, lanes_),
       status_(place, lanes_) {}
 
+// A paused worker reads on while there are withdrawn messages, so that its cursors pass them and they stop counting as pending.
+bool Worker::only_counts() const {
+  return !situation_.may_publish() && !(situation_.state == WorkerState::paused && withdrawals_.any());
+}
+
 bool Worker::may_read() const {
   if (finishing_since_) return false;
   // As long as a paused worker does not read, Worker::told stays set and commits do not wake it.
-  if (situation_.state == WorkerState::paused) return !reader_.all_have_unread();
+  if (only_counts()) return situation_.state == WorkerState::paused && !reader_.all_have_unread();
   const auto has_room = [this](const auto& lane) { return in_flight_.has_room(*lane, lanes_.size()); };
-  return situation_.may_publish() && (lanes_.empty() || std::ranges::any_of(lanes_, has_room));
+  return lanes_.empty() || std::ranges::any_of(lanes_, has_room);
 }
 
 bool Worker::idle() const {
@@ -50,10 +56,11 @@ long Worker::sleep_ms() const {
   at(leases_.next());
   at(status_.next());
   if (retry_at_ > now) return ms_until(std::min(wake, retry_at_));
-  if (process::control_changed || next_reload_ <= now) return 0;
+  if (process::control_changed || is_asked_to_hold() || next_reload_ <= now) return 0;
   at(next_reload_);
   at(schedule_.next());
   at(topics_.next());
+  at(withdrawals_.next());
   if (reader_.is_wanted() && may_read()) at(next_read());
   for (const auto& lane : lanes_)
     if (lane->late_at() > now && InFlight::fills_its_part(*lane, lanes_.size())) at(lane->late_at());
@@ -66,7 +73,7 @@ bool Worker::turn(bool woken) {
   // Whoever has news sets Worker::told, so the latch or a timeout alone is no reason for a snapshot.
   if (woken) reader_.go_on();
   stop_without_lease();
-  if (lanes_.is_outdated()) process::control_changed = true;
+  if (lanes_.is_outdated() || is_asked_to_hold()) process::control_changed = true;
   if (retry_at_ <= Clock::now()) {
     if (process::control_changed || next_reload_ <= Clock::now()) reload();
     if (place_.process == 0) update_.try_if_due(situation_.earlier_version);
@@ -74,12 +81,14 @@ bool Worker::turn(bool woken) {
     if (process::control_changed && !situation_.extension_gone) reload();
     if (situation_.extension_gone) return false;
     schedule_.release_if_due();
+    withdrawals_.forget_if_due();
     read();
     topics_.inspect_if_due();
     for (const std::string& topic : withheld_.take_changed())
       for (const auto& lane : lanes_) lane->parking().works(topic);
   }
   if (retry_at_ <= Clock::now() && may_send_parked() && parked_.send(reader_.is_wanted())) reader_.want();
+  if (retry_at_ <= Clock::now()) withdrawals_.check_batches(outcomes_without_kafka_);
   hand_over();
   take_reports();
   if (retry_at_ <= Clock::now()) {
@@ -103,7 +112,8 @@ void Worker::read() {
   const std::uint32_t wish = progress_.wish();
   if (progress_.has_wish() && situation_.may_publish()) reader_.want();
   if (!reader_.is_wanted() || !may_read() || next_read() > Clock::now()) return;
-  reader_.read(!situation_.may_publish());
+  reader_.read(only_counts());
+  process::control_changed |= pauses_.are_outdated();
   if (situation_.may_publish()) progress_.fulfil(wish);
 }
 

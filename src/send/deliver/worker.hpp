@@ -10,7 +10,9 @@
 #include "base/process/job.hpp"
 #include "send/deliver/auto_update.hpp"
 #include "send/deliver/gates/leases.hpp"
+#include "send/deliver/gates/pauses.hpp"
 #include "send/deliver/gates/standby_gate.hpp"
+#include "send/deliver/gates/withdrawals.hpp"
 #include "send/deliver/in_flight.hpp"
 #include "send/deliver/kafka_servers.hpp"
 #include "send/deliver/lane_share.hpp"
@@ -45,6 +47,7 @@ class Worker final : public process::Job {
  private:
   // reload.cpp
   void reload();
+  void read_catalogs();
   [[nodiscard]] bool layout_is_finished();
   void begin_anew(const log::Catalogs& found, bool same_log);
   void configure(KafkaServers::Settings settings);
@@ -55,9 +58,17 @@ class Worker final : public process::Job {
   void hand_over();
   bool hand_over(Connection& connection, claim::Batch& batch);
   void hand_over_again(Connection& connection);
+  void replace_publishers(const std::vector<Connection*>& connections);
   void stop_without_lease();
   void take_reports();
   void apply_outcomes();
+
+  // hold.cpp
+  void hold(std::uint64_t request);
+  [[nodiscard]] bool is_asked_to_hold() const;
+  [[nodiscard]] bool is_paused(std::string_view topic) const;
+  [[nodiscard]] bool is_sending_paused(const Connection& connection) const;
+  void note_unpassed_as_doubtful() const;
 
   // leave_out.cpp
   bool leave_out_published(Connection& connection, claim::Batch& batch);
@@ -67,8 +78,10 @@ class Worker final : public process::Job {
   void read();
   void write_progress(bool all);
   [[nodiscard]] bool may_read() const;
-  [[nodiscard]] Clock::time_point next_read() const { return reader_.next(!situation_.may_publish()); }
-  [[nodiscard]] bool may_send_parked() const { return situation_.may_publish() && !finishing_since_; }
+  [[nodiscard]] Clock::time_point next_read() const { return reader_.next(only_counts()); }
+  [[nodiscard]] bool only_counts() const;
+  [[nodiscard]] bool may_send() const { return situation_.may_publish() && !pauses_.are_outdated(); }
+  [[nodiscard]] bool may_send_parked() const { return may_send() && !finishing_since_; }
   [[nodiscard]] bool idle() const;
   void give_back_memory();
   [[nodiscard]] Status::Now state_now() const;
@@ -84,6 +97,8 @@ class Worker final : public process::Job {
   TopicPlans topics_;
   Schedule schedule_;
   WithheldTopics withheld_;
+  Pauses pauses_;
+  Withdrawals withdrawals_;
   LogReader reader_;
   ParkedSender parked_;
   ProgressWriter progress_;

@@ -137,6 +137,11 @@ BEGIN
     RETURN format('parked in lane %s: %s; that one is dead because %s', p.lane,
                   (SELECT r.reason FROM outbox._parked_row r WHERE r.id = $1), dead_reason);
   END IF;
+  SELECT format('parked in lane %s: topic "%s" is %s', p.lane, p.topic, pause.reason) INTO explanation
+  FROM outbox._topic_pauses AS pause WHERE p.topic LIKE pause.topics;
+  IF FOUND THEN
+    RETURN explanation;
+  END IF;
   SELECT r.attempts, format('outbox.set_topic(%L, attempts => ...)', coalesce(r.rule, p.topic)), r.order_on_failure
   INTO most, setting, order_on_failure FROM outbox._rule(p.topic) r;
   explanation := CASE
@@ -166,6 +171,10 @@ AS $$
     WHEN letter.discarded_at IS NOT NULL THEN
       format('discarded by %s at %s: %s; dead letter of topic "%s" since %s because %s', letter.discarded_by, outbox._time(letter.discarded_at),
              letter.discard_reason, letter.topic, outbox._time(letter.last_failed_at), letter.reason)
+    WHEN letter.error_code = outbox._withdrawn_code() THEN
+      format('dead letter of topic "%s" since %s, %s; outbox.resend(%4$L) sends it after all, '
+             'outbox.discard(%4$L, reason) discards it',
+             letter.topic, outbox._time(letter.last_failed_at), letter.reason, letter.message_id)
     ELSE
       format('dead letter of topic "%s" since %s after %s because %s; outbox.resend(%L) sends it again, outbox.discard(%5$L, reason) discards it',
              letter.topic, outbox._time(letter.last_failed_at), outbox._plural(letter.attempts, 'attempt'), letter.reason, letter.message_id)
@@ -232,6 +241,8 @@ BEGIN
   ELSIF state = 'pending' THEN
     SELECT e.messages_before, e.explanation INTO messages_before, explanation
     FROM outbox._explain_pending(place.segment, place.lane, place.xid, place.id) e;
+    explanation := concat(explanation, (SELECT '; its topic is ' || min(pause.reason)
+                                        FROM outbox._topic_pauses AS pause WHERE topic LIKE pause.topics));
   ELSIF state = 'unknown' THEN
     explanation := outbox._explain_missing($1);
   ELSIF place.id IS NULL THEN

@@ -1,32 +1,46 @@
 -- A topic's pending and latest messages, for the console and for warnings. The log has no index on topics, so these
 -- functions bound their work instead.
 
--- Only what a lane's cursor has not passed is looked at, in the index that publishing uses.
+-- Each query reads only what the lane's cursor had not passed, in the index that publishing uses. Lane -1 has what
+-- waits for outbox.adopt().
+CREATE VIEW outbox._pending_parts AS
+SELECT log.segment, lanes.lane, lanes.server,
+       format($query$
+         SELECT * FROM (SELECT * FROM outbox._message_%1$s WHERE lane = %2$s AND xid = ANY (%3$L)
+                        UNION ALL
+                        SELECT * FROM outbox._message_%1$s WHERE lane = %2$s AND xid >= %4$L) AS unpassed
+         WHERE outbox._message_state(segment, lane, xid, id) = 'pending'
+           AND NOT EXISTS (SELECT FROM outbox._withdrawn AS withdrawn WHERE withdrawn.id = unpassed.id OFFSET 0)
+       $query$, log.segment, lanes.lane, ARRAY(SELECT pg_snapshot_xip(cursor.completed)),
+       coalesce(pg_snapshot_xmax(cursor.completed), '0')) AS query
+FROM outbox._log AS log
+CROSS JOIN LATERAL (SELECT unnest(layout.lanes), layout.server FROM outbox._layout AS layout
+                    WHERE layout.layout = log.layout
+                    UNION ALL
+                    SELECT -1, NULL) AS lanes (lane, server)
+LEFT JOIN outbox._cursors() AS cursor
+  ON (cursor.generation, cursor.layout, cursor.lane) = (log.generation, log.layout, lanes.lane)
+WHERE log.state <> 'drained';
+COMMENT ON VIEW outbox._pending_parts IS 'for each lane of each segment, a query for its pending messages';
+
 CREATE FUNCTION outbox._pending_by_topic(of_server text) RETURNS TABLE (topic text, pending bigint, is_complete boolean)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 DECLARE
   most constant integer := 100000;
-  part record;
+  query text;
   of_part text[];
   topics text[] := '{}';
 BEGIN
   is_complete := true;
-  FOR part IN
-    SELECT s.segment, l.lane, coalesce(c.completed, '1:1:') AS completed
-    FROM outbox._log s JOIN outbox._layout y USING (layout) CROSS JOIN unnest(y.lanes) l (lane)
-    LEFT JOIN outbox._cursors() c ON (c.generation, c.layout, c.lane) = (s.generation, s.layout, l.lane)
-    WHERE s.state <> 'drained'
-      AND (of_server IS NULL OR y.server = of_server)
-    ORDER BY s.segment
+  FOR query IN
+    SELECT part.query FROM outbox._pending_parts AS part
+    WHERE part.server = coalesce(of_server, part.server)
+    ORDER BY part.segment
   LOOP
-    EXECUTE format(
-      'SELECT ARRAY(SELECT m.topic
-                    FROM (SELECT * FROM outbox._message_%1$s WHERE lane = $1 AND xid = ANY (ARRAY(SELECT pg_snapshot_xip($2)))
-                          UNION ALL SELECT * FROM outbox._message_%1$s WHERE lane = $1 AND xid >= pg_snapshot_xmax($2)) m
-                    WHERE outbox._message_state(m.segment, m.lane, m.xid, m.id) = ''pending'' LIMIT $3)', part.segment)
-    INTO of_part USING part.lane, part.completed, most - cardinality(topics);
+    EXECUTE format('SELECT ARRAY(SELECT topic FROM (%s) AS pending LIMIT $1)', query)
+    INTO of_part USING most - cardinality(topics);
     topics := topics || of_part;
     is_complete := cardinality(topics) < most;
     EXIT WHEN NOT is_complete;

@@ -14,38 +14,96 @@ END
 $$;
 COMMENT ON FUNCTION outbox._refuse_removed IS 'the error of outbox.replay() for a message without its payload, which would go out as a tombstone';
 
--- It is planned for each call, so that only the segments in question are locked.
-CREATE FUNCTION outbox.replay(topic text, since timestamptz, until timestamptz, target_topic text DEFAULT NULL) RETURNS bigint
+CREATE FUNCTION outbox._replayed_header() RETURNS jsonb
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT jsonb_build_object('outbox-replayed',
+                            to_char(outbox._replay_time() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'))
+$$;
+COMMENT ON FUNCTION outbox._replayed_header() IS 'the header that marks the copies of one replay';
+
+-- A topic may have got its schema for keys after some of its messages were enqueued.
+CREATE FUNCTION outbox._key_forms(topic text, key text) RETURNS bytea[]
+LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp
+AS $$ SELECT ARRAY[bytes, outbox._encode(topic, 'key', bytes)] FROM convert_to(key, 'UTF8') AS bytes $$;
+COMMENT ON FUNCTION outbox._key_forms IS 'the bytes that a key which is given as text can have in the log';
+
+-- It is planned for each call, so that only the segments in question are locked. PostgreSQL prefers text to
+-- outbox._topic_name, so a call without a key fits only the released variant.
+CREATE FUNCTION outbox.replay(topic outbox._topic_name, since timestamptz, until timestamptz,
+                              target_topic text DEFAULT NULL, key text DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET plan_cache_mode = force_custom_plan SET jit = off SET row_security = off
 AS $$
 DECLARE
-  header jsonb := jsonb_build_object('outbox-replayed', to_char(outbox._replay_time() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'));
+  name constant text := topic;
+  target constant text := coalesce(target_topic, name);
+  header constant jsonb := outbox._replayed_header();
+  keys bytea[];
   first_segment integer;
   replayed bigint;
 BEGIN
-  IF topic IS NULL THEN
+  IF name IS NULL THEN
     RAISE null_value_not_allowed USING
       MESSAGE = 'topic must not be null', DETAIL = 'The messages of one topic are published again.', HINT = 'Pass the name of a topic.';
   END IF;
-  PERFORM outbox._require_read_write('outbox.replay()'), outbox._check_topic(topic), outbox._check_topic(target_topic);
+  PERFORM outbox._require_read_write('outbox.replay()'), outbox._check_topic(name), outbox._check_topic(target_topic);
   since := coalesce(since, '-infinity');
+  keys := outbox._key_forms(name, key);
   -- A segment whose last writer had ended before `since` has nothing younger. When a segment was opened says nothing: copies,
   -- resent and adopted messages have their old time.
   SELECT min(s.segment) INTO first_segment FROM outbox._log s WHERE s.quiet_at IS NULL OR s.quiet_at + interval '1 minute' >= since;
   replayed := (
-    SELECT count(outbox._append(coalesce(target_topic, $1), m.key_bytes,
+    SELECT count(outbox._append(target, m.key_bytes,
                                 CASE WHEN m.removed_digest IS NULL THEN m.payload_bytes ELSE outbox._refuse_removed(m.message_id, m.enqueued_at) END,
                                 coalesce(m.headers, '{}') - 'outbox-source' || header,
                                 m.message_id, m.enqueued_at, may_be_refused => true))
     FROM (SELECT l.key_bytes, l.payload_bytes, l.headers, l.message_id, l.enqueued_at, l.removed_digest
           FROM outbox._located_message l
-          WHERE l.segment >= first_segment AND l.topic = $1 AND l.enqueued_at >= since AND l.enqueued_at < coalesce(until, 'infinity')
+          WHERE l.segment >= first_segment AND l.topic = name AND (keys IS NULL OR l.key_bytes = ANY (keys))
+            AND l.enqueued_at >= since AND l.enqueued_at < coalesce(until, 'infinity')
             AND l.state = 'published' AND (l.headers ? 'outbox-replayed') IS NOT TRUE
           ORDER BY l.id) m);
-  PERFORM outbox._topic_differs(coalesce(target_topic, $1), 'replayed') WHERE replayed > 0;
+  PERFORM outbox._topic_differs(target, 'replayed') WHERE replayed > 0;
   RETURN replayed;
 END
 $$;
+COMMENT ON FUNCTION outbox.replay(outbox._topic_name, timestamptz, timestamptz, text, text) IS
+  'the same for the messages of one key';
+
+CREATE FUNCTION outbox.replay(topic text, since timestamptz, until timestamptz, target_topic text DEFAULT NULL)
+RETURNS bigint
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox.replay(topic, since, until, target_topic, key => NULL) $$;
 COMMENT ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text) IS
   'publishes again what was published of a topic, enqueued from since until before until (NULL: no bound), as far as the log still has it: in order, with its message_id and the header outbox-replayed, to target_topic if given. Returns how many messages';
+
+CREATE FUNCTION outbox.replay(message_id uuid) RETURNS bigint
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  message record;
+  explained record;
+BEGIN
+  PERFORM outbox._require_read_write('outbox.replay()');
+  SELECT * INTO message FROM outbox.get_message(message_id) WHERE state IN ('published', 'delivered', 'acked');
+  IF NOT FOUND THEN
+    explained := outbox.explain(message_id);
+    RAISE USING
+      ERRCODE = CASE WHEN message_id IS NULL THEN 'null_value_not_allowed'
+                     WHEN explained.state IN ('unknown', 'published') THEN 'no_data_found'
+                     ELSE 'object_not_in_prerequisite_state' END,
+      MESSAGE = format('message "%s" cannot be replayed', message_id),
+      DETAIL = format('Its state is %s, and only published messages that the log still has can be.', explained.state),
+      HINT = format(CASE explained.state WHEN 'dead' THEN 'outbox.resend(%L) sends a dead letter again.'
+                                         ELSE 'See outbox.explain(%L).' END, message_id);
+  END IF;
+  PERFORM outbox._refuse_removed(message_id, message.enqueued_at) WHERE message.payload_removed;
+  PERFORM outbox._append(message.topic, message.key_bytes, message.payload_bytes,
+                         coalesce(message.headers, '{}') - 'outbox-source' || outbox._replayed_header(),
+                         message_id, message.enqueued_at, may_be_refused => true);
+  PERFORM outbox._topic_differs(message.topic, 'replayed');
+  RETURN 1;
+END
+$$;
+COMMENT ON FUNCTION outbox.replay(uuid) IS 'publishes one published message again; returns 1';

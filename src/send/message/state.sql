@@ -24,8 +24,8 @@ CREATE VIEW outbox._located_message AS
 SELECT m.segment, m.id, m.message_id, m.topic, outbox._text(m.key) AS key, outbox._text(b.payload) AS payload,
        m.key AS key_bytes, b.payload AS payload_bytes,
        CASE WHEN m.headers ? 'outbox-removed' THEN nullif(m.headers - 'outbox-removed', '{}') ELSE m.headers END AS headers, m.enqueued_at, m.lane,
-       CASE WHEN p.id IS NOT NULL THEN 'parked'
-            WHEN d.message_id IS NOT NULL AND d.resent_at IS NULL THEN 'dead'
+       CASE WHEN d.message_id IS NOT NULL AND d.resent_at IS NULL THEN 'dead'
+            WHEN p.id IS NOT NULL THEN 'parked'
             ELSE outbox._message_state(m.segment, m.lane, m.xid, m.id) END AS state,
        CASE WHEN p.id IS NULL AND (d.message_id IS NULL OR d.resent_at IS NOT NULL)
             THEN outbox._kafka_partition(m.segment, m.lane, m.xid, m.id) END AS kafka_partition,

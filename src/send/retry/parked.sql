@@ -88,9 +88,9 @@ $$;
 CREATE VIEW outbox._parked_row AS
 SELECT p.id, p.message_id, p.topic, outbox._text(p.key) AS key, p.key AS key_bytes, p.lane,
        coalesce(h.attempts - p.since_attempt, 0) AS attempts,
-       CASE WHEN b.message_id IS NULL THEN h.next_attempt_at END AS next_attempt_at,
+       CASE WHEN b.message_id IS NULL AND pause.reason IS NULL THEN h.next_attempt_at END AS next_attempt_at,
        CASE WHEN b.message_id IS NULL THEN h.error_code END AS error_code,
-       CASE WHEN b.message_id IS NULL THEN h.reason
+       CASE WHEN b.message_id IS NULL THEN coalesce('its topic is ' || pause.reason, h.reason)
             ELSE format('waits for message %1$s of the same key, a dead letter of topic "%2$s" that blocks its key (order_on_failure of outbox.set_topic() was block_key), until outbox.resend(%1$L) sends that one again or outbox.discard(%1$L, reason) discards it',
                         b.message_id, p.topic) END AS reason,
        CASE WHEN p.since_attempt IS NOT NULL THEN greatest(h.first_failed_at, p.parked_at) END AS first_failed_at,
@@ -101,14 +101,17 @@ LEFT JOIN outbox._held_topic h ON h.lane = p.lane AND h.topic = p.topic
 LEFT JOIN LATERAL (
   SELECT d.message_id FROM outbox._dead_letter d
   WHERE d.blocks AND d.key = p.key AND d.topic = p.topic AND d.id < p.id
-  ORDER BY d.id LIMIT 1) b ON true;
+  ORDER BY d.id LIMIT 1) b ON true
+LEFT JOIN LATERAL (SELECT min(reason) AS reason FROM outbox._topic_pauses WHERE p.topic LIKE topics) pause ON true;
 COMMENT ON VIEW outbox._parked_row IS 'parked messages with the id of their row';
 
 CREATE VIEW outbox.parked_messages AS
 SELECT r.message_id, r.topic, r.key, r.key_bytes, r.lane, r.attempts, r.next_attempt_at, r.error_code, r.reason,
        r.first_failed_at, r.last_failed_at, r.enqueued_at, r.parked_at, r.waits_for
 FROM outbox._parked_row r;
-COMMENT ON VIEW outbox.parked_messages IS 'messages that wait because their topic refuses everything for now, or because an earlier message of their key failed. UPDATE of next_attempt_at: when the topic is tried next';
+COMMENT ON VIEW outbox.parked_messages IS
+  'messages that wait because their topic is paused or refuses everything for now, or because an earlier message of '
+  'their key failed. UPDATE of next_attempt_at: when the topic is tried next';
 COMMENT ON COLUMN outbox.parked_messages.message_id IS 'id of the message, as outbox.enqueue() returned it';
 COMMENT ON COLUMN outbox.parked_messages.topic IS 'Kafka topic';
 COMMENT ON COLUMN outbox.parked_messages.key IS 'key as text, NULL where it is not text; the bytes are in key_bytes';

@@ -1,4 +1,4 @@
--- outbox.resend(), outbox.resend_all() and outbox.discard(): what operators do with dead letters.
+-- outbox.resend() and outbox.discard(): what operators do with a dead letter. bulk.sql does the same for many.
 --
 -- A dead letter that is resent becomes a new row of the log, so it takes the present end of its key; its own row stays and tells where
 -- it went. The lock of that row makes sure that it goes only once. Calls in any order do not deadlock over these rows: only a
@@ -22,7 +22,11 @@ BEGIN
         WHEN other.waits_for IS NOT NULL THEN ' It is sent when the dead letter of its key that it waits for is resent or discarded.'
         WHEN other.state = 'parked' THEN ' It is sent when its topic works.' END),
       HINT = format('See outbox.explain(%L).%s', $1, CASE
-        WHEN other.state = 'parked' AND other.waits_for IS NULL THEN ' To make it a dead letter sooner, lower attempts with outbox.set_topic().' END);
+        WHEN other.state IN ('pending', 'parked')
+          THEN format(' To make it a dead letter, call outbox.pause_topic(%L), and then outbox.withdraw(%L, reason).',
+                      other.topic, $1)
+        WHEN other.state = 'scheduled' THEN format(' outbox.cancel(%L) removes it.', $1)
+        ELSE format(' outbox.replay(%L) sends it again.', $1) END);
   END IF;
   RAISE no_data_found USING
     MESSAGE = format('there is no dead letter with message_id "%s"', $1),
@@ -160,88 +164,34 @@ END
 $$;
 COMMENT ON FUNCTION outbox.resend(uuid, jsonb) IS 'sends a dead letter again, behind the present messages of its key, with the same message_id; of several with this id (replayed copies) the oldest; corrections change its topic, key or payload before. Of a captured table the row is sent as it is now';
 
--- SKIP LOCKED also locks a row that another session has resent since it was read, or raises 40001 for it in REPEATABLE READ. The worker
--- would wait for that lock when the message fails again. So the locks are rolled back then, and each half is tried by itself.
-CREATE FUNCTION outbox._lock_free_dead_letters(first_ids bigint[], OUT locked bigint[])
+CREATE FUNCTION outbox._require_reason(reason text, purpose text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-DECLARE
-  half integer := cardinality(first_ids) / 2;
-  too_late boolean;
 BEGIN
-  SELECT array_agg(l.first_id), bool_or(l.too_late) INTO locked, too_late
-  FROM (SELECT d.first_id, d.resent_at IS NOT NULL OR d.discarded_at IS NOT NULL AS too_late
-        FROM outbox._dead_letter seen JOIN outbox._dead_letter d USING (message_id, replayed)
-        WHERE seen.first_id = ANY (first_ids) AND seen.resent_at IS NULL AND seen.discarded_at IS NULL
-        FOR UPDATE OF d SKIP LOCKED) l;
-  IF too_late THEN
-    RAISE serialization_failure;
+  IF btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
+    RAISE USING
+      ERRCODE = CASE WHEN reason IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
+      MESSAGE = format('reason for %s must not be %s', purpose, CASE WHEN reason IS NULL THEN 'null' ELSE 'empty' END),
+      DETAIL = 'A message that is withdrawn or discarded is not sent.',
+      HINT = 'Pass a reason. It is stored for later reference.';
   END IF;
-EXCEPTION WHEN serialization_failure THEN
-  locked := CASE WHEN half > 0 THEN outbox._lock_free_dead_letters(first_ids[:half]) || outbox._lock_free_dead_letters(first_ids[half + 1:]) END;
 END
 $$;
-COMMENT ON FUNCTION outbox._lock_free_dead_letters(bigint[]) IS 'locks those of these dead letters that no other session has or has dealt with';
+COMMENT ON FUNCTION outbox._require_reason IS 'an error if an operator has given no reason';
 
--- Dead letters come by the thousand, long before the table has statistics: the planner is left the indexes only.
-CREATE FUNCTION outbox.resend_all(topic text DEFAULT NULL, failed_since timestamptz DEFAULT NULL, failed_until timestamptz DEFAULT NULL,
-                                  error_code integer DEFAULT NULL, max_messages integer DEFAULT NULL) RETURNS bigint
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off
+CREATE FUNCTION outbox._warn_of_dedup_keys(topic text) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
-DECLARE
-  batch bigint[];
-  last_id bigint := -1;
-  sent bigint := 0;
-  done record;
-  left_over bigint := 0;
-  told text[] := '{}';
 BEGIN
-  IF max_messages < 0 THEN
-    RAISE invalid_parameter_value USING
-      MESSAGE = format('max_messages cannot be %s', max_messages),
-      DETAIL = 'It is the largest number of dead letters to be sent again.', HINT = 'Pass NULL for no limit.';
-  ELSIF topic ~ '[*%]' THEN
-    RAISE invalid_parameter_value USING
-      MESSAGE = format('topic "%s" is not the name of a topic', topic), DETAIL = 'outbox.resend_all() takes one topic, no prefix.',
-      HINT = 'SELECT outbox.resend_all(d.topic) FROM (SELECT DISTINCT topic FROM outbox.dead_letters WHERE topic LIKE ...) d';
+  IF EXISTS (SELECT FROM outbox._seen WHERE kind = 'd' AND scope = topic) THEN
+    RAISE NOTICE USING
+      MESSAGE = 'a discarded message keeps its dedup_key',
+      DETAIL = format('Topic "%s" has such keys. An enqueue that repeats one is ignored until it expires.', topic),
+      HINT = 'Enqueue the corrected message with another dedup_key.';
   END IF;
-  PERFORM outbox._require_read_write('outbox.resend_all()');
-  LOOP
-    batch := ARRAY(
-      SELECT d.first_id FROM outbox._dead_letter d
-      WHERE d.resent_at IS NULL AND d.discarded_at IS NULL AND d.first_id > last_id
-        AND ($1 IS NULL OR d.topic = $1) AND ($4 IS NULL OR d.error_code = $4)
-        AND ($2 IS NULL OR d.last_failed_at >= $2) AND ($3 IS NULL OR d.last_failed_at < $3)
-      ORDER BY d.first_id LIMIT least(1000, max_messages - sent));
-    EXIT WHEN batch = '{}';
-    last_id := batch[cardinality(batch)];
-    batch := outbox._lock_free_dead_letters(batch);
-    FOR done IN
-      WITH letter AS MATERIALIZED (
-        SELECT d AS whole, d.topic FROM outbox._dead_letter d
-        WHERE d.first_id = ANY (batch) AND d.resent_at IS NULL AND d.discarded_at IS NULL ORDER BY d.first_id),
-      captured AS MATERIALIZED (SELECT t.topic, outbox._only_table_of(t.topic) AS source FROM (SELECT DISTINCT l.topic FROM letter l) t),
-      resent AS MATERIALIZED (
-        SELECT l.topic, outbox._resend(l.whole, (SELECT c.source FROM captured c WHERE c.topic = l.topic)) AS outcome FROM letter l)
-      SELECT r.topic, r.outcome, count(*) FROM resent r WHERE r.outcome IS NOT NULL GROUP BY 1, 2
-    LOOP
-      sent := sent + CASE WHEN done.outcome IN ('row', 'as it was') THEN done.count ELSE 0 END;
-      left_over := left_over + CASE WHEN done.outcome IN ('locked', 'failed') THEN done.count ELSE 0 END;
-      CONTINUE WHEN done.outcome || done.topic = ANY (told);
-      told := told || (done.outcome || done.topic COLLATE "default");
-      PERFORM outbox._tell_of_resend(done.topic, done.outcome);
-    END LOOP;
-  END LOOP;
-  IF left_over > 0 THEN
-    RAISE WARNING USING
-      MESSAGE = format('%s of captured tables could not be resent', outbox._plural(left_over, 'dead letter')),
-      DETAIL = 'A row is locked, far too large, or has a value without JSON.', HINT = 'Call outbox.resend() for each one to see the reason.';
-  END IF;
-  RETURN sent;
 END
 $$;
-COMMENT ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer) IS 'sends dead letters again, in the order in which they were enqueued: of a topic, that failed last at or after failed_since and before failed_until, with an error code, at most max_messages; NULL: no restriction. Leaves out those that another session is about to resend or discard. Returns how many';
+COMMENT ON FUNCTION outbox._warn_of_dedup_keys IS 'a notice that corrected messages might be taken for repeats';
 
 CREATE FUNCTION outbox.discard(message_id uuid, reason text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
@@ -249,17 +199,13 @@ AS $$
 DECLARE
   letter outbox._dead_letter;
 BEGIN
-  IF $1 IS NOT NULL AND btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
-    RAISE USING
-      ERRCODE = CASE WHEN reason IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
-      MESSAGE = format('reason for discarding message "%s" must not be %s', $1, CASE WHEN reason IS NULL THEN 'null' ELSE 'empty' END),
-      DETAIL = 'A message that is discarded is never sent.', HINT = 'Pass a reason. It is stored for later reference.';
-  END IF;
+  PERFORM outbox._require_reason(reason, format('discarding message "%s"', $1)) WHERE $1 IS NOT NULL;
   PERFORM outbox._require_read_write('outbox.discard()');
   letter := outbox._take_dead_letter($1, 'discarded');
   UPDATE outbox._dead_letter d SET discarded_at = clock_timestamp(), discarded_by = outbox._acting_role(), discard_reason = $2, blocks = false
   WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
   PERFORM outbox._topic_differs(letter.topic, 'discarded') WHERE outbox._is_of_row(letter);
+  PERFORM outbox._warn_of_dedup_keys(letter.topic) WHERE letter.error_code = outbox._withdrawn_code();
 END
 $$;
 COMMENT ON FUNCTION outbox.discard(uuid, text) IS 'gives a dead letter up: it is never sent; who did it, when and why is kept in outbox.settled_dead_letters. Of several with this id (replayed copies) the oldest';

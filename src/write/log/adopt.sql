@@ -76,6 +76,7 @@ BEGIN
      JOIN outbox._segment s ON s.segment = m.segment
      LEFT JOIN outbox._cursors() c ON c.generation = $3 AND c.layout = s.layout AND c.lane = m.lane
      WHERE m.segment = ANY ($4) AND (m.headers ? ''outbox-removed'') IS NOT TRUE
+       AND NOT EXISTS (SELECT FROM outbox._withdrawn w WHERE w.id = m.id)
        AND NOT (m.lane >= 0 AND c.lane IS NOT NULL
                 AND (pg_visible_in_snapshot(m.xid, c.completed)
                      OR c.window_end IS NOT NULL AND m.id <= c.sent_id AND pg_visible_in_snapshot(m.xid, c.window_end)))

@@ -2,6 +2,8 @@
 // others. Both let our own processes and the extension's scripts through. Server code.
 #include "write/log/guard_change.hpp"
 
+#include <string_view>
+
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "settings.hpp"
@@ -22,13 +24,18 @@ bool may_change_anything() {
 
 bool in_our_schema(Oid relation) { return get_rel_namespace(relation) == pg::schema_oid(); }
 
+constexpr const char* to_withdraw =
+    "To keep messages from Kafka, call outbox.pause_topic(topic), and then outbox.withdraw(message_id, reason) or "
+    "outbox.withdraw_all(topic, reason). outbox.cancel(message_id) removes a scheduled message.";
+
+const char* hint_for(std::string_view table) {
+  if (table == "_dead_letter") return "outbox.discard() discards a dead letter, and outbox.discard_all() many.";
+  if (table.starts_with("_message") || table.starts_with("_parked") || table == "_held_topic") return to_withdraw;
+  return "SET outbox.allow_data_loss = on allows the command, but messages can be lost.";
+}
+
 [[noreturn]] void refuse(const char* table, const char* what, const char* why) {
-  const char* hint = "SET outbox.allow_data_loss = on allows the command, but messages can be lost.";
-  if (strcmp(table, "_dead_letter") == 0) hint = "outbox.discard() discards a dead letter.";
-  if (strcmp(table, "_parked") == 0 || strcmp(table, "_held_topic") == 0)
-    hint =
-        "outbox.set_topic(topic, attempts => 1) turns parked messages into dead letters, which outbox.discard() can "
-        "discard.";
+  const char* hint = hint_for(table);
   ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                   errmsg("%s is not possible on table \"outbox.%s\"", what, table), errdetail("%s", why),
                   errhint("%s", hint)));
@@ -94,7 +101,32 @@ void guard_trigger(const CreateTrigStmt* trigger) {
   refuse(table, "CREATE TRIGGER", "outbox.enqueue() bypasses triggers, so the trigger would not fire.");
 }
 
+// PostgreSQL would refuse these with the same SQLSTATE, and advise a trigger or a rule. A trigger of ours would be reached only
+// by a role with the right to DELETE.
+void guard_view(const Query* query) {
+  if (query->commandType != CMD_DELETE && query->commandType != CMD_UPDATE) return;
+  const RangeTblEntry* target = list_nth_node(RangeTblEntry, query->rtable, query->resultRelation - 1);
+  if (target->relkind != RELKIND_VIEW || target->relid != pg::relation_oid("messages")) return;
+  if (!OidIsValid(pg::relation_oid("_withdrawn"))) return;  // the SQL of 0.6, or somebody else's schema
+  ereport(ERROR,
+          (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+           errmsg("cannot %s view \"messages\"", query->commandType == CMD_DELETE ? "delete from" : "update"),
+           errdetail("Messages are not changed in the log, and leave it by retention."), errhint("%s", to_withdraw)));
+}
+
+post_parse_analyze_hook_type previous_analyze = nullptr;
+
+void after_analysis(ParseState* state, Query* query, JumbleState* jumble) {
+  if (previous_analyze) previous_analyze(state, query, jumble);
+  guard_view(query);
+}
+
 }  // namespace
+
+void define_view_guard() {
+  previous_analyze = post_parse_analyze_hook;
+  post_parse_analyze_hook = after_analysis;
+}
 
 void guard_statement(Node* statement) {
   if (IsA(statement, CreateTrigStmt) && !may_change_anything())

@@ -14,7 +14,8 @@ CREATE FUNCTION outbox._unpublished() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT (SELECT count(*) FROM outbox._message m
-          WHERE outbox._message_state(m.segment, m.lane, m.xid, m.id) = 'pending')
+          WHERE outbox._message_state(m.segment, m.lane, m.xid, m.id) = 'pending'
+            AND NOT EXISTS (SELECT FROM outbox._withdrawn w WHERE w.id = m.id))
        + (SELECT count(*) FROM outbox._scheduled s) + (SELECT count(*) FROM outbox._parked p)
        + (SELECT count(*) FROM outbox._dead_letter d WHERE d.resent_at IS NULL AND d.discarded_at IS NULL)
 $$;

@@ -278,22 +278,29 @@ COMMENT ON VIEW outbox._payload_rules IS 'the rules that say whether payloads ar
 CREATE VIEW outbox.topics AS
 SELECT n.topic COLLATE "default" AS topic, r.rule, r.attempts, r.backoff, r.backoff_cap, r.order_on_failure, r.strict, r.max_message_bytes, r.server,
        r.old_timestamps, r.dead_letter_topic,
-       n.parked, h.next_attempt_at,
+       n.parked, CASE WHEN pause.pattern IS NULL THEN h.next_attempt_at END AS next_attempt_at,
        coalesce(h.reason, CASE WHEN n.parked > 0 AND EXISTS (SELECT FROM outbox._dead_letter l WHERE l.blocks AND l.topic = n.topic) THEN 'messages wait for a dead letter of their key, see waits_for in outbox.parked_messages: outbox.resend() sends it again, outbox.discard() discards it' END) AS last_error, n.dead,
        n.overtaken, (SELECT t.create_with FROM outbox._topic t WHERE t.pattern = r.rule),
-       coalesce((SELECT k.keep_payload FROM outbox._payload_rules k WHERE n.topic LIKE k.topics ORDER BY k.rank DESC LIMIT 1), true) AS keep_payload
+       coalesce((SELECT k.keep_payload FROM outbox._payload_rules k WHERE n.topic LIKE k.topics
+                 ORDER BY k.rank DESC LIMIT 1), true) AS keep_payload,
+       pause.pattern COLLATE "default" AS pause,
+       CASE WHEN pause.paused_at <= outbox._newest_held_pause() THEN pause.paused_at END AS paused_since
 FROM (SELECT c.topic, max(c.parked), max(c.dead), max(c.overtaken)
       FROM (SELECT t.pattern, 0::bigint, 0::bigint, 0::bigint FROM outbox._topic t
+            UNION ALL SELECT p.pattern, 0, 0, 0 FROM outbox._paused_topic p
             UNION ALL SELECT p.topic, count(*), 0, 0 FROM outbox._parked p GROUP BY p.topic
             UNION ALL SELECT d.topic, 0, count(*), 0 FROM outbox.dead_letters d GROUP BY d.topic
             UNION ALL SELECT o.topic, 0, 0, o.messages FROM outbox._overtaken o) c (topic, parked, dead, overtaken)
       GROUP BY c.topic) n (topic, parked, dead, overtaken)
 CROSS JOIN LATERAL outbox._rule(n.topic COLLATE "default") r
+LEFT JOIN LATERAL (SELECT * FROM outbox._topic_pauses WHERE n.topic LIKE topics
+                   ORDER BY paused_at LIMIT 1) pause ON true
 LEFT JOIN (SELECT h.topic, min(h.next_attempt_at) AS next_attempt_at, (array_agg(h.reason ORDER BY h.last_failed_at DESC))[1] AS reason
            -- one that an operator had locked when its last message went is still there
            FROM outbox._held_topic h WHERE EXISTS (SELECT FROM outbox._parked p WHERE p.lane = h.lane AND p.topic = h.topic)
            GROUP BY h.topic) h ON h.topic = n.topic;
-COMMENT ON VIEW outbox.topics IS 'a row for each rule that outbox.set_topic() has set, and for each topic with messages that are parked, dead or were overtaken';
+COMMENT ON VIEW outbox.topics IS
+  'a row for each rule and each pause, and for each topic with messages that are parked, dead or were overtaken';
 COMMENT ON COLUMN outbox.topics.topic IS 'name of a topic; or a prefix that ends in "*", for which a rule was set';
 COMMENT ON COLUMN outbox.topics.rule IS 'name or prefix of the rule that applies to it; NULL: none does, and what follows are the defaults';
 COMMENT ON COLUMN outbox.topics.attempts IS 'how often a message is tried before it is a dead letter';
@@ -312,3 +319,5 @@ COMMENT ON COLUMN outbox.topics.dead IS 'messages in outbox.dead_letters';
 COMMENT ON COLUMN outbox.topics.overtaken IS 'how often a message was published before an earlier one of its key that had failed while both were on their way';
 COMMENT ON COLUMN outbox.topics.create_with IS 'what the topic is created with if it is missing; false: outbox does not create it; NULL: only if a table is captured to it';
 COMMENT ON COLUMN outbox.topics.keep_payload IS 'false: its payloads leave the log when their segment is drained';
+COMMENT ON COLUMN outbox.topics.pause IS 'name or prefix for which outbox.pause_topic() has paused it; NULL: none';
+COMMENT ON COLUMN outbox.topics.paused_since IS 'when it was paused; NULL until the pause holds';

@@ -359,5 +359,40 @@ TEST_F(ParkingTest, MoreKeysThanAreKeptApartBlockAll) {
   EXPECT_TRUE(parking.blocks(record("whichever"), id));
 }
 
+TEST_F(ParkingTest, APausedTopicIsNotTriedAndIsFedFromItsFirstMessageWhenItResumes) {
+  hold_and_let_it_be_due();
+  parking.set_pauses([](std::string_view) { return true; });
+  EXPECT_EQ(step(), nullptr);
+  EXPECT_EQ(parking.next(now, quiet, room), std::nullopt);
+  parking.set_pauses([](std::string_view) { return false; });
+  ASSERT_NE(step(), nullptr);
+  EXPECT_EQ(step()->fed, 0);
+}
+
+TEST_F(ParkingTest, APauseLastsUntilAllThatWasOnItsWayIsPutBack) {
+  hold_and_let_it_be_due();
+  parking.works("t");
+  feed(2, false);
+  parking.set_pauses([](std::string_view) { return true; });
+  parking.put_back(record("k"), 1, changes);
+  parking.set_pauses([](std::string_view) { return false; });
+  EXPECT_TRUE(parking.is_paused("t"));
+  parking.put_back(record("k"), 2, changes);
+  EXPECT_FALSE(parking.is_paused("t"));
+  ASSERT_NE(step(), nullptr);
+  EXPECT_EQ(step()->fed, 0);
+  EXPECT_TRUE(changes.failed.empty());
+}
+
+TEST_F(ParkingTest, ALaneDoesNotStandStillForAPausedTopic) {
+  hold_and_let_it_be_due();
+  parking.works("t");
+  feed(0, true);
+  ASSERT_TRUE(parking.wants_quiet());
+  parking.pause("t");
+  EXPECT_EQ(step(), nullptr);
+  EXPECT_FALSE(parking.wants_quiet());
+}
+
 }  // namespace
 }  // namespace outbox::deliver

@@ -89,7 +89,7 @@ bool Parking::blocks(const publish::Record& record, std::int64_t id) const {
   const auto found = topics_.find(record.topic);
   if (found == topics_.end() || !(found->second.all_keys || found->second.keys.contains(retry::key_hash(*record.key))))
     return false;
-  return !is_lax_(record.topic);
+  return found->second.in_order || !is_lax_(record.topic);
 }
 
 bool Parking::is_behind_dead(const publish::Record& record, std::int64_t id) const {
@@ -139,6 +139,46 @@ void Parking::leave_out(const publish::Record& record, std::int64_t id, retry::C
   count_outcome(topics_.try_emplace(std::string(record.topic)).first, changes);
 }
 
+void Parking::put_back(const publish::Record& record, std::int64_t id, retry::Changes& changes) {
+  under_way_.erase(id);
+  const auto at = topics_.try_emplace(std::string(record.topic)).first;
+  if (record.key) add_key(at->second, retry::key_hash(*record.key));
+  count_outcome(at, changes);
+}
+
+void Parking::pause(std::string_view name) {
+  auto found = topics_.find(name);
+  if (found == topics_.end()) found = topics_.try_emplace(std::string(name)).first;
+  Topic& topic = found->second;
+  topic.paused = topic.in_order = true;
+  topic.resumes = false;
+  // A topic that is catching up would make the lane stand still for it.
+  enter(topic, State::waiting);
+}
+
+void Parking::set_pauses(const std::function<bool(std::string_view topic)>& is_paused) {
+  for (auto& [name, topic] : topics_) {
+    if (is_paused(name)) {
+      pause(name);
+    } else if (topic.paused) {
+      topic.resumes = true;
+      resume_if_quiet(topic);
+    }
+  }
+}
+
+bool Parking::is_paused(std::string_view name) const {
+  const auto found = topics_.find(name);
+  return found != topics_.end() && found->second.paused;
+}
+
+void Parking::resume_if_quiet(Topic& topic) {
+  if (!topic.resumes || topic.outstanding > 0) return;
+  topic.paused = topic.resumes = topic.anew = false;
+  topic.fed = 0;
+  feed_from_now_on(topic);
+}
+
 void Parking::count_outcome(ByText<Topic>::iterator at, retry::Changes& changes) {
   Topic& topic = at->second;
   topic.outstanding -= std::min<std::size_t>(topic.outstanding, 1);
@@ -164,9 +204,11 @@ void Parking::end_round(ByText<Topic>::iterator at, retry::Changes& changes) {
   } else if (topic.state == State::waiting && topic.anew) {
     feed_from_now_on(topic);
   } else if (topic.state == State::waiting && topic.due == Clock::time_point::max() && topic.keys.empty() &&
-             !topic.all_keys) {
+             !topic.all_keys && !topic.paused) {
     topics_.erase(at);  // was forgotten while its last messages were on their way
+    return;
   }
+  resume_if_quiet(topic);
 }
 
 void Parking::works(std::string_view name) {
@@ -188,7 +230,7 @@ std::vector<std::string> Parking::exhausted() const {
   std::vector<std::string> topics;
   if (!ended_.empty()) return topics;
   for (const auto& [name, topic] : topics_)
-    if (topic.exhausted && topic.outstanding == 0) topics.push_back(name);
+    if (topic.exhausted && !topic.paused && topic.outstanding == 0) topics.push_back(name);
   return topics;
 }
 

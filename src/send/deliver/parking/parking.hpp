@@ -49,7 +49,10 @@ class Parking {
     bool stuck = false;      // one of its partitions may work again before that of the first message
     bool unwritten = false;  // an attempt has failed, and that is not written yet
     bool exhausted = false;  // messages that have used up their attempts are to become dead letters first
-    [[nodiscard]] bool rests() const { return unwritten || exhausted; }
+    bool paused = false;     // by outbox.pause_topic(), so it is not tried
+    bool resumes = false;    // its pause is over, but lasts until nothing of it is on its way
+    bool in_order = false;   // it was paused, which is no failure, so its keys wait even if its rule is lax
+    [[nodiscard]] bool rests() const { return unwritten || exhausted || paused; }
   };
 
   // Nobody waits for what is parked of such a topic.
@@ -76,6 +79,14 @@ class Parking {
             retry::Changes& changes);
   // A parked message that is not sent after all. That says nothing about its topic.
   void leave_out(const publish::Record& record, std::int64_t id, retry::Changes& changes);
+  // A parked message that was read again, and is not sent because its topic is paused.
+  void put_back(const publish::Record& record, std::int64_t id, retry::Changes& changes);
+  // The topic has parked messages, or is about to get one.
+  void pause(std::string_view topic);
+  // After the pauses were read, and after load().
+  void set_pauses(const std::function<bool(std::string_view topic)>& is_paused);
+  // Parked messages of the topic that are on their way must be put back. Otherwise they would overtake those that were.
+  [[nodiscard]] bool is_paused(std::string_view topic) const;
   // Its topic is there again.
   void works(std::string_view topic);
   // What take() has noted is written.
@@ -114,6 +125,7 @@ class Parking {
   void end_round(ByText<Topic>::iterator at, retry::Changes& changes);
   void enter(Topic& topic, State state);
   void feed_from_now_on(Topic& topic);
+  void resume_if_quiet(Topic& topic);
   void stand_still_or_read(Clock::time_point now);
 
   const DeadKeys* dead_;

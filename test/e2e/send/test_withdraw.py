@@ -1,0 +1,196 @@
+"""outbox.withdraw(), outbox.withdraw_all(), and what an operator does next with the dead letters."""
+
+import concurrent.futures
+
+import psycopg
+import pytest
+from harness import size, wait_until
+from harness.source import Source
+
+from .stopping import Operated
+
+
+@pytest.fixture
+def db(shared_cluster, database, kafka):
+    return Operated(shared_cluster, kafka, database)
+
+
+@pytest.mark.basic
+@pytest.mark.versions
+@pytest.mark.parametrize("pause", ["pause()", "pause_topic('{}')"])
+def test_withdrawn_messages_are_not_published_unless_they_are_resent(db, kafka, unique, pause):
+    topic = kafka.create_topic(unique)
+    (published,) = db.enqueue(topic, [0])
+    db.drain()
+    db.call(pause.format(topic))
+    ids = db.enqueue(topic, range(1, 3000))
+    assert db.call("withdraw(%s, 'too late')", published) is False
+    assert db.call("withdraw(%s, 'by mistake')", ids[-1]) is True and not db.warnings
+    assert db.call("withdraw_all(%s, 'bad deploy', key => '3')", topic) == 300 and not db.warnings
+    assert db.value("SELECT state FROM outbox.get_message(%s)", [ids[2]]) == "dead"
+    db.call("resend(%s)", ids[-1])
+    assert db.call("discard_all(%s, 'wrong')", topic) == 300
+    db.call(pause.replace("pause", "resume").format(topic))
+    db.drain()
+    assert db.numbers(topic) == [number for number in range(3000) if number % 10 != 3]
+    assert db.sql("SELECT state, count(*) FROM outbox.messages GROUP BY 1 ORDER BY 1") == [("dead", 300), ("published", 2700)]
+    db.wait("SELECT NOT EXISTS (TABLE outbox._withdrawn) AND NOT EXISTS (TABLE outbox.parked_messages)")
+
+
+def test_what_librdkafka_had_is_withdrawn_with_a_warning_and_stops_counting_as_pending(cluster, embedded):
+    db, count = Operated(cluster, embedded), size(3000, 80_000)
+    db.enqueue(embedded.create_topic("orders"), [0])
+    db.drain()
+    embedded.down()
+    handed_over, *_ = db.enqueue("orders", range(1, count))
+    db.wait_state("backing_off")
+    db.call("pause()")
+    db.wait_state("paused")
+    (later,) = db.enqueue("orders", [count])
+    assert db.call("withdraw(%s, 'why')", later) and not db.warnings
+    assert db.call("withdraw(%s, 'why')", handed_over) and db.warnings == [f'Kafka may have message "{handed_over}"']
+    assert db.call("withdraw_all('orders', 'why')") == count - 2 and "of the withdrawn messages" in db.warnings[0]
+    assert db.value("SELECT reason FROM outbox.explain(%s)", [handed_over]).endswith("(Kafka may have it)")
+    db.wait("SELECT sum(pending) = 0 FROM outbox.lanes")
+    embedded.up()
+    db.call("resume()")
+    db.enqueue("orders", [count + 1])
+    db.drain()
+    assert db.numbers("orders") == [0, count + 1]
+
+
+def test_the_messages_of_a_misspelt_topic_go_to_the_right_one_in_order(db, kafka, unique):
+    right, count = kafka.create_topic(unique), size(12_000, 200_000)
+    db.call("set_topic(%s, order_on_failure => 'block_key', dead_letter_topic => %s)", f"{right}x", f"{right}.dead")
+    db.enqueue(f"{right}x", range(count))
+    db.wait_parked(count)
+    db.call("pause_topic(%s)", f"{right}x")
+    assert db.call("withdraw_all(%s, 'misspelt')", f"{right}x") == count and not db.warnings
+    assert db.sql("SELECT DISTINCT topic, blocks_key FROM outbox.dead_letters") == [(f"{right}x", False)]
+    assert db.call("resend_all(%s, target_topic => %s)", f"{right}x", right) == count
+    db.drain()
+    assert db.numbers(right) == list(range(count))
+    assert db.sql("SELECT DISTINCT topic FROM outbox.messages") == [(right,)]
+
+
+def test_a_resume_waits_for_an_open_withdrawal_and_other_topics_do_not(db, kafka, unique):
+    topic, other = kafka.create_topic(unique), kafka.create_topic(f"{unique}.other")
+    db.pause_topic(topic)
+    db.enqueue(topic, range(100))
+    with db.cluster.connect(db.dbname) as withdrawing, concurrent.futures.ThreadPoolExecutor() as threads:
+        withdrawing.execute("SELECT outbox.withdraw_all(%s, 'why', key => '1')", [topic])
+        resumed = threads.submit(db.sql, "SELECT outbox.resume_topic(%s)", [topic])
+        db.wait("SELECT count(*) FROM pg_locks WHERE NOT granted AND %s = ANY (pg_blocking_pids(pid))", [withdrawing.info.backend_pid])
+        assert db.call("wait_published(%s, '2 min')", *db.enqueue(other, [0]))
+        withdrawing.commit()
+        resumed.result()
+    db.drain()
+    assert db.numbers(topic) == [number for number in range(100) if number % 10 != 1]
+
+
+def test_a_withdrawal_that_is_rolled_back_changes_nothing(db, kafka, unique):
+    topic = kafka.create_topic(unique)
+    db.pause_topic(topic)
+    db.enqueue(topic, range(100))
+    db.sql(f"BEGIN; SELECT outbox.withdraw_all('{topic}', 'why'); ROLLBACK")
+    db.call("resume_topic(%s)", topic)
+    db.drain()
+    assert db.numbers(topic) == list(range(100))
+
+
+def test_parked_messages_are_withdrawn_whole_when_their_segment_is_gone(make_cluster, kafka, unique):
+    db = Operated(make_cluster({"outbox.retention": "0"}), kafka)
+    db.pause_topic(unique)
+    db.enqueue(unique, range(50))
+    db.wait_parked(50)
+    db.call("roll()")
+    db.wait("SELECT to_regclass('outbox._message_1') IS NULL")
+    assert db.call("withdraw_all(%s, 'why')", unique) == 50
+    assert db.value("SELECT sum(payload::int) FROM outbox.dead_letters") == sum(range(50))
+    assert db.value("SELECT count(*) FROM outbox._parked_message") == 0
+
+
+def test_a_restored_dump_does_not_publish_what_was_withdrawn_and_warns_of_the_rest(cluster, kafka, unique):
+    db = Operated(cluster, kafka)
+    topic = kafka.create_topic(unique)
+    db.call("pause()")
+    # The first message keeps the cursor from passing the others.
+    ids = db.enqueue(topic, range(30))
+    db.call("withdraw_all(%s, 'why', key => '1')", topic)
+    db.call("discard(%s, 'wrong')", ids[1])
+    db.call("resend(%s)", ids[21])
+    cluster.restore(cluster.dump(), cluster.createdb("copy"))
+    db.dbname = "copy"
+    assert db.call("withdraw(%s, 'before adopt')", ids[2]) and db.warnings
+    assert db.call("adopt()") == 27
+    assert db.call("withdraw(%s, 'after adopt')", ids[3]) and db.warnings
+    db.call("resume()")
+    db.drain()
+    assert db.numbers(topic) == sorted({*range(30)} - {1, 11, 2, 3})
+
+
+def test_messages_from_before_a_crash_are_withdrawn_with_a_warning(cluster, kafka, unique):
+    db = Operated(cluster, kafka)
+    db.call("pause()")
+    (older,) = db.enqueue(unique, [0])
+    cluster.crash()
+    cluster.start().wait_worker()
+    (younger,) = db.enqueue(unique, [1])
+    assert db.call("withdraw(%s, 'why')", younger) and not db.warnings
+    assert db.call("withdraw(%s, 'why')", older) and db.warnings
+
+
+def test_a_captured_table_whose_changes_are_withdrawn_has_a_problem(db, kafka, unique):
+    topic = kafka.create_topic(unique, config={"cleanup.policy": "compact"})
+    db.sql(f"CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.capture('t', '{topic}')")
+    db.pause_topic(topic)
+    db.sql("INSERT INTO t VALUES (1), (2)")
+    db.wait_parked(2)
+    assert db.value("SELECT problem FROM outbox.captures") is None
+    assert db.call("withdraw_all(%s, 'why')", topic) == 2
+    assert "dead letters" in db.value("SELECT problem FROM outbox.captures")
+    assert db.call("discard_all(%s, 'wrong')", topic) == 2
+    assert "was discarded" in db.value("SELECT problem FROM outbox.captures")
+
+
+def test_a_relay_withdraws_what_it_has_fetched_and_the_source_learns_of_it(db, cluster_of_sources, kafka, unique):
+    topic = kafka.create_topic(unique)
+    source = Source(cluster_of_sources, unique).add_to(db.cluster, db.dbname)
+    db.pause_topic(topic)
+    source.sql("SELECT outbox.enqueue(%s, n::text, (n %% 2)::text) FROM generate_series(0, 9) n", [topic], user="app")
+    db.wait_parked(10)
+    assert db.call("withdraw_all(%s, 'why', key => '1')", topic) == 5
+    db.call("resume_topic(%s)", topic)
+    source.wait_backlog("(waiting, dead) = (0, 5)")
+    db.call("discard_all(%s, 'wrong', max_messages => 3)", topic)
+    db.call("resend_all(%s)", topic)
+    source.wait_empty()
+    assert db.numbers(topic) == [0, 2, 4, 6, 7, 8, 9]
+    db.sql("SELECT outbox.drop_source(%s)", [unique])
+    cluster_of_sources.dropdb(unique)
+
+
+def test_the_alert_does_not_quote_the_reason(db, unique):
+    db.call("pause()")
+    db.call("withdraw(%s, 'request of a secret person')", *db.enqueue(unique, [0]))
+    text = wait_until(lambda: db.value("SELECT text FROM outbox.alerts WHERE code = 'dead_letters'"))
+    assert "withdrawn by" in text and "secret" not in text
+
+
+def test_one_message_or_those_of_one_key_are_replayed(db, kafka, unique):
+    topic = kafka.create_topic(unique, partitions=1)
+    ids = db.enqueue(topic, range(20))
+    db.drain()
+    assert db.call("replay(%s)", ids[4]) == 1
+    assert db.call("replay(%s, NULL, NULL, key => '7')", topic) == 2
+    db.drain()
+    again = kafka.read_all(topic)[20:]
+    assert [(record.id, record.value) for record in again] == [(str(ids[number]), b"%d" % number) for number in (4, 7, 17)]
+    assert all(record.header("outbox-replayed") for record in again)
+
+
+def test_a_producer_cannot_withdraw(db, unique):
+    db.sql(f"CREATE ROLE {unique}_app LOGIN; SELECT outbox.grant_producer('{unique}_app')")
+    for call in ("pause_topic('t')", "resume_topic('t')", "withdraw_all('t', 'why')", "discard_all('t', 'why')"):
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            db.cluster.sql(f"SELECT outbox.{call}", dbname=db.dbname, user=f"{unique}_app")
