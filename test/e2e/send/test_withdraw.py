@@ -1,10 +1,11 @@
 """outbox.withdraw(), outbox.withdraw_all(), and what an operator does next with the dead letters."""
 
 import concurrent.futures
+import re
 
 import psycopg
 import pytest
-from harness import size, wait_until
+from harness import size, snippets, wait_until
 from harness.source import Source
 
 from .stopping import Operated
@@ -71,6 +72,54 @@ def test_the_messages_of_a_misspelt_topic_go_to_the_right_one_in_order(db, kafka
     db.drain()
     assert db.numbers(right) == list(range(count))
     assert db.sql("SELECT DISTINCT topic FROM outbox.messages") == [(right,)]
+
+
+def recipe(link, topic):
+    """The blocks of SQL under a heading of the manual, with `topic` in place of "orders"."""
+    blocks = snippets.of_page(link.partition("#")[0])[link]
+    return [block.replace("'orders'", f"'{topic}'").replace("'odrers'", f"'{topic}x'") for block in blocks]
+
+
+def run_as_operator(db, block):
+    """psql runs each statement in a transaction of its own."""
+    return db.cluster.psql(f"SET SESSION AUTHORIZATION {db.operator}; {block}", db.dbname)
+
+
+def test_the_recipes_after_a_bad_deploy_run_as_they_are_printed(db, kafka, unique):
+    topic = kafka.create_topic(unique)
+    pause, withdraw, discard = recipe("failures.md#after-a-bad-deploy", topic)
+    db.enqueue(topic, range(10))
+    db.drain()
+    run_as_operator(db, pause)
+    db.enqueue(topic, range(10, 60))
+    run_as_operator(db, withdraw)
+    db.enqueue(topic, range(60, 70))
+    assert run_as_operator(db, discard).count(f"withdrawn by {db.operator}: bad deploy") == 50
+    db.drain()
+    db.enqueue(f"{topic}x", range(70, 100))
+    run_as_operator(db, *recipe("failures.md#a-misspelt-topic", topic))
+    db.drain()
+    assert db.numbers(topic) == [*range(10), *range(60, 100)]
+    assert db.sql("TABLE outbox.failures") == []
+
+
+def test_the_recipe_for_an_erasure_leaves_nothing_of_the_person_in_a_dump(cluster, kafka, unique):
+    db, topic = Operated(cluster, kafka), kafka.create_topic(unique)
+    stop, drop_log, delete = recipe("personal-data.md#erase-one-persons-messages-at-once", topic)
+    name = f"Annabel|{b'Annabel'.hex()}"
+    db.sql("SELECT outbox.enqueue(%s, 'Annabel, published', key => 42)", [topic])
+    db.drain()
+    db.pause_topic(topic)
+    db.sql("SELECT outbox.enqueue(%s, 'Annabel, scheduled', key => 42, publish_at => now() + '1 day')", [topic])
+    db.sql("SELECT outbox.enqueue(%s, 'Annabel, waiting', key => 42), outbox.enqueue(%s, 'Bo', key => 43)", [topic, topic])
+    run_as_operator(db, stop)
+    segment = int(cluster.psql(drop_log).split()[-1])
+    db.wait("SELECT min(segment) = %s FROM outbox.segments", [segment])
+    assert re.search(name, cluster.dump())
+    cluster.psql(delete)
+    assert not re.search(name, cluster.dump())
+    db.drain()
+    assert sorted(record.value for record in kafka.read_all(topic)) == [b"Annabel, published", b"Bo"]
 
 
 def test_a_resume_waits_for_an_open_withdrawal_and_other_topics_do_not(db, kafka, unique):
