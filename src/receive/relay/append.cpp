@@ -99,6 +99,16 @@ Sorted sort_out(std::vector<SourceRow>& rows, const Appending& how) {
   return sorted;
 }
 
+// Server code. The worker would let parked messages lapse only when their topic takes messages again.
+void let_lapse(const std::vector<retry::Lapsed>& parked) {
+  retry::forget_lapsed(parked);  // waits for an open withdrawal
+  const pg::Value ids = pg::array(parked, &retry::Lapsed::id);
+  if (pg::sql("SELECT FROM outbox._parked p WHERE p.id = ANY ($1)", ids).count != parked.size())
+    ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                    errmsg("a parked message was withdrawn or sent while it was fetched again")));
+  retry::delete_parked(ids);
+}
+
 }  // namespace
 
 Appending::Result append_chunk(std::vector<SourceRow>& rows, const Appending& how, Outstanding& outstanding) {
@@ -109,9 +119,7 @@ Appending::Result append_chunk(std::vector<SourceRow>& rows, const Appending& ho
   if (!sorted.fresh.empty()) {
     for (const SourceRow* row : sorted.fresh) appended.push_back({outstanding_of(*row), 0, 0, 0, 0, row->size()});
     pg::call([&] {
-      // The worker would let them lapse only when their topic takes messages again.
-      if (!sorted.parked.empty()) retry::delete_parked(pg::array(sorted.parked, &retry::Lapsed::id));
-      retry::forget_lapsed(sorted.parked);
+      if (!sorted.parked.empty()) let_lapse(sorted.parked);
       write_rows(sorted.fresh, how.source.c_str(), appended.data());
     });
   }

@@ -25,13 +25,19 @@ bool Worker::is_sending_paused(const Connection& connection) const {
   });
 }
 
-// A cursor cannot pass a message without an outcome, so those behind it look pending although Kafka has acknowledged them.
-void Worker::note_unpassed_as_doubtful() const {
+// A cursor cannot pass a message without an outcome, so those behind it look pending and can be withdrawn, although Kafka
+// has answered. One that it has acknowledged is doubtful. One that it has refused is parked, since its dead letter would
+// later overwrite that of the withdrawal.
+void Worker::prepare_unpassed() {
   for (const auto& batch : in_flight_.batches()) {
-    if (batch->again) continue;
-    for (std::size_t i = batch->passed; i < batch->records.size(); i++)
-      if (batch->origins[i].fate == Fate::published && is_paused(batch->records[i].topic))
-        shared::note_doubt(place_.database, batch->origins[i].id);
+    Lane* lane = lanes_.find(batch->lane);
+    if (batch->again || !lane) continue;
+    for (std::size_t i = batch->passed; i < batch->records.size(); i++) {
+      const claim::Origin& origin = batch->origins[i];
+      if (!is_paused(batch->records[i].topic)) continue;
+      if (origin.fate == Fate::published) shared::note_doubt(place_.database, origin.id);
+      if (origin.fate == Fate::dead) lane->park_refused(*batch, i);
+    }
   }
 }
 
@@ -42,7 +48,7 @@ void Worker::hold(std::uint64_t request) {
     for (const auto& connection : servers_)
       if (connection->publisher && is_sending_paused(*connection)) concerned.push_back(connection.get());
     if (!concerned.empty()) replace_publishers(concerned);
-    note_unpassed_as_doubtful();
+    prepare_unpassed();
     write_progress(true);
   }
   for (const auto& lane : lanes_)

@@ -122,6 +122,13 @@ void Lane::park_paused(claim::Batch& batch, std::size_t index) {
   count_again(batch);
 }
 
+void Lane::park_refused(claim::Batch& batch, std::size_t index) {
+  progress_.forget_refused(batch.origins[index].id);
+  pg_atomic_fetch_sub_u64(&counters_->failures, 1);
+  uncounted_.outcomes--;  // it was counted when it was refused
+  park_paused(batch, index);
+}
+
 void Lane::park(claim::Batch& batch, std::size_t index) {
   const publish::Record& record = batch.records[index];
   batch.origins[index].fate = claim::Origin::Fate::parked;

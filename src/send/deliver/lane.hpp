@@ -57,6 +57,8 @@ class Lane {
   void park(claim::Batch& batch, std::size_t index);
   // Instead of handing it to Kafka: its topic is paused. A message that is parked already stays so.
   void park_paused(claim::Batch& batch, std::size_t index);
+  // Kafka has refused it, and the cursor has not passed it. It is tried again after the pause of its topic.
+  void park_refused(claim::Batch& batch, std::size_t index);
   void note_handed_over(std::int64_t id) { handed_up_to_ = std::max(handed_up_to_, id); }
   // Instead of handing it to Kafka: the cursor passes it without a receipt. `why` is lapsed (leases.hpp) or withdrawn.
   void leave_out(claim::Batch& batch, std::size_t index, claim::Origin::Fate why);

@@ -29,6 +29,11 @@ void LaneProgress::note_refused(const publish::Record& record, const claim::Orig
           origin.id, origin.xid, origin.segment, std::string(record.topic), {outcome.error_code, outcome.reason}});
 }
 
+void LaneProgress::forget_refused(std::int64_t id) {
+  refused_ahead_.erase(id);
+  unwritten_dead_.erase(id);
+}
+
 void LaneProgress::note_refusing(const publish::Record& record, const publish::Outcome& outcome) {
   retry::Cause cause{outcome.error_code, outcome.reason, outcome.untried};
   const auto [known, made] = refusing_ahead_.try_emplace(std::string(record.topic), cause);

@@ -25,6 +25,8 @@ class LaneProgress {
   void note_dead(std::int64_t id, const publish::Record& record);
   // The same of one that was read from the log: it becomes a dead letter when the cursor reaches it.
   void note_refused(const publish::Record& record, const claim::Origin& origin, const publish::Outcome& outcome);
+  // Undoes both.
+  void forget_refused(std::int64_t id);
   // Why the topic refuses everything for now. One record that was tried tells more than those that were not.
   void note_refusing(const publish::Record& record, const publish::Outcome& outcome);
   // The message is parked since its key waits for an operator.

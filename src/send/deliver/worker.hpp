@@ -68,7 +68,7 @@ class Worker final : public process::Job {
   [[nodiscard]] bool is_asked_to_hold() const;
   [[nodiscard]] bool is_paused(std::string_view topic) const;
   [[nodiscard]] bool is_sending_paused(const Connection& connection) const;
-  void note_unpassed_as_doubtful() const;
+  void prepare_unpassed();
 
   // leave_out.cpp
   bool leave_out_published(Connection& connection, claim::Batch& batch);

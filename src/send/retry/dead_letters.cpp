@@ -151,6 +151,15 @@ pg::Result read_exhausted(int32 lane, std::string_view topic) {
   return select(lane, topic, topic::rule_of(topic).attempts, most_at_a_time);
 }
 
+// Server code. A message may have been parked after it was withdrawn, and must not become a dead letter once more.
+void delete_withdrawn(int32 lane, std::string_view topic) {
+  if (!pg::has_row("_withdrawn")) return;
+  const char* sql =
+      "SELECT ARRAY(SELECT p.id FROM outbox._parked p JOIN outbox._withdrawn w ON w.id = p.id "
+      "WHERE p.lane = $1 AND p.topic = $2)";
+  delete_parked({INT8ARRAYOID, pg::sql(sql, lane, topic)[0].datum(1)});
+}
+
 std::string why_no_more(std::string_view topic, int32 attempts) {
   const int32 allowed = topic::rule_of(topic).attempts;
   if (attempts < allowed) return "an operator has cancelled further attempts";
@@ -186,7 +195,10 @@ void make_dead_of_parked(int32 lane, std::span<const GivenUp> given_up) {
 }
 
 bool make_dead_of_exhausted(int32 lane, std::string_view topic, Written& written) {
-  const pg::Result exhausted = pg::call([&] { return read_exhausted(lane, topic); });
+  const pg::Result exhausted = pg::call([&] {
+    delete_withdrawn(lane, topic);
+    return read_exhausted(lane, topic);
+  });
   std::vector<GivenUp> given_up;
   given_up.reserve(exhausted.count);
   const bool blocking = blocks_key(topic);

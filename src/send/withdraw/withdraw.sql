@@ -65,7 +65,8 @@ $$;
 COMMENT ON FUNCTION outbox._adopted_at() IS 'messages that were enqueued before this time came from another database';
 
 -- `messages` is a query for rows of the log, in which $1 is the lane and $2 the ids. A fetched message without a row in
--- outbox._released has lapsed, and is no message. The check of one message is a lookup, hence OFFSET 0.
+-- outbox._released has lapsed. That row is locked, or the relay could fetch the message again under another id. The
+-- check of one message is a lookup, hence OFFSET 0.
 CREATE FUNCTION outbox._withdraw_rows(messages text, lane integer, ids bigint[], are_parked boolean, reason text,
                                       OUT withdrawn bigint, OUT doubtful bigint)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -80,7 +81,8 @@ BEGIN
       FROM (%s) AS m
       WHERE (NOT $3 OR NOT EXISTS (SELECT FROM outbox._withdrawn AS w WHERE w.id = m.id OFFSET 0))
         AND ((m.headers ? 'outbox-source') IS NOT TRUE
-             OR EXISTS (SELECT FROM outbox._released AS r WHERE r.message_id = m.message_id AND r.id = m.id OFFSET 0))),
+             OR EXISTS (SELECT FROM outbox._released AS r WHERE r.message_id = m.message_id AND r.id = m.id
+                        FOR KEY SHARE))),
     dead AS (%s),
     skipped AS (INSERT INTO outbox._withdrawn SELECT id, xid, segment, lane FROM found WHERE NOT $3)
     SELECT count(*), count(*) FILTER (WHERE is_doubtful), array_agg(id) FILTER (WHERE $3) FROM found

@@ -46,7 +46,7 @@ $$;
 COMMENT ON FUNCTION outbox._withdrawn_among IS 'the places in the array of those messages that were withdrawn';
 
 -- The worker may have parked a message while it was being withdrawn. That row is deleted here.
-CREATE FUNCTION outbox._forget_withdrawn(INOUT after_id bigint, OUT any_left boolean)
+CREATE FUNCTION outbox._forget_withdrawn(INOUT after_id bigint, OUT any_deleted boolean, OUT any_left boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -59,7 +59,8 @@ BEGIN
          CASE WHEN count(*) = most THEN max(id) ELSE 0 END
   INTO passed, after_id
   FROM (SELECT * FROM outbox._withdrawn WHERE id > after_id ORDER BY id LIMIT most) AS withdrawn;
-  IF passed IS NOT NULL THEN
+  any_deleted := passed IS NOT NULL;
+  IF any_deleted THEN
     PERFORM outbox._delete_parked(passed);
     DELETE FROM outbox._withdrawn WHERE id = ANY (passed);
   END IF;

@@ -39,6 +39,8 @@ DECLARE
   is_same_database boolean;
 BEGIN
   PERFORM outbox._require_read_committed('outbox.adopt()', 'be older than messages that must be kept');
+  -- An open withdrawal would name a row that is about to be copied.
+  LOCK TABLE outbox._withdrawn IN SHARE UPDATE EXCLUSIVE MODE;
   PERFORM outbox._lock_log();
   PERFORM outbox._adopt_servers(), outbox._bind_registrations();
   -- Producers from a dump of 0.3 lack this column, which INSERT ... RETURNING * needs.

@@ -301,7 +301,7 @@ LEFT JOIN (SELECT h.topic, min(h.next_attempt_at) AS next_attempt_at, (array_agg
            GROUP BY h.topic) h ON h.topic = n.topic;
 COMMENT ON VIEW outbox.topics IS
   'a row for each rule and each pause, and for each topic with messages that are parked, dead or were overtaken';
-COMMENT ON COLUMN outbox.topics.topic IS 'name of a topic; or a prefix that ends in "*", for which a rule was set';
+COMMENT ON COLUMN outbox.topics.topic IS 'name of a topic; or a prefix that ends in "*", which has a rule or a pause';
 COMMENT ON COLUMN outbox.topics.rule IS 'name or prefix of the rule that applies to it; NULL: none does, and what follows are the defaults';
 COMMENT ON COLUMN outbox.topics.attempts IS 'how often a message is tried before it is a dead letter';
 COMMENT ON COLUMN outbox.topics.backoff IS 'the first pause between attempts; each further one is up to twice as long, and a random part of it is waited';

@@ -60,6 +60,31 @@ def test_what_librdkafka_had_is_withdrawn_with_a_warning_and_stops_counting_as_p
     assert db.numbers("orders") == [0, count + 1]
 
 
+def test_a_message_that_was_refused_behind_an_unanswered_one_stays_withdrawn(make_cluster, make_embedded):
+    embedded = make_embedded(brokers=2)
+    db = Operated(make_cluster({"outbox.topic_stall_timeout": "1h"}), embedded)
+    for topic, broker in {"slow": 1, "orders": 2, "copies": 2}.items():
+        embedded.set_leader(embedded.create_topic(topic, partitions=1), 0, broker)
+        db.enqueue(topic, [0])
+    db.drain()
+    db.call("set_topic('orders', order_on_failure => 'block_key', dead_letter_topic => 'copies')")
+    embedded.down(1)
+    embedded.inject("Produce", "MSG_SIZE_TOO_LARGE", 1000)
+    db.enqueue("slow", [1])
+    (refused,) = db.enqueue("orders", [1])
+    db.wait("SELECT sum(failures) = 1 FROM outbox.lanes")
+    db.call("pause()")
+    assert db.call("withdraw(%s, 'why')", refused)
+    db.call("discard(%s, 'wrong')", refused)
+    embedded.clear("Produce")
+    embedded.up(1)
+    db.call("resume()")
+    db.enqueue("orders", [11])
+    db.drain()
+    db.drain()  # A copy for the dead-letter topic would be enqueued during the first one.
+    assert (db.numbers("orders"), db.numbers("copies")) == ([0, 11], [0])
+
+
 def test_the_messages_of_a_misspelt_topic_go_to_the_right_one_in_order(db, kafka, unique):
     right, count = kafka.create_topic(unique), size(12_000, 200_000)
     db.call("set_topic(%s, order_on_failure => 'block_key', dead_letter_topic => %s)", f"{right}x", f"{right}.dead")
@@ -105,7 +130,7 @@ def test_the_recipes_after_a_bad_deploy_run_as_they_are_printed(db, kafka, uniqu
 
 def test_the_recipe_for_an_erasure_leaves_nothing_of_the_person_in_a_dump(cluster, kafka, unique):
     db, topic = Operated(cluster, kafka), kafka.create_topic(unique)
-    stop, drop_log, delete = recipe("personal-data.md#erase-one-persons-messages-at-once", topic)
+    stop, delete = recipe("personal-data.md#erase-one-persons-messages-at-once", topic)
     name = f"Annabel|{b'Annabel'.hex()}"
     db.sql("SELECT outbox.enqueue(%s, 'Annabel, published', key => 42)", [topic])
     db.drain()
@@ -113,8 +138,6 @@ def test_the_recipe_for_an_erasure_leaves_nothing_of_the_person_in_a_dump(cluste
     db.sql("SELECT outbox.enqueue(%s, 'Annabel, scheduled', key => 42, publish_at => now() + '1 day')", [topic])
     db.sql("SELECT outbox.enqueue(%s, 'Annabel, waiting', key => 42), outbox.enqueue(%s, 'Bo', key => 43)", [topic, topic])
     run_as_operator(db, stop)
-    segment = int(cluster.psql(drop_log).split()[-1])
-    db.wait("SELECT min(segment) = %s FROM outbox.segments", [segment])
     assert re.search(name, cluster.dump())
     cluster.psql(delete)
     assert not re.search(name, cluster.dump())

@@ -18,6 +18,8 @@ void Withdrawals::reload(bool has_lanes, bool any_pause) {
   may_get_more_ = has_table && any_pause;
   checks_ = has_table && (checks_ || any_ || may_get_more_);
   for (const auto& batch : in_flight_.batches()) batch->is_checked = false;
+  between_passes_ = shortest_rest;
+  forget_at_ = std::min(forget_at_, Clock::now() + shortest_rest);
 }
 
 void Withdrawals::check_batches(bool& any_left_out) {
@@ -59,15 +61,17 @@ void Withdrawals::forget_if_due() {
   if (began < next().value_or(Clock::time_point::max())) return;
   const process::Transaction transaction(true);
   const pg::Row left = pg::call([this] {
-    static pg::Statement forget{"SELECT after_id, any_left FROM outbox._forget_withdrawn($1)"};
+    static pg::Statement forget{"SELECT after_id, any_deleted, any_left FROM outbox._forget_withdrawn($1)"};
     return forget(forgotten_up_to_)[0];
   });
   forgotten_up_to_ = left.int8(1);
-  const bool any_left = left.boolean(2);
+  if (left.boolean(2)) between_passes_ = shortest_rest;
+  const bool any_left = left.boolean(3);
   transaction.commit();
   any_ = any_left;
-  // Other topics go on, so this takes at most a fifth of the time.
-  forget_at_ = Clock::now() + (forgotten_up_to_ == 0 ? 500ms : 4 * (Clock::now() - began));
+  // Other topics go on, so this takes at most a fifth of the time. A cursor may stand still for hours.
+  forget_at_ = Clock::now() + (forgotten_up_to_ == 0 ? between_passes_ : 4 * (Clock::now() - began));
+  if (forgotten_up_to_ == 0) between_passes_ = std::min<Clock::duration>(2 * between_passes_, 30s);
 }
 
 }  // namespace outbox::deliver

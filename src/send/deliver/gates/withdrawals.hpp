@@ -35,6 +35,7 @@ class Withdrawals {
   [[nodiscard]] std::optional<Clock::time_point> next() const;
 
  private:
+  static constexpr std::chrono::milliseconds shortest_rest{250};
   bool check(claim::Batch& batch);
 
   const LaneShare& lanes_;
@@ -45,6 +46,7 @@ class Withdrawals {
   bool checks_ = false;
   std::int64_t forgotten_up_to_ = 0;
   Clock::time_point forget_at_{};
+  Clock::duration between_passes_ = shortest_rest;
 };
 
 }  // namespace outbox::deliver
