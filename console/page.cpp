@@ -31,6 +31,7 @@ EMBED(system_js, "system.js");
 EMBED(tables_js, "tables.js");
 EMBED(topic_js, "topic.js");
 EMBED(topics_js, "topics.js");
+EMBED(withdraw_js, "withdraw.js");
 
 namespace outbox::console {
 
@@ -63,6 +64,7 @@ std::vector<PageFile> page_files() {
       {"/tables.js", script, tables_js},
       {"/topic.js", script, topic_js},
       {"/topics.js", script, topics_js},
+      {"/withdraw.js", script, withdraw_js},
   };
 }
 

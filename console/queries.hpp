@@ -209,6 +209,16 @@ constexpr const char* pause = R"(
 SELECT count(CASE WHEN paused THEN outbox.pause() ELSE outbox.resume() END)
 FROM jsonb_to_record($1::jsonb) AS (paused boolean) WHERE paused IS NOT NULL)";
 
+// $1: {"topic": ..., "paused": ...}, with a name or a prefix.
+constexpr const char* pause_topic = R"(
+SELECT count(CASE WHEN paused THEN outbox.pause_topic(topic) ELSE outbox.resume_topic(topic) END)
+FROM jsonb_to_record($1::jsonb) AS (topic text, paused boolean) WHERE paused IS NOT NULL)";
+
+// $1: {"ids": [...], "reason": ...}. An earlier request must have committed the pause. The answer leaves out published messages.
+constexpr const char* withdraw = R"(
+SELECT count(*) FILTER (WHERE outbox.withdraw(id::uuid, $1::jsonb ->> 'reason'))
+FROM jsonb_array_elements_text(coalesce($1::jsonb -> 'ids', 'null')) id)";
+
 // $1: {"name": ..., "paused": ...}
 constexpr const char* pause_subscription = R"(
 SELECT count(CASE WHEN paused THEN outbox.pause_subscription(name) ELSE outbox.resume_subscription(name) END)
@@ -248,8 +258,20 @@ SELECT count(CASE WHEN $1::jsonb ? 'to' THEN outbox.resend(message_id, jsonb_bui
 FROM (SELECT message_id FROM outbox.dead_letters WHERE topic = $1::jsonb ->> 'topic' AND enqueued_at <= ($1::jsonb ->> 'until')::timestamptz
       ORDER BY enqueued_at, message_id LIMIT 500) oldest)";
 
+// $1: {"topic": ...} with "to" or "reason". Resending no message checks "to", so nothing is withdrawn if that is no name of a topic.
+constexpr const char* withdraw_topic = R"(
+SELECT outbox.resend_all(topic, max_messages => 0, target_topic => "to")
+       + outbox.withdraw_all(topic, coalesce(reason, 'to be sent to topic ' || "to"))
+FROM jsonb_to_record($1::jsonb) AS (topic text, "to" text, reason text))";
+
+// $1: as for `withdraw_topic`. Settles the oldest dead letters, and answers how many.
+constexpr const char* settle_all = R"(
+SELECT CASE WHEN "to" IS NULL THEN outbox.discard_all(topic, reason, max_messages => 1000)
+            ELSE outbox.resend_all(topic, max_messages => 1000, target_topic => "to") END
+FROM jsonb_to_record($1::jsonb) AS (topic text, "to" text, reason text))";
+
 // Each kind of work has its own connection, so that a slow search delays neither the page nor a change. Verifying and repairing
-// a table can take hours, and a repair commits as it goes.
+// a table can take hours, and a repair commits as it goes. Withdrawing a whole topic needs that freedom from the time limit too.
 enum class Work { page, search, changes, repairs };
 
 // A change or a repair is a POST whose body is $1. Any other route is a GET, and the URL's `parameter`, unless it is nullptr, is $1.
@@ -293,6 +315,8 @@ inline const Route routes[] = {
     {"/api/discard", Work::changes, discard, nullptr},
     {"/api/resend-all", Work::changes, resend_all, nullptr},
     {"/api/pause", Work::changes, pause, nullptr},
+    {"/api/pause-topic", Work::changes, pause_topic, nullptr},
+    {"/api/withdraw", Work::changes, withdraw, nullptr},
     {"/api/pause-subscription", Work::changes, pause_subscription, nullptr},
     {"/api/resend-record", Work::changes, resend_record, nullptr},
     {"/api/resend-records", Work::changes, resend_records, nullptr},
@@ -300,6 +324,8 @@ inline const Route routes[] = {
     {"/api/try-now", Work::changes, try_now, nullptr},
     {"/api/last-attempt", Work::changes, last_attempt, nullptr},
     {"/api/settle-topic", Work::changes, settle_topic, nullptr},
+    {"/api/settle-all", Work::changes, settle_all, nullptr},
+    {"/api/withdraw-topic", Work::repairs, withdraw_topic, nullptr},
     {"/api/verify-table", Work::repairs, verify_table.c_str(), nullptr},
     {"/api/verify-mirror", Work::repairs, verify_mirror.c_str(), nullptr},
     {"/api/verify-source-table", Work::repairs, verify_source_table.c_str(), nullptr},

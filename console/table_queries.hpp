@@ -13,7 +13,8 @@ SELECT json_build_object(
   'has_mirrors', to_regclass('outbox.mirrors') IS NOT NULL,
   'has_follow', to_regclass('outbox.followed_schemas') IS NOT NULL,
   'may', ARRAY(SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(oid, 'EXECUTE')
-               AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair', 'repair_mirror', 'repair_source_table')),
+               AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair', 'repair_mirror', 'repair_source_table',
+                               'pause_topic', 'withdraw', 'withdraw_all')),
   'absent_standbys', ARRAY(
     SELECT absent FROM (
       SELECT format('The slot "%s" of outbox.standby_slots has no standby connected.', slot)

@@ -5,6 +5,15 @@ import {get} from "./api.js";
 
 export const metric = (overview, name, le) => overview.metrics.find((m) => m.name === name && (!le || m.le === le))?.value;
 
+// The names and prefixes that are paused. They are taken from the metrics, which a monitor can read too.
+export const pausesOf = (overview) => overview.series.filter(({name}) => name === "outbox_topic_paused").map(({labels}) => labels.topic);
+
+export const covers = (pause, topic) => (pause.endsWith("*") ? topic.startsWith(pause.slice(0, -1)) : topic === pause);
+
+export const pauseOf = (overview, topic) => pausesOf(overview).find((pause) => covers(pause, topic));
+
+export const isDatabasePaused = (overview) => overview.workers.some(({state, code}) => state === "paused" && code !== "disabled");
+
 async function request() {
   const [overview, setup] = await Promise.all([get("overview", {long: 1}), get("setup")]);
   const {operator} = overview;

@@ -1,6 +1,7 @@
 // The buttons that change something outside the list of dead letters. Their outcome appears at the lower edge of the window.
 
-import {get, post} from "./api.js";
+import {isDatabasePaused, pauseOf} from "./answers.js";
+import {get, post, WITHOUT_TIMEOUT} from "./api.js";
 import {attempt, button, byId, count, onSubmit, refresh} from "./dom.js";
 
 const GIVE_UP_MS = 120000;
@@ -54,6 +55,18 @@ export const pauseButton = (isPaused) => command(isPaused ? "Resume publishing" 
   return isPaused ? "Publishing is resumed." : "Publishing is paused. Messages can still be enqueued, and wait.";
 });
 
+// `topic` is a name or a prefix.
+export const topicPauseButton = (topic, isPaused) => command(`${isPaused ? "Resume" : "Pause"} ${topic.endsWith("*") ? topic : "topic"}`, async () => {
+  await post("pause-topic", {topic, paused: !isPaused});
+  return isPaused ? `The pause of "${topic}" has ended.` : `Topic "${topic}" is paused until you resume it. Its messages wait in order.`;
+});
+
+// Those of the topics that have to be paused before their messages can be withdrawn.
+export async function needingPause(topics) {
+  const overview = await get("overview");
+  return isDatabasePaused(overview) ? [] : [...new Set(topics)].filter((topic) => !pauseOf(overview, topic));
+}
+
 export const subscriptionButton = ({name, state}) => command(["paused", "stopped"].includes(state) ? "Resume" : "Pause", async () => {
   const paused = !["paused", "stopped"].includes(state);
   await post("pause-subscription", {name, paused});
@@ -79,27 +92,55 @@ async function lastAttempt(topic, way) {
 }
 
 // Closing the dialog stops the work.
-async function giveUp(topic, way) {
-  if (way.to === topic) throw new Error("The messages are waiting for this topic already. Name another one.");
-  const until = await lastAttempt(topic, way);
-  if (!byId("give-up").open) return tell(`Nothing was sent or discarded. ${STILL_PARKED}`);
+async function settle(route, request) {
   let total = 0;
-  for (let settled; byId("give-up").open && (settled = await post("settle-topic", {topic, until, ...way})); ) {
+  for (let settled; byId("give-up").open && (settled = await post(route, request)); ) {
     total += settled;
     byId("give-up-outcome").textContent = `${count(total, "message")} so far.`;
   }
-  byId("give-up").close();
-  return tell(way.to ? `Resent ${count(total, "message")} to topic "${way.to}".` : `Discarded ${count(total, "message")} of topic "${topic}".`);
+  return request.to ? `Resent ${count(total, "message")} to topic "${request.to}".` : `Discarded ${count(total, "message")} of topic "${request.topic}".`;
 }
 
-export const giveUpButton = (topic, similar) => operatorButton("Redirect or discard…", () => {
-  byId("give-up-heading").textContent = `Redirect or discard the messages of topic "${topic}"?`;
-  byId("give-up-to").value = similar ?? "";
-  byId("give-up-reason").value = byId("give-up-outcome").textContent = "";
-  onSubmit(byId("give-up-move"), byId("give-up-outcome"), () => giveUp(topic, {to: byId("give-up-to").value.trim()}));
-  onSubmit(byId("give-up-discard"), byId("give-up-outcome"), () => giveUp(topic, {reason: byId("give-up-reason").value}));
-  byId("give-up").showModal();
-}, "danger");
+async function settleAfterAttempt(topic, way) {
+  const until = await lastAttempt(topic, way);
+  return byId("give-up").open ? settle("settle-topic", {topic, until, ...way}) : `Nothing was sent or discarded. ${STILL_PARKED}`;
+}
+
+// A pause that was there before stays.
+async function settleWithdrawn(topic, way) {
+  const pauses = (await needingPause([topic])).length > 0;
+  if (pauses) await post("pause-topic", {topic, paused: true});
+  try {
+    await post("withdraw-topic", {topic, ...way}, WITHOUT_TIMEOUT);
+    return await settle("settle-all", {topic, ...way});
+  } finally {
+    if (pauses) await post("pause-topic", {topic, paused: false});
+  }
+}
+
+async function giveUp(topic, way, withdraws) {
+  if (way.to === topic) throw new Error("The messages are waiting for this topic already. Name another one.");
+  const outcome = await (withdraws ? settleWithdrawn : settleAfterAttempt)(topic, way);
+  byId("give-up").close();
+  return tell(outcome);
+}
+
+// `withdraws` is for a topic that Kafka lacks. Of any other topic it would also take messages that are about to be published.
+export function giveUpButton(topic, similar, withdraws) {
+  const node = operatorButton("Redirect or discard…", () => {
+    byId("give-up-heading").textContent = `Redirect or discard the messages of topic "${topic}"?`;
+    byId("give-up-way").textContent = withdraws
+      ? "The topic is paused meanwhile. All messages that wait for it, and its dead letters, are sent to another topic or discarded."
+      : "The parked messages are tried once more. If that fails, they and the topic's dead letters are sent to another topic or discarded.";
+    byId("give-up-to").value = similar ?? "";
+    byId("give-up-reason").value = byId("give-up-outcome").textContent = "";
+    onSubmit(byId("give-up-move"), byId("give-up-outcome"), () => giveUp(topic, {to: byId("give-up-to").value.trim()}, withdraws));
+    onSubmit(byId("give-up-discard"), byId("give-up-outcome"), () => giveUp(topic, {reason: byId("give-up-reason").value}, withdraws));
+    byId("give-up").showModal();
+  }, "danger");
+  node.dataset.key = `give up ${withdraws}`;
+  return node;
+}
 
 export const verifyButton = (topic) => command("Verify the last hour", async () => {
   const result = await get("verify", {topic}).catch((error) => {
@@ -113,7 +154,7 @@ export const verifyButton = (topic) => command("Verify the last hour", async () 
   return `Kafka has what was published to topic "${topic}" in the last hour: ${summary}`;
 });
 
-for (const id of ["confirm", "discard", "give-up"]) byId(`${id}-close`).onclick = () => byId(id).close();
+for (const id of ["confirm", "discard", "give-up", "withdraw"]) byId(`${id}-close`).onclick = () => byId(id).close();
 byId("outcome").onclick = () => getSelection().isCollapsed && (byId("outcome").textContent = "");
 
 // A warning stays until it is dismissed, since the next outcome would replace it before it is read.

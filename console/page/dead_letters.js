@@ -48,8 +48,8 @@ const COLUMNS = {
   "Select": ({message_id}) => element("input", {type: "checkbox", value: message_id, "aria-label": `Select message ${message_id}`}),
   "Topic": (letter) => element("div", {}, breakable(letter.topic), element("div", {}, messageLink(letter.message_id, time(letter.last_failed_at)))),
   "Key and payload": (letter) => element("div", {}, element("div", {}, preview(letter, "key")), preview(letter, "payload")),
-  // The advice after the semicolon stands once, in the letter's group.
-  "Reason": (letter) => letter.reason.replace(`topic "${letter.topic}": `, "").split("; ")[0],
+  // The advice after the semicolon stands once, in the letter's group. A withdrawal has none, and its end says if Kafka may have it.
+  "Reason": ({reason, topic}) => (reason.startsWith("withdrawn by ") ? reason : reason.replace(`topic "${topic}": `, "").split("; ")[0]),
   "Actions": (letter) => actions(letter.message_id),
 };
 

@@ -4,6 +4,7 @@ import {get} from "./api.js";
 import {block, jsonCode, preview} from "./bytes.js";
 import {actions} from "./dead_letters.js";
 import {byId, card, duration, element, facts, linked, show, stateBadge, time, topicLink} from "./dom.js";
+import {isWaiting, withdrawButton} from "./withdraw.js";
 
 export const FOR_OPERATORS = "This role may not read messages. outbox.grant_operator() allows it.";
 
@@ -33,13 +34,14 @@ function timeline(explained, message) {
   ];
 }
 
-function parts({explained, message}) {
+function parts({explained, message}, may) {
   // The explanation of a published message would repeat the timeline, with the time in another time zone.
   const state = element("p", {}, stateBadge(explained.state), " ", message && isPublished(explained) ? null : linked(explained.explanation));
   if (!message) return [card("State", state)];
   const headers = jsonCode(message.headers);
   return [
-    card("State", state, element("ol", {class: "timeline"}, ...timeline(explained, message)), explained.unsettled ? actions(explained.id) : null),
+    card("State", state, element("ol", {class: "timeline"}, ...timeline(explained, message)), explained.unsettled ? actions(explained.id) : null,
+      may.includes("withdraw") && isWaiting(explained) ? withdrawButton("Withdraw…", [explained]) : null),
     card("Content", element("dl", {}, ...facts({"Key": preview(message, "key"), "Headers": headers, "Payload": block(message, "payload")}))),
   ];
 }
@@ -47,8 +49,8 @@ function parts({explained, message}) {
 export const messagePage = {
   title: (id) => `Message ${id}`,
   load: async ({overview}, id) => overview.operator && {explained: {id, ...(await get("explain", {id}))}, message: await get("message", {id})},
-  draw({overview}, found) {
+  draw({overview, setup}, found) {
     if (!overview.operator) show(byId("detail"), element("p", {class: "muted"}, FOR_OPERATORS));
-    else if (found) show(byId("detail"), ...parts(found));
+    else if (found) show(byId("detail"), ...parts(found, setup.may));
   },
 };

@@ -1,6 +1,7 @@
 // Finds what is wrong, why, and what to do. Most alerts wait a minute or more, so the views are read as well.
 
-import {giveUpButton, pauseButton, subscriptionButton, tryNowButton} from "./commands.js";
+import {covers, pausesOf} from "./answers.js";
+import {giveUpButton, pauseButton, subscriptionButton, topicPauseButton, tryNowButton} from "./commands.js";
 import {count, duration, tableAddress} from "./dom.js";
 import {hasFollower, isTended, withoutLead} from "./tables.js";
 import {isMissing, similarTopic} from "./topics.js";
@@ -24,6 +25,8 @@ const ALERTS = {
     "Fix the cause and resend them, or correct or discard them."],
   topic_refusing: [(s) => `Topic "${s}" takes no messages`, null, "topics",
     "Fix what the error names. The messages are then published automatically."],
+  topic_paused: [(s) => `Topic "${s}" is paused`, "topics are paused", "topics",
+    "Withdraw the messages that must not be published, and then resume the topic."],
   pending_age: [(s) => `Messages wait too long for the Kafka server "${s}"`, "Kafka servers keep messages waiting", "processes"],
   worker_missing: [(s) => `The process "${s}" is not running`, "processes are not running", "processes"],
   worker_unconfigured: [(s) => `The process "${s}" has no usable Kafka server`, "processes have no usable Kafka server", "processes"],
@@ -95,19 +98,28 @@ function ofWorkers(workers) {
   return workers.filter((worker) => worker.state in STATES).filter(isFirst).map(ofWorker);
 }
 
-function ofParked({topic, parked, last_error, order_on_failure}, topics, alertText) {
+function ofParked({topic, parked, last_error, order_on_failure}, {topics, setup}, alertText) {
   const text = last_error ?? alertText("topic_refusing", topic);
   const summed = (sum) => `topics are ${isMissing(text) ? "missing in Kafka" : "held up"}: ${count(sum, "message")} parked`;
   const shared = {title: `Topic "${topic}" is held up: ${count(parked, "message")} parked`, amount: parked, summed};
   if (!isMissing(text)) return problem("topic_refusing", topic, text, {...shared, actions: () => [tryNowButton(topic)]});
   // The search for a similar name is made only for the problems that are shown.
   const hint = () => [similarTopic(topic, topics)].filter(Boolean).map((similar) => ` Did you mean "${similar}"?`).join("");
-  const actions = () => [tryNowButton(topic), ...(order_on_failure === "block_key" ? [] : [giveUpButton(topic, similarTopic(topic, topics))])];
+  const giveUp = () => giveUpButton(topic, similarTopic(topic, topics), setup.may.includes("withdraw_all"));
+  const actions = () => [tryNowButton(topic), ...(order_on_failure === "block_key" ? [] : [giveUp()])];
   const remedy = "Create the topic in Kafka. If its name is wrong, fix the producer, and redirect or discard the messages.";
   return problem("topic_refusing", topic, text, {...shared, kind: "topic_missing", remedy, hint, actions});
 }
 
-function ofTopics(topics, captures, alertText) {
+// The search shows it too, since that is where messages are withdrawn.
+function ofPause(pause, topics) {
+  const waiting = topics.filter(({topic}) => covers(pause, topic)).reduce((sum, row) => sum + row.parked + (row.pending ?? 0), 0);
+  return problem("topic_paused", pause, `Nothing is published to it. It has ${count(waiting, "waiting message")}.`,
+    {title: ALERTS.topic_paused[0](pause), alsoOn: "search", actions: () => [topicPauseButton(pause, true)]});
+}
+
+function ofTopics(state, alertText) {
+  const {overview, topics, captures} = state;
   const ofTable = (name) => captures.some(({topic}) => topic === name)
     && {hint: () => " For a captured table, change the row instead of correcting its message, and then resend it or repair the table."};
   const reason = (topic) => alertText("dead_letters", topic)?.replace(/^.*?outbox\.dead_letters: /, "") ?? "The page of dead letters names the reason.";
@@ -115,7 +127,8 @@ function ofTopics(topics, captures, alertText) {
     problem("dead_letters", topic, reason(topic),
       {tone: "bad", title: `Topic "${topic}" has ${count(dead, "dead letter")} to resend or discard`, amount: dead,
         summed: (sum) => `topics have ${count(sum, "dead letter")}`, ...ofTable(topic)}));
-  return [...dead, ...topics.filter((row) => row.parked).map((row) => ofParked(row, topics, alertText))];
+  const held = topics.filter((row) => row.parked && !row.pause).map((row) => ofParked(row, state, alertText));
+  return [...dead, ...pausesOf(overview).map((pause) => ofPause(pause, topics)), ...held];
 }
 
 function ofSubscription(subscription, isMirror) {
@@ -194,18 +207,18 @@ export const isOn = (here) => ({page, alsoOn}) => here === page || here === also
 
 // The worst problems come first.
 export function findProblems(state) {
-  const {overview, setup, topics, consumers, captures, mirrors} = state;
+  const {overview, setup, consumers, captures, mirrors} = state;
   const open = overview.alerts.filter((alert) => !alert.ended_at);
   const alertText = (code, subject) => open.find((alert) => alert.code === code && alert.subject === subject)?.text;
   const workers = ofWorkers(overview.workers);
   const absent = workers.some(({kind}) => kind === "standby") ? [] : setup.absent_standbys;
   const seen = [
     ...workers, ...absent.map((text) => ofStandby(text, "A standby is away: new messages will wait for it")),
-    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(topics, captures, alertText),
+    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(state, alertText),
     ...ofTables(state, alertText),
   ];
   // An alert stays open for some seconds after its cause has gone. For these kinds the console knows better.
-  const isSeen = ({code, subject}) => ["dead_letters", "topic_refusing", "dead_records"].includes(code)
+  const isSeen = ({code, subject}) => ["dead_letters", "topic_refusing", "topic_paused", "dead_records"].includes(code)
     || (code === "capture_broken" && captures.some(({source}) => source === subject))
     || (code === "mirror_broken" && mirrors.some(({subscription}) => subscription === subject))
     || seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));

@@ -4,18 +4,34 @@ import {parameter, setParameters} from "./address.js";
 import {get} from "./api.js";
 import {canonical, fromText} from "./bytes.js";
 import {actions} from "./dead_letters.js";
-import {attempt, byId, count, element, linked, messageLink, onSubmit, show, stateBadge, table, time} from "./dom.js";
+import {attempt, byId, count, element, linked, messageLink, onSubmit, show, stateBadge, table, time, topicLink} from "./dom.js";
+import {isWaiting, withdrawButton} from "./withdraw.js";
+
+// The console sends so many messages of a key.
+const MAX_FOUND = 20;
+const CUT = `Only the newest ${MAX_FOUND} messages of this key are listed. Older ones may be waiting too, and are not withdrawn here: `
+  + "outbox.withdraw_all(topic, reason, key => …) takes them all.";
 
 const COLUMNS = {
   "Message id": (message) => messageLink(message.id),
+  "Topic": (message) => message.topic && topicLink(message.topic),
   "State": (message) => stateBadge(message.state),
   "Enqueued": (message) => time(message.enqueued_at),
-  "Explanation": (message) => element("div", {}, linked(message.explanation), message.unsettled ? actions(message.id) : null),
+  "Explanation": (message) => element("div", {}, linked(message.explanation), message.unsettled ? actions(message.id) : null,
+    mayWithdraw && isWaiting(message) ? withdrawButton("Withdraw…", [message], finished?.isCut && CUT) : null),
 };
 
 let rows = [];
+let mayWithdraw = false;
+// It is null until a search has all its rows, so that nobody withdraws a part of them for the whole.
+let finished = null;
 
-const showFound = () => rows.length && show(byId("found"), table({rows, key: (message) => message.id, columns: COLUMNS}));
+function showFound() {
+  if (!rows.length) return;
+  const waiting = mayWithdraw && finished ? rows.filter(isWaiting) : [];
+  const all = waiting.length > 1 ? withdrawButton(`Withdraw these ${waiting.length} waiting…`, waiting, finished.isCut && CUT) : null;
+  show(byId("found"), element("div", {class: "bar"}, all), table({rows, key: (message) => message.id, columns: COLUMNS}));
+}
 
 async function idsOfKey(key) {
   try {
@@ -30,6 +46,7 @@ async function search() {
   const [by, text] = [byId("search-by").value, byId("search-text").value];
   setParameters({by, text});
   const found = (rows = []);
+  finished = null;
   show(byId("found"));
   const ids = by === "id" ? [text.trim()] : await idsOfKey(by === "text" ? fromText(text) : canonical(text));
   // Behind a large backlog one explanation takes a second, so each is shown as it comes.
@@ -37,8 +54,12 @@ async function search() {
     found.push({id, ...(await get("explain", {id}))});
     showFound();
   }
+  if (rows !== found) return "";
+  finished = {isCut: ids.length >= MAX_FOUND};
+  showFound();
   if (by === "id") return "";
-  if (ids.length) return `The newest ${count(ids.length, "message")} of this key.`;
+  if (finished.isCut) return `The newest ${MAX_FOUND} messages of this key. It may have more.`;
+  if (ids.length) return `This key has ${count(ids.length, "message")}.`;
   return `No message in the log has these bytes as its key.${by === "text" ? " A key in Avro or Protobuf has to be given in base64." : ""}`;
 }
 
@@ -53,10 +74,13 @@ export const searchPage = {
   },
   // A dead letter has buttons, so it is followed until it is published or discarded.
   async load() {
-    for (const row of rows.filter(({unsettled, wasDead, state}) => unsettled || (wasDead && ["pending", "parked"].includes(state))))
+    for (const row of rows.filter(({unsettled, wasDead, state}) => unsettled || (wasDead && isWaiting({state}))))
       Object.assign(row, await get("explain", {id: row.id}), {wasDead: true});
   },
-  draw: showFound,
+  draw({setup}) {
+    mayWithdraw = setup.may.includes("withdraw");
+    showFound();
+  },
 };
 
 onSubmit(byId("search"), byId("search-outcome"), search);

@@ -1,14 +1,15 @@
 // The page of one topic: its counts, curve, rule, tables and schemas, and its newest records in Kafka and messages in the log.
 
+import {pauseOf} from "./answers.js";
 import {get} from "./api.js";
 import {block, indented, jsonCode, preview} from "./bytes.js";
 import {topicChart} from "./charts.js";
-import {giveUpButton, operatorButton, tryNowButton, verifyButton} from "./commands.js";
+import {giveUpButton, operatorButton, topicPauseButton, tryNowButton, verifyButton} from "./commands.js";
 import {
   breakable, byId, card, element, facts, linked, messageLink, muted, number, redraw, show, stateBadge, table, tableLink, time,
 } from "./dom.js";
 import {FOR_OPERATORS} from "./message.js";
-import {similarTopic, TOPIC_COUNTS} from "./topics.js";
+import {isMissing, similarTopic, TOPIC_COUNTS} from "./topics.js";
 
 // These answers are too costly for each refresh, and a list that moves cannot be read. Each is shown when it comes.
 let slow = null;
@@ -57,12 +58,16 @@ function settings(name, {captures, mirrors}, rule) {
   })));
 }
 
-function operatorParts(name, row, topics, schemas) {
+function operatorParts(name, row, {overview, setup, topics}, schemas) {
   const {records, latest} = slow;
-  const mayGiveUp = (row?.parked || row?.dead) && row.order_on_failure !== "block_key";
+  const pause = pauseOf(overview, name);
+  const withdraws = setup.may.includes("withdraw_all") && isMissing(row?.last_error);
+  // A paused topic makes no last attempt.
+  const mayGiveUp = (row?.parked || row?.dead) && row.order_on_failure !== "block_key" && (withdraws || !pause);
   return [
     element("div", {class: "bar"}, operatorButton("Reload", () => ((slow = null), redraw())), verifyButton(name),
-      row?.parked ? tryNowButton(name) : null, mayGiveUp ? giveUpButton(name, similarTopic(name, topics)) : null),
+      setup.may.includes("pause_topic") ? topicPauseButton(pause ?? name, Boolean(pause)) : null,
+      row?.parked && !pause ? tryNowButton(name) : null, mayGiveUp ? giveUpButton(name, similarTopic(name, topics), withdraws) : null),
     schemas.length ? card("Schemas", ...schemas.map(schema)) : null,
     records && card("Newest records in Kafka", ...(records.rows.length ? records.rows.map(record) : [element("p", {class: "muted"}, linked(records.empty ?? "There are none."))])),
     card("Newest messages in the log",
@@ -82,11 +87,13 @@ export const topicPage = {
     const counts = element("dl", {}, ...facts({
       ...(row && Object.fromEntries(Object.entries(TOPIC_COUNTS).map(([label, cell]) => [label, cell(row)]))), "Next attempt": time(row?.next_attempt_at),
     }));
+    const pause = pauseOf(state.overview, name);
+    const paused = pause && `This topic is paused${pause === name ? "" : ` by the prefix "${pause}"`}. Its messages wait in order until it is resumed.`;
     const parts = [
-      element("div", {}, row?.last_error && element("p", {class: "problem warning"}, linked(row.last_error))),
+      element("div", {}, paused && element("p", {class: "problem warning"}, paused), row?.last_error && element("p", {class: "problem warning"}, linked(row.last_error))),
       element("div", {class: "columns"}, card("Messages", counts), settings(name, state, loaded?.rule), topicChart(loaded?.samples ?? [])),
       ...(state.overview.operator ? [] : [element("p", {class: "muted"}, FOR_OPERATORS)]),
-      ...(slow && loaded?.schemas ? operatorParts(name, row, state.topics, loaded.schemas) : []),
+      ...(slow && loaded?.schemas ? operatorParts(name, row, state, loaded.schemas) : []),
     ];
     show(byId("detail"), ...parts.filter(Boolean));
   },

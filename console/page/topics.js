@@ -1,5 +1,6 @@
 // Every topic with its counts, put together from the metrics, the backlog, the captures, and the topics that have a rule or failures.
 
+import {covers, isDatabasePaused, pausesOf} from "./answers.js";
 import {pauseButton} from "./commands.js";
 import {badge, byId, compareNames, link, messageLink, number, show, time, topicLink} from "./dom.js";
 import {showList} from "./list.js";
@@ -27,7 +28,11 @@ export function topicsOf({overview, known, backlog}, captures) {
   // A topic without a counter has published nothing, unless the counters have run out.
   const none = counted.some(({topic}) => topic === "*") ? null : 0;
   const blank = {published: none, rate: none, pending: backlog?.length < MAX_BACKLOGS && backlog.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
-  for (const row of [...captures.map(({topic}) => ({topic})), ...counted, ...(backlog ?? []), ...known]) topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
+  const pauses = pausesOf(overview);
+  const named = [...captures.map(({topic}) => topic), ...pauses];
+  for (const row of [...named.map((topic) => ({topic})), ...counted, ...(backlog ?? []), ...known])
+    topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
+  if (pauses.length) for (const row of topics.values()) row.pause = pauses.find((pause) => covers(pause, row.topic));
   return [...topics.values()].sort((a, b) => b.parked + b.dead - (a.parked + a.dead) || compareNames(a.topic, b.topic));
 }
 
@@ -58,7 +63,8 @@ export const TOPIC_COUNTS = {
 export const isMissing = (error) => Boolean(error?.includes("unknown to Kafka"));
 
 // The reason itself is on the topic's page, since it is often the same sentence for many topics.
-function stateOf({parked, dead, last_error}) {
+function stateOf({pause, parked, dead, last_error}) {
+  if (pause) return ["warning", "paused"];
   if (parked) return ["warning", isMissing(last_error) ? "missing in Kafka" : "held up"];
   return dead ? ["bad", "dead letters"] : ["good", "ok"];
 }
@@ -78,7 +84,7 @@ const SCHEDULED = {
 export const topicsPage = {
   title: () => "Topics",
   draw({overview, topics, consumers}) {
-    show(byId("tools"), pauseButton(overview.workers.some(({state, code}) => state === "paused" && code !== "disabled")));
+    show(byId("tools"), pauseButton(isDatabasePaused(overview)));
     showList("topics", {title: "All topics", rows: topics, key: (row) => row.topic, columns: COLUMNS, text: (row) => [row.topic, stateOf(row)[1]],
       empty: "Nothing was enqueued since the counters began."});
     showList("scheduled", {title: "The next scheduled messages", rows: consumers.scheduled, key: (message) => message.message_id, columns: SCHEDULED,

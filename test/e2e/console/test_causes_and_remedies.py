@@ -143,7 +143,8 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     browser.wait_text("#outcome", "Discarded 1 message")
     assert stage.sql("SELECT rule, attempts FROM outbox.topics WHERE rule IS NOT NULL") == [("nowhere", 77)]
     ((attempts, reason),) = stage.sql("SELECT attempts, reason FROM outbox.settled_dead_letters WHERE topic = 'nowhere'")
-    assert attempts < 77 and "an operator has cancelled further attempts" in reason
+    assert attempts < 77 and reason.startswith("withdrawn by ops: a test")
+    assert stage.sql("SELECT topic FROM outbox.topics WHERE pause IS NOT NULL") == []
 
 
 def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
@@ -159,6 +160,60 @@ def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
     stage.sql("SELECT outbox.reset_topic('busy')")
     assert stage.sql("SELECT topic FROM outbox.settled_dead_letters WHERE message_id = %s", first) == [(stage.topic,)]
     browser.wait_text("#problems", "All is well")
+
+
+@pytest.mark.basic
+def test_a_topic_is_paused_and_what_a_search_finds_is_withdrawn_before_it_is_resumed(browser, stage):
+    topic = stage.kafka.create_topic("sales.prices", partitions=1)
+    stage.enqueue(b"early", b"wrong", topic=topic)
+    stage.sql("SELECT outbox.drain()")
+    browser.open(f"{stage.console.url}#topic/{topic}")
+    browser.click("#detail", "Pause topic")
+    browser.wait_text("#detail", "This topic is paused", "Resume topic")
+    wait_until(lambda: stage.sql("SELECT topic FROM outbox.topics WHERE paused_since IS NOT NULL"))
+    for payload, key in (b"1", b"wrong"), (b"2", b"wrong"), (b"late", b"right"):
+        stage.enqueue(payload, key, topic=topic)
+    browser.go("Topics")
+    browser.wait_text(f'#topics [data-key="{topic}"]', "paused")
+    browser.wait_text("#problems", f'Topic "{topic}" is paused', "3 waiting messages")
+    assert "held up" not in browser.text("main") and "Try now" not in browser.text("main")
+
+    browser.go("Find a message")
+    browser.find("#search-by").send_keys("Key")
+    browser.find("#search-text").send_keys("wrong", ENTER)
+    browser.wait_text("#found", "Withdraw these 2")
+    browser.check_widths("found")
+    browser.click("#found", "Withdraw these 2")
+    browser.find("#withdraw[open] input").send_keys("<i>bad</i> deploy", ENTER)
+    browser.wait_text("#outcome", "Withdrew 2 messages")
+    assert browser.text("#outcome") == "Withdrew 2 messages."
+    browser.wait_text("#found", "withdrawn by ops: <i>bad</i> deploy")
+    browser.click("#problems", "Resume topic")
+    assert [record.value for record in stage.kafka.consume(topic, until=2)] == [b"early", b"late"]
+    assert stage.sql("SELECT outbox.discard_all(%s, 'a test')", topic) == [(2,)]
+
+
+def test_a_withdrawal_pauses_first_and_says_what_it_left_and_what_kafka_may_have(browser, stage):
+    stage.sql("SELECT outbox.set_topic('lost', attempts => 1000)")
+    oldest, *_ = [stage.enqueue(b"{}", b"many", topic="lost") for _ in range(21)]
+    wait_until(lambda: stage.sql("SELECT parked FROM outbox.failures WHERE topic = 'lost'") == [(21,)])
+    stage.cluster.restart()  # Kafka may have any message that is older than the server's start.
+    browser.open(f"{stage.console.url}#search?by=text&text=many")
+    browser.click("#found", "Withdraw these 20")
+    browser.wait_text("#withdraw[open]", '"lost" has to be paused first', "Older ones may be waiting", "Pause and withdraw")
+    browser.check_widths("withdraw")
+    browser.find("#withdraw-reason").send_keys("wrong; all of them", ENTER)
+    browser.wait_text("#outcome", "Withdrew 20 messages", "Kafka may have 20", "stays paused until you resume it", "Older ones may be")
+    browser.picture("withdrawn")
+    browser.open(f"{stage.console.url}#message/{oldest}")
+    browser.click("#detail", "Withdraw")
+    browser.find("#withdraw[open] input").send_keys("wrong; this too", ENTER)
+    browser.wait_text("#outcome", "Withdrew 1 message")
+    browser.go("Dead letters")
+    browser.wait_text("#dead-letters", "wrong; this too (Kafka may have it)")
+    browser.open(stage.monitor.url)
+    browser.wait_text("#problems", 'Topic "lost" is paused')
+    stage.sql("SELECT outbox.discard_all('lost', 'a test'), outbox.resume_topic('lost'), outbox.reset_topic('lost')")
 
 
 def test_a_topic_shows_its_backlog_and_its_messages_and_is_verified(browser, stage):
