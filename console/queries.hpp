@@ -41,6 +41,10 @@ SELECT to_json(ARRAY(SELECT a FROM (SELECT code, subject FROM outbox.alerts WHER
 constexpr const char* topics = R"(
 SELECT to_json(ARRAY(SELECT t FROM outbox.topics t ORDER BY t.parked + t.dead DESC, t.topic LIMIT CASE $1 WHEN '' THEN 100 ELSE 5000 END)))";
 
+// The counters begin anew with the server, so the log has topics that they lack. `setup` says whether the function is there.
+constexpr const char* logged_topics = R"(
+SELECT to_json(ARRAY(SELECT topic FROM outbox._logged_topics() ORDER BY topic LIMIT 5000)))";
+
 // Counting reads the pending messages, so the page asks only while there are some.
 constexpr const char* backlog = R"(
 SELECT to_json(ARRAY(SELECT b FROM outbox._topic_backlog() b ORDER BY b.pending DESC, b.topic LIMIT 256)))";
@@ -303,6 +307,7 @@ inline const Route routes[] = {
     {"/api/open-alerts", Work::page, open_alerts, nullptr},
     {"/api/mirrors", Work::page, mirrors, nullptr},
     {"/api/topic", Work::page, topic, "topic"},
+    {"/api/logged-topics", Work::search, logged_topics, nullptr},
     {"/api/partitions", Work::search, partitions, "topic"},
     {"/api/records", Work::search, records, "topic"},
     {"/api/latest", Work::search, latest, "topic"},

@@ -3,6 +3,10 @@
 
 import {get} from "./api.js";
 
+const LOGGED_PAUSE_MS = 60000;
+let logged = [];
+let loggedAt = -Infinity;
+
 export const metric = (overview, name, le) => overview.metrics.find((m) => m.name === name && (!le || m.le === le))?.value;
 
 // The names and prefixes that are paused. They are taken from the metrics, which a monitor can read too.
@@ -14,9 +18,17 @@ export const pauseOf = (overview, topic) => pausesOf(overview).find((pause) => c
 
 export const isDatabasePaused = (overview) => overview.workers.some(({state, code}) => state === "paused" && code !== "disabled");
 
+// The topics of the log are asked for rarely, and no refresh waits for them.
+function readLogged() {
+  if (performance.now() - loggedAt < LOGGED_PAUSE_MS) return;
+  loggedAt = performance.now();
+  get("logged-topics").then((topics) => (logged = topics), () => {});
+}
+
 async function request() {
   const [overview, setup] = await Promise.all([get("overview", {long: 1}), get("setup")]);
   const {operator} = overview;
+  if (setup.may.includes("_logged_topics")) readLogged();
   const [known, consumers, mirrors, warnings, sourceCaptures] = await Promise.all([
     operator ? get("topics", {long: 1}) : overview.failures,
     operator ? get("consumers-only") : null,
@@ -26,7 +38,7 @@ async function request() {
   ]);
   // A backlog that is too slow to count must not take the rest of the page with it.
   const backlog = metric(overview, "outbox_pending_messages") === 0 ? [] : await get("backlog").catch(() => null);
-  return {overview, setup, known, backlog, consumers, mirrors, warnings, sourceCaptures};
+  return {overview, setup, known, logged, backlog, consumers, mirrors, warnings, sourceCaptures};
 }
 
 let early = request();

@@ -33,40 +33,43 @@ function showFound() {
   show(byId("found"), element("div", {class: "bar"}, all), table({rows, key: (message) => message.id, columns: COLUMNS}));
 }
 
-async function idsOfKey(key) {
-  try {
-    return await get("search", {key});
-  } catch (error) {
-    if (error.status === 504) error.message += "\nA search by key reads the whole log. A search by message id does not.";
-    throw error;
-  }
+// PostgreSQL also takes a UUID in braces, in capitals and without hyphens.
+function asId(text) {
+  const groups = text.trim().toLowerCase().replace(/^\{|-|\}$/g, "").match(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/)?.slice(1);
+  return groups && /^[0-9a-f]+$/.test(groups.join("")) ? groups.join("-") : null;
 }
 
+function summary(ids, id, by) {
+  if (ids.length >= MAX_FOUND) return `The newest ${MAX_FOUND} messages of this key. It may have more.`;
+  if (ids.length) return `This key has ${count(ids.length, "message")}.`;
+  if (id) return "";
+  return `No message in the log has these bytes as its key.${by === "text" ? " A key in Avro or Protobuf has to be given in base64." : ""}`;
+}
+
+// A UUID may be the id of one message and the key of others.
 async function search() {
   const [by, text] = [byId("search-by").value, byId("search-text").value];
   setParameters({by, text});
   const found = (rows = []);
   finished = null;
   show(byId("found"));
-  const ids = by === "id" ? [text.trim()] : await idsOfKey(by === "text" ? fromText(text) : canonical(text));
+  const add = async (id) => (found.push({id, ...(await get("explain", {id}))}), showFound());
+  const id = by === "text" && asId(text);
+  if (id) await add(id);
+  const ids = await get("search", {key: by === "text" ? fromText(text) : canonical(text)});
+  if (ids.length && found[0]?.state === "unknown") found.pop();
   // Behind a large backlog one explanation takes a second, so each is shown as it comes.
-  for (const id of ids) {
-    found.push({id, ...(await get("explain", {id}))});
-    showFound();
-  }
+  for (const other of ids) if (!found.some((row) => row.id === other)) await add(other);
   if (rows !== found) return "";
   finished = {isCut: ids.length >= MAX_FOUND};
   showFound();
-  if (by === "id") return "";
-  if (finished.isCut) return `The newest ${MAX_FOUND} messages of this key. It may have more.`;
-  if (ids.length) return `This key has ${count(ids.length, "message")}.`;
-  return `No message in the log has these bytes as its key.${by === "text" ? " A key in Avro or Protobuf has to be given in base64." : ""}`;
+  return summary(ids, id, by);
 }
 
 export const searchPage = {
   title: () => "Find a message",
   enter() {
-    byId("search-by").value = parameter("by") || "id";
+    byId("search-by").value = parameter("by") === "base64" ? "base64" : "text";
     byId("search-text").value = parameter("text");
     byId("search-outcome").textContent = "";
     rows = [];

@@ -1,4 +1,4 @@
-// Every topic with its counts, put together from the metrics, the backlog, the captures, and the topics that have a rule or failures.
+// Every topic with its counts, put together from the metrics, the log, the backlog, the captures, and the topics that have a rule or failures.
 
 import {covers, isDatabasePaused, pausesOf} from "./answers.js";
 import {pauseButton} from "./commands.js";
@@ -22,14 +22,14 @@ function withRates({time, series}) {
   });
 }
 
-export function topicsOf({overview, known, backlog}, captures) {
+export function topicsOf({overview, known, backlog, logged = []}, captures) {
   const topics = new Map();
   const counted = withRates(overview);
   // A topic without a counter has published nothing, unless the counters have run out.
   const none = counted.some(({topic}) => topic === "*") ? null : 0;
   const blank = {published: none, rate: none, pending: backlog?.length < MAX_BACKLOGS && backlog.every((row) => row.is_complete) ? 0 : null, parked: 0, dead: 0};
   const pauses = pausesOf(overview);
-  const named = [...captures.map(({topic}) => topic), ...pauses];
+  const named = [...captures.map(({topic}) => topic), ...pauses, ...logged];
   for (const row of [...named.map((topic) => ({topic})), ...counted, ...(backlog ?? []), ...known])
     topics.set(row.topic, {...blank, ...topics.get(row.topic), ...row});
   if (pauses.length) for (const row of topics.values()) row.pause = pauses.find((pause) => covers(pause, row.topic));

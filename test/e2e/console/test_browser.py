@@ -158,11 +158,8 @@ def test_markup_stays_text(browser, stage):
     browser.wait_text("#editor-facts", markup)
     browser.press(ESCAPE)
     browser.go("Find a message")
-    browser.find("#search-text").send_keys(markup, ENTER)
-    browser.wait_text("#search-outcome", "invalid input", markup)
     stage.sql("SELECT outbox.discard(%s, %s)", message_id, markup)
-    browser.find("#search-by").send_keys("Key")
-    browser.find("#search-text").send_keys(ENTER)
+    browser.find("#search-text").send_keys(markup, ENTER)
     browser.wait_text("#found", message_id, markup)
     assert browser.evaluate("document.querySelector('img, i')") is None
 
@@ -284,6 +281,30 @@ def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(bro
     browser.find("#discard-reason").send_keys("a test", ENTER)
     browser.wait_text("#found", "a test")
     assert not browser.evaluate("document.querySelector('#found button')")
+
+
+def test_a_uuid_is_looked_up_as_an_id_and_as_a_key(browser, stage):
+    no_id = "00000000-0000-4000-8000-000000000007"
+    first = stage.enqueue(b"{}", no_id.encode())
+    second = stage.enqueue(b"{}", first.encode())
+    listed = "[...document.querySelectorAll('#found tbody tr')].map((row) => row.dataset.key)"
+    searches = {f"text={first}": [first, second], f"by=id&text={second.upper()}": [second], f"text={no_id}": [first]}
+    for query, ids in searches.items():
+        browser.open(f"{stage.console.url}#search?{query}")
+        wait_until(lambda ids=ids: browser.evaluate(listed) == ids, message=query)
+
+
+def test_the_topics_of_the_log_are_listed_after_a_restart(browser, cluster, embedded, closing):
+    install_outbox(cluster, embedded)
+    if cluster.value("SELECT to_regproc('outbox._logged_topics') IS NULL"):
+        pytest.skip("there is no outbox._logged_topics()")
+    cluster.sql("CREATE ROLE ops LOGIN; SELECT outbox.grant_operator('ops'), outbox.enqueue('earlier', 'x')")
+    assert cluster.value("SELECT outbox.drain()")
+    cluster.restart()
+    browser.open(closing(Console(cluster, user="ops")).url + "#topics")
+    browser.wait_text("#topics", "earlier")
+    wait_refreshed(browser)
+    assert not browser.evaluate("performance.getEntriesByType('resource').some(({name}) => name.includes('logged-topics'))")
 
 
 def test_json_is_indented_without_changing_a_value(browser, stage):

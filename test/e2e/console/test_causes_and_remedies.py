@@ -179,7 +179,6 @@ def test_a_topic_is_paused_and_what_a_search_finds_is_withdrawn_before_it_is_res
     assert "held up" not in browser.text("main") and "Try now" not in browser.text("main")
 
     browser.go("Find a message")
-    browser.find("#search-by").send_keys("Key")
     browser.find("#search-text").send_keys("wrong", ENTER)
     browser.wait_text("#found", "Withdraw these 2")
     browser.check_widths("found")
