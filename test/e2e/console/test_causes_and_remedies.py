@@ -85,6 +85,7 @@ def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, s
     browser.click("#subscriptions", "Resend dead")
     browser.confirm()
     browser.wait_text("#outcome", "has taken 1 record")
+    wait_until(lambda: "dead record" not in browser.text("#problems"))  # the page moves up when the banner goes
     browser.click("#subscriptions", "Pause")
     browser.click("#problems", "Resume")
     browser.go("Overview")
