@@ -20,7 +20,8 @@ def set_enabled(db, value):
 def test_nothing_is_sent_when_kafka_returns_during_a_pause(make_cluster, own_kafka):
     """Each kind of pause has a server, and they share the outage."""
     count = size(3000, 80_000)
-    dbs = {topic: Operated(make_cluster(), own_kafka, options={"reconnect.backoff.max.ms": 200}) for topic in ("all", "setting", "one", "none")}
+    options = {"reconnect.backoff.max.ms": 200}
+    dbs = {topic: Operated(make_cluster(), own_kafka, options=options) for topic in ("all", "setting", "one", "none")}
     own_kafka.create_topic("other")
     for topic, db in dbs.items():
         db.enqueue(own_kafka.create_topic(topic), [0])

@@ -25,7 +25,7 @@ class Story:
 
     def enqueue(self):
         numbers = range(len(self.numbers), len(self.numbers) + self.dice.choice([1, 20, 2500]))
-        self.numbers |= zip(self.db.enqueue(self.dice.choice(TOPICS), numbers, keys=5), numbers)
+        self.numbers |= zip(self.db.enqueue(self.dice.choice(TOPICS), numbers, keys=5), numbers, strict=True)
 
     def pause_or_resume(self):
         pattern = self.dice.choice([*PATTERNS, None])
@@ -40,7 +40,8 @@ class Story:
             self.db.call(f"pause_topic('{pattern}')" if pattern else "pause()")
             self.paused.add(pattern)
         reason = f"turn {self.dice.random()}"
-        waiting = self.db.sql("SELECT message_id FROM outbox.messages WHERE topic = %s AND state IN ('pending', 'parked') LIMIT 50", [topic])
+        query = "SELECT message_id FROM outbox.messages WHERE topic = %s AND state IN ('pending', 'parked') LIMIT 50"
+        waiting = self.db.sql(query, [topic])
         if waiting and self.dice.random() < 0.3:
             self.db.call("withdraw(%s, %s)", *self.dice.choice(waiting), reason)
         else:

@@ -68,7 +68,8 @@ def test_rows_are_not_changed_or_removed(outbox, table):
     ):
         with pytest.raises(Refused, match="is not possible on table") as refused, outbox.connection.transaction():
             outbox(statement)
-        assert "outbox.allow_data_loss" in refused.value.diag.message_hint, statement
+        way_out = "outbox.withdraw" if table.startswith("_message") else "outbox.allow_data_loss"
+        assert way_out in refused.value.diag.message_hint, statement
     outbox.still_works()
 
 
