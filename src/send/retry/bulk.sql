@@ -22,8 +22,19 @@ END
 $$;
 COMMENT ON FUNCTION outbox._require_one_topic IS 'an error for a null or a prefix in place of a topic';
 
--- SKIP LOCKED also locks a row that another session has resent since it was read, or raises 40001 for it in REPEATABLE READ. The worker
--- would wait for that lock when the message fails again. So the locks are rolled back then, and each half is tried by itself.
+-- Without statistics the index of keys looks almost empty, and would be read whole for each batch. It has no such order.
+CREATE FUNCTION outbox._rows_of_letters(first_ids bigint[]) RETURNS tid[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_sort = off
+AS $$
+  SELECT ARRAY(SELECT ctid FROM outbox._dead_letter
+               WHERE first_id = ANY (first_ids) AND resent_at IS NULL AND discarded_at IS NULL
+               ORDER BY first_id)
+$$;
+COMMENT ON FUNCTION outbox._rows_of_letters IS 'where those of these dead letters are that are not resent or discarded';
+
+-- SKIP LOCKED also locks a row that another session has resent since it was read, or raises 40001 for it in
+-- REPEATABLE READ. The worker would wait for that lock when the message fails again. So the locks are rolled back then,
+-- and each half is tried by itself.
 CREATE FUNCTION outbox._lock_free_dead_letters(first_ids bigint[], OUT locked bigint[])
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -34,21 +45,24 @@ BEGIN
   SELECT array_agg(l.first_id), bool_or(l.too_late) INTO locked, too_late
   FROM (SELECT d.first_id, d.resent_at IS NOT NULL OR d.discarded_at IS NOT NULL AS too_late
         FROM outbox._dead_letter seen JOIN outbox._dead_letter d USING (message_id, replayed)
-        WHERE seen.first_id = ANY (first_ids) AND seen.resent_at IS NULL AND seen.discarded_at IS NULL
+        WHERE seen.ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])
         FOR UPDATE OF d SKIP LOCKED) l;
   IF too_late THEN
     RAISE serialization_failure;
   END IF;
 EXCEPTION WHEN serialization_failure THEN
-  locked := CASE WHEN half > 0 THEN outbox._lock_free_dead_letters(first_ids[:half]) || outbox._lock_free_dead_letters(first_ids[half + 1:]) END;
+  locked := CASE WHEN half > 0 THEN outbox._lock_free_dead_letters(first_ids[:half])
+                                    || outbox._lock_free_dead_letters(first_ids[half + 1:]) END;
 END
 $$;
-COMMENT ON FUNCTION outbox._lock_free_dead_letters(bigint[]) IS 'locks those of these dead letters that no other session has or has dealt with';
+COMMENT ON FUNCTION outbox._lock_free_dead_letters(bigint[]) IS
+  'locks those of these dead letters that no other session has or has dealt with';
 
 CREATE FUNCTION outbox._next_dead_letters(INOUT after_id bigint, topic text, failed_since timestamptz,
                                           failed_until timestamptz, error_code integer, most bigint,
                                           OUT locked bigint[])
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+SET enable_sort = off
 AS $$
 #variable_conflict use_variable
 BEGIN
@@ -91,7 +105,7 @@ BEGIN
     FROM (SELECT ctid, message_id, coalesce(target, topic) AS goal, key, payload, coalesce(headers, '{}') AS headers,
                  resends, enqueued_at
           FROM outbox._dead_letter
-          WHERE first_id = ANY (first_ids) AND resent_at IS NULL AND discarded_at IS NULL
+          WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])
             AND (headers ? 'outbox-omitted') IS NOT TRUE
           ORDER BY first_id) AS letter),
   released AS (
@@ -115,7 +129,7 @@ BEGIN
   RETURN QUERY
   SELECT topic COLLATE "default", 'failed', count(*)
   FROM outbox._dead_letter
-  WHERE first_id = ANY (first_ids) AND resent_at IS NULL AND discarded_at IS NULL
+  WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])
   GROUP BY topic;
 END
 $$;
@@ -130,7 +144,7 @@ AS $$
 BEGIN
   IF target IS NOT NULL OR NOT EXISTS (
     SELECT FROM (SELECT DISTINCT topic FROM outbox._dead_letter
-                 WHERE first_id = ANY (first_ids) AND resent_at IS NULL AND discarded_at IS NULL AND headers ? 'op'
+                 WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[]) AND headers ? 'op'
                  OFFSET 0) AS of_rows
     WHERE outbox._only_table_of(topic) IS NOT NULL)
   THEN
@@ -141,7 +155,7 @@ BEGIN
   WITH letter AS MATERIALIZED (
     SELECT whole, whole.topic
     FROM outbox._dead_letter AS whole
-    WHERE first_id = ANY (first_ids) AND resent_at IS NULL AND discarded_at IS NULL
+    WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])
     ORDER BY first_id),
   captured AS MATERIALIZED (
     SELECT topic, outbox._only_table_of(topic) AS source FROM (SELECT DISTINCT topic FROM letter) AS topics),
@@ -230,7 +244,7 @@ BEGIN
       UPDATE outbox._dead_letter AS letter
       SET discarded_at = clock_timestamp(), discarded_by = (SELECT outbox._acting_role()),
           discard_reason = discard_all.reason, blocks = false
-      WHERE first_id = ANY (batch) AND resent_at IS NULL AND discarded_at IS NULL
+      WHERE ctid = ANY ((SELECT outbox._rows_of_letters(batch))::tid[])
       RETURNING CASE WHEN headers ? 'op' THEN outbox._is_of_row(letter) END AS is_of_row,
                 letter.error_code = outbox._withdrawn_code() AS is_withdrawn)
     SELECT discarded + count(*), any_of_row OR bool_or(is_of_row), any_withdrawn OR bool_or(is_withdrawn)

@@ -52,7 +52,7 @@ COMMENT ON FUNCTION outbox._check_withdrawal IS 'an error unless this transactio
 CREATE FUNCTION outbox._doubt(OUT before_xid xid8, OUT up_to_id bigint)
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_doubt';
 COMMENT ON FUNCTION outbox._doubt() IS
-  'unpublished messages may be in Kafka if they are older than the start of the server, or librdkafka may have had them';
+  'unpublished messages may be in Kafka if they are older than the start of the server, or were handed to librdkafka';
 
 -- The original of a restored database may have published all that the copy has got from it.
 CREATE FUNCTION outbox._adopted_at() RETURNS timestamptz

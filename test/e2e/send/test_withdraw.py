@@ -266,3 +266,14 @@ def test_a_producer_cannot_withdraw(db, unique):
     for call in ("pause_topic('t')", "resume_topic('t')", "withdraw_all('t', 'why')", "discard_all('t', 'why')"):
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             db.cluster.sql(f"SELECT outbox.{call}", dbname=db.dbname, user=f"{unique}_app")
+
+
+@pytest.mark.parametrize("call", ["discard_all('orders', 'why')", "resend_all('orders', target_topic => 'other')"])
+def test_a_batch_reads_only_its_own_dead_letters_before_the_table_has_statistics(shared_cluster, database, kafka, call):
+    db = Operated(shared_cluster, kafka, database)
+    db.sql("ALTER TABLE outbox._dead_letter SET (autovacuum_enabled = off); SELECT outbox.pause()")
+    db.sql("SELECT count(outbox.enqueue('orders', 'p', n::text)) FROM generate_series(1, 6000) n")
+    db.call("withdraw_all('orders', 'why')")
+    with shared_cluster.connect(database) as session:
+        assert session.execute(f"SELECT outbox.{call}").fetchone() == (6000,)
+        assert session.execute("SELECT pg_stat_get_xact_tuples_returned('outbox._dead_letter_key'::regclass)").fetchone() == (0,)
