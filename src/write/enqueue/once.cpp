@@ -86,15 +86,25 @@ struct Seen {
 
 // Old keys are deleted afterwards: two callers that each had deleted the key of the other would wait for each other.
 Seen remember(Keys* keys, Datum scope, Datum key, pg_uuid_t* message_id) {
-  static pg::Statement statement{"SELECT is_new, earlier FROM outbox._remember($1, $2, $3, $4, $5)"};
-  const TimestampTz since = GetCurrentTimestamp() - *keys->retention * USECS_PER_SEC;
-  const pg::Row found = pg::as_owner([&] {
-    return statement(pg::Value(CHAROID, CharGetDatum(keys->kind)), pg::Value(TEXTOID, scope), pg::Value(TEXTOID, key),
-                     pg::Value(UUIDOID, PointerGetDatum(message_id), message_id == nullptr),
-                     pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(since)))[0];
-  });
+  // Most keys are new, and a session then need not load PL/pgSQL.
+  static pg::Statement insert_new{"INSERT INTO outbox._seen VALUES ($5, $1, $2, $3, $4) ON CONFLICT DO NOTHING"};
+  static pg::Statement replace_old{"SELECT is_new, earlier FROM outbox._remember($1, $2, $3, $4, $5)"};
+  const TimestampTz now = GetCurrentTimestamp();
+  const TimestampTz since = now - *keys->retention * USECS_PER_SEC;
+  const auto run = [&](pg::Statement& statement, TimestampTz time) {
+    return pg::as_owner([&] {
+      return statement(pg::Value(CHAROID, CharGetDatum(keys->kind)), pg::Value(TEXTOID, scope), pg::Value(TEXTOID, key),
+                       pg::Value(UUIDOID, PointerGetDatum(message_id), message_id == nullptr),
+                       pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(time)));
+    });
+  };
+  Seen seen{false, nullptr};
+  if (run(insert_new, now).count == 0) {
+    const pg::Row found = run(replace_old, since)[0];
+    seen = {!found.boolean(1), DatumGetUUIDP(found.datum(2))};
+  }
   forget_some(keys, since);
-  return {!found.boolean(1), DatumGetUUIDP(found.datum(2))};
+  return seen;
 }
 
 // An empty string is what many languages have for a variable that nobody has set.

@@ -40,7 +40,9 @@ void read_place(char* place, size_t size) {
   strlcpy(place, known, size);
 }
 
-bool read_newest(Identity* stored, int32* generation) {
+enum class Which : bool { oldest, newest };
+
+bool read_stored(Which which, Identity* stored, int32* generation) {
   Oid oid = pg::relation_oid("_identity");
   Relation relation = OidIsValid(oid) ? pg::try_open(oid, AccessShareLock) : nullptr;
   if (!relation) return false;
@@ -52,7 +54,7 @@ bool read_newest(Identity* stored, int32* generation) {
   HeapTuple tuple;
   while (HeapTupleIsValid(tuple = systable_getnext(scan))) {
     const int32 number = DatumGetInt32(pg::not_null(tuple, generation_column, desc));
-    if (found && number < *generation) continue;
+    if (found && (which == Which::newest ? number < *generation : number > *generation)) continue;
     found = true;
     *generation = number;
     stored->system_identifier = DatumGetInt64(pg::not_null(tuple, system_column, desc));
@@ -102,10 +104,16 @@ Identity current() {
   return now;
 }
 
+Identity first() {
+  Identity stored{};
+  int32 generation = 0;
+  return read_stored(Which::oldest, &stored, &generation) ? stored : current();
+}
+
 Verdict check(int32* generation, char* why, size_t why_size) {
   Identity stored{};
   *generation = 0;
-  if (!read_newest(&stored, generation)) {
+  if (!read_stored(Which::newest, &stored, generation)) {
     if (!segments_exist()) return Verdict::none_yet;
     strlcpy(why, "a restore is under way or was not complete", why_size);
     return Verdict::foreign;
@@ -136,7 +144,8 @@ void store_promoted(int32 generation) {
 void store_copied() {
   Identity stored{};
   int32 generation = 0;
-  if (!read_newest(&stored, &generation) || stored.timeline == no_timeline || !is_of_this_database(stored, current()))
+  if (!read_stored(Which::newest, &stored, &generation) || stored.timeline == no_timeline ||
+      !is_of_this_database(stored, current()))
     return;
   pg::sql("UPDATE outbox._identity SET timeline = $2 WHERE generation = $1", generation, no_timeline);
 }

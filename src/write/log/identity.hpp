@@ -16,6 +16,8 @@ struct Identity {
 };
 
 Identity current();
+// Of the first generation; the current one until that is stored.
+Identity first();
 
 enum class Verdict : uint8 {
   none_yet,  // nothing was ever enqueued

@@ -3,13 +3,25 @@
 #include "base/citus/citus.hpp"
 #include "table/capture/send/failed.hpp"
 #include "table/capture/state.hpp"
+#include "write/log/identity.hpp"
 
 namespace outbox::capture {
 
 // Each node of Citus would have an origin of its own, and mirrors would take them for several databases.
 const char* own_origin() {
   if (!has_shapes() || citus::is_present()) return nullptr;
-  return pg::as_owner([] { return pg::sql(GetLatestSnapshot(), "SELECT outbox.origin()")[0].text(1); });
+  // The same as outbox.origin(), which would cost a session's first change the start of PL/pgSQL and a plan.
+  const identity::Identity first = identity::first();
+  const uint64 cluster = pg_hton64(static_cast<uint64>(first.system_identifier));
+  const uint32 database = pg_hton32(first.database);
+  char both[sizeof cluster + sizeof database];
+  memcpy(both, &cluster, sizeof cluster);
+  memcpy(both + sizeof cluster, &database, sizeof database);
+  const Datum hash = DirectFunctionCall1(sha256_bytea, PointerGetDatum(cstring_to_text_with_len(both, sizeof both)));
+  constexpr std::size_t bytes = 6;
+  auto* origin = static_cast<char*>(palloc0(2 * bytes + 1));
+  (void)hex_encode(VARDATA(DatumGetByteaP(hash)), bytes, origin);
+  return origin;
 }
 
 namespace {
