@@ -38,3 +38,23 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._withdrawn IS
   'leaves out what a subscription brings from another server';
 COMMENT ON TRIGGER guard_change ON outbox._withdrawn IS 'refuses UPDATE, DELETE and TRUNCATE';
 SELECT pg_extension_config_dump('outbox._withdrawn', '');
+
+CREATE TABLE outbox._own_lane (
+  layout  integer NOT NULL,
+  server  text    COLLATE "C" NOT NULL,
+  lane    integer NOT NULL,
+  pattern text    COLLATE "C" NOT NULL,
+  PRIMARY KEY (layout, pattern)
+);
+COMMENT ON TABLE outbox._own_lane IS
+  'the lanes of outbox._layout that are kept for one topic, or for a prefix with a "*" at its end';
+
+CREATE TRIGGER guard_change BEFORE INSERT OR UPDATE OR DELETE ON outbox._own_lane
+FOR EACH ROW EXECUTE FUNCTION outbox._guard_change();
+CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON outbox._own_lane
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+ALTER TABLE outbox._own_lane ENABLE ALWAYS TRIGGER guard_change, ENABLE ALWAYS TRIGGER guard_truncate;
+COMMENT ON TRIGGER guard_change ON outbox._own_lane IS
+  'refuses UPDATE and DELETE, leaves out what a subscription brings';
+COMMENT ON TRIGGER guard_truncate ON outbox._own_lane IS 'refuses TRUNCATE';
+SELECT pg_extension_config_dump('outbox._own_lane', '');

@@ -8,6 +8,7 @@
 #include "base/process/process.hpp"
 #include "base/shared/shared.hpp"
 #include "launcher/update.hpp"
+#include "send/search/search.hpp"
 #include "table/capture/ddl/utility_hook.hpp"
 #include "table/capture/send/statement.hpp"
 #include "table/mirror/ddl.hpp"
@@ -193,6 +194,7 @@ void define_hooks() {
   ProcessUtility_hook = utility;
   capture::define_executor_hook();
   log::define_view_guard();
+  search::define_planner_hooks();
 }
 
 }  // namespace outbox::launcher

@@ -41,9 +41,9 @@ SELECT leaf.relname AS leaf, am.amname AS method, indisunique,
         JOIN pg_attribute a ON a.attrelid = indrelid AND a.attnum = k.attnum) AS columns
 FROM leaf JOIN pg_index ON indrelid = leaf.oid JOIN pg_class i ON i.oid = indexrelid JOIN pg_am am ON am.oid = i.relam;
 SELECT bag_eq($$SELECT leaf::text, method::text, columns::text, indisunique FROM index WHERE leaf LIKE '\_message%'$$,
-  $$VALUES ('_message_1', 'btree', 'lane,xid,id', false), ('_message_1', 'brin', 'id', false),
-           ('_message_2', 'btree', 'lane,xid,id', false), ('_message_2', 'brin', 'id', false)$$,
-  'messages have a btree (lane, xid, id) and a BRIN (id), and nothing else that costs');
+  $$SELECT leaf, method, columns, false FROM unnest('{_message_1, _message_2}'::text[]) leaf,
+    (VALUES ('btree', 'lane,xid,id'), ('brin', 'id,enqueued_at,topic'), ('brin', 'key,message_id')) i (method, columns)$$,
+  'messages have one btree, two BRIN indexes, and nothing else that costs');
 SELECT is_empty($$SELECT relname FROM leaf WHERE relname LIKE '\_progress%' AND NOT EXISTS
                   (SELECT FROM index WHERE index.leaf = relname AND method = 'btree' AND columns LIKE 'lane,%')$$,
   'progress is found from its lane');

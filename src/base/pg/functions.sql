@@ -1,7 +1,7 @@
 -- Small functions that know nothing of messages, and that several groups use.
 
 CREATE FUNCTION outbox._text(value bytea) RETURNS text
-LANGUAGE c STABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'outbox_text';
+LANGUAGE c STABLE STRICT PARALLEL SAFE COST 20 AS 'MODULE_PATHNAME', 'outbox_text';
 COMMENT ON FUNCTION outbox._text(bytea) IS
   'bytes as text where they are UTF-8 that the database encoding can show, else NULL';
 

@@ -60,9 +60,18 @@ void end_inserts([[maybe_unused]] Relation index, [[maybe_unused]] IndexInfo* in
 #endif
 }
 
+// A session that was idle for a while still has an old page as its target. Each further row there would widen the page's
+// summaries, and write them again.
+void leave_page(Relation table, BlockNumber page) {
+  const BlockNumber last = RelationGetNumberOfBlocks(table) - 1;
+  if (page == last) return;
+  RecordPageWithFreeSpace(table, page, 0);
+  RelationSetTargetBlock(table, last);
+}
+
 // BRIN does nothing for a row whose page has no summary, but would find that out anew for each row. The rows are in the table
 // already, so a summary that is begun later includes them.
-bool needs_entries(Relation index, std::span<TupleTableSlot*> rows) {
+bool needs_entries(Relation table, Relation index, std::span<TupleTableSlot*> rows) {
   if (index->rd_rel->relam != BRIN_AM_OID || !index->rd_index->indisvalid || BrinGetAutoSummarize(index)) return true;
   BlockNumber pages_per_range = 0;
   BrinRevmap* revmap = open_brin_revmap(index, &pages_per_range);
@@ -75,6 +84,7 @@ bool needs_entries(Relation index, std::span<TupleTableSlot*> rows) {
   if (has_summary) LockBuffer(buffer, BUFFER_LOCK_UNLOCK);
   if (BufferIsValid(buffer)) ReleaseBuffer(buffer);
   brinRevmapTerminate(revmap);
+  if (has_summary) leave_page(table, last_page);
   return has_summary;
 }
 
@@ -88,9 +98,11 @@ void insert_index_entries(Relation table, HeapTuple tuple) {
   ListCell* cell;
   foreach (cell, indexes) {
     Relation index = index_open(lfirst_oid(cell), RowExclusiveLock);
-    IndexInfo* info = begin_inserts(index, &estate);
-    with_rights_for(index, [&] { insert_index_entry(table, index, info, slot, estate); });
-    end_inserts(index, info);
+    if (needs_entries(table, index, {&slot, 1})) {
+      IndexInfo* info = begin_inserts(index, &estate);
+      with_rights_for(index, [&] { insert_index_entry(table, index, info, slot, estate); });
+      end_inserts(index, info);
+    }
     index_close(index, NoLock);
   }
   list_free(indexes);
@@ -135,7 +147,7 @@ void Rows::write() {
   table_multi_insert(table_, slots_, used_, GetCurrentCommandId(true), 0, nullptr);
   // Index by index, whose pages then stay in the processor's cache.
   for (int index = 0; index < index_count_; index++) {
-    if (!needs_entries(indexes_[index], {slots_, slots_ + used_})) continue;
+    if (!needs_entries(table_, indexes_[index], {slots_, slots_ + used_})) continue;
     with_rights_for(indexes_[index], [&] {
       for (int i = 0; i < used_; i++) insert_index_entry(table_, indexes_[index], infos_[index], slots_[i], estate_);
     });

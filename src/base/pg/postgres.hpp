@@ -43,6 +43,7 @@ extern "C" {
 #include "catalog/pg_foreign_server.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
@@ -76,7 +77,14 @@ extern "C" {
 #include "nodes/nodeFuncs.h"
 #include "nodes/parsenodes.h"
 #include "nodes/pg_list.h"
+#include "nodes/tidbitmap.h"
+#include "optimizer/clauses.h"
+#include "optimizer/cost.h"
 #include "optimizer/optimizer.h"
+#include "optimizer/pathnode.h"
+#include "optimizer/paths.h"
+#include "optimizer/planner.h"
+#include "optimizer/restrictinfo.h"
 #include "parser/analyze.h"
 #include "parser/parse_clause.h"
 #include "parser/parse_coerce.h"
@@ -103,11 +111,13 @@ extern "C" {
 #include "storage/condition_variable.h"
 #include "storage/dsm.h"
 #include "storage/fd.h"
+#include "storage/freespace.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "storage/lwlock.h"
+#include "storage/predicate.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "storage/shm_mq.h"
@@ -215,6 +225,34 @@ inline IndexScanDesc begin_index_scan(Relation heap, Relation index, Snapshot sn
   return index_beginscan(heap, index, snapshot, keys, 0);
 #endif
 }
+
+inline IndexScanDesc begin_bitmap_scan(Relation index, Snapshot snapshot, int keys) {
+#if PG_VERSION_NUM >= 180000
+  return index_beginscan_bitmap(index, snapshot, nullptr, keys);
+#else
+  return index_beginscan_bitmap(index, snapshot, keys);
+#endif
+}
+
+template <class Visit>
+void for_each_page(TIDBitmap* bitmap, Visit visit) {
+#if PG_VERSION_NUM >= 180000
+  TBMPrivateIterator* pages = tbm_begin_private_iterate(bitmap);
+  for (TBMIterateResult page; tbm_private_iterate(pages, &page);) visit(page.blockno);
+  tbm_end_private_iterate(pages);
+#else
+  TBMIterator* pages = tbm_begin_iterate(bitmap);
+  while (const TBMIterateResult* page = tbm_iterate(pages)) visit(page->blockno);
+  tbm_end_iterate(pages);
+#endif
+}
+
+// PostgreSQL 14 takes that for granted.
+#if PG_VERSION_NUM >= 150000
+constexpr uint32 custom_scan_projects = CUSTOMPATH_SUPPORT_PROJECTION;
+#else
+constexpr uint32 custom_scan_projects = 0;
+#endif
 
 inline BrinRevmap* open_brin_revmap(Relation index, BlockNumber* pages_per_range) {
 #if PG_VERSION_NUM >= 170000

@@ -73,16 +73,20 @@ bool is_frozen(const log::Entry& entry) {
   return !TransactionIdPrecedes(frozen_up_to, entry.drained_by);
 }
 
+bool drop_index(Oid index) {
+  if (!OidIsValid(index)) return true;
+  if (!ConditionalLockRelationOid(index, AccessExclusiveLock)) return false;
+  pg::sql(psprintf("DROP INDEX outbox.%s", quote_identifier(get_rel_name(index))));
+  return true;
+}
+
 bool drop_index_of_window(Oid table_oid) {
   if (!ConditionalLockRelationOid(table_oid, AccessExclusiveLock)) return false;
   Relation table = relation_open(table_oid, NoLock);
   const Oid index =
       pg::index_on(table, BTREE_AM_OID, {enqueue::Column::lane, enqueue::Column::xid, enqueue::Column::id});
   relation_close(table, NoLock);
-  if (!OidIsValid(index)) return true;
-  if (!ConditionalLockRelationOid(index, AccessExclusiveLock)) return false;
-  pg::sql(psprintf("DROP INDEX outbox.%s", quote_identifier(get_rel_name(index))));
-  return true;
+  return drop_index(index);
 }
 
 bool keep(std::int32_t segment) {

@@ -19,6 +19,7 @@ void freeze(Oid table);
 bool is_frozen(const log::Entry& entry);
 
 // False: somebody uses the table. keep() also writes that the segment is archived. Server code.
+bool drop_index(Oid index);
 bool drop_index_of_window(Oid table);
 bool keep(std::int32_t segment);
 

@@ -36,12 +36,14 @@ class Archive final : public process::Job {
   void read_log();
   bool remove_payloads(const log::Entry& entry);
   void keep(const log::Entry& entry);
+  bool create_indexes(std::int32_t segment);
   void call_function(std::int32_t segment);
   void show(const char* what) const;
 
   shared::Worker* self_;
   bool failed_ = false;
   std::vector<log::Entry> to_keep_;
+  std::vector<std::int32_t> to_index_;
   std::int32_t to_take_ = 0;
   std::int32_t removal_rules_ = 0;
 };
@@ -82,6 +84,9 @@ bool Archive::turn(bool) {
       if (is_removing) note_failed_removal(entry.row.segment, why);
     }
   }
+  // The newest first, since most searches are for those. One is enough for a process, so that the other work does not wait.
+  for (const std::int32_t segment : to_index_)
+    if (create_indexes(segment)) break;
   // One call a process: what a function of the users leaves behind in its session meets nothing of ours, and no other call.
   if (to_take_ != 0) call_function(to_take_);
   return false;
@@ -105,6 +110,7 @@ void Archive::read_log() {
     const log::Entry& entry = log.entries[i];
     if (entry.row.state != log::State::drained) continue;
     if (is_to_keep(entry, removal_rules_) && can_be_frozen(entry, horizon)) to_keep_.push_back(entry);
+    if (is_to_index(entry, removal_rules_)) to_index_.insert(to_index_.begin(), entry.row.segment);
     const TimestampTz due = function_due_at(entry, function.registered_at, now);
     if (calls && to_take_ == 0 && due != 0 && due <= now && OidIsValid(entry.messages)) to_take_ = entry.row.segment;
   }
@@ -144,11 +150,29 @@ void Archive::keep(const log::Entry& entry) {
   for (const Oid table : {entry.messages, entry.progress})
     if (OidIsValid(table)) pg::call([table] { freeze(table); });
   process::Transaction transaction(true);
+  pg::call([&entry] { summarize_rest(entry.messages); });
   const bool done = pg::call([&entry] { return is_frozen(entry) && maintain::keep(entry.row.segment); });
   if (done)
     transaction.commit();
   else
     process::Transaction::abort();
+}
+
+// Its lock lets readers pass, and a drained segment has no writers.
+bool Archive::create_indexes(std::int32_t segment) {
+  show(("indexing segment " + std::to_string(segment)).c_str());
+  try {
+    process::Transaction transaction(true);
+    const Oid table = pg::call([segment] { return pg::leaf_oid("_message", segment); });
+    const bool is_free =
+        OidIsValid(table) && pg::call([table] { return ConditionalLockRelationOid(table, ShareLock); });
+    if (is_free) pg::call([segment] { pg::sql("SELECT outbox._index_segment($1)", segment); });
+    transaction.commit();
+    return is_free;
+  } catch (const pg::ErrorInFlight&) {
+    pg::recover();  // The other segments and the archive function do not wait for this one.
+    return false;
+  }
 }
 
 void Archive::call_function(std::int32_t segment) {

@@ -33,23 +33,26 @@ bool any_can_be_frozen(const Overview& log) {
 Clock::time_point ArchiveStart::turn(const Overview& log) {
   note_changes(log);
   const Clock::time_point call = clock_at(next_call(log));
-  const bool call_due = call <= Clock::now();
+  const auto lacks_indexes = [&log](const log::Entry& entry) { return is_to_index(entry, log.removal_rules); };
+  const bool indexes = std::ranges::any_of(log.segments, lacks_indexes);
+  const bool is_due = call <= Clock::now() || indexes;
   const bool freeze = log.first_to_keep() != nullptr;
-  if (!call_due && !freeze) blocked_ = false;
-  if ((call_due || freeze) && !is_running() && retry_.due()) {
+  if (!is_due && !freeze) blocked_ = false;
+  if ((is_due || freeze) && !is_running() && retry_.due()) {
     retry_.later();
     blocked_ = false;
-    if (call_due || any_can_be_frozen(log)) start();
+    if (is_due || any_can_be_frozen(log)) start();
   }
   if (is_running()) return never;  // its end wakes us
-  return std::max(retry_.at(), freeze ? Clock::time_point{} : call);
+  return std::max(retry_.at(), freeze || indexes ? Clock::time_point{} : call);
 }
 
 void ArchiveStart::note_changes(const Overview& log) {
   std::int64_t archived = log.removal_rules;
   for (const log::Entry& entry : log.segments)
     archived += entry.failures + (entry.kept ? 1 : 0) + (entry.taken ? 1 : 0) + (entry.drained_at != 0 ? 1 : 0) +
-                (entry.removed_under == log.removal_rules ? 1 : 0) + (entry.parked_saved_by != 0 ? 1 : 0);
+                (entry.removed_under == log.removal_rules ? 1 : 0) + (entry.parked_saved_by != 0 ? 1 : 0) +
+                (entry.lacks_indexes ? 0 : 2);
   if (archived != archived_ || log.function_registered_at != function_registered_at_) retry_.at_once();
   if (archived != archived_) in_vain_ = false;
   archived_ = archived;

@@ -23,7 +23,8 @@ Clock::time_point Closing::turn(const Overview& log) {
   }
   if (measure_ && next_measure_ <= Clock::now()) measure(*open);
   const auto old_at = passed_at(settings::segment_max_age, open->opened_at, open_.seen_at);
-  const auto due = open_.empty ? never : open_.large ? Clock::time_point{} : old_at;
+  // CREATE INDEX would make writers wait, so a segment of an earlier version gets its indexes when it is drained.
+  const auto due = open_.empty ? never : (open_.large || open->lacks_indexes) ? Clock::time_point{} : old_at;
   if (due <= Clock::now() && close_.due()) close();
   return std::min(measure_ ? next_measure_ : never, std::max(due, close_.at()));
 }

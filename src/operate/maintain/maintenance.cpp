@@ -36,7 +36,7 @@ class Maintenance final : public process::Job {
         self_(place.slot),
         draining_(place.database),
         archive_(place.database),
-        summaries_(place.slot),
+        summaries_(place.database, place.slot),
         alerts_(place.database) {}
 
   bool turn(bool woken) override;

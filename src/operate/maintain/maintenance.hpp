@@ -9,7 +9,6 @@
 
 #include <chrono>
 #include <cstdint>
-#include <initializer_list>
 #include <map>
 #include <string>
 #include <vector>
@@ -46,6 +45,8 @@ Overview read_overview(std::int32_t generation);
 bool is_left_to_function(const log::Entry& entry);
 // The archive process has to remove its payloads or to freeze it, once no snapshot is in the way.
 bool is_to_keep(const log::Entry& entry, std::int32_t removal_rules);
+// The archive process has to create its indexes. A rewrite would have to build them again, so that comes first.
+bool is_to_index(const log::Entry& entry, std::int32_t removal_rules);
 // DT_NOEND: never.
 Clock::time_point clock_at(TimestampTz when);
 // When `seconds` have passed since an event that is stored with the time `stored_at`, and that this process has known
@@ -160,20 +161,25 @@ class ArchiveStart {
 // Keeps the BRIN indexes up by which messages and receipts are found.
 class Summaries {
  public:
-  explicit Summaries(shared::Worker* self) : self_(self) {}
+  Summaries(shared::Database* database, shared::Worker* self) : database_(database), self_(self) {}
   // Something was enqueued.
   void recheck() { wanted_ = true; }
   Clock::time_point turn(const Overview& log);
 
  private:
   bool summarize_all(const Overview& log);
-  bool summarize(Oid table, std::initializer_list<AttrNumber> columns);
+  bool summarize(Oid table, BlockNumber range, BlockNumber left_out);
+  bool is_publishing();
 
+  shared::Database* database_;
   shared::Worker* self_;
   std::map<Oid, BlockNumber> summarized_;  // up to this block of each table
+  std::int64_t backlog_ = 0;               // at the last turn
   bool wanted_ = true;
   Clock::time_point next_{};
 };
+// Server code. The last range of a drained segment, which VACUUM leaves out as it is not full.
+void summarize_rest(Oid table);
 
 // Deletes the keys of dedup_key and consume_once whose retention is over. Their calls do that too, but only a few keys each.
 class OldKeys {

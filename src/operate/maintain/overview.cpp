@@ -64,6 +64,10 @@ bool is_to_keep(const log::Entry& entry, std::int32_t removal_rules) {
   return entry.row.state == log::State::drained && !entry.kept && OidIsValid(entry.messages);
 }
 
+bool is_to_index(const log::Entry& entry, std::int32_t removal_rules) {
+  return entry.lacks_indexes && entry.row.state == log::State::drained && !awaits_removal(entry, removal_rules);
+}
+
 Clock::time_point clock_at(TimestampTz when) {
   if (when == DT_NOEND) return never;
   return Clock::now() + std::chrono::microseconds(when - GetCurrentTimestamp());

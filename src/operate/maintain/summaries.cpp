@@ -1,11 +1,10 @@
 #include <algorithm>
+#include <utility>
 
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/process/transaction.hpp"
 #include "operate/maintain/maintenance.hpp"
-#include "send/message/progress.hpp"
-#include "write/enqueue/message.hpp"
 
 namespace outbox::maintain {
 
@@ -14,29 +13,58 @@ namespace {
 constexpr std::chrono::seconds summary_interval{5};
 constexpr std::chrono::milliseconds beside_messages{250};  // some milliseconds of work each
 
-// Server code. Nothing to do where somebody holds a conflicting lock, or the index is gone.
-bool summarize_some(Oid table, std::initializer_list<AttrNumber> columns, BlockNumber* done) {
+// Each insert into a page with a summary would write that summary again, 7 kB for the keys. Sessions fill pages of their
+// own, and so are some pages behind the end.
+constexpr BlockNumber pages_of_writers = 256;
+
+// Server code. An operator's own may call functions, which are not for this process to run.
+List* brin_indexes_of(Relation table) {
+  List* found = NIL;
+  const List* all = RelationGetIndexList(table);
+  for (int i = 0; i < list_length(all); i++) {
+    Relation index = index_open(list_nth_oid(all, i), AccessShareLock);
+    if (index->rd_rel->relam == BRIN_AM_OID && index->rd_index->indisvalid &&
+        heap_attisnull(index->rd_indextuple, Anum_pg_index_indexprs, nullptr) &&
+        heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, nullptr))
+      found = lappend_oid(found, RelationGetRelid(index));
+    index_close(index, AccessShareLock);
+  }
+  return found;
+}
+
+// Server code. Nothing to do where somebody holds a conflicting lock.
+bool summarize_some(Oid table, BlockNumber range, BlockNumber left_out, BlockNumber* done) {
   constexpr int most_ms = 4;
   if (!OidIsValid(table) || !ConditionalLockRelationOid(table, ShareUpdateExclusiveLock)) return true;
   Relation relation = pg::try_open(table, NoLock);
   if (!relation) return true;
   const BlockNumber blocks = RelationGetNumberOfBlocks(relation);
-  const Oid index_oid = pg::index_on(relation, BRIN_AM_OID, columns);
-  relation_close(relation, NoLock);
-  if (!OidIsValid(index_oid)) return true;
-  Relation index = index_open(index_oid, AccessShareLock);
-  const BlockNumber range = BrinGetPagesPerRange(index);
-  index_close(index, AccessShareLock);
+  const List* indexes = brin_indexes_of(relation);
   if (blocks < *done) *done = 0;  // VACUUM FULL
   const TimestampTz began = GetCurrentTimestamp();
-  for (; *done + range <= blocks; *done += range) {
-    if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), most_ms)) return false;
-    (void)DirectFunctionCall2(brin_summarize_range, ObjectIdGetDatum(index_oid), Int64GetDatum(*done));
+  const auto has_more = [&] { return *done + range + left_out <= blocks; };
+  for (; has_more() && !TimestampDifferenceExceeds(began, GetCurrentTimestamp(), most_ms); *done += range) {
+    // The free space map would send small rows into the gaps of these pages.
+    for (BlockNumber page = *done; left_out > 0 && page < *done + range; page++)
+      RecordPageWithFreeSpace(relation, page, 0);
+    for (int i = 0; i < list_length(indexes); i++)
+      (void)DirectFunctionCall2(brin_summarize_range, ObjectIdGetDatum(list_nth_oid(indexes, i)), Int64GetDatum(*done));
   }
-  return true;
+  relation_close(relation, NoLock);
+  return !has_more();
 }
 
 }  // namespace
+
+void summarize_rest(Oid table) {
+  if (!OidIsValid(table) || !ConditionalLockRelationOid(table, ShareUpdateExclusiveLock)) return;
+  Relation relation = pg::try_open(table, NoLock);
+  if (!relation) return;
+  const List* indexes = brin_indexes_of(relation);
+  for (int i = 0; i < list_length(indexes); i++)
+    (void)DirectFunctionCall1(brin_summarize_new_values, ObjectIdGetDatum(list_nth_oid(indexes, i)));
+  relation_close(relation, NoLock);
+}
 
 Clock::time_point Summaries::turn(const Overview& log) {
   if (!wanted_) return never;
@@ -50,18 +78,24 @@ Clock::time_point Summaries::turn(const Overview& log) {
   next_ = Clock::now();
   if (!wanted_)
     next_ += summary_interval;
-  else if (pg_atomic_read_u32(&self_->told) != 0)  // messages come first
+  else if (pg_atomic_read_u32(&self_->told) != 0 || is_publishing())  // messages come first
     next_ += beside_messages;
   return wanted_ ? next_ : never;
 }
 
-// False: there is more to do.
+// A backlog that does not shrink, as in an outage, is the one that people search.
+bool Summaries::is_publishing() {
+  const std::int64_t before = std::exchange(backlog_, shared::backlog_of(database_).messages);
+  return backlog_ > 0 && backlog_ != before;
+}
+
+// False: there is more to do. The sizes of the ranges are those of write/log/roll.sql.
 bool Summaries::summarize_all(const Overview& log) {
   for (const log::Entry& entry : log.segments) {
     if (entry.kept || entry.row.generation != log.generation) continue;
     process::Transaction transaction(true);
-    const bool messages = summarize(entry.messages, {enqueue::Column::id});
-    const bool receipts = summarize(entry.progress, {message::first_id_column, message::last_id_column});
+    const bool messages = summarize(entry.messages, 32, entry.row.state == log::State::open ? pages_of_writers : 0);
+    const bool receipts = summarize(entry.progress, 8, 0);
     transaction.commit();
     if (!messages || !receipts) return false;
   }
@@ -70,9 +104,9 @@ bool Summaries::summarize_all(const Overview& log) {
 
 // Summarises ranges that are filled since the last time, for some milliseconds at most. False: there is more to do. The range
 // being filled is left out: once summarised, each insert would have to update the summary.
-bool Summaries::summarize(Oid table, std::initializer_list<AttrNumber> columns) {
+bool Summaries::summarize(Oid table, BlockNumber range, BlockNumber left_out) {
   BlockNumber* const done = &summarized_[table];
-  return pg::call([table, columns, done] { return summarize_some(table, columns, done); });
+  return pg::call([=] { return summarize_some(table, range, left_out, done); });
 }
 
 }  // namespace outbox::maintain

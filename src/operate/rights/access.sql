@@ -103,6 +103,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox._find_id(uuid, text)',
     'EXECUTE ON FUNCTION outbox.get_message(uuid)',
+    'EXECUTE ON FUNCTION outbox.latest_messages(text, integer)', 'EXECUTE ON FUNCTION outbox._logged_topics()',
     'EXECUTE ON FUNCTION outbox.explain(uuid)',
     'EXECUTE ON FUNCTION outbox.wait_published(uuid, interval)',
     'EXECUTE ON FUNCTION outbox.drain(interval)',
@@ -115,6 +116,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.replay(outbox._topic_name, timestamptz, timestamptz, text, text)',
     'EXECUTE ON FUNCTION outbox.replay(uuid)', 'EXECUTE ON FUNCTION outbox._newest_held_pause()',
     'EXECUTE ON FUNCTION outbox.roll()', 'EXECUTE ON FUNCTION outbox.set_lanes(integer, name)',
+    'EXECUTE ON FUNCTION outbox.set_own_lane(text, boolean)',
     'EXECUTE ON FUNCTION outbox.set_topic(text, integer, interval, interval, text, boolean, integer, name, text, text)',
     'EXECUTE ON FUNCTION outbox.set_topic(outbox._topic_name, integer, interval, interval, text, boolean, integer, name, text, text, jsonb, boolean)',
     'EXECUTE ON FUNCTION outbox.reset_topic(text)',
@@ -314,6 +316,7 @@ GRANT EXECUTE ON FUNCTION outbox._newest_held_pause() TO PUBLIC;
 -- What a dump must carry. The segments themselves are ordinary tables, not members of the extension.
 SELECT pg_catalog.pg_extension_config_dump('outbox._identity', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._layout', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._own_lane', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._segment', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._segment_event', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._archive_function', '');

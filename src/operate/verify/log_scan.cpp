@@ -1,5 +1,5 @@
-// Looking up each message's receipt would cost a query for each row of the progress log. So both logs are read from beginning to end,
-// and meet in a sort by the message's number.
+// Looking up each message's receipt would cost a query for each row of the progress log. So the period is read from both logs,
+// which meet in a sort by the message's number.
 #include "operate/verify/log_scan.hpp"
 
 #include <optional>
@@ -8,6 +8,7 @@
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "send/claim/fetch.hpp"
+#include "send/message/page_map.hpp"
 #include "send/message/receipts.hpp"
 
 namespace outbox::verify {
@@ -64,13 +65,19 @@ class Scan {
   // A key is in one lane at a time, and a lane writes its receipts in the order in which its messages were to be published.
   void add_receipts(std::int32_t segment) {
     constexpr long rows_at_once = 64;
+    if (messages_ == 0) return;
     const pg::Cursor cursor = pg::call([&] {
-      return pg::Cursor(
+      // Without statistics the planner would not take the BRIN index.
+      const int guc_level = NewGUCNestLevel();
+      (void)set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+      const pg::Cursor rows(
           snapshot_,
-          psprintf("SELECT p.receipts FROM outbox._progress_%d p WHERE p.receipts IS NOT NULL AND p.appended_at < $1 "
-                   "ORDER BY p.lane, p.seq",
+          psprintf("SELECT receipts FROM (SELECT * FROM outbox._progress_%d WHERE last_id >= $2 AND first_id <= $3 "
+                   "OFFSET 0) p WHERE receipts IS NOT NULL AND appended_at < $1 ORDER BY lane, seq",
                    segment),
-          {pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(scope_.receipts_before))});
+          {pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(scope_.receipts_before)), ids_.min, ids_.max});
+      AtEOXact_GUC(true, guc_level);
+      return rows;
     });
     for_each_part(cursor, rows_at_once, [this](const pg::Result& rows) {
       for (const pg::Row& row : rows) {
@@ -111,6 +118,7 @@ class Scan {
       item.kind = Item::Kind::unpublished;
       item.is_tombstone = !record.payload && !removed;
       part.push_back({origin.id, item});
+      ids_.add({origin.id, origin.id});
       batch_.clear();
     };
     for_each_part(cursor, rows_at_once, [&](const pg::Result& rows) {
@@ -148,6 +156,7 @@ class Scan {
   const Progress& progress_;
   readback::Sorter<Numbered> sorter_;
   claim::Batch batch_;
+  message::IdSpan ids_;  // of the messages
   std::uint64_t receipts_ = 0;
   std::int64_t messages_ = 0;
 };
@@ -157,10 +166,9 @@ class Scan {
 void scan_log(const Scope& scope, const std::function<void(const Item&)>& take, const Progress& progress) {
   Snapshot snapshot = pg::call([] { return RegisterSnapshot(GetLatestSnapshot()); });
   Scan scan(scope, snapshot, progress);
-  for (const std::int32_t segment : lock_segments(scope, snapshot)) {
-    scan.add_receipts(segment);
-    scan.add_messages(segment);
-  }
+  const std::vector<std::int32_t> segments = lock_segments(scope, snapshot);
+  for (const std::int32_t segment : segments) scan.add_messages(segment);
+  for (const std::int32_t segment : segments) scan.add_receipts(segment);
   pg::call([snapshot] { UnregisterSnapshot(snapshot); });
   scan.join(take);
 }

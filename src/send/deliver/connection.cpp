@@ -70,7 +70,7 @@ std::optional<kafka::Clock::time_point> Connection::next_poll() const {
 }
 
 std::string Connection::with_name(const std::string& reason) const {
-  return server.empty() || reason.empty() ? reason : "server \"" + server + "\": " + reason;
+  return route.server.empty() || reason.empty() ? reason : "server \"" + route.server + "\": " + reason;
 }
 
 WakeFd::~WakeFd() { forget(); }

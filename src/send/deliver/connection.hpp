@@ -1,4 +1,4 @@
-// One Kafka server in the hands of a worker: the publisher, how it is configured, and what waits to be handed to it.
+// One route to Kafka in the hands of a worker: the publisher, how it is configured, and what waits to be handed to it.
 // Owner: Worker.
 #pragma once
 
@@ -11,15 +11,16 @@
 
 #include "send/claim/batch.hpp"
 #include "send/deliver/gates/tails.hpp"
+#include "send/message/state.hpp"
 #include "send/publish/publisher.hpp"
 #include "write/config/foreign_server.hpp"
 
 namespace outbox::deliver {
 
 struct Connection {
-  explicit Connection(std::string name) : server(std::move(name)) {}
+  explicit Connection(message::Route to) : route(std::move(to)) {}
 
-  const std::string server;  // empty: the default one
+  const message::Route route;
   std::unique_ptr<publish::Publisher> publisher;
   std::optional<publish::Settings> configured;
   std::string files;

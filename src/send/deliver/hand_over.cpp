@@ -125,7 +125,7 @@ void Worker::hand_over_again(Connection& connection) {
   connection.waiting.clear();
   for (const auto& batch : in_flight_.batches()) {
     Lane* lane = lanes_.find(batch->lane);
-    if (!lane || lane->server != connection.server) continue;
+    if (!lane || lane->route != connection.route) continue;
     // One that only waits for older ones can be done while it stands in this list.
     const auto is_open = [](const claim::Origin& origin) { return origin.fate == claim::Origin::Fate::open; };
     if (std::ranges::none_of(batch->origins, is_open)) continue;
@@ -154,7 +154,7 @@ void Worker::stop_without_lease() {
   std::vector<Connection*> concerned;
   for (const auto& connection : servers_) {
     const auto has_lost = [&](const auto& lane) {
-      return lane->server == connection->server && lost.contains(lane->number);
+      return lane->route == connection->route && lost.contains(lane->number);
     };
     if (connection->publisher && std::ranges::any_of(lanes_, has_lost)) concerned.push_back(connection.get());
   }
@@ -168,7 +168,7 @@ void Worker::take_reports() {
     room_made_ |= !connection->outcomes.empty() && !connection->waiting.empty();
     for (const std::string& topic : connection->publisher->take_working())
       for (const auto& lane : lanes_)
-        if (lane->server == connection->server) lane->parking().works(topic);
+        if (lane->route == connection->route) lane->parking().works(topic);
   }
   apply_outcomes();
 }

@@ -16,7 +16,7 @@ bool Worker::is_paused(std::string_view topic) const { return !situation_.may_pu
 bool Worker::is_sending_paused(const Connection& connection) const {
   return std::ranges::any_of(in_flight_.batches(), [&](const auto& batch) {
     const Lane* lane = lanes_.find(batch->lane);
-    if (!lane || lane->server != connection.server) return false;
+    if (!lane || lane->route != connection.route) return false;
     for (std::size_t place = 0; place < batch->submitted; place++) {
       const std::size_t index = batch->index_of(batch->first_ticket + place);
       if (batch->origins[index].fate == Fate::open && is_paused(batch->records[index].topic)) return true;

@@ -27,9 +27,10 @@ void end_producers(const std::vector<Connection*>& connections) {
 
 KafkaServers::Settings KafkaServers::read_settings(const LaneShare& lanes) {
   Settings servers;
-  const auto add = [&servers](const std::string& name) {
-    if (std::ranges::any_of(servers, [&](const auto& known) { return known.first == name; })) return;
-    config::KafkaServer found = config::read_kafka_server(name.empty() ? settings::server : name.c_str());
+  const auto add = [&servers](const message::Route& route) {
+    if (std::ranges::any_of(servers, [&](const auto& known) { return known.first == route; })) return;
+    config::KafkaServer found =
+        config::read_kafka_server(route.server.empty() ? settings::server : route.server.c_str());
     if (found.settings) {
       found.settings->stall_timeout = std::chrono::milliseconds(settings::topic_stall_timeout);
       found.settings->check_limits = settings::check_topic_limits;
@@ -39,21 +40,21 @@ KafkaServers::Settings KafkaServers::read_settings(const LaneShare& lanes) {
         return publish::TopicPolicy{rule.order == topic::Order::block_key, rule.strict, rule.retime};
       };
     }
-    servers.emplace_back(name, std::move(found));
+    servers.emplace_back(route, std::move(found));
   };
-  add("");
-  for (const auto& lane : lanes) add(lane->server);
+  add({});
+  for (const auto& lane : lanes) add(lane->route);
   return servers;
 }
 
 std::vector<Connection*> KafkaServers::configure(Settings settings) {
   std::erase_if(connections_, [&](const auto& connection) {
-    return std::ranges::none_of(settings, [&](const auto& entry) { return entry.first == connection->server; });
+    return std::ranges::none_of(settings, [&](const auto& entry) { return entry.first == connection->route; });
   });
   std::vector<Connection*> renewed;
-  for (auto& [name, found] : settings) {
-    if (!find(name)) connections_.push_back(std::make_unique<Connection>(name));
-    Connection* connection = find(name);
+  for (auto& [route, found] : settings) {
+    if (!find(route)) connections_.push_back(std::make_unique<Connection>(route));
+    Connection* connection = find(route);
     if (connection->configure(std::move(found)))
       renewed.push_back(connection);
     else if (connection->publisher)
@@ -63,13 +64,13 @@ std::vector<Connection*> KafkaServers::configure(Settings settings) {
   return renewed;
 }
 
-void KafkaServers::add(const std::string& server, claim::Batch* batch) const {
-  if (Connection* to = find(server)) to->waiting.push_back(batch);
+void KafkaServers::add(const message::Route& route, claim::Batch* batch) const {
+  if (Connection* to = find(route)) to->waiting.push_back(batch);
 }
 
-Connection* KafkaServers::find(const std::string& server) const {
+Connection* KafkaServers::find(const message::Route& route) const {
   for (const auto& connection : connections_)
-    if (connection->server == server) return connection.get();
+    if (connection->route == route) return connection.get();
   return nullptr;
 }
 
@@ -115,8 +116,9 @@ std::pair<kafka::Health, std::string> KafkaServers::show_health(const LaneShare&
     kafka::Health health = connection->health();
     const std::string trouble = health.state == kafka::Health::State::ok ? "" : health.reason;
     for (const auto& lane : lanes)
-      if (lane->server == connection->server) lane->show_trouble(trouble);
-    if (health.state > worst.first.state || worst.first.reason.empty()) worst = {std::move(health), connection->server};
+      if (lane->route == connection->route) lane->show_trouble(trouble);
+    if (health.state > worst.first.state || worst.first.reason.empty())
+      worst = {std::move(health), connection->route.server};
   }
   return worst;
 }

@@ -20,8 +20,7 @@ class KafkaServers {
   using Connections = std::vector<std::unique_ptr<Connection>>;
   using Clock = std::chrono::steady_clock;
 
-  // By name; the default one has none.
-  using Settings = std::vector<std::pair<std::string, config::KafkaServer>>;
+  using Settings = std::vector<std::pair<message::Route, config::KafkaServer>>;
   // In a transaction.
   [[nodiscard]] static Settings read_settings(const LaneShare& lanes);
   // Outside a transaction: an old producer may take a second to end. Returns the connections whose publisher is another one, or
@@ -29,8 +28,8 @@ class KafkaServers {
   std::vector<Connection*> configure(Settings settings);
 
   // The batch is to be handed over.
-  void add(const std::string& server, claim::Batch* batch) const;
-  [[nodiscard]] Connection* find(const std::string& server) const;
+  void add(const message::Route& route, claim::Batch* batch) const;
+  [[nodiscard]] Connection* find(const message::Route& route) const;
   [[nodiscard]] Connections::const_iterator begin() const { return connections_.begin(); }
   [[nodiscard]] Connections::const_iterator end() const { return connections_.end(); }
 

@@ -15,10 +15,10 @@ bool is_lax(std::string_view topic) { return topic::rule_of(topic).order == topi
 
 }  // namespace
 
-Lane::Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, shared::Database* database,
+Lane::Lane(std::int32_t lane, message::Route to, message::Cursor cursor, shared::Database* database,
            std::uint32_t worker, DeadKeys* dead)
     : number(lane),
-      server(std::move(to_server)),
+      route(std::move(to)),
       database_(database),
       counters_(shared::lane_at(database, lane)),
       windows_(lane, std::move(cursor), counters_),

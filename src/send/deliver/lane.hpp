@@ -18,6 +18,7 @@
 #include "send/deliver/lane_progress.hpp"
 #include "send/deliver/parking/parking.hpp"
 #include "send/deliver/window_reader.hpp"
+#include "send/message/state.hpp"
 #include "send/publish/publisher.hpp"
 
 namespace outbox::deliver {
@@ -34,14 +35,14 @@ struct Load {
 class Lane {
  public:
   // `worker`: its number, from 1. `dead`: keys that wait for an operator.
-  Lane(std::int32_t lane, std::string to_server, message::Cursor cursor, shared::Database* database,
-       std::uint32_t worker, DeadKeys* dead);
+  Lane(std::int32_t lane, message::Route to, message::Cursor cursor, shared::Database* database, std::uint32_t worker,
+       DeadKeys* dead);
   ~Lane();
   Lane(const Lane&) = delete;
   Lane& operator=(const Lane&) = delete;
 
   const std::int32_t number;
-  const std::string server;  // empty: the default one
+  const message::Route route;
   // Another worker is to have the lane: nothing more is read, and when nothing is on its way it can be given up.
   bool leaving = false;
   // Parked messages of earlier layouts are still with another worker: nothing is read before they are here.

@@ -85,9 +85,9 @@ void LaneShare::claim(std::size_t most, const LogView& log) {
   for (const int32 number : claimed) {
     shared::Lane* counters = shared::lane_at(place_.database, number);
     shared::use_lane(place_.database, number);
-    const std::string& server = std::ranges::find(in_use_, number, &message::ServerLane::lane)->server;
-    shared::begin_lane(counters, server.c_str());
-    lanes_.push_back(std::make_unique<Lane>(number, server,
+    const message::Route& route = *std::ranges::find(in_use_, number, &message::ServerLane::lane);
+    shared::begin_lane(counters, route.server.c_str());
+    lanes_.push_back(std::make_unique<Lane>(number, route,
                                             message::read_cursor(read.rows, log.group(), number, read.snapshot),
                                             place_.database, static_cast<std::uint32_t>(place_.process) + 1, dead_));
   }

@@ -123,7 +123,7 @@ void LogReader::read_lane(Lane& lane, const Moment& moment, bool count_only) {
   // The lane will not read these again, so whatever fails from here on, the batch must be kept.
   claim::Batch* kept = in_flight_.keep(std::move(batch));
   lane.expect(kept);
-  servers_.add(lane.server, kept);
+  servers_.add(lane.route, kept);
 }
 
 }  // namespace outbox::deliver

@@ -27,6 +27,15 @@ void watch_tables() {
   process::watched_dead_letters = pg::call([] { return pg::relation_oid("_dead_letter"); });
 }
 
+Snapshot active_snapshot() {
+  return pg::call([] { return GetActiveSnapshot(); });
+}
+
+void name_database_in(const KafkaServers::Settings& servers) {
+  const auto unnamed = [](const auto& server) { return !server.second.names_database; };
+  if (std::ranges::any_of(servers, unnamed)) pg::call([] { name_database(); });
+}
+
 }  // namespace
 
 void Worker::reload() {
@@ -46,16 +55,15 @@ void Worker::read_catalogs() {
   // Adopted: outbox.adopt() has copied what waited for it into lanes, and its writers had all ended.
   if (found.extension && !found.missing && found.verdict != identity::Verdict::foreign)
     pg_atomic_write_u64(&place_.database->awaiting_adoption, 0);
-  const bool holds =
-      found.extension && (situation_.state == WorkerState::running || situation_.state == WorkerState::paused);
-  pauses_.read(pg::call([] { return GetActiveSnapshot(); }));
+  const WorkerState state = situation_.state;
+  const bool holds = found.extension && (state == WorkerState::running || state == WorkerState::paused);
+  pauses_.read(active_snapshot());
   withdrawals_.reload(holds, pauses_.any());
   // Also during outbox.pause(), so that a due message is in the log before those that are enqueued later.
   schedule_.begin_anew(place_.process == 0 && holds && outbox::settings::enabled && situation_.has_sql_of("0.2") &&
                        found.verdict != identity::Verdict::none_yet);
   const bool same_log = log_.is_of(found.extension_oid, found.generation);
-  const bool next_layout =
-      same_log && holds && !log_.reload(pg::call([] { return GetActiveSnapshot(); }), !lanes_.empty());
+  const bool next_layout = same_log && holds && !log_.reload(active_snapshot(), !lanes_.empty());
   if (next_layout && !layout_is_finished()) return transaction.commit();
   if (!same_log || next_layout) {
     // Outside the transaction, as the producer may take a second to end.
@@ -65,16 +73,13 @@ void Worker::read_catalogs() {
   KafkaServers::Settings settings;
   if (holds) {
     pg::call([] { topic::load_rules(); });
-    withheld_.read(pg::call([] { return GetActiveSnapshot(); }));
+    withheld_.read(active_snapshot());
     lanes_.share_out(log_);
     next_reload_ = std::min(next_reload_, parked_.reload(log_));
     if (lanes_.is_incomplete()) next_reload_ = std::min(next_reload_, Clock::now() + 1s);
     settings = KafkaServers::read_settings(lanes_);
     // Not with the SQL of 0.1: somebody may go back to that library, which does not know the option.
-    const auto unnamed = [](const auto& server) { return !server.second.names_database; };
-    if (found.verdict == identity::Verdict::ours && situation_.has_sql_of("0.2") &&
-        std::ranges::any_of(settings, unnamed))
-      pg::call([] { name_database(); });
+    if (found.verdict == identity::Verdict::ours && situation_.has_sql_of("0.2")) name_database_in(settings);
   }
   transaction.commit();
   lanes_.give_back_borrowed();

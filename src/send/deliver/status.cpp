@@ -88,7 +88,7 @@ void Status::show(const Now& now) {
   if (is_bad(now.state)) {
     if (now.of_lanes)
       show_failure(now.code, now.reason.c_str(),
-                   [&now](const Lane& lane) { return !now.server || lane.server == *now.server; });
+                   [&now](const Lane& lane) { return !now.server || lane.route.server == *now.server; });
     log(now);
   }
   state_ = now.state;

@@ -50,7 +50,7 @@ void TopicPlans::inspect_if_due() {
   static pg::Statement survey{"SELECT topic, server, rule FROM outbox._survey_topics()"};
   for (const pg::Row& row : pg::call([] { return survey(); })) {
     const auto [topic, server, rule] = pg::call([&] { return std::array{row.bytes(1), row.bytes(2), row.bytes(3)}; });
-    const Connection* connection = servers_.find(std::string(server));
+    const Connection* connection = servers_.find({std::string(server)});
     if (!connection || !connection->publisher || (server.empty() && !is_first_worker_)) continue;
     Inspected& last = inspected[std::string(topic)] = inspected_[std::string(topic)];
     if (last.rule == rule && now < last.again_at) continue;
@@ -69,7 +69,7 @@ void TopicPlans::answer() {
     plan(*connection->publisher);
     // Messages keep the server that their topic had when they were enqueued.
     for (publish::Finding& finding : connection->publisher->take_findings())
-      if (connection->server == topic::rule_of(finding.topic).server) findings_.push_back(std::move(finding));
+      if (connection->route.server == topic::rule_of(finding.topic).server) findings_.push_back(std::move(finding));
   }
   if (!findings_.empty()) store_findings();
 }

@@ -86,8 +86,7 @@ CallSite::Decoded decode(const pg::Row& row) {
     receipt->topic = {};
     result.receipts.push_back(*receipt);
   }
-  std::sort(result.receipts.begin(), result.receipts.end(),
-            [](const Receipt& a, const Receipt& b) { return a.id < b.id; });
+  if (!std::ranges::is_sorted(result.receipts, {}, &Receipt::id)) std::ranges::sort(result.receipts, {}, &Receipt::id);
   return result;
 }
 
@@ -128,7 +127,13 @@ std::optional<Found> find_receipt(FunctionCallInfo fcinfo) {
   if (!cursor || !cursor->covers(DatumGetUInt64(PG_GETARG_DATUM(2)), id)) return std::nullopt;
   if (std::optional<Found> found = find_decoded(site, id)) return found;
 
-  std::optional<Found> found;
+  // A query asks for the partition and then for the offset, and a receipt never changes.
+  static std::pair<std::uint64_t, std::int64_t> last_message;
+  static std::optional<Found> found;
+  const std::pair message{DatumGetUInt64(PG_GETARG_DATUM(2)), id};
+  if (found && last_message == message) return found;
+  found.reset();
+  last_message = message;
   for (std::int32_t log : site.progress.progress_segments(segment))
     if ((found = find_in_log(site, log, lane, id)).has_value()) break;
   if (!found)

@@ -112,7 +112,9 @@ void PageMap::release() {
 void PageMap::read_from(Relation table, BlockNumber first) {
   if (!is_of(table)) first = 0;
   table_ = InvalidOid;
-  const Oid index_oid = pg::index_on(table, BRIN_AM_OID, {enqueue::Column::id});
+  using enqueue::Column;
+  Oid index_oid = pg::index_on(table, BRIN_AM_OID, {Column::id, Column::enqueued_at, Column::topic});
+  if (!OidIsValid(index_oid)) index_oid = pg::index_on(table, BRIN_AM_OID, {Column::id});  // opened before version 0.7
   Relation index = OidIsValid(index_oid) ? index_open(index_oid, AccessShareLock) : nullptr;
   read_ranges(table, index, first);
   if (index) index_close(index, AccessShareLock);

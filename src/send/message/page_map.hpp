@@ -35,6 +35,12 @@ class PageMap {
   void release();
   [[nodiscard]] bool is_released() const { return ranges_ == nullptr; }
 
+  // Calls `visit(first page, end, ids)`.
+  template <class Visit>
+  void for_each_range(Visit visit) const {
+    for (BlockNumber i = 0; i < count_; i++) visit(i * pages_per_range_, (i + 1) * pages_per_range_, ranges_[i].ids);
+  }
+
   // A copy of the row with this id that the active snapshot sees, or nullptr.
   [[nodiscard]] HeapTuple find(Relation table, int64 id) const;
 

@@ -14,7 +14,11 @@ std::vector<ServerLane> read_server_lanes(std::int32_t layout, Snapshot snapshot
   std::vector<ServerLane> lanes;
   for (int i = 0; i < found.count; i++) {
     const log::ServerLanes& of_server = found.servers[i];
-    for (int j = 0; j < of_server.lanes.count; j++) lanes.push_back({of_server.lanes.lanes[j], of_server.server});
+    for (int j = 0; j < of_server.lanes.count; j++) {
+      const std::int32_t lane = of_server.lanes.lanes[j];
+      const bool is_own = j >= of_server.lanes.count - of_server.own_count;
+      lanes.push_back({{of_server.server, is_own ? lane : -1}, lane});
+    }
   }
   return lanes;
 }
@@ -65,8 +69,8 @@ Progress::Progress(Snapshot snapshot) : segments_(read_segments(snapshot)) {
 }
 
 log::Group Progress::group_of(std::int32_t segment) const {
-  for (const log::Segment& row : segments_)
-    if (row.segment == segment) return row.group();
+  const auto found = std::ranges::lower_bound(segments_, segment, {}, &log::Segment::segment);
+  if (found != segments_.end() && found->segment == segment) return found->group();
   return {newest_generation_, -1};  // the log does not know it, so nothing of it was published
 }
 
@@ -107,13 +111,25 @@ const Progress& progress_of(FunctionCallInfo fcinfo) {
   return *static_cast<Progress*>(fcinfo->flinfo->fn_extra);
 }
 
+// It is allocated once, since a count may ask for the state of millions of messages.
+Datum lasting_text(const char* name) {
+  return pg::call([name] {
+    MemoryContext before = MemoryContextSwitchTo(TopMemoryContext);
+    const Datum value = CStringGetTextDatum(name);
+    MemoryContextSwitchTo(before);
+    return value;
+  });
+}
+
 Datum message_state(PG_FUNCTION_ARGS) {
+  static const Datum pending = lasting_text("pending");
+  static const Datum published = lasting_text("published");
   switch (progress_of(fcinfo).state(PG_GETARG_INT32(0), PG_GETARG_INT32(1), DatumGetUInt64(PG_GETARG_DATUM(2)),
                                     PG_GETARG_INT64(3))) {
     case Progress::State::pending:
-      return pg::call([] { return CStringGetTextDatum("pending"); });
+      return pending;
     case Progress::State::published:
-      return pg::call([] { return CStringGetTextDatum("published"); });
+      return published;
     case Progress::State::copied:
       break;
   }

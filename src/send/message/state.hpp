@@ -44,9 +44,14 @@ class Progress {
   std::int32_t newest_generation_ = 0;
 };
 
-struct ServerLane {
+// Lanes with the same route share a producer.
+struct Route {
+  std::string server;          // empty: the default one
+  std::int32_t own_lane = -1;  // -1: for the lanes that topics share
+  bool operator==(const Route&) const = default;
+};
+struct ServerLane : Route {
   std::int32_t lane = 0;
-  std::string server;  // empty: the default one
 };
 // The lanes of a layout.
 std::vector<ServerLane> read_server_lanes(std::int32_t layout, Snapshot snapshot);

@@ -1,74 +1,21 @@
--- The state of messages, which is stored nowhere: of many in the views, of one by its id in outbox._state_of().
+-- The state of messages, which is stored nowhere: of many in view.sql, of one by its id in outbox._state_of().
 
 CREATE FUNCTION outbox._message_state(segment integer, lane integer, xid xid8, id bigint) RETURNS text
 LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_message_state';
 COMMENT ON FUNCTION outbox._message_state(integer, integer, xid8, bigint) IS
   'pending or published; NULL for a row that outbox.adopt() has copied to a newer segment';
 
+-- The cost makes the planner look receipts up only for the rows that ORDER BY and LIMIT leave.
 CREATE FUNCTION outbox._kafka_partition(segment integer, lane integer, xid xid8, id bigint) RETURNS integer
-LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_kafka_partition';
+LANGUAGE c STABLE STRICT COST 20 AS 'MODULE_PATHNAME', 'outbox_kafka_partition';
 COMMENT ON FUNCTION outbox._kafka_partition(integer, integer, xid8, bigint) IS 'the Kafka partition a message was published to, from its receipt';
 CREATE FUNCTION outbox._kafka_offset(segment integer, lane integer, xid xid8, id bigint) RETURNS bigint
-LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_kafka_offset';
+LANGUAGE c STABLE STRICT COST 20 AS 'MODULE_PATHNAME', 'outbox_kafka_offset';
 COMMENT ON FUNCTION outbox._kafka_offset(integer, integer, xid8, bigint) IS 'the Kafka offset a message was published at, from its receipt; NULL if Kafka did not tell';
 
 CREATE FUNCTION outbox._published_at(segment integer, lane integer, xid xid8, id bigint) RETURNS timestamptz
 LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_published_at';
 COMMENT ON FUNCTION outbox._published_at(integer, integer, xid8, bigint) IS 'when the receipt of a message was written';
-
--- With segment and id, so that one message can be looked for in one partition. Parked and dead messages have no receipt: it is
--- not looked for. Copies of parked messages are made just before their segment goes. A message of a source that is
--- not in outbox._released has lapsed. Where a row has lost its payload (operate/maintain/payload_removal.hpp), a
--- parked or dead message shows that of its copy.
-CREATE VIEW outbox._located_message AS
-SELECT m.segment, m.id, m.message_id, m.topic, outbox._text(m.key) AS key, outbox._text(b.payload) AS payload,
-       m.key AS key_bytes, b.payload AS payload_bytes,
-       CASE WHEN m.headers ? 'outbox-removed' THEN nullif(m.headers - 'outbox-removed', '{}') ELSE m.headers END AS headers, m.enqueued_at, m.lane,
-       CASE WHEN d.message_id IS NOT NULL AND d.resent_at IS NULL THEN 'dead'
-            WHEN p.id IS NOT NULL THEN 'parked'
-            ELSE outbox._message_state(m.segment, m.lane, m.xid, m.id) END AS state,
-       CASE WHEN p.id IS NULL AND (d.message_id IS NULL OR d.resent_at IS NOT NULL)
-            THEN outbox._kafka_partition(m.segment, m.lane, m.xid, m.id) END AS kafka_partition,
-       CASE WHEN p.id IS NULL AND (d.message_id IS NULL OR d.resent_at IS NOT NULL)
-            THEN outbox._kafka_offset(m.segment, m.lane, m.xid, m.id) END AS kafka_offset,
-       m.xid, CASE WHEN p.id IS NULL AND (d.message_id IS NULL OR d.resent_at IS NOT NULL) THEN (m.headers ->> 'outbox-removed')::bigint END AS removed_digest
-FROM outbox._message m
-LEFT JOIN outbox._dead_letter d ON d.message_id = m.message_id AND d.replayed = coalesce(m.headers ->> 'outbox-replayed', '')
-LEFT JOIN outbox._parked p ON p.id = m.id AND p.segment = m.segment
-CROSS JOIN LATERAL (
-  SELECT CASE WHEN (m.headers ? 'outbox-removed') IS NOT TRUE THEN m.payload
-              WHEN p.id IS NOT NULL THEN (SELECT s.payload FROM outbox._parked_message s WHERE s.id = m.id)
-              WHEN d.resent_at IS NULL THEN d.payload END) b (payload)
-WHERE (d.message_id IS NULL OR d.id = m.id)
-  AND ((m.headers ? 'outbox-source') IS NOT TRUE
-       OR EXISTS (SELECT FROM outbox._released r WHERE r.message_id = m.message_id AND r.id = m.id OFFSET 0))
-  AND outbox._message_state(m.segment, m.lane, m.xid, m.id) IS NOT NULL
-UNION ALL
-SELECT m.segment, m.id, m.message_id, m.topic, outbox._text(m.key), outbox._text(m.payload), m.key, m.payload, m.headers,
-       m.enqueued_at, m.lane, 'parked', NULL, NULL, m.xid, NULL
-FROM outbox._parked_message m
-WHERE to_regclass(format('outbox._message_%s', m.segment)) IS NULL;
-COMMENT ON VIEW outbox._located_message IS 'messages with the place of their row';
-
--- The planner leaves the joins out where nobody asks for the state. Acknowledgements are looked up for each message, and only in topics that
--- expect some: a join would read all of them. A function would need a right that the operators in a dump of 0.1 lack.
-CREATE VIEW outbox._tracked_message AS
-SELECT l.segment, l.id, l.xid, l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane,
-       CASE WHEN e.topic IS NULL AND g.topic IS NULL OR l.state <> 'published' THEN l.state
-            WHEN e.topic IS NOT NULL AND (
-              SELECT every(EXISTS (SELECT FROM outbox._ack a WHERE a.message_id = l.message_id AND a.consumer = x.consumer OFFSET 0))
-              FROM outbox._expected_ack x WHERE x.topic = l.topic AND coalesce(l.headers, '{}') @> x.headers) THEN 'acked'
-            WHEN g.topic IS NOT NULL AND l.kafka_offset < g.committed[l.kafka_partition + 1] THEN 'delivered'
-            ELSE 'published' END AS state,
-       l.kafka_partition, l.kafka_offset, l.removed_digest IS NOT NULL AS payload_removed
-FROM outbox._located_message l
-LEFT JOIN (SELECT DISTINCT x.topic FROM outbox._expected_ack x) e ON e.topic = l.topic
-LEFT JOIN (SELECT p.topic, array_agg(p.committed ORDER BY p.n) AS committed
-           FROM (SELECT x.topic, o.n, min(coalesce(y.committed[o.n], 0)) AS committed
-                 FROM outbox._watched_group x JOIN outbox._watched_group y USING (topic), unnest(x.committed) WITH ORDINALITY o (committed, n)
-                 GROUP BY x.topic, o.n) p
-           GROUP BY p.topic) g ON g.topic = l.topic;
-COMMENT ON VIEW outbox._tracked_message IS 'messages with the states beyond published: delivered to all watched groups, acked by all who are expected to';
 
 -- The planner is left one way to read a segment, the BRIN index: without statistics it might choose another.
 CREATE FUNCTION outbox._find_row(message_id uuid, replayed text, OUT found_segment integer, OUT found_id bigint, OUT found_lane integer,

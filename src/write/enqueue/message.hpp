@@ -97,7 +97,7 @@ Datum with_topic_named(Datum topic, F&& f) {
 struct OpenSegment {
   int32 segment = 0;
   log::Servers servers{};
-  log::Lanes lanes{};  // of the Kafka server that was asked for
+  log::Lanes lanes{};  // of the message that was asked for
   Oid leaf = InvalidOid;
   Oid sequence = InvalidOid;
   bool adopted = false;  // false: lane -1, see segment/identity

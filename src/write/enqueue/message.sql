@@ -1,24 +1,25 @@
 -- outbox.messages: the view that operators read and producers insert into.
 
--- Producers may select its columns, as INSERT ... RETURNING needs, and see no row. The CASEs keep the planner from handing values
--- out of the statistics of the log to an operator that a producer has made. A security barrier would, too, but make searches 20 times slower.
+-- The role that reads rows need not be the one whose rights were checked: a cursor outlasts SET ROLE. Only producers
+-- have the first private function, and they need SELECT on the whole view. Any other role must be able to run the view
+-- by itself, as an operator is, or a role that was given a view upon this one together with its functions.
+CREATE VIEW outbox._reader AS
+SELECT CASE WHEN has_function_privilege('outbox._headers_in'::regproc, 'EXECUTE')
+            THEN has_table_privilege('outbox.messages'::text, 'SELECT')
+            ELSE has_function_privilege('outbox._message_state'::regproc, 'EXECUTE') END AS may_read;
+COMMENT ON VIEW outbox._reader IS 'whether the current role may read messages';
+
+-- Producers may select its columns, as INSERT ... RETURNING needs, and see no row. The CASEs keep the planner from
+-- handing values out of the statistics of the log to an operator that a producer has made. A security barrier would,
+-- too, but make searches 20 times slower. Each subquery runs once for a statement.
 CREATE VIEW outbox.messages AS
-SELECT m.message_id, m.topic, m.key, m.payload, CASE WHEN r.may_read THEN m.key_bytes END AS key_bytes,
-       CASE WHEN r.may_read THEN m.payload_bytes END AS payload_bytes, CASE WHEN r.may_read THEN m.headers END AS headers,
-       m.enqueued_at, m.lane, m.state, m.kafka_partition, m.kafka_offset, m.payload_removed
-FROM (SELECT l.message_id, l.topic, l.key, l.payload, l.key_bytes, l.payload_bytes, l.headers, l.enqueued_at, l.lane, l.state,
-             l.kafka_partition, l.kafka_offset, l.payload_removed
-      FROM outbox._tracked_message l
-      UNION ALL
-      SELECT s.message_id, s.topic, s.key, s.payload, s.key_bytes, s.payload_bytes, s.headers, s.enqueued_at, NULL, 'scheduled', NULL, NULL, false
-      FROM outbox.scheduled_messages s) m,
-     -- The role that reads rows need not be the one whose rights were checked: a cursor outlasts SET ROLE. Only producers have the
-     -- first private function, and they need SELECT on the whole view. Any other role must be able to run the view by itself, as an
-     -- operator is, or a role that was given a view upon this one together with its functions.
-     (SELECT CASE WHEN has_function_privilege('outbox._headers_in'::regproc, 'EXECUTE')
-                  THEN has_table_privilege('outbox.messages'::text, 'SELECT')
-                  ELSE has_function_privilege('outbox._message_state'::regproc, 'EXECUTE') END) r (may_read)
-WHERE r.may_read;
+SELECT message_id, topic, key, payload,
+       CASE WHEN (TABLE outbox._reader) THEN key_bytes END AS key_bytes,
+       CASE WHEN (TABLE outbox._reader) THEN payload_bytes END AS payload_bytes,
+       CASE WHEN (TABLE outbox._reader) THEN headers END AS headers,
+       enqueued_at, lane, state, kafka_partition, kafka_offset, payload_removed
+FROM outbox._tracked_message
+WHERE (TABLE outbox._reader);
 COMMENT ON VIEW outbox.messages IS 'all messages that retention still has, and those that are scheduled or parked; producers see none. INSERT INTO it enqueues (topic, key, payload, headers, or key_bytes, payload_bytes; message_id is optional)';
 COMMENT ON COLUMN outbox.messages.message_id IS 'a UUIDv7 unless the INSERT gave another, the same as in the record header "id"; a copy that outbox.replay() made has that of the message';
 COMMENT ON COLUMN outbox.messages.key IS 'key as text, NULL where it is not text; the bytes are in key_bytes';

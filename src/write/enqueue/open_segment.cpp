@@ -179,11 +179,10 @@ bool still_serves(OpenSegment* chosen) {
   return chosen->closed_by == InvalidTransactionId || !pg::has_ended(chosen->closed_by);
 }
 
-bool choose_lanes(const char* server, OpenSegment* chosen) {
+bool choose_lanes(const Message& message, const char* server, OpenSegment* chosen) {
   if (!chosen->adopted) return true;
-  const log::Lanes* found = log::lanes_of(chosen->servers, server);
-  if (found) chosen->lanes = *found;
-  return found != nullptr;
+  chosen->lanes = log::lanes_of(chosen->servers, server, topic_of(message));
+  return chosen->lanes.count > 0;
 }
 
 // outbox.set_topic() gives a server its first lane, so its row was lost.
@@ -214,7 +213,7 @@ Relation open_leaf(const Message& message, const char* server, OpenSegment* chos
     Relation leaf = OidIsValid(tried.leaf) ? pg::try_open(tried.leaf, RowExclusiveLock) : nullptr;
     if (leaf && still_serves(&tried)) {
       require_fitting(leaf);
-      if (choose_lanes(server, &tried)) {
+      if (choose_lanes(message, server, &tried)) {
         *chosen = tried;
         return leaf;
       }

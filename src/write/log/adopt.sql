@@ -72,9 +72,13 @@ BEGIN
   EXECUTE format(
     'INSERT INTO outbox._message_%s (id, xid, enqueued_at, message_id, segment, lane, topic, key, payload, headers)
      SELECT m.id, pg_current_xact_id(), m.enqueued_at, m.message_id, $1,
-            l.lanes[outbox._lane_of(m.topic, m.key, m.id, cardinality(l.lanes)) + 1], m.topic, m.key, m.payload, m.headers
+            coalesce((SELECT own.lane FROM outbox._own_lanes own
+                      WHERE own.layout = $2 AND own.server = l.server AND m.topic LIKE own.topics
+                      ORDER BY own.rank DESC LIMIT 1),
+                     l.lanes[outbox._lane_of(m.topic, m.key, m.id, cardinality(l.lanes)) + 1]),
+            m.topic, m.key, m.payload, m.headers
      FROM outbox._message m
-     LEFT JOIN outbox._layout l ON l.layout = $2 AND l.server = outbox._server_of(m.topic)
+     LEFT JOIN outbox._shared_lanes l ON l.layout = $2 AND l.server = outbox._server_of(m.topic)
      JOIN outbox._segment s ON s.segment = m.segment
      LEFT JOIN outbox._cursors() c ON c.generation = $3 AND c.layout = s.layout AND c.lane = m.lane
      WHERE m.segment = ANY ($4) AND (m.headers ? ''outbox-removed'') IS NOT TRUE

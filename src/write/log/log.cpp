@@ -97,12 +97,14 @@ void apply_events(Log* log, Relation relation, Snapshot snapshot) {
 }
 
 void leave_out_gone(Log* log) {
+  const bool can_index = OidIsValid(pg::relation_oid("_own_lane"));  // of the same version
   int kept = 0;
   for (int i = 0; i < log->count; i++) {
     Entry entry = log->entries[i];
     if (entry.row.generation == gone) continue;
     entry.messages = pg::leaf_oid("_message", entry.row.segment);
     entry.progress = pg::leaf_oid("_progress", entry.row.segment);
+    entry.lacks_indexes = can_index && OidIsValid(entry.messages) && !OidIsValid(index_of_keys(entry.row.segment));
     log->entries[kept++] = entry;
   }
   log->count = kept;
@@ -123,6 +125,8 @@ Log read_log(Snapshot snapshot) {
   if (segments) table_close(segments, AccessShareLock);
   return log;
 }
+
+Oid index_of_keys(int32 segment) { return pg::relation_oid(psprintf("_message_%d_key", segment)); }
 
 const Entry* find(const Log& log, int32 segment) {
   for (int i = 0; i < log.count; i++)

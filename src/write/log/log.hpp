@@ -16,6 +16,7 @@ struct Entry {
   TransactionId drained_by;  // later than every transaction that wrote to it
   bool kept;                 // archived in place: frozen, and without the index of the window
   bool taken;                // by the archive function
+  bool lacks_indexes;        // those of outbox._index_segment(), where the SQL has that function
   int failures;              // of the archive function
   TimestampTz failed_at;
   int32 removed_under;            // it has no payload that these rules remove; 0: not looked at
@@ -31,6 +32,8 @@ struct Log {
 };
 Log read_log(Snapshot snapshot);
 const Entry* find(const Log& log, int32 segment);
+// The largest of its BRIN indexes, and the one that is created last.
+Oid index_of_keys(int32 segment);
 
 // A segment with messages that has no row in outbox._segment, as after a restore of the segments without the extension's own tables;
 // 0: there is none.

@@ -19,6 +19,33 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT outbox._lock('_segment', 'the log is', 'rolls, sets lanes, adopts, or has locked outbox._segment') $$;
 COMMENT ON FUNCTION outbox._lock_log() IS 'locks outbox._segment until the end of the transaction, or says that somebody else has';
 
+-- send/search/README.md says what these are for. A range has up to 2,500 rows, and the two filters of one fill a page.
+-- A segment of an earlier version has an index on id alone, and gets another one for the two other columns. Some minor
+-- versions of PostgreSQL 17 merge Bloom filters wrongly in a parallel build.
+CREATE FUNCTION outbox._index_segment(segment integer) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET default_tablespace = ''
+SET max_parallel_maintenance_workers = 0 SET client_min_messages = warning
+AS $$
+DECLARE
+  name constant text := '_message_' || segment;
+  create_index constant text := 'CREATE INDEX IF NOT EXISTS %1$s_%2$s ON outbox.%1$s USING brin (%3$s) '
+                                'WITH (pages_per_range = 32)';
+  by_time constant text := 'enqueued_at, topic text_bloom_ops (n_distinct_per_range = 100)';
+  filter constant text := '(n_distinct_per_range = 2000, false_positive_rate = 0.001)';
+BEGIN
+  EXECUTE format(create_index, name, 'id', 'id, ' || by_time);
+  IF (SELECT indnatts = 1 FROM pg_index WHERE indexrelid = to_regclass(format('outbox.%s_id', name))) THEN
+    EXECUTE format(create_index, name, 'time', by_time);
+  END IF;
+  EXECUTE format(create_index, name, 'key', format('key bytea_bloom_ops %1$s, message_id uuid_bloom_ops %1$s', filter));
+  -- CREATE INDEX summarises the first range of an empty table, and each row there would write that summary again.
+  IF pg_relation_size('outbox.' || name) = 0 THEN
+    PERFORM brin_desummarize_range(format('outbox.%s_%s', name, suffix), 0) FROM unnest('{id, key}'::text[]) AS suffix;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._index_segment IS 'creates the BRIN indexes that a segment lacks';
+
 -- Runs as the extension's owner, so that segments belong to the owner whoever enqueues first.
 -- A roll waits for no one: ATTACH takes a lock that no enqueuer and no reader holds, and the rest gives up after a second.
 CREATE FUNCTION outbox._open_segment() RETURNS integer
@@ -45,11 +72,7 @@ BEGIN
     ON CONFLICT (generation) DO NOTHING;  -- made since the snapshot of a REPEATABLE READ transaction: then 40001
   END IF;
 
-  SELECT max(l.layout) INTO current_layout FROM outbox._layout l;
-  IF current_layout IS NULL THEN
-    current_layout := 0;
-    INSERT INTO outbox._layout (layout, server, lanes) VALUES (0, '', '{0}');
-  END IF;
+  current_layout := outbox._current_layout();
 
   -- A schema-only dump brings the tables of segments but not their rows here.
   SELECT max(n) + 1 INTO new_segment
@@ -71,7 +94,7 @@ BEGIN
        WITH (vacuum_truncate = off, autovacuum_vacuum_insert_threshold = -1);
      ALTER TABLE outbox._message_%1$s ALTER payload SET STATISTICS 0;
      CREATE INDEX _message_%1$s_window ON outbox._message_%1$s USING btree (lane, xid, id);
-     CREATE INDEX _message_%1$s_id ON outbox._message_%1$s USING brin (id) WITH (pages_per_range = 32);
+     SELECT outbox._index_segment(%1$s);
      ALTER TABLE outbox._message ATTACH PARTITION outbox._message_%1$s FOR VALUES IN (%1$s);
      CREATE TABLE outbox._progress_%1$s (LIKE outbox._progress INCLUDING STORAGE INCLUDING CONSTRAINTS) USING heap
        WITH (vacuum_truncate = off, autovacuum_vacuum_insert_threshold = -1);

@@ -1,5 +1,7 @@
 #include "write/log/segment.hpp"
 
+#include <algorithm>
+
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
@@ -10,7 +12,7 @@ namespace outbox::log {
 
 namespace {
 
-enum LayoutColumn : int { number_column = 1, server_column, lanes_column };
+enum LayoutColumn : int { number_column = 1, server_column, lanes_column, pattern_column };
 
 Relation open_table(const char* name, std::initializer_list<Oid> columns) {
   const Oid oid = pg::relation_oid(name);
@@ -161,34 +163,64 @@ void add(Servers* to, HeapTuple tuple, TupleDesc desc) {
   ServerLanes* added = &to->servers[to->count++];
   strlcpy(added->server, TextDatumGetCString(pg::not_null(tuple, server_column, desc)), sizeof added->server);
   added->lanes = lanes_from(pg::not_null(tuple, lanes_column, desc));
+  added->own = static_cast<OwnLane*>(palloc(sizeof(OwnLane) * added->lanes.count));
+  added->own_count = 0;
+}
+
+ServerLanes* find_server(const Servers& servers, const char* server) {
+  for (int i = 0; i < servers.count; i++)
+    if (strcmp(servers.servers[i].server, server) == 0) return &servers.servers[i];
+  return nullptr;
+}
+
+// Moves the lane behind the shared ones, which keep their order.
+void add_own_lane(const Servers& to, HeapTuple tuple, TupleDesc desc) {
+  ServerLanes* server = find_server(to, TextDatumGetCString(pg::not_null(tuple, server_column, desc)));
+  if (!server) return;
+  int32* const shared_end = server->lanes.lanes + server->lanes.count - server->own_count;
+  int32* const lane =
+      std::find(server->lanes.lanes, shared_end, DatumGetInt32(pg::not_null(tuple, lanes_column, desc)));
+  if (lane == shared_end) return;
+  std::rotate(lane, lane + 1, shared_end);
+  server->own[server->own_count++] = {shared_end - 1, TextDatumGetCString(pg::not_null(tuple, pattern_column, desc))};
+}
+
+template <class Visit>
+void for_each_row(Relation relation, int32 layout, Snapshot snapshot, Visit visit) {
+  if (!relation) return;
+  TupleDesc desc = RelationGetDescr(relation);
+  SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, snapshot, 0, nullptr);
+  HeapTuple tuple;
+  while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+    if (DatumGetInt32(pg::not_null(tuple, number_column, desc)) == layout) visit(tuple, desc);
+  systable_endscan(scan);
+  table_close(relation, AccessShareLock);
 }
 
 }  // namespace
 
 Servers read_servers(int32 layout, Snapshot snapshot) {
   Servers result{nullptr, 0};
-  Relation relation = open_layouts();
-  if (!relation) return result;
-  TupleDesc desc = RelationGetDescr(relation);
-  SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, snapshot, 0, nullptr);
-  HeapTuple tuple;
-  while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-    if (DatumGetInt32(pg::not_null(tuple, number_column, desc)) == layout) add(&result, tuple, desc);
-  systable_endscan(scan);
-  table_close(relation, AccessShareLock);
+  for_each_row(open_layouts(), layout, snapshot, [&](HeapTuple tuple, TupleDesc desc) { add(&result, tuple, desc); });
+  // An own lane is never the only one, and most sessions need not open that table.
+  if (result.count == 1 && result.servers[0].lanes.count == 1) return result;
+  for_each_row(open_table("_own_lane", {INT4OID, TEXTOID, INT4OID, TEXTOID}), layout, snapshot,
+               [&](HeapTuple tuple, TupleDesc desc) { add_own_lane(result, tuple, desc); });
   return result;
 }
 
-const Lanes* lanes_of(const Servers& servers, const char* server) {
-  for (int i = 0; i < servers.count; i++)
-    if (strcmp(servers.servers[i].server, server) == 0) return &servers.servers[i].lanes;
-  return nullptr;
-}
-
-Lanes read_lanes(int32 layout, Snapshot snapshot) {
-  const Servers all = read_servers(layout, snapshot);
-  const Lanes* found = lanes_of(all, "");
-  return found ? *found : Lanes{nullptr, 0};
+Lanes lanes_of(const Servers& servers, const char* server, std::string_view topic) {
+  const ServerLanes* of_server = find_server(servers, server);
+  if (!of_server) return {nullptr, 0};
+  const OwnLane* longest = nullptr;
+  for (int i = 0; i < of_server->own_count; i++) {
+    const OwnLane& own = of_server->own[i];
+    if (own.pattern == topic) return {own.lane, 1};
+    const bool covers = own.pattern.ends_with('*') && topic.starts_with(own.pattern.substr(0, own.pattern.size() - 1));
+    if (covers && (!longest || own.pattern.size() > longest->pattern.size())) longest = &own;
+  }
+  if (longest) return {longest->lane, 1};
+  return {of_server->lanes.lanes, of_server->lanes.count - of_server->own_count};
 }
 
 Lanes read_lanes_of_all(int32 layout, Snapshot snapshot) {

@@ -1,6 +1,8 @@
 // Segments of the message log and their layouts, read from outbox._segment, _segment_event and _layout. Server code.
 #pragma once
 
+#include <string_view>
+
 #include "base/pg/postgres.hpp"
 
 namespace outbox::log {
@@ -47,19 +49,23 @@ struct Lanes {
   int32* lanes;
   int count;
 };
+struct OwnLane {
+  int32* lane;
+  std::string_view pattern;
+};
 struct ServerLanes {
   char server[NAMEDATALEN];  // empty: the default one
-  Lanes lanes;
+  Lanes lanes;               // the own ones are last
+  OwnLane* own;
+  int own_count;
 };
 struct Servers {
   ServerLanes* servers;
   int count;
 };
 Servers read_servers(int32 layout, Snapshot snapshot);
-// nullptr if the server has none.
-const Lanes* lanes_of(const Servers& servers, const char* server);
-// Of the default one.
-Lanes read_lanes(int32 layout, Snapshot snapshot);
+// Those that a topic's messages are spread over: its own lane, or the shared ones. None if the server has none.
+Lanes lanes_of(const Servers& servers, const char* server, std::string_view topic);
 // Of all its Kafka servers.
 Lanes read_lanes_of_all(int32 layout, Snapshot snapshot);
 

@@ -74,6 +74,28 @@ $$;
 COMMENT ON FUNCTION outbox._warn_of_backlogs IS
   'a warning for each Kafka server whose waiting messages a new layout lets hold up another server, or moves to one';
 
+CREATE FUNCTION outbox._current_layout() RETURNS integer
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  INSERT INTO outbox._layout (layout, server, lanes) SELECT 0, '', '{0}' WHERE NOT EXISTS (TABLE outbox._layout);
+  SELECT max(layout) FROM outbox._layout;
+$$;
+COMMENT ON FUNCTION outbox._current_layout() IS 'the newest layout, or else a first one; the caller has locked the log';
+
+-- A lane keeps its producer while a segment that is not drained has it.
+CREATE FUNCTION outbox._free_lanes(for_server text) RETURNS integer[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  WITH in_use AS (SELECT max(layout) FROM outbox._layout UNION SELECT layout FROM outbox._log WHERE state <> 'drained')
+  SELECT ARRAY(SELECT generate_series(0, current_setting('outbox.max_lanes', true)::integer - 1)
+               EXCEPT SELECT lane FROM outbox._own_lane WHERE layout IN (TABLE in_use)
+               EXCEPT SELECT unnest(lanes) FROM outbox._layout
+                      WHERE layout IN (TABLE in_use) AND server IS DISTINCT FROM for_server
+               ORDER BY 1)
+$$;
+COMMENT ON FUNCTION outbox._free_lanes(text) IS
+  'the lanes that the topics of a Kafka server may share; for NULL, those that may become an own lane';
+
 CREATE FUNCTION outbox.set_lanes(n integer, server name DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp
@@ -107,24 +129,14 @@ BEGIN
     PERFORM outbox._refuse_used_server(name_of_server);
   END IF;
 
-  SELECT max(l.layout) INTO current_layout FROM outbox._layout l;
-  SELECT l.lanes INTO present FROM outbox._layout l WHERE l.layout = current_layout AND l.server = name_of_server;
-  IF current_layout IS NULL THEN
-    current_layout := 0;
-    present := CASE WHEN name_of_server = '' THEN '{0}'::integer[] END;
-    INSERT INTO outbox._layout (layout, server, lanes) VALUES (0, '', '{0}');
-  END IF;
+  current_layout := outbox._current_layout();
+  SELECT l.lanes INTO present FROM outbox._shared_lanes l WHERE l.layout = current_layout AND l.server = name_of_server;
   IF coalesce(cardinality(present), 0) = n THEN
     RETURN;
   END IF;
-  -- A lane number that another server uses in a segment that is not drained is not free.
   chosen := present[:n] || ARRAY(
-    SELECT free.lane FROM generate_series(0, most - 1) AS free (lane)
+    SELECT free.lane FROM unnest(outbox._free_lanes(name_of_server)) AS free (lane)
     WHERE free.lane <> ALL (coalesce(present, '{}'))
-      AND NOT EXISTS (
-        SELECT FROM outbox._layout l
-        WHERE free.lane = ANY (l.lanes) AND l.server <> name_of_server
-          AND (l.layout = current_layout OR l.layout IN (SELECT g.layout FROM outbox._log g WHERE g.state <> 'drained')))
     ORDER BY free.lane
     LIMIT greatest(n - coalesce(cardinality(present), 0), 0));
   IF coalesce(cardinality(chosen), 0) < n THEN
@@ -136,6 +148,11 @@ BEGIN
       HINT = 'Raise outbox.max_lanes and restart the server.';
   END IF;
 
+  INSERT INTO outbox._own_lane (layout, server, lane, pattern)
+  SELECT current_layout + 1, own.server, own.lane, own.pattern FROM outbox._own_lane own
+  WHERE own.layout = current_layout AND (n > 0 OR own.server <> name_of_server);
+  chosen := chosen || ARRAY(SELECT own.lane FROM outbox._own_lane own
+                            WHERE own.layout = current_layout + 1 AND own.server = name_of_server);
   INSERT INTO outbox._layout (layout, server, lanes)
   SELECT current_layout + 1, name_of_server, chosen WHERE n > 0
   UNION ALL

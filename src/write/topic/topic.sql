@@ -162,10 +162,21 @@ DECLARE
   new_name text := coalesce(nullif(outbox._server_of(pattern), ''), outbox._default_server());
   left_behind bigint;
   is_complete boolean;
+  with_own_lane text;
 BEGIN
   IF new_name = old_name THEN
     RETURN;
   END IF;
+  FOR with_own_lane IN
+    SELECT own.pattern FROM outbox._own_lane AS own
+    WHERE own.layout = (SELECT max(layout) FROM outbox._layout)
+      AND own.server = old_server AND outbox._server_of(own.pattern) <> old_server
+  LOOP
+    RAISE WARNING USING
+      MESSAGE = format('"%s" has no lane of its own on Kafka server "%s"', with_own_lane, new_name),
+      DETAIL = format('Its lane belongs to "%s".', old_name),
+      HINT = format('SELECT outbox.set_own_lane(%L);', with_own_lane);
+  END LOOP;
   SELECT sum(waiting.messages) FILTER (WHERE waiting.topic LIKE replace(replace(pattern, '_', E'\\_'), '*', '%')
                                          AND outbox._server_of(waiting.topic) <> old_server),
          every(waiting.is_complete)
@@ -284,10 +295,16 @@ SELECT n.topic COLLATE "default" AS topic, r.rule, r.attempts, r.backoff, r.back
        coalesce((SELECT k.keep_payload FROM outbox._payload_rules k WHERE n.topic LIKE k.topics
                  ORDER BY k.rank DESC LIMIT 1), true) AS keep_payload,
        pause.pattern COLLATE "default" AS pause,
-       CASE WHEN pause.paused_at <= outbox._newest_held_pause() THEN pause.paused_at END AS paused_since
+       CASE WHEN pause.paused_at <= outbox._newest_held_pause() THEN pause.paused_at END AS paused_since,
+       (SELECT own.lane FROM outbox._own_lanes own
+        WHERE own.layout = (SELECT max(layout) FROM outbox._layout) AND n.topic LIKE own.topics
+          AND own.server = coalesce((SELECT t.server FROM outbox._topic t WHERE t.pattern = r.rule), '')
+        ORDER BY own.rank DESC LIMIT 1) AS own_lane
 FROM (SELECT c.topic, max(c.parked), max(c.dead), max(c.overtaken)
       FROM (SELECT t.pattern, 0::bigint, 0::bigint, 0::bigint FROM outbox._topic t
             UNION ALL SELECT p.pattern, 0, 0, 0 FROM outbox._paused_topic p
+            UNION ALL SELECT pattern, 0, 0, 0 FROM outbox._own_lane
+                      WHERE layout = (SELECT max(layout) FROM outbox._layout)
             UNION ALL SELECT p.topic, count(*), 0, 0 FROM outbox._parked p GROUP BY p.topic
             UNION ALL SELECT d.topic, 0, count(*), 0 FROM outbox.dead_letters d GROUP BY d.topic
             UNION ALL SELECT o.topic, 0, 0, o.messages FROM outbox._overtaken o) c (topic, parked, dead, overtaken)
@@ -300,8 +317,9 @@ LEFT JOIN (SELECT h.topic, min(h.next_attempt_at) AS next_attempt_at, (array_agg
            FROM outbox._held_topic h WHERE EXISTS (SELECT FROM outbox._parked p WHERE p.lane = h.lane AND p.topic = h.topic)
            GROUP BY h.topic) h ON h.topic = n.topic;
 COMMENT ON VIEW outbox.topics IS
-  'a row for each rule and each pause, and for each topic with messages that are parked, dead or were overtaken';
-COMMENT ON COLUMN outbox.topics.topic IS 'name of a topic; or a prefix that ends in "*", which has a rule or a pause';
+  'a row for each rule, pause and own lane, and for each topic with messages that are parked, dead or were overtaken';
+COMMENT ON COLUMN outbox.topics.topic IS
+  'name of a topic; or a prefix that ends in "*", with a rule, pause or lane';
 COMMENT ON COLUMN outbox.topics.rule IS 'name or prefix of the rule that applies to it; NULL: none does, and what follows are the defaults';
 COMMENT ON COLUMN outbox.topics.attempts IS 'how often a message is tried before it is a dead letter';
 COMMENT ON COLUMN outbox.topics.backoff IS 'the first pause between attempts; each further one is up to twice as long, and a random part of it is waited';
@@ -321,3 +339,4 @@ COMMENT ON COLUMN outbox.topics.create_with IS 'what the topic is created with i
 COMMENT ON COLUMN outbox.topics.keep_payload IS 'false: its payloads leave the log when their segment is drained';
 COMMENT ON COLUMN outbox.topics.pause IS 'name or prefix for which outbox.pause_topic() has paused it; NULL: none';
 COMMENT ON COLUMN outbox.topics.paused_since IS 'when it was paused; NULL until the pause holds';
+COMMENT ON COLUMN outbox.topics.own_lane IS 'the lane that outbox.set_own_lane() has given it; NULL: it shares lanes';

@@ -22,6 +22,8 @@ INSERT INTO outbox.messages (message_id, topic, key, payload) VALUES (gen_random
 MESSAGES = """SELECT message_id, state, topic, key, key_bytes, payload_bytes, headers, enqueued_at, kafka_partition, kafka_offset
               FROM {} WHERE {} ORDER BY enqueued_at, message_id"""
 STATES = "SELECT array_agg(DISTINCT state ORDER BY state) FROM outbox.messages"
+WITHOUT_INDEXES = """SELECT inhrelid::regclass::text FROM pg_inherits
+                     WHERE inhparent = 'outbox._message'::regclass AND to_regclass(inhrelid::regclass || '_key') IS NULL"""
 DETACHED = "SELECT key, payload, headers FROM outbox_archive._message_1 ORDER BY id"
 
 
@@ -72,6 +74,9 @@ class LogOf06:
     def goes_on(self, cluster):
         """The database publishes."""
         self._orders_are_found(cluster)
+        if cluster.value("SELECT to_regproc('outbox.latest_messages') IS NOT NULL"):
+            wait_until(lambda: not cluster.sql(WITHOUT_INDEXES), 120, lambda: cluster.sql(WITHOUT_INDEXES))
+            self._orders_are_found(cluster)
         self.kafka.topic_error("new.six.missing", "NO_ERROR")
         cluster.sql("UPDATE outbox.parked_messages SET next_attempt_at = now() WHERE topic = 'new.six.missing'", user="ops")
         assert cluster.value("SELECT outbox.replay('new.six.orders', NULL, NULL, 'new.six.again')", user="ops") == len(self.orders)

@@ -79,7 +79,7 @@ void Worker::forget_unused_tails(Connection& connection) {
   if (!connection.tails || !connection.waiting.empty() || Clock::now() - connection.tails_used_at < unused) return;
   connection.tails.reset();
   for (const auto& lane : lanes_)
-    if (lane->server == connection.server && lane->crash_check().claimed_at() <= connection.tails_used_at)
+    if (lane->route == connection.route && lane->crash_check().claimed_at() <= connection.tails_used_at)
       lane->crash_check().end();
 }
 

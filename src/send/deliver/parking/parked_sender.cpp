@@ -134,7 +134,7 @@ void ParkedSender::read_schedules() {
 void ParkedSender::schedule(Lane& lane, bool written) {
   const std::vector<retry::Due> due = retry::read_schedule(lane.number);
   lane.parking().schedule(due, written, Clock::now());
-  const Connection* connection = servers_.find(lane.server);
+  const Connection* connection = servers_.find(lane.route);
   if (!connection || !connection->publisher) return;
   for (const retry::Due& topic : due) connection->publisher->watch(topic.topic, topic.error_code);
 }
@@ -188,7 +188,7 @@ bool ParkedSender::send_some(Lane& lane, const Parking::Quiet& quiet) {
   }
   claim::Batch* kept = in_flight_.keep(std::move(batch));
   lane.expect(kept);
-  servers_.add(lane.server, kept);
+  servers_.add(lane.route, kept);
   return true;
 }
 
