@@ -1,16 +1,18 @@
 """The instructions that one event takes, in this code and in releases. Unlike CPU time, they do not depend on the machine's load."""
 
+import os
 import pathlib
 
 import psycopg
 import release
 from harness import Cluster, install_outbox
 from harness.cluster import bindir
-from report import Line
+from report import Line, at_most
 from stage import PARTITIONS, SETTINGS, Stage
 
 MESSAGES = 300
-RELEASES = ("0.5", "0.4")
+RELEASES = os.environ.get("BENCH_RELEASES", "0.6 0.5 0.4").split()  # The target is against the first.
+TARGET = 1.03
 
 
 def start_under_callgrind(cluster: Cluster) -> None:
@@ -56,7 +58,10 @@ def count(stage: Stage, version: str | None) -> list[float]:
 
 def measure(stage: Stage) -> list[Line]:
     counts = [count(stage, version) for version in (None, *RELEASES)]
-    return [
+    (ours, _), (released, _) = counts[:2]
+    lines = [
         Line(f"instructions of {process} for one message: this code; {'; '.join(RELEASES)}", "; ".join(f"{one:,.0f}" for one in figures))
         for process, figures in zip(("the session", "the worker"), zip(*counts, strict=True), strict=True)
     ]
+    what = f"instructions of an enqueue with its commit / {RELEASES[0]}'s"
+    return [*lines, at_most(what, ours / released, f"{ours:,.0f} / {released:,.0f}", TARGET)]

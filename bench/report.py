@@ -35,6 +35,12 @@ def compared(what: str, turns: list[tuple[float, float]], least: float) -> Line:
     return Line(what, ratio_of(ours, other), str(least), ours / other >= least)
 
 
+def at_most(what: str, ratio: float, figures: str, most: float | None) -> Line:
+    """A ratio that should be small, with the figures that it comes from. Without `most` it is only reported."""
+    result = f"{ratio:.{3 if ratio < 1.2 else 2}f} ({figures})"
+    return Line(what, result) if most is None else Line(what, result, f"≤ {most}", ratio <= most)
+
+
 def table(lines: list[Line], title: str = "measure") -> Iterator[str]:
     yield f"| {title} | result | target | held |"
     yield "|---|---|---|---|"
