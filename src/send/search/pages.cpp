@@ -47,7 +47,11 @@ OfQuery* of_query(EState* query) {
 template <class... Values>
 pg::Result ask(EState* query, const char* sql, const Values&... values) {
   MemoryContext before = MemoryContextSwitchTo(query->es_query_cxt);
+  const int guc_level = NewGUCNestLevel();
+  (void)set_config_option("search_path", "pg_catalog, pg_temp", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
+                          false);
   const pg::Result result = pg::as_owner([&] { return pg::sql(query->es_snapshot, sql, values...); });
+  AtEOXact_GUC(true, guc_level);
   MemoryContextSwitchTo(before);
   return result;
 }

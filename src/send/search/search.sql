@@ -14,7 +14,8 @@ $$;
 COMMENT ON FUNCTION outbox._failed_ids IS 'the ids of parked messages, of dead ones or of both, ascending';
 
 -- BRIN gives no order. So this goes back through the ids in growing steps, until it has seen enough messages. The
--- oldest of those bounds the time of the newest ones, although a resent message has a new id and its old time.
+-- oldest of those bounds the time of the newest ones. What was sent again has a new id and its old time, and would be a
+-- poor bound.
 CREATE FUNCTION outbox.latest_messages(topic text DEFAULT NULL, max_messages integer DEFAULT 20)
 RETURNS SETOF outbox.messages
 LANGUAGE plpgsql STABLE SECURITY DEFINER ROWS 20
@@ -36,6 +37,7 @@ BEGIN
   WHILE to_id > 0 AND cardinality(times) < max_messages LOOP
     times := times || ARRAY(SELECT m.enqueued_at FROM outbox._logged_message AS m
                             WHERE m.id > to_id - step AND m.id <= to_id AND (topic IS NULL OR m.topic = topic)
+                              AND (m.headers ?| '{outbox-resent, outbox-replayed}') IS NOT TRUE
                             ORDER BY m.enqueued_at DESC LIMIT max_messages - cardinality(times));
     to_id := to_id - step;
     step := step * 8;

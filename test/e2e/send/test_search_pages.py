@@ -38,6 +38,7 @@ def measure(db, recent):
         ("key = %s", "c4711", 1),
         ("key_bytes = %s", b"c4711", 1),
         ("key = ANY (%s)", ["c4711", "c4712"], 2),
+        ("key = ANY (ARRAY(SELECT %s::text))", "c4711", 1),
         ("message_id = %s", db.value("SELECT message_id FROM outbox.messages WHERE key = 'c4711'"), 1),
         ("topic = %s", "missing", 2),
         ("topic = 'orders' AND enqueued_at > %s", recent, 100),
@@ -79,3 +80,16 @@ def test_the_first_messages_of_a_segment_write_no_summaries(shared_cluster, data
     enqueue = "SELECT outbox.enqueue('orders', 'p', n::text) FROM generate_series(1, 1000) n"
     (explained,) = shared_cluster.value(f"EXPLAIN (ANALYZE, WAL, FORMAT JSON) {enqueue}", dbname=database)
     assert explained["Plan"]["WAL Bytes"] < 1000 * 400
+
+
+def test_the_newest_messages_are_found_behind_many_that_were_resent(shared_cluster, database, kafka):
+    """Those have new ids and their old times."""
+    db = Operated(shared_cluster, kafka, database)
+    db.call("pause()")
+    db.enqueue("wrong", range(2500))
+    db.call("withdraw_all('wrong', 'why')")
+    db.sql(FILL, [1, 20000])
+    db.sql("SELECT outbox.roll()")
+    db.sql("SELECT brin_summarize_new_values('outbox._message_1_id')")
+    db.call("resend_all('wrong')")
+    assert pages_read(db, "SELECT * FROM outbox.latest_messages(%s)", [None], 20, "literals") < 2500

@@ -151,3 +151,15 @@ def test_the_messages_of_a_segment_that_the_log_does_not_know_are_found_as_pendi
         session.execute("SET outbox.allow_data_loss = on; DELETE FROM outbox._segment")
         assert session.execute("SELECT payload FROM outbox.messages WHERE state = 'pending'").fetchall() == [("stranded",)]
         session.rollback()
+
+
+@pytest.mark.parametrize("state", ["pending", "dead"])
+def test_a_search_runs_no_operator_of_the_caller_as_the_owner(shared_cluster, database, kafka, state):
+    db = Operated(shared_cluster, kafka, database)
+    db.sql(f"SELECT outbox.pause(), outbox.enqueue('orders', 'p'); CREATE SCHEMA mine AUTHORIZATION {db.operator}")
+    with shared_cluster.connect(database, db.operator) as session:
+        session.execute("""CREATE FUNCTION mine.trap(text, text) RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RAISE ''ran''; END';
+                           CREATE OPERATOR mine.= (function = mine.trap, leftarg = text, rightarg = text);
+                           SET search_path = mine, pg_catalog""")
+        found = session.execute("SELECT payload FROM outbox.messages WHERE state OPERATOR(pg_catalog.=) %s", [state]).fetchall()
+        assert found == [("p",)] * (state == "pending")
