@@ -40,6 +40,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   writers text := (SELECT string_agg(DISTINCT waits_for, '; ') FROM outbox._segment_waits() WHERE code = 'writers');
+  many constant integer := 10000;  -- moving so many takes a quarter of a second
   backlog record;
 BEGIN
   IF writers IS NOT NULL THEN
@@ -55,6 +56,12 @@ BEGIN
       DETAIL = format('Pending: %s%s. They stay in their lanes, so that each key keeps its order.',
                       CASE WHEN NOT backlog.is_complete THEN 'at least ' END, backlog.pending),
       HINT = 'Call outbox.set_own_lane() before a bulk job begins. See pending in outbox.lanes.';
+  END IF;
+  IF EXISTS (SELECT FROM outbox._parked OFFSET many) THEN
+    RAISE WARNING USING
+      MESSAGE = 'new messages of all topics wait while the parked ones are moved to their lanes',
+      DETAIL = format('More than %s messages are parked. Moving 100,000 takes some seconds.', many),
+      HINT = 'Call outbox.set_own_lane() before a bulk job begins. See parked in outbox.topics.';
   END IF;
 END
 $$;
@@ -77,7 +84,7 @@ BEGIN
       HINT = 'Pass true for a lane of its own, or false to share the lanes of the other topics.';
   END IF;
   PERFORM outbox._require_read_committed('outbox.set_own_lane()', 'not show what the lanes are now');
-  PERFORM outbox._lock_log();
+  PERFORM outbox._lock_lanes();
   old_layout := outbox._current_layout();
   its_server := outbox._server_of(name_or_prefix);
   SELECT * INTO old_lane FROM outbox._own_lane WHERE layout = old_layout AND pattern = name_or_prefix;

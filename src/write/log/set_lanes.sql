@@ -74,6 +74,24 @@ $$;
 COMMENT ON FUNCTION outbox._warn_of_backlogs IS
   'a warning for each Kafka server whose waiting messages a new layout lets hold up another server, or moves to one';
 
+-- The worker has to move the parked messages to their new lanes, and would wait for those of an open withdrawal.
+CREATE FUNCTION outbox._lock_lanes() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  BEGIN
+    LOCK TABLE outbox._withdrawn IN SHARE UPDATE EXCLUSIVE MODE;
+  EXCEPTION WHEN lock_not_available THEN
+    RAISE lock_not_available USING
+      MESSAGE = 'the log is locked',
+      DETAIL = 'Another transaction withdraws messages, sets lanes or adopts.',
+      HINT = 'Try again when the other transaction has ended. See pg_locks, relation outbox._withdrawn.';
+  END;
+  PERFORM outbox._lock_log();
+END
+$$;
+COMMENT ON FUNCTION outbox._lock_lanes() IS 'outbox._lock_log() for a change of the lanes';
+
 CREATE FUNCTION outbox._current_layout() RETURNS integer
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -124,7 +142,7 @@ BEGIN
     -- No rule may come to name the server while it loses its lanes.
     PERFORM outbox._lock('_topic', 'the rules of topics are', 'has called outbox.set_topic() or outbox.reset_topic()');
   END IF;
-  PERFORM outbox._lock_log();
+  PERFORM outbox._lock_lanes();
   IF n = 0 THEN
     PERFORM outbox._refuse_used_server(name_of_server);
   END IF;

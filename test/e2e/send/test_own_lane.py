@@ -1,5 +1,6 @@
 """A topic with a lane of its own: others do not wait for it, and a change keeps the order of each key."""
 
+import psycopg
 import pytest
 
 from .stopping import Operated
@@ -70,3 +71,24 @@ def test_adopt_keeps_the_own_lanes(cluster):
     cluster.sql(enqueue, dbname="copy")
     lanes = "SELECT topic, array_agg(DISTINCT lane), count(*) FROM outbox.messages GROUP BY 1 ORDER BY 1"
     assert cluster.sql(lanes, dbname="copy") == [("bulk.mail", [1], 100), ("live", [0, 2], 100)]
+
+
+@pytest.mark.parametrize("change", ["set_own_lane('other')", "set_lanes(2)"])
+def test_the_lanes_are_not_changed_during_a_withdrawal(shared_cluster, database, kafka, change):
+    """All topics would wait for it, since the worker has to move the parked messages that it has locked."""
+    db = Operated(shared_cluster, kafka, database)
+    db.call("pause()")
+    with shared_cluster.connect(database) as withdrawal:
+        withdrawal.execute("SELECT outbox.withdraw_all('orders', 'why')")
+        with pytest.raises(psycopg.errors.LockNotAvailable, match="withdraw"):
+            db.call(change)
+    db.call(change)
+
+
+def test_a_change_warns_of_many_parked_messages(shared_cluster, database, kafka):
+    db = Operated(shared_cluster, kafka, database)
+    db.pause_topic("bulk")
+    db.enqueue("bulk", range(10001))
+    db.wait("SELECT parked = 10001 FROM outbox.topics WHERE topic = 'bulk'")
+    db.call("set_own_lane('bulk')")
+    assert db.warnings == ["new messages of all topics wait while the parked ones are moved to their lanes"]
