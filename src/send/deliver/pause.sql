@@ -81,7 +81,8 @@ CREATE FUNCTION outbox.pause_topic(name_or_prefix text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._check_pattern(name_or_prefix), outbox._warn_of_other_nodes('outbox.pause_topic()');
+  PERFORM outbox._check_pattern(name_or_prefix), outbox._require_read_write('outbox.pause_topic()'),
+          outbox._warn_of_other_nodes('outbox.pause_topic()');
   INSERT INTO outbox._paused_topic (pattern, paused_at, paused_by)
   VALUES (name_or_prefix, clock_timestamp(), outbox._acting_role())
   ON CONFLICT DO NOTHING;

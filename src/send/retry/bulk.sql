@@ -22,7 +22,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._require_one_topic IS 'an error for a null or a prefix in place of a topic';
 
--- Without statistics the index of keys looks almost empty, and would be read whole for each batch. It has no such order.
+-- Without statistics the index of keys looks almost empty, and would be read whole for each batch. It lacks this order.
 CREATE FUNCTION outbox._rows_of_letters(first_ids bigint[]) RETURNS tid[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_sort = off
 AS $$

@@ -133,6 +133,27 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_doubt IS 'a warning that withdrawn messages may have been published';
 
+CREATE FUNCTION outbox._warn_of_waiting_copies(of_message uuid) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  waiting record;
+BEGIN
+  FOR waiting IN
+    SELECT topic, jsonb_build_object('outbox-replayed', headers -> 'outbox-replayed') AS of_replay
+    FROM outbox._tracked_message
+    WHERE message_id = of_message AND state IN ('pending', 'parked') AND headers ? 'outbox-replayed'
+  LOOP
+    RAISE WARNING USING
+      MESSAGE = format('a replay of message "%s" still waits, and was not withdrawn', of_message),
+      DETAIL = 'The id stands for the original, which is published.',
+      HINT = format('outbox.withdraw_all(%L, reason, headers => %L) withdraws that replay.',
+                    waiting.topic, waiting.of_replay);
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_waiting_copies IS 'a warning for each unpublished copy from outbox.replay()';
+
 -- Dead letters come by the thousand, long before their tables have statistics, so the planner is left the indexes.
 CREATE FUNCTION outbox.withdraw(message_id uuid, reason text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -157,6 +178,7 @@ BEGIN
 
   CASE place.state
   WHEN 'published' THEN
+    PERFORM outbox._warn_of_waiting_copies(message_id);
     RETURN false;
   WHEN 'dead' THEN
     RAISE NOTICE 'message "%" is a dead letter already', message_id;

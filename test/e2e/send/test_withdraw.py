@@ -134,6 +134,9 @@ def test_the_recipe_for_an_erasure_leaves_nothing_of_the_person_in_a_dump(cluste
     name = f"Annabel|{b'Annabel'.hex()}"
     db.sql("SELECT outbox.enqueue(%s, 'Annabel, published', key => 42)", [topic])
     db.drain()
+    db.sql("SELECT outbox.enqueue(%s, 'Annabel, redirected', key => 42)", [f"{topic}x"])
+    run_as_operator(db, *recipe("failures.md#a-misspelt-topic", topic))
+    db.drain()
     db.pause_topic(topic)
     db.sql("SELECT outbox.enqueue(%s, 'Annabel, scheduled', key => 42, publish_at => now() + '1 day')", [topic])
     db.sql("SELECT outbox.enqueue(%s, 'Annabel, waiting', key => 42), outbox.enqueue(%s, 'Bo', key => 43)", [topic, topic])
@@ -142,7 +145,7 @@ def test_the_recipe_for_an_erasure_leaves_nothing_of_the_person_in_a_dump(cluste
     cluster.psql(delete)
     assert not re.search(name, cluster.dump())
     db.drain()
-    assert sorted(record.value for record in kafka.read_all(topic)) == [b"Annabel, published", b"Bo"]
+    assert sorted(record.value for record in kafka.read_all(topic)) == [b"Annabel, published", b"Annabel, redirected", b"Bo"]
 
 
 def test_a_resume_waits_for_an_open_withdrawal_and_other_topics_do_not(db, kafka, unique):
@@ -277,3 +280,20 @@ def test_a_batch_reads_only_its_own_dead_letters_before_the_table_has_statistics
     with shared_cluster.connect(database) as session:
         assert session.execute(f"SELECT outbox.{call}").fetchone() == (6000,)
         assert session.execute("SELECT pg_stat_get_xact_tuples_returned('outbox._dead_letter_key'::regclass)").fetchone() == (0,)
+
+
+def test_withdrawing_a_published_message_leads_to_its_waiting_replay(shared_cluster, database, kafka, unique):
+    db = Operated(shared_cluster, kafka, database)
+    (message,) = db.enqueue(kafka.create_topic(unique), [1])
+    db.drain()
+    db.pause_topic(unique)
+    db.call("replay(%s)", message)
+    db.enqueue(unique, [2])
+    hints = []
+    with shared_cluster.connect(database, db.operator, autocommit=True) as session:
+        session.add_notice_handler(lambda said: hints.append(said.message_hint))
+        assert session.execute("SELECT outbox.withdraw(%s, 'why')", [message]).fetchone() == (False,)
+    assert db.call(re.search(r"withdraw_all\(.*\)", hints[0])[0].replace("reason", "'why'")) == 1
+    db.call("resume_topic(%s)", unique)
+    db.drain()
+    assert db.numbers(unique) == [1, 2]
