@@ -28,14 +28,15 @@ constexpr const char* to_withdraw =
     "To keep messages from Kafka, call outbox.pause_topic(topic), and then outbox.withdraw(message_id, reason) or "
     "outbox.withdraw_all(topic, reason). outbox.cancel(message_id) removes a scheduled message.";
 
+constexpr const char* to_allow = "SET outbox.allow_data_loss = on allows the command, but messages can be lost.";
+
 const char* hint_for(std::string_view table) {
   if (table == "_dead_letter") return "outbox.discard() discards a dead letter, and outbox.discard_all() many.";
   if (table.starts_with("_message") || table.starts_with("_parked") || table == "_held_topic") return to_withdraw;
-  return "SET outbox.allow_data_loss = on allows the command, but messages can be lost.";
+  return to_allow;
 }
 
-[[noreturn]] void refuse(const char* table, const char* what, const char* why) {
-  const char* hint = hint_for(table);
+[[noreturn]] void refuse(const char* table, const char* what, const char* why, const char* hint) {
   ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                   errmsg("%s is not possible on table \"outbox.%s\"", what, table), errdetail("%s", why),
                   errhint("%s", hint)));
@@ -77,7 +78,8 @@ Datum guard_change(PG_FUNCTION_ARGS) {
   // A segment that was moved to another schema is the operator's.
   if (!TRIGGER_FIRED_BY_INSERT(trigger->tg_event) && !may_change_anything() && in_our_schema(RelationGetRelid(table)))
     refuse(RelationGetRelationName(table), name_of_event(trigger->tg_event),
-           "The extension alone writes to its tables; what is published is removed with its segment.");
+           "The extension alone writes to its tables; what is published is removed with its segment.",
+           hint_for(RelationGetRelationName(table)));
   return PointerGetDatum(row_of(trigger));
 }
 
@@ -98,7 +100,7 @@ void guard_trigger(const CreateTrigStmt* trigger) {
   // Our own, in a roll and in a restore.
   if (!table || (list_length(trigger->funcname) == 2 && strcmp(strVal(linitial(trigger->funcname)), "outbox") == 0))
     return;
-  refuse(table, "CREATE TRIGGER", "outbox.enqueue() bypasses triggers, so the trigger would not fire.");
+  refuse(table, "CREATE TRIGGER", "outbox.enqueue() bypasses triggers, so the trigger would not fire.", to_allow);
 }
 
 // PostgreSQL would refuse these with the same SQLSTATE, and advise a trigger or a rule. A trigger of ours would be reached only
