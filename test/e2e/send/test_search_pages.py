@@ -48,6 +48,7 @@ def measure(db, recent):
     queries = [(f"SELECT * FROM outbox.messages WHERE {condition}", [value], rows) for condition, value, rows in searches]
     queries.append(("SELECT * FROM outbox.latest_messages(%s)", ["orders"], 20))
     queries.append(("SELECT * FROM outbox.latest_messages(max_messages => %s::int)", [30], 30))
+    queries.append(("SELECT outbox.replay('orders', %s, NULL)", [recent], 1))
     return {
         (number, query, plan): pages_read(db, query, params, rows, plan)
         for number, (query, params, rows) in enumerate(queries)
