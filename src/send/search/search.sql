@@ -1,4 +1,4 @@
--- What pages.cpp asks the small tables, and the searches that a condition on outbox.messages cannot express.
+-- The ids of failed messages for pages.cpp, and the searches that a condition on outbox.messages cannot express.
 
 -- A discarded message is still dead.
 CREATE FUNCTION outbox._failed_ids(parked boolean, dead boolean, most integer) RETURNS bigint[]

@@ -1,4 +1,4 @@
-// What withdraw.sql and pause.sql cannot do in SQL: ask the workers, and delete guarded rows. Server code.
+// The C functions of withdraw.sql and pause.sql, which ask the workers and delete guarded rows. Server code.
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/shared/shared.hpp"

@@ -64,7 +64,7 @@ struct Servers {
   int count;
 };
 Servers read_servers(int32 layout, Snapshot snapshot);
-// Those that a topic's messages are spread over: its own lane, or the shared ones. None if the server has none.
+// The lanes that a topic's messages are spread over: its own one, or the shared ones. None if the server has none.
 Lanes lanes_of(const Servers& servers, const char* server, std::string_view topic);
 // Of all its Kafka servers.
 Lanes read_lanes_of_all(int32 layout, Snapshot snapshot);

@@ -1,4 +1,4 @@
-// What outbox.pause() and outbox.pause_topic() have stored, as the worker has read it last. hold.cpp makes it hold.
+// The pauses of the database and of topics, as the worker has read them last. hold.cpp makes them hold.
 // Owner: Worker. C++ code.
 #pragma once
 
