@@ -9,6 +9,7 @@
 #include <functional>
 #include <initializer_list>
 #include <string_view>
+#include <utility>
 
 #include "base/pg/postgres.hpp"
 
@@ -110,6 +111,17 @@ Result sql(const char* sql, const Values&... values) {
 template <class... Values>
 Result sql(Snapshot snapshot, const char* sql, const Values&... values) {
   return run(snapshot, sql, {Value(values)...});
+}
+
+// Runs `body` with these settings. After an error, the abort of the transaction or subtransaction takes them back.
+template <class F>
+auto with_settings(std::initializer_list<std::pair<const char*, const char*>> settings, F&& body) {
+  const int guc_level = NewGUCNestLevel();
+  for (const auto& [name, value] : settings)
+    (void)set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+  const auto result = body();
+  AtEOXact_GUC(true, guc_level);
+  return result;
 }
 
 // For rows that are too many, or too large, to have them all at once.

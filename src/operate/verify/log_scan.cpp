@@ -68,16 +68,14 @@ class Scan {
     if (messages_ == 0) return;
     const pg::Cursor cursor = pg::call([&] {
       // Without statistics the planner would not take the BRIN index.
-      const int guc_level = NewGUCNestLevel();
-      (void)set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-      const pg::Cursor rows(
-          snapshot_,
-          psprintf("SELECT receipts FROM (SELECT * FROM outbox._progress_%d WHERE last_id >= $2 AND first_id <= $3 "
-                   "OFFSET 0) p WHERE receipts IS NOT NULL AND appended_at < $1 ORDER BY lane, seq",
-                   segment),
-          {pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(scope_.receipts_before)), ids_.min, ids_.max});
-      AtEOXact_GUC(true, guc_level);
-      return rows;
+      return pg::with_settings({{"enable_seqscan", "off"}}, [&] {
+        return pg::Cursor(
+            snapshot_,
+            psprintf("SELECT receipts FROM (SELECT * FROM outbox._progress_%d WHERE last_id >= $2 AND first_id <= $3 "
+                     "OFFSET 0) p WHERE receipts IS NOT NULL AND appended_at < $1 ORDER BY lane, seq",
+                     segment),
+            {pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(scope_.receipts_before)), ids_.min, ids_.max});
+      });
     });
     for_each_part(cursor, rows_at_once, [this](const pg::Result& rows) {
       for (const pg::Row& row : rows) {

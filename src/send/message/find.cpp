@@ -65,17 +65,13 @@ constexpr std::int32_t any_lane = -1;
 // the caller's search_path may be used, nor, without statistics, the planner's choice between the indexes and a full scan.
 pg::Cursor open_rows(std::int32_t segment, std::int32_t lane, std::int64_t id) {
   return pg::as_role(pg::extension_owner(), pg::Restricted::no, [&] {
-    const int guc_level = NewGUCNestLevel();
-    for (const auto& [name, value] :
-         {std::pair{"search_path", "pg_catalog, pg_temp"}, std::pair{"enable_seqscan", "off"}})
-      (void)set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
     const char* sql = psprintf(
         "SELECT p.first_id, p.last_id, p.appended_at, p.receipts FROM outbox._progress_%d p "
         "WHERE p.first_id <= $2 AND p.last_id >= $2 AND p.receipts IS NOT NULL%s",
         segment, lane == any_lane ? "" : " AND p.lane = $1");
-    const pg::Cursor cursor(GetActiveSnapshot(), sql, {lane, id});
-    AtEOXact_GUC(true, guc_level);
-    return cursor;
+    return pg::with_settings({{"search_path", "pg_catalog, pg_temp"}, {"enable_seqscan", "off"}}, [&] {
+      return pg::Cursor(GetActiveSnapshot(), sql, {lane, id});
+    });
   });
 }
 

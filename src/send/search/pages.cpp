@@ -19,7 +19,7 @@ namespace {
 constexpr std::size_t most_values = 100;
 constexpr int32 most_ids = 4'000'000;  // 32 MB
 
-// What the small tables say, as the snapshot of a query shows them. All its segments share this.
+// The lanes' cursors and the ids of failed messages, in the snapshot of a query. All its segments share them.
 struct OfQuery {
   EState* query;
   pg::Result lanes;  // outbox._unpassed; empty until a segment asks
@@ -47,11 +47,9 @@ OfQuery* of_query(EState* query) {
 template <class... Values>
 pg::Result ask(EState* query, const char* sql, const Values&... values) {
   MemoryContext before = MemoryContextSwitchTo(query->es_query_cxt);
-  const int guc_level = NewGUCNestLevel();
-  (void)set_config_option("search_path", "pg_catalog, pg_temp", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
-                          false);
-  const pg::Result result = pg::as_owner([&] { return pg::sql(query->es_snapshot, sql, values...); });
-  AtEOXact_GUC(true, guc_level);
+  const pg::Result result = pg::with_settings({{"search_path", "pg_catalog, pg_temp"}}, [&] {
+    return pg::as_owner([&] { return pg::sql(query->es_snapshot, sql, values...); });
+  });
   MemoryContextSwitchTo(before);
   return result;
 }
