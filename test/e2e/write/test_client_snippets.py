@@ -27,6 +27,14 @@ def soak(*values):
     return pytest.param(*values, marks=pytest.mark.soak)
 
 
+def php(_folder, program):
+    """`program` is the name of the file and the kind of prepared statements, such as pdo-native."""
+    if "pdo_pgsql" not in cache.run("php", "-m").split():
+        raise cache.Unavailable("PHP has no pdo_pgsql")
+    file, prepares = program.split("-")
+    return ["php", f"{file}.php", prepares]
+
+
 @pytest.fixture(scope="module")
 def server():
     with Cluster({"fsync": "off"}) as cluster:
@@ -90,6 +98,7 @@ def runner(server, tmp_path):
         done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         print(done.stdout)
         done.check_returncode()
+        return done.stdout
 
     return run_program
 
@@ -132,6 +141,8 @@ CLIENTS = [
     soak(go, "gorm"),
     soak(rust, "sqlx"),
     soak(ruby, "activerecord"),
+    soak(php, "pdo-native"),
+    soak(php, "pdo-emulated"),
 ]
 
 
@@ -164,6 +175,23 @@ def test_parameters_without_a_type_are_text_unless_they_are_cast(as_app, publish
     for statement in snippets.of_page("clients.md")["clients.md#parameters"]:
         as_app(f"""PREPARE call AS {statement}; EXECUTE call('orders', 'a\\000', '042', '{{"n": 1}}')""")
     assert [(r.key, r.value, r.header("n")) for r in published()] == [(b"042", rb"a\000", b"1"), (b"42", b"a\0", b"1")]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("prepares", ["native", "emulated"])
+def test_pdo_keeps_bytes_and_backslashes_only_with_the_casts_of_the_page(prepares, run, server):
+    errors = json.loads(run(php, f"parameters-{prepares}"))
+    stored = server.sql("SELECT topic, key, payload FROM outbox._message", dbname="shop")
+    assert errors | {topic: (key, payload) for topic, key, payload in stored} == {
+        "bytes": (b"7", b"a\0\xff"),
+        "bytes_without_lob": (b"7", b"a"),
+        "bytes_without_cast": "22021" if prepares == "native" else (b"7", rb"\x6100ff"),
+        "binary_key": (b"a\0\xff", rb'"a\\b"'),
+        "binary_key_and_untyped_payload": (b"a\0\xff", rb'"a\b"'),
+        "nulls": (None, None),
+        "empty_object": (b"7", rb'"a\\b"'),
+        "empty_array": "22023",
+    }
 
 
 def test_an_insert_into_the_view_returns_the_id_of_the_record(as_app, published):
