@@ -19,7 +19,7 @@ from harness.source import WITHOUT_LIBRARY, Source
 
 pytestmark = pytest.mark.long
 
-TOPICS = ["orders", "reminders", "outbox.event.order"]
+TOPICS = ["orders", "reminders", "outbox.event.order", "events.Placed"]
 ORDER = {"id": 7, "status": "placed"}
 
 
@@ -249,6 +249,31 @@ def test_a_row_of_debeziums_table_keeps_its_id(as_app, published):
     as_app(f"""BEGIN; INSERT INTO outboxevent VALUES ('{event}', 'order', '7', 'Placed', '{{"id":7}}'); DELETE FROM outboxevent; COMMIT""")
     (record,) = published("outbox.event.order")
     assert (record.key, record.value, record.header("type"), record.id) == (b"7", b'{"id": 7}', b"Placed", str(event))
+
+
+def test_a_row_of_quarkus_gets_its_topic_and_its_trace_also_after_the_table_is_created_again(server, as_app, published):
+    create = "CREATE TABLE outboxevent (id uuid, aggregateid text, type text, payload text, tracingspancontext varchar(256));"
+    as_app(create + snippet("from-debezium.md#the-event-routers-table") + snippet("from-debezium.md#other-topics-and-the-trace-context"))
+
+    def insert(key, context=None):
+        server.sql("INSERT INTO outboxevent VALUES (gen_random_uuid(), %s, 'Placed', '{}', %s)", [key, context], dbname="shop", user="app")
+
+    # As java.util.Properties.store() writes them, on Linux and on Windows.
+    date, parent = "#Fri Jan 01 09:00:00 UTC 2027", f"00-{0xABC:032x}-{0xDEF:016x}-01"
+    insert("parent", f"{date}\ntraceparent={parent}\n")
+    insert("state", f"{date}\r\ntraceparent={parent}\r\ntracestate=shop\\=a\\:1,b\\=2\r\n")
+    insert("empty", f"{date}\n")
+    as_app("DROP TABLE outboxevent CASCADE;" + create)
+    insert("without the trigger")
+    as_app(snippet("from-debezium.md#if-hibernate-creates-the-table"))
+    insert("null")
+    headers = {r.key: {name: value.decode() for name, value in r.headers if name != "id"} for r in published("events.Placed")}
+    assert headers == {
+        b"parent": {"type": "Placed", "traceparent": parent},
+        b"state": {"type": "Placed", "traceparent": parent, "tracestate": "shop=a:1,b=2"},
+        b"empty": {"type": "Placed"},
+        b"null": {"type": "Placed"},
+    }
 
 
 def test_a_header_id_of_the_caller_is_refused(server, shop):
