@@ -9,6 +9,7 @@
 #include "write/enqueue/message.hpp"
 #include "write/log/identity.hpp"
 #include "write/schema/catalog.hpp"
+#include "write/topic/format.hpp"
 #include "write/topic/rule.hpp"
 
 #if PG_VERSION_NUM < 140001
@@ -27,6 +28,7 @@ void _PG_init(void) {
   citus::define_hooks();
   enqueue::define_open_segment_callback();
   topic::define_rules_callback();
+  topic::define_formats_callback();
   schema::define_catalog_callback();
   mirror::define_table_writer();
   // Also without shared_preload_libraries: a server may be promoted first and preload the library later.

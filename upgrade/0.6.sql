@@ -58,3 +58,22 @@ COMMENT ON TRIGGER guard_change ON outbox._own_lane IS
   'refuses UPDATE and DELETE, leaves out what a subscription brings';
 COMMENT ON TRIGGER guard_truncate ON outbox._own_lane IS 'refuses TRUNCATE';
 SELECT pg_extension_config_dump('outbox._own_lane', '');
+
+CREATE TABLE outbox._record_format (
+  pattern     text COLLATE "C" PRIMARY KEY,
+  partitioner text COLLATE "C",
+  id_header   text COLLATE "C",
+  headers     jsonb
+);
+COMMENT ON TABLE outbox._record_format IS
+  'what the records of topics look like, by name or by prefix with a "*" at its end; NULL: inherited from a prefix';
+
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON outbox._record_format
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._record_format
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._record_format ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER announce ON outbox._record_format IS 'tells sessions and the worker about changes';
+COMMENT ON TRIGGER ignore_replicated ON outbox._record_format IS
+  'leaves out what a subscription brings from another server';
+SELECT pg_extension_config_dump('outbox._record_format', '');

@@ -37,6 +37,7 @@ SELECT set_eq(
         'sync_nodes', 'configure_kafka', 'add_source', 'drop_source', 'set_schema', 'reset_schema', 'decode', 'schema_name',
         'verify_source_table', 'repair_source_table',
         'pause_topic', 'resume_topic', 'withdraw', 'withdraw_all', 'discard_all', 'latest_messages', 'set_own_lane',
+        'set_record_format', 'reset_record_format',
         'capture', 'uncapture', 'backfill', 'verify_table', 'repair', 'verify_mirror', 'repair_mirror', 'origin',
         'accept_differences', 'verify', 'check_kafka', 'reset_for_tests', 'cancel', 'reschedule', 'consume_once', 'set_alert', 'set_webhook', 'drop_webhook', 'test_webhook',
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',

@@ -158,6 +158,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
   ARRAY['USAGE on schema', 'SELECT on lanes', 'SELECT on workers', 'SELECT on segments', 'SELECT on failures', 'SELECT on sources', 'SELECT on nodes',
         'SELECT on metrics', 'SELECT on alerts', 'SELECT on alert_rules', 'SELECT on webhooks', 'SELECT on messages', 'EXECUTE on version',
         'SELECT on disk_usage', 'EXECUTE on latest_messages', 'EXECUTE on set_own_lane',
+        'EXECUTE on set_record_format', 'EXECUTE on reset_record_format',
         'SELECT on dead_letters', 'SELECT on topics', 'SELECT on settled_dead_letters', 'DELETE on settled_dead_letters', 'SELECT on parked_messages', 'UPDATE on parked_messages.next_attempt_at',
         'EXECUTE on get_message', 'EXECUTE on wait_published', 'EXECUTE on drain', 'EXECUTE on pause', 'EXECUTE on resume', 'EXECUTE on roll', 'EXECUTE on set_lanes', 'EXECUTE on set_archive_function', 'EXECUTE on set_topic', 'EXECUTE on set_topic', 'EXECUTE on reset_topic', 'EXECUTE on adopt',
         'EXECUTE on avro_schema', 'EXECUTE on set_alert', 'EXECUTE on test_webhook', 'SELECT on scheduled_messages', 'EXECUTE on cancel', 'EXECUTE on reschedule',

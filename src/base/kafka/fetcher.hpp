@@ -8,6 +8,7 @@
 #include <string_view>
 
 #include "base/kafka/fetch_client.hpp"
+#include "base/kafka/header_names.hpp"
 
 namespace outbox::kafka {
 
@@ -29,6 +30,14 @@ struct Record {
   std::vector<char> copy;  // in place of `memory`, after copy_out()
 
   [[nodiscard]] std::int64_t next() const { return is_end ? offset : offset + 1; }
+  // Its message id as text: the last header `id`, or else the last `outbox-id`. Empty: it has none.
+  [[nodiscard]] std::string_view id() const {
+    std::string_view found;
+    for (const std::string_view name : {own_id_header, id_header})
+      for (const Header& header : headers)
+        if (header.name == name) found = header.value.value_or("");
+    return found;
+  }
   // The memory that it takes, here and in librdkafka.
   [[nodiscard]] std::size_t bytes() const;
   // Of timestamp, key and payload. It is stored, so it must never change.

@@ -34,6 +34,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET bytea_output = hex
   UNION ALL
   SELECT 'topic rule', t.pattern COLLATE "default", jsonb_strip_nulls(to_jsonb(t)) FROM outbox._topic t
   UNION ALL
+  SELECT 'record format', f.pattern COLLATE "default", to_jsonb(f) FROM outbox._record_format f
+  UNION ALL
   SELECT 'alert rule', r.code, to_jsonb(r) FROM outbox._alert_rule r
   UNION ALL
   SELECT 'schema', concat_ws(' ', t.topic, t.part, nullif(t.type, '')) COLLATE "default", jsonb_build_object('topic', t, 'schema', s)
@@ -90,6 +92,10 @@ BEGIN
     INSERT INTO outbox._topic SELECT * FROM jsonb_populate_record(NULL::outbox._topic, wanted) WHERE wanted IS NOT NULL;
     -- The call checks the rule, and gives its server a lane.
     PERFORM outbox.set_topic(name) WHERE wanted IS NOT NULL;
+  WHEN 'record format' THEN
+    DELETE FROM outbox._record_format f WHERE f.pattern = name;
+    INSERT INTO outbox._record_format
+    SELECT * FROM jsonb_populate_record(NULL::outbox._record_format, wanted) WHERE wanted IS NOT NULL;
   WHEN 'alert rule' THEN
     DELETE FROM outbox._alert_rule r WHERE r.code = name;
     INSERT INTO outbox._alert_rule SELECT * FROM jsonb_populate_record(NULL::outbox._alert_rule, wanted) WHERE wanted IS NOT NULL;

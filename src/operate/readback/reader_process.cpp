@@ -1,4 +1,5 @@
 // The process that reads a topic for a session; reader.hpp has the protocol. It ends when its session no longer listens.
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <string>
@@ -22,13 +23,15 @@ kafka::RangeReader* range_reader =
 // librdkafka's threads must be gone before the process ends.
 void end_client(int, Datum) { delete std::exchange(range_reader, nullptr); }
 
-// A broker that stamps records itself does so after the message was enqueued, perhaps long after. A UUIDv7 tells that time.
+// When the record's message was enqueued. A broker that stamps records itself does so later, perhaps much later, and a producer may
+// give an earlier time. A UUIDv7 is made with its message, or before that.
 std::int64_t time_of(const kafka::Record& record, const std::optional<message::Fingerprint>& print) {
-  if (print && print->timestamp_ms != message::Fingerprint::any_time) return print->timestamp_ms;
-  if (!print || print->id[6] >> 4 != 7) return record.timestamp_ms;
-  std::int64_t time_ms = 0;
-  for (std::size_t i = 0; i < 6; i++) time_ms = time_ms << 8 | print->id[i];
-  return time_ms;
+  if (!print) return record.timestamp_ms;
+  const bool is_of_broker = print->timestamp_ms == message::Fingerprint::any_time;
+  if (print->id[6] >> 4 != 7) return is_of_broker ? record.timestamp_ms : print->timestamp_ms;
+  std::int64_t id_ms = 0;
+  for (std::size_t i = 0; i < 6; i++) id_ms = id_ms << 8 | print->id[i];
+  return is_of_broker ? id_ms : std::max(id_ms, print->timestamp_ms);
 }
 
 class Conversation {

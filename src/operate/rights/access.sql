@@ -120,6 +120,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.set_topic(text, integer, interval, interval, text, boolean, integer, name, text, text)',
     'EXECUTE ON FUNCTION outbox.set_topic(outbox._topic_name, integer, interval, interval, text, boolean, integer, name, text, text, jsonb, boolean)',
     'EXECUTE ON FUNCTION outbox.reset_topic(text)',
+    'EXECUTE ON FUNCTION outbox.set_record_format(text, text, text, jsonb)',
+    'EXECUTE ON FUNCTION outbox.reset_record_format(text)',
     'EXECUTE ON FUNCTION outbox._rule(text)',
     'EXECUTE ON FUNCTION outbox.set_archive_function(regprocedure)',
     'EXECUTE ON FUNCTION outbox.adopt()',
@@ -331,6 +333,7 @@ SELECT pg_catalog.pg_extension_config_dump('outbox._pause', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._paused_topic', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._withdrawn', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._topic', '');
+SELECT pg_catalog.pg_extension_config_dump('outbox._record_format', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._found_topic', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._message_id', '');
 SELECT pg_catalog.pg_extension_config_dump('outbox._seen', '');

@@ -104,13 +104,14 @@ Datum announce(PG_FUNCTION_ARGS) {
   // letter; a roll writes to outbox._segment as well.
   const Oid changed = RelationGetRelid(table);
   bool of_segments = true;
-  for (const char* other : {"_segment_event", "_topic", "_topic_schema", "_schema", "_held_topic", "_dead_letter"})
+  for (const char* other :
+       {"_segment_event", "_topic", "_record_format", "_topic_schema", "_schema", "_held_topic", "_dead_letter"})
     of_segments = of_segments && changed != pg::relation_oid(other);
   if (of_segments)
     enqueue::forget_open_segment();
   else
     CacheInvalidateRelcache(table);
-  for (const char* shared_with_nodes : {"_topic", "_topic_schema", "_alert_rule"})
+  for (const char* shared_with_nodes : {"_topic", "_record_format", "_topic_schema", "_alert_rule"})
     if (changed == pg::relation_oid(shared_with_nodes)) citus::warn_that_sync_is_due();
   enqueue::wake_at_commit();
   return PointerGetDatum(nullptr);

@@ -18,9 +18,17 @@ namespace {
 
 std::int64_t kafka_time(TimestampTz time) { return time / 1000 + claim::postgres_epoch_ms; }
 
+// The first offset at which a record of the message is looked for. If the message was sent twice, its receipt is that of the second
+// record. The first one is found by its time, unless that is before the period, as a time that the producer has given may be.
+std::int64_t first_offset_for(const Item& message, std::int64_t since_ms) {
+  constexpr std::int64_t most_in_flight = 300'000;  // see send/deliver/in_flight.cpp
+  return message.offset - (message.print.timestamp_ms < since_ms ? most_in_flight : 0);
+}
+
 // Returns the ranges of the topic that have the period and all receipts. A repeat can stand anywhere behind them.
-std::vector<kafka::Range> compare_log(const Scope& scope, const std::vector<kafka::PartitionOffsets>& offsets,
-                                      Comparison& comparison, readback::Notices& notices) {
+std::vector<kafka::Range> compare_log(const Scope& scope, std::int64_t since_ms,
+                                      const std::vector<kafka::PartitionOffsets>& offsets, Comparison& comparison,
+                                      readback::Notices& notices) {
   std::vector<kafka::Range> ranges;
   ranges.reserve(offsets.size());
   for (const kafka::PartitionOffsets& partition : offsets)
@@ -31,7 +39,8 @@ std::vector<kafka::Range> compare_log(const Scope& scope, const std::vector<kafk
     ++messages;
     const auto partition = static_cast<std::size_t>(message.partition);
     if (message.kind == Item::Kind::published && partition < ranges.size())
-      ranges[partition].begin = std::min(ranges[partition].begin, std::max(message.offset, offsets[partition].first));
+      ranges[partition].begin =
+          std::min(ranges[partition].begin, std::max(first_offset_for(message, since_ms), offsets[partition].first));
   };
   scan_log(scope, take, [&](std::int64_t count) { notices.tell("messages of the log", count); });
   notices.tell("messages of the log", messages, -1, true);
@@ -81,12 +90,12 @@ Datum row_of(FunctionCallInfo fcinfo, const Verdict& verdict) {
 Datum verify(PG_FUNCTION_ARGS) {
   const std::string topic = pg::call([fcinfo] { return text_to_cstring(PG_GETARG_TEXT_PP(0)); });
   const Scope scope{topic, PG_GETARG_TIMESTAMPTZ(1), PG_GETARG_TIMESTAMPTZ(2), GetCurrentTimestamp()};
-  readback::Reader reader(topic, kafka_time(std::max(scope.since, PG_GETARG_TIMESTAMPTZ(3))), kafka_time(scope.until),
-                          readback::properties_for(topic));
+  const std::int64_t since_ms = kafka_time(std::max(scope.since, PG_GETARG_TIMESTAMPTZ(3)));
+  readback::Reader reader(topic, since_ms, kafka_time(scope.until), readback::properties_for(topic));
   const std::vector<kafka::PartitionOffsets> offsets = reader.offsets();
   Comparison comparison(reader.is_compacted().value_or(false));
   readback::Notices notices;
-  compare_topic(reader, compare_log(scope, offsets, comparison, notices), comparison, notices);
+  compare_topic(reader, compare_log(scope, since_ms, offsets, comparison, notices), comparison, notices);
   std::vector<std::int64_t> first_offsets;
   for (const kafka::PartitionOffsets& partition : reader.offsets()) first_offsets.push_back(partition.first);
   reader.close();

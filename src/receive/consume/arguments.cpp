@@ -27,13 +27,19 @@ JsonbValue json_of(std::optional<std::string_view> bytes) {
 }
 
 // As outbox.enqueue() takes them: a repeated header is an array.
-pg::Value jsonb_of(const std::vector<Header>& headers) {
+pg::Value jsonb_of(const kafka::Record& record, Headers shown) {
+  const std::vector<Header>& headers = record.headers;
   JsonbParseState* state = nullptr;
   const auto push = [&state](JsonbIteratorToken token, std::optional<std::string_view> bytes) {
     JsonbValue value = json_of(bytes);
     pushJsonbValue(&state, token, &value);
   };
   pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
+  // The record's own header of that name comes later, and so replaces this one.
+  if (const std::string_view id = record.id(); shown == Headers::with_id && !id.empty()) {
+    push(WJB_KEY, kafka::id_header);
+    push(WJB_VALUE, id);
+  }
   for (auto at = headers.begin(); at != headers.end();) {
     const auto end = std::find_if(at, headers.end(), [at](const Header& other) { return other.name != at->name; });
     const bool repeated = end - at > 1;
@@ -94,13 +100,14 @@ pg::Value bytea_of(std::optional<std::string_view> bytes) {
   return {BYTEAOID, PointerGetDatum(cstring_to_text_with_len(bytes->data(), static_cast<int>(bytes->size())))};
 }
 
-std::array<pg::Value, record_arguments> arguments_of(const std::string& topic, const kafka::Record& record) {
+std::array<pg::Value, record_arguments> arguments_of(const std::string& topic, const kafka::Record& record,
+                                                     Headers shown) {
   return {topic.c_str(),
           record.partition,
           record.offset,
           bytea_of(record.key),
           bytea_of(record.payload),
-          jsonb_of(record.headers),
+          jsonb_of(record, shown),
           time_of(record.timestamp_ms)};
 }
 
@@ -129,9 +136,7 @@ Datum trace_of(std::span<const pg::Value> arguments) {
 
 std::string_view id_of(const kafka::Record& record) {
   constexpr std::size_t longest = 2000;
-  std::string_view id;
-  for (const Header& header : record.headers)
-    if (header.name == "id") id = header.value.value_or("");
+  const std::string_view id = record.id();
   return id.size() <= longest ? id : "";
 }
 

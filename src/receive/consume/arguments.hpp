@@ -12,12 +12,16 @@ namespace outbox::consume {
 // The function of a subscription has so many arguments, and that of outbox.on_ack() has fewer.
 constexpr int record_arguments = 7;
 
+// A function of a subscription finds the message id under `id`, whatever the id_header of the topic is.
+enum class Headers : bool { as_they_are, with_id };
+
 // Server code. Topic, partition, offset, key, payload, headers and timestamp.
-std::array<pg::Value, record_arguments> arguments_of(const std::string& topic, const kafka::Record& record);
+std::array<pg::Value, record_arguments> arguments_of(const std::string& topic, const kafka::Record& record,
+                                                     Headers shown = Headers::with_id);
 // Server code.
 pg::Value bytea_of(std::optional<std::string_view> bytes);
 
-// The last header `id`; empty where there is none, or one that is too long for an index.
+// The message id; empty where there is none, or one that is too long for an index.
 std::string_view id_of(const kafka::Record& record);
 
 // Server code. The headers traceparent and tracestate of the record that has these arguments, as a jsonb object. 0 if it has no

@@ -112,7 +112,7 @@ void refuse_partition(const char* topic, int32 partition, std::size_t count) {
 void return_records(FunctionCallInfo fcinfo, const std::string& topic, const Selection& selection) {
   pg::begin_result_set(fcinfo);
   for (const auto& [order, record] : selection.records()) {
-    const auto row = arguments_of(topic, record);
+    const auto row = arguments_of(topic, record, Headers::as_they_are);
     operate::add_row(fcinfo, {row[0], row[1], row[2], row[3], row[4], row[5], row[6]});
   }
   if (selection.is_cut_by_size())

@@ -1,6 +1,7 @@
 #include "receive/relay/checks.hpp"
 
 #include "base/shared/sources.hpp"
+#include "write/enqueue/record_format.hpp"
 
 namespace outbox::relay {
 
@@ -59,6 +60,7 @@ bool is_description(const enqueue::Message& message) {
     enqueue::Field headers =
         enqueue::given_headers({DirectFunctionCall1(jsonb_in, CStringGetDatum(text_of(*row.headers))), false});
     is_avro = remove_avro_mark(headers);
+    headers = enqueue::with_plain_placement(headers);
     if (!headers.null) enqueue::check_headers(DatumGetJsonbP(headers.value), true);
     checked->message.headers = headers;
   }

@@ -54,7 +54,8 @@ BEGIN
     SELECT h.key AS name, v.value FROM jsonb_each(headers) h
     LEFT JOIN jsonb_array_elements(CASE jsonb_typeof(h.value) WHEN 'array' THEN h.value ELSE jsonb_build_array(h.value) END) v ON true
   LOOP
-    IF header.name = 'id' OR starts_with(header.name COLLATE "C", 'outbox-') THEN
+    IF header.name = 'id' OR starts_with(header.name COLLATE "C", 'outbox-')
+                             AND header.name NOT IN ('outbox-partition', 'outbox-timestamp') THEN
       RAISE invalid_parameter_value USING
         MESSAGE = format('header name "%s" is reserved', header.name), HINT = 'Choose another name.',
         DETAIL = CASE header.name WHEN 'id' THEN 'Each record carries the message_id in the header "id".'

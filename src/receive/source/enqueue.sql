@@ -25,6 +25,9 @@ BEGIN
   END IF;
   IF headers IS NOT NULL OR current_setting('outbox.headers', true) <> '' THEN
     headers := outbox._with_transaction_headers(nullif(headers, 'null'), current_setting('outbox.headers', true));
+    IF headers ?| '{outbox-partition, outbox-timestamp}' AND jsonb_typeof(headers) = 'object' THEN
+      headers := outbox._with_plain_placement(headers);
+    END IF;
     size := size + CASE WHEN headers IS NULL THEN 0 ELSE outbox._check_headers(headers) END;
   END IF;
   IF size > 1000 THEN

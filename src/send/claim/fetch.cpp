@@ -4,6 +4,7 @@
 #include "base/pg/text.hpp"
 #include "base/shared/sources.hpp"
 #include "write/enqueue/message.hpp"
+#include "write/enqueue/record_format.hpp"
 
 namespace outbox::claim {
 
@@ -113,21 +114,46 @@ struct Reader {
                                                                                         : header_name(value).data();
   }
 
-  void add_headers(Jsonb* headers, Origin& origin) {
+  // The header of the id is the record's first one.
+  void rename_id(std::string_view name) {
+    publish::Header& id = batch.headers[batch.header_begin.back()];
+    id.name = kafka::own_id_header;
+    if (name != kafka::own_id_header) batch.headers.push_back({name, id.value});
+  }
+
+  // True: the header says how the message is sent (write/enqueue/record_format.hpp), and is not sent itself.
+  bool take_instruction(std::string_view name, const JsonbValue& value, publish::Record& record, Origin& origin) {
+    if (name == enqueue::partition_header)
+      record.partition = static_cast<int32>(std::min<int64>(enqueue::plain_number(value).value_or(-1), INT32_MAX));
+    else if (name == enqueue::timestamp_header)
+      record.timestamp_ms = enqueue::plain_number(value).value_or(record.timestamp_ms);
+    else if (value.type == jbvString && name == shared::source_header)
+      origin.source = source_name(value);
+    else if (value.type == jbvString && name == enqueue::id_header_stamp)
+      rename_id(header_name(value));
+    else if (value.type == jbvString && name == kafka::partitioner_header)
+      record.partitioner = kafka::partitioner_named(utf8(value)).value_or(record.partitioner);
+    else
+      return false;
+    return true;
+  }
+
+  void add_headers(Jsonb* headers, publish::Record& record, Origin& origin) {
     std::string_view name;
     JsonbIterator* it = JsonbIteratorInit(&headers->root);
     JsonbValue value;
     JsonbIteratorToken token;
     while ((token = JsonbIteratorNext(&it, &value, true)) != WJB_DONE) {
-      if (token == WJB_KEY)
-        name = header_name(value);
-      else if (token == WJB_VALUE && value.type == jbvString && name == shared::source_header)
-        origin.source = source_name(value);
-      else if (token == WJB_VALUE && value.type == jbvBinary)
+      if (token == WJB_KEY) name = header_name(value);
+      if (token != WJB_VALUE || take_instruction(name, value, record, origin)) continue;
+      if (value.type == jbvBinary)
         add_repeated(name, value.val.binary.data);
-      else if (token == WJB_VALUE)
+      else
         add_header(name, value);
     }
+    if (record.partitioner != kafka::Partitioner::murmur2_random &&
+        getKeyJsonValueFromContainer(&headers->root, "op", 2, &value))
+      batch.headers.push_back({kafka::partitioner_header, name_of(record.partitioner)});
   }
 
   std::string_view uuid_text() {
@@ -150,9 +176,6 @@ struct Reader {
     record.topic = topic();
     record.key = bytes(Column::key);
     record.payload = bytes(Column::payload);
-    batch.header_begin.push_back(batch.headers.size());
-    batch.headers.push_back({"id", uuid_text()});
-    if (!slot->tts_isnull[Column::headers - 1]) add_headers(DatumGetJsonbP(values[Column::headers - 1]), origin);
     origin.id = DatumGetInt64(values[Column::id - 1]);
     origin.xid = DatumGetUInt64(values[Column::xid - 1]);
     origin.enqueued_at = DatumGetTimestampTz(values[Column::enqueued_at - 1]);
@@ -162,6 +185,10 @@ struct Reader {
     origin.bytes = static_cast<std::uint32_t>((record.key ? record.key->size() : 0) +
                                               (record.payload ? record.payload->size() : 0));
     record.timestamp_ms = origin.enqueued_at / 1000 + postgres_epoch_ms;
+    batch.header_begin.push_back(batch.headers.size());
+    batch.headers.push_back({kafka::id_header, uuid_text()});
+    if (!slot->tts_isnull[Column::headers - 1])
+      add_headers(DatumGetJsonbP(values[Column::headers - 1]), record, origin);
     batch.copied += record.key.value_or("").size();
     for (const publish::Header& header : std::span(batch.headers).subspan(batch.header_begin.back()))
       batch.copied += header.name.size() + header.value.value_or("").size();

@@ -69,20 +69,18 @@ Fingerprint fingerprint_of(const publish::Record& message, const Uuid& id, std::
 }
 
 std::optional<Fingerprint> fingerprint_of(const kafka::Record& record) {
-  Fingerprint print{{}, mix(hash_of_pair(record.key, hash_of(record.payload)))};
+  const std::optional<Uuid> id = parse_uuid(record.id());
+  if (!id) return std::nullopt;
+  Fingerprint print{*id, mix(hash_of_pair(record.key, hash_of(record.payload)))};
   if (!record.has_append_time) print.timestamp_ms = record.timestamp_ms;
-  std::optional<Uuid> id;
   for (const auto& header : record.headers) {
     const std::string_view value = header.value.value_or("");
     if (header.name == publish::original_timestamp) {
       std::from_chars(value.data(), value.data() + value.size(), print.timestamp_ms);
       continue;
     }
-    if (header.name == "id" && !id) id = parse_uuid(value);
     print.content += hash_of_pair(header.name, hash_of(header.value));
   }
-  if (!id) return std::nullopt;
-  print.id = *id;
   return print;
 }
 

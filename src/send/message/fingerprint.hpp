@@ -34,7 +34,7 @@ struct Fingerprint {
 
 // `removed`: the digest of a payload that the message no longer has.
 Fingerprint fingerprint_of(const publish::Record& message, const Uuid& id, std::optional<std::uint64_t> removed = {});
-// nullopt: the record has no header `id` with a UUID. A record that was sent with the present time counts with its original one.
+// nullopt: the record has no UUID as its id. A record that was sent with the present time counts with its original one.
 std::optional<Fingerprint> fingerprint_of(const kafka::Record& record);
 
 std::uint64_t hash_of_key(std::string_view key, std::uint64_t place);

@@ -39,6 +39,7 @@ DECLARE
   name constant text := topic;
   target constant text := coalesce(target_topic, name);
   header constant jsonb := outbox._replayed_header();
+  left_out constant text[] := CASE target WHEN name THEN '{outbox-source}' ELSE '{outbox-source, outbox-partition}' END;
   keys bytea[];
   first_segment integer;
   replayed bigint;
@@ -56,7 +57,7 @@ BEGIN
   replayed := (
     SELECT count(outbox._append(target, m.key_bytes,
                                 CASE WHEN m.removed_digest IS NULL THEN m.payload_bytes ELSE outbox._refuse_removed(m.message_id, m.enqueued_at) END,
-                                coalesce(m.headers, '{}') - 'outbox-source' || header,
+                                coalesce(m.headers, '{}') - left_out || header,
                                 m.message_id, m.enqueued_at, may_be_refused => true))
     FROM (SELECT l.key_bytes, l.payload_bytes, l.headers, l.message_id, l.enqueued_at, l.removed_digest
           FROM outbox._located_message l

@@ -63,9 +63,8 @@ void Opening::admit(SlotId id) {
       if (topic.state == State::refusing && !topic.asked) topics_.schedule(topic, topic.next_lookup);
       return records_.give_back(id, *topic.refusing, true);
     }
-    if (record.key && topic.partition_count > 0) {
-      if (auto& stuck = topic.partition_of(*record.key).stuck) return records_.give_back(id, *stuck, true);
-    }
+    if (Partition* partition = topic.partition_of(record); partition != nullptr && partition->stuck)
+      return records_.give_back(id, *partition->stuck, true);
   }
   if (topic.state == State::open) {
     if (Partition* partition = sender_.enqueue(id)) topics_.mark_ready(*partition);

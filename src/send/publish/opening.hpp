@@ -2,7 +2,7 @@
 //
 //             a record              the topic exists
 //   unknown ───────────► looking_up ────────────────► open
-//                          ▲  │  ▲                     │ an error of the topic, or its partitions or its policy have changed
+//                          ▲  │  ▲                     │ an error of the topic, or its partitions or its policy may have changed
 //     a record that is     │  │  └───── draining ◄─────┘
 //     tried again          │  ▼            │
 //                        refusing ◄────────┘  the error has lasted for half a second

@@ -27,8 +27,8 @@ Publisher::~Publisher() {
 bool Publisher::submit(const Record& record) { return impl_->submit(record); }
 
 std::int32_t Publisher::likely_partition(const Record& record) {
-  Topic& topic = impl_->topics.get(record.topic);
-  return record.key && topic.partition_count > 0 ? topic.partition_of(*record.key).number : 0;
+  const Partition* partition = impl_->topics.get(record.topic).partition_of(record);
+  return partition != nullptr ? partition->number : 0;
 }
 
 void Publisher::poll(std::vector<Outcome>& outcomes) {
@@ -120,6 +120,8 @@ bool Publisher::Impl::submit(const Record& record) {
   if (closing || !health.configured() || records.outstanding() >= producers.config().queue_messages) return false;
   Topic& topic = topics.get(record.topic);
   const SlotId id = records.take(record, topic);
+  // The partition may have been added since the last lookup, so the record is refused only after a new one.
+  if (topic.lacks_partition_of(record)) opening.reopen(topic);
   if (topic.state != Topic::State::open || topic.refusing) {
     opening.admit(id);
   } else if (Partition* partition = sender.enqueue(id); partition != nullptr && partition->queue.size() == 1) {

@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "base/kafka/client.hpp"
+#include "base/kafka/partitioner.hpp"
 
 namespace outbox::publish {
 
@@ -36,6 +37,13 @@ struct Record {
   std::span<const Header> headers;
   std::int64_t timestamp_ms = 0;
   bool again = false;  // a parked message: tried although its topic is refusing or its partition is stuck
+  kafka::Partitioner partitioner = kafka::Partitioner::murmur2_random;
+  std::int32_t partition = -1;  // -1: the partitioner chooses it
+
+  // The partition that it must go to, which a topic with so many may lack. nullopt: any will do.
+  [[nodiscard]] std::optional<std::int32_t> partition_among(std::int32_t partitions) const {
+    return partition >= 0 ? partition : kafka::partition_of(partitioner, key, partitions);
+  }
 };
 
 // Whether this error of an outcome means a stuck partition. Other partitions of its topic may work.
@@ -109,7 +117,7 @@ class Publisher {
 
   // False: the queue is full or the publisher is unconfigured; try again after the next poll(). Never blocks.
   bool submit(const Record& record);
-  // The same for all records of a key, until another method is called. 0 where it is not known.
+  // The same for all records of a partition, until another method is called. 0 where it is not known.
   std::int32_t likely_partition(const Record& record);
 
   // Takes what has happened since the last call, appends the outcomes. Waits for Kafka only when a producer

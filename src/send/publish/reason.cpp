@@ -121,6 +121,13 @@ std::string stuck_reason(std::string_view topic, std::int32_t partition, std::in
          "outbox.topic_stall_timeout";
 }
 
+std::string partition_reason(std::string_view topic, std::int32_t partition, std::int32_t partitions) {
+  return quoted(topic) + " has no partition " + std::to_string(partition) +
+         ", which the header outbox-partition names; its last one is " + std::to_string(partitions - 1) +
+         "; add partitions and resend the message, or resend it with a topic in the corrections, which drops that "
+         "header";
+}
+
 std::string behind_reason(std::string_view topic) {
   return quoted(topic) + ": an earlier message of the key was refused and is a dead letter, and " +
          in_rule("order_on_failure") +

@@ -29,6 +29,8 @@ std::string no_write_reason(std::string_view error);
 std::string unread_limit_warning(std::string_view topic);
 // For a stuck partition. `partition`: -1 where the topic has no other.
 std::string stuck_reason(std::string_view topic, std::int32_t partition, std::int64_t seconds);
+// For a record that names a partition which its topic does not have.
+std::string partition_reason(std::string_view topic, std::int32_t partition, std::int32_t partitions);
 // For a record behind one of its key that was refused.
 std::string behind_reason(std::string_view topic);
 

@@ -59,8 +59,7 @@ void Publisher::Impl::mark_stuck(Partition& partition) {
   records.give_back_queue(partition, trouble);
   // Later records of its keys may wait for the topic to open again.
   std::erase_if(topic.waiting, [&](SlotId id) {
-    const auto& key = records[id].record.key;
-    if (!key || &topic.partition_of(*key) != &partition) return false;
+    if (topic.partition_of(records[id].record) != &partition) return false;
     records.give_back(id, trouble, false);
     return true;
   });

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/kafka/failure.hpp"
+#include "send/publish/reason.hpp"
 
 namespace outbox::publish {
 
@@ -35,7 +36,13 @@ void end_search(Partition& partition) {
 Partition* Sender::enqueue(SlotId id) {
   Slot& slot = records_[id];
   Topic& topic = *slot.topic;
-  Partition& partition = slot.record.key ? topic.partition_of(*slot.record.key) : topic.partition_without_key();
+  if (topic.lacks_partition_of(slot.record)) {
+    records_.refuse(id, {RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION,
+                         partition_reason(topic.name, slot.record.partition, topic.partition_count)});
+    return nullptr;
+  }
+  Partition* needed = topic.partition_of(slot.record);
+  Partition& partition = needed != nullptr ? *needed : topic.partition_without_key();
   slot.partition = &partition;
   if (partition.stuck && !slot.record.again) {
     records_.give_back(id, *partition.stuck, true);

@@ -4,10 +4,10 @@
 
 namespace outbox::publish {
 
-Partition& Topic::partition_of(std::string_view key) {
-  const auto number =
-      rd_kafka_msg_partitioner_murmur2(nullptr, key.data(), key.size(), partition_count, nullptr, nullptr);
-  return partitions[static_cast<std::size_t>(number)];
+Partition* Topic::partition_of(const Record& record) {
+  if (partition_count == 0 || lacks_partition_of(record)) return nullptr;
+  const auto number = record.partition_among(partition_count);
+  return number ? &partitions[static_cast<std::size_t>(*number)] : nullptr;
 }
 
 Partition& Topic::partition_without_key() {

@@ -131,8 +131,9 @@ struct Topic {
   // The trouble of the brokers that the last lookup has met when it asked them to create the topic.
   rd_kafka_resp_err_t creation_delayed_by = RD_KAFKA_RESP_ERR_NO_ERROR;
 
-  // As Java clients choose it. The topic has partitions.
-  Partition& partition_of(std::string_view key);
+  // Null: any will do for the record, or the topic is not known to have the one that it needs.
+  Partition* partition_of(const Record& record);
+  [[nodiscard]] bool lacks_partition_of(const Record& record) const { return record.partition >= partition_count; }
   // Records without a key go in runs, so that there are batches, to the next partition that has least to do.
   Partition& partition_without_key();
   // No record and no list refers to it.

@@ -102,8 +102,8 @@ BEGIN
              goal, outbox._encode(goal, 'key', key), outbox._encode(goal, 'value', payload, headers),
              headers - 'outbox-source' || jsonb_build_object('outbox-resent', (resends + 1)::text),
              message_id, least(enqueued_at, clock_timestamp())) AS place
-    FROM (SELECT ctid, message_id, coalesce(target, topic) AS goal, key, payload, coalesce(headers, '{}') AS headers,
-                 resends, enqueued_at
+    FROM (SELECT ctid, message_id, coalesce(target, topic) AS goal, key, payload, resends, enqueued_at,
+                 coalesce(CASE WHEN target IS NULL THEN headers ELSE headers - 'outbox-partition' END, '{}') AS headers
           FROM outbox._dead_letter
           WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])
             AND (headers ? 'outbox-omitted') IS NOT TRUE
@@ -119,6 +119,7 @@ BEGIN
     UPDATE outbox._dead_letter
     SET id = (place).id, lane = (place).lane, resent_at = clock_timestamp(), resent_by = (SELECT outbox._acting_role()),
         resends = resends + 1, blocks = false, topic = goal, corrected = corrected OR target IS NOT NULL,
+        headers = CASE WHEN target IS NULL THEN headers ELSE headers - 'outbox-partition' END,
         original_topic = CASE WHEN corrected OR target IS NULL THEN original_topic ELSE topic END,
         original_key = CASE WHEN corrected OR target IS NULL THEN original_key ELSE key END,
         original_payload = CASE WHEN corrected OR target IS NULL THEN original_payload ELSE payload END

@@ -9,7 +9,8 @@
 -- sent again and failed again is the same dead letter; what an operator has corrected stands in its row already.
 --
 -- Payloads may be large, so the columns of the copy for a dead_letter_topic are NULL unless `copies` is true. A copy is a message of
--- its own, so it loses the headers of a replay and a source. The last column is not NULL where the dead letter is such a copy itself.
+-- its own, so it loses the headers of a replay and a source, and a given partition and time. The last column is not NULL
+-- where the dead letter is such a copy itself.
 CREATE FUNCTION outbox._dead_letter_insert(failed text, copies boolean) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -24,7 +25,8 @@ AS $$
         attempts = excluded.attempts, first_failed_at = excluded.first_failed_at, last_failed_at = excluded.last_failed_at,
         resent_at = NULL
     RETURNING d.topic, d.message_id, d.reason, CASE WHEN %2$L THEN d.key END, CASE WHEN %2$L THEN d.payload END,
-              CASE WHEN %2$L THEN coalesce(d.headers, '{}') - 'outbox-replayed' - 'outbox-source' || jsonb_build_object(
+              CASE WHEN %2$L THEN coalesce(d.headers, '{}') - 'outbox-replayed' - 'outbox-source'
+                                  - 'outbox-partition' - 'outbox-timestamp' || jsonb_build_object(
                 'outbox-dead-letter-id', d.message_id::text, 'outbox-dead-letter-topic', d.topic,
                 'outbox-dead-letter-reason', d.reason, 'outbox-dead-letter-error-code', d.error_code::text,
                 'outbox-dead-letter-attempts', d.attempts::text) END,

@@ -141,9 +141,11 @@ BEGIN
     letter.headers := CASE WHEN corrections ?| '{payload, payload_base64}' THEN letter.headers - 'outbox-omitted' ELSE letter.headers END;
     letter := outbox._corrected(letter, corrections);
     letter.corrected := true;
+    letter.headers := CASE WHEN corrections ? 'topic' THEN letter.headers - 'outbox-partition' ELSE letter.headers END;
     -- The first correction keeps what was enqueued.
     UPDATE outbox._dead_letter d
     SET topic = letter.topic, key = letter.key, payload = letter.payload, corrected = true,
+        headers = CASE WHEN corrections ? 'topic' THEN d.headers - 'outbox-partition' ELSE d.headers END,
         original_topic = CASE WHEN d.corrected THEN d.original_topic ELSE d.topic END,
         original_key = CASE WHEN d.corrected THEN d.original_key ELSE d.key END,
         original_payload = CASE WHEN d.corrected THEN d.original_payload ELSE d.payload END

@@ -100,9 +100,7 @@ class TableComparison {
   static void read_id(readback::Reader& reader, const KeyState& of, std::span<char> id) {
     reader.read({{static_cast<std::int32_t>(of.place), of.offset, of.offset + 1}});
     while (const auto records = reader.next_whole())
-      for (const kafka::Record& record : *records)
-        for (const kafka::Record::Header& header : record.headers)
-          if (header.name == "id") header.value.value_or("").copy(id.data(), id.size() - 1);
+      for (const kafka::Record& record : *records) record.id().copy(id.data(), id.size() - 1);
   }
 
   void read_topic(readback::Reader& reader, std::int64_t most) {

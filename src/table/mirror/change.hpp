@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/kafka/fetcher.hpp"
+#include "base/kafka/partitioner.hpp"
 #include "table/mirror/target.hpp"
 
 namespace outbox::mirror {
@@ -34,6 +35,7 @@ struct Input {
   std::string_view origin{};
   std::int64_t time_ms = 0;  // when it was made, which a broker's own timestamp does not tell
   bool has_id = false;
+  kafka::Partitioner partitioner = kafka::Partitioner::murmur2_random;
   bool is_obsolete = false;   // it is older than Target::rows_since_ms
   bool may_be_early = false;  // it is newer than the table's description, so it is read exactly or not at all
   bool tells_fields = false;  // see ChangeReader::fields

@@ -24,12 +24,13 @@ std::optional<std::int64_t> time_in(std::string_view id) {
 
 Input input_of(const kafka::Record& record) {
   Input input{record.partition, record.offset, record.key, record.payload};
-  std::optional<std::int64_t> time_of_id;
+  const std::optional<std::int64_t> time_of_id = time_in(record.id());
   for (const kafka::Record::Header& header : record.headers) {
     const std::string_view value = header.value.value_or("");
     input.has_key_schema_header |= header.name == key_schema_header;
     input.has_value_schema_header |= header.name == value_schema_header;
-    if (header.name == "id") time_of_id = time_in(value);
+    if (header.name == kafka::partitioner_header)
+      input.partitioner = kafka::partitioner_named(value).value_or(input.partitioner);
     if (header.name == "op") input.op = value;
     if (header.name == enqueue::origin_header) input.origin = value;
     if (header.name == enqueue::json_nulls_header) input.json_nulls = value;

@@ -31,8 +31,7 @@ void note_cause(const Target& target, const char* cause, const char* subject = n
 // Other producers may choose partitions in any way.
 bool is_in_former_partition(const Input& input, int partitions) {
   if (input.is_obsolete || !input.key || !input.has_id || !is_of_capture(input.op) || partitions <= 1) return false;
-  return input.partition !=
-         rd_kafka_msg_partitioner_murmur2(nullptr, input.key->data(), input.key->size(), partitions, nullptr, nullptr);
+  return input.partition != kafka::partition_of(input.partitioner, input.key, partitions).value_or(input.partition);
 }
 
 void ask_for_fields(std::span<Input> inputs) {

@@ -5,6 +5,7 @@
 #include "base/pg/text.hpp"
 #include "settings.hpp"
 #include "write/enqueue/message.hpp"
+#include "write/enqueue/record_format.hpp"
 #include "write/topic/rule.hpp"
 
 namespace outbox::enqueue {
@@ -85,8 +86,8 @@ int64 size_of(const Field& field) {
 
 // It also checks the headers.
 int64 size_of(const Message& message) {
-  const int64 headers =
-      message.headers.null ? 0 : check_headers(DatumGetJsonbP(message.headers.value), message.may_be_captured);
+  const Field all = with_constant_headers(message);
+  const int64 headers = all.null ? 0 : check_headers(DatumGetJsonbP(all.value), message.may_be_captured);
   return size_of(message.payload) + size_of(message.key) + headers;
 }
 

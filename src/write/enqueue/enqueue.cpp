@@ -31,7 +31,7 @@ Datum enqueue(FunctionCallInfo fcinfo, Oid payload_type, Oid key_type) {
     Message message{.topic = PG_GETARG_DATUM(topic_arg),
                     .key = key_bytes(argument(fcinfo, key_arg), key_type),
                     .payload = payload_bytes(argument(fcinfo, payload_arg), payload_type),
-                    .headers = with_transaction_headers(given_headers(argument(fcinfo, headers_arg)))};
+                    .headers = headers_of_call(argument(fcinfo, headers_arg))};
     apply_schemas(&message, {form_of(key_type), form_of(payload_type)});
     check(message);
     refuse_reserved(topic_of(message));

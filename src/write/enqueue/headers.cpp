@@ -2,6 +2,7 @@
 #include "base/pg/text.hpp"
 #include "settings.hpp"
 #include "write/enqueue/message.hpp"
+#include "write/enqueue/record_format.hpp"
 
 namespace outbox::enqueue {
 
@@ -24,6 +25,7 @@ constexpr const char* text_only = "Headers are text in UTF-8.";
 int64 check_name(const JsonbValue& name, bool may_be_captured) {
   const pg::Bytes utf8 = pg::to_utf8(name.val.string.val, name.val.string.len, "header name", text_only);
   const std::string_view text(utf8.data, utf8.size);
+  if (text == partition_header || text == timestamp_header) return utf8.size;
   if (may_be_captured &&
       (text == origin_header || text == json_nulls_header || text == former_key_header || text == present_key_header))
     return utf8.size;
@@ -77,6 +79,8 @@ Field given_headers(Field headers) {
   return {JsonbPGetDatum(given), JsonbExtractScalar(&given->root, &scalar) && scalar.type == jbvNull};
 }
 
+Field headers_of_call(Field given) { return with_plain_placement(with_transaction_headers(given_headers(given))); }
+
 int64 check_headers(Jsonb* headers, bool may_be_captured) {
   if (!JB_ROOT_IS_OBJECT(headers)) {
     const char* kind = JB_ROOT_IS_SCALAR(headers) ? "scalar" : "array";
@@ -102,4 +106,11 @@ int64 check_headers(Jsonb* headers, bool may_be_captured) {
   return size;
 }
 
+namespace {
+
+Datum size_of_headers(PG_FUNCTION_ARGS) { PG_RETURN_INT64(check_headers(PG_GETARG_JSONB_P(0))); }
+
+}  // namespace
 }  // namespace outbox::enqueue
+
+OUTBOX_SERVER_FUNCTION(outbox_size_of_headers, outbox::enqueue::size_of_headers);

@@ -9,6 +9,7 @@
 #include "base/pg/sql.hpp"
 #include "settings.hpp"
 #include "write/enqueue/message.hpp"
+#include "write/enqueue/record_format.hpp"
 #include "write/topic/rule.hpp"
 
 namespace outbox::enqueue {
@@ -130,7 +131,7 @@ LogRow row_of(const Message& message, const Stamp& place) {
            {message.topic, false},
            message.key,
            message.payload,
-           message.headers}};
+           with_format(message)}};
 }
 
 void write(const Message& message, const Reserved& reserved, Refusal refusal) {

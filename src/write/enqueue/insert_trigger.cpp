@@ -75,7 +75,7 @@ Datum enqueue_row(const NewRow& row, Datum topic) {
   message.topic = topic;
   message.key = text_or_bytes(row, "key", "key_bytes", key_bytes);
   message.payload = text_or_bytes(row, "payload", "payload_bytes", payload_bytes);
-  message.headers = with_transaction_headers(given_headers(row.field("headers")));
+  message.headers = headers_of_call(row.field("headers"));
   const auto form = [&row](const char* text_name) { return form_of(row.field(text_name).null ? BYTEAOID : TEXTOID); };
   apply_schemas(&message, {form("key"), form("payload")});
   check(message);

@@ -46,6 +46,8 @@ Field payload_bytes(Field payload, Oid type);
 Field given_headers(Field headers);
 // Adds those of the setting outbox.headers that the message does not have itself.
 Field with_transaction_headers(Field own);
+// Both of these for the headers that a producer passes, with its partition and time checked.
+Field headers_of_call(Field given);
 bool check_headers_setting(char** value, void** extra, GucSource source);
 
 // Only a capture writes these headers.

@@ -299,10 +299,19 @@ SELECT n.topic COLLATE "default" AS topic, r.rule, r.attempts, r.backoff, r.back
        (SELECT own.lane FROM outbox._own_lanes own
         WHERE own.layout = (SELECT max(layout) FROM outbox._layout) AND n.topic LIKE own.topics
           AND own.server = coalesce((SELECT t.server FROM outbox._topic t WHERE t.pattern = r.rule), '')
-        ORDER BY own.rank DESC LIMIT 1) AS own_lane
+        ORDER BY own.rank DESC LIMIT 1) AS own_lane,
+       -- This is outbox._format_of(), which the operators of an older dump may not call.
+       coalesce((SELECT partitioner COLLATE "default" FROM outbox._record_formats
+                 WHERE n.topic LIKE topics AND partitioner IS NOT NULL ORDER BY rank DESC LIMIT 1),
+                'murmur2_random') AS partitioner,
+       coalesce((SELECT id_header COLLATE "default" FROM outbox._record_formats
+                 WHERE n.topic LIKE topics AND id_header IS NOT NULL ORDER BY rank DESC LIMIT 1), 'id') AS id_header,
+       (SELECT headers FROM outbox._record_formats
+        WHERE n.topic LIKE topics AND headers IS NOT NULL ORDER BY rank DESC LIMIT 1) AS headers
 FROM (SELECT c.topic, max(c.parked), max(c.dead), max(c.overtaken)
       FROM (SELECT t.pattern, 0::bigint, 0::bigint, 0::bigint FROM outbox._topic t
             UNION ALL SELECT p.pattern, 0, 0, 0 FROM outbox._paused_topic p
+            UNION ALL SELECT pattern, 0, 0, 0 FROM outbox._record_format
             UNION ALL SELECT pattern, 0, 0, 0 FROM outbox._own_lane
                       WHERE layout = (SELECT max(layout) FROM outbox._layout)
             UNION ALL SELECT p.topic, count(*), 0, 0 FROM outbox._parked p GROUP BY p.topic
@@ -317,9 +326,10 @@ LEFT JOIN (SELECT h.topic, min(h.next_attempt_at) AS next_attempt_at, (array_agg
            FROM outbox._held_topic h WHERE EXISTS (SELECT FROM outbox._parked p WHERE p.lane = h.lane AND p.topic = h.topic)
            GROUP BY h.topic) h ON h.topic = n.topic;
 COMMENT ON VIEW outbox.topics IS
-  'a row for each rule, pause and own lane, and for each topic with messages that are parked, dead or were overtaken';
+  'a row for each rule, record format, pause and own lane, and for each topic with messages that are parked, dead or '
+  'were overtaken';
 COMMENT ON COLUMN outbox.topics.topic IS
-  'name of a topic; or a prefix that ends in "*", with a rule, pause or lane';
+  'name of a topic; or a prefix that ends in "*", with a rule, record format, pause or lane';
 COMMENT ON COLUMN outbox.topics.rule IS 'name or prefix of the rule that applies to it; NULL: none does, and what follows are the defaults';
 COMMENT ON COLUMN outbox.topics.attempts IS 'how often a message is tried before it is a dead letter';
 COMMENT ON COLUMN outbox.topics.backoff IS 'the first pause between attempts; each further one is up to twice as long, and a random part of it is waited';
@@ -340,3 +350,6 @@ COMMENT ON COLUMN outbox.topics.keep_payload IS 'false: its payloads leave the l
 COMMENT ON COLUMN outbox.topics.pause IS 'name or prefix for which outbox.pause_topic() has paused it; NULL: none';
 COMMENT ON COLUMN outbox.topics.paused_since IS 'when it was paused; NULL until the pause holds';
 COMMENT ON COLUMN outbox.topics.own_lane IS 'the lane that outbox.set_own_lane() has given it; NULL: it shares lanes';
+COMMENT ON COLUMN outbox.topics.partitioner IS 'how the partition of a key is chosen, by librdkafka''s name';
+COMMENT ON COLUMN outbox.topics.id_header IS 'the header that has the message id';
+COMMENT ON COLUMN outbox.topics.headers IS 'constant headers of each new message; NULL: none';

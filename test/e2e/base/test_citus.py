@@ -148,6 +148,8 @@ def test_sync_nodes_is_due_after_each_change_and_passes_it_on(citus, kafka, uniq
         "SELECT outbox.set_topic('a.*', backoff => '2 s', create_with => '{\"partitions\": 2}')": ("topic rule", "a.*", "added"),
         "SELECT outbox.set_topic('a.*', attempts => 3)": ("topic rule", "a.*", "changed"),
         "SELECT outbox.reset_topic('a.*')": ("topic rule", "a.*", "removed"),
+        "SELECT outbox.set_record_format('a.*', id_header => 'ce_id')": ("record format", "a.*", "added"),
+        "SELECT outbox.reset_record_format('a.*')": ("record format", "a.*", "removed"),
         "SELECT outbox.set_alert('dead_letters', enabled => false)": ("alert rule", "dead_letters", "added"),
         "CREATE USER MAPPING FOR PUBLIC SERVER kafka OPTIONS (\"sasl.password\" 'it''s=')": ("server", "kafka", "changed"),
         "DROP USER MAPPING FOR PUBLIC SERVER kafka": ("server", "kafka", "changed"),

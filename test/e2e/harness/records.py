@@ -26,7 +26,7 @@ class Record:
     @property
     def id(self):
         """The message id that enqueue() returned, as text."""
-        return self.header("id").decode()
+        return self.header("outbox-id" if "outbox-id" in dict(self.headers) else "id").decode()
 
 
 def _to_record(message):

@@ -8,7 +8,9 @@ import psycopg
 import pytest
 from confluent_kafka import Producer
 from harness import install_outbox, size, wait_until
+from harness.formats import DAY_MS, Format, formats
 from harness.load import Load, drain
+from harness.records import Record
 from psycopg.rows import dict_row
 
 
@@ -65,6 +67,40 @@ def test_a_clean_topic_is_clean_over_segments_lanes_and_replays(shared_cluster, 
     shared_cluster.sql("SELECT outbox.replay(%s, NULL, NULL)", [topic], database)
     drain(shared_cluster, database)
     assert verify(shared_cluster, topic, database) == {"published": 260, "found": 260}
+
+
+@pytest.mark.parametrize("record_format", formats("all"))
+def test_each_format_is_verified_also_after_it_has_changed(shared_cluster, database, kafka, unique, record_format):
+    topic = kafka.create_topic(unique, partitions=3)
+    install_outbox(shared_cluster, kafka, database)
+    record_format.set(shared_cluster, database)
+    enqueue = f"SELECT outbox.enqueue(%s, i::text, mod(i, 5), '{record_format.headers}') FROM generate_series(1, 30) i"
+    shared_cluster.sql(enqueue, [topic], database)
+    drain(shared_cluster, database)
+    first = kafka.read_all(topic)[0]
+    write(kafka, topic, [first])
+    shared_cluster.sql("""SELECT outbox.set_record_format('*', 'consistent_random', 'other', '{"new": 1}')""", dbname=database)
+    shared_cluster.sql("SELECT outbox.replay(%s, NULL, NULL)", [topic], database)
+    drain(shared_cluster, database)
+    assert verify(shared_cluster, topic, database) == {"published": 60, "found": 60, "repeated": 1, "repeated_ids": [first.id]}
+
+
+def test_a_given_time_neither_hides_a_repeat_nor_makes_a_record_foreign(shared_cluster, database, kafka, topic):
+    enqueue = "SELECT outbox.enqueue(%s, 'x', 'k', %s::jsonb)::text"
+    shared_cluster.sql("SELECT outbox.pause()", dbname=database)
+    message_id = shared_cluster.value(enqueue, [topic, Format(age_ms=DAY_MS).headers], database)
+    time_ms = shared_cluster.value("SELECT (headers ->> 'outbox-timestamp')::bigint FROM outbox.messages", dbname=database)
+    # The record of an earlier attempt stands before that of the receipt.
+    write(kafka, topic, [Record(topic, 0, 0, b"k", b"x", [("id", message_id.encode())], time_ms)])
+    shared_cluster.sql("SELECT outbox.resume()", dbname=database)
+    drain(shared_cluster, database)
+    assert verify(shared_cluster, topic, database) == {"published": 1, "found": 1, "repeated": 1, "repeated_ids": [message_id]}
+    opened = shared_cluster.value("SELECT clock_timestamp()", dbname=database)
+    until = shared_cluster.value("SELECT clock_timestamp() + interval '5 ms'", dbname=database)
+    wait_until(lambda: shared_cluster.value("SELECT clock_timestamp() > %s", [until], database))
+    shared_cluster.sql(enqueue, [topic, f'{{"outbox-timestamp": "{opened.isoformat()}"}}'], database)
+    drain(shared_cluster, database)
+    assert verify(shared_cluster, topic, database, f", '{opened}', '{until}'") == {}
 
 
 def test_an_exact_copy_is_a_repeat_and_other_records_are_foreign(shared_cluster, database, kafka, topic):

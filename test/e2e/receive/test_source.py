@@ -59,7 +59,9 @@ KEYS = [
 HEADERS = [
     "{}", "null", '{"é": "ü", "": ""}', '{"a": null, "b": [], "c": ["y", 1.50, null, true], "d": 1e3}', '{"outbox": 1, "id2": 1, "ID": 1}',
     "[]", '"a"', "1", "no JSON", "", '{"a": {}}', '{"a": [[]]}', '{"a": [{}]}', '{"id": 1}', '{"id": null}', '{"id": []}', '{"outbox-": 1}',
-    r'{"a": "\u0000"}',
+    r'{"a": "\u0000"}', '{"outbox-partition": 3, "outbox-timestamp": "2027-01-01 10:00+01"}', '{"outbox-partition": null}',
+    '{"outbox-partition": -1}', '{"outbox-timestamp": "2027-01-01 10:00"}', '{"outbox-timestamp": [1]}', '["outbox-partition"]',
+    '{"outbox-partitioner": "fnv1a_random"}',
 ]  # fmt: skip
 ILLEGAL_TOPICS = ["NULL", "''", "'.'", "'..'", "'a b'", "'größe'", r"E'a\n'", "repeat('x', 250)", "repeat('x', 300)", "repeat('é', 200)"]
 PARAMETERS = ["unknown", "text", "varchar"]

@@ -9,6 +9,7 @@ import pytest
 from confluent_kafka import Producer
 from harness import install_outbox, seeded, size, wait_until
 from harness.distant_kafka import DistantKafka
+from harness.formats import Format, formats
 from harness.load import Load, assert_nothing_is_left, check, drain
 
 RECEIPTS = "SELECT message_id::text, kafka_partition, kafka_offset FROM outbox.messages"
@@ -22,11 +23,12 @@ def assert_receipts_are_true(cluster, records):
 def forgetful(make_cluster, closing):
     """Returns a function that publishes messages, and returns a server that has them and does not know that they are published."""
 
-    def make(kafka, topic, enqueue, options=None, settings=None, mapping=None):
+    def make(kafka, topic, enqueue, options=None, settings=None, mapping=None, record_format=None):
         primary = make_cluster({"outbox.enabled": "off"})
         install_outbox(primary, kafka, options=options)
         if mapping:
             primary.sql(f"CREATE USER MAPPING FOR CURRENT_USER SERVER kafka OPTIONS ({mapping})")
+        (record_format or Format()).set(primary)
         primary.sql(enqueue, [topic])
         standby = closing(primary.standby({"outbox.enabled": "on", **(settings or {})}, start=False))
         primary.configure(**{"outbox.enabled": "on"})
@@ -52,6 +54,23 @@ def test_a_promoted_standby_takes_its_receipts_from_the_topic(forgetful, kafka, 
     drain(standby)
     records = kafka.read_all(topic)
     assert len(records) == 5000
+    assert_receipts_are_true(standby, records)
+
+
+@pytest.mark.parametrize("record_format", formats("all"))
+def test_records_are_recognised_in_each_format_also_after_it_has_changed(forgetful, kafka, unique, record_format):
+    topic = kafka.create_topic(unique, partitions=3)
+    # Each seventh message of a key goes to a partition of its own, so that its offsets do not rise. Some keys are empty.
+    headers = f"""'{record_format.headers}' || CASE i %% 7 WHEN 0 THEN '{{"outbox-partition": 2}}'::jsonb ELSE '{{}}' END"""
+    enqueue = f"SELECT count(outbox.enqueue(%s, i::text, repeat('k', i %% 5), {headers})) FROM generate_series(1, 3000) i"
+    standby = forgetful(kafka, topic, enqueue, settings={"outbox.enabled": "off"}, record_format=record_format)
+    standby.promote()
+    standby.sql("""SELECT outbox.set_record_format('*', 'murmur2_random', 'other', '{"new": 1}')""")
+    standby.configure(**{"outbox.enabled": "on"})
+    standby.reload()
+    drain(standby)
+    records = kafka.read_all(topic)
+    assert len(records) == 3000
     assert_receipts_are_true(standby, records)
 
 
@@ -156,13 +175,16 @@ KILLS = [kill_worker, kill_server, stop_at_once]
 
 
 @pytest.mark.long
-def test_kills_under_steady_load_repeat_nothing(cluster, kafka, unique):
+@pytest.mark.parametrize("record_format", formats("default"))
+def test_kills_under_steady_load_repeat_nothing(cluster, kafka, unique, record_format):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
+    record_format.set(cluster)
+    cluster.sql(f"ALTER DATABASE postgres SET outbox.headers = '{record_format.headers}'")
     cluster.sql("SELECT outbox.set_lanes(2)")
     chance = seeded("kills under load")
     with Load(cluster, topic, pause_s=0.005, asynchronous=0.3, through_crashes=True) as load:
-        for n in range(size(3, 100)):
+        for n in range(size(3, 100 if record_format == Format() else 9)):
             load.wait_for_more(chance.randrange(20, 100))
             KILLS[n % len(KILLS)](cluster)
     drain(cluster)

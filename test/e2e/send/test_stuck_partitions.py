@@ -4,6 +4,7 @@ import threading
 
 import pytest
 from harness import install_outbox, wait_until
+from harness.formats import formats
 from harness.sizes import size
 
 pytestmark = pytest.mark.versions
@@ -121,19 +122,22 @@ def test_a_cluster_that_is_silent_as_a_whole_parks_nothing(make_cluster, make_em
         assert numbers == sorted(numbers)
 
 
-def test_only_the_keys_of_partitions_without_leader_wait(make_cluster, make_embedded):
+@pytest.mark.parametrize("record_format", formats("default"))
+def test_only_the_keys_of_partitions_without_leader_wait(make_cluster, make_embedded, record_format):
     kafka = make_embedded()
     cluster = make_cluster({"outbox.topic_stall_timeout": "2s"})
     kafka.create_topic("orders", partitions=3)
     install_outbox(cluster, kafka)
     cluster.sql("SELECT outbox.set_topic('orders', backoff => '1 s', backoff_cap => '2 s', attempts => 1000)")
+    record_format.set(cluster)
+    headers = f"'{record_format.headers}'" if record_format.partition is None else "jsonb_build_object('outbox-partition', mod(n, 3))"
     count = 0
 
     def write():
         """A message for each of 30 keys; returns their ids by key."""
         nonlocal count
         count += 1
-        enqueue = "SELECT n::text, outbox.enqueue('orders', %s::text, n::text) FROM generate_series(1, 30) n"
+        enqueue = f"SELECT n::text, outbox.enqueue('orders', %s::text, n::text, {headers}) FROM generate_series(1, 30) n"
         return dict(cluster.sql(enqueue, [str(count)]))
 
     write()
@@ -160,6 +164,24 @@ def test_only_the_keys_of_partitions_without_leader_wait(make_cluster, make_embe
     with kafka.reader("orders") as reader:
         for key, got in first_appearances(reader.read(until=30 * count)).items():
             assert got == list(range(1, count + 1)), key
+
+
+def test_a_message_without_a_key_waits_for_the_partition_that_it_names(make_cluster, make_embedded):
+    kafka = make_embedded()
+    cluster = make_cluster({"outbox.topic_stall_timeout": "1s"})
+    kafka.create_topic("orders", partitions=2)
+    install_outbox(cluster, kafka)
+    cluster.sql("SELECT outbox.set_topic('orders', backoff => '0.2 s', backoff_cap => '0.5 s', attempts => 1000)")
+    enqueue = "SELECT outbox.enqueue('orders', n::text, NULL, jsonb_build_object('outbox-partition', n)) FROM generate_series(0, 1) n"
+    cluster.sql(enqueue)
+    assert cluster.value("SELECT outbox.drain('2 min')")
+    kafka.set_leader("orders", 0, None)
+    wait_until(lambda: cluster.sql(enqueue) and cluster.value("SELECT count(*) > 0 FROM outbox.parked_messages"), interval=0.1)
+    (_, (of_other_partition,)) = cluster.sql(enqueue)
+    assert cluster.value("SELECT outbox.wait_published(%s, '2 min')", [of_other_partition])
+    kafka.set_leader("orders", 0, 1)
+    wait_until(lambda: cluster.value("SELECT bool_and(state = 'published') FROM outbox.messages"))
+    assert {(record.value, record.partition) for record in kafka.read_all("orders")} == {(b"0", 0), (b"1", 1)}
 
 
 @pytest.mark.soak

@@ -40,10 +40,12 @@ const Tail::Record* CrashCheck::find(const publish::Record& message, const claim
 }
 
 // The last record of a key must be its newest message. So once a message of a key has to be sent, or stands before an earlier one, all
-// later ones of that key are sent.
+// later ones of that key are sent. Offsets are comparable only where a key's messages get their partition in the same way.
 const Tail::Record* CrashCheck::keep_order(const publish::Record& message, const Tail::Record* found) {
-  if (!message.key) return found;
-  const std::uint64_t hash = message::hash_of_key(*message.key, std::hash<std::string_view>{}(message.topic));
+  if (!message.key || !message.partition_among(1)) return found;
+  const std::int64_t way = message.partition >= 0 ? message.partition : -1 - static_cast<int>(message.partitioner);
+  const std::uint64_t place = std::hash<std::string_view>{}(message.topic) + static_cast<std::uint64_t>(way);
+  const std::uint64_t hash = message::hash_of_key(*message.key, place);
   std::int64_t& last = last_offsets_.try_emplace(hash, -1).first->second;
   const bool is_next = found != nullptr && found->offset > last;
   last = is_next ? found->offset : INT64_MAX;

@@ -38,7 +38,7 @@ class CrashCheck {
   kafka::Clock::time_point claimed_at_ = kafka::Clock::now();
   std::uint64_t acknowledged_before_;  // by Kafka to the last worker, and not written
   std::size_t not_found_in_a_row_ = 0;
-  std::unordered_map<std::uint64_t, std::int64_t> last_offsets_;  // by the hash of topic and key
+  std::unordered_map<std::uint64_t, std::int64_t> last_offsets_;  // by the hash of topic, key and partitioner
 };
 
 }  // namespace outbox::deliver

@@ -1,7 +1,9 @@
 // Messages that Kafka has from before an unclean end get their receipts here, and are not handed over. See crash_check.hpp.
 #include <algorithm>
+#include <bit>
 
 #include "base/pg/error.hpp"
+#include "send/claim/fetch.hpp"
 #include "send/deliver/worker.hpp"
 #include "settings.hpp"
 
@@ -22,6 +24,15 @@ void tell_of_problem(Tails& tails) {
   });
 }
 
+// A time that is not later than that of the message's record, whether the producer has given it or the broker has replaced it. The
+// age of a given time is rounded up, so that an import of ever older events does not have the topic read again for each batch.
+std::int64_t earliest_time(const claim::Batch& batch, std::size_t i) {
+  const std::int64_t enqueued_ms = batch.origins[i].enqueued_at / 1000 + claim::postgres_epoch_ms;
+  const std::int64_t age = enqueued_ms - batch.records[i].timestamp_ms;
+  if (age <= 0) return enqueued_ms;
+  return std::max<std::int64_t>(enqueued_ms - static_cast<std::int64_t>(std::bit_ceil<std::uint64_t>(age)), 0);
+}
+
 }  // namespace
 
 // False: the batch waits for the tails of its topics.
@@ -36,7 +47,8 @@ bool Worker::leave_out_published(Connection& connection, claim::Batch& batch) {
   for (std::size_t i = 0; i < batch.records.size(); i++) {
     const publish::Record& record = batch.records[i];
     if (!check.concerns(batch.origins[i]) || batch.origins[i].fate != claim::Origin::Fate::open) continue;
-    const Tail* tail = checks ? connection.tails->find(record.topic, record.timestamp_ms, check.claimed_at()) : nullptr;
+    const Tail* tail =
+        checks ? connection.tails->find(record.topic, earliest_time(batch, i), check.claimed_at()) : nullptr;
     const Tail::Record* found = check.find(record, batch.origins[i], tail);
     if (!found) continue;
     lane->take(batch, {record.ticket, publish::Outcome::Kind::published, found->partition, found->offset, 0, 0, {}});
@@ -61,10 +73,10 @@ bool Worker::has_tails(Connection& connection, const claim::Batch& first) {
     for (std::size_t i = 0; lane && i < batch->records.size(); i++) {
       const publish::Record& record = batch->records[i];
       const CrashCheck& check = lane->crash_check();
-      if (!check.concerns(batch->origins[i]) || tails.find(record.topic, record.timestamp_ms, check.claimed_at()))
-        continue;
-      std::int64_t& since_ms = wanted.try_emplace(std::string(record.topic), record.timestamp_ms).first->second;
-      since_ms = std::min(since_ms, record.timestamp_ms);
+      const std::int64_t time_ms = earliest_time(*batch, i);
+      if (!check.concerns(batch->origins[i]) || tails.find(record.topic, time_ms, check.claimed_at())) continue;
+      std::int64_t& since_ms = wanted.try_emplace(std::string(record.topic), time_ms).first->second;
+      since_ms = std::min(since_ms, time_ms);
     }
   }
   if (wanted.empty()) return true;

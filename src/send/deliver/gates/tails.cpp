@@ -97,13 +97,9 @@ const Tail::Record* Tail::find(const publish::Record& message, const message::Uu
   auto at = std::ranges::partition_point(records, [&id](const Record& record) { return record.print.id < id; });
   if (at == records.end() || at->print.id != id) return nullptr;
   const message::Fingerprint print = message::fingerprint_of(message, id);
-  const auto is_in_place = [&](const Record& record) {
-    return !message.key ||
-           record.partition == rd_kafka_msg_partitioner_murmur2(nullptr, message.key->data(), message.key->size(),
-                                                                partition_count, nullptr, nullptr);
-  };
+  const std::optional<std::int32_t> partition = message.partition_among(partition_count);
   for (; at != records.end() && at->print.id == id; ++at)
-    if (at->print.matches(print) && is_in_place(*at)) return &*at;
+    if (at->print.matches(print) && at->partition == partition.value_or(at->partition)) return &*at;
   return nullptr;
 }
 

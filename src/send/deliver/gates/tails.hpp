@@ -31,7 +31,7 @@ struct Tail {
   std::vector<Record> records{};  // by id, and the newest first
   std::string problem{};          // why records may be lacking; empty: none are
 
-  // The newest record that is this message, in the partition of its key. Null: there is none.
+  // The newest record that is this message, in the partition that it must go to. Null: there is none.
   [[nodiscard]] const Record* find(const publish::Record& message, const message::Uuid& id) const;
 };
 

@@ -3,6 +3,7 @@
 #include "base/citus/citus.hpp"
 #include "table/capture/send/failed.hpp"
 #include "table/capture/state.hpp"
+#include "write/enqueue/record_format.hpp"
 #include "write/log/identity.hpp"
 
 namespace outbox::capture {
@@ -51,7 +52,9 @@ Datum own_headers(Operation operation) {
 }  // namespace
 
 enqueue::Field headers_of(Operation operation, const char* json_nulls) {
-  const enqueue::Field headers = enqueue::with_transaction_headers({own_headers(operation), false});
+  // Any role may set outbox.headers, and must not choose the partition or the time of a row's state by that.
+  const enqueue::Field headers =
+      enqueue::without_placement(enqueue::with_transaction_headers({own_headers(operation), false}));
   if (!json_nulls) return headers;
   StringInfo header = makeStringInfo();
   appendStringInfo(header, R"({"%s": )", enqueue::json_nulls_header.data());

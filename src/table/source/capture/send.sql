@@ -28,7 +28,9 @@ BEGIN
   headers := jsonb_build_object('op', op);
   size := coalesce(length(key), 0) + 16;
   IF current_setting('outbox.headers', true) <> '' THEN
-    headers := outbox._with_transaction_headers(headers, current_setting('outbox.headers'));
+    -- Any role may set outbox.headers, and must not choose the partition or the time of a row's state by that.
+    headers := outbox._with_transaction_headers(headers, current_setting('outbox.headers'))
+               - '{outbox-partition, outbox-timestamp}'::text[];
     size := size - 16 + outbox._check_headers(headers);
   END IF;
   headers := headers || jsonb_build_object('outbox-origin', outbox._lasting_origin());
