@@ -65,7 +65,7 @@ SET timezone = 'Asia/Tokyo';
 SET datestyle = 'German';
 SELECT given, stored('t', jsonb_build_object('outbox-timestamp', given)) ->> 'outbox-timestamp' AS milliseconds
 FROM unnest(ARRAY[
-  '1769936400000', ' 1769936400000.9 ', '2026-02-01T09:00:00Z', '2026-02-01T09:00:00.000999999Z', '20260201T090000Z',
+  '1769936400000', ' 1769936400000.9 ', '2026-02-01T09:00:00Z', '2026-02-01T09:00:00.000123456Z', '20260201T090000Z',
   '2026-02-01 10:00+01', '2026-02-01T04:00:00-05:00', '2026-02-01 10:00 Europe/Berlin', '2026-02-01 09:00:00 UTC',
   '2026-02-01 10:00:00 UTC+1', 'Sun, 01 Feb 2026 09:00:00 GMT', 'Sun Feb 01 10:00:00 CET 2026', 'Sun Feb 01 10:00:00 GMT+01:00 2026',
   '2026-02-01T10:00+01:00[Europe/Berlin]', '2026-02-01T09:00Z[UTC]', '2026-02-01 17:00:00 +0800 CST m=+0.5',
@@ -89,4 +89,5 @@ INSERT INTO outbox.messages (topic, payload, headers) VALUES ('t', 'x', '{"outbo
 SELECT stored('t', '{"outbox-id-header": "a"}');
 
 DROP FUNCTION refusal, stored;
+SET outbox.allow_data_loss = on;
 DROP EXTENSION outbox;

@@ -43,7 +43,7 @@ BEGIN
   END IF;
   fault := CASE
     WHEN milliseconds IS NULL THEN 'The value is not a time with an unambiguous date and time zone.'
-    WHEN milliseconds NOT BETWEEN 1 AND 253402300799999 THEN 'The time is not after 1970 and before the year 10000.'
+    WHEN milliseconds NOT BETWEEN 1 AND 253402300799999 THEN 'The time is not within the years 1970 to 9999, or is 0.'
     WHEN milliseconds BETWEEN 1e9 AND 1e10 - 1 THEN 'The time is in early 1970. The number looks like seconds.' END;
   IF fault IS NOT NULL THEN
     RAISE invalid_parameter_value USING
