@@ -19,7 +19,8 @@ END $$;
 SELECT r.* FROM unnest(ARRAY[
   $$NULL$$, $$'or*ders'$$, $$'orders', 'murmur2'$$, $$'orders', id_header => 'ce_id '$$, $$'orders', id_header => 'outbox-source'$$,
   $$'orders', headers => '[]'$$, $$'orders', headers => '{"id": 1}'$$, $$'orders', headers => '{"a": {}}'$$,
-  $$'orders', headers => '{"outbox-partition": 1}'$$, $$'orders', headers => jsonb_build_object('a', repeat('x', 32760))$$,
+  $$'orders', headers => '{"outbox-partition": 1}'$$, $$'orders', headers => jsonb_build_object('a', repeat('x', 4088))$$,
+  $$'orders', id_header => 'op'$$,
   $$'orders', id_header => 'ce_id', headers => '{"ce_id": 1}'$$]) arguments,
   refusal(format('SELECT outbox.set_record_format(%s)', arguments)) r;
 SELECT * FROM refusal($$SELECT outbox.reset_record_format('orders')$$);
@@ -79,7 +80,7 @@ RESET datestyle;
 SELECT given, r.state, r.detail
 FROM unnest(ARRAY['"2026-02-01 10:00"', '"2026-02-01"', '"01/02/2026 10:00+01"', '"2026-02-01 17:00 CST"', '"2026-02-30T00:00Z"', '"now"',
                   '"infinity"', '""', 'true', '[1769936400000]', '0', '-1', '"1969-12-31T00:00Z"', '1769936400', '1769936400.5',
-                  '1769936400000000']::jsonb[]) given,
+                  '1769936400000000', '20260201', '"20260201090000"']::jsonb[]) given,
      refusal(format($$SELECT stored('t', jsonb_build_object('outbox-timestamp', %L::jsonb))$$, given)) r;
 SELECT given, r.state FROM unnest(ARRAY['-1', '"-0"', '1.5', '"one"', '""', 'true', '[1]', '{}', '4294967297']::jsonb[]) given,
      refusal(format($$SELECT stored('t', jsonb_build_object('outbox-partition', %L::jsonb))$$, given)) r;

@@ -48,7 +48,7 @@ BEGIN
   IF (message.kafka_partition >= 0 AND message.kafka_offset >= 0) IS NOT TRUE THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('the receipt of message %s has no offset', $1), DETAIL = 'Its payload is only in Kafka, which did not report the offset of the record.',
-      HINT = 'Look for its header "id" with outbox.read_topic(), from the time when it was enqueued.';
+      HINT = 'Look for its id in the headers with outbox.read_topic(), from the time of its record.';
   END IF;
   RETURN outbox._fetch_payload($1, message.removed_digest, message.topic, message.kafka_partition, message.kafka_offset);
 END

@@ -134,7 +134,8 @@ void Opening::tend(Topic& topic, Clock::time_point now) {
   if (topic.state == State::open && topic.limits.wanted) return ask(topic, false, now);
   const bool is_missing =
       topic.state == State::refusing && topic.refusing->found_by_lookup && topic.refusing->matters(now);
-  if (topic.state != State::looking_up && !is_missing) return;
+  const bool has_unplaced = topic.state == State::open && !topic.unplaced.empty();
+  if (topic.state != State::looking_up && !is_missing && !has_unplaced) return;
   if (now < topic.next_lookup) return topics_.schedule(topic, topic.next_lookup);
   ask(topic, is_missing, now);
 }
@@ -143,6 +144,7 @@ void Opening::tend(Topic& topic, Clock::time_point now) {
 void Opening::ask(Topic& topic, bool routine, Clock::time_point now) {
   constexpr std::chrono::seconds limits_last{50};  // so the refresh of each minute reads them
   if (std::exchange(topic.asked, true)) return;
+  topic.unplaced_asked = topic.unplaced.size();
   const TopicLimits& limits = topic.limits;
   const bool is_old = !limits.read_at || now - *limits.read_at >= limits_last;
   const bool wants_limits = limits.wanted || (is_old && (limits.used || topic.state != State::open));
@@ -184,6 +186,7 @@ void Opening::on_answer(const Answer& answer, Clock::time_point now) {
   const bool is_coming = creator_.on_answer(topic, answer);
   if (answer.question.inspects) on_inspected(topic, answer, now);
   const auto error = error_of(answer);
+  if (topic.state == State::open && topic.unplaced_asked > 0) judge_unplaced(topic, answer, now);
   if (answer.metadata && error == RD_KAFKA_RESP_ERR_NO_ERROR) return on_found(topic, *answer.metadata);
   // The reports of an open topic tell when it is gone.
   if (topic.state != State::looking_up && topic.state != State::refusing) return;
@@ -191,6 +194,24 @@ void Opening::on_answer(const Answer& answer, Clock::time_point now) {
   topic.missing_since.reset();  // an outage does not count against the topic
   if (topic.state == State::refusing) look_up_later(topic, now);
   if (topic.state == State::looking_up && !answer.question.routine) back_off(topic, now);
+}
+
+// If the number of partitions has changed, on_found() opens the topic again. No report would tell these records that it is gone.
+void Opening::judge_unplaced(Topic& topic, const Answer& answer, Clock::time_point now) {
+  constexpr std::chrono::milliseconds between_lookups{200};
+  const std::size_t asked = std::exchange(topic.unplaced_asked, 0);
+  const auto error = error_of(answer);
+  topic.next_lookup = now + between_lookups;
+  if (error != RD_KAFKA_RESP_ERR_NO_ERROR && kafka::classify(error) == kafka::Failure::topic) return reopen(topic);
+  if (error != RD_KAFKA_RESP_ERR_NO_ERROR ||
+      std::cmp_not_equal(answer.metadata->has_leader.size(), topic.partition_count))
+    return;
+  for (std::size_t i = 0; i < asked; ++i) {
+    const SlotId id = topic.unplaced.front();
+    topic.unplaced.pop_front();
+    records_.refuse(id, {RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION,
+                         partition_reason(topic.name, records_[id].record.partition, topic.partition_count)});
+  }
 }
 
 void Opening::on_found(Topic& topic, const TopicMetadata& metadata) {

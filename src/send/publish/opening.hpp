@@ -2,7 +2,7 @@
 //
 //             a record              the topic exists
 //   unknown ───────────► looking_up ────────────────► open
-//                          ▲  │  ▲                     │ an error of the topic, or its partitions or its policy may have changed
+//                          ▲  │  ▲                     │ an error of the topic, or its partitions or its policy have changed
 //     a record that is     │  │  └───── draining ◄─────┘
 //     tried again          │  ▼            │
 //                        refusing ◄────────┘  the error has lasted for half a second
@@ -54,6 +54,7 @@ class Opening {
   void inspect_if_due(Topic& topic, Clock::time_point now);
   void on_inspected(Topic& topic, const Answer& answer, Clock::time_point now);
   void on_drained(Topic& topic, Clock::time_point now);
+  void judge_unplaced(Topic& topic, const Answer& answer, Clock::time_point now);
   void on_found(Topic& topic, const TopicMetadata& metadata);
   void on_missing(Topic& topic, rd_kafka_resp_err_t error, bool is_coming, Clock::time_point now);
   void open(Topic& topic, const TopicMetadata& metadata, bool was_missing);

@@ -120,8 +120,6 @@ bool Publisher::Impl::submit(const Record& record) {
   if (closing || !health.configured() || records.outstanding() >= producers.config().queue_messages) return false;
   Topic& topic = topics.get(record.topic);
   const SlotId id = records.take(record, topic);
-  // The partition may have been added since the last lookup, so the record is refused only after a new one.
-  if (topic.lacks_partition_of(record)) opening.reopen(topic);
   if (topic.state != Topic::State::open || topic.refusing) {
     opening.admit(id);
   } else if (Partition* partition = sender.enqueue(id); partition != nullptr && partition->queue.size() == 1) {

@@ -58,6 +58,8 @@ void Records::requeue(Partition& partition) {
 void Records::collect(Topic& topic) {
   const auto add = [&topic](const auto& ids) { topic.waiting.insert(topic.waiting.end(), ids.begin(), ids.end()); };
   add(topic.keys.strict.disband(slots_));
+  add(std::exchange(topic.unplaced, {}));
+  topic.unplaced_asked = 0;
   for (Partition& partition : topic.partitions) {
     add(std::exchange(partition.failed, {}));
     add(partition.queue);

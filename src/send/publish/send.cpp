@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/kafka/failure.hpp"
-#include "send/publish/reason.hpp"
 
 namespace outbox::publish {
 
@@ -37,8 +36,8 @@ Partition* Sender::enqueue(SlotId id) {
   Slot& slot = records_[id];
   Topic& topic = *slot.topic;
   if (topic.lacks_partition_of(slot.record)) {
-    records_.refuse(id, {RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION,
-                         partition_reason(topic.name, slot.record.partition, topic.partition_count)});
+    topic.unplaced.push_back(id);
+    topics_.schedule(topic);
     return nullptr;
   }
   Partition* needed = topic.partition_of(slot.record);

@@ -40,7 +40,7 @@ class Sender {
         health_(health) {}
 
   // send.cpp
-  // Adds a record of an open topic to the queue of its partition. Null: it has an outcome, or waits behind its key.
+  // Adds a record of an open topic to the queue of its partition. Null: it has an outcome, or waits behind its key or for a lookup.
   Partition* enqueue(SlotId id);
   // Sends as much of the queue as the window allows.
   void pump(Partition& partition);

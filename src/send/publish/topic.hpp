@@ -105,6 +105,10 @@ struct Topic {
 
   std::size_t records = 0;     // without an outcome, wherever they are
   std::deque<SlotId> waiting;  // while the topic is not open, by ticket
+  // These name a partition that the topic is not known to have. It may have been added since the last lookup, so they are refused
+  // only after a new one. The other records do not wait for that.
+  std::deque<SlotId> unplaced;
+  std::size_t unplaced_asked = 0;  // the first so many were there when the present lookup began
   // A stuck partition may never answer, and the topic does not wait for it: records on that route are not counted.
   std::uint32_t in_flight = 0;
   Clock::time_point busy_since{};    // nothing was in flight then

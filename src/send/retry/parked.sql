@@ -123,7 +123,7 @@ COMMENT ON COLUMN outbox.parked_messages.error_code IS 'why its topic failed: Ka
 COMMENT ON COLUMN outbox.parked_messages.reason IS 'why its topic failed, or what it waits for, in words';
 COMMENT ON COLUMN outbox.parked_messages.first_failed_at IS 'since when it cannot be sent';
 COMMENT ON COLUMN outbox.parked_messages.last_failed_at IS 'when its topic was tried last; NULL: not since it was parked';
-COMMENT ON COLUMN outbox.parked_messages.enqueued_at IS 'when it was enqueued; the timestamp of the record';
+COMMENT ON COLUMN outbox.parked_messages.enqueued_at IS 'when it was enqueued; by default the timestamp of the record';
 COMMENT ON COLUMN outbox.parked_messages.parked_at IS 'when it was parked';
 COMMENT ON COLUMN outbox.parked_messages.waits_for IS 'the dead letter of its key that must be resent or discarded first; NULL: none';
 

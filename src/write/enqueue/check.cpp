@@ -88,6 +88,7 @@ int64 size_of(const Field& field) {
 int64 size_of(const Message& message) {
   const Field all = with_constant_headers(message);
   const int64 headers = all.null ? 0 : check_headers(DatumGetJsonbP(all.value), message.may_be_captured);
+  release_headers(all, message);
   return size_of(message.payload) + size_of(message.key) + headers;
 }
 

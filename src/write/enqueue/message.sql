@@ -28,7 +28,8 @@ COMMENT ON COLUMN outbox.messages.topic IS 'Kafka topic';
 COMMENT ON COLUMN outbox.messages.key_bytes IS 'key byte for byte';
 COMMENT ON COLUMN outbox.messages.payload_bytes IS 'payload byte for byte; NULL is a tombstone, unless payload_removed';
 COMMENT ON COLUMN outbox.messages.headers IS 'headers: string, number, boolean, null, or an array of these for a repeated header';
-COMMENT ON COLUMN outbox.messages.enqueued_at IS 'when outbox.enqueue() was called, or when a scheduled message entered the log; the timestamp of the record';
+COMMENT ON COLUMN outbox.messages.enqueued_at IS
+  'when outbox.enqueue() was called, or when a scheduled message entered the log; by default the record''s timestamp';
 COMMENT ON COLUMN outbox.messages.lane IS 'lane that publishes the message; -1: enqueued before outbox.adopt(); NULL: scheduled';
 COMMENT ON COLUMN outbox.messages.state IS 'scheduled, pending, parked, dead or published; then delivered and acked, where outbox.watch_group() and outbox.expect_ack() ask for them';
 COMMENT ON COLUMN outbox.messages.kafka_partition IS 'partition of the record, once published';

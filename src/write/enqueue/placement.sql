@@ -5,6 +5,7 @@
 -- twice, with another time zone and another order of day and month, and counts only if that makes no difference.
 CREATE FUNCTION outbox._unambiguous_time(given text) RETURNS timestamptz
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET timezone = 'UTC' SET datestyle = 'ISO, MDY'
+SET timezone_abbreviations = 'Default'
 AS $$
 DECLARE
   -- Java, JavaScript and Go add the name of the zone to its offset.
@@ -12,9 +13,9 @@ DECLARE
     given COLLATE "C", '([+-][0-9:]{4,8}|Z)( *[[(].*| ([A-Z]{3,5}|[+-][0-9]+)( m=.*)?)$', E'\\1');
   first_reading timestamptz;
 BEGIN
-  -- PostgreSQL takes GMT+1 for POSIX's zone west of Greenwich. CST and IST are each the name of several zones.
+  -- PostgreSQL takes GMT+1 for POSIX's zone west of Greenwich. AST, CST and IST are each the name of several zones.
   spelling := regexp_replace(spelling COLLATE "C", '(GMT|UTC) ?([+-])', E'\\2', 'i');
-  IF spelling COLLATE "C" !~ '[0-9]{4}' OR spelling COLLATE "C" ~* E'\\m(CST|IST)\\M' THEN
+  IF spelling COLLATE "C" !~ '[0-9]{4}' OR spelling COLLATE "C" ~* E'\\m(AST|CST|IST)\\M' THEN
     RETURN NULL;
   END IF;
   first_reading := spelling::timestamptz;
@@ -43,6 +44,8 @@ BEGIN
   END IF;
   fault := CASE
     WHEN milliseconds IS NULL THEN 'The value is not a time with an unambiguous date and time zone.'
+    WHEN given COLLATE "C" ~ '^20[0-9]{2}[01][0-9][0-3][0-9]([0-9]{4}|[0-9]{6})?$'
+      THEN 'The number looks like a date without a time zone.'
     WHEN milliseconds NOT BETWEEN 1 AND 253402300799999 THEN 'The time is not within the years 1970 to 9999, or is 0.'
     WHEN milliseconds BETWEEN 1e9 AND 1e10 - 1 THEN 'The time is in early 1970. The number looks like seconds.' END;
   IF fault IS NOT NULL THEN

@@ -43,8 +43,10 @@ Field one_header(std::string_view name, std::string_view value) {
 // A constant header that a prefix passes on must not take the place of the message id.
 Field add_constants(Field own, const topic::Format& format) {
   if (!format.headers || (!own.null && !JB_ROOT_IS_OBJECT(DatumGetJsonbP(own.value)))) return own;
-  const Field constants{datumCopy(JsonbPGetDatum(format.headers), false, -1), false};
-  return merged(format.id_header ? without(constants, format.id_header) : constants, own);
+  const Field constants{JsonbPGetDatum(format.headers), false};
+  const Field all = merged(format.id_header ? without(constants, format.id_header) : constants, own);
+  // The cache of the formats may be read anew while the message is in use.
+  return all.value == constants.value ? Field{datumCopy(all.value, false, -1), false} : all;
 }
 
 bool is_absent_or_within(const JsonbValue* value, int64 least, int64 most) {
@@ -87,12 +89,15 @@ Field with_constant_headers(const Message& message) {
   return add_constants(message.headers, topic::format_of(topic_of(message)));
 }
 
+void release_headers(Field all, const Message& message) {
+  if (!all.null && all.value != message.headers.value) pfree(DatumGetPointer(all.value));
+}
+
 Field with_format(const Message& message) {
   Field headers = without(without(message.headers, kafka::partitioner_header), id_header_stamp);
   topic::load_formats();
   const topic::Format format = topic::format_of(topic_of(message));
   if (format.is_default()) return headers;
-  headers = add_constants(headers, format);
   if (format.partitioner != kafka::Partitioner::murmur2_random)
     headers = merged(headers, one_header(kafka::partitioner_header, name_of(format.partitioner)));
   // A message that has a header of that name keeps it, since an application may set it already when the format is set.
@@ -100,7 +105,7 @@ Field with_format(const Message& message) {
     const std::string_view name = find_header(headers, format.id_header) ? kafka::own_id_header : format.id_header;
     headers = merged(headers, one_header(id_header_stamp, name));
   }
-  return headers;
+  return add_constants(headers, format);
 }
 
 }  // namespace outbox::enqueue

@@ -24,6 +24,8 @@ std::optional<int64> plain_number(const JsonbValue& value);
 
 // The headers of a message with the constant ones of its topic.
 Field with_constant_headers(const Message& message);
+// Frees such a result. A relay checks thousands of messages in one memory context.
+void release_headers(Field all, const Message& message);
 // The headers for the row of the log. A message that is sent again loses its earlier stamps, and keeps its other headers.
 Field with_format(const Message& message);
 

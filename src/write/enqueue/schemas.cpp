@@ -1,5 +1,6 @@
 // Gives key and payload of a message the encoding that the schemas of its topic ask for. Server code.
 #include "write/enqueue/message.hpp"
+#include "write/enqueue/record_format.hpp"
 
 namespace outbox::enqueue {
 
@@ -12,7 +13,8 @@ struct Misfit {
 
 // After a misfit the message is as it was.
 Misfit encode_parts(Message* message, Forms forms) {
-  const Datum headers = message->headers.null ? 0 : message->headers.value;
+  const Field all = with_constant_headers(*message);  // A header may choose the schema.
+  const Datum headers = all.null ? 0 : all.value;
   const auto encode = [message, headers](schema::Part part, Field field, schema::Form form) {
     return field.null ? schema::Encoded{} : schema::encode(topic_of(*message), part, field.value, form, headers);
   };
@@ -20,6 +22,7 @@ Misfit encode_parts(Message* message, Forms forms) {
   if (key.misfit) return {schema::Part::key, key};
   const schema::Encoded payload = encode(schema::Part::value, message->payload, forms.payload);
   if (payload.misfit) return {schema::Part::value, payload};
+  release_headers(all, *message);
   message->key.value = key.bytes;
   message->payload.value = payload.bytes;
   return {};

@@ -57,14 +57,17 @@ BEGIN
     PERFORM outbox._refuse_setting(format('id_header cannot be "%s"', left(given.id_header, 255)), unchanged,
       'id_header has 1 to 255 ASCII characters, and no blank. Of the names that start with "outbox-" only "outbox-id" '
       'is allowed.');
-  ELSIF outbox._size_of_headers(given.headers) > 32768 THEN
+  ELSIF outbox._size_of_headers(given.headers) > 4096 THEN
     RAISE program_limit_exceeded USING
       MESSAGE = 'the constant headers are too large',
-      DETAIL = 'Names and values together may have 32768 bytes.',
+      DETAIL = 'Names and values together may have 4096 bytes.',
       HINT = 'Put large data into the payload.';
   ELSIF given.headers ?| '{outbox-partition, outbox-timestamp}' THEN
     PERFORM outbox._refuse_setting('outbox-partition and outbox-timestamp cannot be constant headers', unchanged,
       'Pass them to outbox.enqueue() with each message.');
+  ELSIF given.headers ? 'op' OR given.id_header = 'op' THEN
+    PERFORM outbox._refuse_setting('a record format cannot set the header "op"', unchanged,
+      'It marks the changes of captured tables. Choose another name, or pass it to outbox.enqueue().');
   END IF;
 END
 $$;
@@ -94,7 +97,7 @@ BEGIN
     RAISE feature_not_supported USING
       MESSAGE = format('cannot change the partitioner of topic "%s"', moved.topic),
       DETAIL = 'A table is captured to it, and the old partitions would keep old states of its rows.',
-      HINT = format('Change only other topics. To exempt this one from a prefix, first call '
+      HINT = format('Capture the table to a new topic instead. To exempt this one from a prefix, first call '
                     'outbox.set_record_format(%L, partitioner => %L).', moved.topic, moved.partitioner);
   END IF;
 END

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 from harness import install_outbox, seeded, size, wait_until
 from harness.distant_kafka import DistantKafka
-from harness.formats import Format, formats
+from harness.formats import DAY_MS, Format, formats
 from harness.load import Load, assert_nothing_is_left, check, drain
 
 RECEIPTS = "SELECT message_id::text, kafka_partition, kafka_offset FROM outbox.messages"
@@ -115,6 +115,22 @@ def test_beyond_its_limit_the_check_says_so_and_reads_a_small_topic_whole(forget
     (said,) = (line for line in standby.log.splitlines() if "outbox cannot tell which messages" in line)
     assert f'"{busy}"' in said and "more than 500,000 records" in said
     kafka.delete_topic(busy)
+
+
+@pytest.mark.soak
+def test_day_old_times_are_found_behind_more_records_than_the_check_reads(forgetful, kafka, unique):
+    topic = kafka.create_topic(unique, partitions=3)
+    producer = Producer({"bootstrap.servers": kafka.bootstrap, "queue.buffering.max.messages": 1_000_000})
+    for _ in range(700_000):
+        producer.produce(topic, b"x" * 200)
+    assert producer.flush(120) == 0
+    enqueue = f"SELECT count(outbox.enqueue(%s, i::text, i, '{Format(age_ms=DAY_MS).headers}')) FROM generate_series(1, 30000) i"
+    standby = forgetful(kafka, topic, enqueue)
+    standby.promote()
+    drain(standby)
+    with kafka.reader(topic) as reader:
+        assert sum(reader.end_offsets().values()) == 730_000
+    kafka.delete_topic(topic)
 
 
 def test_the_check_can_be_turned_off(forgetful, kafka, unique):

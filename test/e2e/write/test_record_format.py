@@ -88,6 +88,31 @@ def test_a_missing_partition_makes_a_dead_letter_that_can_be_resent_or_redirecte
     assert run("SELECT count(*) FROM outbox.dead_letters") == [(0,)]
 
 
+def test_a_resend_drops_a_given_time_that_kafka_has_refused_as_too_far_ahead(run, kafka, unique):
+    topic = kafka.create_topic(unique, 1, {"message.timestamp.after.max.ms": 60_000})
+    run("""SELECT outbox.enqueue(%s, n::text, 'k', '{"outbox-timestamp": "2100-01-01Z"}') FROM generate_series(1, 2) n""", topic)
+    run("SELECT outbox.resend(message_id) FROM outbox.dead_letters WHERE payload = '1'")
+    assert run("SELECT outbox.resend_all(%s)", topic) == [(1,)]
+    assert [record.value for record in kafka.read_all(topic)] == [b"1", b"2"]
+
+
+def test_messages_for_a_missing_partition_hold_no_other_partition(make_cluster, make_embedded):
+    kafka, cluster = make_embedded(), make_cluster({"outbox.topic_stall_timeout": "1h"})
+    kafka.create_topic("orders", partitions=2)
+    install_outbox(cluster, kafka)
+    enqueue = "SELECT outbox.enqueue('orders', 'x', NULL, jsonb_build_object('outbox-partition', n)) FROM unnest(%s::int[]) n"
+    cluster.sql(enqueue, [[0, 1]])
+    drain(cluster)
+    kafka.set_leader("orders", 0, None)
+    for _ in range(5):
+        cluster.sql(enqueue, [[0, 2, 1]])
+    with kafka.reader("orders") as reader:
+        reader.read(lambda records: sum(record.partition == 1 for record in records) == 6)
+    kafka.set_leader("orders", 0, 1)
+    drain(cluster)
+    assert cluster.sql("SELECT error_code, count(*) FROM outbox.dead_letters GROUP BY 1") == [(-190, 5)]
+
+
 def test_a_subscription_finds_the_id_and_recognises_a_replay(subscriber):
     cluster, topic = subscriber.cluster, subscriber.topic
     cluster.sql(RULE, [topic])
@@ -117,9 +142,9 @@ def test_a_relay_gives_the_messages_of_a_source_its_format(run, shared_cluster, 
     assert NEW_YEAR not in {record.timestamp for record in records} and len({record.partition for record in records}) > 1
 
 
-def test_a_captured_table_takes_the_format_of_its_topic_and_keeps_its_partitioner(run, shared_cluster, database, kafka, unique):
+def test_a_captured_table_takes_the_format_of_its_topic_and_keeps_its_partitioner(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, PARTITIONS, KEEPS_ALL)
-    run(RULE, topic)
+    shared_cluster.sql(RULE, [topic], database)
     with Copied(shared_cluster, database, kafka, topic, "id int PRIMARY KEY") as table:
         table.write(f"SET LOCAL outbox.headers = {GIVEN}; INSERT INTO t SELECT generate_series(1, 30)")
         for record in kafka.read_all(topic):

@@ -54,6 +54,14 @@ def test_the_header_type_chooses_the_schema_on_each_way_into_the_log(shop):
     ]
 
 
+def test_a_constant_header_type_chooses_the_schema(shop):
+    placed, paid = set_types(shop)
+    shop.sql("""SELECT outbox.set_record_format(%s, headers => '{"type": "paid"}')""", [shop.topic])
+    for headers in None, {"type": "placed"}:
+        enqueue(shop, headers)
+    assert shop.values() == [paid, placed]
+
+
 def test_the_header_type_chooses_the_branch_of_a_union(shop):
     schema_id = set_schema(shop, json.dumps([PLACED, PAID]))
     for headers in {"type": "Paid"}, {"type": "shop.Paid"}, {"type": "Other"}, None:

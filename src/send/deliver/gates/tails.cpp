@@ -78,13 +78,30 @@ struct TailReader {
     return ranges;
   }
 
-  void read(const std::string& topic, const std::vector<kafka::Range>& ranges, Tail& tail) const {
+  // False: it has not read all.
+  bool read_slice(const std::string& topic, const std::vector<kafka::Range>& ranges, Tail& tail) const {
     for (reader.start(topic, ranges); !reader.done() && !must_end();)
       for (const kafka::Record& record : reader.next())
         if (const auto print = message::fingerprint_of(record))
           tail.records.push_back({*print, record.offset, record.partition});
     if (!reader.done() && tail.problem.empty()) tail.problem = out_of_time;
     if (reader.error()) tail.problem = kafka::trouble_of(reader.error(), "a partition cannot be fetched").reason;
+    return reader.done();
+  }
+
+  // A time that a producer has given can make a range begin days ago, while the records in doubt are at its end. So the newest
+  // records are read first, in case the time runs out.
+  void read(const std::string& topic, std::vector<kafka::Range> ranges, Tail& tail) const {
+    constexpr std::int64_t first_slice = 20'000;
+    for (std::int64_t size = first_slice / std::ssize(ranges) + 1; !ranges.empty(); size *= 4) {
+      std::vector<kafka::Range> slice;
+      for (kafka::Range& range : ranges) {
+        slice.push_back({range.partition, std::max(range.begin, range.end - size), range.end});
+        range.end = slice.back().begin;
+      }
+      std::erase_if(ranges, [](const kafka::Range& range) { return range.begin == range.end; });
+      if (!read_slice(topic, slice, tail)) break;
+    }
     std::ranges::sort(tail.records, [](const Tail::Record& a, const Tail::Record& b) {
       return std::tie(a.print.id, b.offset) < std::tie(b.print.id, a.offset);
     });
