@@ -76,6 +76,15 @@ SELECT count(*) FROM outbox.configure_kafka(E'bootstrap.servers=a:9092\nsasl.mec
 SELECT count(*) FROM outbox.configure_kafka(E'security.protocol=SASL_SSL\nsasl.oauthbearer.token.endpoint.url=https://127.0.0.1/token', 'tokens');
 SELECT count(*) AS token_files FROM pg_user_mappings m, unnest(m.umoptions) o WHERE m.srvname = 'tokens' AND o LIKE '%token.file%';
 
+-- A partitioner is left out, with a pointer to the rule of a topic. One that places keys differently is warned of.
+SELECT * FROM outbox.configure_kafka($$partitioner=fnv1a
+partitioner.class=com.example.ByRegion
+$$, 'pasted');
+SELECT * FROM outbox.configure_kafka($$partitioner=murmur2
+partitioner.class=org.apache.kafka.clients.producer.internals.DefaultPartitioner
+partitioner=murmur2_random
+$$, 'pasted');
+
 SET client_min_messages = warning;
 DROP EXTENSION outbox CASCADE;
 DROP ROLE regress_outbox_paster;

@@ -52,6 +52,7 @@ SELECT refused_option('acks', '1');
 SELECT refused_option('request.required.acks', '0');
 SELECT refused_option('enable.idempotence', 'false');
 SELECT refused_option('partitioner', 'random');
+SELECT refused_option('partitioner', 'consistent_random');
 SELECT refused_option('message.timeout.ms', '1000');
 SELECT refused_option('delivery.timeout.ms', '1000');
 SELECT refused_option('retries', '0');

@@ -13,6 +13,7 @@
 
 #include "base/kafka/handles.hpp"
 #include "base/kafka/library.hpp"
+#include "base/kafka/partitioner.hpp"
 #include "base/kafka/words.hpp"
 
 namespace outbox::kafka {
@@ -39,7 +40,7 @@ constexpr std::array fixed_properties = std::to_array<Fixed>({
     {"request.required.acks", only_acks_all, "all"},
     {"enable.idempotence", "repeats must not be stored twice or out of order", "true"},
     {"enable.gapless.guarantee", "one refused message would end the producer for all"},
-    {"partitioner", "outbox chooses partitions as Java clients do (murmur2_random)", "murmur2_random"},
+    {"partitioner", "the partitioner belongs to the rule of a topic", "murmur2_random"},
     {"message.timeout.ms", no_timeout, "0"},
     {"delivery.timeout.ms", no_timeout, "0"},
     {"message.send.max.retries", always_retried, "2147483647"},
@@ -250,6 +251,20 @@ bool same_value(std::string_view name, std::string_view value, const char* other
   return spelling && spelling == own_spelling(name_text.c_str(), other);
 }
 
+// librdkafka's "consistent" places keys as "consistent_random" does, and so on. They differ only for records without a key.
+std::string hint_for_partitioner(std::string_view value) {
+  const std::string name = words::lower(words::trim(value));
+  const auto partitioner = partitioner_named(name.ends_with("_random") ? name : name + "_random");
+  if (!partitioner)
+    return "Leave it out. outbox.set_record_format() offers murmur2_random, which is the default, consistent_random "
+           "and "
+           "fnv1a_random. The header outbox-partition sets the partition of one message.";
+  if (partitioner == Partitioner::murmur2_random) return "Leave it out. outbox places keys in this way by default.";
+  return "Leave it out. To keep keys in their partitions, run for each topic or prefix: SELECT "
+         "outbox.set_record_format('TOPIC', partitioner => '" +
+         std::string(name_of(*partitioner)) + "');";
+}
+
 std::optional<Verdict> check_guarantee(std::string_view name, std::string_view value) {
   const auto refuse = [&](std::string_view why, std::string hint) {
     return Verdict{Verdict::Kind::guarantee, quoted(name) + " cannot be set: " + std::string(why), std::move(hint)};
@@ -257,7 +272,7 @@ std::optional<Verdict> check_guarantee(std::string_view name, std::string_view v
   const auto* fixed = std::ranges::find(fixed_properties, name, &Fixed::name);
   if (fixed != fixed_properties.end()) {
     if (fixed->value != nullptr && same_value(name, value, fixed->value)) return std::nullopt;
-    return refuse(fixed->why, "Leave it out.");
+    return refuse(fixed->why, name == "partitioner" ? hint_for_partitioner(value) : "Leave it out.");
   }
   if (name == "message.max.bytes")
     return refuse("it follows the size that enqueue accepts", "Set outbox.max_message_bytes instead.");

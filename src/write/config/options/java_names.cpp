@@ -41,6 +41,11 @@ constexpr std::array java_names = std::to_array<JavaName>({
     java_tuning("compression.gzip.level", "Its name here is \"compression.level\"."),
     java_tuning("compression.lz4.level", "Its name here is \"compression.level\"."),
     java_tuning("compression.zstd.level", "Its name here is \"compression.level\"."),
+    java_tuning(
+        "partitioner.class",
+        "outbox chooses partitions as Java's default partitioner does, unless outbox.set_record_format() gives a "
+        "topic another partitioner or a message has the header outbox-partition. "
+        "outbox.check_kafka(topic => 'TOPIC') shows whether keys would move."),
     java_tuning("partitioner.", "outbox chooses partitions as Java's default partitioner does."),
     java_tuning("ssl.enabled.protocols", "The configuration of OpenSSL chooses the versions of TLS."),
     only_java("ssl.keystore.type", "\"ssl.keystore.location\" is always read as PKCS#12."),

@@ -30,6 +30,13 @@ void add_note(PastedLine& line, const std::string& note) {
   if (!note.empty()) line.note += (line.note.empty() ? "" : " ") + note;
 }
 
+// Without this option, keys may go to other partitions than the pasted producer's, and nothing would fail.
+bool may_move_keys(const Understood& option) {
+  if (option.name == "partitioner.class")
+    return !option.value.empty() && !words::has(option.value, ".DefaultPartitioner");
+  return option.name == "partitioner" && !words::lower(option.value).starts_with("murmur2");
+}
+
 // A provider's file is for all kinds of clients, so what outbox sets itself or does not know is left out and not refused.
 kafka::Verdict add_pasted_option(PastedLine& line, const kafka::Property& option, bool superuser) {
   const Understood understood = understand_option(option.first, option.second, place_of(option.first), superuser);
@@ -38,11 +45,14 @@ kafka::Verdict add_pasted_option(PastedLine& line, const kafka::Property& option
     add_note(line, "Its value is still a placeholder.");
   } else if (understood.left_out && !kafka::is_registry_option(understood.name)) {
     add_note(line, std::string(find_java_name(understood.name)->advice));
+    line.warns = line.warns || may_move_keys(understood);
   } else if (understood.verdict.kind == kafka::Verdict::Kind::secret && !is_known(understood.name)) {
     add_note(line, "It is no property of Kafka's clients.");
     line.warns = true;
   } else if (understood.verdict.kind == kafka::Verdict::Kind::guarantee) {
     add_note(line, understood.verdict.message + '.');
+    if (understood.name == "partitioner") add_note(line, understood.verdict.hint);
+    line.warns = line.warns || may_move_keys(understood);
   } else if (understood.verdict.kind == kafka::Verdict::Kind::unknown) {
     add_note(line, understood.verdict.message + '.');
     if (const auto similar = similar_name(understood.name); !similar.empty())
