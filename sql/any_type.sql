@@ -105,6 +105,31 @@ SELECT payload, count(*) FROM outbox.messages WHERE topic = 'hex' GROUP BY paylo
 SELECT count(outbox.enqueue('text', p, '\x7b7d')) FROM unnest(ARRAY['', '\', '\x', '\x7b and more', '7b7d']) p;
 SELECT count(outbox.enqueue('bytes', convert_to('\x7b7d', 'UTF8')));
 
+-- JSON without a type is read as bytea beside a bytea key. A literal is warned of, once a statement.
+\set VERBOSITY default
+SELECT count(outbox.enqueue('json', '{"a": "x\\y"}', key => int8send(42))) FROM generate_series(1, 3);
+\set VERBOSITY terse
+SELECT count(outbox.enqueue('json', '{"é": "it''s"}', int8send(42)));
+SELECT count(outbox.enqueue(key => int8send(42), payload => $j$ [1] $j$ , topic => 'json'));
+SELECT count(outbox.enqueue('json', E'{"a": "it\'s"}', int8send(42)));
+PREPARE literal AS SELECT count(outbox.enqueue('json', '{}', int8send($1)));
+EXECUTE literal(42);
+-- A parameter, or a literal inside a function, is warned of only if the JSON is broken.
+PREPARE untyped AS SELECT count(outbox.enqueue('json', $1, int8send(42)));
+EXECUTE untyped('{"a": "x\\y"}');
+SET plan_cache_mode = force_generic_plan;
+EXECUTE untyped('{"a": "C:\\users"}');
+RESET plan_cache_mode;
+DO $$ BEGIN PERFORM outbox.enqueue('json', '{"a": "x\\y"}', int8send(42)); END $$;
+-- No warning.
+EXECUTE untyped(convert_to('{"a": "x\\y\n\u00e9\""}', 'UTF8'));
+EXECUTE untyped('\x7b005c797d');
+SELECT count(outbox.enqueue('json', '{"a": "'', "}'::bytea, int8send(42))), count(outbox.enqueue('json', bytea '{}', int8send(42))),
+       count(outbox.enqueue('json', CAST('{}' AS bytea), int8send(42))), count(outbox.enqueue('json', ('{}')::bytea, int8send(42))),
+       count(outbox.enqueue('json', '\x7b7d', int8send(42))), count(outbox.enqueue('json', NULL, int8send(42))),
+       count(outbox.enqueue('json', convert_to('{}', 'UTF8'), int8send(42))), count(outbox.enqueue('json', '{"a": "x\\y"}'::json, int8send(42)));
+DO $$ BEGIN PERFORM outbox.enqueue('json', '{}'::bytea, int8send(42)); END $$;
+
 SET outbox.allow_data_loss = on;
 DROP EXTENSION outbox;
 DROP TABLE orders, compressed;
