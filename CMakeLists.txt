@@ -50,7 +50,8 @@ file(GLOB_RECURSE unit_sources CONFIGURE_DEPENDS test/unit/*.cpp)
 # These files need no server, though their folders do. clang-tidy checks a folder as one unit, so it must not find this command for them.
 add_library(without-server OBJECT src/send/claim/ranges.cpp src/send/message/receipts.cpp src/send/deliver/parking/dead_keys.cpp
                                   src/send/deliver/parking/parking.cpp src/table/compare/digest.cpp src/table/compare/mirror/history.cpp
-                                  src/table/mirror/description.cpp)
+                                  src/table/mirror/description.cpp src/operate/check/fit.cpp src/operate/check/placement.cpp
+                                  src/operate/check/shape.cpp)
 target_link_libraries(without-server PRIVATE publish)
 set_target_properties(without-server PROPERTIES EXPORT_COMPILE_COMMANDS OFF)
 add_executable(unit ${unit_sources})

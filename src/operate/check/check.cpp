@@ -1,11 +1,13 @@
 // outbox.check_kafka() in the session: reads the foreign server, has a process take the steps, and returns its rows. C++ code.
 #include <array>
 
+#include "base/kafka/partitioner.hpp"
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/helper.hpp"
 #include "write/config/foreign_server.hpp"
+#include "write/topic/format.hpp"
 
 namespace outbox::check {
 
@@ -38,8 +40,11 @@ std::vector<std::string> run_check(const char* name, const char* topic) {
                            ? "The first argument is the foreign server. For a topic, write topic => 'name'."
                            : "Correct the foreign server or its user mapping.";
   if (!server.settings) return {"options", "", "f", server.reason, advice};
+  pg::call([] { topic::load_formats(); });
+  const kafka::Partitioner partitioner = topic::format_of(topic).partitioner;
   process::Helper helper("outbox_check_main", "outbox check", "checks the connection");
-  helper.send(process::pack_words(std::array{std::string(topic), std::to_string(server.settings->max_message_bytes)},
+  helper.send(process::pack_words(std::array{std::string(topic), std::to_string(server.settings->max_message_bytes),
+                                             std::string(kafka::name_of(partitioner))},
                                   server.settings->properties));
   std::vector<std::string> words = process::unpack_words(helper.receive().value_or(""));
   helper.close();

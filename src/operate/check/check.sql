@@ -24,4 +24,5 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.check_kafka(name, text) IS
-  'tries a foreign server step by step (options, names, ports, TLS, login, announced brokers, the topic, rights) and says what it saw and what to do; writes nothing to Kafka';
+  'tries a foreign server step by step (options, names, ports, TLS, login, announced brokers, the topic, rights, '
+  'the newest records) and says what it saw and what to do; writes nothing to Kafka';

@@ -1,5 +1,6 @@
 // The process of outbox.check_kafka(). It gets the topic and the options, takes the steps, and answers with all rows at once: by then
 // its clients and threads are gone, so that a shutdown may end it while it sends.
+#include <algorithm>
 #include <array>
 
 #include "base/kafka/conf.hpp"
@@ -42,7 +43,13 @@ Finding bad_options(const std::string& why) {
   return {"options", "", false, why, "Correct the options of the foreign server or its user mapping."};
 }
 
-void take_steps(publish::Settings settings, const std::string& topic, Report& report) {
+bool may_read(const Report& report) {
+  return std::ranges::any_of(report.findings, [](const Finding& finding) {
+    return finding.step == "right" && finding.subject == "Read" && finding.ok == true;
+  });
+}
+
+void take_steps(publish::Settings settings, const Topic& topic, Report& report) {
   if (const auto fault = fault_of_options(settings)) return report.add(bad_options(*fault));
   const Options options = options_of(settings.properties);
   report.add(
@@ -59,16 +66,19 @@ void take_steps(publish::Settings settings, const std::string& topic, Report& re
     return;
   }
   const auto brokers = check_brokers(client, check_login(client, addresses, options, report), options, report);
-  if (!brokers.empty() && (topic.empty() || check_topic(client, topic, brokers, report))) check_write(settings, report);
+  if (brokers.empty() || (!topic.name.empty() && !check_topic(client, topic.name, brokers, report))) return;
+  check_write(settings, report);
+  if (may_read(report)) check_records(client, settings.properties, topic, report);
 }
 
 void check_for(process::Session& session) {
   const std::vector<std::string> words = process::unpack_words(session.receive());
   publish::Settings settings;
   settings.max_message_bytes = std::stoll(words.at(1));
-  settings.properties = process::properties_in(std::span(words).subspan(2));
+  settings.properties = process::properties_in(std::span(words).subspan(3));
   Report report{[&session] { session.throw_if_ended(); }};
-  take_steps(std::move(settings), words.at(0), report);
+  const auto partitioner = kafka::partitioner_named(words.at(2)).value_or(kafka::Partitioner::murmur2_random);
+  take_steps(std::move(settings), {words.at(0), partitioner}, report);
   std::string answer;
   for (const auto& [step, subject, ok, seen, advice] : report.findings)
     answer += process::pack_words(std::array<std::string, 5>{step, subject, !ok ? "" : *ok ? "t" : "f", seen, advice});

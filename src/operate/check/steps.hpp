@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/kafka/partitioner.hpp"
 #include "operate/check/address.hpp"
 #include "operate/check/client.hpp"
 #include "send/publish/publisher.hpp"
@@ -22,6 +23,11 @@ struct Options {
 
   [[nodiscard]] bool has_tls() const { return protocol.ends_with("ssl"); }
   [[nodiscard]] bool has_sasl() const { return protocol.starts_with("sasl"); }
+};
+
+struct Topic {
+  std::string name;                // empty: none is checked
+  kafka::Partitioner partitioner;  // of its rule
 };
 
 struct Broker {
@@ -42,5 +48,7 @@ std::set<std::int32_t> check_brokers(Client& client, std::vector<Broker> brokers
 bool check_topic(Client& client, const std::string& topic, const std::set<std::int32_t>& brokers, Report& report);
 // producer.cpp: what can be learnt about Write without writing.
 void check_write(const publish::Settings& settings, Report& report);
+// records.cpp: what the newest records say about their producer. It needs the right Read.
+void check_records(Client& client, const std::vector<kafka::Property>& properties, const Topic& topic, Report& report);
 
 }  // namespace outbox::check

@@ -5,6 +5,7 @@ import pathlib
 import socket
 import threading
 
+import confluent_kafka
 import psycopg
 import pytest
 from harness import RealKafka, install_outbox, wait_until
@@ -26,7 +27,7 @@ def check(shared_cluster, database):
         with shared_cluster.connect(database) as c:
             rows = c.cursor(row_factory=namedtuple_row).execute("SELECT * FROM outbox.check_kafka(%s, %s)", [servers[-1], topic]).fetchall()
         print(*rows, sep="\n")
-        assert all(row.seen and (row.advice is not None) == (row.ok is False) for row in rows)
+        assert all(row.seen and (row.advice is not None) == (row.ok is False) for row in rows if row.step != "records")
         return rows
 
     return run
@@ -69,6 +70,7 @@ def test_a_healthy_server_passes_each_step_and_gets_no_record(check, kafka, uniq
         ("right", "Read", True),
         ("right", "DescribeConfigs", True),
         ("right", "Write", None),
+        ("records", "partitioner", None),
     ]
     assert kafka.read_all(topic) == []
 
@@ -76,6 +78,19 @@ def test_a_healthy_server_passes_each_step_and_gets_no_record(check, kafka, uniq
 @pytest.mark.basic
 def test_a_missing_topic_is_named(check, kafka, unique):
     assert faults(check(kafka.bootstrap, unique)) == [("topic", unique)]
+
+
+def test_the_records_of_another_producer_show_its_partitioner_keys_and_headers(check, kafka, unique, shared_cluster, database):
+    topic = kafka.create_topic(unique, partitions=3)
+    producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap})
+    for number in range(900):
+        producer.produce(topic, "do-not-show", number.to_bytes(8, "big"), headers={"__TypeId__": "do-not-show"})
+    assert producer.flush(60) == 0
+    partitioner, keys, headers = rows = [row for row in check(kafka.bootstrap, topic) if row.step == "records"]
+    assert [row.ok for row in rows] == [False, None, None] and "do-not-show" not in repr(rows)
+    assert "498 of 498 keys" in partitioner.seen and "int8send" in keys.advice and "__TypeId__" in headers.advice
+    shared_cluster.sql(partitioner.advice.partition("run: ")[2], dbname=database)
+    assert faults(check(kafka.bootstrap, topic)) == []
 
 
 def test_a_name_that_cannot_be_resolved_ends_the_check(check):
