@@ -257,8 +257,7 @@ std::string hint_for_partitioner(std::string_view value) {
   const auto partitioner = partitioner_named(name.ends_with("_random") ? name : name + "_random");
   if (!partitioner)
     return "Leave it out. outbox.set_record_format() offers murmur2_random, which is the default, consistent_random "
-           "and "
-           "fnv1a_random. The header outbox-partition sets the partition of one message.";
+           "and fnv1a_random. The header outbox-partition sets the partition of one message.";
   if (partitioner == Partitioner::murmur2_random) return "Leave it out. outbox places keys in this way by default.";
   return "Leave it out. To keep keys in their partitions, run for each topic or prefix: SELECT "
          "outbox.set_record_format('TOPIC', partitioner => '" +
