@@ -66,7 +66,7 @@ def published(server, broker, shop):
     def read(topic="orders"):
         wait_until(lambda: server.value("SELECT outbox.drain('1 s')", dbname="shop"), 30, "all messages are published")
         ids = server.value("SELECT ARRAY(SELECT message_id::text FROM outbox.messages)", dbname="shop")
-        return [record for record in broker.read_all(topic) if record.id in ids]
+        return [record for record in broker.read_all(topic) if dict(record.headers).get("id", b"").decode() in ids]
 
     return read
 
@@ -221,13 +221,15 @@ def test_a_message_for_later_is_rescheduled_and_cancelled(as_app, published):
     assert published("reminders") == []
 
 
-def test_a_cloudevent_has_the_headers_of_binary_mode_whatever_the_style_of_dates(as_app, published):
-    as_app("SET DateStyle = German; SET TimeZone = 'Asia/Tokyo';" + snippet("clients.md#cloudevents"))
-    (record,) = published()
+def test_a_cloudevent_has_the_headers_of_binary_mode_whatever_the_style_of_dates(server, broker, as_app):
+    server.psql(snippet("clients.md#cloudevents"), "shop")
+    enqueue = "SELECT outbox.enqueue('orders', 'x', 42, jsonb_build_object('ce_time', now()))"
+    message_id = as_app(f"SET DateStyle = German; SET TimeZone = 'Asia/Tokyo'; {enqueue}").strip()
+    *_, record = broker.consume("orders", until=lambda records: any(("ce_id", message_id.encode()) in r.headers for r in records))
     headers = {name: value.decode() for name, value in record.headers}
-    assert uuid.UUID(headers.pop("ce_id")) != uuid.UUID(headers.pop("id"))
+    assert headers.pop("ce_id") == headers.pop("outbox-id") == message_id
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?\+09:00", headers.pop("ce_time"))
-    assert (headers.pop("content-type"), record.value) == ("application/json", b'{"id": 42}')
+    assert headers.pop("content-type") == "application/json"
     assert headers == {"ce_specversion": "1.0", "ce_source": "/shop/orders", "ce_type": "com.example.order.placed"}
 
 

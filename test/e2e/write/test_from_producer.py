@@ -25,8 +25,8 @@ class Shop:
         self.topic = kafka.create_topic(topic, partitions=PARTITIONS)
         install_outbox(cluster, kafka, database)
 
-    def recipe(self, anchor):
-        return snippets.snippet(f"{PAGE}#{anchor}").replace("'orders'", f"'{self.topic}'")
+    def recipe(self, anchor, page=PAGE):
+        return snippets.snippet(f"{page}#{anchor}").replace("'orders'", f"'{self.topic}'")
 
     def run(self, script):
         return self.cluster.psql(script, self.database)
@@ -219,7 +219,7 @@ def test_the_cloudevents_sdk_reads_the_records_and_recognises_a_replay(shop, mon
         monkeypatch.setattr(sys, "path", [*sys.path, str(cache.from_pypi("cloudevents==2.2.0"))])
     from cloudevents.core.bindings.kafka import KafkaMessage, from_kafka_event
 
-    shop.run(shop.recipe("cloudevents"))
+    shop.run(shop.recipe("cloudevents", "clients.md"))
     first, second = shop.publish_two_and_replay_the_first()
     events = [from_kafka_event(KafkaMessage(dict(record.headers), record.key, record.value)) for record in shop.records()]
     assert [(event.get_id(), event.get_data()) for event in events] == [(first, {"id": 1}), (second, {"id": 2}), (first, {"id": 1})]
