@@ -59,7 +59,8 @@ Finding compare_with_rule(const Sample& sample, const std::vector<Placement>& pl
     return placement_row(false, describe_fit(best, keys, sample.partitions) + effect,
                          "To keep the keys in their partitions, run: SELECT outbox.set_record_format('" + sample.topic +
                              "', partitioner => '" + std::string(kafka::name_of(best.partitioner)) + "');");
-  if (best.explains_most || placements.size() < enough_to_exclude)
+  // With few partitions, their earlier numbers explain most keys by chance.
+  if ((best.explains_most ? placements.size() - best.explained : placements.size()) < enough_to_exclude)
     return placement_row(std::nullopt, "the partitioner cannot be recognized from " + keys + effect);
   return placement_row(
       false, "none of outbox's three partitioners explains the partitions of " + keys + effect,

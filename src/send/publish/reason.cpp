@@ -177,7 +177,8 @@ std::string time_reason(const Judged& judged) {
             " of the topic is less";
   text += "; raise it, or set message.timestamp.type=LogAppendTime";
   if (past) return text + ", or " + in_rule("old_timestamps = 'now'");
-  return text + ", or set the clocks right, then outbox.resend(message_id)";
+  return text + ", or set the clocks right, then outbox.resend(message_id); a time from the header outbox-timestamp " +
+         "stays as it is";
 }
 
 std::string key_reason(const Judged& judged) {

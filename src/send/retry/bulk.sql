@@ -100,9 +100,9 @@ BEGIN
     SELECT ctid AS its_row, message_id, goal, headers ? 'outbox-source' AS is_fetched,
            outbox._append(
              goal, outbox._encode(goal, 'key', key), outbox._encode(goal, 'value', payload, headers),
-             outbox._headers_to_resend(headers, resends, error_code),
+             headers - 'outbox-source' || jsonb_build_object('outbox-resent', (resends + 1)::text),
              message_id, least(enqueued_at, clock_timestamp())) AS place
-    FROM (SELECT ctid, message_id, coalesce(target, topic) AS goal, key, payload, resends, enqueued_at, error_code,
+    FROM (SELECT ctid, message_id, coalesce(target, topic) AS goal, key, payload, resends, enqueued_at,
                  coalesce(CASE WHEN target IS NULL THEN headers ELSE headers - 'outbox-partition' END, '{}') AS headers
           FROM outbox._dead_letter
           WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])

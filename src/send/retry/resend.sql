@@ -97,32 +97,16 @@ END
 $$;
 COMMENT ON FUNCTION outbox._take_dead_letter(uuid, text) IS 'the oldest dead letter with this id, locked; an error if there is none';
 
--- Kafka would refuse a given time that is too far ahead again, until that time has come.
-CREATE FUNCTION outbox._headers_to_resend(headers jsonb, resends integer, error_code integer) RETURNS jsonb
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  invalid_timestamp constant integer := 32;
-BEGIN
-  IF error_code = invalid_timestamp
-     AND (headers ->> 'outbox-timestamp')::numeric > extract(epoch FROM clock_timestamp()) * 1000 THEN
-    headers := headers - 'outbox-timestamp';
-  END IF;
-  RETURN coalesce(headers, '{}') - 'outbox-source' || jsonb_build_object('outbox-resent', (resends + 1)::text);
-END
-$$;
-COMMENT ON FUNCTION outbox._headers_to_resend IS 'the headers with which a dead letter enters the log again';
-
 -- outbox.backlog_limit does not stop an operator who mends things: the message is on the disk already. Nor does the lease of a
 -- source; the relay follows the message through outbox._released.
 CREATE FUNCTION outbox._send_again(letter outbox._dead_letter) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  header jsonb := jsonb_build_object('outbox-resent', (letter.resends + 1)::text);
   place record := outbox._append(letter.topic, outbox._encode(letter.topic, 'key', letter.key),
                                  outbox._encode(letter.topic, 'value', letter.payload, coalesce(letter.headers, '{}')),
-                                 outbox._headers_to_resend(letter.headers, letter.resends, letter.error_code),
-                                 letter.message_id,
+                                 coalesce(letter.headers, '{}') - 'outbox-source' || header, letter.message_id,
                                  -- Kafka would refuse a time from a clock that was ahead until that time has come.
                                  least(letter.enqueued_at, clock_timestamp()));
 BEGIN

@@ -88,12 +88,13 @@ def test_a_missing_partition_makes_a_dead_letter_that_can_be_resent_or_redirecte
     assert run("SELECT count(*) FROM outbox.dead_letters") == [(0,)]
 
 
-def test_a_resend_drops_a_given_time_that_kafka_has_refused_as_too_far_ahead(run, kafka, unique):
+def test_a_time_too_far_ahead_makes_a_dead_letter_that_keeps_it(run, kafka, unique):
     topic = kafka.create_topic(unique, 1, {"message.timestamp.after.max.ms": 60_000})
-    run("""SELECT outbox.enqueue(%s, n::text, 'k', '{"outbox-timestamp": "2100-01-01Z"}') FROM generate_series(1, 2) n""", topic)
-    run("SELECT outbox.resend(message_id) FROM outbox.dead_letters WHERE payload = '1'")
-    assert run("SELECT outbox.resend_all(%s)", topic) == [(1,)]
-    assert [record.value for record in kafka.read_all(topic)] == [b"1", b"2"]
+    other = kafka.create_topic(f"{unique}-other", 1, {"message.timestamp.after.max.ms": 2**62})
+    run("""SELECT outbox.enqueue(%s, 'x', 'k', '{"outbox-timestamp": 4102444800000}')""", topic)
+    assert "outbox-timestamp" in run("SELECT reason FROM outbox.dead_letters")[0][0]
+    run("SELECT outbox.resend_all(%s, target_topic => %s)", topic, other)
+    assert [record.timestamp for record in kafka.read_all(other)] == [4102444800000]
 
 
 def test_messages_for_a_missing_partition_hold_no_other_partition(make_cluster, make_embedded):

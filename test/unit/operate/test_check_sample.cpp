@@ -47,6 +47,17 @@ TEST(CheckPlacement, PointsToTheHeaderIfNoPartitionerFits) {
   }
 }
 
+// Sarama takes the absolute value of a signed hash. Among three partitions that agrees with librdkafka for two keys in three.
+TEST(CheckPlacement, IsNotMisledByAPartitionerThatAgreesForMostKeys) {
+  Sample sample{"t", 3};
+  for (std::int64_t i = 0; i < 500; i++) {
+    const std::string key = "k" + std::to_string(i);
+    const std::int32_t of_crc = kafka::partition_of(of_librdkafka, key, 3).value_or(0);
+    sample.records.push_back({i % 2 == 0 ? of_crc : (4 - of_crc) % 3, i, key, Writer::other});
+  }
+  EXPECT_EQ(judge_placement(sample, of_java).ok, false);
+}
+
 TEST(CheckPlacement, ConcludesNothingFromLittleEvidence) {
   EXPECT_EQ(judge_placement(with_keys({"t", 1}, 50, of_librdkafka), of_java).ok, true);
   EXPECT_EQ(judge_placement(with_keys({"t", 2}, 8, of_librdkafka), of_java).ok, std::nullopt);
