@@ -199,6 +199,7 @@ void Opening::on_answer(const Answer& answer, Clock::time_point now) {
 // If the number of partitions has changed, on_found() opens the topic again. No report would tell these records that it is gone.
 void Opening::judge_unplaced(Topic& topic, const Answer& answer, Clock::time_point now) {
   constexpr std::chrono::milliseconds between_lookups{200};
+  constexpr std::size_t most_at_once = 5000;  // each outcome has its reason, and stays in memory until it is stored
   const std::size_t asked = std::exchange(topic.unplaced_asked, 0);
   const auto error = error_of(answer);
   topic.next_lookup = now + between_lookups;
@@ -206,7 +207,8 @@ void Opening::judge_unplaced(Topic& topic, const Answer& answer, Clock::time_poi
   if (error != RD_KAFKA_RESP_ERR_NO_ERROR ||
       std::cmp_not_equal(answer.metadata->has_leader.size(), topic.partition_count))
     return;
-  for (std::size_t i = 0; i < asked; ++i) {
+  if (asked > most_at_once) topic.next_lookup = now;
+  for (std::size_t i = 0; i < std::min(asked, most_at_once); ++i) {
     const SlotId id = topic.unplaced.front();
     topic.unplaced.pop_front();
     records_.refuse(id, {RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION,

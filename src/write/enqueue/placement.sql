@@ -21,11 +21,24 @@ BEGIN
   first_reading := spelling::timestamptz;
   PERFORM set_config('timezone', '<+01>-1', true), set_config('datestyle', 'ISO, DMY', true);
   RETURN CASE WHEN first_reading = spelling::timestamptz THEN first_reading END;
+END
+$$;
+COMMENT ON FUNCTION outbox._unambiguous_time IS 'the time that a text means in every session; NULL if they differ';
+
+-- The most common spelling leaves nothing open, and takes a fifth of the time.
+CREATE FUNCTION outbox._time_in(given text) RETURNS timestamptz
+LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF given COLLATE "C" ~ '^[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9:.]+(?:Z|[+-][0-9:]+)$' THEN
+    RETURN given::timestamptz;
+  END IF;
+  RETURN outbox._unambiguous_time(given);
 EXCEPTION WHEN data_exception THEN
   RETURN NULL;
 END
 $$;
-COMMENT ON FUNCTION outbox._unambiguous_time IS 'the time that a text means in every session; NULL if there is none';
+COMMENT ON FUNCTION outbox._time_in IS 'the same, and NULL for a text that is no time';
 
 -- librdkafka takes the time 0 for "now". A number of ten digits is a time of ours in seconds, and would be read as one
 -- of early 1970, which Kafka's retention deletes at once.
@@ -40,7 +53,7 @@ BEGIN
   IF is_number THEN
     milliseconds := floor(given::numeric);
   ELSIF octet_length(given) <= 200 THEN
-    milliseconds := floor(extract(epoch FROM outbox._unambiguous_time(given)) * 1000);
+    milliseconds := floor(extract(epoch FROM outbox._time_in(given)) * 1000);
   END IF;
   fault := CASE
     WHEN milliseconds IS NULL THEN 'The value is not a time with an unambiguous date and time zone.'

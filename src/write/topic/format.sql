@@ -129,7 +129,8 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_format IS 'warnings for the changes of a format that consumers notice';
 
--- The lock makes changes take turns, since each is checked against what all other patterns have.
+-- The first lock makes changes take turns, since each is checked against what all other patterns have. The second one
+-- does the same with outbox.capture(), whose first records would otherwise get another partitioner than the later ones.
 CREATE FUNCTION outbox._change_format(given outbox._record_format, removes boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -139,6 +140,9 @@ DECLARE
   partitioners_before jsonb;
 BEGIN
   LOCK TABLE outbox._record_format IN SHARE ROW EXCLUSIVE MODE;
+  IF given.partitioner IS NOT NULL THEN
+    LOCK TABLE outbox._captured IN SHARE MODE;
+  END IF;
   before := outbox._format_of(given.pattern);
   partitioners_before := outbox._partitioners_of_tables();
   IF removes THEN

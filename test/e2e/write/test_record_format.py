@@ -154,3 +154,11 @@ def test_a_captured_table_takes_the_format_of_its_topic_and_keeps_its_partitione
         assert (table.odd_rows(), table.problem_of_copy, table.verify_copy()) == ([], None, (30, 0, 0, 0))
         with pytest.raises(psycopg.errors.FeatureNotSupported, match=topic):
             table.run(f"SELECT outbox.reset_record_format('{topic}')")
+
+
+def test_a_change_of_partitioner_waits_for_an_open_capture(shared_cluster, database):
+    with shared_cluster.connect(database) as capturing, shared_cluster.connect(database) as changing:
+        capturing.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.capture('t', 'rows')")
+        changing.execute("SET lock_timeout = '10ms'")
+        with pytest.raises(psycopg.errors.LockNotAvailable):
+            changing.execute("SELECT outbox.set_record_format('rows', 'fnv1a_random')")
