@@ -136,7 +136,7 @@ BEGIN
       ['key_bytes', 'key byte for byte'],
       ['payload_bytes', 'payload byte for byte; NULL is a tombstone'],
       ['headers', 'headers as enqueued'],
-      ['enqueued_at', 'when it was enqueued; by default the timestamp of the record'],
+      ['enqueued_at', 'when it was enqueued; the timestamp of the record'],
       ['attempts', 'how often it was tried'],
       ['first_failed_at', 'when it failed first'],
       ['last_failed_at', 'when it failed last'],

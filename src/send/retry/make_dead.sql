@@ -9,8 +9,8 @@
 -- sent again and failed again is the same dead letter; what an operator has corrected stands in its row already.
 --
 -- Payloads may be large, so the columns of the copy for a dead_letter_topic are NULL unless `copies` is true. A copy is a message of
--- its own, so it loses the headers of a replay and a source, and a given partition and time. The last column is not NULL
--- where the dead letter is such a copy itself.
+-- its own, so it loses the headers of a replay and a source, and a given partition and time. The last column is not
+-- NULL where the dead letter is such a copy itself.
 CREATE FUNCTION outbox._dead_letter_insert(failed text, copies boolean) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$

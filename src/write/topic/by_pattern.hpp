@@ -70,7 +70,7 @@ class ByPattern {
   [[nodiscard]] const Entry* find(std::string_view topic) const {
     const Entry* const prefixes = all_.entries + all_.exact;
     const auto is_before = [](const Entry& entry, std::string_view name) { return entry.pattern < name; };
-    const Entry* exact = std::lower_bound<const Entry*>(all_.entries, prefixes, topic, is_before);
+    const auto* exact = std::lower_bound<const Entry*>(all_.entries, prefixes, topic, is_before);
     return exact != prefixes && exact->pattern == topic ? exact : longest(prefixes, all_.entries + all_.count, topic);
   }
 
