@@ -58,3 +58,28 @@ BEGIN
 EXCEPTION WHEN lock_not_available THEN
   NULL;
 END;
+
+-- A TOAST table does not inherit vacuum_truncate. With an option of its own it inherits none for autovacuum either, so
+-- it gets them all. Writers are not in the way of this step, but a vacuum is, and then the next run tries again.
+DECLARE
+  queue record;
+BEGIN
+  FOR queue IN
+    SELECT main.oid::regclass AS name, pg_catalog.string_agg('toast.' || option, ', ') AS options
+    FROM pg_catalog.pg_class AS main
+    JOIN pg_catalog.pg_class AS toast ON toast.oid = main.reltoastrelid
+    CROSS JOIN pg_catalog.unnest(main.reloptions) AS option
+    WHERE main.oid IN ('outbox._outgoing'::regclass, 'outbox._scheduled'::regclass, 'outbox._seen'::regclass)
+      AND toast.reloptions IS NULL
+      AND option ~ '^(vacuum_|autovacuum_(?!analyze))'  -- An operator may have added one that TOAST tables lack.
+    GROUP BY main.oid
+  LOOP
+    BEGIN
+      EXECUTE pg_catalog.format('ALTER TABLE %s SET (%s)', queue.name, queue.options);
+    EXCEPTION WHEN lock_not_available THEN
+      RAISE WARNING 'autovacuum may still lock writers out of table %', queue.name USING
+        DETAIL = 'A vacuum has the table, so its options could not be set. The rest of the update is not affected.',
+        HINT = 'Run outbox-source.sql again.';
+    END;
+  END LOOP;
+END;
