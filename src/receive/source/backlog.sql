@@ -1,7 +1,21 @@
 -- outbox.backlog. The script of 0.3 checks no version, but fails here over a newer source, since it cannot take the column `version` away.
 
+-- The files keep the size of the largest backlog, so a scan may read gigabytes of empty pages. A view cannot turn scans
+-- off. The conditions on id and publish_at hold for all rows, but the planner takes a range whose bounds it cannot see
+-- for a narrow one, and so reads the index.
+CREATE OR REPLACE VIEW outbox._outgoing_by_index AS
+SELECT id, topic, key, enqueued_at, dead_reason
+FROM outbox._outgoing
+WHERE id BETWEEN (SELECT 0) AND (SELECT 9223372036854775807);
+
+CREATE OR REPLACE VIEW outbox._scheduled_by_index AS
+SELECT id, message_id, publish_at
+FROM outbox._scheduled
+WHERE publish_at BETWEEN (SELECT timestamptz '-infinity') AND (SELECT timestamptz 'infinity');
+
 CREATE OR REPLACE VIEW outbox.backlog AS
-SELECT o.waiting + s.due AS waiting, least(o.waiting_since, s.due_since) AS waiting_since, o.dead, s.total - s.due AS scheduled,
+SELECT o.waiting + s.due AS waiting, least(o.waiting_since, s.due_since) AS waiting_since, o.dead,
+       (SELECT pg_catalog.count(*) FROM outbox._scheduled_by_index) - s.due AS scheduled,
        (SELECT r.relay FROM outbox._relay r, pg_catalog.pg_locks l, pg_catalog.pg_database d
         WHERE l.locktype = 'advisory' AND l.granted AND (l.classid, l.objid, l.objsubid) = (1869968482::oid, 1::oid, 2)
           AND d.oid = l.database AND d.datname = pg_catalog.current_database() LIMIT 1) AS relay,
@@ -9,13 +23,14 @@ SELECT o.waiting + s.due AS waiting, least(o.waiting_since, s.due_since) AS wait
 FROM (SELECT pg_catalog.count(*) FILTER (WHERE m.dead_reason IS NULL) AS waiting,
              pg_catalog.min(m.enqueued_at) FILTER (WHERE m.dead_reason IS NULL) AS waiting_since,
              pg_catalog.count(m.dead_reason) AS dead
-      FROM outbox._outgoing m) o,
+      FROM outbox._outgoing_by_index m) o,
      -- A message that was scheduled for the past has waited only since it was enqueued. Its id begins with that time, in milliseconds.
-     (SELECT pg_catalog.count(*) AS total, pg_catalog.count(*) FILTER (WHERE m.publish_at <= pg_catalog.statement_timestamp()) AS due,
+     (SELECT pg_catalog.count(*) AS due,
              pg_catalog.min(greatest(m.publish_at, pg_catalog.to_timestamp(
                ('x' || pg_catalog.encode(pg_catalog.uuid_send(m.message_id), 'hex'))::bit(48)::bigint::double precision / 1000)))
-               FILTER (WHERE m.publish_at <= pg_catalog.statement_timestamp()) AS due_since
-      FROM outbox._scheduled m) s;
+               AS due_since
+      FROM outbox._scheduled_by_index m
+      WHERE m.publish_at <= pg_catalog.statement_timestamp()) s;
 COMMENT ON VIEW outbox.backlog IS 'one row: how many messages wait, and since when';
 COMMENT ON COLUMN outbox.backlog.waiting IS 'committed messages that are not known to be in Kafka, with the scheduled ones that are due';
 COMMENT ON COLUMN outbox.backlog.waiting_since IS 'when the oldest of them was enqueued or became due';

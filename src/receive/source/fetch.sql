@@ -8,12 +8,13 @@
 -- Logical replication copies rows but no sequences. The messages that are enqueued after such a move get lower ids than those that were
 -- moved, and would overtake them. So the messages that are younger than the one with the highest id get new ids above it.
 CREATE OR REPLACE FUNCTION outbox._advance_sequence() RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET lock_timeout = '300ms'
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET lock_timeout = '300ms' SET jit = off
+SET enable_seqscan = off  -- A scan would read the empty pages that a backlog has left.
 AS $$
 DECLARE
   -- The condition keeps the scan away from the dead rows below the sequence.
   highest bigint := greatest((SELECT max(m.id) FROM outbox._outgoing m WHERE m.id > (SELECT s.last_value - 1 FROM outbox._message_id s)),
-                             (SELECT max(m.id) FROM outbox._scheduled m));
+                             (SELECT max(m.id) FROM outbox._scheduled_by_index m));
 BEGIN
   IF highest > coalesce(pg_sequence_last_value('outbox._message_id'), 0) THEN
     LOCK outbox._outgoing, outbox._scheduled IN EXCLUSIVE MODE;

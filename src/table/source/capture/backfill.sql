@@ -112,13 +112,15 @@ END
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._has_dead_letters(topic text) RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off  -- A plan that was made for an empty table would read all of it.
 AS $$
 BEGIN
   IF has_function_privilege('public', 'outbox._has_dead_letters(text)'::regprocedure, 'EXECUTE') THEN
     PERFORM outbox._require_role('producer');
   END IF;
-  RETURN EXISTS (SELECT FROM outbox._outgoing m WHERE m.topic = $1 COLLATE "C" AND m.dead_reason IS NOT NULL);
+  RETURN EXISTS (SELECT FROM outbox._outgoing_by_index AS message
+                 WHERE message.topic = _has_dead_letters.topic COLLATE "C" AND dead_reason IS NOT NULL);
 END
 $$;
 

@@ -59,8 +59,10 @@ CREATE OR REPLACE FUNCTION outbox._set_barrier() RETURNS bigint
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT last_value FROM outbox._message_id';
 
 -- A source cannot tell a parked message from a backlog, so after a while the mark names what is left.
+-- Here and below, a plan that was made for an empty table would read all of it, in the session that fetches messages.
 CREATE OR REPLACE FUNCTION outbox._has_passed_barrier(topics text[], last outbox._last_mark) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 BEGIN
   PERFORM FROM outbox._outgoing
@@ -75,6 +77,7 @@ $$;
 -- replaced, and the difference outlasts that.
 CREATE OR REPLACE FUNCTION outbox._failed_topics(topics text[], last outbox._last_mark) RETURNS text[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 AS $$
 BEGIN
   RETURN ARRAY(SELECT unnest(topics)
