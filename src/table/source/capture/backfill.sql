@@ -2,21 +2,28 @@
 -- SHARE before it is sent, and a chunk waits for a row only while it has locked none.
 
 -- The rows after a position are those of one index scan for each column of the key, the last column first. A row comparison cannot be used:
--- it has one name for the operators of all columns. The state is NULL for a row that is locked or gone.
+-- it has one name for the operators of all columns. The state is NULL for a row that is locked or gone. Rows are sorted
+-- and compared as the index does it: if the two orders differed, a chunk would skip rows.
 CREATE OR REPLACE FUNCTION outbox._chunk_query(c outbox._captures, after text[], waits boolean) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH key AS (SELECT * FROM outbox._key_index(c.source, c.key)),
   scans (n, filter) AS (
     SELECT 0, 'true' WHERE after IS NULL
     UNION ALL
-    SELECT last.n, string_agg(format('%I %s %L::%s', k.name, CASE k.n WHEN last.n THEN k.greater ELSE k.equals END, after[k.n], k.type), ' AND ')
+    SELECT last.n,
+           string_agg(format('%I %s %s %L::%s', k.name, k.collated,
+                             CASE k.n WHEN last.n THEN k.greater ELSE k.equals END, after[k.n], k.type), ' AND ')
     FROM key last JOIN key k ON k.n <= last.n WHERE after IS NOT NULL GROUP BY last.n)
   SELECT format($q$SELECT ARRAY[%s] AS position, (SELECT coalesce(%s, '{}') FROM %s t WHERE %s FOR SHARE %s) AS state FROM (%s) o LIMIT %s$q$,
                 k.position, outbox._for_row(e.state, 't'), outbox._rows_of(c.source), k.same, CASE WHEN NOT waits THEN 'SKIP LOCKED' END,
-                (SELECT string_agg(format('(SELECT %1$s FROM %2$s WHERE %3$s ORDER BY %1$s LIMIT 1000)', k.names, outbox._rows_of(c.source), s.filter),
+                (SELECT string_agg(format('(SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT 1000)',
+                                          k.names, outbox._rows_of(c.source), s.filter, k.sorted),
                                    ' UNION ALL ' ORDER BY s.n DESC) FROM scans s), CASE WHEN waits THEN 1 ELSE 1000 END)
   FROM (SELECT string_agg(quote_ident(name), ', ' ORDER BY n), string_agg(format('o.%I::text', name), ', ' ORDER BY n),
-               string_agg(format('t.%1$I %2$s o.%1$I', name, equals), ' AND ') FROM key) k (names, position, same), outbox._expressions(c.source, c.definition) e
+               string_agg(format('t.%1$I %2$s %3$s o.%1$I', name, collated, equals), ' AND '),
+               string_agg(format('%I %s USING %s', name, collated, less), ', ' ORDER BY n)
+        FROM key) k (names, position, same, sorted),
+       outbox._expressions(c.source, c.definition) e
   WHERE k.names IS NOT NULL AND e.state IS NOT NULL
 $$;
 
@@ -73,7 +80,9 @@ BEGIN
   PERFORM set_config(s.name, s.value, true) FROM outbox._capture_settings() s;
   EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', outbox._rows_of(source));
   c := outbox._require_capture(source, true);
-  index := ARRAY(SELECT k.name FROM outbox._key_index(source, c.key) k);
+  -- The usual order has no name here, so the positions of earlier versions still count.
+  index := ARRAY(SELECT concat_ws(' ', name, collated, nullif(less, 'OPERATOR(pg_catalog.<)'))
+                 FROM outbox._key_index(source, c.key));
   SELECT CASE WHEN o.last_key[:cardinality(index)] = index THEN o.last_key[cardinality(index) + 1:] END AS position, coalesce(o.backfill_rows, 0) AS sent,
          o.backfill_started_at IS NULL AS was_reset INTO m FROM outbox._own_captured o WHERE o.source = $1 FOR UPDATE;
   query := outbox._chunk_query(c, CASE WHEN NOT m.was_reset THEN m.position END, waits);
