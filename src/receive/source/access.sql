@@ -3,6 +3,9 @@
 -- The ACL of a function is not enough. After a restore with --no-acl everybody may call every function, and a GRANT on all functions of the
 -- schema includes those of the relay. So each kind of role also has a right that neither of these gives: producers INSERT on
 -- outbox.messages, and relays REFERENCES on a column of outbox._relay, which is of no other use.
+--
+-- That INSERT is not enough either, since pg_write_all_data has it. So the owner of a captured table counts as a
+-- producer only if it may also call outbox._send_change(), as its trigger does.
 
 -- Inside a SECURITY DEFINER function only the role of the session is known. The caller of a producer's function may be another one, the
 -- owner of a function of the application. So those functions ask here only while their ACL lets everybody in.
@@ -151,7 +154,9 @@ BEGIN
       HINT = 'Call outbox.uncapture() for them first, or give them to another producer and call outbox.capture() again.';
   END IF;
   -- A trigger that runs as this role has sent nothing so far, and afterwards no look could tell.
-  IF kind = 'producer' AND give AND NOT has_table_privilege(role, 'outbox.messages', 'INSERT') THEN
+  IF kind = 'producer' AND give
+     AND NOT (has_table_privilege(role, 'outbox.messages', 'INSERT')
+              AND has_function_privilege(role, 'outbox._send_change'::regproc, 'EXECUTE')) THEN
     PERFORM outbox._note_causes(c.source) FROM outbox._capture_triggers c WHERE pg_has_role(c.runs_as, role, 'USAGE');
   END IF;
   FOR function IN SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.proname = ANY (names) LOOP

@@ -87,7 +87,8 @@ AS $$
 DECLARE
   owner regrole := (SELECT c.relowner FROM pg_class c WHERE c.oid = source);
 BEGIN
-  IF NOT has_table_privilege(owner, 'outbox.messages', 'INSERT') THEN
+  IF NOT has_table_privilege(owner, 'outbox.messages', 'INSERT')
+     OR NOT has_function_privilege(owner, 'outbox._send_change'::regproc, 'EXECUTE') THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('role %s, the owner of table %s, is no producer', owner, source),
       DETAIL = 'The messages of a table are made with the rights of its owner.', HINT = format('SELECT outbox.grant_producer(%L)', owner);

@@ -37,6 +37,7 @@ CROSS JOIN LATERAL (
   UNION ALL
   SELECT 'owner_no_producer', NULL, format('SELECT outbox.grant_producer(%L);', its.runs_as::regrole)
   WHERE NOT has_table_privilege(its.runs_as, 'outbox.messages'::regclass, 'INSERT')
+     OR NOT has_function_privilege(its.runs_as, 'outbox._send_change'::text::regproc, 'EXECUTE')
 
   UNION ALL
   SELECT 'row_security', NULL, format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY;', capture.name)

@@ -75,17 +75,27 @@ BEGIN
 END
 $$;
 
+-- The next function returns more columns from 0.7 on.
+IF installed < '{0,7}' AND pg_catalog.to_regproc('outbox._key_index') IS NOT NULL THEN
+  DROP FUNCTION outbox._key_index(regclass, text[]);
+END IF;
+
 -- The columns of the key in the order of its unique index, with the index's operators: those of an extension are not in our search_path.
 -- No row if the key does not identify a row. Without a SET clause, the query becomes part of its caller's plan, which is kept.
-CREATE OR REPLACE FUNCTION outbox._key_index(source regclass, key text[]) RETURNS TABLE (n bigint, name name, type text, equals text, greater text)
+-- `collated` is a COLLATE clause if the index has another collation than the column.
+CREATE OR REPLACE FUNCTION outbox._key_index(source regclass, key text[])
+RETURNS TABLE (n bigint, name name, type text, equals text, greater text, less text, collated text)
 LANGUAGE sql STABLE AS $$
-  SELECT k.n, a.attname, format_type(a.atttypid, a.atttypmod), min(o.spelled) FILTER (WHERE m.amopstrategy = 3), min(o.spelled) FILTER (WHERE m.amopstrategy = 5)
+  SELECT k.n, a.attname, format_type(a.atttypid, a.atttypmod), min(o.spelled) FILTER (WHERE m.amopstrategy = 3),
+         min(o.spelled) FILTER (WHERE m.amopstrategy = 5), min(o.spelled) FILTER (WHERE m.amopstrategy = 1),
+         min('COLLATE ' || nullif(nullif(k.collation_id, 0), a.attcollation)::regcollation)
   FROM (SELECT i.* FROM pg_index i,
                LATERAL (SELECT array_agg(a.attnum) FROM pg_attribute a WHERE a.attrelid = $1 AND a.attname = ANY ($2) AND a.attnotnull) c (numbers)
         WHERE i.indrelid = $1 AND i.indisunique AND NOT i.indisexclusion AND i.indimmediate AND i.indisvalid AND i.indpred IS NULL
           AND i.indnkeyatts = cardinality($2) AND cardinality(c.numbers) = cardinality($2) AND c.numbers <@ (i.indkey::smallint[])[0:i.indnkeyatts - 1]
         ORDER BY i.indexrelid LIMIT 1) i,
-       unnest(i.indkey::smallint[], i.indclass::oid[]) WITH ORDINALITY k (number, class, n)
+       unnest(i.indkey::smallint[], i.indclass::oid[], i.indcollation::oid[])
+         WITH ORDINALITY k (number, class, collation_id, n)
   JOIN pg_attribute a ON a.attrelid = $1 AND a.attnum = k.number JOIN pg_opclass c ON c.oid = k.class
   JOIN pg_amop m ON (m.amopfamily, m.amoplefttype, m.amoprighttype) = (c.opcfamily, c.opcintype, c.opcintype),
        LATERAL (SELECT format('OPERATOR(%s.%s)', p.oprnamespace::regnamespace, p.oprname) FROM pg_operator p WHERE p.oid = m.amopopr) o (spelled)

@@ -70,7 +70,8 @@ BEGIN
     END IF;
     fits := outbox._send_change(%1$s, %8$L, %9$L, %10$L, %11$L, false, before, after, present_before, present_after);
   ELSIF (CASE WHEN has_schema_privilege('outbox', 'USAGE')
-              THEN has_table_privilege('outbox.messages'::text, 'INSERT') END) THEN
+              THEN has_table_privilege('outbox.messages'::text, 'INSERT')
+                   AND has_function_privilege('outbox._send_change'::text::regproc, 'EXECUTE') END) THEN
     IF TG_OP IN ('INSERT', 'UPDATE') THEN
       is_changed_again := NEW.xmax <> '0';
     END IF;

@@ -96,7 +96,9 @@ CREATE OR REPLACE FUNCTION outbox._role_id(role text) RETURNS text LANGUAGE sql 
 CREATE OR REPLACE VIEW outbox._following_roles AS
 SELECT following.topic AS followed,
        role.oid AS role_oid,
-       CASE WHEN NOT has_table_privilege(role.oid, 'outbox.messages'::regclass, 'INSERT') THEN 'is no producer any more'
+       CASE WHEN NOT has_table_privilege(role.oid, 'outbox.messages'::regclass, 'INSERT')
+                 OR NOT has_function_privilege(role.oid, 'outbox._send_change'::text::regproc, 'EXECUTE')
+              THEN 'is no producer any more'
             WHEN agent.function IS NULL THEN 'has lost its function _outbox_agent. Pass follow => true again'
        END AS fault
 FROM outbox._followed_schema AS following

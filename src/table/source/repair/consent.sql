@@ -138,7 +138,7 @@ AS $$
 BEGIN
   PERFORM outbox._require_role('relay');
   RETURN (SELECT max(last_id)
-          FROM (SELECT max(id) AS last_id FROM outbox._outgoing
+          FROM (SELECT max(id) AS last_id FROM outbox._outgoing_by_index
                 WHERE topic = its_topic AND id <= up_to
                 GROUP BY key HAVING count(dead_reason) = 0) AS waiting);
 END

@@ -58,7 +58,7 @@ $$;
 -- Withheld messages do not count, since no wait would make them fewer.
 CREATE OR REPLACE VIEW outbox._leaving_backlog AS
 SELECT count(*) > 20000 AS is_large
-FROM outbox._outgoing
+FROM outbox._outgoing_by_index
 WHERE dead_reason IS NULL
   AND topic NOT IN (SELECT topic FROM outbox._withheld_topic UNION ALL TABLE outbox._unregistered_topic
                     UNION ALL SELECT topic FROM outbox._sent_shape WHERE is_held);
