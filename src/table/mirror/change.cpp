@@ -78,7 +78,8 @@ void ChangeReader::refuse_if_early() const {
 
 void ChangeReader::note_left_out(std::string_view field) {
   constexpr std::size_t most_left_out = 100;
-  if (std::ranges::count(target_.excluded_fields, field) == 0) refuse_if_early();
+  if (may_be_early_ && std::ranges::count(target_.excluded_fields, field) == 0)
+    throw Misfit{ERRCODE_UNDEFINED_COLUMN, "the description of the table lacks a field of the record"};
   if (left_out.size() < most_left_out && field != deleted_field && !left_out.contains(field))
     left_out.emplace(json::clipped(field));
 }

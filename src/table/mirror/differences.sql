@@ -87,7 +87,6 @@ BEGIN
   IF names = '{}' OR names = before.fields OR time_ms <= before.fields_ms THEN
     RETURN;
   END IF;
-  PERFORM outbox._require_description(before.target, names, time_ms) WHERE before.key = '{}';
   UPDATE outbox._mirror SET fields = names, fields_ms = time_ms WHERE name = mirror;
   begun := ARRAY(SELECT field FROM unnest(names) AS field
                  WHERE field <> ALL (before.fields) AND field = ANY (before.left_out));

@@ -165,14 +165,14 @@ void Mirror::stop(const Input& input) const {
   pg::call([&] { stop(target_.subscription, input.partition, input.offset); });
 }
 
-// A tombstone with a key of other columns would delete the wrong row, so the inputs end before such records.
+// The inputs end before the records of the next description. Its tombstones may seem to fit, and delete the wrong rows.
 std::vector<Input> Mirror::inputs_of(std::span<const kafka::Record* const> records) const {
   std::vector<Input> inputs;
   inputs.reserve(records.size());
   for (const kafka::Record* record : records) {
     Input input = input_of(*record);
     const bool may_wait = purpose_ == For::batch && target_.is_described() && is_of_capture(input.op);
-    if (may_wait && input.time_ms >= target_.other_key_since_ms) break;
+    if (may_wait && input.time_ms >= target_.rows_until_ms) break;
     input.is_obsolete = input.time_ms < target_.rows_since_ms;
     input.may_be_early = may_wait && input.time_ms >= target_.description.as_of_ms;
     inputs.push_back(std::move(input));
@@ -181,11 +181,16 @@ std::vector<Input> Mirror::inputs_of(std::span<const kafka::Record* const> recor
   return inputs;
 }
 
-// The first record does not fit. If it is not to wait, it is tried again as any mirror would.
-bool Mirror::awaits_description(std::span<Input> rest) const {
-  static pg::Statement ask{"SELECT outbox._await_description($1, $2)"};
-  const pg::Row waits_from = pg::call([&] { return ask(target_.subscription, rest[0].time_ms)[0]; });
-  for (Input& input : rest) input.may_be_early &= !waits_from.is_null(1) && input.time_ms >= waits_from.int8(1);
+// The first record does not fit. If it is not to wait, it is tried again as any mirror would. No repair can correct a row that has no
+// key, so a field that lacks its column is never overdue there, and the answer for another misfit does not hold for the rest.
+bool Mirror::awaits_description(std::span<Input> rest, const ErrorData& misfit) const {
+  static pg::Statement ask{"SELECT * FROM outbox._await_description($1, $2)"};
+  enum : int { early_from = 1, is_overdue };  // The SQL of 0.6 has only the first.
+  const pg::Row answer = pg::call([&] { return ask(target_.subscription, rest[0].time_ms)[0]; });
+  const bool has_limit = !target_.appends() || misfit.sqlerrcode != ERRCODE_UNDEFINED_COLUMN;
+  const bool gives_up = has_limit && answer.desc->natts >= is_overdue && answer.boolean(is_overdue);
+  for (Input& input : gives_up&& target_.appends() ? rest.first(1) : rest)
+    input.may_be_early &= !gives_up && !answer.is_null(early_from) && input.time_ms >= answer.int8(early_from);
   return rest[0].may_be_early;
 }
 
@@ -203,7 +208,7 @@ Mirror::Applied Mirror::apply(std::span<const kafka::Record* const> records) {
     } else if (count > 1) {
       count /= 2;
     } else if (failure->cause == Failure::Cause::early) {
-      if (awaits_description(std::span(inputs).subspan(applied.done))) inputs.resize(applied.done);
+      if (awaits_description(std::span(inputs).subspan(applied.done), *failure->error)) inputs.resize(applied.done);
       count = inputs.size();
     } else if (failure->cause == Failure::Cause::no_registry) {
       if (applied.done > 0) break;

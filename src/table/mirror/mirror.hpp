@@ -55,7 +55,7 @@ class Mirror final : public consume::TableWriter {
   bool would_fit(std::span<Input> dead, std::size_t count);
   [[nodiscard]] bool may_retry() const;
   [[nodiscard]] std::vector<Input> inputs_of(std::span<const kafka::Record* const> records) const;
-  bool awaits_description(std::span<Input> rest) const;
+  bool awaits_description(std::span<Input> rest, const ErrorData& misfit) const;
   void leave_out_written(std::vector<Change>& changes);
   void overtake_dead(std::span<const Written> written);
   void make_dead(const kafka::Record& record, const Input& input, const ErrorData& error);

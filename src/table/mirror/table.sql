@@ -266,7 +266,7 @@ CREATE FUNCTION outbox._open_mirror(name text, has_triggers boolean, OUT key sma
                                     OUT former_columns smallint[], OUT as_replica boolean, OUT has_dead boolean,
                                     OUT has_conflicts boolean, OUT has_due boolean, OUT partitions integer,
                                     OUT date_style text, OUT rows_since_ms bigint, OUT users_columns smallint[],
-                                    OUT description text, OUT excluded_fields text[], OUT other_key_since_ms bigint)
+                                    OUT description text, OUT excluded_fields text[], OUT rows_until_ms bigint)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
@@ -308,7 +308,7 @@ BEGIN
             AND setrole = 0
             AND starts_with(setting, 'DateStyle='))
   INTO partitions, date_style;
-  SELECT * INTO rows_since_ms, users_columns, description, excluded_fields, other_key_since_ms
+  SELECT * INTO rows_since_ms, users_columns, description, excluded_fields, rows_until_ms
   FROM outbox._described_limits(m.target);
 END
 $$;

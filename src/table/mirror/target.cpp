@@ -120,11 +120,11 @@ void Target::leave_alone(int column) {
 }
 
 void Target::read_description(const pg::Row& opened) {
-  enum : int { description_at = 13, excluded_at, other_key_at };
+  enum : int { description_at = 13, excluded_at, rows_until_at };
   if (opened.is_null(description_at)) return;
   description = Description::parse(pg::call([&opened] { return pg::in_utf8(opened.text(description_at)); }));
   skips_equal |= description.is_rewriting;
-  if (!opened.is_null(other_key_at)) other_key_since_ms = opened.int8(other_key_at);
+  if (!opened.is_null(rows_until_at)) rows_until_ms = opened.int8(rows_until_at);
   for (const Datum field : pg::call([&opened] { return elements_of(opened, excluded_at); }))
     excluded_fields.emplace_back(pg::call([field] { return pg::in_utf8(TextDatumGetCString(field)); }));
   for (const Description::Column& described : description.columns) {

@@ -82,7 +82,7 @@ struct Target {
   // Only a table that a follower has created has these.
   Description description;
   std::vector<std::string_view> excluded_fields;
-  std::int64_t other_key_since_ms = INT64_MAX;  // later records have a key that the table has yet to get
+  std::int64_t rows_until_ms = INT64_MAX;  // later records belong to a description that the table has yet to get
 
  private:
   void read_columns(Relation table);

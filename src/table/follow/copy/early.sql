@@ -1,57 +1,48 @@
--- A record is *early* if it comes before the description that explains it. So a record that does not fit its table,
--- and is newer than the table's description, makes its mirror wait (src/table/mirror/mirror.hpp).
+-- A record is *early* if it comes before the description that explains it. That is a record which is newer than its
+-- table's description and does not fit it. No record fits that is newer than the next `rows_since` (tended.sql). The
+-- batch ends before an early record (src/table/mirror/mirror.hpp), and this file decides for how long.
 --
--- No description may come, so the mirror gives up after a while. It then treats records as any mirror does until the
--- next migration, and a repair makes up for that.
+-- No description may come, so the wait is *overdue* after a while. The mirror then treats records as any mirror does
+-- until the next migration, and a repair makes up for that.
 
 -- A description may be queued behind the changes of a large UPDATE. One that is read already only waits for a lock, as
--- that of a long report. Those of 0.5 have no `as_of`. Where an object of the user's is in the way of a new type, the
--- mirror has a problem and waits for a person, since its records would be dead ones.
-CREATE FUNCTION outbox._await_description(its_mirror text, time_ms bigint) RETURNS bigint
+-- that of a long report. Those of 0.5 have no `as_of`. The wait for a new type or for new records has no limit, since
+-- the records would be dead ones, and the task that cannot alter the table has its own alert.
+CREATE FUNCTION outbox._await_description(its_mirror text, time_ms bigint, OUT early_from bigint,
+                                          OUT is_overdue boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  has_given_up constant timestamptz := '-infinity';
+  long_ago constant timestamptz := '-infinity';
   mirror constant outbox._mirror := (SELECT stored FROM outbox._mirror AS stored WHERE name = its_mirror);
-  early_from bigint;
   longest_wait interval;
-  awaits_person boolean;
 BEGIN
   SELECT coalesce((copy.description ->> 'as_of')::bigint,
                   CASE WHEN wanted.description = copy.description THEN extract(epoch FROM written_at) * 1000 END, 0),
-         CASE WHEN wanted.description = copy.description THEN '10 min' ELSE '1 hour' END,
-         task.lacks_type
-  INTO early_from, longest_wait, awaits_person
+         CASE WHEN wanted.description -> 'rows_since' IS DISTINCT FROM copy.description -> 'rows_since'
+                OR EXISTS (SELECT FROM outbox._column_changes(relation, copy.description, wanted.description)
+                           WHERE is_retyped AND new_name IS NOT NULL) THEN NULL
+              WHEN followed IN (SELECT topic FROM outbox._followed WHERE fault IS NOT NULL)
+                OR relation IN (SELECT relation FROM outbox._follow_task
+                                WHERE work = 'alter' AND failure <> 'locked' AND attempts > 1) THEN '0'
+              WHEN wanted.description = copy.description THEN '10 min'
+              ELSE '1 hour' END
+  INTO early_from, longest_wait
   FROM outbox._copies AS copy
-  JOIN outbox._wanted_tables AS wanted USING (followed, topic),
-  LATERAL (SELECT count(*) > 0 AS has_failed,
-                  bool_or(failure = 'error' AND EXISTS (
-                    SELECT FROM outbox._column_changes(relation, copy.description, wanted.description)
-                    WHERE is_retyped AND new_name IS NOT NULL)) AS lacks_type
-           FROM outbox._follow_task
-           WHERE relation = copy.relation AND work = 'alter' AND failure <> 'locked' AND attempts > 1) AS task
+  JOIN outbox._wanted_tables AS wanted USING (followed, topic)
   WHERE copy.relation = mirror.target
-    AND mirror.awaits_since IS DISTINCT FROM has_given_up
     AND wanted.refusal IS NULL
-    AND (NOT wanted.description ? 'followed' OR wanted.description <> copy.description)
-    AND followed IN (SELECT topic FROM outbox._followed WHERE fault IS NULL)
-    AND (NOT task.has_failed OR task.lacks_type);
-  IF time_ms < early_from THEN
-    RETURN early_from;
-  ELSIF awaits_person THEN
-    UPDATE outbox._mirror SET awaits_since = NULL WHERE name = its_mirror AND awaits_since IS NOT NULL;
-    RETURN early_from;
-  ELSIF now() < coalesce(mirror.awaits_since, now()) + longest_wait THEN
-    UPDATE outbox._mirror SET awaits_since = now() WHERE name = its_mirror AND awaits_since IS NULL;
-    RETURN early_from;
-  END IF;
-  UPDATE outbox._mirror SET awaits_since = has_given_up
-  WHERE name = its_mirror AND awaits_since IS DISTINCT FROM has_given_up;
-  RETURN NULL;
+    AND (NOT wanted.description ? 'followed' OR wanted.description <> copy.description);
+  is_overdue := early_from IS NULL OR (now() >= coalesce(mirror.awaits_since, now()) + longest_wait) IS TRUE;
+  UPDATE outbox._mirror
+  SET awaits_since = CASE WHEN is_overdue THEN long_ago ELSE now() END
+  WHERE name = its_mirror
+    AND (time_ms < early_from) IS NOT TRUE
+    AND (awaits_since IS NULL OR is_overdue AND awaits_since > long_ago);
 END
 $$;
 COMMENT ON FUNCTION outbox._await_description IS
-  'a record of this time does not fit; returns the time from which such records wait, or NULL if none does';
+  'a record of this time does not fit; early_from: the time from which such records are early, or NULL if none is';
 
 CREATE FUNCTION outbox._end_waiting(its_mirror text, was jsonb, now jsonb) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -60,26 +51,6 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     AND (isfinite(awaits_since) OR was -> 'columns' <> now -> 'columns')
 $$;
 COMMENT ON FUNCTION outbox._end_waiting IS 'a mirror has got a description';
-
--- No repair can correct a row that has no key, so a record with an unknown field waits however long it takes.
-CREATE FUNCTION outbox._require_description(target regclass, fields text[], time_ms bigint) RETURNS void
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  PERFORM FROM outbox._copies AS copy
-  JOIN outbox._wanted_tables AS wanted USING (followed, topic)
-  WHERE copy.relation = target AND copy.is_created AND wanted.refusal IS NULL AND NOT wanted.description ? 'followed'
-    AND NOT fields <@ (ARRAY(SELECT name FROM outbox._columns_in(copy.description)) || wanted.excluded_columns)
-    AND (wanted.description <> copy.description OR extract(epoch FROM wanted.written_at) * 1000 < time_ms);
-  IF FOUND THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'it waits until its table has the new columns of the original',
-      DETAIL = 'The original describes them when its deploy is over.',
-      HINT = 'See outbox.followed_schemas.';
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._require_description IS 'makes a mirror that appends rows wait for a migration';
 
 -- Such a wait is short, or else the task that it waits for has its own alert.
 CREATE VIEW outbox._mirrors_in_migration AS

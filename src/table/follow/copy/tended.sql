@@ -29,10 +29,10 @@ COMMENT ON VIEW outbox._tended_mirrors IS 'the mirrors that the follower looks a
 -- A field must not reach a column that the user has added, even if it has its name. After follow => false the user
 -- adds the original's columns, and only the excluded ones are skipped.
 --
--- The records with a new key must not reach the table before that key does.
+-- A description holds until the next `rows_since`. Later records may have another key or meaning, even if they fit.
 CREATE FUNCTION outbox._described_limits(target regclass, OUT rows_since_ms bigint, OUT users_columns smallint[],
                                          OUT description text, OUT excluded_fields text[],
-                                         OUT other_key_since_ms bigint)
+                                         OUT rows_until_ms bigint)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
@@ -45,10 +45,8 @@ BEGIN
                  AND attname NOT IN (SELECT jsonb_array_elements(copy.description -> 'columns') ->> 'name')),
          copy.description,
          wanted.excluded_columns,
-         CASE WHEN wanted.description -> 'rows_since' IS DISTINCT FROM copy.description -> 'rows_since'
-                   AND outbox._has_new_key(copy.description, wanted.description)
-              THEN wanted.description ->> 'rows_since' END
-  INTO rows_since_ms, users_columns, description, excluded_fields, other_key_since_ms
+         nullif(wanted.description ->> 'rows_since', copy.description ->> 'rows_since')
+  INTO rows_since_ms, users_columns, description, excluded_fields, rows_until_ms
   FROM outbox._all_copies AS copy
   LEFT JOIN LATERAL (SELECT its.description, its.excluded_columns FROM outbox._wanted_tables AS its
                      WHERE (its.followed, its.topic) = (copy.followed, copy.topic)
