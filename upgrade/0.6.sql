@@ -77,3 +77,6 @@ COMMENT ON TRIGGER announce ON outbox._record_format IS 'tells sessions and the 
 COMMENT ON TRIGGER ignore_replicated ON outbox._record_format IS
   'leaves out what a subscription brings from another server';
 SELECT pg_extension_config_dump('outbox._record_format', '');
+
+DROP FUNCTION IF EXISTS
+  outbox._await_description, outbox._require_description, outbox._open_mirror, outbox._described_limits;

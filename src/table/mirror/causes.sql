@@ -121,6 +121,9 @@ FROM (VALUES
   ('beginning_gone', 81, 'decision', '{needs_key}',
    'Kafka has deleted the oldest records, so rows may be missing or stale',
    'Backfill the original. Then, or if newer rows are enough,'),
+  ('collation_missing', 85, 'decision', '{recurs}',
+   'column %1$I has the nondeterministic collation %2$I at the original, so other values are equal there than here',
+   'Create that collation here, and give it to the column with ALTER TABLE. If no query here compares its values,'),
   ('stopped', 90, 'none', '{tended, early}',
    'the mirror has stopped', 'Its reason in outbox.mirrors says how it goes on.')
 ) AS listed (cause, rank, remedy, traits, description, advice);

@@ -31,6 +31,11 @@ WHERE NOT stored.is_accepted
                     AND attname IN (stored.subject, CASE WHEN stored.cause IN ('unfilled', 'rounded')
                                                          THEN its.former_names ->> stored.subject END)
                   OFFSET 0))
+  AND (stored.cause <> 'collation_missing'
+       OR (SELECT collisdeterministic
+           FROM pg_catalog.pg_attribute
+           JOIN pg_catalog.pg_collation ON oid = attcollation
+           WHERE attrelid = its.target AND attname = stored.subject::name))
 UNION ALL
 SELECT mirror, 'unfilled', unfilled[1], NULL, NULL
 FROM outbox._unfilled_columns

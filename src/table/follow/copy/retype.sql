@@ -3,11 +3,21 @@
 
 -- The original sends all rows again after such a change, so values that have no cast are not needed. With kept rows a
 -- column that has such values was set aside before, so there the error is that of an index or a constraint.
+--
+-- Without a COLLATE clause the column would lose a collation that a person has given it.
 CREATE FUNCTION outbox._retype_column(relation regclass, name text, type text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  collate_clause constant text := (
+    SELECT 'COLLATE ' || attcollation::regcollation
+    FROM pg_attribute
+    JOIN pg_type AS old ON old.oid = atttypid
+    JOIN pg_type AS new ON new.oid = type::regtype
+    WHERE attrelid = relation AND attname = name AND attcollation <> old.typcollation AND new.typcollation <> 0);
 BEGIN
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', name, type);
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s %s USING %2$I::%3$s',
+                              name, type, collate_clause);
 EXCEPTION WHEN data_exception OR cannot_coerce OR syntax_error THEN
   PERFORM outbox._stop_altering(format('column %I has the type %s at the original', _retype_column.name, type),
                                 'Its values have no cast to it, and rows without a key are not sent again.',
@@ -17,7 +27,7 @@ EXCEPTION WHEN data_exception OR cannot_coerce OR syntax_error THEN
   IF NOT (outbox._gate_of(relation)).may_drop_values AND outbox._loses_values(relation, name, NULL) THEN
     RAISE;
   END IF;
-  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s USING NULL', name, type);
+  PERFORM outbox._as_owner_of(relation, 'ALTER TABLE %s ALTER %I TYPE %s %s USING NULL', name, type, collate_clause);
   PERFORM outbox._note_unfilled(relation, name);
 END
 $$;
@@ -34,7 +44,8 @@ $$;
 COMMENT ON FUNCTION outbox._rebuilt_objects IS 'the objects of the user that depend on these columns, or NULL';
 
 -- PostgreSQL's error does not name the view or index. Its text may quote the value of a row, unless it is about
--- definitions. The settings make the constants of a view come back as they were.
+-- definitions. An object that an extension has made depend on the column causes an internal error. The settings make
+-- the constants of a view come back as they were.
 CREATE FUNCTION outbox._retype_under_views(relation regclass, new_types jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET extra_float_digits = 1
 SET array_nulls = on
@@ -57,15 +68,15 @@ BEGIN
     PERFORM outbox._restore_view(saved[place]);
   END LOOP;
 EXCEPTION WHEN syntax_error_or_access_rule_violation OR dependent_objects_still_exist OR feature_not_supported
-               OR data_exception OR unique_violation OR check_violation OR foreign_key_violation THEN
+               OR data_exception OR unique_violation OR check_violation OR foreign_key_violation OR internal_error THEN
   GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
   PERFORM outbox._stop_altering(
     (SELECT string_agg(format('column %I has the type %s', key, value), ' and ') FROM jsonb_each_text(new_types))
       || ' at the original',
-    'In its way: ' || suspect || format(', which cannot be created anew (%s).', CASE
+    'In its way: ' || suspect || ', which cannot be created anew (' || CASE
       WHEN SQLSTATE = '2BP01' THEN coalesce(nullif(detail, ''), SQLERRM)
       WHEN SQLSTATE LIKE '22%' THEN 'a value does not fit the new type'
-      ELSE SQLERRM END),
+      WHEN SQLSTATE NOT LIKE 'XX%' OR starts_with(SQLERRM, 'unexpected object') THEN SQLERRM END || ').',
     'Drop or change that.');
   RAISE;
 END
@@ -98,3 +109,15 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._retype_columns IS 'changes the types of columns; an error that names what is in the way';
+
+-- outbox creates no collation, so it asks for one. The difference is a finding only while the column lacks it.
+CREATE FUNCTION outbox._note_collations(its_mirror text, description jsonb) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  DELETE FROM outbox._mirror_difference
+  WHERE (mirror, cause) = (its_mirror, 'collation_missing')
+    AND NOT description -> 'columns' @> jsonb_build_array(jsonb_build_object('name', subject, 'collation', other));
+  SELECT outbox._mirror_differs(its_mirror, 'collation_missing', name, "collation")
+  FROM jsonb_to_recordset(description -> 'columns') AS (name text, "collation" text)
+  WHERE "collation" IS NOT NULL;
+$$;
+COMMENT ON FUNCTION outbox._note_collations IS 'stores which columns have a nondeterministic collation at the original';

@@ -188,7 +188,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   UPDATE outbox._mirror SET dismissed = left_out WHERE name = its_mirror AND dismissed <> left_out;
-  PERFORM outbox._end_waiting(its_mirror, copy.description, now);
+  PERFORM outbox._end_waiting(its_mirror, copy.description, now), outbox._note_collations(its_mirror, now);
   PERFORM outbox._mirror_differs(its_mirror, 'events_outdated')
   WHERE now -> 'outdated_in' IS DISTINCT FROM copy.description -> 'outdated_in'
     AND now -> 'key' = '[]';

@@ -79,13 +79,15 @@ $$;
 COMMENT ON FUNCTION outbox._missing_records IS 'a subscription that has not applied all records of the awaited mark';
 
 -- The follower may be in a comparison, so the fields of a description that only tell of the topic are not waited for.
--- Of two descriptions with one name it applies only the newer. A column too many is the one harmless finding.
+-- Of two descriptions with one name it applies only the newer. A column too many or a missing collation does no
+-- harm, since the table has all values.
 CREATE FUNCTION outbox._missing_tables(its_followed text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
   of_topic constant text[] := '{version, revision, as_of, sending, rewriting, filled, complete, kept, followed}';
-  harmless constant text[] := ARRAY(SELECT cause FROM outbox._mirror_causes WHERE remedy = 'drop_column');
+  harmless constant text[] := ARRAY(SELECT cause FROM outbox._mirror_causes
+                                    WHERE remedy = 'drop_column' OR cause = 'collation_missing');
 BEGIN
   RETURN (SELECT format('Table %I %s. See outbox.mirrors and outbox.followed_schemas.', name, fault)
           FROM (SELECT DISTINCT ON (name, description ? 'name') * FROM outbox._taken_tables

@@ -35,11 +35,15 @@ END
 $$;
 COMMENT ON FUNCTION outbox._describe_type IS 'the type of a column, as a description has it';
 
--- The columns of the key are in each record, even if `columns` does not list them.
+-- The columns of the key are in each record, even if `columns` does not list them. Only a nondeterministic collation
+-- is described, since it changes which values are equal.
 CREATE VIEW outbox._described_columns AS
 SELECT capture.source, NULL::text AS id, shape.number, shape.name, shape.family, shape.is_array, shape.room,
        array_position(capture.key, shape.name) AS place_in_key,
-       (SELECT outbox._describe_type(atttypid, atttypmod) FROM pg_catalog.pg_attribute
+       (SELECT outbox._describe_type(atttypid, atttypmod) || jsonb_strip_nulls(jsonb_build_object(
+                 'collation', (SELECT collname FROM pg_catalog.pg_collation
+                               WHERE oid = attcollation AND NOT collisdeterministic)))
+        FROM pg_catalog.pg_attribute
         WHERE attrelid = shape.source AND attnum = shape.number) AS type,
        (SELECT relnatts FROM pg_catalog.pg_class WHERE oid = shape.source) AS last_number,
        NULL::text[] AS former,  -- older_records.sql adds these two.
@@ -140,10 +144,14 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._register_original IS 'gives a table that is new on its topic an id';
 
+-- 0.6 has described no collation, so a table that has a nondeterministic one must get another version than it had then.
 CREATE VIEW outbox._capture_versions AS
 SELECT trigger.oid AS trigger,
        md5(concat(relname, trigger.tgargs, trigger.oid, (SELECT prosrc FROM pg_catalog.pg_proc WHERE oid = tgfoid),
-                  ARRAY(SELECT xmin FROM pg_catalog.pg_attribute
+                  ARRAY(SELECT concat(xmin, (SELECT collname FROM pg_catalog.pg_collation
+                                             WHERE attcollation <> 0 AND oid = attcollation
+                                               AND NOT collisdeterministic))
+                        FROM pg_catalog.pg_attribute
                         WHERE attrelid = tgrelid AND attnum > 0 ORDER BY attnum))) COLLATE "default" AS version
 FROM pg_catalog.pg_trigger AS trigger
 JOIN pg_catalog.pg_class ON pg_class.oid = trigger.tgrelid;
