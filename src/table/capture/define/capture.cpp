@@ -158,6 +158,7 @@ void put_triggers(FunctionCallInfo fcinfo, const Arguments& given, Oid function)
   if (has_state())
     call_state("SELECT outbox._begin_capture($1, $2, $3, $4)", pg::oid_value(oid),
                pg::Value(BYTEAOID, to_bytes(definition)), text, given.columns != nullptr);
+  if (given.exclude) allow_columns(definition, present);
   if (has_state() && definition.format != Format::avro && schema::of_topic(definition.topic, schema::Part::value))
     call_state("SELECT outbox._warn_of_misfits($1)", definition.topic);
 }

@@ -105,6 +105,12 @@ void tell_of_generated(const Definition& definition, List* names) {
                all_exclusions(definition));
 }
 
+void allow_columns(const Definition& definition, const std::optional<Definition>& earlier) {
+  if (!OidIsValid(pg::relation_oid("_allowed_patterns"))) return;
+  const pg::Value replaced(TEXTARRAYOID, text_array(earlier ? earlier->exclude : NIL), definition.exclude == NIL);
+  call_state("SELECT outbox._allow_columns($1, $2)", pg::oid_value(definition.table), replaced);
+}
+
 void keep_exclusions(Oid table, const char* schema, const char* name) {
   if (!has_exclusions_sql() || !may_have_been_captured(table)) return;
   call_state("SELECT outbox._pass_exclusions($1, $2, $3)", pg::oid_value(table),

@@ -15,6 +15,8 @@ void admit_named_columns(Definition& definition);
 // Returns the names that it has added. An error if one of them is in the key.
 List* exclude_generated(Definition& definition);
 void tell_of_generated(const Definition& definition, List* names);
+// After a call that has passed `exclude`. Stores which patterns of the schema's lists it has lifted, from 0.7 on.
+void allow_columns(const Definition& definition, const std::optional<Definition>& earlier);
 
 // ---- for DDL
 

@@ -55,6 +55,21 @@ LANGUAGE sql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off 
 $$;
 COMMENT ON FUNCTION outbox._listed_columns IS 'the columns of these tables that an entry matches, exactly or nearly';
 
+-- outbox._allow_columns() stores these rows. A restore changes the OID of a table, which may then be renamed, but its
+-- topic stays. A table without a trigger may be a new one that has taken the place of the allowed one.
+CREATE VIEW outbox._allowed_patterns AS
+SELECT stored.schema, capture.source AS relation, capture.topic, stored.subjects[2] AS pattern
+FROM outbox._withheld_table AS stored,
+LATERAL (SELECT source, topic::text COLLATE "default" FROM outbox._topic_tables
+         WHERE stored.bound_in = (SELECT outbox._role_id_prefix()) AND source = stored.relation
+         UNION ALL
+         SELECT source, topic::text COLLATE "default" FROM outbox._topic_tables
+         WHERE stored.bound_in <> (SELECT outbox._role_id_prefix())
+           AND topic = stored.subjects[1] COLLATE "C" AND trigger IS NOT NULL
+         OFFSET 0) AS capture
+WHERE stored.cause = 'allowed';
+COMMENT ON VIEW outbox._allowed_patterns IS 'the patterns of the lists that outbox.capture() has lifted for a table';
+
 -- A key cannot be left out, so withheld.sql leaves out the table for it. A column that a followed topic has had is not
 -- new, although its table may be.
 CREATE FUNCTION outbox._declared_exclusions(given outbox._captured_schema, uncaptured oid[])
@@ -63,6 +78,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT source, array_remove(array_agg(DISTINCT pattern), NULL), bool_or(pattern IS NULL)
   FROM (SELECT source::oid, pattern
         FROM outbox._exclusions(to_regnamespace(quote_ident(given.schema)), given.exclude || given.exclude_future)
+        EXCEPT
+        SELECT relation, pattern FROM outbox._allowed_patterns WHERE schema = given.schema
         UNION ALL
         SELECT relation, name
         FROM outbox._listed_columns(given, uncaptured) AS listed

@@ -1,5 +1,6 @@
 -- Remembers what withheld.sql has decided, so that it outlasts a list, a migration, the following and the capture of
--- the schema. A lasting cause ends when its table is captured or dropped. outbox-source.sql has this file, too.
+-- the schema. A lasting cause ends when its table is captured or dropped. What a person has allowed despite the lists
+-- is stored in the same table. outbox-source.sql has this file, too.
 
 CREATE VIEW outbox._withheld_reasons AS
 SELECT DISTINCT ON (stored.schema, stored.name)
@@ -38,6 +39,8 @@ BEGIN
                     ('had_secret_columns', outbox._excluded_columns(source, exclude))) AS had (cause, subjects)
     WHERE exclude <> '{}' AND subjects <> '{}'
     UNION ALL
+    SELECT relation, 'allowed', ARRAY[topic, pattern], true FROM outbox._allowed_patterns WHERE schema = given.schema
+    UNION ALL
     SELECT *, true FROM outbox._partial_captures_of(outbox._tables_in(given.schema))),
   found AS MATERIALIZED (
     SELECT given.schema, relname, relation, here, cause, subjects, bool_and(is_captured)
@@ -69,8 +72,9 @@ BEGIN
   WHERE (stored.schema, stored.name) = (named.schema, named.relname)
     AND other.oid = stored.relation AND other.oid <> captured AND bound_in = (SELECT outbox._role_id_prefix());
   DELETE FROM outbox._withheld_table
-  WHERE (schema, name) = (named.schema, named.relname)
-     OR relation = captured AND bound_in = (SELECT outbox._role_id_prefix());
+  WHERE cause <> 'allowed'
+    AND ((schema, name) = (named.schema, named.relname)
+         OR relation = captured AND bound_in = (SELECT outbox._role_id_prefix()));
   DELETE FROM outbox._left_out_table WHERE relation = captured;
   INSERT INTO outbox._withheld_table
   SELECT named.schema, named.relname, captured, outbox._role_id_prefix(), cause, subjects, true
@@ -79,6 +83,28 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._release_table IS 'a table is captured, and only its definition withholds anything now';
+
+-- Without this, a rename or the next call for the schema would add the patterns to the capture again. A later column
+-- that matches one is still left out, by its name.
+--
+-- `replaced` is the list that the capture had, or NULL if the call has ended all exclusions. In a schema that is not
+-- followed, a capture by hand may never have had a pattern, and then its absence from the new list allows nothing.
+CREATE FUNCTION outbox._allow_columns(captured oid, replaced text[]) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  INSERT INTO outbox._withheld_table
+  SELECT schema, relname, captured, outbox._role_id_prefix(), 'allowed', ARRAY[capture.topic, pattern], true
+  FROM outbox._table_names
+  JOIN outbox._captured_schema AS given USING (schema),
+       outbox._exclusions(to_regnamespace(quote_ident(schema)), given.exclude || given.exclude_future) AS listed,
+       (SELECT topic::text COLLATE "default", exclude FROM outbox._captures WHERE source = captured OFFSET 0) AS capture
+  WHERE oid = captured AND listed.source = captured
+    AND NOT outbox._excluded_columns(captured, ARRAY[pattern]) <@ outbox._excluded_columns(captured, capture.exclude)
+    AND (replaced IS NULL OR pattern = ANY (replaced)
+         OR schema IN (SELECT schema FROM outbox._followed_schema WHERE NOT is_copy))
+  EXCEPT
+  TABLE outbox._withheld_table
+$$;
+COMMENT ON FUNCTION outbox._allow_columns IS 'outbox.capture() was passed exclude; stores which patterns it has lifted';
 
 -- ---- the calls for a schema
 --
@@ -96,6 +122,14 @@ BEGIN
   PERFORM outbox._note_withheld(OLD);
   IF (OLD.exclude, OLD.exclude_future) <> (NEW.exclude, NEW.exclude_future) THEN
     PERFORM outbox._judge_new_columns(OLD.schema);
+    -- A new entry is a later decision than the one that has allowed its columns.
+    DELETE FROM outbox._withheld_table
+    WHERE schema = OLD.schema AND cause = 'allowed'
+      AND (relation, subjects[2]) IN (
+        SELECT source, pattern
+        FROM outbox._exclusions(to_regnamespace(quote_ident(OLD.schema)),
+                                ARRAY(SELECT unnest(NEW.exclude || NEW.exclude_future)
+                                      EXCEPT SELECT unnest(OLD.exclude || OLD.exclude_future))));
     PERFORM outbox._exclude_from_next_capture(relation, array_agg(name))
     FROM (SELECT relation, name FROM outbox._listed_columns(OLD, outbox._uncaptured_in(OLD.schema))
           EXCEPT
