@@ -134,18 +134,20 @@ $$;
 COMMENT ON FUNCTION outbox._name_differs IS 'a table has got a name under which another one may have been captured';
 
 CREATE FUNCTION outbox._names_differ(schema text, old_name text) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  INSERT INTO outbox._captured_schema
-  SELECT $1, s.exclude, s.topic_prefix, s.format, s.keyless, s.hidden, s.exclude_future
-  FROM outbox._captured_schema s WHERE s.schema = $2
-  ON CONFLICT (schema) DO UPDATE
-  SET (exclude, topic_prefix, format, keyless, hidden, exclude_future)
-    = (excluded.exclude, excluded.topic_prefix, excluded.format, excluded.keyless, excluded.hidden,
-       excluded.exclude_future);
-  UPDATE outbox._withheld_table AS withheld SET schema = $1 WHERE withheld.schema = old_name;
-  SELECT outbox._keep_exclusions($1, ended.relname, kept.exclude, kept.renamed)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_column
+DECLARE
+  new_name constant name := schema;
+BEGIN
+  PERFORM outbox._pass_lists(old_name, new_name);
+  PERFORM outbox._keep_exclusions(new_name, ended.relname, kept.exclude, kept.renamed)
   FROM outbox._ended_capture ended, outbox._exclusions_in(ended.arguments) kept WHERE ended.schema = old_name;
-  SELECT outbox._name_differs(n.oid) FROM outbox._table_names n JOIN outbox._captured m USING (schema, relname) WHERE n.schema = $1 AND n.oid <> m.source
+  PERFORM outbox._name_differs(named.oid)
+  FROM outbox._table_names AS named
+  JOIN outbox._captured AS earlier USING (schema, relname)
+  WHERE named.schema = new_name AND named.oid <> earlier.source;
+END
 $$;
 COMMENT ON FUNCTION outbox._names_differ IS
   'outbox._name_differs() for the tables of a renamed schema; its new name also gets what was kept for the old one';

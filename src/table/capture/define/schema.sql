@@ -151,6 +151,8 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'permission denied for function capture_schema', DETAIL = 'The role is no producer.',
       HINT = 'See outbox.grant_producer().';
+  ELSIF to_regproc('outbox._notice_new_name') IS NOT NULL THEN
+    PERFORM outbox._notice_new_name(namespace);  -- Only a source has it, in place of the hook for DDL.
   END IF;
   SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
          coalesce(lower($4), s.format, 'row'), coalesce($5, s.keyless, false), '{}',

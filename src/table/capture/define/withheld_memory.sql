@@ -106,6 +106,42 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 $$;
 COMMENT ON FUNCTION outbox._allow_columns IS 'outbox.capture() was passed exclude; stores which patterns it has lifted';
 
+-- ---- a renamed schema
+
+-- If a table has the name of its schema, an entry of two parts that begins with this name means that table.
+CREATE FUNCTION outbox._requalified(entries text[], old_name name, new_name name) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT ARRAY(
+    SELECT CASE WHEN starts_with(unquoted, old_name || '.')
+                     AND (strpos(rest, '.') > 0 OR NOT EXISTS (SELECT FROM outbox._table_names
+                                                               WHERE (schema, relname) = (new_name, old_name)))
+                THEN new_name || '.' || rest ELSE entry END COLLATE "default"
+    FROM unnest(entries) AS entry, replace(entry, '"', '') AS unquoted, substr(unquoted, length(old_name) + 2) AS rest)
+$$;
+COMMENT ON FUNCTION outbox._requalified IS 'a list in which the entries that name the schema have its new name';
+
+-- The old name keeps its row, since it stays followed, and a deploy may put another schema in its place.
+CREATE FUNCTION outbox._pass_lists(old_name name, new_name name) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  given outbox._captured_schema;
+BEGIN
+  FOR given IN SELECT * FROM outbox._captured_schema WHERE schema = old_name LOOP
+    given.schema := new_name;
+    given.exclude := outbox._requalified(given.exclude, old_name, new_name);
+    given.exclude_future := outbox._requalified(given.exclude_future, old_name, new_name);
+    INSERT INTO outbox._captured_schema AS earlier SELECT given.*
+    ON CONFLICT (schema) DO UPDATE
+    SET exclude = given.exclude, exclude_future = given.exclude_future, include = given.include, hidden = given.hidden,
+        topic_prefix = given.topic_prefix, format = given.format, keyless = given.keyless,
+        left_out = coalesce(earlier.left_out, given.left_out);
+  END LOOP;
+  UPDATE outbox._withheld_table SET schema = new_name WHERE schema = old_name;
+END
+$$;
+COMMENT ON FUNCTION outbox._pass_lists IS 'gives a renamed schema its arguments, and what was withheld and allowed';
+
 -- ---- the calls for a schema
 --
 -- They run with the caller's rights, and come here through triggers. So outbox._own_schemas decides who may do that,

@@ -103,6 +103,31 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SET definition = jsonb_set(kept.definition, '{exclude}', excluded.definition -> 'exclude')
 $$;
 
+-- A trigger function is created in the schema of its table, and has that schema's name in its definition. It stays
+-- there when the table moves, so another name proves that the schema was renamed. outbox.capture_schema() then
+-- generates the functions anew, and the proof ends. Without it, the tables that were left out tell the former name.
+CREATE OR REPLACE FUNCTION outbox._notice_new_name(namespace oid) RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  new_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = namespace);
+  old_names name[] := ARRAY(
+    SELECT (parse_ident(definition ->> 'name'))[1]
+    FROM unnest(outbox._tables_in(new_name)) AS member,
+    LATERAL (SELECT * FROM outbox._stored_definitions WHERE source = member OFFSET 0) AS stored
+    WHERE (SELECT pronamespace FROM pg_proc WHERE oid = stored.function) = namespace
+    ORDER BY stored.trigger DESC);
+BEGIN
+  IF new_name NOT IN (SELECT schema FROM outbox._captured_schema) THEN
+    old_names := array_remove(old_names, new_name) || ARRAY(
+      SELECT schema FROM outbox._withheld_table
+      WHERE bound_in = (SELECT outbox._role_id_prefix()) AND relation = ANY (outbox._tables_in(new_name))
+        AND schema NOT IN (SELECT nspname FROM pg_namespace));
+  END IF;
+  PERFORM outbox._pass_lists(old_names[1], new_name) WHERE old_names <> '{}' AND new_name <> ALL (old_names);
+END
+$$;
+
 IF installed < '{0,6}' THEN
   CREATE TRIGGER new_lists BEFORE UPDATE OF exclude, exclude_future ON outbox._captured_schema
   FOR EACH ROW EXECUTE FUNCTION outbox._before_new_lists();

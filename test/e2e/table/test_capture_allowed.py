@@ -1,0 +1,35 @@
+"""What a call has allowed stays allowed, also in dumps and updates. test/pgtap/capture_allowed.sql has each statement."""
+
+import pytest
+from harness.source import Source
+
+from table import test_capture_secrets as secrets
+from table import test_source_capture as at_source
+from table.test_capture_secrets import Database
+
+either, managed = secrets.either, secrets.managed
+ALLOW = """CREATE TABLE t (id integer PRIMARY KEY, token text, pin text);
+           SELECT outbox.capture_schema('public', exclude_future => '{*.*token*, *.pin}', follow => true);
+           SELECT outbox.capture('t', exclude => '{pin}')"""
+
+
+def assert_stays_allowed(database):
+    database.run("ALTER TABLE t RENAME TO u; ALTER TABLE u ADD api_token text")
+    assert database.sent("u") == ',"token":null}'
+    database.run("SELECT outbox.capture_schema('public')")
+    assert database.sent("u") == ',"token":null}'
+
+
+def test_allowed_columns_and_renamed_schemas_at_a_source(managed, unique):
+    at_source.test_the_pgtap_tests_of_captures_pass_for_an_owner_without_superuser(managed, Source(managed, unique), "capture_allowed.sql")
+
+
+@pytest.mark.soak
+def test_a_dump_carries_what_was_allowed(either, closing):
+    cluster, dbname = either
+    closing(Database(cluster, dbname)).run(ALLOW)
+    name = cluster.createdb(f"{dbname}_copy")
+    cluster.restore(cluster.dump(dbname=dbname), name)
+    with Database(cluster, name) as copy:
+        assert_stays_allowed(copy)
+    cluster.dropdb(name)
