@@ -30,6 +30,47 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._schema_tables IS 'the tables of a schema, without partitions and the tables of extensions';
 
+-- TimescaleDB keeps the rows of a hypertable in other tables, so it looks empty to a backfill and to a comparison.
+-- Without the extension, anybody could have made a view with the name of its catalog.
+CREATE FUNCTION outbox._is_hypertable(relation oid) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'timescaledb') THEN
+    RETURN false;
+  END IF;
+  RETURN EXISTS (SELECT FROM _timescaledb_catalog.hypertable
+                 JOIN outbox._table_names ON (schema, relname) = (schema_name, table_name)
+                 WHERE oid = relation);
+END
+$$;
+COMMENT ON FUNCTION outbox._is_hypertable IS 'whether a table is a hypertable of TimescaleDB';
+
+-- This is for views, whose readers may have come from an older dump and so lack the right on the function above.
+CREATE VIEW outbox._hypertable_chunks AS
+SELECT inhparent AS hypertable, inhrelid AS chunk
+FROM pg_catalog.pg_inherits
+JOIN pg_catalog.pg_class ON oid = inhrelid
+WHERE EXISTS (SELECT FROM pg_catalog.pg_extension WHERE extname = 'timescaledb')
+  AND NOT relispartition AND relname ~ '_[0-9]+_chunk$';
+COMMENT ON VIEW outbox._hypertable_chunks IS 'the tables in which TimescaleDB keeps the rows of each hypertable';
+
+-- create_hypertable() copies the rows and then truncates the table, which would publish a delete for each of them.
+CREATE FUNCTION outbox._refuse_hypertable(captured oid) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF outbox._is_hypertable(captured) THEN
+    RAISE feature_not_supported USING
+      MESSAGE = format('table %s cannot be both captured and a hypertable', captured::regclass),
+      DETAIL = 'TimescaleDB keeps the rows in other tables, and outbox would take them for deleted.',
+      HINT = format('To convert a captured table, first run: SELECT outbox.uncapture(%L); Its topic and its copies '
+                    'then keep their rows.', captured::regclass);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_hypertable IS 'an error if a table that is captured or truncated is a hypertable';
+
 CREATE FUNCTION outbox._is_excluded(name text, exclude text[]) RETURNS boolean
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$

@@ -11,6 +11,7 @@ CREATE VIEW outbox._withholding_cause_list (cause, rank, lasts, warns, reason) A
 VALUES
   ('excluded', 10, false, false, 'It is excluded.'),
   ('not_included', 11, false, false, 'It is not in include.'),
+  ('hypertable', 12, false, true, 'It is a hypertable of TimescaleDB, which cannot be captured.'),
   ('stored_by_0_5', 20, true, false, '%s'),
   ('uncaptured', 21, true, false, 'Its capture was ended with outbox.uncapture().'),
   ('chose_columns', 22, true, false, 'Its earlier capture chose columns or rows. Call outbox.capture() for it.'),
@@ -138,6 +139,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT relation, unnest('{excluded, was_excluded}'::text[]), ARRAY[name] FROM unnest(candidates) WHERE is_excluded
   UNION ALL
   SELECT relation, 'not_included', '{}' FROM unnest(candidates) WHERE NOT outbox._is_included(name, given.include)
+  UNION ALL
+  SELECT relation, 'hypertable', '{}' FROM unnest(candidates) WHERE outbox._is_hypertable(relation)
   UNION ALL
   SELECT relation, 'nearly_excluded', ARRAY[entry]
   FROM unnest(candidates), outbox._read_entries(given.schema, given.exclude_future)

@@ -65,6 +65,7 @@ AS $$
 DECLARE
   named constant outbox._table_names := (SELECT its FROM outbox._table_names AS its WHERE oid = captured);
 BEGIN
+  PERFORM outbox._refuse_hypertable(captured);
   -- The table may have taken the name of another one, which stays withheld.
   UPDATE outbox._withheld_table AS stored
   SET schema = other.schema, name = other.relname

@@ -16,6 +16,7 @@ WHERE NOT schema.is_copy;
 COMMENT ON VIEW outbox._followed_captures IS 'the captures of the followed schemas';
 
 -- A finding with a `fix` is a lasting cause. It is harmful if it has a remedy (table/capture/problem/difference.sql).
+-- A hypertable has none, but it looks empty, so a repair for another finding would delete all its keys.
 -- The fixes are run by rank, since no other call of outbox.capture() succeeds while the key is lost.
 CREATE VIEW outbox._summed_findings AS
 SELECT source,
@@ -31,7 +32,7 @@ SELECT source,
        bool_or(finding.remedy = 'repair_with_deletes' AND NOT is_undecided) AS may_delete
 FROM outbox._findings AS finding
 LEFT JOIN outbox._causes AS listed USING (cause),
-LATERAL (SELECT fix IS NOT NULL AND listed.remedy <> 'none' AS is_harmful) AS judged
+LATERAL (SELECT fix IS NOT NULL AND (listed.remedy <> 'none' OR cause = 'hypertable') AS is_harmful) AS judged
 WHERE cause <> 'secret_in_generated_column'
 GROUP BY source;
 COMMENT ON VIEW outbox._summed_findings IS 'the findings of each capture; is_broken: one of them is harmful';
