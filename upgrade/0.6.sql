@@ -80,3 +80,16 @@ SELECT pg_extension_config_dump('outbox._record_format', '');
 
 DROP FUNCTION IF EXISTS
   outbox._await_description, outbox._require_description, outbox._open_mirror, outbox._described_limits;
+
+-- ==== after functions and views
+
+-- 0.6 has not stored what a person had allowed. Only exclude => '{}' can have captured a key that the lists match.
+DO $$
+BEGIN
+  PERFORM outbox._allow_columns(source, replaced => NULL)
+  FROM outbox._captured_schema AS given,
+       outbox._listed_columns(given, outbox._tables_in(given.schema)) AS listed
+  JOIN outbox._captures AS capture ON source = listed.relation
+  WHERE given.left_out IS NOT NULL AND NOT given.unapplied ? topic AND is_exact AND listed.name = ANY (key);
+END
+$$;

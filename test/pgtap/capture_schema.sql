@@ -129,7 +129,7 @@ CREATE TABLE s.later (id integer PRIMARY KEY, card_number text DEFAULT 'SECRET')
 SELECT pg_temp.sends($$INSERT INTO s.later VALUES (1)$$, '{}', 'a new table is not published by itself');
 \if :in_extension
 ALTER SCHEMA s RENAME TO z;
-SELECT throws_ok($$SELECT outbox.capture_schema('z')$$, '22023', NULL, 'entries that are kept must still match');
+SELECT is((SELECT exclude[1] FROM outbox.captured_schemas WHERE schema = 'z'), 'z.migr*', 'an entry gets the new name of its schema');
 ALTER SCHEMA z RENAME TO s;
 \endif
 SELECT results_eq($$SELECT topic, outcome FROM outbox.capture_schema('s', keyless => true) WHERE outcome !~ 'changed'$$,

@@ -68,7 +68,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{capture_schema, uncapture_schema, backfill_schema, _schema_tables, _exclusions, _check_exclude, _plan_schema,
          _check_plan, _lock_tables, _captured_in, _capture_in_schema, _prepare_in_schema, _backfill_in_schema,
          _follow_schema, _end_rewriting, _read_include, _is_included, _unmatched_entries, _warn_of_include,
-         _uncapture_unlisted}'
+         _uncapture_unlisted, _notice_new_name}'
     -- exclusions
     || '{_unseen_columns, _note_unseen, _excluded_columns, _merged, _revealing_columns, _generated_to_exclude,
          _unless_named, _tell_of_generated, _refuse_unknown_names, _for_partition, _earlier_captures,
@@ -77,7 +77,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{_for_row, _json_sql, _as_jackson, _key_sql, _json_nulls_sql, _state_sql, _expressions, _fits, _named,
          _send_change, _capture_settings, _trigger_body, _put_triggers, _drop_function, _states_query, _queries_for,
          _table_of, _lasting_queries_for, _present_state, _capture_altered, _captured_by, _capture_anyhow,
-         _send_truncate}'
+         _send_truncate, _is_hypertable, _refuse_hypertable}'
     -- problems
     || '{accept_differences, _value_type, _spellings, _shape_of, _is_rewritten, _guess_using, _change_of_values,
          _change_by_default, _has_other_key, _has_other_condition, _change_of_column, _changes_of_rows,

@@ -40,6 +40,9 @@ FROM (VALUES
   ('key_without_index', 10, 'none', '{needs_key}',
    'its key has no unique index, so no record can be written',
    'Create that index again, or call outbox.mirror() with another key.'),
+  ('hypertable', 11, 'none', '{needs_key}',
+   'it is a hypertable of TimescaleDB, whose rows a mirror can neither update, delete nor compare',
+   'Use an ordinary or partitioned table. If records only add rows, call outbox.mirror(%1$L, mode => ''insert'').'),
   ('users_table', 12, 'repair_with_deletes', '{question}',
    'its mirror was ended here, so it may have rows of yours',
    'With either answer the mirror applies all changes and deletes of the original, also to rows that you have '

@@ -62,6 +62,10 @@ SELECT name, 'stopped', NULL, NULL, since
 FROM outbox._subscription
 WHERE stopped
 UNION ALL
+SELECT name, 'hypertable', NULL, NULL, NULL
+FROM outbox._mirror AS its
+WHERE key <> '{}' AND EXISTS (SELECT FROM outbox._hypertable_chunks WHERE hypertable = its.target OFFSET 0)
+UNION ALL
 SELECT name, 'key_without_index', NULL, NULL, NULL
 FROM outbox._mirror AS its
 WHERE key <> '{}'

@@ -1,13 +1,15 @@
 """What a call has allowed stays allowed, also in dumps and updates. test/pgtap/capture_allowed.sql has each statement."""
 
 import pytest
+from harness import wait_until
 from harness.source import Source
 
 from table import test_capture_secrets as secrets
 from table import test_source_capture as at_source
 from table.test_capture_secrets import Database
+from upgrade import test_upgrade as upgrade
 
-either, managed = secrets.either, secrets.managed
+either, managed, extensions = secrets.either, secrets.managed, upgrade.extensions
 ALLOW = """CREATE TABLE t (id integer PRIMARY KEY, token text, pin text);
            SELECT outbox.capture_schema('public', exclude_future => '{*.*token*, *.pin}', follow => true);
            SELECT outbox.capture('t', exclude => '{pin}')"""
@@ -33,3 +35,16 @@ def test_a_dump_carries_what_was_allowed(either, closing):
     with Database(cluster, name) as copy:
         assert_stays_allowed(copy)
     cluster.dropdb(name)
+
+
+@pytest.mark.soak
+def test_a_key_that_was_allowed_under_0_6_fails_no_migration_after_the_update(extensions, make_cluster, closing):
+    pg_config, folder = extensions
+    upgrade.add_released_script(folder, "0.6")
+    cluster = make_cluster({"outbox.auto_update": "off"}, pg_config=pg_config)
+    database = closing(Database(cluster, "postgres"))
+    database.run("CREATE EXTENSION outbox VERSION '0.6'")
+    database.run("SELECT outbox.capture_schema('public', exclude_future => '{*.*token*}', follow => true)")
+    database.run("CREATE TABLE sessions (token integer PRIMARY KEY); SELECT outbox.capture('sessions', exclude => '{}')")
+    wait_until(lambda: upgrade.update_by_hand(cluster), 120, "the extension is updated")
+    database.run("CREATE TABLE IF NOT EXISTS sessions (); ALTER TABLE sessions RENAME TO logins")

@@ -6,6 +6,9 @@
 -- A name that was taken comes first, since any other advice would keep the capture on the old table.
 CREATE VIEW outbox._lasting_cause_list (cause, rank, remedy, description, advice) AS
 VALUES
+  ('hypertable', 5, 'none',
+   '%s has become a hypertable of TimescaleDB, which cannot be captured',
+   'A repair would take its rows for deleted. Run:'),
   ('name_taken', 10, 'repair_with_deletes',
    'another table has taken the name %s of a captured one',
    'If that is wanted, call outbox.accept_differences(). Otherwise run these one at a time:'),
@@ -122,6 +125,18 @@ CROSS JOIN LATERAL (
                         AND attname = ANY (capture.columns || capture.former_columns)
                         AND attname <> ALL (capture.exclude)) AS listed
   WHERE rival.topic IS NULL OR rival.topic = capture.topic
+
+  UNION ALL
+  -- TimescaleDB copies the row trigger to each chunk, which then looks like a capture. One that a migration has
+  -- altered is remembered after the hypertable's capture has ended.
+  SELECT 'hypertable', ARRAY[named.name],
+         format('SELECT outbox.uncapture(%L);',
+                CASE WHEN capture.trigger IS NULL THEN capture.name ELSE named.name END),
+         NULL
+  FROM ((SELECT hypertable FROM outbox._hypertable_chunks WHERE hypertable = capture.source LIMIT 1)
+        UNION ALL
+        SELECT hypertable FROM outbox._hypertable_chunks WHERE chunk = capture.source) AS converted,
+       LATERAL (SELECT name FROM outbox._table_names WHERE oid = converted.hypertable OFFSET 0) AS named
 
   UNION ALL
   SELECT 'trigger_lost', NULL, again.call, NULL

@@ -133,6 +133,11 @@ void send_removal_of_all(Relation relation, Oid function) {
   MemoryContextDelete(of_row);
 }
 
+void refuse_hypertable(Oid table) {
+  if (OidIsValid(get_extension_oid("timescaledb", true)) && OidIsValid(pg::relation_oid("_allowed_patterns")))
+    call_state("SELECT outbox._refuse_hypertable($1)", pg::oid_value(table));
+}
+
 void capture_truncate(Relation relation, Oid function) {
   (void)may_be_overtaken();
   // Citus gives shards no trigger for TRUNCATE. Without propagation it removes only the copies from before the table was distributed.
@@ -142,6 +147,7 @@ void capture_truncate(Relation relation, Oid function) {
     return;
   citus::refuse_distributed(RelationGetRelid(relation), "TRUNCATE of a captured table",
                             "Use DELETE, which publishes a delete for each row, or call outbox.uncapture() first.");
+  refuse_hypertable(RelationGetRelid(relation));
   List* leaves = leaves_of(relation, AccessShareLock);
   ListCell* cell;
   foreach (cell, leaves) {

@@ -140,6 +140,7 @@ BEGIN
     PERFORM outbox._note_difference(queries.topic, queries.source::text, 'other_name_and_owner');
     RETURN false;
   ELSIF op = 'TRUNCATE' THEN
+    PERFORM outbox._refuse_hypertable(queries.source);
     PERFORM outbox._send_truncate(queries.source, definition);
     RETURN true;
   ELSIF op <> 'DELETE' AND queries.has_unseen_columns THEN

@@ -166,7 +166,8 @@ BEGIN
   d.columns := CASE WHEN columns IS NULL THEN d.columns ELSE nullif(outbox._columns_named(source, columns), '{}') END;
   d := outbox._inherit_exclusions(source, d, captured.is_successor IS NOT FALSE, exclude IS NOT NULL);
   d := outbox._with_exclude(source, d, exclude,
-                            coalesce(also_exclude, CASE WHEN captured.trigger IS NULL THEN declared END),
+                            coalesce(also_exclude, CASE WHEN captured.trigger IS NULL AND exclude IS DISTINCT FROM '{}'
+                                                        THEN declared END),
                             columns IS NOT NULL);
   PERFORM outbox._settle_exclusions(source, d, captured.definition);
   IF condition IS NOT NULL THEN
@@ -184,6 +185,8 @@ BEGIN
   PERFORM outbox._put_triggers(source, d, captured.is_successor IS FALSE);
   PERFORM outbox._begin_capture(source, captured, d, names_columns => columns IS NOT NULL);
   PERFORM outbox._tell_follower('capture', source);
+  PERFORM outbox._tell_follower('allow', source, CASE WHEN exclude <> '{}' THEN coalesce(captured.exclude, '{}') END)
+  WHERE exclude IS NOT NULL;
   PERFORM outbox._put_agents(relnamespace) FROM pg_class WHERE oid = source AND is_followed;
   PERFORM outbox._warn_of_capture(source) WHERE also_exclude IS NULL;
   IF d.format = 'avro' AND NOT is_followed AND d.topic NOT IN (SELECT s.topic FROM outbox._relay_schema s) THEN

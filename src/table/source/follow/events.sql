@@ -49,6 +49,8 @@ BEGIN
     PERFORM outbox._refuse_reserved(topic), outbox._remember_start(source, topic)
     FROM outbox._topic_tables WHERE source = NEW.subject;
     PERFORM outbox._withhold_unregistered();
+  WHEN 'allow' THEN
+    PERFORM outbox._allow_columns(NEW.subject, replaced => NEW.arguments);
   WHEN 'uncapture' THEN
     PERFORM outbox._remember_end(NEW.subject);
   WHEN 'accept' THEN
