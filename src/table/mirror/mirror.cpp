@@ -189,7 +189,8 @@ bool Mirror::awaits_description(std::span<Input> rest, const ErrorData& misfit) 
   const pg::Row answer = pg::call([&] { return ask(target_.subscription, rest[0].time_ms)[0]; });
   const bool has_limit = !target_.appends() || misfit.sqlerrcode != ERRCODE_UNDEFINED_COLUMN;
   const bool gives_up = has_limit && answer.desc->natts >= is_overdue && answer.boolean(is_overdue);
-  for (Input& input : gives_up&& target_.appends() ? rest.first(1) : rest)
+  const std::span<Input> answered = gives_up && target_.appends() ? rest.first(1) : rest;
+  for (Input& input : answered)
     input.may_be_early &= !gives_up && !answer.is_null(early_from) && input.time_ms >= answer.int8(early_from);
   return rest[0].may_be_early;
 }
