@@ -205,7 +205,7 @@ DECLARE
 BEGIN
   IF current_setting('transaction_isolation') <> 'read committed' THEN
     PERFORM outbox._note_difference(topic, captured::text, 'truncate_unseen');
-  ELSE
+  ELSIF outbox._is_bound() THEN
     PERFORM outbox._look_at(captured);
     UPDATE outbox._own_captured SET seen = seen || '{"is_truncated": true}' WHERE source = captured;
   END IF;

@@ -27,6 +27,7 @@ BEGIN
   END IF;
   PERFORM set_config('lock_timeout', coalesce(nullif(given, '0'), '3s'), true);
   EXECUTE format('LOCK TABLE %s IN %s MODE', outbox._rows_of(source), mode);
+  PERFORM outbox._bind_tables();
   PERFORM set_config('lock_timeout', given, true);
 EXCEPTION WHEN lock_not_available THEN
   RAISE lock_not_available USING

@@ -35,7 +35,10 @@ DECLARE
 BEGIN
   now.source := capture.source;
   now.is_ended := false;
-  now.definition := capture.definition || jsonb_build_object('renamed', (capture.now).renamed);
+  -- The two names are for outbox._restored_tables().
+  now.definition := capture.definition || jsonb_build_object(
+    'renamed', (capture.now).renamed, 'last_name', capture.name,
+    'function', (SELECT proname FROM pg_proc WHERE oid = capture.function));
   -- An exclusion that a list of the schema has added must outlast that list (../follow/withheld.sql).
   IF to_jsonb((capture.now).exclude) <> capture.definition -> 'exclude' THEN
     now.definition := now.definition || jsonb_build_object('declared', capture.exclude);
@@ -67,6 +70,7 @@ BEGIN
   IF has_function_privilege('public', 'outbox._look_at'::regproc, 'EXECUTE') THEN
     PERFORM outbox._require_role('producer');
   END IF;
+  PERFORM outbox._bind_tables();
   PERFORM outbox._note_causes(_look_at.source) WHERE notes_causes;
   SELECT * INTO capture FROM outbox._captures WHERE source = _look_at.source;
   IF capture.trigger IS NULL OR (capture.now).names IS NULL THEN
@@ -78,11 +82,11 @@ BEGIN
     RETURN;
   ELSIF kept.source IS NULL OR kept.is_ended THEN
     -- The table takes the place of a dropped one with its name.
-    DELETE FROM outbox._captured
+    DELETE FROM outbox._stored_capture
     WHERE definition ->> 'name' = capture.name COLLATE "default"
       AND NOT EXISTS (SELECT FROM pg_class WHERE oid = source);
   ELSIF NOT waits THEN
-    PERFORM FROM outbox._captured WHERE source = capture.source AND seen IS NOT DISTINCT FROM kept.seen
+    PERFORM FROM outbox._stored_capture WHERE source = capture.source AND seen IS NOT DISTINCT FROM kept.seen
     FOR UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
       RETURN;
@@ -90,7 +94,7 @@ BEGIN
   END IF;
   PERFORM outbox._note_changes(capture.source, kept.seen, now.seen, hook => NULL, warns => false);
   PERFORM outbox._keep_for_detached(capture.now, kept.members, now.members) WHERE kept.numbered_in = capture.source;
-  INSERT INTO outbox._captured (source, definition, numbered_in, numbering, seen, members, former_columns)
+  INSERT INTO outbox._stored_capture (source, definition, numbered_in, numbering, seen, members, former_columns)
   VALUES (now.source, now.definition, now.numbered_in, now.numbering, now.seen, now.members, now.former_columns)
   ON CONFLICT (source) DO UPDATE
   SET definition = excluded.definition, numbered_in = excluded.numbered_in, numbering = excluded.numbering,

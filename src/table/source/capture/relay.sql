@@ -40,14 +40,16 @@ DECLARE
   looked_at oid;
   found jsonb := '{}';
 BEGIN
+  PERFORM outbox._bind_tables();
+  PERFORM outbox._note_last_names() WHERE after = 0;
   PERFORM outbox._note_emptied_tables();
   PERFORM outbox._topic_differs(lost, 'topic_lost') FROM jsonb_array_elements_text(news -> 'lost') lost;
   -- A newer relay may know a cause that this script does not.
   PERFORM outbox._topic_differs(told.topic, coalesce(listed.cause, 'reported_by_relay'))
   FROM jsonb_to_recordset(news -> 'differences') told (topic text, cause text)
   LEFT JOIN outbox._causes listed USING (cause);
-  UPDATE outbox._captured m SET retention = news -> 'retention' ->> (m.definition ->> 'topic')
-  WHERE m.source IN (SELECT k.source FROM outbox._captured k
+  UPDATE outbox._stored_capture m SET retention = news -> 'retention' ->> (m.definition ->> 'topic')
+  WHERE m.source IN (SELECT k.source FROM outbox._stored_capture k
                      WHERE news IS NOT NULL AND k.retention IS DISTINCT FROM news -> 'retention' ->> (k.definition ->> 'topic') FOR UPDATE SKIP LOCKED);
   DELETE FROM outbox._relay_schema WHERE news ? 'schemas';
   INSERT INTO outbox._relay_schema SELECT * FROM jsonb_each(news -> 'schemas');

@@ -83,6 +83,13 @@ BEGIN
     IF EXISTS (SELECT FROM pg_subscription_rel s WHERE s.srrelid = 'outbox._outgoing'::regclass) THEN
       RETURN false;
     END IF;
+  ELSIF outbox._is_restoring() THEN
+    -- The rows of a dump would overwrite the newer ones that the topic may have.
+    PERFORM outbox._note_difference(topic, source::text, 'restored')
+    WHERE NOT EXISTS (SELECT FROM outbox._difference AS noted
+                      WHERE noted.topic = _send_change.topic COLLATE "C" AND noted.name = source::text COLLATE "C"
+                        AND cause = 'restored' AND claimed_at IS NULL);
+    RETURN false;
   END IF;
   IF before IS NOT NULL AND after IS NOT NULL AND before[1] IS NOT DISTINCT FROM after[1] THEN
     RETURN CASE WHEN compares AND before = after THEN false

@@ -2,14 +2,16 @@
 -- difference.sql run with the rights of the caller there.
 
 -- Producers change the state of captures only through these views, which show them their own tables. `present` is the
--- table, or the one that has taken its name.
+-- table, or the one that has taken its name. A restored database shows none until it is bound (binding.sql).
 CREATE OR REPLACE VIEW outbox._own_captured WITH (security_barrier, check_option = local) AS
-SELECT remembered.*,
+SELECT source, is_ended, seen, accepted_name, former_columns, shares_topic, keeps_keys, last_key, backfill_rows,
+       backfill_started_at, backfill_advanced_at, backfill_finished_at, repair_allowed_by,
        coalesce((SELECT oid FROM pg_class WHERE oid = remembered.source),
                 (SELECT oid FROM outbox._table_names WHERE name = remembered.definition ->> 'name')) AS present
-FROM outbox._captured AS remembered
-WHERE (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = remembered.source) IS NOT FALSE
-   OR has_table_privilege('outbox._captured'::regclass, 'UPDATE');
+FROM outbox._stored_capture AS remembered
+WHERE (SELECT outbox._is_bound())
+  AND ((SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = remembered.source) IS NOT FALSE
+       OR has_table_privilege('outbox._stored_capture'::regclass, 'UPDATE'));
 
 CREATE OR REPLACE VIEW outbox._own_differences WITH (security_barrier) AS
 SELECT difference.*
@@ -27,6 +29,10 @@ AS $$
 BEGIN
   IF has_function_privilege('public', 'outbox._note_difference'::regproc, 'EXECUTE') THEN
     PERFORM outbox._require_role('producer');
+  END IF;
+  -- In the middle of a restore, a trigger may lack what it needs to read a row. The follower would repair that unasked.
+  IF outbox._is_restoring() THEN
+    cause := 'restored';
   END IF;
   PERFORM outbox._store_difference(topic, table_name, cause, subjects, partition);
 END

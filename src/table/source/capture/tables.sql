@@ -132,3 +132,30 @@ IF installed < '{0,6}' THEN
   COMMENT ON TABLE outbox._withheld_table IS
     'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
 END IF;
+
+IF installed < '{0,7}' THEN
+  CREATE TABLE outbox._binding (prefix text NOT NULL, written_by text NOT NULL);
+  ALTER TABLE outbox._binding REPLICA IDENTITY FULL;
+  COMMENT ON TABLE outbox._binding IS 'tells whether the stored OIDs are of this database; written_by: the row''s xmin';
+
+  -- A dump has the name of a regclass, and cannot be restored without that table. Views still depend on the old column,
+  -- so updated.sql drops it.
+  DROP FUNCTION IF EXISTS outbox._as_seen_now;
+  DROP VIEW IF EXISTS outbox._own_captured, outbox._own_ended;
+  ALTER TABLE outbox._captured RENAME TO _stored_capture;
+  ALTER TABLE outbox._stored_capture RENAME source TO source_of_0_6;
+  ALTER TABLE outbox._stored_capture DROP CONSTRAINT _captured_pkey, ADD source oid, REPLICA IDENTITY FULL;
+  UPDATE outbox._stored_capture SET source = source_of_0_6 WHERE true;
+  ALTER TABLE outbox._stored_capture ALTER source_of_0_6 DROP NOT NULL, ADD PRIMARY KEY (source),
+    REPLICA IDENTITY DEFAULT;
+  DECLARE
+    producer regrole;
+  BEGIN
+    FOR producer IN SELECT DISTINCT grantee FROM pg_attribute, aclexplode(attacl)
+                    WHERE attrelid = 'outbox._stored_capture'::regclass
+                      AND grantee NOT IN (0, quote_ident(current_user)::regrole)
+    LOOP
+      EXECUTE format('REVOKE ALL ON outbox._stored_capture FROM %s', producer);
+    END LOOP;
+  END;
+END IF;

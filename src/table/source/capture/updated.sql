@@ -1,5 +1,20 @@
 -- The steps of an update that need the new functions and views.
 
+-- The first prefix is the one that 0.6 has computed, so what was stored with it goes on to count.
+IF installed < '{0,7}' THEN
+  PERFORM outbox._store_binding(outbox._location());
+  PERFORM outbox._note_last_names();
+  UPDATE outbox._stored_capture AS stored
+  SET definition = definition || jsonb_build_object('function', proname)
+  FROM outbox._capture_triggers AS trigger
+  JOIN pg_proc ON oid = function
+  WHERE trigger.source = stored.source;
+  -- Only a restore takes positions away from a table, so 0.6 has trusted these by mistake.
+  UPDATE outbox._stored_capture
+  SET numbered_in = NULL, seen = seen - 'source'
+  WHERE cardinality(numbering) > (SELECT relnatts FROM pg_class WHERE oid = source);
+END IF;
+
 IF installed = '{0,4}' THEN
   DROP FUNCTION outbox._problem(outbox._captures);
   PERFORM outbox._look_at(source) FROM outbox._captures;
@@ -27,4 +42,8 @@ IF installed < '{0,6}' THEN
   SELECT schema, relname, relation, outbox._role_id_prefix(), cause, subjects, true
   FROM outbox._partial_captures
   JOIN outbox._table_names ON oid = relation;
+END IF;
+
+IF installed < '{0,7}' THEN
+  ALTER TABLE outbox._stored_capture DROP source_of_0_6;
 END IF;

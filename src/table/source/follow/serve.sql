@@ -142,6 +142,7 @@ DECLARE
   task outbox._follow_task;
 BEGIN
   PERFORM outbox._require_role('relay');
+  PERFORM outbox._bind_tables();
   IF request IN ('begin', 'judge', 'end', 'fail') THEN
     SELECT * INTO task FROM outbox._follow_task WHERE id = arguments[1]::uuid;
   END IF;

@@ -37,7 +37,7 @@ DECLARE
   last_digest constant text := (SELECT digest FROM outbox._sent_shape
                                 WHERE source = captured ORDER BY after_id DESC LIMIT 1);
 BEGIN
-  IF last_digest = expected_digest THEN
+  IF last_digest = expected_digest OR outbox._is_restoring() THEN
     RETURN;
   ELSIF has_function_privilege('public', 'outbox._note_shape'::regproc, 'EXECUTE') THEN
     PERFORM outbox._require_role('producer');

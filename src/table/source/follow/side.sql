@@ -41,30 +41,19 @@ $$;
 
 -- ---- history
 
--- The restore of a dump changes at least one part of the result.
-CREATE OR REPLACE FUNCTION outbox._role_id_prefix() RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  server bigint;
-BEGIN
-  IF has_function_privilege('public', 'pg_control_system()', 'EXECUTE') THEN
-    server := (pg_control_system()).system_identifier;
-  END IF;
-  RETURN (SELECT concat_ws('/', server, oid, 'outbox._origin'::regclass::oid) FROM pg_database
-          WHERE datname = current_database());
-END
-$$;
-
--- A standby has no answer, and neither has a provider whose storage does without WAL files.
+-- A standby has no timeline, and neither has a provider whose storage does without WAL files. A clone or pg_upgrade
+-- keeps the binding (../capture/binding.sql), and begins a history of its own all the same.
 CREATE OR REPLACE FUNCTION outbox._timeline() RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  here constant text := outbox._location();
+  moved_to constant text := CASE WHEN NOT starts_with(outbox._role_id_prefix() || '/', here || '/') THEN here END;
 BEGIN
-  RETURN left(pg_walfile_name(pg_current_wal_lsn()), 8);
+  RETURN concat_ws('/', left(pg_walfile_name(pg_current_wal_lsn()), 8), moved_to);
 EXCEPTION WHEN object_not_in_prerequisite_state OR feature_not_supported OR insufficient_privilege
                OR internal_error THEN
-  RETURN NULL;
+  RETURN moved_to;
 END
 $$;
 

@@ -1,0 +1,162 @@
+-- What a source has stored of its tables, it knows by their OIDs and by the positions of their columns. A restore
+-- changes both, and a fresh cluster may well give the old OID to the same table or to another one. So that knowledge is
+-- *bound* to the database that has gathered it.
+--
+-- The system identifier cannot tell that database. A provider may hide it, and pg_upgrade changes it although it keeps
+-- all OIDs and positions. But a row keeps its xmin for as long as it is only copied with its file. So each row of
+-- outbox._binding has its own xmin as a value. There are two, from two subtransactions, and since a restore loads them
+-- with one COPY, they cannot both match by chance.
+--
+-- A restored database is bound anew by the first look or call for a table. Until then, outbox._captured finds the table
+-- of each row whenever it is read, so that a writer need not change anything.
+
+CREATE OR REPLACE FUNCTION outbox._is_bound() RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  RETURN (SELECT bool_and(written_by = xmin::text) IS TRUE FROM outbox._binding);
+END
+$$;
+
+-- It changes with a clone, with pg_upgrade, and with most restores. A provider may forbid the first part.
+CREATE OR REPLACE FUNCTION outbox._location() RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  server bigint;
+BEGIN
+  IF has_function_privilege('public', 'pg_control_system()', 'EXECUTE') THEN
+    server := (pg_control_system()).system_identifier;
+  END IF;
+  RETURN (SELECT concat_ws('/', server, oid, 'outbox._origin'::regclass::oid) FROM pg_database
+          WHERE datname = current_database());
+END
+$$;
+
+-- Other tables store this beside their OIDs. It changes with each restore and with nothing else, so an unbound database
+-- answers what outbox._bind_tables() is going to store.
+CREATE OR REPLACE FUNCTION outbox._role_id_prefix() RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  stored constant text := (SELECT min(prefix) FROM outbox._binding);
+BEGIN
+  RETURN CASE WHEN outbox._is_bound() THEN stored ELSE outbox._location() || '/' || left(md5(concat(stored)), 8) END;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._store_binding(new_prefix text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  DELETE FROM outbox._binding WHERE true;
+  FOR subtransaction IN 1..2 LOOP
+    BEGIN
+      INSERT INTO outbox._binding VALUES (new_prefix, '');
+      UPDATE outbox._binding SET written_by = xmin::text WHERE written_by = '';
+    EXCEPTION WHEN OTHERS THEN
+      RAISE;  -- The handler only makes the block a subtransaction.
+    END;
+  END LOOP;
+END
+$$;
+
+-- Every script of pg_dump turns check_function_bodies off, and other tools load rows as a replica. The triggers exist
+-- by then if the schema was restored first. Without a SET clause, this costs a writer no call.
+CREATE OR REPLACE FUNCTION outbox._is_restoring() RETURNS boolean
+LANGUAGE sql VOLATILE AS $$
+  SELECT (current_setting('check_function_bodies') = 'off' OR current_setting('session_replication_role') = 'replica')
+     AND current_query() IS NOT NULL  -- Logical replication keeps up with the original, and so brings nothing old.
+     AND NOT outbox._is_bound()
+$$;
+
+-- Returns the table of each row of outbox._stored_capture after a restore. A trigger function stays with its table
+-- through any rename, so it comes before the last name. A row without a table gets an OID from the far end, and so
+-- stands for a dropped one.
+CREATE OR REPLACE FUNCTION outbox._restored_tables() RETURNS TABLE (place tid, present oid)
+LANGUAGE sql STABLE SECURITY DEFINER ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = on  -- It compares all rows with all tables.
+AS $$
+  WITH stored AS (
+    SELECT capture.ctid AS place, is_ended, named.oid AS namesake,
+           definition ->> 'name' AS captured_as, definition ->> 'function' AS function_name
+    FROM outbox._stored_capture AS capture
+    LEFT JOIN outbox._table_names AS named ON name = coalesce(definition ->> 'last_name', definition ->> 'name')),
+  by_trigger AS (
+    SELECT DISTINCT ON (function) place, source
+    FROM outbox._capture_triggers AS trigger
+    JOIN pg_proc ON oid = function
+    JOIN stored ON function_name = proname::text AND NOT is_ended
+    WHERE captured_as = split_part(trigger.prosrc, '$definition$', 2)::jsonb ->> 'name'
+    ORDER BY function, namesake IS DISTINCT FROM source, place),
+  by_name AS (
+    SELECT DISTINCT ON (namesake) place, namesake AS source
+    FROM stored
+    WHERE place NOT IN (SELECT place FROM by_trigger) AND namesake NOT IN (SELECT source FROM by_trigger)
+    ORDER BY namesake, is_ended, place)
+  SELECT place, coalesce(min(source), (4294967295 - row_number() OVER (ORDER BY place))::oid)
+  FROM stored
+  LEFT JOIN (TABLE by_trigger UNION ALL TABLE by_name) AS found USING (place)
+  GROUP BY place
+$$;
+
+-- A restored row loses all that is about OIDs and positions. The condition stands outside of the UNION, so that joins
+-- can use the table's indexes.
+CREATE OR REPLACE VIEW outbox._captured AS
+SELECT source::regclass, numbered_in, members, seen, definition, is_ended, numbering, last_key, backfill_rows,
+       backfill_started_at, backfill_advanced_at, backfill_finished_at, retention, accepted_name, repair_allowed_by,
+       former_columns, shares_topic, keeps_keys
+FROM (SELECT true AS is_as_stored, source, numbered_in, members, seen, definition, is_ended, numbering, last_key,
+             backfill_rows, backfill_started_at, backfill_advanced_at, backfill_finished_at, retention, accepted_name,
+             repair_allowed_by, former_columns, shares_topic, keeps_keys
+      FROM outbox._stored_capture
+      UNION ALL
+      SELECT false, present, NULL, NULL, seen - 'source', definition, is_ended, numbering, last_key,
+             backfill_rows, backfill_started_at, backfill_advanced_at, backfill_finished_at, retention, accepted_name,
+             repair_allowed_by, former_columns, shares_topic, keeps_keys
+      FROM outbox._restored_tables()
+      JOIN outbox._stored_capture AS stored ON stored.ctid = place) AS either
+WHERE is_as_stored = (SELECT outbox._is_bound());
+COMMENT ON VIEW outbox._captured IS 'the rows of outbox._stored_capture, by the OIDs that their tables have here';
+
+-- Whoever writes outbox._stored_capture calls this first. The lock lets readers go on.
+CREATE OR REPLACE FUNCTION outbox._bind_tables() RETURNS void
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  captures jsonb;
+BEGIN
+  IF outbox._is_bound() THEN
+    RETURN;
+  END IF;
+  LOCK TABLE outbox._binding IN EXCLUSIVE MODE;
+  IF outbox._is_bound() THEN
+    RETURN;
+  END IF;
+  SELECT jsonb_agg(to_jsonb(capture) || jsonb_build_object('source', source::oid))
+  INTO captures
+  FROM outbox._captured AS capture;
+  DELETE FROM outbox._stored_capture WHERE true;
+  INSERT INTO outbox._stored_capture SELECT * FROM jsonb_populate_recordset(NULL::outbox._stored_capture, captures);
+  PERFORM outbox._store_binding(outbox._role_id_prefix());
+  PERFORM outbox._rebind_followed_tables();
+  UPDATE outbox._sent_shape AS shape
+  SET source = coalesce((SELECT min(source) FROM outbox._topic_tables WHERE topic = shape.topic), 0)
+  WHERE true;
+END
+$$;
+
+-- A table without a trigger is found by its last name, and no look comes by it.
+CREATE OR REPLACE FUNCTION outbox._note_last_names() RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH renamed AS (
+    SELECT source, present.name
+    FROM outbox._stored_capture,
+         coalesce((SELECT name FROM outbox._table_names WHERE oid = source), '') AS present (name)
+    WHERE present.name <> coalesce(definition ->> 'last_name', definition ->> 'name')
+    FOR UPDATE OF _stored_capture SKIP LOCKED)
+  UPDATE outbox._stored_capture AS stored
+  SET definition = definition || jsonb_build_object('last_name', renamed.name)
+  FROM renamed
+  WHERE stored.source = renamed.source
+$$;

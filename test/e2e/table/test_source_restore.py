@@ -1,0 +1,147 @@
+"""Dumps of a source that are restored into a fresh cluster, where equal OIDs mean nothing."""
+
+import pytest
+from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script
+
+PEOPLE = "CREATE TABLE t (id int PRIMARY KEY, old text, name text, ssn text)"
+LOOK = "SELECT outbox._look_at(source) FROM outbox._captures"
+AS_RELAY = "SELECT outbox._take('r', 60000); SELECT outbox._captured_tables('r', NULL, 0, NULL)"
+AS_MONITOR = "SET ROLE pg_monitor; TABLE outbox.followed_schemas; TABLE outbox.left_out_tables; TABLE outbox.captured_schemas"
+AS_REPLICA = "SET session_replication_role = replica;"
+
+
+@pytest.fixture
+def source(cluster_of_sources, unique):
+    yield Source(cluster_of_sources, unique)
+    cluster_of_sources.dropdb(unique)
+
+
+@pytest.fixture
+def restore(make_cluster):
+    """restore(source, *scripts) loads them into a fresh cluster. By default that is a whole dump."""
+
+    def restore(source, *scripts, forbids_identifier=False):
+        restored = Source.__new__(Source)
+        restored.cluster, restored.dbname = make_cluster(WITHOUT_LIBRARY), source.dbname
+        restored.cluster.psql(f"""CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE relay LOGIN;
+                                  CREATE DATABASE {source.dbname} OWNER owner""")
+        if forbids_identifier:
+            restored.sql("REVOKE ALL ON FUNCTION pg_control_system() FROM PUBLIC", user="postgres")
+        for script in scripts or [dump(source)]:
+            restored.cluster.restore(script, source.dbname)
+        return restored
+
+    return restore
+
+
+def dump(source, *options):
+    return source.cluster.dump(*options, dbname=source.dbname)
+
+
+def sent(source):
+    return [payload for (payload,) in source.sql("SELECT convert_from(payload, 'UTF8')::json FROM outbox._outgoing ORDER BY id")]
+
+
+def problems(source):
+    return dict(source.sql("SELECT source::text, problem FROM outbox.captures", user="app"))
+
+
+def look_as_relay(source):
+    source.cluster.run("psql", "-X", "-v", "ON_ERROR_STOP=1", "-U", "relay", "-d", source.dbname, "-f", "-", input=AS_RELAY)
+
+
+@pytest.mark.parametrize("before_data", [AS_REPLICA, pytest.param("", marks=pytest.mark.soak)], ids=["replica", "origin"])
+def test_a_restore_in_two_files_sends_nothing_and_says_so(source, restore, before_data):
+    source.sql(f"{PEOPLE}; INSERT INTO t VALUES (1), (2); SELECT outbox.capture('t', columns => '{{id}}')")
+    restored = restore(source, dump(source, "--schema-only"), before_data + dump(source, "--data-only"))
+    assert sent(restored) == []
+    restored.sql("INSERT INTO t VALUES (3)")
+    look_as_relay(restored)
+    assert "was restored" in problems(restored)["t"]
+    restored.cluster.psql(f"{AS_REPLICA} INSERT INTO t VALUES (4)", restored.dbname)
+    assert sent(restored) == [{"id": 3}, {"id": 4}]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("make_followed", ["source"], indirect=True)
+def test_a_followed_schema_that_is_restored_in_two_files_waits_for_a_decision(follow, restore):
+    pair = follow()
+    pair.deploy("CREATE TABLE same (id int PRIMARY KEY); INSERT INTO same VALUES (1)", "t", "same")
+    source = pair.original.source
+    source.wait_empty()
+    files = dump(source, "--schema-only"), AS_REPLICA + dump(source, "--data-only")
+    pair.deploy("UPDATE t SET v = 'newer'", "t")
+    records = len(pair.records("t"))
+    pair.original.move_to(restore(source, *files).cluster)
+    pair.original.wait(lambda: ["has lost in a restore" in problem for problem in pair.original.problems()] == [True])
+    pair.pass_a_turn()
+    assert (len(pair.records("t")), pair.copy.rows("SELECT DISTINCT v FROM t")) == (records, [("newer",)])
+    pair.deploy("CALL outbox.repair('public.t', deletes => true)", "t", "same")
+
+
+@pytest.mark.parametrize("forbids_identifier", [True, pytest.param(False, marks=pytest.mark.soak)])
+def test_equal_oids_after_a_second_restore_publish_no_withheld_column(source, restore, forbids_identifier):
+    source.sql(f"{PEOPLE}; SELECT outbox.capture('t', columns => '{{id,name}}')")
+    first = restore(source, forbids_identifier=forbids_identifier)
+    first.sql(f"SELECT outbox.capture('t'); ALTER TABLE t DROP old; {LOOK}")
+    second = restore(first, forbids_identifier=forbids_identifier)
+    assert first.value("SELECT 't'::regclass::oid") == second.value("SELECT 't'::regclass::oid")
+    second.sql("INSERT INTO t VALUES (1, 'a', 'SECRET')")
+    look_as_relay(second)
+    second.sql("INSERT INTO t VALUES (2, 'b', 'SECRET')")
+    assert (sent(second), problems(second)) == ([{"id": 1, "name": "a"}, {"id": 2, "name": "b"}], {"t": None})
+    assert first.value("SELECT outbox._role_id_prefix()") != second.value("SELECT outbox._role_id_prefix()")
+
+
+@pytest.mark.soak
+def test_the_row_of_a_dropped_table_is_not_taken_for_the_table_that_gets_its_oid(source, restore):
+    source.sql("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY); SELECT outbox.capture('a')")
+    first = restore(source)
+    dropped = first.value("SELECT 'a'::regclass::oid FROM outbox.capture('a')")
+    first.sql("DROP TABLE a")
+    second = restore(first)
+    assert second.value("SELECT 'b'::regclass::oid") == dropped
+    assert problems(second) == {}
+    look_as_relay(second)
+    assert problems(second) == {}
+    second.sql("CREATE TABLE a (id int PRIMARY KEY)")
+    assert "taken the place" in problems(second)["a"]
+
+
+def test_a_dump_without_a_captured_table_is_restored_with_all_that_is_known_of_the_others(source, restore):
+    for table in ("left_out", "live", "ended", "lost"):
+        source.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, hash text); SELECT outbox.capture('{table}', exclude => '{{hash}}')")
+    source.sql("SELECT outbox.allow_repair('live'), outbox.uncapture('ended'); DROP TRIGGER outbox_capture ON lost")
+    source.sql("ALTER TABLE ended RENAME TO ended_2")
+    look_as_relay(source)
+    source.sql("ALTER TABLE live RENAME TO live_2")
+    restored = restore(source, dump(source, "--exclude-table=left_out"))
+    known = problems(restored)
+    restored.cluster.psql(AS_MONITOR, restored.dbname)
+    assert (known.keys(), "trigger was dropped" in known["lost"]) == ({"live_2", "lost"}, True)
+    restored.sql("SELECT outbox.capture('ended_2'); INSERT INTO ended_2 VALUES (1, 'SECRET')")
+    assert sent(restored) == [{"id": 1}]
+    assert restored.sql("SELECT source::regclass::text FROM outbox._consents") == [("live_2",)]
+
+
+def test_vacuum_full_is_no_restore(source):
+    source.sql(f"{PEOPLE}; SELECT outbox.capture('t', exclude => '{{ssn}}'); ALTER TABLE t DROP old; ALTER TABLE t RENAME ssn TO s")
+    source.cluster.psql("VACUUM (FULL, FREEZE) outbox._binding", source.dbname)
+    source.sql("INSERT INTO t VALUES (1, 'a', 'SECRET')")
+    assert sent(source) == [{"id": 1, "name": "a"}]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("version", ["0.4", "0.5", "0.6"])
+def test_an_update_keeps_the_positions_of_columns_for_old_triggers_until_a_restore(cluster_of_sources, unique, restore, version):
+    source = Source(cluster_of_sources, unique, script=released_script(version))
+    source.sql(f"""{PEOPLE}; CREATE TABLE u (id int PRIMARY KEY); CREATE TABLE left_out (id int PRIMARY KEY); INSERT INTO u VALUES (1);
+                   SELECT outbox.capture('t', exclude => '{{ssn}}'), outbox.capture('u'), outbox.capture('left_out');
+                   ALTER TABLE t DROP old; ALTER TABLE t RENAME ssn TO s""")
+    source.sql(source_script())
+    source.sql("INSERT INTO t VALUES (1, 'a', 'SECRET')")
+    restored = restore(source, dump(source, "--schema-only", "-T", "left_out"), dump(source, "--data-only", "-T", "left_out"))
+    restored.sql("INSERT INTO u VALUES (2)")
+    assert sent(restored) == [{"id": 1, "name": "a"}, {"id": 2}]
+    assert ["was restored" in problems(restored)["u"], "around a restore" in problems(restored)["t"]] == [True, True]
+    cluster_of_sources.dropdb(unique)
