@@ -96,6 +96,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{_tell_follower, _declared_for, _reasons_to_leave_out, _problem_of_followed, _role_id_prefix, _timeline,
          _forget_backfill, _give_way, _declared_meanwhile, _follow_lists, _newest_secret, _look_at_secret,
          _new_shape, _note_shape, _note_present_shape, mark}'
+    -- restores
+    || '{_is_bound, _restored_tables, _bind_tables, _location}'
 $$;
 
 CREATE OR REPLACE FUNCTION outbox._producer_rights() RETURNS text[]

@@ -337,7 +337,8 @@ SHOW_ONLY_NAMES = {
     "mark",
 }
 SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema", "_new_shape"}
-OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way"}
+SHOW_ONLY_NAMES |= {"_is_bound", "_restored_tables", "_role_id_prefix"}
+OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way", "_bind_tables"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower"}
 OF_MONITORS |= {"_problem_of_followed", *(f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "captured_schemas"))}
 OF_PRODUCERS |= OF_MONITORS
@@ -417,7 +418,7 @@ def calls_that_go_through(source, role):
             except psycopg.Error:
                 pass
             passed.add(name)
-    return passed - SHOW_ONLY_NAMES
+    return passed - SHOW_ONLY_NAMES - {"_bind_tables"}  # It takes no argument, and does what the next look would do.
 
 
 CALLS_OF_PRODUCERS = {"_enqueue", "cancel", "reschedule", "consume_once"}

@@ -21,7 +21,7 @@ COMMENT ON FUNCTION outbox._forget_kept_keys IS 'a repair that began at this tim
 
 CREATE FUNCTION outbox._convert_kept_keys() RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  WITH captured AS (UPDATE outbox._captured SET keeps_keys = false WHERE keeps_keys RETURNING source),
+  WITH captured AS (UPDATE outbox._own_captured SET keeps_keys = false WHERE keeps_keys RETURNING source),
   followed AS (UPDATE outbox._followed_table SET keeps_keys = false WHERE keeps_keys AND NOT is_copy RETURNING topic)
   INSERT INTO outbox._difference (topic, name, cause)
   SELECT topic, '', 'keys_kept'

@@ -74,21 +74,26 @@ $$;
 -- through any rename, so it comes before the last name. A row without a table gets an OID from the far end, and so
 -- stands for a dropped one.
 CREATE OR REPLACE FUNCTION outbox._restored_tables() RETURNS TABLE (place tid, present oid)
-LANGUAGE sql STABLE SECURITY DEFINER ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off
-SET enable_seqscan = on  -- It compares all rows with all tables.
+LANGUAGE plpgsql STABLE SECURITY DEFINER ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off
+-- A restore leaves no statistics, and each row would be compared with each table.
+SET enable_seqscan = on SET enable_nestloop = off
 AS $$
+#variable_conflict use_column
+BEGIN
+  RETURN QUERY
   WITH stored AS (
     SELECT capture.ctid AS place, is_ended, named.oid AS namesake,
            definition ->> 'name' AS captured_as, definition ->> 'function' AS function_name
     FROM outbox._stored_capture AS capture
     LEFT JOIN outbox._table_names AS named ON name = coalesce(definition ->> 'last_name', definition ->> 'name')),
   by_trigger AS (
-    SELECT DISTINCT ON (function) place, source
-    FROM outbox._capture_triggers AS trigger
-    JOIN pg_proc ON oid = function
-    JOIN stored ON function_name = proname::text AND NOT is_ended
-    WHERE captured_as = split_part(trigger.prosrc, '$definition$', 2)::jsonb ->> 'name'
-    ORDER BY function, namesake IS DISTINCT FROM source, place),
+    SELECT DISTINCT ON (tgrelid) place, tgrelid AS source
+    FROM pg_trigger
+    JOIN stored ON function_name = (SELECT proname::text FROM pg_proc WHERE oid = tgfoid) AND NOT is_ended
+    WHERE tgparentid = 0 AND NOT tgisinternal
+      AND (tgrelid = namesake OR captured_as = (SELECT split_part(prosrc, '$definition$', 2)::jsonb ->> 'name'
+                                                FROM pg_proc WHERE oid = tgfoid))
+    ORDER BY tgrelid, namesake IS DISTINCT FROM tgrelid, place),
   by_name AS (
     SELECT DISTINCT ON (namesake) place, namesake AS source
     FROM stored
@@ -97,7 +102,8 @@ AS $$
   SELECT place, coalesce(min(source), (4294967295 - row_number() OVER (ORDER BY place))::oid)
   FROM stored
   LEFT JOIN (TABLE by_trigger UNION ALL TABLE by_name) AS found USING (place)
-  GROUP BY place
+  GROUP BY place;
+END
 $$;
 
 -- A restored row loses all that is about OIDs and positions. The condition stands outside of the UNION, so that joins

@@ -147,7 +147,7 @@ $$;
 CREATE OR REPLACE FUNCTION outbox._keep_for_detached(parent outbox._definition, earlier oid[], members oid[])
 RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  INSERT INTO outbox._captured (source, definition, is_ended, numbered_in, numbering)
+  INSERT INTO outbox._stored_capture (source, definition, is_ended, numbered_in, numbering)
   SELECT detached.oid, to_jsonb(kept), true,
          CASE WHEN kept.names = outbox._column_names(detached.oid) THEN detached.oid END, kept.names
   FROM unnest(earlier) member
@@ -243,8 +243,9 @@ END
 $$;
 
 CREATE OR REPLACE VIEW outbox._own_ended WITH (security_barrier) AS
-SELECT captured.source FROM outbox._captured captured
+SELECT captured.source FROM outbox._stored_capture captured
 WHERE captured.is_ended
+  AND (SELECT outbox._is_bound())
   AND (SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid = captured.source);
 
 -- outbox.capture() has decided on the exclusions, also for the partitions. `before` is the definition in the trigger.

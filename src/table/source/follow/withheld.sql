@@ -93,7 +93,8 @@ $$;
 -- The table gets a row like that of an ended capture.
 CREATE OR REPLACE FUNCTION outbox._exclude_from_next_capture(relation oid, names text[]) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  INSERT INTO outbox._captured AS kept (source, definition, is_ended, numbered_in, numbering)
+  SELECT outbox._bind_tables();
+  INSERT INTO outbox._stored_capture AS kept (source, definition, is_ended, numbered_in, numbering)
   SELECT relation,
          jsonb_build_object('name', relation::regclass::text, 'names', numbering, 'renamed', inherited.renamed,
                             'exclude', outbox._merged(inherited.exclude, names)),
