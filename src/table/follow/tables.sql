@@ -22,7 +22,7 @@ CREATE TABLE outbox._followed_schema (
   accepted_origin text,                               -- the last one that a person has accepted
   origins         text[]      NOT NULL DEFAULT '{}',  -- whose records it applies
   exclude         text[]      NOT NULL DEFAULT '{}',
-  offered_tables  text[]      NOT NULL DEFAULT '{}',  -- those that it had at the last outbox.mirror_schema()
+  offered_tables  text[]      NOT NULL DEFAULT '{}',  -- by the last outbox.mirror_schema(); see copy/schemas.sql
   include         text[]      NOT NULL DEFAULT '{*}',
   from_schema     name,                               -- its name at the original, if that is another one
   UNIQUE (schema, is_copy)

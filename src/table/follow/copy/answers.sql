@@ -142,7 +142,8 @@ BEGIN
   UPDATE outbox._all_copies
   SET belongs_to_user = (belongs_to_user OR NOT is_ended) AND description -> 'key' <> '[]' AND outbox._has_rows(copy)
   WHERE relation = copy;
-  RETURN coalesce(given_topic, (SELECT min(topic) FROM outbox._copies WHERE relation = copy));
+  -- See outbox._free_topic() for the blank.
+  RETURN coalesce(given_topic, (SELECT min(topic) FROM outbox._copies WHERE relation = copy AND topic !~ ' '));
 END
 $$;
 COMMENT ON FUNCTION outbox._remember_new_mirror IS 'a table gets a mirror; returns the given topic, or that of a copy';

@@ -72,6 +72,29 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._change_copy IS 'outbox.mirror_schema() for a schema that is followed';
 
+-- An offer is meant for the tables that the original has at the call. Only an empty table may be made ahead of its
+-- original. The first call knows no description yet, so it also covers those that were written before it, and those
+-- with which an original begins: that describes all of its tables before it completes one.
+CREATE FUNCTION outbox._withdraw_offer(its_followed text, new jsonb, new_at timestamptz) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  UPDATE outbox._followed_schema AS following
+  SET offered_tables = array_remove(offered_tables, new ->> 'name')
+  WHERE topic = its_followed AND new ->> 'name' = ANY (offered_tables) AND since < new_at
+    AND NOT EXISTS (SELECT FROM outbox._description
+                    WHERE (followed, origin, topic) = (its_followed, new ->> 'origin', new ->> 'topic')
+                      AND (description -> 'id', description -> 'name') = (new -> 'id', new -> 'name'))
+    AND EXISTS (SELECT FROM outbox._description
+                WHERE followed = its_followed
+                  AND (description -> 'complete' = 'true' OR description ? 'ended'
+                       OR written_at < new_at - interval '10 min'))
+    AND outbox._has_rows((SELECT oid FROM outbox._table_names
+                          WHERE schema = following.schema AND relname = (new ->> 'name')::name));
+END
+$$;
+COMMENT ON FUNCTION outbox._withdraw_offer IS 'a description is about to be stored, and may be of a new table';
+
 CREATE FUNCTION outbox._take_mirrors(caller text, following outbox._followed_schema) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._subscription

@@ -109,9 +109,42 @@ END
 $$;
 COMMENT ON FUNCTION outbox._create_copy IS 'creates a table without columns';
 
--- A topic keeps its table. A topic without one gets a mirror that the user has made for it, a table of its name that
--- is left from an ended mirror or that the user has offered, or else a new one. The records of another topic could
--- overwrite kept rows, so a table that has those is moved aside.
+-- A table that is captured again gets a new id, while its columns keep theirs.
+CREATE FUNCTION outbox._is_same_table(was jsonb, now jsonb) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT was -> 'id' = now -> 'id'
+      OR EXISTS (SELECT FROM outbox._columns_in(was) AS old JOIN outbox._columns_in(now) AS new USING (id))
+$$;
+COMMENT ON FUNCTION outbox._is_same_table IS 'whether two descriptions are of one table of the original';
+
+-- The rule: a table with rows is reused unasked only under the same name, and only if outbox has created it or the user
+-- has handed it over for that very table. A mirror that still runs is such a handover, and a table that is the user's
+-- after outbox.unmirror() waits for a decision. Another topic could overwrite kept rows, so it does not get those.
+CREATE FUNCTION outbox._may_reuse(copy outbox._copies, wanted outbox._wanted_tables) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT CASE
+    WHEN copy.relation IS NULL THEN false
+    WHEN copy.topic = wanted.topic AND outbox._is_same_table(copy.description, wanted.description) THEN true
+    WHEN copy.description ->> 'name' IS DISTINCT FROM wanted.name THEN false
+    WHEN NOT copy.is_ended THEN copy.topic = wanted.topic
+    WHEN copy.belongs_to_user THEN true
+    WHEN copy.is_created THEN copy.topic = wanted.topic OR (outbox._gate_of(copy.relation)).may_drop_values
+    ELSE false END
+$$;
+COMMENT ON FUNCTION outbox._may_reuse IS 'whether a table that the copy has may get the rows of a description';
+
+-- outbox must remember that it has created the table, to move it aside when its name is needed. So the row stays,
+-- under a key that is no topic.
+CREATE FUNCTION outbox._free_topic(copy outbox._copies) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._end_copy(copy) WHERE NOT copy.is_ended AND copy.relation IS NOT NULL;
+  UPDATE outbox._copies SET topic = topic || ' ' || gen_random_uuid()
+  WHERE (followed, topic) = (copy.followed, copy.topic) AND is_created AND relation IS NOT NULL;
+  DELETE FROM outbox._copies WHERE (followed, topic) = (copy.followed, copy.topic);
+$$;
+COMMENT ON FUNCTION outbox._free_topic IS 'a topic is another table''s from now on; the earlier one keeps its rows';
+
+-- The user hands a table over by making a mirror for the topic, or by offering it (schemas.sql).
 CREATE FUNCTION outbox._table_for(schema outbox._followed, wanted outbox._wanted_tables, OUT copy outbox._copies)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -120,19 +153,18 @@ DECLARE
   users regclass;
 BEGIN
   PERFORM outbox._forget_if_renamed(wanted.followed, wanted.topic, wanted.description -> 'id');
-  DELETE FROM outbox._copies
-  WHERE (followed, topic) = (wanted.followed, wanted.topic)
-    AND (relation IS NULL OR is_ended AND NOT is_created AND NOT belongs_to_user);
   SELECT * INTO copy FROM outbox._copies WHERE (followed, topic) = (wanted.followed, wanted.topic);
-  IF NOT FOUND THEN
-    UPDATE outbox._copies SET topic = wanted.topic, resumes_at = NULL
-    WHERE followed = wanted.followed AND relation = namesake AND is_ended
-      AND (belongs_to_user OR NOT is_created OR (outbox._gate_of(namesake)).may_drop_values)
-    RETURNING * INTO copy;
+  IF outbox._may_reuse(copy, wanted) THEN
+    RETURN;
   END IF;
+  PERFORM outbox._free_topic(copy);
+  UPDATE outbox._copies AS known SET topic = wanted.topic, resumes_at = NULL
+  WHERE followed = wanted.followed AND relation = namesake AND outbox._may_reuse(known, wanted)
+  RETURNING * INTO copy;
   IF FOUND THEN
     RETURN;
   END IF;
+  DELETE FROM outbox._copies WHERE relation = namesake AND is_ended AND NOT is_created;
   SELECT min(oid) INTO users
   FROM pg_class
   WHERE relnamespace = schema.namespace

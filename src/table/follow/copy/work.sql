@@ -115,8 +115,9 @@ BEGIN
     IF state.refusal IS NOT NULL THEN
       left_out := left_out || (schema.topic, state.name, NULL, state.refusal, false)::outbox._left_out_table;
     END IF;
-    SELECT state.topic, coalesce(state.relation, 0), format('%I.%I', schema.schema, state.name),
-           outbox._work_for_copy(state)
+    -- Without a mirror the table may turn out to be another one, and outbox.left_out_tables shows the task's error.
+    SELECT state.topic, CASE WHEN state.is_mirrored THEN state.relation ELSE 0 END,
+           format('%I.%I', schema.schema, state.name), outbox._work_for_copy(state)
     INTO topic, relation, name, work;
     RETURN NEXT;
   END LOOP;
