@@ -53,7 +53,7 @@ SELECT followed,
        version AS applied_version,         -- outbox._columns_version() at that time
        belongs_to_user,                    -- see copy/gate.sql
        keeps_rows AS accepts_stale_rows,   -- a person has accepted missing or stale rows
-       keeps_keys AS keeps_extra_rows,     -- rows without a record are to stay
+       keeps_keys AS keeps_extra_rows,     -- a person has answered that rows without a record are to stay
        extra_rows,                         -- how many of those the last comparison has found
        extra_digest,                       -- a digest of their keys
        troubled_since,                     -- its mirror has had findings since then
@@ -61,7 +61,8 @@ SELECT followed,
        resumes_at,                         -- where an ended mirror that appends rows has stopped
        verified_at,
        unexplained_rows,                   -- that a comparison has found missing or stale, without a cause
-       unexplained_at
+       unexplained_at,
+       was_filled AS presumes_kept_rows    -- it may have such rows, and nobody has answered for them
 FROM outbox._followed_table
 WHERE is_copy;
 COMMENT ON VIEW outbox._all_copies IS 'what the follower remembers of each table of a copy';

@@ -53,7 +53,7 @@ CREATE TABLE outbox._followed_table (
   names              text[]      NOT NULL DEFAULT '{}',
   history            text,
   is_filled          boolean     NOT NULL DEFAULT false,
-  was_filled         boolean     NOT NULL DEFAULT false,
+  was_filled         boolean     NOT NULL DEFAULT false,  -- A copy uses this one too.
   writers            text[]      NOT NULL DEFAULT '{}',
   deletes_partitions boolean,
   -- Only a copy has these.

@@ -202,9 +202,10 @@ BEGIN
   JOIN outbox._mirror_causes USING (cause)
   WHERE mirror = its_name;
   SELECT array_agg(cause), string_agg(DISTINCT format(description, subject, other), '; ') INTO causes, accepted
-  FROM outbox._mirror_findings
+  FROM outbox._judged_mirror_findings AS finding
   JOIN outbox._mirror_causes USING (cause)
   WHERE mirror = its_name AND remedy <> 'none' AND cause <> 'dead_records'
+    AND NOT (cause = 'rows_replaced' AND finding.is_tended)
     AND (is_question OR answers_question IS NOT TRUE);
   IF accepted IS NOT NULL OR NOT is_captured THEN
     PERFORM outbox._check_own(its_name, caller, 'outbox.mirror');

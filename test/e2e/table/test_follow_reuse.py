@@ -70,3 +70,48 @@ def test_tables_with_rows_are_handed_over_before_the_original_follows(follow):
     pair.copy.run(f"CREATE SCHEMA later; {create}; {pair.mirror.replace('public', 'later')}")
     pair.original.run(f"CREATE SCHEMA later; {create}; DELETE FROM later.t7; INSERT INTO later.t7 SELECT id, 'x' FROM later.t0")
     pair.deploy(pair.follow.replace("public", "later"), *(f"later.{name}" for name in tables))
+
+
+def test_only_deletes_end_the_answer_that_rows_are_to_stay(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("SELECT outbox.accept_differences('t')")
+    pair.deploy("ALTER TABLE t ALTER v TYPE int USING v::int", "t")
+    pair.copy.run("INSERT INTO t VALUES (99)")
+    pair.original.run("ALTER TABLE t ALTER v TYPE text")
+    pair.copy.wait(lambda: "knows nothing" in str(pair.copy.problems()) or len(pair.copy.content("t")) == 20)
+    assert len(pair.copy.content("t")) == 21
+    pair.copy.run("CALL outbox.repair_mirror('t', deletes => true)")
+    pair.deploy("ALTER TABLE t DROP v", "t")
+
+
+@pytest.mark.soak
+def test_the_answer_counts_after_a_comparison_has_repaired_a_row(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("DELETE FROM t WHERE id = 1")
+    pair.configure(verify_interval="1s")
+    pair.copy.wait_alert("unexplained_difference")
+    pair.configure(verify_interval="0")
+    pair.wait_equal("t")
+    pair.copy.run("INSERT INTO t VALUES (99); SELECT outbox.accept_differences('t')")
+    pair.original.run("ALTER TABLE t ALTER v TYPE int USING v::int")
+    pair.copy.wait(lambda: "knows nothing" in str(pair.copy.problems()) or len(pair.copy.content("t")) == 20)
+    assert len(pair.copy.content("t")) == 21
+
+
+@pytest.mark.soak
+def test_the_answer_stops_a_repair_that_is_about_to_delete(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("""INSERT INTO t VALUES (99); CREATE SEQUENCE tries; CREATE TABLE barrier ();
+        CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN PERFORM nextval('public.tries'); LOCK public.barrier IN SHARE MODE NOWAIT; RETURN OLD; END $$;
+        CREATE TRIGGER hold BEFORE DELETE ON t FOR EACH ROW EXECUTE FUNCTION hold(); ALTER TABLE t ENABLE ALWAYS TRIGGER hold""")
+    with pair.copy.connect() as session:
+        session.execute("LOCK barrier")
+        pair.original.run("ALTER TABLE t ALTER v TYPE int USING v::int")
+        pair.copy.wait("SELECT is_called FROM tries")
+        pair.copy.run("SELECT outbox.accept_differences('t')")
+    pair.copy.wait(lambda: "knows nothing" in str(pair.copy.problems()) or len(pair.copy.content("t")) == 20)
+    assert len(pair.copy.content("t")) == 21

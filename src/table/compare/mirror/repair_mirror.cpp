@@ -188,6 +188,10 @@ class MirrorRepair {
     ereport(NOTICE, (errmsg("repair of %s has found %lld rows to write and %lld to delete", name_, plan_.rows_to_write,
                             plan_.rows_to_delete + plan_.unknown_rows.count())));
     plan_.extra_keys.store(table_);
+    // Nothing else ends a person's answer that rows are to stay.
+    if (occasion_ == Occasion::call && deletes_ && plan_.kept_rows == 0 && capture::has_gate())
+      capture::call_state("UPDATE outbox._all_copies SET keeps_extra_rows = false WHERE relation = $1",
+                          pg::oid_value(table_));
     capture::call_state("SELECT outbox._end_mirror_repair($1, $2, $3, $4, $5, $6, $7)", mirror.subscription,
                         pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(began_at_)), int64{plan_.kept_rows},
                         int64{plan_.lone_records}, plan_.has_tied_keys, plan_.has_truncate,

@@ -1,5 +1,12 @@
 -- These functions tell the follower of a copy the results of comparisons, and what people have done to its tables.
 
+CREATE FUNCTION outbox._has_skipped_records(copy oid) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT EXISTS (SELECT FROM outbox._mirror JOIN outbox._mirror_difference ON mirror = name
+                 WHERE target = copy::regclass AND cause = 'rows_replaced')
+$$;
+COMMENT ON FUNCTION outbox._has_skipped_records IS 'whether the repair after a new rows_since is still due';
+
 -- An accepted row may be gone, and a row whose delete was skipped would then make up the number. So after skipped
 -- records the rows count as accepted only if they are the very same.
 CREATE FUNCTION outbox._note_extra_keys(compared oid, digest bigint) RETURNS void
@@ -7,9 +14,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._all_copies
   SET extra_digest = digest,
       extra_rows = CASE WHEN extra_rows IS NULL THEN NULL  -- A person has accepted whatever rows there are.
-                        WHEN EXISTS (SELECT FROM outbox._mirror JOIN outbox._mirror_difference ON mirror = name
-                                     WHERE target = compared::regclass AND cause = 'rows_replaced')
-                        THEN 0 ELSE extra_rows END
+                        WHEN outbox._has_skipped_records(compared) THEN 0
+                        ELSE extra_rows END
   WHERE relation = compared AND extra_digest IS DISTINCT FROM digest
 $$;
 COMMENT ON FUNCTION outbox._note_extra_keys IS 'a comparison has found rows without a record that have this digest';
@@ -19,7 +25,8 @@ CREATE FUNCTION outbox._are_accepted_rows(mirror text, found_rows bigint) RETURN
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT NOT belongs_to_user AND found_rows <= coalesce(extra_rows, found_rows)
   FROM outbox._copies
-  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror) AND (keeps_extra_rows OR belongs_to_user)
+  WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror)
+    AND (keeps_extra_rows OR presumes_kept_rows OR belongs_to_user)
 $$;
 COMMENT ON FUNCTION outbox._are_accepted_rows IS
   'whether so many rows without a record were accepted; NULL if the table is not known to have any';
@@ -61,22 +68,27 @@ CREATE FUNCTION outbox._remember_mirror_repair(mirror text, kept_rows bigint) RE
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._all_copies
   SET repaired_at = clock_timestamp(), verified_at = now(), accepts_stale_rows = false,
-      keeps_extra_rows = keeps_extra_rows AND kept_rows > 0, extra_rows = kept_rows
+      presumes_kept_rows = presumes_kept_rows AND kept_rows > 0, extra_rows = kept_rows
   WHERE relation = (SELECT target FROM outbox._mirror WHERE name = mirror);
   SELECT outbox._take_table_back(target) FROM outbox._mirror WHERE name = mirror;
 $$;
 COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';
 
--- The answer also counts when it is given while the schema is not followed. With nothing else to accept, it can only
--- mean rows that a person has written and that no comparison has met yet.
+-- Each call is the answer that rows without a record are to stay, also while the schema is not followed. Only a
+-- person's repair with deletes ends it (repair_mirror.cpp). The new version stops a repair that has planned deletes.
+-- With nothing else to accept, the call covers rows that no comparison has met yet, unless deletes were just skipped.
 CREATE FUNCTION outbox._remember_mirror_acceptance(mirrored oid, causes text[]) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  WITH accepted AS (SELECT remedy FROM outbox._mirror_causes WHERE cause = ANY (causes))
+  UPDATE outbox._subscription SET version = DEFAULT
+  WHERE name IN (SELECT name FROM outbox._mirror JOIN outbox._all_copies ON relation = target::oid
+                 WHERE relation = mirrored);
   UPDATE outbox._all_copies
-  SET accepts_stale_rows = accepts_stale_rows OR 'repair' IN (TABLE accepted),
-      keeps_extra_rows = keeps_extra_rows OR 'repair_with_deletes' IN (TABLE accepted)
-                   OR causes IS NULL AND unexplained_at IS NULL,
-      extra_rows = CASE WHEN NOT belongs_to_user AND causes IS NOT NULL THEN extra_rows END,
+  SET accepts_stale_rows = accepts_stale_rows
+        OR 'repair' IN (SELECT remedy FROM outbox._mirror_causes WHERE cause = ANY (causes)),
+      keeps_extra_rows = true,
+      extra_rows = CASE WHEN belongs_to_user THEN NULL
+                        WHEN causes IS NOT NULL THEN extra_rows
+                        WHEN outbox._has_skipped_records(mirrored) THEN 0 END,
       unexplained_at = NULL
   WHERE relation = mirrored;
   SELECT outbox._take_table_back(mirrored);
@@ -119,8 +131,9 @@ COMMENT ON FUNCTION outbox._forget_renamed_tables IS 'the same for all tables of
 
 -- The next repair asks about the rows that it finds without a record, and ends this if it finds none.
 CREATE FUNCTION outbox._presume_kept_rows(copy oid) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
-AS 'UPDATE outbox._copies SET keeps_extra_rows = true, extra_rows = 0 WHERE relation = copy AND NOT keeps_extra_rows';
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+  UPDATE outbox._copies SET presumes_kept_rows = true, extra_rows = 0 WHERE relation = copy AND NOT keeps_extra_rows
+$$;
 COMMENT ON FUNCTION outbox._presume_kept_rows IS 'a table may have kept rows, and nothing else will tell of them';
 
 CREATE FUNCTION outbox._remember_position(copy oid) RETURNS void

@@ -22,8 +22,8 @@ SELECT copy.relation,
             ELSE 'partial' END AS topic_state,
        newest ?| '{filled, followed}' AS tells_of_filling,
        copy.belongs_to_user OR NOT copy.is_ended AND mirror.name IS NULL AS belongs_to_user,
-       copy.keeps_extra_rows OR found.has_unexplained_rows AS has_own_rows,
-       copy.keeps_extra_rows OR found.has_undecided_rows
+       copy.keeps_extra_rows OR copy.presumes_kept_rows OR found.has_unexplained_rows AS has_own_rows,
+       copy.keeps_extra_rows OR copy.presumes_kept_rows OR found.has_undecided_rows
          OR coalesce(newest -> 'kept' = 'true',
                      newest -> 'key' <> '[]' AND newest @> '{"complete": false, "sending": false}',
                      false) AS has_kept_rows
