@@ -115,3 +115,36 @@ def test_the_answer_stops_a_repair_that_is_about_to_delete(follow):
         pair.copy.run("SELECT outbox.accept_differences('t')")
     pair.copy.wait(lambda: "knows nothing" in str(pair.copy.problems()) or len(pair.copy.content("t")) == 20)
     assert len(pair.copy.content("t")) == 21
+
+
+def without_key(follow):
+    pair = follow("CREATE TABLE t (id int, v text)", ", keyless => true")
+    pair.deploy("INSERT INTO t VALUES (99, 'only here')", "t")
+    pair.original.run("DELETE FROM t")
+    return pair
+
+
+def left_by_a_repair(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.copy.run("INSERT INTO t VALUES (99, 'only here')")
+    pair.copy.run("CALL outbox.repair_mirror('t')")
+    return pair
+
+
+def with_a_skipped_delete(follow):
+    pair = follow(f"{T}; INSERT INTO t VALUES (99, 'only here')")
+    pair.wait_equal("t")
+    pair.copy.run("SELECT outbox.pause_subscription('public.t')")
+    pair.original.run("DELETE FROM t WHERE id = 99")
+    pair.copy.wait(lambda: 99 not in pair.live_keys("t"))
+    pair.copy.run("SELECT outbox.seek('public.t', 'latest'), outbox.resume_subscription('public.t')")
+    return pair
+
+
+@pytest.mark.parametrize("make_pair", [without_key, soak(left_by_a_repair), soak(with_a_skipped_delete)])
+def test_a_dropped_column_is_set_aside_for_each_kind_of_row_that_is_not_sent_again(follow, make_pair):
+    pair = make_pair(follow)
+    pair.original.run("ALTER TABLE t DROP v")
+    pair.copy.wait(lambda: "v" not in pair.copy.columns("t"))
+    assert pair.copy.rows("SELECT v_former FROM t WHERE id = 99") == [("only here",)]

@@ -7,7 +7,8 @@
 --   * A table is *the user's* from outbox.unmirror() until a person has decided what becomes of its rows. One that is
 --     renamed after its mirror has ended is the user's for good, and is forgotten (answers.sql).
 --   * A table may have *kept* rows, which the original will not send again. A person has accepted them on either side,
---     or has yet to decide.
+--     or has yet to decide. It may also have *lone* rows, about which nobody is asked, and which are not sent again
+--     either: it has no key, a repair has left rows without a record, or a person has left records out.
 --
 -- An original of 0.5 says neither `filled` nor `kept`. If it rests without being complete, either may be the reason.
 
@@ -26,17 +27,21 @@ SELECT copy.relation,
        copy.keeps_extra_rows OR copy.presumes_kept_rows OR found.has_undecided_rows
          OR coalesce(newest -> 'kept' = 'true',
                      newest -> 'key' <> '[]' AND newest @> '{"complete": false, "sending": false}',
-                     false) AS has_kept_rows
+                     false) AS has_kept_rows,
+       (copy.description -> 'key' = '[]' OR copy.extra_rows > 0 OR copy.accepts_stale_rows
+        OR found.has_left_records_out) IS TRUE AS has_lone_rows
 FROM outbox._all_copies AS copy
 LEFT JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (copy.followed, true)
 LEFT JOIN outbox._mirror AS mirror ON mirror.target = copy.relation::regclass,
 coalesce((SELECT description FROM outbox._description
           WHERE (followed, origin, topic) = (copy.followed, schema.origin, copy.topic) AND description ? 'name'),
          copy.description) AS newest,
-LATERAL (SELECT count(*) > 0 AS has_undecided_rows, bool_or(is_unexplained) IS TRUE AS has_unexplained_rows
+LATERAL (SELECT bool_or(may_be_kept) IS TRUE AS has_undecided_rows,
+                bool_or(may_be_kept AND is_unexplained) IS TRUE AS has_unexplained_rows,
+                bool_or(is_by_person) AS has_left_records_out
          FROM outbox._mirror_difference AS stored
          JOIN outbox._mirror_causes USING (cause)
-         WHERE stored.mirror = mirror.name AND may_be_kept) AS found
+         WHERE stored.mirror = mirror.name) AS found
 WHERE copy.is_created OR copy.belongs_to_user;
 COMMENT ON VIEW outbox._copy_facts IS 'what the gate knows of each table; has_own_rows: they were kept on this side';
 
@@ -46,7 +51,7 @@ COMMENT ON VIEW outbox._copy_facts IS 'what the gate knows of each table; has_ow
 --   may_apply_tombstones  A repair may delete a row whose last record is a tombstone. A person may have put it back.
 CREATE VIEW outbox._gate AS
 SELECT relation, is_ended, topic_state, belongs_to_user,
-       NOT belongs_to_user AND NOT has_kept_rows AS may_drop_values,
+       NOT belongs_to_user AND NOT has_kept_rows AND NOT has_lone_rows AS may_drop_values,
        NOT belongs_to_user AND NOT has_kept_rows AND topic_state = 'whole' AS may_delete_rows,
        topic_state = 'whole' OR topic_state = 'partial' AND tells_of_filling AS may_delete_if_told,
        NOT belongs_to_user AND NOT has_own_rows AS may_apply_tombstones

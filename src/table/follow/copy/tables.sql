@@ -302,7 +302,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._presume_kept_rows(relation)
   FROM outbox._copy_facts, outbox._wanted_tables AS wanted
   WHERE (relation, wanted.followed, wanted.topic) = (copy.relation, copy.followed, copy.topic)
-    AND (has_kept_rows OR wanted.name IS NOT NULL AND wanted.description -> 'key' <> '[]');
+    AND (has_kept_rows OR has_lone_rows OR wanted.name IS NOT NULL AND wanted.description -> 'key' <> '[]');
   SELECT outbox._remember_position(copy.relation);
   UPDATE outbox._copies SET is_ended = true, troubled_since = NULL, extra_rows = 0
   WHERE (followed, topic) = (copy.followed, copy.topic);
