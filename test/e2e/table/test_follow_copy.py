@@ -112,6 +112,8 @@ def test_rows_without_a_key_wait_for_their_columns_and_have_a_problem_when_they_
     pair.deploy("INSERT INTO k VALUES (1, 'a')", "k")
     pair.deploy("ALTER TABLE k ADD w int; ALTER TABLE k RENAME v TO x; INSERT INTO k VALUES (2, 'b', 2)", "k")
     pair.original.run(outdating)
+    pair.copy.wait_problem("set aside")
+    pair.copy.run("SELECT outbox.accept_differences('k')")
     pair.copy.wait_problem("Its earlier rows are not sent again")
 
 

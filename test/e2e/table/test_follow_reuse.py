@@ -3,6 +3,8 @@
 import pytest
 from harness.followed import T
 
+from .test_follow_kept import archive, wait_repaired
+
 NEW_T = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'new')"
 NOTES = "CREATE TABLE notes (id int PRIMARY KEY, v text)"
 MINE, THEIRS = "INSERT INTO notes VALUES (1, 'mine')", "INSERT INTO notes VALUES (1, 'theirs')"
@@ -29,6 +31,16 @@ def test_a_table_that_was_renamed_and_dropped_is_not_reused_for_a_new_one_on_its
     assert pair.copy.content("t_2025") == rows
     pair.deploy("ALTER TABLE t RENAME TO t_2025", "t_2025")
     assert pair.copy.content("t_2025_former") == rows, "it is still outbox's table, which may be moved aside"
+
+
+@pytest.mark.soak
+def test_a_renamed_table_stays_although_the_copy_never_hears_of_its_drop(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    pair.deploy("ALTER TABLE t RENAME TO t_2025", "t_2025")
+    rows = pair.copy.content("t_2025")
+    pair.deploy(f"DROP TABLE t_2025; {NEW_T}", "t")
+    assert pair.copy.content("t_2025") == rows
 
 
 @pytest.mark.parametrize("call", ["later", soak("first"), soak("before the rows")])
@@ -148,3 +160,15 @@ def test_a_dropped_column_is_set_aside_for_each_kind_of_row_that_is_not_sent_aga
     pair.original.run("ALTER TABLE t DROP v")
     pair.copy.wait(lambda: "v" not in pair.copy.columns("t"))
     assert pair.copy.rows("SELECT v_former FROM t WHERE id = 99") == [("only here",)]
+
+
+@pytest.mark.parametrize("type_", ["bigint", soak("int")])
+def test_a_problem_says_that_kept_rows_have_missed_a_conversion(follow, type_):
+    pair = archive(follow)
+    pair.original.run(f"ALTER TABLE t ALTER v TYPE {type_} USING v * 100")
+    pair.copy.wait("SELECT v = 700 FROM t WHERE id = 2")
+    wait_repaired(pair)
+    assert "not converted" in str(pair.copy.problems())
+    pair.copy.run("UPDATE t SET v = v * 100 WHERE id = 0; SELECT outbox.accept_differences('t')")
+    pair.wait_equal()
+    assert pair.copy.rows("SELECT v FROM t") == [(700,)] * 3

@@ -155,6 +155,7 @@ BEGIN
   SELECT coalesce(array_agg(cause), '{}') AS causes,
          coalesce(array_agg(subject) FILTER (WHERE cause = 'unfilled'), '{}') AS filled,
          bool_or(remedy = 'repair_with_deletes' OR may_be_kept) AS needed_deletes,
+         bool_or(cause = 'rows_unconverted' OR (cause, subject) = ('rows_replaced', 'migration')) AS was_migrated,
          bool_or(loses_values) AS lost_values,
          bool_or(loses_deletes) AS lost_deletes,
          bool_or(is_by_person) AS left_records_out
@@ -168,6 +169,7 @@ BEGIN
                ('rows_unknown', kept_rows > 0 AND (
                   NOT are_accepted OR has_truncate OR cleared.left_records_out AND NOT lacks_beginning
                   OR cleared.needed_deletes AND (are_accepted IS NULL OR cleared.lost_deletes))),
+               ('rows_unconverted', kept_rows > 0 AND cleared.was_migrated),
                ('lone_records', lone_records > 0),
                ('order_unknown', has_tied_keys),
                ('beginning_gone', lacks_beginning

@@ -227,7 +227,10 @@ BEGIN
   IF copy.is_ended OR copy.description -> 'rows_since' IS DISTINCT FROM now -> 'rows_since' THEN
     DELETE FROM outbox._mirror_dead WHERE mirror = its_mirror;
     DELETE FROM outbox._dead_record WHERE subscription = its_mirror AND settled_at IS NULL;
-    PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced') WHERE copy.description IS NOT NULL;
+    -- The description does not say how values were converted. The repair reports the rows that are not sent again.
+    PERFORM outbox._mirror_differs(its_mirror, 'rows_replaced', CASE WHEN copy.description -> 'id' = now -> 'id'
+              AND copy.description -> 'rows_since' IS DISTINCT FROM now -> 'rows_since' THEN 'migration' END)
+    WHERE copy.description IS NOT NULL;
     -- Accepted rows that were never counted cannot be told from those whose delete is skipped, so the repair asks.
     UPDATE outbox._copies SET extra_rows = 0
     WHERE relation = copy.relation AND keeps_extra_rows AND extra_rows IS NULL AND NOT copy.is_ended;

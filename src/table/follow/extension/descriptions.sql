@@ -73,6 +73,7 @@ BEGIN
   WHERE schema.topic = followed AND schema.is_copy
     AND (older.description -> 'as_of', older.description -> 'columns')
         IS DISTINCT FROM (description -> 'as_of', description -> 'columns');
+  PERFORM outbox._withdraw_offer(followed, description, written_at);
   INSERT INTO outbox._description AS stored (followed, origin, topic, revision, description, written_at)
   VALUES (followed, description ->> 'origin', description ->> 'topic', (description ->> 'revision')::bigint,
           description, written_at)

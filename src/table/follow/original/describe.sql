@@ -217,9 +217,9 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_variable
 BEGIN
-  UPDATE outbox._originals AS original
-  SET is_ended = true, relation = NULL, description = '{}'
-  WHERE (original.followed, original.topic) = (followed, topic);
+  UPDATE outbox._followed_table AS stored
+  SET is_ended = true, relation = NULL, description = '{}', local_name = coalesce(description ->> 'name', local_name)
+  WHERE (stored.followed, stored.topic, stored.is_copy) = (followed, topic, false);
   PERFORM outbox._publish_table(followed, topic, '{"ended": true}');
 END
 $$;
