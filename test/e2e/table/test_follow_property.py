@@ -4,7 +4,8 @@ After every step:
 
 1. A value that was withheld is neither in Kafka nor in the copy, unless a call has named its column or table.
 2. A value that a person has kept is still in the copy, unless a statement was run whose advice said that it would go.
-3. No migration, write or advised statement has failed.
+   That includes the copy's own tables, ended tables, the rows of a table without a key, and rows that a restore has lost.
+3. No migration, write, restore or advised statement has failed.
 4. At rest the copy is equal, or a side has a problem. "outbox will see to it" has come true.
 5. outbox.wait_copied() becomes true unless a problem needs a person, and at that moment the copy is equal.
 
@@ -13,13 +14,15 @@ the second repeats one:
 
     OUTBOX_SEED=$RANDOM OUTBOX_STORIES=20 test/run e2e -m soak -k long_story
     OUTBOX_SEED=4711 test/run e2e -m soak -k 'long_story and extension'
+
+With OUTBOX_RELEASE=0.6 the stories run on that release, which shows whether they find its faults.
 """
 
 import contextlib
 import os
 
 import pytest
-from harness import SEED, RealKafka, size
+from harness import SEED, RealKafka, released, size
 from harness.copied import CLEANER
 from harness.followed import QUICK
 from harness.followed_at_source import also_at_a_source
@@ -37,6 +40,14 @@ def compacting_kafka():
         yield kafka
 
 
+@pytest.fixture(scope="module", autouse=True)
+def chosen_release():
+    with contextlib.ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
+        if version := os.environ.get("OUTBOX_RELEASE"):
+            patch.setenv("PG_CONFIG", str(stack.enter_context(released.installed(version))))
+        yield
+
+
 @pytest.fixture
 def set_stage(make_followed, make_cluster, closing, unique):
     def set_for(story, kafka):
@@ -50,7 +61,7 @@ def set_stage(make_followed, make_cluster, closing, unique):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [22, 23, 36])
+@pytest.mark.parametrize("seed", [6636, 6279, 6181])
 def test_what_is_kept_stays_and_what_is_withheld_stays_out_in_a_short_story(set_stage, kafka, seed):
     """These seeds draw a renamed table and a restore, an archive, and an exclusion with follow off and on. None may draw `compact`."""
     print(f"-- OUTBOX_SEED={seed}")

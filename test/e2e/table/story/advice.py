@@ -8,6 +8,7 @@ from . import person
 from .model import marks_in
 
 ON_RELAY = "Then, as an operator of the relay: "
+ANOTHER_NAME = "<another name>"
 
 
 def parse(problem):
@@ -18,7 +19,7 @@ def parse(problem):
     if not found and (call := re.search(r"(outbox\.mirror\('.*?'\)) moves", problem.text)):
         return problem.text, [f"SELECT {call[1]};"]
     if mine := re.search(r"Your table public\.(\w+) has that name\. Rename or drop it", problem.text):
-        return "", [f"ALTER TABLE {mine[1]} RENAME TO {mine[1]}_mine;"]
+        return "", [f"ALTER TABLE {mine[1]} RENAME TO {ANOTHER_NAME};"]
     return (found[1], re.findall(r"\s*(.*?;)", found[2])) if found else (problem.text, [])
 
 
@@ -37,7 +38,7 @@ def decide(story, problem):
     if table and "columns that were added there" in prose:
         story.model.let_go(table, "own column")
     for statement in statements:
-        if re.search(r"\b(delete|drop)s?\b", prose.rpartition(". ")[2], re.IGNORECASE):
+        if re.search(r"\b(delete|drop)s?\b|overwritten or deleted", prose.rpartition(". ")[2], re.IGNORECASE):
             note_loss(story, table, problem, statement)
         run(story, table, problem, statement)
 
@@ -56,13 +57,15 @@ def prepare(story, table, prose):
 def run(story, table, problem, statement):
     before = marks_in(story.copy.tables())
     database = story.stage.publisher if "_source_table(" in statement else problem.database
-    database.run(statement.removeprefix(ON_RELAY))
+    database.run(statement.removeprefix(ON_RELAY).replace(ANOTHER_NAME, f"mine{story.decisions.randrange(10**6)}"))
     if call := re.search(r"Pass the result to (outbox\.set_schema\(.*\)) on the relay", problem.text):
         ((schema,),) = database.ask(statement)
         story.stage.publisher.run("SELECT " + call[1].replace(", schema,", f", $${schema}$$,"))
         wait_until(lambda: problem not in story.stage.problems())  # The source hears of it at the relay's next look.
     if not table:
         return
+    if database is story.copy and "deletes => true" in statement:
+        table.keeps_own_rows = False
     if "accept_differences" in statement:
         note_acceptance(story, table, problem)
     if "outbox.capture(" in statement:

@@ -1,16 +1,17 @@
 """The application's writes and migrations. There are few names, so that they come back."""
 
-from .model import LAST_BUSY_KEY, LASTING_KEY, Table, marks_in
+from .model import FIRST_MARK, LAST_BUSY_KEY, LASTING_KEY, Table, marks_in
 from .steps import exists, is_followed, step
 
 TYPES = ["int", "bigint", "text", "numeric(9, 0)"]
 
 
-def definition(table):
+def definition(model, table):
     columns = {table.key: "int PRIMARY KEY", table.label: "text", **table.columns, **dict.fromkeys(table.secrets, "text")}
     head = f"TABLE {table.name} ({', '.join(f'{name} {kind}' for name, kind in columns.items())})"
     if table.storage == "partitioned":
-        return f"CREATE {head} PARTITION BY RANGE ({table.key}); CREATE TABLE {table.name}_rest PARTITION OF {table.name} DEFAULT"
+        rest = f"rest{model.next_mark - FIRST_MARK}"  # An earlier table of this name may still have its partition.
+        return f"CREATE {head} PARTITION BY RANGE ({table.key}); CREATE TABLE {rest} PARTITION OF {table.name} DEFAULT"
     return f"CREATE UNLOGGED {head}" if table.storage == "unlogged" else f"CREATE {head}"
 
 
@@ -21,7 +22,7 @@ def upsert(model, table, keys, word="row"):
             return f"'{'private' if is_private else word} {mark}'"
         return f"to_timestamp({mark})" if table.columns.get(column) == "timestamptz" else f"'{mark}'"
 
-    columns = [table.label, *table.columns, *table.secrets]
+    columns = [table.label, *table.columns, *table.secrets, *table.allowed]
     rows = [[str(key), *(value(column, "condition" in table.limits and key % 2) for column in columns)] for key in keys]
     return (f"INSERT INTO {table.name} ({table.key}, {', '.join(columns)}) VALUES {', '.join('(' + ', '.join(row) + ')' for row in rows)} "
             f"ON CONFLICT ({table.key}) DO UPDATE SET {', '.join(f'{column} = excluded.{column}' for column in columns)}")  # fmt: skip
@@ -35,7 +36,8 @@ def write(story, table):
 
 def creation(model, table):
     table.exists, table.is_new, table.is_left_out = True, True, False
-    return f"{definition(table)}; {upsert(model, table, range(LASTING_KEY, 6))}"
+    model.let_go(table, f"ended as {table.name}")  # A table that outbox has created is reused under the same name.
+    return f"{definition(model, table)}; {upsert(model, table, range(LASTING_KEY, 6))}"
 
 
 def alter(story, table, change):
@@ -150,9 +152,14 @@ def can_add_table(model, table):
     return len(model.tables) < 4 and not model.unfollowed
 
 
-def new_table(story):
-    table = Table("tuvw"[len(story.model.tables)], story.chance.choice(["plain"] * 4 + ["partitioned"] * 4 + ["unlogged"]))
+def next_letter(model):
+    return "tuvw"[len(model.tables)]
+
+
+def new_table(story, name=None):
+    table = Table(next_letter(story.model), story.chance.choice(["plain"] * 4 + ["partitioned"] * 4 + ["unlogged"]))
     story.model.tables.append(table)
+    story.model.name(table, name or table.name)
     return table
 
 
@@ -168,11 +175,19 @@ def create_table_with_row_security(story, _):
     story.original.run(f"{creation(story.model, table)}; ALTER TABLE {table.name} ENABLE ROW LEVEL SECURITY")
 
 
-@migration(2, lambda model, table: table.exists and not table.is_new)
-def rename_table(story, table):
-    name = table.name.removesuffix("_new") if table.name.endswith("_new") else f"{table.name}_new"
+def next_name(table):
+    return table.name.removesuffix("_new") if table.name.endswith("_new") else f"{table.name}_new"
+
+
+def rename(story, table, name):
     alter(story, table, f"RENAME TO {name}")
-    table.name = name
+    story.model.name(table, name)
+
+
+@migration(4, lambda model, table: table.exists and not table.is_new)
+def rename_table(story, table):
+    is_free = story.model.names.get(next_name(table), table) is table
+    rename(story, table, next_name(table) if is_free else story.new_name(table.letter))
 
 
 def can_drop(model, table):
@@ -182,6 +197,9 @@ def can_drop(model, table):
 
 def removal(story, table):
     story.model.let_go(table, "own column")
+    table.allowed, table.keeps_own_rows = [], False
+    if table.key.startswith("token"):  # What was allowed for this table need not be for the next.
+        table.key = "id"
     table.exists = False  # The answer for dropped partitions belongs to the topic, and stays.
     return f"DROP TABLE {table.name}"
 
@@ -215,6 +233,23 @@ def clone_table(story, table):
     story.original.run(f"CREATE TABLE {name} (LIKE {table.name} INCLUDING INDEXES); INSERT INTO {name} TABLE {table.name}")
 
 
+@migration(4)
+def migrate_nothing(story, table):
+    """Deploys repeat such statements each time."""
+    name, column = table.name, story.chance.choice([*table.columns, *table.secrets, *table.allowed])
+    statements = [
+        f"CREATE TABLE IF NOT EXISTS {name} ({table.key or 'id'} int PRIMARY KEY, {column} text)",
+        f"CREATE TABLE IF NOT EXISTS {name} AS SELECT 1 AS id",
+        f"ALTER TABLE {name} ADD IF NOT EXISTS {column} text DEFAULT '8'",
+        f"ALTER TABLE {name} DROP IF EXISTS missing",
+        f"ALTER TABLE IF EXISTS missing RENAME TO {name}",
+        "DROP TABLE IF EXISTS missing",
+        "CREATE EXTENSION IF NOT EXISTS plpgsql",
+    ]
+    for statement in story.chance.sample(statements, 4):
+        story.original.run(statement)
+
+
 # ---- partitions
 
 
@@ -226,7 +261,9 @@ def make_partition_of_new_table(story, table):
     if story.pair.is_source:  # The manual asks for this step there.
         story.original.run(f"SELECT outbox.uncapture('{table.name}')")
     story.original.run(f"ALTER TABLE {whole} ATTACH PARTITION {table.name} DEFAULT")
-    table.name, table.storage = whole, "partitioned"
+    story.model.names[table.name] = None
+    story.model.name(table, whole)
+    table.storage, table.keeps_own_rows = "partitioned", False
 
 
 @step(10, lambda model, table: table.is_equal and table.storage == "partitioned")

@@ -31,6 +31,8 @@ def fault_at_rest(model, stage, problems):
     for problem in problems:
         if PROMISE in problem.text and model.table_named(problem.table) not in troubled and not model.unfollowed:
             return f"a promise has not come true: {problem}"
+    if missing := model.owed - stage.marks_read:
+        return f"published values are not in Kafka: {_explained(missing, model.withheld)}"
     return difference_of_tables(model, stage, stage.copy.tables(), troubled)
 
 

@@ -19,13 +19,14 @@ def marks_in(anything):
 
 @dataclasses.dataclass(eq=False)
 class Table:
-    """All names that a table gets, on either side, begin with the same letter."""
+    """The names that a table gets, on either side, begin with its letter, unless it takes one that another table has had."""
 
     name: str
     storage: str = "plain"  # or partitioned, or unlogged
     key: str | None = "id"
     columns: dict = dataclasses.field(default_factory=lambda: {"a": "int"})  # those that migrations play with, and their types
     secrets: dict = dataclasses.field(default_factory=dict)  # further columns, each with the reason for which it is withheld
+    allowed: list = dataclasses.field(default_factory=list)  # former secrets that a call has named
     # Why values are withheld: uncaptured, row security, excluded, list of columns, condition, or excluded in copy.
     limits: set = dataclasses.field(default_factory=set)
     exists: bool = True
@@ -36,12 +37,12 @@ class Table:
     is_in_copy: bool = False  # At the last rest the copy had a table for it.
     is_equal: bool = False  # At the last rest its copy was equal, and it had no problem.
     is_archive: bool = False  # The person has answered that the rows of dropped partitions stay.
+    keeps_own_rows: bool = False  # The person has answered in the copy that rows which the original lacks stay.
     may_be_stale: bool = False  # The person has accepted missing or stale rows.
     accepted: set = dataclasses.field(default_factory=set)  # the marks of rows that the copy may have beyond the original's
 
-    @property
-    def letter(self):
-        return self.name[0]
+    def __post_init__(self):
+        self.letter = self.name[0]
 
     @property
     def label(self):
@@ -58,7 +59,7 @@ class Table:
 
     @property
     def published_columns(self):
-        return [self.key, self.label, *([] if "list of columns" in self.limits else self.columns)]
+        return [self.key, self.label, *([] if "list of columns" in self.limits else [*self.columns, *self.allowed])]
 
     def reasons_to_withhold(self, column, is_private):
         reasons = set(self.limits)
@@ -74,16 +75,27 @@ class Table:
 class Model:
     def __init__(self):
         self.tables = []
+        self.names = {}  # each name that the original has used: the table that had it last, or None if it never becomes free
+        self.own_names = set()  # those that the person has given to tables of the copy's own
+        self.annex = self.journal = None  # see schemas.py and keyless.py
+        self.is_source = False
         self.unfollowed = set()  # the sides that have passed follow => false
         self.large = set()  # the sides on which all tables count as large
         self.exclude_future = []
         self.may_need_decision = False  # Something has happened that the manual leaves to a person.
         self.next_mark = FIRST_MARK
         self.withheld = {}  # mark: its table, and the reasons that are left
-        self.kept = {}  # mark: its table, and how it was kept: archived, own row, own column, or renamed table
+        self.kept = {}  # mark: its table, and how it was kept: archived, own row, own column, renamed table, and so on
+        self.owed = set()  # the marks outside the followed schema that must reach Kafka
 
     def table_named(self, name):
-        return next((table for table in self.tables if name and table.letter == name[0]), None)
+        return self.names.get(name) or next((table for table in self.tables if name and table.letter == name[0]), None)
+
+    def name(self, table, name):
+        table.name, self.names[name] = name, table
+
+    def former_names(self, table):
+        return [name for name, holder in self.names.items() if holder is table and name != table.name]
 
     def mark(self, table, reasons=()):
         self.next_mark += 1
@@ -112,6 +124,8 @@ class Model:
         table.accepted |= marks
 
     def let_go(self, table, *hows):
+        if table and "own row" in hows:
+            table.keeps_own_rows = False
         self.kept = {mark: (its, how) for mark, (its, how) in self.kept.items() if its is not table or how not in hows}
 
     def accept_former_rows(self, table, present_marks):

@@ -22,8 +22,17 @@ def capture_schema(story, arguments):
     return story.original.run(f"SELECT outbox.capture_schema('public', {arguments}, exclude => '{{}}')")
 
 
+def move_own_tables_aside(story):
+    """A call of mirror_schema would hand over those that have the name of a table of the original."""
+    for name in sorted(story.model.own_names & story.model.names.keys()):
+        story.model.own_names.remove(name)
+        if "'mine " in str(story.copy.tables().get(name)):
+            story.copy.run(f"ALTER TABLE {name} RENAME TO {story.new_name('mine')}")
+
+
 def mirror_schema(story, arguments):
     """Any such call starts the mirrors again that the person has ended."""
+    move_own_tables_aside(story)
     story.copy.run(f"SELECT outbox.mirror_schema('public', {arguments})")
     for table in story.model.tables:
         table.is_mirrored = True
@@ -45,6 +54,7 @@ def change_capture(story, table, arguments):
 def uncapture(story, table):
     story.original.run(f"SELECT outbox.uncapture('{table.name}')")
     story.model.limit(table, "uncaptured")
+    table.allowed, table.keeps_own_rows = [], False  # The next capture starts with the schema's exclusions, and maybe a new copy.
 
 
 def can_capture(model, table):
@@ -54,10 +64,11 @@ def can_capture(model, table):
 @step(10, can_capture, undoes=True)
 def capture(story, table):
     """This names the table, but none of its secret columns."""
+    exclude = f", exclude => {array(table.secrets)}" if table.key.startswith("token") else ""
     if table.limits & {"list of columns", "condition"}:
-        change_capture(story, table, "columns => '{}', condition => 'true'")
+        change_capture(story, table, "columns => '{}', condition => 'true'" + exclude)
     else:
-        story.original.run(f"SELECT outbox.capture('{table.name}')")
+        story.original.run(f"SELECT outbox.capture('{table.name}'{exclude})")
     story.model.publish(table, "uncaptured", "row security", "list of columns", "condition")
     table.is_left_out = False
 
@@ -151,6 +162,7 @@ def stop_following(story, _):
     if "original" in story.model.unfollowed:
         capture_schema(story, "follow => false")
     if "copy" in story.model.unfollowed:
+        move_own_tables_aside(story)
         story.copy.run("SELECT outbox.mirror_schema('public', follow => false)")
 
 
@@ -178,7 +190,7 @@ def local_name(story, table):
 
 
 def insert_own_row(story, table):
-    columns = [name for name in table.published_columns[2:] if table.columns[name] != "timestamptz"]
+    columns = [name for name in table.published_columns[2:] if table.columns.get(name) != "timestamptz"]
     values = {table.key: str(story.new_key()), table.label: f"'own {story.model.mark(table)}'"}
     values |= {name: f"'{story.model.mark(table)}'" for name in columns}
     story.copy.run(f"INSERT INTO {local_name(story, table)} ({', '.join(values)}) VALUES ({', '.join(values.values())})")
@@ -198,8 +210,19 @@ def add_own_row(story, table):
     """A repair finds the row, and the person accepts it."""
     marks = insert_own_row(story, table)
     story.copy.run(f"CALL outbox.repair_mirror('{local_name(story, table)}')")
-    story.copy.run(f"SELECT outbox.accept_differences('{local_name(story, table)}')")
+    accept_own_rows.take(story, table)
     story.model.keep(table, "own row", marks)
+
+
+@step(2, is_equal)
+def accept_own_rows(story, table):
+    story.copy.run(f"SELECT outbox.accept_differences('{local_name(story, table)}')")
+    table.keeps_own_rows = True
+
+
+@step(8, lambda model, table: table.is_equal and table.keeps_own_rows)
+def add_own_row_after_answer(story, table):
+    story.model.keep(table, "own row", insert_own_row(story, table))
 
 
 @step(3, is_equal)
@@ -247,6 +270,7 @@ def restore_older_dump(story, table, database, name):
 @step(2, lambda model, table: table.exists and table.key and table.storage != "partitioned" and not model.unfollowed)
 def restore_at_original(story, table):
     restore_older_dump(story, table, story.original, table.name)
+    table.allowed = []  # To outbox this is another table.
 
 
 @step(2, is_equal)

@@ -6,7 +6,8 @@ import time
 
 import confluent_kafka
 import psycopg
-from harness import wait_until
+from harness import Cluster, wait_until
+from harness.source import WITHOUT_LIBRARY
 
 from .invariants import PROMISE
 from .model import marks_in
@@ -32,11 +33,11 @@ class Database:
         while self.sessions:
             self.sessions.popitem()[1].close()
 
-    def run(self, statements):
+    def run(self, statements, user=None):
         """Returns the warnings."""
         print(f"/* {self.title} */ {statements.rstrip(';')};")
         self.warnings = []
-        self.session(self.user).execute(statements)
+        self.session(user or self.user).execute(statements)
         return self.warnings
 
     def rows(self, query):
@@ -114,9 +115,19 @@ class Stage:
         settings = {"group.id": "story", "enable.auto.commit": False, "fetch.wait.max.ms": 20, "enable.partition.eof": True}
         self.consumer = confluent_kafka.Consumer({"bootstrap.servers": pair.kafka.bootstrap, "log_level": 0, **settings})
         self.read_to, self.marks_read = {}, set()
+        self.fresh_clusters = []
 
     def close(self):
         self.consumer.close()
+        for cluster in self.fresh_clusters:
+            cluster.close()
+
+    def make_fresh_cluster(self):
+        """As a provider makes one for a source. It has the roles, and an empty database."""
+        cluster = Cluster(WITHOUT_LIBRARY, new_identity=True)
+        self.fresh_clusters.append(cluster)
+        cluster.psql("CREATE ROLE relay LOGIN; CREATE ROLE app LOGIN; CREATE ROLE owner LOGIN; CREATE DATABASE original OWNER owner")
+        return cluster
 
     def end_offsets(self):
         def ask():
@@ -199,6 +210,9 @@ class Stage:
 
         wait_until(is_decided, 90, lambda: self.copy.side.notices(wait) + self.state())
         return has_copied
+
+    def wait_seen(self, database, words):
+        wait_until(lambda: words in str(database.ask("SELECT problem FROM outbox.followed_schemas")), 60, self.state, interval=0.1)
 
     def problems(self):
         """What a person sees in the public views."""

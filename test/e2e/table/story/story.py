@@ -5,7 +5,7 @@ import random
 
 from harness.waiting import poll
 
-from . import advice, application, invariants, person, troubles
+from . import advice, allowances, application, invariants, keyless, names, person, restores, schemas, troubles
 from .model import Model
 from .stage import Database
 from .steps import steps_of
@@ -23,7 +23,7 @@ class Story:
         self.chance, self.decisions = random.Random(f"steps {seed}"), random.Random(f"decisions {seed}")
         self.format = self.chance.choice(["row", "debezium", "avro"])
         self.rewrites_topics = seed % 2 == 0
-        steps = steps_of(application, person, troubles)
+        steps = steps_of(application, person, troubles, names, allowances, schemas, keyless, restores)
         if self.chance.random() < 1 / 8:
             self.steps = [step for step in steps if step.is_ordinary]
         else:
@@ -50,6 +50,7 @@ class Story:
 
     def tell(self, stage, length):
         self.stage, self.pair, self.original, self.copy = stage, stage.pair, stage.original, stage.copy
+        self.model.is_source = self.pair.is_source
         self.rest()
         is_hasty = False
         for _ in range(length):

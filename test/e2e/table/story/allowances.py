@@ -1,0 +1,48 @@
+"""A wildcard withholds a column, and then a call publishes it. It must stay published through all later steps."""
+
+from .application import alter, can_add_table, creation, new_table
+from .person import array, change_capture, exclude_future
+from .steps import is_followed, step
+
+
+def exclude_token(story):
+    """Returns a name that the wildcard matches. The person's next list lacks the entry, which could be read as a new order."""
+    name = story.new_name("token") + "x"
+    exclude_future(story, f"*.{name}*")
+    story.model.exclude_future.pop()
+    return name
+
+
+def tokens_of(table):
+    return [name for name, reason in table.secrets.items() if reason == "token"]
+
+
+@step(3, lambda model, table: is_followed(model, table) and not table.limits and not table.allowed and not tokens_of(table))
+def exclude_column_by_wildcard(story, table):
+    name = exclude_token(story)
+    table.secrets[name], table.was_limited = "token", True
+    alter(story, table, f"ADD {name} text")
+
+
+@step(15, lambda model, table: is_followed(model, table) and not table.limits and tokens_of(table))
+def allow_column(story, table):
+    """The manual says to repeat the entries that are to stay."""
+    ((entries,),) = story.original.rows(f"SELECT exclude FROM outbox.captures WHERE source = '{table.name}'::regclass")
+    tokens = tokens_of(table)
+    staying = [entry for entry in entries or [] if "token" not in entry and entry not in tokens]
+    change_capture(story, table, f"exclude => {array(staying)}")
+    table.secrets = {name: reason for name, reason in table.secrets.items() if name not in tokens}
+    table.allowed += tokens
+    story.model.publish(table, "token")
+
+
+@step(2, can_add_table)
+def allow_table_with_excluded_key(story, _):
+    table = new_table(story)
+    table.key = exclude_token(story)
+    story.model.limit(table, "token")
+    story.original.run(creation(story.model, table))
+    story.wait()
+    story.check_marks()
+    story.original.run(f"SELECT outbox.capture('{table.name}', exclude => '{{}}')")
+    story.model.publish(table, "token")
