@@ -64,7 +64,7 @@ def can_capture(model, table):
 @step(10, can_capture, undoes=True)
 def capture(story, table):
     """This names the table, but none of its secret columns."""
-    exclude = f", exclude => {array(table.secrets)}" if table.key.startswith("token") else ""
+    exclude = f", exclude => {array(table.secrets)}" if "token" in str(table.key) else ""
     if table.limits & {"list of columns", "condition"}:
         change_capture(story, table, "columns => '{}', condition => 'true'" + exclude)
     else:
@@ -270,7 +270,7 @@ def restore_older_dump(story, table, database, name):
 @step(2, lambda model, table: table.exists and table.key and table.storage != "partitioned" and not model.unfollowed)
 def restore_at_original(story, table):
     restore_older_dump(story, table, story.original, table.name)
-    table.allowed = []  # To outbox this is another table.
+    table.allowed, table.keeps_own_rows = [], False  # To outbox this is another table.
 
 
 @step(2, is_equal)
