@@ -1,10 +1,10 @@
 -- Decides whether a copy has all that a mark stands for. Each function returns what is missing in words, or NULL.
 
 -- An ended table counts until its mirror has applied the last records. A mirror that a person has ended does not,
--- unlike one whose table was dropped here.
+-- unlike one whose table was dropped here. A table that was moved aside before its end has only its local name.
 CREATE VIEW outbox._taken_tables AS
 SELECT wanted.followed, wanted.topic, wanted.description, wanted.read_at,
-       coalesce(wanted.name, copy.description ->> 'name') AS name,
+       coalesce(wanted.name, copy.description ->> 'name', copy.local_name) AS name,
        copy.relation, copy.is_created, copy.applied_version, copy.description AS applied,
        CASE WHEN NOT copy.is_ended THEN mirror.name END AS mirror
 FROM outbox._wanted_tables AS wanted
