@@ -10,7 +10,7 @@ WITH uses AS NOT MATERIALIZED (
   WHERE refclassid = 'pg_catalog.pg_class'::regclass AND rulename = '_RETURN')
 SELECT copy.followed, copy.relation::regclass, used.view::regclass
 FROM outbox._all_copies AS copy,
-     substr(copy.topic, length(copy.followed) - length('_tables') + 1) AS first_name,
+     substr(split_part(copy.topic, ' ', 1), length(copy.followed) - length('_tables') + 1) AS first_name,
 LATERAL (SELECT view, (SELECT min(relation) FROM outbox._all_copies
                        WHERE followed = copy.followed AND description ->> 'name' = first_name
                          AND NOT is_ended) AS successor

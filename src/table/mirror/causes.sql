@@ -19,6 +19,7 @@
 --   unexplained    A comparison has found it, and the comparison may be what is wrong.
 --   may_be_kept    The table may have rows that exist nowhere else.
 --   question       It asks whether something is to stay.
+--   of_column      It is about a column, so to accept it says nothing about rows.
 
 CREATE VIEW outbox._mirror_causes AS
 SELECT cause, rank, remedy,
@@ -33,7 +34,8 @@ SELECT cause, rank, remedy,
        'unexplained' = ANY (traits) AS is_unexplained,
        'may_be_kept' = ANY (traits) AS may_be_kept,
        'question' = ANY (traits) AS is_question,
-       'voids_marks' = ANY (traits) AS voids_marks
+       'voids_marks' = ANY (traits) AS voids_marks,
+       'of_column' = ANY (traits) AS is_of_column
 FROM (VALUES
   ('not_altered', 5, 'none', '{}'::text[],
    'it cannot follow the original: %1$s', 'outbox then goes on by itself.'),
@@ -50,14 +52,14 @@ FROM (VALUES
   ('table_excluded', 13, 'unmirror', '{question}',
    'the entry %1$L of exclude had no effect before, so the table was copied. Its mirror is paused now',
    'To go on, take the entry out and resume the mirror. To end the mirror and keep its rows,'),
-  ('column_excluded', 14, 'drop_column', '{question}',
+  ('column_excluded', 14, 'drop_column', '{question, of_column}',
    'column %1$I is excluded now, but the table still has it',
    'If it is to stay, call outbox.accept_differences(%1$L). To drop the column and delete its values,'),
-  ('column_set_aside', 15, 'drop_column', '{question}',
+  ('column_set_aside', 15, 'drop_column', '{question, of_column}',
    'column %2$I was dropped or retyped at the original, and its values were set aside as %1$I, since some rows may '
    'exist only here. Its indexes have stayed with them',
    'If they are to stay, call outbox.accept_differences(%1$L). To drop the column and delete its values,'),
-  ('column_needed', 15, 'drop_column', '{question}',
+  ('column_needed', 15, 'drop_column', '{question, of_column}',
    'column %1$I is gone at the original and gets no more values, but it has stayed for %2$s',
    'If it is to stay, call outbox.accept_differences(%1$L). Otherwise remove what uses it. outbox then drops the '
    'column, unless the table has kept rows. To drop it and delete their values too,'),
@@ -67,7 +69,7 @@ FROM (VALUES
    'the topic has records of two databases, with the origins %2$s and %1$s',
    'outbox.origin() tells which is which. If one of them should not publish, uncapture its table, and call '
    'outbox.repair() with deletes => true in the other. Then, or if both are meant to,'),
-  ('column_replaced', 30, 'decision', '{recurs, tended, early}',
+  ('column_replaced', 30, 'decision', '{recurs, tended, early, of_column}',
    'column %1$I no longer gets values, and the new field %2$I has no column',
    'If the first was renamed to the second at the original, rename it here too. If it was dropped there, drop it. '
    'Only if it is meant to keep its old values,'),
@@ -77,7 +79,7 @@ FROM (VALUES
   ('topic_not_rewritten', 36, 'decision', '{needs_key}',
    'the original has changed its columns without sending its rows again, and outbox has not created this table',
    'Backfill the original. Or, if the table was filled before and has had the same migration,'),
-  ('rounded', 40, 'repair', '{recurs, tended, early, loses_values}',
+  ('rounded', 40, 'repair', '{recurs, tended, early, loses_values, of_column}',
    'column %1$I has rounded values',
    'If that is wanted, call outbox.accept_differences(%1$L). Otherwise give the column a more exact type, and'),
   ('topic_replaced', 50, 'repair_with_deletes', '{needs_key, tended, may_be_kept, question}',
@@ -104,7 +106,7 @@ FROM (VALUES
    'the Kafka keys were changed, so the records of a row may have been applied in the wrong order', NULL),
   ('truncated', 62, 'repair', '{needs_key, tended, voids_marks}',
    'it was truncated', NULL),
-  ('unfilled', 63, 'repair', '{tended, loses_values, voids_marks}',
+  ('unfilled', 63, 'repair', '{tended, loses_values, voids_marks, of_column}',
    'records with the field %1$I came before the table had that column', NULL),
   ('dead_records', 64, 'repair', '{tended, early}',
    'records could not be written',
@@ -128,7 +130,7 @@ FROM (VALUES
   ('beginning_gone', 81, 'decision', '{needs_key}',
    'Kafka has deleted the oldest records, so rows may be missing or stale',
    'Backfill the original. Then, or if newer rows are enough,'),
-  ('collation_missing', 85, 'decision', '{recurs}',
+  ('collation_missing', 85, 'decision', '{recurs, of_column}',
    'column %1$I has the nondeterministic collation %2$I at the original, so other values are equal there than here',
    'Create that collation here, and give it to the column with ALTER TABLE. If no query here compares its values,'),
   ('stopped', 90, 'none', '{tended, early}',

@@ -30,6 +30,7 @@ def test_a_missing_collation_can_be_accepted_and_ends_with_that_of_the_original(
     pair.original.run("ALTER TABLE t ALTER w TYPE text COLLATE nocase")
     pair.copy.wait_problem("column w")
     pair.deploy("ALTER TABLE t ALTER w TYPE text", "t")
+    pair.deploy("ALTER TABLE t DROP v", "t")  # The answer was not about rows, so no column is set aside for them.
 
 
 def test_the_records_of_a_retyped_key_wait_until_the_table_has_that_type(follow):

@@ -34,12 +34,14 @@ def test_a_table_that_was_renamed_and_dropped_is_not_reused_for_a_new_one_on_its
 
 
 @pytest.mark.soak
-def test_a_renamed_table_stays_although_the_copy_never_hears_of_its_drop(follow):
+@pytest.mark.parametrize("call", ["", "SELECT outbox.capture_schema('public')"])
+def test_a_renamed_table_stays_although_the_copy_never_hears_of_its_drop(follow, call):
     pair = follow()
     pair.wait_equal("t")
     pair.deploy("ALTER TABLE t RENAME TO t_2025", "t_2025")
     rows = pair.copy.content("t_2025")
-    pair.deploy(f"DROP TABLE t_2025; {NEW_T}", "t")
+    pair.deploy(f"DROP TABLE t_2025; {NEW_T}; {call}", "t")
+    assert pair.original.value("SELECT topic FROM outbox.captures") == f"{pair.prefix}public.t.2"
     assert pair.copy.content("t_2025") == rows
 
 
@@ -55,7 +57,7 @@ def test_a_table_with_rows_is_not_handed_over_for_one_that_the_original_creates_
     pair.original.run(f"{NOTES}; {THEIRS}")
     wait_asked(copy, "notes")
     assert copy.rows("TABLE notes") == [(1, "mine")]
-    copy.run("SELECT outbox.mirror_schema('public')")
+    assert "in your tables: public.notes" in str(copy.notices("SELECT outbox.mirror_schema('public')"))
     pair.wait_equal("notes", copy=copy)
 
 
@@ -160,6 +162,26 @@ def test_a_dropped_column_is_set_aside_for_each_kind_of_row_that_is_not_sent_aga
     pair.original.run("ALTER TABLE t DROP v")
     pair.copy.wait(lambda: "v" not in pair.copy.columns("t"))
     assert pair.copy.rows("SELECT v_former FROM t WHERE id = 99") == [("only here",)]
+
+
+@pytest.mark.soak
+def test_a_row_that_a_repair_has_left_is_not_deleted_after_a_migration(follow):
+    pair = left_by_a_repair(follow)
+    pair.original.run("ALTER TABLE t ALTER v TYPE text USING v || 'x'")
+    pair.copy.wait(lambda: "knows nothing" in str(pair.copy.problems()) or len(pair.copy.content("t")) == 20)
+    assert len(pair.copy.content("t")) == 21
+
+
+@pytest.mark.soak
+def test_a_mark_can_be_awaited_while_a_table_is_moved_aside_before_its_end(follow):
+    pair = follow()
+    pair.wait_equal("t")
+    with pair.copy.connect() as session:
+        session.execute("""UPDATE outbox._description SET description = '{"ended": true}' WHERE topic LIKE '%.t'""")
+        session.execute("UPDATE outbox._copies SET description = description - 'name'")
+        (reason,) = session.execute("SELECT outbox._missing_tables(followed) FROM outbox._copies").fetchone()
+        session.rollback()
+    assert "public.t" in reason
 
 
 @pytest.mark.parametrize("type_", ["bigint", soak("int")])

@@ -61,6 +61,33 @@ END
 $$;
 COMMENT ON FUNCTION outbox._lock_tables IS 'locks these tables, and does not hold one of the locks while it waits long for another; returns those that it has not got';
 
+-- A renamed table keeps its topic, so a new table with its old name needs another one. That also holds after it was
+-- dropped, since a copy may apply the new rows to it before it has read of the drop. Without `avoids_live`, the topic
+-- of a table that still exists is left for outbox._check_plan() to refuse.
+CREATE FUNCTION outbox._free_topic_for(new_table oid, wanted text, avoids_live boolean) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  former constant text[] := ARRAY(
+    SELECT topic FROM outbox._followed_table
+    WHERE NOT is_copy AND starts_with(topic, wanted)
+      AND coalesce(description ->> 'name', local_name) <> (SELECT relname::text FROM pg_class WHERE oid = new_table));
+  live text[];
+BEGIN
+  IF NOT avoids_live AND wanted <> ALL (former) THEN
+    RETURN wanted;
+  END IF;
+  live := ARRAY(SELECT topic FROM outbox._topic_tables
+                WHERE topic >= wanted COLLATE "C" AND topic < wanted || '/' COLLATE "C"
+                  AND source IS DISTINCT FROM new_table
+                UNION ALL
+                SELECT topic FROM outbox._followed_schema WHERE NOT is_copy);
+  RETURN CASE WHEN avoids_live OR wanted <> ALL (live) THEN outbox._free_name(wanted, '.', former || live)
+              ELSE wanted END;
+END
+$$;
+COMMENT ON FUNCTION outbox._free_topic_for IS 'the topic for a table that is not captured yet';
+
 -- withheld.sql decides what is left out. A role from an older dump has no right on its functions, and this one shows
 -- only names. Nothing reads is_hidden, but a function with another result would lose its grants in an update.
 CREATE FUNCTION outbox._plan_schema(given outbox._captured_schema, schema regnamespace)
@@ -68,7 +95,8 @@ RETURNS TABLE (source regclass, name text, topic text, format text, exclude text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT present.target,
          present.name,
-         coalesce(capture.topic, given.topic_prefix || outbox._default_topic(present.target)),
+         coalesce(capture.topic, outbox._free_topic_for(
+           present.target, given.topic_prefix || outbox._default_topic(present.target), avoids_live => false)),
          coalesce(capture.format, given.format),
          coalesce(declared.patterns, '{}'),
          CASE WHEN declared.is_excluded THEN 'excluded'

@@ -74,8 +74,9 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 COMMENT ON FUNCTION outbox._remember_mirror_repair IS 'a repair of a mirror has ended';
 
--- Each call is the answer that rows without a record are to stay, also while the schema is not followed. Only a
--- person's repair with deletes ends it (repair_mirror.cpp). The new version stops a repair that has planned deletes.
+-- Unless it only accepts findings about columns, a call is the answer that rows without a record are to stay, also
+-- while the schema is not followed. Only a person's repair with deletes ends it (repair_mirror.cpp). The new version
+-- stops a repair that has planned deletes.
 -- With nothing else to accept, the call covers rows that no comparison has met yet, unless deletes were just skipped.
 CREATE FUNCTION outbox._remember_mirror_acceptance(mirrored oid, causes text[]) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -85,7 +86,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._all_copies
   SET accepts_stale_rows = accepts_stale_rows
         OR 'repair' IN (SELECT remedy FROM outbox._mirror_causes WHERE cause = ANY (causes)),
-      keeps_extra_rows = true,
+      keeps_extra_rows = keeps_extra_rows
+        OR (SELECT every(is_of_column) FROM outbox._mirror_causes WHERE cause = ANY (causes)) IS NOT TRUE,
       extra_rows = CASE WHEN belongs_to_user THEN NULL
                         WHEN causes IS NOT NULL THEN extra_rows
                         WHEN outbox._has_skipped_records(mirrored) THEN 0 END,

@@ -29,7 +29,8 @@ SELECT copy.relation,
                      newest -> 'key' <> '[]' AND newest @> '{"complete": false, "sending": false}',
                      false) AS has_kept_rows,
        (copy.description -> 'key' = '[]' OR copy.extra_rows > 0 OR copy.accepts_stale_rows
-        OR found.has_left_records_out) IS TRUE AS has_lone_rows
+        OR found.has_left_records_out) IS TRUE AS has_lone_rows,
+       copy.description -> 'key' <> '[]' AS has_key
 FROM outbox._all_copies AS copy
 LEFT JOIN outbox._followed_schema AS schema ON (schema.topic, schema.is_copy) = (copy.followed, true)
 LEFT JOIN outbox._mirror AS mirror ON mirror.target = copy.relation::regclass,
@@ -52,7 +53,8 @@ COMMENT ON VIEW outbox._copy_facts IS 'what the gate knows of each table; has_ow
 CREATE VIEW outbox._gate AS
 SELECT relation, is_ended, topic_state, belongs_to_user,
        NOT belongs_to_user AND NOT has_kept_rows AND NOT has_lone_rows AS may_drop_values,
-       NOT belongs_to_user AND NOT has_kept_rows AND topic_state = 'whole' AS may_delete_rows,
+       NOT belongs_to_user AND NOT has_kept_rows AND (has_lone_rows AND has_key) IS NOT TRUE
+         AND topic_state = 'whole' AS may_delete_rows,
        topic_state = 'whole' OR topic_state = 'partial' AND tells_of_filling AS may_delete_if_told,
        NOT belongs_to_user AND NOT has_own_rows AS may_apply_tombstones
 FROM outbox._copy_facts;

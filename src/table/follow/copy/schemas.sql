@@ -42,13 +42,33 @@ END
 $$;
 COMMENT ON FUNCTION outbox._ask_for_ended_mirrors IS 'the follower is to make the mirrors that a person has ended';
 
+CREATE FUNCTION outbox._warn_of_offer(schema outbox._followed) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  tables constant text := (
+    SELECT string_agg(target::text, ', ')
+    FROM outbox._schema_tables(schema.namespace::regnamespace) AS own
+    JOIN outbox._wanted_tables AS wanted ON wanted.name = own.name COLLATE "default"
+    WHERE followed = schema.topic AND refusal IS NULL AND own.name <> ALL (schema.offered_tables)
+      AND CASE WHEN target::oid NOT IN (SELECT relation FROM outbox._copies WHERE relation IS NOT NULL)
+               THEN outbox._has_rows(target) END);
+BEGIN
+  IF tables IS NOT NULL THEN
+    RAISE WARNING 'the rows of the original will overwrite those with the same keys in your tables: %', tables
+    USING HINT = 'To leave a table as it is, name it in exclude.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_offer IS 'names the tables with rows that a call is about to hand over';
+
 -- The call also offers the present tables for mirroring. One that was restored gets the mirror of its name.
 CREATE FUNCTION outbox._change_copy(copy regnamespace, new_exclude text[], prefix text, new_include text[])
 RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._refuse_other_prefix(nspname, true, prefix) FROM pg_namespace WHERE oid = copy;
   UPDATE outbox._followed_schema
-  SET exclude = coalesce(new_exclude, exclude), offered_tables = ARRAY(SELECT name FROM outbox._schema_tables(copy))
+  SET exclude = coalesce(new_exclude, exclude)
   WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy;
   SELECT outbox._change_include(topic, new_include) FROM outbox._followed WHERE is_copy AND namespace = copy;
   SELECT outbox._apply_exclude(followed, topic)
@@ -63,6 +83,9 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   JOIN outbox._copies AS stored ON stored.followed = schema.topic
   JOIN outbox._schema_tables(copy) ON target::text = stored.local_name
   WHERE schema.namespace = copy AND stored.relation IS NULL;
+  SELECT outbox._warn_of_offer(stored) FROM outbox._followed AS stored WHERE is_copy AND namespace = copy;
+  UPDATE outbox._followed_schema SET offered_tables = ARRAY(SELECT name FROM outbox._schema_tables(copy))
+  WHERE is_copy AND to_regnamespace(quote_ident(schema)) = copy;
   SELECT outbox._ask_for_ended_mirrors(stored) FROM outbox._followed AS stored WHERE is_copy AND namespace = copy;
   SELECT outbox._reach_anew(followed)
   FROM outbox._taken_tables

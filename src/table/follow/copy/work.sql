@@ -68,6 +68,7 @@ BEGIN
     AND stored.cause = 'column_replaced'
     AND EXISTS (SELECT FROM outbox._mirror_difference WHERE cause = 'column_replaced')
     AND (stored.subject = ANY (mirror.fields) OR mirror.fields_ms <= extract(epoch FROM wanted.written_at) * 1000);
+  DELETE FROM outbox._copies WHERE followed = schema.topic AND topic ~ ' ' AND relation IS NULL;  -- see _free_topic()
   -- A table without a running mirror applies no further description, so it would say for ever that the original has
   -- stopped following.
   UPDATE outbox._copies

@@ -55,8 +55,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._followed_defaults IS 'what a followed schema has declared for a table, and who owns that';
 
--- A renamed table keeps its topic, so a new table with its old name needs another one. That also holds after it was
--- dropped, since a copy may apply the new rows to it before it has read of the drop.
 CREATE FUNCTION outbox._capture_new_table(schema outbox._followed, new_table oid) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
@@ -69,15 +67,7 @@ BEGIN
   PERFORM FROM outbox._captured_schema AS given WHERE given.schema = _capture_new_table.schema.schema FOR SHARE;
   FOR planned IN SELECT * FROM outbox._new_tables(schema) WHERE relation = new_table AND reason IS NULL LOOP
     PERFORM outbox._check_follow_limits(further_tables => 1);
-    topic := outbox._free_name(planned.topic, '.', schema.topic || ARRAY(
-      SELECT taken.topic FROM outbox._topic_tables AS taken
-      WHERE taken.topic >= planned.topic COLLATE "C" AND taken.topic < planned.topic || '/' COLLATE "C"
-        AND source IS DISTINCT FROM new_table
-      UNION ALL
-      SELECT former.topic FROM outbox._followed_table AS former
-      WHERE former.followed = schema.topic AND NOT is_copy AND starts_with(former.topic, planned.topic)
-        AND coalesce(description ->> 'name', local_name)
-            <> (SELECT relname::text FROM pg_class WHERE oid = new_table)));
+    topic := outbox._free_topic_for(new_table, planned.topic, avoids_live => true);
     arguments := format('(%L, %L, %L, %L, %L)', new_table, topic, planned.format, planned.keyless, planned.exclude);
     PERFORM outbox._run_as(schema.role_oid, 'SELECT outbox._prepare_in_schema' || arguments)
     WHERE planned.format = 'avro';
