@@ -155,10 +155,11 @@ BEGIN
       MESSAGE = format('role %s owns captured tables', role), DETAIL = 'Their triggers run as that role, so their changes would not be sent.',
       HINT = 'Call outbox.uncapture() for them first, or give them to another producer and call outbox.capture() again.';
   END IF;
-  -- A trigger that runs as this role has sent nothing so far, and afterwards no look could tell.
+  -- A trigger that runs as this role has sent nothing so far, and afterwards no look could tell. An update has
+  -- revoked most private functions when it comes here, but not _enqueue.
   IF kind = 'producer' AND give
      AND NOT (has_table_privilege(role, 'outbox.messages', 'INSERT')
-              AND has_function_privilege(role, 'outbox._send_change'::regproc, 'EXECUTE')) THEN
+              AND has_function_privilege(role, 'outbox._enqueue'::regproc, 'EXECUTE')) THEN
     PERFORM outbox._note_causes(c.source) FROM outbox._capture_triggers c WHERE pg_has_role(c.runs_as, role, 'USAGE');
   END IF;
   FOR function IN SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.proname = ANY (names) LOOP
