@@ -8,7 +8,7 @@
 -- with one COPY, they cannot both match by chance.
 --
 -- A restored database is bound anew by the first look or call for a table. Until then, outbox._captured finds the table
--- of each row whenever it is read, so that a writer need not change anything.
+-- of each row whenever it is read, so that a writer need not change anything unless it takes a look.
 
 CREATE OR REPLACE FUNCTION outbox._is_bound() RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
@@ -134,6 +134,13 @@ DECLARE
 BEGIN
   IF outbox._is_bound() THEN
     RETURN;
+  END IF;
+  IF has_function_privilege('public', 'outbox._bind_tables'::regproc, 'EXECUTE') THEN
+    BEGIN
+      PERFORM outbox._require_role('relay');
+    EXCEPTION WHEN insufficient_privilege THEN
+      PERFORM outbox._require_role('producer');
+    END;
   END IF;
   LOCK TABLE outbox._binding IN EXCLUSIVE MODE;
   IF outbox._is_bound() THEN
