@@ -74,7 +74,9 @@ BEGIN
   RETURN ARRAY(SELECT name
                FROM unnest(outbox._column_names(source)) WITH ORDINALITY present (name, number)
                LEFT JOIN pg_attribute in_snapshot ON attrelid = source AND attnum = number::smallint
-               WHERE (attname IS NULL OR attname <> name AND array_position(stored.names, attname::text) IS NULL)
+               WHERE (attname IS NULL OR attname <> name AND array_position(stored.names, attname::text) IS NULL
+                      -- A snapshot from before the update to 0.7 sees nothing that looks have stored.
+                      OR NOT EXISTS (SELECT FROM outbox._captured AS kept WHERE kept.source = _unseen_columns.source))
                  AND name IS NOT NULL
                  AND array_position(stored.names, name) IS DISTINCT FROM number);
 END
@@ -109,11 +111,30 @@ $$;
 CREATE OR REPLACE FUNCTION outbox._look_at_secret(relation regclass, number integer) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
+DECLARE
+  given_timeout text;
 BEGIN
   -- The view would lock the row before it applies this condition, and so for each writer.
   IF current_setting('transaction_isolation') <> 'read committed'
-     OR NOT EXISTS (SELECT FROM outbox._captured WHERE source = relation AND cardinality(numbering) < number) THEN
+     OR NOT EXISTS (SELECT FROM outbox._captured
+                    WHERE source = relation AND (cardinality(numbering) < number OR numbered_in IS NULL)) THEN
     RETURN;
+  END IF;
+  IF NOT outbox._is_bound() THEN
+    -- More rows with the OIDs of another database are still to come, from a dump or by logical replication.
+    IF outbox._is_restoring()
+       OR current_query() IS NULL
+          AND EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = 'outbox._stored_capture'::regclass) THEN
+      RETURN;
+    END IF;
+    BEGIN
+      given_timeout := current_setting('lock_timeout');
+      PERFORM set_config('lock_timeout', '1ms', true);
+      PERFORM outbox._bind_tables();
+      PERFORM set_config('lock_timeout', given_timeout, true);
+    EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
+      RETURN;
+    END;
   END IF;
   PERFORM FROM outbox._own_captured WHERE source = relation FOR UPDATE SKIP LOCKED;
   IF FOUND THEN
