@@ -138,24 +138,15 @@ IF installed < '{0,7}' THEN
   ALTER TABLE outbox._binding REPLICA IDENTITY FULL;
   COMMENT ON TABLE outbox._binding IS 'tells whether the stored OIDs are of this database; written_by: the row''s xmin';
 
-  -- A dump has the name of a regclass, and cannot be restored without that table. Views still depend on the old column,
-  -- so updated.sql drops it.
+  -- A dump has the name of a regclass, and cannot be restored without that table. The rows move to a new table, since a
+  -- logical subscriber could never apply the steps of a change in place. Views still depend on the old one, so
+  -- updated.sql drops it.
   DROP FUNCTION IF EXISTS outbox._as_seen_now;
   DROP VIEW IF EXISTS outbox._own_captured, outbox._own_ended;
-  ALTER TABLE outbox._captured RENAME TO _stored_capture;
-  ALTER TABLE outbox._stored_capture RENAME source TO source_of_0_6;
-  ALTER TABLE outbox._stored_capture DROP CONSTRAINT _captured_pkey, ADD source oid, REPLICA IDENTITY FULL;
-  UPDATE outbox._stored_capture SET source = source_of_0_6 WHERE true;
-  ALTER TABLE outbox._stored_capture ALTER source_of_0_6 DROP NOT NULL, ADD PRIMARY KEY (source),
-    REPLICA IDENTITY DEFAULT;
-  DECLARE
-    producer regrole;
-  BEGIN
-    FOR producer IN SELECT DISTINCT grantee FROM pg_attribute, aclexplode(attacl)
-                    WHERE attrelid = 'outbox._stored_capture'::regclass
-                      AND grantee NOT IN (0, quote_ident(current_user)::regrole)
-    LOOP
-      EXECUTE format('REVOKE ALL ON outbox._stored_capture FROM %s', producer);
-    END LOOP;
-  END;
+  ALTER TABLE outbox._captured RENAME TO _captured_of_0_6;
+  CREATE TABLE outbox._stored_capture (LIKE outbox._captured_of_0_6 INCLUDING ALL);
+  ALTER TABLE outbox._stored_capture ALTER source TYPE oid;
+  INSERT INTO outbox._stored_capture SELECT * FROM outbox._captured_of_0_6;
+  EXECUTE format('COMMENT ON TABLE outbox._stored_capture IS %L',
+                 obj_description('outbox._captured_of_0_6'::regclass, 'pg_class'));
 END IF;

@@ -45,5 +45,5 @@ IF installed < '{0,6}' THEN
 END IF;
 
 IF installed < '{0,7}' THEN
-  ALTER TABLE outbox._stored_capture DROP source_of_0_6;
+  DROP TABLE outbox._captured_of_0_6;
 END IF;
