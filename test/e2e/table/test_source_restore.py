@@ -1,13 +1,17 @@
 """Dumps of a source that are restored into a fresh cluster, where equal OIDs mean nothing."""
 
+import psycopg
 import pytest
 from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script
+from harness.waiting import wait_until
 
 PEOPLE = "CREATE TABLE t (id int PRIMARY KEY, old text, name text, ssn text)"
 LOOK = "SELECT outbox._look_at(source) FROM outbox._captures"
 AS_RELAY = "SELECT outbox._take('r', 60000); SELECT outbox._captured_tables('r', NULL, 0, NULL)"
 AS_MONITOR = "SET ROLE pg_monitor; TABLE outbox.followed_schemas; TABLE outbox.left_out_tables; TABLE outbox.captured_schemas"
 AS_REPLICA = "SET session_replication_role = replica;"
+LEAVE_A_GAP = "ALTER TABLE s.t ADD old text; ALTER TABLE s.t DROP old"
+FUTURE_SECRET = "CREATE SCHEMA s; CREATE TABLE s.t (id int PRIMARY KEY); SELECT outbox.capture_schema('s', exclude_future => '{*.ssn}')"
 
 
 @pytest.fixture
@@ -124,6 +128,54 @@ def test_a_dump_without_a_captured_table_is_restored_with_all_that_is_known_of_t
     assert restored.sql("SELECT source::regclass::text FROM outbox._consents") == [("live_2",)]
 
 
+@pytest.mark.parametrize("before", ["", pytest.param(LEAVE_A_GAP, marks=pytest.mark.soak)], ids=["plain", "gap"])
+def test_the_first_write_after_a_restore_keeps_a_new_secret_and_waits_for_nobody(source, restore, before):
+    source.sql(FUTURE_SECRET)
+    source.sql(f"{before}; {LOOK}")
+    restored = restore(source)
+    restored.sql("ALTER TABLE s.t ADD ssn text")
+    with restored.connect("owner") as other:
+        other.execute("SELECT outbox._bind_tables()")
+        restored.sql("SET statement_timeout = '60s'; INSERT INTO s.t VALUES (1, 'SECRET'); ROLLBACK")
+        other.rollback()
+    restored.sql("INSERT INTO s.t VALUES (1, 'SECRET'); ALTER TABLE s.t RENAME ssn TO tax_id; INSERT INTO s.t VALUES (2, 'SECRET')")
+    assert sent(restored) == [{"id": 1}, {"id": 2}]
+
+
+def test_a_stranger_cannot_end_a_restore_without_privileges(source, restore):
+    restored = restore(source, dump(source, "--schema-only", "--no-acl"))
+    restored.sql("GRANT USAGE ON SCHEMA outbox TO PUBLIC")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        restored.sql("SELECT outbox._bind_tables()", user="app")
+    restored.sql("GRANT INSERT ON outbox.messages TO app; GRANT REFERENCES (one_row) ON outbox._relay TO relay")
+    for user in ("app", "relay"):
+        restored.sql("SELECT outbox._bind_tables(); ROLLBACK", user=user)
+
+
+@pytest.mark.soak
+def test_a_move_by_logical_replication_goes_on_after_an_update(make_cluster, restore):
+    source = Source(make_cluster(WITHOUT_LIBRARY | {"wal_level": "logical"}), script=released_script("0.6"))
+    source.sql(FUTURE_SECRET)
+    source.sql("SELECT outbox.allow_repair('s.t')")
+    new = restore(source, dump(source, "--schema-only"))
+    source.sql("CREATE PUBLICATION everything FOR ALL TABLES", user="postgres")
+    new.cluster.psql(f"CREATE SUBSCRIPTION move CONNECTION '{source.conninfo} user=postgres' PUBLICATION everything", new.dbname)
+    is_copied = "SELECT every(srsubstate = 'r') FROM pg_subscription_rel"
+    wait_until(lambda: new.value(is_copied))
+    source.sql(source_script())
+    source.sql("INSERT INTO s.t VALUES (1)")
+    new.sql(source_script())
+    new.sql("TRUNCATE outbox._stored_capture, outbox._binding")
+    new.cluster.psql("ALTER SUBSCRIPTION move REFRESH PUBLICATION", new.dbname)
+    wait_until(lambda: new.value(is_copied) and sent(new) == [{"id": 1}])
+    for server in (new, source):
+        server.sql("ALTER TABLE s.t ADD ssn text")
+    source.sql("INSERT INTO s.t VALUES (2, 'SECRET')")
+    wait_until(lambda: sent(new) == [{"id": 1}, {"id": 2}])
+    assert not new.value("SELECT outbox._is_bound()")
+    assert (problems(new), new.sql("SELECT source::regclass::text FROM outbox._consents")) == ({"s.t": None}, [("s.t",)])
+
+
 def test_vacuum_full_is_no_restore(source):
     source.sql(f"{PEOPLE}; SELECT outbox.capture('t', exclude => '{{ssn}}'); ALTER TABLE t DROP old; ALTER TABLE t RENAME ssn TO s")
     source.cluster.psql("VACUUM (FULL, FREEZE) outbox._binding", source.dbname)
@@ -144,4 +196,17 @@ def test_an_update_keeps_the_positions_of_columns_for_old_triggers_until_a_resto
     restored.sql("INSERT INTO u VALUES (2)")
     assert sent(restored) == [{"id": 1, "name": "a"}, {"id": 2}]
     assert ["was restored" in problems(restored)["u"], "around a restore" in problems(restored)["t"]] == [True, True]
+    cluster_of_sources.dropdb(unique)
+
+
+@pytest.mark.soak
+def test_a_snapshot_from_before_an_update_publishes_no_secret_that_only_a_look_has_seen(cluster_of_sources, unique):
+    source = Source(cluster_of_sources, unique, script=released_script("0.6"))
+    source.sql(FUTURE_SECRET)
+    source.sql(f"ALTER TABLE s.t ADD ssn text; {LOOK}; ALTER TABLE s.t RENAME ssn TO tax_id; {LOOK}")
+    with source.connect("owner") as writer:
+        writer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
+        source.sql(source_script())
+        writer.execute("INSERT INTO s.t VALUES (1, 'SECRET')")
+    assert sent(source) == [{"id": 1}]
     cluster_of_sources.dropdb(unique)
