@@ -141,8 +141,10 @@ IF installed < '{0,7}' THEN
   -- A dump has the name of a regclass, and cannot be restored without that table. The rows move to a new table, since a
   -- logical subscriber could never apply the steps of a change in place. Views still depend on the old one, so
   -- updated.sql drops it.
-  DROP FUNCTION IF EXISTS outbox._as_seen_now;
-  DROP VIEW IF EXISTS outbox._own_captured, outbox._own_ended;
+  IF installed >= '{0,5}' THEN
+    DROP FUNCTION IF EXISTS outbox._as_seen_now;
+    DROP VIEW IF EXISTS outbox._own_captured, outbox._own_ended;
+  END IF;
   ALTER TABLE outbox._captured RENAME TO _captured_of_0_6;
   CREATE TABLE outbox._stored_capture (LIKE outbox._captured_of_0_6 INCLUDING ALL);
   ALTER TABLE outbox._stored_capture ALTER source TYPE oid;
