@@ -210,3 +210,13 @@ def test_a_snapshot_from_before_an_update_publishes_no_secret_that_only_a_look_h
         writer.execute("INSERT INTO s.t VALUES (1, 'SECRET')")
     assert sent(source) == [{"id": 1}]
     cluster_of_sources.dropdb(unique)
+
+
+def test_no_mark_passes_a_partition_that_has_come_and_gone_since_the_plan(cluster_of_sources, unique):
+    source = Source(cluster_of_sources, unique)
+    source.sql("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF t DEFAULT")
+    source.sql("SELECT outbox.capture('t')")
+    planned = source.value("SELECT outbox._unseen_changes('public')")
+    source.sql("CREATE TABLE part PARTITION OF t FOR VALUES FROM (1) TO (2); INSERT INTO t VALUES (1); SELECT outbox._look_at('t')")
+    source.sql("DROP TABLE part")
+    assert source.value("SELECT outbox._unseen_changes('public')") != planned

@@ -31,6 +31,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Returns a text that changes with what only a look would find: partitions, their files, and the values of types.
+-- The partitions that were seen last tell of one that has come and gone since the plan.
 CREATE OR REPLACE FUNCTION outbox._unseen_changes(schema_name name) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
@@ -39,6 +40,9 @@ BEGIN
     (SELECT sum(hashtext(concat(member, (SELECT relfilenode FROM pg_class WHERE oid = member))))
      FROM unnest(outbox._tables_in(schema_name)) AS root,
           unnest((SELECT members[2:] FROM outbox._partition_trees WHERE source = root)) AS member),
+    (SELECT sum(hashtext(members::text))
+     FROM outbox._stored_capture
+     WHERE source = ANY (outbox._tables_in(schema_name)) AND cardinality(members) > 1),
     (SELECT sum(hashtext(concat(oid, enumlabel))) FROM pg_enum),
     (SELECT sum(hashtext(ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = oid ORDER BY attnum)::text))
      FROM pg_class
