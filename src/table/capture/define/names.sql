@@ -69,7 +69,7 @@ BEGIN
   END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox._refuse_hypertable IS 'an error if a table that is captured or truncated is a hypertable';
+COMMENT ON FUNCTION outbox._refuse_hypertable IS 'an error for a hypertable that is captured, or truncated with rows';
 
 CREATE FUNCTION outbox._is_excluded(name text, exclude text[]) RETURNS boolean
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp

@@ -133,9 +133,23 @@ void send_removal_of_all(Relation relation, Oid function) {
   MemoryContextDelete(of_row);
 }
 
-void refuse_hypertable(Oid table) {
-  if (OidIsValid(get_extension_oid("timescaledb", true)) && OidIsValid(pg::relation_oid("_allowed_patterns")))
-    call_state("SELECT outbox._refuse_hypertable($1)", pg::oid_value(table));
+bool has_own_rows(Relation relation) {
+  if (relation->rd_rel->relkind != RELKIND_RELATION) return false;
+  Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
+  TableScanDesc scan = table_beginscan(relation, snapshot, 0, nullptr);
+  TupleTableSlot* row = table_slot_create(relation, nullptr);
+  const bool found = table_scan_getnextslot(scan, ForwardScanDirection, row);
+  ExecDropSingleTupleTableSlot(row);
+  table_endscan(scan);
+  UnregisterSnapshot(snapshot);
+  return found;
+}
+
+// A hypertable has rows of its own only while create_hypertable() moves them. Any other TRUNCATE is the application's.
+void refuse_conversion(Relation relation) {
+  if (OidIsValid(get_extension_oid("timescaledb", true)) && OidIsValid(pg::relation_oid("_allowed_patterns")) &&
+      has_own_rows(relation))
+    call_state("SELECT outbox._refuse_hypertable($1)", pg::oid_value(RelationGetRelid(relation)));
 }
 
 void capture_truncate(Relation relation, Oid function) {
@@ -147,7 +161,7 @@ void capture_truncate(Relation relation, Oid function) {
     return;
   citus::refuse_distributed(RelationGetRelid(relation), "TRUNCATE of a captured table",
                             "Use DELETE, which publishes a delete for each row, or call outbox.uncapture() first.");
-  refuse_hypertable(RelationGetRelid(relation));
+  refuse_conversion(relation);
   List* leaves = leaves_of(relation, AccessShareLock);
   ListCell* cell;
   foreach (cell, leaves) {

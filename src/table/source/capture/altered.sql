@@ -140,7 +140,9 @@ BEGIN
     PERFORM outbox._note_difference(queries.topic, queries.source::text, 'other_name_and_owner');
     RETURN false;
   ELSIF op = 'TRUNCATE' THEN
-    PERFORM outbox._refuse_hypertable(queries.source);
+    IF outbox._is_hypertable(queries.source) THEN
+      PERFORM outbox._refuse_hypertable(queries.source) WHERE outbox._has_rows(queries.source);
+    END IF;
     PERFORM outbox._send_truncate(queries.source, definition);
     RETURN true;
   ELSIF op <> 'DELETE' AND queries.has_unseen_columns THEN
