@@ -28,10 +28,14 @@ SELECT is(pg_temp.published_after(statements, target), 'token', what) FROM (VALU
    'so does a call that repeats the entry'),
   ('ALTER TABLE s.sessions RENAME TO logins', 's.logins', 'and a rename')) AS steps (statements, target, what);
 
+SELECT is(pg_temp.published_after($$SELECT outbox.capture('s.users', exclude => '{pin}')$$, 's.users'), 'id',
+  'a list keeps the patterns of the schema');
+SELECT outbox.capture('s.users', exclude => '{}') \g /dev/null
 SELECT outbox.capture('s.users', exclude => '{pin}') \g /dev/null
 SELECT is(pg_temp.published_after(statements, target), 'id push_token', what) FROM (VALUES
   ('CREATE TABLE IF NOT EXISTS s.users ()', 's.users', 'a column outside the key stays allowed, too'),
   ('ALTER TABLE s.users ADD api_token text', 's.users', 'the entry holds for a later column'),
+  ($$SELECT outbox.capture('s.users', exclude => '{pin}')$$, 's.users', 'a list keeps that column out, too'),
   ('ALTER TABLE s.users RENAME TO people; ALTER TABLE s.people ADD ssn text', 's.people', 'and so do the entries for a new name'),
   ($$SELECT outbox.capture('s.people', 'other'); SELECT outbox.capture_schema('s')$$, 's.people', 'another topic changes nothing')
 ) AS steps (statements, target, what);
@@ -41,13 +45,22 @@ SELECT is(pg_temp.published_after($$DROP TABLE s.logins; CREATE TABLE s.sessions
                                     SELECT outbox.capture('s.sessions')$$, 's.sessions'), 'id',
   'nothing is allowed for another table of the same name');
 
+CREATE SCHEMA n CREATE TABLE t (id integer PRIMARY KEY, a_token text, b_token text, pin text, note text);
+SELECT outbox.capture_schema('n', exclude_future => '{*.*token*, *.pin}', follow => true) \g /dev/null
+SELECT is(pg_temp.published_after(statements, 'n.t'), published, what) FROM (VALUES
+  ($$SELECT outbox.capture('n.t', columns => '{id, a_token}', exclude => '{note}')$$, 'a_token id', 'columns names a column'),
+  ($$SELECT outbox.capture('n.t', columns => '{}'); SELECT outbox.capture_schema('n')$$, 'a_token id', 'and allows only that one'),
+  ($$SELECT outbox.capture_schema('n', exclude_future => '{*.*token*}'); SELECT outbox.capture('n.t', exclude => '{note}')$$,
+   'a_token id pin', 'a list replaces an entry that the schema no longer has')) AS steps (statements, published, what);
+
 CREATE SCHEMA p CREATE TABLE t (id integer PRIMARY KEY);
 SELECT outbox.capture_schema('p', exclude_future => '{*.pin}') \g /dev/null
 CREATE TABLE p.u (id integer PRIMARY KEY, pin text, note text);
 SELECT is(pg_temp.published_after($$SELECT outbox.capture('p.u', exclude => '{note}'); SELECT outbox.capture_schema('p')$$, 'p.u'), 'id',
   'a list that has removed no exclusion allows nothing');
-SELECT is(pg_temp.published_after($$SELECT outbox.capture('p.u', exclude => '{note}'); SELECT outbox.capture_schema('p')$$, 'p.u'), 'id pin',
-  'one that has does so without a follower, too');
+SELECT is(pg_temp.published_after($$SELECT outbox.capture('p.u', exclude => '{}'); SELECT outbox.capture('p.u', exclude => '{note}');
+                                    SELECT outbox.capture_schema('p')$$, 'p.u'), 'id pin',
+  'the empty list allows a column without a follower, too');
 
 -- ---- a renamed schema
 

@@ -1,5 +1,6 @@
 """What a call has allowed stays allowed, also in dumps and updates. test/pgtap/capture_allowed.sql has each statement."""
 
+import psycopg
 import pytest
 from harness import wait_until
 from harness.source import Source
@@ -12,7 +13,7 @@ from upgrade import test_upgrade as upgrade
 either, managed, extensions = secrets.either, secrets.managed, upgrade.extensions
 ALLOW = """CREATE TABLE t (id integer PRIMARY KEY, token text, pin text);
            SELECT outbox.capture_schema('public', exclude_future => '{*.*token*, *.pin}', follow => true);
-           SELECT outbox.capture('t', exclude => '{pin}')"""
+           SELECT outbox.capture('t', exclude => '{}'); SELECT outbox.capture('t', exclude => '{pin}')"""
 
 
 def assert_stays_allowed(database):
@@ -24,6 +25,21 @@ def assert_stays_allowed(database):
 
 def test_allowed_columns_and_renamed_schemas_at_a_source(managed, unique):
     at_source.test_the_pgtap_tests_of_captures_pass_for_an_owner_without_superuser(managed, Source(managed, unique), "capture_allowed.sql")
+
+
+def test_swapped_schemas_keep_their_lists_at_a_source_and_only_an_owner_passes_them_on(managed, unique, closing):
+    database = closing(Database(managed, Source(managed, unique).dbname))
+    for schema, included in ("live", "a"), ("staging", "b"):
+        database.run(f"CREATE SCHEMA {schema} CREATE TABLE a (a integer PRIMARY KEY) CREATE TABLE b (b integer PRIMARY KEY)")
+        database.run(f"SELECT outbox.capture_schema('{schema}', include => '{{{included}}}')")
+    database.run("ALTER SCHEMA live RENAME TO old; ALTER SCHEMA staging RENAME TO live")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match=r"capture_schema\('old'\)"):
+        database.run("SELECT outbox.capture_schema('live')")
+    database.run(f"CREATE ROLE {unique}_other; SELECT outbox.grant_producer('{unique}_other')")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="what is followed"):
+        database.run(f"SET LOCAL ROLE {unique}_other; SELECT outbox._notice_new_name('old'::regnamespace)")
+    database.run("SELECT outbox.capture_schema('old'); SELECT outbox.capture_schema('live'); SELECT outbox.capture_schema('old')")
+    assert sorted(database.run("SELECT source::text FROM outbox.captures")) == [("live.b",), ("old.a",)]
 
 
 @pytest.mark.soak

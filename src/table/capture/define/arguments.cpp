@@ -126,7 +126,11 @@ void set_exclude(const Arguments& given, Relation table, Definition& definition)
     auto* entry = static_cast<char*>(lfirst(cell));
     if (!definition.excludes(entry) && !matches_a_column(table, entry)) lfirst(cell) = column_named(table, entry);
   }
+  List* named =
+      list_concat_copy(given.key ? columns_named(table, given.key) : NIL, given.columns ? definition.columns : NIL);
+  List* kept = given.exclude && entries ? kept_exclusions(definition, named) : NIL;
   definition.exclude = entries;
+  add_exclusions(definition, kept);
   if (given.also_exclude) add_exclusions(definition, strings_in(PointerGetDatum(given.also_exclude)));
   if (!definition.exclude) definition.renamed = NIL;
 }

@@ -84,6 +84,13 @@ void inherit_exclusions(Definition& definition, bool has_list) {
   definition.renamed = merged(definition.renamed, strings_in(earlier.datum(2)));
 }
 
+List* kept_exclusions(const Definition& definition, List* named) {
+  if (!definition.exclude || !OidIsValid(pg::relation_oid("_allowed_patterns"))) return NIL;
+  const pg::Result kept = call_state("SELECT outbox._kept_exclusions($1, $2, $3)", pg::oid_value(definition.table),
+                                     list_value(definition.exclude), list_value(named));
+  return strings_in(kept[0].datum(1));
+}
+
 void admit_named_columns(Definition& definition) {
   if (!definition.renamed || !has_exclusions_sql()) return;
   const pg::Result kept = call_state("SELECT outbox._unless_named($1, $2, $3)", pg::oid_value(definition.table),

@@ -85,11 +85,31 @@ END
 $$;
 COMMENT ON FUNCTION outbox._release_table IS 'a table is captured, and only its definition withholds anything now';
 
+-- A list in outbox.capture() names what is to be withheld, so it must not publish what the schema's lists withhold.
+-- `named` has the columns of the arguments key and columns. A pattern for one of them gives way to its other columns.
+-- A near match is only a guess, and its warning says that a list without the column publishes it.
+CREATE FUNCTION outbox._kept_exclusions(captured oid, replaced text[], named text[]) RETURNS text[]
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  SELECT coalesce(array_agg(DISTINCT kept), '{}')
+  FROM outbox._table_names
+  JOIN outbox._captured_schema AS given USING (schema),
+  LATERAL (SELECT pattern COLLATE "default"
+           FROM outbox._exclusions(to_regnamespace(quote_ident(schema)), given.exclude || given.exclude_future)
+           WHERE source = captured
+           UNION
+           SELECT name COLLATE "default" FROM outbox._listed_columns(given, ARRAY[captured])
+           WHERE is_exact) AS listed (pattern),
+       outbox._excluded_columns(captured, ARRAY[pattern]) AS matched,
+       unnest(CASE WHEN matched && named THEN matched ELSE ARRAY[pattern] END) AS kept
+  WHERE oid = captured AND pattern = ANY (replaced) AND array_position(named, kept) IS NULL
+$$;
+COMMENT ON FUNCTION outbox._kept_exclusions IS 'the exclusions of a capture that outlast a new list that is not empty';
+
 -- Without this, a rename or the next call for the schema would add the patterns to the capture again. A later column
 -- that matches one is still left out, by its name.
 --
--- `replaced` is the list that the capture had, or NULL if the call has ended all exclusions. In a schema that is not
--- followed, a capture by hand may never have had a pattern, and then its absence from the new list allows nothing.
+-- `replaced` is the list that the capture had, or NULL if the call has ended all exclusions. A capture may never
+-- have had a pattern, as when its table was busy, and then its absence from the new list allows nothing.
 CREATE FUNCTION outbox._allow_columns(captured oid, replaced text[]) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   INSERT INTO outbox._withheld_table
@@ -100,8 +120,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
        (SELECT topic::text COLLATE "default", exclude FROM outbox._captures WHERE source = captured OFFSET 0) AS capture
   WHERE oid = captured AND listed.source = captured
     AND NOT outbox._excluded_columns(captured, ARRAY[pattern]) <@ outbox._excluded_columns(captured, capture.exclude)
-    AND (replaced IS NULL OR pattern = ANY (replaced)
-         OR schema IN (SELECT schema FROM outbox._followed_schema WHERE NOT is_copy))
+    AND (replaced IS NULL OR pattern = ANY (replaced))
   EXCEPT
   TABLE outbox._withheld_table
 $$;
@@ -138,7 +157,12 @@ BEGIN
         topic_prefix = given.topic_prefix, format = given.format, keyless = given.keyless,
         left_out = coalesce(earlier.left_out, given.left_out);
   END LOOP;
-  UPDATE outbox._withheld_table SET schema = new_name WHERE schema = old_name;
+  -- A source learns of the rename late, when the old name may have rows for the tables of another schema.
+  UPDATE outbox._withheld_table
+  SET schema = new_name
+  WHERE schema = old_name
+    AND NOT EXISTS (SELECT FROM outbox._table_names AS named
+                    WHERE oid = relation AND bound_in = (SELECT outbox._role_id_prefix()) AND named.schema <> new_name);
 END
 $$;
 COMMENT ON FUNCTION outbox._pass_lists IS 'gives a renamed schema its arguments, and what was withheld and allowed';

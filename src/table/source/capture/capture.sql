@@ -142,6 +142,7 @@ DECLARE
   d outbox._definition;
   declared constant text[] := (outbox._declared_for(source)).exclude;
   is_followed constant boolean := declared IS NOT NULL;
+  kept text[];
 BEGIN
   PERFORM outbox._open_table(source, 'SHARE ROW EXCLUSIVE');
   SELECT * INTO captured FROM outbox._captures c WHERE c.source = $1;
@@ -166,10 +167,14 @@ BEGIN
   d.key := outbox._key_for(source, key, keyless, d.key);
   d.columns := CASE WHEN columns IS NULL THEN d.columns ELSE nullif(outbox._columns_named(source, columns), '{}') END;
   d := outbox._inherit_exclusions(source, d, captured.is_successor IS NOT FALSE, exclude IS NOT NULL);
-  d := outbox._with_exclude(source, d, exclude,
-                            coalesce(also_exclude, CASE WHEN captured.trigger IS NULL AND exclude IS DISTINCT FROM '{}'
-                                                        THEN declared END),
-                            columns IS NOT NULL);
+  IF exclude <> '{}' THEN
+    kept := outbox._kept_exclusions(source, d.exclude || captured.exclude,
+                                    named => outbox._columns_named(source, coalesce(key || columns, '{}')));
+  END IF;
+  IF captured.trigger IS NULL AND exclude IS DISTINCT FROM '{}' THEN
+    kept := outbox._merged(kept, declared);
+  END IF;
+  d := outbox._with_exclude(source, d, exclude, coalesce(also_exclude, kept), columns IS NOT NULL);
   PERFORM outbox._settle_exclusions(source, d, captured.definition);
   IF condition IS NOT NULL THEN
     SELECT * INTO d.condition, d.condition_columns FROM outbox._read_condition(source, condition, search_path);

@@ -17,7 +17,7 @@ CREATE OR REPLACE FUNCTION outbox._owns_subject(request outbox._follow_event) RE
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 BEGIN
-  IF request.event <> 'follow' THEN
+  IF request.event NOT IN ('follow', 'rename') THEN
     RETURN (SELECT pg_has_role(request.caller, relowner, 'USAGE') FROM pg_class WHERE oid = request.subject);
   END IF;
   RETURN (SELECT bool_and(is_owner OR source IS NULL) AND bool_or(is_owner)
@@ -45,6 +45,8 @@ BEGIN
     PERFORM outbox._follow_original(NEW.caller, nspname, NEW.arguments[1]::boolean, NEW.arguments[2])
     FROM pg_namespace WHERE oid = NEW.subject;
     PERFORM outbox._withhold_unregistered();
+  WHEN 'rename' THEN
+    PERFORM outbox._take_over_lists(NEW.subject);
   WHEN 'capture' THEN
     PERFORM outbox._refuse_reserved(topic), outbox._remember_start(source, topic)
     FROM outbox._topic_tables WHERE source = NEW.subject;

@@ -107,8 +107,8 @@ $$;
 -- A trigger function is created in the schema of its table, and has that schema's name in its definition. It stays
 -- there when the table moves, so another name proves that the schema was renamed. outbox.capture_schema() then
 -- generates the functions anew, and the proof ends. Without it, the tables that were left out tell the former name.
-CREATE OR REPLACE FUNCTION outbox._notice_new_name(namespace oid) RETURNS void
-LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+CREATE OR REPLACE FUNCTION outbox._former_name(namespace oid) RETURNS name
+LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   new_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = namespace);
@@ -125,7 +125,39 @@ BEGIN
       WHERE bound_in = (SELECT outbox._role_id_prefix()) AND relation = ANY (outbox._tables_in(new_name))
         AND schema NOT IN (SELECT nspname FROM pg_namespace));
   END IF;
-  PERFORM outbox._pass_lists(old_names[1], new_name) WHERE old_names <> '{}' AND new_name <> ALL (old_names);
+  RETURN CASE WHEN new_name <> ALL (old_names) THEN old_names[1] END;
+END
+$$;
+
+-- The lists under the new name may still be those of another renamed schema, which must get them first. They cannot be
+-- passed to it here, since its own call would find the same proof and pass them again.
+CREATE OR REPLACE FUNCTION outbox._take_over_lists(namespace oid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+DECLARE
+  new_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = namespace);
+  old_name constant name := outbox._former_name(namespace);
+  heir regnamespace;
+BEGIN
+  IF new_name IN (SELECT schema FROM outbox._captured_schema) THEN
+    heir := (SELECT min(oid) FROM pg_namespace WHERE outbox._former_name(oid) = new_name);
+  END IF;
+  IF heir IS NOT NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('schema %s has not taken over the lists of its former name %I', heir, new_name),
+      DETAIL = format('This call would replace them with those of %I.', old_name),
+      HINT = format('First run: SELECT outbox.capture_schema(%L); If the two schemas have exchanged their names, give '
+                    'that one an unused name until you have made both calls.', heir);
+  END IF;
+  PERFORM outbox._pass_lists(old_name, new_name) WHERE old_name IS NOT NULL;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox._notice_new_name(namespace oid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._tell_follower('rename', namespace) WHERE outbox._former_name(namespace) IS NOT NULL;
 END
 $$;
 
