@@ -60,7 +60,8 @@ def test_a_hypertable_is_left_out_and_a_captured_table_keeps_its_keys(timescale)
     timescale.run("SELECT outbox.uncapture('m'); SELECT create_hypertable('m', migrate_data => true)")
     assert timescale.run("SELECT count(*) FROM outbox.messages WHERE topic = 'public.m'").fetchone() == (0,)
     timescale.run("CREATE TABLE e (id integer PRIMARY KEY); SELECT outbox.capture('e'); SELECT create_hypertable('e'), add_chunk('e')")
-    timescale.run("INSERT INTO _timescaledb_internal._hyper_%s_1_chunk VALUES (1)" % timescale.run("SELECT 'e'::regclass::oid").fetchone())
+    (oid,) = timescale.run("SELECT 'e'::regclass::oid").fetchone()
+    timescale.run(f"INSERT INTO _timescaledb_internal._hyper_{oid}_1_chunk VALUES (1)")
     timescale.run("TRUNCATE e")
 
 

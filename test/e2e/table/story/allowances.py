@@ -5,8 +5,14 @@ from .person import array, capture_schema, change_capture, exclude_future
 from .steps import is_followed, step
 
 
+def takes_wildcard(model):
+    """A wildcard changes each capture, and capture_schema refuses that while one has lost its key."""
+    return not model.unfollowed and all(table.key for table in model.tables if table.exists)
+
+
 def exclude_token(story):
     """Returns a name that the wildcard matches. The person's next list lacks the entry, which could be read as a new order."""
+    story.solve_problems()  # A large table gets its new key only from the person.
     name = story.new_name("token") + "x"
     exclude_future(story, f"*.{name}*")
     story.model.exclude_future.pop()
@@ -17,7 +23,11 @@ def tokens_of(table):
     return [name for name, reason in table.secrets.items() if reason == "token"]
 
 
-@step(3, lambda model, table: is_followed(model, table) and not table.limits and not table.allowed and not tokens_of(table))
+def has_no_limits(table):
+    return not (table.limits or table.allowed or tokens_of(table))
+
+
+@step(3, lambda model, table: takes_wildcard(model) and is_followed(model, table) and has_no_limits(table))
 def exclude_column_by_wildcard(story, table):
     name = exclude_token(story)
     table.secrets[name], table.was_limited = "token", True
@@ -38,10 +48,11 @@ def allow_column(story, table):
     story.model.publish(table, "token")
 
 
-@step(2, can_add_table)
+@step(2, lambda model, table: takes_wildcard(model) and can_add_table(model, table))
 def allow_table_with_excluded_key(story, _):
+    key = exclude_token(story)
     table = new_table(story)
-    table.key = exclude_token(story)
+    table.key = key
     story.model.limit(table, "token")
     story.original.run(creation(story.model, table))
     story.wait()
