@@ -180,6 +180,8 @@ def next_name(table):
 
 
 def rename(story, table, name):
+    if table.is_left_out:  # The copy will first hear of it under this name, and reuse an earlier table of that name.
+        story.model.let_go(table, f"ended as {name}")
     alter(story, table, f"RENAME TO {name}")
     story.model.name(table, name)
 
