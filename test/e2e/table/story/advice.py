@@ -28,7 +28,8 @@ def decide(story, problem):
     table = story.model.table_named(problem.table)
     prose, statements = parse(problem)
     is_offered = "accept_differences(" in prose or re.search("partition .* (dropped|detached)", prose)
-    if table and "may differ" in prose and story.decisions.random() < (0.6 if is_offered else 0.03):
+    can_accept = table and "may differ" in prose and "and was not captured" not in prose  # The call needs a capture.
+    if can_accept and story.decisions.random() < (0.6 if is_offered else 0.03):
         problem.database.run(f"SELECT outbox.accept_differences('{problem.table}')")
         note_acceptance(story, table, problem)
         table.may_be_stale |= not is_offered
