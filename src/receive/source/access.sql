@@ -68,7 +68,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     || '{capture_schema, uncapture_schema, backfill_schema, _schema_tables, _exclusions, _check_exclude, _plan_schema,
          _check_plan, _lock_tables, _captured_in, _capture_in_schema, _prepare_in_schema, _backfill_in_schema,
          _follow_schema, _end_rewriting, _read_include, _is_included, _unmatched_entries, _warn_of_include,
-         _uncapture_unlisted, _notice_new_name, _former_name}'
+         _uncapture_unlisted, _notice_new_name, _former_schema_name}'
     -- exclusions
     || '{_unseen_columns, _note_unseen, _excluded_columns, _merged, _revealing_columns, _generated_to_exclude,
          _unless_named, _tell_of_generated, _refuse_unknown_names, _for_partition, _earlier_captures,

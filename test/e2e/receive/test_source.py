@@ -337,7 +337,7 @@ SHOW_ONLY_NAMES = {
     "mark",
 }
 SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema", "_new_shape"}
-SHOW_ONLY_NAMES |= {"_is_bound", "_restored_tables", "_role_id_prefix"}
+SHOW_ONLY_NAMES |= {"_is_bound", "_restored_tables", "_role_id_prefix", "_former_schema_name", "_kept_exclusions"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way", "_bind_tables"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower"}
 OF_MONITORS |= {"_problem_of_followed", *(f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "captured_schemas"))}

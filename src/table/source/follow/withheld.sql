@@ -107,7 +107,7 @@ $$;
 -- A trigger function is created in the schema of its table, and has that schema's name in its definition. It stays
 -- there when the table moves, so another name proves that the schema was renamed. outbox.capture_schema() then
 -- generates the functions anew, and the proof ends. Without it, the tables that were left out tell the former name.
-CREATE OR REPLACE FUNCTION outbox._former_name(namespace oid) RETURNS name
+CREATE OR REPLACE FUNCTION outbox._former_schema_name(namespace oid) RETURNS name
 LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
@@ -136,11 +136,11 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
   new_name constant name := (SELECT nspname FROM pg_namespace WHERE oid = namespace);
-  old_name constant name := outbox._former_name(namespace);
+  old_name constant name := outbox._former_schema_name(namespace);
   heir regnamespace;
 BEGIN
   IF new_name IN (SELECT schema FROM outbox._captured_schema) THEN
-    heir := (SELECT min(oid) FROM pg_namespace WHERE outbox._former_name(oid) = new_name);
+    heir := (SELECT min(oid) FROM pg_namespace WHERE outbox._former_schema_name(oid) = new_name);
   END IF;
   IF heir IS NOT NULL THEN
     RAISE object_not_in_prerequisite_state USING
@@ -157,7 +157,7 @@ CREATE OR REPLACE FUNCTION outbox._notice_new_name(namespace oid) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._tell_follower('rename', namespace) WHERE outbox._former_name(namespace) IS NOT NULL;
+  PERFORM outbox._tell_follower('rename', namespace) WHERE outbox._former_schema_name(namespace) IS NOT NULL;
 END
 $$;
 

@@ -64,11 +64,14 @@ def can_capture(model, table):
 @step(10, can_capture, undoes=True)
 def capture(story, table):
     """This names the table, but none of its secret columns."""
-    exclude = f", exclude => {array(table.secrets)}" if "token" in str(table.key) else ""
+    more = f", exclude => {array(table.secrets)}" if "token" in str(table.key) else ""
+    topic = f"{story.pair.prefix}public.{table.name}"
+    if story.original.ask(f"SELECT FROM outbox.captures WHERE topic = '{topic}' AND source <> '{table.name}'::regclass"):
+        more += f", topic => '{story.new_name(topic + '.')}0'"  # The default topic belongs to a renamed table.
     if table.limits & {"list of columns", "condition"}:
-        change_capture(story, table, "columns => '{}', condition => 'true'" + exclude)
+        change_capture(story, table, "columns => '{}', condition => 'true'" + more)
     else:
-        story.original.run(f"SELECT outbox.capture('{table.name}'{exclude})")
+        story.original.run(f"SELECT outbox.capture('{table.name}'{more})")
     story.model.publish(table, "uncaptured", "row security", "list of columns", "condition")
     table.is_left_out = False
 
