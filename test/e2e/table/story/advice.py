@@ -20,7 +20,7 @@ def parse(problem):
         return problem.text, [f"SELECT {call[1]};"]
     if mine := re.search(r"Your table public\.(\w+) has that name\. Rename or drop it", problem.text):
         return "", [f"ALTER TABLE {mine[1]} RENAME TO {ANOTHER_NAME};"]
-    return (found[1], re.findall(r"\s*(.*?;)", found[2])) if found else (problem.text, [])
+    return (found[1], re.findall(r"\s*(?:Pass the result .*? on the relay\. )?(.*?;)", found[2])) if found else (problem.text, [])
 
 
 def decide(story, problem):
@@ -59,7 +59,7 @@ def run(story, table, problem, statement):
     before = marks_in(story.copy.tables())
     database = story.stage.publisher if "_source_table(" in statement else problem.database
     database.run(statement.removeprefix(ON_RELAY).replace(ANOTHER_NAME, f"mine{story.decisions.randrange(10**6)}"))
-    if call := re.search(r"Pass the result to (outbox\.set_schema\(.*\)) on the relay", problem.text):
+    if call := re.search(re.escape(statement) + r" Pass the result to (outbox\.set_schema\(.*?\)) on the relay", problem.text):
         ((schema,),) = database.ask(statement)
         story.stage.publisher.run("SELECT " + call[1].replace(", schema,", f", $${schema}$$,"))
         wait_until(lambda: problem not in story.stage.problems())  # The source hears of it at the relay's next look.
