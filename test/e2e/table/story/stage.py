@@ -199,6 +199,15 @@ class Stage:
 
     def wait_copied(self, may_need_person):
         """False if a problem has come up for which it might wait for ever."""
+        try:
+            return self._wait_for_mark(may_need_person)
+        except psycopg.errors.ObjectNotInPrerequisiteState as error:
+            # The history of a restored source changes once more when its relay notices the lost transactions.
+            if not self.pair.is_source or "Call outbox.mark() again" not in str(error):
+                raise
+            return self._wait_for_mark(may_need_person)
+
+    def _wait_for_mark(self, may_need_person):
         ((token,),) = self.original.rows("SELECT outbox.mark('public')")
         wait = f"SELECT outbox.wait_copied('{token}', '2 s')"
         has_copied = False
