@@ -62,6 +62,15 @@ def test_a_table_with_rows_is_not_handed_over_for_one_that_the_original_creates_
 
 
 @pytest.mark.soak
+def test_the_offer_also_ends_if_no_table_of_the_original_is_complete(follow):
+    pair = archive(follow)
+    pair.copy.wait("SELECT bool_and(description -> 'kept' = 'true') FROM outbox._description")
+    pair.copy.run(f"{NOTES}; {MINE}; SELECT outbox.mirror_schema('public')")
+    pair.original.run(f"{NOTES}; {THEIRS}")
+    wait_asked(pair.copy, "notes")
+
+
+@pytest.mark.soak
 def test_a_table_is_handed_over_for_one_table_of_the_original_only(follow):
     pair = follow(f"{NOTES}; {THEIRS}")
     copy = pair.database("other", f"{NOTES}; {MINE}; CREATE TABLE t (id int PRIMARY KEY, v text); {pair.mirror}")

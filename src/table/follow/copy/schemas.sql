@@ -97,7 +97,7 @@ COMMENT ON FUNCTION outbox._change_copy IS 'outbox.mirror_schema() for a schema 
 
 -- An offer is meant for the tables that the original has at the call. Only an empty table may be made ahead of its
 -- original. The first call knows no description yet, so it also covers those that were written before it, and those
--- with which an original begins: that describes all of its tables before it completes one.
+-- with which an original begins: that describes all of its tables before it has filled one.
 CREATE FUNCTION outbox._withdraw_offer(its_followed text, new jsonb, new_at timestamptz) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
@@ -110,7 +110,7 @@ BEGIN
                       AND (description -> 'id', description -> 'name') = (new -> 'id', new -> 'name'))
     AND EXISTS (SELECT FROM outbox._description
                 WHERE followed = its_followed
-                  AND (description -> 'complete' = 'true' OR description ? 'ended'
+                  AND (description -> 'complete' = 'true' OR description -> 'filled' = 'true' OR description ? 'ended'
                        OR written_at < new_at - interval '10 min'))
     AND outbox._has_rows((SELECT oid FROM outbox._table_names
                           WHERE schema = following.schema AND relname = (new ->> 'name')::name));
