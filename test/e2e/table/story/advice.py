@@ -56,6 +56,10 @@ def prepare(story, table, prose):
 
 
 def run(story, table, problem, statement):
+    if table and "may hold a secret" in problem.text and (listed := re.search(r"exclude => '\{(.*?)\}'", statement)):
+        # The advice excludes each column that may be the renamed secret. The person knows which are harmless.
+        secrets = ",".join(name for name in listed[1].split(",") if name not in table.columns)
+        statement = statement.replace(listed[0], f"exclude => '{{{secrets}}}'")
     before = marks_in(story.copy.tables())
     database = story.stage.publisher if "_source_table(" in statement else problem.database
     database.run(statement.removeprefix(ON_RELAY).replace(ANOTHER_NAME, f"mine{story.decisions.randrange(10**6)}"))
