@@ -79,6 +79,7 @@ class Model:
         self.own_names = set()  # those that the person has given to tables of the copy's own
         self.annex = self.journal = None  # see schemas.py and keyless.py
         self.is_source = False
+        self.was_restored = False
         self.unfollowed = set()  # the sides that have passed follow => false
         self.large = set()  # the sides on which all tables count as large
         self.exclude_future = []

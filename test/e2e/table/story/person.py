@@ -61,6 +61,16 @@ def can_capture(model, table):
     return table.exists and table.key and not table.is_captured and "excluded" not in table.limits and not model.unfollowed
 
 
+def capture_again(story, table, more):
+    """The manual says that a rename around a restore loses an exclusion's column, whose present name is then asked for."""
+    try:
+        story.original.run(f"SELECT outbox.capture('{table.name}'{more})")
+    except psycopg.errors.ObjectNotInPrerequisiteState as error:
+        if "which may have another name now" not in str(error) or not story.model.was_restored:
+            raise
+        story.original.run(f"SELECT outbox.capture('{table.name}'{more}, exclude => {array(table.secrets)})")
+
+
 @step(10, can_capture, undoes=True)
 def capture(story, table):
     """This names the table, but none of its secret columns."""
@@ -71,7 +81,7 @@ def capture(story, table):
     if table.limits & {"list of columns", "condition"}:
         change_capture(story, table, "columns => '{}', condition => 'true'" + more)
     else:
-        story.original.run(f"SELECT outbox.capture('{table.name}'{more})")
+        capture_again(story, table, more)
     story.model.publish(table, "uncaptured", "row security", "list of columns", "condition")
     table.is_left_out = False
 

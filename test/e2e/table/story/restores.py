@@ -32,6 +32,7 @@ def write_what_will_be_lost(story):
 
 def restore(story, script):
     """Kafka and the copy keep the newer rows until the person has read the problem."""
+    story.model.was_restored = True
     stage, behind = story.stage, write_what_will_be_lost(story)
     story.original.disconnect()
     story.original.side.cluster.stop()
