@@ -6,6 +6,7 @@
 #include "base/pg/error.hpp"
 #include "table/capture/define/condition.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
+#include "table/capture/own_rows.hpp"
 #include "table/capture/state.hpp"
 
 namespace outbox::capture {
@@ -15,17 +16,7 @@ namespace {
 Watch* current = nullptr;
 
 // The workers of Citus are not asked.
-bool leaf_has_rows(Relation leaf) {
-  if (citus::is_distributed(RelationGetRelid(leaf))) return true;
-  Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-  TableScanDesc scan = table_beginscan(leaf, snapshot, 0, nullptr);
-  TupleTableSlot* row = table_slot_create(leaf, nullptr);
-  const bool found = table_scan_getnextslot(scan, ForwardScanDirection, row);
-  ExecDropSingleTupleTableSlot(row);
-  table_endscan(scan);
-  UnregisterSnapshot(snapshot);
-  return found;
-}
+bool leaf_has_rows(Relation leaf) { return citus::is_distributed(RelationGetRelid(leaf)) || has_own_rows(leaf); }
 
 Before* noted(Oid table) {
   ListCell* cell;

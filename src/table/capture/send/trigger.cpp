@@ -8,6 +8,7 @@
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
 #include "table/capture/define/condition.hpp"
+#include "table/capture/own_rows.hpp"
 #include "table/capture/send/copies.hpp"
 #include "table/capture/send/key_index.hpp"
 #include "table/capture/send/send.hpp"
@@ -133,22 +134,10 @@ void send_removal_of_all(Relation relation, Oid function) {
   MemoryContextDelete(of_row);
 }
 
-bool has_own_rows(Relation relation) {
-  if (relation->rd_rel->relkind != RELKIND_RELATION) return false;
-  Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-  TableScanDesc scan = table_beginscan(relation, snapshot, 0, nullptr);
-  TupleTableSlot* row = table_slot_create(relation, nullptr);
-  const bool found = table_scan_getnextslot(scan, ForwardScanDirection, row);
-  ExecDropSingleTupleTableSlot(row);
-  table_endscan(scan);
-  UnregisterSnapshot(snapshot);
-  return found;
-}
-
 // A hypertable has rows of its own only while create_hypertable() moves them. Any other TRUNCATE is the application's.
 void refuse_conversion(Relation relation) {
   if (OidIsValid(get_extension_oid("timescaledb", true)) && OidIsValid(pg::relation_oid("_allowed_patterns")) &&
-      has_own_rows(relation))
+      relation->rd_rel->relkind == RELKIND_RELATION && has_own_rows(relation))
     call_state("SELECT outbox._refuse_hypertable($1)", pg::oid_value(RelationGetRelid(relation)));
 }
 
