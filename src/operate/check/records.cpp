@@ -32,8 +32,8 @@ Writer writer_of(const kafka::Record& record) {
   constexpr std::size_t version_at = 14;
   Writer writer = Writer::other;
   for (const auto& [name, value] : record.headers) {
-    if (name == "outbox-id") return Writer::outbox;
-    if (name == "id" && value && value->size() == uuid_length && std::ranges::count(*value, '-') == 4)
+    if (name == kafka::own_id_header) return Writer::outbox;
+    if (name == kafka::id_header && value && value->size() == uuid_length && std::ranges::count(*value, '-') == 4)
       writer = (*value)[version_at] == '7' ? Writer::outbox : Writer::unknown;
   }
   return writer;
@@ -46,7 +46,7 @@ SampledRecord sampled(const kafka::Record& record) {
   return kept;
 }
 
-// What has come until a limit is reached is the sample. Returns why the ranges were not read to their ends.
+// Fills the sample until the limit of time or bytes is reached. Returns the error that has ended the reading.
 rd_kafka_resp_err_t read_sample(const std::vector<kafka::Property>& properties, const std::vector<kafka::Range>& ranges,
                                 Sample& sample, const Report& report) {
   const auto deadline = kafka::Clock::now() + step_timeout;

@@ -4,8 +4,8 @@
 -- schema includes those of the relay. So each kind of role also has a right that neither of these gives: producers INSERT on
 -- outbox.messages, and relays REFERENCES on a column of outbox._relay, which is of no other use.
 --
--- That INSERT is not enough either, since pg_write_all_data has it. So the owner of a captured table counts as a
--- producer only if it may also call outbox._send_change(), as its trigger does.
+-- The INSERT privilege on outbox.messages is not enough either, since pg_write_all_data has it. So the owner of a
+-- captured table counts as a producer only if it may also call outbox._send_change(), as its trigger does.
 
 -- Inside a SECURITY DEFINER function only the role of the session is known. The caller of a producer's function may be another one, the
 -- owner of a function of the application. So those functions ask here only while their ACL lets everybody in.

@@ -1,4 +1,4 @@
-// What a record looks like is stamped into the headers of its row when it enters the log, and send/claim/ makes the record from the
+// The record format is stamped into the headers of a message's row when it enters the log, and send/claim/ makes the record from the
 // row alone. If the worker asked for the topic's format instead, a change of that format would keep the check after a crash and
 // outbox.verify() from recognising earlier records. Server code.
 #pragma once

@@ -10,7 +10,7 @@ namespace outbox::capture {
 
 // For a table without a row trigger. Unless the caller `has_list` of exclusions, doubt about the names is an error.
 void inherit_exclusions(Definition& definition, bool has_list);
-// Those of the definition's exclusions that come from the lists of its schema, without the `named` columns.
+// The exclusions that a definition has from the lists of its schema, without the `named` columns.
 List* kept_exclusions(const Definition& definition, List* named);
 // A generated column that outbox has excluded is published again if `columns` names it.
 void admit_named_columns(Definition& definition);

@@ -1,4 +1,4 @@
--- What a source has stored of its tables, it knows by their OIDs and by the positions of their columns. A restore
+-- A source stores the state of its captures by the OIDs of tables and by the positions of their columns. A restore
 -- changes both, and a fresh cluster may well give the old OID to the same table or to another one. So that knowledge is
 -- *bound* to the database that has gathered it.
 --
