@@ -1,4 +1,5 @@
 # make, make install, make installcheck: for users (PGXS; PG_CONFIG=… names the PostgreSQL to build for).
+# make RDKAFKA=DIR links the librdkafka of that prefix statically, and make PROTOBUF=no leaves libprotobuf out.
 # make source-sql: build/outbox-source.sql alone, which needs no compiler; see docs/managed.md.
 # make deb, make dist: Debian packages and the PGXN archive, in build/; see docs/install.md.
 # make demo, make test and the rest: for a look at it and for development; see CONTRIBUTING.md.
@@ -22,6 +23,11 @@ PUBLISH_BUILD ?= $(BUILD)
 DEVELOPMENT := setup demo docs test test-more unit soak release-check memcheck bench bench-peers format lint lint-changes \
   lint-format lint-includes lint-tidy compile-commands deb dist test-packages source-sql
 .PHONY: $(DEVELOPMENT) regress-output FORCE
+
+# outbox calls epoll and statx, which only Linux has. The goals that are left out here compile nothing.
+ifneq (,$(filter-out source-sql dist docs format,$(or $(MAKECMDGOALS),all)))
+$(if $(filter Linux,$(shell uname -s)),,$(error outbox needs Linux, and this is $(shell uname -s): use the Docker image, see docs/install.md))
+endif
 
 include $(dir $(firstword $(MAKEFILE_LIST)))console/console.mk
 
@@ -144,30 +150,12 @@ REGRESS_PREP = regress-output
 
 EXTRA_CLEAN = $(BUILD)
 
-KAFKA_CFLAGS := $(shell $(PKG_CONFIG) --cflags rdkafka)
-KAFKA_LIBS := $(shell $(PKG_CONFIG) --libs rdkafka)
-$(if $(KAFKA_LIBS),,$(error $(PKG_CONFIG) does not find rdkafka (Debian: pkg-config, librdkafka-dev)))
-CURL_CFLAGS := $(shell $(PKG_CONFIG) --cflags libcurl)
-CURL_LIBS := $(shell $(PKG_CONFIG) --libs libcurl)
-$(if $(CURL_LIBS),,$(error $(PKG_CONFIG) does not find libcurl (Debian: libcurl4-openssl-dev)))
-CRYPTO_CFLAGS := $(shell $(PKG_CONFIG) --cflags libcrypto)
-CRYPTO_LIBS := $(shell $(PKG_CONFIG) --libs libcrypto)
-$(if $(CRYPTO_LIBS),,$(error $(PKG_CONFIG) does not find libcrypto (Debian: libssl-dev)))
-JSON_CFLAGS := $(shell $(PKG_CONFIG) --cflags nlohmann_json)
-$(if $(shell $(PKG_CONFIG) --modversion nlohmann_json),,$(error $(PKG_CONFIG) does not find nlohmann_json (Debian: nlohmann-json3-dev)))
-ifneq ($(PROTOBUF),no)
-PROTOBUF_CFLAGS := $(patsubst -I%,-isystem %,$(shell $(PKG_CONFIG) --silence-errors --cflags protobuf))
-PROTOBUF_LIBS := $(shell $(PKG_CONFIG) --libs 'protobuf >= 3.12')
-$(if $(PROTOBUF_LIBS),,$(error $(PKG_CONFIG) does not find protobuf. Install it (Debian: libprotobuf-dev, libprotoc-dev), \
-  or build without Protobuf: make PROTOBUF=no))
-endif
-CLIENT_LIBS = $(KAFKA_LIBS) $(CURL_LIBS) $(CRYPTO_LIBS) $(PROTOBUF_LIBS)
+include src/libraries.mk
 SHLIB_LINK = -Wl,--version-script=src/exports.map $(CLIENT_LIBS) $(libpq) -lstdc++
-# Newer headers of librdkafka have warnings of their own.
-KAFKA_SYSTEM = $(patsubst -I%,-isystem %,$(KAFKA_CFLAGS))
 
-PGXS := $(shell $(PG_CONFIG) --pgxs)
-$(if $(wildcard $(PGXS)),,$(error $(PG_CONFIG) does not lead to PGXS (Debian: postgresql-server-dev-NN)))
+PGXS := $(shell $(PG_CONFIG) --pgxs 2> /dev/null)
+$(if $(wildcard $(PGXS)),,$(error outbox needs PostgreSQL's development files, and "$(PG_CONFIG)" does not lead to them: \
+  $(call packages,postgresql-server-dev-NN,postgresqlNN-devel), and name its pg_config with make PG_CONFIG=PATH))
 SERVER_MAJOR := $(shell $(PG_CONFIG) --version | sed -E 's/^[^0-9]*([0-9]+).*/\1/')
 $(if $(filter 14 15 16 17 18,$(SERVER_MAJOR)),,$(error outbox needs PostgreSQL 14 to 18, and $(PG_CONFIG) belongs to \
   PostgreSQL $(SERVER_MAJOR). Choose another one with PG_CONFIG))
@@ -201,12 +189,12 @@ PROGRESS_LINE = $(if $(PROGRESS),@echo 'compiling $(*F)')
 
 $(SERVER_OBJS): %.o: %.cpp $(BUILD)/flags $(SERVER_HEADER:=.gch)
 	$(PROGRESS_LINE)
-	$(CXX) $(OUTBOX_CXXFLAGS) $(SERVER_HEADER:%=-include %) -MMD -MP $(SERVER_FLAGS) $(CURL_CFLAGS) -c -o $@ $<
+	$(CXX) $(OUTBOX_CXXFLAGS) $(SERVER_HEADER:%=-include %) -MMD -MP $(SERVER_FLAGS) $(CLIENT_CFLAGS) -c -o $@ $<
 
 # Without the server's headers, so that it stays testable without a server.
 $(PUBLISH_OBJS): %.o: %.cpp $(PUBLISH_BUILD)/publish-flags $(PUBLISH_HEADER:=.gch)
 	$(PROGRESS_LINE)
-	$(CXX) $(OUTBOX_CXXFLAGS) $(PUBLISH_HEADER:%=-include %) -MMD -MP $(KAFKA_SYSTEM) $(CURL_CFLAGS) $(CRYPTO_CFLAGS) $(JSON_CFLAGS) $(UNIT_CFLAGS) -c -o $@ $<
+	$(CXX) $(OUTBOX_CXXFLAGS) $(PUBLISH_HEADER:%=-include %) -MMD -MP $(CLIENT_CFLAGS) $(UNIT_CFLAGS) -c -o $@ $<
 
 $(PUBLISH_BUILD)/units/protobuf.o: UNIT_CFLAGS = $(PROTOBUF_CFLAGS)
 $(PUBLISH_BUILD)/units/protobuf.o: $(PUBLISH_BUILD)/protobuf-flags
@@ -229,14 +217,14 @@ endif
 $(BUILD)/units/retry.o: src/send/retry/make_dead.sql
 
 # Changes when another PostgreSQL, librdkafka, compiler or flag is chosen: then what knows of it is compiled again.
-$(BUILD)/flags: FORCE
-	$(call write_if_changed,'$(shell $(PG_CONFIG) --version --includedir-server)' '$(CXX) $(OUTBOX_CXXFLAGS)')
+$(BUILD)/flags: FORCE | check-libraries
+	$(call write_if_changed,'$(shell $(PG_CONFIG) --version --includedir-server)' '$(CXX) $(OUTBOX_CXXFLAGS)' $(KAFKA_SYSTEM))
 
-$(PUBLISH_BUILD)/publish-flags: FORCE
+$(PUBLISH_BUILD)/publish-flags: FORCE | check-libraries
 	$(call write_if_changed,'$(CXX) $(OUTBOX_CXXFLAGS) $(KAFKA_SYSTEM)')
 
 # PGXS links into this folder, whatever BUILD is.
-$(shlib): build/linked src/exports.map src/sources.list
+$(shlib): build/linked src/exports.map src/sources.list $(KAFKA_ARCHIVE) | $(BUILD)/rdkafka-prefix
 build/linked: FORCE
 	$(call write_if_changed,'$(BUILD)' '$(PUBLISH_BUILD)' '$(SHLIB_LINK)')
 
@@ -263,7 +251,7 @@ regress-output:
 $(BUILD)/bare-producer: bench/bare_producer.cpp $(PUBLISH_OBJS)
 	$(CXX) $(OUTBOX_CXXFLAGS) $(KAFKA_SYSTEM) -o $@ $^ $(CLIENT_LIBS) -pthread
 
-build/embedded-kafka: demo/embedded_kafka.cpp
+build/embedded-kafka: demo/embedded_kafka.cpp | check-libraries
 	@$(MKDIR_P) $(@D)
 	$(CXX) -std=c++20 -O2 -Wall -Wextra $(WERROR) $(KAFKA_SYSTEM) -o $@ $< $(KAFKA_LIBS)
 

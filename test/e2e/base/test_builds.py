@@ -1,7 +1,8 @@
-"""Other ways to build outbox: without Protobuf, and with the newest compilers."""
+"""Other ways to build outbox: without Protobuf, and with the newest compilers. And what make says where it cannot."""
 
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 
@@ -33,14 +34,50 @@ def without_protobuf():
     shutil.rmtree(folder)
 
 
-def test_without_the_library_make_stops_and_names_both_ways(tmp_path):
-    (tmp_path / "protobuf.pc").write_text("Name: protobuf\nDescription: too old to be found\nVersion: 2.0\n")
-    make = ["make", "-n", "-C", ROOT, f"PG_CONFIG={WITH_HEADERS}", f"BUILD={tmp_path}", "regress-output"]
-    stopped = run(*make, "PROTOBUF=", PKG_CONFIG_PATH=str(tmp_path))
-    assert stopped.returncode != 0
-    assert "libprotobuf-dev" in stopped.stderr
-    assert "make PROTOBUF=no" in stopped.stderr
-    assert run(*make, "PROTOBUF=no", PKG_CONFIG_PATH=str(tmp_path)).returncode == 0
+def refusal_of(folder, *settings, **environment):
+    """The one line with which make stops before it compiles anything. Its own folder of builds is left alone."""
+    done = run("make", "-C", ROOT, f"PG_CONFIG={WITH_HEADERS}", f"BUILD={folder}", *settings, f"{folder}/units/json.o", **environment)
+    assert done.returncode != 0
+    (line,) = done.stderr.splitlines()
+    return line
+
+
+@pytest.mark.parametrize(
+    ("module", "version", "words"),
+    [
+        ("rdkafka", "1.8.0", "librdkafka 2.0 or newer, and pkg-config finds 1.8.0: .* make RDKAFKA=DIR"),
+        ("libcurl", "7.61.1", "libcurl 7.76 or newer, and pkg-config finds 7.61.1: .*libcurl4-openssl-dev.*libcurl-devel"),
+        ("libcrypto", "1.0.2k", "OpenSSL 1.1.1 or newer"),
+        ("nlohmann_json", "3.7.3", "nlohmann/json 3.10 or newer"),
+        ("protobuf", "3.5.0", "libprotobuf 3.12 or newer.*libprotobuf-dev.*make PROTOBUF=no"),
+    ],
+)
+def test_make_names_a_library_that_is_too_old(tmp_path, module, version, words):
+    (tmp_path / f"{module}.pc").write_text(f"Name: {module}\nDescription: too old\nVersion: {version}\n")
+    assert re.search(words, refusal_of(tmp_path, "PROTOBUF=", PKG_CONFIG_PATH=str(tmp_path)))
+    if module == "protobuf":
+        check = ["make", "-C", ROOT, f"PG_CONFIG={WITH_HEADERS}", "check-libraries"]
+        assert run(*check, "PROTOBUF=no", PKG_CONFIG_PATH=str(tmp_path)).returncode == 0
+
+
+def test_make_names_another_system_a_missing_tool_and_a_wrong_prefix(tmp_path):
+    (tmp_path / "uname").write_text("#!/bin/sh\necho Darwin\n")
+    (tmp_path / "uname").chmod(0o755)
+    assert "needs Linux, and this is Darwin: use the Docker image" in refusal_of(tmp_path, PATH=f"{tmp_path}:{os.environ['PATH']}")
+    assert "needs g++ 11 or newer" in refusal_of(tmp_path, "CXX=missing")
+    assert "needs pkg-config" in refusal_of(tmp_path, "PKG_CONFIG=missing")
+    assert "postgresql-server-dev-NN" in refusal_of(tmp_path, "PG_CONFIG=missing")
+    assert "has no lib/librdkafka.a" in refusal_of(tmp_path, f"RDKAFKA={tmp_path}")
+
+
+def test_make_install_keeps_the_static_librdkafka_of_the_build(tmp_path):
+    (tmp_path / "lib64/pkgconfig").mkdir(parents=True)
+    (tmp_path / "lib64/librdkafka.a").touch()
+    (tmp_path / "lib64/pkgconfig/rdkafka.pc").write_text("Name: librdkafka\nDescription: empty\nVersion: 2.12.0\nLibs.private: -lm\n")
+    make = ["make", "-C", ROOT, f"PG_CONFIG={WITH_HEADERS}", f"BUILD={tmp_path}", "CXX=g++"]
+    assert run(*make, f"RDKAFKA={tmp_path}/", f"{tmp_path}/rdkafka-prefix").returncode == 0
+    assert f"{tmp_path}/lib64/librdkafka.a" in run(*make, "--dry-run", "install").stdout
+    assert "librdkafka.a" not in run(*make, "--dry-run", "all").stdout
 
 
 @pytest.mark.soak
