@@ -1,10 +1,12 @@
 #include "base/net/http.hpp"
 
+#include <sys/mman.h>
 #include <sys/stat.h>
 
 #include <array>
 
 #include "base/net/curl.hpp"
+#include "base/net/handles.hpp"
 
 namespace outbox::net {
 
@@ -28,6 +30,21 @@ void set_pem(CURL* handle, CURLoption option, const std::string& pem) {
   if (!pem.empty()) curl_easy_setopt(handle, option, &blob);
 }
 
+// The result must outlive the request. libcurl takes the text of a CA only from 7.77 on, so an older one gets a file in memory.
+FileDescriptor set_ca_pem(CURL* handle, const std::string& pem) {
+#if CURL_AT_LEAST_VERSION(7, 77, 0)
+  set_pem(handle, CURLOPT_CAINFO_BLOB, pem);
+  return FileDescriptor();
+#else
+  if (pem.empty()) return FileDescriptor();
+  FileDescriptor file(::memfd_create("outbox CA", MFD_CLOEXEC));
+  if (::write(file.get(), pem.data(), pem.size()) != std::ssize(pem))
+    throw HttpFailure("the certificate of the CA cannot be passed to libcurl");
+  curl_easy_setopt(handle, CURLOPT_CAINFO, ("/proc/self/fd/" + std::to_string(file.get())).c_str());
+  return file;
+#endif
+}
+
 void set_tls(CURL* handle, const HttpTls& tls) {
   const std::string& location = tls.ca_location;
   struct stat status {};
@@ -35,7 +52,6 @@ void set_tls(CURL* handle, const HttpTls& tls) {
     const bool is_folder = ::stat(location.c_str(), &status) == 0 && S_ISDIR(status.st_mode);
     curl_easy_setopt(handle, is_folder ? CURLOPT_CAPATH : CURLOPT_CAINFO, location.c_str());
   }
-  set_pem(handle, CURLOPT_CAINFO_BLOB, tls.ca_pem);
   set_pem(handle, CURLOPT_SSLCERT_BLOB, tls.certificate_pem);
   set_pem(handle, CURLOPT_SSLKEY_BLOB, tls.key_pem);
   // Without a password OpenSSL would ask at the terminal for that of an encrypted key.
@@ -85,6 +101,7 @@ HttpAnswer answer_to(const HttpRequest& request, const std::atomic<bool>& stoppe
   if (!handle || !headers) throw HttpFailure("there is no memory for a request to " + whom);
   describe(handle.get(), request);
   set_tls(handle.get(), request.tls);
+  const FileDescriptor ca = set_ca_pem(handle.get(), request.tls.ca_pem);
   curl_easy_setopt(handle.get(), CURLOPT_HTTPHEADER, headers.get());
   curl_easy_setopt(handle.get(), CURLOPT_ERRORBUFFER, error.data());
   curl_easy_setopt(handle.get(), CURLOPT_WRITEFUNCTION, keep_answer);

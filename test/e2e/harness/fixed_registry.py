@@ -6,9 +6,9 @@ import json
 import threading
 
 
-def fixed_registry(schema_id, schema):
-    """The URL of a server that answers each request with this id and this text of a schema."""
-    return _serving(lambda _path, _body: {"id": schema_id, "schema": schema})
+def fixed_registry(schema_id, schema, tls=None):
+    """The URL of a server that answers each request with this id and this text of a schema. `tls` is an SSLContext."""
+    return _serving(lambda _path, _body: {"id": schema_id, "schema": schema}, tls)
 
 
 def remembering_registry(first_id):
@@ -27,7 +27,7 @@ def remembering_registry(first_id):
 
 
 @contextlib.contextmanager
-def _serving(answer):
+def _serving(answer, tls=None):
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -41,8 +41,10 @@ def _serving(answer):
             pass
 
     with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
         try:
-            yield f"http://127.0.0.1:{server.server_port}"
+            yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
         finally:
             server.shutdown()

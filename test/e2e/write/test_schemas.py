@@ -5,12 +5,15 @@ import concurrent.futures
 import datetime
 import decimal
 import json
+import ssl
+import subprocess
 import time
 import uuid
 
 import psycopg
 import pytest
 from harness import install_outbox, limit, measured, wait_until
+from harness.fixed_registry import fixed_registry
 from harness.receiver import Receiver
 from harness.registry import Registry, framed
 from harness.source import Source
@@ -309,6 +312,26 @@ def test_the_registry_gets_the_login_of_the_user_mapping_and_no_error_shows_it(e
     shop.enqueue({"n": 1})
     assert shop.values() == [framed(schema_id, b"\2")]
     refused("HV00D", shop.sql, f"""ALTER SERVER kafka OPTIONS (ADD "{option}" '{secret}')""")
+
+
+def certificate(file):
+    """Signs one for 127.0.0.1 by itself, and puts its key beside it."""
+    names = ["-subj", f"/CN={file.stem}", "-addext", "subjectAltName=IP:127.0.0.1"]
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", file.with_suffix(".key")]
+    subprocess.run(["openssl", "req", "-x509", *names, *key, "-out", file], check=True, capture_output=True)
+    return file
+
+
+def test_a_registry_with_tls_is_trusted_only_with_the_text_of_its_own_ca(empty, tmp_path):
+    own, other = certificate(tmp_path / "own.pem"), certificate(tmp_path / "other.pem")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(own, own.with_suffix(".key"))
+    with fixed_registry(7, json.dumps(COUNT), tls) as url:
+        shop = empty.install(url)
+        shop.sql(f"""ALTER SERVER kafka OPTIONS (ADD "schema.registry.ssl.ca.pem" '{other.read_text()}')""")
+        assert "certificate" in refused("08001", shop.set_schema, COUNT).message_detail
+        shop.sql(f"""ALTER SERVER kafka OPTIONS (SET "schema.registry.ssl.ca.pem" '{own.read_text()}')""")
+        assert shop.set_schema(COUNT) == 7
 
 
 def test_the_404_of_a_proxy_is_a_registry_that_is_away(empty, closing):
