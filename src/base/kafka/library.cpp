@@ -1,5 +1,7 @@
 #include "base/kafka/library.hpp"
 
+#include <dlfcn.h>
+
 namespace outbox::kafka {
 
 namespace {
@@ -25,6 +27,13 @@ bool has_intermediates(std::string_view pem) {
 }  // namespace
 
 std::string library_version() { return rd_kafka_version_str(); }
+
+bool library_is_static() {
+  Dl_info ours{};
+  Dl_info its{};
+  return dladdr(reinterpret_cast<void*>(&library_is_static), &ours) != 0 &&
+         dladdr(reinterpret_cast<void*>(&rd_kafka_version), &its) != 0 && ours.dli_fbase == its.dli_fbase;
+}
 
 std::optional<std::string> option_warning(std::string_view name, std::string_view value) {
   if (name == "sasl.mechanism" || name == "sasl.mechanisms") return mechanism_warning(value);

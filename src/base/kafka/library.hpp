@@ -12,6 +12,9 @@ namespace outbox::kafka {
 // "2.0.2", as librdkafka says at run time.
 std::string library_version();
 
+// Whether librdkafka is part of outbox's own library, as after make RDKAFKA=DIR. An update of the system does not reach it then.
+bool library_is_static();
+
 inline bool library_is_older_than(int major, int minor, int patch = 0) {
   constexpr int released = 0xff;
   return rd_kafka_version() < (major << 24 | minor << 16 | patch << 8 | released);

@@ -52,8 +52,8 @@ bool may_read(const Report& report) {
 void take_steps(publish::Settings settings, const Topic& topic, Report& report) {
   if (const auto fault = fault_of_options(settings)) return report.add(bad_options(*fault));
   const Options options = options_of(settings.properties);
-  report.add(
-      {"options", "", true, "librdkafka " + kafka::library_version() + ", security.protocol " + options.protocol});
+  const std::string library = kafka::library_version() + (kafka::library_is_static() ? " (static)" : "");
+  report.add({"options", "", true, "librdkafka " + library + ", security.protocol " + options.protocol});
   std::vector<Address> addresses = check_bootstrap(take_bootstrap(settings.properties), options, report);
   if (addresses.empty()) return;
   // librdkafka would spend its time on the dead addresses, too.

@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 
+import confluent_kafka
 import pytest
 from harness import install_outbox, segments
 from harness.cluster import pg_config
@@ -61,6 +62,22 @@ def test_the_library_exports_nothing_but_what_postgresql_looks_up():
     entry_points = re.compile(r"(_PG_init|Pg_magic_func|(pg_finfo_)?outbox_\w+)$")
     assert "_PG_init" in symbols
     assert [symbol for symbol in symbols if not entry_points.match(symbol)] == []
+
+
+@pytest.mark.soak
+def test_only_a_static_librdkafka_is_used_beside_that_of_another_extension(make_cluster, kafka, unique):
+    """test/run static runs it with such a build. A library that is loaded first stands in for each symbol that outbox has left open."""
+    is_static = "librdkafka.so" not in subprocess.check_output(["ldd", folder_of(pg_config(), "pkglibdir") / "outbox.so"], text=True)
+    cluster = make_cluster(environment={"LD_PRELOAD": "librdkafka.so.1"})
+    topic = kafka.create_topic(unique)
+    install_outbox(cluster, kafka)
+    cluster.sql("SELECT outbox.enqueue(%s, 'x')", [topic])
+    assert [record.value for record in kafka.consume(topic, until=1)] == [b"x"]
+    assert "librdkafka.so.1" in pathlib.Path(f"/proc/{cluster.wait_worker()}/maps").read_text()
+    own = cluster.value("SELECT librdkafka FROM outbox.version()")
+    assert (own != confluent_kafka.libversion()[0]) == is_static
+    seen = cluster.value("SELECT seen FROM outbox.check_kafka() WHERE step = 'options'")
+    assert seen.startswith(f"librdkafka {own} (static), " if is_static else f"librdkafka {own}, ")
 
 
 @pytest.mark.versions
