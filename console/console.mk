@@ -12,8 +12,7 @@ console: build/outbox-console
 
 install-console: build/outbox-console
 	install -D -m 755 $< '$(DESTDIR)$(PREFIX)/bin/outbox-console'
-	install -D -m 644 console/prometheus-rules.yml '$(DESTDIR)$(PREFIX)/share/outbox/prometheus-rules.yml'
-	install -D -m 644 console/grafana-dashboard.json '$(DESTDIR)$(PREFIX)/share/outbox/grafana-dashboard.json'
+	install -D -m 644 -t '$(DESTDIR)$(PREFIX)/share/outbox' console/*.yml console/grafana-dashboard.json
 
 console-packages:
 	@$(PKG_CONFIG) --exists $(CONSOLE_PACKAGES) || \

@@ -4,12 +4,15 @@
 groups:
   - name: outbox
     rules:
+      # The console fails the scrape when it cannot read its database. An exporter answers, and reports that in a metric.
       - alert: OutboxUnreachable
-        expr: up{job="outbox"} == 0
+        expr: >-
+          up{job="outbox"} == 0 or pg_up{job="outbox"} == 0
+          or pg_exporter_last_scrape_error{job="outbox"} == 1 or cnpg_last_error{job="outbox"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: outbox-console at {{ $labels.instance }} is down, or cannot read its database
+          summary: The console or exporter at {{ $labels.instance }} is down, or cannot read its database
 
       # This rule does not rely on outbox.alerts, because the process that raises alerts may be the missing one.
       - alert: OutboxProcessDown
