@@ -62,7 +62,7 @@ bool uses_citus_transaction() {
 
 void use_two_phases(bool has_begun) {
   static pg::Statement insert{"INSERT INTO outbox._two_phase SELECT NULL WHERE false"};
-  static pg::Statement remove{"DELETE FROM outbox._two_phase"};
+  static pg::Statement remove{"DELETE FROM outbox._two_phase WHERE true"};
   // A dump brings the table back as an ordinary one.
   static Oid checked = InvalidOid;
   const Oid table = pg::relation_oid("_two_phase");

@@ -262,7 +262,7 @@ char* check_archive_function(Oid function, Oid caller) {
 
 // `name` and `owner` may be null.
 void store_archive_function(const char* name, Oid role, const char* owner) {
-  pg::sql("DELETE FROM outbox._archive_function");
+  pg::sql("DELETE FROM outbox._archive_function WHERE true");
   if (!name) return;
   pg::sql(
       "INSERT INTO outbox._archive_function (function, role, owner, registered_at) "

@@ -98,6 +98,6 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SET relation = (SELECT oid FROM outbox._table_names JOIN outbox._followed_schema USING (schema)
                   WHERE topic = left_out.followed AND relname = left_out.name)
   WHERE relation IS NOT NULL;
-  DELETE FROM outbox._follow_task;
+  DELETE FROM outbox._follow_task WHERE true;
 $$;
 COMMENT ON FUNCTION outbox._rebind_followed_tables() IS 'what outbox.adopt() means for followed schemas';

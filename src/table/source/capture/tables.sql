@@ -72,7 +72,7 @@ IF installed < '{0,5}' THEN
     ADD former_columns text[]  NOT NULL DEFAULT '{}',
     ADD shares_topic   boolean NOT NULL DEFAULT false,
     ADD keeps_keys     boolean NOT NULL DEFAULT false;
-  UPDATE outbox._captured SET members = ARRAY(SELECT jsonb_object_keys(seen -> 'files')::oid), seen = NULL;
+  UPDATE outbox._captured SET members = ARRAY(SELECT jsonb_object_keys(seen -> 'files')::oid), seen = NULL WHERE true;
   CREATE INDEX _captured_topic ON outbox._captured ((definition ->> 'topic') COLLATE "C");
   COMMENT ON COLUMN outbox._captured.members IS 'the table and its partitions, which inherit its exclusions';
 

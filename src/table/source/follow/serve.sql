@@ -171,7 +171,7 @@ BEGIN
     answer := ARRAY[outbox._judge_comparison(task.relation, task.work = 'repair', arguments[2]::bigint,
                                              arguments[3]::bigint, newest_id => NULL)::text];
   WHEN 'end' THEN
-    DELETE FROM outbox._order;
+    DELETE FROM outbox._order WHERE true;
     PERFORM outbox._end_registration(task, is_refused => false) WHERE task.work = 'register';
     PERFORM outbox._end_task(task.id, arguments[2]::boolean);
   WHEN 'fail' THEN
