@@ -14,6 +14,7 @@ import psycopg
 import pytest
 from harness import Cluster, RealKafka, cache, catalog, install_outbox, snippets, wait_until
 from harness.cluster import bindir
+from harness.receiver import Receiver
 from harness.snippets import go, java, node, python, ruby, rust, snippet
 from harness.source import WITHOUT_LIBRARY, Source
 
@@ -303,8 +304,9 @@ def test_a_suite_reads_and_removes_messages_without_kafka(make_cluster):
     check_database_for_tests(cluster)
 
 
-def test_a_database_for_tests_is_made_from_a_dump(server, as_app):
+def test_a_database_for_tests_is_made_from_a_dump(server, as_app, closing):
     as_app("SELECT outbox.enqueue('orders', 'of production')")
+    server.sql("SELECT outbox.set_webhook('ops', %s, 'json')", [closing(Receiver()).url], dbname="shop")
     environment = server.environment() | {"PATH": f"{bindir(server.pg_config)}:{os.environ['PATH']}"}
     subprocess.run(["bash", "-e", "-o", "pipefail", "-c", snippet("testing.md#dumps")], env=environment, check=True)
     server.psql(snippet("testing.md#testing-an-application").split("\n", 1)[1], "shop_test")
@@ -324,6 +326,7 @@ class Migration(migrations.Migration):
     operations = [migrations.RunSQL("SELECT outbox.capture('auth_group')")]
 """
 DJANGO_TESTS = """
+import sys
 from django.contrib.auth.models import Group
 from django.test import TestCase
 
@@ -338,6 +341,8 @@ class Again(OrderTests):
     pass
 
 class RolledBack(TestCase):
+    if "--keepdb" in sys.argv:
+        setUp = OrderTests.setUp
     test_once = test_again = OrderTests.test_an_order_is_announced
 """
 
@@ -362,10 +367,27 @@ def test_django_makes_its_database_for_tests_from_a_template(preloaded, make_clu
         (tmp_path / f"shop/{name}.py").write_text(code)
     cluster = make_cluster({"shared_preload_libraries": preloaded})
     cluster.psql("CREATE ROLE app LOGIN;" + prepare)
-    for options in ([], ["--parallel=2"]):
+    for options in ([], ["--parallel=2"], ["--keepdb"], ["--keepdb"]):
         command = [*interpreter, "-m", "django", "test", "--settings=shop.settings", "--noinput", *options]
         done = subprocess.run(command, cwd=tmp_path, env=cluster.environment(), capture_output=True, text=True, check=False)
         assert done.returncode == 0 and "Ran 4 tests" in done.stderr, done.stdout + done.stderr
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("file", ["schema.rb", "structure.sql"])
+def test_rails_dumps_and_loads_its_schema_without_a_superuser(file, cluster, embedded, tmp_path, monkeypatch):
+    cluster.psql("CREATE ROLE app LOGIN;" + snippets.of_page("testing.md")["testing.md#django"][0])
+    cluster.sql("CREATE DATABASE shop TEMPLATE shop_template", user="app")
+    install_outbox(cluster, embedded, "shop")
+    migration = "CREATE TABLE orders (id bigint PRIMARY KEY); SELECT outbox.capture('orders'); INSERT INTO orders VALUES (1)"
+    cluster.psql(f"\\connect - app\n{migration}", "shop")
+    monkeypatch.setenv("PATH", f"{bindir(cluster.pg_config)}:{os.environ['PATH']}")
+    monkeypatch.setenv("SCHEMA", file)
+    runner(cluster, tmp_path)(ruby, "schema_tasks")
+    assert "bootstrap.servers" not in (tmp_path / file).read_text()
+    check_database_for_tests(cluster)
+    captured = cluster.psql("\\connect - app\nINSERT INTO orders VALUES (7); SELECT key FROM outbox.messages", "shop_test")
+    assert captured.split() == (["7"] if file == "structure.sql" else [])
 
 
 @pytest.mark.parametrize(
