@@ -100,7 +100,10 @@ std::optional<std::int64_t> tombstone_retention_ms(const Configuration& topic) {
   const auto policy = topic.find("cleanup.policy");
   if (policy != topic.end() && policy->second.find("compact") == std::string::npos) return std::nullopt;
   const auto retention = topic.find("delete.retention.ms");
-  return retention == topic.end() ? one_day : std::strtoll(retention->second.c_str(), nullptr, 10);
+  if (retention == topic.end()) return one_day;
+  const std::int64_t milliseconds = std::strtoll(retention->second.c_str(), nullptr, 10);
+  // Redpanda reports -1 for a topic whose tombstones it never removes.
+  return milliseconds < 0 ? std::nullopt : std::optional(milliseconds);
 }
 
 std::map<std::string, Creation> create_topics(rd_kafka_t* client, const std::map<std::string, Configuration>& topics,

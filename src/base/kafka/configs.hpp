@@ -39,7 +39,7 @@ class ConfigQuestion {
   QueueHandle queue_;
 };
 
-// After this time compaction may remove a tombstone; nullopt if the topic is not compacted. A topic whose configuration cannot be read
+// After this time compaction may remove a tombstone; nullopt if it never does. A topic whose configuration cannot be read
 // is taken for a compacted one with Kafka's default.
 std::optional<std::int64_t> tombstone_retention_ms(const Configuration& topic);
 
