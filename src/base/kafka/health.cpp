@@ -113,7 +113,8 @@ Health HealthWatch::of_brokers(Clock::time_point now) const {
   if (waiting_since_ && is_throttled(now))
     return {Health::State::ok, Code::throttled,
             "Kafka throttles this client, so messages wait: it is above the quota producer_byte_rate (or "
-            "request_percentage) that the brokers have for its user or client.id; see kafka-configs.sh"};
+            "request_percentage) that the brokers have for its user or client.id; see kafka-configs.sh, or "
+            "the throughput units of Event Hubs"};
   if (!waiting_since_ || now - *waiting_since_ < answer_timeout) return {};
   std::string reason = "Kafka has acknowledged nothing for more than " + std::to_string(answer_timeout.count()) + " s";
   if (!hint_.empty()) reason += ": " + hint_;

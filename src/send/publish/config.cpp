@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/kafka/conf.hpp"
+#include "base/kafka/words.hpp"
 
 namespace outbox::publish {
 
@@ -26,6 +27,12 @@ std::chrono::milliseconds refresh_interval(const kafka::Conf& conf) {
   constexpr std::int64_t longest = 60'000;
   const auto given = conf.number("topic.metadata.refresh.interval.ms");
   return std::chrono::milliseconds(given > 0 ? std::clamp(given, shortest, longest) : longest);
+}
+
+// Each of Azure's clouds has its own domain after "servicebus". Behind a gateway, only the login shows what the broker is.
+bool is_event_hubs(const kafka::Conf& conf) {
+  return kafka::words::has(kafka::words::lower(conf.get("bootstrap.servers")), ".servicebus.") ||
+         conf.get("sasl.username") == "$ConnectionString";
 }
 
 }  // namespace
@@ -52,6 +59,7 @@ Config make_config(const Settings& settings, Route route) {
   config.queue_messages = static_cast<std::size_t>(conf.number("queue.buffering.max.messages"));
   const auto codec = conf.get("compression.codec");
   config.compressed = !codec.empty() && codec != "none";
+  config.is_event_hubs = is_event_hubs(conf);
   config.mechanism = conf.get("sasl.mechanism");
   config.refresh_interval = refresh_interval(conf);
   for (const char* name : {"client.id", "allow.auto.create.topics"})

@@ -38,6 +38,7 @@ struct Config {
   std::size_t batch_messages = 0;
   std::size_t queue_messages = 0;
   bool compressed = false;
+  bool is_event_hubs = false;
   std::string mechanism;                         // sasl.mechanism
   std::chrono::milliseconds refresh_interval{};  // of the number of a topic's partitions
   std::vector<kafka::Property> of_lookups;       // what makes the client for lookups ask as a producer would

@@ -150,7 +150,8 @@ void Publisher::Impl::poll() {
     lookups.probe();
     next_probe = now + between_probes;
   }
-  health.waiting(records.in_flight() > 0 || lookup_unanswered, now);
+  const bool waits_for_quota = health.is_throttled(now) && records.without_outcome() > 0;
+  health.waiting(records.in_flight() > 0 || waits_for_quota || lookup_unanswered, now);
 }
 
 // With nothing in flight no acknowledgement will ever say that the brokers are back.

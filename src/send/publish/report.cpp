@@ -12,6 +12,8 @@ namespace outbox::publish {
 
 namespace {
 
+constexpr std::chrono::minutes in_rounds{10};
+
 std::string_view report_detail([[maybe_unused]] const rd_kafka_message_t& message) {
 #if RD_KAFKA_VERSION >= 0x020400ff
   const char* text = rd_kafka_message_produce_errstr(&message);  // the broker's own words, where it has any
@@ -118,7 +120,6 @@ void Sender::on_failed(Partition& partition, Reports failed) {
 }
 
 void Sender::on_refused(Partition& partition, Reports refused, bool others_are_valid) {
-  constexpr std::chrono::minutes in_rounds{10};
   Topic& topic = partition.topic;
   topic.rounds_until = Clock::now() + in_rounds;
   if (partition.route == Route::batches) topic.limits.read_at.reset();  // the limits that we know have let it pass
@@ -172,11 +173,18 @@ void Sender::refuse(SlotId id, rd_kafka_resp_err_t error, std::string_view detai
 // The error says nothing against the record.
 void Sender::send_again(SlotId id, rd_kafka_resp_err_t error) {
   constexpr std::chrono::milliseconds back_off{50};
+  constexpr std::chrono::milliseconds while_throttled{500};
   const auto now = Clock::now();
   Slot& slot = records_[id];
   Topic& topic = *slot.topic;
   const kafka::Failure failure = kafka::classify(error);
-  if (failure == kafka::Failure::topic && topic.state != Topic::State::refusing) {
+  if (error == RD_KAFKA_RESP_ERR_POLICY_VIOLATION && producers_.config().is_event_hubs) {
+    // Event Hubs says this when it would have to delay a request beyond request.timeout.ms. From other brokers it may be a lasting
+    // ban on one topic, which must not hold up the lane. In rounds, no record can pass the next batch that is throttled.
+    health_.throttled(while_throttled, now);
+    slot.partition->not_before = now + while_throttled;
+    topic.rounds_until = now + in_rounds;
+  } else if (failure == kafka::Failure::topic && topic.state != Topic::State::refusing) {
     if (slot.first_topic_error == Clock::time_point{}) slot.first_topic_error = now;
     const bool attempt_failed = topic.refusing && slot.where == Slot::Where::in_flight;
     if (attempt_failed || now - slot.first_topic_error >= Topic::grace || error == RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION)

@@ -2,6 +2,7 @@
 #include <algorithm>
 
 #include "kafka_fixture.hpp"
+#include "send/publish/config.hpp"
 
 namespace outbox::publish::test {
 namespace {
@@ -171,6 +172,28 @@ TEST(PublisherTopics, APolicyThatForbidsTheTopicIsNoFaultOfTheRecord) {
   driver.submit({"t", "k", "x"});
   ASSERT_TRUE(driver.poll_until_all_done());
   EXPECT_EQ(driver.given_back(), 1U);
+}
+
+TEST(PublisherTopics, APolicyViolationOfEventHubsIsThrottlingAndCostsNoAttempt) {
+  MockKafka kafka;
+  kafka.create_topic("t", 1);
+  Driver driver({{"bootstrap.servers", kafka.bootstrap()}, {"sasl.username", "$ConnectionString"}});
+  kafka.fail_next(produce_api, std::vector(1000, RD_KAFKA_RESP_ERR_POLICY_VIOLATION));
+  for (int i = 0; i < 10; ++i) driver.submit({"t", "k", "x"});
+  const auto is_given_back = [&] { return driver.given_back() > 0; };
+  const auto is_throttled = [&] { return driver.publisher().health().code == Code::throttled; };
+  ASSERT_TRUE(driver.poll_until([&] { return is_given_back() || is_throttled(); }));
+  ASSERT_FALSE(driver.poll_until(is_given_back, 700ms));  // longer than the grace of a topic
+  kafka.stop_failing(produce_api);
+  ASSERT_TRUE(driver.poll_until_all_done());
+  std::int64_t offset = 0;
+  for (const auto& [ticket, outcome] : driver.outcomes()) EXPECT_EQ(outcome.offset, offset++);
+}
+
+TEST(PublisherTopics, EventHubsIsAlsoKnownByItsAddress) {
+  Settings settings;
+  settings.properties = {{"bootstrap.servers", "shop.ServiceBus.invalid:9093"}};
+  EXPECT_TRUE(make_config(settings, Route::batches).is_event_hubs);
 }
 
 // librdkafka before 2.12 frees the headers twice when it does not take a record, unless they are the caller's.
