@@ -67,8 +67,8 @@ std::string topic_reason(std::string_view topic, rd_kafka_resp_err_t error) {
              in_rule("attempts, backoff and backoff_cap");
     case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
       return quoted(topic) +
-             " is unknown to Kafka and not created yet; create it, or set auto.create.topics.enable for the "
-             "brokers";
+             " is unknown to Kafka and not created yet; create it, or if the name is misspelt, fix the application "
+             "and redirect the messages with outbox.pause_topic(), withdraw_all() and resend_all(target_topic => ...)";
     case RD_KAFKA_RESP_ERR_POLICY_VIOLATION:
       return quoted(topic) +
              " is refused by a policy of the Kafka brokers (create.topic.policy.class.name or "

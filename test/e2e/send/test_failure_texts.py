@@ -17,8 +17,8 @@ def test_what_has_used_up_its_attempts_says_how_many_what_sets_them_and_what_kaf
     wait_until(lambda: cluster.value("SELECT count(*) FROM outbox.dead_letters") == 3, 60)
     said = (
         f'all 2 attempts for topic "{unique}" failed, and outbox.set_topic(\'{prefix}\', attempts => 2) allows no more;'
-        f' the last one because topic "{unique}" is unknown to Kafka and not created yet; create it, or set'
-        " auto.create.topics.enable for the brokers"
+        f' the last one because topic "{unique}" is unknown to Kafka and not created yet; create it, or if the name is misspelt,'
+        " fix the application and redirect the messages with outbox.pause_topic(), withdraw_all() and resend_all(target_topic => ...)"
     )
     assert cluster.sql(reasons) == [(said,)]
     log = cluster.log

@@ -194,7 +194,7 @@ TEST(PublisherTexts, EveryReasonNamesTheTopicAndWhatToChange) {
   const std::vector<std::string> to_change{"outbox.set_topic(",
                                            "outbox.resend(",
                                            "grant it WRITE",
-                                           "auto.create.topics.enable",
+                                           "create it, or",
                                            "message.format.version",
                                            "alter.config.policy.class.name",
                                            "compression.type of the foreign server"};
@@ -297,6 +297,11 @@ TEST(PublisherTexts, CompressionThatEventHubsRefusesIsNoFaultOfTheRecord) {
   EXPECT_EQ(classify(RD_KAFKA_RESP_ERR_UNSUPPORTED_FOR_MESSAGE_FORMAT), Failure::topic);
   expect_parts(topic_reason("t", RD_KAFKA_RESP_ERR_UNSUPPORTED_FOR_MESSAGE_FORMAT),
                {"compression.type", "message.format.version"});
+}
+
+TEST(PublisherTexts, AnUnknownTopicMayBeMissingOrMisspelt) {
+  expect_parts(topic_reason("odrers", RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART),
+               {"create it", "misspelt", "target_topic"});
 }
 
 TEST(PublisherTexts, WhatABrokerMaySayIsOfTheRightKind) {
