@@ -48,6 +48,14 @@ CREATE FUNCTION outbox._hmac_sha256(key bytea, data bytea) RETURNS bytea
 LANGUAGE c IMMUTABLE STRICT AS 'MODULE_PATHNAME', 'outbox_hmac_sha256';
 COMMENT ON FUNCTION outbox._hmac_sha256(bytea, bytea) IS 'HMAC with SHA-256';
 
+CREATE FUNCTION outbox._placeholders(event jsonb, secret text) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT event || jsonb_build_object(
+    'secret', coalesce(secret, ''),
+    'action', CASE event ->> 'status' WHEN 'over' THEN 'resolve' ELSE 'trigger' END)
+$$;
+COMMENT ON FUNCTION outbox._placeholders IS 'the values that a template can use; action is in the words of PagerDuty';
+
 -- In one pass, so that a value with braces stays what it is.
 CREATE FUNCTION outbox._fill_template(template text, event jsonb) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
@@ -76,7 +84,7 @@ BEGIN
       'timestamp', CASE WHEN secret IS NOT NULL THEN stamp END, 'sign', encode(outbox._hmac_sha256(stamped, ''), 'base64')))::text
     WHEN 'slack' THEN jsonb_build_object('mrkdwn', false, 'text', replace(replace(replace(message, '&', '&amp;'), '<', '&lt;'), '>', '&gt;'))::text
     WHEN 'json' THEN event::text
-    ELSE outbox._fill_template(format, event || jsonb_build_object('secret', coalesce(secret, ''))) END, 'UTF8');
+    ELSE outbox._fill_template(format, outbox._placeholders(event, secret)) END, 'UTF8');
   IF format = 'dingtalk' AND secret IS NOT NULL THEN
     url := url || CASE WHEN url LIKE '%?%' THEN '&' ELSE '?' END || 'timestamp=' || stamp || '&sign='
            || replace(replace(replace(encode(outbox._hmac_sha256(key, stamped), 'base64'), '+', '%2B'), '/', '%2F'), '=', '%3D');
@@ -87,6 +95,23 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._webhook_request(text, text, text, jsonb, timestamptz) IS 'what is posted for an event, and how long the next one must wait';
+
+-- A robot may also be behind a template. WeCom and DingTalk answer with errcode. Feishu's code is too common a name,
+-- so it counts only if the template has Feishu's msg_type. Other receivers say 200 there for success.
+-- The robot's text is left out, because an unknown receiver may repeat the secret in it.
+CREATE FUNCTION outbox._robot_error_code(format text, answer text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  code text;
+BEGIN
+  code := answer::jsonb ->> CASE WHEN format ~ '"msg_type"' THEN 'code' ELSE 'errcode' END;
+  RETURN CASE WHEN code ~ '^-?[0-9]{1,10}$' AND code NOT IN ('0', '200') THEN code END;
+EXCEPTION WHEN data_exception OR feature_not_supported THEN
+  RETURN NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox._robot_error_code IS 'the error code in an answer that looks like a robot''s, or NULL';
 
 -- The robots answer 200 when they refuse. Other answers may repeat the URL: the webhook process has taken that out of them.
 CREATE FUNCTION outbox._webhook_refusal(format text, status integer, answer text) RETURNS text
@@ -99,7 +124,7 @@ BEGIN
   IF status NOT BETWEEN 200 AND 299 THEN
     RETURN concat('HTTP status ' || status, ': ' || nullif(left(btrim(regexp_replace(answer, '[[:space:][:cntrl:]]+', ' ', 'g')), 200), ''));
   ELSIF format NOT IN ('dingtalk', 'feishu') THEN
-    RETURN NULL;
+    RETURN 'the robot answers ' || outbox._robot_error_code(format, answer);
   END IF;
   said := answer::jsonb;
   code := coalesce(said ->> 'errcode', said ->> 'code', said ->> 'StatusCode', 'no code');

@@ -97,7 +97,7 @@ CREATE FUNCTION outbox._check_webhook(name text, url text, format text, secret t
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  members jsonb := outbox._event(NULL, '', '', '', NULL, '') || '{"secret": ""}';
+  members jsonb := outbox._placeholders(outbox._event(NULL, '', '', '', NULL, ''), '');
   wrong text := CASE
     WHEN coalesce(name, '') COLLATE "C" !~ '^[a-zA-Z0-9._-]{1,40}$' THEN 'A name has 1 to 40 of the characters a-z, A-Z, 0-9, ".", "_" and "-".'
     WHEN coalesce(url, '') COLLATE "C" !~* '^https?://[!"$-~]+$' THEN 'The URL begins with https:// or http:// and is ASCII, without spaces and "#".'

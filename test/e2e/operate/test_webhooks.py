@@ -6,7 +6,7 @@ import re
 import time
 
 import pytest
-from harness import install_outbox, wait_until
+from harness import install_outbox, snippets, wait_until
 from harness.receiver import Receiver
 
 SECRET = "SEC" + "0123456789abcdef" * 4  # as long as DingTalk's: longer than a block of SHA-256
@@ -50,6 +50,34 @@ def test_each_format_is_as_its_receiver_wants_it(shared_cluster, database, closi
     sign = signed(f"{seconds}\n{SECRET}", "")
     assert feishu.json == {"timestamp": seconds, "sign": sign, "msg_type": "text", "content": {"text": message}}
     wait_until(lambda: not shared_cluster.backends("outbox webhook", database), message="the process ends")
+
+
+def test_the_template_for_pagerduty_opens_and_resolves_one_incident(shared_cluster, database, closing):
+    request = """
+        SELECT convert_from(request.body, 'UTF8')::jsonb
+        FROM outbox.webhooks,
+             gen_random_uuid() AS id,
+             unnest(ARRAY['new', 'repeated', 'over']) AS status,
+             outbox._webhook_request(format, '', 'key', outbox._event(id, status, 'c', 's', now(), repeat('x', 2000)), now()) AS request"""
+    with shared_cluster.connect(database) as c:
+        c.execute(re.sub("https://[^']+", closing(Receiver()).url, snippets.snippet("alerts.md#webhooks")))
+        bodies = [body for (body,) in c.execute(request)]
+    assert [body["event_action"] for body in bodies] == ["trigger", "trigger", "resolve"]
+    assert {(body["routing_key"], body["dedup_key"]) for body in bodies} == {("key", bodies[0]["dedup_key"])}
+    assert bodies[0]["payload"].keys() >= {"summary", "source", "severity"} and len(bodies[0]["payload"]["summary"]) <= 1024
+
+
+def test_a_robot_that_refuses_a_template_with_status_200_has_not_taken_the_event(shared_cluster, database):
+    wecom, feishu, other = '{"msgtype": "text"}', '{"msg_type": "text"}', '{"text": ""}'
+    for template, answer, refusal in [
+        (wecom, '{"errcode": 93000, "errmsg": "invalid webhook url /secret"}', "the robot answers 93000"),
+        ("json", '{"errcode": 40008, "errmsg": "invalid message type"}', "the robot answers 40008"),
+        (feishu, '{"code": 19024, "msg": "Key Words Not Found"}', "the robot answers 19024"),
+        (wecom, '{"errcode": 0, "errmsg": "ok"}', None),
+        (feishu, '{"code": 0}', None),
+        *((other, answer, None) for answer in ('{"code": 1}', '{"errcode": 200}', '{"errcode": "ok"}', "[]", "ok", "")),
+    ]:
+        assert shared_cluster.value("SELECT outbox._webhook_refusal(%s, 200, %s)", [template, answer], dbname=database) == refusal
 
 
 @pytest.mark.long
