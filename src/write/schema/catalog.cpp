@@ -113,11 +113,8 @@ const Stored* find(int32 id) {
 
 // The header as a consumer reads it: of a repeated one the last value, as Kafka's lastHeader() gives. Empty if there is none. The
 // headers may not have been checked yet.
-std::string_view type_in(Datum headers) {
-  if (!headers) return {};
-  Jsonb* all = DatumGetJsonbP(headers);
-  const JsonbValue* value =
-      JB_ROOT_IS_OBJECT(all) ? getKeyJsonValueFromContainer(&all->root, "type", 4, nullptr) : nullptr;
+std::string_view last_header(Jsonb* all, const char* name) {
+  const JsonbValue* value = getKeyJsonValueFromContainer(&all->root, name, static_cast<int>(strlen(name)), nullptr);
   if (value && value->type == jbvBinary && JsonContainerIsArray(value->val.binary.data))
     value = getIthJsonbValueFromContainer(value->val.binary.data, JsonContainerSize(value->val.binary.data) - 1);
   if (!value) return {};
@@ -126,6 +123,15 @@ std::string_view type_in(Datum headers) {
   return value->type == jbvNumeric
              ? DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(value->val.numeric)))
              : "";
+}
+
+// CloudEvents' binding for Kafka calls the header ce_type.
+std::string_view type_in(Datum headers) {
+  if (!headers) return {};
+  Jsonb* all = DatumGetJsonbP(headers);
+  if (!JB_ROOT_IS_OBJECT(all)) return {};
+  const std::string_view type = last_header(all, "type");
+  return type.empty() ? last_header(all, "ce_type") : type;
 }
 
 }  // namespace

@@ -49,8 +49,9 @@ void write_record(const Choice& choice, Part part, std::string_view value, Form 
 }
 
 Encoded unknown_type(std::string_view type) {
-  const char* why = type.empty() ? "the topic has schemas only for types, and the message has no header \"type\""
-                                 : "the topic has no schema for the header \"type\" of the message";
+  const char* why = type.empty()
+                        ? "the topic has schemas only for types, and the message has no header \"type\" or \"ce_type\""
+                        : "the topic has no schema for the header \"type\" or \"ce_type\" of the message";
   const int shown = type.empty() ? 0 : pg_mbcliplen(type.data(), static_cast<int>(type.size()), 200);
   return {0, ERRCODE_INVALID_PARAMETER_VALUE, why,
           type.empty() ? why : psprintf("%s, \"%.*s\"", why, shown, type.data())};

@@ -43,7 +43,8 @@ COMMENT ON COLUMN outbox.schemas.id IS 'its id in the registry, with which each 
 COMMENT ON COLUMN outbox.schemas.type IS 'AVRO, JSON or PROTOBUF';
 COMMENT ON COLUMN outbox.schemas.schema IS 'as the registry has it';
 COMMENT ON COLUMN outbox.schemas.set_at IS 'when it was set';
-COMMENT ON COLUMN outbox.schemas.type_header IS 'it holds for messages whose header "type" is this; NULL: for all others';
+COMMENT ON COLUMN outbox.schemas.type_header IS
+  'it holds for messages whose header "type", or else "ce_type", is this; NULL: for all others';
 COMMENT ON COLUMN outbox.schemas.message IS 'the message of a Protobuf schema that was named, or chosen for the type; NULL: its first';
 
 -- outbox.decode() gets no more than the id, so an id means one schema here, whatever the registry.
@@ -59,7 +60,8 @@ BEGIN
     RAISE duplicate_object USING
       MESSAGE = format('this database has another schema with the id %s', $1),
       DETAIL = 'The stored schema comes from another registry, or the registry was recreated. A database works with the ids of one registry.',
-      HINT = 'Call outbox.reset_schema() for the topics in outbox.schemas, DELETE FROM outbox._schema as a superuser, and set the schemas again.';
+      HINT = 'Call outbox.reset_schema() for the topics in outbox.schemas, '
+             'DELETE FROM outbox._schema WHERE true as a superuser, and set the schemas again.';
   END IF;
 END
 $$;

@@ -62,6 +62,14 @@ def test_a_constant_header_type_chooses_the_schema(shop):
     assert shop.values() == [paid, placed]
 
 
+def test_the_header_ce_type_chooses_the_schema_unless_there_is_a_header_type(shop):
+    placed, paid = set_types(shop)
+    shop.sql("""SELECT outbox.set_record_format(%s, headers => '{"ce_type": "paid"}')""", [shop.topic])
+    for headers in None, {"ce_type": "placed"}, {"type": "placed"}, {"type": None}:
+        enqueue(shop, headers)
+    assert shop.values() == [paid, placed, placed, paid]
+
+
 def test_the_header_type_chooses_the_branch_of_a_union(shop):
     schema_id = set_schema(shop, json.dumps([PLACED, PAID]))
     for headers in {"type": "Paid"}, {"type": "shop.Paid"}, {"type": "Other"}, None:
