@@ -23,7 +23,9 @@ USER 65532:65532
 
 FROM ${BASE} AS packages
 COPY docker/install-tools /outbox/docker/
-RUN /outbox/docker/install-tools debhelper libcpp-httplib-dev
+# pg_buildext has moved to a package of its own, which Debian 12 does not have.
+RUN /outbox/docker/install-tools debhelper libcpp-httplib-dev && \
+    { command -v pg_buildext || apt-get install -y --no-install-recommends postgresql-common-dev; }
 COPY . /outbox
 RUN make -C /outbox deb PG_CONFIG="/usr/lib/postgresql/$PG_MAJOR/bin/pg_config"
 

@@ -1,7 +1,7 @@
 # make, make install, make installcheck: for users (PGXS; PG_CONFIG=… names the PostgreSQL to build for).
 # make RDKAFKA=DIR links the librdkafka of that prefix statically, and make PROTOBUF=no leaves libprotobuf out.
 # make source-sql: build/outbox-source.sql alone, which needs no compiler; see docs/managed.md.
-# make deb, make dist: Debian packages and the PGXN archive, in build/; see docs/install.md.
+# make deb, make deb-source, make dist: Debian packages, their source package and the PGXN archive, in build/; see docs/install.md.
 # make demo, make test and the rest: for a look at it and for development; see CONTRIBUTING.md.
 
 EXTENSION = outbox
@@ -21,7 +21,7 @@ PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
 DEVELOPMENT := setup demo docs test test-more unit soak release-check memcheck bench bench-peers format lint lint-changes \
-  lint-format lint-includes lint-tidy compile-commands deb dist test-packages source-sql
+  lint-format lint-includes lint-tidy compile-commands deb deb-source dist test-packages source-sql
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
 # outbox calls epoll and statx, which only Linux has. The goals that are left out here compile nothing.
@@ -53,7 +53,10 @@ $(SOURCE_SCRIPT): $(SOURCE_PARTS) src/table/follow/tables.sql src/receive/source
 	  /^CREATE (FUNCTION|PROCEDURE|VIEW)/ { sub(/CREATE/, "CREATE OR REPLACE") } { gsub(/@VERSION@/, "$(basename $(RELEASE))"); print }' $(SOURCE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
 
 deb:
-	@PG_CONFIG='$(PG_CONFIG)' debian/build $(RELEASE)
+	@PG_CONFIG='$(PG_CONFIG)' debian/build binary $(RELEASE)
+
+deb-source:
+	@debian/build source $(RELEASE)
 
 dist:
 	@git grep -qF '"version": "$(RELEASE)"' HEAD -- META.json || \
