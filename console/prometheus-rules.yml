@@ -9,10 +9,19 @@ groups:
         expr: >-
           up{job="outbox"} == 0 or pg_up{job="outbox"} == 0
           or pg_exporter_last_scrape_error{job="outbox"} == 1 or cnpg_last_error{job="outbox"} == 1
+          or pg_exporter_user_queries_load_error{job="outbox"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The console or exporter at {{ $labels.instance }} is down, or cannot read its database
+          summary: The console or exporter at {{ $labels.instance }} is down, or cannot read its database or its file of queries
+
+      # Scrapes also succeed if the relabeling is missing, or if the only target has become a standby.
+      - alert: OutboxNoMetrics
+        expr: absent(outbox_process_state) unless on () ALERTS{alertname="OutboxUnreachable"}
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No target gives outbox_process_state; check the exporter's queries, the relabeling, and that the primary is scraped
 
       # This rule does not rely on outbox.alerts, because the process that raises alerts may be the missing one.
       - alert: OutboxProcessDown

@@ -1,5 +1,6 @@
 """The queries for postgres_exporter and for CloudNativePG give the metrics of the console."""
 
+import json
 import re
 import runpy
 
@@ -7,7 +8,7 @@ import pytest
 from harness import snippets, wait_until
 from harness.console import Console
 from harness.embedded_kafka import ROOT
-from harness.prometheus import PostgresExporter, Prometheus
+from harness.prometheus import RULES, PostgresExporter, Prometheus, promtool
 from harness.source import WITHOUT_LIBRARY, Source
 
 from console.test_prometheus import add_consumers, empty_panels
@@ -33,6 +34,28 @@ def test_the_files_for_exporters_have_a_query_for_each_metric(shared_cluster, da
         for metric in METRICS:
             assert f"'{metric.help}'" in definitions[metric.source]
             assert all(None not in row for row in session.execute(metric.query("value", "server"))), metric.name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("metric", "alert"),
+    [
+        ("outbox_process_state", None),
+        ("pg_exporter_user_queries_load_error", "OutboxUnreachable"),
+        ("outbox_process_state_value", "OutboxNoMetrics"),
+        ("cnpg_outbox_process_state", "OutboxNoMetrics"),
+        ("pg_up", "OutboxNoMetrics"),
+    ],
+)
+def test_a_scrape_that_succeeds_without_our_metrics_raises_an_alert(tmp_path, metric, alert):
+    expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": f'{name}{{job="outbox"}}', "values": "1+0x6"} for name in ("up", metric)],
+        "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "6m", "exp_samples": expected}],
+    }
+    (tmp_path / "case.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case]}))
+    promtool("test", "rules", tmp_path / "case.yml")
 
 
 def types_of(text):
@@ -95,7 +118,8 @@ def test_postgres_exporter_gives_prometheus_what_the_console_does(follow, kafka,
     cluster.sql("CREATE ROLE monitor LOGIN IN ROLE pg_monitor")
     console = closing(Console(cluster, database, "monitor"))
     also_the_original = ("--auto-discover-databases", f"--include-databases={pair.original.dbname}")
-    exporter = closing(PostgresExporter(cluster, database, "monitor", *also_the_original))
+    only_ours = ("--disable-default-metrics", "--disable-settings-metrics")
+    exporter = closing(PostgresExporter(cluster, database, "monitor", *only_ours, *also_the_original))
     relabeling = yaml.safe_load(snippets.of_page("console.md")["console.md#postgres_exporter"][1])["metric_relabel_configs"]
     of_console = closing(Prometheus(console, {"database": database}))
     of_exporter = closing(Prometheus(exporter, {}, relabeling))
