@@ -93,6 +93,7 @@ void Sender::on_acknowledged(Partition& partition, std::uint64_t last_send, std:
   partition.checks_unanswered = 0;
   partition.has_leader = true;
   if (partition.search) partition.search->largest_taken = std::max(partition.search->largest_taken, bytes);
+  if (auto& records = partition.round_records) records = std::min(*records * 2, producers_.config().batch_messages);
   topics_.works_again(topic, partition.stuck);
   if (topic.state == Topic::State::open) topics_.works_again(topic, topic.refusing);
   if (topic.state == Topic::State::open) topic.lookups_in_vain = 0;
@@ -183,6 +184,7 @@ void Sender::send_again(SlotId id, rd_kafka_resp_err_t error) {
     // ban on one topic, which must not hold up the lane. In rounds, no record can pass the next batch that is throttled.
     health_.throttled(while_throttled, now);
     slot.partition->not_before = now + while_throttled;
+    slot.partition->round_records = 1;
     topic.rounds_until = now + in_rounds;
   } else if (failure == kafka::Failure::topic && topic.state != Topic::State::refusing) {
     if (slot.first_topic_error == Clock::time_point{}) slot.first_topic_error = now;

@@ -106,7 +106,7 @@ Sender::Window Sender::window_of(const Partition& partition) const {
   if (partition.stuck || partition.topic.refusing) return {1};
   if (partition.route == Route::batches) return {partition.window_open ? SIZE_MAX : 1, cap};
   const std::int64_t one_batch = config.batch_bytes - std::min(config.batch_bytes / 2, request_header_bytes);
-  return {config.batch_messages,
+  return {partition.round_records.value_or(config.batch_messages),
           std::min({cap, one_batch, partition.search ? partition.search->round_bytes : no_limit})};
 }
 

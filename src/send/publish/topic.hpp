@@ -66,6 +66,8 @@ struct Partition {
   bool window_full = false;  // a record did not fit under the cap, and waits until nothing is in flight
   Clock::time_point acknowledged_at{};
   std::optional<Search> search;
+  // A slow start after Event Hubs has throttled. A batch that needs more quota than one request may wait for would never pass.
+  std::optional<std::size_t> round_records;
 
   std::optional<Trouble> stuck;
   std::uint32_t checks_unanswered = 0;  // see stuck.hpp

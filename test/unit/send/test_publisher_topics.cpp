@@ -190,6 +190,16 @@ TEST(PublisherTopics, APolicyViolationOfEventHubsIsThrottlingAndCostsNoAttempt) 
   for (const auto& [ticket, outcome] : driver.outcomes()) EXPECT_EQ(outcome.offset, offset++);
 }
 
+TEST(PublisherTopics, EventHubsGetsSingleRecordsUntilItsThrottlingEnds) {
+  MockKafka kafka;
+  kafka.create_topic("t", 1);
+  Driver driver({{"bootstrap.servers", kafka.bootstrap()}, {"sasl.username", "$ConnectionString"}});
+  kafka.fail_next(produce_api, std::vector(2, RD_KAFKA_RESP_ERR_POLICY_VIOLATION));
+  for (int i = 0; i < 10; ++i) driver.submit({"t", "k", "x"});
+  ASSERT_TRUE(driver.poll_until_all_done());
+  for (const auto& [ticket, outcome] : driver.outcomes()) EXPECT_EQ(outcome.repeats, outcome.offset == 0 ? 2U : 0U);
+}
+
 TEST(PublisherTopics, EventHubsIsAlsoKnownByItsAddress) {
   Settings settings;
   settings.properties = {{"bootstrap.servers", "shop.ServiceBus.invalid:9093"}};
