@@ -268,6 +268,7 @@ Backlog backlog_of(Database* database) {
     const auto unacknowledged = static_cast<int64>(pg_atomic_read_u64(&lane->unacknowledged));
     const auto started = static_cast<int64>(pg_atomic_read_u64(&lane->started));
     const uint64 waiting = pg_atomic_read_u64(&lane->first_waiting);
+    pg_read_barrier();  // The worker sets oldest before it clears first_waiting.
     const uint64 oldest_read = pg_atomic_read_u64(&lane->oldest);
     pg_read_barrier();
     if (before % 2 != 0 || before != pg_atomic_read_u32(&lane->recounts)) result.exact = false;
