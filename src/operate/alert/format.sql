@@ -123,6 +123,8 @@ DECLARE
 BEGIN
   IF status NOT BETWEEN 200 AND 299 THEN
     RETURN concat('HTTP status ' || status, ': ' || nullif(left(btrim(regexp_replace(answer, '[[:space:][:cntrl:]]+', ' ', 'g')), 200), ''));
+  ELSIF format IN ('json', 'slack') THEN
+    RETURN NULL;
   ELSIF format NOT IN ('dingtalk', 'feishu') THEN
     RETURN 'the robot answers ' || outbox._robot_error_code(format, answer);
   END IF;
