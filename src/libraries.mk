@@ -4,7 +4,7 @@
 flags_of = $(shell $(PKG_CONFIG) $(1) $(2) 2> /dev/null)
 
 # "make RDKAFKA=DIR && sudo make install" must not go back to the system's librdkafka unnoticed.
-ifeq ($(MAKECMDGOALS),install)
+ifneq (,$(filter install,$(MAKECMDGOALS)))
 RDKAFKA ?= $(shell cat $(BUILD)/rdkafka-prefix 2> /dev/null)
 endif
 
@@ -17,7 +17,7 @@ KAFKA_PREFIX := $(abspath $(wildcard $(RDKAFKA)))
 KAFKA_ARCHIVE := $(firstword $(wildcard $(foreach lib,lib lib64 lib/*-linux-*,$(KAFKA_PREFIX:=/$(lib)/librdkafka.a))))
 KAFKA_MODULE := $(wildcard $(KAFKA_ARCHIVE:librdkafka.a=pkgconfig/rdkafka.pc))
 $(if $(KAFKA_MODULE),,$(error RDKAFKA=$(RDKAFKA) has no lib/librdkafka.a with lib/pkgconfig/rdkafka.pc: \
-  name the prefix into which librdkafka was installed, see docs/install.md))
+  name the prefix of a librdkafka that was built with ./configure, see docs/install.md))
 # Not "pkg-config --static": that would also ask for the development files of all that libcurl and OpenSSL use.
 kafka_field = $(shell sed -n 's/^$(1)://p' $(KAFKA_MODULE))
 KAFKA_REQUIRES := $(call kafka_field,Requires.private)
@@ -36,6 +36,9 @@ ifneq ($(PROTOBUF),no)
 PROTOBUF_CFLAGS := $(patsubst -I%,-isystem %,$(call flags_of,--cflags,protobuf))
 CLIENT_LIBS += $(call flags_of,--libs,protobuf)
 endif
+# PGXS searches the system's folder first, and so does the loader. They would take another version than the headers belong to.
+OTHER_FOLDERS := $(filter-out /usr/lib% /lib%,$(patsubst -L%,%,$(filter -L%,$(CLIENT_LIBS))))
+PG_LDFLAGS = $(foreach folder,$(OTHER_FOLDERS),-L$(folder) -Wl,-rpath,$(folder))
 
 # ---- check-libraries
 
@@ -60,11 +63,17 @@ check-libraries:
 	@$(call need,$(call holds,!defined(_GLIBCXX_RELEASE) || _GLIBCXX_RELEASE >= 11), \
 	  g++ 11 or newer$(comma) and "$(CXX)" is older or missing, \
 	  $(call packages,g++,gcc-c++)$(comma) or choose another compiler with make CXX=g++-NN)
+	@$(foreach file,$(patsubst -specs=%,%,$(filter -specs=/%,$(CFLAGS))),$(call need,test -e $(file), \
+	  $(file)$(comma) with which PostgreSQL was built,install redhat-rpm-config))
 	@$(call need,$(PKG_CONFIG) --version,pkg-config,$(call packages,pkg-config,pkgconf-pkg-config))
 	@$(foreach module,$(KAFKA_REQUIRES),$(call need,$(PKG_CONFIG) --exists $(module), \
 	  $(module)$(comma) with which the librdkafka in $(RDKAFKA) was built,install its development package))
 	@$(call need_version,librdkafka,$(KAFKA_MODULE),2.0,install librdkafka-dev on Debian$(comma) \
 	  or build a newer one as docs/install.md shows and run make RDKAFKA=DIR)
+ifneq ($(RDKAFKA),) # A module may have undefined symbols, so only the server would notice them, and fail to start.
+	@$(call need,$(CXX) -shared -z defs -u rd_kafka_new -o /dev/null $(KAFKA_LIBS), \
+	  all libraries that $(KAFKA_ARCHIVE) uses$(comma) and its rdkafka.pc does not lead to them,build it as docs/install.md shows)
+endif
 	@$(call need_version,libcurl,libcurl,7.76,$(call packages,libcurl4-openssl-dev,libcurl-devel))
 	@$(call need_version,OpenSSL,libcrypto,1.1.1,$(call packages,libssl-dev,openssl-devel))
 	@$(call need_version,nlohmann/json,nlohmann_json,3.10,$(call packages,nlohmann-json3-dev,json-devel from EPEL))

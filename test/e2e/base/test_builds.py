@@ -67,7 +67,21 @@ def test_make_names_another_system_a_missing_tool_and_a_wrong_prefix(tmp_path):
     assert "needs g++ 11 or newer" in refusal_of(tmp_path, "CXX=missing")
     assert "needs pkg-config" in refusal_of(tmp_path, "PKG_CONFIG=missing")
     assert "postgresql-server-dev-NN" in refusal_of(tmp_path, "PG_CONFIG=missing")
+    assert "install redhat-rpm-config" in refusal_of(tmp_path, f"CFLAGS=-specs={tmp_path}/missing")
     assert "has no lib/librdkafka.a" in refusal_of(tmp_path, f"RDKAFKA={tmp_path}")
+
+
+def test_make_refuses_a_static_librdkafka_that_would_leave_symbols_undefined(tmp_path):
+    (tmp_path / "lib/pkgconfig").mkdir(parents=True)
+    (tmp_path / "lib/librdkafka.a").symlink_to(run("gcc", "-print-file-name=librdkafka.a").stdout.strip())
+    (tmp_path / "lib/pkgconfig/rdkafka.pc").write_text("Name: librdkafka\nDescription: lists no libraries\nVersion: 2.12.0\n")
+    assert "its rdkafka.pc does not lead to them" in refusal_of(tmp_path, f"RDKAFKA={tmp_path}")
+
+
+def test_a_library_from_another_prefix_is_linked_and_loaded_before_that_of_the_system(tmp_path):
+    (tmp_path / "rdkafka.pc").write_text(f"Name: librdkafka\nDescription: another\nVersion: 2.12.0\nLibs: -L{tmp_path} -lrdkafka\n")
+    done = run("make", "-C", ROOT, f"PG_CONFIG={WITH_HEADERS}", f"BUILD={tmp_path}", "CXX=g++", "--dry-run", PKG_CONFIG_PATH=str(tmp_path))
+    assert re.search(r" -L(\S+)", done.stdout)[1] == re.search(r"-rpath,(\S+)", done.stdout)[1] == str(tmp_path)
 
 
 def test_make_install_keeps_the_static_librdkafka_of_the_build(tmp_path):
@@ -76,7 +90,7 @@ def test_make_install_keeps_the_static_librdkafka_of_the_build(tmp_path):
     (tmp_path / "lib64/pkgconfig/rdkafka.pc").write_text("Name: librdkafka\nDescription: empty\nVersion: 2.12.0\nLibs.private: -lm\n")
     make = ["make", "-C", ROOT, f"PG_CONFIG={WITH_HEADERS}", f"BUILD={tmp_path}", "CXX=g++"]
     assert run(*make, f"RDKAFKA={tmp_path}/", f"{tmp_path}/rdkafka-prefix").returncode == 0
-    assert f"{tmp_path}/lib64/librdkafka.a" in run(*make, "--dry-run", "install").stdout
+    assert f"{tmp_path}/lib64/librdkafka.a" in run(*make, "--dry-run", "all", "install").stdout
     assert "librdkafka.a" not in run(*make, "--dry-run", "all").stdout
 
 
