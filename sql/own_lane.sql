@@ -42,6 +42,8 @@ SELECT * FROM own_lanes WHERE topic = 'moved';
 
 SELECT statement, r.* FROM unnest(ARRAY['(NULL)', $$('a*b')$$, $$('a', NULL)$$]) statement,
                            said('SELECT outbox.set_own_lane' || statement) r;
+-- Each call rolls the segment, so most lanes are taken at once.
+DO 'BEGIN PERFORM outbox.set_lanes(54); END';
 SELECT state FROM said($$SELECT outbox.set_own_lane('topic' || n) FROM generate_series(1, 1000) n$$);
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT outbox.set_own_lane('a');
