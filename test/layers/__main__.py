@@ -21,6 +21,7 @@ import memcheck
 import more
 import pgtap
 import regress
+import systems
 import unit
 import versions
 from beside import Layer, run_beside, run_layer
@@ -37,13 +38,16 @@ LAYERS: dict[str, Layer] = {
     "protobuf": unit.run_current_protobuf,
     "memcheck": memcheck.run,
     "more": more.run,
+    "static": systems.run_static,
+    "old-toolchain": systems.run_old_toolchain,
+    "arm64": systems.run_arm64,
 }
 # These also take arguments of pytest.
 ON_OTHER_VERSIONS = {"newest": versions.run_newest} | {major: functools.partial(versions.run_repeats, major) for major in versions.MAJORS}
 NAMES = [*LAYERS, *ON_OTHER_VERSIONS, "e2e"]
 ALL = ["sql", "pgtap", "unit", "e2e"]
 ALL_SKIPPED = 77  # an exit status, as in Automake: a run that has tested nothing is no success
-WITHOUT_OWN_SERVER = {"unit", "asan", "protobuf", "memcheck"}
+WITHOUT_OWN_SERVER = {"unit", "asan", "protobuf", "memcheck", "static", "old-toolchain", "arm64"}
 # The tests start thousands of short-lived processes, which would spend a fifth of their time on growing and trimming their heaps.
 FEWER_PAGE_FAULTS = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304:glibc.malloc.trim_threshold=33554432"
 

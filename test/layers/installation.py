@@ -18,17 +18,22 @@ def install(context: Context, *folder: pathlib.Path) -> Context:
     return context.having(OUTBOX_BUILD_PG_CONFIG=context.pg_config, PG_CONFIG=pg_config.strip())
 
 
+def provide(context: Context, script: pathlib.Path, *arguments: object) -> str:
+    """Runs a script that fetches or builds something, and returns the path that it prints."""
+    status, path, errors = context.read(script, *arguments)
+    if status == 3:
+        raise Unavailable(errors.strip().splitlines()[-1])
+    if status:
+        raise Failed(f"test/{script.name} has failed")
+    return path.strip()
+
+
 def install_other(context: Context, version: str, librdkafka: str = "") -> Context:
     """The same with another version, in a folder of its own; test/postgresql says which there are. Also with another librdkafka."""
     folder = context.folder / f"postgresql-{version}"
     packages = [f"librdkafka={librdkafka}"] if librdkafka else []
-    status, pg_config, errors = context.read(TEST / "postgresql", version, folder / "server", *packages)
-    if status == 3:
-        raise Unavailable(errors.strip().splitlines()[-1])
-    if status:
-        raise Failed(f"PostgreSQL {version} is not unpacked")
     settings = {
-        "PG_CONFIG": pg_config.strip(),
+        "PG_CONFIG": provide(context, TEST / "postgresql", version, folder / "server", *packages),
         "BUILD": f"build/postgresql-{version}",
         "OUTBOX_BUILD_NAME": f"PostgreSQL {version}",
         "OUTBOX_LIBRDKAFKA": str(folder / "server") if librdkafka else "",

@@ -44,10 +44,10 @@ def filter_of_group(context: Context) -> str:
     )
 
 
-def run_parts(context: Context, preset: str) -> Counts:
+def run_parts(context: Context, preset: str, *emulator: object) -> Counts:
     counts = Counts()
     with concurrent.futures.ThreadPoolExecutor(PARTS) as threads:
-        for part in threads.map(lambda part: run_part(context, preset, part), range(PARTS)):
+        for part in threads.map(lambda part: run_part(context, preset, part, *emulator), range(PARTS)):
             counts.add(part)
     return counts
 
@@ -88,21 +88,21 @@ def run_current_protobuf(context: Context) -> Counts:
     return of_junit(report).with_status(status, "unit")
 
 
-def build(context: Context, preset: str) -> None:
+def build(context: Context, preset: str, *options: str) -> None:
     (ROOT / "build").mkdir(exist_ok=True)
     with durations.of(preset, "build"), open(ROOT / "build" / f"{preset}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # two runs in one checkout share the folder
         configure = ["cmake", "--preset", preset, "-Wno-dev", "--log-level=WARNING", f"-DPG_CONFIG={context.build_pg_config}"]
-        if context.run(*configure, cwd=ROOT, stdout=subprocess.DEVNULL) or context.run(
+        if context.run(*configure, *options, cwd=ROOT, stdout=subprocess.DEVNULL) or context.run(
             "cmake", "--build", "--preset", preset, "--target", "unit", "--", "--quiet", cwd=ROOT
         ):
             raise Failed("the unit tests do not build")
 
 
-def run_part(context: Context, preset: str, part: int) -> Counts:
+def run_part(context: Context, preset: str, part: int, *emulator: object) -> Counts:
     report, log = (context.folder / f"{preset}-{part}.{kind}" for kind in ("xml", "log"))
     environment = context.environment | {"GTEST_TOTAL_SHARDS": str(PARTS), "GTEST_SHARD_INDEX": str(part)}
-    program = [ROOT / f"build/{preset}/unit", "--gtest_brief=1", f"--gtest_output=xml:{report}"]
+    program = [*emulator, ROOT / f"build/{preset}/unit", "--gtest_brief=1", f"--gtest_output=xml:{report}"]
     with open(log, "w") as output:
         status = context.run(*program, cwd=context.folder, env=environment, stdout=output)
     context.say(f"---- {preset}, part {part + 1} of {PARTS}\n{log.read_text(errors='replace')}")

@@ -37,6 +37,7 @@ def for_a_release(release_before: str) -> list[Step]:
         *(Step(f"postgresql-{major}", f"test/run {major}", in_full_size=True) for major in range(14, 19)),
         Step("sanitizers", "test/run asan", in_full_size=True),
         Step("current-protobuf", "test/run protobuf", in_full_size=True),
+        *(Step(system, f"test/run {system}") for system in ("static", "old-toolchain", "arm64")),
         *(Step(f"fuzz-{name}", f"test/fuzz/run {name} 600") for name in ("avro_decode", "protobuf")),
         *SOAK,
         Step("memcheck", "test/run memcheck"),
