@@ -96,7 +96,7 @@ jobs:
           dnf install -y npm python3 util-linux which cyrus-sasl-devel libzstd-devel zlib-devel
           unzip -q outbox-*.zip
           mv outbox-*/ outbox
-          outbox/test/librdkafka /opt/librdkafka
+          outbox/test/librdkafka /opt/librdkafka --enable-zstd --enable-gssapi
       - name: Build the package
         run: |
           rpmbuild -bb outbox/rpm/outbox.spec --define "_topdir $PWD" --define "_sourcedir $PWD" \
@@ -142,12 +142,12 @@ jobs:
       - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
-      # The release exists already if the tag was made on GitHub's page for releases.
+      # The release exists already if the tag was made on GitHub's page for releases. A file that it has is never replaced.
       - name: Attach the files
         run: |
           sha256sum -- *outbox* > SHA256SUMS
           if gh release view "$GITHUB_REF_NAME" > /dev/null; then
-            gh release upload --clobber "$GITHUB_REF_NAME" ./*
+            gh release upload "$GITHUB_REF_NAME" ./*
           else
             gh release create --verify-tag --notes 'CHANGELOG.md lists the changes, and docs/install.md explains the files.' "$GITHUB_REF_NAME" ./*
           fi
