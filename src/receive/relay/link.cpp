@@ -85,7 +85,7 @@ Sockets::Sockets() : epoll_(epoll_create1(EPOLL_CLOEXEC)) {
 }
 
 void Sockets::poll() const {
-  std::array<epoll_event, 256> events;
+  std::array<epoll_event, 256> events{};
   const int count = epoll_wait(fd(), events.data(), events.size(), 0);
   for (int i = 0; i < count; i++) static_cast<Link*>(events[i].data.ptr)->is_ready_ = true;
 }

@@ -8,10 +8,20 @@ namespace outbox::log {
 
 namespace {
 
+// The early minor versions of PostgreSQL 14 lack RelationGetSmgr().
+SMgrRelation storage_of(Relation relation) {
+#if PG_VERSION_NUM < 150000
+  RelationOpenSmgr(relation);
+  return relation->rd_smgr;
+#else
+  return RelationGetSmgr(relation);
+#endif
+}
+
 int64 bytes_of(Relation relation) {
   int64 blocks = 0;
   for (const ForkNumber fork : {MAIN_FORKNUM, FSM_FORKNUM, VISIBILITYMAP_FORKNUM, INIT_FORKNUM})
-    if (smgrexists(RelationGetSmgr(relation), fork)) blocks += RelationGetNumberOfBlocksInFork(relation, fork);
+    if (smgrexists(storage_of(relation), fork)) blocks += RelationGetNumberOfBlocksInFork(relation, fork);
   return blocks * BLCKSZ;
 }
 
