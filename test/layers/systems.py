@@ -7,7 +7,7 @@ import shutil
 import e2e
 import regress
 import unit
-from context import TEST, Context, Unavailable
+from context import ROOT, TEST, Context, Unavailable
 from counts import Counts
 from installation import install, provide
 
@@ -31,6 +31,7 @@ def run_old_toolchain(context: Context) -> Counts:
     """Nothing is newer than on RHEL 9 or Ubuntu 22.04, except for librdkafka, which their users have to build too."""
     if not shutil.which("g++-11"):
         raise Unavailable("there is no g++-11")
+    context.run("make", "-s", "-C", ROOT, "build/embedded-kafka")  # Later, PGXS would choose conda-forge's compiler for it.
     folder = context.folder / "old-toolchain"
     prefix = folder / "server"
     context = context.having(folder, PG_CONFIG=provide(context, TEST / "postgresql", 14, prefix, *OLDEST))
@@ -71,7 +72,7 @@ def _install_and_test(name: str, toolchain: Context, context: Context, *tests: s
 
 def _run_named(context: Context, *names: str) -> Counts:
     """A test that was renamed must not drop out unnoticed."""
-    counts = e2e.run_pytest(context, "-k", " or ".join(names))
+    counts = e2e.run_pytest(context, "-m", "", "-k", " or ".join(names))
     report = (context.folder / "e2e.xml").read_text()
     counts.failed += [f"no test has {name} in its name" for name in names if name not in report]
     return counts
