@@ -49,8 +49,8 @@ Callee look_up(const Registered& registered, const Purpose& purpose) {
   // Messages are shown to no one who had the right once.
   if (!may_execute(setter, role))
     ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                    errmsg("role \"%s\", which has registered the %s, is no %s", registered.role, purpose.what,
-                           purpose.role_kind),
+                    errmsg("role \"%s\", which has registered the %s, is not %s %s", registered.role, purpose.what,
+                           strchr("aeiou", *purpose.role_kind) ? "an" : "a", purpose.role_kind),
                     errhint("SELECT outbox.grant_%s('%s')", purpose.role_kind, quote_identifier(registered.role))));
   if (!may_execute(function, role))
     ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),

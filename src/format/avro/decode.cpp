@@ -131,7 +131,7 @@ class Decoder {
     std::optional<Document> overflow;
     read_json(reader_.take_bytes(), overflow);
     const Value& more = overflow->root();
-    if (more.kind != Json::object || more.count == 0) refuse_bytes("__overflow is no JSON object with members");
+    if (more.kind != Json::object || more.count == 0) refuse_bytes("__overflow is not a JSON object with members");
     std::string merged;
     std::set<std::string_view> names;
     for (const Value* name = more.first(); name != more.next(); name = name->next()->next()) {

@@ -188,7 +188,8 @@ class SchemaParser {
     Type& type = add(base, full_name(name, text_attribute(json, "namespace", space)));
     // Each name in a namespace holds a copy of it, so its length multiplies the memory that a schema takes.
     if (type.name.size() > 1000) exceed("the name " + in_quotes(type.name) + " is longer than 1,000 bytes");
-    if (name.empty() || type.name.find('\0') != std::string::npos) refuse_schema(in_quotes(name) + " is no name");
+    if (name.empty() || type.name.find('\0') != std::string::npos)
+      refuse_schema(in_quotes(name) + " is not a valid name");
     // References may lead to two versions of one type. Its name then means the first, as for Confluent's clients.
     const bool is_first = named_.emplace(type.name, &type).second;
     if (!defined_.insert(type.name).second || (!is_first && !is_reference_))
@@ -309,7 +310,7 @@ void Schema::check_symbols() const {
     for (const std::string_view symbol : type.symbols)
       if (symbol.empty() || is_digit(symbol[0]) || !std::ranges::all_of(symbol, is_allowed))
         refuse_schema("the symbol " + in_quotes(symbol) +
-                      " is no name: Avro allows letters, \"_\", and digits after the first");
+                      " is not a valid name: Avro allows letters, \"_\", and digits after the first");
 }
 
 }  // namespace outbox::avro

@@ -54,7 +54,7 @@ class Decoder {
     const bool is_valid = message.ParsePartialFromZeroCopyStream(&stream);
     Messages::spend();
     if (!is_valid)
-      avro::refuse_bytes("the bytes are no message " + name_of(*message.GetDescriptor()) + " of at most 100 levels");
+      avro::refuse_bytes("the bytes are not a message " + name_of(*message.GetDescriptor()) + " of at most 100 levels");
     return message;
   }
 

@@ -63,7 +63,7 @@ pb::FileDescriptorProto parse_text(std::string_view text, FirstError& error) {
   pb::compiler::Parser parser;
   parser.RecordErrorsTo(&error);
   pb::FileDescriptorProto file;
-  if (!parser.Parse(&tokens, &file) && error.text.empty()) error.text = "the text is no .proto file";
+  if (!parser.Parse(&tokens, &file) && error.text.empty()) error.text = "the text is not a valid .proto file";
   return file;
 }
 

@@ -92,7 +92,7 @@ DECLARE
   runs_as text := (SELECT (s.handler).role FROM outbox._subscription s WHERE s.name = $1);
   why_not text := CASE
     WHEN has_function_privilege(caller, CASE WHEN is_subscriber THEN 'outbox._rule' ELSE called END, 'EXECUTE') THEN NULL
-    WHEN NOT is_subscriber THEN format('"%s" is no subscriber.', caller)
+    WHEN NOT is_subscriber THEN format('"%s" is not a subscriber.', caller)
     WHEN $1 = 'outbox.acks' THEN 'That is the name of the subscription which reads acknowledgements.'
     WHEN runs_as IS NULL THEN (SELECT 'An earlier subscription of this name has left rows in outbox.settled_dead_records.'
                                FROM outbox._dead_record d WHERE d.subscription = $1 LIMIT 1)

@@ -66,7 +66,7 @@ bool is_description(const enqueue::Message& message) {
   }
   if (row.enqueued_at < year_1970 || !IS_VALID_TIMESTAMP(row.enqueued_at))
     ereport(ERROR,
-            (errcode(ERRCODE_DATETIME_VALUE_OUT_OF_RANGE), errmsg("enqueued_at is no time that a record can have")));
+            (errcode(ERRCODE_DATETIME_VALUE_OUT_OF_RANGE), errmsg("enqueued_at is out of range for a Kafka record")));
   checked->enqueued_at = row.enqueued_at;
   // A repair has read a former key from the topic, so no schema applies to it.
   const bool has_former_key = has_header(checked->message.headers, enqueue::former_key_header);
@@ -97,7 +97,7 @@ enqueue::Failed failure_of_row(bool loses_headers) {
   const ErrorData* error = CopyErrorData();
   FlushErrorState();
   const int shown = pg_mbcliplen(error->message, static_cast<int>(strlen(error->message)), 400);
-  return {psprintf("the row of the source is no valid message: %.*s%s", shown, error->message,
+  return {psprintf("the row of the source is not a valid message: %.*s%s", shown, error->message,
                    loses_headers ? "; the dead letter is without its headers" : ""),
           enqueue::invalid_record};
 }

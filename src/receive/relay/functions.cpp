@@ -44,7 +44,7 @@ PQconninfoOption* parse_conninfo(const char* typed) {
   PQfreemem(error);
   const bool names_option = std::string_view(said).starts_with("invalid URI query parameter") ||
                             (std::string_view(said).starts_with("invalid connection option") && !strchr(said, ':'));
-  ereport(ERROR, (errcode(ERRCODE_SYNTAX_ERROR), errmsg("conninfo is no connection string of libpq"),
+  ereport(ERROR, (errcode(ERRCODE_SYNTAX_ERROR), errmsg("invalid connection string"),
                   errdetail("libpq says: %s.", names_option ? config::shown_text(said) : "it cannot be parsed"),
                   errhint("%s", conninfo_hint)));
   pg_unreachable();

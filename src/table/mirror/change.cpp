@@ -123,7 +123,7 @@ void ChangeReader::parse(const Input& input) {
   const Node root = value_.emplace(*input.payload, may_be_wrapped(target_), schemas_).root();
   dialect_.has_json_in_strings = value_->has_json_in_strings();
   if (root.schema && dialect_.writer == Writer::unknown) dialect_.writer = Writer::debezium;
-  if (!root.is(json::Json::object)) throw Misfit{ERRCODE_INVALID_PARAMETER_VALUE, "the value is no JSON object"};
+  if (!root.is(json::Json::object)) throw Misfit{ERRCODE_INVALID_PARAMETER_VALUE, "the value is not a JSON object"};
   const Node deleted = root.member(deleted_field);
   if (deleted.value && deleted.value->text == "true" && !target_.has(deleted_field)) op_ = 'd';
   const Node row = open_envelope(root);
@@ -147,7 +147,7 @@ void ChangeReader::find_json_nulls(std::string_view header) try {
       fields_[column] = {&null_as_text};
   }
 } catch (const json::Error&) {
-  throw Misfit{ERRCODE_INVALID_PARAMETER_VALUE, "the header outbox-json-nulls is no JSON array"};
+  throw Misfit{ERRCODE_INVALID_PARAMETER_VALUE, "the header outbox-json-nulls is not a JSON array"};
 }
 
 // Nothing if the key is no JSON.

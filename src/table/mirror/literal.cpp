@@ -120,7 +120,7 @@ void append_string(const Node& node, const Shape& shape, Dialect dialect, std::s
   const std::string_view text = node.value->text;
   if (shape.kind == Kind::bytea) return append_bytes_string(node, dialect, to);
   if (node.schema && append_encoded_decimal(node, to)) return;
-  if (node.has_bytes_in_base64()) refuse_value("the value is bytes, and the column is no bytea");
+  if (node.has_bytes_in_base64()) refuse_value("the value is bytes, and the column is not of type bytea");
   if (shape.kind == Kind::json) return append_json_string(node, dialect, to);
   if (shape.ignores_zone) return append_in_utc(text, to);
   if (shape.kind == Kind::time) return append_time_text(text, to);
@@ -149,7 +149,7 @@ void append_value(const Node& node, const Shape& shape, Dialect dialect, std::st
   if (node.is(Json::object) && append_object(node, shape, dialect, to)) return;
   if (node.is(Json::array) && shape.kind == Kind::array) return append_array(node, shape.parts[0], dialect, to);
   if (node.is(Json::number) && shape.kind == Kind::time) return append_time(node, to);
-  if (shape.kind == Kind::bytea) refuse_value("the value is no string");
+  if (shape.kind == Kind::bytea) refuse_value("the value is not a string");
   if (node.is(Json::boolean) && shape.kind == Kind::bit) return to.push_back(text == "true" ? '1' : '0');
   // Writers whose numbers are all floating point write an integer as 1.0 or 1e3.
   const bool has_float_form = node.is(Json::number) && shape.kind == Kind::integer &&

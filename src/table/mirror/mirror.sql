@@ -188,7 +188,8 @@ BEGIN
   FROM outbox._mirror m WHERE m.target = $1;
   IF NOT FOUND THEN
     RAISE undefined_object USING
-      MESSAGE = format('table %s is no mirror', coalesce(target::text, 'NULL')), DETAIL = 'outbox.mirror() was not called for it.',
+      MESSAGE = format('table %s is not mirrored', coalesce(target::text, 'NULL')),
+      DETAIL = 'outbox.mirror() was not called for it.',
       HINT = 'See outbox.mirrors.';
   END IF;
 END

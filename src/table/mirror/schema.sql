@@ -123,7 +123,7 @@ COMMENT ON FUNCTION outbox._mirror_schema IS 'outbox.mirror_schema() for a role 
 CREATE FUNCTION outbox.mirror_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL) RETURNS integer
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_schema';
 COMMENT ON FUNCTION outbox.mirror_schema(regnamespace, text[], text) IS
-  'mirrors each table of a schema that is no mirror yet, and returns their number; what is omitted is kept from the '
+  'mirrors each table of a schema that is not mirrored yet, and returns their number; what is omitted is kept from the '
   'last call';
 
 CREATE FUNCTION outbox._unmirror_schema(schema regnamespace, caller text) RETURNS void

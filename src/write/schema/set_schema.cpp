@@ -41,7 +41,7 @@ std::string check(const RegisteredSchema& schema, const std::string& message) {
                     needs_another_build);
     refuse_schema(
         sqlstate_of(error.kind),
-        schema.type == "AVRO" ? "the schema is no valid Avro schema" : "the schema cannot be used", error.what(),
+        schema.type == "AVRO" ? "the schema is not a valid Avro schema" : "the schema cannot be used", error.what(),
         schema.type == "PROTOBUF"
             ? "Correct the .proto text. One with imports of your own is registered by other means first."
             : "An Avro schema is JSON, as '\"long\"' is; \"kind\" names another kind. A schema that has references is "

@@ -75,7 +75,7 @@ BEGIN
   ELSIF pattern COLLATE "C" !~ '^[a-zA-Z0-9._-]{0,249}[*]$' THEN
     PERFORM outbox._refuse_setting(
       format('illegal prefix of topic names "%s"', left(pattern, 250)),
-      'A "*" is only at the end; before it are no other characters than topic names have, and at most 249.',
+      'A "*" must be at the end, after at most 249 characters that are valid in a topic name.',
       'A prefix is the beginning of a topic name and one "*", as in "orders.*"; "*" alone is for every topic.');
   END IF;
 END

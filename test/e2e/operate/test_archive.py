@@ -390,7 +390,7 @@ def test_a_segment_stays_until_the_function_has_taken_it_and_the_views_say_why(c
      "ALTER FUNCTION archiver.other(regclass) RENAME TO take"),
     ("ALTER ROLE archiver RENAME TO other", 'role "archiver", which has registered the archive function, does not exist',
      "ALTER ROLE other RENAME TO archiver"),
-    ("SELECT outbox.revoke_operator('archiver')", "is no operator", "SELECT outbox.grant_operator('archiver')"),
+    ("SELECT outbox.revoke_operator('archiver')", "is not an operator", "SELECT outbox.grant_operator('archiver')"),
 ])  # fmt: skip
 def test_what_became_of_function_and_role_is_looked_at_for_each_call(cluster, archiver, spoil, text, mend):
     cluster.sql(spoil)

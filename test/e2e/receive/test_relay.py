@@ -124,7 +124,7 @@ def test_a_dead_letter_stays_at_the_source_until_it_is_resent_or_discarded(sourc
         ("headers = '[1]'", "must be a JSON object"),
         ("payload = convert_to(repeat('x', 1000001), 'UTF8')", "outbox.max_message_bytes"),
         ("headers = jsonb_build_object(repeat('n', 1000001), '[]'::jsonb)", "outbox.max_message_bytes"),
-        ("enqueued_at = 'infinity'", "no time"),
+        ("enqueued_at = 'infinity'", "out of range"),
     ],
 )
 def test_a_row_that_fails_the_checks_is_a_dead_letter_and_blocks_nothing(source, shared_cluster, database, kafka, topic, change, reason):

@@ -1,4 +1,4 @@
-"""A subscriber that is no operator has its own subscriptions and their dead records, and no way to those of others.
+"""A subscriber that is not an operator has its own subscriptions and their dead records, and no way to those of others.
 
 test/pgtap/privileges.sql has who may call what.
 """
@@ -26,7 +26,7 @@ def test_a_subscriber_consumes_and_resends_as_long_as_it_is_one(subscriber, clus
     assert cluster.sql("SELECT outcome, settled_by FROM outbox.settled_dead_records", user="shop") == [("resent", "shop")]
     cluster.sql("SELECT outbox.revoke_subscriber('shop')")
     subscriber.produce("c")
-    subscriber.wait("reason ~ 'is no subscriber'")
+    subscriber.wait("reason ~ 'is not a subscriber'")
     cluster.sql("SELECT outbox.grant_subscriber('shop')")
     subscriber.wait("consumed = 3")
     assert subscriber.got() == "abxc"
@@ -58,7 +58,7 @@ def test_the_function_of_on_ack_needs_an_operator(shared_cluster, database, shop
         database,
     )
     message_id = shared_cluster.value("SELECT outbox.enqueue('t', 'x')", dbname=database)
-    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="is no operator"):
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="is not an operator"):
         shared_cluster.sql("SELECT outbox.ack(%s, 'c')", [message_id], dbname=database)
 
 
@@ -108,7 +108,7 @@ def test_a_call_that_began_as_a_subscriber_gains_nothing_by_a_change_of_role(sha
     call = "SELECT outbox.pause_subscription('secret' || left(set_config('role', 'pg_monitor', true), 0))"
     with pytest.raises(psycopg.errors.InsufficientPrivilege, match='for subscription "secret"') as refusal:
         shared_cluster.sql(call, dbname=database, user=shop)
-    assert refusal.value.diag.message_detail == '"pg_monitor" is no subscriber.'
+    assert refusal.value.diag.message_detail == '"pg_monitor" is not a subscriber.'
     assert "ask an operator" in refusal.value.diag.message_hint
 
 

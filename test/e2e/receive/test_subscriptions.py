@@ -80,7 +80,7 @@ def test_it_runs_as_the_role_that_subscribed_and_leaves_nothing_in_the_process(s
     assert cluster.value("SELECT pg_try_advisory_lock(7)")
     cluster.sql("SELECT outbox.revoke_operator('shop')")
     subscriber.produce("c")
-    subscriber.wait("reason ~ 'is no subscriber' AND dead = 1")
+    subscriber.wait("reason ~ 'is not a subscriber' AND dead = 1")
     cluster.sql("SELECT outbox.grant_operator('shop')")
     subscriber.wait_got("abc")
 

@@ -236,7 +236,7 @@ def test_roles_without_superuser_follow_with_their_own_rights(follow):
     for side, view in ((pair.original, "captures"), (copy, "mirrors")):
         side.run(f"SET ROLE app; TABLE outbox.{view}; TABLE outbox.followed_schemas; TABLE outbox.left_out_tables")
     pair.original.run("SELECT outbox.revoke_producer('app')")
-    assert pair.original.wait_alert("follow_stopped") == 'role "app" is no producer any more'
+    assert pair.original.wait_alert("follow_stopped") == 'role "app" is no longer a producer'
     pair.original.run(f"ALTER ROLE app RENAME TO renamed; SELECT outbox.grant_producer('renamed'); {pair.follow}")
     copy.run(f"SET ROLE renamed; {pair.mirror}")
     pair.deploy("INSERT INTO t VALUES (2)", "t", copy=copy)

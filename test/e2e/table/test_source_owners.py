@@ -16,7 +16,7 @@ def source(cluster_of_sources, unique):
 def test_an_owner_who_may_write_all_data_is_no_producer_by_that(source, unique):
     source.sql(f"CREATE ROLE {unique} IN ROLE pg_write_all_data ROLE owner; GRANT CREATE ON SCHEMA public TO {unique}", user="postgres")
     source.sql(f"CREATE TABLE t (id integer PRIMARY KEY); ALTER TABLE t OWNER TO {unique}")
-    with pytest.raises(errors.InsufficientPrivilege, match="is no producer"):
+    with pytest.raises(errors.InsufficientPrivilege, match="is not a producer"):
         source.sql("SELECT outbox.capture('t')")
 
     # The trigger function can get such an owner later.
@@ -24,7 +24,7 @@ def test_an_owner_who_may_write_all_data_is_no_producer_by_that(source, unique):
     function = source.value("SELECT tgfoid::regprocedure::text FROM pg_trigger WHERE tgname = 'outbox_capture'")
     source.sql(f"ALTER TABLE t OWNER TO {unique}; ALTER FUNCTION {function} OWNER TO {unique}")
     source.sql("INSERT INTO t VALUES (1)")
-    assert "its owner is no producer" in source.value(PROBLEM)
+    assert "its owner is not a producer" in source.value(PROBLEM)
     source.sql(f"SELECT outbox.grant_producer('{unique}'); INSERT INTO t VALUES (2)")
     assert source.sql("SELECT key FROM outbox.messages") == [("2",)]
     assert "repair_source_table" in source.value(PROBLEM)

@@ -188,7 +188,7 @@ def test_only_who_may_mirror_a_table_compares_it_and_not_one_that_only_appends(m
             mirrored.cluster.sql(call.format(f"{mirrored.name}.t"), user=stranger)
         with pytest.raises(psycopg.errors.FeatureNotSupported, match="only appends rows"):
             mirrored.sql(call.format("t"))
-        with pytest.raises(psycopg.errors.UndefinedObject, match="is no mirror"):
+        with pytest.raises(psycopg.errors.UndefinedObject, match="is not mirrored"):
             mirrored.sql(call.format("pg_class"))
 
 

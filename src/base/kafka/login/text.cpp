@@ -86,7 +86,7 @@ std::string read_small_file(const std::string& path) {
   struct stat status {};
   if (file.get() < 0 || ::fstat(file.get(), &status) != 0)
     throw fail("cannot be read: " + std::generic_category().message(errno));
-  if (!S_ISREG(status.st_mode)) throw fail("is no regular file");
+  if (!S_ISREG(status.st_mode)) throw fail("is not a regular file");
   std::string text(largest + 1, '\0');
   const ssize_t size = ::read(file.get(), text.data(), text.size());
   if (size < 0) throw fail("cannot be read: " + std::generic_category().message(errno));

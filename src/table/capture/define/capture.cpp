@@ -61,7 +61,7 @@ void require_producer(Oid table, Oid function) {
   if (pg::may_execute(function, owner_of(table))) return;
   const char* owner = GetUserNameFromId(owner_of(table), false);
   ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                  errmsg("role \"%s\", the owner of table %s, is no producer", owner, name_of(table)),
+                  errmsg("role \"%s\", the owner of table %s, is not a producer", owner, name_of(table)),
                   errdetail("The messages of a table are made with the rights of its owner."),
                   errhint("SELECT outbox.grant_producer(%s)", quote_literal_cstr(quote_identifier(owner)))));
 }

@@ -177,7 +177,7 @@ DECLARE
 BEGIN
   IF NOT has_function_privilege('outbox.capture_schema(regnamespace, text[], text, text, boolean)', 'EXECUTE') THEN
     RAISE insufficient_privilege USING
-      MESSAGE = 'permission denied for function capture_schema', DETAIL = 'The role is no producer.',
+      MESSAGE = 'permission denied for function capture_schema', DETAIL = 'The role is not a producer.',
       HINT = 'See outbox.grant_producer().';
   ELSIF to_regproc('outbox._notice_new_name') IS NOT NULL THEN
     PERFORM outbox._notice_new_name(namespace);  -- Only a source has it, in place of the hook for DDL.

@@ -24,7 +24,7 @@ DECLARE
 BEGIN
   IF mirror.name IS NULL THEN
     RAISE undefined_object USING
-      MESSAGE = format('table %s is no mirror', coalesce(nullif(relation, 0)::regclass::text, 'NULL')),
+      MESSAGE = format('table %s is not mirrored', coalesce(nullif(relation, 0)::regclass::text, 'NULL')),
       DETAIL = 'outbox.mirror() was not called for it.',
       HINT = 'See outbox.mirrors. A partition is compared with its table, and a capture by outbox.verify_table().';
   ELSIF NOT pg_has_role(caller, (SELECT relowner FROM pg_class WHERE oid = relation), 'USAGE') THEN
@@ -46,7 +46,7 @@ BEGIN
   SELECT * INTO subscription FROM outbox._subscription AS its WHERE its.name = mirror.name;
   IF NOT FOUND THEN
     RAISE undefined_object USING
-      MESSAGE = format('table %s is no mirror', mirror.target),
+      MESSAGE = format('table %s is not mirrored', mirror.target),
       DETAIL = 'Its mirror was ended meanwhile.',
       HINT = 'See outbox.mirrors.';
   ELSIF subscription.stopped AND subscription.code IN ('topic_recreated', 'topic_deleted') THEN

@@ -165,7 +165,7 @@ BEGIN
   IF NOT has_function_privilege(caller, 'outbox.mirror_schema(regnamespace, text[], text)', 'EXECUTE') THEN
     RAISE insufficient_privilege USING
       MESSAGE = 'permission denied for function mirror_schema',
-      DETAIL = 'The role is no subscriber.',
+      DETAIL = 'The role is not a subscriber.',
       HINT = 'See outbox.grant_subscriber().';
   END IF;
   SELECT * INTO following FROM outbox._followed_schema WHERE schema = schema_name AND is_copy;

@@ -33,7 +33,7 @@ COMMENT ON VIEW outbox._granted_rights IS 'the privileges on each relation and o
 -- DROP VIEW refuses by itself if any other object depends on the view.
 CREATE FUNCTION outbox._obstacle_in_view(view regclass, following_role oid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT 'it is no plain view' FROM pg_class WHERE oid = view AND (relkind <> 'v' OR relpersistence = 't')
+  SELECT 'it is not a plain view' FROM pg_class WHERE oid = view AND (relkind <> 'v' OR relpersistence = 't')
   UNION ALL
   SELECT format('role %s, who follows the schema, does not have the privileges of role %s'
                   || CASE WHEN rolsuper THEN '' ELSE ' (GRANT %2$s TO %1$s)' END,

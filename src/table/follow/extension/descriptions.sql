@@ -31,9 +31,9 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     WHEN description -> 'ended' = 'true' THEN NULL
     WHEN description ->> 'id' IS NULL OR (octet_length(description ->> 'name') BETWEEN 1 AND 63) IS NOT TRUE
       THEN 'the table needs an id, and a name of 1 to 63 bytes'
-    WHEN description ->> 'rows_since' !~ '^[0-9]{1,14}$' THEN 'rows_since is no time in milliseconds'
-    WHEN (description -> 'as_of')::text !~ '^[0-9]{1,14}$' THEN 'as_of is no time in milliseconds'
-    WHEN description ->> 'rows' !~ '^[0-9]{1,18}$' THEN 'rows is no number'
+    WHEN description ->> 'rows_since' !~ '^[0-9]{1,14}$' THEN 'rows_since is not a time in milliseconds'
+    WHEN (description -> 'as_of')::text !~ '^[0-9]{1,14}$' THEN 'as_of is not a time in milliseconds'
+    WHEN description ->> 'rows' !~ '^[0-9]{1,18}$' THEN 'rows is not a number'
     WHEN (jsonb_typeof(description -> 'columns'), jsonb_typeof(description -> 'key'))
          IS DISTINCT FROM ('array', 'array') THEN 'columns and key must be arrays'
     WHEN jsonb_array_length(description -> 'columns') > 1600 THEN 'it has more than 1600 columns'
@@ -127,7 +127,7 @@ BEGIN
   END IF;
   IF fault IS NOT NULL THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = 'the record is no usable description of a table: ' || fault,
+      MESSAGE = 'the record is not a usable description of a table: ' || fault,
       DETAIL = 'Nothing was changed.',
       HINT = 'Only the original should be allowed to write to this topic.';
   END IF;

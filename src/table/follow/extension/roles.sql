@@ -10,7 +10,7 @@ CREATE VIEW outbox._following_roles AS
 SELECT schema.topic AS followed,
        role.oid AS role_oid,
        CASE WHEN NOT has_function_privilege(role.oid, needed.function::regproc, 'EXECUTE')
-            THEN format('is no %s any more', needed.kind) END AS fault
+            THEN format('is no longer a %s', needed.kind) END AS fault
 FROM outbox._followed_schema AS schema
 JOIN pg_catalog.pg_roles AS role ON role.rolname = schema.role
 JOIN (VALUES (false, 'outbox._capture', 'producer'), (true, 'outbox.mirror', 'subscriber'))

@@ -22,7 +22,7 @@ BEGIN
       AND concat_ws(' ', new -> 'time', new -> 'request', new -> 'tables', new -> 'revisions', '')
           ~ '^([0-9]{1,17} ){4}$') IS NOT TRUE THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = 'the record is no usable mark',
+      MESSAGE = 'the record is not a usable mark',
       DETAIL = 'Nothing was changed.',
       HINT = 'Only the original should be allowed to write to this topic.';
   END IF;

@@ -91,7 +91,7 @@ BEGIN
   IF NOT has_table_privilege(owner, 'outbox.messages', 'INSERT')
      OR NOT has_function_privilege(owner, 'outbox._send_change'::regproc, 'EXECUTE') THEN
     RAISE insufficient_privilege USING
-      MESSAGE = format('role %s, the owner of table %s, is no producer', owner, source),
+      MESSAGE = format('role %s, the owner of table %s, is not a producer', owner, source),
       DETAIL = 'The messages of a table are made with the rights of its owner.', HINT = format('SELECT outbox.grant_producer(%L)', owner);
   ELSIF NOT captured.is_successor THEN
     d := captured.now;

@@ -5,7 +5,7 @@
 CREATE OR REPLACE VIEW outbox._local_cause_list (cause, rank, remedy, description, advice) AS
 VALUES
   ('owner_changed', 21, 'none', 'it has another owner, and its trigger may not be able to read it', NULL),
-  ('owner_no_producer', 22, 'repair_with_deletes', 'its owner is no producer', NULL),
+  ('owner_no_producer', 22, 'repair_with_deletes', 'its owner is not a producer', NULL),
   ('row_security', 23, 'repair_with_deletes', 'row-level security keeps its trigger from reading it', NULL),
   ('columns_unknown', 24, 'none', 'its columns were changed around a restore, so nothing is sent', NULL),
   ('relay_schema_missing', 70, 'none', 'the relay has no %s schema for it', 'Run:'),

@@ -87,7 +87,7 @@ SELECT following.topic AS followed,
        role.oid AS role_oid,
        CASE WHEN NOT has_table_privilege(role.oid, 'outbox.messages'::regclass, 'INSERT')
                  OR NOT has_function_privilege(role.oid, 'outbox._send_change'::text::regproc, 'EXECUTE')
-              THEN 'is no producer any more'
+              THEN 'is no longer a producer'
             WHEN agent.function IS NULL THEN 'has lost its function _outbox_agent. Pass follow => true again'
        END AS fault
 FROM outbox._followed_schema AS following

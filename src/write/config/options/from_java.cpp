@@ -99,7 +99,7 @@ Translation from_jaas(std::string_view text, const PropertyLines& file) {
   }
   if (jaas->module == "PlainLoginModule" || jaas->module == "ScramLoginModule") return from_password_module(*jaas);
   if (jaas->module == "OAuthBearerLoginModule") return from_oauth_module(*jaas, file);
-  return untranslatable("the login module of \"sasl.jaas.config\" is none for PLAIN, SCRAM, OAUTHBEARER or AWS_MSK_IAM",
+  return untranslatable("the login module of \"sasl.jaas.config\" is not for PLAIN, SCRAM, OAUTHBEARER or AWS_MSK_IAM",
                         "For Kerberos write \"sasl.kerberos.principal\" and \"sasl.kerberos.keytab\" in its place.");
 }
 

@@ -47,7 +47,7 @@ kafka::Verdict add_pasted_option(PastedLine& line, const kafka::Property& option
     add_note(line, std::string(find_java_name(understood.name)->advice));
     line.warns = line.warns || may_move_keys(understood);
   } else if (understood.verdict.kind == kafka::Verdict::Kind::secret && !is_known(understood.name)) {
-    add_note(line, "It is no property of Kafka's clients.");
+    add_note(line, "It is not a property of Kafka's clients.");
     line.warns = true;
   } else if (understood.verdict.kind == kafka::Verdict::Kind::guarantee) {
     add_note(line, understood.verdict.message + '.');
@@ -127,7 +127,7 @@ Pasted understand_pasted(std::string_view text, bool superuser) {
     if (!file[i].counts)
       line.note = "It is for another client, or another line sets it for the producer.";
     else if (is_of_application && !is_known(file[i].name) && similar_name(file[i].name).empty())
-      line = {line.number, line.property, {}, "It is no property of Kafka's clients.", true};
+      line = {line.number, line.property, {}, "It is not a property of Kafka's clients.", true};
     else
       pasted.refusal = understand_line(line.property.empty() ? typed[i] : file[i], counting, superuser, line);
     if (pasted.refusal.kind != kafka::Verdict::Kind::ok) {

@@ -72,7 +72,7 @@ void understand_mechanism(Understood& option) {
                        {"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "AWS_MSK_IAM", "GSSAPI"}))
     return;
   option.verdict = {kafka::Verdict::Kind::bad_value,
-                    "the value of \"sasl.mechanism\" is no mechanism that outbox knows",
+                    "the value of \"sasl.mechanism\" is not a mechanism that outbox knows",
                     "Use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, AWS_MSK_IAM or GSSAPI."};
 }
 
@@ -123,7 +123,7 @@ kafka::Verdict check_address(std::string_view address, const std::string& protoc
     const std::string scheme = words::upper(address.substr(0, end));
     if (!words::is_one_of(scheme, {"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"}))
       return refuse(
-          "begins with \"" + std::string(address.substr(0, end + 3)) + "\", but Kafka's addresses are no URLs", plain);
+          "begins with \"" + std::string(address.substr(0, end + 3)) + "\", but Kafka's addresses are not URLs", plain);
     if (scheme != protocol)
       return refuse("begins with \"" + scheme + "://\", but \"security.protocol\" is " + protocol,
                     "Add the option \"security.protocol\" '" + scheme + "', or set it to that.");
