@@ -96,6 +96,7 @@ def add_assets(folder: Path, generator: Path) -> None:
     script = (SITE / "offline.js").read_text().replace("WORKER_SOURCE", json.dumps(worker.read_text()))
     (folder / "offline.js").write_text(script)
     shutil.copy(SITE / "style.css", folder)
+    shutil.copy(SITE / "forward.js", folder)
 
 
 if __name__ == "__main__":
