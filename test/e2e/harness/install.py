@@ -1,4 +1,4 @@
-"""CREATE EXTENSION and CREATE SERVER, as the README tells users to; pg_upgrade."""
+"""CREATE EXTENSION and CREATE SERVER; pg_upgrade."""
 
 from psycopg import sql as pgsql
 

@@ -19,7 +19,7 @@ PERSONAL = {link.partition("#")[2]: blocks for link, blocks in snippets.of_page(
 
 def test_each_alert_and_each_named_sqlstate_has_an_entry(shared_cluster, database):
     docs = snippets.ROOT / "docs"
-    entries = set(re.findall(r"^### `(\w+)`", (docs / "troubleshooting.md").read_text(), re.MULTILINE))
+    entries = {code for page in docs.glob("troubleshooting*.md") for code in re.findall(r"^### `(\w+)`", page.read_text(), re.MULTILINE)}
     alerts = {code for (code,) in shared_cluster.sql("SELECT code FROM outbox.alert_rules", dbname=database)}
     sqlstates = {code for page in docs.glob("*.md") for code in re.findall(r"SQLSTATE `?([0-9A-Z]{5})\b", page.read_text())}
     assert alerts and sqlstates and (alerts | sqlstates) - entries == set()
@@ -28,15 +28,17 @@ def test_each_alert_and_each_named_sqlstate_has_an_entry(shared_cluster, databas
 @pytest.mark.soak
 def test_the_pages_for_senders_lead_to_a_record_and_to_a_post(cluster, kafka, unique, closing):
     chat, topic = closing(Receiver()), kafka.create_topic(unique)
-    _settings, (connect, check), (send,), (look,) = (
+    _settings, (connect, check), (send, grant), (look,) = (
         [code.replace("127.0.0.1:9092", kafka.bootstrap).replace("'orders'", f"'{topic}'") for code in blocks]
         for blocks in snippets.of_page("events.md").values()
     )
-    cluster.psql(f"CREATE ROLE app; CREATE ROLE ops; CREATE TABLE orders (id int, status text); GRANT ALL ON orders TO app; {connect}")
+    cluster.psql(connect)
     assert False not in [ok for _, ok, _, _ in cluster.sql(check)]
-    cluster.psql(f"SET ROLE app; {send}")
+    cluster.psql(f"{send}\n{grant}")
+    cluster.psql(f"BEGIN; SET ROLE app; SELECT outbox.enqueue('{topic}', 'allowed'); ROLLBACK")
     (record,) = kafka.consume(topic, until=1)
     wait_until(lambda: [(str(message), *rest) for message, *rest in cluster.sql(look)] == [(record.id, "42", "published")])
+    cluster.sql("CREATE ROLE ops")
     cluster.psql(re.sub("https://[^']+", chat.url, snippets.snippet("production.md#checklist-for-production")))
     wait_until(lambda: chat.posts)
 

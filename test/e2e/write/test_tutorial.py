@@ -1,4 +1,4 @@
-"""The SQL of docs/tutorial.md runs in psql as it is written, and prints what the page shows. The README's copy is tried too.
+"""The SQL of docs/tutorial.md runs in psql as it is written, and prints what the page shows. The README's SQL is tried too.
 
 Only the broker's address and the names of databases and topics are replaced, because other tests share the cluster and the broker.
 """
@@ -7,8 +7,7 @@ import json
 import re
 
 import pytest
-from harness import install_outbox, snippets, wait_until
-from harness.followed import Side
+from harness import snippets, wait_until
 
 BLOCKS = re.findall(r"^```(sql|text)\n(.*?)^```", (snippets.ROOT / "docs" / "tutorial.md").read_text(), re.MULTILINE | re.DOTALL)
 END_OF_BLOCK = "-- end of block --"
@@ -104,13 +103,13 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
 
 
 @pytest.mark.basic
-def test_the_two_statements_of_the_readme_make_a_copy(shared_cluster, database, reports, kafka, unique):
-    original, copy = Side(shared_cluster, database), Side(shared_cluster, shared_cluster.createdb_with_extension(reports))
-    original.run("CREATE TABLE orders (id bigint PRIMARY KEY, status text NOT NULL); INSERT INTO orders VALUES (42, 'placed')")
-    original.run("CREATE TABLE users (name text PRIMARY KEY)")
-    statements = snippets.of_page("../README.md")["../README.md#copy-your-tables-to-another-database"]
-    for side, statement in zip((original, copy), statements, strict=True):
-        install_outbox(shared_cluster, kafka, side.dbname)
-        side.run(statement.replace("'public'", f"'public', topic_prefix => '{unique}.'"))
-    copy.wait(lambda: copy.content("orders") == original.content("orders"))
-    assert original.rows("SELECT source::text FROM outbox.captures") == [("orders",)]
+def test_the_readme_sends_finds_and_withdraws_a_message(shared_cluster, empty_database, kafka, unique):
+    topic = kafka.create_topic(unique)
+    blocks = re.findall(r"^```sql\n(.*?)^```", (snippets.ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
+    pay, example, find, withdraw = (block.replace("127.0.0.1:9092", kafka.bootstrap).replace("'orders'", f"'{topic}'") for block in blocks)
+    drain = "SELECT outbox.drain('2 min');"
+    shared_cluster.psql(example + drain, empty_database)
+    assert '|published|{"id": 42, "status": "placed"}' in shared_cluster.psql(find, empty_database)
+    shared_cluster.psql(withdraw + pay + drain, empty_database)
+    assert shared_cluster.sql("SELECT key FROM outbox.dead_letters", dbname=empty_database) == [("43",)]
+    wait_until(lambda: [json.loads(record.value)["status"] for record in kafka.read_all(topic)] == ["placed", "paid"])
