@@ -33,7 +33,7 @@ def test_the_pages_for_senders_lead_to_a_record_and_to_a_post(cluster, kafka, un
         for blocks in snippets.of_page("events.md").values()
     )
     cluster.psql(connect)
-    assert False not in [ok for _, ok, _, _ in cluster.sql(check)]
+    assert False not in [ok for _, _, ok, _, _ in cluster.sql(check)]
     cluster.psql(f"{send}\n{grant}")
     cluster.psql(f"BEGIN; SET ROLE app; SELECT outbox.enqueue('{topic}', 'allowed'); ROLLBACK")
     (record,) = kafka.consume(topic, until=1)

@@ -112,14 +112,18 @@ def run_as_operator(db, block):
 
 def test_the_recipes_after_a_bad_deploy_run_as_they_are_printed(db, kafka, unique):
     topic = kafka.create_topic(unique)
-    pause, withdraw, discard = recipe("failures.md#after-a-bad-deploy", topic)
+    pause, choose, withdraw, look, discard = recipe("failures.md#after-a-bad-deploy", topic)
+    run_as_operator(db, pause)
+    db.sql("""SELECT outbox.enqueue(%s, '{"total": -1}')""", [topic])
     db.enqueue(topic, range(10))
+    run_as_operator(db, choose)
     db.drain()
     run_as_operator(db, pause)
     db.enqueue(topic, range(10, 60))
     run_as_operator(db, withdraw)
     db.enqueue(topic, range(60, 70))
-    assert run_as_operator(db, discard).count(f"withdrawn by {db.operator}: bad deploy") == 50
+    assert run_as_operator(db, look).count(f"withdrawn by {db.operator}: bad deploy") == 51
+    run_as_operator(db, discard)
     db.drain()
     db.enqueue(f"{topic}x", range(70, 100))
     run_as_operator(db, *recipe("failures.md#a-misspelt-topic", topic))
