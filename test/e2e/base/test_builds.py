@@ -159,6 +159,8 @@ def test_the_newest_compilers_have_no_warning(newest_compilers, tmp_path, compil
     multiarch = cache.run("gcc", "-print-multiarch").strip()
     command = f"{newest_compilers / compiler} -idirafter /usr/include -idirafter /usr/include/{multiarch}"
     settings = [f"PG_CONFIG={WITH_HEADERS}", f"CXX={command}", f"OPTIMIZE={optimize}", "WERROR=-Werror", "BUILD=build"]
+    # libcurl's flags name one of those folders, which would then be searched first.
+    settings.append(f"PKG_CONFIG=env PKG_CONFIG_SYSTEM_INCLUDE_PATH=/usr/include:/usr/include/{multiarch} pkg-config")
     # The console is only compiled, because their linker does not know this machine's libraries.
     settings.append(f"CONSOLE_OPTIMIZE={optimize} -c -Wno-unused-command-line-argument")
     done = run("make", "-s", "-k", f"-j{os.cpu_count()}", "-C", tmp_path, *settings, "all", "console")
