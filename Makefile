@@ -82,9 +82,11 @@ CHECK = test/setup test && PYTHONPATH=test exec /usr/bin/python3 -B -m release -
 soak:
 	@$(CHECK) --soak
 
-# AGAIN is passed through the environment, so that the shell reads nothing into a regular expression.
+# Unexpanded and through the environment, so that neither make nor the shell reads anything into a regular expression.
+release-check: export AGAIN_AS_TYPED = $(value AGAIN)
+release-check: export ONLY_AS_TYPED = $(value ONLY)
 release-check:
-	@$(CHECK) --after=$(lastword $(RELEASED)) --again="$$AGAIN"
+	@$(CHECK) --after=$(lastword $(RELEASED)) --again="$$AGAIN_AS_TYPED" --only="$$ONLY_AS_TYPED"
 
 memcheck:
 	@test/run memcheck

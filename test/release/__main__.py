@@ -30,7 +30,7 @@ def pattern(text: str) -> re.Pattern[str] | None:
     try:
         return re.compile(text) if text else None
     except re.error as error:
-        raise argparse.ArgumentTypeError(f'AGAIN is a regular expression, and "{text}" is not: {error}') from None
+        raise argparse.ArgumentTypeError(f'"{text}" is not a regular expression: {error}') from None
 
 
 def main() -> int:
@@ -39,6 +39,7 @@ def main() -> int:
     parser.add_argument("--after", help="the newest released version")
     parser.add_argument("--minutes", type=minutes, default=math.inf)
     parser.add_argument("--again", type=pattern)
+    parser.add_argument("--only", type=pattern)
     arguments = parser.parse_args()
     end = time.time() + 60 * arguments.minutes
     # What has passed for one release does not count for the next.
@@ -56,7 +57,7 @@ def main() -> int:
             check.results.forget_passes(arguments.again)
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         with contextlib.suppress(KeyboardInterrupt):
-            check.run(end)
+            check.run(end, arguments.only)
         return report(check)
 
 

@@ -76,9 +76,9 @@ class Check:
                 state += [result for result in self.results.latest(step.name, [""]) if result.outcome == Outcome.FAILED]
         return state
 
-    def run(self, end: float) -> None:
+    def run(self, end: float, only: re.Pattern[str] | None = None) -> None:
         """Begins nothing after `end`. What has not run comes first, or each part might spend its time on the same failure."""
-        before = self.state()
+        before = [result for result in self.state() if not only or only.search(result.name)]
         for outcomes in ({Outcome.NOT_RUN}, {Outcome.FAILED, Outcome.CANNOT_RUN}):
             for step in self.steps:
                 due = [result.test for result in before if result.step == step.name and result.outcome in outcomes]
@@ -101,7 +101,7 @@ class Check:
         return file.read_text()
 
     def _environment(self, step: Step) -> dict[str, str]:
-        # The steps call make, to which MINUTES and AGAIN mean nothing.
+        # The steps call make, to which MINUTES, AGAIN and ONLY mean nothing.
         environment = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "OUTBOX_FULL", "OUTBOX_SEED")}
         return environment | ({"OUTBOX_FULL": "1", "OUTBOX_SEED": self.seed} if step.in_full_size else {})
 

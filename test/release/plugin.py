@@ -63,10 +63,18 @@ class Recorder:
         if report.failed:
             crash = getattr(report.longrepr, "reprcrash", None)
             self.record(report, Outcome.FAILED, crash.message if crash else report.longreprtext)
+            self.keep_output(report)
         elif report.skipped and not hasattr(report, "wasxfail"):
             self.record(report, Outcome.CANNOT_RUN, report.longrepr[2].removeprefix("Skipped: "))
         elif report.when == "teardown" and report.nodeid not in self.decided:
             self.record(report, Outcome.PASSED)
+
+    def keep_output(self, report: pytest.TestReport) -> None:
+        """pytest prints it only when the part ends, which may be hours later."""
+        with pathlib.Path(self.part.results).with_name("failures.log").open("a") as log:
+            print(f"==== {without_group(report.nodeid)} at {self.part.commit}", report.longreprtext, sep="\n", file=log)
+            for title, text in report.sections:
+                print(f"---- {title}", text, sep="\n", file=log)
 
     def record(self, report: pytest.TestReport, outcome: Outcome, reason: str = "") -> None:
         self.decided.add(report.nodeid)

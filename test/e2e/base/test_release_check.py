@@ -104,12 +104,20 @@ def test_a_failure_in_an_early_part_fails_the_whole_check_until_it_has_passed(ch
     ]  # fmt: skip
 
 
+def test_chosen_steps_can_run_first_but_do_not_make_the_check_succeed(checkout):
+    checkout.commit()
+    assert not checkout.make("release-check", "ONLY=^memcheck$|test_good")
+    assert checkout.ran == ["test-run-e2e", "test-run-memcheck"]
+    assert checkout.lines("passed: ") == ["soak: test_four.py::test_good", "memcheck"]
+
+
 def test_a_soak_test_that_has_failed_is_repeated_with_its_seed_and_no_other_is(checkout):
     checkout.commit()
     bug = checkout.write("build/bug")
     assert not checkout.make("soak", "MINUTES=60")
     (failure,) = checkout.lines("failed: ")
     assert failure.startswith("soak: test_four.py::test_bad: AssertionError: the bug, with seed ")
+    assert "def test_bad(): assert" in (checkout.root / "build/soak/failures.log").read_text()
     assert checkout.lines("passed: ") == ["soak-unit", "soak: test_four.py::test_good", "soak-alone: test_four.py::test_alone"]
     assert checkout.lines("cannot run here: ") == ["soak: test_four.py::test_elsewhere: there is no Citus"]
 
