@@ -120,11 +120,12 @@ def stop_in_the_middle(cluster, kafka, connection):
 
 
 def used_again(connection):
+    """Few places are, because a session leaves a page that has a BRIN summary after one row."""
     query = (
         "SELECT count(*) FROM outbox._message_1 WHERE convert_from(payload, 'UTF8') LIKE 'after %%'"
         " AND (ctid::text::point)[0] > %s AND (ctid::text::point)[0] < %s"
     )
-    return connection.execute(query, [blocks(connection, "kept")[1], blocks(connection, "behind")[0]]).fetchone()[0] > FEW
+    return connection.execute(query, [blocks(connection, "kept")[1], blocks(connection, "behind")[0]]).fetchone()[0] > 0
 
 
 def change_places(connection, topic, statement):
@@ -132,7 +133,7 @@ def change_places(connection, topic, statement):
     file = "SELECT pg_relation_filenode('outbox._message_1')"
     before = connection.execute(file).fetchone()
     connection.execute(statement)
-    # these take the places of all that is rolled back, if the table keeps them
+    # some of these take the places of what is rolled back, if the table keeps them
     enqueue(connection, topic, "after", ROLLED_BACK + FEW)
     return connection.execute(file).fetchone() != before
 
