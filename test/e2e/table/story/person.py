@@ -79,9 +79,8 @@ def capture(story, table):
     if story.original.ask(f"SELECT FROM outbox.captures WHERE topic = '{topic}' AND source <> '{table.name}'::regclass"):
         more += f", topic => '{story.new_name(topic + '.')}0'"  # The default topic belongs to a renamed table.
     if table.limits & {"list of columns", "condition"}:
-        change_capture(story, table, "columns => '{}', condition => 'true'" + more)
-    else:
-        capture_again(story, table, more)
+        more += ", key => '{}', columns => '{}', condition => 'true'"
+    capture_again(story, table, more)
     story.model.publish(table, "uncaptured", "row security", "list of columns", "condition")
     table.is_left_out = False
 
