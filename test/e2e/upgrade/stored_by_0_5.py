@@ -3,6 +3,8 @@
 The databases have different versions meanwhile, so their state is read only from public views.
 """
 
+import re
+
 from harness import install_outbox
 from harness.followed import Side
 from harness.followed_at_source import SourceSide
@@ -144,6 +146,7 @@ class StoredBy05:
         sides = (self.original.relay if managed else self.original, self.copy, *further_copies)
         dumps = {side: self.cluster.dump(dbname=side.dbname) for side in sides}
         self.cluster.stop()
+        was_held = bool(self.held_rows)
         self.cluster, self.held_rows = cluster, []
         for side, dump in dumps.items():
             cluster.restore(dump, cluster.createdb(side.dbname))
@@ -154,6 +157,14 @@ class StoredBy05:
             managed.restore(self.original.cluster.dump("--create", dbname=self.original.dbname), "postgres")
             self.original.move_to(managed)
         self._wait_compared()
+        if managed and was_held:
+            self._repair_as_advised()
+
+    def _repair_as_advised(self):
+        """A table whose backfill was unfinished differs from its topic, and after a restore that is left to a person."""
+        problem = self.original.wait_problem("may differ from table public.orders")
+        for statement in re.findall(r"(?:SELECT|CALL) .*?;", problem):
+            self.original.run(statement)
 
     def _wait_compared(self):
         """A table that is migrated before this comparison differs from its topic, and that is left to a person."""
