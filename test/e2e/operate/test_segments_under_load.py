@@ -1,6 +1,7 @@
 """Segments come and go every second under load, or are there by hundreds: writers do not notice, nothing is lost."""
 
 import contextlib
+import itertools
 import re
 
 import pytest
@@ -14,6 +15,7 @@ pytestmark = pytest.mark.soak
 SECONDS = 300
 SEGMENTS = 400
 SESSIONS = 100
+READERS = 25
 
 
 def assert_no_trouble(cluster):
@@ -62,7 +64,7 @@ def test_a_roll_every_second_under_16_writers_and_one_that_sleeps_loses_nothing_
 def crowded(make_cluster):
     """Room for the sessions of the test and no more; locks and two-phase transactions as PostgreSQL has them by default."""
     cluster = make_cluster(
-        {"max_connections": SESSIONS + 30, "max_prepared_transactions": None, "max_worker_processes": 8}
+        {"max_connections": SESSIONS + READERS + 5, "max_prepared_transactions": None, "max_worker_processes": 8}
     )
     assert cluster.value("SHOW max_locks_per_transaction") == "64"
     return cluster
@@ -109,10 +111,10 @@ def test_400_segments_fit_into_the_default_lock_table_beside_100_sessions_and_re
     assert {"outbox.messages", "outbox.segments", "outbox.lanes", "outbox.workers", "outbox.dead_letters"} <= set(names)
     with contextlib.ExitStack() as stack:
         sessions = [stack.enter_context(cluster.connect()) for _ in range(SESSIONS)]
-        readers = [stack.enter_context(cluster.connect()) for _ in names]
+        readers = [stack.enter_context(cluster.connect()) for _ in range(READERS)]
         for session in sessions:
             session.execute("SELECT outbox.enqueue(%s, 'open')", [topic])
-        for name, reader in zip(names, readers):
+        for name, reader in zip(names, itertools.cycle(readers)):
             reader.execute(f"SELECT count(*) FROM {name} v WHERE v IS NOT NULL")
         assert roll(cluster) == SEGMENTS + 1
         for session in sessions:
