@@ -145,13 +145,15 @@ def writer(table, number, rows):
 
 @pytest.mark.parametrize("definition", [TABLE, HASHED], ids=["plain", "partitioned"])
 @also_at_a_source(pytest.mark.soak)
-def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_removes_them(capture, definition):
+def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_removes_them(request, capture, definition):
     rows = size(2000, 100_000)
     table = capture(definition, rows=rows)
+    # A source repairs key by key in PL/pgSQL and gives way to the writers, so a round takes minutes there.
+    rounds = size(2, 4 if request.node.callspec.params["capture"] == "source" else 20)
     with contextlib.ExitStack() as writers:
         for number in range(4):
             writers.enter_context(writer(table, number, rows))
-        for _ in range(size(2, 20)):
+        for _ in range(rounds):
             assert table.verify()[1:] == (0, 0, 0)
             with table.session.transaction():
                 table.run("SET LOCAL lock_timeout = '2 min'; LOCK TABLE t")
