@@ -32,6 +32,7 @@ from left_behind import end_left_behind
 
 LAYERS: dict[str, Layer] = {
     "sql": regress.run,
+    **{f"sql-{major}": functools.partial(versions.run_regress, major) for major in versions.MAJORS},
     "pgtap": pgtap.run,
     "unit": unit.run,
     "asan": unit.run_sanitized,

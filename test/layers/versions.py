@@ -21,6 +21,10 @@ def run_repeats(major: str, context: Context, arguments: Sequence[str] = ()) -> 
     return _run(major, context, "versions or newest" if major in LIBRDKAFKA else "versions", arguments, e2e.AT_ONCE)
 
 
+def run_regress(major: str, context: Context) -> Counts:
+    return regress.run(_install(major, context))
+
+
 def run_newest(context: Context, arguments: Sequence[str] = ()) -> Counts:
     """What CI runs on the newest version. These tests are few, and each process of pytest takes seconds to start."""
     return _run(NEWEST, context, "newest", arguments, at_once=0)
@@ -32,8 +36,12 @@ def run_newest_of_group(context: Context) -> Counts:
     return run_newest(context, marked) if e2e.has_tests(context, *marked) else Counts()
 
 
+def _install(major: str, context: Context) -> Context:
+    return install_other(context, major, LIBRDKAFKA.get(major, "")).having(OUTBOX_OTHER_PG_CONFIG=context.pg_config)
+
+
 def _run(major: str, context: Context, marked: str, arguments: Sequence[str], at_once: int) -> Counts:
-    other = install_other(context, major, LIBRDKAFKA.get(major, "")).having(OUTBOX_OTHER_PG_CONFIG=context.pg_config)
+    other = _install(major, context)
     counts = Counts()
     if not arguments:
         counts.add(regress.run(other), "sql.")

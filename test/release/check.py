@@ -60,7 +60,10 @@ class Check:
         self.root, self.folder, self.steps = root, folder, steps
         self.results = Results(folder / "results.jsonl")
         self.seed = self._keep_seed()
-        self._tests = {step: self._collect(step) if step.marked else [""] for step in steps}
+        self._tests = {"": [""]}  # by expression of markers, since listing them takes seconds
+        for step in steps:
+            if step.marked not in self._tests:
+                self._tests[step.marked] = self._collect(step)
 
     def commit(self) -> str:
         git = ["git", "-c", "safe.directory=*", "-C", str(self.root)]
@@ -71,7 +74,7 @@ class Check:
         """The latest result of each step, or of each of its tests. Such a step has a result of its own only if it has failed."""
         state = []
         for step in self.steps:
-            state += self.results.latest(step.name, self._tests[step])
+            state += self.results.latest(step.name, self._tests[step.marked])
             if step.marked:
                 state += [result for result in self.results.latest(step.name, [""]) if result.outcome == Outcome.FAILED]
         return state

@@ -72,7 +72,7 @@ class Recorder:
     def keep_output(self, report: pytest.TestReport) -> None:
         """pytest prints it only when the part ends, which may be hours later."""
         with pathlib.Path(self.part.results).with_name("failures.log").open("a") as log:
-            print(f"==== {without_group(report.nodeid)} at {self.part.commit}", report.longreprtext, sep="\n", file=log)
+            print(f"==== {self.part.step}: {without_group(report.nodeid)} at {self.part.commit}", report.longreprtext, sep="\n", file=log)
             for title, text in report.sections:
                 print(f"---- {title}", text, sep="\n", file=log)
 

@@ -31,10 +31,19 @@ SOAK = [
 ]
 
 
+def on_version(major: int) -> list[Step]:
+    """17 repeats the tests of soak-newest with another librdkafka."""
+    marked = "versions or newest" if major == 17 else "versions"
+    return [
+        Step(f"sql-{major}", f"test/run sql-{major}", in_full_size=True),
+        Step(f"postgresql-{major}", f"test/run {major}", in_full_size=True, marked=marked),
+    ]
+
+
 def for_a_release(release_before: str) -> list[Step]:
     return [
         Step("ci", ".ci/run"),
-        *(Step(f"postgresql-{major}", f"test/run {major}", in_full_size=True) for major in range(14, 19)),
+        *(step for major in range(14, 19) for step in on_version(major)),
         Step("sanitizers", "test/run asan", in_full_size=True),
         Step("current-protobuf", "test/run protobuf", in_full_size=True),
         *(Step(system, f"test/run {system}") for system in ("static", "old-toolchain", "arm64")),
