@@ -1,6 +1,7 @@
 """A partition without leader while others are fine: its topic is stuck, its messages are parked, and the lane goes on."""
 
 import threading
+import time
 
 import pytest
 from harness import install_outbox, wait_until
@@ -88,11 +89,13 @@ def test_others_of_the_lane_go_on_while_a_partition_is_only_silent_yet(make_clus
     cluster.sql("SELECT outbox.enqueue('well', '-1'), outbox.enqueue('sick', '-1')")
     assert cluster.value("SELECT outbox.drain('2 min')")
     kafka.set_leader("sick", 0, None)
-    number = size(2000, 20_000)
     with cluster.connect("postgres", autocommit=True) as c, kafka.reader("well") as reader:
+        # A lane has open windows for 40 s behind an unacknowledged message, so a slow machine writes fewer messages.
+        number, end = 0, time.monotonic() + 20
         (waits,) = c.execute("SELECT outbox.enqueue('sick', 'waits')").fetchone()
-        for n in range(number):
-            c.execute("SELECT outbox.enqueue('well', %s::text)", [str(n)])
+        while number == 0 or (number < size(2000, 20_000) and time.monotonic() < end):
+            c.execute("SELECT outbox.enqueue('well', %s::text)", [str(number)])
+            number += 1
         reader.read(until=number + 1, timeout=10)
         (text,) = c.execute("SELECT explanation FROM outbox.explain(%s)", [waits]).fetchone()
         assert "behind 0 messages" in text and "after 10min (outbox.topic_stall_timeout)" in text
