@@ -221,6 +221,8 @@ def test_a_topic_that_is_forbidden_and_then_granted_gets_everything_in_order(clu
 
 def test_many_messages_of_a_topic_that_does_not_exist_cost_a_handful_of_requests(cluster, kafka, unique):
     install_outbox(cluster, kafka)
+    # With the default backoff, the number of attempts would depend on the jitter and on how long parking takes.
+    cluster.sql("SELECT outbox.set_topic(%s, backoff => '1 day', backoff_cap => '1 day')", [unique])
     number = size(20_000, 100_000)
     enqueue_all = "SELECT count(outbox.enqueue(%s, (n - 1)::text, (n %% 10)::text)) FROM generate_series(1, %s) n"
     cluster.sql(enqueue_all, [unique, number])
