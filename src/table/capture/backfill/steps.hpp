@@ -6,8 +6,11 @@
 
 namespace outbox::capture {
 
-// Writers of a step's rows wait for its commit. Nobody has asked for an errand, so it takes smaller steps while others work.
-inline int most_rows() { return process::Errand::current && process::Errand::current->holds_back() ? 200 : 1000; }
+// Writers wait for a step: for its locks, and on a small server for its core. Nobody has asked for an errand, so while
+// others work its steps are about as short as one of their transactions.
+inline int most_rows(int while_others_work = 32) {
+  return process::Errand::current && process::Errand::current->holds_back() ? while_others_work : 1000;
+}
 constexpr int64 most_bytes = int64{4} * 1024 * 1024;
 
 // An error unless the procedure may commit.

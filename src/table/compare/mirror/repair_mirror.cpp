@@ -21,10 +21,11 @@ constexpr const char* repair_mirror_name = "outbox.repair_mirror()";
 
 // C++ code. The next entries of a list, as many as one step takes.
 std::vector<std::string> next_entries(WorkList& list) {
+  const int most_rows = capture::most_rows(200);  // No application writes to a copy, so its steps can be longer.
   std::vector<std::string> entries;
   pg::call([&list] { list.begin_step(); });
   for (std::int64_t bytes = 0;
-       std::ssize(entries) < std::min<int64>(list.left(), capture::most_rows()) && bytes < capture::most_bytes;)
+       std::ssize(entries) < std::min<int64>(list.left(), most_rows) && bytes < capture::most_bytes;)
     bytes += std::ssize(entries.emplace_back(pg::call([&list] { return pg::view_of(list.next().bytes); })));
   return entries;
 }
