@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <chrono>
+#include <string_view>
 
 namespace outbox::console {
 
@@ -42,9 +43,9 @@ class Connection final : public BlockingStream {
   void begin_body() { in_head_ = false; }
 
   ssize_t read(char* into, size_t size) override {
-    if (!in_head_) return recv(socket_, into, size, 0);
+    if (!in_head_) return read_buffered(into, size);
     if (head_left_ == 0) return 0;
-    const ssize_t got = recv(socket_, into, std::min(size, head_left_), 0);
+    const ssize_t got = read_buffered(into, std::min(size, head_left_));
     if (got > 0) head_left_ -= static_cast<size_t>(got);
     return got;
   }
@@ -54,7 +55,21 @@ class Connection final : public BlockingStream {
   void get_local_ip_and_port(std::string&, int&) const override {}
 
  private:
+  // cpp-httplib reads the head byte by byte, which would take a system call for each.
+  ssize_t read_buffered(char* into, size_t size) {
+    if (unread_.empty()) {
+      const ssize_t got = recv(socket_, buffer_.data(), buffer_.size(), 0);
+      if (got <= 0) return got;
+      unread_ = {buffer_.data(), static_cast<size_t>(got)};
+    }
+    const size_t taken = unread_.copy(into, size);
+    unread_.remove_prefix(taken);
+    return static_cast<ssize_t>(taken);
+  }
+
   socket_t socket_;
+  std::array<char, 16 << 10> buffer_{};
+  std::string_view unread_;  // in buffer_
   size_t head_left_ = max_head_bytes;
   bool in_head_ = true;
 };
