@@ -14,11 +14,12 @@ import {isMissing, similarTopic, TOPIC_COUNTS} from "./topics.js";
 // These answers are too costly for each refresh, and a list that moves cannot be read. Each is shown when it comes.
 let slow = null;
 
-// Reading from Kafka takes a process slot, so the requests take turns.
-async function readSlowParts(topic, may) {
+// Reading from Kafka takes a process slot, so the requests take turns. They begin after `quickParts`, which would wait behind them.
+async function readSlowParts(topic, may, quickParts) {
   const parts = (slow = {});
   const routes = ["latest", may.includes("read_topic") && "records", may.includes("check_kafka") && "partitions"].filter(Boolean);
   for (const route of routes) parts[route] = {rows: [], empty: "Loading…"};
+  await Promise.allSettled([quickParts]);
   for (const route of routes) {
     if (slow !== parts) return;
     parts[route] = await get(route, {topic}).then((rows) => ({rows}), (error) => ({rows: [], empty: error.message}));
@@ -79,8 +80,10 @@ export const topicPage = {
   title: (name) => `Topic ${name}`,
   enter: () => (slow = null),
   async load({overview, setup}, topic) {
-    if (overview.operator && !slow) readSlowParts(topic, setup.may);
-    return {samples: await get("history", {topic}), ...(overview.operator && (await get("topic", {topic})))};
+    const quickParts = Promise.all([get("history", {topic}), overview.operator && get("topic", {topic})]);
+    if (overview.operator && !slow) readSlowParts(topic, setup.may, quickParts);
+    const [samples, details] = await quickParts;
+    return {samples, ...details};
   },
   draw(state, loaded, name) {
     const row = state.topics.find(({topic}) => topic === name);
