@@ -281,6 +281,6 @@ def test_a_first_copy_takes_small_steps_only_while_others_work_and_is_not_compar
         holder.execute("SELECT pg_advisory_lock(1)")
         waiter.pgconn.send_query(b"SELECT pg_advisory_lock(1)")
         wait_until(lambda: pair.cluster.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
-        assert largest_step("beside") == 200
+        assert largest_step("beside") == 32
     pair.wait_equal("alone", "beside")
     assert [side.value("SELECT count(verified_at) FROM outbox._followed_table") for side in (pair.original, pair.copy)] == [0, 0]
