@@ -46,8 +46,8 @@ SOURCE_SCRIPT := $(BUILD)/outbox-source.sql
 source-sql: $(SOURCE_SCRIPT)
 # The version is taken from RELEASE, since PGXS sets VERSION to that of PostgreSQL.
 # Some files are the extension's, too. The script is run again for an update, so it replaces what they create.
-SOURCE_PARTS := $(shell sed 's/\#.*//' src/receive/source/parts.list)
-$(SOURCE_SCRIPT): $(SOURCE_PARTS) src/table/follow/tables.sql src/receive/source/parts.list Makefile
+SOURCE_PARTS := $(shell sed 's/\#.*//' src/managed/source/parts.list)
+$(SOURCE_SCRIPT): $(SOURCE_PARTS) src/table/follow/tables.sql src/managed/source/parts.list Makefile
 	@mkdir -p $(@D)
 	@awk 'FNR == 1 && NR > 1 { print "" } $$1 == "@INCLUDE" { while ((getline line < $$2) > 0) print line; next } \
 	  /^CREATE (FUNCTION|PROCEDURE|VIEW)/ { sub(/CREATE/, "CREATE OR REPLACE") } { gsub(/@VERSION@/, "$(basename $(RELEASE))"); print }' $(SOURCE_PARTS) > $@.$$$$ && mv $@.$$$$ $@

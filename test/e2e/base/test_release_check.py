@@ -42,7 +42,7 @@ ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"
 class Checkout:
     def __init__(self, root):
         self.root = root
-        for file in ("Makefile", "console/console.mk", "src/receive/source/parts.list", ".gitignore"):
+        for file in ("Makefile", "console/console.mk", "src/managed/source/parts.list", ".gitignore"):
             self.write(file, (ROOT / file).read_text())
         shutil.copytree(ROOT / "test/release", root / "test/release")
         for command in (".ci/run", "test/run", "test/setup", "test/fuzz/run", "test/packages", "bench/run"):

@@ -10,7 +10,7 @@ from harness.receiver import Receiver
 # the tests of subscriptions, receive/test_delivered_and_acked.py and test_alert_causes.py provoke these
 OF_CONSUMERS = {"dead_records", "subscription_failing", "subscription_stopped", "subscription_stalled", "ack_late"}
 OF_CONSUMERS |= {"group_unreadable", "group_stalled"}
-# receive/test_relay.py and receive/test_relay_watch.py provoke these
+# managed/test_relay.py and managed/test_relay_watch.py provoke these
 OF_RELAYS = {"source_away", "source_stalled"}
 # and table/test_capture_problems.py this one
 OF_CAPTURES = {"capture_broken", "mirror_broken", "follow_stopped", "follow_failing", "unexplained_difference", "possible_secret"}

@@ -4,7 +4,7 @@
 #include <optional>
 #include <string_view>
 
-#include "receive/relay/link.hpp"
+#include "managed/relay/link.hpp"
 
 namespace outbox::compare {
 

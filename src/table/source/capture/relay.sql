@@ -1,4 +1,4 @@
--- The relay's part in captures (src/receive/relay/captures.hpp).
+-- The relay's part in captures (src/managed/relay/captures.hpp).
 
 CREATE OR REPLACE FUNCTION outbox._topic_differs(its_topic text, cause text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$

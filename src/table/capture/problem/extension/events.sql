@@ -1,6 +1,6 @@
 -- Reports what happens to the topics of captured tables outside of a migration (../events.sql).
 
--- The relay passes the difference of a source's table on to the source (src/receive/relay/captures.sql).
+-- The relay passes the difference of a source's table on to the source (src/managed/relay/captures.sql).
 CREATE FUNCTION outbox._topic_differs(topic text, cause text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$

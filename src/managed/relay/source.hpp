@@ -8,9 +8,9 @@
 
 #include "base/process/retry.hpp"
 #include "base/shared/sources.hpp"
-#include "receive/relay/captures.hpp"
-#include "receive/relay/greeting.hpp"
-#include "receive/relay/outstanding.hpp"
+#include "managed/relay/captures.hpp"
+#include "managed/relay/greeting.hpp"
+#include "managed/relay/outstanding.hpp"
 
 namespace outbox::relay {
 

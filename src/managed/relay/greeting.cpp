@@ -1,6 +1,6 @@
-#include "receive/relay/greeting.hpp"
+#include "managed/relay/greeting.hpp"
 
-#include "receive/relay/protocol.hpp"
+#include "managed/relay/protocol.hpp"
 
 namespace outbox::relay {
 

@@ -3,7 +3,7 @@
 
 #include <optional>
 
-#include "receive/relay/link.hpp"
+#include "managed/relay/link.hpp"
 
 namespace outbox::relay {
 

@@ -1,4 +1,4 @@
-#include "receive/relay/link.hpp"
+#include "managed/relay/link.hpp"
 
 #include <linux/tcp.h>
 #include <netdb.h>

@@ -1,9 +1,9 @@
-#include "receive/relay/outstanding.hpp"
+#include "managed/relay/outstanding.hpp"
 
 #include <algorithm>
 
 #include "base/pg/error.hpp"
-#include "receive/relay/known.hpp"
+#include "managed/relay/known.hpp"
 
 namespace outbox::relay {
 

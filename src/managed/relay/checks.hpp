@@ -3,7 +3,7 @@
 
 #include <span>
 
-#include "receive/relay/protocol.hpp"
+#include "managed/relay/protocol.hpp"
 #include "write/enqueue/message.hpp"
 
 namespace outbox::relay {

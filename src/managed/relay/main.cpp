@@ -7,8 +7,8 @@
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
-#include "receive/relay/options.hpp"
-#include "receive/relay/source.hpp"
+#include "managed/relay/options.hpp"
+#include "managed/relay/source.hpp"
 #include "settings.hpp"
 #include "write/log/situation.hpp"
 

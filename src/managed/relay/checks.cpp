@@ -1,4 +1,4 @@
-#include "receive/relay/checks.hpp"
+#include "managed/relay/checks.hpp"
 
 #include "base/shared/sources.hpp"
 #include "write/enqueue/record_format.hpp"

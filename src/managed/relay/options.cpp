@@ -1,4 +1,4 @@
-#include "receive/relay/options.hpp"
+#include "managed/relay/options.hpp"
 
 #include "base/pg/error.hpp"
 #include "write/config/server_options.hpp"

@@ -8,7 +8,7 @@
 
 #include <string>
 
-#include "receive/relay/outstanding.hpp"
+#include "managed/relay/outstanding.hpp"
 
 namespace outbox::relay {
 

@@ -8,7 +8,7 @@
 
 #include <optional>
 
-#include "receive/relay/link.hpp"
+#include "managed/relay/link.hpp"
 
 namespace outbox::relay {
 
@@ -24,7 +24,7 @@ class Greeting {
   [[nodiscard]] Clock::time_point next(const Link& link) const {
     return second_ ? std::min(link.next(), second_->next()) : link.next();
   }
-  // Whether the source has the routines of receive/source/watch.sql.
+  // Whether the source has the routines of managed/source/watch.sql.
   [[nodiscard]] bool can_watch() const { return can_watch_; }
 
  private:

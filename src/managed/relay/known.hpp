@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/pg/sql.hpp"
-#include "receive/relay/protocol.hpp"
+#include "managed/relay/protocol.hpp"
 
 namespace outbox::relay {
 

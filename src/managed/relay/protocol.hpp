@@ -1,4 +1,4 @@
-// The calls of receive/source/fetch.sql and watch.sql as requests, and their answers as values. An answer of another
+// The calls of managed/source/fetch.sql and watch.sql as requests, and their answers as values. An answer of another
 // shape throws Trouble. Sources are updated late, so all requests work with the script of every released version,
 // except those to await a window and for captured tables. No server calls.
 #pragma once
@@ -10,7 +10,7 @@
 #include <string_view>
 #include <vector>
 
-#include "receive/relay/link.hpp"
+#include "managed/relay/link.hpp"
 
 namespace outbox::relay {
 
@@ -18,7 +18,7 @@ using MessageId = std::array<std::uint8_t, 16>;
 
 struct Greeted {
   std::int64_t pid = 0;    // of the session that has answered
-  bool can_watch = false;  // the source has the routines of receive/source/watch.sql
+  bool can_watch = false;  // the source has the routines of managed/source/watch.sql
 };
 Request greeting_request();
 Greeted read_greeted(const Answer& answer);

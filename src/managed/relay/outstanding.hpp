@@ -12,7 +12,7 @@
 #include <unordered_set>
 #include <vector>
 
-#include "receive/relay/protocol.hpp"
+#include "managed/relay/protocol.hpp"
 #include "send/message/state.hpp"
 
 namespace outbox::relay {

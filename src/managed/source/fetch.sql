@@ -1,4 +1,4 @@
--- The functions that a relay calls (src/receive/relay/protocol.hpp). Each call is a transaction of its own, and short.
+-- The functions that a relay calls (src/managed/relay/protocol.hpp). Each call is a transaction of its own, and short.
 -- Relays of every released version call them, so their arguments and results never change.
 --
 -- The relay reads by windows, as the worker of the extension does: the rows whose transaction is finished in one snapshot and was not in

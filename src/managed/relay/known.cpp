@@ -1,4 +1,4 @@
-#include "receive/relay/known.hpp"
+#include "managed/relay/known.hpp"
 
 #include <algorithm>
 #include <cstring>

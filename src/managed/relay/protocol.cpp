@@ -1,4 +1,4 @@
-#include "receive/relay/protocol.hpp"
+#include "managed/relay/protocol.hpp"
 
 #include <algorithm>
 #include <cstring>

@@ -1,10 +1,10 @@
-#include "receive/relay/source.hpp"
+#include "managed/relay/source.hpp"
 
 #include <algorithm>
 
 #include "base/pg/text.hpp"
 #include "base/process/transaction.hpp"
-#include "receive/relay/append.hpp"
+#include "managed/relay/append.hpp"
 #include "settings.hpp"
 #include "version.hpp"
 

@@ -1,10 +1,10 @@
-#include "receive/relay/append.hpp"
+#include "managed/relay/append.hpp"
 
 #include <algorithm>
 
 #include "base/process/transaction.hpp"
-#include "receive/relay/checks.hpp"
-#include "receive/relay/known.hpp"
+#include "managed/relay/checks.hpp"
+#include "managed/relay/known.hpp"
 #include "send/retry/stored_in.hpp"
 #include "send/retry/write.hpp"
 #include "write/enqueue/batch.hpp"

@@ -1,4 +1,4 @@
-#include "receive/relay/captures.hpp"
+#include "managed/relay/captures.hpp"
 
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"

@@ -4,7 +4,7 @@
 
 #include <set>
 
-#include "receive/relay/protocol.hpp"
+#include "managed/relay/protocol.hpp"
 
 namespace outbox::relay {
 
