@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/process/job.hpp"
-#include "receive/consume/reader.hpp"
+#include "receive/fetch/reader.hpp"
 
 namespace outbox::consume {
 

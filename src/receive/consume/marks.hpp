@@ -6,7 +6,7 @@
 #include <memory>
 #include <span>
 
-#include "receive/consume/reader.hpp"
+#include "receive/fetch/reader.hpp"
 
 namespace outbox::consume {
 

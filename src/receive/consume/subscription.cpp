@@ -1,7 +1,7 @@
 #include "receive/consume/subscription.hpp"
 
 #include "base/process/transaction.hpp"
-#include "receive/consume/lock_wait.hpp"
+#include "receive/call/lock_wait.hpp"
 
 namespace outbox::consume {
 
@@ -71,7 +71,7 @@ Reader::State Subscription::store(const Answer& offsets, const kafka::Health& he
       if (partition.first >= 0) first_offsets_[partition.partition] = partition.first;
     if (lag > 0 && feed_.is_starved()) queue_for_own_client();
     records_wait_ |= !may_fetch_ && lag > 0;
-    has_backlog_ |= !may_fetch_ && std::cmp_greater(lag, Batch::largest);
+    has_backlog_ |= !may_fetch_ && std::cmp_greater(lag, largest_batch);
   }
   if (!definition.sql_of_0_2 && noted.boolean(stalled)) return State::stalled;
   // A topic that is gone stops the subscription after a while, and a partition with an error is started again with each answer.
@@ -167,7 +167,7 @@ Clock::time_point Subscription::batch_at() const {
 // each time, as the other subscriptions wait, too.
 void Subscription::run_batch() {
   const bool queues = blocked_ && blocked_->by_row && (blocked_->tries <= 2 || blocked_->tries % 10 == 0);
-  const std::size_t most = std::min(std::exchange(most_, Batch::largest), ceiling_);
+  const std::size_t most = std::min(std::exchange(most_, largest_batch), ceiling_);
   const auto began = Clock::now();
   try {
     const std::size_t ready = are_gaps_noted() ? schemas_.ready(feed_.records(), queues ? 1 : most) : 0;
@@ -176,7 +176,7 @@ void Subscription::run_batch() {
       return;
     }
     act_on(Batch(definition, feed_.records(), ready).run(queues ? 200ms : 20ms));
-    if (Clock::now() < began + 1s) ceiling_ = std::min(2 * ceiling_, Batch::largest);
+    if (Clock::now() < began + 1s) ceiling_ = std::min(2 * ceiling_, largest_batch);
     forget_error();
     fill();  // librdkafka wakes us only for a queue that was empty
   } catch (const pg::ErrorInFlight&) {

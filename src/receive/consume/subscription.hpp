@@ -3,11 +3,11 @@
 #pragma once
 
 #include "base/process/retry.hpp"
-#include "receive/consume/batch.hpp"
-#include "receive/consume/feed.hpp"
-#include "receive/consume/gaps.hpp"
-#include "receive/consume/reader.hpp"
-#include "receive/consume/schemas.hpp"
+#include "receive/call/batch.hpp"
+#include "receive/fetch/feed.hpp"
+#include "receive/fetch/gaps.hpp"
+#include "receive/fetch/reader.hpp"
+#include "receive/fetch/schemas.hpp"
 
 namespace outbox::consume {
 
@@ -84,8 +84,8 @@ class Subscription final : public Reader {
   // Of the partitions that had a leader, in the last answer that has shown that the positions still exist.
   std::map<std::int32_t, std::int64_t> first_offsets_;
   Clock::time_point start_at_ = Clock::time_point::max();
-  std::size_t most_ = Batch::largest;     // of the next batch
-  std::size_t ceiling_ = Batch::largest;  // of all batches, see slow_down()
+  std::size_t most_ = largest_batch;     // of the next batch
+  std::size_t ceiling_ = largest_batch;  // of all batches, see slow_down()
   Clock::time_point batch_at_{};
   std::optional<Blocked> blocked_;
   std::optional<Clock::time_point> too_short_since_;

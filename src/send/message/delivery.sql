@@ -1,4 +1,4 @@
--- These tables say how far consumer groups are, and who has acknowledged a message. receive/consume/ writes them.
+-- These tables say how far consumer groups are, and who has acknowledged a message. receive/ack/ writes them.
 
 CREATE TABLE outbox._watched_group (
   topic         text COLLATE "C" NOT NULL,

@@ -4,7 +4,7 @@
 
 #include "base/pg/error.hpp"
 #include "base/pg/text.hpp"
-#include "receive/consume/arguments.hpp"
+#include "receive/fetch/arguments.hpp"
 #include "table/capture/send/send.hpp"
 #include "table/capture/state.hpp"
 #include "table/mirror/change.hpp"

@@ -2,7 +2,7 @@
 
 #include "base/pg/lookup.hpp"
 #include "base/pg/text.hpp"
-#include "receive/consume/arguments.hpp"
+#include "receive/fetch/arguments.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "write/schema/convert.hpp"
 

@@ -2,7 +2,7 @@
 // entries again. Server code.
 #pragma once
 
-#include "receive/consume/arguments.hpp"
+#include "receive/fetch/arguments.hpp"
 
 namespace outbox::compare {
 

@@ -1,7 +1,7 @@
 #include "table/mirror/attempts.hpp"
 
 #include "base/pg/error.hpp"
-#include "receive/consume/lock_wait.hpp"
+#include "receive/call/lock_wait.hpp"
 #include "table/mirror/failure.hpp"
 
 namespace outbox::mirror {

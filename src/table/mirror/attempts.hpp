@@ -3,7 +3,7 @@
 
 #include <functional>
 
-#include "receive/consume/table_writer.hpp"
+#include "receive/call/table_writer.hpp"
 #include "table/mirror/target.hpp"
 
 namespace outbox::mirror {

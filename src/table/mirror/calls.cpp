@@ -1,6 +1,6 @@
 // outbox.mirror() and outbox.unmirror(), for a table or a schema. Server code.
 #include "base/pg/error.hpp"
-#include "receive/consume/caller.hpp"
+#include "receive/call/caller.hpp"
 
 namespace outbox::mirror {
 

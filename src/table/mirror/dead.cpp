@@ -2,7 +2,7 @@
 
 #include "base/pg/error.hpp"
 #include "base/pg/text.hpp"
-#include "receive/consume/arguments.hpp"
+#include "receive/fetch/arguments.hpp"
 #include "table/mirror/key_text.hpp"
 #include "table/mirror/misfit.hpp"
 

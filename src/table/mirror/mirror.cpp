@@ -4,8 +4,8 @@
 
 #include "base/pg/error.hpp"
 #include "base/pg/role.hpp"
-#include "receive/consume/arguments.hpp"
-#include "receive/consume/hold.hpp"
+#include "receive/call/hold.hpp"
+#include "receive/fetch/arguments.hpp"
 #include "table/mirror/failure.hpp"
 #include "table/mirror/key_text.hpp"
 #include "table/mirror/signs.hpp"

@@ -13,7 +13,7 @@
 // that record (table/follow/copy/early.sql).
 #pragma once
 
-#include "receive/consume/table_writer.hpp"
+#include "receive/call/table_writer.hpp"
 #include "table/mirror/attempts.hpp"
 #include "table/mirror/dead.hpp"
 #include "table/mirror/write.hpp"
@@ -67,7 +67,7 @@ class Mirror final : public consume::TableWriter {
   Target target_;
   ChangeReader reader_;
   Attempts attempts_;
-  bool is_watched_ = false;  // by a repair, see receive/consume/hold.hpp
+  bool is_watched_ = false;  // by a repair, see receive/call/hold.hpp
   int subtransactions_ = 0;  // that have committed
   // Of retry_dead().
   std::size_t retried_ = 0;  // records that were written

@@ -1,7 +1,7 @@
 // How much a subscription fetches at once.
 #include <gtest/gtest.h>
 
-#include "receive/consume/fetch_size.hpp"
+#include "receive/fetch/fetch_size.hpp"
 
 namespace outbox::consume {
 namespace {

@@ -1,6 +1,6 @@
 #include "table/capture/send/copies.hpp"
 
-#include "receive/consume/consumed.hpp"
+#include "receive/call/consumed.hpp"
 #include "settings.hpp"
 #include "table/capture/state.hpp"
 #include "write/config/foreign_server.hpp"

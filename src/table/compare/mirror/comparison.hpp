@@ -7,7 +7,7 @@
 
 #include "operate/readback/notices.hpp"
 #include "operate/readback/reader.hpp"
-#include "receive/consume/schemas.hpp"
+#include "receive/fetch/schemas.hpp"
 #include "table/capture/state.hpp"
 #include "table/compare/differences.hpp"
 #include "table/compare/mirror/states.hpp"

@@ -7,7 +7,7 @@
 // The steps write as a batch does, with the same rights, triggers and dead records.
 #include "base/pg/text.hpp"
 #include "operate/readback/whole.hpp"
-#include "receive/consume/hold.hpp"
+#include "receive/call/hold.hpp"
 #include "table/capture/backfill/steps.hpp"
 #include "table/capture/state.hpp"
 #include "table/compare/mirror/plan.hpp"

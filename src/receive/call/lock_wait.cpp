@@ -1,4 +1,4 @@
-#include "receive/consume/lock_wait.hpp"
+#include "receive/call/lock_wait.hpp"
 
 #include "base/pg/postgres.hpp"
 

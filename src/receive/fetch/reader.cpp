@@ -1,4 +1,4 @@
-#include "receive/consume/reader.hpp"
+#include "receive/fetch/reader.hpp"
 
 #include <algorithm>
 

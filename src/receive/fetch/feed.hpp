@@ -13,8 +13,8 @@
 #include <optional>
 
 #include "base/kafka/fetcher.hpp"
-#include "receive/consume/fetch_size.hpp"
-#include "receive/consume/reader.hpp"
+#include "receive/fetch/fetch_size.hpp"
+#include "receive/fetch/reader.hpp"
 
 namespace outbox::consume {
 

@@ -8,8 +8,8 @@
 #include "base/pg/error.hpp"
 #include "operate/readback/reader.hpp"
 #include "operate/status/rows.hpp"
-#include "receive/consume/arguments.hpp"
-#include "receive/consume/schemas.hpp"
+#include "receive/fetch/arguments.hpp"
+#include "receive/fetch/schemas.hpp"
 #include "write/schema/catalog.hpp"
 
 namespace outbox::consume {

@@ -1,4 +1,4 @@
-#include "receive/consume/schemas.hpp"
+#include "receive/fetch/schemas.hpp"
 
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"

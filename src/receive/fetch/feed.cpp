@@ -1,7 +1,6 @@
-#include "receive/consume/feed.hpp"
+#include "receive/fetch/feed.hpp"
 
 #include "base/process/kafka_log.hpp"
-#include "receive/consume/batch.hpp"
 
 namespace outbox::consume {
 
@@ -77,7 +76,7 @@ void Feed::receive() {
 
 bool Feed::is_overloaded() const {
   constexpr int many = 8;
-  return full_fetches_ >= many || (behind_ && records_.size() > Batch::largest);
+  return full_fetches_ >= many || (behind_ && records_.size() > largest_batch);
 }
 
 bool Feed::is_starved() const {
@@ -87,7 +86,7 @@ bool Feed::is_starved() const {
 Feed::Found Feed::fill(std::size_t allowance) {
   if (shares_client_ || !fetcher_) return std::exchange(found_, {});
   process::write_kafka_log(fetcher_->client().poll());
-  if (records_.size() >= Batch::largest || memory_ > allowance / 4) return {};
+  if (records_.size() >= largest_batch || memory_ > allowance / 4) return {};
   Found found = keep(fetcher_->take());
   // Once: next to large batches the size would go up and down, and each time the fetch begins before the gap.
   constexpr std::uint64_t many = 16;

@@ -1,10 +1,10 @@
-#include "receive/consume/crash_mark.hpp"
+#include "receive/call/crash_mark.hpp"
 
 #include <sys/mman.h>
 
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
-#include "receive/consume/reader.hpp"
+#include "receive/fetch/reader.hpp"
 
 namespace outbox::consume::crash_mark {
 

@@ -11,6 +11,8 @@
 
 namespace outbox::consume {
 
+inline constexpr std::size_t largest_batch = 1000;  // in records
+
 using kafka::Clock;
 using Answer = std::vector<kafka::PartitionOffsets>;
 

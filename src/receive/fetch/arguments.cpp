@@ -1,4 +1,4 @@
-#include "receive/consume/arguments.hpp"
+#include "receive/fetch/arguments.hpp"
 
 #include <algorithm>
 

@@ -7,7 +7,7 @@
 #include <unordered_set>
 
 #include "base/kafka/fetcher.hpp"
-#include "receive/consume/reader.hpp"
+#include "receive/fetch/reader.hpp"
 #include "write/schema/asking.hpp"
 
 namespace outbox::consume {

@@ -1,4 +1,4 @@
-#include "receive/consume/gaps.hpp"
+#include "receive/fetch/gaps.hpp"
 
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"

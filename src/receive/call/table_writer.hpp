@@ -6,7 +6,7 @@
 #include <span>
 
 #include "base/kafka/fetcher.hpp"
-#include "receive/consume/handler.hpp"
+#include "receive/call/handler.hpp"
 
 namespace outbox::consume {
 

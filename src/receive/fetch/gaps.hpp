@@ -7,7 +7,7 @@
 #include <memory>
 
 #include "base/kafka/configs.hpp"
-#include "receive/consume/reader.hpp"
+#include "receive/fetch/reader.hpp"
 
 namespace outbox::consume {
 

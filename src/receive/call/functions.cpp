@@ -2,9 +2,9 @@
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
-#include "receive/consume/arguments.hpp"
-#include "receive/consume/caller.hpp"
-#include "receive/consume/handler.hpp"
+#include "receive/call/caller.hpp"
+#include "receive/call/handler.hpp"
+#include "receive/fetch/arguments.hpp"
 
 namespace outbox::consume {
 

@@ -1,4 +1,4 @@
-#include "receive/consume/handler.hpp"
+#include "receive/call/handler.hpp"
 
 #include <utility>
 
@@ -6,7 +6,7 @@
 #include "base/pg/hide_values.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/text.hpp"
-#include "receive/consume/arguments.hpp"
+#include "receive/fetch/arguments.hpp"
 #include "write/enqueue/message.hpp"
 
 namespace outbox::consume {

@@ -1,14 +1,14 @@
-#include "receive/consume/batch.hpp"
+#include "receive/call/batch.hpp"
 
 #include "base/citus/citus.hpp"
 #include "base/pg/role.hpp"
 #include "base/process/transaction.hpp"
-#include "receive/consume/arguments.hpp"
-#include "receive/consume/consumed.hpp"
-#include "receive/consume/crash_mark.hpp"
-#include "receive/consume/hold.hpp"
-#include "receive/consume/lock_wait.hpp"
-#include "receive/consume/table_writer.hpp"
+#include "receive/call/consumed.hpp"
+#include "receive/call/crash_mark.hpp"
+#include "receive/call/hold.hpp"
+#include "receive/call/lock_wait.hpp"
+#include "receive/call/table_writer.hpp"
+#include "receive/fetch/arguments.hpp"
 
 namespace outbox::consume {
 

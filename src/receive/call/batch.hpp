@@ -13,8 +13,8 @@
 #include <unordered_set>
 
 #include "base/kafka/fetcher.hpp"
-#include "receive/consume/handler.hpp"
-#include "receive/consume/reader.hpp"
+#include "receive/call/handler.hpp"
+#include "receive/fetch/reader.hpp"
 
 namespace outbox::consume {
 
@@ -33,8 +33,6 @@ class Batch {
     bool has_retried = false;         // a mirror has written dead records
     bool awaits_description = false;  // see TableWriter::Applied
   };
-
-  static constexpr std::size_t largest = 1000;
 
   Batch(const Definition& subscription, const std::deque<kafka::Record>& records, std::size_t most)
       : subscription_(subscription), records_(records), most_(std::min(most, records.size())) {}
