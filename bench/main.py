@@ -95,7 +95,7 @@ def main():
     parser = argparse.ArgumentParser(prog="bench/run")
     known = f"{', '.join(MEASURES)} (the default); {', '.join(ONLY_BY_NAME)}; or peers"
     parser.add_argument("measures", nargs="*", metavar="measure", help=known)
-    parser.add_argument("--against", choices=["0.3", "0.4", "0.5", "0.6"], help=f"in turns with this release: {', '.join(COMPARED)}")
+    parser.add_argument("--against", choices=["0.3", "0.4", "0.5", "0.6", "0.7"], help=f"in turns with that one: {', '.join(COMPARED)}")
     parser.add_argument("--output", type=pathlib.Path, help="where the table is also written (build/bench.md)")
     parser.add_argument("--check", action="store_true", help="fail if a line does not hold")
     arguments = parser.parse_args()

@@ -11,5 +11,12 @@ GRANT EXECUTE ON FUNCTION
   outbox.mirror_schema(text, text[], text, boolean, text),
   outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
 TO PUBLIC;
--- outbox.topics calls this, and the operators in an older dump have no right to it.
-GRANT EXECUTE ON FUNCTION outbox._newest_held_pause() TO PUBLIC;
+-- outbox.topics calls this, and the operators in an older dump have no right to it. A second GRANT would turn the
+-- rights of operators into initial ones, which a dump leaves out.
+DO $$
+BEGIN
+  IF NOT has_function_privilege('public', 'outbox._newest_held_pause()', 'EXECUTE') THEN
+    GRANT EXECUTE ON FUNCTION outbox._newest_held_pause() TO PUBLIC;
+  END IF;
+END
+$$;
