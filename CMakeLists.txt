@@ -8,7 +8,11 @@ set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_CXX_VISIBILITY_PRESET hidden)
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)
-add_compile_options(-Wall -Wextra -Werror)
+set(PG_CONFIG pg_config CACHE STRING "pg_config of the PostgreSQL to compile for")
+execute_process(COMMAND sh ${PROJECT_SOURCE_DIR}/src/server-flags ${PG_CONFIG} ${CMAKE_CXX_COMPILER}
+                OUTPUT_VARIABLE inherited_flags COMMAND_ERROR_IS_FATAL ANY)
+separate_arguments(inherited_flags UNIX_COMMAND "${inherited_flags}")
+add_compile_options(${inherited_flags} -Wall -Wextra -Werror)
 
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(RDKAFKA REQUIRED IMPORTED_TARGET rdkafka)
@@ -76,7 +80,6 @@ gtest_discover_tests(unit DISCOVERY_MODE PRE_TEST)
 
 # ---- with one: all of the extension, as the Makefile compiles it
 
-set(PG_CONFIG pg_config CACHE STRING "pg_config of the PostgreSQL to compile for")
 execute_process(COMMAND ${PG_CONFIG} --includedir-server
                 OUTPUT_VARIABLE server_include OUTPUT_STRIP_TRAILING_WHITESPACE COMMAND_ERROR_IS_FATAL ANY)
 

@@ -172,13 +172,16 @@ include $(PGXS)
 WERROR ?=
 # -g1 is enough for backtraces and profiles. With variables, for a debugger, it takes half as long again: make OPTIMIZE='-O2 -g'
 OPTIMIZE = -O2 -g1
-OUTBOX_CXXFLAGS = -std=c++20 $(OPTIMIZE) -fPIC -fvisibility=hidden -Wall -Wextra $(WERROR) -Isrc
+OUTBOX_CXXFLAGS = $(INHERITED_FLAGS) -std=c++20 $(OPTIMIZE) -fPIC -fvisibility=hidden -Wall -Wextra $(WERROR) -Isrc
 # For the demo and the tests: make QUICK=yes compiles without optimisation, and precompiles the headers that most units have.
 ifeq ($(QUICK),yes)
 OPTIMIZE = -O0 -g0
 SERVER_HEADER = $(BUILD)/precompiled/server.hpp
 PUBLISH_HEADER = $(PUBLISH_BUILD)/precompiled/publish.hpp
 endif
+# The quick builds of the tests share objects among several servers, and so take the flags of one.
+FLAGS_FROM = $(PG_CONFIG)
+INHERITED_FLAGS := $(shell sh src/server-flags $(FLAGS_FROM) $(CXX) $(OPTIMIZE))
 STD_HEADERS = algorithm array atomic charconv chrono deque functional map memory optional set span string unordered_map unordered_set vector
 # The server's headers come last and as system headers: their warnings are not ours. Before PostgreSQL 16 they leave
 # PGDLLEXPORT empty, and -fvisibility=hidden would hide the functions that the server looks up.

@@ -84,6 +84,17 @@ def test_a_library_from_another_prefix_is_linked_and_loaded_before_that_of_the_s
     assert re.search(r" -L(\S+)", done.stdout)[1] == re.search(r"-rpath,(\S+)", done.stdout)[1] == str(tmp_path)
 
 
+def test_make_takes_the_flags_of_the_server_that_the_compiler_knows_before_its_own(tmp_path):
+    server = tmp_path / "pg_config"
+    server.write_text("#!/bin/sh\necho -D_FORTIFY_SOURCE=2 -I/elsewhere -Wshadow -O3 -flto=auto -fof-next-year -fstack-clash-protection")
+    server.chmod(0o755)
+    make = ["make", "-C", ROOT, "--dry-run", "--always-make", f"BUILD={tmp_path}", "CXX=g++", "OPTIMIZE=-O2"]
+    expected = "g++ -fno-strict-aliasing -fwrapv -fstack-protector-strong -D_FORTIFY_SOURCE=2 -fstack-clash-protection"
+    for unit in ("json", "pg"):
+        assert f"{expected} -std" in run(*make, f"PG_CONFIG={WITH_HEADERS}", f"FLAGS_FROM={server}", f"{tmp_path}/units/{unit}.o").stdout
+    assert f"{expected} -fPIE" in run(*make, f"PG_CONFIG={server}", "console").stdout
+
+
 def test_make_install_keeps_the_static_librdkafka_of_the_build(tmp_path):
     (tmp_path / "lib64/pkgconfig").mkdir(parents=True)
     (tmp_path / "lib64/librdkafka.a").touch()

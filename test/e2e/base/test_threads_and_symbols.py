@@ -64,6 +64,10 @@ def test_the_library_exports_nothing_but_what_postgresql_looks_up():
     assert [symbol for symbol in symbols if not entry_points.match(symbol)] == []
 
 
+def test_the_library_has_a_stack_protector():
+    assert b"__stack_chk_fail" in subprocess.check_output(["nm", "-D", "-u", folder_of(pg_config(), "pkglibdir") / "outbox.so"])
+
+
 @pytest.mark.soak
 def test_only_a_static_librdkafka_is_used_beside_that_of_another_extension(make_cluster, kafka, unique):
     """test/run static runs it with such a build. A library that is loaded first stands in for each symbol that outbox has left open."""
