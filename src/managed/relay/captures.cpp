@@ -1,6 +1,7 @@
 #include "managed/relay/captures.hpp"
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
@@ -26,7 +27,7 @@ std::optional<Request> Captures::request(const std::string& relay) {
   if (looks_) look_at_ = Clock::now() + (is_unanswered_ ? 3 * pause_ : pause_ / 8);
   const process::Transaction transaction(true);
   const std::string_view found = pg::call([this] {
-    if (!OidIsValid(pg::relation_oid("_source_capture"))) return std::string_view();
+    if (!pg::has(Feature::source_captures)) return std::string_view();
     return pg::sql("SELECT outbox._topic_news($1)::text", source_.c_str())[0].bytes(1);
   });
   std::string news(found);

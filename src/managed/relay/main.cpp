@@ -4,6 +4,7 @@
 
 #include <algorithm>
 
+#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
@@ -88,7 +89,7 @@ void Relay::reload() {
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() is about publishing
   log::Situation situation = log::situation_of(found);
-  const bool works = found.extension && situation.may_publish() && situation.has_sql_of("0.3");
+  const bool works = found.extension && situation.may_publish() && pg::call([] { return pg::has(Feature::sources); });
   std::vector<Definition> wanted = works ? read_definitions(found.generation) : std::vector<Definition>{};
   transaction.commit();
   std::erase_if(sources_, [&wanted](const auto& source) { return std::erase(wanted, source->definition) == 0; });

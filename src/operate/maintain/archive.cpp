@@ -3,6 +3,7 @@
 #include "base/pg/amend_error.hpp"
 #include "base/pg/callee.hpp"
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/hide_values.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
@@ -268,8 +269,7 @@ void store_archive_function(const char* name, Oid role, const char* owner) {
       "INSERT INTO outbox._archive_function (function, role, owner, registered_at) "
       "VALUES ($1, $2, $3, pg_catalog.clock_timestamp())",
       name, GetUserNameFromId(role, false), owner);
-  if (get_attnum(pg::relation_oid("_archive_function"), "role_id") != InvalidAttrNumber)
-    pg::sql("SELECT outbox._bind_registrations()");
+  if (pg::has(Feature::bound_roles)) pg::sql("SELECT outbox._bind_registrations()");
 }
 
 Datum set_archive_function(PG_FUNCTION_ARGS) {

@@ -7,6 +7,7 @@
 #include <optional>
 
 #include "base/net/heap.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
@@ -52,7 +53,7 @@ class Maintenance final : public process::Job {
   [[nodiscard]] bool may_work() const { return situation_.state == WorkerState::running; }
   [[nodiscard]] bool tells_alerts() const {
     return (may_work() || situation_.state == WorkerState::awaiting_adoption) && settings::enabled &&
-           situation_.has_sql_of("0.2");
+           pg::has(Feature::alerts);
   }
 
   shared::Database* database_;
@@ -123,7 +124,7 @@ void Maintenance::reload() {
   const uint32 consumes = found.extension && may_work() && pg::call([] { return needs_consumer(); }) ? 1 : 0;
   const uint32 relays = found.extension && may_work() && pg::call([] { return needs_relay(); }) ? 1 : 0;
   const uint32 follows = found.extension && may_work() && pg::call([] { return needs_follower(); }) ? 1 : 0;
-  if (found.extension && may_work() && situation_.has_sql_of("0.6"))
+  if (found.extension && may_work() && pg::call([] { return pg::has(Feature::crash_sentinel); }))
     pg::call([] { pg::sql("SELECT outbox._note_emptied_tables()"); });
   transaction.commit();
   if (pg_atomic_exchange_u32(&database_->relay_wanted, relays) != relays) shared::wake_launcher();
@@ -137,7 +138,7 @@ void Maintenance::reload() {
 void Maintenance::work() {
   next_work_ = std::min({closing_.turn(log_), draining_.turn(log_), expiry_.turn(log_), archive_.turn(log_),
                          summaries_.turn(log_), waits_for_.turn(log_, closing_, expiry_, archive_)});
-  if (situation_.has_sql_of("0.3")) next_work_ = std::min(next_work_, old_keys_.turn());
+  if (pg::has(Feature::key_expiry)) next_work_ = std::min(next_work_, old_keys_.turn());
 }
 
 long Maintenance::sleep_ms() const {

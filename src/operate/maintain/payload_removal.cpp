@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <span>
 
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
@@ -72,7 +73,7 @@ Datum payload_digest(PG_FUNCTION_ARGS) {
 }  // namespace
 
 int32 read_removal_rules() {
-  if (get_attnum(pg::relation_oid("_topic"), "keep_payload") == InvalidAttrNumber) return 0;
+  if (!pg::has(Feature::payload_removal)) return 0;
   return pg::sql("SELECT outbox._removal_rules()")[0].int4(1);
 }
 

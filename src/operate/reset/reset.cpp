@@ -1,5 +1,6 @@
 // outbox.reset_for_tests(): removes all messages of a database, from the tables and from the memory of its workers. Server code.
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/process.hpp"
@@ -24,14 +25,14 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
   // A worker that stayed would publish what it has read ahead. The next one counts anew what is pending.
   if (shared::get()) process::take_alone(MyDatabaseId);
   enqueue::use_at_commit();
-  if (OidIsValid(pg::relation_oid("_last_mark"))) pg::sql("SELECT outbox._warn_of_reset()");
+  if (pg::has(Feature::marks)) pg::sql("SELECT outbox._warn_of_reset()");
   // The progress log stays: a cursor is a snapshot, which holds whatever the messages are.
   pg::sql(
       "TRUNCATE outbox._message, outbox._parked, outbox._parked_message, outbox._held_topic, outbox._overtaken, "
       "outbox._dead_letter, outbox._scheduled, outbox._released, outbox._seen, outbox._ack, outbox._consumed_id, "
       "outbox._dead_record");
-  if (OidIsValid(pg::relation_oid("_difference"))) pg::sql("TRUNCATE outbox._difference");
-  if (OidIsValid(pg::relation_oid("_withdrawn"))) pg::sql("TRUNCATE outbox._withdrawn");
+  if (pg::has(Feature::capture_state)) pg::sql("TRUNCATE outbox._difference");
+  if (pg::has(Feature::withdrawals)) pg::sql("TRUNCATE outbox._withdrawn");
   PG_RETURN_VOID();
 }
 

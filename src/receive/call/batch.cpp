@@ -1,6 +1,7 @@
 #include "receive/call/batch.hpp"
 
 #include "base/citus/citus.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/call/consumed.hpp"
@@ -252,7 +253,7 @@ void Batch::move_positions() {
         return position.second.last ? std::invoke(part, position.second.last) : -1;
       });
     };
-    if (subscription_.sql_of_0_2)
+    if (!pg::has(Feature::checked_positions))
       move_in_0_2(name, partitions, nexts, called_);
     else
       move(name, partitions, nexts, called_, left_out_, of_last(&Record::offset), of_last(&Record::fingerprint),

@@ -11,6 +11,7 @@
 #endif
 
 #include "base/net/wake.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/kafka_log.hpp"
@@ -55,23 +56,24 @@ class WatchedGroup final : public Reader {
 using StoredStates = std::map<std::string, std::string>;  // by version
 
 // In a transaction.
-std::vector<Definition> read_definitions(const log::Situation& situation, StoredStates& states) {
+std::vector<Definition> read_definitions(StoredStates& states) {
   std::vector<Definition> all;
   std::map<std::string, config::KafkaServer> servers;
+  const bool names_mirrors = pg::call([] { return pg::has(Feature::mirror_problems); });
+  const bool has_states = pg::call([] { return pg::has(Feature::resting_readers); });
   constexpr const char* select = "SELECT * FROM outbox._sources ORDER BY is_group, name, topic";
   for (const pg::Row& row : pg::call([] { return pg::sql(select); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     Definition definition{text(1), text(2), text(3), row.boolean(4)};
-    definition.sql_of_0_2 = !situation.has_sql_of("0.3");
-    definition.is_mirror = situation.has_sql_of("0.5") && row.boolean(6);
-    if (situation.has_sql_of("0.6") && !row.is_null(7)) states[definition.version] = text(7);
+    definition.is_mirror = names_mirrors && row.boolean(6);
+    if (has_states && !row.is_null(7)) states[definition.version] = text(7);
     const auto [known, is_new] = servers.try_emplace(text(5) ? text(5) : "");
     if (is_new) known->second = config::read_kafka_server(text(5));
     const config::KafkaServer& server = known->second;
     if (server.settings) {
       definition.properties = server.settings->properties;
       definition.files = server.files;
-      definition.registry = server.registry;
+      if (pg::call([] { return pg::has(Feature::schemas); })) definition.registry = server.registry;
     } else {
       definition.code = server.code;
       definition.reason = server.reason;
@@ -170,13 +172,13 @@ void Consumers::reload() {
   pg::call([&situation] { process::give_way_to_update(!situation.earlier_version.empty()); });
   const bool works = found.extension && situation.may_publish();
   StoredStates states;
-  definitions_ = works ? read_definitions(situation, states) : std::vector<Definition>{};
+  definitions_ = works ? read_definitions(states) : std::vector<Definition>{};
   for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
-  marks_.set_needed(situation.has_sql_of("0.6") &&
+  marks_.set_needed(pg::call([] { return pg::has(Feature::marks); }) &&
                     std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
   crew_ = {};
   transaction.commit();
-  if (works && situation.has_sql_of("0.3")) crash_mark::note_last_crash();
+  if (works && pg::has(Feature::checked_positions)) crash_mark::note_last_crash();
   error_.clear();
   shared::set_worker_state(place_.slot, situation.state, situation.code, situation.reason.c_str());
 }
@@ -230,7 +232,7 @@ void Consumers::answer_waits() {
   if (readers_.empty() || (pg_atomic_fetch_and_u32(&place_.slot->told, ~told_of_wait) & told_of_wait) == 0) return;
   const process::Transaction transaction(true);
   const std::uint64_t request = pg::call([] {
-    if (!OidIsValid(pg::relation_oid("_requested_ends"))) return uint64{0};  // the session is gone, and its SQL with it
+    if (!pg::has(Feature::wait_consumed)) return uint64{0};  // the session is gone, and its SQL with it
     return DatumGetUInt64(pg::sql("SELECT outbox._begin_request()")[0].datum(1));
   });
   transaction.commit();

@@ -1,5 +1,6 @@
 #include "receive/consume/subscription.hpp"
 
+#include "base/pg/feature.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/call/lock_wait.hpp"
 
@@ -73,7 +74,7 @@ Reader::State Subscription::store(const Answer& offsets, const kafka::Health& he
     records_wait_ |= !may_fetch_ && lag > 0;
     has_backlog_ |= !may_fetch_ && std::cmp_greater(lag, largest_batch);
   }
-  if (!definition.sql_of_0_2 && noted.boolean(stalled)) return State::stalled;
+  if (pg::call([] { return pg::has(Feature::checked_positions); }) && noted.boolean(stalled)) return State::stalled;
   // A topic that is gone stops the subscription after a while, and a partition with an error is started again with each answer.
   const bool has_begun = std::ranges::any_of(asked_positions_, [](const auto& entry) { return entry.second > 0; });
   const bool retries = health.code == Code::topic_missing ? has_begun : health.code != Code::none && !offsets.empty();
@@ -133,7 +134,7 @@ void Subscription::start_partitions() {
     const std::chrono::milliseconds wait{row.int8(wait_ms)};
     const auto first = first_offsets_.find(row.int4(partition));
     Feed::Start start{row.int8(next), -1, 0};
-    if (!definition.sql_of_0_2 && !row.is_null(last_offset))
+    if (pg::call([] { return pg::has(Feature::checked_positions); }) && !row.is_null(last_offset))
       start = {start.next, row.int8(last_offset), row.int8(last_fingerprint)};
     if (definition.is_mirror) start.last_ms = std::max<std::int64_t>(row.int8(last_ms), 0);
     if (wait > 0ms)

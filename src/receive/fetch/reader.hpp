@@ -27,8 +27,6 @@ struct Definition {
   std::vector<kafka::Property> registry{};
   Code code = Code::none;  // why there are no properties
   std::string reason{};
-  // The extension is not updated yet: positions have no last record, and crashes are not noted.
-  bool sql_of_0_2 = false;
   bool is_mirror = false;  // false until the extension is updated to 0.5
   bool operator==(const Definition&) const = default;
 };

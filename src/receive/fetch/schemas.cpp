@@ -9,9 +9,7 @@ namespace outbox::consume {
 using namespace std::chrono_literals;
 
 Schemas::Schemas(const Definition& subscription)
-    : topic_(subscription.topic),
-      registry_(subscription.registry),
-      url_(subscription.sql_of_0_2 ? "" : registry_.url()) {}
+    : topic_(subscription.topic), registry_(subscription.registry), url_(registry_.url()) {}
 
 std::size_t Schemas::ready(const std::deque<kafka::Record>& records, std::size_t most) {
   constexpr std::size_t most_known = 100'000;

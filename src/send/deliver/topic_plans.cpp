@@ -4,6 +4,7 @@
 #include <set>
 #include <utility>
 
+#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 #include "write/topic/rule.hpp"
@@ -43,7 +44,7 @@ void TopicPlans::inspect_if_due() {
   const auto now = Clock::now();
   if (now < next()) return;
   is_wanted_ = false;
-  if (!situation_.may_publish() || !situation_.has_sql_of("0.4")) return;
+  if (!situation_.may_publish() || !pg::has(Feature::topic_plans)) return;
   not_before_ = now + 500ms;
   std::map<std::string, Inspected> inspected;
   const process::Transaction transaction(true);
@@ -78,7 +79,7 @@ void TopicPlans::plan(publish::Publisher& publisher) const {
   const std::vector<std::string> topics = publisher.unplanned();
   if (topics.empty()) return;
   std::map<std::string, publish::TopicPlan> plans;
-  if (situation_.has_sql_of("0.4")) {
+  if (pg::has(Feature::topic_plans)) {
     const process::Transaction transaction(true);
     static pg::Statement read{"SELECT * FROM outbox._topic_plans($1)"};
     std::set<std::string> with_own_lag;  // their rule sets the lag, or removes it with a null

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "send/retry/announce.hpp"
@@ -140,15 +141,14 @@ void store_all_parked(int32 lane, std::span<const GivenUp> given_up, int tried) 
 
 constexpr int most_at_a_time = 1000;
 
-// Server code. Before version 0.4 the table has no column given_up_place, and the name refers to that of the outer query.
+// Server code.
 pg::Result read_exhausted(int32 lane, std::string_view topic) {
-  static pg::Statement select{
-      "SELECT e.* FROM (SELECT NULL::int8 AS given_up_place) older, LATERAL ("
+  const char* select = psprintf(
       "SELECT p.id, p.segment, h.error_code, h.reason, h.attempts - p.since_attempt, p.key FROM outbox._held_topic h "
       "JOIN outbox._parked p ON p.lane = h.lane AND p.topic = h.topic WHERE h.lane = $1 AND h.topic = $2 "
-      "AND h.attempts - p.since_attempt >= CASE WHEN p.place <= given_up_place THEN 1 ELSE $3 END "
-      "ORDER BY p.place LIMIT $4) e"};
-  return select(lane, topic, topic::rule_of(topic).attempts, most_at_a_time);
+      "AND h.attempts - p.since_attempt >= %s ORDER BY p.place LIMIT $4",
+      pg::has(Feature::given_up_places) ? "CASE WHEN p.place <= h.given_up_place THEN 1 ELSE $3 END" : "$3");
+  return pg::sql(select, lane, topic, topic::rule_of(topic).attempts, most_at_a_time);
 }
 
 // Server code. A message may have been parked after it was withdrawn, and must not become a dead letter once more.

@@ -1,5 +1,6 @@
 #include "send/retry/make_dead_functions.hpp"
 
+#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
 
@@ -30,12 +31,9 @@ void create_temporary_functions() {
 
 // The catalogs are asked each time, because an abort takes the temporary functions away and an update brings the real ones.
 const char* select_from_make_dead(const char* call) {
-  static pg::Statement find{
-      "SELECT pg_catalog.to_regproc('outbox._dead_letter_insert') IS NOT NULL, "
-      "pg_catalog.to_regproc('pg_temp._dead_letter_insert') IS NOT NULL"};
-  const pg::Row found = find()[0];
-  const bool installed = found.boolean(1);
-  if (!installed && !found.boolean(2)) create_temporary_functions();
+  static pg::Statement has_temporary{"SELECT pg_catalog.to_regproc('pg_temp._dead_letter_insert') IS NOT NULL"};
+  const bool installed = pg::has(Feature::dead_letter_functions);
+  if (!installed && !has_temporary()[0].boolean(1)) create_temporary_functions();
   return psprintf("SELECT * FROM %s.%s", installed ? "outbox" : "pg_temp", call);
 }
 

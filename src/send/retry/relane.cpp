@@ -1,6 +1,7 @@
 #include "send/retry/relane.hpp"
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 
@@ -11,7 +12,7 @@ namespace {
 // Server code. $1 old lane, $2 old layout, $3 layout: the lanes of the same Kafka server are taken, or the default one's if that
 // is gone. SQL before 0.7 has no own lanes.
 const char* with_new_lanes(const char* statement) {
-  const bool has_own_lanes = OidIsValid(pg::relation_oid("_own_lane"));
+  const bool has_own_lanes = pg::has(Feature::own_lanes);
   const char* own_lane =
       "(SELECT own.lane FROM outbox._own_lanes own WHERE own.layout = $3 AND own.server = t.server "
       "AND p.topic LIKE own.topics ORDER BY own.rank DESC LIMIT 1)";

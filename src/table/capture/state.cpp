@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/pg/feature.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 
 namespace outbox::capture {
@@ -40,21 +41,21 @@ bool has_any_trigger() {
 
 // SnapshotSelf also shows what was committed while the statement waited for its lock.
 bool is_in_use() {
-  if (!has_state()) return false;
+  if (!pg::has(Feature::capture_state)) return false;
   for (const char* table : {"_captured", "_captured_schema", "_ended_capture", "_withheld_table"})
     if (pg::has_row(table, SnapshotSelf)) return true;
   return has_any_trigger();
 }
 
 void note_difference(const char* topic, const char* table_name, Cause cause) {
-  if (has_shapes())
+  if (pg::has(Feature::shapes))
     call_state("SELECT outbox._note_difference($1, $2, $3, $4)", topic, table_name, cause.name, subjects_of(cause));
-  else if (has_state())
+  else if (pg::has(Feature::capture_state))
     call_state("SELECT outbox._note_difference($1, $2, $3, true)", topic, table_name, in_words(cause));
 }
 
 void note_difference(Oid table, Cause cause, bool warns) {
-  if (has_shapes())
+  if (pg::has(Feature::shapes))
     call_state("SELECT outbox._differs($1, $2, $3, $4, $5)", pg::oid_value(table), cause.name, subjects_of(cause),
                pg::oid_value(cause.partition), warns);
   else
@@ -62,11 +63,11 @@ void note_difference(Oid table, Cause cause, bool warns) {
 }
 
 void note_causes(Oid table, List* known, bool warns) {
-  if (!has_state()) return;
+  if (!pg::has(Feature::capture_state)) return;
   constexpr const char* of_0_4 =
       "SELECT outbox._differs($1, cause, true, NULL, $3) FROM pg_catalog.unnest(outbox._causes_of($1)) cause "
       "WHERE cause OPERATOR(pg_catalog.<>) ALL ($2)";
-  call_state(has_shapes() ? "SELECT outbox._note_causes($1, $2, $3)" : of_0_4, pg::oid_value(table),
+  call_state(pg::has(Feature::shapes) ? "SELECT outbox._note_causes($1, $2, $3)" : of_0_4, pg::oid_value(table),
              pg::Value(TEXTARRAYOID, text_array(known)), warns);
 }
 

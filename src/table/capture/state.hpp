@@ -1,18 +1,12 @@
 // The way from C++ to the SQL of problem/. Server code.
 #pragma once
 
+#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
 #include "table/capture/define/definition.hpp"
 
 namespace outbox::capture {
-
-// False until the extension is updated to 0.4: then nothing is remembered of a capture.
-inline bool has_state() { return OidIsValid(pg::relation_oid("_difference")); }
-// False until it is updated to 0.5. The SQL of 0.4 has neither shapes nor the names of causes.
-inline bool has_shapes() { return OidIsValid(pg::relation_oid("_shapes")); }
-// False until it is updated to 0.6.
-inline bool has_gate() { return OidIsValid(pg::relation_oid("_gate")); }
 
 // False in a database that only enqueues: no table has a capture trigger, and nothing is remembered of an earlier one.
 // The hook for DDL runs no SQL there. The answer is not cached, so every session sees the first capture at once.
@@ -38,7 +32,8 @@ void note_causes(Oid table, List* known = NIL, bool warns = false);
 
 // False if the table has no problem.
 inline bool warn_of_problem(Oid table) {
-  return has_state() && call_state("SELECT outbox._warn_of_capture($1)", pg::oid_value(table))[0].boolean(1);
+  return pg::has(Feature::capture_state) &&
+         call_state("SELECT outbox._warn_of_capture($1)", pg::oid_value(table))[0].boolean(1);
 }
 
 }  // namespace outbox::capture

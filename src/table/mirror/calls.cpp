@@ -1,5 +1,6 @@
 // outbox.mirror() and outbox.unmirror(), for a table or a schema. Server code.
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "receive/call/caller.hpp"
 
 namespace outbox::mirror {
@@ -37,8 +38,7 @@ void move_sequence(const pg::Row& move) {
 // The SQL of 0.4 moves no sequences.
 Datum end_mirrors(const char* sql, const char* moves_sql, const pg::Value& which) {
   pg::Result moves;
-  if (OidIsValid(pg::relation_oid("_mirror_difference")))
-    moves = pg::as_owner([&] { return pg::sql(moves_sql, which); });
+  if (pg::has(Feature::mirror_problems)) moves = pg::as_owner([&] { return pg::sql(moves_sql, which); });
   consume::for_caller(sql, which);
   for (const pg::Row& move : moves) move_sequence(move);
   PG_RETURN_VOID();

@@ -1,6 +1,7 @@
 #include "table/mirror/dead.hpp"
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
 #include "receive/fetch/arguments.hpp"
 #include "table/mirror/key_text.hpp"
@@ -42,7 +43,7 @@ std::vector<Input> inputs_in(const pg::Result& rows) {
                                              false,
                                              {UUIDOID, row.datum(id_at)},
                                              row.int8(failed_at)});
-    if (row.desc->natts >= hash_at) {  // The SQL of 0.4 has neither.
+    if (pg::call([] { return pg::has(Feature::mirror_problems); })) {
       input.json_nulls = bytes(nulls_at).value_or("");
       input.key_hash = bytes(hash_at).value_or("");
     }

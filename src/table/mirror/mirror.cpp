@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "receive/call/hold.hpp"
 #include "receive/fetch/arguments.hpp"
@@ -185,10 +186,11 @@ std::vector<Input> Mirror::inputs_of(std::span<const kafka::Record* const> recor
 // key, so a field that lacks its column is never overdue there, and the answer for another misfit does not hold for the rest.
 bool Mirror::awaits_description(std::span<Input> rest, const ErrorData& misfit) const {
   static pg::Statement ask{"SELECT * FROM outbox._await_description($1, $2)"};
-  enum : int { early_from = 1, is_overdue };  // The SQL of 0.6 has only the first.
+  enum : int { early_from = 1, is_overdue };
   const pg::Row answer = pg::call([&] { return ask(target_.subscription, rest[0].time_ms)[0]; });
   const bool has_limit = !target_.appends() || misfit.sqlerrcode != ERRCODE_UNDEFINED_COLUMN;
-  const bool gives_up = has_limit && answer.desc->natts >= is_overdue && answer.boolean(is_overdue);
+  const bool gives_up =
+      has_limit && pg::call([] { return pg::has(Feature::overdue_descriptions); }) && answer.boolean(is_overdue);
   const std::span<Input> answered = gives_up && target_.appends() ? rest.first(1) : rest;
   for (Input& input : answered)
     input.may_be_early &= !gives_up && !answer.is_null(early_from) && input.time_ms >= answer.int8(early_from);

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
 #include "table/mirror/plain_values.hpp"
 
@@ -89,7 +90,7 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
   as_replica = row.boolean(replica_at);
   has_dead = row.boolean(dead_at);
   has_conflicts = row.boolean(conflicts_at);
-  keeps_problems = row.desc->natts >= date_style_at;
+  keeps_problems = pg::call([] { return pg::has(Feature::mirror_problems); });
   if (keeps_problems) {
     has_due = row.boolean(due_at);
     partitions = row.int4(partitions_at);
@@ -104,7 +105,7 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
   if (keeps_problems)
     for (const Datum number : pg::call([&row] { return elements_of(row, own_columns_at); }))
       leave_alone(DatumGetInt16(number) - 1);
-  if (row.desc->natts > own_columns_at) read_description(row);
+  if (pg::call([] { return pg::has(Feature::copy_gate); })) read_description(row);
 
   std::vector<int> wanted;
   for (const Datum number : pg::call([&row] { return elements_of(row, key_at); }))

@@ -1,5 +1,6 @@
 // What is refused at once, before anything is written. Server code.
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
@@ -106,7 +107,7 @@ const char* why_too_large(const Message& message) {
 
 bool is_reserved(std::string_view topic) {
   constexpr const char* select = "SELECT FROM outbox._followed_schema WHERE topic OPERATOR(pg_catalog.=) $1";
-  return topic.ends_with("._tables") && OidIsValid(pg::relation_oid("_followed_schema")) &&
+  return topic.ends_with("._tables") && pg::has(Feature::followed_schemas) &&
          pg::as_owner([=] { return pg::sql(GetLatestSnapshot(), select, topic).count > 0; });
 }
 

@@ -170,8 +170,6 @@ void insert_row(Relation table, std::initializer_list<Field> fields);
 
 // The message_id of an earlier message with this topic and dedup_key (both text). nullptr: `message_id` has the key from now on.
 pg_uuid_t* deduplicate(Datum topic, Datum dedup_key, pg_uuid_t* message_id);
-// Whether the installed SQL has given_id.sql.
-bool knows_given_ids();
 // For a message_id that the producer has given. False: the message is a repeat, and is not to be written.
 bool take_given_id(Datum topic, const Stamp& place);
 // Writes the message into outbox._scheduled in place of the log.

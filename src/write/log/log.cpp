@@ -4,6 +4,7 @@
 #include <span>
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/shared/shared.hpp"
@@ -97,7 +98,7 @@ void apply_events(Log* log, Relation relation, Snapshot snapshot) {
 }
 
 void leave_out_gone(Log* log) {
-  const bool can_index = OidIsValid(pg::relation_oid("_own_lane"));  // of the same version
+  const bool can_index = pg::has(Feature::search_indexes);
   int kept = 0;
   for (int i = 0; i < log->count; i++) {
     Entry entry = log->entries[i];
@@ -166,7 +167,7 @@ bool relay_may_need_released() {
 
 void forget(const Log& log) {
   // A parked message outlives its segment. The SQL of 0.1 has neither table.
-  if (log.count > 0 && OidIsValid(pg::relation_oid("_released"))) {
+  if (log.count > 0 && pg::has(Feature::scheduled_messages)) {
     pg::sql(
         "DELETE FROM outbox._released r WHERE r.segment < $1 AND $2 "
         "AND NOT EXISTS (SELECT FROM outbox._parked p WHERE p.id = r.id OFFSET 0)",

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "settings.hpp"
 #include "version.hpp"
@@ -25,6 +26,7 @@ const char* missing_part() {
 }  // namespace
 
 Catalogs read_catalogs() {
+  pg::remember_features();
   Catalogs found;
   const char* version = pg::extension_version();
   found.extension = version != nullptr;
@@ -68,11 +70,6 @@ Situation judge(const Catalogs& found) {
 }
 
 }  // namespace
-
-bool Situation::has_sql_of(std::string_view version) const {
-  // The list is in the order of the releases, and the present version comes behind its end.
-  return std::ranges::find(earlier_sql_versions, earlier_version) >= std::ranges::find(earlier_sql_versions, version);
-}
 
 Situation situation_of(const Catalogs& found) {
   Situation situation = judge(found);

@@ -2,7 +2,6 @@
 #pragma once
 
 #include <string>
-#include <string_view>
 
 #include "base/pg/postgres.hpp"
 #include "base/shared/shared.hpp"
@@ -31,8 +30,6 @@ struct Situation {
   bool extension_gone = false;
   std::string earlier_version{};  // of the SQL, which the library works with until the extension is updated; else empty
   [[nodiscard]] bool may_publish() const { return state == shared::WorkerState::running; }
-  // Whether the database has the SQL of this version or of a later one.
-  [[nodiscard]] bool has_sql_of(std::string_view version) const;
 };
 Situation situation_of(const Catalogs& found);
 

@@ -3,6 +3,7 @@
 #include <array>
 #include <map>
 
+#include "base/pg/feature.hpp"
 #include "base/pg/invalidation.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
@@ -55,9 +56,8 @@ void change_cache(F&& change) {
   if (!has_memory) ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
 }
 
-// The table of 0.3 lacks the last two columns.
 void add_setting(const pg::Row& row) {
-  const bool has_types = row.desc->natts >= 7;
+  const bool has_types = pg::has(Feature::schema_types);
   const std::string_view topic = row.bytes(1);
   const Part part = row.bytes(2) == "key" ? Part::key : Part::value;
   const int32 id = row.int4(4);
@@ -73,8 +73,8 @@ bool load() {
   AcceptInvalidationMessages();
   if (loaded == changes) return true;
   const uint64 seen = changes;
+  if (!pg::has(Feature::schemas) || !OidIsValid(pg::extension_oid())) return false;
   watched = pg::relation_oid("_topic_schema");
-  if (!OidIsValid(watched) || !OidIsValid(pg::extension_oid())) return false;
   watched_schemas = pg::relation_oid("_schema");
   change_cache([] { *cache = {}; });
   // A query would keep its lock until the caller's transaction ends, and ALTER EXTENSION UPDATE would have to wait for that.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
@@ -12,8 +13,7 @@ namespace outbox::deliver {
 using namespace std::chrono_literals;
 
 void Withdrawals::reload(bool has_lanes, bool any_pause) {
-  // The SQL of 0.6 cannot withdraw.
-  const bool has_table = has_lanes && pg::call([] { return OidIsValid(pg::relation_oid("_withdrawn")); });
+  const bool has_table = has_lanes && pg::call([] { return pg::has(Feature::withdrawals); });
   any_ = has_table && pg::call([] { return pg::has_row("_withdrawn"); });
   may_get_more_ = has_table && any_pause;
   checks_ = has_table && (checks_ || any_ || may_get_more_);

@@ -1,16 +1,17 @@
 #include "send/deliver/gates/withheld_topics.hpp"
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 
 namespace outbox::deliver {
 
 namespace {
 
-// Server code. Returns topics and their reasons in turns. The SQL of 0.4 has no such table.
+// Server code. Returns topics and their reasons in turns.
 List* scan_withheld(Snapshot snapshot) {
-  const Oid oid = get_relname_relid("_withheld_topic", get_namespace_oid("outbox", true));
-  Relation table = OidIsValid(oid) ? pg::try_open(oid, AccessShareLock) : nullptr;
+  if (!pg::has(Feature::followed_schemas)) return NIL;
+  Relation table = pg::try_open(pg::relation_oid("_withheld_topic"), AccessShareLock);
   if (!table) return NIL;
   pg::require_columns(table, {TEXTOID, TEXTOID}, 2);
   List* texts = NIL;

@@ -2,6 +2,7 @@
 #include "base/citus/citus.hpp"
 #include "base/net/heap.hpp"
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "table/capture/backfill/chunk.hpp"
 #include "table/capture/backfill/steps.hpp"
 #include "table/capture/state.hpp"
@@ -41,7 +42,7 @@ class Backfill {
   void tell_end() const {
     const auto rows = static_cast<long long>(progress_.rows);
     const pg::Result capture =
-        has_state()
+        pg::has(Feature::capture_state)
             ? call_state("SELECT c.source, c.topic FROM outbox._captures c WHERE c.source = outbox._captured_table($1)",
                          pg::oid_value(table_))
             : pg::Result{};

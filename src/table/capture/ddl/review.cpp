@@ -1,4 +1,5 @@
 // After a statement: stores what it has done to each capture that watch.hpp has noted, and warns. Server code.
+#include "base/pg/feature.hpp"
 #include "table/capture/attempt.hpp"
 #include "table/capture/ddl/conversions.hpp"
 #include "table/capture/ddl/sql_0_4.hpp"
@@ -148,7 +149,7 @@ struct Review {
       leave_schemas(before.definition);
     } else if (before.shape) {
       compare_shapes(condition);
-    } else if (!has_shapes() && now.key) {
+    } else if (!pg::has(Feature::shapes) && now.key) {
       const bool has_other_condition = condition && before.condition && strcmp(condition, before.condition) != 0;
       if ((has_other_condition || may_have_changed_rows(before, table, now, former_columns)) && has_rows(table))
         differs({"it was changed before the extension was updated"});
@@ -211,7 +212,7 @@ void review(Watch& watch) {
   PushActiveSnapshot(GetTransactionSnapshot());
   for (int i = 0; i < list_length(watch.captures); i++) {
     const auto& before = *static_cast<Before*>(list_nth(watch.captures, i));
-    if (has_state())
+    if (pg::has(Feature::capture_state))
       Review{watch, before}.run();
     else
       guard_without_state(watch, before);

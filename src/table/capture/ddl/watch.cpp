@@ -4,6 +4,7 @@
 
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "table/capture/define/condition.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "table/capture/own_rows.hpp"
@@ -31,7 +32,7 @@ Before* note_anew(Relation table, const Definition& definition, Reads reads) {
   before->relname = get_rel_name(definition.table);
   if (Node* condition = find_condition(table, definition, current->function))
     before->condition = condition_text(table, condition);
-  if ((reads == Reads::causes || reads == Reads::causes_and_shape) && has_state())
+  if ((reads == Reads::causes || reads == Reads::causes_and_shape) && pg::has(Feature::capture_state))
     before->causes =
         strings_in(call_state("SELECT outbox._causes_of($1)", pg::oid_value(definition.table))[0].datum(1));
   current->captures = lappend(current->captures, before);
@@ -39,7 +40,7 @@ Before* note_anew(Relation table, const Definition& definition, Reads reads) {
 }
 
 void note_columns(Relation table, Before& before, Reads reads) {
-  if ((reads == Reads::shape || reads == Reads::causes_and_shape) && has_shapes())
+  if ((reads == Reads::shape || reads == Reads::causes_and_shape) && pg::has(Feature::shapes))
     before.shape = shape_of(before.definition.table, before.condition);
   before.columns = CreateTupleDescCopy(RelationGetDescr(table));
   if (Node* condition = find_condition(table, before.definition, current->function))

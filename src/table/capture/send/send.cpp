@@ -1,4 +1,5 @@
 #include "table/capture/send/send.hpp"
+#include "base/pg/feature.hpp"
 #include "settings.hpp"
 #include "table/capture/attempt.hpp"
 #include "table/capture/send/copies.hpp"
@@ -44,7 +45,8 @@ enqueue::Failed known_too_large(const Table& table, TupleTableSlot* before, Tupl
   Table::Size size;
   for (TupleTableSlot* row : {before, after})
     if (row) table.add_size_of(row, size);
-  if (size.stored <= always_converted || size.least <= settings::max_message_bytes || !has_state()) return {};
+  if (size.stored <= always_converted || size.least <= settings::max_message_bytes || !pg::has(Feature::capture_state))
+    return {};
   return {psprintf("The message would have at least %lld bytes, and outbox.max_message_bytes allows %d.",
                    static_cast<long long>(size.least), settings::max_message_bytes),
           enqueue::message_too_large};
@@ -84,7 +86,7 @@ Content content_of(const Table& table, Operation operation, TupleTableSlot* befo
     const Datum json = is_debezium ? debezium_envelope(table, operation, before, after) : table.json_of(after);
     content.payload = {pg::utf8_bytea(json, "row"), false};
   };
-  if (operation != Operation::read || !table.fallible_columns() || !has_state())
+  if (operation != Operation::read || !table.fallible_columns() || !pg::has(Feature::capture_state))
     convert();
   else if (const ErrorData* error = attempt(is_bad_input, convert))  // Its message may quote the value.
     content.failed = {psprintf("The conversion of column %s to JSON fails with SQLSTATE %s.", table.fallible_columns(),

@@ -5,6 +5,7 @@
 #include <span>
 #include <utility>
 
+#include "base/pg/feature.hpp"
 #include "base/process/transaction.hpp"
 #include "table/capture/backfill/chunk.hpp"
 #include "table/capture/backfill/steps.hpp"
@@ -28,7 +29,8 @@ std::optional<Task> next_task(bool only_urgent) {
   static pg::Statement has_urgent{"SELECT EXISTS (SELECT FROM outbox._follow_task WHERE is_urgent)"};
   std::optional<Task> task;
   const process::Transaction transaction(true);
-  const bool may_have_one = !only_urgent || pg::call([] { return capture::has_gate() && has_urgent()[0].boolean(1); });
+  const bool may_have_one =
+      !only_urgent || pg::call([] { return pg::has(Feature::copy_gate) && has_urgent()[0].boolean(1); });
   for (const pg::Row& row : pg::call([may_have_one] { return next(may_have_one); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     constexpr int is_urgent = 9;
@@ -95,8 +97,8 @@ Site::Signatures OwnSite::look() {
   const process::Transaction transaction(true);
   const auto [migrations, news, catalogs] = pg::call([&] {
     tend();
-    const pg::Row row =
-        (capture::has_gate() ? watch(changed.are_all ? "{}" : catalogs_.c_str(), oids.c_str()) : watch_0_5())[0];
+    const pg::Row row = (pg::has(Feature::copy_gate) ? watch(changed.are_all ? "{}" : catalogs_.c_str(), oids.c_str())
+                                                     : watch_0_5())[0];
     return std::array{row.text(1), row.text(2), row.text(3)};
   });
   catalogs_ = catalogs;
@@ -110,7 +112,7 @@ void OwnSite::plan_tasks(Tasks which, const std::string& earlier, const std::str
   static pg::Statement plan_urgent{"SELECT outbox._plan_urgent_tasks(outbox._schemas_with_news($1, $2))"};
   const process::Transaction transaction(true);
   pg::call([&] {
-    if (capture::has_gate())
+    if (pg::has(Feature::copy_gate))
       (which == Tasks::all ? plan : plan_urgent)(earlier.c_str(), news.c_str());
     else if (which == Tasks::all)
       pg::sql("SELECT outbox._plan_tasks()");
