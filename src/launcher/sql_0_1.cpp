@@ -24,11 +24,14 @@ void refuse_if(bool wrong, int sqlstate, const char* message) {
 
 // `row`: topic, key, payload, headers; for append() also message_id and enqueued_at.
 enqueue::Message message_of(const pg::Row& row) {
-  return {row.datum(1), {row.datum(2), row.is_null(2)}, {row.datum(3), row.is_null(3)}, {row.datum(4), row.is_null(4)}};
+  return {row.datum(1, TEXTOID),
+          {row.datum(2, BYTEAOID), row.is_null(2)},
+          {row.datum(3, BYTEAOID), row.is_null(3)},
+          {row.datum(4, JSONBOID), row.is_null(4)}};
 }
 
 enqueue::Stamp append(const pg::Row& row, enqueue::Refusal refusal) {
-  const enqueue::Kept kept{DatumGetUUIDP(row.datum(5)), row.int8(6), refusal};
+  const enqueue::Kept kept{DatumGetUUIDP(row.datum(5, UUIDOID)), row.int8(6), refusal};
   return enqueue::insert(message_of(row), &kept);
 }
 
@@ -50,7 +53,7 @@ Datum for_each(const char* sql, std::initializer_list<pg::Value> values, void (*
 // A statement about one dead letter. `letter`: its message_id and replayed, which are $1 and $2.
 template <class... Values>
 pg::Result about(const pg::Row& letter, const char* sql, const Values&... values) {
-  return pg::sql(sql, pg::Value(UUIDOID, letter.datum(1)), letter.text(2), values...);
+  return pg::sql(sql, letter.value(1), letter.text(2), values...);
 }
 
 pg::Row take(FunctionCallInfo fcinfo) {

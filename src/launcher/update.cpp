@@ -36,11 +36,10 @@ UpdateStatement before_statement(Node* statement) {
 
 void after_statement(const UpdateStatement& update) {
   if (!update.granted) return;
-  pg::sql("SELECT outbox._grant_new_rights($1, $2)", pg::Value(TEXTARRAYOID, update.granted->datum(1)),
-          pg::Value(TEXTARRAYOID, update.granted->datum(2)));
+  pg::sql("SELECT outbox._grant_new_rights($1, $2)", update.granted->value(1), update.granted->value(2));
   if (update.of_subscribers)
     pg::sql("SELECT outbox._grant_new('outbox._subscriber()', outbox._subscriber_rights(), $1)",
-            pg::Value(TEXTARRAYOID, update.of_subscribers->datum(1)));
+            update.of_subscribers->value(1));
   pg::go_back(update.before);
   enqueue::forget_open_segment();  // every process of ours looks at the catalogs again
 }

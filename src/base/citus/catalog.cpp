@@ -63,7 +63,7 @@ List* local_shards(Oid table) {
       "JOIN pg_class c ON c.oid = s.logicalrelid, parse_ident(shard_name(c.oid, shardid)) n (parts) WHERE c.oid = $1"};
   List* shards = NIL;
   const pg::Result rows = ask(select, pg::oid_value(table));
-  for (const pg::Row& row : rows) shards = lappend_oid(shards, DatumGetObjectId(row.datum(1)));
+  for (const pg::Row& row : rows) shards = lappend_oid(shards, row.oid(1));
   return shards;
 }
 
@@ -85,7 +85,7 @@ Oid table_of_shard(int64 number) {
   SysScanDesc scan = systable_beginscan(catalog, index, OidIsValid(index), nullptr, 1, &key);
   HeapTuple tuple = systable_getnext(scan);
   const pg::Row row{tuple, RelationGetDescr(catalog)};
-  const Oid table = tuple ? DatumGetObjectId(row.datum(logicalrelid)) : InvalidOid;
+  const Oid table = tuple ? row.oid(logicalrelid) : InvalidOid;
   systable_endscan(scan);
   table_close(catalog, AccessShareLock);
   return table;

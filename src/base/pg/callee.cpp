@@ -40,8 +40,8 @@ Callee look_up(const Registered& registered, const Purpose& purpose) {
                     errhint("%s", purpose.hint)));
   static Statement find{"SELECT pg_catalog.to_regprocedure($1), pg_catalog.to_regprocedure($2)"};
   const Row found = find(registered.name, purpose.registrar)[0];
-  const Oid function = DatumGetObjectId(found.datum(1));
-  const Oid setter = DatumGetObjectId(found.datum(2));
+  const Oid function = found.oid(1);
+  const Oid setter = found.oid(2);
   if (!OidIsValid(function))
     ereport(ERROR, (errcode(ERRCODE_UNDEFINED_FUNCTION), errmsg("%s %s does not exist", purpose.what, registered.name),
                     errhint("%s", purpose.hint)));

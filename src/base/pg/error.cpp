@@ -1,5 +1,7 @@
 #include "base/pg/error.hpp"
 
+#include <cstdarg>
+
 #include "base/pg/text.hpp"
 
 namespace outbox::pg {
@@ -36,13 +38,37 @@ void raise_escaped(const Escaped& escaped) {
   pg_unreachable();
 }
 
+void CatchesExceptions::add_nothing(void* /*jump_target*/) {}
+
+namespace {
+
+ErrorContextCallback* innermost_mark() {
+  ErrorContextCallback* entry = error_context_stack;
+  while (entry && entry->callback != CatchesExceptions::add_nothing) entry = entry->previous;
+  return entry;
+}
+
+}  // namespace
+
+void raise_bug(const char* format, ...) {
+  char text[256];
+  va_list arguments;
+  va_start(arguments, format);
+  pg_vsnprintf(text, sizeof text, format, arguments);
+  va_end(arguments);
+  const auto raise = [&text] { elog(ERROR, "bug in outbox: %s", text); };
+  if (const ErrorContextCallback* mark = innermost_mark(); mark && mark->arg == PG_exception_stack) call(raise);
+  raise();
+  pg_unreachable();
+}
+
 // HOLD_INTERRUPTS() counts a volatile up, which C++20 deprecates. Only clang warns about a macro of the server.
 #ifdef __clang__
 #pragma clang diagnostic ignored "-Wdeprecated-volatile"
 #endif
 void recover(bool loud) {
   HOLD_INTERRUPTS();
-  error_context_stack = nullptr;
+  error_context_stack = innermost_mark();
   if (loud) EmitErrorReport();
   AbortOutOfAnyTransaction();
   LWLockReleaseAll();

@@ -69,12 +69,27 @@ struct Escaped {
 Escaped current_escaped() noexcept;
 [[noreturn]] void raise_escaped(const Escaped& escaped);
 
+// Reports a mistake in our own code from either world: it throws in C++ code, and jumps in server code.
+[[noreturn]] void raise_bug(const char* format, ...) pg_attribute_printf(1, 2);
+
+// Tells raise_bug() that exceptions are caught, as long as no further jump target is set. The mark is an entry of
+// error_context_stack, since PostgreSQL takes that back after a jump, which a flag of ours would outlast.
+struct CatchesExceptions : ErrorContextCallback {
+  CatchesExceptions() : ErrorContextCallback{error_context_stack, add_nothing, PG_exception_stack} {
+    error_context_stack = this;
+  }
+  static void add_nothing(void* jump_target);
+};
+
 template <Datum (*Fn)(FunctionCallInfo)>
 Datum boundary(FunctionCallInfo fcinfo) {
   const ErrorStacks outer;
   Escaped escaped;
+  CatchesExceptions mark;
   try {
-    return Fn(fcinfo);
+    const Datum result = Fn(fcinfo);
+    outer.restore();
+    return result;
   } catch (...) {
     escaped = current_escaped();
   }

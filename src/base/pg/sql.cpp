@@ -1,6 +1,9 @@
 #include "base/pg/sql.hpp"
 
+#include <algorithm>
 #include <utility>
+
+#include "base/pg/error.hpp"
 
 namespace outbox::pg {
 
@@ -9,7 +12,7 @@ namespace {
 // As SPI wants them.
 struct Arguments {
   explicit Arguments(std::initializer_list<Value> given) {
-    Assert(given.size() <= most);
+    if (given.size() > most) raise_bug("a statement has %zu arguments", given.size());
     for (const Value& value : given) {
       types[count] = value.type;
       values[count] = value.datum;
@@ -63,12 +66,41 @@ Value make_array(Oid element, Datum* values, int count) {
   return {get_array_type(element), PointerGetDatum(construct_array(values, count, element, size, by_value, align))};
 }
 
+Value Row::value(int column) const {
+  if (column < 1 || column > desc->natts) raise_bug("column %d of %d was read", column, desc->natts);
+  bool null = false;
+  const Datum found = heap_getattr(tuple, column, desc, &null);
+  return {TupleDescAttr(desc, column - 1)->atttypid, found, null};
+}
+
+Datum Row::one_of(int column, std::initializer_list<Oid> types) const {
+  const Value found = value(column);
+  if (std::ranges::find(types, found.type) == types.end())
+    raise_bug("column %d (%s) has type %u, and was read as type %u", column,
+              NameStr(TupleDescAttr(desc, column - 1)->attname), found.type, *types.begin());
+  return found.datum;
+}
+
+Datum Row::datum(int column, Oid type) const {
+  const Value found = value(column);
+  if ((type == ANYARRAYOID && type_is_array(found.type)) || (type == RECORDOID && type_is_rowtype(found.type)))
+    return found.datum;
+  return one_of(column, {type});
+}
+
 std::string_view Row::bytes(int column) const {
-  if (is_null(column)) return {};
+  const Datum stored = one_of(column, {TEXTOID, BYTEAOID, JSONOID});
+  if (!stored) return {};
   MemoryContext before = MemoryContextSwitchTo(GetMemoryChunkContext(tuple));
-  const struct varlena* bytes = PG_DETOAST_DATUM_PACKED(datum(column));
+  const struct varlena* bytes = PG_DETOAST_DATUM_PACKED(stored);
   MemoryContextSwitchTo(before);
   return {VARDATA_ANY(bytes), VARSIZE_ANY_EXHDR(bytes)};
+}
+
+const Row& Result::operator[](uint64 i) const {
+  const uint64 returned = rows ? count : 0;
+  if (i >= returned) raise_bug("row " UINT64_FORMAT " of " UINT64_FORMAT " was read", i + 1, returned);
+  return rows[i];
 }
 
 Result run(Snapshot snapshot, const char* sql, std::initializer_list<Value> values) {

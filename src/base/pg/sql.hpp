@@ -51,23 +51,33 @@ Value array(const List& list, Part part = {}) {
   return make_array(type, values, count);
 }
 
-// Columns are counted from 1. NULL is 0, false, nullptr or a view without data.
+// Columns are counted from 1. NULL is 0, false, nullptr or a view without data. A column that is missing or has another type is an
+// error. C++ code may call all but text() and bytes().
 struct Row {
   HeapTuple tuple;
   TupleDesc desc;
 
-  [[nodiscard]] bool is_null(int column) const { return heap_attisnull(tuple, column, desc); }
-  [[nodiscard]] Datum datum(int column) const {
-    bool null;
-    return heap_getattr(tuple, column, desc, &null);
+  [[nodiscard]] bool is_null(int column) const { return value(column).null; }
+  // With the type that it has, as an argument of another statement.
+  [[nodiscard]] Value value(int column) const;
+  // ANYARRAYOID stands for an array of any type, and RECORDOID for any row. These two are server code.
+  [[nodiscard]] Datum datum(int column, Oid type) const;
+  [[nodiscard]] bool boolean(int column) const { return DatumGetBool(one_of(column, {BOOLOID})); }
+  [[nodiscard]] int32 int4(int column) const { return DatumGetInt32(one_of(column, {INT4OID, INT2OID})); }
+  [[nodiscard]] int64 int8(int column) const {
+    return DatumGetInt64(one_of(column, {INT8OID, TIMESTAMPTZOID, XID8OID, INT4OID}));
   }
-  [[nodiscard]] bool boolean(int column) const { return DatumGetBool(datum(column)); }
-  [[nodiscard]] int32 int4(int column) const { return DatumGetInt32(datum(column)); }
-  [[nodiscard]] int64 int8(int column) const { return DatumGetInt64(datum(column)); }
+  [[nodiscard]] uint64 xid8(int column) const { return DatumGetUInt64(one_of(column, {XID8OID})); }
+  [[nodiscard]] Oid oid(int column) const {
+    return DatumGetObjectId(one_of(column, {OIDOID, REGCLASSOID, REGPROCOID, REGPROCEDUREOID, REGROLEOID}));
+  }
   // Of any type, as SQL shows it.
-  [[nodiscard]] char* text(int column) const { return SPI_getvalue(tuple, desc, column); }
+  [[nodiscard]] char* text(int column) const { return is_null(column) ? nullptr : SPI_getvalue(tuple, desc, column); }
   // Of a text or bytea; valid as long as the row.
   [[nodiscard]] std::string_view bytes(int column) const;
+
+ private:
+  [[nodiscard]] Datum one_of(int column, std::initializer_list<Oid> types) const;
 };
 
 struct Result {
@@ -76,7 +86,8 @@ struct Result {
 
   [[nodiscard]] const Row* begin() const { return rows; }
   [[nodiscard]] const Row* end() const { return rows ? rows + count : nullptr; }
-  const Row& operator[](uint64 i) const { return rows[i]; }
+  // An error if there is no such row.
+  const Row& operator[](uint64 i) const;
 };
 
 // A statement that this process runs again and again: it is parsed and planned once, not each time.

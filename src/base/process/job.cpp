@@ -187,6 +187,7 @@ Place begin() {
 }
 
 void live(const Place& place, Job* (*make)(const Place& place)) {
+  pg::CatchesExceptions mark;
   try {
     running = make(place);
     take_turns(*running);
@@ -199,6 +200,7 @@ void live(const Place& place, Job* (*make)(const Place& place)) {
     proc_exit(1);
   }
   end_job(0, 0);
+  error_context_stack = mark.previous;
 }
 
 }  // namespace outbox::process

@@ -33,7 +33,7 @@ const pg_uuid_t* substitute_for(const SourceRow& row, const char* source, bool i
   return DatumGetUUIDP(select(uuid_value(row.message_id), source, topic_of(row),
                               pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(row.enqueued_at)), is_noted,
                               is_generated(row), topic_of(first))[0]
-                           .datum(1));
+                           .datum(1, UUIDOID));
 }
 
 }  // namespace

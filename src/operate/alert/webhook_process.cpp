@@ -39,7 +39,7 @@ struct Request {
 
 // Server code.
 Request request_for(const pg::Row& due) {
-  const Oid server = DatumGetObjectId(due.datum(server_column));
+  const Oid server = due.oid(server_column);
   const char* url = secret_option(server, "url");
   if (!url || due.is_null(format_column)) {
     pg::sql("SELECT outbox._note_webhook_answer($1::uuid, $2)", due.text(id_column),
@@ -48,7 +48,7 @@ Request request_for(const pg::Row& due) {
   }
   const char* secret = secret_option(server, "secret");
   const pg::Row made = pg::sql("SELECT url, body, header, pause_ms FROM outbox._webhook_request($1, $2, $3, $4, now())",
-                               due.text(format_column), url, secret, pg::Value(JSONBOID, due.datum(event_column)))[0];
+                               due.text(format_column), url, secret, due.value(event_column))[0];
   return {made.text(1), made.bytes(2), made.text(3), made.int4(4), secret};
 }
 

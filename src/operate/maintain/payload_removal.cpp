@@ -79,7 +79,7 @@ int32 read_removal_rules() {
 
 Datum topics_to_remove(int32 segment) {
   const pg::Row row = pg::sql("SELECT outbox._topics_to_remove($1)", segment)[0];
-  return row.is_null(1) ? 0 : row.datum(1);
+  return row.is_null(1) ? 0 : row.datum(1, TEXTARRAYOID);
 }
 
 // Beside a dump the copy would be in vain. An exclusive lock could tell that too, but a standby would keep it until the commit.

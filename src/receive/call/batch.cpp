@@ -114,7 +114,7 @@ std::optional<Handler> Batch::lock() {
       most_ = std::min(most_, std::max(i, found->second.batch_size));
   timeout_ms_ = rows[0].int4(timeout_ms);
   deduplicates_ = rows[0].boolean(deduplicate);
-  return pg::call([&rows] { return Handler(rows[0].datum(handler)); });
+  return pg::call([&rows] { return Handler(rows[0].datum(handler, RECORDOID)); });
 }
 
 // A record whose id is stored with its own offset is no repeat: an operator has gone back with outbox.seek().

@@ -15,8 +15,7 @@ inline pg::Value argument(FunctionCallInfo fcinfo, int i) {
 // An argument of any type becomes text while the caller's rights hold: to_json() runs the casts and the output function of that type,
 // which the caller may have written. It is JSON's text, because that of a time does not depend on DateStyle.
 inline pg::Value as_text(const pg::Value& value) {
-  const pg::Row row = pg::sql("SELECT pg_catalog.to_json($1) OPERATOR(pg_catalog.#>>) '{}'", value)[0];
-  return {TEXTOID, row.datum(1), row.is_null(1)};
+  return pg::sql("SELECT pg_catalog.to_json($1) OPERATOR(pg_catalog.#>>) '{}'", value)[0].value(1);
 }
 
 inline const char* caller() { return GetUserNameFromId(GetUserId(), false); }

@@ -233,7 +233,7 @@ void Consumers::answer_waits() {
   const process::Transaction transaction(true);
   const std::uint64_t request = pg::call([] {
     if (!pg::has(Feature::wait_consumed)) return uint64{0};  // the session is gone, and its SQL with it
-    return DatumGetUInt64(pg::sql("SELECT outbox._begin_request()")[0].datum(1));
+    return pg::sql("SELECT outbox._begin_request()")[0].xid8(1);
   });
   transaction.commit();
   for (const auto& reader : readers_) reader->request_ends(request);

@@ -19,7 +19,7 @@ void request_ends(std::span<const std::unique_ptr<Reader>> readers) {
   static pg::Statement select{"SELECT version, request FROM outbox._awaited_ends WHERE ends IS NULL"};
   std::map<std::string, std::uint64_t> requests;
   for (const pg::Row& row : pg::call([] { return select(); }))
-    requests[pg::call([&row] { return row.text(1); })] = DatumGetUInt64(row.datum(2));
+    requests[pg::call([&row] { return row.text(1); })] = row.xid8(2);
   for (const auto& reader : readers)
     if (const auto found = requests.find(reader->definition.version); found != requests.end())
       reader->request_ends(found->second);

@@ -37,7 +37,7 @@ void refuse_uncommitted(const char* awaited) {
   constexpr const char* select =
       "SELECT s.name, s.xmin FROM outbox._subscription s WHERE $1::pg_catalog.jsonb OPERATOR(pg_catalog.?) s.name";
   for (const pg::Row& row : pg::as_owner([awaited] { return pg::sql(GetLatestSnapshot(), select, awaited); }))
-    if (TransactionIdIsCurrentTransactionId(DatumGetTransactionId(row.datum(2))))
+    if (TransactionIdIsCurrentTransactionId(DatumGetTransactionId(row.datum(2, XIDOID))))
       ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                       errmsg("subscription \"%s\" was changed by the current transaction", row.text(1)),
                       errdetail("It consumes nothing before the commit."),

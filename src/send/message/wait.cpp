@@ -94,7 +94,7 @@ Awaited find_awaited(Datum message_id) {
                         ? "SELECT s.state, s.segment, s.id, s.lane, s.xid FROM outbox._state_of($1) s"
                         : "SELECT e.state, f.* FROM outbox.explain($1) e, outbox._find_id($1) f";
   const pg::Row found = pg::sql(GetLatestSnapshot(), sql, pg::Value(UUIDOID, message_id))[0];
-  Awaited awaited{"", found.int4(2), found.int8(3), found.int4(4), DatumGetUInt64(found.datum(5))};
+  Awaited awaited{"", found.int4(2), found.int8(3), found.int4(4), found.xid8(5)};
   strlcpy(awaited.state, found.text(1), sizeof awaited.state);
   return awaited;
 }

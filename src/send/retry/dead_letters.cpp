@@ -32,9 +32,9 @@ void copy_to_topics(const pg::Result& dead_letters) {
     if (to[0] == '\0' || !is_original) continue;
     enqueue::Message message;
     message.topic = CStringGetTextDatum(to);
-    message.key = {row.datum(letter::copy_key), row.is_null(letter::copy_key)};
-    message.payload = {row.datum(letter::copy_payload), row.is_null(letter::copy_payload)};
-    message.headers = {row.datum(letter::copy_headers), row.is_null(letter::copy_headers)};
+    message.key = {row.datum(letter::copy_key, BYTEAOID), row.is_null(letter::copy_key)};
+    message.payload = {row.datum(letter::copy_payload, BYTEAOID), row.is_null(letter::copy_payload)};
+    message.headers = {row.datum(letter::copy_headers, JSONBOID), row.is_null(letter::copy_headers)};
     const enqueue::Kept kept{nullptr, GetCurrentTimestamp(), enqueue::Refusal::never};
     enqueue::insert(message, &kept);
   }
@@ -104,7 +104,7 @@ Stored store_parked(int32 segment, int32 lane, std::span<const GivenUp> given_up
                  given_up.front().id, given_up.front().topic.c_str(), given_up.front().cause.reason.c_str()),
        errhint("See outbox.parked_messages for those that are still there.")));
   const pg::Row dead = pg::sql(select_from_make_dead("_sort_out_parked($1)"), ids)[0];
-  delete_parked({INT8ARRAYOID, dead.datum(1)});
+  delete_parked(dead.value(1));
   return summary_of(stored);
 }
 
@@ -157,7 +157,7 @@ void delete_withdrawn(int32 lane, std::string_view topic) {
   const char* sql =
       "SELECT ARRAY(SELECT p.id FROM outbox._parked p JOIN outbox._withdrawn w ON w.id = p.id "
       "WHERE p.lane = $1 AND p.topic = $2)";
-  delete_parked({INT8ARRAYOID, pg::sql(sql, lane, topic)[0].datum(1)});
+  delete_parked(pg::sql(sql, lane, topic)[0].value(1));
 }
 
 std::string why_no_more(std::string_view topic, int32 attempts) {

@@ -162,7 +162,7 @@ bool Pages::find_states(std::span<const Datum> states, bool* found) {
   if (!known->has_ids[parked][dead]) {
     const pg::Result failed = ask(query_, "SELECT outbox._failed_ids($1, $2, $3)", parked, dead, most_ids);
     MemoryContext before = MemoryContextSwitchTo(query_->es_query_cxt);  // a short array is copied
-    ids = elements_of<int64>(failed[0].datum(1));
+    ids = elements_of<int64>(failed[0].datum(1, INT8ARRAYOID));
     MemoryContextSwitchTo(before);
     known->has_ids[parked][dead] = true;
   }
@@ -204,9 +204,9 @@ bool Pages::find_pending(bool* found) const {
   };
   for (const pg::Row& lane : known->lanes) {
     if (!is_here(lane)) continue;
-    for (const uint64 xid : elements_of<uint64>(lane.datum(running_column)))
-      walk(lane.datum(lane_column), BTEqualStrategyNumber, F_XID8EQ, UInt64GetDatum(xid));
-    walk(lane.datum(lane_column), BTGreaterEqualStrategyNumber, F_XID8GE, lane.datum(xmax_column));
+    for (const uint64 xid : elements_of<uint64>(lane.datum(running_column, XID8ARRAYOID)))
+      walk(lane.datum(lane_column, INT4OID), BTEqualStrategyNumber, F_XID8EQ, UInt64GetDatum(xid));
+    walk(lane.datum(lane_column, INT4OID), BTGreaterEqualStrategyNumber, F_XID8GE, lane.datum(xmax_column, XID8OID));
   }
   index_endscan(scan);
   index_close(index, NoLock);

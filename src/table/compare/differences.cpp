@@ -119,7 +119,7 @@ class TableComparison {
     pg::Cursor keys = pg::call([this] {
       return pg::as_owner([this] {
         return pg::Cursor(GetLatestSnapshot(), "SELECT * FROM outbox._later_keys($1, $2, $3)",
-                          {topic_.c_str(), pg::Value(PG_SNAPSHOTOID, start_.datum(1)), start_.int4(2)});
+                          {topic_.c_str(), start_.value(1), start_.int4(2)});
       });
     });
     for (pg::Result rows; (rows = pg::call([&] { return pg::as_owner([&] { return keys.fetch(1000); }); })).count > 0;)
@@ -167,9 +167,7 @@ class TableComparison {
 void require_reader() {
   const pg::Row marks =
       capture::call_state("SELECT 'outbox._subscriber'::pg_catalog.regproc, 'outbox._rule'::pg_catalog.regproc")[0];
-  if (pg::may_execute(DatumGetObjectId(marks.datum(1)), GetUserId()) ||
-      pg::may_execute(DatumGetObjectId(marks.datum(2)), GetUserId()))
-    return;
+  if (pg::may_execute(marks.oid(1), GetUserId()) || pg::may_execute(marks.oid(2), GetUserId())) return;
   const char* role = GetUserNameFromId(GetUserId(), false);
   ereport(ERROR,
           (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("permission denied: role \"%s\" may not read topics", role),

@@ -16,7 +16,8 @@ Datum mirror_table(PG_FUNCTION_ARGS) {
 
 Datum mirror_schema(PG_FUNCTION_ARGS) {
   const auto at = [fcinfo](int i) { return consume::argument(fcinfo, i); };
-  return consume::register_for_caller("SELECT outbox._mirror_schema($1, $2, $3, $4, $5)", at(0), at(1), at(2)).datum(1);
+  return consume::register_for_caller("SELECT outbox._mirror_schema($1, $2, $3, $4, $5)", at(0), at(1), at(2))
+      .datum(1, INT4OID);
 }
 
 // Planning a query of a table can run its owner's functions, and a default can name anybody's sequence. So the owner moves it.
@@ -29,8 +30,8 @@ void move_sequence(const pg::Row& move) {
     return;
   }
   const int guc_level = NewGUCNestLevel();
-  const uint64 moved = pg::as_role(DatumGetObjectId(move.datum(owner)), pg::Restricted::yes,
-                                   [&move] { return pg::sql(move.text(statement)).count; });
+  const uint64 moved =
+      pg::as_role(move.oid(owner), pg::Restricted::yes, [&move] { return pg::sql(move.text(statement)).count; });
   AtEOXact_GUC(false, guc_level);
   if (moved > 0) ereport(NOTICE, (errmsg("moved sequence %s past the rows of its table", move.text(sequence))));
 }

@@ -35,21 +35,16 @@ std::vector<Input> inputs_in(const pg::Result& rows) {
     const auto bytes = [&row](int at) {
       return row.is_null(at) ? std::nullopt : std::optional(pg::call([&] { return row.bytes(at); }));
     };
-    Input& input = inputs.emplace_back(Input{row.int4(partition_at),
-                                             row.int8(offset_at),
-                                             bytes(key_at),
-                                             bytes(payload_at),
-                                             bytes(op_at).value_or(""),
-                                             false,
-                                             {UUIDOID, row.datum(id_at)},
-                                             row.int8(failed_at)});
+    Input& input =
+        inputs.emplace_back(Input{row.int4(partition_at), row.int8(offset_at), bytes(key_at), bytes(payload_at),
+                                  bytes(op_at).value_or(""), false, row.value(id_at), row.int8(failed_at)});
     if (pg::call([] { return pg::has(Feature::mirror_problems); })) {
       input.json_nulls = bytes(nulls_at).value_or("");
       input.key_hash = bytes(hash_at).value_or("");
     }
     input.is_overtaken = !row.is_null(overwritten_at);
     if (!input.is_overtaken) continue;
-    ArrayType* numbers = pg::call([&row] { return DatumGetArrayTypeP(row.datum(overwritten_at)); });
+    ArrayType* numbers = pg::call([&row] { return DatumGetArrayTypeP(row.datum(overwritten_at, INT2ARRAYOID)); });
     const std::size_t count = ARR_NDIM(numbers) > 0 ? ARR_DIMS(numbers)[0] : 0;
     for (const int16 number : std::span(reinterpret_cast<int16*>(ARR_DATA_PTR(numbers)), count))
       input.overwritten.push_back(number - 1);
@@ -85,9 +80,9 @@ std::vector<Overtaken> find_overtaken(const Target& target, std::span<const Writ
                 }));
   });
   for (const pg::Row& row : rows)
-    found.push_back({written[row.int8(1) - 1].change,
-                     {UUIDOID, row.datum(2)},
-                     row.is_null(3) ? nullptr : pg::call([&row] { return TextDatumGetCString(row.datum(3)); })});
+    found.push_back({written[row.int8(1) - 1].change, row.value(2), row.is_null(3) ? nullptr : pg::call([&row] {
+                       return TextDatumGetCString(row.datum(3, BYTEAOID));
+                     })});
   return found;
 }
 

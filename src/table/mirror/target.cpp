@@ -14,7 +14,7 @@ namespace {
 // Server code.
 std::span<Datum> elements_of(const pg::Row& row, int column) {
   if (row.is_null(column)) return {};
-  ArrayType* array = DatumGetArrayTypeP(row.datum(column));
+  ArrayType* array = DatumGetArrayTypeP(row.datum(column, ANYARRAYOID));
   int16 length = 0;
   bool by_value = false;
   char alignment = 0;
@@ -29,7 +29,7 @@ std::span<Datum> elements_of(const pg::Row& row, int column) {
 Relation lock_table(const char* subscription, LOCKMODE mode) {
   static pg::Statement select{"SELECT m.target FROM outbox._mirror m WHERE m.name OPERATOR(pg_catalog.=) $1"};
   const pg::Result rows = select(subscription);
-  Relation table = rows.count > 0 ? try_table_open(DatumGetObjectId(rows[0].datum(1)), mode) : nullptr;
+  Relation table = rows.count > 0 ? try_table_open(rows[0].oid(1), mode) : nullptr;
   if (!table)
     ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("the table of mirror \"%s\" was dropped", subscription),
                     errhint("Call outbox.mirror() for a new table of that name, or outbox.unsubscribe(%s).",
@@ -111,7 +111,7 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
   for (const Datum number : pg::call([&row] { return elements_of(row, key_at); }))
     wanted.push_back(DatumGetInt16(number) - 1);
   if (!wanted.empty()) find_key(table, wanted);
-  if (!row.is_null(version_at)) find_version(DatumGetInt16(row.datum(version_at)) - 1);
+  if (!row.is_null(version_at)) find_version(row.int4(version_at) - 1);
   pg::call([table] { table_close(table, NoLock); });
 }
 

@@ -102,7 +102,7 @@ Seen remember(Keys* keys, Datum scope, Datum key, pg_uuid_t* message_id) {
   Seen seen{false, nullptr};
   if (run(insert_new, now).count == 0) {
     const pg::Row found = run(replace_old, since)[0];
-    seen = {!found.boolean(1), DatumGetUUIDP(found.datum(2))};
+    seen = {!found.boolean(1), DatumGetUUIDP(found.datum(2, UUIDOID))};
   }
   forget_some(keys, since);
   return seen;

@@ -79,7 +79,7 @@ Field with_plain_placement(Field headers) {
   if (is_absent_or_within(partition, 0, 999'999'999) && is_absent_or_within(time, year_2001, 10 * year_2001))
     return headers;
   static pg::Statement make_plain{"SELECT outbox._with_plain_placement($1)"};
-  return {pg::as_owner([=] { return make_plain(pg::Value(JSONBOID, headers.value))[0].datum(1); }), false};
+  return {pg::as_owner([=] { return make_plain(pg::Value(JSONBOID, headers.value))[0].datum(1, JSONBOID); }), false};
 }
 
 Field without_placement(Field headers) { return without(without(headers, partition_header), timestamp_header); }

@@ -57,6 +57,9 @@ def _execute(connection, query, params):
             raise
         return connection.execute(query, params, prepare=False)
 
+# A process that meets one of these starts again, and so its test might pass: pg::raise_bug(), UBSan, and two kinds of assertions.
+BUGS = ("bug in outbox: ", ": runtime error: ", "TRAP: ", ": Assertion '")
+
 
 class Cluster(Resource):
     """Made and started by the constructor; close() ends every process and removes the folder.
@@ -251,8 +254,10 @@ class Cluster(Resource):
         if self.running:
             self._pg_ctl("stop", "-w", "-t", 15, "-m", "immediate", check=False)
         processes.end_processes(processes.processes_in(self.data))
+        bugs = [line for line in self.log.splitlines() if any(words in line for words in BUGS)]
         processes.remove_folder(self.folder)
         self.unregister()
+        assert not bugs, "\n".join(bugs[:10])
 
     # ---- connections and SQL
 

@@ -47,7 +47,7 @@ class Backfill {
                          pg::oid_value(table_))
             : pg::Result{};
     const bool has_left = capture.count == 0 || !awaits_kafka_ || await_outcomes(capture[0].text(2));
-    if (capture.count > 0 && warn_of_problem(DatumGetObjectId(capture[0].datum(1))))
+    if (capture.count > 0 && warn_of_problem(capture[0].oid(1)))
       ereport(NOTICE, (errmsg("backfill of %s has ended after %lld rows, and the table has a problem", name_, rows)));
     else if (citus::is_distributed(table_))
       ereport(NOTICE, (errmsg("backfill of %s is complete with %lld rows%s", name_, rows,

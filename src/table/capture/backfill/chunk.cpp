@@ -131,7 +131,7 @@ bool are_workers_done(Oid table, Position& position) {
   if (OidIsValid(position.leaf) || !citus::is_distributed(table) || !citus::is_coordinator()) return true;
   const pg::Row row = call_state("SELECT * FROM outbox._backfill_workers($1, $2)", pg::oid_value(table),
                                  pg::Value(TEXTARRAYOID, PointerGetDatum(position.last_key), !position.last_key))[0];
-  position.last_key = DatumGetArrayTypeP(row.datum(1));
+  position.last_key = DatumGetArrayTypeP(row.datum(1, TEXTARRAYOID));
   position.progress.rows = row.int8(2);
   return row.boolean(3);
 }
@@ -174,9 +174,9 @@ Progress send_chunk(Oid oid, bool may_begin, uint32 shards) {
   const pg::Row row =
       call_state("SELECT leaf, index, last_key, rows, finished_at IS NOT NULL FROM outbox._lock_backfill($1, $2, $3)",
                  pg::oid_value(oid), pg::oid_value(trigger), may_begin)[0];
-  Position position{DatumGetObjectId(row.datum(1)),
-                    DatumGetObjectId(row.datum(2)),
-                    row.is_null(3) ? nullptr : DatumGetArrayTypeP(row.datum(3)),
+  Position position{row.oid(1),
+                    row.oid(2),
+                    row.is_null(3) ? nullptr : DatumGetArrayTypeP(row.datum(3, TEXTARRAYOID)),
                     {row.int8(4), row.boolean(5), row.int8(4) > 0}};
   if (!position.progress.finished) {
     advance(table, captured, function, position, shards);

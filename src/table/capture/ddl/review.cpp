@@ -122,7 +122,7 @@ struct Review {
     return strings_in(call_state("SELECT outbox._remember_capture($1, $2, $3, $4, $5, $6)", pg::oid_value(oid),
                                  before.schema, before.relname, pg::Value(BYTEAOID, to_bytes(definition)), condition,
                                  pg::Value(TEXTARRAYOID, text_array(gone_columns)))[0]
-                          .datum(1));
+                          .datum(1, TEXTARRAYOID));
   }
 
   // False if the row trigger is lost.

@@ -211,7 +211,7 @@ void follow_rename(const RenameStmt& rename) {
   if (get_rel_relkind(oid) != RELKIND_COMPOSITE_TYPE) return follow_columns_of(oid, rename.relation->inh, rename);
   const pg::Result typed = call_state("SELECT oid FROM pg_catalog.pg_class WHERE reloftype OPERATOR(pg_catalog.=) $1",
                                       pg::oid_value(get_rel_type_id(oid)));
-  for (uint64 i = 0; i < typed.count; i++) follow_columns_of(DatumGetObjectId(typed[i].datum(1)), true, rename);
+  for (uint64 i = 0; i < typed.count; i++) follow_columns_of(typed[i].oid(1), true, rename);
 }
 
 // The columns that the statement adds, or whose expression it sets.

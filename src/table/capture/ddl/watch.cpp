@@ -33,8 +33,8 @@ Before* note_anew(Relation table, const Definition& definition, Reads reads) {
   if (Node* condition = find_condition(table, definition, current->function))
     before->condition = condition_text(table, condition);
   if ((reads == Reads::causes || reads == Reads::causes_and_shape) && pg::has(Feature::capture_state))
-    before->causes =
-        strings_in(call_state("SELECT outbox._causes_of($1)", pg::oid_value(definition.table))[0].datum(1));
+    before->causes = strings_in(
+        call_state("SELECT outbox._causes_of($1)", pg::oid_value(definition.table))[0].datum(1, TEXTARRAYOID));
   current->captures = lappend(current->captures, before);
   return before;
 }

@@ -143,7 +143,7 @@ List* take_followed_defaults(Definition& definition) {
   if (found.count == 0) return NIL;
   definition.topic = psprintf("%s%s", found[0].text(1), definition.topic);
   definition.format = format_named(found[0].text(2));
-  return strings_in(found[0].datum(3));
+  return strings_in(found[0].datum(3, TEXTARRAYOID));
 }
 
 void refuse_excluded(const Definition& definition, List* names, const char* where) {

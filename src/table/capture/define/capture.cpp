@@ -79,7 +79,7 @@ Remembered remembered_of(Oid table) {
   if (!pg::has(Feature::capture_state)) return {};
   const pg::Row row = call_state("SELECT * FROM outbox._remembered($1)", pg::oid_value(table))[0];
   if (row.is_null(1)) return {};
-  const Definition definition = from_bytes(table, row.datum(1));
+  const Definition definition = from_bytes(table, row.datum(1, BYTEAOID));
   if (row.boolean(3)) return {std::nullopt, nullptr, definition, row.boolean(4)};
   return {definition, row.text(2), std::nullopt, true};
 }

@@ -54,7 +54,7 @@ List* listed_by_schema(const Definition& definition, List* added) {
   const pg::Result listed =
       call_state("SELECT outbox._withhold_new_columns($1, $2, $3, $4)", pg::oid_value(definition.table),
                  list_value(added), list_value(merged(definition.key, definition.columns)), all_exclusions(definition));
-  return strings_in(listed[0].datum(1));
+  return strings_in(listed[0].datum(1, TEXTARRAYOID));
 }
 
 // Each partition has a copy of the row trigger. The lock keeps other statements from changing the triggers.
@@ -79,28 +79,28 @@ void inherit_exclusions(Definition& definition, bool has_list) {
   const pg::Value table = pg::oid_value(definition.table);
   if (!has_list) call_state("SELECT outbox._require_excluded_columns($1)", table);
   const pg::Row earlier = call_state("SELECT * FROM outbox._exclusions_of($1)", table)[0];
-  definition.exclude = merged(definition.exclude, strings_in(earlier.datum(1)));
-  definition.renamed = merged(definition.renamed, strings_in(earlier.datum(2)));
+  definition.exclude = merged(definition.exclude, strings_in(earlier.datum(1, TEXTARRAYOID)));
+  definition.renamed = merged(definition.renamed, strings_in(earlier.datum(2, TEXTARRAYOID)));
 }
 
 List* kept_exclusions(const Definition& definition, List* named) {
   if (!definition.exclude || !pg::has(Feature::allowed_columns)) return NIL;
   const pg::Result kept = call_state("SELECT outbox._kept_exclusions($1, $2, $3)", pg::oid_value(definition.table),
                                      list_value(definition.exclude), list_value(named));
-  return strings_in(kept[0].datum(1));
+  return strings_in(kept[0].datum(1, TEXTARRAYOID));
 }
 
 void admit_named_columns(Definition& definition) {
   if (!definition.renamed || !pg::has(Feature::exclusions)) return;
   const pg::Result kept = call_state("SELECT outbox._unless_named($1, $2, $3)", pg::oid_value(definition.table),
                                      list_value(definition.renamed), list_value(definition.columns));
-  definition.renamed = strings_in(kept[0].datum(1));
+  definition.renamed = strings_in(kept[0].datum(1, TEXTARRAYOID));
 }
 
 List* exclude_generated(Definition& definition) {
   if (!definition.exclude || !pg::has(Feature::exclusions)) return NIL;
   constexpr const char* sql = "SELECT outbox._generated_to_exclude($1, $2, $3, $4)";
-  List* names = strings_in(ask_of_generated(sql, definition.table, definition)[0].datum(1));
+  List* names = strings_in(ask_of_generated(sql, definition.table, definition)[0].datum(1, TEXTARRAYOID));
   definition.renamed = merged(definition.renamed, names);
   return names;
 }

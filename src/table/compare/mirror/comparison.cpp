@@ -16,7 +16,7 @@ CheckedMirror::CheckedMirror(Oid table, const char* function, bool for_writing) 
   subscription = row.text(1);
   topic = row.text(2);
   version = row.text(3);
-  handler = row.datum(4);
+  handler = row.datum(4, RECORDOID);
 }
 
 MirrorComparison::MirrorComparison(const CheckedMirror& mirror)

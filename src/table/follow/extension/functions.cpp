@@ -31,7 +31,7 @@ Datum mirror_schema(PG_FUNCTION_ARGS) {
     return pg::sql("SELECT outbox._mirror_or_follow($1, $2, $3::pg_catalog.regnamespace, $4, $5, $6, $7)", caller,
                    search_path, argument(fcinfo, TEXTOID, 0), argument(fcinfo, TEXTARRAYOID, 1),
                    argument(fcinfo, TEXTOID, 2), argument(fcinfo, BOOLOID, 3), argument(fcinfo, TEXTOID, 4))[0]
-        .datum(1);
+        .datum(1, INT4OID);
   });
 }
 
@@ -46,7 +46,7 @@ Datum mirror_from_schema(PG_FUNCTION_ARGS) {
     return pg::sql(select, caller, search_path, schema, argument(fcinfo, TEXTARRAYOID, 1), argument(fcinfo, TEXTOID, 2),
                    argument(fcinfo, BOOLOID, 3), argument(fcinfo, TEXTOID, 4), argument(fcinfo, TEXTOID, 5),
                    argument(fcinfo, TEXTARRAYOID, 6))[0]
-        .datum(1);
+        .datum(1, INT4OID);
   });
 }
 

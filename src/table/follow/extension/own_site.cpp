@@ -35,9 +35,7 @@ std::optional<Task> next_task(bool only_urgent) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     constexpr int is_urgent = 9;
     if (only_urgent && !row.boolean(is_urgent)) break;
-    task = {
-        text(1),        text(2),       text(3), text(4), DatumGetObjectId(row.datum(5)), DatumGetObjectId(row.datum(6)),
-        row.boolean(7), row.boolean(8)};
+    task = {text(1), text(2), text(3), text(4), row.oid(5), row.oid(6), row.boolean(7), row.boolean(8)};
   }
   transaction.commit();
   return task;
