@@ -93,3 +93,9 @@ BEGIN
   WHERE given.left_out IS NOT NULL AND NOT given.unapplied ? topic AND is_exact AND listed.name = ANY (key);
 END
 $$;
+
+-- Up to 0.6, a message that had only the header ce_type got the schema without a type. Its bytes must stay the same.
+UPDATE outbox._topic_schema
+SET ignores_ce_type = true
+WHERE type = ''
+  AND (topic, part) IN (SELECT topic, part FROM outbox._topic_schema WHERE type <> '');

@@ -49,6 +49,8 @@ constexpr Marker markers[] = {
     {Feature::search_indexes, "_own_lane"},
     {Feature::allowed_columns, "_allowed_patterns"},
     {Feature::overdue_descriptions, "_allowed_patterns"},
+    {Feature::ce_type, "_record_format"},
+    {Feature::ignored_ce_type, "_topic_schema", "ignores_ce_type"},
 };
 static_assert(std::size(markers) == static_cast<std::size_t>(Feature::count));
 static_assert(std::ranges::is_sorted(markers, {}, &Marker::feature));

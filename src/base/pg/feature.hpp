@@ -50,6 +50,9 @@ enum class Feature : std::uint8_t {
   search_indexes,
   allowed_columns,
   overdue_descriptions,
+  ce_type,
+  // 0.8
+  ignored_ce_type,
   count
 };
 

@@ -106,13 +106,11 @@ BEGIN
   IF cancelled.dedup_key IS NOT NULL AND keep_dedup_key IS NOT TRUE THEN
     DELETE FROM outbox._seen s WHERE s.kind = 'd' AND s.scope = cancelled.topic AND s.key = cancelled.dedup_key AND s.message_id = $1;
   END IF;
-  -- The lookup is quick for a message that is gone, unlike that of its state.
-  IF cancelled.topic IS NULL AND (outbox._locate($1)).segment IS NOT NULL THEN
-    IF (outbox._state_of($1)).state IN ('pending', 'parked') THEN
-      RAISE NOTICE USING
-        MESSAGE = 'the message is not scheduled, and will be published',
-        HINT = 'An operator can stop it with outbox.pause_topic() and outbox.withdraw().';
-    END IF;
+  -- A look at the log would take predicate locks in a SERIALIZABLE transaction, and wait for locked segments.
+  IF cancelled.topic IS NULL THEN
+    RAISE NOTICE USING
+      MESSAGE = 'the message is not scheduled',
+      HINT = 'If it is not yet published, an operator can stop it with outbox.pause_topic() and outbox.withdraw().';
   END IF;
   RETURN cancelled.topic IS NOT NULL;
 END

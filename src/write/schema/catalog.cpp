@@ -17,6 +17,7 @@ namespace {
 struct Setting {
   int32 id = 0;
   std::string message;
+  bool ignores_ce_type = false;  // Counts for the empty type, and only beside others.
 };
 using ByType = std::map<std::string, Setting, std::less<>>;  // The empty type stands for all others.
 
@@ -63,8 +64,10 @@ void add_setting(const pg::Row& row) {
   const int32 id = row.int4(4);
   const std::string_view type = has_types ? row.bytes(6) : "";
   const std::string_view message = has_types ? row.bytes(7) : "";
+  const bool ignores_ce_type = pg::has(Feature::ignored_ce_type) ? row.boolean(8) : !pg::has(Feature::ce_type);
   change_cache([=] {
-    cache->topics[std::string(topic)][static_cast<int>(part)][std::string(type)] = {id, std::string(message)};
+    cache->topics[std::string(topic)][static_cast<int>(part)][std::string(type)] = {id, std::string(message),
+                                                                                    ignores_ce_type};
   });
 }
 
@@ -126,12 +129,12 @@ std::string_view last_header(Jsonb* all, const char* name) {
 }
 
 // CloudEvents' binding for Kafka calls the header ce_type.
-std::string_view type_in(Datum headers) {
+std::string_view type_in(Datum headers, bool ignores_ce_type) {
   if (!headers) return {};
   Jsonb* all = DatumGetJsonbP(headers);
   if (!JB_ROOT_IS_OBJECT(all)) return {};
   const std::string_view type = last_header(all, "type");
-  return type.empty() ? last_header(all, "ce_type") : type;
+  return type.empty() && !ignores_ce_type ? last_header(all, "ce_type") : type;
 }
 
 }  // namespace
@@ -143,15 +146,18 @@ Choice choose(std::string_view topic, Part part, Datum headers) {
   const ByType& settings = found->second[static_cast<int>(part)];
   if (settings.empty()) return {};
   const bool has_default = settings.begin()->first.empty();
-  const std::string_view type = has_default && settings.size() == 1 ? "" : type_in(headers);
+  const bool ignores_ce_type = has_default && settings.size() > 1 && settings.begin()->second.ignores_ce_type;
+  const std::string_view type = has_default && settings.size() == 1 ? "" : type_in(headers, ignores_ce_type);
   const auto of_type = type.empty() ? settings.end() : settings.find(type);
   if (of_type == settings.end() && !has_default) return {nullptr, {}, true, type};
-  const auto& [id, message] = (of_type == settings.end() ? settings.begin() : of_type)->second;
-  const Stored* stored = find(id);
+  const Setting& chosen = (of_type == settings.end() ? settings.begin() : of_type)->second;
+  const Stored* stored = find(chosen.id);
   if (!stored)
-    ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("the schema %d of the topic is not in this database", id),
-                    errdetail("Was a restore complete?"), errhint("Call outbox.set_schema() again.")));
-  return {stored, part == Part::value && stored->codec->is_union() ? type_in(headers) : message, false, type};
+    ereport(ERROR,
+            (errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("the schema %d of the topic is not in this database", chosen.id),
+             errdetail("Was a restore complete?"), errhint("Call outbox.set_schema() again.")));
+  return {stored, part == Part::value && stored->codec->is_union() ? type_in(headers, ignores_ce_type) : chosen.message,
+          false, type};
 }
 
 const Stored* of_id(int32 id) { return load() ? find(id) : nullptr; }

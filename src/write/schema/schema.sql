@@ -17,6 +17,7 @@ CREATE TABLE outbox._topic_schema (
   set_at  timestamptz NOT NULL,
   type    text        COLLATE "C" NOT NULL DEFAULT '',
   message text,
+  ignores_ce_type boolean,  -- Only an update sets it, for a schema without a type (upgrade/0.6.sql).
   PRIMARY KEY (topic, part, type)
 );
 COMMENT ON TABLE outbox._topic_schema IS 'the schema with which the keys or the values of a topic are encoded; type: the header for which it holds, empty for all others';
@@ -33,7 +34,8 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._schema IS 'leaves out what a sub
 
 CREATE VIEW outbox.schemas AS
 SELECT t.topic COLLATE "default" AS topic, t.part COLLATE "default" AS part, t.subject, t.id, s.type, outbox._text(s.schema) AS schema, t.set_at,
-       nullif(t.type, '') COLLATE "default" AS type_header, t.message
+       nullif(t.type, '') COLLATE "default" AS type_header, t.message,
+       t.ignores_ce_type IS TRUE AS ignores_ce_type
 FROM outbox._topic_schema t JOIN outbox._schema s USING (id);
 COMMENT ON VIEW outbox.schemas IS 'the schemas that outbox.set_schema() has given to topics';
 COMMENT ON COLUMN outbox.schemas.topic IS 'Kafka topic';
@@ -46,6 +48,8 @@ COMMENT ON COLUMN outbox.schemas.set_at IS 'when it was set';
 COMMENT ON COLUMN outbox.schemas.type_header IS
   'it holds for messages whose header "type", or else "ce_type", is this; NULL: for all others';
 COMMENT ON COLUMN outbox.schemas.message IS 'the message of a Protobuf schema that was named, or chosen for the type; NULL: its first';
+COMMENT ON COLUMN outbox.schemas.ignores_ce_type IS
+  'it also holds for messages that have only the header "ce_type", as it did before version 0.7';
 
 -- outbox.decode() gets no more than the id, so an id means one schema here, whatever the registry.
 CREATE FUNCTION outbox._store_schema(id integer, registry text, type text, schema bytea, referenced bytea[], topic text, part text) RETURNS void
@@ -130,6 +134,12 @@ BEGIN
       MESSAGE = format('subject "%s" is in a context with ids of its own', subject),
       DETAIL = format('This database now takes the id %s for this schema, and would decode a record of another context with that id wrongly.', id),
       HINT = 'Let all topics that this database writes or reads use the same context.';
+  END IF;
+  IF type <> '' AND EXISTS (SELECT FROM outbox._topic_schema t WHERE t.topic = $1::text AND t.ignores_ce_type) THEN
+    RAISE NOTICE USING
+      MESSAGE = format('the header "ce_type" does not choose a schema of topic "%s"', topic),
+      DETAIL = 'The topic keeps the choice that it had before version 0.7, in which only the header "type" counts.',
+      HINT = 'To change that, reset its schema without a type and set it again, in one transaction.';
   END IF;
   PERFORM outbox._warn_of_misfits($1::text) WHERE part = 'value';
   RETURN id;

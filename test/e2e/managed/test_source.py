@@ -168,8 +168,8 @@ def outcome(session, statements):
     said = []
 
     def listen(notice):
-        # A source has no index by which cancel() could find a pending message.
-        if notice.message_primary != "the message is not scheduled, and will be published":
+        # Its hint names calls that a source does not have.
+        if notice.message_primary != "the message is not scheduled":
             said.append((notice.severity, notice.message_primary))
 
     session.add_notice_handler(listen)

@@ -7,6 +7,7 @@ under the present library. `make soak` takes all ways from all releases.
 import collections
 import contextlib
 import functools
+import json
 import re
 import shutil
 
@@ -514,6 +515,35 @@ def test_the_library_has_the_functions_of_a_released_script_and_the_update_makes
     assert cluster.value(VERSION) == version
     wait_until(lambda: update_by_hand(cluster), 120, "the extension is updated")
     is_the_same_as_a_new_one(cluster)
+
+
+@pytest.mark.parametrize(("version", "schema_id"), [("0.6", 1), ("0.7", 2)])
+def test_the_header_ce_type_chooses_the_schema_that_it_chose_in_that_release(version, schema_id, extensions, make_cluster, embedded, closing):
+    def set_schema(topic, cents, type_=None):
+        schema = {"type": "record", "name": "Paid", "fields": [{"name": "cents", "type": cents}]}
+        cluster.sql("SELECT outbox.set_schema(%s, %s, type => %s)", [topic, json.dumps(schema), type_])
+
+    def chosen(topic, header="ce_type"):
+        message = cluster.value("""SELECT outbox.enqueue(%s, '{"cents": 5}'::jsonb, 'k', %s::jsonb)""", [topic, f'{{"{header}": "Paid"}}'])
+        return cluster.value("SELECT get_byte(payload_bytes, 4) FROM outbox.messages WHERE message_id = %s", [message])
+
+    pg_config, folder = extensions
+    add_released_script(folder, version)
+    cluster = make_cluster({"outbox.auto_update": "off"}, pg_config=pg_config)
+    cluster.sql(f"CREATE EXTENSION outbox VERSION '{version}'")
+    install_outbox(cluster, embedded, options={"schema.registry.url": closing(remembering_registry(1))})
+    set_schema("both", "double")
+    for topic in "both", "typed":
+        set_schema(topic, "long", "Paid")
+    assert (chosen("both"), chosen("both", "type"), chosen("typed")) == (schema_id, 2, 2)
+    wait_until(lambda: update_by_hand(cluster), 120, "the extension is updated")
+    for topic in "both", "typed":
+        set_schema(topic, "double")
+        set_schema(topic, "long", "Paid")
+    assert (chosen("both"), chosen("both", "type"), chosen("typed")) == (schema_id, 2, 2)
+    cluster.sql("SELECT outbox.reset_schema('both')")
+    set_schema("both", "double")
+    assert chosen("both") == 2
 
 
 @pytest.mark.versions

@@ -190,3 +190,16 @@ def test_a_copy_has_them_and_sends_them_only_after_adopt(way, make_cluster, embe
         adopted_ms = value(c, "SELECT floor(extract(epoch FROM now()) * 1000), outbox.adopt()")
         assert published(c, embedded, "t") == ["due"]
     assert embedded.read_all("t")[0].timestamp >= adopted_ms, "the record has the time of its release"
+
+
+def test_a_cancel_that_comes_too_late_does_not_read_the_log(shared_cluster, database, outbox):
+    c, topic = outbox
+    published = [value(c, "SELECT outbox.enqueue(%s, 'x')", topic) for _ in range(2)]
+    assert value(c, "SELECT outbox.drain('2 min')")
+    with shared_cluster.connect(database) as first, shared_cluster.connect(database) as second:
+        for session, message_id in zip((first, second), published, strict=True):
+            session.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+            assert value(session, "SELECT outbox.cancel(%s)", message_id) is False
+            assert not value(session, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '_message'")
+        for session in first, second:
+            session.execute("SELECT outbox.enqueue(%s, 'instead')", [topic])
