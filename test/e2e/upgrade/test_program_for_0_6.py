@@ -8,7 +8,6 @@ Two refusals are left out, since they need further servers: of wait_copied on a 
 
 import json
 
-import pytest
 from harness import install_outbox, wait_until
 from harness.source import Source
 
@@ -85,7 +84,6 @@ AGE = """SELECT copied_until, to_timestamp(value) FROM outbox.followed_schemas, 
          WHERE name = 'outbox_copied_until_timestamp_seconds' AND labels = '{"schema": "report"}' AND type = 'gauge'"""
 
 
-@pytest.mark.basic
 def test_a_program_written_for_0_6_runs(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     use_everything_of_0_6(cluster, kafka, unique)

@@ -28,12 +28,14 @@ from upgrade.stored_by_0_3 import StoredBy03, capture_tables, change_captured_ta
 from upgrade.stored_by_0_4 import StoredBy04
 from upgrade.stored_by_0_5 import ARCHIVED, StoredBy05
 from upgrade.stored_by_0_6 import LogOf06, StoredBy06, expire_the_log
+from upgrade.stored_by_0_7 import StoredBy07
 from upgrade.test_program_for_0_1 import use_everything_of_0_1
 from upgrade.test_program_for_0_2 import use_everything_of_0_2
 from upgrade.test_program_for_0_3 import use_everything_of_0_3
 from upgrade.test_program_for_0_4 import use_everything_of_0_4
 from upgrade.test_program_for_0_5 import use_everything_of_0_5
 from upgrade.test_program_for_0_6 import use_everything_of_0_6
+from upgrade.test_program_for_0_7 import use_everything_of_0_7
 
 # the first test may have to compile the released version
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.long]
@@ -45,8 +47,9 @@ PROGRAMS = {
     "0.4": use_everything_of_0_4,
     "0.5": use_everything_of_0_5,
     "0.6": use_everything_of_0_6,
+    "0.7": use_everything_of_0_7,
 }
-FOLLOWED = {"0.5": StoredBy05, "0.6": StoredBy06}
+FOLLOWED = {"0.5": StoredBy05, "0.6": StoredBy06, "0.7": StoredBy06}
 STATES = "SELECT state, count(*) FROM outbox.messages WHERE topic <> 'load' AND topic NOT LIKE 'new.%' GROUP BY state"
 BEFORE = {"published": 14, "parked": 5, "dead": 2, "pending": 7}
 VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'outbox'"
@@ -373,6 +376,23 @@ def test_the_update_closes_the_holes_in_the_rights_of_0_2(release, make_cluster)
     assert holes() == set()
     bound = "SELECT (handler).search_path, outbox._is_bound(role_id) FROM outbox.{}"
     assert cluster.sql(bound.format("_subscription")) == cluster.sql(bound.format("_ack_handler")) == [("public, pg_temp", True)]
+
+
+@from_releases(*released.since("0.7"))
+@pytest.mark.parametrize("way", ["update", "dump"])
+def test_pauses_withdrawals_lanes_and_record_formats_go_on_with_a_real_kafka(release, make_cluster, kafka, unique, way):
+    cluster = make_cluster(pg_config=release.pg_config)
+    stored = StoredBy07(cluster, kafka, unique)
+    if way == "dump":
+        dump = cluster.dump()
+        cluster.stop()
+        cluster = make_cluster()
+        cluster.restore(dump, "postgres")
+        cluster.sql("SELECT outbox.adopt()")
+    else:
+        with_present_library(cluster)
+    wait_updated(release.version, cluster)
+    stored.goes_on(cluster)
 
 
 # ---- followed schemas
