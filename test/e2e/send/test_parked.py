@@ -6,6 +6,7 @@ import time
 import pytest
 from harness import RealKafka, install_outbox, limit, wait_until
 from harness.sizes import size
+from harness.troubled_kafka import LaggingKafka
 
 pytestmark = pytest.mark.versions
 
@@ -219,15 +220,22 @@ def test_a_topic_that_is_forbidden_and_then_granted_gets_everything_in_order(clu
     assert count(cluster, "dead_letters") == 0
 
 
-def test_many_messages_of_a_topic_that_does_not_exist_cost_a_handful_of_requests(cluster, kafka, unique):
-    install_outbox(cluster, kafka)
-    # With the default backoff, the number of attempts would depend on the jitter and on how long parking takes.
+def test_many_messages_of_a_topic_that_does_not_exist_cost_a_handful_of_requests(cluster, kafka, unique, closing):
+    wire = closing(LaggingKafka(kafka, unique))
+    began = time.monotonic()
+    install_outbox(cluster, wire)
     cluster.sql("SELECT outbox.set_topic(%s, backoff => '1 day', backoff_cap => '1 day')", [unique])
     number = size(20_000, 100_000)
     enqueue_all = "SELECT count(outbox.enqueue(%s, (n - 1)::text, (n %% 10)::text)) FROM generate_series(1, %s) n"
     cluster.sql(enqueue_all, [unique, number])
     wait_parked(cluster, number, 60)
-    assert held(cluster) == [(unique, 1, UNKNOWN_TOPIC)] or {attempts for _, attempts, _ in held(cluster)} <= {0, 1, 2}
+    one = cluster.value("SELECT message_id FROM outbox.parked_messages LIMIT 1")
+    for attempts in (2, 3):
+        cluster.sql("UPDATE outbox.parked_messages SET next_attempt_at = now() WHERE message_id = %s", [one])
+        wait_until(lambda attempts=attempts: held(cluster)[0][1] >= attempts, 60, lambda: held(cluster))
+    # Between its attempts the worker looks for the topic by the clock, whatever the number of messages.
+    assert 0 < wire.asked["others"] <= 10 + 2 * (time.monotonic() - began)
+    assert not wire.asked["producers"], "no message was sent"
     (row,) = cluster.sql("SELECT parked FROM outbox.topics WHERE topic = %s", [unique])
     assert row == (number,)
     kafka.create_topic(unique, partitions=3)

@@ -1,7 +1,6 @@
 """A partition without leader while others are fine: its topic is stuck, its messages are parked, and the lane goes on."""
 
 import threading
-import time
 
 import pytest
 from harness import install_outbox, wait_until
@@ -11,6 +10,7 @@ from harness.sizes import size
 pytestmark = pytest.mark.versions
 
 TIMED_OUT = -185
+WINDOWS = 2048  # that a lane keeps open behind an unacknowledged message, see docs/failures.md
 
 
 def write_until(cluster, stop, topics):
@@ -80,7 +80,9 @@ def test_a_partition_without_leader_is_parked_and_arrives_in_order_afterwards(ma
     assert cluster.value(every) == 0
 
 
-def test_others_of_the_lane_go_on_while_a_partition_is_only_silent_yet(make_cluster, make_embedded):
+@pytest.fixture
+def silent(make_cluster, make_embedded):
+    """(cluster, kafka): the topic `sick` has no leader, and will not count as stuck. `well` has one message."""
     kafka = make_embedded()
     cluster = make_cluster({"outbox.topic_stall_timeout": "10min"})
     for topic in ("well", "sick"):
@@ -89,13 +91,34 @@ def test_others_of_the_lane_go_on_while_a_partition_is_only_silent_yet(make_clus
     cluster.sql("SELECT outbox.enqueue('well', '-1'), outbox.enqueue('sick', '-1')")
     assert cluster.value("SELECT outbox.drain('2 min')")
     kafka.set_leader("sick", 0, None)
+    return cluster, kafka
+
+
+@pytest.mark.soak
+def test_a_lane_waits_at_its_limit_of_windows_and_then_loses_nothing(silent):
+    cluster, kafka = silent
+    cluster.sql("SELECT outbox.enqueue('sick', 'waits')")
+    with kafka.reader("well") as reader:
+        # Each message has a window of its own, because the one before it has arrived.
+        for n in range(WINDOWS - 2):
+            cluster.sql("SELECT outbox.enqueue('well', %s::text)", [str(n)])
+            reader.read(until=n + 2)
+        for n in range(WINDOWS - 2, WINDOWS + 10):
+            last = cluster.value("SELECT outbox.enqueue('well', %s::text)", [str(n)])
+            cluster.sql("SELECT outbox.wait_published(%s, '0.5 s')", [last])
+    assert len(kafka.read_all("well")) <= WINDOWS + 10, "the last one waits"
+    kafka.set_leader("sick", 0, 1)
+    assert cluster.value("SELECT outbox.drain('2 min')")
+    assert [int(record.value) for record in kafka.read_all("well")] == [*range(-1, WINDOWS + 10)]
+
+
+def test_others_of_the_lane_go_on_while_a_partition_is_only_silent_yet(silent):
+    cluster, kafka = silent
+    number = WINDOWS - 2
     with cluster.connect("postgres", autocommit=True) as c, kafka.reader("well") as reader:
-        # A lane has open windows for 40 s behind an unacknowledged message, so a slow machine writes fewer messages.
-        number, end = 0, time.monotonic() + 20
         (waits,) = c.execute("SELECT outbox.enqueue('sick', 'waits')").fetchone()
-        while number == 0 or (number < size(2000, 20_000) and time.monotonic() < end):
-            c.execute("SELECT outbox.enqueue('well', %s::text)", [str(number)])
-            number += 1
+        for n in range(number):
+            c.execute("SELECT outbox.enqueue('well', %s::text)", [str(n)])
         reader.read(until=number + 1, timeout=10)
         (text,) = c.execute("SELECT explanation FROM outbox.explain(%s)", [waits]).fetchone()
         assert "behind 0 messages" in text and "after 10min (outbox.topic_stall_timeout)" in text

@@ -120,12 +120,11 @@ def stop_in_the_middle(cluster, kafka, connection):
 
 
 def used_again(connection):
-    """Few places are, because a session leaves a page that has a BRIN summary after one row."""
     query = (
         "SELECT count(*) FROM outbox._message_1 WHERE convert_from(payload, 'UTF8') LIKE 'after %%'"
         " AND (ctid::text::point)[0] > %s AND (ctid::text::point)[0] < %s"
     )
-    return connection.execute(query, [blocks(connection, "kept")[1], blocks(connection, "behind")[0]]).fetchone()[0] > 0
+    return connection.execute(query, [blocks(connection, "kept")[1], blocks(connection, "behind")[0]]).fetchone()[0] > FEW
 
 
 def change_places(connection, topic, statement):
@@ -133,8 +132,13 @@ def change_places(connection, topic, statement):
     file = "SELECT pg_relation_filenode('outbox._message_1')"
     before = connection.execute(file).fetchone()
     connection.execute(statement)
-    # some of these take the places of what is rolled back, if the table keeps them
-    enqueue(connection, topic, "after", ROLLED_BACK + FEW)
+    with connection.transaction():
+        # A session leaves a page that has a BRIN summary after one row. The lock keeps maintenance from making new summaries.
+        connection.execute("""LOCK outbox._message_1 IN SHARE UPDATE EXCLUSIVE MODE;
+            SELECT count(brin_desummarize_range(indexrelid, page)) FROM pg_index, generate_series(0, pg_relation_size(indrelid) / 8192) page
+            WHERE indrelid = 'outbox._message_1'::regclass AND pg_get_indexdef(indexrelid) ~ 'USING brin'""")
+        # these take the places of all that is rolled back, if the table keeps them
+        enqueue(connection, topic, "after", ROLLED_BACK + FEW)
     return connection.execute(file).fetchone() != before
 
 

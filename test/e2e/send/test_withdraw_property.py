@@ -11,6 +11,7 @@ from .stopping import Operated
 
 TOPICS = ("bad.one", "bad.two", "good")
 PATTERNS = ("bad.one", "bad.*", "good")
+CERTAIN, FLOOR = "bad.certain", 100
 
 
 class Story:
@@ -22,6 +23,14 @@ class Story:
         self.numbers = {}  # of all messages, by id
         self.withdrawn, self.forbidden, self.resent = set(), set(), set()
         self.paused, self.broker, self.dumps = set(), "up", 0
+
+    def withdraw_for_certain(self):
+        """Chance alone may leave no message that is forbidden. No later step resends those of this topic."""
+        self.db.pause_topic(CERTAIN)
+        ids = self.db.enqueue(CERTAIN, range(FLOOR))
+        self.numbers |= zip(ids, range(FLOOR), strict=True)
+        self.withdraw_and_note(lambda reason: self.db.call("withdraw_all(%s, %s)", CERTAIN, reason))
+        self.paused.add(CERTAIN)
 
     def enqueue(self):
         numbers = range(len(self.numbers), len(self.numbers) + self.dice.choice([1, 20, 2500]))
@@ -39,13 +48,17 @@ class Story:
             pattern = self.dice.choice([None, topic if topic in PATTERNS else "bad.*"])
             self.db.call(f"pause_topic('{pattern}')" if pattern else "pause()")
             self.paused.add(pattern)
-        reason = f"turn {self.dice.random()}"
         query = "SELECT message_id FROM outbox.messages WHERE topic = %s AND state IN ('pending', 'parked') LIMIT 50"
         waiting = self.db.sql(query, [topic])
         if waiting and self.dice.random() < 0.3:
-            self.db.call("withdraw(%s, %s)", *self.dice.choice(waiting), reason)
+            self.withdraw_and_note(lambda reason: self.db.call("withdraw(%s, %s)", *self.dice.choice(waiting), reason))
         else:
-            self.db.call("withdraw_all(%s, %s, key => %s)", topic, reason, self.dice.choice([None, "1", "2"]))
+            key = self.dice.choice([None, "1", "2"])
+            self.withdraw_and_note(lambda reason: self.db.call("withdraw_all(%s, %s, key => %s)", topic, reason, key))
+
+    def withdraw_and_note(self, call):
+        reason = f"turn {self.dice.random()}"
+        call(reason)
         letters = self.db.sql("SELECT message_id, reason ~ 'Kafka may have it' FROM outbox.dead_letters WHERE reason ~ %s", [reason])
         assert bool(self.db.warnings) == any(is_doubtful for _, is_doubtful in letters)
         # One that was resent may be in Kafka from an earlier, doubtful withdrawal.
@@ -96,12 +109,13 @@ class Story:
     def check(self):
         id_of = {number: message_id for message_id, number in self.numbers.items()}
         arrived, last = set(), {}
-        for record in self.kafka.read_all(*TOPICS):
+        for record in self.kafka.read_all(*TOPICS, CERTAIN):
             message_id, key = id_of[int(record.value)], (record.topic, record.key)
             if message_id not in arrived and message_id not in self.withdrawn:
                 assert int(record.value) > last.get(key, -1), f"{record} is out of order"
                 last[key] = int(record.value)
             arrived.add(message_id)
+        assert len(self.forbidden) >= FLOOR
         assert not sorted(self.numbers[message_id] for message_id in arrived & self.forbidden)
         assert not sorted(self.numbers[message_id] for message_id in (self.numbers.keys() - self.withdrawn | self.resent) - arrived)
 
@@ -109,14 +123,14 @@ class Story:
 @pytest.mark.long
 @pytest.mark.parametrize("story_number", range(size(1, 4)))
 def test_what_is_withdrawn_without_a_warning_is_never_in_kafka(cluster, own_kafka, story_number):
-    for topic in TOPICS:
+    for topic in (*TOPICS, CERTAIN):
         own_kafka.create_topic(topic)
     dice = seeded(f"withdrawals {story_number}")
     story = Story(cluster, own_kafka, dice)
     steps = [story.enqueue] * 20 + [story.pause_or_resume] * 12 + [story.withdraw] * 9 + [story.settle] * 4
     steps = (steps + [story.break_or_mend_kafka] * 4 + [story.kill] * 2 + [story.move_to_a_dump]) * size(1, 3)
     dice.shuffle(steps)
-    for step in steps:
+    for step in [story.withdraw_for_certain, *steps]:
         print(step.__name__, story.paused, story.broker)
         step()
     story.end()

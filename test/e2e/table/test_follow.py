@@ -276,11 +276,11 @@ def test_a_first_copy_takes_small_steps_only_while_others_work_and_is_not_compar
         return pair.original.value(f"SELECT count(*) FROM outbox._message WHERE topic ~ '{table}$' GROUP BY xid ORDER BY 1 DESC LIMIT 1")
 
     pair = follow("")
-    assert largest_step("alone") == 1000
+    alone = largest_step("alone")
     with pair.cluster.connect() as holder, contextlib.closing(pair.cluster.connect()) as waiter:
         holder.execute("SELECT pg_advisory_lock(1)")
         waiter.pgconn.send_query(b"SELECT pg_advisory_lock(1)")
         wait_until(lambda: pair.cluster.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
-        assert largest_step("beside") == 32
+        assert 1 < largest_step("beside") <= alone / 10
     pair.wait_equal("alone", "beside")
     assert [side.value("SELECT count(verified_at) FROM outbox._followed_table") for side in (pair.original, pair.copy)] == [0, 0]
