@@ -91,15 +91,24 @@ jobs:
             "https://download.postgresql.org/pub/repos/yum/reporpms/EL-9-$(uname -m)/pgdg-redhat-repo-latest.noarch.rpm"
           dnf config-manager -y --set-enabled crb
           dnf install -y rpm-build gcc-c++ make unzip postgresql${{ matrix.major }}-devel libcurl-devel openssl-devel json-devel protobuf-devel
-      - name: Build the librdkafka that the tests use
+      - name: Build librdkafka from its release archive
+        env:
+          RDKAFKA_VERSION: 2.16.0 # as in test/librdkafka
+          RDKAFKA_SHA256: e6b61de61d3282879a88e4ee3d9f634a8b05bf78a9198dfc25c4820c0c9ed231
         run: |
-          dnf install -y npm python3 util-linux which cyrus-sasl-devel libzstd-devel zlib-devel
-          unzip -q outbox-*.zip
-          mv outbox-*/ outbox
-          outbox/test/librdkafka /opt/librdkafka --enable-zstd --enable-gssapi
+          dnf install -y python3 which cyrus-sasl-devel libzstd-devel zlib-devel
+          curl -fsSL -o librdkafka.tar.gz "https://github.com/confluentinc/librdkafka/archive/refs/tags/v$RDKAFKA_VERSION.tar.gz"
+          sha256sum --check <<< "$RDKAFKA_SHA256  librdkafka.tar.gz"
+          tar -xzf librdkafka.tar.gz
+          cd "librdkafka-$RDKAFKA_VERSION"
+          ./configure --prefix=/opt/librdkafka --enable-ssl --enable-zlib --enable-zstd --enable-gssapi --disable-debug-symbols
+          make -C src -j"$(nproc)"
+          make -C src install
+          install -D -m 644 -t /opt/librdkafka/share/doc/librdkafka LICENSES.txt
       - name: Build the package
         run: |
-          rpmbuild -bb outbox/rpm/outbox.spec --define "_topdir $PWD" --define "_sourcedir $PWD" \
+          unzip -q outbox-*.zip
+          rpmbuild -bb outbox-*/rpm/outbox.spec --define "_topdir $PWD" --define "_sourcedir $PWD" \
             --define 'pgmajorversion ${{ matrix.major }}' --define 'rdkafka /opt/librdkafka'
           mv RPMS/*/*.rpm .
       - uses: actions/upload-artifact@v6
