@@ -26,6 +26,7 @@ SQL_COLUMNS = 120
 EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"  # for a clone without older commits
 FROM_PYPI = ("ruff==0.17.8", "mypy==2.5.0")  # Debian 12 has no ruff
 ACTIONLINT = "1.7.12"  # from conda-forge
+OXLINT = "1.100.0"  # from npm
 NO_GENERATOR = 77  # an exit status of site/build.py
 
 Changes = dict[str, list[tuple[int, int]]]  # for each file the first and the last line of each changed piece
@@ -37,12 +38,13 @@ def main() -> int:
     changes = changed_lines(base)
     print(f"---- {len(changes)} files with changed lines since {base[:12]}", flush=True)
     counts = {"passed": 0, "failed": 0, "skipped": 0}
-    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, ruff, mypy, links, clang_tidy):
+    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, oxlint, ruff, mypy, links, clang_tidy):
         try:
             result = "passed" if linter(changes) else "failed"
             why = ""
         except cache.Unavailable as reason:
             result, why = "skipped", f": {reason}"
+            print(f"skipped: {linter.__name__}{why}")  # as the tests say it, for make release-check
         print(f"---- {linter.__name__.replace('_', '-')}: {result}{why}", flush=True)
         counts[result] += 1
     print(", ".join(f"{count} {result}" for result, count in counts.items()))
@@ -159,6 +161,21 @@ def fetch_actionlint() -> str:
         cache.run("micromamba", "create", "-q", "-y", "-p", folder / "env", "-c", "conda-forge", f"actionlint={ACTIONLINT}")
 
     return str(cache.cached(f"actionlint-{ACTIONLINT}", install) / "env/bin/actionlint")
+
+
+def oxlint(changes: Changes) -> bool:
+    """The programs of test/clients are left out, because they are complete only with the snippets of the manual."""
+    files = [file for file in files_of({".js", ".mjs"}, changes) if not file.startswith("test/clients/")]
+    if not files:
+        return True
+
+    def install(folder: pathlib.Path) -> None:
+        cache.run("npm", "install", "--prefix", folder, f"oxlint@{OXLINT}")
+        cache.run(folder / program, "--version")  # It needs a newer Node.js than Debian 12 has.
+
+    program = "node_modules/.bin/oxlint"
+    command = [str(cache.cached(f"oxlint-{OXLINT}", install) / program), "--config=.ci/oxlint.json", "--format=unix"]
+    return run_and_filter(command, files, changes)
 
 
 def ruff(changes: Changes) -> bool:
