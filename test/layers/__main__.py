@@ -14,9 +14,11 @@ import tempfile
 import traceback
 from collections.abc import Iterator
 
+import assertions
 import context
 import durations
 import e2e
+import last_release
 import memcheck
 import more
 import pgtap
@@ -39,16 +41,18 @@ LAYERS: dict[str, Layer] = {
     "protobuf": unit.run_current_protobuf,
     "memcheck": memcheck.run,
     "more": more.run,
+    "last-release": last_release.run,
     "static": systems.run_static,
     "old-toolchain": systems.run_old_toolchain,
     "arm64": systems.run_arm64,
 }
 # These also take arguments of pytest.
 ON_OTHER_VERSIONS = {"newest": versions.run_newest} | {major: functools.partial(versions.run_repeats, major) for major in versions.MAJORS}
+ON_OTHER_VERSIONS["assertions"] = assertions.run
 NAMES = [*LAYERS, *ON_OTHER_VERSIONS, "e2e"]
 ALL = ["sql", "pgtap", "unit", "e2e"]
 ALL_SKIPPED = 77  # an exit status, as in Automake: a run that has tested nothing is no success
-WITHOUT_OWN_SERVER = {"unit", "asan", "protobuf", "memcheck", "static", "old-toolchain", "arm64"}
+WITHOUT_OWN_SERVER = {"unit", "asan", "protobuf", "assertions", "memcheck", "static", "old-toolchain", "arm64"}
 # The tests start thousands of short-lived processes, which would spend a fifth of their time on growing and trimming their heaps.
 FEWER_PAGE_FAULTS = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304:glibc.malloc.trim_threshold=33554432"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pathlib
 import subprocess
 import sys
 
@@ -32,18 +33,18 @@ def run(context: Context, arguments: list[str]) -> Counts:
     return run_several(context, "-m", ON_OWN_SERVER if context.group else f"basic and {ON_OWN_SERVER}")
 
 
-def run_several(context: Context, *arguments: object, at_once: int = AT_ONCE) -> Counts:
+def run_several(context: Context, *arguments: object, at_once: int = AT_ONCE, tests: pathlib.Path = TEST) -> Counts:
     """By default as many tests at once as the machine takes."""
     if not COMPILED.exists():  # The processes start together, so each would compile all tests and libraries.
         _pytest(context, "--collect-only", stdout=subprocess.DEVNULL)
-    return run_pytest(context, "-n", at_once, "--dist", "loadgroup", *arguments)
+    return run_pytest(context, "-n", at_once, "--dist", "loadgroup", *arguments, tests=tests)
 
 
-def run_pytest(context: Context, *arguments: object) -> Counts:
+def run_pytest(context: Context, *arguments: object, tests: pathlib.Path = TEST) -> Counts:
     report = context.folder / "e2e.xml"
     report.unlink(missing_ok=True)
     limit = 3600 if FULL else 900  # of one test: it ends with a stack trace instead of hanging
-    status = _pytest(context, f"--timeout={limit}", f"--junitxml={report}", "-rs", *arguments)
+    status = _pytest(context, f"--timeout={limit}", f"--junitxml={report}", "-rs", *arguments, tests=tests)
     durations.note_junit(context.build, report)
     return of_junit(report).with_status(status, "pytest")
 
@@ -52,7 +53,7 @@ def has_tests(context: Context, *arguments: object) -> bool:
     return _pytest(context, "--collect-only", *arguments, stdout=subprocess.DEVNULL) != NO_TESTS
 
 
-def _pytest(context: Context, *arguments: object, **streams: int) -> int:
+def _pytest(context: Context, *arguments: object, tests: pathlib.Path = TEST, **streams: int) -> int:
     # Without the compiled tests of an earlier run, each process of pytest spends seconds on compiling them again.
     context = context.having(PYTHONPYCACHEPREFIX=str(COMPILED), PYTHONDONTWRITEBYTECODE="")
-    return context.run(sys.executable, "-m", "pytest", TEST / "e2e" / context.group, *arguments, **streams)
+    return context.run(sys.executable, "-m", "pytest", tests / "e2e" / context.group, *arguments, **streams)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pathlib
 import re
 
 import durations
@@ -11,7 +12,7 @@ from counts import Counts
 RESULT = re.compile(r"(not ok|ok) \d+(?: - )?([^#]*)(?:# *SKIP *(.*))?", re.IGNORECASE)
 
 
-def run(context: Context) -> Counts:
+def run(context: Context, tests: pathlib.Path = TEST) -> Counts:
     from harness import Cluster
 
     with durations.of(context.build, "pgTAP"), Cluster(pg_config=context.pg_config) as cluster:
@@ -19,7 +20,7 @@ def run(context: Context) -> Counts:
             return Counts(skipped=["all: this PostgreSQL has no extension pgtap"])
         cluster.createdb("pgtap")
         cluster.sql("CREATE EXTENSION pgtap", dbname="pgtap")
-        command = ["pg_prove", "-v", "-d", "pgtap", *sorted((TEST / "pgtap").glob("*.sql"))]
+        command = ["pg_prove", "-v", "-d", "pgtap", *sorted((tests / "pgtap").glob("*.sql"))]
         status, text, _ = context.read(*command, env=cluster.environment())
     context.say(text)
     counts = Counts()
@@ -31,4 +32,6 @@ def run(context: Context) -> Counts:
             counts.passed += 1
         else:
             counts.failed.append(name)
+    # A file that ends early must not hide behind a failure that is expected.
+    counts.failed += re.findall(r"Parse errors: .*", text)
     return counts.with_status(status, "pg_prove")
