@@ -20,7 +20,7 @@ BUILD ?= build
 PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
-DEVELOPMENT := setup demo docs test test-more unit soak release-check memcheck bench bench-peers format lint lint-changes \
+DEVELOPMENT := setup demo docs test test-more test-assertions unit soak release-check memcheck bench bench-peers format lint lint-changes \
   lint-format lint-includes lint-tidy compile-commands deb deb-source dist test-packages source-sql
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
@@ -71,22 +71,24 @@ test:
 test-more:
 	@test/run more
 
+test-assertions:
+	@test/run assertions
+
 test-packages:
 	@test/packages
 
 unit:
 	@test/run unit
 
-CHECK = test/setup test && PYTHONPATH=test exec /usr/bin/python3 -B -m release --minutes='$(MINUTES)'
+CHECK = test/setup test && PYTHONPATH=test exec /usr/bin/python3 -B -m release --minutes='$(MINUTES)' --only="$$ONLY_AS_TYPED"
 
 soak:
 	@$(CHECK) --soak
 
 # Unexpanded and through the environment, so that neither make nor the shell reads anything into a regular expression.
-release-check: export AGAIN_AS_TYPED = $(value AGAIN)
-release-check: export ONLY_AS_TYPED = $(value ONLY)
+soak release-check: export ONLY_AS_TYPED = $(value ONLY)
 release-check:
-	@$(CHECK) --after=$(lastword $(RELEASED)) --again="$$AGAIN_AS_TYPED" --only="$$ONLY_AS_TYPED"
+	@$(CHECK)
 
 memcheck:
 	@test/run memcheck

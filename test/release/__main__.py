@@ -14,7 +14,7 @@ import sys
 import time
 
 from . import steps, summary
-from .check import Check
+from .check import UNCOMMITTED, Check, Gate, commit_of
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 MOST_NAMES = 5
@@ -36,14 +36,15 @@ def pattern(text: str) -> re.Pattern[str] | None:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make release-check")
     parser.add_argument("--soak", action="store_true", help="only the steps of make soak")
-    parser.add_argument("--after", help="the newest released version")
     parser.add_argument("--minutes", type=minutes, default=math.inf)
-    parser.add_argument("--again", type=pattern)
     parser.add_argument("--only", type=pattern)
     arguments = parser.parse_args()
     end = time.time() + 60 * arguments.minutes
-    # What has passed for one release does not count for the next.
-    folder = ROOT / "build" / ("soak" if arguments.soak else f"release-check-after-{arguments.after}")
+    commit = commit_of(ROOT)
+    if commit.endswith(UNCOMMITTED) and not arguments.soak:
+        parser.exit(2, "a release is one commit, and this checkout has uncommitted changes\n")
+    # What has passed for one commit does not count for another.
+    folder = ROOT / "build" / ("soak" if arguments.soak else f"release-check-{commit}")
     folder.parent.mkdir(exist_ok=True)
     with open(f"{folder}.lock", "w") as lock:
         try:
@@ -52,9 +53,7 @@ def main() -> int:
             parser.exit(2, f"another run is using {folder}\n")
         if arguments.soak and (end == math.inf or (arguments.minutes and (folder / "succeeded").exists())):
             shutil.rmtree(folder, ignore_errors=True)
-        check = Check(ROOT, folder, steps.SOAK if arguments.soak else steps.for_a_release(arguments.after))
-        if arguments.again:
-            check.results.forget_passes(arguments.again)
+        check = Check(ROOT, folder, steps.SOAK) if arguments.soak else Gate(ROOT, folder, steps.RELEASE)
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         with contextlib.suppress(KeyboardInterrupt):
             check.run(end, arguments.only)

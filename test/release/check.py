@@ -1,4 +1,4 @@
-"""Runs those steps and tests of a check that have not passed. That takes hours, so it can be done in parts.
+"""Runs those steps and tests of a check that have not passed. That takes long, so it can be done in parts.
 
 A part is a number of minutes, not a list of steps, since such a list would outgrow its time unnoticed. Whether the check has
 succeeded is judged only by the recorded results of all its parts, never by what the last part has run.
@@ -16,6 +16,7 @@ import shlex
 import subprocess
 import sys
 import time
+import tomllib
 
 from .plugin import Part
 from .results import Outcome, Result, Results
@@ -24,6 +25,12 @@ from .steps import Step
 UNCOMMITTED = " with uncommitted changes"
 ONLY_SKIPPED = re.compile(r"0 passed, 0 failed, [1-9]\d* skipped")
 NO_TESTS = 5  # an exit status of pytest
+
+
+def commit_of(root: pathlib.Path) -> str:
+    git = ["git", "-c", "safe.directory=*", "-C", str(root)]
+    head = subprocess.check_output([*git, "rev-parse", "--short=8", "HEAD"], text=True).strip()
+    return head + (UNCOMMITTED if subprocess.check_output([*git, "status", "--porcelain"]) else "")
 
 
 @dataclasses.dataclass
@@ -66,9 +73,7 @@ class Check:
                 self._tests[step.marked] = self._collect(step)
 
     def commit(self) -> str:
-        git = ["git", "-c", "safe.directory=*", "-C", str(self.root)]
-        head = subprocess.check_output([*git, "rev-parse", "--short=8", "HEAD"], text=True).strip()
-        return head + (UNCOMMITTED if subprocess.check_output([*git, "status", "--porcelain"]) else "")
+        return commit_of(self.root)
 
     def state(self) -> list[Result]:
         """The latest result of each step, or of each of its tests. Such a step has a result of its own only if it has failed."""
@@ -88,10 +93,13 @@ class Check:
                 if not due or time.time() >= end:
                     continue
                 if not step.marked:
-                    commit = self.commit()
-                    self.results.add(self._execute(step).result(step, commit))
+                    self.results.add(self._run_step(step))
                 elif any(due):
                     self._run_tests(step, [test for test in due if test], end)
+
+    def _run_step(self, step: Step) -> Result:
+        commit = self.commit()
+        return self._execute(step).result(step, commit)
 
     def _keep_seed(self) -> str:
         """All parts have one seed, so that a test that has failed does not pass by drawing another."""
@@ -104,7 +112,7 @@ class Check:
         return file.read_text()
 
     def _environment(self, step: Step) -> dict[str, str]:
-        # The steps call make, to which MINUTES, AGAIN and ONLY mean nothing.
+        # The steps call make, to which MINUTES and ONLY mean nothing.
         environment = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "OUTBOX_FULL", "OUTBOX_SEED")}
         return environment | ({"OUTBOX_FULL": "1", "OUTBOX_SEED": self.seed} if step.in_full_size else {})
 
@@ -156,3 +164,21 @@ class Check:
                 raise
         ending.status = process.returncode
         return ending
+
+
+class Gate(Check):
+    """The check of a release. All its results are of one commit, and it skips only what exceptions.toml lists."""
+
+    def __init__(self, root: pathlib.Path, folder: pathlib.Path, steps: list[Step]) -> None:
+        super().__init__(root, folder, steps)
+        self._commit = self.commit()
+        self._skips = tomllib.loads(pathlib.Path(__file__).with_name("exceptions.toml").read_text())["skips"]
+
+    def _run_step(self, step: Step) -> Result:
+        result = super()._run_step(step)
+        faults = [f"skipped {line}" for line in result.skipped if not any(words in line for words in self._skips)]
+        if result.outcome == Outcome.CANNOT_RUN:
+            faults = [f"skipped {result.reason}"]
+        if {result.commit, self.commit()} != {self._commit}:
+            faults = ["the checkout has changed during the check"]
+        return Result(step.name, "", Outcome.FAILED, result.commit, "; ".join(faults)) if faults else result

@@ -6,7 +6,6 @@ import dataclasses
 import enum
 import json
 import pathlib
-import re
 
 
 class Outcome(enum.StrEnum):
@@ -52,8 +51,3 @@ class Results:
                 if has_run or known[result.test].outcome != Outcome.FAILED:
                     known[result.test] = result
         return [*known.values()]
-
-    def forget_passes(self, names: re.Pattern[str]) -> None:
-        for result in {result.name: result for result in self.all()}.values():
-            if result.outcome == Outcome.PASSED and names.search(result.name):
-                self.add(Result(result.step, result.test, Outcome.NOT_RUN))

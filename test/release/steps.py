@@ -30,27 +30,14 @@ SOAK = [
     Step("soak-newest", f"test/run newest {IN_PARALLEL}", in_full_size=True, marked="newest"),
 ]
 
+# Each release, compiled from its commit, is updated in place and restored from its dump.
+UPDATES = "updates_the_extension_by_itself or dump_of_the_released or functions_of_a_released_script or test_source_versions"
 
-def on_version(major: int) -> list[Step]:
-    """17 repeats the tests of soak-newest with another librdkafka."""
-    marked = "versions or newest" if major == 17 else "versions"
-    return [
-        Step(f"sql-{major}", f"test/run sql-{major}", in_full_size=True),
-        Step(f"postgresql-{major}", f"test/run {major}", in_full_size=True, marked=marked),
-    ]
-
-
-def for_a_release(release_before: str) -> list[Step]:
-    return [
-        Step("ci", ".ci/run"),
-        *(step for major in range(14, 19) for step in on_version(major)),
-        Step("sanitizers", "test/run asan", in_full_size=True),
-        Step("current-protobuf", "test/run protobuf", in_full_size=True),
-        *(Step(system, f"test/run {system}") for system in ("static", "old-toolchain", "arm64")),
-        *(Step(f"fuzz-{name}", f"test/fuzz/run {name} 600") for name in ("avro_decode", "protobuf")),
-        *SOAK,
-        Step("memcheck", "test/run memcheck"),
-        *(Step(f"packages-{debian}", f"env OUTBOX_DEBIAN={debian} test/packages") for debian in ("trixie", "bookworm")),
-        Step("bench-against", f"bench/run --check --against {release_before}"),
-        *(Step(f"bench-{measure}", f"bench/run --check {measure}") for measure in ("follow", "large_log", "timed_tests")),
-    ]
+RELEASE = [
+    Step("ci", ".ci/run"),
+    *(Step(f"sql-{major}", f"test/run sql-{major}") for major in range(14, 19)),
+    Step("assertions", "test/run assertions"),
+    Step("updates", f"test/run e2e {IN_PARALLEL} -m 'not newest' -k '{UPDATES}'"),
+    Step("last-release", "test/run last-release"),
+    Step("package", "test/packages deb"),
+]

@@ -28,7 +28,7 @@ def lines_of(check: Check, most: float = math.inf) -> Iterator[str]:
             remarks.append("it has also failed at that commit")
         return "".join(f" ({remark})" for remark in remarks) + (f": {result.reason}" if result.reason else "")
 
-    yield f"---- at {commit}, with OUTBOX_SEED={check.seed}"
+    yield f"---- at {commit}" + (f", with OUTBOX_SEED={check.seed}" if any(step.in_full_size for step in check.steps) else "")
     for outcome in Outcome:
         alike = collections.defaultdict(list)
         for result in state:

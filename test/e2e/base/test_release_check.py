@@ -15,7 +15,7 @@ STUB = f"""#!/bin/bash
 name=$(basename "$(dirname "$0")")-$(basename "$0")${{1:+-$1}}
 echo "$name" >> build/ran
 [[ ! -e build/$name ]] || source "build/$name"
-[[ $1 == e2e || $1 == newest || $1 == 1? ]] || exit 0
+[[ $* == *release.plugin* ]] || exit 0
 {sys.executable} -B -m pytest test/e2e "${{@:2}}" || exit
 [[ ! -e build/afterwards ]] || source build/afterwards
 """
@@ -29,11 +29,6 @@ def test_elsewhere(): pytest.skip("there is no Citus")
 @pytest.mark.xfail(strict=True)
 def test_alone(): assert "PYTEST_XDIST_WORKER" in os.environ
 """
-ON_VERSIONS = """
-import os, pytest
-@pytest.mark.versions
-def test_it(): assert "BUG" not in os.environ, "the bug"
-"""
 WITHOUT_MICROMAMBA = "echo 'skipped: no micromamba'; echo '0 passed, 0 failed, 1 skipped'; exit 77"
 END_OF_PART = "kill -TERM $PPID; exit 1"
 ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": "-p xdist.plugin -p no:cacheprovider"}
@@ -45,7 +40,7 @@ class Checkout:
         for file in ("Makefile", "console/console.mk", "src/managed/source/parts.list", ".gitignore"):
             self.write(file, (ROOT / file).read_text())
         shutil.copytree(ROOT / "test/release", root / "test/release")
-        for command in (".ci/run", "test/run", "test/setup", "test/fuzz/run", "test/packages", "bench/run"):
+        for command in (".ci/run", "test/run", "test/setup", "test/packages"):
             self.write(command, STUB).chmod(0o755)
         self.write("test/e2e/test_four.py", TESTS)
         self.write("test/e2e/pytest.ini", "[pytest]\nmarkers = alone\n")
@@ -83,47 +78,43 @@ def checkout(tmp_path):
 
 
 def test_a_failure_in_an_early_part_fails_the_whole_check_until_it_has_passed(checkout):
-    first = checkout.commit()
+    checkout.commit()
     failure = checkout.write("build/test-run-sql-14", "echo 'failed: says a test'; echo; echo 'failed: a test on 14'; exit 1")
-    checkout.write("build/test-run-sql-16", WITHOUT_MICROMAMBA)
-    end = checkout.write("build/test-run-sql-17", END_OF_PART)
+    end = checkout.write("build/test-run-sql-16", END_OF_PART)
     assert not checkout.make("release-check")
     assert checkout.lines("passed: ") == ["ci", "sql-15"]
-    assert checkout.lines("cannot run here: ") == ["sql-16: no micromamba"]
-    assert {"sql-17", "fuzz-protobuf", "soak: test_four.py::test_good", "bench-against"} < {*checkout.lines("not run: ")}
+    assert checkout.lines("not run: ") == ["sql-16", "sql-17", "sql-18", "assertions", "updates", "last-release", "package"]
 
-    # Nothing fails in this part. It runs all that was left, and then finds that it cannot repeat the step that has failed.
     end.unlink()
-    failure.write_text(WITHOUT_MICROMAMBA)
     assert not checkout.make("release-check", "MINUTES=60")
-    assert (checkout.ran[0], *checkout.ran[-2:]) == ("test-run-sql-17", "test-run-sql-14", "test-run-sql-16")
-    assert checkout.lines("not run: ") == []
-    assert checkout.lines("failed: ") == ["sql-14: a test on 14"]
+    assert (checkout.ran[0], checkout.ran[-1]) == ("test-run-sql-16", "test-run-sql-14")
+    assert (checkout.lines("not run: "), checkout.lines("failed: ")) == ([], ["sql-14: a test on 14"])
 
     failure.unlink()
+    assert checkout.make("release-check")
+    assert checkout.ran == ["test-run-sql-14"]
+
+
+def test_only_results_of_one_clean_commit_count(checkout):
     checkout.commit()
-    assert checkout.make("release-check", "AGAIN=^(ci|memcheck)$")
-    assert checkout.ran == [".ci-run", "test-run-memcheck", "test-run-sql-14", "test-run-sql-16", "test-run-e2e"]
-    assert [name for name in checkout.lines("passed: ") if f"(not of this commit, but of {first})" not in name] == [
-        "ci", "sql-14", "memcheck"
-    ]  # fmt: skip
-
-
-def test_chosen_steps_can_run_first_but_do_not_make_the_check_succeed(checkout):
+    assert checkout.make("release-check")
     checkout.commit()
-    assert not checkout.make("release-check", "ONLY=^memcheck$|test_good")
-    assert checkout.ran == ["test-run-e2e", "test-run-memcheck"]
-    assert checkout.lines("passed: ") == ["soak: test_four.py::test_good", "memcheck"]
+    checkout.write("build/test-packages-deb", "touch changed")
+    assert not checkout.make("release-check", "ONLY=^ci$|package")
+    assert (checkout.lines("failed: ")[0].split(": ")[-1], len(checkout.lines("not run: "))) == (
+        "the checkout has changed during the check", 8
+    )  # fmt: skip
+    assert not checkout.make("release-check")
+    assert checkout.ran == []
 
 
-def test_each_version_of_postgresql_has_its_own_result_of_a_test(checkout):
-    checkout.write("test/e2e/test_version.py", ON_VERSIONS)
-    checkout.git("add", ".")
+def test_a_skip_that_is_not_listed_fails_the_check(checkout):
     checkout.commit()
-    checkout.write("build/test-run-14", "export BUG=1")
-    assert not checkout.make("release-check", "ONLY=^postgresql-1[45]")
-    assert checkout.lines("passed: ") == ["postgresql-15: test_version.py::test_it"]
-    assert checkout.lines("failed: ") == ["postgresql-14: test_version.py::test_it: AssertionError: the bug"]
+    checkout.write("build/.ci-run", "echo 'skipped: a test: there is no Citus'")
+    checkout.write("build/test-run-sql-16", WITHOUT_MICROMAMBA)
+    checkout.write("build/test-run-assertions", "echo 'skipped: a test: no Java'")
+    assert not checkout.make("release-check")
+    assert checkout.lines("failed: ") == ["sql-16: skipped no micromamba", "assertions: skipped a test: no Java"]
 
 
 def test_a_soak_test_that_has_failed_is_repeated_with_its_seed_and_no_other_is(checkout):
