@@ -1,3 +1,80 @@
 -- What has changed since 0.7, other than functions and views.
 
 ALTER TABLE outbox._topic_schema ADD ignores_ce_type boolean;
+
+ALTER TABLE outbox._subscription
+  ADD ordering text NOT NULL DEFAULT 'partition', ADD inbox_limit integer NOT NULL DEFAULT 100000,
+  ADD front timestamptz, ADD front_since timestamptz;
+
+CREATE SEQUENCE outbox._inbox_id AS bigint;
+COMMENT ON SEQUENCE outbox._inbox_id IS 'the order in which records have entered the inbox';
+SELECT pg_extension_config_dump('outbox._inbox_id', '');
+
+CREATE TABLE outbox._inbox (
+  record_id       uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
+  id              bigint      NOT NULL,
+  due_at          timestamptz,
+  subscription    text        COLLATE "C" NOT NULL,
+  state           text        COLLATE "C" NOT NULL,
+  key_hash        bytea,
+  lease           text,
+  is_rewound      boolean     NOT NULL DEFAULT false,
+  leases          integer     NOT NULL DEFAULT 0,
+  attempts        integer     NOT NULL DEFAULT 0,
+  bytes           integer     NOT NULL,
+  partition       integer     NOT NULL,
+  "offset"        bigint      NOT NULL,
+  fingerprint     bigint,
+  read_at         timestamptz NOT NULL DEFAULT now(),
+  "timestamp"     timestamptz,
+  first_failed_at timestamptz,
+  last_failed_at  timestamptz,
+  error_code      text,
+  reason          text,
+  key             bytea,
+  payload         bytea,
+  headers         jsonb       NOT NULL
+) WITH (vacuum_truncate = off, toast.vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0.02);
+CREATE INDEX _inbox_due ON outbox._inbox (subscription, due_at) WHERE due_at IS NOT NULL;
+CREATE INDEX _inbox_key ON outbox._inbox (subscription, key_hash, id);
+CREATE INDEX _inbox_rewound ON outbox._inbox (subscription, partition, "offset") WHERE is_rewound;
+COMMENT ON TABLE outbox._inbox IS 'the records that subscriptions have read and not finished';
+ALTER TABLE outbox._inbox
+  ALTER key SET STATISTICS 0, ALTER key_hash SET STATISTICS 0, ALTER payload SET STATISTICS 0,
+  ALTER headers SET STATISTICS 0, ALTER reason SET STATISTICS 0;
+
+CREATE TABLE outbox._key_note (
+  subscription text        COLLATE "C" NOT NULL,
+  key_hash     bytea       NOT NULL,
+  after_id     bigint      NOT NULL,
+  noted_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
+  xid          xid8        NOT NULL DEFAULT pg_current_xact_id()
+) WITH (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0.02);
+CREATE INDEX _key_note_oldest ON outbox._key_note (subscription, noted_at);
+COMMENT ON TABLE outbox._key_note IS 'keys whose first record in the inbox may still be queued';
+ALTER TABLE outbox._key_note REPLICA IDENTITY FULL, ALTER key_hash SET STATISTICS 0;
+
+CREATE TABLE outbox._unconsumed (
+  subscription text   COLLATE "C" NOT NULL,
+  records      bigint NOT NULL
+) WITH (vacuum_truncate = off);
+COMMENT ON TABLE outbox._unconsumed IS
+  'records that have left the inbox without effect, until they are subtracted from outbox._subscription.consumed';
+ALTER TABLE outbox._unconsumed REPLICA IDENTITY FULL;
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY ARRAY['outbox._inbox', 'outbox._key_note', 'outbox._unconsumed'] LOOP
+    PERFORM pg_extension_config_dump(name::regclass, '');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s
+       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON %1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+       ALTER TABLE %1$s ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+       COMMENT ON TRIGGER ignore_replicated ON %1$s IS ''leaves out what logical replication brings'';
+       COMMENT ON TRIGGER guard_truncate ON %1$s IS ''refuses TRUNCATE'';', name);
+  END LOOP;
+END
+$$;

@@ -82,7 +82,7 @@ const SUBSCRIPTIONS_OF_OPERATORS = {
 function recordActions({record_id: id}) {
   const resend = () => post("resend-record", {id}).then(() => "The subscription has taken the record.");
   const discard = () => askReason("Discard 1 dead record?", (reason) => post("discard-record", {id, reason}), () => tell("Discarded 1 record."));
-  const question = {heading: "Resend 1 dead record?", text: "The subscription processes it now, and what it writes is committed."};
+  const question = {heading: "Resend 1 dead record?", text: "The subscription processes it now, and what it writes is committed. Programs receive it again."};
   return element("div", {class: "actions"}, confirmedCommand("Resend", question, resend), operatorButton("Discard…", discard, "danger"));
 }
 

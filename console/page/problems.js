@@ -58,6 +58,10 @@ const ALERTS = {
   subscription_failing: [(s) => `Subscription "${s}" fails`, "subscriptions fail", "consumers", "Fix what the error names. It is retried automatically."],
   subscription_stalled: [(s) => `Subscription "${s}" does not move`, "subscriptions do not move", "consumers",
     "Look for a function that fails or hangs, and for a Kafka transaction that a producer has left open."],
+  inbox_unattended: [(s) => `No program takes the records of subscription "${s}"`, "subscriptions have no program", "consumers",
+    "Start its workers. The records wait in the inbox."],
+  inbox_full: [(s) => `The inbox of subscription "${s}" is full`, "inboxes are full", "consumers",
+    "Fix what the errors name and resend the dead records, or discard them."],
   group_stalled: [(s) => `Consumer group ${ofTopic(s)} does not move`, "consumer groups do not move", "consumers",
     "The consumers are down, hang or do not commit. Restart them: they continue where they stopped."],
   group_unreadable: [(s) => `The offsets of group ${ofTopic(s)} cannot be read`, "groups have offsets that cannot be read", "consumers",
@@ -149,7 +153,7 @@ function ofSubscription(subscription, isMirror) {
     const remedy = `Fix the function. The record is retried automatically, and is a dead record after ${count(subscription.attempts, "attempt")}.`;
     return problem("subscription_failing", name, reason, {tone: "bad", title, remedy});
   }
-  if (code && code !== "starting" && state !== "starting") return problem("subscription_failing", name, reason);
+  if (code && !["starting", "inbox_full"].includes(code) && state !== "starting") return problem("subscription_failing", name, reason);
   return subscription.progress === "stalled" ? problem("subscription_stalled", name, waiting) : null;
 }
 

@@ -11,6 +11,7 @@ from harness import SEED, Cluster, EmbeddedKafka, RealKafka, cache, current_libr
 from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import FollowedAtSource
+from harness.inbox import Service
 from harness.late_cluster import LateCluster
 from harness.source import WITHOUT_LIBRARY, Source
 from harness.subscriber import Subscriber
@@ -188,6 +189,12 @@ def embedded(make_embedded):
 def subscriber(cluster, kafka, unique):
     """`cluster` with a function for a topic of two partitions; it has not subscribed yet."""
     return Subscriber(cluster, kafka, kafka.create_topic(unique, partitions=2))
+
+
+@pytest.fixture
+def service(shared_cluster, database, kafka, unique):
+    """`database` with a subscriber's role and a topic of one partition; it has not subscribed yet."""
+    return Service(shared_cluster, kafka, unique, database)
 
 
 @pytest.fixture

@@ -53,6 +53,7 @@ enum class Feature : std::uint8_t {
   ce_type,
   // 0.8
   ignored_ce_type,
+  inbox,
   count
 };
 

@@ -176,6 +176,9 @@ extern "C" {
 #undef strerror
 #undef strerror_r
 
+// libpq/libpq.h declares it, and needs the headers of Kerberos.
+extern "C" bool pq_check_connection();
+
 namespace outbox::pg {
 
 #if PG_VERSION_NUM >= 170000

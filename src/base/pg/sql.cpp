@@ -58,12 +58,14 @@ Value::Value(std::string_view text) : Value(TEXTOID, 0) {
   datum = CStringGetTextDatum(ascii);
 }
 
-Value make_array(Oid element, Datum* values, int count) {
+Value make_array(Oid element, Datum* values, int count, bool* nulls) {
   int16 size;
   bool by_value;
   char align;
   get_typlenbyvalalign(element, &size, &by_value, &align);
-  return {get_array_type(element), PointerGetDatum(construct_array(values, count, element, size, by_value, align))};
+  int first = 1;
+  return {get_array_type(element),
+          PointerGetDatum(construct_md_array(values, nulls, 1, &count, &first, element, size, by_value, align))};
 }
 
 Value Row::value(int column) const {

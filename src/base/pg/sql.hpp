@@ -34,21 +34,25 @@ struct Value {
 };
 
 inline Value oid_value(Oid oid) { return {OIDOID, ObjectIdGetDatum(oid)}; }
+// An argument of the function that is being called.
+inline Value argument(FunctionCallInfo fcinfo, Oid type, int i) { return {type, PG_GETARG_DATUM(i), PG_ARGISNULL(i)}; }
 
-Value make_array(Oid element, Datum* values, int count);
+Value make_array(Oid element, Datum* values, int count, bool* nulls = nullptr);
 
 // Of a list that is not empty. `part`: what of each becomes an element, like &Refused::id.
 template <class List, class Part = std::identity>
 Value array(const List& list, Part part = {}) {
   auto* values = static_cast<Datum*>(palloc(sizeof(Datum) * std::size(list)));
+  auto* nulls = static_cast<bool*>(palloc(std::size(list)));
   Oid type = InvalidOid;
   int count = 0;
   for (const auto& one : list) {
     const Value value(std::invoke(part, one));
     type = value.type;
+    nulls[count] = value.null;
     values[count++] = value.datum;
   }
-  return make_array(type, values, count);
+  return make_array(type, values, count, nulls);
 }
 
 // Columns are counted from 1. NULL is 0, false, nullptr or a view without data. A column that is missing or has another type is an

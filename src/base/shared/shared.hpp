@@ -157,8 +157,9 @@ struct Shared {
   pg_atomic_uint64 replayed_at;        // the newest time that a call of outbox.replay() has; see replay.cpp
   pg_atomic_uint64 first_xid;          // the next one when recovery had ended
   pg_atomic_uint32
-      commits_are_local;       // the server's synchronous_commit is off or local; a worker has a value of its own
-  TimestampTz initialized_at;  // later than the start of the postmaster: after a crash
+      commits_are_local;             // the server's synchronous_commit is off or local; a worker has a value of its own
+  TimestampTz initialized_at;        // later than the start of the postmaster: after a crash
+  pg_atomic_uint64 receivers[1024];  // the sessions that wait in outbox.receive(), see receive/inbox/waiters.hpp
   int databases;
   int lanes_each;
 };

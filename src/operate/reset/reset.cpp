@@ -33,6 +33,7 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
       "outbox._dead_record");
   if (pg::has(Feature::capture_state)) pg::sql("TRUNCATE outbox._difference");
   if (pg::has(Feature::withdrawals)) pg::sql("TRUNCATE outbox._withdrawn");
+  if (pg::has(Feature::inbox)) pg::sql("TRUNCATE outbox._inbox, outbox._key_note");
   PG_RETURN_VOID();
 }
 

@@ -17,48 +17,8 @@ namespace {
 
 using kafka::Record;
 
-// Other subscriptions wait meanwhile, and so does whoever needs a row that the function has locked.
-constexpr std::chrono::milliseconds longest{100};
-// A record is in memory several times over while a mirror writes it.
-constexpr std::size_t most_bytes_of_mirror = std::size_t{2} << 20;
-
 // Server code.
 pg::Value id_value(const Record* record) { return bytea_of(id_of(*record)); }
-
-// A block with EXCEPTION that writes is a subtransaction. Beyond 64 in one transaction, the snapshots of all sessions overflow, and
-// each of them has to ask pg_subtrans.
-class Subtransactions {
- public:
-  // Before each call: whether one more like the greediest so far fits.
-  bool have_room() {
-    const int used = MyProc->subxidStatus.count;
-    most_of_a_call_ = std::max(most_of_a_call_, used - std::exchange(used_, used));
-    return used + most_of_a_call_ <= PGPROC_MAX_CACHED_SUBXIDS;
-  }
-
- private:
-  int used_ = 0;
-  int most_of_a_call_ = 0;
-};
-
-// Server code. What a function leaves in the session, also when it fails.
-void end_of_calls() {
-  disable_timeout(STATEMENT_TIMEOUT, false);
-  QueryCancelPending = false;
-  DropAllPreparedStatements();
-  LockReleaseSession(USER_LOCKMETHOD);
-  pgstat_report_activity(STATE_IDLE, nullptr);
-}
-
-// Server code. Message, detail and context of a function's error may all quote the record, so the log gets none of them.
-void log_failure(const Definition& subscription, const Record& record, int sqlstate) {
-  ereport(WARNING, (errcode(sqlstate),
-                    errmsg("outbox: the function of subscription \"%s\" has failed with SQLSTATE %s",
-                           subscription.name.c_str(), unpack_sql_state(sqlstate)),
-                    errdetail("The record is in partition %d at offset %lld.", record.partition,
-                              static_cast<long long>(record.offset)),
-                    errhint("See last_error in outbox.subscriptions."), errhidestmt(true)));
-}
 
 }  // namespace
 
@@ -83,38 +43,48 @@ Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
   lock_wait::forget();
   const process::Transaction transaction(true);
   pg::call([lock_wait] { lock_wait::limit(static_cast<int>(lock_wait.count())); });
-  std::optional<Handler> handler = lock();
-  if (handler) {
+  const bool is_locked = lock();
+  if (is_locked) {
     pg::call([] { citus::begin_on_all_nodes(); });
-    if (deduplicates_) find_repeats();
-    if (handler->is_mirror())
-      write_to_mirror(*handler);
-    else
-      call_for_each(*handler);
-    store();
+    source_ == Source::inbox ? retry_stored() : consume_fetched();
     citus::end_on_all_nodes();
   }
   transaction.commit();
   if (has_news_) tell_of_failure();
-  return handler ? Outcome{End::committed, done_, has_retried_, awaits_description_} : Outcome{End::locked};
+  if (!is_locked) return {End::locked};
+  return {End::committed, source_ == Source::inbox ? 0 : done_, has_retried_, awaits_description_};
 }
 
-std::optional<Handler> Batch::lock() {
+void Batch::consume_fetched() {
+  if (deduplicates_) find_repeats();
+  if (inbox_)
+    call_or_store();
+  else if (handler_->is_mirror())
+    write_to_mirror();
+  else
+    call_for_each();
+  store();
+}
+
+bool Batch::lock() {
   static pg::Statement select{"SELECT * FROM outbox._begin_batch($1::uuid)"};
   enum Column : int { handler = 1, timeout_ms, deduplicate, batch_size, partition, next };
   if (subscription_.is_mirror && !pg::call([this] { return hold::keep_away(subscription_.name.c_str()); }))
-    return std::nullopt;
+    return false;
   const pg::Result rows = pg::call([this] { return select(subscription_.version.c_str()); });
-  if (rows.count == 0) return std::nullopt;
+  if (rows.count == 0) return false;
   for (const pg::Row& row : rows)
     positions_[row.int4(partition)] = {row.int8(next), static_cast<std::size_t>(row.int4(batch_size))};
   // After a crash the records of that partition go one by one, and those of the others do not.
-  for (std::size_t i = 0; i < most_; i++)
+  if (source_ == Source::inbox) most_ = std::min<std::size_t>(most_, rows[0].int4(batch_size));
+  for (std::size_t i = 0; i < most_ && source_ == Source::kafka; i++)
     if (const auto found = positions_.find(records_[i].partition); found != positions_.end())
       most_ = std::min(most_, std::max(i, found->second.batch_size));
   timeout_ms_ = rows[0].int4(timeout_ms);
   deduplicates_ = rows[0].boolean(deduplicate);
-  return pg::call([&rows] { return Handler(rows[0].datum(handler, RECORDOID)); });
+  if (!subscription_.is_for_programs)
+    handler_ = pg::call([&rows] { return Handler(rows[0].datum(handler, RECORDOID)); });
+  return true;
 }
 
 // A record whose id is stored with its own offset is no repeat: an operator has gone back with outbox.seek().
@@ -149,41 +119,17 @@ bool Batch::is_new(const Record& record) {
   return true;
 }
 
-void Batch::begin_calls(const Handler& handler) const {
-  handler.begin();
+void Batch::begin_calls() const {
+  handler_->begin();
   pg::call([this] {
     pgstat_report_activity(STATE_RUNNING, psprintf("subscription \"%s\"", subscription_.name.c_str()));
     pg::lift_restriction();
   });
 }
 
-void Batch::call_for_each(Handler& handler) {
-  begin_calls(handler);
-  MemoryContext of_call =
-      pg::call([] { return AllocSetContextCreate(CurrentMemoryContext, "outbox record", ALLOCSET_DEFAULT_SIZES); });
-  stage_ = Stage::calls;
-  Subtransactions subtransactions;
-  const auto until = Clock::now() + longest;
-  for (; done_ < most_ && Clock::now() < until && subtransactions.have_room(); done_++) {
-    if (!is_new(records_[done_])) continue;
-    called_++;
-    crash_mark::set(subscription_.version, records_[done_]);
-    consumed = {subscription_.topic, id_of(records_[done_]), records_[done_].key, records_[done_].payload};
-    pg::call([&] {
-      enable_timeout_after(STATEMENT_TIMEOUT, timeout_ms_);
-      MemoryContext before = MemoryContextSwitchTo(of_call);
-      handler.call(arguments_of(subscription_.topic, records_[done_]));
-      CHECK_FOR_INTERRUPTS();
-      lock_wait::raise_if_ended();
-      MemoryContextSwitchTo(before);
-      MemoryContextReset(of_call);
-    });
-  }
-  consumed.reset();
-  has_refused_loop = false;
-  stage_ = Stage::deferred_triggers;
-  pg::call([&handler] {
-    handler.finish();
+void Batch::end_calls() {
+  pg::call([this] {
+    handler_->finish();
     lock_wait::raise_if_ended();
     end_of_calls();
   });
@@ -191,38 +137,51 @@ void Batch::call_for_each(Handler& handler) {
   stage_ = Stage::ours;
 }
 
-// The crash mark is on the last record, so that after a crash all of them are written one by one.
-void Batch::write_to_mirror(const Handler& handler) {
-  const std::map<std::int32_t, Position> before = positions_;
+void Batch::call_for_each() {
+  begin_calls();
+  Calls calls(subscription_, *handler_, timeout_ms_);
+  stage_ = Stage::calls;
+  for (; done_ < most_ && calls.may_go_on(); done_++) {
+    if (!is_new(records_[done_])) continue;
+    called_++;
+    calls.call({&records_[done_]});
+  }
+  stage_ = Stage::deferred_triggers;
+  end_calls();
+}
+
+std::vector<const Record*> Batch::take_new() {
+  positions_before_ = positions_;
   std::vector<const Record*> fresh;
-  for (std::size_t bytes = 0; done_ < most_ && bytes < most_bytes_of_mirror; done_++) {
+  for (std::size_t bytes = 0; done_ < most_ && bytes < most_bytes; done_++) {
     if (!is_new(records_[done_])) continue;
     fresh.push_back(&records_[done_]);
     bytes += records_[done_].payload.value_or("").size();
   }
-  begin_calls(handler);
+  return fresh;
+}
+
+// The crash mark is on the last record, so that after a crash all of them are written one by one.
+void Batch::write_to_mirror() {
+  const std::vector<const Record*> fresh = take_new();
+  begin_calls();
   stage_ = Stage::mirror;
   if (!fresh.empty()) crash_mark::set(subscription_.version, *fresh.back());
-  const std::unique_ptr<TableWriter> mirror =
-      open_table_writer(subscription_.name.c_str(), handler, {timeout_ms_, longest, !subscription_.registry.empty()});
+  const std::unique_ptr<TableWriter> mirror = open_table_writer(
+      subscription_.name.c_str(), *handler_, {timeout_ms_, longest_batch, !subscription_.registry.empty()});
   const TableWriter::Applied applied = mirror->apply(fresh);
-  if (applied.done < fresh.size()) take_back_from(*fresh[applied.done], before);
+  if (applied.done < fresh.size()) take_back_from(*fresh[applied.done]);
   const std::size_t retried = done_ == records_.size() ? mirror->retry_dead() : 0;
-  pg::call([&handler] {
-    handler.finish();
-    end_of_calls();
-  });
-  crash_mark::clear();
-  stage_ = Stage::ours;
+  end_calls();
   called_ = static_cast<std::int64_t>(applied.done - applied.dead + retried);
   has_retried_ = retried > 0 && subscription_.is_mirror;
   awaits_description_ = applied.awaits_description;
   has_news_ = applied.dead > 0 || applied.has_stopped;
 }
 
-// Undoes what is_new() has noted for this record and those after it.
-void Batch::take_back_from(const Record& record, const std::map<std::int32_t, Position>& before) {
-  positions_ = before;
+// Undoes what take_new() has noted for this record and those after it.
+void Batch::take_back_from(const Record& record) {
+  positions_ = positions_before_;
   ids_.clear();
   with_new_id_.clear();
   left_out_ = 0;
@@ -265,14 +224,12 @@ void Batch::move_positions() {
 Batch::Outcome Batch::fail() {
   const bool halves = stage_ == Stage::deferred_triggers || (stage_ == Stage::mirror && lock_wait::was_for_row());
   const std::size_t good = stage_ == Stage::calls ? done_ : halves ? done_ / 2 : 0;
-  char reason[1024];
-  int sqlstate = 0;
-  pg::error_message(reason, sizeof reason, &sqlstate);
-  const bool gives_way = lock_wait::was_ended() || sqlstate == ERRCODE_T_R_DEADLOCK_DETECTED;
+  const Failure failure = Failure::of_error_in_flight();
   pg::recover(false);
   pg::call([] { end_of_calls(); });
   if (good > 0) return {End::failed, good};
-  return gives_way ? Outcome{End::blocked} : count_attempt(reason, sqlstate);
+  if (failure.is_of_lock()) return {End::blocked};
+  return inbox_ ? store_failure(failure) : count_attempt(failure.reason.c_str(), failure.sqlstate);
 }
 
 Batch::Outcome Batch::count_attempt(const char* reason, int sqlstate) {

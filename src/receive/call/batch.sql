@@ -65,12 +65,17 @@ AS $$
 DECLARE
   name text := (SELECT s.name FROM outbox._subscription s WHERE s.version::text = $1 FOR NO KEY UPDATE);
   record text := format('partition %s, offset %s', $2, $3);
+  skip text;
 BEGIN
   PERFORM set_config('synchronous_commit', 'local', true);
   IF EXISTS (SELECT FROM outbox._position p WHERE p.subscription = name AND p.partition = $2 AND p.crashed_at = $3) THEN
+    skip := coalesce((SELECT format('outbox.discard_record(%L, ''it crashes'') before you resume', i.record_id)
+                      FROM outbox._inbox i
+                      WHERE (i.subscription, i.partition, i."offset") = (name, $2, $3) AND NOT i.is_rewound LIMIT 1),
+                     format('outbox.seek(%L, %s, %s)', name, $3 + 1, $2));
     PERFORM outbox._stop_subscription(name, 'function_crashed', format(
       'its process has died twice in the call for %s; fix the function and call outbox.resume_subscription(%L), '
-      'or skip the record: outbox.seek(%2$L, %s, %s)', record, name, $3 + 1, $2));
+      'or skip the record: %s', record, name, skip));
   END IF;
   UPDATE outbox._position p SET crashed_at = $3 WHERE p.subscription = name AND p.partition = $2;
   UPDATE outbox._subscription s SET last_error = record || ': the process has died in the call', last_error_at = now() WHERE s.version::text = $1;
@@ -87,6 +92,7 @@ DECLARE
   oldest tid[] := ARRAY(SELECT i.ctid FROM outbox._consumed_id i WHERE i.consumed_at < now() - current_setting('outbox.inbox_retention')::interval
                         ORDER BY i.consumed_at LIMIT most FOR UPDATE SKIP LOCKED);
 BEGIN
+  PERFORM outbox._keep_waiting_ids(oldest) WHERE oldest <> '{}';  -- Their rows get other ctids.
   DELETE FROM outbox._consumed_id i WHERE i.ctid = ANY (oldest);
   more := cardinality(oldest) = most;
   -- An error can quote a value of its record.

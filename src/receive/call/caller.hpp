@@ -25,8 +25,8 @@ inline const char* caller() { return GetUserNameFromId(GetUserId(), false); }
 template <class... Arguments>
 Datum for_caller(const char* sql, const Arguments&... arguments) {
   const char* role = caller();
-  pg::as_role(pg::extension_owner(), pg::Restricted::no, [&] { pg::sql(sql, arguments..., role); });
-  PG_RETURN_VOID();
+  return pg::as_role(pg::extension_owner(), pg::Restricted::no,
+                     [&] { return pg::sql(sql, arguments..., role)[0].value(1).datum; });
 }
 
 // Runs `sql` as the extension's owner, with the caller's role and search_path as $1 and $2, and `arguments` behind them.

@@ -23,6 +23,20 @@ Datum subscribe(PG_FUNCTION_ARGS) {
                            at(1), at(2), as_text(at(3)), at(4), at(5), at(6), at(7), at(8), at(9));
 }
 
+Datum subscribe_inbox(PG_FUNCTION_ARGS) {
+  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
+  register_for_caller(
+      "SELECT outbox._define_subscription($1, $2, $3, $4, NULL, $5, $6, $7, $8, $9, $10, $11, "
+      "'outbox.subscribe_inbox')",
+      at(0), at(1), as_text(at(2)), at(3), at(4), at(5), at(6), at(7), at(8));
+  PG_RETURN_VOID();
+}
+
+Datum set_subscription(PG_FUNCTION_ARGS) {
+  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
+  return for_caller("SELECT outbox._set_subscription($1, $2, $3, $4)", at(0), at(1), at(2));
+}
+
 Datum on_ack(PG_FUNCTION_ARGS) {
   const pg::Value function = argument(fcinfo, 1);
   return register_function(function, "SELECT outbox._on_ack($1, $2, $3, $4)", argument(fcinfo, 0), function);
@@ -51,6 +65,16 @@ Datum discard_record(PG_FUNCTION_ARGS) {
   return for_caller("SELECT outbox._discard_record($1, $2, $3)", argument(fcinfo, 0), argument(fcinfo, 1));
 }
 
+Datum resend_records(PG_FUNCTION_ARGS) {
+  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
+  return for_caller("SELECT outbox._resend_records($1, $2, $3, $4)", at(0), at(1), at(2));
+}
+
+Datum discard_records(PG_FUNCTION_ARGS) {
+  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
+  return for_caller("SELECT outbox._discard_records($1, $2, $3, $4, $5, $6)", at(0), at(1), at(2), at(3), at(4));
+}
+
 Datum call_handler(PG_FUNCTION_ARGS) {
   const int count = PG_NARGS() - 1;
   if (PG_ARGISNULL(0) || count > record_arguments)
@@ -74,3 +98,7 @@ OUTBOX_SERVER_FUNCTION(outbox_resume_subscription, outbox::consume::resume_subsc
 OUTBOX_SERVER_FUNCTION(outbox_resend_record, outbox::consume::resend_record);
 OUTBOX_SERVER_FUNCTION(outbox_discard_record, outbox::consume::discard_record);
 OUTBOX_SERVER_FUNCTION(outbox_call_handler, outbox::consume::call_handler);
+OUTBOX_SERVER_FUNCTION(outbox_subscribe_inbox, outbox::consume::subscribe_inbox);
+OUTBOX_SERVER_FUNCTION(outbox_set_subscription, outbox::consume::set_subscription);
+OUTBOX_SERVER_FUNCTION(outbox_resend_records, outbox::consume::resend_records);
+OUTBOX_SERVER_FUNCTION(outbox_discard_records, outbox::consume::discard_records);

@@ -65,6 +65,7 @@ Handler::Handler(Datum stored, Of kind)
   // The function may have been replaced since it was registered.
   static pg::Statement check{"SELECT outbox._check_handler($1)"};
   check(pg::oid_value(callee_.function));
+  if (kind == Of::subscription) binding_ = Binding(callee_.function);
   fmgr_info(callee_.function, &function_);
 }
 
@@ -102,13 +103,14 @@ void Handler::as_role(std::span<const pg::Value> arguments, F body) const {
   leave(entered);
 }
 
-void Handler::call(std::span<const pg::Value> arguments) {
+void Handler::call(std::span<const pg::Value> given) {
+  const std::span<const pg::Value> arguments = binding_.bind(given);
   if (std::ssize(arguments) != function_.fn_nargs) elog(ERROR, "the handler takes other arguments");
   auto* call = static_cast<FunctionCallInfo>(palloc(SizeForFunctionCallInfo(arguments.size())));
   InitFunctionCallInfoData(*call, &function_, function_.fn_nargs, DEFAULT_COLLATION_OID, nullptr, nullptr);
   for (std::size_t i = 0; i < arguments.size(); i++) call->args[i] = {arguments[i].datum, arguments[i].null};
-  const Datum trace = trace_of(arguments);
-  as_role(arguments, [call, trace] {
+  const Datum trace = trace_of(given);
+  as_role(given, [call, trace] {
     if (trace) continue_trace(trace);
     (void)FunctionCallInvoke(call);
   });

@@ -6,6 +6,7 @@
 #include "base/pg/callee.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
+#include "receive/call/binding.hpp"
 
 namespace outbox::consume {
 
@@ -22,7 +23,9 @@ class Handler {
   void begin() const;
   // As the role, with the search_path that it had; settings that the function changes are put back.
   // During the call outbox.headers has the trace context of the record.
-  void call(std::span<const pg::Value> arguments);
+  void call(std::span<const pg::Value> given);
+  // After the rollback of a subtransaction, with which the cache of the function may have ended.
+  void forget_cache() { function_.fn_extra = nullptr; }
   // In the consumer process, before the commit: runs deferred triggers as the role, and removes what the function has left in the
   // session, where functions of other roles would meet it.
   void finish() const;
@@ -46,6 +49,7 @@ class Handler {
   pg::Callee callee_{};
   const char* search_path_;
   bool is_mirror_;
+  Binding binding_;
   FmgrInfo function_{};
 };
 

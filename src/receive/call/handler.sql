@@ -49,7 +49,9 @@ BEGIN
   SELECT p.oid::regprocedure, role, pg_get_userbyid(p.proowner), concat_ws(', ', nullif(btrim(search_path), ''), 'pg_temp') INTO made
   FROM pg_proc p
   WHERE p.oid = $1
-    AND ARRAY(SELECT unnest(p.proargtypes)) = ARRAY(SELECT split_part(a, ' ', 2)::regtype::oid FROM string_to_table(arguments, ', ') a);
+    AND (arguments IS NULL
+         OR ARRAY(SELECT unnest(p.proargtypes))
+            = ARRAY(SELECT split_part(a, ' ', 2)::regtype::oid FROM string_to_table(arguments, ', ') a));
   IF NOT FOUND THEN
     RAISE invalid_function_definition USING
       MESSAGE = format('function %s has the wrong arguments', coalesce($1::regprocedure::text, 'NULL')),

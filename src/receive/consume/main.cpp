@@ -55,18 +55,27 @@ class WatchedGroup final : public Reader {
 
 using StoredStates = std::map<std::string, std::string>;  // by version
 
+Ordering ordering_named(std::string_view name) {
+  return name == "key" ? Ordering::key : name == "none" ? Ordering::none : Ordering::partition;
+}
+
 // In a transaction.
 std::vector<Definition> read_definitions(StoredStates& states) {
   std::vector<Definition> all;
   std::map<std::string, config::KafkaServer> servers;
   const bool names_mirrors = pg::call([] { return pg::has(Feature::mirror_problems); });
   const bool has_states = pg::call([] { return pg::has(Feature::resting_readers); });
+  const bool has_inbox = pg::call([] { return pg::has(Feature::inbox); });
   constexpr const char* select = "SELECT * FROM outbox._sources ORDER BY is_group, name, topic";
   for (const pg::Row& row : pg::call([] { return pg::sql(select); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     Definition definition{text(1), text(2), text(3), row.boolean(4)};
     definition.is_mirror = names_mirrors && row.boolean(6);
     if (has_states && !row.is_null(7)) states[definition.version] = text(7);
+    if (has_inbox && !definition.is_group) {
+      definition.ordering = ordering_named(text(8));
+      definition.is_for_programs = row.boolean(9);
+    }
     const auto [known, is_new] = servers.try_emplace(text(5) ? text(5) : "");
     if (is_new) known->second = config::read_kafka_server(text(5));
     const config::KafkaServer& server = known->second;

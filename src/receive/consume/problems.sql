@@ -28,6 +28,8 @@ WHERE least(s.since, p.since) IS NOT NULL AND (s.stopped OR NOT s.paused AND s.n
   AND NOT (s.stopped AND outbox._is_tended(s.name, 'stopped'))
   AND s.name NOT IN (TABLE outbox._mirrors_in_migration)
 UNION ALL
+SELECT code, subject, since, text, NULL, broken, ARRAY['database', 'consumer process'] FROM outbox._inbox_problems
+UNION ALL
 -- On a silent topic no batch fails, so nothing has noted since when the table is gone.
 SELECT 'subscription_failing', s.name COLLATE "default", pg_catalog.pg_postmaster_start_time(), t.reason, NULL,
        'subscription ' || s.name COLLATE "default", NULL
@@ -43,7 +45,8 @@ SELECT 'subscription_stalled', s.name COLLATE "default", coalesce(c.since, p.sin
        coalesce(c.reason, format('records wait in partition %s, and %s', p.partition, CASE WHEN s.paused THEN 'it is paused'
          ELSE 'its position does not move: see outbox.subscriptions, and whether a producer has left a transaction open' END)), NULL,
        CASE WHEN c.since IS NOT NULL THEN 'consumer process' END,
-       CASE WHEN c.since IS NULL AND NOT s.paused THEN outbox._reading_needs(s.topic) END || ('subscription ' || s.name COLLATE "default")
+       CASE WHEN c.since IS NULL AND NOT s.paused THEN outbox._reading_needs(s.topic) END
+         || ARRAY['subscription ' || s.name COLLATE "default", 'inbox ' || s.name COLLATE "default"]
 FROM outbox._subscription s
 LEFT JOIN LATERAL (SELECT q.partition, q.waiting_since FROM outbox._position q
                    WHERE q.subscription = s.name
@@ -80,8 +83,13 @@ BEGIN
     ('outbox_records_consumed_total', 'counter', s.consumed, 'Records for which the function of a subscription has succeeded.'),
     ('outbox_records_deduplicated_total', 'counter', s.deduplicated, 'Records that a subscription has left out for their repeated header id.'),
     ('outbox_subscription_lag_records', 'gauge', s.lag, 'Offsets that a subscription is behind its topic.'),
+    ('outbox_inbox_waiting_records', 'gauge', s.waiting, 'Records in the inbox of a subscription that are not dead.'),
+    ('outbox_inbox_held_records', 'gauge', s.held, 'Records in an inbox that wait behind a failed or dead record.'),
+    ('outbox_inbox_oldest_age_seconds', 'gauge', greatest(extract(epoch FROM now() - s.waiting_since), 0),
+     'How long the oldest record that is not dead has been in the inbox.'),
     ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
-  WHERE m.value IS NOT NULL ORDER BY m.name, s.name;
+  WHERE m.value IS NOT NULL AND (s.ordering <> 'partition' OR NOT starts_with(m.name, 'outbox_inbox'))
+  ORDER BY m.name, s.name;
   RETURN QUERY
   SELECT 'outbox_mirror_broken', jsonb_build_object('subscription', m.name, 'topic', s.topic), 'gauge',
          (p.mirror IS NOT NULL)::integer::numeric,

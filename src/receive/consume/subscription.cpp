@@ -101,19 +101,23 @@ void Subscription::queue_for_own_client() {
 }
 
 bool Subscription::work() {
+  if (inbox_) inbox_->look_if_due();
   if (!may_fetch_) {
     feed_.stop_all();  // it drops what still comes
     return false;
   }
   fill();
   if (start_at_ <= Clock::now()) start_partitions();
-  if (feed_.has_work()) return false;
+  if (feed_.has_work() || has_stored_work()) return false;
   blocked_.reset();  // another process has had the record
   awaits_description_since_.reset();
   return true;
 }
 
-Clock::time_point Subscription::next_work() const { return may_fetch_ ? start_at_ : Clock::time_point::max(); }
+Clock::time_point Subscription::next_work() const {
+  const Clock::time_point start_at = may_fetch_ ? start_at_ : Clock::time_point::max();
+  return inbox_ ? std::min(start_at, inbox_->look_at()) : start_at;
+}
 
 kafka::Health Subscription::trouble_of_work() const {
   if (blocked_ && !blocked_->reason.empty())
@@ -160,8 +164,24 @@ void Subscription::fill() {
   tell_of_failure();
 }
 
+Clock::time_point Subscription::fetched_batch_at() const {
+  const bool has_none = (feed_.records().empty() && !has_retries_) || (inbox_ && inbox_->room() == 0);
+  return has_none ? Clock::time_point::max() : fetched_ready_at_;
+}
+
 Clock::time_point Subscription::batch_at() const {
-  return feed_.records().empty() && !has_retries_ ? Clock::time_point::max() : std::max(batch_at_, retry_at());
+  return std::max({batch_at_, retry_at(), has_stored_work() ? Clock::time_point{} : fetched_batch_at()});
+}
+
+// Also chooses its source. New records and those of the inbox take turns, so that neither kind starves the other.
+std::size_t Subscription::size_of_batch(std::size_t most) {
+  if (!has_stored_work())
+    source_ = Batch::Source::kafka;
+  else if (fetched_batch_at() > Clock::now())
+    source_ = Batch::Source::inbox;
+  if (source_ == Batch::Source::inbox) return most;
+  if (inbox_) most = std::min(most, inbox_->room());
+  return are_gaps_noted() ? schemas_.ready(feed_.records(), most) : 0;
 }
 
 // A row that many want is got only by queueing for it. So the record that has met its lock waits longer, alone in its batch. Not
@@ -171,12 +191,12 @@ void Subscription::run_batch() {
   const std::size_t most = std::min(std::exchange(most_, largest_batch), ceiling_);
   const auto began = Clock::now();
   try {
-    const std::size_t ready = are_gaps_noted() ? schemas_.ready(feed_.records(), queues ? 1 : most) : 0;
+    const std::size_t ready = size_of_batch(queues ? 1 : most);
     if (ready == 0) {
-      batch_at_ = schemas_.next();
+      fetched_ready_at_ = schemas_.next();
       return;
     }
-    act_on(Batch(definition, feed_.records(), ready).run(queues ? 200ms : 20ms));
+    act_on(Batch(definition, feed_.records(), ready, inbox_.get(), source_).run(queues ? 200ms : 20ms));
     if (Clock::now() < began + 1s) ceiling_ = std::min(2 * ceiling_, largest_batch);
     forget_error();
     fill();  // librdkafka wakes us only for a queue that was empty
@@ -204,6 +224,7 @@ void Subscription::act_on(const Batch::Outcome& outcome) {
     case Batch::End::committed:
       // A mirror goes on as long as its dead records leave, and the next answer of Kafka tells whether any is left.
       has_retries_ = outcome.has_retried;
+      source_ = source_ == Batch::Source::kafka ? Batch::Source::inbox : Batch::Source::kafka;
       feed_.pop(outcome.count);
       blocked_.reset();
       if (outcome.awaits_description)

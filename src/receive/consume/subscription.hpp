@@ -17,7 +17,8 @@ class Subscription final : public Reader {
       : Reader(std::move(wanted), std::move(client)),
         feed_(definition, wake_fd),
         schemas_(definition),
-        gaps_(definition) {}
+        gaps_(definition),
+        inbox_(definition.ordering == Ordering::partition ? nullptr : std::make_unique<Inbox>(definition)) {}
 
   // It knows that its positions exist, and may not fetch yet.
   [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty(); }
@@ -55,6 +56,9 @@ class Subscription final : public Reader {
   void queue_for_own_client();
   void start_partitions();
   void fill();
+  [[nodiscard]] Clock::time_point fetched_batch_at() const;
+  [[nodiscard]] bool has_stored_work() const { return inbox_ && inbox_->has_retries(); }
+  std::size_t size_of_batch(std::size_t most);
   void act_on(const Batch::Outcome& outcome);
   void give_way();
   void await_description();
@@ -73,7 +77,10 @@ class Subscription final : public Reader {
   Feed feed_;
   Schemas schemas_;
   Gaps gaps_;
-  bool has_retries_ = false;  // of a mirror's dead records
+  std::unique_ptr<Inbox> inbox_;
+  Batch::Source source_ = Batch::Source::kafka;  // of the next batch, if both have records
+  Clock::time_point fetched_ready_at_{};         // until then they wait for a schema
+  bool has_retries_ = false;                     // of a mirror's dead records
   bool may_fetch_ = false;
   bool is_on_quiet_client_ = false;
   bool records_wait_ = false;

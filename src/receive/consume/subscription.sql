@@ -20,12 +20,16 @@ CREATE TABLE outbox._subscription (
   since         timestamptz,
   last_error    text,
   last_error_at timestamptz,
-  consumed      bigint      NOT NULL DEFAULT 0,
+  consumed      bigint      NOT NULL DEFAULT 0,  -- with the records in its inbox, and those of outbox._unconsumed
   rate          real        NOT NULL DEFAULT 0,
   rated         bigint      NOT NULL DEFAULT 0,
   rated_at      timestamptz,
   role_id       text,  -- see registration.sql
-  deduplicated  bigint      NOT NULL DEFAULT 0
+  deduplicated  bigint      NOT NULL DEFAULT 0,
+  ordering      text        NOT NULL DEFAULT 'partition',
+  inbox_limit   integer     NOT NULL DEFAULT 100000,
+  front         timestamptz,  -- see inbox/upkeep.sql
+  front_since   timestamptz
 ) WITH (fillfactor = 20);
 CREATE INDEX _subscription_version ON outbox._subscription (version);
 COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
@@ -73,7 +77,9 @@ COMMENT ON FUNCTION outbox._subscriber() IS 'does nothing: whoever may execute i
 
 -- Views, and not functions: a view calls functions with its reader's rights, and an operator from a dump of 0.2 may execute no new one.
 CREATE VIEW outbox._views_shown_whole AS
-SELECT v.name FROM unnest(ARRAY['outbox.subscriptions', 'outbox.dead_records', 'outbox.settled_dead_records']) v (name)
+SELECT v.name
+FROM unnest(ARRAY['outbox.subscriptions', 'outbox.inbox', 'outbox.dead_records', 'outbox.settled_dead_records'])
+  AS v (name)
 WHERE CASE WHEN has_function_privilege('outbox._subscriber'::regproc, 'EXECUTE') THEN has_function_privilege('outbox._rule'::regproc, 'EXECUTE')
            ELSE has_table_privilege(v.name, 'SELECT') END;
 COMMENT ON VIEW outbox._views_shown_whole IS 'the views in which the current role sees the rows of all subscriptions';
@@ -109,30 +115,59 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_own IS 'true if the role that has called this public function may manage a subscription of this name, else an error';
 
-CREATE FUNCTION outbox._subscribe(role text, search_path text, name text, topic text, function regproc, start text, attempts integer,
-                                  backoff interval, backoff_cap interval, batch_size integer, timeout interval, deduplicate boolean) RETURNS void
+CREATE FUNCTION outbox._own_subscription(wanted text, caller text, called regproc, OUT its outbox._subscription)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  SELECT * INTO its FROM outbox._subscription WHERE name = wanted;
+  PERFORM outbox._check_own(wanted, caller, called);
+  IF its.name IS NULL THEN
+    RAISE undefined_object USING
+      MESSAGE = format('there is no subscription "%s"', wanted), DETAIL = 'A subscription is found by its name.',
+      HINT = 'See outbox.subscriptions.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._own_subscription IS 'a subscription that the caller of this public function may manage';
+
+-- A subscription for programs has a handler without a function.
+CREATE FUNCTION outbox._define_subscription(role text, search_path text, name text, topic text, function regproc,
+                                            start text, attempts integer, backoff interval, backoff_cap interval,
+                                            batch_size integer, timeout interval, deduplicate boolean, called regproc)
+RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  arguments constant text := 'topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz';
+  made outbox._handler := ROW(NULL, role, NULL, NULL);
+  first_ordering text := 'key';
   wrong text := CASE
-    WHEN num_nulls(function, attempts, backoff, backoff_cap, batch_size, timeout, deduplicate) > 0 THEN 'No argument may be null.'
+    WHEN num_nulls(attempts, backoff, backoff_cap, batch_size, timeout, deduplicate) > 0
+         OR function IS NULL AND called = 'outbox.subscribe'::regproc THEN 'No argument may be null.'
     WHEN attempts < 1 THEN '"attempts" is 1 or more.'
     WHEN backoff NOT BETWEEN '1 ms' AND backoff_cap OR backoff_cap > '1 day' THEN '"backoff" is from 1 ms to "backoff_cap", which is 1 day at most.'
     WHEN batch_size NOT BETWEEN 1 AND 1000 THEN '"batch_size" is from 1 to 1000.'
     WHEN timeout NOT BETWEEN '1 ms' AND '1 day' THEN '"timeout" is from 1 ms to 1 day.' END;
 BEGIN
-  PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic), outbox._check_own(name, role, 'outbox.subscribe');
+  PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic), outbox._check_own(name, role, called);
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
   END IF;
+  IF function IS NOT NULL THEN
+    IF outbox._places_of_arguments(function) IS NULL THEN
+      first_ordering := 'partition';
+      PERFORM outbox._warn_of_misleading_names(function);
+    END IF;
+    made := outbox._make_handler(function, NULL, role, search_path);
+  END IF;
   INSERT INTO outbox._subscription AS s
-  VALUES (name, topic, outbox._make_handler(function, arguments, role, search_path), outbox._start_at(start),
-          attempts, backoff, backoff_cap, batch_size, timeout, deduplicate)
+    (name, topic, handler, start_at, attempts, backoff, backoff_cap, batch_size, timeout, deduplicate, ordering)
+  VALUES (name, topic, made, outbox._start_at(start), attempts, backoff, backoff_cap, batch_size, timeout, deduplicate,
+          first_ordering)
   ON CONFLICT ON CONSTRAINT _subscription_pkey DO UPDATE
   SET handler = excluded.handler, attempts = excluded.attempts, backoff = excluded.backoff, backoff_cap = excluded.backoff_cap,
+      ordering = CASE WHEN function IS NULL AND s.ordering = 'partition' THEN 'key' ELSE s.ordering END,
       batch_size = excluded.batch_size, timeout = excluded.timeout, deduplicate = excluded.deduplicate, version = DEFAULT, role_id = NULL
-  WHERE outbox._check_own(s.name, $1, 'outbox.subscribe') AND s.topic = excluded.topic;  -- another role may have made it meanwhile
+  WHERE outbox._check_own(s.name, $1, called) AND s.topic = excluded.topic;  -- another role may have made it meanwhile
   IF NOT FOUND THEN
     RAISE duplicate_object USING
       MESSAGE = format('subscription "%s" exists for another topic', name), DETAIL = 'Its stored offsets are not valid for a different topic.',
@@ -147,6 +182,16 @@ BEGIN
   PERFORM outbox._open_segment() WHERE NOT EXISTS (SELECT FROM outbox._identity) AND outbox._is_adopted();
 END
 $$;
+COMMENT ON FUNCTION outbox._define_subscription IS 'creates or changes a subscription for a role';
+
+CREATE FUNCTION outbox._subscribe(role text, search_path text, name text, topic text, function regproc, start text,
+                                  attempts integer, backoff interval, backoff_cap interval, batch_size integer,
+                                  timeout interval, deduplicate boolean) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._define_subscription(role, search_path, name, topic, function, start, attempts, backoff, backoff_cap,
+                                     batch_size, timeout, deduplicate, 'outbox.subscribe')
+$$;
 COMMENT ON FUNCTION outbox._subscribe IS 'outbox.subscribe() for a role and its search_path';
 
 CREATE FUNCTION outbox.subscribe(name text, topic text, function regproc, start anycompatible DEFAULT 'earliest'::text,
@@ -154,6 +199,14 @@ CREATE FUNCTION outbox.subscribe(name text, topic text, function regproc, start 
                                  batch_size integer DEFAULT 1000, timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe';
 COMMENT ON FUNCTION outbox.subscribe IS 'has the function called once for each record of the topic, as the current role, in the transaction that moves the position. Called again, it replaces function and options and keeps the positions';
+
+CREATE FUNCTION outbox.subscribe_inbox(name text, topic text, start anycompatible DEFAULT 'earliest'::text,
+                                       attempts integer DEFAULT 10, backoff interval DEFAULT '1 s',
+                                       backoff_cap interval DEFAULT '1 min', batch_size integer DEFAULT 1000,
+                                       timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe_inbox';
+COMMENT ON FUNCTION outbox.subscribe_inbox IS
+  'has the records of the topic read into the inbox, from which programs take them with outbox.receive()';
 
 CREATE FUNCTION outbox._change_subscription(name text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -188,6 +241,7 @@ BEGIN
       MESSAGE = format('subscription "%s" has dead records', $1), DETAIL = 'Its function has not acted on them.',
       HINT = 'See outbox.dead_records; outbox.resend_record() tries one again, outbox.discard_record() discards it.';
   END IF;
+  PERFORM outbox._require_empty_inbox($1, 'They would be lost.');
   -- A subscriber would neither see what it leaves behind nor get the name again.
   DELETE FROM outbox._dead_record d
   WHERE d.subscription = $1 AND d.settled_at IS NOT NULL AND has_function_privilege(caller, 'outbox._subscriber'::regproc, 'EXECUTE')
@@ -195,6 +249,8 @@ BEGIN
   DELETE FROM outbox._mirror m WHERE m.name = $1;
   DELETE FROM outbox._mirror_difference d WHERE d.mirror = $1;
   DELETE FROM outbox._consumed_id i WHERE i.subscription = $1;
+  DELETE FROM outbox._key_note WHERE subscription = $1;
+  DELETE FROM outbox._unconsumed WHERE subscription = $1;
   DELETE FROM outbox._position p WHERE p.subscription = $1;
   DELETE FROM outbox._subscription s WHERE s.name = $1;
 END
@@ -223,6 +279,11 @@ AS $$
   SELECT outbox._change_own_subscription($1, caller, 'outbox.resume_subscription');
   UPDATE outbox._subscription s SET paused = false, stopped = false, code = NULL, reason = NULL, since = NULL WHERE s.name = $1;
   UPDATE outbox._position p SET next_attempt_at = NULL WHERE p.subscription = $1;
+  UPDATE outbox._inbox SET due_at = clock_timestamp()
+  WHERE record_id = ANY (ARRAY(SELECT record_id FROM outbox._inbox
+                               WHERE subscription = $1 AND state IN ('ready', 'failed') AND due_at > now()
+                               FOR UPDATE SKIP LOCKED));
+  SELECT outbox._wake_receiver($1);
 $$;
 COMMENT ON FUNCTION outbox._resume_subscription IS 'outbox.resume_subscription() for a role';
 

@@ -42,7 +42,11 @@ BEGIN
     SELECT a.key AS name, s.version, s.paused, s.stopped, s.reason, k.ends,
            EXISTS (SELECT FROM jsonb_populate_recordset(NULL::outbox._answer, k.ends) x
                    WHERE NOT EXISTS (SELECT FROM outbox._position p
-                                     WHERE p.subscription = s.name AND p.partition = x.partition AND p.next >= x.end_offset)) AS is_behind
+                                     WHERE p.subscription = s.name AND p.partition = x.partition
+                                       AND p.next >= x.end_offset)
+                      OR EXISTS (SELECT FROM outbox._inbox i
+                                 WHERE i.subscription = s.name AND i.partition = x.partition
+                                   AND i."offset" < x.end_offset AND i.state <> 'dead')) AS is_behind
     FROM jsonb_each(awaited) a LEFT JOIN outbox._subscription s ON s.name = a.key
     LEFT JOIN outbox._requested_ends e ON e.version = s.version AND e.request >= called,
     LATERAL (SELECT coalesce(nullif(a.value, 'null'), e.answer)) k (ends)

@@ -10,6 +10,8 @@ namespace {
 
 using Header = kafka::Record::Header;
 
+constexpr std::size_t headers_at = 5;  // among the arguments
+
 // Bytes that are no text of this database are written as a bytea is: \x and hex digits.
 JsonbValue json_of(std::optional<std::string_view> bytes) {
   JsonbValue value{};
@@ -112,7 +114,6 @@ std::array<pg::Value, record_arguments> arguments_of(const std::string& topic, c
 }
 
 Datum trace_of(std::span<const pg::Value> arguments) {
-  constexpr std::size_t headers_at = 5;
   if (arguments.size() != record_arguments || arguments[headers_at].null) return 0;
   Jsonb* headers = DatumGetJsonbP(arguments[headers_at].datum);
   const std::optional<std::string_view> parent = traceparent_of(headers);
@@ -132,6 +133,13 @@ Datum trace_of(std::span<const pg::Value> arguments) {
     push(WJB_VALUE, state);
   }
   return JsonbPGetDatum(JsonbValueToJsonb(pushJsonbValue(&trace, WJB_END_OBJECT, nullptr)));
+}
+
+pg::Value message_id_of(std::span<const pg::Value> arguments) {
+  std::optional<std::string_view> last;
+  for_each_value(DatumGetJsonbP(arguments[headers_at].datum), kafka::id_header,
+                 [&last](std::string_view id) { last = id; });
+  return {TEXTOID, bytea_of(last).datum, !last};
 }
 
 std::string_view id_of(const kafka::Record& record) {

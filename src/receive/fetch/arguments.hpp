@@ -21,6 +21,9 @@ std::array<pg::Value, record_arguments> arguments_of(const std::string& topic, c
 // Server code.
 pg::Value bytea_of(std::optional<std::string_view> bytes);
 
+// Server code. The last header `id` of the record that has these arguments, as text.
+pg::Value message_id_of(std::span<const pg::Value> arguments);
+
 // The message id; empty where there is none, or one that is too long for an index.
 std::string_view id_of(const kafka::Record& record);
 

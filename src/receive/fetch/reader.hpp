@@ -16,6 +16,9 @@ inline constexpr std::size_t largest_batch = 1000;  // in records
 using kafka::Clock;
 using Answer = std::vector<kafka::PartitionOffsets>;
 
+// What a record that fails holds up. All but the first have an inbox.
+enum class Ordering : std::uint8_t { partition, key, none };
+
 // A row of outbox._sources, with its Kafka server.
 struct Definition {
   std::string version;  // a UUID, new with each change by an operator
@@ -28,6 +31,8 @@ struct Definition {
   Code code = Code::none;  // why there are no properties
   std::string reason{};
   bool is_mirror = false;  // false until the extension is updated to 0.5
+  Ordering ordering = Ordering::partition;
+  bool is_for_programs = false;
   bool operator==(const Definition&) const = default;
 };
 

@@ -12,10 +12,11 @@ BEGIN
   WHERE to_time < 'infinity'
      OR EXISTS (SELECT FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3 AND p.next > to_offset);
   PERFORM outbox._mirror_seeks($1, to_offset, to_time, $3);
+  PERFORM outbox._rewind_inbox($1, $3, coalesce(to_offset, 0)) WHERE to_time IS DISTINCT FROM 'infinity';
   UPDATE outbox._position p
   SET next = to_offset, start_at = to_time, last_offset = NULL, waiting_since = NULL, attempts = 0,
       first_failed_at = NULL, next_attempt_at = NULL,
-      crashed_at = NULL
+      crashed_at = NULL, end_offset = CASE WHEN NOT outbox._is_rewinding($1) THEN p.end_offset END
   WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);
   IF $3 IS NULL AND to_offset IS NULL THEN
     UPDATE outbox._subscription s SET start_at = to_time WHERE s.name = $1;

@@ -9,6 +9,7 @@ from harness.receiver import Receiver
 
 # the tests of subscriptions, receive/test_delivered_and_acked.py and test_alert_causes.py provoke these
 OF_CONSUMERS = {"dead_records", "subscription_failing", "subscription_stopped", "subscription_stalled", "ack_late"}
+OF_CONSUMERS |= {"inbox_unattended", "inbox_full"}
 OF_CONSUMERS |= {"group_unreadable", "group_stalled"}
 # managed/test_relay.py and managed/test_relay_watch.py provoke these
 OF_RELAYS = {"source_away", "source_stalled"}

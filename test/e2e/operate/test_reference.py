@@ -24,6 +24,7 @@ SPELLINGS = {
     "timestamp with time zone": "timestamptz",
     r"outbox\._topic_name": "text",
     r"outbox\._headers": "jsonb",
+    "'00:00:00'": "'0'",
     "'00:00:01'": "'1 s'",
     "'00:00:10'": "'10 s'",
     "'00:01:00'": "'1 min'",

@@ -7,7 +7,7 @@ namespace outbox::follow {
 
 namespace {
 
-pg::Value argument(FunctionCallInfo fcinfo, Oid type, int i) { return {type, PG_GETARG_DATUM(i), PG_ARGISNULL(i)}; }
+using pg::argument;
 
 // Producers may call this function, and outbox._own_schemas shows whether the schema is theirs.
 Datum follow_schema(PG_FUNCTION_ARGS) {

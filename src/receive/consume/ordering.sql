@@ -1,0 +1,52 @@
+-- outbox.set_subscription(): the options that outbox.subscribe() leaves alone.
+
+CREATE FUNCTION outbox._require_empty_inbox(name text, why text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF EXISTS (SELECT FROM outbox._inbox WHERE subscription = name) THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('subscription "%s" has records in its inbox', name), DETAIL = why,
+      HINT = 'See outbox.inbox. Let them finish, or discard them with outbox.discard_record().';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_empty_inbox IS 'an error if a subscription has unfinished records';
+
+CREATE FUNCTION outbox._set_subscription(wanted text, new_ordering text, new_limit integer, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its outbox._subscription;
+  wrong text;
+BEGIN
+  PERFORM outbox._change_own_subscription(wanted, caller, 'outbox.set_subscription');
+  SELECT * INTO its FROM outbox._subscription WHERE name = wanted;
+  new_ordering := coalesce(lower(btrim(new_ordering) COLLATE "C"), its.ordering);
+  wrong := CASE
+    WHEN replace((its.handler).function, '"', '') ~ '^outbox[.](mirror|_read_description)[(]'
+      THEN 'It belongs to a mirror or a followed schema, which keep the order by themselves.'
+    WHEN new_ordering NOT IN ('key', 'none', 'partition') THEN '"ordering" is ''key'', ''none'' or ''partition''.'
+    WHEN new_ordering = 'partition' AND (its.handler).function IS NULL
+      THEN 'The ordering of a subscription for programs is ''key'' or ''none''.'
+    WHEN new_limit NOT BETWEEN 1 AND 10000000 THEN '"inbox_limit" is from 1 to 10000000.' END;
+  IF wrong IS NOT NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('cannot change subscription "%s"', wanted), DETAIL = wrong,
+      HINT = 'An option that is left out keeps its value.';
+  ELSIF new_ordering <> its.ordering THEN
+    PERFORM outbox._require_empty_inbox(wanted, 'Its ordering cannot change while they wait. For a new subscription, '
+                                                'set it in the transaction that subscribes.');
+    UPDATE outbox._position SET next_attempt_at = NULL WHERE subscription = wanted;
+  END IF;
+  UPDATE outbox._subscription SET ordering = new_ordering, inbox_limit = coalesce(new_limit, inbox_limit)
+  WHERE name = wanted;
+END
+$$;
+COMMENT ON FUNCTION outbox._set_subscription IS 'outbox.set_subscription() for a role';
+
+CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL)
+RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_set_subscription';
+COMMENT ON FUNCTION outbox.set_subscription IS
+  'sets what a failed record holds up (key, none or partition), and how many records may wait; NULL keeps a value';

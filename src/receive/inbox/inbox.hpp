@@ -1,0 +1,44 @@
+// What a consumer process knows of the inbox of a subscription: how much room it has, and when its function has records to try.
+// Owner: the subscription. C++ code.
+//
+// Programs finish records without telling anybody, since a common counter would make them wait for each other. So the process counts the
+// records now and then, and in between subtracts what it has stored. It may underestimate the room, and never overestimates it.
+#pragma once
+
+#include "receive/fetch/reader.hpp"
+
+namespace outbox::consume {
+
+class Inbox {
+ public:
+  explicit Inbox(const Definition& subscription) : subscription_(subscription) {}
+
+  // Outside of transactions.
+  void look_if_due();
+  [[nodiscard]] Clock::time_point look_at() const { return std::min(count_at(), poll_at_); }
+
+  // How many records a batch may store.
+  [[nodiscard]] std::size_t room() const { return room_bytes_ > 0 ? std::max<std::int64_t>(room_, 0) : 0; }
+  [[nodiscard]] bool is_empty() const { return is_empty_; }
+  [[nodiscard]] bool has_retries() const { return has_retries_; }
+
+  void note_stored(std::size_t records, std::size_t bytes);
+  void note_retried(std::size_t records);
+
+ private:
+  [[nodiscard]] Clock::time_point count_at() const;
+  void count();
+  void poll();
+
+  const Definition& subscription_;
+  std::int64_t room_ = 0;
+  std::int64_t room_bytes_ = 0;
+  bool is_empty_ = false;
+  bool has_retries_ = false;
+  Clock::time_point counted_at_{};
+  Clock::duration count_took_{};
+  Clock::time_point stored_at_{};
+  Clock::time_point poll_at_ = Clock::time_point::max();
+};
+
+}  // namespace outbox::consume

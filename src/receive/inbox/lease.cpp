@@ -1,0 +1,149 @@
+// outbox.complete(), outbox.fail() and outbox.snooze(): lock the record of a lease, and leave the rest to lease.sql. Server code.
+//
+// They run in a program's transaction, at any isolation level. A query would not do. Under REPEATABLE READ it would fail for a lease that
+// was extended since the snapshot. Under SERIALIZABLE it would lock pages of the index, by which workers would fail each other.
+#include "base/pg/error.hpp"
+#include "base/pg/role.hpp"
+#include "base/pg/sql.hpp"
+#include "receive/inbox/waiters.hpp"
+
+namespace outbox::consume {
+
+namespace {
+
+constexpr int sqlstate_lease_ended = MAKE_SQLSTATE('O', 'X', '0', '0', '3');
+
+// Of outbox._inbox.
+namespace inbox_column {
+enum : int { record_id = 1, id, due_at, subscription, state, key_hash, lease, is_rewound };
+}
+
+Datum record_id_in(const char* lease) {
+  constexpr std::size_t length = 36;
+  if (!lease || strspn(lease, "0123456789abcdef-") != length || lease[length] != '/')
+    ereport(ERROR, (errcode(lease ? ERRCODE_INVALID_PARAMETER_VALUE : ERRCODE_NULL_VALUE_NOT_ALLOWED),
+                    errmsg("%s", lease ? "invalid lease" : "lease must not be null"),
+                    errdetail("A lease says which record is meant."),
+                    errhint("Pass the column \"lease\" of outbox.receive() as it is.")));
+  return DirectFunctionCall1(uuid_in, CStringGetDatum(pnstrdup(lease, length)));
+}
+
+// The newest version of the record that the first argument of a call names. Lifetime: until close(), or an error.
+class LeasedRecord {
+ public:
+  LeasedRecord(FunctionCallInfo fcinfo, const char* function)
+      : lease(PG_ARGISNULL(0) ? nullptr : text_to_cstring(PG_GETARG_TEXT_PP(0))),
+        caller(GetUserNameFromId(GetUserId(), false)) {
+    PreventCommandIfReadOnly(function);
+    table_ = table_open(pg::relation_oid("_inbox"), RowExclusiveLock);
+    slot_ = table_slot_create(table_, nullptr);
+    CommandCounterIncrement();
+    snapshot_ = RegisterSnapshot(GetLatestSnapshot());
+  }
+
+  // An index scan takes predicate locks only with an MVCC snapshot. So it returns all versions, and we choose.
+  bool find() {
+    ScanKeyData key;
+    ScanKeyInit(&key, inbox_column::record_id, BTEqualStrategyNumber, F_UUID_EQ, record_id_in(lease));
+    Relation index = index_open(pg::primary_key_index(table_), AccessShareLock);
+    IndexScanDesc scan = pg::begin_index_scan(table_, index, SnapshotAny, 1);
+    index_rescan(scan, &key, 1, nullptr, 0);
+    bool found = false;
+    while (!found && index_getnext_slot(scan, ForwardScanDirection, slot_))
+      found = table_tuple_satisfies_snapshot(table_, slot_, snapshot_);
+    index_endscan(scan);
+    index_close(index, AccessShareLock);
+    return found;
+  }
+
+  // False if the record has been deleted, or was skipped.
+  bool lock(LockWaitPolicy policy) {
+    ItemPointerData found = slot_->tts_tid;
+    TM_FailureData failure;
+    return table_tuple_lock(table_, &found, snapshot_, slot_, GetCurrentCommandId(true), LockTupleExclusive, policy,
+                            TUPLE_LOCK_FLAG_FIND_LAST_VERSION, &failure) == TM_Ok;
+  }
+
+  [[nodiscard]] pg::Row row() const { return {ExecCopySlotHeapTuple(slot_), RelationGetDescr(table_)}; }
+  [[nodiscard]] ItemPointer place() const { return &slot_->tts_tid; }
+
+  void remove() {
+    simple_table_tuple_delete(table_, place(), snapshot_);
+    CommandCounterIncrement();
+  }
+
+  void close() {
+    UnregisterSnapshot(snapshot_);
+    ExecDropSingleTupleTableSlot(slot_);
+    table_close(table_, NoLock);
+  }
+
+  const char* const lease;
+  const char* const caller;
+
+ private:
+  Relation table_;
+  TupleTableSlot* slot_;
+  Snapshot snapshot_;
+};
+
+// The error rolls the program's work back. Without it, a record could take effect twice.
+[[noreturn]] void refuse_completion(const char* why) {
+  ereport(ERROR, (errcode(sqlstate_lease_ended), errmsg("the record of this lease cannot be completed"),
+                  errdetail("%s", why), errhint("Roll the work back, and go on with the next record.")));
+  pg_unreachable();
+}
+
+Datum complete(PG_FUNCTION_ARGS) {
+  static pg::Statement check_and_note{"SELECT outbox._complete($1, $2, $3, $4, $5, $6, $7)"};
+  LeasedRecord record(fcinfo, "outbox.complete()");
+  if (!record.find() || !record.lock(LockWaitBlock)) refuse_completion("It is already finished or discarded.");
+  const pg::Row row = record.row();
+  const char* why_not = pg::as_owner([&] {
+    using namespace inbox_column;
+    return check_and_note(row.value(id), row.value(subscription), row.value(state), row.value(key_hash),
+                          row.value(lease), row.value(is_rewound), record.caller)[0]
+        .text(1);
+  });
+  if (why_not) refuse_completion(why_not);
+  record.remove();
+  if (!row.is_null(inbox_column::key_hash)) wake_waiter_at_end(row.text(inbox_column::subscription));
+  record.close();
+  PG_RETURN_VOID();
+}
+
+// Once a lease has ended, a lock on its record means that another worker has it, perhaps for long.
+template <class... Arguments>
+Datum give_back(LeasedRecord record, pg::Statement& change, const Arguments&... arguments) {
+  bool is_locked = false;
+  if (record.find()) {
+    const pg::Row row = record.row();
+    const bool lasts =
+        row.bytes(inbox_column::lease) == record.lease && row.int8(inbox_column::due_at) > GetCurrentTimestamp();
+    is_locked = record.lock(lasts ? LockWaitBlock : LockWaitSkip);
+    wake_waiter_at_end(row.text(inbox_column::subscription));
+  }
+  const pg::Value place(TIDOID, PointerGetDatum(record.place()), !is_locked);
+  const bool has_changed =
+      pg::as_owner([&] { return change(place, record.lease, record.caller, arguments...)[0].boolean(1); });
+  record.close();
+  PG_RETURN_BOOL(has_changed);
+}
+
+Datum fail(PG_FUNCTION_ARGS) {
+  static pg::Statement change{"SELECT outbox._fail($1, $2, $3, $4, $5, $6)"};
+  return give_back({fcinfo, "outbox.fail()"}, change, pg::argument(fcinfo, TEXTOID, 1),
+                   pg::argument(fcinfo, BOOLOID, 2), pg::argument(fcinfo, TEXTOID, 3));
+}
+
+Datum snooze(PG_FUNCTION_ARGS) {
+  static pg::Statement change{"SELECT outbox._snooze($1, $2, $3, $4)"};
+  return give_back({fcinfo, "outbox.snooze()"}, change, pg::argument(fcinfo, INTERVALOID, 1));
+}
+
+}  // namespace
+}  // namespace outbox::consume
+
+OUTBOX_SERVER_FUNCTION(outbox_complete, outbox::consume::complete);
+OUTBOX_SERVER_FUNCTION(outbox_fail, outbox::consume::fail);
+OUTBOX_SERVER_FUNCTION(outbox_snooze, outbox::consume::snooze);

@@ -1,0 +1,185 @@
+-- Resends or discards one record. It leaves a settled row in outbox._dead_record. bulk.sql does the same for many.
+
+CREATE FUNCTION outbox._refuse_record_id(record_id uuid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RAISE no_data_found USING
+    MESSAGE = format('there is no dead record "%s"', record_id),
+    DETAIL = 'It may have been resent or discarded already.',
+    HINT = 'See record_id in outbox.dead_records and outbox.settled_dead_records.';
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_record_id IS 'the error for an id that no dead record has';
+
+CREATE FUNCTION outbox._take_dead_record(record_id uuid, discard_reason text, OUT taken outbox._dead_record)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  UPDATE outbox._dead_record d SET settled_at = clock_timestamp(), settled_by = outbox._acting_role(), discard_reason = $2
+  WHERE d.record_id = $1 AND d.settled_at IS NULL RETURNING * INTO taken;
+  IF NOT FOUND THEN
+    PERFORM outbox._refuse_record_id($1);
+  END IF;
+  DELETE FROM outbox._mirror_dead m WHERE m.record_id = $1;
+END
+$$;
+COMMENT ON FUNCTION outbox._take_dead_record IS 'marks a dead record as settled and returns it; of two sessions one gets it';
+
+-- A record can die again after a resend, and then keeps its one row.
+CREATE FUNCTION outbox._settle_in_inbox(its outbox._subscription, ids uuid[], why_discarded text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+BEGIN
+  DELETE FROM outbox._dead_record WHERE record_id = ANY (ids) AND settled_at IS NOT NULL;
+  INSERT INTO outbox._dead_record
+  SELECT subscription, its.topic, partition, "offset", key, payload, headers, "timestamp", coalesce(error_code, ''),
+         coalesce(reason, 'it had not failed'), attempts, coalesce(first_failed_at, now()),
+         coalesce(last_failed_at, now()), record_id, clock_timestamp(), outbox._acting_role(), why_discarded
+  FROM outbox._inbox
+  WHERE record_id = ANY (ids);
+  IF NOT FOUND THEN
+    RETURN;
+  ELSIF why_discarded IS NULL THEN
+    UPDATE outbox._inbox
+    SET state = 'ready', due_at = CASE WHEN NOT is_rewound THEN clock_timestamp() END, attempts = 0, lease = NULL,
+        first_failed_at = NULL
+    WHERE record_id = ANY (ids);
+  ELSE
+    PERFORM outbox._drop_from_inbox(ids);
+    INSERT INTO outbox._unconsumed VALUES (its.name, cardinality(ids));
+  END IF;
+  PERFORM outbox._wake_receiver(its.name);
+END
+$$;
+COMMENT ON FUNCTION outbox._settle_in_inbox IS 'discards locked records, or without a reason makes them due again';
+
+CREATE FUNCTION outbox._call_again(its outbox._subscription, dead outbox._dead_record) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.subscribe()');
+  PERFORM outbox._call_handler(its.handler, dead.topic, dead.partition, dead."offset", dead.key, dead.payload,
+                               dead.headers, dead."timestamp");
+END
+$$;
+COMMENT ON FUNCTION outbox._call_again IS 'calls the function of a subscription for a record, in this transaction';
+
+CREATE FUNCTION outbox._resend_passed(its outbox._subscription, record_id uuid, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  dead outbox._dead_record;
+BEGIN
+  IF its.name IN (SELECT name FROM outbox._mirror) THEN
+    PERFORM outbox._resend_to_mirror(its.name, record_id, caller);
+    RETURN;
+  END IF;
+  dead := outbox._take_dead_record(record_id, NULL);
+  IF (its.handler).function IS NOT NULL THEN
+    PERFORM outbox._call_again(its, dead);
+    RETURN;
+  END IF;
+  -- The record has died before programs took over from a function. It enters the inbox as it would in a batch.
+  PERFORM FROM outbox._subscription WHERE name = its.name FOR NO KEY UPDATE;
+  PERFORM outbox._store_in_inbox(its.name, ARRAY[dead.partition], ARRAY[dead."offset"], ARRAY[dead.key],
+                                 ARRAY[dead.payload], ARRAY[dead.headers], ARRAY[dead."timestamp"], NULL, NULL, NULL);
+  INSERT INTO outbox._unconsumed VALUES (its.name, -1);
+END
+$$;
+COMMENT ON FUNCTION outbox._resend_passed IS 'resends a dead record that its partition has passed';
+
+CREATE FUNCTION outbox._tell_of_newer_records(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF name <> 'outbox.acks' AND NOT EXISTS (SELECT FROM outbox._mirror AS mirror WHERE mirror.name = $1) THEN
+    RAISE WARNING USING
+      MESSAGE = format('newer records of subscription "%s" may have acted before those that are resent', name),
+      DETAIL = 'With the ordering ''partition'', a dead record does not hold up its key.',
+      HINT = format('Check the data of their keys. outbox.set_subscription(%L, ordering => ''key'') keeps the order '
+                    'from now on.', name);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._tell_of_newer_records IS 'warns that a resend may overwrite newer data';
+
+CREATE FUNCTION outbox._subscription_of(wanted uuid, caller text, called regproc) RETURNS outbox._subscription
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+DECLARE
+  name text := coalesce((SELECT subscription FROM outbox._inbox WHERE record_id = wanted),
+                        (SELECT subscription FROM outbox._dead_record WHERE record_id = wanted AND settled_at IS NULL));
+BEGIN
+  IF name IS NULL THEN
+    PERFORM outbox._refuse_record_id(wanted);
+  END IF;
+  RETURN outbox._own_subscription(name, caller, called);
+END
+$$;
+COMMENT ON FUNCTION outbox._subscription_of IS 'the subscription of an unsettled record, if the role may manage it';
+
+CREATE FUNCTION outbox._resend_record(record_id uuid, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its outbox._subscription := outbox._subscription_of(record_id, caller, 'outbox.resend_record');
+  is_rewound boolean;
+BEGIN
+  SELECT record.is_rewound INTO is_rewound FROM outbox._inbox AS record
+  WHERE record.record_id = $1 AND state = 'dead' FOR UPDATE;
+  IF NOT FOUND THEN
+    PERFORM outbox._resend_passed(its, record_id, caller);
+    PERFORM outbox._tell_of_newer_records(its.name);
+    RETURN;
+  END IF;
+  PERFORM outbox._settle_in_inbox(its, ARRAY[record_id], NULL);
+  IF (its.handler).function IS NOT NULL AND NOT is_rewound THEN
+    PERFORM outbox._call_again(its, dead) FROM outbox._dead_record AS dead WHERE dead.record_id = $1;
+    PERFORM outbox._drop_from_inbox(ARRAY[record_id]);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._resend_record IS 'outbox.resend_record() for a role';
+
+CREATE FUNCTION outbox.resend_record(record_id uuid) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_resend_record';
+COMMENT ON FUNCTION outbox.resend_record(uuid) IS
+  'calls the function for a dead record in the current transaction, or lets programs receive it again';
+
+CREATE FUNCTION outbox._check_discard_reason(what text, reason text) RETURNS void
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('reason for discarding %s must not be null or empty', what),
+      DETAIL = 'The function never acts on a record that is discarded.',
+      HINT = 'Pass a reason. It is stored for later reference.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_discard_reason IS 'an error unless there is a reason';
+
+CREATE FUNCTION outbox._discard_record(record_id uuid, reason text, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+DECLARE
+  its outbox._subscription;
+BEGIN
+  PERFORM outbox._check_discard_reason(format('record "%s"', record_id), reason);
+  its := outbox._subscription_of(record_id, caller, 'outbox.discard_record');
+  PERFORM FROM outbox._inbox AS record WHERE record.record_id = $1 FOR UPDATE;
+  IF FOUND THEN
+    PERFORM outbox._settle_in_inbox(its, ARRAY[record_id], reason);
+  ELSE
+    PERFORM outbox._take_dead_record(record_id, reason), outbox._mirror_differs(its.name, 'record_discarded');
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._discard_record IS 'outbox.discard_record() for a role';
+
+CREATE FUNCTION outbox.discard_record(record_id uuid, reason text) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_discard_record';
+COMMENT ON FUNCTION outbox.discard_record(uuid, text) IS
+  'gives up a dead or waiting record; who did it, when and why is kept in outbox.settled_dead_records';
