@@ -1,0 +1,1 @@
+# snippet: inbox.md#python
