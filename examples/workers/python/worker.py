@@ -18,7 +18,8 @@ def work(db: psycopg.Connection) -> None:
             with db.transaction():
                 db.execute(DEPOSIT, [account, int(amount)])
                 db.execute("SELECT outbox.complete(%s)", [lease])
-        except Exception as error:  # noqa: BLE001
+        except Exception as error:
+            logging.exception("a deposit has failed")
             db.execute("SELECT outbox.fail(%s, %s)", [lease, repr(error)])
 
 

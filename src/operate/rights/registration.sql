@@ -57,9 +57,11 @@ AS $$
 BEGIN
   IF split_part(role_id, '/', -1)::oid <> to_regrole(quote_ident(role)) AND outbox._is_bound(role_id) THEN
     RAISE undefined_object USING
-      MESSAGE = format('role "%s" is not the one that has registered function %s', role, function),
+      MESSAGE = format('role "%s" is not the one that has %s', role,
+                       coalesce('registered function ' || function, 'subscribed')),
       DETAIL = 'That role was dropped or renamed, and another one has its name now.',
-      HINT = format('Register the function again with %s.', registrar);
+      HINT = CASE WHEN function IS NULL THEN 'Call outbox.subscribe_inbox() again.'
+                  ELSE format('Register the function again with %s.', registrar) END;
   END IF;
 END
 $$;

@@ -165,7 +165,7 @@ void Subscription::fill() {
 }
 
 Clock::time_point Subscription::fetched_batch_at() const {
-  const bool has_none = (feed_.records().empty() && !has_retries_) || (inbox_ && inbox_->room() == 0);
+  const bool has_none = (feed_.records().empty() && !has_retries_) || waits_for_room();
   return has_none ? Clock::time_point::max() : fetched_ready_at_;
 }
 

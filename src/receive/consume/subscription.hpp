@@ -21,7 +21,8 @@ class Subscription final : public Reader {
         inbox_(definition.ordering == Ordering::partition ? nullptr : std::make_unique<Inbox>(definition)) {}
 
   // It knows that its positions exist, and may not fetch yet.
-  [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty(); }
+  [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty() && !waits_for_room(); }
+  [[nodiscard]] bool waits_for_room() const { return inbox_ && inbox_->room() == 0; }
   // Kafka has records for it, or it has had to drop some.
   [[nodiscard]] bool needs_to_fetch() const { return wants_to_fetch() && records_wait_; }
   // It has so many that it waits for a client of its own.

@@ -102,6 +102,7 @@ DECLARE
     WHEN $1 = 'outbox.acks' THEN 'That is the name of the subscription which reads acknowledgements.'
     WHEN runs_as IS NULL THEN (SELECT 'An earlier subscription of this name has left rows in outbox.settled_dead_records.'
                                FROM outbox._dead_record d WHERE d.subscription = $1 LIMIT 1)
+    WHEN to_regrole(quote_ident(runs_as)) IS NULL THEN 'The role that has subscribed was dropped or renamed.'
     WHEN pg_has_role(caller, to_regrole(quote_ident(runs_as)), 'USAGE') IS NOT TRUE
       THEN format('It runs as a role whose privileges "%s" does not have.', caller) END;
 BEGIN

@@ -153,9 +153,9 @@ void Turns::make_room() {
   if (memory_of(*place) == 0) return;
   if (place->subscription->feed().has_work())
     place = std::ranges::find_if(queue_, [now = Clock::now()](const Entry& entry) {
-      const bool has_had_batch = entry.last_batch_at > entry.fetching_since;
+      const bool has_had_turn = entry.last_batch_at > entry.fetching_since || entry.subscription->waits_for_room();
       return entry.subscription->has_own_client() && entry.subscription->feed().has_work() &&
-             now > entry.fetching_since + (has_had_batch ? 1s : 30s);
+             now > entry.fetching_since + (has_had_turn ? 1s : 30s);
     });
   if (place != queue_.end()) send_to_back(place);
 }

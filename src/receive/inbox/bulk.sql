@@ -67,7 +67,7 @@ COMMENT ON FUNCTION outbox._ids_of_settled IS 'the message ids of records, as ou
 
 CREATE FUNCTION outbox._discard_records(name text, reason text, code text, of_key text, forget_ids boolean, caller text)
 RETURNS bigint
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan
 AS $$
 DECLARE
   its outbox._subscription := outbox._own_subscription(name, caller, 'outbox.discard_records');

@@ -57,6 +57,7 @@ BEGIN
       DETAIL = 'The original may hand out the same records.',
       HINT = 'If this copy replaces the original, call outbox.adopt().';
   END IF;
+  PERFORM outbox._check_role((its.handler).role, its.role_id, NULL, NULL);
 END
 $$;
 COMMENT ON FUNCTION outbox._subscription_to_receive IS 'an error unless this role can receive its records now';

@@ -147,10 +147,14 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET j
 SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
-  -- A record that is not queued is the first of its key. If the first one is queued, the key has a note already.
-  WITH gone AS (DELETE FROM outbox._inbox WHERE record_id = ANY (ids) RETURNING subscription, key_hash, id, state)
+  -- A record that is not queued is the first of its key. If the first one is queued, the key has a note already,
+  -- unless it is rewound.
+  WITH gone AS (
+    DELETE FROM outbox._inbox WHERE record_id = ANY (ids) RETURNING subscription, key_hash, id, state, is_rewound)
   INSERT INTO outbox._key_note (subscription, key_hash, after_id)
-  SELECT subscription, key_hash, id FROM gone WHERE key_hash IS NOT NULL AND state <> 'queued';
+  SELECT subscription, key_hash, CASE WHEN is_rewound THEN 0 ELSE id END
+  FROM gone
+  WHERE key_hash IS NOT NULL AND (state <> 'queued' OR is_rewound);
 END
 $$;
 COMMENT ON FUNCTION outbox._drop_from_inbox IS 'deletes records, and lets their keys go on';

@@ -34,11 +34,11 @@ Request read_request(FunctionCallInfo fcinfo) {
   refuse_argument_if(wait->month != 0 || wait->day != 0 || wait->time < 0 || wait->time > USECS_PER_HOUR,
                      ERRCODE_INVALID_PARAMETER_VALUE, "\"wait\" is from 0 to 1 hour.");
   if (IsolationUsesXactSnapshot())
-    ereport(ERROR,
-            (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
-             errmsg("outbox.receive() needs the isolation level READ COMMITTED"),
-             errdetail("It must see what other workers have taken and finished."),
-             errhint("Call it in a transaction of its own. The work and outbox.complete() can have any level.")));
+    ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
+                    errmsg("outbox.receive() needs the isolation level READ COMMITTED"),
+                    errdetail("It must see what other workers have taken and finished."),
+                    errhint("Call it in a transaction of its own, with default_transaction_isolation = 'read "
+                            "committed'. The work and outbox.complete() can have any level.")));
   return {text_to_cstring(PG_GETARG_TEXT_PP(0)), most,
           std::chrono::steady_clock::now() + std::chrono::microseconds(wait->time),
           GetUserNameFromId(GetUserId(), false)};

@@ -8,8 +8,9 @@ CREATE FUNCTION outbox._rewind_inbox(name text, of_partition integer, from_offse
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
   UPDATE outbox._inbox
-  SET is_rewound = true, due_at = NULL
+  SET is_rewound = true, due_at = NULL, due_before_seek = due_at
   WHERE subscription = name
+    AND NOT is_rewound
     AND (partition = of_partition OR of_partition IS NULL)
     AND "offset" >= from_offset
 $$;
@@ -64,7 +65,8 @@ BEGIN
   END IF;
   WITH released AS (
     UPDATE outbox._inbox AS record
-    SET is_rewound = false, due_at = CASE WHEN state NOT IN ('queued', 'dead') THEN clock_timestamp() END
+    SET is_rewound = false,
+        due_at = CASE WHEN state NOT IN ('queued', 'dead') THEN greatest(due_before_seek, clock_timestamp()) END
     WHERE subscription = name
       AND is_rewound
       AND (is_stuck OR NOT EXISTS (SELECT FROM outbox._position

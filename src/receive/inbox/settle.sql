@@ -43,7 +43,7 @@ BEGIN
   ELSIF why_discarded IS NULL THEN
     UPDATE outbox._inbox
     SET state = 'ready', due_at = CASE WHEN NOT is_rewound THEN clock_timestamp() END, attempts = 0, lease = NULL,
-        first_failed_at = NULL
+        first_failed_at = NULL, due_before_seek = NULL
     WHERE record_id = ANY (ids);
   ELSE
     PERFORM outbox._drop_from_inbox(ids);
@@ -109,7 +109,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqsc
 AS $$
 DECLARE
   name text := coalesce((SELECT subscription FROM outbox._inbox WHERE record_id = wanted),
-                        (SELECT subscription FROM outbox._dead_record WHERE record_id = wanted AND settled_at IS NULL));
+                        (SELECT subscription FROM outbox._dead_record WHERE record_id = wanted));
 BEGIN
   IF name IS NULL THEN
     PERFORM outbox._refuse_record_id(wanted);
@@ -117,24 +117,29 @@ BEGIN
   RETURN outbox._own_subscription(name, caller, called);
 END
 $$;
-COMMENT ON FUNCTION outbox._subscription_of IS 'the subscription of an unsettled record, if the role may manage it';
+COMMENT ON FUNCTION outbox._subscription_of IS 'the subscription of a record, if the role may manage it';
+
+-- Apart from its callers, so that the setting does not reach a function of the users.
+CREATE FUNCTION outbox._lock_in_inbox(wanted uuid, OUT state text, OUT is_rewound boolean)
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$ SELECT state, is_rewound FROM outbox._inbox WHERE record_id = wanted FOR UPDATE $$;
+COMMENT ON FUNCTION outbox._lock_in_inbox IS 'locks a record; NULLs if it is not in the inbox';
 
 CREATE FUNCTION outbox._resend_record(record_id uuid, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   its outbox._subscription := outbox._subscription_of(record_id, caller, 'outbox.resend_record');
-  is_rewound boolean;
+  stored record;
 BEGIN
-  SELECT record.is_rewound INTO is_rewound FROM outbox._inbox AS record
-  WHERE record.record_id = $1 AND state = 'dead' FOR UPDATE;
-  IF NOT FOUND THEN
+  SELECT * INTO stored FROM outbox._lock_in_inbox(record_id);
+  IF stored.state IS DISTINCT FROM 'dead' THEN
     PERFORM outbox._resend_passed(its, record_id, caller);
     PERFORM outbox._tell_of_newer_records(its.name);
     RETURN;
   END IF;
   PERFORM outbox._settle_in_inbox(its, ARRAY[record_id], NULL);
-  IF (its.handler).function IS NOT NULL AND NOT is_rewound THEN
+  IF (its.handler).function IS NOT NULL AND NOT stored.is_rewound THEN
     PERFORM outbox._call_again(its, dead) FROM outbox._dead_record AS dead WHERE dead.record_id = $1;
     PERFORM outbox._drop_from_inbox(ARRAY[record_id]);
   END IF;
@@ -169,8 +174,7 @@ DECLARE
 BEGIN
   PERFORM outbox._check_discard_reason(format('record "%s"', record_id), reason);
   its := outbox._subscription_of(record_id, caller, 'outbox.discard_record');
-  PERFORM FROM outbox._inbox AS record WHERE record.record_id = $1 FOR UPDATE;
-  IF FOUND THEN
+  IF (outbox._lock_in_inbox(record_id)).state IS NOT NULL THEN
     PERFORM outbox._settle_in_inbox(its, ARRAY[record_id], reason);
   ELSE
     PERFORM outbox._take_dead_record(record_id, reason), outbox._mirror_differs(its.name, 'record_discarded');

@@ -78,9 +78,12 @@ AS $$
 #variable_conflict use_column
 DECLARE
   next record := outbox._lock_next(name, due_from, noted_from, most, takes_expired => true);
-  followers integer := CASE WHEN outbox._is_rewinding(name) THEN 0
-                            ELSE most / greatest(cardinality(next.ids), 1) - 1 END;
+  keys integer := cardinality(ARRAY(SELECT DISTINCT unnest(next.ids)));
+  followers integer := CASE WHEN outbox._is_rewinding(name) THEN 0 ELSE most / greatest(keys, 1) - 1 END;
 BEGIN
+  -- This spends their notes, as a lease would. Each batch of new records has added one.
+  UPDATE outbox._inbox SET state = 'ready', due_at = clock_timestamp()
+  WHERE record_id = ANY (next.ids) AND state = 'queued';
   PERFORM outbox._drop_spent_notes(name, noted_from, next.noted_until);
   RETURN QUERY
   SELECT record_id, partition, "offset", key, payload, headers, "timestamp", headers ->> 'id'

@@ -22,6 +22,7 @@ CREATE TABLE outbox._inbox (
   fingerprint     bigint,
   read_at         timestamptz NOT NULL DEFAULT now(),
   "timestamp"     timestamptz,
+  due_before_seek timestamptz,
   first_failed_at timestamptz,
   last_failed_at  timestamptz,
   error_code      text,
@@ -38,6 +39,15 @@ COMMENT ON TABLE outbox._inbox IS 'the records that subscriptions have read and 
 ALTER TABLE outbox._inbox
   ALTER key SET STATISTICS 0, ALTER key_hash SET STATISTICS 0, ALTER payload SET STATISTICS 0,
   ALTER headers SET STATISTICS 0, ALTER reason SET STATISTICS 0;
+
+-- With pglz, large records take twice as long to enter. A server may be built without LZ4.
+DO $$
+BEGIN
+  IF 'lz4' IN (SELECT unnest(enumvals) FROM pg_settings WHERE name = 'default_toast_compression') THEN
+    ALTER TABLE outbox._inbox ALTER payload SET COMPRESSION lz4;
+  END IF;
+END
+$$;
 
 CREATE TABLE outbox._key_note (
   subscription text        COLLATE "C" NOT NULL,

@@ -55,7 +55,7 @@ FROM (SELECT subscription, count(*) AS records, sum(bytes) AS bytes, count(first
              sum(bytes) FILTER (WHERE first_failed_at IS NOT NULL) AS failed_bytes,
              count(*) FILTER (WHERE state = 'dead') AS dead,
              min(read_at) FILTER (WHERE state <> 'dead') AS waiting_since,
-             min(first_failed_at) FILTER (WHERE state <> 'dead') AS failing_since,
+             min(first_failed_at) FILTER (WHERE state NOT IN ('dead', 'snoozed')) AS failing_since,
              min(due_at) FILTER (WHERE state = 'failed') AS next_attempt_at,
              max(last_failed_at) AS last_failed_at
       FROM outbox._inbox
@@ -73,7 +73,7 @@ JOIN outbox._inbox_counts AS inbox ON inbox.subscription = its.name,
                      format('%s failed, dead and held records fill its inbox, see outbox.inbox', inbox.stuck)
               WHERE inbox.stuck >= 0.9 * its.inbox_limit OR inbox.stuck_bytes >= 0.9 * (TABLE outbox._inbox_limits)
               UNION ALL
-              SELECT 'inbox_unattended', its.front_since, 'records wait, and no program takes them'
+              SELECT 'inbox_unattended', its.front_since, 'no program takes its next record'
               WHERE (its.handler).function IS NULL
                 AND its.front_since NOT BETWEEN now() - interval '2 s' AND clock_timestamp()
                 AND NOT its.stopped

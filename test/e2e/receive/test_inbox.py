@@ -181,3 +181,18 @@ def test_a_late_commit_is_found_beside_an_old_snapshot(inbox):
             count -= len(worker.execute("SELECT outbox.complete(lease) FROM outbox.receive('s', 50, '5 min')").fetchall())
         late.commit()
         assert worker.execute("SELECT payload FROM outbox.receive('s', 1, '5 min')").fetchall() == [("a2",)]
+
+
+def test_a_seek_does_not_end_the_snooze_of_a_record_that_it_does_not_read_again(inbox):
+    inbox.send("a1")
+    inbox.call("snooze(%s, '1 day')", inbox.receive()["a1"])
+    inbox.call("seek('s', now())")
+    wait_until(lambda: inbox.states() != {"a1": "rewound"})
+    assert inbox.states() == {"a1": "snoozed"}
+
+
+def test_a_new_role_does_not_inherit_the_inbox_with_a_name(inbox):
+    inbox.send("a1")
+    name = inbox.role
+    inbox.as_dba(f"ALTER ROLE {name} RENAME TO {name}_old; CREATE ROLE {name} LOGIN; SELECT outbox.grant_subscriber('{name}')")
+    assert refused(inbox.receive) == "42704"

@@ -98,6 +98,18 @@ def test_a_lock_costs_no_attempt_and_a_long_key_catches_up_in_batches(service):
     assert service.sql("SELECT count(DISTINCT xid) FROM got")[0][0] < count / 2
 
 
+def test_the_notes_of_a_busy_key_do_not_shrink_its_retries(service):
+    service.sql("INSERT INTO bad VALUES ('0')")
+    service.subscribe("take", "attempts => 1")
+    service.produce(("a", str(n)) for n in range(20))
+    service.wait("held = 19")
+    service.call("pause_subscription('s'), outbox.discard_records('s', 'bad')")
+    service.as_dba("INSERT INTO outbox._key_note SELECT subscription, key_hash, 0 FROM outbox._inbox")
+    retry = "SELECT count(*) FROM outbox._begin_retries('s', NULL, '-infinity', 10, 9999)"
+    assert service.as_dba(retry) == [(10,)]
+    assert service.as_dba("SELECT count(record_id) FROM outbox._noted_records") == [(0,)]
+
+
 def test_a_rewind_calls_the_function_once_for_each_held_record(service):
     service.sql("INSERT INTO bad VALUES ('a2')")
     service.subscribe("take", "attempts => 1")

@@ -405,6 +405,7 @@ def test_a_dead_record_that_the_mirror_settles_leaves_no_value(copy):
     copy.send((key, None))
     settled = copy.sql("SELECT DISTINCT key_bytes, payload_bytes, headers, reason FROM outbox.settled_dead_records")
     assert settled == [(None, None, {}, "SQLSTATE 22P02")]
+    assert copy.sql("SELECT outbox.resend_record(record_id) FROM outbox.settled_dead_records"), "a notice, and no error"
     assert MARK not in str(copy.sql("TABLE outbox.subscriptions"))
     sampled = copy.cluster.value("SELECT array_agg(attname::text) FROM pg_stats WHERE tablename = '_dead_record'")
     assert not {"key", "payload", "headers", "reason"} & set(sampled)
