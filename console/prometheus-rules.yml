@@ -68,7 +68,7 @@ groups:
         expr: outbox_alerts{code="ack_late"} > 0
         labels: {severity: warning}
         annotations:
-          summary: A consumer has not acknowledged a message in time; outbox.expected_acks says which
+          summary: A consumer has not acknowledged a message in time; outbox.missing_acks says which
 
       - alert: OutboxCaptureBroken
         expr: >-

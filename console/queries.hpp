@@ -164,8 +164,10 @@ SELECT json_build_object(
     SELECT topic, "group", sum(lag) AS lag, max(last_error) AS last_error,
            json_agg(json_build_object('partition', partition, 'offset', committed_offset, 'lag', lag) ORDER BY partition) AS partitions
     FROM outbox.consumer_groups GROUP BY 1, 2 ORDER BY 1, 2) g),
-  'acks', ARRAY(SELECT a FROM (SELECT *, extract(epoch FROM timeout) AS seconds, extract(epoch FROM now() - due_at) AS overdue
-                               FROM outbox.expected_acks WHERE consumer IS NOT NULL) a ORDER BY a.topic, a.consumer),
+  'acks', ARRAY(SELECT a FROM (SELECT *, extract(epoch FROM timeout) AS seconds, extract(epoch FROM now() - due_at) AS overdue,
+                                      coalesce((to_jsonb(e) ->> 'late')::bigint + (to_jsonb(e) ->> 'failed')::bigint,
+                                               (due_at < now())::integer) AS missing
+                               FROM outbox.expected_acks e WHERE consumer IS NOT NULL) a ORDER BY a.topic, a.consumer),
   'records', ARRAY(SELECT r FROM (
     SELECT record_id, subscription, partition, "offset", last_failed_at, left(reason, 1000) AS reason,
            length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,

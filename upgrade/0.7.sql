@@ -4,7 +4,7 @@ ALTER TABLE outbox._topic_schema ADD ignores_ce_type boolean;
 
 ALTER TABLE outbox._subscription
   ADD ordering text NOT NULL DEFAULT 'partition', ADD inbox_limit integer NOT NULL DEFAULT 100000,
-  ADD front timestamptz, ADD front_since timestamptz;
+  ADD front timestamptz, ADD front_since timestamptz, ADD ack_topic text, ADD consumer_group text;
 
 CREATE SEQUENCE outbox._inbox_id AS bigint;
 COMMENT ON SEQUENCE outbox._inbox_id IS 'the order in which records have entered the inbox';
@@ -86,3 +86,76 @@ BEGIN
   END LOOP;
 END
 $$;
+
+DROP FUNCTION IF EXISTS outbox._call_handler, outbox._first_unacked, outbox._first_late;
+
+ALTER TABLE outbox._watched_group ADD void_commit bigint[];
+ALTER TABLE outbox._expected_ack ADD any_of jsonb[], ADD checked_id bigint NOT NULL DEFAULT 0;
+COMMENT ON TABLE outbox._expected_ack IS 'what outbox.expect_ack() has set, and how far the log was searched for it';
+
+CREATE TABLE outbox._missing_ack (
+  message_id   uuid        NOT NULL,
+  consumer     text        NOT NULL,
+  topic        text        COLLATE "C" NOT NULL,
+  key          bytea,
+  enqueued_at  timestamptz NOT NULL,
+  segment      integer     NOT NULL,
+  lane         integer     NOT NULL,
+  xid          xid8        NOT NULL,
+  id           bigint      NOT NULL,
+  published_at timestamptz,
+  call_at      timestamptz,
+  failed_at    timestamptz,
+  error_code   text,
+  called_at    timestamptz,
+  attempts     integer     NOT NULL DEFAULT 0,
+  last_error   text,
+  waived_at    timestamptz,
+  waived_by    text,
+  reason       text,
+  acked_at     timestamptz,
+  PRIMARY KEY (message_id, consumer)
+) WITH (vacuum_truncate = off);
+CREATE INDEX _missing_ack_open ON outbox._missing_ack (topic, consumer, id) WHERE waived_at IS NULL;
+CREATE INDEX _missing_ack_held ON outbox._missing_ack (topic, consumer, id) WHERE published_at IS NULL;
+CREATE INDEX _missing_ack_call ON outbox._missing_ack (topic, call_at) WHERE call_at IS NOT NULL;
+COMMENT ON TABLE outbox._missing_ack IS
+  'acknowledgements that are late, failed or waived, or whose message is held up or has left the log';
+ALTER TABLE outbox._missing_ack ALTER key SET STATISTICS 0, ALTER last_error SET STATISTICS 0;
+
+CREATE TABLE outbox._missing_ack_handler (
+  topic   text COLLATE "C" PRIMARY KEY,
+  handler outbox._handler NOT NULL,
+  role_id text,
+  since   timestamptz NOT NULL DEFAULT clock_timestamp()
+);
+COMMENT ON TABLE outbox._missing_ack_handler IS 'what outbox.on_missing_ack() has set';
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY ARRAY['outbox._missing_ack', 'outbox._missing_ack_handler'] LOOP
+    PERFORM pg_extension_config_dump(name::regclass, '');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s
+       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON %1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+       ALTER TABLE %1$s ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+       COMMENT ON TRIGGER ignore_replicated ON %1$s IS
+         ''leaves out what logical replication brings from another server'';
+       COMMENT ON TRIGGER guard_truncate ON %1$s IS ''refuses TRUNCATE'';', name);
+  END LOOP;
+END
+$$;
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OF since OR DELETE ON outbox._missing_ack_handler
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._missing_ack_handler ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._missing_ack_handler IS
+  'tells maintenance and the consumer process about changes';
+
+-- ==== after functions and views
+
+CREATE TRIGGER delete_waiver INSTEAD OF DELETE ON outbox.waived_acks
+FOR EACH ROW EXECUTE FUNCTION outbox._delete_waiver();
+COMMENT ON TRIGGER delete_waiver ON outbox.waived_acks IS 'lets an operator delete a waiver';

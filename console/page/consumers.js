@@ -105,8 +105,8 @@ const GROUPS = {
   "Error": (row) => row.last_error,
 };
 
-function ackState({overdue, oldest_unacked, timeout}) {
-  if (overdue > 0) return badge("bad", `${duration(overdue)} late`);
+function ackState({missing, failed, oldest_unacked, timeout}) {
+  if (missing > 0) return badge("bad", `${number(missing)} ${failed ? "failed or late" : "late"}`);
   return timeout ? stateBadge(oldest_unacked ? "waiting" : "up to date") : "never late";
 }
 

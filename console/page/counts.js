@@ -17,7 +17,7 @@ export function showCounts(overview, {scheduled_count: scheduled, acks}) {
     ["dead letters", sum("dead_letters"), "dead", "bad"],
     ["consumer lag", sum("subscription_lag_records", "group_lag_records"), "consumers"],
     ["dead records", sum("dead_records"), "consumers", "bad"],
-    acks.length && ["late consumers", acks.filter((ack) => ack.overdue > 0).length, "consumers", "warning"],
+    acks.length && ["late consumers", acks.filter((ack) => ack.missing > 0).length, "consumers", "warning"],
     scheduled && [scheduled > MAX_COUNTED ? "or more scheduled" : "scheduled", scheduled, "topics"],
     ["open alerts", sum("alerts"), "alerts", "warning"],
   ];

@@ -2,7 +2,7 @@
 
 import {covers, pausesOf} from "./answers.js";
 import {giveUpButton, pauseButton, subscriptionButton, topicPauseButton, tryNowButton} from "./commands.js";
-import {count, duration, tableAddress} from "./dom.js";
+import {count, tableAddress} from "./dom.js";
 import {hasFollower, isTended, withoutLead} from "./tables.js";
 import {isMissing, similarTopic} from "./topics.js";
 
@@ -67,7 +67,7 @@ const ALERTS = {
   group_unreadable: [(s) => `The offsets of group ${ofTopic(s)} cannot be read`, "groups have offsets that cannot be read", "consumers",
     "Fix what the error names."],
   ack_late: [(s) => `Consumer ${ofTopic(s)} is late with an acknowledgement`, "consumers are late with an acknowledgement", "consumers",
-    "See that the consumer runs and acknowledges. If an acknowledgement will never come, call outbox.ack() for the message yourself."],
+    "See that the consumer runs, and resend its dead records. outbox.missing_acks lists the messages, and outbox.waive_ack() ends the wait for one."],
 };
 
 export function headingOf({code, subject}) {
@@ -172,8 +172,9 @@ function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
     problem("dead_records", name, records.findLast((record) => record.subscription === name)?.reason ?? last_error,
       {tone: "bad", title: `Subscription "${name}" has ${count(dead, "dead record")} to resend or discard`, amount: dead,
         summed: (sum) => `subscriptions have ${count(sum, "dead record")}`}));
-  const late = acks.filter((ack) => ack.overdue > 0).map(({topic, consumer, oldest_unacked: id, seconds}) =>
-    problem("ack_late", `${topic} ${consumer}`, `It has not acknowledged message ${id} within ${duration(seconds)}.`));
+  const late = acks.filter((ack) => ack.missing > 0).map(({topic, consumer, oldest_unacked: id, missing}) =>
+    problem("ack_late", `${topic} ${consumer}`,
+      `It has failed or is late for ${count(missing, "message")}.${id ? ` The oldest one that waits is ${id}.` : ""}`));
   const own = [...subscriptions.map((row) => ofSubscription(row, isMirror(row.name))), ...dead].filter(Boolean);
   return [...own.map((found) => ({...found, alsoOn: isMirror(found.subject) && "tables"})), ...groups.map(ofGroup).filter(Boolean), ...late];
 }

@@ -28,6 +28,7 @@ SELECT is_empty(
 SELECT set_eq(
   $$SELECT c.relname::text FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND c.relname NOT LIKE '\_%'$$,
   ARRAY['messages', 'lanes', 'workers', 'segments', 'failures', 'metrics', 'alerts', 'alert_rules', 'webhooks',
+        'missing_acks', 'waived_acks',
         'mirrors', 'subscriptions', 'dead_records', 'settled_dead_records', 'consumer_groups', 'expected_acks', 'followed_schemas', 'left_out_tables',
         'source_captures', 'captured_schemas', 'disk_usage', 'inbox',
         'dead_letters', 'settled_dead_letters', 'parked_messages', 'scheduled_messages', 'topics', 'captures', 'sources', 'nodes', 'schemas'], 'users meet these views and no table');
@@ -40,6 +41,7 @@ SELECT set_eq(
         'set_record_format', 'reset_record_format',
         'capture', 'uncapture', 'backfill', 'verify_table', 'repair', 'verify_mirror', 'repair_mirror', 'origin',
         'accept_differences', 'verify', 'check_kafka', 'reset_for_tests', 'cancel', 'reschedule', 'consume_once', 'set_alert', 'set_webhook', 'drop_webhook', 'test_webhook',
+        'nack', 'on_missing_ack', 'waive_ack', 'waive_acks',
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',
         'subscribe_inbox', 'set_subscription', 'receive', 'complete', 'fail', 'snooze', 'reject', 'resend_records', 'discard_records',
         'wait_consumed', 'mark', 'wait_copied', 'read_topic', 'get_payload',

@@ -75,6 +75,7 @@ RESET ROLE;
 
 SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
   ARRAY['USAGE on schema', 'INSERT on messages', 'EXECUTE on enqueue', 'EXECUTE on reset_for_tests',
+        'EXECUTE on nack',
         'EXECUTE on cancel', 'EXECUTE on reschedule', 'EXECUTE on consume_once', 'EXECUTE on ack', 'EXECUTE on decode', 'EXECUTE on schema_name',
         'EXECUTE on _refuse_as_replica', 'EXECUTE on _headers_in', 'EXECUTE on _topic_name_in', 'EXECUTE on _text', 'EXECUTE on _message_state',
         'EXECUTE on accept_differences', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on avro_schema', 'EXECUTE on origin',
@@ -171,6 +172,8 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription', 'EXECUTE on seek',
         'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
+        'EXECUTE on nack', 'EXECUTE on on_missing_ack', 'EXECUTE on waive_ack', 'EXECUTE on waive_acks',
+        'EXECUTE on _published_at', 'SELECT on missing_acks', 'SELECT on waived_acks', 'DELETE on waived_acks',
         'SELECT on settled_dead_records', 'SELECT on consumer_groups', 'SELECT on expected_acks', 'DELETE on settled_dead_records',
         'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters',
         'SELECT on followed_schemas', 'SELECT on left_out_tables', 'SELECT on captured_schemas',

@@ -1,4 +1,4 @@
-// A librdkafka client that reads. It joins no group and commits nothing. offsets.hpp asks through it, and fetcher.hpp fetches.
+// A librdkafka client that reads. It joins no group. offsets.hpp asks through it, fetcher.hpp fetches, and committer.hpp commits.
 #pragma once
 
 #include <atomic>
@@ -15,7 +15,7 @@
 
 namespace outbox::kafka {
 
-// Owner: a FetchClient, an AskingClient, or the publisher's lookups. Thread: the one that has made it; handle() may be
+// Owner: a FetchClient, an AskingClient, a Committer, or the publisher's lookups. Thread: the one that has made it; handle() may be
 // used on any.
 class Consumer {
  public:

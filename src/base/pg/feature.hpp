@@ -54,6 +54,7 @@ enum class Feature : std::uint8_t {
   // 0.8
   ignored_ce_type,
   inbox,
+  missing_acks,
   count
 };
 

@@ -203,7 +203,7 @@ CREATE FUNCTION outbox._compare_alerts(OUT told jsonb[], OUT again boolean, OUT 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off
 AS $$
 DECLARE
-  awaits_acks boolean := outbox._look_for_late_acks();
+  awaits_acks boolean := EXISTS (SELECT FROM outbox._expected_ack WHERE timeout IS NOT NULL);
   problems outbox._ruled_problems[] := ARRAY(SELECT p FROM outbox._ruled_problems p);
 BEGIN
   -- A worker that starts anew seems well for a moment, and then its trouble has a new time: the alert lasts through both. Messages are

@@ -1,11 +1,15 @@
 // Which further processes a database needs. Maintenance tells the launcher. Server code.
 #pragma once
 
+#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 
 namespace outbox::maintain {
 
-inline bool needs_consumer() { return pg::has_row("_subscription") || pg::has_row("_watched_group"); }
+inline bool needs_consumer() {
+  return pg::has_row("_subscription") || pg::has_row("_watched_group") || pg::has_row("_missing_ack_handler");
+}
+inline bool needs_ack_walk() { return pg::has(Feature::missing_acks) && pg::has_row("_expected_ack"); }
 inline bool needs_relay() { return pg::has_row("_source"); }
 inline bool needs_follower() { return pg::has_row("_followed_schema") || pg::has_row("_followed_source"); }
 

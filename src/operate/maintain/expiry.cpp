@@ -1,6 +1,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/pg/feature.hpp"
+#include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
 #include "operate/maintain/drop.hpp"
@@ -10,6 +12,8 @@
 namespace outbox::maintain {
 
 namespace {
+
+constexpr std::chrono::milliseconds at_a_time{200};
 
 // The last segment of a layout, while there are earlier ones: what of them was published late has its receipt there.
 bool ends_its_layout(const Overview& log, const log::Entry& entry) {
@@ -73,12 +77,13 @@ void Expiry::drop_expired(const Overview& log) {
 // False: others cannot be dropped just now, either. An error that is known is not logged again.
 bool Expiry::drop(std::int32_t segment, const std::string& known_error) {
   try {
-    if (!save_parked(segment)) return false;
+    if (!save_missing_acks(segment) || !save_parked(segment)) return false;
     process::Transaction transaction(true);
     const Dropped result = maintain::drop(segment, settings::archive_mode == settings::archive_detach);
     if (result == Dropped::yes) {
       transaction.commit();
       process::control_changed = true;
+      unsaved_acks_.erase(segment);
       forget_caches();
       return true;
     }
@@ -102,7 +107,6 @@ bool Expiry::drop(std::int32_t segment, const std::string& known_error) {
 // Copies the parked messages of a segment that is to be dropped. False: there are more. What else is due does not wait for a
 // million of them.
 bool Expiry::save_parked(std::int32_t segment) {
-  constexpr std::chrono::milliseconds at_a_time{200};
   if (saved_.segment != segment) saved_ = {segment, 0};
   for (const auto end = Clock::now() + at_a_time; Clock::now() < end;) {
     process::Transaction transaction(true);
@@ -113,6 +117,24 @@ bool Expiry::save_parked(std::int32_t segment) {
     return true;
   }
   return false;
+}
+
+// Notes the messages of the segment whose acknowledgement is still expected. False: there are more.
+bool Expiry::save_missing_acks(std::int32_t segment) {
+  Ids& ids = unsaved_acks_[segment];
+  for (const auto end = Clock::now() + at_a_time; ids.next <= ids.last;) {
+    if (Clock::now() > end) return false;
+    const process::Transaction transaction(true);
+    const Ids left = pg::call([&] {
+      if (!pg::has(Feature::missing_acks)) return Ids{1, 0};
+      const pg::Row row =
+          pg::sql("SELECT * FROM outbox._save_missing_acks($1, $2, $3)", segment, ids.next, ids.last)[0];
+      return Ids{row.int8(1), row.int8(2)};
+    });
+    transaction.commit();
+    ids = left;
+  }
+  return true;
 }
 
 // The server's caches keep for ever that names and statistics of tables which are gone are not there: some kB a segment.

@@ -67,6 +67,7 @@ class Maintenance final : public process::Job {
   ArchiveStart archive_;
   Summaries summaries_;
   OldKeys old_keys_;
+  AckWalk ack_walk_;
   WaitsFor waits_for_;
   alert::Watch alerts_;
 
@@ -124,6 +125,7 @@ void Maintenance::reload() {
   const uint32 consumes = found.extension && may_work() && pg::call([] { return needs_consumer(); }) ? 1 : 0;
   const uint32 relays = found.extension && may_work() && pg::call([] { return needs_relay(); }) ? 1 : 0;
   const uint32 follows = found.extension && may_work() && pg::call([] { return needs_follower(); }) ? 1 : 0;
+  ack_walk_.set_needed(found.extension && may_work() && pg::call([] { return needs_ack_walk(); }));
   if (found.extension && may_work() && pg::call([] { return pg::has(Feature::crash_sentinel); }))
     pg::call([] { pg::sql("SELECT outbox._note_emptied_tables()"); });
   transaction.commit();
@@ -139,6 +141,7 @@ void Maintenance::work() {
   next_work_ = std::min({closing_.turn(log_), draining_.turn(log_), expiry_.turn(log_), archive_.turn(log_),
                          summaries_.turn(log_), waits_for_.turn(log_, closing_, expiry_, archive_)});
   if (pg::has(Feature::key_expiry)) next_work_ = std::min(next_work_, old_keys_.turn());
+  next_work_ = std::min(next_work_, ack_walk_.turn());
 }
 
 long Maintenance::sleep_ms() const {

@@ -116,6 +116,7 @@ class Expiry {
   void drop_expired(const Overview& log);
   bool drop(std::int32_t segment, const std::string& known_error);
   bool save_parked(std::int32_t segment);
+  bool save_missing_acks(std::int32_t segment);
   void forget_caches();
   void forget_gone();
 
@@ -127,9 +128,25 @@ class Expiry {
     std::int32_t segment = 0;
     std::int64_t upto = 0;  // the last parked message that was looked at
   } saved_;
-  int dropped_ = 0;  // since the caches were emptied
+  struct Ids {
+    std::int64_t next = 0;
+    std::int64_t last = 0;
+  };
+  std::map<std::int32_t, Ids> unsaved_acks_;  // by segment
+  int dropped_ = 0;                           // since the caches were emptied
   process::Retry drop_{std::chrono::milliseconds{200}, std::chrono::seconds{5}};
   process::Retry forget_{std::chrono::seconds{10}, std::chrono::minutes{5}};
+};
+
+// Has the log searched for acknowledgements that are missing (receive/ack/walk.sql).
+class AckWalk {
+ public:
+  void set_needed(bool is_needed) { is_needed_ = is_needed; }
+  Clock::time_point turn();
+
+ private:
+  bool is_needed_ = false;
+  Clock::time_point next_{};
 };
 
 // Starts the archive process (archive_process.cpp) when a segment can be frozen or the archive function is due.

@@ -28,6 +28,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.cancel(uuid, boolean)',
     'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
     'EXECUTE ON FUNCTION outbox.consume_once(text, text)', 'EXECUTE ON FUNCTION outbox.consume_once(text, uuid)',
+    'EXECUTE ON FUNCTION outbox.nack',
     'EXECUTE ON FUNCTION outbox.ack', 'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
     'EXECUTE ON FUNCTION outbox.accept_differences, outbox.verify_table, outbox.avro_schema',
     'EXECUTE ON PROCEDURE outbox.repair', 'EXECUTE ON FUNCTION outbox.origin()',
@@ -156,6 +157,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.mirror, outbox.mirror_schema(regnamespace, text[], text), outbox.unmirror, '
     'outbox.unmirror_schema',
     'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record, outbox.watch_group, outbox.unwatch_group, outbox.deliveries',
+    'EXECUTE ON FUNCTION outbox.nack, outbox.on_missing_ack, outbox.waive_ack, outbox.waive_acks, outbox._published_at',
+    'SELECT ON TABLE outbox.missing_acks', 'SELECT, DELETE ON TABLE outbox.waived_acks',
     'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack(text, text, interval), outbox.unexpect_ack, outbox.set_ack_topic',
     'EXECUTE ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb)', 'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)',
     'EXECUTE ON FUNCTION outbox.verify_mirror, outbox.accept_differences', 'EXECUTE ON PROCEDURE outbox.repair_mirror',

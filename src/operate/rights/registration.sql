@@ -42,6 +42,10 @@ AS $$
   UPDATE outbox._ack_handler r
   SET role_id = outbox._role_id((r.handler).role), handler.search_path = outbox._bound_search_path((r.handler).search_path, (r.handler).role)
   WHERE NOT outbox._is_bound(r.role_id);
+  UPDATE outbox._missing_ack_handler r
+  SET role_id = outbox._role_id((r.handler).role),
+      handler.search_path = outbox._bound_search_path((r.handler).search_path, (r.handler).role)
+  WHERE NOT outbox._is_bound(r.role_id);
   UPDATE outbox._followed_schema r SET role_id = outbox._role_id(r.role)
   WHERE starts_with(r.role_id, (SELECT outbox._role_id_prefix())) IS NOT TRUE;
   UPDATE outbox._archive_function r

@@ -1,4 +1,4 @@
--- Acknowledgements of consumers: by a call, or through a topic, for which a subscription makes that call.
+-- Records the answers of consumers: outbox.ack() and outbox.nack(). ack_topic.sql does the same for records of Kafka.
 
 CREATE TABLE outbox._ack_handler (
   topic   text COLLATE "C" PRIMARY KEY,
@@ -16,7 +16,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT outbox._check_topic_name($3);
   DELETE FROM outbox._ack_handler h WHERE h.topic = $3 AND $4 IS NULL;
-  INSERT INTO outbox._ack_handler SELECT $3, outbox._make_handler($4, 'message_id uuid, consumer text, result jsonb', $1, $2) WHERE $4 IS NOT NULL
+  SELECT outbox._check_arguments($4, 'on_ack') WHERE $4 IS NOT NULL;
+  INSERT INTO outbox._ack_handler SELECT $3, outbox._make_handler($4, NULL, $1, $2) WHERE $4 IS NOT NULL
   ON CONFLICT ON CONSTRAINT _ack_handler_pkey DO UPDATE SET handler = excluded.handler, role_id = NULL;
   SELECT outbox._bind_registrations();
 $$;
@@ -24,7 +25,8 @@ COMMENT ON FUNCTION outbox._on_ack IS 'outbox.on_ack() for a role and its search
 
 CREATE FUNCTION outbox.on_ack(topic text, function regproc) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_on_ack';
-COMMENT ON FUNCTION outbox.on_ack(text, regproc) IS 'has the function called with (message_id, consumer, result) in the transaction that records an acknowledgement for this topic, as the current role; NULL: none';
+COMMENT ON FUNCTION outbox.on_ack(text, regproc) IS
+  'has the function called in the transaction that records an acknowledgement, as the current role; NULL: none';
 
 CREATE FUNCTION outbox._count_ignored_ack() RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_count_ignored_ack';
@@ -45,12 +47,64 @@ END
 $$;
 COMMENT ON FUNCTION outbox._take_turn(uuid) IS 'waits for the other transactions that have acknowledged the message, and has later ones wait for this one';
 
+CREATE FUNCTION outbox._call_on_ack(handler outbox._handler, role_id text, message_id uuid, consumer text, result jsonb,
+                                    topic text, noted_key bytea, late boolean) RETURNS boolean
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_call_on_ack';
+COMMENT ON FUNCTION outbox._call_on_ack IS 'calls the function of outbox.on_ack(), and returns true';
+
+CREATE FUNCTION outbox._end_missing_ack(wanted uuid, of_consumer text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+BEGIN
+  DELETE FROM outbox._missing_ack WHERE message_id = wanted AND consumer = of_consumer AND reason IS NULL;
+  IF NOT FOUND THEN
+    UPDATE outbox._missing_ack SET acked_at = clock_timestamp() WHERE message_id = wanted AND consumer = of_consumer;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._end_missing_ack IS 'deletes the row of an answer that has come, unless it has a waiver';
+
+-- The transaction's snapshot may not show that the message was compensated. ON CONFLICT raises a serialization failure
+-- for a row that it does not show.
+CREATE FUNCTION outbox._require_current_row(wanted uuid, of_consumer text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  place tid;
+BEGIN
+  INSERT INTO outbox._missing_ack VALUES (wanted, of_consumer, '', NULL, now(), 0, 0, '0', 0) ON CONFLICT DO NOTHING
+  RETURNING ctid INTO place;
+  DELETE FROM outbox._missing_ack WHERE ctid = place;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_current_row IS 'an error if that row is newer than the snapshot';
+
+CREATE FUNCTION outbox._noted_ack(wanted uuid, of_consumer text, OUT noted outbox._missing_ack)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+BEGIN
+  SELECT * INTO noted FROM outbox._missing_ack WHERE message_id = wanted AND consumer = of_consumer;
+END
+$$;
+COMMENT ON FUNCTION outbox._noted_ack IS 'the row of outbox._missing_ack, or NULLs';
+
+-- Segment and topic are NULL for a message that is not in the log.
 CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   its outbox._ack_handler;
+  noted outbox._missing_ack;
 BEGIN
+  IF topic IS NULL THEN
+    noted := outbox._noted_ack($1, $2);
+    IF noted.topic IS NULL OR noted.acked_at IS NOT NULL THEN
+      PERFORM outbox._count_ignored_ack();
+      RETURN false;
+    END IF;
+    segment := noted.segment;
+    topic := noted.topic;
+  END IF;
   INSERT INTO outbox._ack VALUES (clock_timestamp(), $1, $4, $2, $3) ON CONFLICT DO NOTHING;
   IF NOT FOUND THEN
     RETURN false;
@@ -58,13 +112,36 @@ BEGIN
   SELECT * INTO its FROM outbox._ack_handler h WHERE h.topic = $5;
   IF FOUND THEN
     PERFORM outbox._take_turn($1);
-    PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.on_ack()');
-    PERFORM outbox._call_handler(its.handler, $1, $2, $3);
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+      PERFORM outbox._require_current_row($1, $2);
+    END IF;
   END IF;
-  RETURN true;
+  noted := outbox._noted_ack($1, $2);
+  IF noted.topic IS NOT NULL THEN
+    PERFORM outbox._end_missing_ack($1, $2);
+  END IF;
+  IF its.topic IS NULL THEN
+    RETURN true;
+  END IF;
+  RETURN outbox._call_on_ack(its.handler, its.role_id, message_id, consumer, result, topic, noted.key,
+                             num_nonnulls(noted.called_at, noted.waived_at) > 0);
 END
 $$;
 COMMENT ON FUNCTION outbox._store_ack IS 'records an acknowledgement of a message that was found, and calls the function of its topic; false for a repeat';
+
+CREATE FUNCTION outbox._check_answer(message_id uuid, consumer text) RETURNS void
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF message_id IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'message_id must not be null', DETAIL = 'It says which message is acknowledged.',
+      HINT = 'Pass the header "id" of the record.';
+  END IF;
+  PERFORM outbox._check_name('consumer', consumer);
+END
+$$;
+COMMENT ON FUNCTION outbox._check_answer IS 'an error unless an answer names a message and a consumer';
 
 -- A consumer may be faster than the worker's receipt, so the message need not be published yet.
 CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
@@ -73,57 +150,57 @@ AS $$
 DECLARE
   message record;
 BEGIN
-  IF $1 IS NULL THEN
-    RAISE null_value_not_allowed USING
-      MESSAGE = 'message_id must not be null', DETAIL = 'It says which message is acknowledged.', HINT = 'Pass the header "id" of the record.';
-  END IF;
-  PERFORM outbox._check_name('consumer', $2);
+  PERFORM outbox._check_answer($1, $2);
   message := outbox._locate($1);
-  IF message.message_id IS NULL THEN
-    PERFORM outbox._count_ignored_ack();
-    RETURN false;
-  END IF;
   RETURN outbox._store_ack($1, $2, $3, message.segment, message.topic);
 END
 $$;
 COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS 'records that a consumer has done its part; false if it has said so before, or if the message is not in the log';
 
-CREATE FUNCTION outbox._ack_record(topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz)
-RETURNS void
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._take_missing_ack(wanted uuid, of_consumer text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 DECLARE
-  message record := outbox._locate_by_key(key);
-  consumer text := headers ->> 'consumer';
-  result jsonb;
+  noted outbox._missing_ack;
 BEGIN
-  -- Before the record is checked: that of another database must not hold up this one.
-  IF message.message_id IS NULL THEN
-    PERFORM outbox._count_ignored_ack();
-    RETURN;
+  PERFORM outbox._take_turn(wanted);
+  noted := outbox._noted_ack(wanted, of_consumer);
+  IF EXISTS (SELECT FROM outbox._ack WHERE message_id = wanted AND consumer = of_consumer) THEN
+    RETURN false;
+  ELSIF noted.topic IS NULL THEN
+    INSERT INTO outbox._missing_ack (message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id)
+    SELECT message_id, consumer, message.topic, key, enqueued_at, segment, lane, xid, id
+    FROM outbox._message_row(wanted) AS message
+    JOIN outbox._expected_ack AS expected ON expected.topic = message.topic AND consumer = of_consumer
+    WHERE coalesce(message.headers, '{}') @> ANY (coalesce(any_of, ARRAY[expected.headers]))
+    FOR KEY SHARE OF expected
+    ON CONFLICT DO NOTHING;
+    noted := outbox._noted_ack(wanted, of_consumer);
   END IF;
-  -- Each call of another function would cost a tenth of the rate, so the usual record needs none.
-  IF coalesce(octet_length(consumer), 0) NOT BETWEEN 1 AND 255 THEN
-    PERFORM outbox._check_name('header "consumer"', consumer);
-  END IF;
-  result := convert_from(nullif(payload, ''), 'UTF8')::jsonb;
-  INSERT INTO outbox._ack SELECT clock_timestamp(), message.message_id, message.segment, consumer, result
-  WHERE NOT EXISTS (SELECT FROM outbox._ack_handler h WHERE h.topic = message.topic)
-  ON CONFLICT DO NOTHING;
-  IF NOT FOUND THEN  -- the topic has a function, or this is a repeat
-    PERFORM outbox._store_ack(message.message_id, consumer, result, message.segment, message.topic);
-  END IF;
+  RETURN noted.topic IS NOT NULL AND noted.waived_at IS NULL;
 END
 $$;
-COMMENT ON FUNCTION outbox._ack_record IS 'the function of the subscription outbox.acks';
+COMMENT ON FUNCTION outbox._take_missing_ack IS
+  'takes the turn of a message, and tells whether this answer is waited for; then it has a row of outbox._missing_ack';
 
--- Without deduplication: repeats change nothing anyway, and two consumers may both copy the header id of the message.
-CREATE FUNCTION outbox.set_ack_topic(topic text, attempts integer DEFAULT 10) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox.nack(message_id uuid, consumer text, error_code text DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 BEGIN
-  PERFORM outbox.unsubscribe(s.name) FROM outbox.subscriptions s WHERE s.name = 'outbox.acks' AND s.topic IS DISTINCT FROM $1;
-  PERFORM outbox.subscribe('outbox.acks', $1, 'outbox._ack_record', attempts => $2, deduplicate => false) WHERE $1 IS NOT NULL;
+  PERFORM outbox._check_answer(message_id, consumer);
+  IF error_code <> '' THEN
+    PERFORM outbox._check_name('error_code', error_code);
+  END IF;
+  IF NOT outbox._take_missing_ack(message_id, consumer) THEN
+    RETURN false;
+  END IF;
+  PERFORM outbox._wake_alerts();
+  UPDATE outbox._missing_ack AS missing
+  SET failed_at = clock_timestamp(), error_code = nullif($3, ''),
+      call_at = CASE WHEN called_at IS NULL THEN clock_timestamp() END
+  WHERE missing.message_id = $1 AND missing.consumer = $2 AND failed_at IS NULL;
+  RETURN FOUND;
 END
 $$;
-COMMENT ON FUNCTION outbox.set_ack_topic(text, integer) IS 'subscribes to a topic of acknowledgements: the key is the message id, the header consumer says whose it is, the payload is the result; NULL: none';
+COMMENT ON FUNCTION outbox.nack IS
+  'records that a consumer has given up; false if it has answered before, or if nobody waits for its answer';

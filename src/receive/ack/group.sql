@@ -21,21 +21,29 @@ DECLARE
   its outbox._watched_group := (SELECT g FROM outbox._watched_group g WHERE g.version = $1);
 BEGIN
   its.error := nullif($3, '');
-  its.error_since := CASE WHEN its.error IS NOT NULL THEN coalesce(its.error_since, now()) END;
   IF answer <> '[]' THEN
-    SELECT array_agg(p.committed ORDER BY n), array_agg(p.first_offset ORDER BY n), array_agg(p.end_offset ORDER BY n),
-           array_agg(CASE WHEN p.end_offset > greatest(p.committed, p.first_offset) THEN
+    SELECT array_agg(v.void ORDER BY n), array_agg(p.committed ORDER BY n), array_agg(p.first_offset ORDER BY n),
+           array_agg(p.end_offset ORDER BY n),
+           array_agg(CASE WHEN p.end_offset > coalesce(p.committed, p.first_offset) THEN
                        coalesce(CASE WHEN p.committed IS NOT DISTINCT FROM its.committed[n] THEN its.waiting_since[n] END, now()) END ORDER BY n)
-    INTO its.committed, its.first_offset, its.end_offset, its.waiting_since
+    INTO its.void_commit, its.committed, its.first_offset, its.end_offset, its.waiting_since
     FROM jsonb_populate_recordset(NULL::outbox._answer, answer) a, LATERAL (SELECT a.partition + 1) i (n), LATERAL (
-      SELECT CASE WHEN a.end_offset IS NULL THEN its.committed[n] ELSE a.committed END AS committed,
+      SELECT CASE WHEN a.end_offset IS NULL THEN its.void_commit[n]
+                  WHEN a.committed > a.end_offset OR a.committed = its.void_commit[n] THEN a.committed END
+    ) v (void), LATERAL (
+      SELECT CASE WHEN a.end_offset IS NULL THEN its.committed[n] ELSE nullif(a.committed, v.void) END AS committed,
              coalesce(a.first_offset, its.first_offset[n]) AS first_offset, coalesce(a.end_offset, its.end_offset[n]) AS end_offset) p;
   END IF;
+  its.error := coalesce(its.error, (
+    SELECT format('its committed offset %s was beyond the end of partition %s, as after a move to another cluster: '
+                  'reset the offsets of the group', void, n - 1)
+    FROM unnest(its.void_commit) WITH ORDINALITY AS commits (void, n) WHERE void IS NOT NULL LIMIT 1));
+  its.error_since := CASE WHEN its.error IS NOT NULL THEN coalesce(its.error_since, now()) END;
   PERFORM FROM outbox._watched_group g WHERE g.version = $1 AND g IS DISTINCT FROM its FOR NO KEY UPDATE SKIP LOCKED;
   IF FOUND THEN
     UPDATE outbox._watched_group g
     SET committed = its.committed, first_offset = its.first_offset, end_offset = its.end_offset, waiting_since = its.waiting_since,
-        error = its.error, error_since = its.error_since
+        error = its.error, error_since = its.error_since, void_commit = its.void_commit
     WHERE g.version = $1;
   END IF;
 END

@@ -1,5 +1,7 @@
 #include "receive/call/binding.hpp"
 
+#include <algorithm>
+
 #include "base/pg/amend_error.hpp"
 #include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
@@ -14,7 +16,7 @@ namespace {
 
 constexpr int sqlstate_not_convertible = MAKE_SQLSTATE('O', 'X', '0', '0', '5');
 constexpr int32 key_place = 4;
-constexpr int32 message_id_place = 8;
+constexpr int32 headers_place = 6;
 
 Datum parse_as(Oid type, Datum value) {
   const std::string_view bytes = pg::view_of(value);
@@ -48,10 +50,10 @@ pg::Value convert(const pg::Value& bytes, Oid type, const char* part) {
 
 }  // namespace
 
-Binding::Binding(Oid function) {
-  static pg::Statement select{"SELECT outbox._places_of_arguments($1)"};
+Binding::Binding(Oid function, const char* kind) {
+  static pg::Statement select{"SELECT outbox._places_of_arguments($1, $2)"};
   if (!pg::has(Feature::inbox)) return;
-  const Datum places = select(pg::oid_value(function))[0].datum(1, INT4ARRAYOID);
+  const Datum places = select(pg::oid_value(function), kind)[0].datum(1, INT4ARRAYOID);
   if (!places) return;
   int count = 0;
   (void)get_func_signature(function, &types_, &count);
@@ -59,11 +61,16 @@ Binding::Binding(Oid function) {
   places_ = {reinterpret_cast<const int32*>(ARR_DATA_PTR(array)), static_cast<std::size_t>(count)};
 }
 
+bool Binding::takes_content() const {
+  return std::ranges::any_of(places_, [](int32 place) { return place >= key_place && place <= headers_place; });
+}
+
 std::span<const pg::Value> Binding::bind(std::span<const pg::Value> record) const {
   if (places_.empty()) return record;
   auto* bound = static_cast<pg::Value*>(palloc(sizeof(pg::Value) * places_.size()));
   for (std::size_t i = 0; i < places_.size(); i++) {
-    const pg::Value part = places_[i] == message_id_place ? message_id_of(record) : record[places_[i] - 1];
+    // The message id is no argument of a record.
+    const pg::Value part = places_[i] > std::ssize(record) ? message_id_of(record) : record[places_[i] - 1];
     bound[i] = part.type == types_[i] ? part : convert(part, types_[i], places_[i] == key_place ? "key" : "payload");
   }
   return {bound, places_.size()};

@@ -1,4 +1,4 @@
-// Gives a function those parts of a record that it declares, in the types that it declares (binding.sql). Server code.
+// Gives a function those parts of a record or an answer that it declares, in the types that it declares (binding.sql). Server code.
 #pragma once
 
 #include <span>
@@ -12,14 +12,16 @@ class Binding {
  public:
   // By position.
   Binding() = default;
-  // For the function of a subscription. As the extension's owner.
-  explicit Binding(Oid function);
+  // As the extension's owner.
+  Binding(Oid function, const char* kind);
 
+  // Whether the function names the key, the payload or the headers.
+  [[nodiscard]] bool takes_content() const;
   // Raises an error with SQLSTATE OX005 if the key or the payload cannot be converted.
   [[nodiscard]] std::span<const pg::Value> bind(std::span<const pg::Value> record) const;
 
  private:
-  std::span<const int32> places_;  // in outbox._record_arguments, for each argument
+  std::span<const int32> places_;  // in outbox._known_arguments, for each argument
   Oid* types_ = nullptr;
 };
 

@@ -17,6 +17,14 @@ std::array<pg::Value, record_arguments> arguments_in(const std::string& topic, c
           row.value(payload), row.value(headers),   row.value(timestamp)};
 }
 
+// Server code.
+void send_answer(const Definition& subscription, const std::array<pg::Value, record_arguments>& record,
+                 const pg::Value& result) {
+  static pg::Statement send{"SELECT outbox._send_answer($1, $2, $3, $4, NULL)"};
+  const auto& [topic, partition, offset, key, payload, headers, timestamp] = record;
+  send(subscription.name.c_str(), key, headers, result);
+}
+
 void end_timeout() {
   disable_timeout(STATEMENT_TIMEOUT, false);
   QueryCancelPending = false;
@@ -53,8 +61,10 @@ void Calls::call(const Call& one) {
     MemoryContextReset(of_call_);
     enable_timeout_after(STATEMENT_TIMEOUT, timeout_ms_);
     MemoryContext before = MemoryContextSwitchTo(of_call_);
-    handler_.call(one.stored ? arguments_in(subscription_.topic, *one.stored)
-                             : arguments_of(subscription_.topic, *current_));
+    const auto arguments =
+        one.stored ? arguments_in(subscription_.topic, *one.stored) : arguments_of(subscription_.topic, *current_);
+    const pg::Value result = handler_.call(arguments);
+    if (subscription_.sends_answers) send_answer(subscription_, arguments, result);
     CHECK_FOR_INTERRUPTS();
     lock_wait::raise_if_ended();
     MemoryContextSwitchTo(before);

@@ -34,12 +34,25 @@ Datum subscribe_inbox(PG_FUNCTION_ARGS) {
 
 Datum set_subscription(PG_FUNCTION_ARGS) {
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
-  return for_caller("SELECT outbox._set_subscription($1, $2, $3, $4)", at(0), at(1), at(2));
+  return for_caller("SELECT outbox._set_subscription($1, $2, $3, $4, $5, $6)", at(0), at(1), at(2), at(3), at(4));
 }
 
 Datum on_ack(PG_FUNCTION_ARGS) {
   const pg::Value function = argument(fcinfo, 1);
   return register_function(function, "SELECT outbox._on_ack($1, $2, $3, $4)", argument(fcinfo, 0), function);
+}
+
+Datum on_missing_ack(PG_FUNCTION_ARGS) {
+  const pg::Value function = argument(fcinfo, 1);
+  return register_function(function, "SELECT outbox._on_missing_ack($1, $2, $3, $4)", argument(fcinfo, 0), function);
+}
+
+Datum enqueue_as(PG_FUNCTION_ARGS) {
+  static pg::Statement enqueue{"SELECT outbox.enqueue($1, $2, $3, $4)"};
+  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
+  const Oid role = get_role_oid(text_to_cstring(PG_GETARG_TEXT_PP(0)), false);
+  pg::as_role(role, pg::Restricted::yes, [&] { enqueue(at(1), at(2), at(3), at(4)); });
+  PG_RETURN_VOID();
 }
 
 Datum seek(PG_FUNCTION_ARGS) {
@@ -81,9 +94,11 @@ Datum call_handler(PG_FUNCTION_ARGS) {
     elog(ERROR, "outbox._call_handler() takes a handler and its arguments");
   auto* arguments = static_cast<pg::Value*>(palloc(sizeof(pg::Value) * count));
   for (int i = 0; i < count; i++) arguments[i] = argument(fcinfo, i + 1);
+  // The SQL of 0.7 and before also calls the function of outbox.on_ack() in this way.
   const Handler::Of kind = count == record_arguments ? Handler::Of::subscription : Handler::Of::acks;
-  Handler(PG_GETARG_DATUM(0), kind).call({arguments, arguments + count});
-  PG_RETURN_VOID();
+  const pg::Value result = Handler(PG_GETARG_DATUM(0), kind).call({arguments, arguments + count});
+  fcinfo->isnull = result.null;
+  return result.datum;
 }
 
 }  // namespace
@@ -102,3 +117,5 @@ OUTBOX_SERVER_FUNCTION(outbox_subscribe_inbox, outbox::consume::subscribe_inbox)
 OUTBOX_SERVER_FUNCTION(outbox_set_subscription, outbox::consume::set_subscription);
 OUTBOX_SERVER_FUNCTION(outbox_resend_records, outbox::consume::resend_records);
 OUTBOX_SERVER_FUNCTION(outbox_discard_records, outbox::consume::discard_records);
+OUTBOX_SERVER_FUNCTION(outbox_on_missing_ack, outbox::consume::on_missing_ack);
+OUTBOX_SERVER_FUNCTION(outbox_enqueue_as, outbox::consume::enqueue_as);

@@ -18,6 +18,15 @@ constexpr pg::Purpose for_records{
     "outbox.subscribe(text, text, regproc, anycompatible, integer, interval, interval, integer, interval, boolean)",
     "register it again with outbox.subscribe()", "subscriber"};
 constexpr pg::Purpose for_acks{"function", "outbox.on_ack(text, regproc)", "register it again with outbox.on_ack()"};
+constexpr pg::Purpose for_missing_acks{"function", "outbox.on_missing_ack(text, regproc)",
+                                       "register it again with outbox.on_missing_ack()"};
+
+struct Kind {
+  const char* name;  // in outbox._known_arguments
+  pg::Purpose purpose;
+};
+constexpr Kind kinds[] = {{"subscribe", for_records}, {"on_ack", for_acks}, {"on_missing_ack", for_missing_acks}};
+const Kind& described(Handler::Of kind) { return kinds[static_cast<std::size_t>(kind)]; }
 
 // In the consumer process: as whom the deferred triggers of this transaction run.
 Oid finishing_role = InvalidOid;
@@ -58,14 +67,16 @@ void continue_trace(Datum trace) {
 
 Handler::Handler(Datum stored, Of kind)
     : callee_(pg::look_up({field(stored, "function"), field(stored, "role"), field(stored, "owner")},
-                          kind == Of::subscription ? for_records : for_acks)),
+                          described(kind).purpose)),
       search_path_(field(stored, "search_path")),
-      is_mirror_(names_mirror(field(stored, "function"))) {
+      is_mirror_(names_mirror(field(stored, "function"))),
+      kind_(kind) {
   if (is_mirror_) return;
   // The function may have been replaced since it was registered.
   static pg::Statement check{"SELECT outbox._check_handler($1)"};
   check(pg::oid_value(callee_.function));
-  if (kind == Of::subscription) binding_ = Binding(callee_.function);
+  binding_ = Binding(callee_.function, described(kind).name);
+  result_type_ = get_func_rettype(callee_.function);
   fmgr_info(callee_.function, &function_);
 }
 
@@ -92,7 +103,11 @@ template <class F>
 void Handler::as_role(std::span<const pg::Value> arguments, F body) const {
   const bool is_stored = OidIsValid(finishing_role);
   const bool shows_values = !is_stored && pg::caller_has_privileges_of(callee_.role);
-  const pg::Shown shown{.known = texts_of(arguments), .raised_text = true};
+  // The caller of outbox.ack() knows its own three arguments, and may not read the message.
+  const bool hides_message =
+      kind_ == Of::acks && takes_content() && !(is_stored && has_privs_of_role(finishing_role, callee_.role));
+  const pg::Shown shown{.known = texts_of(kind_ == Of::acks ? arguments.first(3) : arguments),
+                        .raised_text = !hides_message};
   const Entered entered = enter(callee_.role);
   pg::amend_error(body, [&](ErrorData& error) {
     pg::acting_role = entered.acting_before;
@@ -103,17 +118,20 @@ void Handler::as_role(std::span<const pg::Value> arguments, F body) const {
   leave(entered);
 }
 
-void Handler::call(std::span<const pg::Value> given) {
-  const std::span<const pg::Value> arguments = binding_.bind(given);
-  if (std::ssize(arguments) != function_.fn_nargs) elog(ERROR, "the handler takes other arguments");
+pg::Value Handler::call(std::span<const pg::Value> given) {
+  const std::span<const pg::Value> bound = binding_.bind(given);
+  if (std::ssize(bound) < function_.fn_nargs) elog(ERROR, "the handler takes other arguments");
+  const std::span<const pg::Value> arguments = bound.first(function_.fn_nargs);
   auto* call = static_cast<FunctionCallInfo>(palloc(SizeForFunctionCallInfo(arguments.size())));
   InitFunctionCallInfoData(*call, &function_, function_.fn_nargs, DEFAULT_COLLATION_OID, nullptr, nullptr);
   for (std::size_t i = 0; i < arguments.size(); i++) call->args[i] = {arguments[i].datum, arguments[i].null};
   const Datum trace = trace_of(given);
-  as_role(given, [call, trace] {
+  Datum result = 0;
+  as_role(given, [&] {
     if (trace) continue_trace(trace);
-    (void)FunctionCallInvoke(call);
+    result = FunctionCallInvoke(call);
   });
+  return {JSONBOID, result, call->isnull || result_type_ != JSONBOID};
 }
 
 void Handler::finish() const {

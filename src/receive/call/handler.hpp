@@ -1,4 +1,4 @@
-// Calls a handler: the function of a subscription or of outbox.on_ack(). Server code.
+// Calls a handler: the function of a subscription, of outbox.on_ack() or of outbox.on_missing_ack(). Server code.
 #pragma once
 
 #include <span>
@@ -13,8 +13,8 @@ namespace outbox::consume {
 // Lifetime: the memory context in which it is made, within one transaction.
 class Handler {
  public:
-  // Subscribers may have the function of a subscription; that of outbox.on_ack() needs an operator.
-  enum class Of : bool { subscription, acks };
+  // Subscribers may have the function of a subscription; the others need an operator.
+  enum class Of : std::uint8_t { subscription, acks, missing_acks };
 
   // `stored`: a value of type outbox._handler. As the extension's owner.
   explicit Handler(Datum stored, Of kind = Of::subscription);
@@ -22,8 +22,9 @@ class Handler {
   // In the consumer process: this handler will finish() the transaction.
   void begin() const;
   // As the role, with the search_path that it had; settings that the function changes are put back.
-  // During the call outbox.headers has the trace context of the record.
-  void call(std::span<const pg::Value> given);
+  // During the call outbox.headers has the trace context of the record. The result is NULL unless the function returns jsonb.
+  pg::Value call(std::span<const pg::Value> given);
+  [[nodiscard]] bool takes_content() const { return binding_.takes_content(); }
   // After the rollback of a subtransaction, with which the cache of the function may have ended.
   void forget_cache() { function_.fn_extra = nullptr; }
   // In the consumer process, before the commit: runs deferred triggers as the role, and removes what the function has left in the
@@ -49,6 +50,8 @@ class Handler {
   pg::Callee callee_{};
   const char* search_path_;
   bool is_mirror_;
+  Of kind_;
+  Oid result_type_ = InvalidOid;
   Binding binding_;
   FmgrInfo function_{};
 };

@@ -66,6 +66,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._make_handler(regproc, text, text, text) IS 'checks a function against the arguments that it is to be called with';
 
-CREATE FUNCTION outbox._call_handler(handler outbox._handler, VARIADIC arguments "any") RETURNS void
+CREATE FUNCTION outbox._call_handler(handler outbox._handler, VARIADIC arguments "any") RETURNS jsonb
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_call_handler';
-COMMENT ON FUNCTION outbox._call_handler(outbox._handler, "any") IS 'calls a handler as its role, in the current transaction';
+COMMENT ON FUNCTION outbox._call_handler IS 'calls the function of a subscription, and returns its result if any';

@@ -17,6 +17,7 @@
 #include "base/process/kafka_log.hpp"
 #include "base/process/retry.hpp"
 #include "base/process/transaction.hpp"
+#include "receive/ack/compensations.hpp"
 #include "receive/call/crash_mark.hpp"
 #include "receive/call/lock_wait.hpp"
 #include "receive/consume/crew.hpp"
@@ -47,8 +48,9 @@ class WatchedGroup final : public Reader {
     static pg::Statement note{"SELECT outbox._note_group($1::uuid, $2::jsonb, $3)"};
     const std::string answer = to_json(offsets);
     pg::call([&] { note(definition.version.c_str(), answer.c_str(), health.reason.c_str()); });
-    const bool lags = std::ranges::any_of(
-        offsets, [](const auto& partition) { return std::max(partition.committed, partition.first) < partition.end; });
+    const bool lags = std::ranges::any_of(offsets, [](const auto& partition) {
+      return (partition.committed < 0 ? partition.first : partition.committed) != partition.end;
+    });
     return lags ? State::stalled : State::idle;
   }
 };
@@ -75,6 +77,8 @@ std::vector<Definition> read_definitions(StoredStates& states) {
     if (has_inbox && !definition.is_group) {
       definition.ordering = ordering_named(text(8));
       definition.is_for_programs = row.boolean(9);
+      definition.sends_answers = row.boolean(10);
+      if (!row.is_null(11)) definition.consumer_group = text(11);
     }
     const auto [known, is_new] = servers.try_emplace(text(5) ? text(5) : "");
     if (is_new) known->second = config::read_kafka_server(text(5));
@@ -121,6 +125,7 @@ class Consumers final : public process::Job {
   std::set<std::shared_ptr<kafka::AskingClient>> asking_clients_;  // of the readers
   Turns turns_;
   Marks marks_{place_.process == shared::place_of(shared::Role::consumer)};
+  Compensations compensations_;
   Clock::duration last_batch_{};
   Clock::time_point reloaded_at_{};
   Clock::time_point forget_at_{};
@@ -142,6 +147,7 @@ bool Consumers::turn(bool) {
   last_batch_ = Clock::now() - began;
   turns_.share_memory();  // those that it lets in start their partitions at once, in the next turn
   marks_.turn(readers_);
+  compensations_.turn(readers_);
   if (!readers_.empty() && forget_at_ <= Clock::now()) forget_old();
   after_error_.at_once();
   return true;
@@ -185,6 +191,7 @@ void Consumers::reload() {
   for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
   marks_.set_needed(pg::call([] { return pg::has(Feature::marks); }) &&
                     std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
+  compensations_.set_needed(works && pg::call([] { return pg::has_row("_missing_ack_handler"); }));
   crew_ = {};
   transaction.commit();
   if (works && pg::has(Feature::checked_positions)) crash_mark::note_last_crash();
@@ -268,7 +275,7 @@ void Consumers::forget_old() {
 
 long Consumers::sleep_ms() const {
   const auto now = Clock::now();
-  Clock::time_point wake = std::min({reload_at(), turns_.next(), marks_.next()});
+  Clock::time_point wake = std::min({reload_at(), turns_.next(), marks_.next(), compensations_.next()});
   if ((pg_atomic_read_u32(&place_.slot->told) & told_of_marks) != 0) wake = now;
   if (settings::consumers_per_database > 1) wake = std::min(wake, now + 1s);  // nobody tells of a long call
   for (const auto& reader : readers_) wake = std::min({wake, forget_at_, reader->next()});

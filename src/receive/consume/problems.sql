@@ -64,13 +64,14 @@ FROM outbox._group_state g, outbox._reading_needs(g.topic) needs, concat_ws(' ',
   UNION ALL
   SELECT 'group_stalled', min(w.since),
          format('records wait in partition %s and the group does not commit, see outbox.consumer_groups', (array_agg(w.n - 1 ORDER BY w.since, w.n))[1])
+           || coalesce('; it has lost ' || outbox._plural(sum(w.first - w.committed)
+                         FILTER (WHERE w.committed < w.first)::bigint, 'record') || ' that Kafka has deleted', '')
            || coalesce('; that was seen before this error: ' || g.error, ''), NULL
-  FROM unnest(g.waiting_since) WITH ORDINALITY w (since, n)) p (code, since, text, broken)
+  FROM unnest(g.waiting_since, g.committed, g.first_offset) WITH ORDINALITY w (since, committed, first, n)
+) p (code, since, text, broken)
 WHERE p.since IS NOT NULL AND NOT pg_is_in_recovery()
 UNION ALL
-SELECT 'ack_late', e.topic COLLATE "default" || ' ' || e.consumer, e.late_since,
-       format('"%s" has not acknowledged message %s within %s, see outbox.expected_acks', e.consumer, e.late, e.timeout), NULL, NULL, NULL
-FROM outbox._expected_ack e WHERE e.late IS NOT NULL AND e.timeout IS NOT NULL;
+SELECT 'ack_late', subject, since, text, NULL, NULL, NULL FROM outbox._ack_problems;
 COMMENT ON VIEW outbox._consumer_problems IS 'the rows of outbox._problems about subscriptions, groups and acknowledgements';
 
 CREATE FUNCTION outbox._consumer_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
@@ -108,6 +109,11 @@ BEGIN
   SELECT 'outbox_group_lag_records', jsonb_build_object('topic', g.topic, 'group', g."group"), 'gauge', sum(g.lag),
          'Offsets that a watched consumer group is behind its topic.'
   FROM outbox.consumer_groups g GROUP BY g.topic, g."group" HAVING every(g.lag IS NOT NULL);
+  RETURN QUERY
+  SELECT 'outbox_missing_acks', jsonb_build_object('topic', topic, 'consumer', consumer, 'state', state), 'gauge',
+         answers::numeric, 'Expected acknowledgements that are late or have failed.'
+  FROM outbox._ack_counts, LATERAL (VALUES ('late', late), ('failed', failed)) AS counted (state, answers)
+  ORDER BY topic, consumer, state;
   RETURN QUERY
   SELECT 'outbox_acks_ignored_total', '{}'::jsonb, 'counter', c.acks_ignored::numeric, 'Acknowledgements of messages that are not in the log.'
   FROM outbox._database_counters() c;

@@ -9,7 +9,9 @@ SELECT s.*, coalesce(nullif(outbox._server_of(s.topic), ''), (SELECT outbox._def
         WHERE its.version = s.version
           AND (SELECT table_version FROM outbox._mirror WHERE name = its.name) IS NULL) AS stored_state,
        (SELECT ordering FROM outbox._subscription WHERE version = s.version) AS ordering,
-       (SELECT (handler).function IS NULL FROM outbox._subscription WHERE version = s.version) AS is_for_programs
+       (SELECT (handler).function IS NULL FROM outbox._subscription WHERE version = s.version) AS is_for_programs,
+       (SELECT ack_topic IS NOT NULL FROM outbox._subscription WHERE version = s.version) AS sends_answers,
+       (SELECT consumer_group FROM outbox._subscription WHERE version = s.version) AS consumer_group
 FROM (SELECT version, name, topic, false AS is_group FROM outbox._subscription WHERE NOT stopped
       UNION ALL
       SELECT version, name, topic, true FROM outbox._watched_group) s;
@@ -52,7 +54,7 @@ SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
        least(p.next_attempt_at, i.next_attempt_at) AS next_attempt_at,
        s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate, s.deduplicated,
        s.ordering, s.inbox_limit, coalesce(i.records - i.dead, 0) AS waiting, coalesce(i.held, 0) AS held,
-       i.waiting_since
+       i.waiting_since, s.ack_topic, s.consumer_group
 FROM outbox._subscription s
 LEFT JOIN outbox._inbox_counts i ON i.subscription = s.name
 LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
@@ -98,6 +100,8 @@ COMMENT ON COLUMN outbox.subscriptions.inbox_limit IS 'reading waits while it ha
 COMMENT ON COLUMN outbox.subscriptions.waiting IS 'its rows in outbox.inbox that are not dead';
 COMMENT ON COLUMN outbox.subscriptions.held IS 'those of them that wait behind a failed or dead record';
 COMMENT ON COLUMN outbox.subscriptions.waiting_since IS 'when the oldest of them was read';
+COMMENT ON COLUMN outbox.subscriptions.ack_topic IS 'where outbox answers its records; NULL: nowhere';
+COMMENT ON COLUMN outbox.subscriptions.consumer_group IS 'under which its progress is committed, with report_offsets';
 
 -- The second column: a change of it is one that our processes must hear of.
 DO $$
@@ -105,7 +109,9 @@ DECLARE
   its record;
 BEGIN
   FOR its IN SELECT * FROM (VALUES ('_subscription', 'version'), ('_watched_group', 'version'), ('_expected_ack', 'timeout'), ('_position', NULL),
-                                   ('_consumed_id', NULL), ('_dead_record', NULL), ('_ack', NULL), ('_ack_handler', NULL)) t (name, announced) LOOP
+                                   ('_consumed_id', NULL), ('_dead_record', NULL), ('_ack', NULL),
+                                   ('_ack_handler', NULL), ('_missing_ack', NULL), ('_missing_ack_handler', 'since'))
+    t (name, announced) LOOP
     PERFORM pg_extension_config_dump(format('outbox.%s', its.name)::regclass, '');
     EXECUTE format(
       'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox.%1$s FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();

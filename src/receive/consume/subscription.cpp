@@ -102,6 +102,7 @@ void Subscription::queue_for_own_client() {
 
 bool Subscription::work() {
   if (inbox_) inbox_->look_if_due();
+  if (report_) report_->send_if_due();
   if (!may_fetch_) {
     feed_.stop_all();  // it drops what still comes
     return false;
@@ -115,8 +116,9 @@ bool Subscription::work() {
 }
 
 Clock::time_point Subscription::next_work() const {
-  const Clock::time_point start_at = may_fetch_ ? start_at_ : Clock::time_point::max();
-  return inbox_ ? std::min(start_at, inbox_->look_at()) : start_at;
+  constexpr auto never = Clock::time_point::max();
+  return std::min(
+      {may_fetch_ ? start_at_ : never, inbox_ ? inbox_->look_at() : never, report_ ? report_->next() : never});
 }
 
 kafka::Health Subscription::trouble_of_work() const {

@@ -4,6 +4,7 @@
 
 #include "base/process/retry.hpp"
 #include "receive/call/batch.hpp"
+#include "receive/consume/report.hpp"
 #include "receive/fetch/feed.hpp"
 #include "receive/fetch/gaps.hpp"
 #include "receive/fetch/reader.hpp"
@@ -18,7 +19,8 @@ class Subscription final : public Reader {
         feed_(definition, wake_fd),
         schemas_(definition),
         gaps_(definition),
-        inbox_(definition.ordering == Ordering::partition ? nullptr : std::make_unique<Inbox>(definition)) {}
+        inbox_(definition.ordering == Ordering::partition ? nullptr : std::make_unique<Inbox>(definition)),
+        report_(definition.consumer_group.empty() ? nullptr : std::make_unique<Report>(definition)) {}
 
   // It knows that its positions exist, and may not fetch yet.
   [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty() && !waits_for_room(); }
@@ -79,6 +81,7 @@ class Subscription final : public Reader {
   Schemas schemas_;
   Gaps gaps_;
   std::unique_ptr<Inbox> inbox_;
+  std::unique_ptr<Report> report_;
   Batch::Source source_ = Batch::Source::kafka;  // of the next batch, if both have records
   Clock::time_point fetched_ready_at_{};         // until then they wait for a schema
   bool has_retries_ = false;                     // of a mirror's dead records

@@ -29,7 +29,9 @@ CREATE TABLE outbox._subscription (
   ordering      text        NOT NULL DEFAULT 'partition',
   inbox_limit   integer     NOT NULL DEFAULT 100000,
   front         timestamptz,  -- see inbox/upkeep.sql
-  front_since   timestamptz
+  front_since   timestamptz,
+  ack_topic     text,
+  consumer_group text  -- see report.sql
 ) WITH (fillfactor = 20);
 CREATE INDEX _subscription_version ON outbox._subscription (version);
 COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
@@ -154,9 +156,8 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
   END IF;
   IF function IS NOT NULL THEN
-    IF outbox._places_of_arguments(function) IS NULL THEN
+    IF outbox._check_arguments(function, 'subscribe') THEN
       first_ordering := 'partition';
-      PERFORM outbox._warn_of_misleading_names(function);
     END IF;
     made := outbox._make_handler(function, NULL, role, search_path);
   END IF;
@@ -178,6 +179,8 @@ BEGIN
       MESSAGE = format('subscription "%s" is a mirror', name), DETAIL = 'A mirror has no function that could be replaced.',
       HINT = 'Take another name, or call outbox.unmirror() first.';
   END IF;
+  PERFORM outbox._check_ack_topic(s.ack_topic, role) FROM outbox._subscription s
+  WHERE s.name = $3 AND s.ack_topic IS NOT NULL;
   PERFORM outbox._bind_registrations();
   -- The identity, by which a copy knows that it is one, is stored with the first segment.
   PERFORM outbox._open_segment() WHERE NOT EXISTS (SELECT FROM outbox._identity) AND outbox._is_adopted();

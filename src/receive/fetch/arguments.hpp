@@ -9,7 +9,7 @@
 
 namespace outbox::consume {
 
-// The function of a subscription has so many arguments, and that of outbox.on_ack() has fewer.
+// The function of a subscription has so many arguments, and other handlers are given another number.
 constexpr int record_arguments = 7;
 
 // A function of a subscription finds the message id under `id`, whatever the id_header of the topic is.

@@ -94,6 +94,12 @@ bool Reader::store_ends() {
   return !last_answer_.empty() && std::ranges::all_of(last_answer_, [](const auto& one) { return one.end >= 0; });
 }
 
+std::optional<Reader::Ends> Reader::known_ends() const {
+  if (!are_ends_accepted_ || std::ranges::any_of(last_answer_, [](const auto& one) { return one.end < 0; }))
+    return std::nullopt;
+  return Ends{answer_asked_at_, last_answer_};
+}
+
 void Reader::ask() {
   asks_seldom_ = false;
   ask_at_ = next_round();
@@ -103,6 +109,7 @@ void Reader::ask() {
     transaction.commit();
   }
   asked_request_ = std::exchange(request_, 0);
+  asked_at_ = GetCurrentTimestamp();
   offsets_.ask(times_);
   ask_at_ = Clock::time_point::max();
 }
@@ -128,6 +135,7 @@ void Reader::take_answer() {
     if (idle_answers_ == answers_before_rest)
       rests_until_ = stored_state_.empty() ? Clock::now() + longest_rest : Clock::time_point::max();
   }
+  answer_asked_at_ = asked_at_;
   answered_request_ = are_ends_accepted_ ? request : 0;
   asks_seldom_ = Clock::now() < std::min(rests_until_, ask_at_) && now.code == Code::none && !stored_state_.empty() &&
                  may_ask_seldom();

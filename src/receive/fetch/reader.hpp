@@ -33,6 +33,8 @@ struct Definition {
   bool is_mirror = false;  // false until the extension is updated to 0.5
   Ordering ordering = Ordering::partition;
   bool is_for_programs = false;
+  bool sends_answers = false;
+  std::string consumer_group{};  // empty: it reports no offsets
   bool operator==(const Definition&) const = default;
 };
 
@@ -52,6 +54,12 @@ class Reader {
   [[nodiscard]] bool has_ends() const { return answered_request_ != 0; }
   // In a transaction. False if the topic is missing, or if Kafka has not told all of its ends.
   bool store_ends();
+  struct Ends {
+    std::int64_t asked_at;  // a TimestampTz
+    Answer offsets;
+  };
+  // The last answer, if it fits the stored positions and has all ends. It is empty for a missing topic.
+  [[nodiscard]] std::optional<Ends> known_ends() const;
   [[nodiscard]] const std::shared_ptr<kafka::AskingClient>& asking_client() const { return offsets_.client(); }
 
   const Definition definition;
@@ -97,6 +105,8 @@ class Reader {
   std::uint64_t request_ = 0;           // for the next question; 0: none
   std::uint64_t asked_request_ = 0;     // for the question that is under way
   std::uint64_t answered_request_ = 0;  // for last_answer_
+  std::int64_t asked_at_ = 0;           // the question that is under way
+  std::int64_t answer_asked_at_ = 0;    // last_answer_
   bool are_ends_accepted_ = false;
 };
 

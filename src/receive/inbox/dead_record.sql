@@ -42,6 +42,7 @@ BEGIN
   dead := FOUND AND place.next_attempt_at IS NULL;
   IF dead THEN
     INSERT INTO outbox._dead_record VALUES (its.name, its.topic, $2, $3, $4, $5, $6, $7, $8, $9, place.attempts, place.first_failed_at);
+    PERFORM outbox._send_answer(its.name, key, headers, NULL, error_code);
   END IF;
 END
 $$;

@@ -15,7 +15,7 @@ constexpr int sqlstate_lease_ended = MAKE_SQLSTATE('O', 'X', '0', '0', '3');
 
 // Of outbox._inbox.
 namespace inbox_column {
-enum : int { record_id = 1, id, due_at, subscription, state, key_hash, lease, is_rewound };
+enum : int { record_id = 1, id, due_at, subscription, state, key_hash, lease, is_rewound, key = 22, payload, headers };
 }
 
 Datum record_id_in(const char* lease) {
@@ -95,14 +95,15 @@ class LeasedRecord {
 }
 
 Datum complete(PG_FUNCTION_ARGS) {
-  static pg::Statement check_and_note{"SELECT outbox._complete($1, $2, $3, $4, $5, $6, $7)"};
+  static pg::Statement check_and_note{"SELECT outbox._complete($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)"};
   LeasedRecord record(fcinfo, "outbox.complete()");
   if (!record.find() || !record.lock(LockWaitBlock)) refuse_completion("It is already finished or discarded.");
   const pg::Row row = record.row();
   const char* why_not = pg::as_owner([&] {
     using namespace inbox_column;
     return check_and_note(row.value(id), row.value(subscription), row.value(state), row.value(key_hash),
-                          row.value(lease), row.value(is_rewound), record.caller)[0]
+                          row.value(lease), row.value(is_rewound), row.value(key), row.value(headers),
+                          pg::argument(fcinfo, JSONBOID, 1), record.caller)[0]
         .text(1);
   });
   if (why_not) refuse_completion(why_not);

@@ -12,6 +12,8 @@ AS $$
   SET state = new_state, due_at = NULL, first_failed_at = coalesce(first_failed_at, due_at), last_failed_at = due_at,
       error_code = '57014', reason = 'its lease has run out: the program has ended, or needs a longer timeout'
   WHERE record_id = ANY (ids);
+  SELECT outbox._send_answer(subscription, key, headers, NULL, error_code) FROM outbox._inbox
+  WHERE record_id = ANY (ids) AND new_state = 'dead';
   SELECT outbox._wake_alerts();
 $$;
 COMMENT ON FUNCTION outbox._note_expiry IS 'stores that the leases of these locked records have run out';
@@ -127,11 +129,16 @@ AS $$ SELECT EXISTS (SELECT FROM outbox._inbox WHERE subscription = name AND key
 COMMENT ON FUNCTION outbox._waits_behind_another IS 'whether an earlier record of the key is in the inbox';
 
 CREATE FUNCTION outbox._complete(id bigint, name text, state text, key_hash bytea, lease text, is_rewound boolean,
-                                 caller text, OUT why_not text)
+                                 key bytea, headers jsonb, result jsonb, caller text, OUT why_not text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  its record;
 BEGIN
-  PERFORM outbox._check_own(name, caller, 'outbox.complete');
+  SELECT (handler).role, ack_topic INTO its FROM outbox._subscription AS stored WHERE stored.name = _complete.name;
+  IF its.role IS DISTINCT FROM caller THEN
+    PERFORM outbox._own_subscription(name, caller, 'outbox.complete');
+  END IF;
   why_not := CASE
     WHEN state = 'dead' AND lease IS NULL THEN 'It has failed, and is a dead record now.'
     WHEN is_rewound THEN 'outbox.seek() was called, after which it is handed out again.'
@@ -139,6 +146,9 @@ BEGIN
     WHEN outbox._waits_behind_another(name, key_hash, id) THEN 'An earlier record of its key is not finished.' END;
   IF why_not IS NULL AND key_hash IS NOT NULL THEN
     INSERT INTO outbox._key_note (subscription, key_hash, after_id) VALUES (name, key_hash, id);
+  END IF;
+  IF why_not IS NULL AND its.ack_topic IS NOT NULL THEN
+    PERFORM outbox._send_answer(name, key, headers, result, NULL);
   END IF;
 END
 $$;

@@ -120,8 +120,9 @@ AS $$
 DECLARE
   rejected constant text := 'OX004';
   not_convertible constant text := 'OX005';
+  malformed_answer constant text := 'OX007';
 BEGIN
-  RETURN CASE WHEN attempts < its.attempts AND error_code NOT IN (rejected, not_convertible)
+  RETURN CASE WHEN attempts < its.attempts AND error_code NOT IN (rejected, not_convertible, malformed_answer)
               THEN clock_timestamp() + least(its.backoff * 2 ^ least(attempts - 1, 26), its.backoff_cap) END;
 END
 $$;
@@ -136,7 +137,11 @@ BEGIN
   SET state = CASE WHEN next_attempt IS NULL THEN 'dead' ELSE 'failed' END, due_at = next_attempt, attempts = attempt,
       lease = NULL, leases = leases + 1, error_code = code, reason = words,
       first_failed_at = coalesce(first_failed_at, clock_timestamp()), last_failed_at = clock_timestamp()
-  WHERE ctid = place;
+  WHERE ctid = place
+  RETURNING ctid INTO place;
+  IF next_attempt IS NULL THEN
+    PERFORM outbox._send_answer(subscription, key, headers, NULL, code) FROM outbox._inbox WHERE ctid = place;
+  END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._note_failure IS 'lets a locked record wait for its next attempt, or die';

@@ -46,6 +46,8 @@ BEGIN
         first_failed_at = NULL, due_before_seek = NULL
     WHERE record_id = ANY (ids);
   ELSE
+    PERFORM outbox._send_answer(subscription, key, headers, NULL, 'discarded') FROM outbox._inbox
+    WHERE record_id = ANY (ids) AND state <> 'dead';
     PERFORM outbox._drop_from_inbox(ids);
     INSERT INTO outbox._unconsumed VALUES (its.name, cardinality(ids));
   END IF;
@@ -59,8 +61,9 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.subscribe()');
-  PERFORM outbox._call_handler(its.handler, dead.topic, dead.partition, dead."offset", dead.key, dead.payload,
-                               dead.headers, dead."timestamp");
+  PERFORM outbox._send_answer(its.name, dead.key, dead.headers, result, NULL)
+  FROM outbox._call_handler(its.handler, dead.topic, dead.partition, dead."offset", dead.key, dead.payload,
+                            dead.headers, dead."timestamp") AS result;
 END
 $$;
 COMMENT ON FUNCTION outbox._call_again IS 'calls the function of a subscription for a record, in this transaction';

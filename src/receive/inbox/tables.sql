@@ -4,7 +4,7 @@ CREATE SEQUENCE outbox._inbox_id AS bigint;
 COMMENT ON SEQUENCE outbox._inbox_id IS 'the order in which records have entered the inbox';
 SELECT pg_extension_config_dump('outbox._inbox_id', '');
 
--- lease.cpp reads the first eight columns by their numbers.
+-- lease.cpp reads columns by their numbers.
 CREATE TABLE outbox._inbox (
   record_id       uuid        PRIMARY KEY DEFAULT gen_random_uuid(),
   id              bigint      NOT NULL,

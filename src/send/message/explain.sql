@@ -210,6 +210,22 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._explain_missing(uuid) IS 'why no message is found, in words';
 
+CREATE FUNCTION outbox._explain_consumers(wanted uuid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT string_agg(format('; consumer "%s": %s', consumer, coalesce(missing.state, delivery.state)), ''
+                    ORDER BY consumer)
+  FROM outbox.deliveries(wanted) AS delivery
+  FULL JOIN (SELECT consumer, CASE state WHEN 'late' THEN 'late since ' || outbox._time(due_at)
+                                         ELSE concat(state, ' with the code ' || error_code) END AS state
+             FROM outbox._open_acks WHERE message_id = wanted
+             UNION ALL
+             SELECT consumer, concat('waived', ' by ' || waived_by, ': ' || reason)
+             FROM outbox._missing_ack WHERE message_id = wanted AND waived_at IS NOT NULL AND acked_at IS NULL
+            ) AS missing USING (consumer)
+$$;
+COMMENT ON FUNCTION outbox._explain_consumers IS 'how each consumer has answered a message, in words';
+
 -- STABLE: all that it reads is of one snapshot.
 CREATE FUNCTION outbox.explain(
   message_id uuid, OUT state text, OUT explanation text, OUT topic text, OUT key text, OUT lane integer, OUT enqueued_at timestamptz,
@@ -243,6 +259,10 @@ BEGIN
     FROM outbox._explain_pending(place.segment, place.lane, place.xid, place.id) e;
     explanation := concat(explanation, (SELECT '; its topic is ' || min(pause.reason)
                                         FROM outbox._topic_pauses AS pause WHERE topic LIKE pause.topics));
+  ELSIF place.id IS NULL AND outbox._explain_consumers($1) IS NOT NULL THEN
+    SELECT 'published', missing.topic, outbox._text(missing.key), missing.enqueued_at, missing.published_at
+    INTO state, topic, key, enqueued_at, published_at FROM outbox._missing_ack AS missing WHERE missing.message_id = $1;
+    explanation := 'published, and removed since by retention' || outbox._explain_consumers($1);
   ELSIF state = 'unknown' THEN
     explanation := outbox._explain_missing($1);
   ELSIF place.id IS NULL THEN
@@ -250,7 +270,7 @@ BEGIN
   ELSE
     published_at := outbox._published_at(place.segment, place.lane, place.xid, place.id);
     explanation := concat(outbox._explain_published(topic, kafka_partition, kafka_offset, published_at),
-                          (SELECT string_agg(format('; consumer "%s": %s', d.consumer, d.state), '') FROM outbox.deliveries($1) d));
+                          outbox._explain_consumers($1));
   END IF;
   IF letter.resent_at IS NOT NULL THEN
     explanation := explanation || format('; it was a dead letter, resent by %s at %s', letter.resent_by, outbox._time(letter.resent_at))

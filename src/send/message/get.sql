@@ -48,8 +48,12 @@ AS $$
     SELECT *
     FROM (SELECT g.name AS consumer, true AS watched, m.kafka_offset < g.committed[m.kafka_partition + 1] AS passed
           FROM outbox._watched_group g WHERE g.topic = m.topic) g
-    FULL JOIN (SELECT e.consumer, true AS expected, CASE WHEN m.state <> 'scheduled' THEN m.enqueued_at + e.timeout END AS due_at
-               FROM outbox._expected_ack e WHERE e.topic = m.topic AND coalesce(m.headers, '{}') @> e.headers) e USING (consumer)
+    FULL JOIN (SELECT e.consumer, true AS expected,
+                      (SELECT outbox._published_at(segment, lane, xid, id) FROM outbox._state_of($1)
+                       WHERE state = 'published') + e.timeout AS due_at
+               FROM outbox._expected_ack e
+               WHERE e.topic = m.topic
+                 AND coalesce(m.headers, '{}') @> ANY (coalesce(any_of, ARRAY[e.headers]))) e USING (consumer)
     FULL JOIN (SELECT a.consumer, a.acked_at, a.result FROM outbox._ack a WHERE a.message_id = $1) a USING (consumer)
     OFFSET 0) c
   ORDER BY c.consumer

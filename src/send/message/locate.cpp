@@ -152,8 +152,7 @@ Located find_holder(const pg_uuid_t* message_id) {
   return found.topic ? found : find_in_parked(wanted);
 }
 
-Located find_message(const pg_uuid_t* message_id, bool is_older_than_statement) {
-  const Wanted wanted = row_of(message_id, is_older_than_statement);
+Located find_message(const Wanted& wanted) {
   const Located found = find_in_segments(wanted);
   return found.topic ? found : find_in_parked(wanted);
 }
@@ -181,7 +180,16 @@ bool parse_uuid(const bytea* key, pg_uuid_t* uuid) {
 
 Datum locate(PG_FUNCTION_ARGS) {
   const pg_uuid_t* message_id = PG_ARGISNULL(0) ? nullptr : PG_GETARG_UUID_P(0);
-  return result_for(fcinfo, message_id, message_id ? find_message(message_id, false) : Located{});
+  return result_for(fcinfo, message_id, message_id ? find_message(row_of(message_id, false)) : Located{});
+}
+
+// Segments and outbox._parked_message have the columns of the result.
+Datum message_row(PG_FUNCTION_ARGS) {
+  Wanted wanted = row_of(PG_GETARG_UUID_P(0), false);
+  wanted.whole_row = true;
+  HeapTuple row = find_message(wanted).row;
+  if (!row) PG_RETURN_NULL();
+  return heap_copy_tuple_as_datum(row, pg::result_columns(fcinfo));
 }
 
 // The record answers a message that was published, and it was fetched before the transaction that handles it began.
@@ -189,7 +197,7 @@ Datum locate(PG_FUNCTION_ARGS) {
 Datum locate_by_key(PG_FUNCTION_ARGS) {
   pg_uuid_t message_id;
   const bool is_id = !PG_ARGISNULL(0) && parse_uuid(PG_GETARG_BYTEA_PP(0), &message_id);
-  return result_for(fcinfo, &message_id, is_id ? find_message(&message_id, true) : Located{});
+  return result_for(fcinfo, &message_id, is_id ? find_message(row_of(&message_id, true)) : Located{});
 }
 
 Datum locate_holder(PG_FUNCTION_ARGS) {
@@ -204,3 +212,4 @@ Datum locate_holder(PG_FUNCTION_ARGS) {
 OUTBOX_SERVER_FUNCTION(outbox_locate, outbox::message::locate);
 OUTBOX_SERVER_FUNCTION(outbox_locate_by_key, outbox::message::locate_by_key);
 OUTBOX_SERVER_FUNCTION(outbox_locate_holder, outbox::message::locate_holder);
+OUTBOX_SERVER_FUNCTION(outbox_message_row, outbox::message::message_row);

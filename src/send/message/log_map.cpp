@@ -139,7 +139,8 @@ Located located_if_wanted(HeapTuple row, Relation table, const Wanted& wanted) {
   return {DatumGetInt32(pg::not_null(row, enqueue::Column::segment, desc)),
           DatumGetTextPCopy(pg::not_null(row, enqueue::Column::topic, desc)),
           pg::not_null(row, enqueue::Column::enqueued_at, desc),
-          heap_getattr(row, enqueue::Column::headers, desc, &is_null)};
+          heap_getattr(row, enqueue::Column::headers, desc, &is_null),
+          wanted.whole_row ? toast_flatten_tuple(row, desc) : nullptr};
 }
 
 Located find_in_segments(const Wanted& wanted) {

@@ -14,6 +14,7 @@ struct Wanted {
   int64 id;
   // The message was committed before this statement began, if at all. Then maps that this statement has read are new enough.
   bool is_older_than_statement;
+  bool whole_row = false;
 
   // The first id from `lowest` on that the row may have.
   [[nodiscard]] int64 first_id_from(int64 lowest) const {
@@ -25,7 +26,8 @@ struct Located {
   int32 segment = 0;
   text* topic = nullptr;  // nullptr: not found
   Datum enqueued_at = 0;
-  Datum headers = 0;  // 0: NULL
+  Datum headers = 0;        // 0: NULL
+  HeapTuple row = nullptr;  // if it is wanted; it does not refer to the segment's TOAST table
 };
 
 // Of a row of a segment or of outbox._parked_message. Not found if it is the row of another message.

@@ -79,6 +79,12 @@ CREATE FUNCTION outbox._locate(id uuid, OUT message_id uuid, OUT segment integer
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'outbox_locate';
 COMMENT ON FUNCTION outbox._locate(uuid) IS 'the segment and the topic of a message; all null if it is not in the log';
 
+CREATE FUNCTION outbox._message_row(wanted uuid, OUT id bigint, OUT xid xid8, OUT enqueued_at timestamptz,
+                                    OUT message_id uuid, OUT segment integer, OUT lane integer, OUT topic text,
+                                    OUT key bytea, OUT payload bytea, OUT headers jsonb)
+LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_message_row';
+COMMENT ON FUNCTION outbox._message_row IS 'the whole row that outbox._locate() finds, or NULL';
+
 CREATE FUNCTION outbox._locate_by_key(key bytea, OUT message_id uuid, OUT segment integer, OUT topic text)
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'outbox_locate_by_key';
 COMMENT ON FUNCTION outbox._locate_by_key(bytea) IS 'outbox._locate() for the key of a record, which may be anything; it may miss a message that was committed after the statement began';

@@ -59,7 +59,8 @@ SELECT m.segment, m.id, m.xid, m.lane, m.message_id, m.topic, m.key, m.payload, 
          WHEN (SELECT every(EXISTS (SELECT FROM outbox._ack AS ack
                                     WHERE ack.message_id = m.message_id AND ack.consumer = expected.consumer OFFSET 0))
                FROM outbox._expected_ack AS expected
-               WHERE expected.topic = m.topic AND coalesce(m.headers, '{}') @> expected.headers) THEN 'acked'
+               WHERE expected.topic = m.topic
+                 AND coalesce(m.headers, '{}') @> ANY (coalesce(any_of, ARRAY[expected.headers]))) THEN 'acked'
          WHEN (SELECT every(coalesce(outbox._kafka_offset(m.segment, m.lane, m.xid, m.id)
                                      < watched.committed[outbox._kafka_partition(m.segment, m.lane, m.xid, m.id) + 1],
                                      false))

@@ -172,7 +172,9 @@ void forget(const Log& log) {
         "DELETE FROM outbox._released r WHERE r.segment < $1 AND $2 "
         "AND NOT EXISTS (SELECT FROM outbox._parked p WHERE p.id = r.id OFFSET 0)",
         log.entries[0].row.segment, !relay_may_need_released());
-    pg::sql("DELETE FROM outbox._ack a WHERE a.segment < $1", log.entries[0].row.segment);
+    pg::sql(pg::has(Feature::missing_acks) ? "SELECT outbox._forget_acks($1)"
+                                           : "DELETE FROM outbox._ack a WHERE a.segment < $1",
+            log.entries[0].row.segment);
   }
   const pg::Value numbers = pg::array(std::span(log.gone, log.gone_count));
   pg::sql("DELETE FROM outbox._segment WHERE segment = ANY ($1)", numbers);

@@ -97,7 +97,7 @@ def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     stage.sql("SELECT outbox.expect_ack(%s, c, '0.1 s') FROM unnest('{shipping,mail}'::text[]) c", stage.topic)
     message_id = stage.enqueue(b'{"order": 42}', b"42", '{"type": "OrderPlaced"}')
     stage.sql("SELECT outbox.ack(%s, 'mail')", message_id)
-    browser.wait_text("#problems", '"shipping" of topic "sales.orders" is late', "outbox.ack()")
+    browser.wait_text("#problems", '"shipping" of topic "sales.orders" is late', "outbox.waive_ack()")
     browser.check_widths("late-acknowledgement")
     browser.click("#problems", message_id)
     browser.wait_text("#detail", "Enqueued", "to partition 0, offset", 'Acked by "mail"', 'Not acked yet by "shipping"', '"order": 42')

@@ -13,7 +13,23 @@ END
 $$;
 COMMENT ON FUNCTION outbox._require_empty_inbox IS 'an error if a subscription has unfinished records';
 
-CREATE FUNCTION outbox._set_subscription(wanted text, new_ordering text, new_limit integer, caller text) RETURNS void
+CREATE FUNCTION outbox._check_ack_topic(topic text, role text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._check_topic_name(topic);
+  IF NOT has_function_privilege(role, 'outbox.enqueue(text, text, text, jsonb, timestamptz, text)', 'EXECUTE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('permission denied to answer on topic "%s"', topic),
+      DETAIL = format('Answers are enqueued, and "%s" is not a producer.', role),
+      HINT = format('SELECT outbox.grant_producer(%L)', quote_ident(role));
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_ack_topic IS 'an error unless a role can send answers to a topic';
+
+CREATE FUNCTION outbox._set_subscription(wanted text, new_ordering text, new_limit integer, new_ack_topic text,
+                                         reports boolean, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -29,6 +45,7 @@ BEGIN
     WHEN new_ordering NOT IN ('key', 'none', 'partition') THEN '"ordering" is ''key'', ''none'' or ''partition''.'
     WHEN new_ordering = 'partition' AND (its.handler).function IS NULL
       THEN 'The ordering of a subscription for programs is ''key'' or ''none''.'
+    WHEN new_ack_topic <> '' AND wanted = 'outbox.acks' THEN 'It reads answers, and an answer is never answered.'
     WHEN new_limit NOT BETWEEN 1 AND 10000000 THEN '"inbox_limit" is from 1 to 10000000.' END;
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING
@@ -39,14 +56,20 @@ BEGIN
                                                 'set it in the transaction that subscribes.');
     UPDATE outbox._position SET next_attempt_at = NULL WHERE subscription = wanted;
   END IF;
-  UPDATE outbox._subscription SET ordering = new_ordering, inbox_limit = coalesce(new_limit, inbox_limit)
+  PERFORM outbox._check_ack_topic(new_ack_topic, role) FROM unnest(ARRAY[caller, (its.handler).role]) AS role
+  WHERE new_ack_topic <> '';
+  UPDATE outbox._subscription
+  SET ordering = new_ordering, inbox_limit = coalesce(new_limit, inbox_limit),
+      ack_topic = nullif(coalesce(new_ack_topic, ack_topic), ''),
+      consumer_group = CASE WHEN reports IS NULL THEN consumer_group
+                            WHEN reports THEN coalesce(consumer_group, outbox._group_name(name)) END
   WHERE name = wanted;
 END
 $$;
 COMMENT ON FUNCTION outbox._set_subscription IS 'outbox.set_subscription() for a role';
 
-CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL)
-RETURNS void
+CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
+                                        ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_set_subscription';
 COMMENT ON FUNCTION outbox.set_subscription IS
-  'sets what a failed record holds up (key, none or partition), and how many records may wait; NULL keeps a value';
+  'sets what a failed record holds up, how many may wait, and how senders learn of its progress; NULL keeps a value';

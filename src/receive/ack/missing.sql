@@ -1,0 +1,74 @@
+-- Shows the acknowledgements that are missing: in views, and for alerts and metrics.
+
+-- With a constant state, a query for late or failed answers does not read the log.
+CREATE VIEW outbox.missing_acks AS
+SELECT message_id, topic COLLATE "default" AS topic, outbox._text(key) AS key, consumer, state, due_at, error_code,
+       key AS key_bytes, enqueued_at, called_at, last_error
+FROM (SELECT message_id, topic, key, consumer, state, due_at, error_code, enqueued_at, called_at, last_error
+      FROM outbox._open_acks
+      UNION ALL
+      SELECT message_id, topic, key, consumer, 'waiting', published_at + timeout, NULL, enqueued_at, NULL, NULL
+      FROM outbox._unnoted_acks) AS missing;
+COMMENT ON VIEW outbox.missing_acks IS 'a row for each expected acknowledgement that has not come and is not waived';
+COMMENT ON COLUMN outbox.missing_acks.message_id IS 'id of the message, which retention may have removed';
+COMMENT ON COLUMN outbox.missing_acks.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.missing_acks.key IS 'key as text, NULL where it is not text';
+COMMENT ON COLUMN outbox.missing_acks.consumer IS 'who is to acknowledge it';
+COMMENT ON COLUMN outbox.missing_acks.state IS 'waiting, late or failed';
+COMMENT ON COLUMN outbox.missing_acks.due_at IS 'when it is late; NULL without a timeout, or until Kafka has it';
+COMMENT ON COLUMN outbox.missing_acks.error_code IS 'what the consumer has sent with its failure';
+COMMENT ON COLUMN outbox.missing_acks.key_bytes IS 'key byte for byte';
+COMMENT ON COLUMN outbox.missing_acks.enqueued_at IS 'when the message was enqueued';
+COMMENT ON COLUMN outbox.missing_acks.called_at IS 'when the function of outbox.on_missing_ack() has run for it';
+COMMENT ON COLUMN outbox.missing_acks.last_error IS 'why that function has failed';
+
+CREATE VIEW outbox._ack_counts AS
+SELECT topic, consumer, timeout, counts.*
+FROM outbox._expected_ack AS expected,
+     LATERAL (SELECT count(*) FILTER (WHERE state = 'late') AS late, count(failed_at) AS failed,
+                     count(last_error) AS failing_calls, min(least(failed_at, due_at)) AS since, min(id) AS first_id
+              FROM outbox._open_acks
+              WHERE topic = expected.topic AND consumer = expected.consumer AND state <> 'waiting') AS counts;
+COMMENT ON VIEW outbox._ack_counts IS 'the late and failed answers of each expected consumer';
+
+CREATE VIEW outbox._ack_problems AS
+SELECT topic COLLATE "default" || ' ' || consumer AS subject, since,
+       concat(format('"%s" has not acknowledged %s (%s late, %s failed), first %s, see outbox.missing_acks', consumer,
+                     outbox._plural(late + failed, 'message'), late, failed,
+                     (SELECT message_id FROM outbox._missing_ack
+                      WHERE topic = counts.topic AND consumer = counts.consumer AND id = first_id AND waived_at IS NULL
+                      LIMIT 1)),
+              '; the function of outbox.on_missing_ack() fails for ' || nullif(failing_calls, 0),
+              (SELECT '; answers may be unread, because subscription "outbox.acks" ' || CASE
+                        WHEN state <> 'running' THEN 'has the state ' || state
+                        WHEN dead + waiting > 0 THEN 'has failed or dead records'
+                        WHEN lag > 0 THEN 'is behind' END
+               FROM outbox.subscriptions WHERE name = 'outbox.acks')) COLLATE "default" AS text
+FROM outbox._ack_counts AS counts
+WHERE late + failed > 0;
+COMMENT ON VIEW outbox._ack_problems IS 'the alerts ack_late';
+
+CREATE VIEW outbox.expected_acks AS
+SELECT topic COLLATE "default" AS topic, expected.consumer, expected.timeout,
+       CASE WHEN expected.timeout IS NOT NULL THEN coalesce(oldest.message_id, awaited) END AS oldest_unacked,
+       coalesce(oldest.since, awaited_since) + expected.timeout AS due_at,
+       (on_ack.handler).function AS on_ack, expected.headers, (on_missing.handler).function AS on_missing_ack,
+       counts.late, counts.failed
+FROM outbox._expected_ack AS expected
+JOIN outbox._ack_counts AS counts USING (topic, consumer)
+LEFT JOIN LATERAL (SELECT message_id, coalesce(published_at, enqueued_at) AS since FROM outbox._open_acks
+                   WHERE topic = expected.topic AND consumer = expected.consumer ORDER BY id LIMIT 1) AS oldest ON true
+FULL JOIN outbox._ack_handler AS on_ack USING (topic)
+FULL JOIN outbox._missing_ack_handler AS on_missing USING (topic);
+COMMENT ON VIEW outbox.expected_acks IS 'what outbox.expect_ack() and outbox.on_ack() have set';
+COMMENT ON COLUMN outbox.expected_acks.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.expected_acks.consumer IS 'who is to acknowledge; NULL: the topic has only a function';
+COMMENT ON COLUMN outbox.expected_acks.timeout IS 'within which time of reaching Kafka; NULL: any';
+COMMENT ON COLUMN outbox.expected_acks.oldest_unacked IS
+  'the first message that waits for it, as of a second ago; only with a timeout';
+COMMENT ON COLUMN outbox.expected_acks.due_at IS 'when that message is late, at the earliest';
+COMMENT ON COLUMN outbox.expected_acks.on_ack IS 'the function of outbox.on_ack() for the topic';
+COMMENT ON COLUMN outbox.expected_acks.headers IS 'it is expected only of messages that have these headers';
+COMMENT ON COLUMN outbox.expected_acks.on_missing_ack IS 'the function of outbox.on_missing_ack() for the topic';
+COMMENT ON COLUMN outbox.expected_acks.late IS 'its rows in outbox.missing_acks that are late';
+COMMENT ON COLUMN outbox.expected_acks.failed IS 'its rows in outbox.missing_acks that have failed';

@@ -1,0 +1,82 @@
+-- A person or a function stops waiting for an acknowledgement.
+
+CREATE FUNCTION outbox._check_waiver(subject text, consumer text, reason text) RETURNS void
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF subject IS NULL OR consumer IS NULL OR btrim(coalesce(reason, ''), E' \t\r\n') = '' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'cannot waive without a message or topic, a consumer and a reason',
+      DETAIL = 'One of them is null or empty.', HINT = 'See outbox.missing_acks. The reason is stored.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._check_waiver IS 'an error unless all arguments of a waiver are given';
+
+CREATE FUNCTION outbox.waive_ack(message_id uuid, consumer text, reason text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+BEGIN
+  PERFORM outbox._check_waiver(message_id::text, consumer, reason);
+  IF NOT outbox._take_missing_ack(message_id, consumer) THEN
+    RETURN false;
+  END IF;
+  UPDATE outbox._missing_ack AS missing
+  SET waived_at = clock_timestamp(), waived_by = outbox._acting_role(), reason = $3, call_at = NULL, last_error = NULL
+  WHERE missing.message_id = $1 AND missing.consumer = $2;
+  RETURN FOUND;
+END
+$$;
+COMMENT ON FUNCTION outbox.waive_ack IS 'stops waiting for an acknowledgement; false if it is not missing';
+
+CREATE FUNCTION outbox.waive_acks(topic text, consumer text, reason text, until timestamptz DEFAULT NULL) RETURNS bigint
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+AS $$
+BEGIN
+  PERFORM outbox._check_waiver(topic, consumer, reason);
+  IF NOT EXISTS (SELECT FROM outbox._expected_ack AS expected WHERE expected.topic = $1 AND expected.consumer = $2) THEN
+    RAISE undefined_object USING
+      MESSAGE = format('"%s" is not expected to acknowledge topic "%s"', consumer, topic),
+      DETAIL = 'Only an expected acknowledgement can be waived.', HINT = 'See outbox.expected_acks.';
+  END IF;
+  RETURN (SELECT count(*) FILTER (WHERE outbox.waive_ack(message_id, $2, reason))
+          FROM outbox.missing_acks AS missing
+          WHERE missing.topic = $1 AND missing.consumer = $2 AND enqueued_at < coalesce(until, 'infinity'));
+END
+$$;
+COMMENT ON FUNCTION outbox.waive_acks IS
+  'waives the missing acknowledgements of messages that were enqueued before until, and returns their number';
+
+CREATE VIEW outbox.waived_acks AS
+SELECT message_id, topic COLLATE "default" AS topic, outbox._text(key) AS key, consumer, waived_at, waived_by, reason,
+       acked_at, key AS key_bytes
+FROM outbox._missing_ack
+WHERE reason IS NOT NULL;
+COMMENT ON VIEW outbox.waived_acks IS 'acknowledgements that nobody waits for any more, until an operator deletes them';
+COMMENT ON COLUMN outbox.waived_acks.message_id IS 'id of the message';
+COMMENT ON COLUMN outbox.waived_acks.topic IS 'Kafka topic';
+COMMENT ON COLUMN outbox.waived_acks.key IS 'key as text, NULL where it is not text';
+COMMENT ON COLUMN outbox.waived_acks.consumer IS 'who was to acknowledge it';
+COMMENT ON COLUMN outbox.waived_acks.waived_at IS 'when it was waived';
+COMMENT ON COLUMN outbox.waived_acks.waived_by IS 'by which role';
+COMMENT ON COLUMN outbox.waived_acks.reason IS 'why';
+COMMENT ON COLUMN outbox.waived_acks.acked_at IS 'when the acknowledgement has come after all';
+COMMENT ON COLUMN outbox.waived_acks.key_bytes IS 'key byte for byte';
+
+-- While the log has the message, an empty row stays. Without it the answer would be missing again, and not late.
+CREATE FUNCTION outbox._delete_waiver() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+BEGIN
+  UPDATE outbox._missing_ack SET key = NULL, waived_by = NULL, reason = NULL, error_code = NULL
+  WHERE message_id = OLD.message_id AND consumer = OLD.consumer;
+  DELETE FROM outbox._missing_ack
+  WHERE message_id = OLD.message_id AND consumer = OLD.consumer AND to_regclass('outbox._message_' || segment) IS NULL;
+  RETURN OLD;
+END
+$$;
+COMMENT ON FUNCTION outbox._delete_waiver IS 'the DELETE on outbox.waived_acks';
+
+CREATE TRIGGER delete_waiver INSTEAD OF DELETE ON outbox.waived_acks
+FOR EACH ROW EXECUTE FUNCTION outbox._delete_waiver();
+COMMENT ON TRIGGER delete_waiver ON outbox.waived_acks IS 'lets an operator delete a waiver';
