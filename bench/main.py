@@ -20,7 +20,8 @@ sys.path.insert(0, str(ROOT / "test" / "e2e"))
 BUILD = os.environ.get("BUILD", "build")
 MEASURES = ["drain", "transactions", "capture", "verify_table", "verify_mirror", "latency", "idle", "backlog", "dead_tuples", "schemas"]
 MEASURES += ["pending", "maintenance", "mirror", "hundreds", "relay", "source_writes", "distance", "removal", "migrations"]
-MEASURES += ["many_tables", "first_copy", "marks", "withdraw", "search", "storage", "own_lane", "first_call", "after_commit", "inbox"]
+MEASURES += ["many_tables", "first_copy", "marks", "withdraw", "search", "storage", "own_lane", "first_call", "after_commit"]
+MEASURES += ["inbox", "answers"]
 ONLY_BY_NAME = ["parking", "order", "consuming", "neighbours", "acks", "standby", "change_capture", "citus"]
 ONLY_BY_NAME += ["follow", "large_log", "timed_tests", "instructions"]
 COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "mirror", "source_writes", "latency", "idle"]
