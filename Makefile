@@ -20,7 +20,7 @@ BUILD ?= build
 PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
-DEVELOPMENT := setup demo docs test test-more test-assertions unit soak release-check memcheck bench bench-peers format lint lint-changes \
+DEVELOPMENT := setup demo saga docs test test-more test-assertions unit soak release-check memcheck bench bench-peers format lint lint-changes \
   lint-format lint-includes lint-tidy compile-commands deb deb-source dist test-packages source-sql
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
@@ -36,6 +36,9 @@ setup:
 
 demo:
 	@KEEP=$(KEEP) demo/run
+
+saga:
+	@demo/run saga
 
 docs:
 	@test/setup docs

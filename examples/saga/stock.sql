@@ -1,6 +1,4 @@
 -- The stock service reserves items, and later sells or releases them.
-CREATE EXTENSION outbox;
-CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_kafka OPTIONS ("bootstrap.servers" :'bootstrap');
 
 CREATE TABLE stock (
   item      text    PRIMARY KEY,
@@ -10,26 +8,23 @@ CREATE TABLE stock (
 );
 
 -- Nothing here looks for repeats: the update, the answer and the position of the subscription commit together.
-CREATE FUNCTION move_stock(topic text, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb, "timestamp" timestamptz)
-RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION move_stock(payload jsonb, headers jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-  o jsonb := convert_from(payload, 'UTF8');
-  n integer := o ->> 'quantity';
-  outcome text;
+  wanted text := payload ->> 'item';
+  n integer := payload ->> 'quantity';
 BEGIN
   CASE headers ->> 'command'
     WHEN 'reserve' THEN
-      UPDATE stock SET available = available - n, reserved = reserved + n WHERE item = o ->> 'item' AND available >= n;
-      outcome := CASE WHEN FOUND THEN 'reserved' ELSE 'refused' END;
+      UPDATE stock SET available = available - n, reserved = reserved + n WHERE item = wanted AND available >= n;
+      RETURN jsonb_build_object('outcome', CASE WHEN FOUND THEN 'reserved' ELSE 'refused' END);
     WHEN 'confirm' THEN
-      UPDATE stock SET reserved = reserved - n, sold = sold + n WHERE item = o ->> 'item';
-      outcome := 'sold';
+      UPDATE stock SET reserved = reserved - n, sold = sold + n WHERE item = wanted;
+      RETURN '{"outcome": "sold"}';
     WHEN 'release' THEN
-      UPDATE stock SET reserved = reserved - n, available = available + n WHERE item = o ->> 'item';
-      outcome := 'released';
+      UPDATE stock SET reserved = reserved - n, available = available + n WHERE item = wanted;
+      RETURN '{"outcome": "released"}';
   END CASE;
-  PERFORM outbox.enqueue('saga.acks', jsonb_build_object('order', o -> 'id', 'outcome', outcome),
-                         key => headers ->> 'id', headers => '{"consumer": "stock"}');
 END $$;
 
-SELECT outbox.subscribe('stock', 'saga.stock', 'move_stock');
+SELECT outbox.subscribe('stock', 'saga.stock', 'move_stock'),
+       outbox.set_subscription('stock', ack_topic => 'saga.acks');

@@ -1,147 +1,196 @@
-"""The files of examples/saga on three servers: money and stock add up, whatever is killed."""
+"""The files of examples/saga on three servers: each order is confirmed or undone, and money and stock add up, whatever happens."""
 
 import collections
 import contextlib
 import os
 import pathlib
 import signal
+import sqlite3
+import subprocess
+import sys
 
 import psycopg
 import pytest
 from harness import seeded, size, wait_until
 
 EXAMPLE = pathlib.Path(__file__).resolve().parents[3] / "examples" / "saga"
-ORDERS = size(200, 5000)
-# In each the first never runs out, the second does on the way, and the third is empty. So all final states occur with any timing.
-STOCK = {"kettle": 3 * ORDERS, "lamp": ORDERS // 5, "piano": 0}
-MONEY = {"alice": 100 * ORDERS, "bob": 5 * ORDERS, "carol": 0}
+ORDERS = size(15, 100)  # in each step
+# The first never runs out, the second does on the way, and the third is empty.
+STOCK = {"kettle": 1_000_000, "lamp": 2 * ORDERS, "piano": 0}
 WAYS = {
     "confirmed": ["paying", "confirming", "confirmed"],
     "payment_failed": ["paying", "releasing", "payment_failed"],
+    "cancelled": ["paying", "cancelling", "cancelled"],
     "out_of_stock": ["out_of_stock"],
 }
-TABLES = {"order": "orders", "stock": "stock", "payment": "accounts"}
 # The pause keeps transactions open, so that kills land inside them.
 HISTORY = """
-CREATE TABLE history (n bigserial, changed jsonb);
+CREATE TABLE history (n bigserial, id bigint, status text);
 CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
-BEGIN INSERT INTO history (changed) VALUES (to_jsonb(NEW)); PERFORM pg_sleep(0.002); RETURN NULL; END $$;
-CREATE TRIGGER note AFTER UPDATE ON {} FOR EACH ROW EXECUTE FUNCTION note();
+BEGIN INSERT INTO history (id, status) VALUES (NEW.id, NEW.status); PERFORM pg_sleep(0.002); RETURN NULL; END $$;
+CREATE TRIGGER note AFTER UPDATE OF status ON orders FOR EACH ROW EXECUTE FUNCTION note();
 """
 
 
-@pytest.fixture
-def services(make_cluster, own_kafka):
-    for topic in ("saga.stock", "saga.payment", "saga.acks"):
-        own_kafka.create_topic(topic, partitions=3)
-    # The first service has two consumer processes, which take over from each other.
-    made = {name: make_cluster({"outbox.consumers_per_database": 2 if n == 0 else 1}) for n, name in enumerate(TABLES)}
-    for name, cluster in made.items():
-        cluster.psql(f"\\set bootstrap {own_kafka.bootstrap}\n" + (EXAMPLE / f"{name}.sql").read_text())
-        cluster.psql(HISTORY.format(TABLES[name]))
-    for row in STOCK.items():
-        made["stock"].sql("INSERT INTO stock VALUES (%s, %s)", row)
-    for row in MONEY.items():
-        made["payment"].sql("INSERT INTO accounts VALUES (%s, %s)", row)
-    return made
+class Service:
+    def __init__(self, name, cluster, kafka):
+        self.cluster, self.name = cluster, f"saga_{name}"
+        setup, own = ((EXAMPLE / f"{file}.sql").read_text() for file in ("setup", name))
+        cluster.psql(f"\\set bootstrap {kafka.bootstrap}\n\\set service {self.name}\n{setup}\\connect - {self.name}\n{own}")
+
+    def sql(self, query, params=None):
+        return self.cluster.sql(query, params, self.name, user=self.name)
+
+    def as_dba(self, query):
+        return self.cluster.sql(query, dbname=self.name)
+
+    def wait_process(self, process, other_than=()):
+        def find():
+            with contextlib.suppress(psycopg.OperationalError):
+                return [its["pid"] for its in self.cluster.backends(f"outbox {process}", self.name) if its["pid"] not in other_than]
+
+        return wait_until(find, 120, f"an outbox {process}")
 
 
-def describe(services):
-    views = ("subscriptions", "workers", "failures", "dead_records")
-    return "\n".join(f"{name} {view}: {its.sql(f'TABLE outbox.{view}')}" for name, its in services.items() for view in views)
+class Saga:
+    def __init__(self, make_cluster, kafka, provider):
+        for topic in ("saga.stock", "saga.payment", "saga.acks"):
+            kafka.create_topic(topic, partitions=3)
+        self.kafka, self.provider, self.dice = kafka, provider, seeded("saga")
+        self.order = Service("order", make_cluster({"outbox.consumers_per_database": 2, "outbox.retention": 0}), kafka)
+        self.stock, self.payment = (Service(name, make_cluster(), kafka) for name in ("stock", "payment"))
+        self.services = [self.order, self.stock, self.payment]
+        self.order.sql(HISTORY)
+        self.order.sql("SELECT outbox.set_ack_topic('saga.acks', attempts => 1)")
+        self.stock.sql("INSERT INTO stock SELECT unnest(%s::text[]), unnest(%s::int[])", [[*STOCK], [*STOCK.values()]])
+        self.payment.sql("SELECT outbox.subscribe_inbox('payment', 'saga.payment', attempts => 2, backoff => '1 ms', timeout => '3 s')")
+        self.start_program()
 
+    def start_program(self):
+        command = [sys.executable, "-B", EXAMPLE / "payment.py", self.provider]
+        self.program = subprocess.Popen(command, env={**os.environ, **self.payment.cluster.environment()}, stderr=subprocess.DEVNULL)
 
-def wait_process(cluster, process, other_than=()):
-    def find():
-        with contextlib.suppress(psycopg.OperationalError):
-            return [its["pid"] for its in cluster.backends(f"outbox {process}") if its["pid"] not in other_than]
+    def close(self):
+        self.program.kill()
+        self.program.wait()
 
-    return wait_until(find, 60, f"an outbox {process}")
+    def describe(self):
+        views = ("subscriptions", "workers", "dead_records", "missing_acks")
+        return "\n".join(f"{its.name} {view}: {its.as_dba(f'TABLE outbox.{view} LIMIT 5')}" for its in self.services for view in views)
 
+    def wait(self, query):
+        wait_until(lambda: self.order.sql(query)[0][0], 180, lambda: f"{query}\n{self.describe()}")
 
-def plan_kills(random):
-    """The full size has every kind of kill; the seed chooses their order, and the few of the CI size."""
-    kills = [(name, process, how) for name in TABLES for process in ("worker", "consumer") for how in (signal.SIGTERM, signal.SIGKILL)]
-    kills += [(name, "server", signal.SIGKILL) for name in TABLES] + [("kafka", "broker", signal.SIGKILL)]
-    kills *= size(1, 3)
-    random.shuffle(kills)
-    return size(kills[:4], kills)
+    def allow(self, timeout):
+        self.order.sql("SELECT outbox.expect_ack('saga.payment', 'payment', %s::interval)", [timeout])
 
+    def place_orders(self):
+        """Returns the id of one that is in stock and can be paid."""
+        create = "SELECT create_order(%s, %s, %s, %s)"
+        for _ in range(ORDERS):
+            (item,) = self.dice.choices([*STOCK], [6, 3, 1])
+            self.order.sql(create, [str(self.dice.randrange(3 * ORDERS)), item, self.dice.randint(1, 3), self.dice.choice([10, 400, 2000])])
+        return self.order.sql(create, ["solvent", "kettle", 1, 1])[0][0]
 
-def kill(target, what, how):
-    if what == "broker":
-        target.kill()
-        target.start()
-    elif what == "server":
-        target.kill9()
-        target.start()
-    else:
-        pids = wait_process(target, what)
-        os.kill(pids[0], how)
-        wait_process(target, what, other_than=pids)
+    def bad_deploy_of_payment(self):
+        """It fails after the provider has charged."""
+        self.payment.sql("ALTER TABLE payments ADD CONSTRAINT bug CHECK (false) NOT VALID")
+        self.wait(f"SELECT status = 'cancelled' FROM orders WHERE id = {self.place_orders()}")
+        self.payment.sql("ALTER TABLE payments DROP CONSTRAINT bug")
 
+    def bad_deploy_of_order(self):
+        self.order.sql("ALTER TABLE orders ADD CONSTRAINT bug CHECK (status NOT IN ('confirming', 'cancelling')) NOT VALID")
+        self.place_orders()
+        self.wait("SELECT dead > 0 OR EXISTS (SELECT FROM outbox.missing_acks WHERE last_error <> '') FROM outbox.subscriptions")
+        self.order.sql("ALTER TABLE orders DROP CONSTRAINT bug")
 
-def order_until_a_random_step(services, random, count):
-    with services["order"].connect(autocommit=True) as connection:
+    def outage_beyond_retention(self):
+        self.close()
+        self.allow("1 day")
+        order = self.place_orders()
+        self.wait(f"SELECT status = 'paying' FROM orders WHERE id = {order}")
+        self.order.sql("SELECT outbox.roll()")
+        self.wait(f"SELECT count(*) = 0 FROM outbox.messages WHERE key = '{order}'")
+        self.allow("1 ms")
+        self.wait(f"SELECT status = 'cancelled' FROM orders WHERE id = {order}")
+        self.start_program()
 
-        def steps():
-            return connection.execute("SELECT count(*) FROM history").fetchone()[0]
+    def double_the_answers(self):
+        self.dice.choice([self.stock, self.payment]).as_dba("SELECT outbox.replay('saga.acks', '-infinity', 'infinity')")
 
-        # Each order takes at least one step, so this point is always reached.
-        point = steps() + random.randint(1, count)
-        for _ in range(count):
-            (customer,), (item,) = random.choices([*MONEY], [5, 4, 1]), random.choices([*STOCK], [6, 3, 1])
-            connection.execute("SELECT create_order(%s, %s, %s, %s)", [customer, item, random.randint(1, 3), random.randint(1, 100)])
-        wait_until(lambda: steps() >= point, 90, lambda: describe(services), interval=0.01)
+    def pause(self):
+        what = self.dice.choice(["topic('saga.payment')", "subscription('outbox.acks')"])
+        self.order.sql(f"SELECT outbox.pause_{what}")
+        self.place_orders()
+        self.order.sql(f"SELECT outbox.roll(), outbox.resume_{what}")
+
+    def resend(self):
+        for service in self.services:
+            service.sql("SELECT outbox.resend_records(name) FROM outbox.subscriptions")
+
+    def kill_a_process(self):
+        service, process = self.dice.choice(self.services), self.dice.choice(["worker", "consumer", "maintenance"])
+        pids = service.wait_process(process)
+        os.kill(pids[0], self.dice.choice([signal.SIGTERM, signal.SIGKILL]))
+        service.wait_process(process, other_than=pids)
+
+    def kill_a_server(self):
+        cluster = self.dice.choice(self.services).cluster
+        cluster.kill9()
+        cluster.start()
+
+    def kill_the_program(self):
+        self.close()
+        self.start_program()
+
+    def kill_the_broker(self):
+        self.kafka.kill()
+        self.kafka.start()
+
+    def finish(self):
+        """A repeat may still be on its way when the last order has ended, and must have had its chance to do harm."""
+        wait_until(lambda: self.resend() or not self.order.sql("TABLE outbox.missing_acks"), 300, self.describe, interval=0.5)
+        for call in ("drain('3 min')", "wait_consumed(timeout => '3 min')"):
+            assert all(service.as_dba(f"SELECT outbox.{call}")[0][0] for service in self.services)
 
 
 def check_orders(order):
     final = dict(order.sql("SELECT id, status FROM orders"))
-    assert (len(final), set(final.values())) == (ORDERS, set(WAYS))
-    ways = dict(order.sql("SELECT (changed ->> 'id')::bigint, array_agg(changed ->> 'status' ORDER BY n) FROM history GROUP BY 1"))
+    ways = dict(order.sql("SELECT id, array_agg(status ORDER BY n) FROM history GROUP BY 1"))
     assert ways == {number: WAYS[status] for number, status in final.items()}
-    assert order.sql("SELECT state, count(*) FROM outbox.messages GROUP BY 1") == [("acked", sum(map(len, ways.values())))]
+    assert {"confirmed", "cancelled"} <= set(final.values())
+    assert order.sql("SELECT DISTINCT status, refund FROM orders WHERE refund IS NOT NULL") == [("cancelled", "done")]
 
 
-def check_money_and_stock(order, stock, payment):
-    confirmed = "FROM orders WHERE status = 'confirmed'"
-    assert sorted(payment.sql("TABLE payments")) == sorted(order.sql(f"SELECT id, customer, amount {confirmed}"))
-    spent = collections.Counter(dict(order.sql(f"SELECT customer, sum(amount) {confirmed} GROUP BY 1")))
-    assert dict(payment.sql("TABLE accounts")) == {customer: had - spent[customer] for customer, had in MONEY.items()}
-    sold = collections.Counter(dict(order.sql(f"SELECT item, sum(quantity) {confirmed} GROUP BY 1")))
-    assert set(stock.sql("TABLE stock")) == {(item, had - sold[item], 0, sold[item]) for item, had in STOCK.items()}
+def check_money_and_stock(saga):
+    def confirmed(columns):
+        return dict(saga.order.sql(f"SELECT {columns} FROM orders WHERE status = 'confirmed' GROUP BY 1"))
 
-
-def wait_all_consumed(services, kafka):
-    """A repeat may still be on its way when the last order has ended, and must have had its chance to do harm."""
-    for cluster in services.values():
-        wait_until(lambda: cluster.value("SELECT outbox.drain('1 s')"), 60, lambda: describe(services))
-    for cluster in services.values():
-        records = kafka.read_all(cluster.value("SELECT topic FROM outbox.subscriptions"))
-        ends = {str(record.partition): record.offset + 1 for record in records}
-        wait_until(lambda: cluster.value("SELECT position FROM outbox.subscriptions") == ends, 60, lambda: describe(services))
-        print(f"{records[0].topic}: {len(records)} records of {len({record.id for record in records})} messages")
+    by_first = "GROUP BY 1 HAVING sum(amount) <> 0"
+    assert dict(saga.payment.sql(f"SELECT order_id, sum(amount) FROM payments {by_first}")) == confirmed("id, sum(amount)")
+    with contextlib.closing(sqlite3.connect(saga.provider)) as provider:
+        charged = dict(provider.execute(f"SELECT customer, sum(amount) FROM charges WHERE accepted {by_first}"))
+    assert charged == confirmed("customer, sum(amount)")
+    sold = collections.Counter(confirmed("item, sum(quantity)"))
+    assert set(saga.stock.sql("TABLE stock")) == {(item, had - sold[item], 0, sold[item]) for item, had in STOCK.items()}
 
 
 @pytest.mark.long
-def test_money_and_stock_add_up_and_all_is_acked_whatever_is_killed(services, own_kafka):
-    random, order = seeded("saga"), services["order"]
-    kills = plan_kills(random)
-
-    def under_way():
-        return order.value("SELECT count(*) FROM orders WHERE status <> ALL (%s)", [[*WAYS]])
-
-    for turn, (name, what, how) in enumerate(kills):
-        order_until_a_random_step(services, random, len(range(turn, ORDERS, len(kills))))
-        print(f"{how.name} to the {what} of {name}, {under_way()} orders under way")
-        kill(own_kafka if name == "kafka" else services[name], what, how)
-    wait_until(lambda: under_way() == 0, 180, lambda: describe(services))
-    wait_all_consumed(services, own_kafka)
-
-    check_orders(order)
-    check_money_and_stock(**services)
-    for name in ("stock", "payment"):
-        commands = order.sql("SELECT message_id::text, 'published' FROM outbox.messages WHERE topic = %s", [f"saga.{name}"])
-        assert sorted(services[name].sql("SELECT key, state FROM outbox.messages")) == sorted(commands), "one answer to each command"
-    for cluster in services.values():
-        assert cluster.sql("TABLE outbox.dead_records") == cluster.sql("TABLE outbox.failures") == []
+def test_each_order_is_confirmed_or_undone_and_money_and_stock_add_up(make_cluster, own_kafka, tmp_path):
+    with contextlib.closing(Saga(make_cluster, own_kafka, tmp_path / "provider")) as saga:
+        saga.wait(f"SELECT status = 'confirmed' FROM orders WHERE id = {saga.place_orders()}")
+        steps = [saga.bad_deploy_of_payment, saga.bad_deploy_of_order, saga.outage_beyond_retention, saga.double_the_answers, saga.pause]
+        steps += [saga.resend, saga.kill_a_process, saga.kill_a_process, saga.kill_a_server, saga.kill_the_program]
+        steps = size(steps, [*steps, saga.kill_the_broker] * 3)
+        saga.dice.shuffle(steps)
+        for step in steps:
+            saga.allow(saga.dice.choice(["1 ms", "1 s", "1 day"]))
+            saga.place_orders()
+            print(step.__name__, saga.order.sql("SELECT status, count(*) FROM orders GROUP BY 1"))
+            step()
+        saga.double_the_answers()
+        saga.finish()
+        check_orders(saga.order)
+        check_money_and_stock(saga)
+        for service in saga.services:
+            assert service.as_dba("TABLE outbox.inbox") == service.as_dba("TABLE outbox.failures") == []
