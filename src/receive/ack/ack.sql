@@ -32,19 +32,8 @@ CREATE FUNCTION outbox._count_ignored_ack() RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_count_ignored_ack';
 COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of a message that is not in the log';
 
--- The function of outbox.on_ack() must see all acknowledgements of its message that came before: of two that come at once, neither might
--- see the other. An INSERT waits for an open transaction that has inserted the same key, also if that one has deleted it again. Unlike an
--- advisory lock this takes no shared memory, so a transaction can acknowledge any number of messages.
 CREATE FUNCTION outbox._take_turn(message_id uuid) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-AS $$
-DECLARE
-  place tid;
-BEGIN
-  INSERT INTO outbox._ack_turn VALUES ($1) RETURNING ctid INTO place;
-  DELETE FROM outbox._ack_turn t WHERE t.ctid = place;
-END
-$$;
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_take_turn';
 COMMENT ON FUNCTION outbox._take_turn(uuid) IS 'waits for the other transactions that have acknowledged the message, and has later ones wait for this one';
 
 CREATE FUNCTION outbox._call_on_ack(handler outbox._handler, role_id text, message_id uuid, consumer text, result jsonb,
@@ -64,29 +53,9 @@ END
 $$;
 COMMENT ON FUNCTION outbox._end_missing_ack IS 'deletes the row of an answer that has come, unless it has a waiver';
 
--- The transaction's snapshot may not show that the message was compensated. ON CONFLICT raises a serialization failure
--- for a row that it does not show.
-CREATE FUNCTION outbox._require_current_row(wanted uuid, of_consumer text) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-AS $$
-DECLARE
-  place tid;
-BEGIN
-  INSERT INTO outbox._missing_ack VALUES (wanted, of_consumer, '', NULL, now(), 0, 0, '0', 0) ON CONFLICT DO NOTHING
-  RETURNING ctid INTO place;
-  DELETE FROM outbox._missing_ack WHERE ctid = place;
-END
-$$;
-COMMENT ON FUNCTION outbox._require_current_row IS 'an error if that row is newer than the snapshot';
-
-CREATE FUNCTION outbox._noted_ack(wanted uuid, of_consumer text, OUT noted outbox._missing_ack)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-AS $$
-BEGIN
-  SELECT * INTO noted FROM outbox._missing_ack WHERE message_id = wanted AND consumer = of_consumer;
-END
-$$;
-COMMENT ON FUNCTION outbox._noted_ack IS 'the row of outbox._missing_ack, or NULLs';
+CREATE FUNCTION outbox._noted_ack(message_id uuid, consumer text) RETURNS outbox._missing_ack
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_noted_ack';
+COMMENT ON FUNCTION outbox._noted_ack IS 'the latest row of outbox._missing_ack, also if the snapshot is older';
 
 -- Segment and topic are NULL for a message that is not in the log.
 CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text) RETURNS boolean
@@ -110,11 +79,11 @@ BEGIN
     RETURN false;
   END IF;
   SELECT * INTO its FROM outbox._ack_handler h WHERE h.topic = $5;
+  IF NOT FOUND THEN
+    PERFORM FROM outbox._missing_ack_handler h WHERE h.topic = $5;
+  END IF;
   IF FOUND THEN
     PERFORM outbox._take_turn($1);
-    IF current_setting('transaction_isolation') <> 'read committed' THEN
-      PERFORM outbox._require_current_row($1, $2);
-    END IF;
   END IF;
   noted := outbox._noted_ack($1, $2);
   IF noted.topic IS NOT NULL THEN
@@ -167,7 +136,8 @@ BEGIN
   noted := outbox._noted_ack(wanted, of_consumer);
   IF EXISTS (SELECT FROM outbox._ack WHERE message_id = wanted AND consumer = of_consumer) THEN
     RETURN false;
-  ELSIF noted.topic IS NULL THEN
+  ELSIF noted.topic IS NULL OR current_setting('transaction_isolation') <> 'read committed' THEN
+    -- For a row that the snapshot does not show, this raises a serialization failure.
     INSERT INTO outbox._missing_ack (message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id)
     SELECT message_id, consumer, message.topic, key, enqueued_at, segment, lane, xid, id
     FROM outbox._message_row(wanted) AS message

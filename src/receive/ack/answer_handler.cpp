@@ -4,16 +4,13 @@
 
 #include "base/pg/error.hpp"
 #include "receive/call/caller.hpp"
+#include "receive/inbox/latest_row.hpp"
 
 namespace outbox::consume {
 
 Handler checked_handler(const pg::Value& stored, const pg::Value& role_id, Handler::Of kind) {
   static pg::Statement check{"SELECT outbox._check_role($1, $2, $3, $4)"};
-  const auto field = [&stored](const char* name) {
-    pg::Value value(TEXTOID, 0);
-    value.datum = GetAttributeByName(DatumGetHeapTupleHeader(stored.datum), name, &value.null);
-    return value;
-  };
+  const auto field = [&stored](const char* name) { return pg::Value(TEXTOID, field_of(stored.datum, name)); };
   const char* registrar = kind == Handler::Of::acks ? "outbox.on_ack()" : "outbox.on_missing_ack()";
   check(field("role"), role_id, field("function"), registrar);
   return Handler(stored.datum, kind);

@@ -1,10 +1,12 @@
-// outbox.complete(), outbox.fail() and outbox.snooze(): lock the record of a lease, and leave the rest to lease.sql. Server code.
+// outbox.complete(), outbox.fail() and outbox.snooze(): lock the record of a lease. The last two go on in lease.sql. Server code.
 //
 // They run in a program's transaction, at any isolation level. A query would not do. Under REPEATABLE READ it would fail for a lease that
 // was extended since the snapshot. Under SERIALIZABLE it would lock pages of the index, by which workers would fail each other.
 #include "base/pg/error.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
+#include "base/pg/text.hpp"
+#include "receive/inbox/latest_row.hpp"
 #include "receive/inbox/waiters.hpp"
 
 namespace outbox::consume {
@@ -94,19 +96,36 @@ class LeasedRecord {
   pg_unreachable();
 }
 
+void check_state(const pg::Row& row) {
+  using namespace inbox_column;
+  if (row.bytes(state) == "dead" && row.is_null(lease)) refuse_completion("It has failed, and is a dead record now.");
+  if (row.boolean(is_rewound)) refuse_completion("outbox.seek() was called, after which it is handed out again.");
+  if (row.bytes(state) == "queued" && pg::sql("SELECT outbox._waits_behind_another($1, $2, $3)",
+                                              row.value(subscription), row.value(key_hash), row.value(id))[0]
+                                          .boolean(1))
+    refuse_completion("An earlier record of its key is not finished.");
+}
+
+// This runs for each record, so the usual case has only one query.
+void finish(const pg::Row& row, const char* caller, const pg::Value& result) {
+  static pg::Statement check_caller{"SELECT FROM outbox._own_subscription($1, $2, 'outbox.complete')"};
+  static pg::Statement note{"INSERT INTO outbox._key_note (subscription, key_hash, after_id) VALUES ($1, $2, $3)"};
+  static pg::Statement answer{"SELECT outbox._send_answer($1, $2, $3, $4, NULL)"};
+  using namespace inbox_column;
+  const pg::Value name = row.value(subscription);
+  const Datum its = latest_row("_subscription", {{F_TEXTEQ, name.datum}});
+  const Datum role = field_of(field_of(its, "handler"), "role");
+  if (!role || pg::view_of(role) != caller) check_caller(name, caller);
+  check_state(row);
+  if (!row.is_null(key_hash)) note(name, row.value(key_hash), row.value(id));
+  if (field_of(its, "ack_topic")) answer(name, row.value(key), row.value(headers), result);
+}
+
 Datum complete(PG_FUNCTION_ARGS) {
-  static pg::Statement check_and_note{"SELECT outbox._complete($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)"};
   LeasedRecord record(fcinfo, "outbox.complete()");
   if (!record.find() || !record.lock(LockWaitBlock)) refuse_completion("It is already finished or discarded.");
   const pg::Row row = record.row();
-  const char* why_not = pg::as_owner([&] {
-    using namespace inbox_column;
-    return check_and_note(row.value(id), row.value(subscription), row.value(state), row.value(key_hash),
-                          row.value(lease), row.value(is_rewound), row.value(key), row.value(headers),
-                          pg::argument(fcinfo, JSONBOID, 1), record.caller)[0]
-        .text(1);
-  });
-  if (why_not) refuse_completion(why_not);
+  pg::as_owner([&] { finish(row, record.caller, pg::argument(fcinfo, JSONBOID, 1)); });
   record.remove();
   if (!row.is_null(inbox_column::key_hash)) wake_waiter_at_end(row.text(inbox_column::subscription));
   record.close();

@@ -1,4 +1,4 @@
--- The calls of programs. Their C functions (receive.cpp, lease.cpp) add only what SQL cannot do: they tell who the
+-- The calls of programs. Their C functions (receive.cpp, lease.cpp) add what SQL cannot do: they tell who the
 -- caller is, wait, and lock a row whatever the isolation level. No call writes the row of its subscription, which a
 -- batch has locked.
 --
@@ -127,32 +127,6 @@ CREATE FUNCTION outbox._waits_behind_another(name text, its_key bytea, its_id bi
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$ SELECT EXISTS (SELECT FROM outbox._inbox WHERE subscription = name AND key_hash = its_key AND id < its_id) $$;
 COMMENT ON FUNCTION outbox._waits_behind_another IS 'whether an earlier record of the key is in the inbox';
-
-CREATE FUNCTION outbox._complete(id bigint, name text, state text, key_hash bytea, lease text, is_rewound boolean,
-                                 key bytea, headers jsonb, result jsonb, caller text, OUT why_not text)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  its record;
-BEGIN
-  SELECT (handler).role, ack_topic INTO its FROM outbox._subscription AS stored WHERE stored.name = _complete.name;
-  IF its.role IS DISTINCT FROM caller THEN
-    PERFORM outbox._own_subscription(name, caller, 'outbox.complete');
-  END IF;
-  why_not := CASE
-    WHEN state = 'dead' AND lease IS NULL THEN 'It has failed, and is a dead record now.'
-    WHEN is_rewound THEN 'outbox.seek() was called, after which it is handed out again.'
-    WHEN state <> 'queued' THEN NULL
-    WHEN outbox._waits_behind_another(name, key_hash, id) THEN 'An earlier record of its key is not finished.' END;
-  IF why_not IS NULL AND key_hash IS NOT NULL THEN
-    INSERT INTO outbox._key_note (subscription, key_hash, after_id) VALUES (name, key_hash, id);
-  END IF;
-  IF why_not IS NULL AND its.ack_topic IS NOT NULL THEN
-    PERFORM outbox._send_answer(name, key, headers, result, NULL);
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._complete IS 'outbox.complete() for a role and a locked record, which lease.cpp deletes';
 
 CREATE FUNCTION outbox.complete(lease text, result jsonb DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_complete';

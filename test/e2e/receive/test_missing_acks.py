@@ -189,8 +189,9 @@ def test_an_answer_and_a_compensation_take_turns(sender, cluster):
             waiver.commit()
         sender.make_due()
         sender.wait(CALLS, ("b", "late"), ("c", "acked late"))
-        with pytest.raises(psycopg.errors.SerializationFailure):
-            old.execute(ack, [b])
+        old.execute(ack, [b])
+        assert old.execute(CALLS).fetchall() == [("b", "acked late")]
+        old.rollback()
     sender.wait_noted(2)
     assert sender.sql(CALLS) == [("a", "acked"), ("b", "late"), ("c", "acked late")]
     sender.call("unexpect_ack('orders', 'pay'), outbox.ack(%s, 'pay')", b)

@@ -1,0 +1,37 @@
+// The two steps by which the answers and compensations of a message see each other. Each answer takes them, so they use no query.
+// Server code.
+#include "base/pg/error.hpp"
+#include "receive/inbox/latest_row.hpp"
+
+namespace outbox::consume {
+
+namespace {
+
+// An insert waits for an open transaction that has inserted the same key, also if that one has deleted it again. Unlike an advisory
+// lock this takes no shared memory, so a transaction can acknowledge any number of messages.
+Datum take_turn(PG_FUNCTION_ARGS) {
+  PreventCommandIfReadOnly("an answer or a waiver");
+  Relation table = table_open(pg::relation_oid("_ack_turn"), RowExclusiveLock);
+  if (RelationGetNumberOfAttributes(table) != 1) elog(ERROR, "outbox._ack_turn was altered");
+  Datum message_id = PG_GETARG_DATUM(0);
+  bool is_null = false;
+  HeapTuple row = heap_form_tuple(RelationGetDescr(table), &message_id, &is_null);
+  CatalogTupleInsert(table, row);
+  CommandCounterIncrement();
+  CatalogTupleDelete(table, &row->t_self);
+  table_close(table, NoLock);
+  PG_RETURN_VOID();
+}
+
+Datum noted_ack(PG_FUNCTION_ARGS) {
+  CommandCounterIncrement();
+  const Datum row = latest_row("_missing_ack", {{F_UUID_EQ, PG_GETARG_DATUM(0)}, {F_TEXTEQ, PG_GETARG_DATUM(1)}});
+  fcinfo->isnull = !row;
+  return row;
+}
+
+}  // namespace
+}  // namespace outbox::consume
+
+OUTBOX_SERVER_FUNCTION(outbox_take_turn, outbox::consume::take_turn);
+OUTBOX_SERVER_FUNCTION(outbox_noted_ack, outbox::consume::noted_ack);
