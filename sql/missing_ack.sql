@@ -80,7 +80,10 @@ SELECT told(10, 100, 100);
 SELECT split_part(text, '; ', 2) FROM outbox._consumer_problems WHERE code = 'group_stalled';
 -- A commit beyond the end delivers nothing, also when the topic has grown past it.
 SELECT told(5000, 0, 100);
+UPDATE outbox._watched_group SET error_since = now() - interval '1 min';
 SELECT told(5000, 0, 6000);
 SELECT told(50, 0, 6000);
+-- One old end of a broker changes nothing.
+SELECT told(50, 0, 40) IS NOT NULL, told(50, 0, 6000);
 ROLLBACK;
 DROP EXTENSION outbox;

@@ -90,7 +90,8 @@ $$;
 DROP FUNCTION IF EXISTS outbox._call_handler, outbox._first_unacked, outbox._first_late;
 
 ALTER TABLE outbox._watched_group ADD void_commit bigint[];
-ALTER TABLE outbox._expected_ack ADD any_of jsonb[], ADD checked_id bigint NOT NULL DEFAULT 0;
+ALTER TABLE outbox._expected_ack
+  ADD any_of jsonb[], ADD timeout_since timestamptz, ADD checked_id bigint NOT NULL DEFAULT 0;
 COMMENT ON TABLE outbox._expected_ack IS 'what outbox.expect_ack() has set, and how far the log was searched for it';
 
 CREATE TABLE outbox._missing_ack (

@@ -17,6 +17,7 @@ AS $$
   INSERT INTO outbox._missing_ack_handler
   SELECT of_topic, outbox._make_handler(function, NULL, role, search_path) WHERE function IS NOT NULL
   ON CONFLICT (topic) DO UPDATE SET handler = excluded.handler, role_id = NULL;
+  UPDATE outbox._missing_ack SET call_at = clock_timestamp() WHERE topic = of_topic AND call_at = 'infinity';
   SELECT outbox._bind_registrations();
 $$;
 COMMENT ON FUNCTION outbox._on_missing_ack IS 'outbox.on_missing_ack() for a role and its search_path';
@@ -102,3 +103,15 @@ AS $$
                 FOR UPDATE SKIP LOCKED)
 $$;
 COMMENT ON FUNCTION outbox._postpone_compensation IS 'stores why a call has failed, and when it is tried again';
+
+-- Anything can kill a process once. The commit is flushed, because the next crash may follow at once.
+CREATE FUNCTION outbox._note_crashed_compensation(wanted uuid) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT set_config('synchronous_commit', 'local', true);
+  UPDATE outbox._missing_ack
+  SET last_error = words, call_at = CASE WHEN last_error = words THEN 'infinity' ELSE call_at END
+  FROM (VALUES ('the process has died in the call; after a second time, register the function again')) AS crash (words)
+  WHERE message_id = wanted AND call_at <= now();
+$$;
+COMMENT ON FUNCTION outbox._note_crashed_compensation IS 'notes a crash in a call, and stops it after the second';

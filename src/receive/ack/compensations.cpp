@@ -5,6 +5,7 @@
 #include "base/process/transaction.hpp"
 #include "receive/ack/answer_handler.hpp"
 #include "receive/call/calls.hpp"
+#include "receive/call/crash_mark.hpp"
 #include "receive/call/lock_wait.hpp"
 
 namespace outbox::consume {
@@ -46,10 +47,13 @@ void call_function(const Due& due) {
 void compensate(const Due& due) {
   try {
     lock_wait::forget();
+    crash_mark::set_for_compensation(due.message_id);
     const process::Transaction transaction(true);
     pg::call([&] { call_function(due); });
     transaction.commit();
+    crash_mark::clear();
   } catch (const pg::ErrorInFlight&) {
+    crash_mark::clear();
     const Failure failure = Failure::of_error_in_flight();
     const char* reason =
         failure.is_of_lock() ? "it has given way to the lock of another transaction" : failure.reason.c_str();
@@ -100,8 +104,9 @@ void Compensations::turn(std::span<const std::unique_ptr<Reader>> readers) {
   const auto until = Clock::now() + longest_batch;
   for (const Due& due : all)
     if (Clock::now() < until) compensate(due);
-  // The subscriptions get as much time.
-  if (!all.empty()) next_ = Clock::now() + (Clock::now() - began);
+  // The subscriptions get as much time, and more while all calls wait for dead answers.
+  const Clock::duration took = Clock::now() - began;
+  next_ = all.empty() ? std::max(next_, began + 10 * took) : began + 2 * took;
 }
 
 }  // namespace outbox::consume

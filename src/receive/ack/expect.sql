@@ -25,8 +25,15 @@ BEGIN
     (topic, consumer, timeout, headers, any_of, from_id, settled_id, drawn_id, drawn_at)
   SELECT $1::text, $2, $3, coalesce($4, '{}'), choices, n + 1, n, n, clock_timestamp() FROM outbox._newest_id() n
   ON CONFLICT ON CONSTRAINT _expected_ack_pkey DO UPDATE
-  SET timeout = $3, headers = coalesce($4, e.headers), any_of = CASE WHEN $4 IS NULL THEN e.any_of ELSE choices END;
-  UPDATE outbox._missing_ack AS missing SET call_at = published_at + $3
+  SET timeout = $3, headers = coalesce($4, e.headers), any_of = CASE WHEN $4 IS NULL THEN e.any_of ELSE choices END,
+      timeout_since = CASE WHEN e.timeout = $3 THEN e.timeout_since ELSE clock_timestamp() END;
+  DELETE FROM outbox._missing_ack AS missing
+  WHERE missing.topic = $1::text AND missing.consumer = $2 AND before.headers <> $4
+    AND waived_at IS NULL AND called_at IS NULL
+    AND EXISTS (SELECT FROM outbox._message_row(missing.message_id) AS message
+                WHERE id IS NOT NULL AND NOT coalesce(message.headers, '{}') @> ANY (coalesce(choices, ARRAY[$4])));
+  UPDATE outbox._missing_ack AS missing
+  SET call_at = timestamptz_larger(published_at + $3, least(call_at, clock_timestamp()))
   WHERE missing.topic = $1::text AND missing.consumer = $2 AND before.timeout IS DISTINCT FROM $3
     AND waived_at IS NULL AND failed_at IS NULL AND called_at IS NULL;
 END

@@ -13,7 +13,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ WITH gone AS (DELETE FROM outbox._watched_group g WHERE g.topic = $1 AND g.name = $2 RETURNING 1) SELECT EXISTS (TABLE gone) $$;
 COMMENT ON FUNCTION outbox.unwatch_group(text, text) IS 'takes outbox.watch_group() back; false if the group was not watched';
 
--- A partition without a leader keeps the offsets that it had.
+-- A partition without a leader keeps the offsets that it had. A commit beyond the end stays void when the topic grows
+-- past it, but only after a while, because a broker that has hung tells old ends.
 CREATE FUNCTION outbox._note_group(version uuid, answer jsonb, error text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -29,7 +30,9 @@ BEGIN
     INTO its.void_commit, its.committed, its.first_offset, its.end_offset, its.waiting_since
     FROM jsonb_populate_recordset(NULL::outbox._answer, answer) a, LATERAL (SELECT a.partition + 1) i (n), LATERAL (
       SELECT CASE WHEN a.end_offset IS NULL THEN its.void_commit[n]
-                  WHEN a.committed > a.end_offset OR a.committed = its.void_commit[n] THEN a.committed END
+                  WHEN a.committed > a.end_offset THEN a.committed
+                  WHEN a.committed = its.void_commit[n] AND its.error_since < now() - interval '10 s'
+                    THEN a.committed END
     ) v (void), LATERAL (
       SELECT CASE WHEN a.end_offset IS NULL THEN its.committed[n] ELSE nullif(a.committed, v.void) END AS committed,
              coalesce(a.first_offset, its.first_offset[n]) AS first_offset, coalesce(a.end_offset, its.end_offset[n]) AS end_offset) p;

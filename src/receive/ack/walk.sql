@@ -3,7 +3,7 @@
 -- Nobody can answer a dead letter. One that is resent comes again under a new id. A join would read all
 -- acknowledgements, and the second condition on the id is one that an index can serve.
 CREATE VIEW outbox._unnoted_acks AS
-SELECT message_id, expected.consumer, topic, key, enqueued_at, segment, lane, xid, id, timeout,
+SELECT message_id, expected.consumer, topic, key, enqueued_at, segment, lane, xid, id, timeout, timeout_since,
        CASE WHEN state = 'published'
             THEN coalesce(outbox._published_at(segment, lane, xid, id), statement_timestamp()) END AS published_at
 FROM outbox._logged_message AS message
@@ -29,7 +29,8 @@ BEGIN
   PERFORM FROM outbox._expected_ack WHERE topic = its.topic AND consumer = its.consumer FOR SHARE;
   INSERT INTO outbox._missing_ack AS stored
     (message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at, call_at)
-  SELECT message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at, published_at + timeout
+  SELECT message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at,
+         timestamptz_larger(published_at + timeout, coalesce(timeout_since, '-infinity'))
   FROM (SELECT DISTINCT ON (message_id) *
         FROM (SELECT * FROM outbox._unnoted_acks
               WHERE topic = its.topic AND consumer = its.consumer AND id BETWEEN first_id AND last_id

@@ -14,8 +14,9 @@ struct Mark {
   volatile bool is_set;
   std::int32_t partition;
   std::int64_t offset;
-  char version[37];  // of the subscription: a UUID as text
+  char version[37];  // of the subscription, or the id of a message: a UUID as text
 };
+constexpr std::int32_t of_compensation = -1;  // in place of a partition
 
 Mark without_file;
 Mark* mark = &without_file;
@@ -52,8 +53,11 @@ void note_last_crash() {
   if (!left_behind.is_set) return;
   const process::Transaction transaction(true);
   pg::call([] {
-    pg::sql("SELECT outbox._note_crash($1, $2, $3)", static_cast<const char*>(left_behind.version),
-            left_behind.partition, left_behind.offset);
+    const char* id = left_behind.version;
+    if (left_behind.partition == of_compensation)
+      pg::sql("SELECT outbox._note_crashed_compensation($1::uuid)", id);
+    else
+      pg::sql("SELECT outbox._note_crash($1, $2, $3)", id, left_behind.partition, left_behind.offset);
   });
   transaction.commit();
   left_behind.is_set = false;
@@ -65,6 +69,12 @@ void set(const std::string& version, const kafka::Record& record) {
   mark->partition = record.partition;
   mark->offset = record.offset;
   mark->is_set = true;
+}
+
+void set_for_compensation(const std::string& message_id) {
+  kafka::Record none;
+  none.partition = of_compensation;
+  set(message_id, none);
 }
 
 void clear() { mark->is_set = false; }

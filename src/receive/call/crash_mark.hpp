@@ -17,6 +17,7 @@ void open(int process);
 void note_last_crash();
 
 void set(const std::string& version, const kafka::Record& record);
+void set_for_compensation(const std::string& message_id);
 void clear();
 
 }  // namespace outbox::consume::crash_mark

@@ -30,6 +30,7 @@ CREATE TABLE outbox._expected_ack (
   late          uuid,  -- unused, like the next one: older dumps name them
   late_since    timestamptz,
   any_of        jsonb[],  -- the elements of headers, if that is an array
+  timeout_since timestamptz,  -- A shorter timeout makes answers late at this time, and not in the past.
   checked_id    bigint NOT NULL DEFAULT 0,  -- see walk.sql
   PRIMARY KEY (topic, consumer)
 ) WITH (fillfactor = 50);

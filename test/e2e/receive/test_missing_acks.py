@@ -1,6 +1,7 @@
 """The sender learns of answers that are late or have failed, and compensates. sql/missing_ack.sql has what one session sees."""
 
 import concurrent.futures
+import contextlib
 
 import psycopg
 import pytest
@@ -153,7 +154,7 @@ def test_nobody_is_late_because_the_answer_is_unread_or_dead(sender, ordering):
     for message in sender.send("abc")[:2]:
         sender.answer(message)
     assert sender.call("drain('2 min')")
-    sender.call("expect_ack('orders', 'pay', now() - min(due_at) + '1 day') FROM outbox.missing_acks")
+    sender.make_due()
     wait_until(lambda: "has the state paused" in str(sender.sql(f"{ALERT} AND told_at IS NOT NULL")), 60)
     sender.call("resume_subscription('outbox.acks')")
     sender.wait(CALLS, ("a", "acked"), ("c", "late"))
@@ -225,3 +226,51 @@ def test_a_malformed_answer_is_dead_at_once_and_a_key_that_is_no_id_is_told(send
         sender.wait(f"SELECT last_error ~ 'offset {offset}: .* not a message id' FROM outbox.subscriptions", (True,))
     sender.make_due()
     sender.wait(CALLS, ("a", "late"), ("b", "acked"))
+
+
+def test_a_shorter_timeout_counts_from_now_and_other_headers_end_the_wait(sender):
+    sender.call("on_missing_ack('orders', NULL)")
+    sender.send("a")
+    assert sender.call("drain('2 min')")
+    sender.call("on_missing_ack('orders', 'missed'), outbox.pause_topic('orders')")
+    sender.send("b")
+    sender.make_due()
+    sender.wait(CALLS, ("a", "late"))
+    sender.wait_noted(2)
+    sender.call("""expect_ack('orders', 'pay', '1 ms', '{"type": "other"}')""")
+    assert sender.sql(MISSING) == [("a", "late")]
+
+
+def test_an_open_acknowledgement_is_waited_for_without_on_ack_too(sender, cluster):
+    sender.call("on_ack('orders', NULL)")
+    with cluster.connect() as slow:
+        slow.execute("SELECT outbox.ack(%s, 'pay')", sender.send("a"))
+        sender.make_due()
+        sender.wait("SELECT last_error ~ 'lock' FROM outbox.missing_acks", (True,))
+    sender.wait_noted(0)
+    assert sender.sql(CALLS) == []
+
+
+def test_serializable_consumers_do_not_fail_each_other(sender, cluster):
+    with cluster.connect() as first, cluster.connect() as second:
+        for session in first, second:
+            session.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+        for session, message in zip([first, second] * 2, sender.send("abcd"), strict=True):
+            session.execute("SELECT outbox.ack(%s, 'pay')", [message])
+    assert len(sender.sql(CALLS)) == 4
+
+
+def test_a_function_that_crashes_twice_waits_until_it_is_registered_again(sender, cluster):
+    cluster.sql("""CREATE FUNCTION crash(key text) RETURNS void LANGUAGE plpgsql
+                   AS $$ BEGIN EXECUTE format('COPY (SELECT) TO PROGRAM %L', 'kill -9 ' || pg_backend_pid()); END $$;
+                   SELECT outbox.on_missing_ack('orders', 'crash')""")
+    sender.make_due()
+    sender.send("a")
+
+    def is_stopped():
+        with contextlib.suppress(psycopg.OperationalError):
+            return cluster.value("SELECT call_at = 'infinity' FROM outbox._missing_ack")
+
+    wait_until(is_stopped, 120)
+    sender.call("on_missing_ack('orders', 'missed')")
+    sender.wait(CALLS, ("a", "late"))
