@@ -43,7 +43,8 @@ SELECT topic COLLATE "default" || ' ' || consumer AS subject, since,
                         WHEN state <> 'running' THEN 'has the state ' || state
                         WHEN dead + waiting > 0 THEN 'has failed or dead records'
                         WHEN lag > 0 THEN 'is behind' END
-               FROM outbox.subscriptions WHERE name = 'outbox.acks')) COLLATE "default" AS text
+               FROM outbox.subscriptions
+               WHERE name = 'outbox.acks' AND NOT pg_is_in_recovery())) COLLATE "default" AS text
 FROM outbox._ack_counts AS counts
 WHERE late + failed > 0;
 COMMENT ON VIEW outbox._ack_problems IS 'the alerts ack_late';

@@ -30,7 +30,7 @@ $$;
 COMMENT ON FUNCTION outbox.waive_ack IS 'stops waiting for an acknowledgement; false if it is not missing';
 
 CREATE FUNCTION outbox.waive_acks(topic text, consumer text, reason text, until timestamptz DEFAULT NULL) RETURNS bigint
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 BEGIN
   PERFORM outbox._check_waiver(topic, consumer, reason);

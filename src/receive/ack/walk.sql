@@ -1,29 +1,37 @@
 -- Maintenance walks the log in the order of ids, and notes the acknowledgements that are missing (README.md).
 
--- Nobody can answer a dead letter. One that is resent comes again under a new id. A join would read all
--- acknowledgements, and the second condition on the id is one that an index can serve.
+-- Nobody can answer a dead letter. One that is resent comes again under a new id. The rows are those of
+-- outbox._logged_message, whose joins would read whole tables for each step. An index can serve the BETWEEN.
 CREATE VIEW outbox._unnoted_acks AS
 SELECT message_id, expected.consumer, topic, key, enqueued_at, segment, lane, xid, id, timeout, timeout_since,
-       CASE WHEN state = 'published'
+       CASE WHEN EXISTS (SELECT FROM outbox._parked WHERE id = message.id OFFSET 0) THEN NULL
+            WHEN outbox._message_state(segment, lane, xid, id) = 'published'
             THEN coalesce(outbox._published_at(segment, lane, xid, id), statement_timestamp()) END AS published_at
-FROM outbox._logged_message AS message
+FROM outbox._message AS message
 JOIN outbox._expected_ack AS expected USING (topic)
 WHERE id >= from_id
   AND id BETWEEN (SELECT min(from_id) FROM outbox._expected_ack) AND (SELECT last_value FROM outbox._message_id)
   AND coalesce(message.headers, '{}') @> ANY (coalesce(any_of, ARRAY[expected.headers]))
   AND (message.headers ? 'outbox-replayed') IS NOT TRUE
-  AND (NOT has_failed OR state <> 'dead')
+  AND ((message.headers ? 'outbox-source') IS NOT TRUE
+       OR EXISTS (SELECT FROM outbox._released WHERE message_id = message.message_id AND id = message.id OFFSET 0))
   AND NOT EXISTS (SELECT FROM outbox._ack WHERE message_id = message.message_id AND consumer = expected.consumer
                   UNION ALL
                   SELECT FROM outbox._missing_ack
-                  WHERE message_id = message.message_id AND consumer = expected.consumer AND id = message.id OFFSET 0);
+                  WHERE message_id = message.message_id AND consumer = expected.consumer AND id = message.id
+                  UNION ALL
+                  SELECT FROM outbox._dead_letter
+                  WHERE message_id = message.message_id AND replayed = '' AND (resent_at IS NULL OR id <> message.id)
+                  UNION ALL
+                  SELECT WHERE outbox._message_state(message.segment, message.lane, message.xid, message.id) IS NULL
+                  OFFSET 0);
 COMMENT ON VIEW outbox._unnoted_acks IS 'the missing acknowledgements that have no row of outbox._missing_ack';
 
 -- The lock keeps outbox.unexpect_ack() and a new timeout from overlooking the rows.
 CREATE FUNCTION outbox._note_acks(its outbox._expected_ack, first_id bigint, last_id bigint, of_segment integer)
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
-SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET plan_cache_mode = force_custom_plan
+SET enable_seqscan = off SET plan_cache_mode = force_custom_plan
 AS $$
 BEGIN
   PERFORM FROM outbox._expected_ack WHERE topic = its.topic AND consumer = its.consumer FOR SHARE;
@@ -45,7 +53,7 @@ COMMENT ON FUNCTION outbox._note_acks IS 'gives rows to the missing acknowledgem
 -- drawn_at. A walk that runs out of time notes in walked_id where it goes on.
 CREATE FUNCTION outbox._walk_to_unacked(INOUT its outbox._expected_ack, writers_since timestamptz, longest interval)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET max_parallel_workers_per_gather = 0
-SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
   newest bigint := outbox._newest_id();
@@ -86,6 +94,7 @@ COMMENT ON FUNCTION outbox._walk_to_unacked IS 'moves on, for a limited time, to
 -- The log lacks a message that was resent or has lapsed at a relay, and one that was parked when its segment left.
 CREATE FUNCTION outbox._follow_messages(its outbox._expected_ack, moved outbox._missing_ack[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_custom_plan
+SET enable_nestloop = off
 AS $$
 DECLARE
   ids bigint[] := ARRAY(SELECT id FROM unnest(moved) ORDER BY id);
@@ -101,7 +110,7 @@ BEGIN
                             AND (resent_at IS NULL OR id <> noted.id) OFFSET 0) THEN 'dead'
              ELSE 'published' END) AS state
     FROM unnest(moved) AS noted
-    FULL JOIN (SELECT segment, lane, xid, id, state FROM outbox._logged_message  -- A full join is never a nested loop.
+    LEFT JOIN (SELECT segment, lane, xid, id, state FROM outbox._logged_message
                WHERE id BETWEEN ids[1] AND ids[cardinality(ids)] AND id + 0 = ANY (ids)) AS logged USING (id)
   LOOP
     IF one.state = 'dead' THEN

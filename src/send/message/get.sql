@@ -38,6 +38,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox.get_message(uuid) IS 'one message by its id, in milliseconds however long the log is; no row if there is none';
 
+-- due_at was released as enqueued_at plus the timeout, and stays so for a message that was not held up.
 CREATE FUNCTION outbox.deliveries(message_id uuid)
 RETURNS TABLE (consumer text, state text, watched boolean, expected boolean, due_at timestamptz, acked_at timestamptz, result jsonb)
 LANGUAGE sql STABLE STRICT SECURITY DEFINER ROWS 3 SET search_path = pg_catalog, pg_temp
@@ -49,7 +50,8 @@ AS $$
     FROM (SELECT g.name AS consumer, true AS watched, m.kafka_offset < g.committed[m.kafka_partition + 1] AS passed
           FROM outbox._watched_group g WHERE g.topic = m.topic) g
     FULL JOIN (SELECT e.consumer, true AS expected,
-                      (SELECT outbox._published_at(segment, lane, xid, id) FROM outbox._state_of($1)
+                      (SELECT CASE WHEN at > m.enqueued_at + interval '1 s' THEN at ELSE m.enqueued_at END
+                       FROM outbox._state_of($1), outbox._published_at(segment, lane, xid, id) AS at
                        WHERE state = 'published') + e.timeout AS due_at
                FROM outbox._expected_ack e
                WHERE e.topic = m.topic

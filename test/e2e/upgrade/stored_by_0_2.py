@@ -16,7 +16,8 @@ SHOWN = [
     "TABLE outbox.settled_dead_records",
     'SELECT topic, "group" FROM outbox.consumer_groups',
     "SELECT topic, consumer, timeout, on_ack FROM outbox.expected_acks",
-    "SELECT m.payload, m.state, d.* FROM outbox.messages m, outbox.deliveries(m.message_id) d WHERE m.topic = 'new.orders'",
+    """SELECT m.payload, m.state, to_jsonb(d) - 'due_at', date_trunc('hour', d.due_at - m.enqueued_at)
+       FROM outbox.messages m, outbox.deliveries(m.message_id) d WHERE m.topic = 'new.orders'""",
     "SELECT id, code, subject, since FROM outbox.alerts WHERE code = 'dead_records' AND subject = 'shipping'",
     f"SELECT * FROM outbox.alert_rules WHERE code IN {tuple(ALERT_CODES.split())}",
     "SELECT name, format, waiting > 0 FROM outbox.webhooks",
