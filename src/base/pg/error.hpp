@@ -70,7 +70,7 @@ Escaped current_escaped() noexcept;
 [[noreturn]] void raise_escaped(const Escaped& escaped);
 
 // Reports a mistake in our own code from either world: it throws in C++ code, and jumps in server code.
-[[noreturn]] void raise_bug(const char* format, ...) pg_attribute_printf(1, 2);
+[[noreturn, gnu::format(__printf__, 1, 2)]] void raise_bug(const char* format, ...);
 
 // Tells raise_bug() that exceptions are caught, as long as no further jump target is set. The mark is an entry of
 // error_context_stack, since PostgreSQL takes that back after a jump, which a flag of ours would outlast.

@@ -34,7 +34,8 @@ COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of
 
 CREATE FUNCTION outbox._take_turn(message_id uuid) RETURNS void
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_take_turn';
-COMMENT ON FUNCTION outbox._take_turn(uuid) IS 'waits for the other transactions that have acknowledged the message, and has later ones wait for this one';
+COMMENT ON FUNCTION outbox._take_turn(uuid) IS
+  'waits for the other transactions that have acknowledged the message, and has later ones wait for this one';
 
 CREATE FUNCTION outbox._call_on_ack(handler outbox._handler, role_id text, message_id uuid, consumer text, result jsonb,
                                     topic text, noted_key bytea, late boolean) RETURNS boolean
@@ -58,7 +59,8 @@ LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_noted_ack';
 COMMENT ON FUNCTION outbox._noted_ack IS 'the latest row of outbox._missing_ack, also if the snapshot is older';
 
 -- Segment and topic are NULL for a message that is not in the log.
-CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text) RETURNS boolean
+CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text)
+RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -96,7 +98,8 @@ BEGIN
                              num_nonnulls(noted.called_at, noted.waived_at) > 0);
 END
 $$;
-COMMENT ON FUNCTION outbox._store_ack IS 'records an acknowledgement of a message that was found, and calls the function of its topic; false for a repeat';
+COMMENT ON FUNCTION outbox._store_ack IS
+  'records an acknowledgement of a message that was found, and calls the function of its topic; false for a repeat';
 
 CREATE FUNCTION outbox._check_answer(message_id uuid, consumer text) RETURNS void
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
@@ -124,7 +127,8 @@ BEGIN
   RETURN outbox._store_ack($1, $2, $3, message.segment, message.topic);
 END
 $$;
-COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS 'records that a consumer has done its part; false if it has said so before, or if the message is not in the log';
+COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS
+  'records that a consumer has done its part; false if it has said so before, or if the message is unknown';
 
 CREATE FUNCTION outbox._take_missing_ack(wanted uuid, of_consumer text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off

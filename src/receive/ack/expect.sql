@@ -1,7 +1,9 @@
 -- Who is expected to acknowledge the messages of a topic, and within which time.
 
--- PostgreSQL prefers text to outbox._topic_name (any_type.sql), so a call without headers fits only the released variant below.
-CREATE FUNCTION outbox.expect_ack(topic outbox._topic_name, consumer text, timeout interval DEFAULT NULL, headers jsonb DEFAULT NULL) RETURNS void
+-- PostgreSQL prefers text to outbox._topic_name (any_type.sql), so a call without headers fits only the released
+-- variant below.
+CREATE FUNCTION outbox.expect_ack(topic outbox._topic_name, consumer text, timeout interval DEFAULT NULL,
+                                  headers jsonb DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -12,7 +14,8 @@ BEGIN
   PERFORM outbox._check_topic_name($1::text), outbox._check_name('consumer', $2);
   IF $3 NOT BETWEEN '1 ms' AND '10 years' THEN
     RAISE invalid_parameter_value USING
-      MESSAGE = format('timeout cannot be %s', $3), DETAIL = 'The timeout must be between 1 ms and 10 years.', HINT = 'Pass NULL for no timeout.';
+      MESSAGE = format('timeout cannot be %s', $3), DETAIL = 'The timeout must be between 1 ms and 10 years.',
+      HINT = 'Pass NULL for no timeout.';
   END IF;
   PERFORM outbox._check_message($1::text, NULL, NULL, one) FROM unnest(coalesce(choices, ARRAY[$4])) AS one;
   SELECT * INTO before FROM outbox._expected_ack e WHERE e.topic = $1::text AND e.consumer = $2;
@@ -38,11 +41,14 @@ BEGIN
     AND waived_at IS NULL AND failed_at IS NULL AND called_at IS NULL;
 END
 $$;
-COMMENT ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb) IS 'the same, only for messages that have these headers; {}: for all; NULL: as set before';
+COMMENT ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb) IS
+  'the same, only for messages that have these headers; {}: for all; NULL: as set before';
 
 CREATE FUNCTION outbox.expect_ack(topic text, consumer text, timeout interval DEFAULT NULL) RETURNS void
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.expect_ack($1, $2, $3, NULL) $$;
-COMMENT ON FUNCTION outbox.expect_ack(text, text, interval) IS 'a message of the topic is acked when this consumer, too, has acknowledged it; an alert if one that is enqueued from now on is not within the timeout';
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox.expect_ack($1, $2, $3, NULL) $$;
+COMMENT ON FUNCTION outbox.expect_ack(text, text, interval) IS
+  'this consumer must acknowledge the messages of the topic, and within the timeout those enqueued from now on';
 
 -- What was compensated is waived, so that its answer still comes as a late one.
 CREATE FUNCTION outbox.unexpect_ack(topic text, consumer text) RETURNS boolean
@@ -61,7 +67,8 @@ BEGIN
   RETURN true;
 END
 $$;
-COMMENT ON FUNCTION outbox.unexpect_ack(text, text) IS 'takes outbox.expect_ack() back; false if the consumer was not expected';
+COMMENT ON FUNCTION outbox.unexpect_ack(text, text) IS
+  'takes outbox.expect_ack() back; false if the consumer was not expected';
 
 CREATE FUNCTION outbox._newest_id() RETURNS bigint
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp

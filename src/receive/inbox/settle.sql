@@ -16,7 +16,8 @@ CREATE FUNCTION outbox._take_dead_record(record_id uuid, discard_reason text, OU
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  UPDATE outbox._dead_record d SET settled_at = clock_timestamp(), settled_by = outbox._acting_role(), discard_reason = $2
+  UPDATE outbox._dead_record d
+  SET settled_at = clock_timestamp(), settled_by = outbox._acting_role(), discard_reason = $2
   WHERE d.record_id = $1 AND d.settled_at IS NULL RETURNING * INTO taken;
   IF NOT FOUND THEN
     PERFORM outbox._refuse_record_id($1);
@@ -24,7 +25,8 @@ BEGIN
   DELETE FROM outbox._mirror_dead m WHERE m.record_id = $1;
 END
 $$;
-COMMENT ON FUNCTION outbox._take_dead_record IS 'marks a dead record as settled and returns it; of two sessions one gets it';
+COMMENT ON FUNCTION outbox._take_dead_record IS
+  'marks a dead record as settled and returns it; of two sessions one gets it';
 
 -- A record can die again after a resend, and then keeps its one row.
 CREATE FUNCTION outbox._settle_in_inbox(its outbox._subscription, ids uuid[], why_discarded text) RETURNS void

@@ -77,7 +77,8 @@ def running(build, folder, cluster, port):
 
 
 def wait_for_balances(cluster, balance):
-    is_done = f"SELECT consumed = {ACCOUNTS * balance} AND EXISTS (SELECT FROM outbox.inbox WHERE last_error ~ 'much') FROM outbox.subscriptions"
+    has_failed = "EXISTS (SELECT FROM outbox.inbox WHERE last_error ~ 'much')"
+    is_done = f"SELECT consumed = {ACCOUNTS * balance} AND {has_failed} FROM outbox.subscriptions"
     wait_until(lambda: cluster.value(is_done), 60, lambda: cluster.sql("TABLE outbox.subscriptions"))
     assert cluster.sql("SELECT balance FROM balances") == [(balance,)] * ACCOUNTS
 

@@ -538,7 +538,7 @@ def test_the_library_has_the_functions_of_a_released_script_and_the_update_makes
 
 
 @pytest.mark.parametrize(("version", "schema_id"), [("0.6", 1), ("0.7", 2)])
-def test_the_header_ce_type_chooses_the_schema_that_it_chose_in_that_release(version, schema_id, extensions, make_cluster, embedded, closing):
+def test_ce_type_chooses_the_schema_that_it_chose_in_that_release(version, schema_id, extensions, make_cluster, embedded, closing):
     def set_schema(topic, cents, type_=None):
         schema = {"type": "record", "name": "Paid", "fields": [{"name": "cents", "type": cents}]}
         cluster.sql("SELECT outbox.set_schema(%s, %s, type => %s)", [topic, json.dumps(schema), type_])

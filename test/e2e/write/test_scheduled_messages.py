@@ -200,6 +200,7 @@ def test_a_cancel_that_comes_too_late_does_not_read_the_log(shared_cluster, data
         for session, message_id in zip((first, second), published, strict=True):
             session.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
             assert value(session, "SELECT outbox.cancel(%s)", message_id) is False
-            assert not value(session, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '_message'")
+            locks = "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '_message'"
+            assert not value(session, locks)
         for session in first, second:
             session.execute("SELECT outbox.enqueue(%s, 'instead')", [topic])
