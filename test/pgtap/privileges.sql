@@ -173,7 +173,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription', 'EXECUTE on seek',
         'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'EXECUTE on nack', 'EXECUTE on on_missing_ack', 'EXECUTE on waive_ack', 'EXECUTE on waive_acks',
-        'EXECUTE on _published_at', 'SELECT on missing_acks', 'SELECT on waived_acks', 'DELETE on waived_acks',
+        'SELECT on missing_acks', 'SELECT on waived_acks', 'DELETE on waived_acks',
         'SELECT on settled_dead_records', 'SELECT on consumer_groups', 'SELECT on expected_acks', 'DELETE on settled_dead_records',
         'EXECUTE on resend', 'EXECUTE on resend_all', 'EXECUTE on discard', 'EXECUTE on explain', 'EXECUTE on replay', 'EXECUTE on reset_counters',
         'SELECT on followed_schemas', 'SELECT on left_out_tables', 'SELECT on captured_schemas',
@@ -185,7 +185,8 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         -- These have further signatures.
         'EXECUTE on cancel', 'EXECUTE on expect_ack', 'EXECUTE on resend_all', 'EXECUTE on replay', 'EXECUTE on replay'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
-             AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters', 'DELETE on settled_dead_records')$$,
+             AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters',
+                           'DELETE on settled_dead_records', 'DELETE on waived_acks')$$,
   'an operator writes to no table');
 SET ROLE tap_operator;
 SELECT results_eq($$SELECT payload, key FROM outbox.messages WHERE key = 'key'$$, $$VALUES ('the payload', 'key')$$, 'an operator reads payloads');

@@ -50,7 +50,7 @@ COMMENT ON FUNCTION outbox.waive_acks IS
 CREATE VIEW outbox.waived_acks AS
 SELECT message_id, topic COLLATE "default" AS topic, outbox._text(key) AS key, consumer, waived_at, waived_by, reason,
        acked_at, key AS key_bytes
-FROM outbox._missing_ack
+FROM (TABLE outbox._missing_ack) AS missing  -- The subquery keeps PostgreSQL from passing an UPDATE on.
 WHERE reason IS NOT NULL;
 COMMENT ON VIEW outbox.waived_acks IS 'acknowledgements that nobody waits for any more, until an operator deletes them';
 COMMENT ON COLUMN outbox.waived_acks.message_id IS 'id of the message';

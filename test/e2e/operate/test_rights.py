@@ -10,7 +10,7 @@ from harness import Cluster, install_outbox, wait_until
 from psycopg import sql as pgsql
 
 Denied = psycopg.errors.InsufficientPrivilege
-FOR_PRODUCERS = ["enqueue", "cancel", "reschedule", "consume_once", "ack", "decode", "reset_for_tests"]
+FOR_PRODUCERS = ["enqueue", "cancel", "reschedule", "consume_once", "ack", "nack", "decode", "reset_for_tests"]
 # enqueue and outbox.messages call these
 FOR_PRODUCERS += ["_headers_in", "_topic_name_in", "_refuse_as_replica", "_text", "_message_state", "_kafka_partition", "_kafka_offset"]
 FOR_PRODUCERS += ["capture", "uncapture", "backfill", "_capture", "_trigger_arguments", "_capture_condition", "_capture_problem"]
