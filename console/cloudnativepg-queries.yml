@@ -377,6 +377,54 @@ data:
         - subscription: {usage: LABEL}
         - subscription_lag_records: {usage: GAUGE, description: "Offsets that a subscription is behind its topic."}
 
+    outbox_inbox_waiting_records:
+      name: outbox
+      primary: true
+      target_databases: ["*"]
+      predicate_query: SELECT true FROM pg_extension WHERE extname = 'outbox'
+      query: |
+        SELECT current_database() AS database,
+               labels ->> 'subscription' AS "subscription",
+               value::float8 AS inbox_waiting_records
+        FROM outbox._consumer_metrics()
+        WHERE name = 'outbox_inbox_waiting_records' AND NOT pg_is_in_recovery()
+      metrics:
+        - database: {usage: LABEL}
+        - subscription: {usage: LABEL}
+        - inbox_waiting_records: {usage: GAUGE, description: "Records in the inbox of a subscription that are not dead."}
+
+    outbox_inbox_held_records:
+      name: outbox
+      primary: true
+      target_databases: ["*"]
+      predicate_query: SELECT true FROM pg_extension WHERE extname = 'outbox'
+      query: |
+        SELECT current_database() AS database,
+               labels ->> 'subscription' AS "subscription",
+               value::float8 AS inbox_held_records
+        FROM outbox._consumer_metrics()
+        WHERE name = 'outbox_inbox_held_records' AND NOT pg_is_in_recovery()
+      metrics:
+        - database: {usage: LABEL}
+        - subscription: {usage: LABEL}
+        - inbox_held_records: {usage: GAUGE, description: "Records in an inbox that wait behind a failed or dead record."}
+
+    outbox_inbox_oldest_age_seconds:
+      name: outbox
+      primary: true
+      target_databases: ["*"]
+      predicate_query: SELECT true FROM pg_extension WHERE extname = 'outbox'
+      query: |
+        SELECT current_database() AS database,
+               labels ->> 'subscription' AS "subscription",
+               value::float8 AS inbox_oldest_age_seconds
+        FROM outbox._consumer_metrics()
+        WHERE name = 'outbox_inbox_oldest_age_seconds' AND NOT pg_is_in_recovery()
+      metrics:
+        - database: {usage: LABEL}
+        - subscription: {usage: LABEL}
+        - inbox_oldest_age_seconds: {usage: GAUGE, description: "How long the oldest record that is not dead has been in the inbox."}
+
     outbox_dead_records:
       name: outbox
       primary: true
@@ -444,6 +492,26 @@ data:
         - topic: {usage: LABEL}
         - group: {usage: LABEL}
         - group_lag_records: {usage: GAUGE, description: "Offsets that a watched consumer group is behind its topic."}
+
+    outbox_missing_acks:
+      name: outbox
+      primary: true
+      target_databases: ["*"]
+      predicate_query: SELECT true FROM pg_extension WHERE extname = 'outbox'
+      query: |
+        SELECT current_database() AS database,
+               labels ->> 'topic' AS "topic",
+               labels ->> 'consumer' AS "consumer",
+               labels ->> 'state' AS "state",
+               value::float8 AS missing_acks
+        FROM outbox._consumer_metrics()
+        WHERE name = 'outbox_missing_acks' AND NOT pg_is_in_recovery()
+      metrics:
+        - database: {usage: LABEL}
+        - topic: {usage: LABEL}
+        - consumer: {usage: LABEL}
+        - state: {usage: LABEL}
+        - missing_acks: {usage: GAUGE, description: "Expected acknowledgements that are late or have failed."}
 
     outbox_acks_ignored_total:
       name: outbox

@@ -43,6 +43,9 @@ METRICS = {
         ("records_consumed_total", "subscription", "Records for which the function of a subscription has succeeded."),
         ("records_deduplicated_total", "subscription", "Records that a subscription has left out for their repeated header id."),
         ("subscription_lag_records", "subscription", "Offsets that a subscription is behind its topic."),
+        ("inbox_waiting_records", "subscription", "Records in the inbox of a subscription that are not dead."),
+        ("inbox_held_records", "subscription", "Records in an inbox that wait behind a failed or dead record."),
+        ("inbox_oldest_age_seconds", "subscription", "How long the oldest record that is not dead has been in the inbox."),
         ("dead_records", "subscription", "Dead records that nobody has resent or discarded."),
         (
             "mirror_broken",
@@ -51,6 +54,7 @@ METRICS = {
         ),
         ("copied_until_timestamp_seconds", "schema", "A following copy has all that its original committed before this Unix time."),
         ("group_lag_records", "topic group", "Offsets that a watched consumer group is behind its topic."),
+        ("missing_acks", "topic consumer state", "Expected acknowledgements that are late or have failed."),
         ("acks_ignored_total", "", "Acknowledgements of messages that are not in the log."),
     ],
     "outbox._source_metrics()": [

@@ -281,6 +281,42 @@ outbox_subscription_lag:
     - subscription: {usage: LABEL}
     - records: {usage: GAUGE, description: "Offsets that a subscription is behind its topic."}
 
+outbox_inbox_waiting:
+  query: |
+    SELECT current_database() AS database,
+           labels ->> 'subscription' AS "subscription",
+           value::float8 AS records
+    FROM outbox._consumer_metrics()
+    WHERE name = 'outbox_inbox_waiting_records' AND NOT pg_is_in_recovery()
+  metrics:
+    - database: {usage: LABEL}
+    - subscription: {usage: LABEL}
+    - records: {usage: GAUGE, description: "Records in the inbox of a subscription that are not dead."}
+
+outbox_inbox_held:
+  query: |
+    SELECT current_database() AS database,
+           labels ->> 'subscription' AS "subscription",
+           value::float8 AS records
+    FROM outbox._consumer_metrics()
+    WHERE name = 'outbox_inbox_held_records' AND NOT pg_is_in_recovery()
+  metrics:
+    - database: {usage: LABEL}
+    - subscription: {usage: LABEL}
+    - records: {usage: GAUGE, description: "Records in an inbox that wait behind a failed or dead record."}
+
+outbox_inbox_oldest_age:
+  query: |
+    SELECT current_database() AS database,
+           labels ->> 'subscription' AS "subscription",
+           value::float8 AS seconds
+    FROM outbox._consumer_metrics()
+    WHERE name = 'outbox_inbox_oldest_age_seconds' AND NOT pg_is_in_recovery()
+  metrics:
+    - database: {usage: LABEL}
+    - subscription: {usage: LABEL}
+    - seconds: {usage: GAUGE, description: "How long the oldest record that is not dead has been in the inbox."}
+
 outbox_dead_records:
   query: |
     SELECT current_database() AS database,
@@ -332,6 +368,22 @@ outbox_group_lag:
     - topic: {usage: LABEL}
     - group: {usage: LABEL}
     - records: {usage: GAUGE, description: "Offsets that a watched consumer group is behind its topic."}
+
+outbox_missing:
+  query: |
+    SELECT current_database() AS database,
+           labels ->> 'topic' AS "topic",
+           labels ->> 'consumer' AS "consumer",
+           labels ->> 'state' AS "state",
+           value::float8 AS acks
+    FROM outbox._consumer_metrics()
+    WHERE name = 'outbox_missing_acks' AND NOT pg_is_in_recovery()
+  metrics:
+    - database: {usage: LABEL}
+    - topic: {usage: LABEL}
+    - consumer: {usage: LABEL}
+    - state: {usage: LABEL}
+    - acks: {usage: GAUGE, description: "Expected acknowledgements that are late or have failed."}
 
 outbox_acks_ignored:
   query: |

@@ -174,7 +174,7 @@ function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
         summed: (sum) => `subscriptions have ${count(sum, "dead record")}`}));
   const late = acks.filter((ack) => ack.missing > 0).map(({topic, consumer, oldest_unacked: id, missing}) =>
     problem("ack_late", `${topic} ${consumer}`,
-      `It has failed or is late for ${count(missing, "message")}.${id ? ` The oldest one that waits is ${id}.` : ""}`));
+      `It has failed or is late for ${count(missing, "message")}.${id ? ` The oldest one that waits is message ${id}.` : ""}`));
   const own = [...subscriptions.map((row) => ofSubscription(row, isMirror(row.name))), ...dead].filter(Boolean);
   return [...own.map((found) => ({...found, alsoOn: isMirror(found.subject) && "tables"})), ...groups.map(ofGroup).filter(Boolean), ...late];
 }

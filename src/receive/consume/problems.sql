@@ -89,7 +89,7 @@ BEGIN
     ('outbox_inbox_oldest_age_seconds', 'gauge', greatest(extract(epoch FROM now() - s.waiting_since), 0),
      'How long the oldest record that is not dead has been in the inbox.'),
     ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
-  WHERE m.value IS NOT NULL AND (s.ordering <> 'partition' OR NOT starts_with(m.name, 'outbox_inbox'))
+  WHERE m.value IS NOT NULL AND (s.ordering <> 'partition' OR m.name !~ '_inbox_')
   ORDER BY m.name, s.name;
   RETURN QUERY
   SELECT 'outbox_mirror_broken', jsonb_build_object('subscription', m.name, 'topic', s.topic), 'gauge',

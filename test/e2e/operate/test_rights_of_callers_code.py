@@ -22,6 +22,7 @@ SAMPLES = {
     "outbox._agents": "(0,11,app,nothing)", "_send_keys.capture": "(1259,,,,,,,,,,,,,)",
     "_serve_rows.request": "rows", "_as_owner.query": "SELECT 1",
     "outbox._queries": "(,,,,,,,,,,)", "outbox._shapes": "(,,,,,,,,,,)", "outbox._column_shapes": "(,,,,,,,,,,)",
+    "on_missing_ack.function": "public.compensate",
     "max_records": "0",  # a valid call would wait for Kafka
     "regnamespace": "public", "regclass[]": "{}", "outbox._captured_schema": "(public,{},p,row,f,{})",
     "uuid": "01890000-0000-7000-8000-000000000000", "oid": "1259", "text[]": "{s}",
@@ -38,6 +39,7 @@ CREATE EXTENSION IF NOT EXISTS outbox;
 CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_kafka OPTIONS ("bootstrap.servers" '127.0.0.1:9');
 CREATE FUNCTION take({ARGUMENTS}) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE FUNCTION note_ack(uuid, text, jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
+CREATE FUNCTION compensate(key text) RETURNS void LANGUAGE sql AS 'SELECT';
 CREATE FUNCTION archive(regclass) RETURNS void LANGUAGE sql AS 'SELECT';
 SELECT outbox.subscribe('s', 's', 'take'), outbox.on_ack('s', 'note_ack');
 """
