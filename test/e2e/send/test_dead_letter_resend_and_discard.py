@@ -252,6 +252,6 @@ def test_a_parked_message_outlives_its_segment(cluster, kafka, unique):
     assert cluster.value("SELECT state FROM outbox.get_message(%s)", [parked[1]]) == "parked"
     assert explain(cluster, parked[1], "postgres")[0] == "parked"
     kafka.create_topic(unique, partitions=1)
-    assert cluster.value("SELECT outbox.wait_published(%s, '2 min')", [parked[2]])
+    assert cluster.value("SELECT outbox.drain('2 min')")
     assert [r.value for r in read(kafka, unique, 3)] == [b"0", b"1", b"2"]
     assert count(cluster, "_parked", "postgres") == count(cluster, "_parked_message", "postgres") == 0
