@@ -87,6 +87,7 @@ void Sender::on_reports(const kafka::EventHandle& event) {
 void Sender::on_acknowledged(Partition& partition, std::uint64_t last_send, std::int64_t bytes) {
   const auto now = Clock::now();
   Topic& topic = partition.topic;
+  stuck_.acknowledged(partition, last_send, now);
   partition.window_open = partition.route == Route::batches && partition.failed.empty();
   partition.acknowledged_at = now;
   partition.awaited_send = last_send;
@@ -98,7 +99,6 @@ void Sender::on_acknowledged(Partition& partition, std::uint64_t last_send, std:
   if (topic.state == Topic::State::open) topics_.works_again(topic, topic.refusing);
   if (topic.state == Topic::State::open) topic.lookups_in_vain = 0;
   if (topic.rounds_until <= now) topic.rounds_until = {};
-  stuck_.acknowledged(last_send, now);
   producers_.acknowledged();
   health_.acknowledged(now);
 }

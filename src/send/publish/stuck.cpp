@@ -2,7 +2,8 @@
 
 namespace outbox::publish {
 
-void StuckWatch::acknowledged(std::uint64_t send_number, Clock::time_point now) {
+void StuckWatch::acknowledged(const Partition& partition, std::uint64_t send_number, Clock::time_point now) {
+  if (partition.checks_unanswered > checks / 2) queue_moves_until_ = now + timeout_ / 2;
   if (now - last_acknowledged_ > timeout_ / 2) acknowledging_since_ = now;
   last_acknowledged_ = now;
   answering_since_.reset();
@@ -21,7 +22,8 @@ std::vector<Partition*> StuckWatch::check(Topics& topics, Lookups& lookups, bool
   topics.for_each([&](Topic& topic) {
     for (Partition& partition : topic.partitions) {
       partition.checks_unanswered = partition.in_flight > 0 ? partition.checks_unanswered + 1 : 0;
-      if (partition.checks_unanswered > checks) unanswered.push_back(&partition);
+      const bool waits_its_turn = partition.has_leader && now < queue_moves_until_;
+      if (partition.checks_unanswered > checks && !waits_its_turn) unanswered.push_back(&partition);
     }
   });
   const bool others_go_on = now - acknowledging_since_ >= timeout_ && now - last_acknowledged_ <= timeout_ / 2;

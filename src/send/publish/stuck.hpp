@@ -6,6 +6,9 @@
 //
 // The other partitions may have nothing left to be acknowledged, since a lane stops reading at last. Then brokers must have answered
 // lookups for the whole time, and Kafka must have acknowledged a record that was sent later than the awaited ones.
+//
+// librdkafka sends a request for each partition, and five at a time to a broker. So on a slow broker partitions wait their turn. As long
+// as Kafka acknowledges some that have waited long, that queue moves, and only a partition without a leader counts as stuck.
 #pragma once
 
 #include <algorithm>
@@ -27,7 +30,7 @@ class StuckWatch {
   explicit StuckWatch(std::chrono::milliseconds timeout) : timeout_(timeout) {}
 
   void first_in_flight(Clock::time_point now) { next_check_ = std::max(next_check_, now + timeout_ / checks); }
-  void acknowledged(std::uint64_t send_number, Clock::time_point now);
+  void acknowledged(const Partition& partition, std::uint64_t send_number, Clock::time_point now);
   void looked_up(bool answered, Clock::time_point now);
 
   // To be called at next_check() while records are in flight.
@@ -38,6 +41,7 @@ class StuckWatch {
   std::chrono::milliseconds timeout_;
   Clock::time_point next_check_{};
   Clock::time_point last_acknowledged_{};
+  Clock::time_point queue_moves_until_{};
   Clock::time_point acknowledging_since_{};           // without a longer pause
   std::optional<Clock::time_point> answering_since_;  // of lookups after the last acknowledgement
   std::uint64_t newest_acknowledged_ = 0;             // the greatest Slot::send_number

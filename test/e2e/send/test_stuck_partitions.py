@@ -4,6 +4,8 @@ import threading
 
 import pytest
 from harness import install_outbox, wait_until
+from harness.background import InBackground
+from harness.distant_kafka import DistantKafka
 from harness.formats import formats
 from harness.sizes import size
 
@@ -245,3 +247,16 @@ def test_a_client_above_its_quota_is_told_so_and_repeats_nothing(make_cluster, m
     assert states <= {"running", "idle"}
     assert cluster.value("SELECT count(*) FROM outbox.parked_messages") == 0
     assert sum(len(own_kafka.read_all(topic)) for topic in topics) == sent
+
+
+@pytest.mark.soak
+@pytest.mark.timed
+def test_partitions_that_wait_their_turn_at_a_slow_broker_are_not_stuck(make_cluster, kafka, unique):
+    cluster, topic = make_cluster({"outbox.topic_stall_timeout": "3s"}), kafka.create_topic(unique, size(60, 120))
+    enqueue = f"SELECT count(outbox.enqueue('{topic}', n, random()::text)) FROM generate_series(1, %s) n"
+    with DistantKafka(kafka, 0.4) as slow:
+        install_outbox(cluster, slow)
+        with InBackground(cluster, lambda session: session.execute(enqueue, [size(0, 5)]), 0.1):
+            cluster.sql(enqueue, [size(500, 20_000)])
+            assert cluster.value("SELECT outbox.drain('5 min')")
+    assert cluster.value("SELECT value FROM outbox.metrics WHERE name = 'outbox_messages_parked_total'") == 0
