@@ -84,12 +84,13 @@ void Parking::schedule(const std::vector<retry::Due>& due, bool written, Clock::
 }
 
 bool Parking::blocks(const publish::Record& record, std::int64_t id) const {
-  if (!record.key || (topics_.empty() && dead_->empty())) return false;
-  if (dead_->block(record.topic, *record.key, id)) return true;
-  const auto found = topics_.find(record.topic);
-  if (found == topics_.end() || !(found->second.all_keys || found->second.keys.contains(retry::key_hash(*record.key))))
-    return false;
-  return found->second.in_order || !is_lax_(record.topic);
+  if (is_behind_dead(record, id)) return true;
+  const auto found = topics_.empty() ? topics_.end() : topics_.find(record.topic);
+  if (found == topics_.end()) return false;
+  const Topic& topic = found->second;
+  if (topic.holds_all) return true;
+  if (!record.key || !(topic.all_keys || topic.keys.contains(retry::key_hash(*record.key)))) return false;
+  return topic.in_order || !is_lax_(record.topic);
 }
 
 bool Parking::is_behind_dead(const publish::Record& record, std::int64_t id) const {
@@ -150,7 +151,7 @@ void Parking::pause(std::string_view name) {
   auto found = topics_.find(name);
   if (found == topics_.end()) found = topics_.try_emplace(std::string(name)).first;
   Topic& topic = found->second;
-  topic.paused = topic.in_order = true;
+  topic.paused = topic.in_order = topic.holds_all = true;
   topic.resumes = false;
   // A topic that is catching up would make the lane stand still for it.
   enter(topic, State::waiting);
@@ -193,6 +194,7 @@ void Parking::end_round(ByText<Topic>::iterator at, retry::Changes& changes) {
   if (topic.failed) {
     changes.failed.insert_or_assign(at->first, std::move(*topic.failed));
     topic.failed.reset();
+    topic.holds_all = topic.paused;
     topic.unwritten = true;
     enter(topic, State::waiting);
     topic.due = Clock::time_point::max();
@@ -287,7 +289,7 @@ void Parking::fed(const std::string& name, const retry::Fed& fed, Clock::time_po
       } else {
         changes.worked.insert(name);
         topic.keys = {};
-        topic.all_keys = false;
+        topic.all_keys = topic.holds_all = false;
         enter(topic, State::waiting);
         topic.due = Clock::time_point::max();
         end_round(at, changes);

@@ -52,6 +52,7 @@ class Parking {
     bool paused = false;     // by outbox.pause_topic(), so it is not tried
     bool resumes = false;    // its pause is over, but lasts until nothing of it is on its way
     bool in_order = false;   // it was paused, which is no failure, so its keys wait even if its rule is lax
+    bool holds_all = false;  // it was paused, so all its new messages wait until it has caught up or fails
     [[nodiscard]] bool rests() const { return unwritten || exhausted || paused; }
   };
 
@@ -67,7 +68,7 @@ class Parking {
   // `written`: the tables have all that is known here.
   void schedule(const std::vector<retry::Due>& due, bool written, Clock::time_point now);
 
-  // Whether a message that was read from the log must be parked because an earlier one of its key is.
+  // Whether a message that was read from the log must be parked because an earlier one of its key is, or one of a pause.
   [[nodiscard]] bool blocks(const publish::Record& record, std::int64_t id) const;
   // An earlier message of its key is a dead letter and waits for an operator.
   [[nodiscard]] bool is_behind_dead(const publish::Record& record, std::int64_t id) const;
