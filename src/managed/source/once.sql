@@ -74,9 +74,14 @@ BEGIN
     DELETE FROM outbox._seen s WHERE s.ctid = seen.place;
   END LOOP;
   -- Unless a relay does it, about one call in a hundred deletes old keys. Whoever uses such a key again waits until
-  -- this transaction ends. At the other isolation levels the deletion would end transactions with 40001.
-  IF extract(microseconds FROM clock_timestamp()) % 97 = 0 AND current_setting('transaction_isolation') = 'read committed' THEN
-    PERFORM outbox._forget_old_keys(400) WHERE NOT outbox._relay_forgets_keys($1);
+  -- this transaction ends. SERIALIZABLE transactions would fail each other at their commits by reading the old keys.
+  IF extract(microseconds FROM clock_timestamp()) % 97 = 0
+     AND current_setting('transaction_isolation') <> 'serializable' THEN
+    BEGIN
+      PERFORM outbox._forget_old_keys(400) WHERE NOT outbox._relay_forgets_keys($1);
+    EXCEPTION WHEN serialization_failure THEN
+      NULL;  -- Another transaction has deleted them since the snapshot of this one.
+    END;
   END IF;
 END
 $$;
