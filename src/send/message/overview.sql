@@ -16,7 +16,8 @@ WHERE log.state <> 'drained';
 COMMENT ON VIEW outbox._unpassed IS
   'for each lane of each segment, the transactions that its cursor has not passed: these, and all from xmax on';
 
--- Each query reads the index that publishing uses.
+-- Each query reads the index that publishing uses. Empty segments get none: each call of outbox.set_own_lane() leaves
+-- one, and planning a query for all their lanes takes seconds.
 CREATE VIEW outbox._pending_parts AS
 SELECT segment, lane, server,
        format($query$
@@ -27,7 +28,8 @@ SELECT segment, lane, server,
            AND (NOT EXISTS (TABLE outbox._withdrawn)
                 OR NOT EXISTS (SELECT FROM outbox._withdrawn AS withdrawn WHERE withdrawn.id = unpassed.id OFFSET 0))
        $query$, segment, lane, running, xmax) AS query
-FROM outbox._unpassed;
+FROM (TABLE outbox._unpassed OFFSET 0) AS not_drained
+WHERE pg_relation_size(to_regclass('outbox._message_' || segment)) IS DISTINCT FROM 0;
 COMMENT ON VIEW outbox._pending_parts IS 'for each lane of each segment, a query for its pending messages';
 
 CREATE FUNCTION outbox._pending_by_topic(of_server text, most integer DEFAULT 100000)
