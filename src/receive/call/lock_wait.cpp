@@ -66,6 +66,8 @@ bool was_for_row() {
   return wanted_mode != NoLock && (wanted.locktag_type == LOCKTAG_TRANSACTION || wanted.locktag_type == LOCKTAG_TUPLE);
 }
 
+bool may_queue() { return was_for_row() || (wanted_mode != NoLock && wanted.locktag_type == LOCKTAG_ADVISORY); }
+
 const char* describe() {
   const LockData* locks = GetLockStatusData();
   const LockInstanceData* found = nullptr;

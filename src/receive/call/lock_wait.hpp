@@ -18,6 +18,8 @@ bool was_ended();
 void raise_if_ended();
 // Of that wait: whether it was for a row.
 bool was_for_row();
+// Whether it was for a row or an advisory lock. Whoever queues for a table holds up all that come after it.
+bool may_queue();
 // In a transaction: what it waited for, and who has that now.
 const char* describe();
 

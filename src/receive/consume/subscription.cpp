@@ -103,6 +103,7 @@ void Subscription::queue_for_own_client() {
 bool Subscription::work() {
   if (inbox_) inbox_->look_if_due();
   if (report_) report_->send_if_due();
+  if (has_work_for_programs()) schemas_.ask_again_if_due();
   if (!may_fetch_) {
     feed_.stop_all();  // it drops what still comes
     return false;
@@ -117,8 +118,8 @@ bool Subscription::work() {
 
 Clock::time_point Subscription::next_work() const {
   constexpr auto never = Clock::time_point::max();
-  return std::min(
-      {may_fetch_ ? start_at_ : never, inbox_ ? inbox_->look_at() : never, report_ ? report_->next() : never});
+  return std::min({may_fetch_ ? start_at_ : never, inbox_ ? inbox_->look_at() : never,
+                   report_ ? report_->next() : never, has_work_for_programs() ? schemas_.ask_again_at() : never});
 }
 
 kafka::Health Subscription::trouble_of_work() const {
@@ -181,21 +182,22 @@ std::size_t Subscription::size_of_batch(std::size_t most) {
     source_ = Batch::Source::kafka;
   else if (fetched_batch_at() > Clock::now())
     source_ = Batch::Source::inbox;
-  if (source_ == Batch::Source::inbox) return most;
+  if (source_ == Batch::Source::inbox) return schemas_.ask_again() ? most : 0;
   if (inbox_) most = std::min(most, inbox_->room());
   return are_gaps_noted() ? schemas_.ready(feed_.records(), most) : 0;
 }
 
-// A row that many want is got only by queueing for it. So the record that has met its lock waits longer, alone in its batch. Not
+// A lock that many want is got only by queueing for it. So the record that has met it waits longer, alone in its batch. Not
 // each time, as the other subscriptions wait, too.
 void Subscription::run_batch() {
-  const bool queues = blocked_ && blocked_->by_row && (blocked_->tries <= 2 || blocked_->tries % 10 == 0);
+  const bool queues = blocked_ && blocked_->may_queue && (blocked_->tries <= 2 || blocked_->tries % 10 == 0);
   const std::size_t most = std::min(std::exchange(most_, largest_batch), ceiling_);
   const auto began = Clock::now();
   try {
     const std::size_t ready = size_of_batch(queues ? 1 : most);
     if (ready == 0) {
-      fetched_ready_at_ = schemas_.next();
+      (source_ == Batch::Source::inbox ? batch_at_ : fetched_ready_at_) = schemas_.next();
+      most_ = most;
       return;
     }
     act_on(Batch(definition, feed_.records(), ready, inbox_.get(), source_).run(queues ? 200ms : 20ms));
@@ -238,6 +240,7 @@ void Subscription::act_on(const Batch::Outcome& outcome) {
       most_ = outcome.count;
       break;
     case Batch::End::waits:
+      schemas_.forget_missing();
       feed_.stop(feed_.records().front().partition);
       start_at_ = {};
       blocked_.reset();
@@ -261,7 +264,7 @@ void Subscription::await_description() {
 // Who is in the way takes a look at all locks, so that is asked only after a second.
 void Subscription::give_way() {
   Blocked& blocked = blocked_ ? *blocked_ : blocked_.emplace(Blocked{});
-  blocked.by_row = lock_wait::was_for_row();
+  blocked.may_queue = lock_wait::may_queue();
   blocked.tries++;
   blocked.retry.later();
   batch_at_ = blocked.retry.at();

@@ -61,6 +61,9 @@ class Subscription final : public Reader {
   void fill();
   [[nodiscard]] Clock::time_point fetched_batch_at() const;
   [[nodiscard]] bool has_stored_work() const { return inbox_ && inbox_->has_retries(); }
+  [[nodiscard]] bool has_work_for_programs() const {
+    return definition.is_for_programs && inbox_ && !inbox_->is_empty();
+  }
   std::size_t size_of_batch(std::size_t most);
   void act_on(const Batch::Outcome& outcome);
   void give_way();
@@ -73,7 +76,7 @@ class Subscription final : public Reader {
     Clock::time_point since = Clock::now();
     process::Retry retry{std::chrono::milliseconds{10}, std::chrono::seconds{2}};
     int tries = 0;
-    bool by_row = false;
+    bool may_queue = false;
     std::string reason{};
   };
 

@@ -1,5 +1,7 @@
 #include "receive/fetch/schemas.hpp"
 
+#include <algorithm>
+
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 #include "write/schema/catalog.hpp"
@@ -33,13 +35,41 @@ bool Schemas::has(std::int32_t id, const char* part) {
   if (id == 0 || known_.contains(id)) return true;
   if (asking_ || Clock::now() < retry_at_) return false;
   if (is_stored(id)) return known_.insert(id).second;
-  asked_id_ = id;
-  // The subject is the one that Confluent's deserializers pass. The registry finds the context of the id by it.
-  asking_ = std::make_unique<schema::Asking>(
-      [registry = registry_, id, subject = topic_ + "-" + part](const std::atomic<bool>& stopped) {
-        return registry.by_id(id, subject, stopped);
-      });
+  ask({id, part});
   return false;
+}
+
+// The subject is the one that Confluent's deserializers pass. The registry finds the context of the id by it.
+void Schemas::ask(const Question& question) {
+  asked_ = question;
+  asking_ = std::make_unique<schema::Asking>(
+      [registry = registry_, id = question.id, subject = topic_ + "-" + question.part](
+          const std::atomic<bool>& stopped) { return registry.by_id(id, subject, stopped); });
+}
+
+void Schemas::forget_missing() {
+  for (const Question& question : missing_) known_.erase(question.id);
+}
+
+bool Schemas::ask_again() {
+  if (!to_ask_again_ && missing_.empty()) return true;
+  if (!to_ask_again_) to_ask_again_ = missing_;
+  if (asking_ && asking_->has_answer(0ms)) take_answer();
+  if (asking_) return false;
+  if (to_ask_again_->empty() || Clock::now() < retry_at_) {
+    to_ask_again_.reset();
+    return true;
+  }
+  ask(to_ask_again_->front());
+  to_ask_again_->pop_front();
+  return false;
+}
+
+void Schemas::ask_again_if_due() {
+  const auto now = Clock::now();
+  if (now < ask_again_at()) return;
+  const auto pause = std::clamp<Clock::duration>((now - missing_.back().first_asked_at) / 2, 200ms, 1min);
+  ask_again_at_ = now + (ask_again() ? pause : 20ms);
 }
 
 // Version 0.3 has stored Protobuf schemas without their references. One that cannot be used without them is fetched again.
@@ -58,21 +88,29 @@ bool Schemas::is_stored(std::int32_t id) const {
 
 // Bytes that only look like a frame have an id that the registry does not know. The function may not want to decode them at all.
 void Schemas::take_answer() {
+  constexpr std::size_t most_missing = 4;
   const std::unique_ptr<schema::Asking> asking = std::move(asking_);
+  const auto earlier = std::ranges::find(missing_, asked_.id, &Question::id);
   try {
     const schema::RegisteredSchema found = asking->answer();
     const process::Transaction transaction(true);
     schema::store(found, url_, nullptr, nullptr);
     transaction.commit();
+    if (earlier != missing_.end()) missing_.erase(earlier);
   } catch (const schema::RegistryFailure& failure) {
     if (failure.status != 404) {
       health_ = {kafka::Health::State::backing_off, Code::registry_away,
-                 "a record waits for schema " + std::to_string(asked_id_) + ": " + failure.what()};
+                 "a record waits for schema " + std::to_string(asked_.id) + ": " + failure.what()};
       retry_at_ = Clock::now() + 1s;
       return;
     }
+    if (earlier == missing_.end()) {
+      missing_.push_back(asked_);
+      ask_again_at_ = std::min(ask_again_at_, Clock::now() + 200ms);
+    }
+    if (missing_.size() > most_missing) missing_.pop_front();
   }
-  known_.insert(asked_id_);
+  known_.insert(asked_.id);
   health_ = {};
 }
 

@@ -18,6 +18,15 @@ class Schemas {
 
   // How many of the first `most` records can be handed to the function. Outside of a transaction.
   std::size_t ready(const std::deque<kafka::Record>& records, std::size_t most);
+  // A registry may lag behind, so each attempt of a record has it asked again for the last ids that it did not know. After
+  // forget_missing(), ready() does that. ask_again() is for records in the inbox, and is called until it returns true.
+  void forget_missing();
+  bool ask_again();
+  // Programs make their attempts without this process, so for them it asks with growing pauses.
+  void ask_again_if_due();
+  [[nodiscard]] Clock::time_point ask_again_at() const {
+    return missing_.empty() ? Clock::time_point::max() : ask_again_at_;
+  }
   // When it is worth asking again after none was.
   [[nodiscard]] Clock::time_point next() const {
     return std::max(retry_at_, Clock::now() + std::chrono::milliseconds(5));
@@ -25,7 +34,14 @@ class Schemas {
   [[nodiscard]] const kafka::Health& health() const { return health_; }
 
  private:
+  struct Question {
+    std::int32_t id = 0;
+    const char* part = nullptr;
+    Clock::time_point first_asked_at = Clock::now();
+  };
+
   bool has(std::int32_t id, const char* part);
+  void ask(const Question& question);
   [[nodiscard]] bool is_stored(std::int32_t id) const;
   void take_answer();
 
@@ -35,7 +51,10 @@ class Schemas {
   std::unordered_set<std::int32_t> known_;  // stored, or not in the registry
   Clock::time_point forget_at_{};
   std::unique_ptr<schema::Asking> asking_;
-  std::int32_t asked_id_ = 0;
+  Question asked_;
+  std::deque<Question> missing_;
+  std::optional<std::deque<Question>> to_ask_again_;
+  Clock::time_point ask_again_at_{};
   Clock::time_point retry_at_{};
   kafka::Health health_;
 };

@@ -126,15 +126,18 @@ Datum misfit_sql(PG_FUNCTION_ARGS) {
 const Stored& schema_of(std::string_view bytes) {
   const int32 id = id_in(bytes);
   if (id == 0)
-    ereport(ERROR, (errcode(ERRCODE_INVALID_BINARY_REPRESENTATION), errmsg("the bytes have no schema id"),
-                    errdetail("In the framing of a Schema Registry a record begins with a zero byte and the id."),
-                    errhint("Plain JSON is read with convert_from(payload, 'UTF8')::jsonb.")));
+    ereport(ERROR,
+            (errcode(ERRCODE_INVALID_BINARY_REPRESENTATION), errmsg("the bytes have no schema id"),
+             errdetail("In the framing of a Schema Registry a record begins with a zero byte and the id."),
+             errhint("Plain JSON is read with convert_from(payload, 'UTF8')::jsonb. "
+                     "outbox cannot read a schema's GUID from the header __value_schema_id or __key_schema_id.")));
   const Stored* stored = of_id(id);
   if (!stored)
     ereport(ERROR,
             (errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("schema %d is not in this database", id),
              errdetail("outbox.set_schema() stores schemas, and so does a subscription before it calls its function."),
-             errhint("Does the Kafka server have the option \"schema.registry.url\"?")));
+             errhint("If the registry of the option \"schema.registry.url\" has the schema, an operator fetches it by "
+                     "reading the record with outbox.read_topic(topic, offset, partition => ...).")));
   return *stored;
 }
 

@@ -135,8 +135,9 @@ RegisteredSchema Registry::by_id(std::int32_t id, const std::string& subject, co
   try {
     answer = ask_registry(options_, {.path = path + query, .must_exist = id == added_id_}, stopped);
   } catch (const RegistryFailure& failure) {
-    // A subscription only guesses the subject, and a registry may forbid that one while it serves the id.
-    if (failure.status != 403 || subject.empty() || subject.starts_with(":.")) throw;
+    // A subscription only guesses the subject, and a registry may forbid that one, or look only there, while it serves the id.
+    const bool may_be_of_subject = failure.status == 403 || (failure.status == 404 && id != added_id_);
+    if (!may_be_of_subject || subject.empty() || subject.starts_with(":.")) throw;
     answer = ask_registry(options_, {path}, stopped);
   }
   return schema_in_answer(answer, id, subject, {options_, stopped});
