@@ -192,7 +192,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'topic' AS "topic",
                value::float8 AS parked_messages
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_parked_messages')
         WHERE name = 'outbox_parked_messages' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -208,7 +208,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'topic' AS "topic",
                value::float8 AS dead_letters
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_dead_letters')
         WHERE name = 'outbox_dead_letters' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -224,7 +224,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'topic' AS "topic",
                value::float8 AS topic_paused
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_topic_paused')
         WHERE name = 'outbox_topic_paused' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -241,7 +241,7 @@ data:
                labels ->> 'table' AS "table",
                labels ->> 'topic' AS "topic",
                value::float8 AS capture_broken
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_capture_broken')
         WHERE name = 'outbox_capture_broken' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -260,7 +260,7 @@ data:
                labels ->> 'worker' AS "worker",
                labels ->> 'state' AS "state",
                value::float8 AS process_state
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_process_state')
         WHERE name = 'outbox_process_state' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -277,7 +277,7 @@ data:
       query: |
         SELECT current_database() AS database,
                value::float8 AS backlog_limit_messages
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_backlog_limit_messages')
         WHERE name = 'outbox_backlog_limit_messages' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -292,7 +292,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'state' AS "state",
                value::float8 AS segments
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_segments')
         WHERE name = 'outbox_segments' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -307,7 +307,7 @@ data:
       query: |
         SELECT current_database() AS database,
                value::float8 AS log_size_bytes
-        FROM outbox._state_metrics()
+        FROM outbox._state_metric('outbox_log_size_bytes')
         WHERE name = 'outbox_log_size_bytes' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -322,7 +322,8 @@ data:
         SELECT current_database() AS database,
                labels ->> 'code' AS "code",
                value::float8 AS alerts
-        FROM outbox.metrics
+        FROM (SELECT 'outbox_alerts' AS name, jsonb_build_object('code', code) AS labels, count(alert.code) AS value
+              FROM outbox.alert_rules LEFT JOIN outbox._open_alerts() AS alert USING (code) GROUP BY code) AS counted
         WHERE name = 'outbox_alerts' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -338,7 +339,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'subscription' AS "subscription",
                value::float8 AS records_consumed_total
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_records_consumed_total')
         WHERE name = 'outbox_records_consumed_total' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -354,7 +355,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'subscription' AS "subscription",
                value::float8 AS records_deduplicated_total
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_records_deduplicated_total')
         WHERE name = 'outbox_records_deduplicated_total' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -370,7 +371,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'subscription' AS "subscription",
                value::float8 AS subscription_lag_records
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_subscription_lag_records')
         WHERE name = 'outbox_subscription_lag_records' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -386,7 +387,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'subscription' AS "subscription",
                value::float8 AS inbox_waiting_records
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_inbox_waiting_records')
         WHERE name = 'outbox_inbox_waiting_records' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -402,7 +403,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'subscription' AS "subscription",
                value::float8 AS inbox_held_records
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_inbox_held_records')
         WHERE name = 'outbox_inbox_held_records' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -418,7 +419,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'subscription' AS "subscription",
                value::float8 AS inbox_oldest_age_seconds
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_inbox_oldest_age_seconds')
         WHERE name = 'outbox_inbox_oldest_age_seconds' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -434,7 +435,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'subscription' AS "subscription",
                value::float8 AS dead_records
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_dead_records')
         WHERE name = 'outbox_dead_records' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -451,7 +452,7 @@ data:
                labels ->> 'subscription' AS "subscription",
                labels ->> 'topic' AS "topic",
                value::float8 AS mirror_broken
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_mirror_broken')
         WHERE name = 'outbox_mirror_broken' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -468,7 +469,7 @@ data:
         SELECT current_database() AS database,
                labels ->> 'schema' AS "schema",
                value::float8 AS copied_until_timestamp_seconds
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_copied_until_timestamp_seconds')
         WHERE name = 'outbox_copied_until_timestamp_seconds' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -485,7 +486,7 @@ data:
                labels ->> 'topic' AS "topic",
                labels ->> 'group' AS "group",
                value::float8 AS group_lag_records
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_group_lag_records')
         WHERE name = 'outbox_group_lag_records' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -504,7 +505,7 @@ data:
                labels ->> 'consumer' AS "consumer",
                labels ->> 'state' AS "state",
                value::float8 AS missing_acks
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_missing_acks')
         WHERE name = 'outbox_missing_acks' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
@@ -521,7 +522,7 @@ data:
       query: |
         SELECT current_database() AS database,
                value::float8 AS acks_ignored_total
-        FROM outbox._consumer_metrics()
+        FROM outbox._consumer_metric('outbox_acks_ignored_total')
         WHERE name = 'outbox_acks_ignored_total' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}

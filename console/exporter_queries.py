@@ -13,6 +13,8 @@ import textwrap
 
 FOLDER = pathlib.Path(__file__).resolve().parent
 LANE = "lane server"
+ALERTS = """(SELECT 'outbox_alerts' AS name, jsonb_build_object('code', code) AS labels, count(alert.code) AS value
+      FROM outbox.alert_rules LEFT JOIN outbox._open_alerts() AS alert USING (code) GROUP BY code) AS counted"""
 
 # For each source of rows: the name without "outbox_", the labels, and the help.
 METRICS = {
@@ -28,7 +30,7 @@ METRICS = {
         ("topic_messages_published_total", "topic", "Messages of a topic that Kafka has acknowledged; * has those beyond 256 topics."),
         ("publish_latency_seconds", "le", "Time from the commit of a message to its acknowledgement."),
     ],
-    "outbox._state_metrics()": [
+    "outbox._state_metric('{name}')": [
         ("parked_messages", "topic", "Messages that are parked now."),
         ("dead_letters", "topic", "Dead letters that nobody has resent or discarded."),
         ("topic_paused", "topic", "1 for each name or prefix that outbox.pause_topic() has paused."),
@@ -38,8 +40,8 @@ METRICS = {
         ("segments", "state", "Segments of the log."),
         ("log_size_bytes", "", "Disk that the segments, parked messages and dead letters take."),
     ],
-    "outbox.metrics": [("alerts", "code", "Alerts that are not over.")],
-    "outbox._consumer_metrics()": [
+    ALERTS: [("alerts", "code", "Alerts that are not over.")],
+    "outbox._consumer_metric('{name}')": [
         ("records_consumed_total", "subscription", "Records for which the function of a subscription has succeeded."),
         ("records_deduplicated_total", "subscription", "Records that a subscription has left out for their repeated header id."),
         ("subscription_lag_records", "subscription", "Offsets that a subscription is behind its topic."),
@@ -127,7 +129,7 @@ class Metric:
             return HISTOGRAM.format(name=self.name, column=column, source=self.source, on_primary=ON_PRIMARY)
         labels = [f"labels ->> '{label}' AS \"{alias}\"" for label, alias in self.label_columns(server).items()]
         columns = ",\n       ".join(["current_database() AS database", *labels, f"value::float8 AS {column}"])
-        return f"SELECT {columns}\nFROM {self.source}\nWHERE name = '{self.name}' AND {ON_PRIMARY}\n"
+        return f"SELECT {columns}\nFROM {self.source.format(name=self.name)}\nWHERE name = '{self.name}' AND {ON_PRIMARY}\n"
 
     def entry(self, key: str, column: str, server: str, options: str = "") -> str:
         labels = "".join(f"  - {label}: {{usage: LABEL}}\n" for label in ["database", *self.label_columns(server).values()])

@@ -140,7 +140,7 @@ outbox_parked:
     SELECT current_database() AS database,
            labels ->> 'topic' AS "topic",
            value::float8 AS messages
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_parked_messages')
     WHERE name = 'outbox_parked_messages' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -152,7 +152,7 @@ outbox_dead:
     SELECT current_database() AS database,
            labels ->> 'topic' AS "topic",
            value::float8 AS letters
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_dead_letters')
     WHERE name = 'outbox_dead_letters' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -164,7 +164,7 @@ outbox_topic:
     SELECT current_database() AS database,
            labels ->> 'topic' AS "topic",
            value::float8 AS paused
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_topic_paused')
     WHERE name = 'outbox_topic_paused' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -177,7 +177,7 @@ outbox_capture:
            labels ->> 'table' AS "table",
            labels ->> 'topic' AS "topic",
            value::float8 AS broken
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_capture_broken')
     WHERE name = 'outbox_capture_broken' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -192,7 +192,7 @@ outbox_process_state:
            labels ->> 'worker' AS "worker",
            labels ->> 'state' AS "state",
            value::float8 AS value
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_process_state')
     WHERE name = 'outbox_process_state' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -205,7 +205,7 @@ outbox_backlog_limit:
   query: |
     SELECT current_database() AS database,
            value::float8 AS messages
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_backlog_limit_messages')
     WHERE name = 'outbox_backlog_limit_messages' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -216,7 +216,7 @@ outbox_segments:
     SELECT current_database() AS database,
            labels ->> 'state' AS "state",
            value::float8 AS value
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_segments')
     WHERE name = 'outbox_segments' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -227,7 +227,7 @@ outbox_log_size:
   query: |
     SELECT current_database() AS database,
            value::float8 AS bytes
-    FROM outbox._state_metrics()
+    FROM outbox._state_metric('outbox_log_size_bytes')
     WHERE name = 'outbox_log_size_bytes' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -238,7 +238,8 @@ outbox:
     SELECT current_database() AS database,
            labels ->> 'code' AS "code",
            value::float8 AS alerts
-    FROM outbox.metrics
+    FROM (SELECT 'outbox_alerts' AS name, jsonb_build_object('code', code) AS labels, count(alert.code) AS value
+          FROM outbox.alert_rules LEFT JOIN outbox._open_alerts() AS alert USING (code) GROUP BY code) AS counted
     WHERE name = 'outbox_alerts' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -250,7 +251,7 @@ outbox_records_consumed:
     SELECT current_database() AS database,
            labels ->> 'subscription' AS "subscription",
            value::float8 AS total
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_records_consumed_total')
     WHERE name = 'outbox_records_consumed_total' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -262,7 +263,7 @@ outbox_records_deduplicated:
     SELECT current_database() AS database,
            labels ->> 'subscription' AS "subscription",
            value::float8 AS total
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_records_deduplicated_total')
     WHERE name = 'outbox_records_deduplicated_total' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -274,7 +275,7 @@ outbox_subscription_lag:
     SELECT current_database() AS database,
            labels ->> 'subscription' AS "subscription",
            value::float8 AS records
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_subscription_lag_records')
     WHERE name = 'outbox_subscription_lag_records' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -286,7 +287,7 @@ outbox_inbox_waiting:
     SELECT current_database() AS database,
            labels ->> 'subscription' AS "subscription",
            value::float8 AS records
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_inbox_waiting_records')
     WHERE name = 'outbox_inbox_waiting_records' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -298,7 +299,7 @@ outbox_inbox_held:
     SELECT current_database() AS database,
            labels ->> 'subscription' AS "subscription",
            value::float8 AS records
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_inbox_held_records')
     WHERE name = 'outbox_inbox_held_records' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -310,7 +311,7 @@ outbox_inbox_oldest_age:
     SELECT current_database() AS database,
            labels ->> 'subscription' AS "subscription",
            value::float8 AS seconds
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_inbox_oldest_age_seconds')
     WHERE name = 'outbox_inbox_oldest_age_seconds' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -322,7 +323,7 @@ outbox_dead_records:
     SELECT current_database() AS database,
            labels ->> 'subscription' AS "subscription",
            value::float8 AS value
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_dead_records')
     WHERE name = 'outbox_dead_records' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -335,7 +336,7 @@ outbox_mirror:
            labels ->> 'subscription' AS "subscription",
            labels ->> 'topic' AS "topic",
            value::float8 AS broken
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_mirror_broken')
     WHERE name = 'outbox_mirror_broken' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -348,7 +349,7 @@ outbox_copied_until_timestamp:
     SELECT current_database() AS database,
            labels ->> 'schema' AS "schema",
            value::float8 AS seconds
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_copied_until_timestamp_seconds')
     WHERE name = 'outbox_copied_until_timestamp_seconds' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -361,7 +362,7 @@ outbox_group_lag:
            labels ->> 'topic' AS "topic",
            labels ->> 'group' AS "group",
            value::float8 AS records
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_group_lag_records')
     WHERE name = 'outbox_group_lag_records' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -376,7 +377,7 @@ outbox_missing:
            labels ->> 'consumer' AS "consumer",
            labels ->> 'state' AS "state",
            value::float8 AS acks
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_missing_acks')
     WHERE name = 'outbox_missing_acks' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
@@ -389,7 +390,7 @@ outbox_acks_ignored:
   query: |
     SELECT current_database() AS database,
            value::float8 AS total
-    FROM outbox._consumer_metrics()
+    FROM outbox._consumer_metric('outbox_acks_ignored_total')
     WHERE name = 'outbox_acks_ignored_total' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}

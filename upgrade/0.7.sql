@@ -4,7 +4,9 @@ ALTER TABLE outbox._topic_schema ADD ignores_ce_type boolean;
 
 ALTER TABLE outbox._subscription
   ADD ordering text NOT NULL DEFAULT 'partition', ADD inbox_limit integer NOT NULL DEFAULT 100000,
-  ADD front timestamptz, ADD front_since timestamptz, ADD ack_topic text, ADD consumer_group text;
+  ADD front timestamptz, ADD front_since timestamptz, ADD ack_topic text, ADD consumer_group text,
+  ADD skips_expired boolean NOT NULL DEFAULT false;
+ALTER TABLE outbox._position ADD read_in_this_log bigint, ADD keys_have_moved boolean NOT NULL DEFAULT false;
 
 CREATE SEQUENCE outbox._inbox_id AS bigint;
 COMMENT ON SEQUENCE outbox._inbox_id IS 'the order in which records have entered the inbox';
@@ -87,7 +89,7 @@ BEGIN
 END
 $$;
 
-DROP FUNCTION IF EXISTS outbox._call_handler, outbox._first_unacked, outbox._first_late;
+DROP FUNCTION IF EXISTS outbox._call_handler, outbox._first_unacked, outbox._first_late, outbox._next_dead_letters;
 
 ALTER TABLE outbox._watched_group ADD void_commit bigint[];
 ALTER TABLE outbox._expected_ack

@@ -54,7 +54,7 @@ const ALERTS = {
     "Fix the receiver, or set another URL with outbox.set_webhook()."],
   dead_records: [(s) => `Subscription "${s}" has dead records`, null, "consumers",
     "Fix what the error names and resend the records, or discard them."],
-  subscription_stopped: [(s) => `Subscription "${s}" has stopped`, "subscriptions have stopped", "consumers", "Choose where to continue with outbox.seek()."],
+  subscription_stopped: [(s) => `Subscription "${s}" has stopped`, "subscriptions have stopped", "consumers", "Run the statement that its reason names."],
   subscription_failing: [(s) => `Subscription "${s}" fails`, "subscriptions fail", "consumers", "Fix what the error names. It is retried automatically."],
   subscription_stalled: [(s) => `Subscription "${s}" does not move`, "subscriptions do not move", "consumers",
     "Look for a function that fails or hangs, and for a Kafka transaction that a producer has left open."],

@@ -12,6 +12,7 @@ from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import FollowedAtSource
 from harness.inbox import Service
+from harness.incident import Incident
 from harness.late_cluster import LateCluster
 from harness.source import WITHOUT_LIBRARY, Source
 from harness.subscriber import Subscriber
@@ -195,6 +196,11 @@ def subscriber(cluster, kafka, unique):
 def service(shared_cluster, database, kafka, unique):
     """`database` with a subscriber's role and a topic of one partition; it has not subscribed yet."""
     return Service(shared_cluster, kafka, unique, database)
+
+
+@pytest.fixture
+def incident(shared_cluster, database, kafka):
+    return Incident(shared_cluster, kafka, database)
 
 
 @pytest.fixture

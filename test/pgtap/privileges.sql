@@ -168,6 +168,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on deliveries', 'EXECUTE on watch_group', 'EXECUTE on unwatch_group', 'EXECUTE on subscribe',
         'SELECT on inbox', 'EXECUTE on subscribe_inbox', 'EXECUTE on set_subscription', 'EXECUTE on receive', 'EXECUTE on complete',
         'EXECUTE on fail', 'EXECUTE on snooze', 'EXECUTE on reject', 'EXECUTE on resend_records', 'EXECUTE on discard_records',
+        'EXECUTE on recover_subscription',
         'EXECUTE on wait_consumed', 'EXECUTE on wait_copied', 'EXECUTE on mark',
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription', 'EXECUTE on seek',
@@ -182,6 +183,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on verify_source_table', 'EXECUTE on repair_source_table', 'SELECT on source_captures',
         'EXECUTE on origin', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         'EXECUTE on pause_topic', 'EXECUTE on resume_topic', 'EXECUTE on withdraw', 'EXECUTE on withdraw_all', 'EXECUTE on discard_all',
+        'EXECUTE on withdraw_messages', 'EXECUTE on resend_failed',
         -- These have further signatures.
         'EXECUTE on cancel', 'EXECUTE on expect_ack', 'EXECUTE on resend_all', 'EXECUTE on replay', 'EXECUTE on replay'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
@@ -247,6 +249,7 @@ SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
   ARRAY['USAGE on schema', 'EXECUTE on subscribe', 'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription',
         'SELECT on inbox', 'EXECUTE on subscribe_inbox', 'EXECUTE on set_subscription', 'EXECUTE on receive', 'EXECUTE on complete',
         'EXECUTE on fail', 'EXECUTE on snooze', 'EXECUTE on reject', 'EXECUTE on resend_records', 'EXECUTE on discard_records',
+        'EXECUTE on recover_subscription',
         'EXECUTE on wait_consumed', 'EXECUTE on wait_copied',
         'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',

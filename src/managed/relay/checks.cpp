@@ -7,6 +7,8 @@ namespace outbox::relay {
 
 namespace {
 
+constexpr int withdrawn = -1000;  // outbox._withdrawn_code()
+
 // A dead letter needs a topic that can be stored and shown.
 constexpr std::string_view no_topic = "outbox.illegal-topic";
 
@@ -78,6 +80,8 @@ bool is_description(const enqueue::Message& message) {
                                 "the id of this dead letter",
                                 DatumGetCString(DirectFunctionCall1(uuid_out, PointerGetDatum(row.taken_id->data())))),
                        enqueue::invalid_record};
+  else if (row.dead_reason && row.dead_reason->starts_with("withdrawn by "))
+    checked->failed = {text_of(row.dead_reason->substr(0, 400)), withdrawn};
   else if (row.dead_reason)
     checked->failed = {
         psprintf("an earlier relay has made it a dead letter: %s", text_of(row.dead_reason->substr(0, 400))), 0};

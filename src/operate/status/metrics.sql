@@ -46,8 +46,10 @@ END
 $$;
 COMMENT ON FUNCTION outbox._counter_metrics() IS 'the rows of outbox.metrics about messages on their way';
 
-CREATE FUNCTION outbox._state_metrics() RETURNS TABLE (name text, labels jsonb, value bigint, help text)
+-- An exporter asks for each metric separately, and only two of them need to count all failed messages.
+CREATE FUNCTION outbox._state_metric(wanted text) RETURNS TABLE (name text, labels jsonb, value bigint, help text)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
   RETURN QUERY
@@ -55,6 +57,7 @@ BEGIN
   FROM outbox.failures f, LATERAL (VALUES
     ('outbox_parked_messages', f.parked, 'Messages that are parked now.'),
     ('outbox_dead_letters', f.dead, 'Dead letters that nobody has resent or discarded.')) m (name, value, help)
+  WHERE wanted IS NULL OR wanted IN ('outbox_parked_messages', 'outbox_dead_letters')
   ORDER BY m.name, f.topic;
   RETURN QUERY
   SELECT 'outbox_topic_paused', jsonb_build_object('topic', p.pattern), 1::bigint,
@@ -63,7 +66,9 @@ BEGIN
   RETURN QUERY
   SELECT 'outbox_capture_broken', jsonb_build_object('table', c.name, 'topic', c.topic), (p.source IS NOT NULL)::integer::bigint,
          '1 while the topic of a captured table may differ from it; outbox.captures has the problem.'
-  FROM outbox._captures c LEFT JOIN outbox._capture_problems p USING (source) ORDER BY c.name;
+  FROM outbox._captures c LEFT JOIN outbox._capture_problems p USING (source)
+  WHERE wanted IS NULL OR wanted = 'outbox_capture_broken'
+  ORDER BY c.name;
   RETURN QUERY
   SELECT 'outbox_process_state', jsonb_build_object('process', w.process, 'worker', coalesce(w.worker::text, ''), 'state', s),
          (w.state = s)::integer::bigint, '1 for the state that a process is in, 0 for the others.'
@@ -80,6 +85,11 @@ BEGIN
   FROM outbox._stored_tables t WHERE t.part <> 'other';
 END
 $$;
+COMMENT ON FUNCTION outbox._state_metric IS 'outbox._state_metrics() without the costly rows that are not wanted';
+
+CREATE FUNCTION outbox._state_metrics() RETURNS TABLE (name text, labels jsonb, value bigint, help text)
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT * FROM outbox._state_metric(NULL) $$;
 COMMENT ON FUNCTION outbox._state_metrics() IS 'the rows of outbox.metrics about failures, processes and segments';
 
 -- Finding the alerts costs as much as all the rest. They stand in the view, where a condition on the name can leave them out.

@@ -1,5 +1,7 @@
 #include "receive/call/batch.hpp"
 
+#include <algorithm>
+
 #include "base/citus/citus.hpp"
 #include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
@@ -107,6 +109,7 @@ bool Batch::is_new(const Record& record) {
   const auto found = positions_.find(record.partition);
   if (found == positions_.end() || record.offset < found->second.next) return false;
   found->second.next = record.next();
+  found->second.has_moved = true;
   if (record.is_end) return false;
   found->second.last = &record;
   const std::string_view id = id_of(record);
@@ -203,6 +206,8 @@ void Batch::store() {
 void Batch::move_positions() {
   static pg::Statement move{"SELECT outbox._end_batch($1, $2, $3, $4, $5, $6, $7, $8)"};
   static pg::Statement move_in_0_2{"SELECT outbox._end_batch($1, $2, $3, $4)"};
+  const auto stays = [](const auto& position) { return !position.second.has_moved; };
+  if (!std::ranges::all_of(positions_, stays)) std::erase_if(positions_, stays);  // An empty pg::array has no type.
   pg::call([this] {
     const char* name = subscription_.name.c_str();
     const pg::Value partitions = pg::array(positions_, [](const auto& position) { return position.first; });

@@ -55,6 +55,7 @@ class Batch {
     std::int64_t next = 0;
     std::size_t batch_size = 0;
     const kafka::Record* last = nullptr;  // nullptr: this batch has had no record of the partition
+    bool has_moved = false;
   };
 
   using RecordPlace = std::pair<std::int32_t, std::int64_t>;  // partition and offset

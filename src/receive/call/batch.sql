@@ -11,18 +11,33 @@ CREATE TABLE outbox._consumed_id (
 CREATE INDEX _consumed_id_oldest ON outbox._consumed_id (consumed_at);
 COMMENT ON TABLE outbox._consumed_id IS 'the headers id that each subscription has consumed, and where; for outbox.inbox_retention';
 
+-- Each batch leaves a dead version of its subscription and of its positions. Beside an old snapshot they pile up, and a
+-- plain look-up steps over all of them. A B-tree keeps equal keys in the order of the heap, so a backward scan meets the
+-- live version first. With = in place of BETWEEN, the planner would drop that order.
 CREATE FUNCTION outbox._begin_batch(version uuid)
 RETURNS TABLE (handler outbox._handler, timeout_ms integer, deduplicate boolean, batch_size integer, partition integer, next bigint)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
+DECLARE
+  its outbox._subscription;
 BEGIN
-  PERFORM outbox._check_role((s.handler).role, s.role_id, (s.handler).function, 'outbox.subscribe()')
-  FROM outbox._subscription s WHERE s.version = $1;
+  SELECT * INTO its FROM outbox._subscription AS stored
+  WHERE stored.version BETWEEN $1 AND $1
+  ORDER BY stored.version DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
+  IF NOT FOUND THEN
+    RETURN;
+  END IF;
+  PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.subscribe()');
   RETURN QUERY
-  SELECT s.handler, (extract(epoch FROM s.timeout) * 1000)::integer, s.deduplicate,
-         CASE WHEN p.next <= p.crashed_at THEN 1 ELSE s.batch_size END, p.partition, p.next
-  FROM outbox._subscription s JOIN outbox._position p ON p.subscription = s.name
-  WHERE s.version = $1 AND p.next IS NOT NULL FOR NO KEY UPDATE OF s SKIP LOCKED;
+  SELECT its.handler, (extract(epoch FROM its.timeout) * 1000)::integer, its.deduplicate,
+         CASE WHEN place.next <= place.crashed_at THEN 1 ELSE its.batch_size END, place.partition, place.next
+  FROM generate_series(0, (SELECT p.partition FROM outbox._position AS p WHERE p.subscription = its.name
+                           ORDER BY p.partition DESC LIMIT 1)) AS number,
+       LATERAL (SELECT * FROM outbox._position AS p
+                WHERE p.subscription = its.name AND p.partition BETWEEN number AND number
+                ORDER BY p.partition DESC LIMIT 1) AS place
+  WHERE place.next IS NOT NULL;
 END
 $$;
 COMMENT ON FUNCTION outbox._begin_batch IS 'locks a subscription and returns its positions; none where it is being changed, or was';
@@ -31,8 +46,11 @@ CREATE FUNCTION outbox._find_consumed_ids(name text, ids bytea[]) RETURNS TABLE 
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
+  -- A record at its stored offset acts again, as a seek asks. That offset may be a coincidence in a replaced log.
   RETURN QUERY
-  SELECT u.n, c.partition, c."offset"
+  SELECT u.n, c.partition,
+         CASE WHEN c."offset" >= (SELECT p.read_in_this_log FROM outbox._position AS p
+                                  WHERE p.subscription = name AND p.partition = c.partition) THEN -1 ELSE c."offset" END
   FROM unnest(ids) WITH ORDINALITY u (id, n), LATERAL (SELECT * FROM outbox._consumed_id i WHERE i.subscription = $1 AND i.id = u.id OFFSET 0) c;
 END
 $$;
@@ -42,17 +60,28 @@ COMMENT ON FUNCTION outbox._find_consumed_ids IS 'which of these ids, by their p
 CREATE FUNCTION outbox._end_batch(name text, partitions integer[], nexts bigint[], calls bigint, left_out bigint,
                                   last_offsets bigint[], last_fingerprints bigint[], last_times bigint[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_sort = off SET jit = off
 AS $$
+DECLARE
+  -- The lock keeps another process, which notes the ends, from moving a row away from under the UPDATE.
+  places constant tid[] := ARRAY(SELECT (SELECT ctid FROM outbox._position
+                                         WHERE subscription = name AND partition BETWEEN number AND number
+                                         ORDER BY partition DESC LIMIT 1 FOR NO KEY UPDATE)
+                                 FROM unnest(partitions) AS number);
 BEGIN
   UPDATE outbox._position p
   SET next = u.next, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL, waiting_since = NULL,
+      read_in_this_log = CASE WHEN p.read_in_this_log < u.next THEN u.next ELSE p.read_in_this_log END,
+      keys_have_moved = false,
       last_offset = CASE WHEN u.last < 0 THEN p.last_offset ELSE u.last END,
       last_fingerprint = CASE WHEN u.last < 0 THEN p.last_fingerprint ELSE u.fingerprint END,
       last_ms = CASE WHEN u.last < 0 THEN p.last_ms ELSE u.ms END
-  FROM unnest(partitions, nexts, last_offsets, last_fingerprints, last_times) u (partition, next, last, fingerprint, ms)
-  WHERE p.subscription = $1 AND p.partition = u.partition AND p.next < u.next;
+  FROM unnest(places, nexts, last_offsets, last_fingerprints, last_times) u (place, next, last, fingerprint, ms)
+  WHERE p.ctid = u.place AND p.next < u.next;
   UPDATE outbox._subscription s SET consumed = s.consumed + calls, deduplicated = s.deduplicated + left_out
-  WHERE s.name = $1 AND calls + left_out > 0;
+  WHERE calls + left_out > 0
+    AND s.ctid = (SELECT its.ctid FROM outbox._subscription AS its WHERE its.name BETWEEN $1 AND $1
+                  ORDER BY its.name DESC LIMIT 1);
 END
 $$;
 COMMENT ON FUNCTION outbox._end_batch IS 'moves the positions, in the transaction of the calls';

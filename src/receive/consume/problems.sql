@@ -74,8 +74,10 @@ UNION ALL
 SELECT 'ack_late', subject, since, text, NULL, NULL, NULL FROM outbox._ack_problems;
 COMMENT ON VIEW outbox._consumer_problems IS 'the rows of outbox._problems about subscriptions, groups and acknowledgements';
 
-CREATE FUNCTION outbox._consumer_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
+CREATE FUNCTION outbox._consumer_metric(wanted text)
+RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
   RETURN QUERY
@@ -90,6 +92,7 @@ BEGIN
      'How long the oldest record that is not dead has been in the inbox.'),
     ('outbox_dead_records', 'gauge', s.dead, 'Dead records that nobody has resent or discarded.')) m (name, type, value, help)
   WHERE m.value IS NOT NULL AND (s.ordering <> 'partition' OR m.name !~ '_inbox_')
+    AND (wanted IS NULL OR wanted ~ '^outbox_(records|subscription|inbox|dead)_')
   ORDER BY m.name, s.name;
   RETURN QUERY
   SELECT 'outbox_mirror_broken', jsonb_build_object('subscription', m.name, 'topic', s.topic), 'gauge',
@@ -98,6 +101,7 @@ BEGIN
   FROM outbox._mirror m
   JOIN outbox._subscription s USING (name)
   LEFT JOIN outbox._mirror_problems p ON p.mirror = m.name
+  WHERE wanted IS NULL OR wanted = 'outbox_mirror_broken'
   ORDER BY m.name;
   RETURN QUERY
   SELECT 'outbox_copied_until_timestamp_seconds', jsonb_build_object('schema', schema), 'gauge',
@@ -113,10 +117,16 @@ BEGIN
   SELECT 'outbox_missing_acks', jsonb_build_object('topic', topic, 'consumer', consumer, 'state', state), 'gauge',
          answers::numeric, 'Expected acknowledgements that are late or have failed.'
   FROM outbox._ack_counts, LATERAL (VALUES ('late', late), ('failed', failed)) AS counted (state, answers)
+  WHERE wanted IS NULL OR wanted = 'outbox_missing_acks'
   ORDER BY topic, consumer, state;
   RETURN QUERY
   SELECT 'outbox_acks_ignored_total', '{}'::jsonb, 'counter', c.acks_ignored::numeric, 'Acknowledgements of messages that are not in the log.'
   FROM outbox._database_counters() c;
 END
 $$;
+COMMENT ON FUNCTION outbox._consumer_metric IS 'outbox._consumer_metrics() without the costly rows that are not wanted';
+
+CREATE FUNCTION outbox._consumer_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT * FROM outbox._consumer_metric(NULL) $$;
 COMMENT ON FUNCTION outbox._consumer_metrics() IS 'the rows of outbox.metrics about subscriptions, groups and acknowledgements';

@@ -31,7 +31,8 @@ CREATE TABLE outbox._subscription (
   front         timestamptz,  -- see inbox/upkeep.sql
   front_since   timestamptz,
   ack_topic     text,
-  consumer_group text  -- see report.sql
+  consumer_group text,  -- see report.sql
+  skips_expired boolean     NOT NULL DEFAULT false  -- see fetch/recover.sql
 ) WITH (fillfactor = 20);
 CREATE INDEX _subscription_version ON outbox._subscription (version);
 COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
@@ -51,6 +52,8 @@ CREATE TABLE outbox._position (
   last_ms          bigint,  -- its timestamp
   waiting_since    timestamptz,  -- since when there are records behind next, and next has not moved
   crashed_at       bigint,  -- the offset whose call a process has died in, see batch.sql
+  read_in_this_log bigint,  -- the highest next since the log was replaced; NULL: it never was
+  keys_have_moved  boolean NOT NULL DEFAULT false,  -- The topic has got more partitions since the last record.
   PRIMARY KEY (subscription, partition)
 ) WITH (fillfactor = 20);
 COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record';
@@ -154,6 +157,13 @@ BEGIN
   PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic), outbox._check_own(name, role, called);
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
+  END IF;
+  IF deduplicate AND EXISTS (SELECT FROM outbox._subscription s WHERE s.name = $3 AND NOT s.deduplicate
+                               AND s.name NOT IN (SELECT m.name FROM outbox._mirror m)) THEN
+    RAISE WARNING USING
+      MESSAGE = format('subscription "%s" now skips records that repeat a header id', name),
+      DETAIL = 'It had deduplicate => false, and an option that is omitted returns to its default.',
+      HINT = 'If the ids of its topic are not unique, repeat the call with deduplicate => false.';
   END IF;
   IF function IS NOT NULL THEN
     IF outbox._check_arguments(function, 'subscribe') THEN

@@ -16,19 +16,32 @@ AS $$
 BEGIN
   RAISE WARNING 'outbox: subscription "%" is stopped: %', $1, $3;
   UPDATE outbox._subscription s SET version = DEFAULT, stopped = true, code = $2, reason = $3, since = now() WHERE s.name = $1;
+  UPDATE outbox._position SET read_in_this_log = 0
+  WHERE subscription = name AND code IN ('topic_recreated', 'topic_deleted');
   PERFORM outbox._mirror_has_stopped($1, $2);
 END
 $$;
-COMMENT ON FUNCTION outbox._stop_subscription IS 'stops a subscription until an operator seeks or resumes it';
+COMMENT ON FUNCTION outbox._stop_subscription IS 'stops a subscription until an operator lets it go on';
+
+CREATE FUNCTION outbox._way_on(subscription text, for_a_mirror text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT CASE WHEN subscription IN (SELECT name FROM outbox._mirror) THEN for_a_mirror
+              ELSE format('outbox.recover_subscription(%L) goes on in all partitions', subscription) END
+$$;
+COMMENT ON FUNCTION outbox._way_on IS 'the advice for a subscription that has lost its position';
 
 -- Timestamps survive a mirror, and a log that has lost its end has only later ones there. So the time of the last record is the way on.
 CREATE FUNCTION outbox._other_log(p outbox._position, found text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET timezone = 'UTC' SET datestyle = 'ISO'
 AS $$
   SELECT format('partition %s is not the log that was read up to offset %s: %s. The partition was truncated, or the topic was recreated or is in another '
-                'cluster; outbox.seek(%L, %L, %1$s) reads this partition %6$s, and outbox.seek(%4$L, ''earliest'') reads all of the topic',
-                p.partition, p.next, found, p.subscription,
-                coalesce(t.last::text, 'earliest'), CASE WHEN t.last IS NULL THEN 'again from its beginning' ELSE 'from the time of the last consumed record' END)
+                'cluster; ', p.partition, p.next, found)
+         || outbox._way_on(p.subscription, format(
+              'outbox.seek(%L, %L, %s) reads this partition %s, and outbox.seek(%1$L, ''earliest'') reads all of the '
+              'topic', p.subscription, coalesce(t.last::text, 'earliest'), p.partition,
+              CASE WHEN t.last IS NULL THEN 'again from its beginning'
+                   ELSE 'from the time of the last consumed record' END))
   FROM (SELECT CASE WHEN p.last_offset IS NOT NULL AND p.last_ms BETWEEN 0 AND 1e14 THEN to_timestamp(p.last_ms / 1000.0) END) t (last)
 $$;
 COMMENT ON FUNCTION outbox._other_log IS 'the reason of a subscription whose position is not of this log, and how to go on';
@@ -48,17 +61,22 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   SELECT CASE WHEN x.ends_before THEN 'topic_recreated' ELSE 'offsets_expired' END,
-         CASE WHEN a.partition IS NULL THEN format('the topic has no partition %s any more: it was recreated or is in another cluster; '
-                                                   'outbox.seek(%L, ''earliest'') reads all of it', p.partition, $1)
+         CASE WHEN a.partition IS NULL THEN format(
+                'the topic has no partition %s any more: it was recreated or is in another cluster; %s', p.partition,
+                outbox._way_on(name, format('outbox.seek(%L, ''earliest'') reads all of it', name)))
               WHEN x.ends_before THEN outbox._other_log(p, format('it ends at offset %s', a.end_offset))
-              ELSE format('Kafka has deleted offsets %s to %s of partition %s before they were consumed; '
-                          'outbox.seek(%L, ''earliest'', %3$s) skips them', p.next, a.first_offset - 1, p.partition, $1) END
+              ELSE format(
+                'Kafka has deleted offsets %s to %s of partition %s before they were consumed (in all %s of %s); %s',
+                p.next, a.first_offset - 1, p.partition,
+                outbox._plural((sum(a.first_offset - p.next) OVER ())::bigint, 'offset'),
+                outbox._plural(count(*) OVER (), 'partition'),
+                outbox._way_on(name, format('outbox.seek(%L, ''earliest'', %s) skips them', name, p.partition))) END
   INTO code, reason
   FROM outbox._position p JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (subscription, partition)
   LEFT JOIN jsonb_populate_recordset(NULL::outbox._answer, answer) a USING (partition),
   LATERAL (SELECT q.next > a.end_offset OR q.had_begun AND a.partition IS NULL) x (ends_before)
   WHERE p.subscription = $1 AND answer <> '[]' AND (x.ends_before OR p.next < a.first_offset)
-  ORDER BY a.partition IS NOT NULL, p.partition LIMIT 1;
+  ORDER BY a.partition IS NOT NULL, x.ends_before IS NOT TRUE, p.partition LIMIT 1;
 END
 $$;
 COMMENT ON FUNCTION outbox._lost_position IS 'why a subscription cannot go on without leaving records out; NULL: it can';
@@ -82,21 +100,33 @@ COMMENT ON FUNCTION outbox._news_of_positions IS 'the partitions whose row does 
 CREATE FUNCTION outbox._place_partitions(name text, start_at timestamptz, asked jsonb, answer jsonb, OUT any_new boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  -- If a replaced topic has another number of partitions, its keys have moved, and no partition has a time of its own.
+  common_start constant timestamptz := (SELECT min(p.start_at) FROM outbox._position AS p WHERE subscription = name
+                                        HAVING every(next IS NULL) AND bool_or(read_in_this_log = 0));
 BEGIN
   INSERT INTO outbox._position (subscription, partition, start_at)
   SELECT $1, n, CASE WHEN asked = '[]' THEN $2 ELSE '-infinity' END
   FROM generate_series(jsonb_array_length(asked), jsonb_array_length(answer) - 1) n;
   any_new := FOUND;
+  UPDATE outbox._position SET keys_have_moved = true WHERE any_new AND subscription = name AND next IS NOT NULL;
   -- A topic that was made anew may have fewer.
   DELETE FROM outbox._position p
   WHERE p.subscription = $1 AND p.partition >= nullif(jsonb_array_length(answer), 0) AND (p.next = 0 OR EXISTS (
     SELECT FROM outbox._position o WHERE o.subscription = $1 HAVING every(o.next IS NULL)));
+  IF (any_new OR FOUND) AND common_start IS NOT NULL THEN
+    UPDATE outbox._position SET start_at = common_start, read_in_this_log = 0 WHERE subscription = name;
+    any_new := true;
+    RETURN;
+  END IF;
   PERFORM outbox._mirror_begins_late($1)
   FROM outbox._position p JOIN outbox._news_of_positions($1, answer) c USING (partition)
   WHERE p.subscription = $1 AND p.next IS NULL AND p.start_at = '-infinity' AND c.first_offset > 0
   LIMIT 1;
   UPDATE outbox._position p
   SET end_offset = c.end_offset,
+      start_at = CASE WHEN p.start_at > now() AND p.next IS NULL AND c.end_offset IS NOT NULL THEN now()
+                      ELSE p.start_at END,
       next = coalesce(p.next, CASE p.start_at WHEN '-infinity' THEN c.first_offset WHEN 'infinity' THEN c.end_offset ELSE c.at_time END),
       waiting_since = CASE WHEN p.next < c.end_offset THEN coalesce(p.waiting_since, now()) END
   FROM outbox._news_of_positions($1, answer) c WHERE p.subscription = $1 AND p.partition = c.partition;
@@ -116,14 +146,15 @@ BEGIN
   -- Not at once: a broker that has just started may not know the topic yet.
   IF code = 'topic_missing' AND its.code = code AND its.since < now() - interval '30 s' AND asked @? '$[*] ? (@.next > 0)' THEN
     lost.code := 'topic_deleted';
-    lost.reason := format('the topic was deleted; outbox.seek(%L, ''earliest'') reads all of a new one', its.name);
+    lost.reason := 'the topic was deleted; ' || outbox._way_on(
+      its.name, format('outbox.seek(%L, ''earliest'') reads all of a new one', its.name));
   END IF;
   checked := its.name IS NOT NULL AND answer <> '[]' AND lost.code IS NULL;
   stalled := EXISTS (SELECT FROM outbox._position p WHERE p.subscription = its.name AND p.waiting_since IS NOT NULL);
   code := nullif(code, '');
   reason := nullif(reason, '');
   IF lost.code IS NULL AND its.reason IS NOT DISTINCT FROM reason AND its.rated = its.consumed AND its.rate = 0
-     AND NOT EXISTS (SELECT FROM outbox._news_of_positions(its.name, answer)) THEN
+     AND NOT its.skips_expired AND NOT EXISTS (SELECT FROM outbox._news_of_positions(its.name, answer)) THEN
     RETURN;
   END IF;
   PERFORM FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped FOR NO KEY UPDATE SKIP LOCKED;
@@ -134,6 +165,10 @@ BEGIN
     FROM outbox._news_of_positions(its.name, answer) c
     WHERE p.subscription = its.name AND p.partition = c.partition
       AND p.partition IN (SELECT o.partition FROM outbox._position o WHERE o.subscription = its.name FOR NO KEY UPDATE SKIP LOCKED);
+    RETURN;
+  ELSIF its.skips_expired AND answer <> '[]' THEN
+    PERFORM outbox._skip_expired(its.name, CASE WHEN lost.code = 'offsets_expired' THEN answer END);
+    ask_again := true;
     RETURN;
   ELSIF lost.code IS NOT NULL THEN
     PERFORM outbox._stop_subscription(its.name, lost.code, lost.reason);

@@ -1,5 +1,21 @@
 -- outbox.seek() moves a subscription to an offset, a time, or an end of its topic.
 
+CREATE FUNCTION outbox._warn_of_blind_seek(subscription text, to_time timestamptz) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF EXISTS (SELECT FROM outbox._subscription
+             WHERE name = subscription AND name NOT IN (SELECT name FROM outbox._mirror)
+               AND (code = 'offsets_expired' OR code = 'topic_recreated' AND isfinite(to_time))) THEN
+    RAISE WARNING USING
+      MESSAGE = format('this seek may make subscription "%s" skip or repeat records', subscription),
+      DETAIL = 'It moves all partitions to one place, however far each of them was.',
+      HINT = 'outbox.recover_subscription() moves each partition of a stopped subscription to its own place.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_blind_seek IS 'a warning before all partitions of a stopped subscription move';
+
 CREATE FUNCTION outbox._seek(name text, place text, partition integer, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -8,13 +24,17 @@ DECLARE
   to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
 BEGIN
   PERFORM outbox._change_own_subscription($1, caller, 'outbox.seek');
+  PERFORM outbox._warn_of_blind_seek(name, to_time) WHERE partition IS NULL;
   PERFORM outbox._warn_of_repeats($1)
   WHERE to_time < 'infinity'
      OR EXISTS (SELECT FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3 AND p.next > to_offset);
   PERFORM outbox._mirror_seeks($1, to_offset, to_time, $3);
   PERFORM outbox._rewind_inbox($1, $3, coalesce(to_offset, 0)) WHERE to_time IS DISTINCT FROM 'infinity';
   UPDATE outbox._position p
-  SET next = to_offset, start_at = to_time, last_offset = NULL, waiting_since = NULL, attempts = 0,
+  SET next = to_offset, last_offset = NULL, waiting_since = NULL, attempts = 0,
+      -- After a seek to an offset, recover.sql needs a time before which no record is new.
+      start_at = CASE WHEN to_offset >= p.next AND p.last_offset IS NOT NULL AND p.last_ms BETWEEN 0 AND 1e14
+                      THEN to_timestamp(p.last_ms / 1000.0) ELSE coalesce(to_time, p.start_at) END,
       first_failed_at = NULL, next_attempt_at = NULL,
       crashed_at = NULL, end_offset = CASE WHEN NOT outbox._is_rewinding($1) THEN p.end_offset END
   WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);

@@ -82,10 +82,8 @@ BEGIN
   message_ids := outbox._ids_of_settled(dead.in_inbox || dead.passed);
   IF forget_ids THEN
     DELETE FROM outbox._consumed_id WHERE subscription = name AND id = ANY (message_ids);
-  ELSIF its.deduplicate AND message_ids IS NOT NULL THEN
-    RAISE NOTICE USING
-      MESSAGE = 'if these records are published again, they are skipped as duplicates',
-      HINT = 'Discard with forget_ids => true if the sender is to replay them.';
+  ELSE
+    PERFORM outbox._tell_of_kept_ids(its, message_ids);
   END IF;
   RETURN cardinality(dead.in_inbox) + cardinality(dead.passed);
 END

@@ -171,6 +171,19 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_discard_reason IS 'an error unless there is a reason';
 
+CREATE FUNCTION outbox._tell_of_kept_ids(its outbox._subscription, message_ids bytea[]) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF its.deduplicate AND message_ids IS NOT NULL THEN
+    RAISE NOTICE USING
+      MESSAGE = 'if these records are published again, they are skipped as duplicates',
+      HINT = 'Call outbox.discard_records() with forget_ids => true for those that the sender is to replay.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._tell_of_kept_ids IS 'a notice that a replay of discarded records has no effect';
+
 CREATE FUNCTION outbox._discard_record(record_id uuid, reason text, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
@@ -184,6 +197,7 @@ BEGIN
   ELSE
     PERFORM outbox._take_dead_record(record_id, reason), outbox._mirror_differs(its.name, 'record_discarded');
   END IF;
+  PERFORM outbox._tell_of_kept_ids(its, outbox._ids_of_settled(ARRAY[record_id]));
 END
 $$;
 COMMENT ON FUNCTION outbox._discard_record IS 'outbox.discard_record() for a role';

@@ -59,10 +59,25 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_other_nodes IS 'a notice that the other nodes of Citus are not concerned';
 
+-- The relay that has a source cannot see whether another one waits for it.
+CREATE FUNCTION outbox._warn_of_other_relays() RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF EXISTS (TABLE outbox.sources) THEN
+    RAISE WARNING USING
+      MESSAGE = 'this pause does not stop another relay',
+      DETAIL = 'A relay that has or takes over a source publishes all messages that wait there.',
+      HINT = 'If a source was added to a second relay, make the same call there.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_other_relays IS 'a warning on a relay that its pauses are its own';
+
 CREATE FUNCTION outbox.pause() RETURNS void
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT outbox._warn_of_other_nodes('outbox.pause()');
+  SELECT outbox._warn_of_other_nodes('outbox.pause()'), outbox._warn_of_other_relays();
   INSERT INTO outbox._pause (paused_at, paused_by)
   VALUES (clock_timestamp(), outbox._acting_role())
   ON CONFLICT DO NOTHING;
@@ -82,7 +97,7 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._check_pattern(name_or_prefix), outbox._require_read_write('outbox.pause_topic()'),
-          outbox._warn_of_other_nodes('outbox.pause_topic()');
+          outbox._warn_of_other_nodes('outbox.pause_topic()'), outbox._warn_of_other_relays();
   INSERT INTO outbox._paused_topic (pattern, paused_at, paused_by)
   VALUES (name_or_prefix, clock_timestamp(), outbox._acting_role())
   ON CONFLICT DO NOTHING;

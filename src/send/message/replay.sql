@@ -40,6 +40,7 @@ DECLARE
   target constant text := coalesce(target_topic, name);
   header constant jsonb := outbox._replayed_header();
   left_out constant text[] := CASE target WHEN name THEN '{outbox-source}' ELSE '{outbox-source, outbox-partition}' END;
+  replaced constant jsonb := outbox._replaced_constants(name, target);
   keys bytea[];
   first_segment integer;
   replayed bigint;
@@ -55,11 +56,17 @@ BEGIN
   -- resent and adopted messages have their old time.
   SELECT min(s.segment) INTO first_segment FROM outbox._log s WHERE s.quiet_at IS NULL OR s.quiet_at + interval '1 minute' >= since;
   replayed := (
-    SELECT count(outbox._append(target, m.key_bytes,
-                                CASE WHEN m.removed_digest IS NULL THEN m.payload_bytes ELSE outbox._refuse_removed(m.message_id, m.enqueued_at) END,
+    SELECT count(outbox._append(target,
+                                CASE target WHEN name THEN key_bytes ELSE outbox._encode(target, 'key', key_bytes) END,
+                                CASE WHEN removed_digest IS NOT NULL
+                                       THEN outbox._refuse_removed(message_id, enqueued_at)
+                                     WHEN target = name THEN payload_bytes
+                                     ELSE outbox._encode(target, 'value', payload_bytes, coalesce(headers, '{}')) END,
                                 coalesce(m.headers, '{}') - left_out || header,
                                 m.message_id, m.enqueued_at, may_be_refused => true))
-    FROM (SELECT l.key_bytes, l.payload_bytes, l.headers, l.message_id, l.enqueued_at, l.removed_digest
+    FROM (SELECT l.key_bytes, l.payload_bytes, l.message_id, l.enqueued_at, l.removed_digest,
+                 CASE WHEN replaced IS NULL THEN l.headers
+                      ELSE outbox._without_constants(l.headers, replaced) END AS headers
           FROM outbox._located_message l
           WHERE l.segment >= first_segment AND l.topic = name AND (keys IS NULL OR l.key_bytes = ANY (keys))
             AND l.enqueued_at >= since AND l.enqueued_at < coalesce(until, 'infinity')

@@ -1,4 +1,4 @@
--- outbox.resend_all() and outbox.discard_all(). They take the dead letters in batches, so their memory is bounded, and
+-- Resends and discards many dead letters. These calls take them in batches, so their memory is bounded, and
 -- leave out those that another session has locked.
 --
 -- Dead letters come by the thousand, long before their table has statistics, so the planner is left the indexes.
@@ -60,7 +60,7 @@ COMMENT ON FUNCTION outbox._lock_free_dead_letters(bigint[]) IS
 
 CREATE FUNCTION outbox._next_dead_letters(INOUT after_id bigint, topic text, failed_since timestamptz,
                                           failed_until timestamptz, error_code integer, most bigint,
-                                          OUT locked bigint[])
+                                          takes_withdrawn boolean DEFAULT true, OUT locked bigint[])
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 SET enable_sort = off
 AS $$
@@ -78,6 +78,7 @@ BEGIN
     WHERE letter.resent_at IS NULL AND letter.discarded_at IS NULL AND letter.first_id > after_id
       AND (topic IS NULL OR letter.topic = topic)
       AND (error_code IS NULL OR letter.error_code = error_code)
+      AND (takes_withdrawn OR letter.error_code <> outbox._withdrawn_code())
       AND (failed_since IS NULL OR letter.last_failed_at >= failed_since)
       AND (failed_until IS NULL OR letter.last_failed_at < failed_until)
     ORDER BY letter.first_id
@@ -168,28 +169,71 @@ END
 $$;
 COMMENT ON FUNCTION outbox._resend_batch IS 'resends locked dead letters, and counts the outcomes of outbox._resend()';
 
--- PostgreSQL prefers text to outbox._topic_name, so a call without target_topic fits only the released variant.
-CREATE FUNCTION outbox.resend_all(topic outbox._topic_name, failed_since timestamptz DEFAULT NULL,
-                                  failed_until timestamptz DEFAULT NULL, error_code integer DEFAULT NULL,
-                                  max_messages integer DEFAULT NULL, target_topic text DEFAULT NULL) RETURNS bigint
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+-- Within its own topic, only a message that has died of its partition loses that.
+CREATE FUNCTION outbox._redirect_headers(first_ids bigint[], source text, target text) RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  unknown_partition constant integer := -190;
+  replaced constant jsonb := outbox._replaced_constants(source, target);
+BEGIN
+  UPDATE outbox._dead_letter SET headers = outbox._without_constants(headers, replaced) - 'outbox-partition'
+  WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])
+    AND (replaced IS NOT NULL OR error_code = unknown_partition);
+END
+$$;
+COMMENT ON FUNCTION outbox._redirect_headers IS 'removes the headers of locked dead letters that misfit their target';
+
+CREATE FUNCTION outbox._warn_after_resend(withdrawn bigint, left_over bigint) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF withdrawn > 0 THEN
+    RAISE WARNING USING
+      MESSAGE = format('%s of the resent messages had been withdrawn', withdrawn),
+      DETAIL = 'They are published when this transaction commits.',
+      HINT = 'outbox.resend_failed() leaves withdrawn messages out.';
+  END IF;
+  IF left_over > 0 THEN
+    RAISE WARNING USING
+      MESSAGE = format('%s of captured tables could not be resent', outbox._plural(left_over, 'dead letter')),
+      DETAIL = 'A row is locked, far too large, or has a value without JSON.',
+      HINT = 'Call outbox.resend() for each one to see the reason.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_after_resend IS 'warnings that more or less was resent than the caller may think';
+
+CREATE FUNCTION outbox._resend_where(topic text, failed_since timestamptz, failed_until timestamptz, error_code integer,
+                                     max_messages integer, target_topic text, takes_withdrawn boolean, call text)
+RETURNS bigint
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
 AS $$
 DECLARE
-  target constant text := nullif(target_topic, topic::text);
+  target constant text := nullif(target_topic, topic);
   after_id bigint := -1;
   batch bigint[];
   done record;
   sent bigint := 0;
   left_over bigint := 0;
+  withdrawn bigint := 0;
   told text[] := '{}';
 BEGIN
-  PERFORM outbox._require_one_topic(topic::text, 'outbox.resend_all()') WHERE topic IS NOT NULL OR target IS NOT NULL;
-  PERFORM outbox._check_topic(target), outbox._require_read_write('outbox.resend_all()');
+  PERFORM outbox._require_one_topic(topic, call) WHERE topic IS NOT NULL OR target IS NOT NULL;
+  PERFORM outbox._check_topic(target), outbox._require_read_write(call);
   LOOP
     SELECT * INTO after_id, batch
-    FROM outbox._next_dead_letters(after_id, topic::text, failed_since, failed_until, error_code, max_messages - sent);
+    FROM outbox._next_dead_letters(after_id, topic, failed_since, failed_until, error_code, max_messages - sent,
+                                   takes_withdrawn);
     EXIT WHEN after_id IS NULL;
+    -- Whoever names the code or redirects a misspelt topic means the withdrawn messages.
+    IF error_code IS NULL AND target IS NULL THEN
+      SELECT withdrawn + count(*) INTO withdrawn FROM outbox._dead_letter AS letter
+      WHERE ctid = ANY ((SELECT outbox._rows_of_letters(batch))::tid[])
+        AND letter.error_code = outbox._withdrawn_code();
+    END IF;
+    PERFORM outbox._redirect_headers(batch, topic, target_topic);
     FOR done IN SELECT * FROM outbox._resend_batch(batch, target) LOOP
       sent := sent + CASE WHEN done.outcome IN ('row', 'as it was') THEN done.letters ELSE 0 END;
       left_over := left_over + CASE WHEN done.outcome IN ('locked', 'failed') THEN done.letters ELSE 0 END;
@@ -198,15 +242,31 @@ BEGIN
       PERFORM outbox._tell_of_resend(done.sent_to, done.outcome);
     END LOOP;
   END LOOP;
-  PERFORM outbox._topic_differs(topic::text, 'resent_elsewhere') WHERE target IS NOT NULL AND sent > 0;
-  IF left_over > 0 THEN
-    RAISE WARNING USING
-      MESSAGE = format('%s of captured tables could not be resent', outbox._plural(left_over, 'dead letter')),
-      DETAIL = 'A row is locked, far too large, or has a value without JSON.',
-      HINT = 'Call outbox.resend() for each one to see the reason.';
-  END IF;
+  PERFORM outbox._topic_differs(topic, 'resent_elsewhere') WHERE target IS NOT NULL AND sent > 0;
+  PERFORM outbox._warn_after_resend(withdrawn, left_over);
   RETURN sent;
 END
+$$;
+COMMENT ON FUNCTION outbox._resend_where IS 'resends the dead letters that match; errors name the public call';
+
+CREATE FUNCTION outbox.resend_failed(topic text DEFAULT NULL, failed_since timestamptz DEFAULT NULL,
+                                     failed_until timestamptz DEFAULT NULL, max_messages integer DEFAULT NULL)
+RETURNS bigint
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._resend_where(topic, failed_since, failed_until, NULL, max_messages, NULL,
+                              takes_withdrawn => false, call => 'outbox.resend_failed()')
+$$;
+COMMENT ON FUNCTION outbox.resend_failed IS 'outbox.resend_all() without the messages that were withdrawn';
+
+-- PostgreSQL prefers text to outbox._topic_name, so a call without target_topic fits only the released variant.
+CREATE FUNCTION outbox.resend_all(topic outbox._topic_name, failed_since timestamptz DEFAULT NULL,
+                                  failed_until timestamptz DEFAULT NULL, error_code integer DEFAULT NULL,
+                                  max_messages integer DEFAULT NULL, target_topic text DEFAULT NULL) RETURNS bigint
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._resend_where(topic::text, failed_since, failed_until, error_code, max_messages, target_topic,
+                              takes_withdrawn => true, call => 'outbox.resend_all()')
 $$;
 COMMENT ON FUNCTION outbox.resend_all(outbox._topic_name, timestamptz, timestamptz, integer, integer, text) IS
   'the same for one topic, whose dead letters are sent to target_topic instead';
@@ -232,7 +292,7 @@ DECLARE
   batch bigint[];
   discarded bigint := 0;
   any_of_row boolean;
-  any_withdrawn boolean;
+  any_given_id boolean;
 BEGIN
   PERFORM outbox._require_one_topic(topic, 'outbox.discard_all()'),
           outbox._require_reason(reason, 'discarding messages'),
@@ -246,14 +306,15 @@ BEGIN
       SET discarded_at = clock_timestamp(), discarded_by = (SELECT outbox._acting_role()),
           discard_reason = discard_all.reason, blocks = false
       WHERE ctid = ANY ((SELECT outbox._rows_of_letters(batch))::tid[])
-      RETURNING CASE WHEN headers ? 'op' THEN outbox._is_of_row(letter) END AS is_of_row,
-                letter.error_code = outbox._withdrawn_code() AS is_withdrawn)
-    SELECT discarded + count(*), any_of_row OR bool_or(is_of_row), any_withdrawn OR bool_or(is_withdrawn)
-    INTO discarded, any_of_row, any_withdrawn
+      RETURNING CASE WHEN headers ? 'op' THEN outbox._is_of_row(letter) END AS is_of_row, message_id)
+    SELECT discarded + count(*), any_of_row OR bool_or(is_of_row),
+           any_given_id OR outbox._has_given_id(array_agg(message_id))
+    INTO discarded, any_of_row, any_given_id
     FROM settled;
   END LOOP;
   PERFORM outbox._topic_differs(topic, 'discarded') WHERE any_of_row;
-  PERFORM outbox._warn_of_dedup_keys(topic) WHERE any_withdrawn;
+  PERFORM outbox._warn_of_dedup_keys(topic) WHERE discarded > 0;
+  PERFORM outbox._warn_of_given_ids() WHERE any_given_id;
   RETURN discarded;
 END
 $$;

@@ -61,7 +61,7 @@ BEGIN
     RAISE lock_not_available USING
       MESSAGE = format('another session is about to resend or discard the dead letter "%s" of topic "%s"', $1, $3),
       DETAIL = 'This transaction has written something already, so it does not wait for a dead letter.',
-      HINT = 'Handle each dead letter in a separate transaction, or use outbox.resend_all().';
+      HINT = 'Handle each dead letter in a separate transaction, or use outbox.resend_failed().';
   END IF;
 END
 $$;
@@ -128,6 +128,7 @@ AS $$
 DECLARE
   letter outbox._dead_letter;
   outcome text;
+  replaced jsonb;
 BEGIN
   PERFORM outbox._require_read_write('outbox.resend()');
   -- A query that resends each dead letter also comes to those that it has settled with another one of their key.
@@ -139,13 +140,16 @@ BEGIN
     PERFORM outbox._topic_differs(letter.topic, 'resent_elsewhere')
     WHERE corrections ->> 'topic' <> letter.topic;
     letter.headers := CASE WHEN corrections ?| '{payload, payload_base64}' THEN letter.headers - 'outbox-omitted' ELSE letter.headers END;
+    replaced := outbox._replaced_constants(letter.topic, corrections ->> 'topic');
+    letter.headers := outbox._without_constants(letter.headers, replaced);
     letter := outbox._corrected(letter, corrections);
     letter.corrected := true;
     letter.headers := CASE WHEN corrections ? 'topic' THEN letter.headers - 'outbox-partition' ELSE letter.headers END;
     -- The first correction keeps what was enqueued.
     UPDATE outbox._dead_letter d
     SET topic = letter.topic, key = letter.key, payload = letter.payload, corrected = true,
-        headers = CASE WHEN corrections ? 'topic' THEN d.headers - 'outbox-partition' ELSE d.headers END,
+        headers = CASE WHEN corrections ? 'topic' THEN outbox._without_constants(d.headers, replaced)
+                                                       - 'outbox-partition' ELSE d.headers END,
         original_topic = CASE WHEN d.corrected THEN d.original_topic ELSE d.topic END,
         original_key = CASE WHEN d.corrected THEN d.original_key ELSE d.key END,
         original_payload = CASE WHEN d.corrected THEN d.original_payload ELSE d.payload END
@@ -195,6 +199,28 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_dedup_keys IS 'a notice that corrected messages might be taken for repeats';
 
+-- A source remembers its given ids itself. Here they are recognised only if they are no UUIDv7, as ours are.
+CREATE FUNCTION outbox._has_given_id(message_ids uuid[]) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT EXISTS (SELECT FROM unnest(message_ids::text[]) AS id
+                 WHERE substr(id, 15, 1) <> '7'
+                    OR (SELECT true FROM outbox._seen WHERE kind = 'd' AND scope = '' AND key = id))
+$$;
+COMMENT ON FUNCTION outbox._has_given_id IS 'whether a producer has given one of these ids';
+
+CREATE FUNCTION outbox._warn_of_given_ids() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RAISE NOTICE USING
+    MESSAGE = 'a discarded message keeps its message_id',
+    DETAIL = 'An INSERT INTO outbox.messages that repeats the id is ignored.',
+    HINT = 'Insert the corrected message with another message_id.';
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_given_ids IS 'a notice that corrected messages might be taken for repeats';
+
 CREATE FUNCTION outbox.discard(message_id uuid, reason text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
@@ -207,7 +233,8 @@ BEGIN
   UPDATE outbox._dead_letter d SET discarded_at = clock_timestamp(), discarded_by = outbox._acting_role(), discard_reason = $2, blocks = false
   WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
   PERFORM outbox._topic_differs(letter.topic, 'discarded') WHERE outbox._is_of_row(letter);
-  PERFORM outbox._warn_of_dedup_keys(letter.topic) WHERE letter.error_code = outbox._withdrawn_code();
+  PERFORM outbox._warn_of_dedup_keys(letter.topic);
+  PERFORM outbox._warn_of_given_ids() WHERE outbox._has_given_id(ARRAY[message_id]);
 END
 $$;
 COMMENT ON FUNCTION outbox.discard(uuid, text) IS 'gives a dead letter up: it is never sent; who did it, when and why is kept in outbox.settled_dead_letters. Of several with this id (replayed copies) the oldest';

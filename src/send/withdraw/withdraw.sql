@@ -1,4 +1,4 @@
--- outbox.withdraw() and outbox.withdraw_all() turn messages that are pending or parked into dead letters.
+-- Withdrawals turn messages that are pending or parked into dead letters. bulk.sql has the calls for many.
 --
 -- They need a pause that holds, since the worker would otherwise send a message while it is being withdrawn. They lock
 -- the row of that pause, so it cannot end before they commit. send/deliver/gates/withdrawals.hpp has the worker's part.
@@ -64,6 +64,29 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._adopted_at() IS 'messages that were enqueued before this time came from another database';
 
+CREATE FUNCTION outbox._sources_not_held() RETURNS TABLE (name text, code text, reason text)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN QUERY
+  SELECT source.name, source.code, source.reason FROM outbox.sources AS source
+  WHERE source.state <> 'running' AND source.code <> 'too_many_failed';
+END
+$$;
+COMMENT ON FUNCTION outbox._sources_not_held IS 'the sources whose messages another relay may be publishing';
+
+CREATE FUNCTION outbox._refuse_other_relay(source text, reason text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RAISE object_not_in_prerequisite_state USING
+    MESSAGE = format('this relay cannot withdraw messages of source "%s"', source),
+    DETAIL = format('It does not fetch from there: %s. Nothing was withdrawn.', reason),
+    HINT = 'Pause the topic and withdraw on the relay whose outbox.sources shows the source as running.';
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_other_relay IS 'the error for messages that another relay has fetched again';
+
 -- `messages` is a query for rows of the log, in which $1 is the lane and $2 the ids. A fetched message without a row in
 -- outbox._released has lapsed. That row is locked, or the relay could fetch the message again under another id. The
 -- check of one message is a lookup, hence OFFSET 0.
@@ -74,10 +97,12 @@ AS $$
 DECLARE
   doubt record := outbox._doubt();
   taken bigint[];
+  sources text[];
 BEGIN
   EXECUTE format($statement$
     WITH found AS MATERIALIZED (
-      SELECT m.*, m.xid < $5 OR m.id <= $6 OR m.enqueued_at < $7 AS is_doubtful
+      SELECT m.*, m.headers ->> 'outbox-source' AS source,
+             m.xid < $5 OR m.id <= $6 OR m.enqueued_at < $7 OR m.headers ->> 'outbox-source' = ANY ($8) AS is_doubtful
       FROM (%s) AS m
       WHERE (NOT $3 OR NOT EXISTS (SELECT FROM outbox._withdrawn AS w WHERE w.id = m.id OFFSET 0))
         AND ((m.headers ? 'outbox-source') IS NOT TRUE
@@ -85,15 +110,19 @@ BEGIN
                         FOR KEY SHARE))),
     dead AS (%s),
     skipped AS (INSERT INTO outbox._withdrawn SELECT id, xid, segment, lane FROM found WHERE NOT $3)
-    SELECT count(*), count(*) FILTER (WHERE is_doubtful), array_agg(id) FILTER (WHERE $3) FROM found
+    SELECT count(*), count(*) FILTER (WHERE is_doubtful), array_agg(id) FILTER (WHERE $3),
+           array_agg(DISTINCT source) FILTER (WHERE source = ANY ($8))
+    FROM found
   $statement$, messages, outbox._dead_letter_insert($failed$
     SELECT *, $4 || CASE WHEN is_doubtful THEN ' (Kafka may have it)' ELSE '' END AS reason,
            outbox._withdrawn_code() AS error_code, false AS blocks, 0 AS attempts, clock_timestamp() AS first_failed_at
     FROM found
   $failed$, copies => false))
-  INTO withdrawn, doubtful, taken
+  INTO withdrawn, doubtful, taken, sources
   USING lane, ids, are_parked, format('withdrawn by %s: %s', outbox._acting_role(), reason),
-        doubt.before_xid, doubt.up_to_id, outbox._adopted_at();
+        doubt.before_xid, doubt.up_to_id, outbox._adopted_at(), ARRAY(SELECT name FROM outbox._sources_not_held());
+  PERFORM outbox._refuse_other_relay(lost.name, lost.reason) FROM outbox._sources_not_held() AS lost
+  WHERE lost.name = ANY (sources) AND lost.code = 'other_relay';
   PERFORM outbox._delete_parked(taken);
 END
 $$;
@@ -104,9 +133,10 @@ RETURNS text
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_join_with_messages';
 COMMENT ON FUNCTION outbox._join_with_messages IS 'joins parked rows p with their messages m, see retry/stored_in.hpp';
 
+-- An archived segment has no index for one message, so a nested loop would take quadratic time.
 CREATE FUNCTION outbox._withdraw_parked(ids bigint[], condition text, reason text,
                                         OUT withdrawn bigint, OUT doubtful bigint)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_hashjoin = on SET enable_nestloop = off
 AS $$
   SELECT coalesce(sum(done.withdrawn), 0)::bigint, coalesce(sum(done.doubtful), 0)::bigint
   FROM (SELECT lane, array_agg(id) AS ids, outbox._join_with_messages(segment, count(*), min(id), max(id)) AS joined
@@ -114,7 +144,8 @@ AS $$
         WHERE id = ANY (ids)
         GROUP BY segment, lane) AS part,
        outbox._withdraw_rows(
-         format('SELECT m.* FROM outbox._parked p JOIN %s WHERE p.id = ANY ($2) AND %s', part.joined, condition),
+         format('SELECT m.* FROM outbox._parked p JOIN %s WHERE p.id = ANY ($2) AND m.id = ANY ($2) AND %s',
+                part.joined, condition),
          part.lane, part.ids, true, reason) AS done
 $$;
 COMMENT ON FUNCTION outbox._withdraw_parked IS 'withdraws those of these parked messages m that meet the condition';
@@ -126,7 +157,8 @@ BEGIN
   IF doubtful > 0 THEN
     RAISE WARNING USING
       MESSAGE = format('Kafka may have %s', what),
-      DETAIL = 'A message was handed to librdkafka before the pause, or is older than the last restart or restore.',
+      DETAIL = 'A message was handed to librdkafka before the pause, is older than the last restart or restore, or is '
+               'from a source that another relay may have now.',
       HINT = 'The reason in outbox.dead_letters says which ones. outbox.read_topic() shows what Kafka has.';
   END IF;
 END
@@ -215,73 +247,3 @@ $$;
 COMMENT ON FUNCTION outbox.withdraw(uuid, text) IS
   'makes a dead letter of a pending or parked message, so that it is not published; false if Kafka has it. Its topic '
   'or the database must be paused';
-
-CREATE FUNCTION outbox._warn_of_later_messages(topic text) RETURNS void
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = on
-AS $$
-BEGIN
-  IF EXISTS (SELECT FROM outbox._scheduled AS scheduled WHERE scheduled.topic = _warn_of_later_messages.topic) THEN
-    RAISE NOTICE USING
-      MESSAGE = format('topic "%s" also has scheduled messages, which were not withdrawn', topic),
-      HINT = 'Find them in outbox.scheduled_messages, and remove them with outbox.cancel().';
-  END IF;
-  IF EXISTS (TABLE outbox._source) THEN
-    RAISE NOTICE USING
-      MESSAGE = 'messages that still wait at a source were not withdrawn',
-      HINT = 'Repeat the call until it returns 0, and compare with outbox.backlog at the source.';
-  END IF;
-  PERFORM outbox._warn_of_other_nodes('outbox.withdraw_all()');
-END
-$$;
-COMMENT ON FUNCTION outbox._warn_of_later_messages IS 'notices of the messages that outbox.withdraw_all() cannot reach';
-
--- The worker goes on parking the topic's messages. So the pending ones come first, and none falls between the two.
-CREATE FUNCTION outbox.withdraw_all(topic text, reason text, since timestamptz DEFAULT NULL,
-                                    until timestamptz DEFAULT NULL, key text DEFAULT NULL, headers jsonb DEFAULT NULL)
-RETURNS bigint
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
-SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off SET row_security = off
-AS $$
-DECLARE
-  condition text;
-  ids bigint[] := '{-1}';
-  done record;
-  withdrawn bigint;
-  doubtful bigint;
-BEGIN
-  PERFORM outbox._require_one_topic(topic, 'outbox.withdraw_all()'),
-          outbox._check_withdrawal('outbox.withdraw_all()', reason);
-  IF jsonb_typeof(headers) <> 'object' THEN
-    RAISE invalid_parameter_value USING
-      MESSAGE = 'headers must be a JSON object',
-      DETAIL = format('They are a JSON %s.', jsonb_typeof(headers)),
-      HINT = 'Pass the headers that a message must have, such as {"type": "order_created"}.';
-  END IF;
-  PERFORM outbox._require_pause(topic);
-  condition := format($condition$
-    m.topic = %L AND m.enqueued_at >= %L AND m.enqueued_at < %L
-    AND (%4$L::bytea[] IS NULL OR m.key = ANY (%4$L::bytea[])) AND coalesce(m.headers, '{}') @> %5$L
-  $condition$, topic, coalesce(since, '-infinity'), coalesce(until, 'infinity'), outbox._key_forms(topic, key),
-  coalesce(headers, '{}'));
-
-  SELECT coalesce(sum(taken.withdrawn), 0), coalesce(sum(taken.doubtful), 0) INTO withdrawn, doubtful
-  FROM outbox._pending_parts AS part,
-       outbox._withdraw_rows(format('SELECT * FROM (%s) AS m WHERE %s', part.query, condition),
-                             part.lane, NULL, false, reason) AS taken;
-  LOOP
-    ids := ARRAY(SELECT id FROM outbox._parked AS parked
-                 WHERE id > ids[cardinality(ids)] AND parked.topic || '' = withdraw_all.topic  -- along the primary key
-                 ORDER BY id LIMIT 10000);
-    EXIT WHEN ids = '{}';
-    done := outbox._withdraw_parked(ids, condition, reason);
-    withdrawn := withdrawn + done.withdrawn;
-    doubtful := doubtful + done.doubtful;
-  END LOOP;
-  PERFORM outbox._warn_of_doubt(doubtful, format('%s of the withdrawn messages', doubtful)),
-          outbox._warn_of_later_messages(topic);
-  RETURN withdrawn;
-END
-$$;
-COMMENT ON FUNCTION outbox.withdraw_all(text, text, timestamptz, timestamptz, text, jsonb) IS
-  'withdraws the pending and parked messages of a topic that were enqueued from since until before until, and have '
-  'this key and these headers; NULL: no restriction. Returns how many';

@@ -39,6 +39,21 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._format_of IS 'the values that a name or prefix has or inherits';
 
+-- The log has a topic's constant headers among a message's own, which would win over the format of another topic.
+CREATE FUNCTION outbox._replaced_constants(source text, target text) RETURNS jsonb
+LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT jsonb_object_agg(key, value)
+  FROM jsonb_each((outbox._format_of(source)).headers), outbox._format_of(target) AS new
+  WHERE source <> target AND (new.headers -> key <> value OR new.id_header = key)
+$$;
+COMMENT ON FUNCTION outbox._replaced_constants IS 'the constant headers of a topic that another one sets differently';
+
+CREATE FUNCTION outbox._without_constants(headers jsonb, constants jsonb) RETURNS jsonb
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT headers - ARRAY(SELECT key FROM jsonb_each(constants) WHERE headers -> key = value) $$;
+COMMENT ON FUNCTION outbox._without_constants IS 'headers without those that have these names and values';
+
 CREATE FUNCTION outbox._size_of_headers(headers jsonb) RETURNS bigint
 LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_size_of_headers';
 COMMENT ON FUNCTION outbox._size_of_headers IS 'the bytes that headers count for; the errors of outbox.enqueue()';

@@ -5,6 +5,7 @@ import json
 import pathlib
 import time
 
+import psycopg
 import pytest
 from harness import install_outbox, measured, seeded, size, wait_until
 from harness.load import Load, check
@@ -56,6 +57,46 @@ def test_a_second_relay_waits_and_takes_over_and_the_first_one_sends_nothing_old
     assert [int(record.value) for record in kafka.read_all("orders")] == [1, 2, 3, 4, 5]
     assert [int(record.value) for record in cut_off.read_all("orders")] == [0]
     assert first.sql("SELECT payload, state FROM outbox.messages") == [("0", "published")]
+
+
+def test_a_pause_warns_of_the_other_relay_and_only_the_one_that_fetches_withdraws(source, make_relay, kafka, unique):
+    topic, first, second, said = kafka.create_topic(unique, 1), make_relay(), make_relay(), []
+    for relay, state in ((first, "running"), (second, "waiting")):
+        source.add_to(relay)
+        wait_source(relay, f"state = '{state}'")
+        with relay.connect() as session:
+            session.add_notice_handler(lambda notice: said.append(notice.message_primary))
+            session.execute("SELECT outbox.pause_topic(%s)", [topic])
+    assert said == ["this pause does not stop another relay"] * 2
+    source.sql(ENQUEUE, [topic, 1, 10])
+    wait_until(lambda: first.value("SELECT parked = 10 FROM outbox.failures"))
+    first.sql("SELECT outbox.withdraw(message_id, 'early') FROM outbox.messages WHERE payload = '1'")
+    source.wait_backlog("dead = 1")
+    source.add_to(first, conninfo=f"{source.conninfo} user=nobody")
+    wait_until(lambda: second.value("SELECT parked = 9 FROM outbox.failures"))
+    with first.connect() as session:
+        session.execute("SELECT outbox.withdraw_all(%s, 'cut off')", [topic])
+        assert session.execute("SELECT count(*) FROM outbox.dead_letters WHERE reason ~ 'cut off .Kafka may have'").fetchone() == (9,)
+        session.rollback()
+    source.add_to(first)
+    wait_source(first, "state = 'waiting'")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="another relay has this source"):
+        first.sql("SELECT outbox.withdraw_all(%s, 'why')", [topic])
+    assert second.value("SELECT outbox.withdraw_all(%s, 'why')", [topic]) == 9
+    for relay in (first, second):
+        relay.sql("SELECT outbox.resume_topic(%s), outbox.resend_failed()", [topic])
+        assert relay.value("SELECT outbox.drain('5 min')")
+    assert kafka.read_all(topic) == []
+
+
+def test_without_a_relay_expired_ids_also_leave_in_repeatable_read(source):
+    consume = "SELECT count(outbox.consume_once('c', gen_random_uuid())) FROM generate_series(1, 3000)"
+    source.sql("INSERT INTO outbox._seen SELECT '2000-01-01', 'c', 'old', n FROM generate_series(1, 100) n")
+    with source.connect() as late:
+        late.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        source.sql(f"SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; {consume}", user="app")
+        assert source.value("SELECT count(*) FROM outbox._seen WHERE scope = 'old'") == 0
+        late.execute(consume)
 
 
 def threads_for_broker(pid, broker):

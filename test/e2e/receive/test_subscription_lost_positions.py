@@ -19,8 +19,11 @@ def write(kafka, topic, payloads, partition=0):
 
 def follow_the_hint(subscriber):
     subscriber.wait("state = 'stopped' AND code = 'topic_recreated' AND lag IS NULL")
-    assert ", 0) reads this partition from the time of the last consumed record, and " in subscriber.shown("reason")
-    subscriber.cluster.sql("SELECT " + re.search(r"outbox\.seek\(.*?\)", subscriber.shown("reason"))[0])
+    with subscriber.cluster.connect() as session:
+        said = []
+        session.add_notice_handler(lambda notice: said.append(notice.message_primary))
+        session.execute("SELECT " + re.search(r"outbox\.\w+\(.*?\)", subscriber.shown("reason"))[0])
+        assert said == ['some records of subscription "s" may act again']
 
 
 def replace_topic(subscriber, *partitions):
@@ -33,7 +36,7 @@ def replace_topic(subscriber, *partitions):
 
 
 @pytest.mark.versions
-def test_a_partition_that_has_lost_its_end_stops_it_and_is_the_only_one_to_seek(subscriber, kafka):
+def test_a_partition_that_has_lost_its_end_stops_it_and_records_without_an_id_rather_repeat(subscriber, kafka):
     write(kafka, subscriber.topic, "12", partition=1)
     subscriber.subscribe()
     subscriber.wait_got("12")
@@ -41,9 +44,20 @@ def test_a_partition_that_has_lost_its_end_stops_it_and_is_the_only_one_to_seek(
     subscriber.wait_got("12abc")
     replace_topic(subscriber, "adef", "12")
     follow_the_hint(subscriber)
-    subscriber.wait_got("12abcdef")
     subscriber.wait("lag = 0")
-    assert subscriber.got() == "12abcdef"
+    assert "".join(sorted(subscriber.got())) == "122abcdef"
+
+
+@pytest.mark.parametrize("copy", [["1a3bc"], ["1", "a3b", "c"]])
+def test_with_another_number_of_partitions_all_go_on_from_the_oldest_time(subscriber, kafka, copy):
+    write(kafka, subscriber.topic, "ab")
+    write(kafka, subscriber.topic, "1", partition=1)
+    subscriber.subscribe()
+    subscriber.wait("consumed = 3")
+    replace_topic(subscriber, "2" + copy[0], *copy[1:])
+    follow_the_hint(subscriber)
+    subscriber.wait("lag = 0")
+    assert set(subscriber.got()) == set("123abc")
 
 
 def test_a_mirror_with_other_offsets_stops_it(cluster, kafka, unique, closing):

@@ -120,7 +120,7 @@ def test_the_recipes_after_a_bad_deploy_run_as_they_are_printed(db, kafka, uniqu
     db.drain()
     run_as_operator(db, pause)
     db.enqueue(topic, range(10, 60))
-    run_as_operator(db, withdraw)
+    run_as_operator(db, withdraw.replace("2027-01-02 14:05Z", "yesterday").replace("2027-01-02 14:25Z", "now"))
     db.enqueue(topic, range(60, 70))
     assert run_as_operator(db, look).count(f"withdrawn by {db.operator}: bad deploy") == 51
     run_as_operator(db, discard)
@@ -301,3 +301,65 @@ def test_withdrawing_a_published_message_leads_to_its_waiting_replay(shared_clus
     db.call("resume_topic(%s)", unique)
     db.drain()
     assert db.numbers(unique) == [1, 2]
+
+
+def test_a_list_of_ids_withdraws_no_others_and_a_resend_of_all_warns(db, unique):
+    db.call("pause()")
+    ids = db.enqueue(unique, range(5)) + db.enqueue("other", [0])
+    assert db.call("withdraw_messages(%s, 'why', NULL)", unique) == 0
+    assert db.call("withdraw_messages(%s, 'why', %s)", unique, ids[3:]) == 2
+    assert db.warnings == ["1 of the messages could not be withdrawn"]
+    assert db.call("resend_failed()") == 0
+    assert db.call("resend_all()") == 2 and db.warnings == ["2 of the resent messages had been withdrawn"]
+
+
+def test_messages_of_an_archived_segment_are_withdrawn_without_a_nested_loop(db, unique):
+    db.pause_topic(unique)
+    db.enqueue(unique, range(1000))
+    db.wait_parked(1000)
+    db.call("roll()")
+    db.wait("SELECT to_regclass('outbox._message_1_window') IS NULL")
+    plans = []
+    with db.cluster.connect(db.dbname) as session:
+        session.add_notice_handler(lambda notice: plans.append(notice.message_primary))
+        session.execute("""LOAD 'auto_explain'; SET auto_explain.log_min_duration = 0; SET auto_explain.log_level = notice;
+                           SET auto_explain.log_nested_statements = on""")
+        assert session.execute("SELECT outbox.withdraw_all(%s, 'why')", [unique]).fetchone() == (1000,)
+    (plan,) = [plan for plan in plans if "w.id BETWEEN" in plan]
+    assert "Nested Loop" not in plan
+
+
+def test_messages_without_a_key_keep_their_order_through_a_pause(db, kafka, unique):
+    topic, count = kafka.create_topic(unique, partitions=1), size(5000, 20_000)
+    enqueue = "SELECT count(outbox.enqueue('{}', n)) FROM generate_series({}, {}) n"
+    db.pause_topic(topic)
+    db.sql(enqueue.format(topic, 1, count))
+    db.wait_parked(count)
+    db.sql(f"SELECT outbox.resume_topic('{topic}');" + enqueue.format(topic, count + 1, count + 50))
+    db.drain()
+    assert db.numbers(topic) == list(range(1, count + 51))
+
+
+def test_a_redirected_message_gets_the_constant_headers_of_its_target(db, kafka, unique):
+    first, target = kafka.create_topic(unique, 1), kafka.create_topic(f"{unique}x", 1)
+    db.call("""set_record_format(%s, headers => '{"class": "Old", "team": "a"}')""", first)
+    db.call("""set_record_format(%s, headers => '{"class": "New"}')""", target)
+    db.enqueue(first, [0])
+    db.drain()
+    db.call("replay(%s, NULL, NULL, %s)", first, target)
+    db.pause_topic(first)
+    one, _ = db.enqueue(first, [1, 2])
+    db.sql("""SELECT outbox.enqueue(%s, '3', headers => '{"class": "Own"}')""", [first])
+    db.call("withdraw_all(%s, 'why')", first)
+    db.call("resend(%s, jsonb_build_object('topic', %s::text))", one, target)
+    db.call("resend_all(%s, target_topic => %s)", first, target)
+    db.drain()
+    assert [(one.header("class"), one.header("team")) for one in kafka.read_all(target)] == [(b"New", b"a")] * 3 + [(b"Own", b"a")]
+
+
+def test_the_empty_segments_of_many_changes_of_lanes_are_not_searched(db, unique):
+    db.call("pause()")
+    db.enqueue(unique, [0])
+    with db.cluster.connect(db.dbname) as session:
+        session.execute("SELECT outbox.set_own_lane('t' || n) FROM generate_series(1, 5) n")
+        assert session.execute("SELECT DISTINCT segment FROM outbox._pending_parts").fetchall() == [(1,)]
