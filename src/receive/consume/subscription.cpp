@@ -196,7 +196,8 @@ void Subscription::run_batch() {
   try {
     const std::size_t ready = size_of_batch(queues ? 1 : most);
     if (ready == 0) {
-      (source_ == Batch::Source::inbox ? batch_at_ : fetched_ready_at_) = schemas_.next();
+      const bool was_of_inbox = std::exchange(source_, Batch::Source::kafka) == Batch::Source::inbox;
+      (was_of_inbox ? batch_at_ : fetched_ready_at_) = schemas_.next();
       most_ = most;
       return;
     }

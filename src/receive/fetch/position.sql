@@ -17,7 +17,8 @@ BEGIN
   RAISE WARNING 'outbox: subscription "%" is stopped: %', $1, $3;
   UPDATE outbox._subscription s SET version = DEFAULT, stopped = true, code = $2, reason = $3, since = now() WHERE s.name = $1;
   UPDATE outbox._position SET read_in_this_log = 0
-  WHERE subscription = name AND code IN ('topic_recreated', 'topic_deleted');
+  WHERE subscription = name AND code IN ('topic_recreated', 'topic_deleted')
+    AND subscription NOT IN (SELECT mirror.name FROM outbox._mirror AS mirror);
   PERFORM outbox._mirror_has_stopped($1, $2);
 END
 $$;
@@ -119,6 +120,7 @@ BEGIN
     any_new := true;
     RETURN;
   END IF;
+  PERFORM outbox._note_late_beginning(name, answer) WHERE asked @? '$[*] ? (@.next == null)';
   PERFORM outbox._mirror_begins_late($1)
   FROM outbox._position p JOIN outbox._news_of_positions($1, answer) c USING (partition)
   WHERE p.subscription = $1 AND p.next IS NULL AND p.start_at = '-infinity' AND c.first_offset > 0

@@ -46,6 +46,8 @@ BEGIN
   FROM outbox._consumed_id
   WHERE subscription = its.name AND its.deduplicate
     AND consumed_at > now() - current_setting('outbox.inbox_retention')::interval / 2;
+  knows_all := knows_all AND NOT EXISTS (SELECT FROM outbox._position
+                                         WHERE subscription = its.name AND start_at IS NULL);
   UPDATE outbox._position
   SET start_at = (
         SELECT CASE WHEN last_at IS NULL OR knows_all
@@ -65,6 +67,26 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._start_in_other_log IS 'gives each partition a time to start at; false: records may repeat';
+
+CREATE FUNCTION outbox._note_late_beginning(wanted text, answer jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  report constant text := (
+    SELECT format('records may be lost, because Kafka has deleted the beginning of %s of the replaced topic',
+                  outbox._plural(count(*), 'partition'))
+    FROM outbox._position JOIN jsonb_populate_recordset(NULL::outbox._answer, answer) USING (partition)
+    WHERE subscription = wanted AND next IS NULL AND read_in_this_log = 0 AND first_offset > 0
+      AND (start_at = '-infinity' OR at_time = first_offset)
+    HAVING count(*) > 0);
+BEGIN
+  IF report IS NOT NULL THEN
+    RAISE WARNING 'outbox: subscription "%": %', wanted, report;
+    UPDATE outbox._subscription SET last_error = report, last_error_at = now() WHERE name = wanted;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_late_beginning IS 'reports partitions whose place in another log may have expired';
 
 CREATE FUNCTION outbox._recover_subscription(wanted text, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -91,8 +113,10 @@ BEGIN
   ELSIF NOT outbox._start_in_other_log(its) THEN
     RAISE WARNING USING
       MESSAGE = format('some records of subscription "%s" may act again', wanted),
-      DETAIL = 'Each partition is read from the time of its last record, or up to an hour earlier. A record is skipped '
-               'only if the subscription deduplicates, and has consumed its id within outbox.inbox_retention.';
+      DETAIL = format('The partitions are read from their own times, of which the earliest is %s. A record is skipped '
+                      'only if the subscription deduplicates, and has consumed its id within outbox.inbox_retention.',
+                      (SELECT min(start_at) FROM outbox._position WHERE subscription = wanted)),
+      HINT = 'If the topic begins with unread records that bear older timestamps, seek to ''earliest'' now.';
   END IF;
   PERFORM outbox._resume_subscription(wanted, current_user);
 END

@@ -52,6 +52,7 @@ void Schemas::forget_missing() {
 }
 
 bool Schemas::ask_again() {
+  std::erase_if(missing_, [](const Question& question) { return question.first_asked_at < Clock::now() - 15min; });
   if (!to_ask_again_ && missing_.empty()) return true;
   if (!to_ask_again_) to_ask_again_ = missing_;
   if (asking_ && asking_->has_answer(0ms)) take_answer();

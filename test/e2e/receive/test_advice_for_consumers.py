@@ -80,6 +80,17 @@ def test_after_retention_one_call_skips_only_what_is_lost_and_a_replay_brings_th
     assert "skip or repeat" in incident.said
 
 
+def test_a_place_that_has_expired_in_the_new_topic_is_reported(incident, kafka):
+    fall_behind(incident)
+    records = kafka.read_all(incident.topic)
+    incident.recreate_topic()
+    incident.wait("SELECT state = 'stopped' FROM outbox.subscriptions")
+    copy(records, kafka)
+    delete_records(kafka, incident.topic, 0, sum(record.partition == 0 for record in records))
+    incident.run("SELECT outbox.recover_subscription('shipping')")
+    incident.wait("SELECT last_error ~ 'may be lost.* 1 partition' FROM outbox.subscriptions")
+
+
 @pytest.mark.soak
 def test_the_move_to_another_cluster_that_has_the_same_offsets(incident, kafka, own_kafka):
     fall_behind(incident)
@@ -105,6 +116,8 @@ def test_the_move_by_logical_replication_carries_the_positions_over(incident, ka
         wait_until(lambda: cluster.value("SELECT position FROM outbox.subscriptions"))
         cluster.psql(seek.replace('{"0": 17, "1": 33}', json.dumps(position)))
     incident.drain()
+    assert cluster.value("SELECT outbox.wait_consumed('shipping', '5 min')")
+    cluster.sql(f"{PAUSE}, outbox.recover_subscription('shipping')")  # It must not go back behind the move.
     assert cluster.value("SELECT outbox.wait_consumed('shipping', '5 min')")
     assert sorted(incident.sql("SELECT id FROM paid") + cluster.sql("SELECT id FROM paid")) == sorted(incident.sql("TABLE orders"))
 

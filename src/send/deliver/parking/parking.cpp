@@ -55,6 +55,8 @@ void Parking::load(std::string_view name, std::uint64_t hash) {
     at = topics_.try_emplace(std::string(name)).first;
     at->second.loaded = true;
   }
+  // Unless its topic is refusing, a parked message without a key is left from a pause.
+  at->second.holds_all |= at->second.loaded && hash == 0;
   add_key(at->second, hash);
 }
 
@@ -64,7 +66,7 @@ void Parking::schedule(const std::vector<retry::Due>& due, bool written, Clock::
   for (const retry::Due& next : due) {
     refusing.insert(next.topic);
     Topic& topic = topics_[next.topic];
-    topic.loaded = false;
+    if (std::exchange(topic.loaded, false)) topic.holds_all = topic.paused;
     topic.stuck = publish::is_stuck(next.error_code);
     if (topic.state == State::waiting) topic.due = now + std::chrono::milliseconds(next.wait_ms);
   }
