@@ -44,7 +44,7 @@ SELECT set_eq(
         'nack', 'on_missing_ack', 'waive_ack', 'waive_acks',
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',
         'subscribe_inbox', 'set_subscription', 'receive', 'complete', 'fail', 'snooze', 'reject', 'resend_records', 'discard_records',
-        'recover_subscription', 'withdraw_messages', 'resend_failed',
+        'recover_subscription', 'retry_record', 'withdraw_messages', 'resend_failed',
         'wait_consumed', 'mark', 'wait_copied', 'read_topic', 'get_payload',
         'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', 'resend_record', 'discard_record',
         'avro_schema', 'capture_schema', 'uncapture_schema', 'backfill_schema', 'mirror', 'mirror_schema', 'unmirror', 'unmirror_schema',

@@ -74,6 +74,8 @@ Datum recover_subscription(PG_FUNCTION_ARGS) {
   return for_caller("SELECT outbox._recover_subscription($1, $2)", argument(fcinfo, 0));
 }
 
+Datum retry_record(PG_FUNCTION_ARGS) { return for_caller("SELECT outbox._retry_record($1, $2)", argument(fcinfo, 0)); }
+
 Datum resend_record(PG_FUNCTION_ARGS) {
   return for_caller("SELECT outbox._resend_record($1, $2)", argument(fcinfo, 0));
 }
@@ -124,3 +126,4 @@ OUTBOX_SERVER_FUNCTION(outbox_discard_records, outbox::consume::discard_records)
 OUTBOX_SERVER_FUNCTION(outbox_on_missing_ack, outbox::consume::on_missing_ack);
 OUTBOX_SERVER_FUNCTION(outbox_enqueue_as, outbox::consume::enqueue_as);
 OUTBOX_SERVER_FUNCTION(outbox_recover_subscription, outbox::consume::recover_subscription);
+OUTBOX_SERVER_FUNCTION(outbox_retry_record, outbox::consume::retry_record);

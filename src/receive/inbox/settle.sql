@@ -1,4 +1,5 @@
--- Resends or discards one record. It leaves a settled row in outbox._dead_record. bulk.sql does the same for many.
+-- Retries, resends or discards one record. The last two leave a settled row in outbox._dead_record. bulk.sql does them
+-- for many.
 
 CREATE FUNCTION outbox._refuse_record_id(record_id uuid) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -129,6 +130,29 @@ CREATE FUNCTION outbox._lock_in_inbox(wanted uuid, OUT state text, OUT is_rewoun
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$ SELECT state, is_rewound FROM outbox._inbox WHERE record_id = wanted FOR UPDATE $$;
 COMMENT ON FUNCTION outbox._lock_in_inbox IS 'locks a record; NULLs if it is not in the inbox';
+
+CREATE FUNCTION outbox._retry_record(wanted uuid, caller text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+AS $$
+DECLARE
+  name text := (SELECT subscription FROM outbox._inbox WHERE record_id = wanted);
+BEGIN
+  PERFORM outbox._check_own(name, caller, 'outbox.retry_record') WHERE name IS NOT NULL;
+  UPDATE outbox._inbox SET due_at = least(due_at, clock_timestamp())
+  WHERE record_id = (SELECT record_id FROM outbox._inbox
+                     WHERE record_id = wanted AND state = 'failed' AND NOT is_rewound FOR UPDATE SKIP LOCKED);
+  IF NOT FOUND THEN
+    RETURN false;
+  END IF;
+  PERFORM outbox._wake_receiver(name);
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox._retry_record IS 'outbox.retry_record() for a role';
+
+CREATE FUNCTION outbox.retry_record(record_id uuid) RETURNS boolean
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_retry_record';
+COMMENT ON FUNCTION outbox.retry_record IS 'ends the back-off of a failed record in an inbox; false for any other';
 
 CREATE FUNCTION outbox._resend_record(record_id uuid, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
