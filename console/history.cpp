@@ -15,7 +15,8 @@ constexpr std::chrono::seconds longest_interval{60};
 constexpr std::chrono::hours sample_lifetime{1};
 
 // The sum over all labels but "le" gives a sample the same size however many topics there are. The time is the database's, as in
-// queries::overview, with which the page continues the curves. At most 257 topics have a counter of their own.
+// queries::overview, with which the page continues the curves. At most 257 topics have a counter of their own, and 256
+// subscriptions get curves, mirrors last.
 constexpr const char* history_sample_sql = R"(
 WITH metric AS MATERIALIZED (SELECT name, labels, value FROM outbox.metrics WHERE name <> 'outbox_alerts')
 SELECT '', json_build_object(
@@ -23,7 +24,13 @@ SELECT '', json_build_object(
   'metrics', ARRAY(SELECT m FROM (SELECT name, labels ->> 'le' AS le, sum(value) AS value FROM metric GROUP BY 1, 2) m))
 UNION ALL
 SELECT labels ->> 'topic', json_build_array(round(extract(epoch FROM now())::numeric, 2), value)
-FROM metric WHERE name = 'outbox_topic_messages_published_total')";
+FROM metric WHERE name = 'outbox_topic_messages_published_total'
+UNION ALL
+(SELECT 'subscription ' || (labels ->> 'subscription'),
+        json_build_array(round(extract(epoch FROM now())::numeric, 2), max(value) FILTER (WHERE name = 'outbox_records_consumed_total'),
+                         max(value) FILTER (WHERE name = 'outbox_subscription_lag_records'),
+                         max(value) FILTER (WHERE name = 'outbox_inbox_waiting_records'))
+ FROM metric WHERE labels ? 'subscription' GROUP BY 1 ORDER BY bool_or(name = 'outbox_mirror_broken'), 1 LIMIT 256))";
 
 }  // namespace
 

@@ -19,7 +19,8 @@ class History {
   History(Session& session, std::string label);
 
   // A JSON array, oldest first. Any thread may call it, and it never waits for the database.
-  // It has the samples of the whole database, or for a topic pairs of a time and the count of published messages.
+  // It has the samples of the whole database, or for a topic pairs of a time and the count of published messages. For
+  // "subscription NAME", a sample is a time, the count of consumed records, the lag, and the records in the inbox.
   std::string json(const std::string& topic);
 
  private:

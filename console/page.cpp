@@ -17,6 +17,10 @@ EMBED(commands_js, "commands.js");
 EMBED(consumers_js, "consumers.js");
 EMBED(counts_js, "counts.js");
 EMBED(dead_letters_js, "dead_letters.js");
+EMBED(dialog_js, "dialog.js");
+EMBED(missing_answers_js, "missing_answers.js");
+EMBED(records_js, "records.js");
+EMBED(subscription_js, "subscription.js");
 EMBED(dom_js, "dom.js");
 EMBED(editor_js, "editor.js");
 EMBED(list_js, "list.js");
@@ -50,6 +54,10 @@ std::vector<PageFile> page_files() {
       {"/consumers.js", script, consumers_js},
       {"/counts.js", script, counts_js},
       {"/dead_letters.js", script, dead_letters_js},
+      {"/dialog.js", script, dialog_js},
+      {"/missing_answers.js", script, missing_answers_js},
+      {"/records.js", script, records_js},
+      {"/subscription.js", script, subscription_js},
       {"/dom.js", script, dom_js},
       {"/editor.js", script, editor_js},
       {"/list.js", script, list_js},

@@ -49,6 +49,18 @@ groups:
         annotations:
           summary: A subscription does not get on with its records ({{ $labels.code }}); outbox.subscriptions says why
 
+      - alert: OutboxInboxStuck
+        expr: outbox_alerts{code=~"inbox_.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: An inbox is full, or no program takes its records ({{ $labels.code }}); outbox.alerts says which
+
+      - alert: OutboxRecordsHeld
+        expr: outbox_inbox_held_records > 0 and outbox_inbox_oldest_age_seconds > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "Records of subscription {{ $labels.subscription }} wait behind failed or dead ones: {{ $value }}"
+
       # This rule, OutboxCaptureBroken and OutboxMirrorBroken leave a database with a follower to OutboxTableNeedsDecision.
       - alert: OutboxDeadRecords
         expr: >-
@@ -69,6 +81,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A consumer has not acknowledged a message in time; outbox.missing_acks says which
+
+      - alert: OutboxAnswersFailed
+        expr: outbox_missing_acks{state="failed"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages of topic {{ $labels.topic }} have failed at consumer {{ $labels.consumer }}: {{ $value }}"
 
       - alert: OutboxCaptureBroken
         expr: >-
@@ -111,7 +129,7 @@ groups:
       - alert: OutboxNeedsAttention
         expr: >-
           outbox_alerts{code!~"pending_age|worker_.*|awaiting_adoption|source_.*|backlog_limit|follow_.*|unexplained_difference",
-                        code!~"dead_letters|dead_records|subscription_.*|group_.*|ack_late|capture_broken|mirror_broken"} > 0
+                        code!~"dead_letters|dead_records|subscription_.*|inbox_.*|group_.*|ack_late|capture_broken|mirror_broken"} > 0
         labels: {severity: warning}
         annotations:
           summary: The alert {{ $labels.code }} is open; outbox.alerts says why

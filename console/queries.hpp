@@ -5,6 +5,7 @@
 #include <string>
 #include <string_view>
 
+#include "list_queries.hpp"
 #include "table_queries.hpp"
 
 namespace outbox::console::queries {
@@ -87,26 +88,6 @@ SELECT to_json(ARRAY(SELECT d FROM (
          left(outbox._try_decode(payload_bytes)::text, 72) AS payload_json
   FROM (SELECT * FROM outbox.dead_letters WHERE $1 IN ('', topic) OR $1 = topic || ' ' || error_code
         ORDER BY enqueued_at, message_id, headers ->> 'outbox-replayed' NULLS FIRST LIMIT 100) oldest) d)))";
-
-// $1: {"topic": ..., "text": ..., "offset": ..., "limit": ...}, with a topic as for `dead_letters`. Only ids are sorted, since a late
-// page would otherwise sort all payloads. Of replayed copies, which share an id, the list has the one that outbox.resend() takes.
-constexpr const char* dead_letter_page = R"(
-WITH found AS (
-  SELECT message_id, enqueued_at FROM outbox.dead_letters
-  WHERE ($1::jsonb ->> 'topic' IN ('', topic) OR $1::jsonb ->> 'topic' = topic || ' ' || error_code)
-    AND ($1::jsonb ->> 'text' = '' OR strpos(lower((topic || ' ' || reason) COLLATE "C"), lower($1::jsonb ->> 'text' COLLATE "C")) > 0
-         OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0
-         OR CASE WHEN topic IN (SELECT topic FROM outbox.schemas WHERE part = 'key')
-                 THEN strpos(outbox._try_decode(key_bytes)::text, $1::jsonb ->> 'text') > 0 END))
-SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows', ARRAY(
-  SELECT d
-  FROM (SELECT * FROM found ORDER BY enqueued_at, message_id OFFSET ($1::jsonb ->> 'offset')::bigint LIMIT least(($1::jsonb ->> 'limit')::int, 100)) page,
-  LATERAL (SELECT message_id, topic, left(reason, 1000) AS reason, last_failed_at,
-                  length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
-                  length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 48), 'base64') AS payload,
-                  left(outbox._try_decode(key_bytes)::text, 96) AS key_json, left(outbox._try_decode(payload_bytes)::text, 48) AS payload_json
-           FROM outbox.dead_letters l WHERE l.message_id = page.message_id ORDER BY l.headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1) d
-  ORDER BY page.enqueued_at, page.message_id)))";
 
 // $1: {"text": ..., "offset": ..., "limit": ...}
 constexpr const char* dead_record_page = R"(
@@ -288,6 +269,7 @@ struct Route {
   const char* parameter;
 };
 
+// Some are only for the pages of earlier versions.
 inline const Route routes[] = {
     {"/api/overview", Work::page, overview, "long"},
     {"/api/topics", Work::page, topics, "long"},
@@ -300,7 +282,7 @@ inline const Route routes[] = {
     {"/api/parked", Work::page, parked, "topic"},
     {"/api/has-parked", Work::page, has_parked, "before"},
     {"/api/setup", Work::page, setup, nullptr},
-    {"/api/dead-letter-page", Work::page, dead_letter_page, "page"},
+    {"/api/dead-letter-page", Work::page, dead_letter_page.c_str(), "page"},
     {"/api/dead-record-page", Work::page, dead_record_page, "page"},
     {"/api/captures", Work::page, captures, "tables"},
     {"/api/topic-warnings", Work::page, topic_warnings, nullptr},
@@ -309,6 +291,14 @@ inline const Route routes[] = {
     {"/api/open-alerts", Work::page, open_alerts, nullptr},
     {"/api/mirrors", Work::page, mirrors, nullptr},
     {"/api/topic", Work::page, topic, "topic"},
+    {"/api/records-page", Work::search, records_page.c_str(), "page"},
+    {"/api/records-page-without-inbox", Work::search, records_page_without_inbox.c_str(), "page"},
+    {"/api/record-groups", Work::search, groups_of_records.c_str(), "of"},
+    {"/api/record-groups-without-inbox", Work::search, groups_of_records_without_inbox.c_str(), "of"},
+    {"/api/resent-records", Work::search, resent_records, "since"},
+    {"/api/waiting-page", Work::search, waiting_page.c_str(), "page"},
+    {"/api/answers-page", Work::search, answers_page.c_str(), "page"},
+    {"/api/endings", Work::search, endings, "id"},
     {"/api/logged-topics", Work::search, logged_topics, nullptr},
     {"/api/partitions", Work::search, partitions, "topic"},
     {"/api/records", Work::search, records, "topic"},
@@ -328,6 +318,13 @@ inline const Route routes[] = {
     {"/api/resend-record", Work::changes, resend_record, nullptr},
     {"/api/resend-records", Work::changes, resend_records, nullptr},
     {"/api/discard-record", Work::changes, discard_record, nullptr},
+    {"/api/retry-listed-records", Work::changes, retry_listed, nullptr},
+    {"/api/resend-listed-records", Work::changes, resend_listed, nullptr},
+    {"/api/discard-listed-records", Work::changes, discard_listed, nullptr},
+    {"/api/recover-subscription", Work::changes, recover_subscription, nullptr},
+    {"/api/withdraw-messages", Work::changes, withdraw_messages, nullptr},
+    {"/api/discard-withdrawn", Work::changes, discard_withdrawn, nullptr},
+    {"/api/waive", Work::changes, waive, nullptr},
     {"/api/try-now", Work::changes, try_now, nullptr},
     {"/api/last-attempt", Work::changes, last_attempt, nullptr},
     {"/api/settle-topic", Work::changes, settle_topic, nullptr},

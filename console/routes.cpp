@@ -190,10 +190,24 @@ std::string sign_in(const Request& request, Response& response, const Console& c
   return "null";
 }
 
+// The browser asks each time, so that it never mixes the scripts of two versions. A proxy that compresses makes the tag a weak one.
+void send_unless_cached(const PageFile& file, const Request& request, Response& response) {
+  const std::string tag = '"' + std::to_string(std::hash<std::string_view>{}(file.text)) + '"';
+  response.headers.erase("Cache-Control");
+  response.set_header("Cache-Control", "no-cache");
+  response.set_header("ETag", tag);
+  if (request.get_header_value("If-None-Match").find(tag) == std::string::npos)
+    response.set_content(file.text, file.content_type);
+  else
+    response.status = 304;
+}
+
 // The link of an alert has the name of its database. A browser keeps the part after the "#" when it is redirected. A link for
 // an unknown database must not lead to the buttons of another one.
 Handler page_file(const PageFile& file, const Databases& databases) {
   return [file, &databases](const Request& request, Response& response) {
+    // The page itself stays out of the cache, or "Back" would show it with its payloads after "Sign out".
+    if (std::string_view(file.path) != "/") return send_unless_cached(file, request, response);
     if (!request.has_param("database")) return response.set_content(file.text, file.content_type);
     const auto found = std::ranges::find(databases, request.get_param_value("database"), &Database::name);
     response.set_redirect(found == databases.end() ? "./#overview" : "?db=" + std::to_string(found->number));

@@ -3,7 +3,7 @@
 import {redraw} from "./dom.js";
 
 // The console once was a single page, and links to its headings still lead to the right one.
-const FORMER = {captures: "tables", records: "consumers", groups: "consumers", acks: "consumers", scheduled: "topics", workers: "processes"};
+const FORMER = {captures: "tables", groups: "consumers", acks: "consumers", scheduled: "topics", workers: "processes"};
 
 function decoded(text) {
   try {

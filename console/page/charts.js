@@ -88,14 +88,20 @@ function figure(chart, points) {
     element("div", {class: "axis"}, element("span", {}, `${duration(span)} ago`), "now"));
 }
 
-// `samples` are the console's pairs of a time and the topic's count of published messages.
-export function topicChart(samples) {
-  const rates = samples.slice(1).map(([time, value], index) => {
-    const [before, valueBefore] = samples[index];
-    return {time, published: value >= valueBefore && time - before < MAX_GAP_S ? (value - valueBefore) / (time - before) : null};
+// Each of the console's samples of a topic or subscription is a time, a counter and maybe gauges. `name` is for the counter's rate.
+function pointsOf(samples, name) {
+  const points = samples.map(([time, value, lag, inbox], index) => {
+    const [before, valueBefore] = samples[index - 1] ?? [];
+    const rate = value >= valueBefore && time - before < MAX_GAP_S ? (value - valueBefore) / (time - before) : null;
+    return {time, [name]: rate, "in Kafka": lag, "in the inbox": inbox};
   });
-  return figure({...CHARTS[0], series: ["published"]}, rates.length ? rates : [{time: 0}]);
+  return points.length ? points : [{time: 0}];
 }
+
+export const topicChart = (samples) => figure({...CHARTS[0], series: ["published"]}, pointsOf(samples, "published"));
+
+export const subscriptionCharts = (samples) => [OF_SUBSCRIPTIONS[0], {...OF_SUBSCRIPTIONS[1], title: "Lag", series: ["in Kafka", "in the inbox"]}]
+  .map((chart) => figure(chart, pointsOf(samples, "consumed")));
 
 export function addSample(sample) {
   if (sample.time - previous?.time > MAX_GAP_S) interruptCharts();

@@ -1,7 +1,8 @@
-// The buttons that change something outside the list of dead letters. Their outcome appears at the lower edge of the window.
+// The buttons that change something other than the rows of a list. Their outcome appears at the lower edge of the window.
 
 import {isDatabasePaused, pauseOf} from "./answers.js";
 import {get, post, WITHOUT_TIMEOUT} from "./api.js";
+import {confirm} from "./dialog.js";
 import {attempt, button, byId, count, onSubmit, refresh} from "./dom.js";
 
 const GIVE_UP_MS = 120000;
@@ -15,30 +16,6 @@ export const operatorButton = (text, click, kind = "") => button(text, click, {c
 export function command(text, work) {
   let running = null;
   return operatorButton(text, () => (running ??= attempt(byId("outcome"), work).then(() => ((running = null), refresh()))));
-}
-
-export function askReason(heading, work, onDone) {
-  byId("discard-heading").textContent = heading;
-  byId("discard-reason").value = byId("discard-outcome").textContent = "";
-  onSubmit(byId("discard-form"), byId("discard-outcome"), async () => {
-    await work(byId("discard-reason").value);
-    byId("discard").close();
-    onDone();
-  });
-  byId("discard").showModal();
-}
-
-// Asks before work that cannot be undone. With `option`, the dialog has a checkbox, and `work` gets whether it was ticked.
-export function confirm({heading, text, verb, option}, work) {
-  const texts = {"heading": heading, "text": text, "yes": verb, "option-text": option ?? ""};
-  for (const [id, textContent] of Object.entries(texts)) byId(`confirm-${id}`).textContent = textContent;
-  byId("confirm-option").checked = false;
-  byId("confirm-option").parentElement.hidden = !option;
-  byId("confirm-yes").onclick = () => {
-    byId("confirm").close();
-    work(byId("confirm-option").checked);
-  };
-  byId("confirm").showModal();
 }
 
 // A button that is updated in place keeps its first listener, so another question makes another button.
@@ -154,7 +131,7 @@ export const verifyButton = (topic) => command("Verify the last hour", async () 
   return `Kafka has what was published to topic "${topic}" in the last hour: ${summary}`;
 });
 
-for (const id of ["confirm", "discard", "give-up", "withdraw"]) byId(`${id}-close`).onclick = () => byId(id).close();
+byId("give-up-close").onclick = () => byId("give-up").close();
 byId("outcome").onclick = () => getSelection().isCollapsed && (byId("outcome").textContent = "");
 
 // A warning stays until it is dismissed, since the next outcome would replace it before it is read.

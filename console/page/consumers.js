@@ -1,10 +1,10 @@
-// Subscriptions, their dead records, watched groups and expected acknowledgements, and whether each consumer moves.
+// Subscriptions, watched groups and expected acknowledgements, and whether each consumer moves.
 
-import {post} from "./api.js";
-import {preview} from "./bytes.js";
-import {askReason, confirmedCommand, operatorButton, subscriptionButton, tell} from "./commands.js";
-import {badge, byId, count, duration, element, linked, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
-import {getPage, showList} from "./list.js";
+import {subscriptionButton} from "./commands.js";
+import {
+  answersAddress, badge, byId, duration, element, link, linked, messageLink, number, stateBadge, subscriptionAddress, time, topicLink,
+} from "./dom.js";
+import {showList} from "./list.js";
 
 // Kafka's clients commit every five seconds by default.
 const STALLED_AFTER_S = 15;
@@ -15,7 +15,7 @@ function fromMetrics({series}) {
   const all = (name) => series.filter((sample) => sample.name === `outbox_${name}`);
   const of = (name, subscription) => all(name).find(({labels}) => labels.subscription === subscription)?.value;
   const subscriptions = all("records_consumed_total").map(({labels: {subscription: name}, value: consumed}) =>
-    ({name, consumed, lag: of("subscription_lag_records", name), dead: of("dead_records", name)}));
+    ({name, consumed, lag: of("subscription_lag_records", name), dead: of("dead_records", name), waiting: of("inbox_waiting_records", name)}));
   const groups = all("group_lag_records").map(({labels, value: lag}) => ({...labels, lag}));
   return {subscriptions, groups, acks: [], records: [], scheduled: []};
 }
@@ -42,14 +42,13 @@ function noteProgress({subscriptions, groups}, now) {
 
 export function consumersOf({overview, consumers: ofOperator}) {
   const consumers = ofOperator ?? fromMetrics(overview);
-  // All functions of subscriptions have the same arguments, so the name is enough.
   for (const row of consumers.subscriptions) row.function = row.function?.replace(/\([^(]*\)$/, "");
   noteProgress(consumers, overview.time);
   consumers.subscriptions.sort((a, b) => isFailing(b) - isFailing(a));
   return consumers;
 }
 
-function stateOf({state, progress, dead}) {
+export function stateOf({state, progress, dead}) {
   const shown = (state ?? "running") === "running" ? progress : state;
   return dead && ["up to date", "reading"].includes(shown) ? "has dead records" : shown;
 }
@@ -58,17 +57,13 @@ function stateOf({state, progress, dead}) {
 const isFailing = (row) => Boolean(row.dead || (row.reason && row.state !== "paused") || row.progress === "stalled");
 
 const SUBSCRIPTIONS = {
-  "Name": (row) => row.name,
+  "Name": (row) => link(subscriptionAddress(row.name), row.name),
   "State": (row) => stateBadge(stateOf(row)),
   "Lag": (row) => number(row.lag),
+  "Inbox": (row) => number(row.waiting),
   "Consumed": (row) => number(row.consumed),
-  "Dead": (row) => (row.dead ? badge("bad", number(row.dead)) : number(row.dead)),
+  "Dead": (row) => (row.dead ? link(subscriptionAddress(row.name, {state: "dead"}), badge("bad", number(row.dead))) : number(row.dead)),
 };
-
-function resendAllButton({name}) {
-  const question = {heading: `Resend the dead records of "${name}"?`, text: "Up to 100 are processed in one transaction, in the order of their offsets. If one fails, all stay dead."};
-  return confirmedCommand("Resend dead", question, async () => `The subscription has taken ${count(await post("resend-records", {name}), "record")}.`);
-}
 
 const SUBSCRIPTIONS_OF_OPERATORS = {
   ...SUBSCRIPTIONS,
@@ -76,24 +71,7 @@ const SUBSCRIPTIONS_OF_OPERATORS = {
   "Topic": (row) => topicLink(row.topic),
   "Function": (row) => row.function,
   "Reason": (row) => row.reason && element("span", {}, linked(row.reason), ...(row.next_attempt_at ? ["; next attempt ", time(row.next_attempt_at)] : [])),
-  "Actions": (row) => element("div", {class: "actions"}, subscriptionButton(row), row.dead ? resendAllButton(row) : null),
-};
-
-function recordActions({record_id: id}) {
-  const resend = () => post("resend-record", {id}).then(() => "The subscription has taken the record.");
-  const discard = () => askReason("Discard 1 dead record?", (reason) => post("discard-record", {id, reason}), () => tell("Discarded 1 record."));
-  const question = {heading: "Resend 1 dead record?", text: "The subscription processes it now, and what it writes is committed. Programs receive it again."};
-  return element("div", {class: "actions"}, confirmedCommand("Resend", question, resend), operatorButton("Discard…", discard, "danger"));
-}
-
-const RECORDS = {
-  "Failed": (record) => time(record.last_failed_at),
-  "Subscription": (record) => record.subscription,
-  "Place": (record) => `partition ${record.partition}, offset ${record.offset}`,
-  "Key": (record) => preview(record, "key"),
-  "Payload": (record) => preview(record, "payload"),
-  "Error": (record) => record.reason,
-  "Actions": recordActions,
+  "Actions": (row) => element("div", {class: "actions"}, subscriptionButton(row)),
 };
 
 const GROUPS = {
@@ -105,8 +83,8 @@ const GROUPS = {
   "Error": (row) => row.last_error,
 };
 
-function ackState({missing, failed, oldest_unacked, timeout}) {
-  if (missing > 0) return badge("bad", `${number(missing)} ${failed ? "failed or late" : "late"}`);
+function ackState({topic, consumer, missing, failed, oldest_unacked, timeout}) {
+  if (missing > 0) return link(answersAddress({topic, consumer}), badge("bad", `${number(missing)} ${failed ? "failed or late" : "late"}`));
   return timeout ? stateBadge(oldest_unacked ? "waiting" : "up to date") : "never late";
 }
 
@@ -119,17 +97,13 @@ const ACKS = {
   "Due": (ack) => time(ack.due_at),
 };
 
-const hasDeadRecords = ({overview, consumers}) => overview.operator && consumers.subscriptions.some((row) => row.dead);
-
 export const consumersPage = {
   title: () => "Consumers",
-  load: (state) => (hasDeadRecords(state) ? getPage("records", "dead-record-page") : null),
-  draw(state, records) {
+  draw(state) {
     const {subscriptions, groups, acks} = state.consumers;
     byId("no-consumers").hidden = subscriptions.length + groups.length + acks.length > 0;
     showList("subscriptions", {title: "Subscriptions", rows: subscriptions, key: (row) => row.name,
       columns: state.overview.operator ? SUBSCRIPTIONS_OF_OPERATORS : SUBSCRIPTIONS, text: (row) => [row.name, row.topic, row.state, stateOf(row)]});
-    showList("records", {title: "Dead records", rows: [], ...records, key: (record) => record.record_id, columns: RECORDS});
     showList("groups", {title: "Watched groups", rows: groups, key: (row) => `${row.topic} ${row.group}`, columns: GROUPS});
     showList("acks", {title: "Expected acknowledgements", rows: acks, key: (ack) => `${ack.topic} ${ack.consumer}`, columns: ACKS});
   },

@@ -16,7 +16,7 @@ export function showCounts(overview, {scheduled_count: scheduled, acks}) {
     ["parked", sum("parked_messages"), "topics", "warning"],
     ["dead letters", sum("dead_letters"), "dead", "bad"],
     ["consumer lag", sum("subscription_lag_records", "group_lag_records"), "consumers"],
-    ["dead records", sum("dead_records"), "consumers", "bad"],
+    ["dead records", sum("dead_records"), "records", "bad"],
     acks.length && ["late consumers", acks.filter((ack) => ack.missing > 0).length, "consumers", "warning"],
     scheduled && [scheduled > MAX_COUNTED ? "or more scheduled" : "scheduled", scheduled, "topics"],
     ["open alerts", sum("alerts"), "alerts", "warning"],
@@ -34,6 +34,8 @@ export function showMenu({overview, topics, captures, sourceCaptures, mirrors, c
     tables: captures.length + sourceCaptures.length + mirrorCount,
     consumers: consumers.subscriptions.length + consumers.groups.length + consumers.acks.length,
     dead: metric(overview, "outbox_dead_letters") ?? 0,
+    records: metric(overview, "outbox_dead_records") ?? 0,
+    answers: metric(overview, "outbox_missing_acks") ?? consumers.acks.filter((ack) => ack.missing).length,
     sources: overview.sources.length,
     alerts: metric(overview, "outbox_alerts") ?? 0,
     processes: overview.workers.length,
@@ -44,7 +46,7 @@ export function showMenu({overview, topics, captures, sourceCaptures, mirrors, c
     const value = page === "tables" ? Math.max(listed, troubled) : listed;
     const isPart = troubled > 0 && troubled < value && !["dead", "alerts"].includes(page);
     const tones = own.map((problem) => problem.tone);
-    if (page === "alerts" && value) tones.push("warning");
+    if (value) tones.push({alerts: "warning", answers: "warning", records: "bad"}[page]);
     const className = `count ${["bad", "warning"].find((tone) => tones.includes(tone)) ?? ""}`;
     Object.assign(document.querySelector(`nav [href="#${page}"] .count`), {className, textContent: (isPart ? `${troubled} of ` : "") + short(value)});
   }

@@ -7,7 +7,7 @@ export function element(tag, attributes = {}, ...children) {
   const node = ["svg", "path"].includes(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
     if (typeof value === "function") node.addEventListener(name, value);
-    else node.setAttribute(name, value);
+    else if (value != null) node.setAttribute(name, value);
   }
   node.append(...children.filter((child) => child != null));
   return node;
@@ -81,8 +81,8 @@ export function onSubmit(form, outcome, work) {
 export const badge = (tone, text) => element("span", {class: `badge ${tone}`}, text);
 
 const TONES = {
-  good: ["published", "delivered", "acked", "running", "idle", "up to date", "reading"],
-  warning: ["pending", "scheduled", "parked", "paused", "starting", "connecting", "waiting", "behind", "unknown"],
+  good: ["published", "delivered", "acked", "running", "idle", "up to date", "reading", "leased"],
+  warning: ["pending", "scheduled", "parked", "paused", "starting", "connecting", "waiting", "behind", "unknown", "held", "snoozed", "rewound"],
 };
 
 export const stateBadge = (state) => badge(Object.keys(TONES).find((tone) => TONES[tone].includes(state)) ?? "bad", state.replaceAll("_", " "));
@@ -97,6 +97,10 @@ export const topicLink = (topic) => (topic.endsWith("*") ? topic : link(`#topic/
 export const tableAddress = (name) => `#table/${encodeURIComponent(name)}`;
 
 export const tableLink = (name) => link(tableAddress(name), name);
+
+export const subscriptionAddress = (name, filters) => `#subscription/${encodeURIComponent(name)}${filters ? `?${new URLSearchParams(filters)}` : ""}`;
+
+export const answersAddress = ({topic, consumer}, state = "") => `#answers?${new URLSearchParams({topic, consumer, state})}`;
 
 export const messageLink = (id, text = id) => link(`#message/${id}`, text);
 

@@ -1,8 +1,9 @@
-// A list with a title, a filter and pages. The filter of the list `id` is the parameter `id` of the address, and its page is `id-page`.
+// A list with a title, a filter, pages and actions. The filter of the list `id` is the parameter `id` of the address, and its page is `id-page`.
 
 import {parameter, setParameters} from "./address.js";
 import {get} from "./api.js";
-import {button, byId, element, muted, number, show, table} from "./dom.js";
+import {act} from "./dialog.js";
+import {attempt, button, byId, element, muted, number, show, table} from "./dom.js";
 
 const PAGE_SIZE = 20;
 
@@ -18,13 +19,72 @@ export function visibleRows(id, {rows, key, text = (row) => [key(row)], size = P
   return {rows: found.slice((page - 1) * size, page * size), total: found.length};
 }
 
-// The same for a list that the database filters and divides. A list that has shrunk below the wanted page shows its last one.
-export async function getPage(id, route, more = {}) {
-  const fetchPage = (page) =>
-    get(route, {page: JSON.stringify({...more, text: parameter(id).trim(), offset: (page - 1) * PAGE_SIZE, limit: PAGE_SIZE})});
+// The same for a list that the database filters and divides. Its source has a route, filters, and these in `words`. A list that has
+// shrunk below the wanted page shows its last one.
+export async function getPage(id, {route, filters}) {
+  const fetchPage = (page) => get(route, {page: JSON.stringify({...filters, offset: (page - 1) * PAGE_SIZE, limit: PAGE_SIZE})});
   const wanted = pageOf(id, Number.MAX_SAFE_INTEGER, PAGE_SIZE);
-  const answer = await fetchPage(wanted);
-  return wanted > lastPage(answer.total, PAGE_SIZE) ? fetchPage(lastPage(answer.total, PAGE_SIZE)) : answer;
+  let answer = await fetchPage(wanted);
+  if (wanted > lastPage(answer.total, PAGE_SIZE)) answer = await fetchPage(lastPage(answer.total, PAGE_SIZE));
+  return {total: answer.total, rows: answer.rows.filter(Boolean)};
+}
+
+// Only the last click opens the dialog, and only if the reader has not gone on meanwhile.
+let clicks = 0;
+
+export const actOnAll = (action, {route, filters, words}) => attempt(byId("outcome"), async () => {
+  const [page, click] = [location.hash, ++clicks];
+  const {total, rows: ids} = await get(route, {page: JSON.stringify({...filters, ids: true})});
+  if (page !== location.hash || click !== clicks || byId("confirm").open) return "";
+  if (!ids.length) return "Nothing matches any more.";
+  const matching = Object.entries(words).filter(([, value]) => value).map(([name, value]) => `${name} "${value}"`).join(", ");
+  const which = ids.length < total ? `the first of ${number(total)}` : "all";
+  return act(action, ids, `These are ${which}${matching && ` with ${matching}`}. What comes later is left alone.`);
+});
+
+const kindOf = (action) => (action.needsReason ? "danger" : null);
+
+// A button for each action, in a row of a list. `run` gets the action.
+export const actionButtons = (actions, run, suffix = "") =>
+  element("div", {class: "actions"}, ...actions.map((action) => button(`${action.verb}${suffix}…`, () => run(action), {class: kindOf(action)})));
+
+// A further filter of the list `id`, which is the parameter `name` of the address. With `choices`, it is a menu.
+export function filterField(id, label, name, {choices, placeholder}) {
+  const value = parameter(name);
+  const input = (event) => setParameters({[name]: event.target.value, [`${id}-page`]: ""});
+  const option = ([choice, text]) => element("option", {"value": choice, "selected": choice === value ? "" : null, "data-key": `${choice} ${value}`}, text);
+  const field = choices ? element("select", {name, change: input}, ...choices.map(option))
+    : element("input", {name, input, value, placeholder, autocapitalize: "off", spellcheck: false});
+  return element("label", {"data-key": name}, label, field);
+}
+
+// A node that is updated in place keeps its first listener, so listeners look their list up here.
+const shown = new Map();
+
+const boxesOf = (id) => [...byId(id).querySelectorAll("tbody input")];
+
+const selectedOf = (id) => boxesOf(id).filter((box) => box.checked).map((box) => box.value);
+
+function actOnList(id, verb) {
+  const {actions, source} = shown.get(id);
+  const action = actions.find((one) => one.verb === verb);
+  if (selectedOf(id).length) act(action, selectedOf(id));
+  else actOnAll(action, source());
+}
+
+// The buttons act on the selection, or without one on all that match.
+function actionBar(id, {actions, rows, key, total}) {
+  const selected = selectedOf(id).filter((value) => rows.some((row) => key(row) === value)).length;
+  const change = ({target}) => boxesOf(id).forEach((box) => (box.checked = target.checked));
+  const actionButton = (action) => button(`${action.verb} ${selected ? `${selected} selected` : `all ${number(total)}`}…`,
+    () => actOnList(id, action.verb), {"class": kindOf(action), "data-key": action.verb});
+  return element("div", {"class": "bar bulk", "data-key": "actions"},
+    element("label", {}, element("input", {type: "checkbox", change}), " Select all shown"), ...actions.map(actionButton));
+}
+
+function showSelection(id) {
+  const [selected, all] = [selectedOf(id).length, boxesOf(id).length];
+  Object.assign(byId(id).querySelector(".bulk input"), {checked: selected === all, indeterminate: selected > 0 && selected < all});
 }
 
 function pager(id, total, size) {
@@ -36,16 +96,27 @@ function pager(id, total, size) {
     ...(total > size ? [turn("Previous", page - 1), turn("Next", page + 1)] : []));
 }
 
-// `total` says that the rows are one page already. A list without rows is hidden, unless it has a text for that case.
-export function showList(id, list) {
-  const {title, key, columns, empty, size = PAGE_SIZE} = list;
-  const {rows, total} = list.total == null ? visibleRows(id, list) : list;
+function textFilter(id, title) {
   const input = (event) => setParameters({[id]: event.target.value, [`${id}-page`]: ""});
-  const filter = element("input",
+  return element("input",
     {type: "search", value: parameter(id), input, placeholder: "Filter", "aria-label": `Filter: ${title}`, autocapitalize: "off", spellcheck: false});
+}
+
+// `total` says that the rows are one page already. Such a list may have `actions`, and then a function for its `source`. A list without
+// rows is hidden, unless it has a text for that case.
+export function showList(id, list) {
+  const {title, key, columns, empty, fields = [], actions = [], hasTextFilter = true, size = PAGE_SIZE} = list;
+  const {rows, total} = list.total == null ? visibleRows(id, list) : list;
+  const selects = actions.length > 0 && rows.length > 0;
+  const box = (row) => element("input", {"type": "checkbox", "value": key(row), "aria-label": `Select ${key(row)}`});
+  shown.set(id, list);
   byId(id).hidden = !total && !empty && !parameter(id);
   show(byId(id),
-    element("div", {class: "bar title"}, element("h2", {}, title), total || parameter(id) ? filter : null),
-    table({rows, key, columns, empty: parameter(id) ? "Nothing matches the filter." : empty}),
+    element("div", {class: "bar title"}, element("h2", {}, title), hasTextFilter && (total || parameter(id)) ? textFilter(id, title) : null),
+    element("div", {class: "bar filters"}, ...fields),
+    selects ? actionBar(id, list) : element("div"),
+    table({rows, key, columns: selects ? {Select: box, ...columns} : columns, empty: parameter(id) ? "Nothing matches the filter." : empty}),
     ...(total ? [pager(id, total, size)] : []));
+  byId(id).onchange = ({target}) => target.type === "checkbox" && showList(id, list);
+  if (selects) showSelection(id);
 }

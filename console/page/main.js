@@ -13,9 +13,12 @@ import {deadLettersPage} from "./dead_letters.js";
 import {breakable, byId, element, show} from "./dom.js";
 import {showLogin} from "./login.js";
 import {messagePage} from "./message.js";
+import {missingAnswersPage} from "./missing_answers.js";
 import {otherProblems, watchOthers} from "./others.js";
 import {findProblems} from "./problems.js";
+import {deadRecordsPage} from "./records.js";
 import {searchPage} from "./search.js";
+import {subscriptionPage} from "./subscription.js";
 import {alertsPage, processesPage, sourcesPage} from "./system.js";
 import {getCaptures, tablePage, tablesPage} from "./tables.js";
 import {topicPage} from "./topic.js";
@@ -35,9 +38,10 @@ const overviewPage = {
 const PAGES = {
   overview: overviewPage, topics: topicsPage, tables: tablesPage, consumers: consumersPage, dead: deadLettersPage, sources: sourcesPage,
   alerts: alertsPage, processes: processesPage, search: searchPage, topic: topicPage, table: tablePage, message: messagePage,
+  subscription: subscriptionPage, records: deadRecordsPage, answers: missingAnswersPage,
 };
 // The pages of one thing share an element, and belong to an entry of the menu.
-const DETAILS = {topic: "topics", table: "tables", message: "search"};
+const DETAILS = {topic: "topics", table: "tables", message: "search", subscription: "consumers"};
 
 let state = null;
 let failure = null;
@@ -106,8 +110,8 @@ function navigate() {
   const page = Object.hasOwn(PAGES, wanted) ? wanted : "overview";
   view = {page, name};
   for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
-  for (const node of document.querySelectorAll(".list, #detail, #tools, #found, #note, #outcome, #dead-outcome, #fates")) node.replaceChildren();
-  for (const node of document.querySelectorAll("[data-page]")) node.hidden = node.dataset.page !== (page in DETAILS ? "detail" : page);
+  for (const node of document.querySelectorAll(".list, #detail, #tools, #found, #note, #outcome, #fates")) node.replaceChildren();
+  for (const node of document.querySelectorAll("[data-page]")) node.hidden = !node.dataset.page.split(" ").includes(page);
   for (const entry of document.querySelectorAll("nav a")) entry.ariaCurrent = entry.hash === `#${DETAILS[page] ?? page}` ? "page" : null;
   showCurrentEntry();
   show(byId("heading"), breakable(PAGES[page].title(name)));

@@ -4,13 +4,26 @@ import {get} from "./api.js";
 import {block, jsonCode, preview} from "./bytes.js";
 import {actions} from "./dead_letters.js";
 import {byId, card, duration, element, facts, linked, show, stateBadge, time, topicLink} from "./dom.js";
+import {waiveButton} from "./missing_answers.js";
 import {isWaiting, withdrawButton} from "./withdraw.js";
 
 export const FOR_OPERATORS = "This role may not read messages. outbox.grant_operator() allows it.";
 
 const isPublished = ({state}) => ["published", "delivered", "acked"].includes(state);
 
-function timeline(explained, message) {
+// An answer that is late, has failed or was waived. These outlast their message.
+function endingStep(id, {consumer, state, reason, at, called_at, waived_by}) {
+  const [title, ...text] = {
+    failed: ["Failed", `at "${consumer}"`, reason && `, with the code ${reason}`],
+    late: ["Late", `at "${consumer}", which has not answered. It was due `, time(at)],
+    waived: ["Waived", `for "${consumer}" by ${waived_by} at `, time(at), `: ${reason}`],
+  }[state];
+  return element("li", {"class": state === "waived" ? "warning" : "bad", "data-key": `ending ${consumer}`}, element("b", {}, title), " ", ...text,
+    called_at && element("div", {class: "muted"}, "The function of on_missing_ack ran at ", time(called_at)),
+    state === "waived" ? null : waiveButton(`${id} ${consumer}`));
+}
+
+function timeline(explained, message, endings) {
   const later = (at) => (Date.parse(at) - Date.parse(message.enqueued_at)) / 1000;
   const step = (tone, title, at, ...text) => element("li", {class: tone}, element("b", {}, title), " ", ...text,
     element("div", {class: "muted"}, time(at), later(at) > 0 ? `, ${duration(later(at))} after it was enqueued` : null));
@@ -29,18 +42,20 @@ function timeline(explained, message) {
     ...having((d) => d.state === "acked").map((d) =>
       step("good", "Acked", d.acked_at, `by "${d.consumer}" `, jsonCode(d.result))),
     ...having((d) => d.state === "waiting" && !d.expected).map((d) => step("warning", "Not delivered yet", null, `to "${d.consumer}"`)),
-    ...having((d) => d.state !== "acked" && d.expected).map((d) =>
+    ...having((d) => d.state !== "acked" && d.expected && !endings.some(({consumer}) => consumer === d.consumer)).map((d) =>
       step(Date.parse(d.due_at) < Date.now() ? "bad" : "warning", "Not acked yet", null, `by "${d.consumer}"`, d.due_at && ", due ", time(d.due_at))),
   ];
 }
 
-function parts({explained, message}, may) {
+function parts({explained, message, endings}, may) {
   // The explanation of a published message would repeat the timeline, with the time in another time zone.
   const state = element("p", {}, stateBadge(explained.state), " ", message && isPublished(explained) ? null : linked(explained.explanation));
-  if (!message) return [card("State", state)];
+  const steps = element("ol", {class: "timeline"},
+    ...(message ? timeline(explained, message, endings) : []), ...endings.map((ending) => endingStep(explained.id, ending)));
+  if (!message) return [card("State", state, steps)];
   const headers = jsonCode(message.headers);
   return [
-    card("State", state, element("ol", {class: "timeline"}, ...timeline(explained, message)), explained.unsettled ? actions(explained.id) : null,
+    card("State", state, steps, explained.unsettled ? actions(explained.id) : null,
       may.includes("withdraw") && isWaiting(explained) ? withdrawButton("Withdraw…", [explained]) : null),
     card("Content", element("dl", {}, ...facts({"Key": preview(message, "key"), "Headers": headers, "Payload": block(message, "payload")}))),
   ];
@@ -48,7 +63,11 @@ function parts({explained, message}, may) {
 
 export const messagePage = {
   title: (id) => `Message ${id}`,
-  load: async ({overview}, id) => overview.operator && {explained: {id, ...(await get("explain", {id}))}, message: await get("message", {id})},
+  load: async ({overview, setup}, id) => overview.operator && {
+    explained: {id, ...(await get("explain", {id}))},
+    message: await get("message", {id}),
+    endings: setup.may.includes("waive_ack") ? await get("endings", {id}) : [],
+  },
   draw({overview, setup}, found) {
     if (!overview.operator) show(byId("detail"), element("p", {class: "muted"}, FOR_OPERATORS));
     else if (found) show(byId("detail"), ...parts(found, setup.may));

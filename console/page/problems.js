@@ -2,7 +2,7 @@
 
 import {covers, pausesOf} from "./answers.js";
 import {giveUpButton, pauseButton, subscriptionButton, topicPauseButton, tryNowButton} from "./commands.js";
-import {count, tableAddress} from "./dom.js";
+import {answersAddress, count, subscriptionAddress, tableAddress} from "./dom.js";
 import {hasFollower, isTended, withoutLead} from "./tables.js";
 import {isMissing, similarTopic} from "./topics.js";
 
@@ -67,7 +67,7 @@ const ALERTS = {
   group_unreadable: [(s) => `The offsets of group ${ofTopic(s)} cannot be read`, "groups have offsets that cannot be read", "consumers",
     "Fix what the error names."],
   ack_late: [(s) => `Consumer ${ofTopic(s)} is late with an acknowledgement`, "consumers are late with an acknowledgement", "consumers",
-    "See that the consumer runs, and resend its dead records. outbox.missing_acks lists the messages, and outbox.waive_ack() ends the wait for one."],
+    "See that the consumer runs, and resend its dead records. Under Missing answers you can waive those that are no longer needed."],
 };
 
 export function headingOf({code, subject}) {
@@ -80,8 +80,9 @@ export function headingOf({code, subject}) {
 function problem(code, subject, text, more = {}) {
   const [, several, page = "alerts", remedy] = ALERTS[code] ?? [];
   const kind = more.kind ?? code;
+  const href = /^(subscription_|inbox_|dead_records)/.test(code) && subject !== "*" ? subscriptionAddress(subject) : null;
   return {tone: "warning", code, kind, key: `${kind} ${subject ?? text}`, subject, title: headingOf({code, subject: subject ?? ""}),
-    several: several ?? `problems of the kind ${kind}`, text, remedy, page, ...more};
+    several: several ?? `problems of the kind ${kind}`, text, remedy, page, href, ...more};
 }
 
 const ofStandby = (text, title) => problem("worker_backing_off", null, text, {kind: "standby", tone: "bad", title, several: "standbys are away",
@@ -119,7 +120,8 @@ function ofParked({topic, parked, last_error, order_on_failure}, {topics, setup}
 function ofPause(pause, topics) {
   const waiting = topics.filter(({topic}) => covers(pause, topic)).reduce((sum, row) => sum + row.parked + (row.pending ?? 0), 0);
   return problem("topic_paused", pause, `Nothing is published to it. It has ${count(waiting, "waiting message")}.`,
-    {title: ALERTS.topic_paused[0](pause), alsoOn: "search", actions: () => [topicPauseButton(pause, true)]});
+    {title: ALERTS.topic_paused[0](pause), alsoOn: "search", href: pause.endsWith("*") ? null : `#topic/${pause}`,
+      actions: () => [topicPauseButton(pause, true)]});
 }
 
 function ofTopics(state, alertText) {
@@ -174,7 +176,8 @@ function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
         summed: (sum) => `subscriptions have ${count(sum, "dead record")}`}));
   const late = acks.filter((ack) => ack.missing > 0).map(({topic, consumer, oldest_unacked: id, missing}) =>
     problem("ack_late", `${topic} ${consumer}`,
-      `It has failed or is late for ${count(missing, "message")}.${id ? ` The oldest one that waits is message ${id}.` : ""}`));
+      `It has failed or is late for ${count(missing, "message")}.${id ? ` The oldest one that waits is message ${id}.` : ""}`,
+      {href: answersAddress({topic, consumer})}));
   const own = [...subscriptions.map((row) => ofSubscription(row, isMirror(row.name))), ...dead].filter(Boolean);
   return [...own.map((found) => ({...found, alsoOn: isMirror(found.subject) && "tables"})), ...groups.map(ofGroup).filter(Boolean), ...late];
 }

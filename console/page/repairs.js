@@ -1,7 +1,7 @@
 // The buttons that compare a table with its topic and repair what differs, and their results.
 
 import {post, WITHOUT_TIMEOUT} from "./api.js";
-import {confirm} from "./commands.js";
+import {confirm} from "./dialog.js";
 import {attempt, button, count, element, muted, number, redraw, refresh, tableLink, time} from "./dom.js";
 
 const OF_TOPIC = {

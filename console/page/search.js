@@ -1,16 +1,18 @@
-// Finds messages by id or key, and shows what outbox.explain() says of each.
+// Finds messages by id or key, and shows what outbox.explain() says of each. It also finds the records that subscriptions have not finished.
 
 import {parameter, setParameters} from "./address.js";
 import {get} from "./api.js";
 import {canonical, fromText} from "./bytes.js";
 import {actions} from "./dead_letters.js";
 import {attempt, byId, count, element, linked, messageLink, onSubmit, show, stateBadge, table, time, topicLink} from "./dom.js";
+import {getPage, showList} from "./list.js";
+import {COLUMNS_WITH_SUBSCRIPTION, routeFor} from "./records.js";
 import {isWaiting, withdrawButton} from "./withdraw.js";
 
 // The console sends so many messages of a key.
 const MAX_FOUND = 20;
 const CUT = `Only the newest ${MAX_FOUND} messages of this key are listed. Older ones may be waiting too, and are not withdrawn here: `
-  + "outbox.withdraw_all(topic, reason, key => …) takes them all.";
+  + "the page of a paused topic lists them all.";
 
 const COLUMNS = {
   "Message id": (message) => messageLink(message.id),
@@ -22,12 +24,15 @@ const COLUMNS = {
 };
 
 let rows = [];
+let foundRecords = 0;
 let mayWithdraw = false;
 // It is null until a search has all its rows, so that nobody withdraws a part of them for the whole.
 let finished = null;
 
 function showFound() {
   if (!rows.length) return;
+  // In a consumer's database, the id of a record is unknown to the log.
+  byId("found").hidden = foundRecords > 0 && rows.every(({state}) => state === "unknown");
   const waiting = mayWithdraw && finished ? rows.filter(isWaiting) : [];
   const all = waiting.length > 1 ? withdrawButton(`Withdraw these ${waiting.length} waiting…`, waiting, finished.isCut && CUT) : null;
   show(byId("found"), element("div", {class: "bar"}, all), table({rows, key: (message) => message.id, columns: COLUMNS}));
@@ -66,6 +71,12 @@ async function search() {
   return summary(ids, id, by);
 }
 
+function getRecords(setup) {
+  const text = parameter("text");
+  const filters = parameter("by") === "base64" ? {key: canonical(text)} : {key: fromText(text), id: text.trim(), uuid: asId(text)};
+  return filters.key ? getPage("found-records", {route: routeFor(setup, "records-page"), filters}) : null;
+}
+
 export const searchPage = {
   title: () => "Find a message",
   enter() {
@@ -76,11 +87,15 @@ export const searchPage = {
     if (parameter("text")) attempt(byId("search-outcome"), search);
   },
   // A dead letter has buttons, so it is followed until it is published or discarded.
-  async load() {
+  async load({overview, setup, consumers}) {
     for (const row of rows.filter(({unsettled, wasDead, state}) => unsettled || (wasDead && isWaiting({state}))))
       Object.assign(row, await get("explain", {id: row.id}), {wasDead: true});
+    return overview.operator && consumers.subscriptions.length ? getRecords(setup) : null;
   },
-  draw({setup}) {
+  draw({setup}, records) {
+    foundRecords = records?.total ?? 0;
+    showList("found-records", {title: "Records of subscriptions", rows: [], ...records, key: (record) => record.id,
+      columns: COLUMNS_WITH_SUBSCRIPTION, hasTextFilter: false});
     mayWithdraw = setup.may.includes("withdraw");
     showFound();
   },

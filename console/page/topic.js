@@ -1,6 +1,6 @@
 // The page of one topic: its counts, curve, rule, tables and schemas, and its newest records in Kafka and messages in the log.
 
-import {pauseOf} from "./answers.js";
+import {isDatabasePaused, pauseOf} from "./answers.js";
 import {get} from "./api.js";
 import {block, indented, jsonCode, preview} from "./bytes.js";
 import {topicChart} from "./charts.js";
@@ -10,6 +10,7 @@ import {
 } from "./dom.js";
 import {FOR_OPERATORS} from "./message.js";
 import {isMissing, similarTopic, TOPIC_COUNTS} from "./topics.js";
+import {getWaiting, showWaiting} from "./withdraw.js";
 
 // These answers are too costly for each refresh, and a list that moves cannot be read. Each is shown when it comes.
 let slow = null;
@@ -67,7 +68,6 @@ function operatorParts(name, row, {overview, setup, topics}, schemas) {
   const mayGiveUp = (row?.parked || row?.dead) && row.order_on_failure !== "block_key" && (withdraws || !pause);
   return [
     element("div", {class: "bar"}, operatorButton("Reload", () => ((slow = null), redraw())), verifyButton(name),
-      setup.may.includes("pause_topic") ? topicPauseButton(pause ?? name, Boolean(pause)) : null,
       row?.parked && !pause ? tryNowButton(name) : null, mayGiveUp ? giveUpButton(name, similarTopic(name, topics), withdraws) : null),
     schemas.length ? card("Schemas", ...schemas.map(schema)) : null,
     records && card("Newest records in Kafka", ...(records.rows.length ? records.rows.map(record) : [element("p", {class: "muted"}, linked(records.empty ?? "There are none."))])),
@@ -80,10 +80,11 @@ export const topicPage = {
   title: (name) => `Topic ${name}`,
   enter: () => (slow = null),
   async load({overview, setup}, topic) {
-    const quickParts = Promise.all([get("history", {topic}), overview.operator && get("topic", {topic})]);
+    const mayWithdraw = setup.may.includes("withdraw") && (pauseOf(overview, topic) || isDatabasePaused(overview));
+    const quickParts = Promise.all([get("history", {topic}), overview.operator && get("topic", {topic}), mayWithdraw && getWaiting(topic)]);
     if (overview.operator && !slow) readSlowParts(topic, setup.may, quickParts);
-    const [samples, details] = await quickParts;
-    return {samples, ...details};
+    const [samples, details, waiting] = await quickParts;
+    return {samples, ...details, waiting};
   },
   draw(state, loaded, name) {
     const row = state.topics.find(({topic}) => topic === name);
@@ -99,5 +100,7 @@ export const topicPage = {
       ...(slow && loaded?.schemas ? operatorParts(name, row, state, loaded.schemas) : []),
     ];
     show(byId("detail"), ...parts.filter(Boolean));
+    if (state.setup.may.includes("pause_topic")) show(byId("tools"), topicPauseButton(pause ?? name, Boolean(pause)));
+    showWaiting(name, state.setup.may, loaded?.waiting);
   },
 };

@@ -1,8 +1,12 @@
-// Withdraws messages that are pending or parked. That needs a committed pause, so the pause is a request of its own.
+// Withdraws messages that are pending or parked: some that were found, or those of a paused topic that match.
 
+import {parameter} from "./address.js";
 import {get, post} from "./api.js";
-import {command, needingPause, tell} from "./commands.js";
-import {byId, count, element, number, onSubmit, redraw, show} from "./dom.js";
+import {fromText, jsonCode, preview} from "./bytes.js";
+import {command, needingPause} from "./commands.js";
+import {act} from "./dialog.js";
+import {byId, element, messageLink, number, redraw, time} from "./dom.js";
+import {filterField, getPage, showList} from "./list.js";
 
 const DOUBT = "(Kafka may have it)";
 
@@ -10,33 +14,31 @@ export const isWaiting = ({state}) => ["pending", "parked"].includes(state);
 
 const staysPaused = (topic) => `Topic "${topic}" stays paused until you resume it.`;
 
-// Each message gets its new explanation. That of a withdrawn one says whether Kafka may have it.
-async function withdraw(messages, reason) {
-  const withdrawn = await post("withdraw", {ids: messages.map(({id}) => id), reason});
-  for (const message of messages) Object.assign(message, await get("explain", {id: message.id}));
-  const doubtful = messages.filter((message) => message.state === "dead" && message.reason?.endsWith(DOUBT)).length;
-  return [
-    `Withdrew ${count(withdrawn, "message")}.`,
-    doubtful && `Kafka may have ${number(doubtful)} of them all the same: see "${DOUBT}" in the reason.`,
-    withdrawn < messages.length && `It was too late for ${count(messages.length - withdrawn, "message")}, which Kafka has already.`,
-  ];
-}
+const WITHDRAW = {
+  verb: "Withdraw", past: "Withdrew", noun: "message", needsReason: true, failsAsAWhole: true,
+  text: "A withdrawn message is not published. It becomes a dead letter, which you can resend, correct or discard.",
+  unchanged: "no longer waited, and may be published",
+  apply: (ids, {reason}) => post("withdraw", {ids, reason}),
+};
 
+// A withdrawal needs a committed pause, so the pause is a request of its own.
 async function ask(messages, caveat) {
   const topics = await needingPause(messages.map(({topic}) => topic));
-  const notes = [...topics.map((topic) => `Topic "${topic}" has to be paused first. All its messages then wait until you resume it.`), caveat];
-  byId("withdraw-heading").textContent = `Withdraw ${count(messages.length, "message")}?`;
-  show(byId("withdraw-notes"), ...notes.filter(Boolean).map((note) => element("p", {class: "problem warning"}, note)));
-  byId("withdraw-yes").textContent = topics.length ? "Pause and withdraw" : "Withdraw";
-  byId("withdraw-reason").value = byId("withdraw-outcome").textContent = "";
-  onSubmit(byId("withdraw-form"), byId("withdraw-outcome"), async () => {
-    for (const topic of topics) await post("pause-topic", {topic, paused: true});
-    const outcome = await withdraw(messages, byId("withdraw-reason").value);
-    byId("withdraw").close();
-    redraw();
-    tell([...outcome, ...topics.map(staysPaused), caveat].filter(Boolean).join(" "));
-  });
-  byId("withdraw").showModal();
+  act({
+    ...WITHDRAW,
+    yes: topics.length ? "Pause and withdraw" : "Withdraw",
+    notes: [...topics.map((topic) => `Topic "${topic}" has to be paused first. All its messages then wait until you resume it.`), caveat],
+    async before() {
+      for (const topic of topics) await post("pause-topic", {topic, paused: true});
+    },
+    // Each message gets its new explanation. That of a withdrawn one says whether Kafka may have it.
+    async after() {
+      for (const message of messages) Object.assign(message, await get("explain", {id: message.id}));
+      redraw();
+      const doubtful = messages.filter((message) => message.state === "dead" && message.reason?.endsWith(DOUBT)).length;
+      return [doubtful && `Kafka may have ${number(doubtful)} of them all the same: see "${DOUBT}" in the reason.`, ...topics.map(staysPaused), caveat];
+    },
+  }, messages.map(({id}) => id));
 }
 
 // `messages` are answers of outbox.explain() with their `id`. `caveat` is shown before and after the withdrawal.
@@ -44,4 +46,69 @@ export function withdrawButton(text, messages, caveat) {
   const node = command(text, () => ask(messages, caveat));
   node.dataset.key = `${messages.map(({id, topic}) => id + topic)} ${caveat}`;
   return element("div", {class: "actions"}, node);
+}
+
+// Version 0.7 withdraws one by one.
+const withdrawalOf = (topic, may) => ({
+  ...WITHDRAW,
+  otherVerb: "Withdraw and discard",
+  before: (choice) => Object.assign(choice, {withdrawn: 0, discarded: 0}),
+  async apply(ids, choice) {
+    const request = {topic, ids, reason: choice.reason};
+    const withdrawn = await post(may.includes("withdraw_messages") ? "withdraw-messages" : "withdraw", request);
+    choice.withdrawn += withdrawn;
+    if (choice.isOther) choice.discarded += await post("discard-withdrawn", request);
+    return withdrawn;
+  },
+  after: (_, {isOther, withdrawn, discarded}) => [
+    isOther && `Discarded ${number(discarded)} of them.`,
+    isOther && discarded < withdrawn && `The others stay dead letters. Look for "${DOUBT}" in their reason.`,
+    staysPaused(topic),
+  ],
+});
+
+// A time without a zone is the browser's, like those that the page shows. Date would read a bare day as UTC, and 02-30 as March.
+function timeOf(name) {
+  const text = parameter(name).trim();
+  if (!text) return "";
+  const [, day, clock = "00:00", zone] = text.match(/^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-][\d:]+)?)?$/i) ?? [];
+  const local = new Date(`${day}T${clock}`);
+  if (local.toLocaleDateString("sv") !== day) throw new Error(`"${text}" is not a time. Write it like 2027-01-31 14:05.`);
+  return zone ? text : local.toISOString();
+}
+
+function sourceOf(topic) {
+  const given = parameter("header").trim();
+  const [, header, value] = given.match(/^\{?\s*"?([^":=]+?)"?\s*[:=]\s*"?(.*?)"?\s*\}?$/) ?? [];
+  if (given && !header) throw new Error("Write a header with its value, like version=1.4.");
+  return {
+    route: "waiting-page",
+    filters: {topic, since: timeOf("since"), until: timeOf("until"), key: fromText(parameter("key")), header, value},
+    words: {topic, "time from": parameter("since"), "time before": parameter("until"), "key": parameter("key"), "header": given},
+  };
+}
+
+const COLUMNS = {
+  "Enqueued": (message) => messageLink(message.id, time(message.enqueued_at)),
+  "Key": (message) => preview(message, "key"),
+  "Headers": (message) => jsonCode(message.headers),
+  "Payload": (message) => preview(message, "payload"),
+};
+
+// A filter that cannot be read matches nothing, so that no button is left for more than was meant.
+export async function getWaiting(topic) {
+  try {
+    return await getPage("waiting", sourceOf(topic));
+  } catch (error) {
+    return {rows: [], total: 0, empty: error.message};
+  }
+}
+
+export function showWaiting(topic, may, page) {
+  if (!page) return byId("waiting").replaceChildren();
+  const field = (label, name, placeholder) => filterField("waiting", label, name, {placeholder});
+  const fields = [field("From", "since", "YYYY-MM-DD hh:mm:ss"), field("Before", "until", "YYYY-MM-DD hh:mm:ss"), field("Key", "key"),
+    field("Header", "header", "name=value")];
+  showList("waiting", {title: "Waiting messages", empty: "No such message waits.", ...page, key: (message) => message.id, columns: COLUMNS, fields,
+    hasTextFilter: false, actions: [withdrawalOf(topic, may)], source: () => sourceOf(topic)});
 }

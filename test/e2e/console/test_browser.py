@@ -84,7 +84,7 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
     assert (record.id, record.key, record.value.decode()) == (message_id, b"42", '{"id": 42, "note": "größer"}')
 
     wait_until(lambda: stage.console.get("explain", id=message_id)["state"] == "published")
-    browser.wait_text("#dead-outcome", "Resent 1 dead letter")
+    browser.wait_text("#outcome", "Resent 1 dead letter")
     browser.wait_text("#fates", message_id, 'published to topic "shop.orders"')
     browser.go("Find a message")
     browser.tab_to("#search-text")
@@ -130,7 +130,7 @@ def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded
     ids = [stage.dead_letter() for _ in range(3)]
     browser.open(stage.console.url + "#dead")
     browser.find(CORRECT)
-    browser.find("#select-all").click()
+    browser.find("#dead-letters .bulk input").click()
     browser.tab_to(f'[value="{ids[1]}"]')
     browser.evaluate("getSelection().selectAllChildren(arguments[0])", browser.find(f'[data-key="{ids[1]}"] [data-label=Topic] span'))
     stage.sql("SELECT outbox.discard(%s, 'elsewhere')", ids[0])
@@ -138,13 +138,13 @@ def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded
     browser.find(f'[value="{late}"]')
     assert browser.has_focus(f'[value="{ids[1]}"]') and browser.evaluate("String(getSelection())") == stage.topic
 
-    browser.find("#discard-selected").click()
+    browser.click("#dead-letters", "Discard 2 selected")
     browser.press("test orders", ENTER)
-    browser.wait_text("#dead-outcome", "Discarded 2 dead letters")
+    browser.wait_text("#outcome", "Discarded 2 dead letters")
     assert stage.dead_ids() == {late}
     browser.wait_text("#dead-letters .pager", "1–1 of 1")
-    browser.find("#select-all").click()
-    browser.find("#resend-selected").click()
+    browser.find("#dead-letters .bulk input").click()
+    browser.click("#dead-letters", "Resend 1 selected")
     browser.confirm()
     wait_until(lambda: stage.sql("SELECT resends FROM outbox.dead_letters") == [(1,)])
 
@@ -278,7 +278,7 @@ def test_a_count_that_is_not_known_is_not_shown_as_zero(browser, stage):
 def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(browser, stage):
     browser.open(f"{stage.console.url}#search?by=id&text={stage.dead_letter()}")
     browser.click("#found", "Discard")
-    browser.find("#discard-reason").send_keys("a test", ENTER)
+    browser.find("#confirm-reason").send_keys("a test", ENTER)
     browser.wait_text("#found", "a test")
     assert not browser.evaluate("document.querySelector('#found button')")
 

@@ -94,7 +94,6 @@ class Stage:
         assert pair.copy.has_copied(pair.original)
         kafka.create_topic(topic, partitions=1, config={"max.message.bytes": 2000})
         add_consumers(self, topic)
-        self.sql("SELECT outbox.subscribe_inbox('for_programs', %s, 'latest'), outbox.pause_subscription('for_programs')", topic)
         self.sql("SELECT outbox.set_topic('*', attempts => 1000)")
         self.sql(f"CREATE SCHEMA own; CREATE TABLE {ODD_TABLE} (id int PRIMARY KEY)")
         self.sql("SELECT outbox.capture(%s::regclass, %s)", ODD_TABLE, f"{topic}.table")

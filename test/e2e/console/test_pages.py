@@ -5,13 +5,14 @@ import statistics
 
 import pytest
 from harness import install_outbox, measured, processes, released, wait_until
-from harness.browser import Browser
+from harness.browser import ENTER, Browser
 from harness.console import Console
 from harness.console_stage import Stage
+from harness.subscriber import ARGUMENTS
 
 from upgrade.test_upgrade import add_released_script
 
-LISTS = ["overview", "topics", "tables", "consumers", "dead", "sources", "alerts", "processes", "search"]
+LISTS = ["overview", "topics", "tables", "consumers", "dead", "records", "answers", "sources", "alerts", "processes", "search"]
 
 TABLES = """
 CREATE SCHEMA warehouse;
@@ -91,12 +92,13 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
 
 
 @pytest.mark.soak
-def test_every_page_works_with_the_sql_of_0_3(browser, make_cluster, embedded, closing):
+@pytest.mark.parametrize("version", ["0.3", "0.7"])
+def test_every_page_works_with_the_sql_of_an_earlier_release(browser, make_cluster, embedded, closing, version):
     pg_config, folder = released.copy_server()
     closing(contextlib.ExitStack()).callback(processes.remove_folder, folder)
-    add_released_script(released.folder_of(pg_config, "sharedir") / "extension", "0.3")
+    add_released_script(released.folder_of(pg_config, "sharedir") / "extension", version)
     cluster = make_cluster({"outbox.auto_update": "off"}, pg_config=pg_config)
-    cluster.sql("CREATE EXTENSION outbox VERSION '0.3'")
+    cluster.sql(f"CREATE EXTENSION outbox VERSION '{version}'")
     install_outbox(cluster, embedded)
     cluster.sql("CREATE TABLE stock (id int PRIMARY KEY, amount int); SELECT outbox.capture('stock', 'stock')")
     cluster.sql("INSERT INTO stock VALUES (7)")
@@ -104,12 +106,25 @@ def test_every_page_works_with_the_sql_of_0_3(browser, make_cluster, embedded, c
     console = closing(Console(cluster, user="ops"))
     words = {"tables": "id, amount", "table/public.stock": "id, amount", "topic/stock": '"id"', "dead": "There are no dead letters"}
     words[f"message/{cluster.value('SELECT message_id FROM outbox.messages')}"] = '"id": 7'
+    cluster.sql(f"CREATE FUNCTION fail({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RAISE 'no room'; END $$")
+    cluster.sql("SELECT outbox.subscribe('s', 'stock', 'fail', attempts => 1)")
+    words |= {"records": "no room", "subscription/s": "no room"}
     load(browser, console.url)
-    for page in [*words, "topics", "consumers", "sources", "alerts", "processes"]:
+    for page in [*words, "answers", "topics", "consumers", "sources", "alerts", "processes"]:
         browser.evaluate("new Promise((done) => ((onhashchange = () => done()), (location.hash = arguments[0])))", page)
         browser.find("#state[aria-busy=false]")
         browser.wait_text("main", words.get(page, ""))
         assert browser.text("#note") == "", page
+    browser.go("Dead records")
+    browser.click("#errors", "Discard all")
+    browser.find("#confirm[open] #confirm-reason").send_keys("why", ENTER)
+    browser.wait_text("#outcome", "Discarded 1 record.")
+    if version == "0.7":
+        cluster.sql("SELECT outbox.pause_topic('stock'); INSERT INTO stock VALUES (8)")
+        browser.open(f"{console.url}#topic/stock")
+        browser.click("#waiting", "Withdraw all 1")
+        browser.find("#confirm[open] #confirm-reason").send_keys("why", ENTER)
+        browser.wait_text("#outcome", "Withdrew 1 message.")
 
 
 @pytest.mark.soak

@@ -31,6 +31,7 @@ def add_consumers(stage, topic):
     stage.sql(f"CREATE FUNCTION fail({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RAISE 'no'; END $$")
     stage.sql("SELECT outbox.subscribe('gives_up', %s, 'fail', attempts => 1)", topic)
     stage.sql("SELECT outbox.subscribe('keeps_trying', %s, 'fail', attempts => 1000)", topic)
+    stage.sql("SELECT outbox.subscribe_inbox('for_programs', %s, 'latest'), outbox.pause_subscription('for_programs')", topic)
     stage.sql("SELECT outbox.watch_group(%s, %s), outbox.expect_ack(%s, 'payment', '1 ms')", topic, topic, topic)
     stage.sql("SELECT outbox.set_alert(code, after => '0 s') FROM unnest(ARRAY['subscription_failing', 'group_stalled']) code")
 
@@ -120,10 +121,25 @@ def test_what_a_follower_will_repair_raises_no_alert(tmp_path, process, code, al
         'outbox_process_state{database="other", process="outbox follower", state="idle"}',
         *([f'outbox_alerts{{database="shop", code="{code}"}}'] if code else []),
     ]
+    check_alerts(tmp_path, series, alerts)
+
+
+def test_inboxes_and_failed_answers_have_their_rules(tmp_path):
+    series = [
+        'outbox_process_state{state="idle"}',
+        'outbox_alerts{code="inbox_full"}',
+        'outbox_inbox_held_records{subscription="s"}',
+        'outbox_inbox_oldest_age_seconds{subscription="s"}',
+        'outbox_missing_acks{state="failed"}',
+    ]
+    check_alerts(tmp_path, series, ["OutboxInboxStuck", "OutboxRecordsHeld", "OutboxAnswersFailed"], "1000 1000")
+
+
+def check_alerts(tmp_path, series, alerts, values="1 1"):
     expected = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in alerts]
     case = {
         "interval": "1m",
-        "input_series": [{"series": one, "values": "1 1"} for one in series],
+        "input_series": [{"series": one, "values": values} for one in series],
         "promql_expr_test": [{"expr": "count by (alertname) (ALERTS)", "eval_time": "1m", "exp_samples": expected}],
     }
     (tmp_path / "case.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case]}))

@@ -29,7 +29,7 @@ BROKEN_WORDS = """(() => {
     }
     return broken;
 })()"""
-OVERFLOWING = """[...document.querySelectorAll("html, section, figure, td, dd, .problem, #counts a")]
+OVERFLOWING = """[...document.querySelectorAll("html, section, figure, td, dd, .problem, .counts a")]
     .filter((node) => node.scrollWidth > node.clientWidth + 1).map((node) => node.innerText.slice(0, 80))"""
 
 

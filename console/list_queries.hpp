@@ -1,0 +1,185 @@
+// The SQL behind the lists that the database filters and divides into pages, and behind the actions on their rows.
+//
+// $1 of a list is {"offset": ..., "limit": ...} with its filters. With "ids", the answer has the ids of all rows that match in place of
+// a page. An action takes ids and no filter, so it reaches nothing that has come after its count was shown.
+#pragma once
+
+#include <string>
+
+namespace outbox::console::queries {
+
+// `found` has an `id` and the columns of `order`, and no payloads, which a late page would have to sort. `row` completes a row of `page`.
+inline std::string list(const std::string& found, const std::string& order, const std::string& row) {
+  return "WITH found AS MATERIALIZED (" + found + "), page AS MATERIALIZED (SELECT * FROM found ORDER BY " + order + R"(
+  OFFSET ($1::jsonb ->> 'offset')::bigint LIMIT CASE WHEN $1::jsonb ? 'ids' THEN 200000 ELSE least(($1::jsonb ->> 'limit')::int, 100) END)
+SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows',
+  CASE WHEN $1::jsonb ? 'ids' THEN to_json(ARRAY(SELECT id FROM page)) ELSE to_json(ARRAY(SELECT (SELECT r FROM ()" +
+         row + " LIMIT 1) r) FROM page)) END)";
+}
+
+// A condition that applies only if its filter is given. "@" stands for the filter's value.
+inline std::string if_given(const std::string& filter, std::string condition) {
+  const std::string value = "nullif($1::jsonb ->> '" + filter + "', '')";
+  for (size_t at = 0; (at = condition.find('@')) != std::string::npos;) condition.replace(at, 1, value);
+  return " AND (" + value + " IS NULL OR " + condition + ")";
+}
+
+inline std::string has_text(const std::string& words) {
+  return if_given("text", "strpos(lower((" + words + R"() COLLATE "C"), lower(@ COLLATE "C")) > 0
+    OR position(convert_to(@, 'UTF8') IN key_bytes) > 0
+    OR CASE WHEN substr(key_bytes, 1, 1) = decode('00', 'hex') THEN strpos(outbox._try_decode(key_bytes)::text, @) > 0 END)");
+}
+
+inline const std::string key_preview = R"(
+  length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key, left(outbox._try_decode(key_bytes)::text, 96) AS key_json)";
+
+inline std::string previews(int payload_bytes) {
+  const std::string most = std::to_string(payload_bytes);
+  return key_preview + ", length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, " + most +
+         "), 'base64') AS payload, left(outbox._try_decode(payload_bytes)::text, " + most + ") AS payload_json";
+}
+
+// ---- Dead letters
+
+// "topic" may have an error code after a space. Replayed copies share an id, by which an action reaches only the oldest. So a copy is
+// left out of the ids while an older one is dead in another way.
+inline const std::string dead_letter_page = list(
+    "SELECT message_id AS id, enqueued_at FROM outbox.dead_letters letter WHERE true" +
+        if_given("topic", "@ = topic OR @ = topic || ' ' || error_code") + has_text("topic || ' ' || reason") +
+        if_given("dead_again_since", "resends > 0 AND last_failed_at >= to_timestamp(@::float8)") + if_given("ids", R"(
+    (headers ? 'outbox-replayed') IS NOT TRUE OR (topic, error_code) = (
+      SELECT topic, error_code FROM outbox.dead_letters WHERE message_id = letter.message_id
+      ORDER BY headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1))"),
+    "enqueued_at, id",
+    "SELECT message_id, topic, left(reason, 1000) AS reason, last_failed_at, " + previews(48) +
+        " FROM outbox.dead_letters WHERE message_id = page.id ORDER BY headers ->> 'outbox-replayed' NULLS FIRST");
+
+// ---- The messages that wait for a topic
+
+inline const std::string waiting_page = list(
+    R"(SELECT message_id AS id, enqueued_at FROM outbox.messages
+       WHERE topic = $1::jsonb ->> 'topic' AND state IN ('pending', 'parked'))" +
+        if_given("since", "enqueued_at >= (SELECT @::timestamptz)") +
+        if_given("until", "enqueued_at < (SELECT @::timestamptz)") +
+        if_given("key", "key_bytes = decode(@, 'base64')") +
+        if_given("header", "headers ->> @ = $1::jsonb ->> 'value' OR headers -> @ ? ($1::jsonb ->> 'value')"),
+    "enqueued_at, id",
+    "SELECT page.id, page.enqueued_at, left(headers::text, 300) AS headers, " + previews(144) +
+        " FROM outbox.get_message(page.id)");
+
+// $1: {"topic": ..., "ids": [...], "reason": ...}
+constexpr const char* withdraw_messages = R"(
+SELECT outbox.withdraw_messages(topic, reason, ids) FROM jsonb_to_record($1::jsonb) AS (topic text, reason text, ids uuid[]))";
+
+// $1: {"ids": [...], "reason": ...}. A message that Kafka may have stays a dead letter, for a person to look into.
+constexpr const char* discard_withdrawn = R"(
+SELECT count(outbox.discard(message_id, $1::jsonb ->> 'reason'))
+FROM (SELECT DISTINCT ON (message_id) message_id, error_code, reason FROM outbox.dead_letters
+      WHERE (message_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE
+      ORDER BY message_id, headers ->> 'outbox-replayed' NULLS FIRST) oldest
+WHERE error_code = -1000 AND reason NOT LIKE '%(Kafka may have it)')";
+
+// ---- The records of subscriptions. Each query has a variant for the versions that have no inbox.
+
+inline const std::string dead_records = R"(
+  SELECT record_id, subscription, partition, "offset", key_bytes, payload_bytes, headers, attempts, error_code,
+         'dead' AS state, reason, last_failed_at, NULL::timestamptz AS next_attempt_at, NULL::uuid AS waits_behind
+  FROM outbox.dead_records)";
+
+// To tell a held record from a waiting one takes a look-up. Failed, leased and snoozed ones are found without it, by their time.
+inline const std::string all_records =
+    dead_records + R"(
+  UNION ALL
+  SELECT record_id, subscription, partition, "offset", key_bytes, payload_bytes, headers, attempts, error_code,
+         state, last_error, last_error_at, next_attempt_at, waits_behind
+  FROM outbox.inbox WHERE state <> 'dead')" +
+    if_given("state", "@ IN ('waiting', 'held') OR @ <> 'dead' AND next_attempt_at IS NOT NULL");
+
+// An error's text often has a value of its record. So a group has the code, and the words before the first number, id or quote.
+inline const std::string error_group =
+    R"(error_code || ' ' || rtrim(split_part(translate(left(reason, 60), '123456789"''', '00000000000'), '0', 1), 'abcdef'))";
+
+// A search has "key" in base64, its text as "id", and "uuid" if it is one.
+inline std::string record_page(const std::string& records, const std::string& behind) {
+  const std::string filters = if_given("subscription", "subscription = @") + if_given("state", "state = @") +
+                              if_given("error", error_group + " = @") +
+                              if_given("behind", "waits_behind = (SELECT @::uuid)") +
+                              has_text("concat(subscription, ' ', reason)") + if_given("key", R"(
+    key_bytes = decode(@, 'base64') OR record_id = ($1::jsonb ->> 'uuid')::uuid
+    OR headers -> 'id' ?| ARRAY[$1::jsonb ->> 'id', $1::jsonb ->> 'uuid'])");
+  return list(
+      R"(SELECT record_id AS id, subscription, partition, "offset" FROM ()" + records + ") r WHERE true" + filters,
+      R"(subscription, partition, "offset", id)",
+      "SELECT page.*, state, attempts, left(reason, 1000) AS reason, last_failed_at, next_attempt_at, " + behind +
+          " AS behind, " + previews(144) + " FROM (" + records + ") r WHERE record_id = page.id");
+}
+
+inline const std::string records_page = record_page(all_records, R"(
+  (SELECT jsonb_object_agg(waits_behind, records) FROM (
+     SELECT waits_behind, count(*) AS records FROM outbox.inbox
+     WHERE key_bytes = ANY (ARRAY(SELECT (SELECT key_bytes FROM outbox.inbox WHERE record_id = id) FROM page)) AND waits_behind IS NOT NULL
+     GROUP BY waits_behind) counted) -> page.id::text)");
+inline const std::string records_page_without_inbox = record_page(dead_records, "0");
+
+// $1: {"subscription": ..., "state": ...}. Leased and snoozed records make a group each.
+inline std::string record_groups(const std::string& records) {
+  return "SELECT to_json(ARRAY(SELECT g FROM (SELECT subscription, state, CASE WHEN state IN ('dead', 'failed') THEN " +
+         error_group + R"(
+    END AS error, sum(records) AS records, left(min(reason), 1000) AS reason, count(*) > 1 AS varies
+  FROM (SELECT subscription, state, error_code, reason COLLATE "C", count(*) AS records FROM ()" +
+         records + R"() r
+        WHERE (next_attempt_at IS NOT NULL OR last_failed_at IS NOT NULL))" +
+         if_given("subscription", "subscription = @") + R"(
+        GROUP BY 1, 2, 3, 4) alike
+  GROUP BY 1, 2, 3 ORDER BY state IN ('dead', 'failed'), records DESC, 1, 2, 3 LIMIT 1000) g)))";
+}
+
+inline const std::string groups_of_records = record_groups(all_records);
+inline const std::string groups_of_records_without_inbox = record_groups(dead_records);
+
+// $1: a Unix time. What has become of the records that were resent to programs since then. A join would depend on fresh statistics.
+constexpr const char* resent_records = R"(
+SELECT json_build_object('failed', count(*) FILTER (WHERE has_failed), 'waiting', count(*) FILTER (WHERE NOT has_failed))
+FROM (SELECT bool_or(has_failed) AS has_failed
+      FROM (SELECT record_id, state IN ('dead', 'failed') AS has_failed FROM outbox.inbox WHERE last_error_at IS NOT NULL
+            UNION ALL
+            SELECT record_id, false FROM outbox.settled_dead_records WHERE settled_at >= to_timestamp($1::float8)) either
+      GROUP BY record_id HAVING count(*) = 2) resent)";
+
+// $1: {"ids": [...]}, with "reason" to discard.
+constexpr const char* retry_listed = R"(
+SELECT count(*) FILTER (WHERE outbox.retry_record(id::uuid)) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
+constexpr const char* resend_listed = R"(
+SELECT count(outbox.resend_record(id::uuid)) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
+constexpr const char* discard_listed = R"(
+SELECT count(outbox.discard_record(id::uuid, $1::jsonb ->> 'reason')) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
+
+// $1: {"name": ...}
+constexpr const char* recover_subscription = R"(
+SELECT count(outbox.recover_subscription($1::jsonb ->> 'name')))";
+
+// ---- Missing answers. The id of one is that of its message, a space, and its consumer.
+
+// Without "state" the list has the late and the failed ones, for which the log is not read.
+inline const std::string answers_page = list(
+    R"(SELECT message_id || ' ' || consumer AS id, topic, key_bytes, state, due_at, error_code, called_at, last_error, enqueued_at
+       FROM outbox.missing_acks WHERE (state <> 'waiting' OR $1::jsonb ->> 'state' = 'waiting'))" +
+        if_given("state", "state = @") + if_given("topic", "topic = @") + if_given("consumer", "consumer = @") +
+        has_text("concat_ws(' ', message_id, error_code)"),
+    "enqueued_at, id",
+    "SELECT id, topic, state, due_at, error_code, called_at, left(last_error, 1000) AS last_error, " + key_preview);
+
+// $1: a message id. outbox.deliveries() has the answers that have come.
+constexpr const char* endings = R"(
+SELECT to_json(ARRAY(SELECT e FROM (
+  SELECT consumer, state, error_code AS reason, due_at AS at, called_at, NULL AS waived_by
+  FROM outbox.missing_acks WHERE message_id = $1::uuid AND state <> 'waiting'
+  UNION ALL
+  SELECT consumer, 'waived', reason, waived_at, NULL, waived_by FROM outbox.waived_acks WHERE message_id = $1::uuid) e ORDER BY consumer)))";
+
+// $1: {"ids": [...], "reason": ...}
+constexpr const char* waive = R"(
+SELECT count(*) FILTER (WHERE outbox.waive_ack(left(id, 36)::uuid, substr(id, 38), $1::jsonb ->> 'reason'))
+FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
+
+}  // namespace outbox::console::queries

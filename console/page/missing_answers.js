@@ -1,0 +1,62 @@
+// The expected answers that are late or have failed, counted by topic and consumer, and as a list.
+
+import {parameter} from "./address.js";
+import {post} from "./api.js";
+import {preview} from "./bytes.js";
+import {act} from "./dialog.js";
+import {answersAddress, badge, element, link, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
+import {actionButtons, filterField, getPage, showList} from "./list.js";
+
+const UUID_LENGTH = 36;
+const STATES = [["", "late or failed"], ["late", "late"], ["failed", "failed"], ["waiting", "still in time"]];
+
+const WAIVE = {
+  verb: "Waive", past: "Waived", noun: "answer", needsReason: true, unchanged: "had come or been waived meanwhile",
+  text: "Nobody waits for them any more, and the function of on_missing_ack is not called for them. An answer that still comes reaches on_ack as a late one.",
+  apply: (ids, {reason}) => post("waive", {ids, reason}),
+};
+
+// `id` is that of the message, a space, and the consumer.
+export const waiveButton = (id) => actionButtons([WAIVE], (action) => act(action, [id]));
+
+// The counts are taken from the metrics, which a monitor can read too.
+function countsOf({series}) {
+  const rows = new Map();
+  for (const {labels: {topic, consumer, state}, value} of series.filter(({name}) => name === "outbox_missing_acks"))
+    rows.set(`${topic} ${consumer}`, {...rows.get(`${topic} ${consumer}`), topic, consumer, [state]: value});
+  return [...rows.values()].sort((a, b) => (b.late + b.failed > 0) - (a.late + a.failed > 0));
+}
+
+const countLink = (state) => (row) => (row[state] ? link(answersAddress(row, state), badge("bad", number(row[state]))) : "0");
+
+const COUNTS = {"Topic": (row) => topicLink(row.topic), "Consumer": (row) => row.consumer, "Late": countLink("late"), "Failed": countLink("failed")};
+
+const COLUMNS = {
+  "Key": (row) => messageLink(row.id.slice(0, UUID_LENGTH), preview(row, "key")),
+  "Topic": (row) => row.topic,
+  "Consumer": (row) => row.id.slice(UUID_LENGTH + 1),
+  "State": (row) => element("span", {}, stateBadge(row.state), " ", row.error_code && element("code", {}, row.error_code)),
+  "Due": (row) => time(row.due_at),
+  "Function": (row) => (row.called_at ? element("span", {}, "ran ", time(row.called_at)) : row.last_error),
+  "Actions": (row) => waiveButton(row.id),
+};
+
+function source() {
+  const filters = {topic: parameter("topic"), consumer: parameter("consumer"), state: parameter("state"), text: parameter("answers").trim()};
+  return {route: "answers-page", filters, words: {...filters, state: filters.state || STATES[0][1]}};
+}
+
+export const missingAnswersPage = {
+  title: () => "Missing answers",
+  load: ({overview, setup}) => (overview.operator && setup.may.includes("waive_ack") ? getPage("answers", source()) : null),
+  draw({overview, consumers}, page) {
+    const counts = countsOf(overview);
+    const empty = consumers.acks.length ? "This list needs version 0.8 of the extension. See Consumers." : "No answer is expected. outbox.expect_ack() names a consumer.";
+    showList("answer-counts", {title: "By topic and consumer", rows: counts, key: (row) => `${row.topic} ${row.consumer}`, columns: COUNTS, size: 5, empty});
+    if (!page || !counts.length) return;
+    const menu = (label, name) => filterField("answers", label, name,
+      {choices: [...new Set(["", parameter(name), ...counts.map((row) => row[name])])].sort().map((value) => [value, value || "all"])});
+    showList("answers", {title: "Oldest first", ...page, key: (row) => row.id, columns: COLUMNS, empty: "No such answer is missing.", actions: [WAIVE], source,
+      fields: [menu("Topic", "topic"), menu("Consumer", "consumer"), filterField("answers", "State", "state", {choices: STATES})]});
+  },
+};

@@ -1,0 +1,117 @@
+// The records of subscriptions that wait, have failed or are dead, grouped by their error and as a list.
+
+import {parameter, setParameters} from "./address.js";
+import {get, post} from "./api.js";
+import {preview} from "./bytes.js";
+import {act} from "./dialog.js";
+import {breakable, button, count, element, link, muted, number, stateBadge, subscriptionAddress, time} from "./dom.js";
+import {actionButtons, actOnAll, filterField, getPage, showList} from "./list.js";
+
+const STATES = ["dead", "failed", "held", "waiting", "leased", "snoozed"];
+const POLL_MS = 500;
+const POLLS_WITHOUT_PROGRESS = 8;
+
+const hasInbox = ({may}) => may.includes("retry_record");
+
+export const routeFor = (setup, route) => (hasInbox(setup) ? route : `${route}-without-inbox`);
+
+// A function is called by the resend itself. Programs take their records later, so these are followed for as long as they leave.
+async function followPrograms(_, {began, goesOn, report}) {
+  if (!hasInbox(await get("setup"))) return [];
+  let left = await get("resent-records", {since: began});
+  for (let idle = 0; left.waiting && idle < POLLS_WITHOUT_PROGRESS && goesOn(); idle++) {
+    report(`They are resent. Waiting for programs to take ${count(left.waiting, "record")}.`);
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    const before = left.waiting;
+    left = await get("resent-records", {since: began});
+    if (left.waiting < before) idle = 0;
+  }
+  return [left.failed && `${number(left.failed)} failed again.`, left.waiting && `Programs have yet to finish ${number(left.waiting)}.`];
+}
+
+const RESEND = {
+  verb: "Resend", past: "Resent", noun: "dead record",
+  text: "The function is called for each, and what it writes is committed. Programs receive them again. One that fails does not stop the others.",
+  apply: (ids) => post("resend-listed-records", {ids}),
+  after: followPrograms,
+};
+
+const TRY_NOW = {
+  verb: "Try now", past: "Ended the back-off of", noun: "record",
+  text: "Their next attempt is made now. A record that fails in its last attempt is dead.",
+  apply: (ids) => post("retry-listed-records", {ids}),
+};
+
+const DISCARD = {
+  verb: "Discard", past: "Discarded", noun: "record", needsReason: true,
+  text: "A discarded record never takes effect, and the later ones of its key go on. If it is published again with its id, it is skipped.",
+  apply: (ids, {reason}) => post("discard-listed-records", {ids, reason}),
+};
+
+const actionsFor = (state) => [...(state === "dead" ? [RESEND] : []), ...(state === "failed" ? [TRY_NOW] : []), DISCARD];
+
+const lines = (...content) => element("div", {}, ...content.filter(Boolean).map((line) => element("div", {}, line)));
+
+const subscriptionLink = ({subscription}) => link(subscriptionAddress(subscription), subscription);
+
+const behindLink = ({id, subscription, behind}) => link(subscriptionAddress(subscription, {state: "all", behind: id}), `${number(behind)} behind it`);
+
+const COLUMNS = {
+  "State": (record) => lines(stateBadge(record.state), record.behind && behindLink(record)),
+  "Place": (record) => lines(`partition\u00a0${record.partition}`, `offset\u00a0${record.offset}`),
+  "Key and payload": (record) => lines(preview(record, "key"), preview(record, "payload")),
+  "Error": (record) => record.reason && lines(breakable(record.reason), muted(`${count(record.attempts, "attempt")}, `,
+    ...(record.state === "failed" ? ["next ", time(record.next_attempt_at)] : ["failed ", time(record.last_failed_at)]))),
+  "Actions": (record) => actionButtons(actionsFor(record.state), (action) => act(action, [record.id])),
+};
+
+export const COLUMNS_WITH_SUBSCRIPTION = {"Subscription": subscriptionLink, ...COLUMNS};
+
+function sourceOf(setup, filters) {
+  const {error, behind, ...others} = filters;
+  return {route: routeFor(setup, "records-page"), filters, words: {...others, "error": error && `${error}…`, "a place behind record": behind}};
+}
+
+const filtersOf = (subscription) => ({
+  subscription, state: subscription ? parameter("state").replace("all", "") : "dead",
+  error: parameter("error"), behind: parameter("behind"), text: parameter("records").trim(),
+});
+
+const filterOfGroup = ({subscription, state, error}) => ({subscription, state, error});
+
+const groupColumns = (setup) => ({
+  "Records": ({subscription, state, error, records}) => link(subscriptionAddress(subscription, {state, error}), `${number(records)}\u00a0${state}`),
+  "Error": ({reason, varies}) => element("span", {}, varies ? muted("such as ") : null, breakable(reason)),
+  "Actions": (group) => actionButtons(actionsFor(group.state), (action) => actOnAll(action, sourceOf(setup, filterOfGroup(group))), " all"),
+});
+
+// Without a subscription, these are the dead records of all.
+export async function getRecords({overview, setup}, subscription) {
+  if (!overview.operator) return null;
+  const [groups, page] = await Promise.all([
+    get(routeFor(setup, "record-groups"), {of: JSON.stringify({subscription, state: subscription ? "" : "dead"})}),
+    getPage("records", sourceOf(setup, filtersOf(subscription))),
+  ]);
+  return {groups, page};
+}
+
+function fieldsOf({error, behind}) {
+  const remove = (text, name) => button(`× ${text}`, () => setParameters({[name]: "", "records-page": ""}));
+  return [
+    filterField("records", "State", "state", {choices: ["all", ...STATES].map((state) => [state, state])}),
+    error ? remove("Only one error", "error") : null, behind ? remove("Only behind one record", "behind") : null,
+  ];
+}
+
+export function showRecords({setup}, loaded, subscription) {
+  if (!loaded) return;
+  const filters = filtersOf(subscription);
+  showList("errors", {title: "By error", rows: loaded.groups.filter((group) => group.error != null), size: 3,
+    key: (group) => JSON.stringify(filterOfGroup(group)), text: (group) => [group.subscription, group.reason],
+    columns: {...(!subscription && {"Subscription": subscriptionLink}), ...groupColumns(setup)}});
+  showList("records", {title: "Records", ...loaded.page, key: (record) => record.id, columns: subscription ? COLUMNS : COLUMNS_WITH_SUBSCRIPTION,
+    empty: subscription ? "There is no such record." : "There are no dead records.", fields: subscription ? fieldsOf(filters) : [],
+    actions: actionsFor(filters.state), source: () => sourceOf(setup, filtersOf(subscription))});
+}
+
+export const deadRecordsPage = {title: () => "Dead records", load: getRecords, draw: showRecords};
