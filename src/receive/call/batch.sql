@@ -73,6 +73,7 @@ BEGIN
   SET next = u.next, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL, waiting_since = NULL,
       read_in_this_log = CASE WHEN p.read_in_this_log < u.next THEN u.next ELSE p.read_in_this_log END,
       keys_have_moved = false,
+      start_at = coalesce(p.start_at, CASE WHEN u.ms BETWEEN 0 AND 1e14 THEN to_timestamp(u.ms / 1000.0) END),
       last_offset = CASE WHEN u.last < 0 THEN p.last_offset ELSE u.last END,
       last_fingerprint = CASE WHEN u.last < 0 THEN p.last_fingerprint ELSE u.fingerprint END,
       last_ms = CASE WHEN u.last < 0 THEN p.last_ms ELSE u.ms END

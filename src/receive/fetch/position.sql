@@ -29,6 +29,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT CASE WHEN subscription IN (SELECT name FROM outbox._mirror) THEN for_a_mirror
               ELSE format('outbox.recover_subscription(%L) goes on in all partitions', subscription) END
+         || CASE subscription WHEN 'outbox.acks' THEN '. First have the consumers replay their lost answers, or those '
+                                                      'messages are compensated' ELSE '' END
 $$;
 COMMENT ON FUNCTION outbox._way_on IS 'the advice for a subscription that has lost its position';
 

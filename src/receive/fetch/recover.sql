@@ -53,7 +53,7 @@ BEGIN
         SELECT CASE WHEN last_at IS NULL OR knows_all
                     THEN coalesce(least(last_at, nullif(start_at, 'infinity')), '-infinity')
                     ELSE least(last_at, greatest(last_at - margin, known_since, start_at)) END
-        FROM to_timestamp(CASE WHEN last_ms BETWEEN 0 AND 1e14 AND last_offset IS NOT NULL
+        FROM to_timestamp(CASE WHEN last_ms BETWEEN 0 AND 1e14 AND (last_offset IS NOT NULL OR start_at IS NULL)
                                THEN last_ms / 1000.0 END) AS last_at),
       next = NULL, end_offset = NULL, last_offset = NULL, waiting_since = NULL, attempts = 0, first_failed_at = NULL,
       crashed_at = NULL

@@ -32,10 +32,9 @@ BEGIN
   PERFORM outbox._rewind_inbox($1, $3, coalesce(to_offset, 0)) WHERE to_time IS DISTINCT FROM 'infinity';
   UPDATE outbox._position p
   SET next = to_offset, last_offset = NULL, waiting_since = NULL, attempts = 0,
-      -- recover.sql needs a time before which no record is new. After a seek forwards to an offset, it may be unknown.
-      start_at = CASE WHEN to_offset IS NULL OR to_offset <= coalesce(p.next, 0) THEN coalesce(to_time, p.start_at)
-                      WHEN p.last_offset IS NOT NULL AND p.last_ms BETWEEN 0 AND 1e14
-                        THEN to_timestamp(p.last_ms / 1000.0) END,
+      -- recover.sql does not go back before this time. After a seek forwards to an offset, the next batch sets it.
+      start_at = CASE WHEN coalesce(to_offset, 0) <= coalesce(p.next, 0)
+                      THEN coalesce(to_time, p.start_at, '-infinity') END,
       first_failed_at = NULL, next_attempt_at = NULL,
       crashed_at = NULL, end_offset = CASE WHEN NOT outbox._is_rewinding($1) THEN p.end_offset END
   WHERE p.subscription = $1 AND (p.partition = $3 OR $3 IS NULL AND to_offset IS NULL);

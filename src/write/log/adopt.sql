@@ -63,6 +63,12 @@ BEGIN
   SELECT (i.system_identifier, i.database) = (t.system_identifier, t.database) INTO is_same_database
   FROM outbox._identity i, outbox._this_identity() t WHERE i.generation = old_generation;
   PERFORM outbox._after_restore(is_same_database);
+  IF EXISTS (SELECT FROM outbox.subscriptions AS its WHERE its.deduplicate AND its.consumed > 0) THEN
+    RAISE NOTICE USING
+      MESSAGE = 'subscriptions go on from the positions that this database has stored',
+      DETAIL = 'Records that the original has consumed since then act here too. Messages that they enqueue are '
+               'published again, with new ids.';
+  END IF;
   INSERT INTO outbox._identity
   SELECT old_generation + 1, t.system_identifier, t.database, t.extension, t.timeline, t.place, clock_timestamp()
   FROM outbox._this_identity() t;

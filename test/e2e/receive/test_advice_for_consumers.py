@@ -80,6 +80,20 @@ def test_after_retention_one_call_skips_only_what_is_lost_and_a_replay_brings_th
     assert "skip or repeat" in incident.said
 
 
+def test_records_that_a_seek_has_skipped_stay_skipped(incident, kafka):
+    incident.order(100)
+    incident.catch_up()
+    incident.run(PAUSE)
+    incident.order_wrongly()
+    incident.drain()
+    for partition, last in {record.partition: record.offset for record in kafka.read_all(incident.topic)}.items():
+        incident.run(f"SELECT outbox.seek('shipping', {last + 1}, {partition})")
+    incident.run(RESUME)
+    fall_behind(incident)
+    incident.run("SELECT outbox.recover_subscription('shipping')")
+    incident.assert_each_order_is_paid_once()
+
+
 def test_a_place_that_has_expired_in_the_new_topic_is_reported(incident, kafka):
     fall_behind(incident)
     records = kafka.read_all(incident.topic)
