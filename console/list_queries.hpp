@@ -86,14 +86,16 @@ inline const std::string dead_records = R"(
          'dead' AS state, reason, last_failed_at, NULL::timestamptz AS next_attempt_at, NULL::uuid AS waits_behind
   FROM outbox.dead_records)";
 
-// To tell a held record from a waiting one takes a look-up. Failed, leased and snoozed ones are found without it, by their time.
-inline const std::string all_records =
-    dead_records + R"(
+inline const std::string from_inbox = R"(
   UNION ALL
   SELECT record_id, subscription, partition, "offset", key_bytes, payload_bytes, headers, attempts, error_code,
          state, last_error, last_error_at, next_attempt_at, waits_behind
-  FROM outbox.inbox WHERE state <> 'dead')" +
-    if_given("state", "@ IN ('waiting', 'held') OR @ <> 'dead' AND next_attempt_at IS NOT NULL");
+  FROM outbox.inbox WHERE true)" + if_given("state",
+                                            "@ IN ('waiting', 'held') OR @ <> 'dead' AND next_attempt_at IS NOT NULL");
+
+// To tell a held record from a waiting one takes a look-up, so these conditions avoid the state where they can.
+inline const std::string all_records = dead_records + from_inbox + " AND last_error_at IS NULL" + from_inbox +
+                                       " AND last_error_at IS NOT NULL AND state <> 'dead'";
 
 // An error's text often has a value of its record. So a group has the code, and the words before the first number, id or quote.
 inline const std::string error_group =
@@ -123,15 +125,13 @@ inline const std::string records_page_without_inbox = record_page(dead_records, 
 
 // $1: {"subscription": ..., "state": ...}. Leased and snoozed records make a group each.
 inline std::string record_groups(const std::string& records) {
-  return "SELECT to_json(ARRAY(SELECT g FROM (SELECT subscription, state, CASE WHEN state IN ('dead', 'failed') THEN " +
-         error_group + R"(
-    END AS error, sum(records) AS records, left(min(reason), 1000) AS reason, count(*) > 1 AS varies
-  FROM (SELECT subscription, state, error_code, reason COLLATE "C", count(*) AS records FROM ()" +
-         records + R"() r
-        WHERE (next_attempt_at IS NOT NULL OR last_failed_at IS NOT NULL))" +
-         if_given("subscription", "subscription = @") + R"(
-        GROUP BY 1, 2, 3, 4) alike
-  GROUP BY 1, 2, 3 ORDER BY state IN ('dead', 'failed'), records DESC, 1, 2, 3 LIMIT 1000) g)))";
+  const std::string error = "CASE WHEN state IN ('dead', 'failed') THEN " + error_group + " END";
+  const std::string found = "(" + records + ") r WHERE (next_attempt_at IS NOT NULL OR last_failed_at IS NOT NULL)" +
+                            if_given("subscription", "subscription = @");
+  return "SELECT to_json(ARRAY(SELECT g FROM (SELECT subscription, state, " + error + R"( AS error, count(*) AS records,
+  left(min(reason COLLATE "C"), 1000) AS reason, min(reason COLLATE "C") <> max(reason COLLATE "C") AS varies
+  FROM )" +
+         found + " GROUP BY 1, 2, 3 ORDER BY state IN ('dead', 'failed'), records DESC, 1, 2, 3 LIMIT 1000) g))";
 }
 
 inline const std::string groups_of_records = record_groups(all_records);

@@ -154,7 +154,8 @@ SELECT json_build_object(
            length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
            length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 144), 'base64') AS payload,
            left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 144) AS payload_json
-    FROM (SELECT * FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) oldest) r),
+    FROM (SELECT record_id, subscription, partition, "offset", last_failed_at, reason, key_bytes, payload_bytes
+          FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) oldest) r),
   'scheduled', ARRAY(SELECT s FROM (SELECT message_id, topic, publish_at FROM outbox.scheduled_messages ORDER BY publish_at LIMIT 10) s),
   'scheduled_count', (SELECT count(*) FROM (SELECT FROM outbox.scheduled_messages LIMIT 10001) s))";
 inline const std::string consumers_only = std::string(consumer_fields) + ")";
@@ -293,8 +294,8 @@ inline const Route routes[] = {
     {"/api/topic", Work::page, topic, "topic"},
     {"/api/records-page", Work::search, records_page.c_str(), "page"},
     {"/api/records-page-without-inbox", Work::search, records_page_without_inbox.c_str(), "page"},
-    {"/api/record-groups", Work::search, groups_of_records.c_str(), "of"},
-    {"/api/record-groups-without-inbox", Work::search, groups_of_records_without_inbox.c_str(), "of"},
+    {"/api/record-groups", Work::page, groups_of_records.c_str(), "of"},
+    {"/api/record-groups-without-inbox", Work::page, groups_of_records_without_inbox.c_str(), "of"},
     {"/api/resent-records", Work::search, resent_records, "since"},
     {"/api/waiting-page", Work::search, waiting_page.c_str(), "page"},
     {"/api/answers-page", Work::search, answers_page.c_str(), "page"},

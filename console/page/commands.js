@@ -6,6 +6,7 @@ import {confirm} from "./dialog.js";
 import {attempt, button, byId, count, onSubmit, refresh} from "./dom.js";
 
 const GIVE_UP_MS = 120000;
+const MAX_WARNINGS = 20;
 const POLL_MS = 500;
 const POLLS_FOR_A_REQUEST = 10;
 const STILL_PARKED = "The messages that are still parked become dead letters if their next attempt fails.";
@@ -136,7 +137,8 @@ byId("outcome").onclick = () => getSelection().isCollapsed && (byId("outcome").t
 
 // A warning stays until it is dismissed, since the next outcome would replace it before it is read.
 document.addEventListener("warnings", ({detail}) => {
-  byId("warnings-text").textContent = detail;
+  const earlier = byId("warnings").hidden ? [] : byId("warnings-text").textContent.split("\n\n");
+  byId("warnings-text").textContent = [...new Set([...earlier, ...detail.split("\n\n")])].slice(-MAX_WARNINGS).join("\n\n");
   byId("warnings").hidden = false;
 });
 byId("warnings-close").onclick = () => (byId("warnings").hidden = true);

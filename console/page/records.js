@@ -31,7 +31,8 @@ async function followPrograms(_, {began, goesOn, report}) {
 
 const RESEND = {
   verb: "Resend", past: "Resent", noun: "dead record",
-  text: "The function is called for each, and what it writes is committed. Programs receive them again. One that fails does not stop the others.",
+  text: "The function is called for each, and what it writes is committed. Programs receive them again. One that fails does not stop the others. "
+    + "With the ordering 'partition', a resent record can overwrite what newer ones have written.",
   apply: (ids) => post("resend-listed-records", {ids}),
   after: followPrograms,
 };
@@ -88,6 +89,7 @@ const groupColumns = (setup) => ({
 // Without a subscription, these are the dead records of all.
 export async function getRecords({overview, setup}, subscription) {
   if (!overview.operator) return null;
+  // The two requests use different connections, and so run side by side.
   const [groups, page] = await Promise.all([
     get(routeFor(setup, "record-groups"), {of: JSON.stringify({subscription, state: subscription ? "" : "dead"})}),
     getPage("records", sourceOf(setup, filtersOf(subscription))),

@@ -54,7 +54,7 @@ function summary(ids, id, by) {
 // A UUID may be the id of one message and the key of others.
 async function search() {
   const [by, text] = [byId("search-by").value, byId("search-text").value];
-  setParameters({by, text});
+  if (by !== (parameter("by") || "text") || text !== parameter("text")) setParameters({by, text});
   const found = (rows = []);
   finished = null;
   show(byId("found"));

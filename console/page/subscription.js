@@ -51,10 +51,13 @@ export const subscriptionPage = {
   draw(state, loaded, name) {
     const row = rowOf(state, name);
     if (!row) return show(byId("detail"), element("p", {class: "muted"}, "There is no such subscription."));
+    // The last sample can be a minute old, so the curves end with the present figures.
+    const {time} = state.overview;
+    const earlier = (loaded?.samples ?? []).filter(([taken]) => taken < time - 1);
     show(byId("tools"), tools(row, state.setup));
     show(byId("detail"),
       element("div", {}, row.reason && element("p", {class: "problem warning"}, linked(row.reason))),
-      element("div", {class: "columns"}, summary(row), ...subscriptionCharts(loaded?.samples ?? [])),
+      element("div", {class: "columns"}, summary(row), ...subscriptionCharts([...earlier, [time, row.consumed, row.lag, row.waiting]])),
       ...(loaded?.records ? [counts(row, loaded.records.groups)] : []));
     showRecords(state, loaded?.records, name);
   },

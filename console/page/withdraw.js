@@ -109,6 +109,6 @@ export function showWaiting(topic, may, page) {
   const field = (label, name, placeholder) => filterField("waiting", label, name, {placeholder});
   const fields = [field("From", "since", "YYYY-MM-DD hh:mm:ss"), field("Before", "until", "YYYY-MM-DD hh:mm:ss"), field("Key", "key"),
     field("Header", "header", "name=value")];
-  showList("waiting", {title: "Waiting messages", empty: "No such message waits.", ...page, key: (message) => message.id, columns: COLUMNS, fields,
+  showList("waiting", {title: "Messages that wait for the pause to end", empty: "No such message waits.", ...page, key: (message) => message.id, columns: COLUMNS, fields,
     hasTextFilter: false, actions: [withdrawalOf(topic, may)], source: () => sourceOf(topic)});
 }

@@ -1,5 +1,6 @@
 -- What waits in the inbox, for people, metrics and alerts.
 
+-- Unlike a join, the look-ups of a key's first record are made only if their columns are read.
 CREATE VIEW outbox.inbox WITH (security_barrier) AS
 SELECT record.record_id, record.subscription, its.topic, record.partition, record."offset",
        outbox._text(record.key) AS key, outbox._text(record.payload) AS payload,
@@ -10,15 +11,19 @@ SELECT record.record_id, record.subscription, its.topic, record.partition, recor
             WHEN record.state = 'failed' THEN 'failed'
             WHEN record.state IN ('leased', 'snoozed') AND record.due_at > statement_timestamp()
               THEN record.state COLLATE "default"
-            WHEN first.has_failed AND first.record_id <> record.record_id THEN 'held'
+            WHEN record.state = 'queued'
+                 AND (SELECT first_failed_at IS NOT NULL AND id < record.id FROM outbox._inbox
+                      WHERE subscription = record.subscription AND key_hash = record.key_hash
+                      ORDER BY id LIMIT 1) THEN 'held'
             ELSE 'waiting' END AS state,
        record.attempts, record.error_code, record.reason AS last_error, record.last_failed_at AS last_error_at,
-       record.due_at AS next_attempt_at, nullif(first.record_id, record.record_id) AS waits_behind, record.read_at
+       record.due_at AS next_attempt_at,
+       (SELECT nullif(record_id, record.record_id) FROM outbox._inbox
+        WHERE record.state = 'queued' AND subscription = record.subscription AND key_hash = record.key_hash
+        ORDER BY id LIMIT 1) AS waits_behind,
+       record.read_at
 FROM outbox._inbox AS record
 JOIN outbox._subscription AS its ON its.name = record.subscription
-LEFT JOIN LATERAL (SELECT record_id, first_failed_at IS NOT NULL AS has_failed FROM outbox._inbox
-                   WHERE record.state = 'queued' AND subscription = record.subscription AND key_hash = record.key_hash
-                   ORDER BY id LIMIT 1) AS first ON true
 WHERE 'outbox.inbox' IN (TABLE outbox._views_shown_whole) OR its.name IN (TABLE outbox._own_subscriptions);
 COMMENT ON VIEW outbox.inbox IS 'the records that subscriptions have read and not finished';
 COMMENT ON COLUMN outbox.inbox.record_id IS 'what outbox.discard_record() takes';
@@ -42,16 +47,24 @@ COMMENT ON COLUMN outbox.inbox.next_attempt_at IS 'from when it can be taken; NU
 COMMENT ON COLUMN outbox.inbox.waits_behind IS 'record_id of the first record of its key, if that is another';
 COMMENT ON COLUMN outbox.inbox.read_at IS 'when the subscription has read it from Kafka';
 
--- Only the first record of a key can have failed. Those behind it are held.
+-- Only the first record of a key can have failed. Those behind it are held. A full join cannot become a nested loop,
+-- which a plan for the empty table would choose.
+CREATE VIEW outbox._held_counts AS
+SELECT its.name AS subscription, held.*
+FROM outbox._subscription AS its,
+     LATERAL (SELECT count(bytes) FILTER (WHERE failed.key_hash IS NOT NULL) AS records,
+                     coalesce(sum(bytes) FILTER (WHERE failed.key_hash IS NOT NULL), 0) AS bytes
+              FROM (SELECT key_hash, bytes FROM outbox._inbox
+                    WHERE subscription = its.name AND state = 'queued') AS queued
+              FULL JOIN (SELECT key_hash FROM outbox._inbox
+                         WHERE subscription = its.name AND first_failed_at IS NOT NULL) AS failed
+                USING (key_hash)) AS held;
+COMMENT ON VIEW outbox._held_counts IS 'the records of each inbox that wait behind a failed or dead one';
+
 CREATE VIEW outbox._inbox_counts AS
-SELECT subscription, sum(records)::bigint AS records, sum(bytes) AS bytes, sum(dead)::bigint AS dead,
-       coalesce(sum(records - failed) FILTER (WHERE is_held), 0)::bigint AS held,
-       sum(CASE WHEN is_held THEN records ELSE failed END) AS stuck,
-       sum(CASE WHEN is_held THEN bytes ELSE failed_bytes END) AS stuck_bytes,
-       min(waiting_since) AS waiting_since, min(failing_since) AS failing_since,
-       max(last_failed_at) AS last_failed_at, min(next_attempt_at) AS next_attempt_at
+SELECT *, CASE WHEN failed IN (0, records) THEN 0
+               ELSE (SELECT records FROM outbox._held_counts WHERE subscription = counted.subscription) END AS held
 FROM (SELECT subscription, count(*) AS records, sum(bytes) AS bytes, count(first_failed_at) AS failed,
-             key_hash IS NOT NULL AND count(first_failed_at) > 0 AS is_held,
              sum(bytes) FILTER (WHERE first_failed_at IS NOT NULL) AS failed_bytes,
              count(*) FILTER (WHERE state = 'dead') AS dead,
              min(read_at) FILTER (WHERE state <> 'dead') AS waiting_since,
@@ -59,9 +72,8 @@ FROM (SELECT subscription, count(*) AS records, sum(bytes) AS bytes, count(first
              min(due_at) FILTER (WHERE state = 'failed') AS next_attempt_at,
              max(last_failed_at) AS last_failed_at
       FROM outbox._inbox
-      GROUP BY subscription, key_hash) AS of_key
-GROUP BY subscription;
-COMMENT ON VIEW outbox._inbox_counts IS 'the figures of each inbox; stuck: failed, dead and held records together';
+      GROUP BY subscription) AS counted;
+COMMENT ON VIEW outbox._inbox_counts IS 'the figures of each inbox; failed includes dead';
 
 -- The last records that can still be finished trickle through a nearly full inbox, so nine tenths count as full.
 CREATE VIEW outbox._inbox_problems AS
@@ -70,8 +82,13 @@ SELECT problem.code, its.name COLLATE "default" AS subject, problem.since, probl
 FROM outbox._subscription AS its
 JOIN outbox._inbox_counts AS inbox ON inbox.subscription = its.name,
      LATERAL (SELECT 'inbox_full', inbox.last_failed_at,
-                     format('%s failed, dead and held records fill its inbox, see outbox.inbox', inbox.stuck)
-              WHERE inbox.stuck >= 0.9 * its.inbox_limit OR inbox.stuck_bytes >= 0.9 * (TABLE outbox._inbox_limits)
+                     format('%s failed, dead and held records fill its inbox, see outbox.inbox', stuck)
+              FROM (SELECT inbox.failed + records AS stuck, inbox.failed_bytes + bytes AS stuck_bytes
+                    FROM outbox._held_counts
+                    WHERE subscription = its.name AND inbox.failed > 0
+                      AND (inbox.records >= 0.9 * its.inbox_limit OR inbox.bytes >= 0.9 * (TABLE outbox._inbox_limits))
+                    OFFSET 0) AS nearly_full
+              WHERE stuck >= 0.9 * its.inbox_limit OR stuck_bytes >= 0.9 * (TABLE outbox._inbox_limits)
               UNION ALL
               SELECT 'inbox_unattended', its.front_since, 'no program takes its next record'
               WHERE (its.handler).function IS NULL

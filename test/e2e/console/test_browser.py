@@ -90,6 +90,21 @@ def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(brow
     browser.tab_to("#search-text")
     browser.press(message_id, ENTER)
     browser.wait_text("#found", 'published to topic "shop.orders"')
+    if "OUTBOX_PICTURES" in os.environ:
+        picture_a_subscription(browser, stage)
+
+
+def picture_a_subscription(browser, stage):
+    stage.sql("""CREATE FUNCTION ship(key text) RETURNS void LANGUAGE plpgsql AS $$
+                 BEGIN PERFORM outbox.reject(format('order %s has no address', key)) WHERE key::integer % 97 = 0; END $$""")
+    stage.sql("SELECT outbox.subscribe('shipping', %s, 'ship')", stage.topic)
+    order = "SELECT outbox.enqueue(%s, jsonb_build_object('id', n, 'status', 'paid'), n) FROM generate_series(%s::int, %s::int) n"
+    for step in range(100):
+        stage.sql(order, stage.topic, 5 * step + 1, 5 * step + int(15 + 6 * math.sin(step / 10)))
+        time.sleep(0.3)
+    browser.open(f"{stage.console.url}#subscription/shipping")
+    browser.wait_text("#records", "behind it")
+    browser.picture("console-subscription")
 
 
 def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
