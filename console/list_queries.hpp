@@ -41,14 +41,24 @@ inline std::string previews(int payload_bytes) {
 
 // ---- Dead letters
 
-// "topic" may have an error code after a space. Replayed copies share an id, by which an action reaches only the oldest. So a copy is
-// left out of the ids while an older one is dead in another way.
+// The text of a reason has sizes and times in it, so Kafka's error code makes the groups. Withdrawals differ only in their text.
+inline const std::string cause = "concat_ws(' ', error_code, CASE error_code WHEN -1000 THEN hashtext(reason) END)";
+
+// $1: not empty for a long list.
+inline const std::string reasons =
+    "SELECT to_json(ARRAY(SELECT r FROM (SELECT topic, error_code, " + cause + R"( AS cause,
+  count(*) AS dead, max(reason COLLATE "C") AS reason, max(last_failed_at) AS last_failed_at
+  FROM outbox.dead_letters GROUP BY 1, 2, 3 ORDER BY dead DESC, 1, 2, 3 LIMIT CASE $1 WHEN '' THEN 20 ELSE 5000 END) r)))";
+
+// "topic" may have an error code or a cause after a space. Replayed copies share an id, by which an action reaches only the oldest.
+// So a copy is left out of the ids while an older one is dead in another way.
 inline const std::string dead_letter_page = list(
     "SELECT message_id AS id, enqueued_at FROM outbox.dead_letters letter WHERE true" +
-        if_given("topic", "@ = topic OR @ = topic || ' ' || error_code") + has_text("topic || ' ' || reason") +
+        if_given("topic", "@ = topic OR @ = topic || ' ' || error_code OR @ = topic || ' ' || " + cause) +
+        has_text("topic || ' ' || reason") +
         if_given("dead_again_since", "resends > 0 AND last_failed_at >= to_timestamp(@::float8)") + if_given("ids", R"(
-    (headers ? 'outbox-replayed') IS NOT TRUE OR (topic, error_code) = (
-      SELECT topic, error_code FROM outbox.dead_letters WHERE message_id = letter.message_id
+    (headers ? 'outbox-replayed') IS NOT TRUE OR (topic, )" + cause + ") = (SELECT topic, " + cause + R"(
+      FROM outbox.dead_letters WHERE message_id = letter.message_id
       ORDER BY headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1))"),
     "enqueued_at, id",
     "SELECT message_id, topic, left(reason, 1000) AS reason, last_failed_at, " + previews(48) +
@@ -71,13 +81,13 @@ inline const std::string waiting_page = list(
 constexpr const char* withdraw_messages = R"(
 SELECT outbox.withdraw_messages(topic, reason, ids) FROM jsonb_to_record($1::jsonb) AS (topic text, reason text, ids uuid[]))";
 
-// $1: {"ids": [...], "reason": ...}. A message that Kafka may have stays a dead letter, for a person to look into.
+// $1: {"ids": [...], "reason": ..., "began": a Unix time}. A message that Kafka may have stays a dead letter, for a person to look into.
 constexpr const char* discard_withdrawn = R"(
 SELECT count(outbox.discard(message_id, $1::jsonb ->> 'reason'))
-FROM (SELECT DISTINCT ON (message_id) message_id, error_code, reason FROM outbox.dead_letters
+FROM (SELECT DISTINCT ON (message_id) message_id, error_code, reason, last_failed_at FROM outbox.dead_letters
       WHERE (message_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE
       ORDER BY message_id, headers ->> 'outbox-replayed' NULLS FIRST) oldest
-WHERE error_code = -1000 AND reason NOT LIKE '%(Kafka may have it)')";
+WHERE error_code = -1000 AND reason NOT LIKE '%(Kafka may have it)' AND last_failed_at >= to_timestamp(($1::jsonb ->> 'began')::float8))";
 
 // ---- The records of subscriptions. Each query has a variant for the versions that have no inbox.
 
@@ -129,7 +139,7 @@ inline std::string record_groups(const std::string& records) {
   const std::string found = "(" + records + ") r WHERE (next_attempt_at IS NOT NULL OR last_failed_at IS NOT NULL)" +
                             if_given("subscription", "subscription = @");
   return "SELECT to_json(ARRAY(SELECT g FROM (SELECT subscription, state, " + error + R"( AS error, count(*) AS records,
-  left(min(reason COLLATE "C"), 1000) AS reason, min(reason COLLATE "C") <> max(reason COLLATE "C") AS varies
+  left(min(reason COLLATE "C"), 1000) AS reason, left(nullif(max(reason COLLATE "C"), min(reason COLLATE "C")), 1000) AS other_reason
   FROM )" +
          found + " GROUP BY 1, 2, 3 ORDER BY state IN ('dead', 'failed'), records DESC, 1, 2, 3 LIMIT 1000) g))";
 }
@@ -146,13 +156,21 @@ FROM (SELECT bool_or(has_failed) AS has_failed
             SELECT record_id, false FROM outbox.settled_dead_records WHERE settled_at >= to_timestamp($1::float8)) either
       GROUP BY record_id HAVING count(*) = 2) resent)";
 
-// $1: {"ids": [...]}, with "reason" to discard.
+// $1: {"ids": [...]}
 constexpr const char* retry_listed = R"(
 SELECT count(*) FILTER (WHERE outbox.retry_record(id::uuid)) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
 constexpr const char* resend_listed = R"(
 SELECT count(outbox.resend_record(id::uuid)) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
-constexpr const char* discard_listed = R"(
-SELECT count(outbox.discard_record(id::uuid, $1::jsonb ->> 'reason')) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
+
+// $1: {"ids": [...], "reason": ..., "state": ...}. A record that has left the state in which it was shown may be at work again.
+inline std::string discard_of(const std::string& records) {
+  return "SELECT count(outbox.discard_record(id, $1::jsonb ->> 'reason')) FROM unnest(ARRAY(SELECT record_id FROM (" +
+         records + ") r WHERE (record_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE" +
+         if_given("state", "state = @") + R"( ORDER BY subscription, partition, "offset")) id)";
+}
+
+inline const std::string discard_listed = discard_of(all_records);
+inline const std::string discard_listed_without_inbox = discard_of(dead_records);
 
 // $1: {"name": ...}
 constexpr const char* recover_subscription = R"(

@@ -71,13 +71,6 @@ SELECT to_json(ARRAY(SELECT m FROM (SELECT false AS payload_removed) older, LATE
 constexpr const char* verify = R"(
 SELECT to_json(v) FROM outbox.verify($1, now() - interval '1 hour') v)";
 
-// The text of a reason has sizes and times in it, so Kafka's error code makes the groups.
-constexpr const char* reasons = R"(
-SELECT to_json(ARRAY(SELECT r FROM (
-  SELECT topic, error_code, count(*) AS dead, max(reason COLLATE "C") AS reason, max(last_failed_at) AS last_failed_at
-  FROM outbox.dead_letters GROUP BY topic, error_code ORDER BY dead DESC, topic, error_code
-  LIMIT CASE $1 WHEN '' THEN 20 ELSE 5000 END) r)))";
-
 // $1: a topic, a topic and an error code with a space between them, or empty for all.
 // The oldest come first, so that resending list after list keeps the order of a key.
 constexpr const char* dead_letters = R"(
@@ -276,7 +269,7 @@ inline const Route routes[] = {
     {"/api/topics", Work::page, topics, "long"},
     {"/api/dead-letters", Work::page, dead_letters, "topic"},
     {"/api/dead-letter", Work::page, dead_letter, "id"},
-    {"/api/reasons", Work::page, reasons, "long"},
+    {"/api/reasons", Work::page, reasons.c_str(), "long"},
     {"/api/backlog", Work::page, backlog, nullptr},
     {"/api/consumers", Work::page, consumers.c_str(), nullptr},
     {"/api/consumers-only", Work::page, consumers_only.c_str(), nullptr},
@@ -321,7 +314,8 @@ inline const Route routes[] = {
     {"/api/discard-record", Work::changes, discard_record, nullptr},
     {"/api/retry-listed-records", Work::changes, retry_listed, nullptr},
     {"/api/resend-listed-records", Work::changes, resend_listed, nullptr},
-    {"/api/discard-listed-records", Work::changes, discard_listed, nullptr},
+    {"/api/discard-listed-records", Work::changes, discard_listed.c_str(), nullptr},
+    {"/api/discard-listed-records-without-inbox", Work::changes, discard_listed_without_inbox.c_str(), nullptr},
     {"/api/recover-subscription", Work::changes, recover_subscription, nullptr},
     {"/api/withdraw-messages", Work::changes, withdraw_messages, nullptr},
     {"/api/discard-withdrawn", Work::changes, discard_withdrawn, nullptr},

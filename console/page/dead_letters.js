@@ -20,15 +20,15 @@ function follow(ids, began) {
 
 const RESEND = {
   verb: "Resend", past: "Resent", noun: "dead letter",
-  text: "A record that has reached Kafka cannot be taken out again. For a captured table, the row is sent as it is now.",
-  apply: (ids) => post("resend", {ids}),
+  text: "They arrive after the newer messages of their keys, and cannot be taken out of Kafka again. For a captured table, the row is sent as it is now.",
+  apply: (ids, {subject}) => post("resend", {...subject, ids}),
   after: (ids, {began}) => follow(ids, began),
 };
 
 const DISCARD = {
   verb: "Discard", past: "Discarded", noun: "dead letter", needsReason: true,
   text: "What is discarded is never tried again. The database keeps who did it, when and why.",
-  apply: (ids, {reason}) => post("discard", {ids, reason}),
+  apply: (ids, {reason, subject}) => post("discard", {...subject, ids, reason}),
 };
 
 // Whoever has withdrawn messages seldom wants them published.
@@ -57,9 +57,10 @@ const COLUMNS = {
 };
 
 // The value of the menu, and the filter of the request, for the dead letters of one topic and reason.
-const filterOf = (group) => `${group.topic} ${group.error_code}`;
+const filterOf = (group) => `${group.topic} ${group.cause}`;
 
-function sourceOf(topic = parameter("topic"), text = parameter("dead-letters").trim()) {
+function sourceOf(topic = parameter("topic")) {
+  const text = parameter("dead-letters").trim();
   const [name, code] = topic.split(" ");
   return {route: "dead-letter-page", filters: {topic, text}, words: {"topic": name, "error code": code, text}};
 }
@@ -73,7 +74,7 @@ const REASONS = {
   "Dead": (group) => button(`Show ${number(group.dead)}`, () => choose(filterOf(group)), {"data-key": "show"}),
   "Topic": (group) => topicLink(group.topic),
   "Reason": (group) => group.reason.replace(`topic "${group.topic}": `, ""),
-  "Actions": (group) => actionButtons(actionsFor([group]), (action) => actOnAll(action, sourceOf(filterOf(group), "")), " all"),
+  "Actions": (group) => actionButtons(actionsFor([group]), (action) => actOnAll(action, sourceOf(filterOf(group))), " all"),
 };
 
 // Shows what has become of the messages that were resent last. Each of a few is asked for until it is in Kafka or dead again.
@@ -89,10 +90,10 @@ async function showFates() {
 function draw({topics}, loaded) {
   if (!loaded) return;
   const {reasons, letters} = loaded;
-  const groups = reasons.filter((group) => ["", group.topic, filterOf(group)].includes(parameter("topic")));
+  const groups = reasons.filter((group) => ["", group.topic, `${group.topic} ${group.error_code}`, filterOf(group)].includes(parameter("topic")));
   showList("reasons", {title: "By reason", rows: groups, key: filterOf, columns: REASONS, size: 3, text: (group) => [group.topic, group.reason]});
   const names = new Set(["", parameter("topic"), ...topics.filter((row) => row.dead).map((row) => row.topic)]);
-  const choices = [...names].sort().map((name) => [name, name.replace(" ", ", error ") || "all topics"]);
+  const choices = [...names].sort().map((name) => [name, name.split(" ", 2).join(", error ") || "all topics"]);
   // Replayed copies share an id, and an action reaches only the oldest of them. The next copy appears after it.
   const rows = letters.rows.filter((letter, index) => letter.message_id !== letters.rows[index - 1]?.message_id);
   const empty = reasons.length ? "There are none of this kind." : "There are no dead letters. What a subscription could not take is under Dead records.";

@@ -93,7 +93,8 @@ async function carryOut(action, ids, choice) {
   let more;
   let hasFailed = false;
   try {
-    choice.began = (await get("setup")).time;
+    choice.setup = await get("setup");
+    choice.began = choice.setup.time;
     await action.before?.(choice);
     await applyInParts(action, ids, choice, done);
     more = (await action.after?.(ids.slice(0, done.tried), choice)) ?? [];
@@ -111,14 +112,15 @@ async function carryOut(action, ids, choice) {
 }
 
 // Asks, and applies the action to just these ids. Closing the dialog stops it. `scope` says in words which rows they are.
-export function act(action, ids, scope) {
+// `subject` names their topic or subscription for the log, which cuts a long list of ids.
+export function act(action, ids, scope, subject) {
   const question = {...action, heading: `${action.verb} ${count(ids.length, action.noun)}?`, verb: action.yes ?? action.verb,
     text: [scope, action.text].filter(Boolean).join("\n")};
   const goesOn = () => asked === question && byId("confirm").open;
   const report = (text) => goesOn() && (part("outcome").textContent = text);
   ask(question, (choice) => {
     part("close").textContent = "Stop";
-    attempt(byId("outcome"), () => carryOut(action, ids, {...choice, goesOn, report}));
+    attempt(byId("outcome"), () => carryOut(action, ids, {...choice, subject, goesOn, report}));
   });
 }
 

@@ -39,7 +39,8 @@ export const actOnAll = (action, {route, filters, words}) => attempt(byId("outco
   if (!ids.length) return "Nothing matches any more.";
   const matching = Object.entries(words).filter(([, value]) => value).map(([name, value]) => `${name} "${value}"`).join(", ");
   const which = ids.length < total ? `the first of ${number(total)}` : "all";
-  return act(action, ids, `These are ${which}${matching && ` with ${matching}`}. What comes later is left alone.`);
+  const subject = {topic: words.topic || undefined, error_code: words["error code"], name: words.subscription};
+  return act(action, ids, `These are ${which}${matching && ` with ${matching}`}. What comes later is left alone.`, subject);
 });
 
 const kindOf = (action) => (action.needsReason ? "danger" : null);
@@ -65,21 +66,22 @@ const boxesOf = (id) => [...byId(id).querySelectorAll("tbody input")];
 
 const selectedOf = (id) => boxesOf(id).filter((box) => box.checked).map((box) => box.value);
 
-function actOnList(id, verb) {
+function actOnList(id, verb, onAll) {
   const {actions, source} = shown.get(id);
   const action = actions.find((one) => one.verb === verb);
-  if (selectedOf(id).length) act(action, selectedOf(id));
-  else actOnAll(action, source());
+  if (onAll) actOnAll(action, source());
+  else act(action, selectedOf(id));
 }
 
-// The buttons act on the selection, or without one on all that match.
+// A selection has buttons of its own, so that a click meant for rows that have just gone does not reach all others.
 function actionBar(id, {actions, rows, key, total}) {
   const selected = selectedOf(id).filter((value) => rows.some((row) => key(row) === value)).length;
   const change = ({target}) => boxesOf(id).forEach((box) => (box.checked = target.checked));
-  const actionButton = (action) => button(`${action.verb} ${selected ? `${selected} selected` : `all ${number(total)}`}…`,
-    () => actOnList(id, action.verb), {"class": kindOf(action), "data-key": action.verb});
+  const actionButton = (onAll) => (action) => button(`${action.verb} ${onAll ? `all ${number(total)}` : `${selected} selected`}…`,
+    () => actOnList(id, action.verb, onAll), {"class": kindOf(action), "data-key": action.verb + onAll, ...(onAll && selected && {disabled: ""})});
   return element("div", {"class": "bar bulk", "data-key": "actions"},
-    element("label", {}, element("input", {type: "checkbox", change}), " Select all shown"), ...actions.map(actionButton));
+    element("label", {}, element("input", {type: "checkbox", change}), " Select all shown"),
+    ...actions.map(actionButton(true)), ...(selected ? actions.map(actionButton(false)) : []));
 }
 
 function showSelection(id) {

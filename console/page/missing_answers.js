@@ -13,7 +13,7 @@ const STATES = [["", "late or failed"], ["late", "late"], ["failed", "failed"], 
 const WAIVE = {
   verb: "Waive", past: "Waived", noun: "answer", needsReason: true, unchanged: "had come or been waived meanwhile",
   text: "Nobody waits for them any more, and the function of on_missing_ack is not called for them. An answer that still comes reaches on_ack as a late one.",
-  apply: (ids, {reason}) => post("waive", {ids, reason}),
+  apply: (ids, {reason, subject}) => post("waive", {...subject, ids, reason}),
 };
 
 // `id` is that of the message, a space, and the consumer.

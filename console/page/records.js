@@ -32,24 +32,25 @@ async function followPrograms(_, {began, goesOn, report}) {
 const RESEND = {
   verb: "Resend", past: "Resent", noun: "dead record",
   text: "The function is called for each, and what it writes is committed. Programs receive them again. One that fails does not stop the others. "
-    + "With the ordering 'partition', a resent record can overwrite what newer ones have written.",
-  apply: (ids) => post("resend-listed-records", {ids}),
+    + "A function's new error is shown only in the result. With the ordering 'partition', a resent record can overwrite what newer ones have written.",
+  apply: (ids, {subject}) => post("resend-listed-records", {...subject, ids}),
   after: followPrograms,
 };
 
 const TRY_NOW = {
   verb: "Try now", past: "Ended the back-off of", noun: "record",
   text: "Their next attempt is made now. A record that fails in its last attempt is dead.",
-  apply: (ids) => post("retry-listed-records", {ids}),
+  apply: (ids, {subject}) => post("retry-listed-records", {...subject, ids}),
 };
 
-const DISCARD = {
+const discardOf = (state) => ({
   verb: "Discard", past: "Discarded", noun: "record", needsReason: true,
   text: "A discarded record never takes effect, and the later ones of its key go on. If it is published again with its id, it is skipped.",
-  apply: (ids, {reason}) => post("discard-listed-records", {ids, reason}),
-};
+  notes: [!["dead", "failed"].includes(state) && "This also takes records that have not failed."],
+  apply: (ids, {reason, setup, subject}) => post(routeFor(setup, "discard-listed-records"), {...subject, ids, reason, state}),
+});
 
-const actionsFor = (state) => [...(state === "dead" ? [RESEND] : []), ...(state === "failed" ? [TRY_NOW] : []), DISCARD];
+const actionsFor = (state) => [...(state === "dead" ? [RESEND] : []), ...(state === "failed" ? [TRY_NOW] : []), discardOf(state)];
 
 const lines = (...content) => element("div", {}, ...content.filter(Boolean).map((line) => element("div", {}, line)));
 
@@ -63,7 +64,7 @@ const COLUMNS = {
   "Key and payload": (record) => lines(preview(record, "key"), preview(record, "payload")),
   "Error": (record) => record.reason && lines(breakable(record.reason), muted(`${count(record.attempts, "attempt")}, `,
     ...(record.state === "failed" ? ["next ", time(record.next_attempt_at)] : ["failed ", time(record.last_failed_at)]))),
-  "Actions": (record) => actionButtons(actionsFor(record.state), (action) => act(action, [record.id])),
+  "Actions": ({id, state}) => element("div", {"data-key": state}, actionButtons(actionsFor(state), (action) => act(action, [id]))),
 };
 
 export const COLUMNS_WITH_SUBSCRIPTION = {"Subscription": subscriptionLink, ...COLUMNS};
@@ -80,10 +81,16 @@ const filtersOf = (subscription) => ({
 
 const filterOfGroup = ({subscription, state, error}) => ({subscription, state, error});
 
+function actOnGroup(setup, group, action) {
+  const notes = [group.other_reason && `The errors of this group differ. The filter of the list narrows them down. Two of them are "${group.reason}" and "${group.other_reason}".`];
+  actOnAll({...action, notes}, sourceOf(setup, {...filterOfGroup(group), text: parameter("records").trim()}));
+}
+
 const groupColumns = (setup) => ({
   "Records": ({subscription, state, error, records}) => link(subscriptionAddress(subscription, {state, error}), `${number(records)}\u00a0${state}`),
-  "Error": ({reason, varies}) => element("span", {}, varies ? muted("such as ") : null, breakable(reason)),
-  "Actions": (group) => actionButtons(actionsFor(group.state), (action) => actOnAll(action, sourceOf(setup, filterOfGroup(group))), " all"),
+  "Error": ({reason, other_reason}) => element("span", {}, other_reason ? muted("such as ") : null, breakable(reason)),
+  "Actions": (group) => element("div", {"data-key": `${group.other_reason}`},
+    actionButtons(actionsFor(group.state), (action) => actOnGroup(setup, group, action), " all")),
 });
 
 // Without a subscription, these are the dead records of all.

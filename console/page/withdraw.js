@@ -54,7 +54,7 @@ const withdrawalOf = (topic, may) => ({
   otherVerb: "Withdraw and discard",
   before: (choice) => Object.assign(choice, {withdrawn: 0, discarded: 0}),
   async apply(ids, choice) {
-    const request = {topic, ids, reason: choice.reason};
+    const request = {topic, ids, reason: choice.reason, began: choice.began};
     const withdrawn = await post(may.includes("withdraw_messages") ? "withdraw-messages" : "withdraw", request);
     choice.withdrawn += withdrawn;
     if (choice.isOther) choice.discarded += await post("discard-withdrawn", request);

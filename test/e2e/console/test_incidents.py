@@ -81,6 +81,23 @@ def test_long_work_shows_its_progress_and_can_be_stopped(incident, browser):
     assert paid < 100 and f"Stopped with {100 - paid} left" in browser.text("#outcome")
 
 
+def test_a_discard_spares_what_the_filter_hides_and_what_is_alive_again(incident, browser):
+    incident.sql("SELECT outbox.subscribe_inbox('shipping', %s)", [incident.topic])
+    incident.sql(ORDER_BY_NUMBER, [3, incident.topic])
+    incident.wait("SELECT waiting = 3 FROM outbox.subscriptions")
+    reason = "CASE key WHEN 'order 1' THEN 'HTTP 503' ELSE 'HTTP 400' END"
+    incident.sql(f"SELECT outbox.fail(lease, {reason}, false) FROM outbox.receive('shipping', 3)")
+    browser.go("Dead records")
+    browser.find("#records [type=search]").send_keys("400")
+    browser.wait_text("#records", "1–2 of 2")
+    browser.click("#errors", "Discard all")
+    browser.wait_text("#confirm[open]", "Discard 2 records?", "errors of this group differ")
+    incident.sql("SELECT outbox.resend_records('shipping', key => 'order 2')")
+    browser.find("#confirm-reason").send_keys("bad address", ENTER)
+    browser.wait_text("#outcome", "Discarded 1 record.", "1 had changed meanwhile")
+    assert incident.sql("SELECT key FROM outbox.inbox ORDER BY key") == [("order 1",), ("order 2",)]
+
+
 def test_the_page_of_an_inbox_shows_each_state_and_a_search_finds_its_records(incident, browser, console):
     long = "backoff => '1 day', backoff_cap => '1 day', timeout => '1 day'"
     incident.sql(f"SELECT outbox.subscribe_inbox('shipping', %s, {long})", [incident.topic])
@@ -150,10 +167,14 @@ def test_withdrawn_messages_are_discarded_as_a_group_and_a_resend_tells_what_fai
     browser.click("#dead-letters", f"Resend all {MANY + 30:,}")
     browser.wait_text("#confirm[open]", "messages that were withdrawn")
     browser.click("#confirm", "Cancel")
-    browser.click("#reasons [data-key$='-1000']", "Discard all")
+    incident.run("SELECT outbox.pause_topic('orders')")
+    incident.order(5)
+    incident.run("SELECT outbox.withdraw_all('orders', 'for tomorrow'); SELECT outbox.resume_topic('orders')")
+    browser.wait_text("#reasons", "for tomorrow", "bad deploy")
+    browser.click("#reasons tbody tr:first-child", "Discard all")
     browser.find("#confirm[open] #confirm-reason").send_keys("wrong", ENTER)
     browser.wait_text("#outcome", f"Discarded {MANY:,} dead letters.")
-    browser.click("#dead-letters", "Resend all 30…")
+    browser.click("#dead-letters", "Resend all 35…")
     browser.confirm()
     browser.wait_text("#fates", "30 failed again")
 

@@ -242,3 +242,4 @@ def test_behind_nginx_an_operator_follows_the_link_of_an_alert_and_resends(stage
     browser.wait_text("#outcome", "Resent")
     last = console.end_and_read_log()[-1]
     assert (last["role"], last["action"], len(last["subject"]["ids"]), last["outcome"]) == ("ops", "resend", 1, "done")
+    assert {"topic", "error_code"} < last["subject"].keys()
