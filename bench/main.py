@@ -24,6 +24,7 @@ MEASURES += ["many_tables", "first_copy", "marks", "withdraw", "search", "storag
 MEASURES += ["inbox", "answers"]
 ONLY_BY_NAME = ["parking", "order", "consuming", "neighbours", "acks", "standby", "change_capture", "citus"]
 ONLY_BY_NAME += ["follow", "large_log", "timed_tests", "instructions"]
+RELEASES = ["0.3", "0.4", "0.5", "0.6", "0.7"]
 COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "mirror", "source_writes", "latency", "idle"]
 
 
@@ -96,7 +97,7 @@ def main():
     parser = argparse.ArgumentParser(prog="bench/run")
     known = f"{', '.join(MEASURES)} (the default); {', '.join(ONLY_BY_NAME)}; or peers"
     parser.add_argument("measures", nargs="*", metavar="measure", help=known)
-    parser.add_argument("--against", choices=["0.3", "0.4", "0.5", "0.6", "0.7"], help=f"in turns with that one: {', '.join(COMPARED)}")
+    parser.add_argument("--against", choices=RELEASES, help=f"in turns with that one: {', '.join(COMPARED)}")
     parser.add_argument("--output", type=pathlib.Path, help="where the table is also written (build/bench.md)")
     parser.add_argument("--check", action="store_true", help="fail if a line does not hold")
     arguments = parser.parse_args()

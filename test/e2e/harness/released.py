@@ -13,7 +13,15 @@ import pytest
 from . import cache, processes
 from .cluster import pg_config
 
-COMMITS = {"0.1": "7154b25", "0.2": "914248c", "0.3": "12a1642", "0.4": "97813cb", "0.5": "13c3620", "0.6": "aa74de6", "0.7": "24a8662"}
+COMMITS = {
+    "0.1": "7154b25",
+    "0.2": "914248c",
+    "0.3": "12a1642",
+    "0.4": "97813cb",
+    "0.5": "13c3620",
+    "0.6": "aa74de6",
+    "0.7": "24a8662",
+}
 _ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
