@@ -4,5 +4,5 @@ SELECT outbox.enqueue('odrers', '{"id": 3, "item": "a grinder"}', key => 3);
 SELECT outbox.drain('1 min');
 
 SELECT topic, key, reason FROM outbox.dead_letters \gx
-SELECT outbox.resend(message_id, '{"topic": "orders"}') FROM outbox.dead_letters;
+SELECT outbox.resend(message_id, '{"topic": "demo.orders"}') FROM outbox.dead_letters;
 SELECT outbox.drain('1 min');
