@@ -1,4 +1,4 @@
-"""What has to pass before a release, in the order in which it runs. CONTRIBUTING.md explains the steps."""
+"""What has to pass before a release, in the order in which it runs. test/README.md explains the steps."""
 
 from __future__ import annotations
 

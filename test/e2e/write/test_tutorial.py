@@ -44,8 +44,8 @@ def repeat_until_shown(cluster, database, block, shown):
     wait_until(lambda: printed() == [rows(shown)], 60, printed, interval=0.5)
 
 
-def run_blocks(cluster, database, copy, replacements):
-    """What each SQL block prints. A block that the reader is to repeat begins a new session, in the copy."""
+def run_blocks(cluster, database, replacements):
+    """What each SQL block prints. A block that the reader is to repeat begins a new session, in the same database."""
     blocks = BLOCKS
     for written, replacement in replacements.items():
         assert any(written in block for _, block in blocks)
@@ -54,8 +54,8 @@ def run_blocks(cluster, database, copy, replacements):
     for place, (language, block) in enumerate(blocks):
         if block.startswith(REPEAT):
             printed += run_in_one_session(cluster, database, session)
-            database, session = copy, []
-            repeat_until_shown(cluster, copy, block, shown=blocks[place + 1][1])
+            database, session = [database, *re.findall(r"^\\c (\S+)", "".join(session), re.MULTILINE)][-1], []
+            repeat_until_shown(cluster, database, block, shown=blocks[place + 1][1])
         if language == "sql":
             session.append(block)
     return printed + run_in_one_session(cluster, database, session)
@@ -67,6 +67,7 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
     prefix = f"{unique}."
     kafka.create_topic(f"{prefix}orders", partitions=1)
     replacements = {
+        "'acks'": f"'{kafka.create_topic(f'{prefix}acks')}'",
         "127.0.0.1:9092": kafka.bootstrap,
         "\\c shop": f"\\c {empty_database}",
         " reports": f" {reports}",
@@ -76,7 +77,7 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
         "capture_schema('public'": f"capture_schema('public', topic_prefix => '{prefix}'",
         "mirror_schema('public'": f"mirror_schema('public', topic_prefix => '{prefix}'",
     }
-    printed = run_blocks(shared_cluster, empty_database, reports, replacements)
+    printed = run_blocks(shared_cluster, empty_database, replacements)
 
     # A block of text shows the output of the SQL block before it.
     outputs = iter(printed)
@@ -103,13 +104,13 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
 
 
 @pytest.mark.basic
-def test_the_readme_sends_finds_and_withdraws_a_message(shared_cluster, empty_database, kafka, unique):
-    topic = kafka.create_topic(unique)
-    blocks = re.findall(r"^```sql\n(.*?)^```", (snippets.ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
-    pay, example, find, withdraw = (block.replace("127.0.0.1:9092", kafka.bootstrap).replace("'orders'", f"'{topic}'") for block in blocks)
-    drain = "SELECT outbox.drain('2 min');"
-    shared_cluster.psql(example + drain, empty_database)
-    assert '|published|{"id": 42, "status": "placed"}' in shared_cluster.psql(find, empty_database)
-    shared_cluster.psql(withdraw + pay + drain, empty_database)
-    assert shared_cluster.sql("SELECT key FROM outbox.dead_letters", dbname=empty_database) == [("43",)]
+def test_the_readme_sends_receives_and_acknowledges_a_message(shared_cluster, empty_database, kafka, unique):
+    topic, acks = kafka.create_topic(unique), kafka.create_topic(f"{unique}.acks")
+    readme = (snippets.ROOT / "README.md").read_text().replace("127.0.0.1:9092", kafka.bootstrap)
+    readme = readme.replace("'orders'", f"'{topic}'").replace("'acks'", f"'{acks}'")
+    pay, send, receive, look = re.findall(r"^```sql\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)
+    run_in_one_session(shared_cluster, empty_database, [send, receive])
+    repeat_until_shown(shared_cluster, empty_database, look, "key | state\n42 | acked")
+    assert shared_cluster.value("TABLE invoices", dbname=empty_database) == {"id": 42, "status": "placed"}
+    shared_cluster.psql(pay, empty_database)
     wait_until(lambda: [json.loads(record.value)["status"] for record in kafka.read_all(topic)] == ["placed", "paid"])
