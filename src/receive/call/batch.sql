@@ -12,8 +12,8 @@ CREATE INDEX _consumed_id_oldest ON outbox._consumed_id (consumed_at);
 COMMENT ON TABLE outbox._consumed_id IS 'the headers id that each subscription has consumed, and where; for outbox.inbox_retention';
 
 -- Each batch leaves a dead version of its subscription and of its positions. Beside an old snapshot they pile up, and a
--- plain look-up steps over all of them. A B-tree keeps equal keys in the order of the heap, so a backward scan meets the
--- live version first. With = in place of BETWEEN, the planner would drop that order.
+-- plain look-up steps over all of them. A B-tree keeps equal keys in the order of the heap, so a backward scan meets
+-- the live version first. With = in place of BETWEEN, the planner would drop that order.
 CREATE FUNCTION outbox._begin_batch(version uuid)
 RETURNS TABLE (handler outbox._handler, timeout_ms integer, deduplicate boolean, batch_size integer, partition integer, next bigint)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
