@@ -17,6 +17,17 @@ VALUES
    'An operator finds the reason in outbox.dead_letters. When it is gone,');
 COMMENT ON VIEW outbox._local_cause_list IS 'the causes that outbox._local_causes finds';
 
+-- The order leaves the planner only the index by topic. With a plan that was made for an empty table, each captured
+-- table would scan the dead letters of all others.
+CREATE FUNCTION outbox._one_dead_letter(of_topic text) RETURNS SETOF timestamptz
+LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET enable_sort = off
+AS $$
+  SELECT last_failed_at FROM outbox._dead_letter
+  WHERE topic = of_topic AND resent_at IS NULL AND discarded_at IS NULL
+  ORDER BY sha256(key) LIMIT 1
+$$;
+COMMENT ON FUNCTION outbox._one_dead_letter IS 'when some dead letter of a topic has failed, if it has any';
+
 -- Only the OIDs of built-in types are the same after a dump.
 CREATE VIEW outbox._typed_columns AS
 SELECT attrelid AS source,
@@ -73,16 +84,12 @@ LATERAL (
   WHERE topic = capture.topic
   HAVING count(*) > 0
 
-  -- The order makes the planner use the index. Without it, each table without dead letters scans those of all others.
   UNION ALL
   (SELECT 'dead_letters', NULL,
           format('%srun as an operator: SELECT outbox.resend_all(%L);',
                  CASE WHEN capture.has_key THEN 'call outbox.repair(), or ' END, capture.topic),
           last_failed_at
-   FROM outbox._dead_letter
-   WHERE topic = capture.topic AND resent_at IS NULL AND discarded_at IS NULL
-   ORDER BY sha256(key)
-   LIMIT 1)
+   FROM outbox._one_dead_letter(capture.topic) AS last_failed_at)
 ) AS found;
 COMMENT ON VIEW outbox._local_causes IS 'the lasting causes that captures have now, and that only the extension has';
 
