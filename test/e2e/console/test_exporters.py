@@ -24,11 +24,12 @@ def test_the_files_for_exporters_have_a_query_for_each_metric(shared_cluster, da
     assert all(path.read_text() == text for path, text in WRITER["files"]().items()), "run python3 console/exporter_queries.py"
     with shared_cluster.connect(database) as session:
         view = session.execute("SELECT pg_get_viewdef('outbox.metrics')").fetchone()[0]
-        definitions = {"outbox.metrics": view}
-        for function in re.findall(r"outbox\._\w+_metrics\(\)", view):
-            definitions[function] = session.execute("SELECT pg_get_functiondef(%s::regprocedure)", [function]).fetchone()[0]
-        defined = {(source, name) for source, sql in definitions.items() for name in re.findall(r"'(outbox_\w+?)_?'", sql)}
-        assert defined == {(metric.source, metric.name) for metric in METRICS}
+        definitions = {WRITER["ALERTS"]: view}
+        for source in {metric.source for metric in METRICS} - {WRITER["ALERTS"]}:
+            definitions[source] = session.execute("SELECT pg_get_functiondef(%s::regproc)", [source.split("(")[0]]).fetchone()[0]
+        assert set(re.findall(r"\._(\w+)_metrics\(", view)) == set(re.findall(r"\._(\w+)_metrics?\(", " ".join(definitions)))
+        defined = {name for sql in definitions.values() for name in re.findall(r"'(outbox_\w+?)_?'", sql)}
+        assert defined == {metric.name for metric in METRICS}
 
         session.execute("SET ROLE pg_monitor; SET TRANSACTION READ ONLY")
         for metric in METRICS:
