@@ -41,9 +41,12 @@ DECLARE
   header constant jsonb := outbox._replayed_header();
   left_out constant text[] := CASE target WHEN name THEN '{outbox-source}' ELSE '{outbox-source, outbox-partition}' END;
   replaced constant jsonb := outbox._replaced_constants(name, target);
+  parts_with_schema constant text[] := ARRAY(SELECT s.part FROM outbox._topic_schema s WHERE s.topic = target);
+  zero constant bytea := decode('00', 'hex');
   keys bytea[];
   first_segment integer;
   replayed bigint;
+  unencoded bigint;
 BEGIN
   IF name IS NULL THEN
     RAISE null_value_not_allowed USING
@@ -55,23 +58,29 @@ BEGIN
   -- A segment whose last writer had ended before `since` has nothing younger. When a segment was opened says nothing: copies,
   -- resent and adopted messages have their old time.
   SELECT min(s.segment) INTO first_segment FROM outbox._log s WHERE s.quiet_at IS NULL OR s.quiet_at + interval '1 minute' >= since;
-  replayed := (
-    SELECT count(outbox._append(target,
-                                CASE target WHEN name THEN key_bytes ELSE outbox._encode(target, 'key', key_bytes) END,
-                                CASE WHEN removed_digest IS NOT NULL
-                                       THEN outbox._refuse_removed(message_id, enqueued_at)
-                                     WHEN target = name THEN payload_bytes
-                                     ELSE outbox._encode(target, 'value', payload_bytes, coalesce(headers, '{}')) END,
-                                coalesce(m.headers, '{}') - left_out || header,
-                                m.message_id, m.enqueued_at, may_be_refused => true))
-    FROM (SELECT l.key_bytes, l.payload_bytes, l.message_id, l.enqueued_at, l.removed_digest,
-                 CASE WHEN replaced IS NULL THEN l.headers
-                      ELSE outbox._without_constants(l.headers, replaced) END AS headers
-          FROM outbox._located_message l
-          WHERE l.segment >= first_segment AND l.topic = name AND (keys IS NULL OR l.key_bytes = ANY (keys))
-            AND l.enqueued_at >= since AND l.enqueued_at < coalesce(until, 'infinity')
-            AND l.state = 'published' AND (l.headers ? 'outbox-replayed') IS NOT TRUE
-          ORDER BY l.id) m);
+  -- A record in the framing of a Schema Registry begins with a zero byte.
+  SELECT count(outbox._append(target, m.key_bytes,
+                              CASE WHEN m.removed_digest IS NULL THEN m.payload_bytes
+                                   ELSE outbox._refuse_removed(m.message_id, m.enqueued_at) END,
+                              coalesce(m.headers, '{}') - left_out || header,
+                              m.message_id, m.enqueued_at, may_be_refused => true)),
+         count(*) FILTER (WHERE 'key' = ANY (parts_with_schema) AND substr(m.key_bytes, 1, 1) <> zero
+                             OR 'value' = ANY (parts_with_schema) AND substr(m.payload_bytes, 1, 1) <> zero)
+  INTO replayed, unencoded
+  FROM (SELECT l.key_bytes, l.payload_bytes, l.message_id, l.enqueued_at, l.removed_digest,
+               CASE WHEN replaced IS NULL THEN l.headers
+                    ELSE outbox._without_constants(l.headers, replaced) END AS headers
+        FROM outbox._located_message l
+        WHERE l.segment >= first_segment AND l.topic = name AND (keys IS NULL OR l.key_bytes = ANY (keys))
+          AND l.enqueued_at >= since AND l.enqueued_at < coalesce(until, 'infinity')
+          AND l.state = 'published' AND (l.headers ? 'outbox-replayed') IS NOT TRUE
+        ORDER BY l.id) m;
+  IF unencoded > 0 THEN
+    RAISE WARNING USING
+      MESSAGE = format('replayed %s without the schema of topic "%s"', outbox._plural(unencoded, 'message'), target),
+      DETAIL = 'A replay keeps the bytes of keys and payloads. A consumer that expects the schema cannot read these.',
+      HINT = 'If the transaction is still open, roll it back. outbox.enqueue() encodes a message, with a new id.';
+  END IF;
   PERFORM outbox._topic_differs(target, 'replayed') WHERE replayed > 0;
   RETURN replayed;
 END
