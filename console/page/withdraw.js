@@ -16,7 +16,8 @@ const staysPaused = (topic) => `Topic "${topic}" stays paused until you resume i
 
 const WITHDRAW = {
   verb: "Withdraw", past: "Withdrew", noun: "message", needsReason: true, failsAsAWhole: true,
-  text: "A withdrawn message is not published. It becomes a dead letter, which you can resend, correct or discard.",
+  text: "A withdrawn message is not published. It becomes a dead letter, which you can resend, correct or discard. " +
+    "If it was replayed, all its waiting copies are withdrawn.",
   unchanged: "no longer waited, and may be published",
   apply: (ids, {reason}) => post("withdraw", {ids, reason}),
 };

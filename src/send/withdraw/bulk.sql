@@ -14,10 +14,9 @@ BEGIN
       MESSAGE = 'messages that still wait at a source were not withdrawn',
       HINT = 'Repeat the call until it returns 0, and compare with outbox.backlog at the source.';
   END IF;
-  PERFORM outbox._warn_of_other_nodes('outbox.withdraw_all()');
 END
 $$;
-COMMENT ON FUNCTION outbox._warn_of_later_messages IS 'notices of the messages that outbox.withdraw_all() cannot reach';
+COMMENT ON FUNCTION outbox._warn_of_later_messages IS 'notices of the messages that a withdrawal cannot reach';
 
 -- The worker goes on parking the topic's messages. So the pending ones come first, and none falls between the two.
 -- Only a custom plan looks the ids up in a hash table.
@@ -82,7 +81,7 @@ BEGIN
   $condition$, topic, coalesce(since, '-infinity'), coalesce(until, 'infinity'), outbox._key_forms(topic, key),
   coalesce(headers, '{}'));
   withdrawn := outbox._withdraw_where(topic, condition, NULL, reason);
-  PERFORM outbox._warn_of_later_messages(topic);
+  PERFORM outbox._warn_of_later_messages(topic), outbox._warn_of_other_nodes('outbox.withdraw_all()');
   RETURN withdrawn;
 END
 $$;
@@ -107,7 +106,7 @@ BEGIN
       DETAIL = format('They are not among the pending and parked messages of topic "%s".', topic),
       HINT = 'outbox.explain() says what has become of a message.';
   END IF;
-  PERFORM outbox._warn_of_later_messages(topic);
+  PERFORM outbox._warn_of_later_messages(topic), outbox._warn_of_other_nodes('outbox.withdraw_messages()');
   RETURN withdrawn;
 END
 $$;
