@@ -117,6 +117,7 @@ def test_a_skip_that_is_not_listed_fails_the_check(checkout):
     assert checkout.lines("failed: ") == ["sql-16: skipped no micromamba", "assertions: skipped a test: no Java"]
 
 
+@pytest.mark.soak
 def test_a_soak_test_that_has_failed_is_repeated_with_its_seed_and_no_other_is(checkout):
     checkout.commit()
     bug = checkout.write("build/bug")
@@ -137,6 +138,7 @@ def test_a_soak_test_that_has_failed_is_repeated_with_its_seed_and_no_other_is(c
     assert (checkout.root / "build/soak/results.jsonl").read_text().count("test_good") == 1
 
 
+@pytest.mark.soak
 def test_tests_do_not_count_as_passed_if_their_run_has_failed(checkout):
     checkout.commit()
     checkout.write("build/afterwards", "echo 'failed: left behind: postgres'; exit 1")

@@ -339,6 +339,7 @@ def test_a_preview_marks_json_that_is_cut_and_shows_line_ends_of_windows_as_text
     assert browser.evaluate(preview, {"key": "YQ0K", "key_size": 3}) == "a\r\n"
 
 
+@pytest.mark.soak
 def test_a_list_is_paged_and_filtered_and_its_address_shows_the_same_again(browser, stage):
     ids = stage.enqueue_many(22, TOO_LARGE)
     wanted = stage.dead_letter(key=b"needle")
@@ -378,6 +379,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.soak
 def test_the_top_of_the_page_names_each_fault_and_no_other(browser, cluster, own_kafka, closing):
     for number, (fault, (provoke, words)) in enumerate(FAULTS.items()):
         stage = Stage(cluster, cluster.createdb(f"shop{number}"), own_kafka, closing, topic=f"orders{number}", role=f"ops{number}")

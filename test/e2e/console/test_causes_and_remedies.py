@@ -56,6 +56,7 @@ def test_a_frozen_consumer_is_never_all_is_well(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
+@pytest.mark.soak
 def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, stage):
     def define(body):
         stage.sql(f"CREATE OR REPLACE FUNCTION book({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS $$ BEGIN {body} END $$")
@@ -94,6 +95,7 @@ def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, s
     assert stage.sql("SELECT outcome FROM outbox.settled_dead_records ORDER BY settled_at") == [("resent",), ("discarded",), ("resent",)]
 
 
+@pytest.mark.soak
 def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     stage.sql("SELECT outbox.expect_ack(%s, c, '0.1 s') FROM unnest('{shipping,mail}'::text[]) c", stage.topic)
     message_id = stage.enqueue(b'{"order": 42}', b"42", '{"type": "OrderPlaced"}')
@@ -235,6 +237,7 @@ def test_a_topic_shows_its_backlog_and_its_messages_and_is_verified(browser, sta
     browser.check_widths("topic")
 
 
+@pytest.mark.soak
 def test_dead_letters_are_grouped_by_reason_beside_scheduled_messages_and_captured_tables(browser, stage):
     stage.sql("CREATE TABLE stock (id int PRIMARY KEY); SELECT outbox.capture('stock', 'sales.orders')")
     stage.sql("SELECT outbox.enqueue(%s, 'later', publish_at => now() + interval '1 day')", stage.topic)
@@ -272,6 +275,7 @@ def test_topics_that_are_missing_share_one_banner(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
+@pytest.mark.soak
 def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser, stage):
     stage.sql("CREATE TABLE people (id int PRIMARY KEY, name text, secret text); INSERT INTO people VALUES (1), (2)")
     stage.sql("CREATE TABLE copies (id int PRIMARY KEY)")

@@ -155,8 +155,7 @@ def committed_records(group, topic):
     ("build", "kills"),
     [
         (python, size(len(MOMENTS), 200)),
-        (go, 3),
-        *(pytest.param(build, 3, marks=pytest.mark.soak) for build in (java, node)),
+        *(pytest.param(build, 3, marks=pytest.mark.soak) for build in (go, java, node)),
     ],
 )
 def test_a_consumer_that_is_killed_acts_once_for_each_message(example, kills, shared_cluster, database, kafka, topic, closing):

@@ -83,7 +83,7 @@ def wait_for_balances(cluster, balance):
     assert cluster.sql("SELECT balance FROM balances") == [(balance,)] * ACCOUNTS
 
 
-@pytest.mark.parametrize("build", [python, java, go, node])
+@pytest.mark.parametrize("build", [python, *(pytest.param(build, marks=pytest.mark.soak) for build in (java, go, node))])
 def test_a_worker_survives_a_bad_record_and_a_restart(build, cluster, topic, tmp_path, closing):
     language = build.__name__
     source = snippets.ROOT / "examples/workers" / language

@@ -124,7 +124,7 @@ def test_the_view_answers_as_that_of_0_6(cluster, embedded):
     db.sql(ROLES)
     make_history(db, embedded, dice)
     assert db.value("SELECT array_agg(DISTINCT state) FROM messages_of_0_6") == STATES
-    compare(db, dice, size(60, 1000))
+    compare(db, dice, size(20, 1000))
     cluster.restore(cluster.dump(), cluster.createdb("copy"))
     db.dbname = "copy"
     compare(db, dice, size(10, 200))

@@ -142,11 +142,12 @@ def change_places(connection, topic, statement):
     return connection.execute(file).fetchone() != before
 
 
-STATEMENTS = ["VACUUM outbox._message_1", "VACUUM FULL outbox._message_1"]
+STATEMENTS = ["VACUUM outbox._message_1", "VACUUM FULL outbox._message_1", "CLUSTER outbox._message_1 USING _message_1_window"]
 
 
-@pytest.mark.parametrize("statement", size(STATEMENTS[1:], [*STATEMENTS, "CLUSTER outbox._message_1 USING _message_1_window"]))
+@pytest.mark.parametrize("statement", STATEMENTS)
 @pytest.mark.timed
+@pytest.mark.soak
 def test_a_segment_vacuumed_in_the_middle_of_its_window_loses_and_repeats_nothing(cluster, setup, kafka, topic, statement):
     c = setup
     with c.transaction():

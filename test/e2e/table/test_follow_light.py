@@ -75,7 +75,7 @@ def wait_same_rows(pair):
 @pytest.mark.parametrize(
     ("make_followed", "form"),
     [
-        pytest.param(*case, marks=[] if case in (("extension", "row"), ("source", "avro")) else [soak])
+        pytest.param(*case, marks=[] if case == ("extension", "row") else [soak])
         for case in itertools.product(["extension", "source"], ["row", "debezium", "avro"])
     ],
     indirect=["make_followed"],

@@ -183,7 +183,7 @@ def test_a_released_relay_serves_a_source_of_the_present_version(managed, kafka,
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("version", released.to_compile(released.since("0.5")))
-@pytest.mark.parametrize("steps", ["script-relay", "dump-script", pytest.param("relay-script", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("steps", ["script-relay", *(pytest.param(one, marks=pytest.mark.soak) for one in ("dump-script", "relay-script"))])
 def test_a_following_source_goes_on_whether_its_script_or_its_relay_is_updated_first(make_cluster, kafka, unique, version, steps):
     """A dump updates the relay and the copy, and leaves the source its script."""
     source = Source(make_cluster(WITHOUT_LIBRARY), script=released_script(version))

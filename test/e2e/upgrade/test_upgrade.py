@@ -417,6 +417,7 @@ def test_a_followed_schema_goes_on_before_between_and_after_the_updates_of_its_s
 
 
 @from_releases(*released.since("0.5"))
+@pytest.mark.soak
 def test_a_followed_schema_and_its_copy_go_on_from_their_dumps(release, make_cluster, kafka, unique):
     stored = FOLLOWED[release.version](make_cluster(QUICK, pg_config=release.pg_config), kafka, unique)
     stored.move_by_dump(make_cluster(QUICK))

@@ -134,7 +134,7 @@ def test_each_snippet_of_the_two_pages_has_a_test():
 
 CLIENTS = [
     *((python, program) for program in ("psycopg", "asyncpg", "sqlalchemy", "django")),
-    (java, "Jdbc"),
+    soak(java, "Jdbc"),
     soak(java, "Spring"),
     soak(node, "pg"),
     soak(node, "prisma"),
