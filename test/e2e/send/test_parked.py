@@ -232,7 +232,8 @@ def test_many_messages_of_a_topic_that_does_not_exist_cost_a_handful_of_requests
     one = cluster.value("SELECT message_id FROM outbox.parked_messages LIMIT 1")
     for attempts in (2, 3):
         cluster.sql("UPDATE outbox.parked_messages SET next_attempt_at = now() WHERE message_id = %s", [one])
-        wait_until(lambda attempts=attempts: held(cluster)[0][1] >= attempts, 60, lambda: held(cluster))
+        # Messages that were parked after the first attempt have had one less.
+        wait_until(lambda attempts=attempts: max(row[1] for row in held(cluster)) >= attempts, 60, lambda: held(cluster))
     # Between its attempts the worker looks for the topic by the clock, whatever the number of messages.
     assert 0 < wire.asked["others"] <= 10 + 2 * (time.monotonic() - began)
     assert not wire.asked["producers"], "no message was sent"
