@@ -1,6 +1,7 @@
 // Calls a handler: the function of a subscription, of outbox.on_ack() or of outbox.on_missing_ack(). Server code.
 #pragma once
 
+#include <cstdint>
 #include <span>
 
 #include "base/pg/callee.hpp"
