@@ -59,7 +59,10 @@ DECLARE
   newest bigint := outbox._newest_id();
   until timestamptz := clock_timestamp() + longest;
   to_id bigint := coalesce(its.walked_id, its.from_id - 1);
-  step bigint := 1000;
+  most constant bigint := 16000;
+  -- Mostly the walk rests where it was, so its first steps are short. One that is behind takes long ones: each step
+  -- reads the whole BRIN index, which in a large log can take all the time of a call.
+  step bigint := CASE WHEN its.walked_id IS NULL THEN 1000 ELSE most END;
   lowest bigint;
   first outbox._unnoted_acks;
 BEGIN
@@ -78,7 +81,7 @@ BEGIN
                ORDER BY id LIMIT 1) AS in_time ON true;
     to_id := coalesce(first.id - 1, to_id + step);
     PERFORM outbox._note_acks(its, lowest, to_id, NULL) WHERE lowest <= to_id;
-    step := least(2 * step, 16000);  -- Mostly the walk rests where it was, so the first steps are short.
+    step := least(2 * step, most);
     EXIT WHEN first.id IS NOT NULL OR clock_timestamp() >= until;
   END LOOP;
   its.walked_id := CASE WHEN first.id IS NULL AND to_id < newest THEN to_id END;

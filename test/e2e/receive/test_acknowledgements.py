@@ -68,14 +68,14 @@ def test_a_look_at_some_messages_reads_only_these_and_their_acknowledgements(db,
         assert value(db, ROWS_READ, "^_(ack|message)") - before < 100
 
 
-def test_a_walk_that_runs_out_of_time_goes_on_and_keeps_what_it_has_found(db, many_acked):
+def test_a_walk_that_runs_out_of_time_goes_on_in_long_steps_and_keeps_what_it_has_found(db, many_acked):
     # Some writer is older than all messages, so no id is left behind; each call has time for one step.
     walks = """
         WITH RECURSIVE walk (n, its) AS (
           SELECT 0, jsonb_populate_record(e, '{"from_id": 1, "settled_id": 0, "timeout": "1 day"}') FROM outbox._expected_ack e
-          UNION ALL SELECT n + 1, outbox._walk_to_unacked(its, '-infinity', '0') FROM walk WHERE n < 14)
+          UNION ALL SELECT n + 1, outbox._walk_to_unacked(its, '-infinity', '0') FROM walk WHERE n < 4)
         SELECT (its).awaited FROM walk WHERE n > 0"""
-    assert db.execute(walks).fetchall() == [(None,)] * 5 + [(many_acked,)] * 9
+    assert db.execute(walks).fetchall() == [(None,)] + [(many_acked,)] * 3
 
 
 def test_dead_records_are_counted_once_for_all_subscriptions(db):
