@@ -31,7 +31,10 @@ SOAK = [
 ]
 
 # Each release, compiled from its commit, is updated in place and restored from its dump.
-UPDATES = "updates_the_extension_by_itself or dump_of_the_released or functions_of_a_released_script or test_source_versions"
+UPDATES = (
+    "updates_the_extension_by_itself or dump_of_the_released or functions_of_a_released_script or test_source_versions"
+    " or go_on_from_their_dumps"
+)
 
 RELEASE = [
     Step("ci", ".ci/run"),
