@@ -89,10 +89,14 @@ def test_places_of_an_aborted_transaction_are_reused_and_only_committed_messages
     enqueue(c, topic, "aborted", 100_000)
     assert blocks(c, "aborted")[1] > 1000
     c.execute("ROLLBACK")
-    c.execute("VACUUM outbox._message_1")
-    enqueue(c, topic, "after", 2000)
-    first, _ = blocks(c, "after")
-    assert first <= blocks(c, "behind the savepoint")[1], "places of the savepoint are used again"
+
+    def reuses_places():
+        c.execute("VACUUM (DISABLE_PAGE_SKIPPING) outbox._message_1")
+        enqueue(c, topic, "after", 2000)
+        return blocks(c, "after")[0] <= blocks(c, "behind the savepoint")[1]
+
+    # Maintenance takes each range out of the free space map once, when it summarises it. That may come just after a vacuum.
+    wait_until(reuses_places, 30, "places of the savepoint are used again")
     if paused:
         c.execute("SELECT outbox.resume()")
     drain(cluster)
