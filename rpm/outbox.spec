@@ -72,5 +72,5 @@ chmod 755 %{buildroot}%{pginstdir}/lib/%{sname}.so
 %{pginstdir}/share/extension/%{sname}-*.sql
 
 %changelog
-* Sat Jan 02 2027 the outbox authors - 0.8.0-1
+* Sun Jan 03 2027 the outbox authors - 0.8.0-1
 - New upstream version. CHANGELOG.md lists the changes.
