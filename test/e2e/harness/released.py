@@ -21,6 +21,7 @@ COMMITS = {
     "0.5": "13c3620",
     "0.6": "aa74de6",
     "0.7": "24a8662",
+    "0.8": "f6788edd",
 }
 _ROOT = pathlib.Path(__file__).resolve().parents[3]
 

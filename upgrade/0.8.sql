@@ -1,0 +1,1 @@
+-- What has changed since 0.8, other than functions and views.
