@@ -30,7 +30,7 @@ CREATE FUNCTION outbox._time_in(given text) RETURNS timestamptz
 LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  IF given COLLATE "C" ~ '^[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9:.]+(?:Z|[+-][0-9:]+)$' THEN
+  IF given COLLATE "C" ~ '^[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9:.]+(Z|[+-][0-9:]+)$' THEN
     RETURN given::timestamptz;
   END IF;
   RETURN outbox._unambiguous_time(given);

@@ -28,7 +28,7 @@ JOIN pg_catalog.pg_attribute generated ON generated.attrelid = expression.adreli
 JOIN pg_catalog.pg_attribute origin ON origin.attrelid = expression.adrelid
 WHERE generated.attgenerated = 's'
   AND origin.attnum > 0
-  AND strpos(expression.adbin::text, format(':varattno %s ', origin.attnum)) > 0;
+  AND strpos(expression.adbin::text, format(':%s %s ', 'varattno', origin.attnum)) > 0;
 COMMENT ON VIEW outbox._generated_columns IS 'the stored generated columns, with a row for each column that they read';
 
 CREATE FUNCTION outbox._excluded_columns(source oid, exclude text[]) RETURNS text[]

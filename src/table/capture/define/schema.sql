@@ -194,7 +194,7 @@ BEGIN
     RAISE invalid_parameter_value USING
       MESSAGE = format('unknown format "%s"', $4), DETAIL = 'The formats are "row", "debezium" and "avro".', HINT = 'Omit the format to publish each row as JSON.';
   ELSIF EXISTS (SELECT FROM unnest(given.exclude_future) AS entry
-                WHERE coalesce(entry, '') ~ '^$|^[[:space:].]|[[:space:].]$|,') THEN
+                WHERE coalesce(entry, '') ~ E'^$|^[\\s.]|[\\s.]$|,') THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('exclude_future cannot be %L', given.exclude_future),
       DETAIL = 'An entry is null or empty, has a comma, or has a space or a dot at one of its ends.',

@@ -29,7 +29,7 @@ CREATE FUNCTION outbox._listed_columns(given outbox._captured_schema, tables oid
 RETURNS TABLE (relation oid, name text, entry text, is_exact boolean)
 LANGUAGE sql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH RECURSIVE readings AS MATERIALIZED (
-    SELECT *, entry ~ '^[[:alnum:]_*"]+$' AS is_bare
+    SELECT *, entry ~ E'^[\\w*"]+$' AS is_bare
     FROM outbox._read_entries(given.schema::text COLLATE "default", given.exclude || given.exclude_future)
     WHERE of_column IS NOT NULL AND (is_exact OR entry = ANY (given.exclude_future))),
   lineage (relation, ancestor) AS (

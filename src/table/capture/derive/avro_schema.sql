@@ -58,7 +58,7 @@ BEGIN
   RETURN ARRAY(
     SELECT format('{"name":"%s","type":%s%s}', f.name,
                   CASE WHEN f.original = ANY (key) AND f.type !~ '"logicalType":"[^u]|"type":"(array|record)"' THEN f.type
-                       ELSE format('["null",%s],"default":null', f.type) END,
+                       ELSE format('["null",%s],"default":%s', f.type, 'null') END,
                   CASE WHEN f.name <> f.original THEN ',"outbox.column":' || to_json(f.original) END)
     FROM pg_attribute a, LATERAL (SELECT a.attname::text, outbox._avro_name(a.attname),
                                          outbox._avro_type(a.atttypid, a.atttypmod, place, path || '.' || outbox._avro_name(a.attname)) OFFSET 0) f (original, name, type)
@@ -76,7 +76,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
               regexp_replace(translate($5, '-', '_') COLLATE "C", '(^|[.])(?![A-Za-z_])', E'\\1_', 'g'),
               array_to_string(CASE $2 WHEN 'key' THEN outbox._avro_fields($1, $4, $4, CASE cardinality($4) WHEN 1 THEN 'only key' ELSE 'key' END, 'Key')
                                       ELSE outbox._avro_fields($1, $3, $4, 'value', 'Value')
-                                           || '{"name":"__overflow","type":["null","string"],"default":null}'::text END, ',')) members
+                                           || format('{"name":"__overflow","type":["null","string"],"default":%s}',
+                                                     'null') END, ',')) members
   WHERE $2 = 'value' OR $4 <> '{}'
 $$;
 COMMENT ON FUNCTION outbox._avro_schema IS 'the Avro schema of the value with these columns (NULL: all), or of this key; NULL for an empty key';

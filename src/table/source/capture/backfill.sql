@@ -83,7 +83,8 @@ BEGIN
   -- The usual order has no name here, so the positions of earlier versions still count.
   index := ARRAY(SELECT concat_ws(' ', name, collated, nullif(less, 'OPERATOR(pg_catalog.<)'))
                  FROM outbox._key_index(source, c.key));
-  SELECT CASE WHEN o.last_key[:cardinality(index)] = index THEN o.last_key[cardinality(index) + 1:] END AS position, coalesce(o.backfill_rows, 0) AS sent,
+  SELECT CASE WHEN o.last_key[1:cardinality(index)] = index THEN o.last_key[cardinality(index) + 1:] END AS position,
+         coalesce(o.backfill_rows, 0) AS sent,
          o.backfill_started_at IS NULL AS was_reset INTO m FROM outbox._own_captured o WHERE o.source = $1 FOR UPDATE;
   query := outbox._chunk_query(c, CASE WHEN NOT m.was_reset THEN m.position END, waits);
   IF query IS NULL THEN

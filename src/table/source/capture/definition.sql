@@ -23,7 +23,7 @@ $$;
 -- that is withheld has lost its name, and if the others have kept their order and have not moved to the right.
 CREATE OR REPLACE FUNCTION outbox._names_suffice(stored outbox._definition, names text[]) RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT names[:cardinality($1.names)] = $1.names OR $1.columns IS NULL AND $1.exclude = '{}' OR bool_and(
+  SELECT names[1:cardinality($1.names)] = $1.names OR $1.columns IS NULL AND $1.exclude = '{}' OR bool_and(
     CASE WHEN c.place IS NULL THEN c.name = ANY (coalesce($1.columns, ARRAY[c.name])) AND NOT outbox._is_excluded(c.name, $1.exclude || $1.renamed)
          ELSE c.place <= c.rank AND c.place >= c.highest END)
   FROM (SELECT s.name, s.rank, place, max(place) OVER (ORDER BY s.rank) AS highest

@@ -53,7 +53,7 @@ BEGIN
     RETURN;
   END IF;
   IF stored.version IS NULL THEN
-    stays_published := array_remove(coalesce(now.names[:seen_count], stored.names), NULL);
+    stays_published := array_remove(coalesce(now.names[1:seen_count], stored.names), NULL);
   END IF;
   now.renamed := now.renamed || ARRAY(
     SELECT name FROM outbox._revealing_columns(source, now.columns, now.key, now.exclude || now.renamed)

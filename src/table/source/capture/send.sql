@@ -62,7 +62,8 @@ DECLARE
 BEGIN
   RETURN '{"before":' || coalesce(before, 'null') || ',"after":' || coalesce(after, 'null') || convert_to(format(
     ',"source":{"connector":"postgresql","name":"outbox","ts_ms":%1$s,"snapshot":"%2$s","db":%3$s,"schema":%4$s,"table":%5$s,"txId":%6$s},'
-    '"transaction":null,"op":"%7$s","ts_ms":%1$s}',
+    '"transaction":'
+    'null,"op":"%7$s","ts_ms":%1$s}',
     floor(extract(epoch FROM moment) * 1000), (op = 'read')::text, to_json(current_database()), to_json(name[1]), to_json(name[2]),
     pg_current_xact_id()::xid, translate(left(op, 1), 'i', 'c')), 'UTF8');
 END
