@@ -48,12 +48,11 @@ docs:
 SOURCE_SCRIPT := $(BUILD)/outbox-source.sql
 source-sql: $(SOURCE_SCRIPT)
 # The version is taken from RELEASE, since PGXS sets VERSION to that of PostgreSQL.
-# Some files are the extension's, too. The script is run again for an update, so it replaces what they create.
 SOURCE_PARTS := $(shell sed 's/\#.*//' src/managed/source/parts.list)
-$(SOURCE_SCRIPT): $(SOURCE_PARTS) src/table/follow/tables.sql src/managed/source/parts.list Makefile
+$(SOURCE_SCRIPT): src/managed/source/script.awk src/statement.awk $(SOURCE_PARTS) src/table/follow/tables.sql \
+  src/managed/source/parts.list Makefile
 	@mkdir -p $(@D)
-	@awk 'FNR == 1 && NR > 1 { print "" } $$1 == "@INCLUDE" { while ((getline line < $$2) > 0) print line; next } \
-	  /^CREATE (FUNCTION|PROCEDURE|VIEW)/ { sub(/CREATE/, "CREATE OR REPLACE") } { gsub(/@VERSION@/, "$(basename $(RELEASE))"); print }' $(SOURCE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
+	@awk -v version=$(basename $(RELEASE)) -f src/statement.awk -f $< $(SOURCE_PARTS) > $@.$$$$ && mv $@.$$$$ $@ || { rm -f $@.$$$$; exit 1; }
 
 deb:
 	@PG_CONFIG='$(PG_CONFIG)' debian/build binary $(RELEASE)
@@ -253,9 +252,9 @@ $(SCRIPT): $(SQL_SOURCES) src/sources.list
 	   for part in $(SQL_SOURCES); do printf '\n-- %s\n\n' $$part; cat $$part; done; } > $@.$$$$ && mv $@.$$$$ $@
 
 UPGRADE_PARTS = upgrade/begin.sql $(RELEASED:%=upgrade/%.sql) $(SQL_SOURCES) upgrade/end.sql
-$(UPGRADE_SCRIPT): upgrade/script.awk $(UPGRADE_PARTS) src/sources.list
+$(UPGRADE_SCRIPT): upgrade/script.awk src/statement.awk $(UPGRADE_PARTS) src/sources.list
 	@$(MKDIR_P) $(@D)
-	@awk -f $< from=upgrade/$*.sql $(UPGRADE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
+	@awk -f src/statement.awk -f $< from=upgrade/$*.sql $(UPGRADE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
 
 regress-output:
 	@$(MKDIR_P) $(REGRESS_OUTPUT)

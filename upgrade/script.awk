@@ -1,5 +1,5 @@
 # Writes the script that updates a released version to the present one. README.md in this folder says what goes where.
-#   awk -f script.awk from=upgrade/0.1.sql upgrade/begin.sql upgrade/0.1.sql upgrade/0.2.sql src/….sql upgrade/end.sql
+#   awk -f src/statement.awk -f script.awk from=upgrade/0.1.sql upgrade/begin.sql upgrade/0.1.sql upgrade/0.2.sql src/….sql upgrade/end.sql
 # It is POSIX awk, as users need nothing else to build.
 
 # ---- the parts that are written by hand
@@ -33,26 +33,6 @@ END {
     exit 1
   }
   printf "%s\n%s\n%s", of_messages, afterwards, ending
-}
-
-# True if the line ends with a semicolon that is neither quoted nor in a comment. `quote` outlasts the line: it is what ends the
-# string or the function body that is open.
-function ends_statement(line,    at) {
-  for (;;) {
-    if (quote != "") {
-      if (!(at = index(line, quote))) return 0
-      line = substr(line, at + length(quote))
-      quote = ""
-    }
-    if (!match(line, /--|'|"|[$][a-z_]*[$]/)) break
-    if (substr(line, RSTART, 2) == "--") {
-      line = substr(line, 1, RSTART - 1)
-      break
-    }
-    quote = substr(line, RSTART, RLENGTH)
-    line = substr(line, RSTART + RLENGTH)
-  }
-  return line ~ /;[ \t]*$/
 }
 
 function take(text,    word, name) {

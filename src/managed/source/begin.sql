@@ -7,23 +7,45 @@
 -- stops a psql that goes on after errors.
 DO $outbox$
 DECLARE
-  schema_owner name := (SELECT pg_catalog.pg_get_userbyid(n.nspowner) FROM pg_catalog.pg_namespace n WHERE n.nspname = 'outbox');
-  table_owner name := (SELECT pg_catalog.pg_get_userbyid(c.relowner) FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-                       WHERE n.nspname = 'outbox' AND c.relname = '_outgoing');
-  changes_role boolean := table_owner <> current_user;
   role_before text := pg_catalog.current_setting('role');
   lock_timeout_before text := pg_catalog.current_setting('lock_timeout');
   search_path_before text := pg_catalog.current_setting('search_path');
   checks_before text := pg_catalog.current_setting('check_function_bodies');
-  relations_before oid[] := ARRAY(SELECT c.oid FROM pg_catalog.pg_class c WHERE c.relnamespace = pg_catalog.to_regnamespace('outbox'));
+  last_attempt_at timestamptz;
+  -- A tool that takes these for placeholders has also changed the functions below, and PostgreSQL might accept those.
+  -- The colon follows a letter, since SQLAlchemy would otherwise ask for a value. script.awk refuses the other colons.
+  placeholders constant text := '? a:word %s $1';
+BEGIN
+-- Whoever wants a lock that the script waits for queues behind it, so it waits only for a moment.
+SET LOCAL lock_timeout = '300ms';
+-- A view is bound to the functions and operators that the search_path leads to when it is created.
+SET LOCAL search_path = pg_catalog, pg_temp;
+-- As in the script of an extension, a function may name one that comes later.
+SET LOCAL check_function_bodies = off;
+
+IF convert_to(placeholders, 'UTF8') <> decode('3f20613a776f7264202573202431', 'hex') THEN
+  RAISE syntax_error USING
+    MESSAGE = 'outbox-source.sql was changed on its way to the server',
+    DETAIL = format('A tool has replaced what it took for placeholders. The script''s sample of them now reads "%s".',
+                    placeholders),
+    HINT = 'Have the tool send the file as it is, without parameters, or escape its question marks.';
+END IF;
+
+-- An attempt that begins in the first half of a statement_timeout has at least as much time as any earlier one took.
+last_attempt_at := least(
+  clock_timestamp() + interval '10 s',
+  statement_timestamp() + nullif(current_setting('statement_timeout')::interval, '0') / 2);
+
+-- Each turn is one attempt, which end.sql rolls back if it does not get a lock.
+LOOP
+DECLARE
+  schema_owner name := (SELECT pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'outbox');
+  table_owner name := (SELECT pg_get_userbyid(relowner) FROM pg_class
+                       WHERE relnamespace = to_regnamespace('outbox') AND relname = '_outgoing');
+  changes_role boolean := table_owner <> current_user;
+  relations_before oid[] := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = to_regnamespace('outbox'));
   installed integer[];  -- the version that this database has, as {0,3}; NULL: none
 BEGIN
-  -- Whoever wants a lock that the script waits for queues behind it, so it waits only for a moment.
-  SET LOCAL lock_timeout = '300ms';
-  -- A view is bound to the functions and operators that the search_path leads to when it is created.
-  SET LOCAL search_path = pg_catalog, pg_temp;
-  -- As in the script of an extension, a function may name one that comes later.
-  SET LOCAL check_function_bodies = off;
   IF pg_catalog.current_setting('server_version_num')::integer < 140000 THEN
     RAISE feature_not_supported USING
       MESSAGE = 'outbox-source.sql needs PostgreSQL 14 or newer', DETAIL = 'This is ' || pg_catalog.version() || '.', HINT = 'Upgrade the server.';

@@ -1,6 +1,6 @@
 -- What each version has changed, other than functions and views, oldest first. A new database takes these steps too, so it is the same
 -- as an updated one. A step that alters a table needs a moment in which no transaction has that table open. If there is none, the script
--- fails with 55P03, changes nothing, and can be run again.
+-- tries again for some seconds (end.sql). Then it fails with 55P03, changes nothing, and can be run again.
 
 -- From 0.4 on, a relay is known by a right of its own (access.sql). A role that may also call _change_rights did not get _take from
 -- grant_relay(), but from a GRANT on all functions.

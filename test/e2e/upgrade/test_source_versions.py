@@ -1,5 +1,6 @@
 """A source and its relay are updated at different times: each works with the other's versions, and an update loses nothing."""
 
+import concurrent.futures
 import re
 
 import pytest
@@ -129,16 +130,49 @@ def test_the_problems_and_the_interrupted_backfill_of_a_source_of_0_4_go_on(mana
     assert "column w was added" in source.value("SELECT problem FROM outbox.captures WHERE source = 'plain'::regclass")
 
 
-def test_an_update_that_alters_a_table_gives_way_to_a_producer_and_changes_nothing(managed, unique):
+def test_an_update_that_alters_a_table_gives_way_to_a_producer_before_its_timeout_and_changes_nothing(managed, unique):
     source = Source(managed, unique)
     before = schema_of(source)
     with source.connect() as producer:
         producer.execute("SELECT outbox.enqueue('t', 'x')")
-        with pytest.raises(errors.LockNotAvailable):
-            source.sql(future_script())
+        with source.connect("owner", autocommit=True) as session:
+            session.execute("SET statement_timeout = '8 s'")
+            with pytest.raises(errors.LockNotAvailable, match="could not get its locks"):
+                session.execute(future_script())
     assert schema_of(source) == before
     source.sql(future_script() * 2)
     assert source.sql("SELECT payload, future FROM outbox._outgoing") == [(b"x", None)]
+
+
+def test_an_update_tries_again_and_holds_no_lock_in_between(managed, unique):
+    source = Source(managed, unique)
+    pauses = """SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'
+                AND pid NOT IN (SELECT pid FROM pg_locks WHERE locktype = 'relation' AND relation >= 16384)"""
+    with concurrent.futures.ThreadPoolExecutor() as threads, source.connect("owner") as session, source.connect() as producer:
+        producer.execute("SELECT outbox.enqueue('t', 'x')")
+        update = threads.submit(session.execute, future_script())
+        wait_until(lambda: update.done() or source.sql(pauses), message="the script pauses")
+        producer.commit()
+        update.result()
+    assert source.value("SELECT version FROM outbox.backlog") == "0.100"
+
+
+WRITES = """
+SELECT outbox.enqueue('t', repeat('x', 2000), dedup_key => 'k') FROM generate_series(1, 2);
+SELECT outbox.cancel(outbox.enqueue('t', 'x', publish_at => 'infinity')), outbox.consume_once('c', 'm');
+INSERT INTO outbox.messages (topic) VALUES ('t'); INSERT INTO plain VALUES (1); INSERT INTO followed.t VALUES (1)"""
+
+
+@pytest.mark.basic
+def test_the_update_from_the_last_release_and_writers_do_not_wait_for_each_other(managed, unique):
+    source = Source(managed, unique, script=released_script(VERSIONS[-1]))
+    source.sql("""CREATE TABLE plain (id integer PRIMARY KEY); CREATE SCHEMA followed; CREATE TABLE followed.t (LIKE plain INCLUDING ALL);
+                  SELECT outbox.capture('plain'), outbox.capture_schema('followed', follow => true)""")
+    with source.connect("owner") as earlier, source.connect("owner") as update, source.connect("owner") as later:
+        earlier.execute(WRITES)
+        update.execute(source_script())
+        earlier.rollback()
+        later.execute(f"SET lock_timeout = '1 s'; {WRITES}")
 
 
 def test_an_older_script_changes_nothing_even_in_a_psql_that_goes_on_after_errors(managed, unique):

@@ -5,7 +5,9 @@
 
 CREATE OR REPLACE VIEW outbox._follow_event AS
 SELECT NULL::name AS caller, NULL::text AS event, NULL::oid AS subject, NULL::text[] AS arguments WHERE false;
-ALTER VIEW outbox._follow_event ALTER caller SET DEFAULT current_user;
+IF installed < '{0,5}' THEN
+  ALTER VIEW outbox._follow_event ALTER caller SET DEFAULT current_user;
+END IF;
 
 CREATE OR REPLACE FUNCTION outbox._tell_follower(event text, subject oid, arguments text[] DEFAULT '{}')
 RETURNS void
