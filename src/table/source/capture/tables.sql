@@ -152,3 +152,8 @@ IF installed < '{0,7}' THEN
   EXECUTE format('COMMENT ON TABLE outbox._stored_capture IS %L',
                  obj_description('outbox._captured_of_0_6'::regclass, 'pg_class'));
 END IF;
+
+-- Debezium 3.6 reads all enums of a database when it starts, and fails on one without values.
+IF installed < '{0,9}' THEN
+  ALTER TYPE outbox._capture_mark ADD VALUE 'unused';
+END IF;
