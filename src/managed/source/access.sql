@@ -52,6 +52,7 @@ BEGIN
   GRANT SELECT ON outbox.backlog, outbox.followed_schemas, outbox.left_out_tables, outbox.captured_schemas
   TO pg_monitor;
   GRANT EXECUTE ON FUNCTION outbox._problem_of_followed TO pg_monitor;
+  PERFORM outbox._grant_functions_of_views();
 END
 $$;
 
@@ -209,6 +210,8 @@ BEGIN
     EXECUTE pg_catalog.format('REVOKE ALL ON ROUTINE %s FROM %s', granted.function, granted.role);
   END LOOP;
   GRANT EXECUTE ON FUNCTION outbox._problem_of_followed TO pg_monitor;
+  PERFORM outbox._grant_functions_of_views(), outbox._keep_readers(relations_before);
+  PERFORM outbox._warn_of_backups() WHERE table_owner IS NULL;
   IF installed < '{0,6}' THEN
     GRANT SELECT ON outbox.followed_schemas, outbox.left_out_tables, outbox.captured_schemas TO pg_monitor;
   END IF;

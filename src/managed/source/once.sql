@@ -24,10 +24,10 @@ AS $$
 DECLARE
   oldest tid[] := ARRAY(
     SELECT expired.ctid
-    FROM outbox.settings t, LATERAL (VALUES ('d'::"char", t.dedup_retention), ('c', t.inbox_retention)) k (kind, retention), LATERAL (
+    FROM (VALUES ('d'::"char", outbox._retention_of('d')), ('c', outbox._retention_of('c'))) k (kind, retention),
+    LATERAL (
       SELECT s.ctid FROM outbox._seen s WHERE s.kind = k.kind AND s.seen_at < 'infinity' AND s.seen_at < now() - k.retention
-      ORDER BY s.seen_at LIMIT most FOR UPDATE SKIP LOCKED) expired
-    WHERE t.one_row);
+      ORDER BY s.seen_at LIMIT most FOR UPDATE SKIP LOCKED) expired);
 BEGIN
   DELETE FROM outbox._seen s WHERE s.ctid = ANY (oldest);
 END
@@ -41,9 +41,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 SET enable_seqscan = off SET enable_bitmapscan = off
 AS $$
 DECLARE
-  retention interval := (SELECT CASE of_kind WHEN 'd' THEN dedup_retention ELSE inbox_retention END
-                         FROM outbox.settings
-                         WHERE one_row);
+  retention interval := outbox._retention_of(of_kind);
   oldest timestamptz := (SELECT seen_at
                          FROM outbox._seen
                          WHERE kind = of_kind AND seen_at < 'infinity'
@@ -66,8 +64,7 @@ BEGIN
     is_new := FOUND;
     EXIT WHEN is_new;
     SELECT s.message_id, s.ctid AS place,
-           s.seen_at < clock_timestamp() - (SELECT CASE $1 WHEN 'd' THEN t.dedup_retention ELSE t.inbox_retention END
-                                            FROM outbox.settings t WHERE t.one_row) AS is_old
+           s.seen_at < clock_timestamp() - outbox._retention_of(_remember.kind) AS is_old
     INTO seen FROM outbox._seen s WHERE s.kind = $1 AND s.scope = $2 AND s.key = $3;
     earlier := seen.message_id;
     EXIT WHEN FOUND AND seen.is_old IS NOT TRUE;

@@ -8,9 +8,12 @@ import textwrap
 
 import pytest
 from harness import Cluster
-from harness.snippets import ROOT
-from harness.source import WITHOUT_LIBRARY, Source, source_script
+from harness.snippets import ROOT, snippet
+from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script
 from psycopg import errors
+
+from managed.test_source import calls_that_go_through
+from upgrade.test_source_versions import END_OF_STEPS
 
 
 @pytest.fixture(scope="module")
@@ -56,3 +59,136 @@ def test_the_script_refuses_to_run_after_a_tool_has_replaced_placeholders(manage
 def test_the_script_works_with_crlf_with_indentation_and_without_its_comments(managed, unique):
     script = re.sub(r"(?m)^ *--.*\n|  -- .*", "", source_script())
     assert_captures_work(Source(managed, unique, script=textwrap.indent(script, "\t").replace("\n", "\r\n")))
+
+
+# ---- Debezium
+
+
+def assert_debezium_can_start(source):
+    """Debezium 3.6 fails on an enum without values. Its publication of all tables makes an UPDATE need a replica identity."""
+    assert source.sql("SELECT typname FROM pg_type WHERE typtype = 'e' AND oid NOT IN (SELECT enumtypid FROM pg_enum)") == []
+    assert not source.sql("""
+        SELECT relname FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r' AND relpersistence = 'p'
+        AND relreplident <> 'f' AND pg_get_replica_identity_index(oid) IS NULL""")
+
+
+def test_the_script_has_nothing_that_stops_debezium_and_an_update_repairs_that_of_0_8(managed, unique):
+    assert_debezium_can_start(Source(managed, f"{unique}_new"))
+    source = Source(managed, unique, script=released_script("0.8"))
+    source.sql(source_script())
+    assert_debezium_can_start(source)
+
+
+# ---- backups and readers
+
+
+def load(source, script):
+    """Returns the warnings, each as (message, hint)."""
+    warnings = []
+    with source.connect("owner") as session:
+        session.add_notice_handler(lambda notice: warnings.append((notice.message_primary, notice.message_hint)))
+        session.execute(script)
+    return warnings
+
+
+def with_a_later_table():
+    """The script of a later version, with a table and a sequence that no list of ours knows."""
+    assert source_script().count(END_OF_STEPS) == 1
+    return source_script().replace(END_OF_STEPS, f"CREATE TABLE outbox._later (id serial PRIMARY KEY);\n{END_OF_STEPS}")
+
+
+def test_the_first_load_warns_a_backup_role_and_its_remedy_outlasts_an_update(managed, unique):
+    source = Source(managed, unique)
+    backup, writer, partial = (f"{unique}_{name}" for name in ("backup", "writer", "partial"))
+    managed.sql(f"CREATE ROLE {backup} LOGIN; CREATE ROLE {writer}; CREATE ROLE {partial}")
+    source.sql(f"""DROP SCHEMA outbox CASCADE; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO {backup};
+                   ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO {writer}; CREATE TABLE orders ()""")
+    ((message, hint),) = load(source, source_script())
+    assert message.startswith(f"role {backup} cannot read the schema outbox")
+    source.sql(hint.partition(": ")[2] + f"; GRANT SELECT ON outbox._outgoing TO {partial}")
+    assert load(source, with_a_later_table()) == []
+    assert "COPY outbox._later" in managed.run("pg_dump", "-U", backup, "--data-only", unique).stdout
+    assert not source.value("SELECT has_table_privilege(%s, 'outbox._later', 'SELECT')", [partial])
+
+
+def assert_public_views_can_be_read(cluster, dbname, role):
+    cluster.sql(f"CREATE ROLE {role} LOGIN IN ROLE pg_read_all_data")
+    views = cluster.sql("SELECT viewname FROM pg_views WHERE schemaname = 'outbox' AND viewname !~ '^_'", dbname=dbname)
+    refused = {}
+    for (view,) in views:
+        try:
+            cluster.sql(f"TABLE outbox.{view}", dbname=dbname, user=role)
+        except errors.InsufficientPrivilege as error:
+            refused[view] = error.diag.message_primary
+    assert len(views) > 5
+    assert refused == {}
+
+
+WITH_ROWS_IN_VIEWS = """
+CREATE TABLE t (id integer PRIMARY KEY); CREATE TABLE keyless (); SELECT outbox.capture_schema('public', follow => true);
+INSERT INTO t VALUES (1); ALTER TABLE t DISABLE TRIGGER USER"""
+
+
+def test_a_role_with_pg_read_all_data_reads_the_public_views_and_cannot_write(managed, unique):
+    source = Source(managed, unique)
+    source.sql(WITH_ROWS_IN_VIEWS)
+    assert_public_views_can_be_read(managed, unique, unique)
+    assert "disabled" in source.value("SELECT problem FROM outbox.captures", user=unique)
+    assert calls_that_go_through(source, unique) == {"_has_dead_letters"}
+
+
+# ---- a dump without data
+
+
+@pytest.fixture
+def without_data(managed, unique):
+    source = Source(managed, unique)
+    dump = managed.dump("--schema-only", dbname=unique)
+    source.sql("DROP SCHEMA outbox CASCADE")
+    managed.restore(dump, unique)
+    return source
+
+
+def test_after_a_dump_without_data_the_default_settings_hold_and_can_be_changed(without_data):
+    source = without_data
+    both = "SELECT outbox.enqueue('t', 'x', dedup_key => 'k'), outbox.consume_once('c', 'm')"
+    ((first, _),) = source.sql(both, user="app")
+    source.sql("UPDATE outbox._seen SET seen_at = now() - interval '30 days'")
+    ((second, is_new),) = source.sql(both, user="app")
+    assert (second == first, is_new) == (False, True)
+    source.sql("UPDATE outbox._seen SET seen_at = now() - interval '2 days'; SELECT outbox._forget_old_keys(10)")
+    assert source.sql("SELECT key FROM outbox._seen") == [("m",)]
+
+    retentions = "SELECT outbox._retention_of('d'), outbox._retention_of('c')"
+    defaults = source.sql(retentions)
+    with pytest.raises(errors.ObjectNotInPrerequisiteState) as refusal:
+        source.sql("UPDATE outbox.settings SET inbox_retention = '1 day'")
+    source.sql(refusal.value.diag.message_hint.partition(": ")[2])
+    assert source.sql(retentions) == defaults
+    source.sql("UPDATE outbox.settings SET inbox_retention = '1 day'")
+    assert source.value("SELECT outbox.consume_once('c', 'm')", user="app")
+
+
+def test_the_other_tables_that_the_script_fills_get_their_rows_again_after_a_dump_without_data(without_data, managed, unique):
+    def filled(source):
+        tables = source.sql("SELECT tablename FROM pg_tables WHERE schemaname = 'outbox'")
+        return {table for (table,) in tables if source.value(f"SELECT count(*) FROM outbox.{table}")}
+
+    assert_captures_work(without_data)
+    without_data.sql("SELECT outbox._take('me', 1000); SELECT outbox._captured_tables('me', '', 0, '{}')", user="relay")
+    assert filled(Source(managed, f"{unique}_new")) - filled(without_data) == {"settings"}
+
+
+# ---- Supabase
+
+
+def test_a_function_of_an_exposed_schema_enqueues_for_a_role_without_rights(managed, unique):
+    source = Source(managed, unique)
+    managed.sql("CREATE ROLE anon LOGIN; CREATE ROLE authenticated LOGIN")
+    source.sql("ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON FUNCTIONS TO anon, authenticated")
+    source.sql(snippet("managed-tools.md#supabase"))
+    source.sql("SELECT send_feedback('good')", user="authenticated")
+    for user, call in [("anon", "send_feedback('bad')"), ("authenticated", "outbox.enqueue('other', 'bad')")]:
+        with pytest.raises(errors.InsufficientPrivilege):
+            source.sql(f"SELECT {call}", user=user)
+    assert source.sql("SELECT topic, payload FROM outbox.messages") == [("feedback", '{"text": "good"}')]
