@@ -58,6 +58,8 @@ BEGIN
     IF changes_role THEN
       PERFORM pg_catalog.set_config('role', table_owner, true);
     END IF;
+    -- Two runs that replace a function at once fail with "tuple concurrently updated". Nobody else needs this lock.
+    LOCK TABLE outbox.settings IN SHARE UPDATE EXCLUSIVE MODE;
     -- The version is a part of the view, so every kind of dump has it. The view of 0.3 lacks the column.
     installed := pg_catalog.string_to_array(coalesce((SELECT pg_catalog.to_jsonb(b) ->> 'version' FROM outbox.backlog b), '0.3'), '.');
   ELSIF EXISTS (SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_namespace n ON n.oid = d.refobjid

@@ -157,6 +157,17 @@ def test_an_update_tries_again_and_holds_no_lock_in_between(managed, unique):
     assert source.value("SELECT version FROM outbox.backlog") == "0.100"
 
 
+def test_two_runs_of_the_script_at_once_take_turns(managed, unique):
+    source = Source(managed, unique)
+    waits = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event IN ('transactionid', 'PgSleep')"
+    with concurrent.futures.ThreadPoolExecutor() as threads, source.connect("owner") as second, source.connect("owner") as first:
+        first.execute(source_script())
+        run = threads.submit(second.execute, source_script())
+        wait_until(lambda: run.done() or source.sql(waits), message="the second run waits", interval=0.01)
+        first.commit()
+        run.result()
+
+
 WRITES = """
 SELECT outbox.enqueue('t', repeat('x', 2000), dedup_key => 'k') FROM generate_series(1, 2);
 SELECT outbox.cancel(outbox.enqueue('t', 'x', publish_at => 'infinity')), outbox.consume_once('c', 'm');
