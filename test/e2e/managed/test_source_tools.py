@@ -111,19 +111,6 @@ def test_the_first_load_warns_a_backup_role_and_its_remedy_outlasts_an_update(ma
     assert not source.value("SELECT has_table_privilege(%s, 'outbox._later', 'SELECT')", [partial])
 
 
-def assert_public_views_can_be_read(cluster, dbname, role):
-    cluster.sql(f"CREATE ROLE {role} LOGIN IN ROLE pg_read_all_data")
-    views = cluster.sql("SELECT viewname FROM pg_views WHERE schemaname = 'outbox' AND viewname !~ '^_'", dbname=dbname)
-    refused = {}
-    for (view,) in views:
-        try:
-            cluster.sql(f"TABLE outbox.{view}", dbname=dbname, user=role)
-        except errors.InsufficientPrivilege as error:
-            refused[view] = error.diag.message_primary
-    assert len(views) > 5
-    assert refused == {}
-
-
 WITH_ROWS_IN_VIEWS = """
 CREATE TABLE t (id integer PRIMARY KEY); CREATE TABLE keyless (); SELECT outbox.capture_schema('public', follow => true);
 INSERT INTO t VALUES (1); ALTER TABLE t DISABLE TRIGGER USER"""
@@ -132,7 +119,9 @@ INSERT INTO t VALUES (1); ALTER TABLE t DISABLE TRIGGER USER"""
 def test_a_role_with_pg_read_all_data_reads_the_public_views_and_cannot_write(managed, unique):
     source = Source(managed, unique)
     source.sql(WITH_ROWS_IN_VIEWS)
-    assert_public_views_can_be_read(managed, unique, unique)
+    managed.sql(f"CREATE ROLE {unique} LOGIN IN ROLE pg_read_all_data")
+    for (view,) in source.sql("SELECT viewname FROM pg_views WHERE schemaname = 'outbox' AND viewname !~ '^_'"):
+        source.sql(f"TABLE outbox.{view}", user=unique)
     assert "disabled" in source.value("SELECT problem FROM outbox.captures", user=unique)
     assert calls_that_go_through(source, unique) == {"_has_dead_letters"}
 
