@@ -1,5 +1,6 @@
 """A real Debezium that reads a cluster: its embedded engine, run by the program in test/debezium."""
 
+import re
 import shutil
 import subprocess
 
@@ -33,18 +34,23 @@ class Debezium(Resource):
     """Sends a snapshot of the tables that the schema public has now, then their changes. The cluster needs wal_level=logical.
 
     With properties named producer.*, the records go to Kafka. `java_options` replace those of the tests, which only start quickly.
+    `version` replaces that of test/debezium/pom.xml.
     """
 
-    def __init__(self, cluster, properties=None, java_options=None):
+    def __init__(self, cluster, properties=None, java_options=None, version=None):
         self.folder = processes.make_folder("debezium-")
         self.process = None
         self.register()
         try:
             shutil.copytree(snippets.ROOT / "test" / "debezium", self.folder, dirs_exist_ok=True)
+            if version:
+                pom = self.folder / "pom.xml"
+                pom.write_text(re.sub(r"(?<=<debezium.version>)[^<]+", version, pom.read_text()))
             command = snippets.java(self.folder, "Changes")
             if java_options is not None:
                 command[1 : command.index("-cp")] = java_options
-            command += [f"{name}={value}" for name, value in (PROPERTIES | {"database.port": cluster.port} | (properties or {})).items()]
+            properties = PROPERTIES | {"database.port": cluster.port} | (properties or {})
+            command += [f"{name}={value}" for name, value in properties.items() if value is not None]
             with open(self.folder / "records", "w") as records, open(self.folder / "log", "w") as log:
                 self.process = subprocess.Popen(command, cwd=self.folder, stdin=subprocess.PIPE, stdout=records, stderr=log)
         except BaseException:
