@@ -4,7 +4,6 @@ It is written from the reference of 0.7, and uses the SQL that this version has 
 adapted when outbox changes.
 """
 
-import pytest
 from harness import install_outbox
 
 from upgrade.test_program_for_0_1 import Shop, assert_refused, check_names, check_rights, rows, value
@@ -42,7 +41,6 @@ RIGHTS = [
 ]
 
 
-@pytest.mark.basic
 def test_a_program_written_for_0_7_runs(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     use_everything_of_0_7(cluster, kafka, unique)

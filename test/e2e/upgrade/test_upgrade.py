@@ -29,6 +29,7 @@ from upgrade.stored_by_0_4 import StoredBy04
 from upgrade.stored_by_0_5 import ARCHIVED, StoredBy05
 from upgrade.stored_by_0_6 import LogOf06, StoredBy06, expire_the_log
 from upgrade.stored_by_0_7 import StoredBy07
+from upgrade.stored_by_0_8 import StoredBy08
 from upgrade.test_program_for_0_1 import use_everything_of_0_1
 from upgrade.test_program_for_0_2 import use_everything_of_0_2
 from upgrade.test_program_for_0_3 import use_everything_of_0_3
@@ -36,6 +37,7 @@ from upgrade.test_program_for_0_4 import use_everything_of_0_4
 from upgrade.test_program_for_0_5 import use_everything_of_0_5
 from upgrade.test_program_for_0_6 import use_everything_of_0_6
 from upgrade.test_program_for_0_7 import use_everything_of_0_7
+from upgrade.test_program_for_0_8 import use_everything_of_0_8
 
 # the first test may have to compile the released version
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.long]
@@ -48,7 +50,7 @@ PROGRAMS = {
     "0.5": use_everything_of_0_5,
     "0.6": use_everything_of_0_6,
     "0.7": use_everything_of_0_7,
-    "0.8": use_everything_of_0_7,
+    "0.8": use_everything_of_0_8,
 }
 FOLLOWED = {"0.5": StoredBy05, "0.6": StoredBy06, "0.7": StoredBy06, "0.8": StoredBy06}
 STATES = "SELECT state, count(*) FROM outbox.messages WHERE topic <> 'load' AND topic NOT LIKE 'new.%' GROUP BY state"
@@ -380,20 +382,34 @@ def test_the_update_closes_the_holes_in_the_rights_of_0_2(release, make_cluster)
 
 
 @from_releases(*released.since("0.7"))
+@pytest.mark.soak  # CI takes these ways with what the newest release has brought.
 @pytest.mark.parametrize("way", ["update", "dump"])
 def test_pauses_withdrawals_lanes_and_record_formats_go_on_with_a_real_kafka(release, make_cluster, kafka, unique, way):
     cluster = make_cluster(pg_config=release.pg_config)
     stored = StoredBy07(cluster, kafka, unique)
+    stored.goes_on(to_present_version(cluster, release.version, way, make_cluster))
+
+
+@from_releases(*released.since("0.8"))
+@pytest.mark.parametrize("way", ["update", "dump"])
+def test_an_inbox_its_leases_missing_answers_and_waivers_go_on(release, make_cluster, kafka, unique, way):
+    cluster = make_cluster(pg_config=release.pg_config)
+    stored = StoredBy08(cluster, kafka, unique)
+    stored.goes_on(to_present_version(cluster, release.version, way, make_cluster, roles=[unique]))
+
+
+def to_present_version(cluster, version, way, make_cluster, roles=()):
+    """Returns the cluster that has the database afterwards."""
     if way == "dump":
         dump = cluster.dump()
         cluster.stop()
         cluster = make_cluster()
-        cluster.restore(dump, "postgres")
+        cluster.restore("".join(f"CREATE ROLE {role} LOGIN;\n" for role in roles) + dump, "postgres")
         cluster.sql("SELECT outbox.adopt()")
     else:
         with_present_library(cluster)
-    wait_updated(release.version, cluster)
-    stored.goes_on(cluster)
+    wait_updated(version, cluster)
+    return cluster
 
 
 # ---- followed schemas
