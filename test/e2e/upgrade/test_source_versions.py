@@ -159,7 +159,7 @@ def test_an_update_tries_again_and_holds_no_lock_in_between(managed, unique):
 
 def test_two_runs_of_the_script_at_once_take_turns(managed, unique):
     source = Source(managed, unique)
-    waits = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event IN ('transactionid', 'PgSleep')"
+    waits = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event IN ('object', 'transactionid', 'PgSleep')"
     with concurrent.futures.ThreadPoolExecutor() as threads, source.connect("owner") as second, source.connect("owner") as first:
         first.execute(source_script())
         run = threads.submit(second.execute, source_script())
