@@ -115,7 +115,8 @@ def set_up_payments(shop):
     shop.operator.execute("SELECT outbox.on_ack(%s, 'mark_paid'), outbox.on_missing_ack(%s, 'cancel_order')", [orders, orders])
     shop.operator.execute("SELECT outbox.set_ack_topic(%s), outbox.set_subscription('outbox.acks', ordering => 'none')", [answers])
     with shop.worker.transaction():
-        shop.worker.execute("SELECT outbox.subscribe_inbox('payment', %s, backoff => '1 h', backoff_cap => '1 h', timeout => '1 h')", [orders])
+        options = "backoff => '1 h', backoff_cap => '1 h', timeout => '1 h'"
+        shop.worker.execute(f"SELECT outbox.subscribe_inbox('payment', %s, {options})", [orders])
         shop.worker.execute("SELECT outbox.set_subscription('payment', inbox_limit => 100, ack_topic => %s)", [answers])
     return orders
 
