@@ -24,6 +24,7 @@ int segment_max_size = 1024 * 1024;
 int retention = 7 * 24 * 60 * 60;
 int source_poll_interval = 20;
 int source_timeout = 10'000;
+int source_parked_limit = 0;
 int follow_delay = 5'000;
 int follow_max_size = 10 * 1024 * 1024;
 int verify_interval = 7 * 24 * 60 * 60;
@@ -101,6 +102,10 @@ void define_relay() {
   DefineCustomIntVariable("outbox.source_timeout", "How long a relay goes on without an answer of a source.",
                           "Another relay waits that long before it takes the source over.", &source_timeout,
                           source_timeout, 1'000, 600'000, PGC_SIGHUP, GUC_UNIT_MS, nullptr, nullptr, nullptr);
+  DefineCustomIntVariable("outbox.source_parked_limit",
+                          "Size of the parked messages and dead letters that a relay takes from each source.",
+                          "At the limit, the topics that take the room stay at the source. 0: no limit.",
+                          &source_parked_limit, 0, 0, for_years, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
 }
 
 void define_following() {

@@ -31,6 +31,7 @@ extern int inbox_retention;   // s
 
 extern int source_poll_interval;  // ms
 extern int source_timeout;        // ms
+extern int source_parked_limit;   // kB; 0: none
 
 extern int follow_delay;     // ms
 extern int follow_max_size;  // kB

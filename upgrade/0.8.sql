@@ -1,1 +1,69 @@
 -- What has changed since 0.8, other than functions and views.
+
+DROP FUNCTION IF EXISTS outbox._warn_of_other_relays();
+
+CREATE TABLE outbox._rule_keeping (
+  one_row       boolean PRIMARY KEY DEFAULT true CHECK (one_row),
+  source        text,
+  base          jsonb,
+  offered       jsonb,
+  saved_version text,
+  unsaved_since timestamptz,
+  problem       text
+);
+COMMENT ON TABLE outbox._rule_keeping IS
+  'one row once outbox.keep_rules_in() was called; base: the revision from which the present rules derive; offered: '
+  'one that the source may have stored since; saved_version: outbox._rule_version when the source had the same rules';
+SELECT pg_extension_config_dump('outbox._rule_keeping', '');
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OF source OR DELETE ON outbox._rule_keeping
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._rule_keeping
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._rule_keeping ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER announce ON outbox._rule_keeping IS 'tells the relay process about changes';
+COMMENT ON TRIGGER ignore_replicated ON outbox._rule_keeping IS
+  'leaves out what a subscription brings from another server';
+
+CREATE TABLE outbox._source_topic (
+  source   text        NOT NULL,
+  topic    text        COLLATE "C" NOT NULL,
+  needs    text[]      NOT NULL,
+  noted_by text,
+  lacks    text[]      NOT NULL,
+  since    timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (source, topic)
+);
+COMMENT ON TABLE outbox._source_topic IS
+  'a copy of outbox._guarded_topic of each source; lacks: the needs that this relay has never met';
+SELECT pg_extension_config_dump('outbox._source_topic', '');
+CREATE TRIGGER announce AFTER UPDATE ON outbox._source_topic
+FOR EACH ROW WHEN (OLD.lacks <> NEW.lacks) EXECUTE FUNCTION outbox._announce();
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._source_topic
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._source_topic ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER announce ON outbox._source_topic IS 'tells the relay process that a topic may go on';
+COMMENT ON TRIGGER ignore_replicated ON outbox._source_topic IS
+  'leaves out what a subscription brings from another server';
+
+CREATE TABLE outbox._held_at_source (
+  source text        NOT NULL,
+  topic  text        COLLATE "C" NOT NULL,
+  since  timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (source, topic)
+);
+COMMENT ON TABLE outbox._held_at_source IS 'the topics of which the relay has left messages at a source';
+SELECT pg_extension_config_dump('outbox._held_at_source', '');
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._held_at_source
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._held_at_source ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._held_at_source IS
+  'leaves out what a subscription brings from another server';
+
+-- ==== after functions and views
+
+CREATE TRIGGER needs_disk AFTER INSERT ON outbox._subscription
+FOR EACH ROW EXECUTE FUNCTION outbox._needs_disk('subscriptions');
+CREATE TRIGGER needs_disk AFTER INSERT ON outbox._expected_ack
+FOR EACH ROW EXECUTE FUNCTION outbox._needs_disk('expected answers');
+COMMENT ON TRIGGER needs_disk ON outbox._subscription IS 'warns on a relay with saved rules';
+COMMENT ON TRIGGER needs_disk ON outbox._expected_ack IS 'warns on a relay with saved rules';

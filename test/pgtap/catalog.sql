@@ -35,7 +35,7 @@ SELECT set_eq(
 SELECT set_eq(
   $$SELECT DISTINCT proname::text FROM ours WHERE proname NOT LIKE '\_%'$$,
   ARRAY['enqueue', 'get_message', 'version', 'pause', 'resume', 'wait_published', 'drain', 'roll', 'set_lanes', 'adopt', 'resend', 'resend_all', 'discard', 'explain', 'replay', 'reset_counters', 'set_archive_function', 'set_topic', 'reset_topic',
-        'sync_nodes', 'configure_kafka', 'add_source', 'drop_source', 'set_schema', 'reset_schema', 'decode', 'schema_name',
+        'sync_nodes', 'configure_kafka', 'add_source', 'drop_source', 'keep_rules_in', 'set_schema', 'reset_schema', 'decode', 'schema_name',
         'verify_source_table', 'repair_source_table',
         'pause_topic', 'resume_topic', 'withdraw', 'withdraw_all', 'discard_all', 'latest_messages', 'set_own_lane',
         'set_record_format', 'reset_record_format',
@@ -170,7 +170,8 @@ SELECT set_eq($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%'$$,
         'outbox.allow_data_loss', 'outbox.backlog_limit', 'outbox.backlog_limit_action', 'outbox.workers_per_database', 'outbox.segment_max_age',
         'outbox.dedup_retention', 'outbox.inbox_retention', 'outbox.consumers_per_database', 'outbox.consumer_memory',
         'outbox.wait_for_standbys', 'outbox.standby_slots', 'outbox.check_after_crash', 'outbox.headers', 'outbox.console_url',
-        'outbox.source_poll_interval', 'outbox.source_timeout', 'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval',
+        'outbox.source_poll_interval', 'outbox.source_timeout', 'outbox.source_parked_limit',
+        'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval',
         'outbox.segment_max_size', 'outbox.retention', 'outbox.archive_mode', 'outbox.topic_stall_timeout', 'outbox.check_topic_limits'], 'these are the settings');
 SELECT is_empty($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%' AND coalesce(short_desc, '') = ''$$, 'every setting has a description');
 SELECT is((SELECT vartype || ' ' || context || ' ' || coalesce(unit, '-') || ' ' || boot_val FROM pg_settings WHERE name = 'outbox.' || s), declared, s)
@@ -181,6 +182,7 @@ FROM (VALUES ('enabled', 'bool sighup - on'), ('auto_update', 'bool sighup - on'
              ('dedup_retention', 'integer sighup s 86400'), ('inbox_retention', 'integer sighup s 604800'),
              ('consumers_per_database', 'integer sighup - 1'), ('consumer_memory', 'integer sighup kB 131072'),
              ('source_poll_interval', 'integer sighup ms 20'), ('source_timeout', 'integer sighup ms 10000'),
+             ('source_parked_limit', 'integer sighup kB 0'),
              ('follow_delay', 'integer sighup ms 5000'), ('follow_max_size', 'integer sighup kB 10485760'),
              ('verify_interval', 'integer sighup s 604800'),
              ('topic_stall_timeout', 'integer sighup ms 30000'), ('check_topic_limits', 'bool sighup - on')) v (s, declared);
@@ -188,7 +190,8 @@ SELECT is((SELECT vartype || ' ' || context FROM pg_settings WHERE name = 'outbo
 FROM unnest(ARRAY['max_databases', 'max_workers_per_database', 'max_lanes']) s;
 SELECT is_empty(
   $$SELECT name, min_val, max_val FROM pg_settings WHERE name LIKE 'outbox.%' AND vartype = 'integer'
-    AND (min_val::bigint < CASE WHEN name IN ('outbox.backlog_limit', 'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval') THEN 0
+    AND (min_val::bigint < CASE WHEN name IN ('outbox.backlog_limit', 'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval',
+                                              'outbox.source_parked_limit') THEN 0
                                 WHEN name = 'outbox.retention' THEN -1 ELSE 1 END
          OR max_val::bigint >= 2147483647)$$,
   'every number has bounds');

@@ -53,6 +53,7 @@ constexpr Marker markers[] = {
     {Feature::ignored_ce_type, "_topic_schema", "ignores_ce_type"},
     {Feature::inbox, "_inbox"},
     {Feature::missing_acks, "_missing_ack"},
+    {Feature::saved_rules, "_rule_keeping"},
 };
 static_assert(std::size(markers) == static_cast<std::size_t>(Feature::count));
 static_assert(std::ranges::is_sorted(markers, {}, &Marker::feature));

@@ -55,6 +55,8 @@ enum class Feature : std::uint8_t {
   ignored_ce_type,
   inbox,
   missing_acks,
+  // 0.9
+  saved_rules,
   count
 };
 

@@ -98,6 +98,7 @@ void initialize_database(Database* database) {
     pg_atomic_init_u32(&worker->healthy, 0);
     pg_atomic_init_u64(&worker->completed_hold, 0);
     pg_atomic_init_u64(&worker->newest_pause, 0);
+    pg_atomic_init_u32(&worker->may_be_sending, 0);
   }
   for (int i = 0; i < settings::max_lanes; i++) {
     Lane* lane = lane_at(database, i);

@@ -74,6 +74,8 @@ struct Worker {
   // time of the newest pause of a topic that it holds.
   pg_atomic_uint64 completed_hold;
   pg_atomic_uint64 newest_pause;
+  // Of a process that publishes: 0 only if it has ended with an answer to all that it had sent. It outlasts the process.
+  pg_atomic_uint32 may_be_sending;
   // Under Shared::lock.
   WorkerState state;
   TimestampTz since;

@@ -39,6 +39,15 @@ bool any_source_has_trouble() {
   });
 }
 
+bool have_sources_settled(TimestampTz time) {
+  TimestampTz earliest = DT_NOEND;
+  LWLockAcquire(get()->lock, LW_SHARED);
+  for (const Source* source = sources(); source != sources() + max_sources; source++)
+    if (source->database == MyDatabaseId) earliest = std::min(earliest, source->status.settled_until);
+  LWLockRelease(get()->lock);
+  return earliest != DT_NOEND && earliest >= time;  // Without any, the relay process is just being started.
+}
+
 void begin_lease(Source* source, Lease lease) {
   LWLockAcquire(get()->lock, LW_EXCLUSIVE);
   source->lease = lease;

@@ -37,6 +37,8 @@ struct SourceStatus {
   TimestampTz oldest;  // enqueued_at of the oldest pending message, by this server's clock; 0: none
   double rate;
   SourceBacklog backlog;
+  bool is_behind;             // the relay has yet to fetch a backlog
+  TimestampTz settled_until;  // the source knows of all parked messages that were published before then
   TimestampTz fresh_until;
 
   [[nodiscard]] bool is_up() const { return state == SourceState::running || state == SourceState::waiting; }
@@ -66,8 +68,11 @@ void remove_source(Source* source);
 void show_source(Source* source, const SourceStatus& status);
 // Whether a source of this database cannot be fetched from, or is stalled. The caller has Shared::lock.
 bool any_source_has_trouble();
+// Whether all sources of this database know of the parked messages that were published before then.
+bool have_sources_settled(TimestampTz time);
 
 void begin_lease(Source* source, Lease lease);
+inline void end_lease(Source* source) { begin_lease(source, {}); }
 // False if it has run out.
 bool renew_lease(Source* source, Lease::Clock::time_point until);
 // Of a source of this database; none if it has run out.

@@ -90,6 +90,7 @@ Sorted sort_out(std::vector<SourceRow>& rows, const Appending& how) {
     const bool is_uncovered = known.id < how.first_id && !known.resent && !known.is_repeat;
     if (is_uncovered && known.state == Known::State::pending) return {{}, {}, {}, &rows[i]};
     const bool has_lapsed = is_uncovered && known.state == Known::State::parked;
+    if ((has_lapsed || known.state == Known::State::new_or_lapsed) && how.leaves(rows[i], !has_lapsed)) continue;
     if (has_lapsed) sorted.parked.push_back({known.id, rows[i].message_id});
     if (has_lapsed || (known.state == Known::State::new_or_lapsed && !known.is_repeat))
       sorted.fresh.push_back(&rows[i]);
@@ -117,7 +118,7 @@ Appending::Result append_chunk(std::vector<SourceRow>& rows, const Appending& ho
   const Sorted sorted = sort_out(rows, how);
   std::vector<Appended> appended;
   if (!sorted.fresh.empty()) {
-    for (const SourceRow* row : sorted.fresh) appended.push_back({outstanding_of(*row), 0, 0, 0, 0, row->size()});
+    for (const SourceRow* row : sorted.fresh) appended.push_back({outstanding_of(*row), 0, 0, 0, 0});
     pg::call([&] {
       if (!sorted.parked.empty()) let_lapse(sorted.parked);
       write_rows(sorted.fresh, how.source.c_str(), appended.data());

@@ -6,6 +6,7 @@
 // source would bring it again.
 #pragma once
 
+#include <functional>
 #include <string>
 
 #include "managed/relay/outstanding.hpp"
@@ -16,6 +17,8 @@ struct Appending {
   const std::string& source;
   std::int64_t first_id;  // of its lease
   bool is_rescan;         // rows that the relay has are outstanding already
+  // Decides whether a row that would be appended stays at the source. One that replaces its parked copy needs no room.
+  std::function<bool(const SourceRow& row, bool needs_room)> leaves;
   struct Result {
     std::size_t count = 0;  // of rows that were new
     // A message that was fetched under an earlier lease is still pending, and the worker has to publish it or let it lapse first. Nothing

@@ -1,5 +1,8 @@
 #include "managed/relay/checks.hpp"
 
+#include <algorithm>
+#include <charconv>
+
 #include "base/shared/sources.hpp"
 #include "write/enqueue/record_format.hpp"
 
@@ -50,6 +53,18 @@ bool is_description(const enqueue::Message& message) {
          (op.type == jbvString && std::string_view(op.val.string.val, op.val.string.len) == "mark");
 }
 
+// The note at the source is only a text, so outbox._fetched_states() begins it with the error code.
+enqueue::Failed failure_of_dead(std::string_view note) {
+  if (note.starts_with("withdrawn by ")) return {text_of(note), withdrawn};
+  constexpr std::string_view before = "error ";
+  constexpr std::string_view after = ": ";
+  int code = 0;
+  if (const std::size_t end = note.find(after); note.starts_with(before) && end != std::string_view::npos)
+    if (std::from_chars(&note[before.size()], &note[end], code).ptr == &note[end])
+      note.remove_prefix(end + after.size());
+  return {psprintf("an earlier relay has made it a dead letter: %s", text_of(note)), code};
+}
+
 // `checked` gets each part once that has passed, so that a dead letter keeps all that is right.
 // Inlined, its variables would stand in a frame that an error jumps to.
 [[gnu::noinline]] void check_row(const SourceRow& row, Checked* checked) {
@@ -80,11 +95,8 @@ bool is_description(const enqueue::Message& message) {
                                 "the id of this dead letter",
                                 DatumGetCString(DirectFunctionCall1(uuid_out, PointerGetDatum(row.taken_id->data())))),
                        enqueue::invalid_record};
-  else if (row.dead_reason && row.dead_reason->starts_with("withdrawn by "))
-    checked->failed = {text_of(row.dead_reason->substr(0, 400)), withdrawn};
   else if (row.dead_reason)
-    checked->failed = {
-        psprintf("an earlier relay has made it a dead letter: %s", text_of(row.dead_reason->substr(0, 400))), 0};
+    checked->failed = failure_of_dead(row.dead_reason->substr(0, 400));
   else if (is_avro && !enqueue::has_schemas(checked->message))
     checked->failed = {"The topic has no schema for the format avro. Until it has, a resend would publish JSON.",
                        enqueue::invalid_record};
@@ -136,6 +148,11 @@ std::size_t check_from(std::size_t first, std::span<const SourceRow* const> rows
 }
 
 }  // namespace
+
+bool has_legal_topic(const SourceRow& row) {
+  constexpr std::size_t longest = 249;
+  return !row.topic.empty() && row.topic.size() <= longest && std::ranges::all_of(row.topic, enqueue::legal_in_topic);
+}
 
 Checked* check_rows(std::span<const SourceRow* const> rows, const char* source) {
   auto* checked = static_cast<Checked*>(palloc(sizeof(Checked) * rows.size()));

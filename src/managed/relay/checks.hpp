@@ -17,4 +17,7 @@ struct Checked {
 // One for each row, in the caller's memory context.
 Checked* check_rows(std::span<const SourceRow* const> rows, const char* source);
 
+// Whether its topic has only the characters and the length that Kafka allows. No server call.
+bool has_legal_topic(const SourceRow& row);
+
 }  // namespace outbox::relay

@@ -157,8 +157,18 @@ Datum source_states(PG_FUNCTION_ARGS) {
   PG_RETURN_NULL();
 }
 
+Datum is_behind(PG_FUNCTION_ARGS) {
+  const std::string_view name = text_to_cstring(PG_GETARG_TEXT_PP(0));
+  bool found = false;
+  for_each_source([&](const shared::Source& source) {
+    found |= source.database == MyDatabaseId && name == source.name && source.status.is_behind;
+  });
+  PG_RETURN_BOOL(found);
+}
+
 }  // namespace
 }  // namespace outbox::relay
 
 OUTBOX_SERVER_FUNCTION(outbox_add_source, outbox::relay::add_source);
 OUTBOX_SERVER_FUNCTION(outbox_source_states, outbox::relay::source_states);
+OUTBOX_SERVER_FUNCTION(outbox_is_behind, outbox::relay::is_behind);

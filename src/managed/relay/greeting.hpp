@@ -1,4 +1,4 @@
-// The first requests of a connection: they find out whether the script is of 0.4 or newer, and refuse a pooler in transaction mode before
+// The first requests of a connection: they find out what the script can do, and refuse a pooler in transaction mode before
 // the relay leaves a lock or a timeout in one of its sessions. No server calls. Owner: a session of Source.
 //
 // A pooler shows by a process id of its own making. In transaction mode it either gives one connection several server sessions, or it
@@ -8,7 +8,7 @@
 
 #include <optional>
 
-#include "managed/relay/link.hpp"
+#include "managed/relay/protocol.hpp"
 
 namespace outbox::relay {
 
@@ -24,8 +24,7 @@ class Greeting {
   [[nodiscard]] Clock::time_point next(const Link& link) const {
     return second_ ? std::min(link.next(), second_->next()) : link.next();
   }
-  // Whether the source has the routines of managed/source/watch.sql.
-  [[nodiscard]] bool can_watch() const { return can_watch_; }
+  [[nodiscard]] const Greeted& found() const { return found_; }
 
  private:
   enum class Stage : std::uint8_t { first, again, second_connection, last, done };
@@ -36,8 +35,7 @@ class Greeting {
   std::chrono::milliseconds timeout_;
   Stage stage_ = Stage::first;
   std::optional<Link> second_;
-  std::int64_t pid_ = 0;
-  bool can_watch_ = false;
+  Greeted found_;
 };
 
 }  // namespace outbox::relay

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <array>
+#include <cstring>
 
 namespace outbox::relay {
 
@@ -163,10 +164,12 @@ void Link::try_next_address(const std::string& error) {
   connection_.reset(PQconnectStartParams(names.data(), values.data(), 0));
   addresses_.pop_front();
   if (!connection_) throw std::bad_alloc();
-  const PQnoticeProcessor take_notice = [](void* link, const char* notice) {
-    static_cast<Link*>(link)->has_news_ |= std::string_view(notice).find("outbox has news") != std::string_view::npos;
+  const PQnoticeProcessor note = [](void* link, const char* text) {
+    std::array<bool, 2>& notices = static_cast<Link*>(link)->notices_;
+    notices[news] |= std::strstr(text, "outbox has news") != nullptr;
+    notices[other_rules] |= std::strstr(text, "outbox has other rules") != nullptr;
   };
-  PQsetNoticeProcessor(connection_.get(), take_notice, this);
+  PQsetNoticeProcessor(connection_.get(), note, this);
   state_ = State::connecting;
   // The next step reports a connection that has failed already.
   is_ready_ = PQstatus(connection_.get()) == CONNECTION_BAD;

@@ -4,6 +4,7 @@
 
 #include <libpq-fe.h>
 
+#include <array>
 #include <chrono>
 #include <cstdint>
 #include <deque>
@@ -64,8 +65,10 @@ class Link {
   Answer step();
   [[nodiscard]] bool is_idle() const { return state_ == State::idle; }
   [[nodiscard]] bool is_in_transaction() const { return PQtransactionStatus(connection_.get()) != PQTRANS_IDLE; }
-  // Whether the source has sent the message of outbox._ask_for_look() since the last call.
-  bool take_news() { return std::exchange(has_news_, false); }
+  // What the source says where no result has room for it: by outbox._ask_for_look(), and by outbox._tell_of_rules().
+  enum Notice : std::uint8_t { news, other_rules };
+  // Whether it has come since the last call.
+  bool take_notice(Notice notice) { return std::exchange(notices_[notice], false); }
   // The process id that the other side has named at the login.
   [[nodiscard]] int announced_pid() const { return PQbackendPID(connection_.get()); }
   void send(const Request& request);
@@ -110,7 +113,7 @@ class Link {
   int watched_ = -1;
   std::uint32_t events_ = 0;
   bool is_ready_ = false;
-  bool has_news_ = false;
+  std::array<bool, 2> notices_{};
   std::uint64_t received_before_ = 0;
   Clock::time_point deadline_;
   Clock::time_point step_at_{};

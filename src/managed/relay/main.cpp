@@ -3,8 +3,10 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 
 #include "base/pg/feature.hpp"
+#include "base/pg/invalidation.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
@@ -21,9 +23,22 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// About 100 MB. A source that has few of them goes on all the same.
-constexpr std::size_t most_slow_rows = 1'000'000;
-constexpr std::size_t few_slow_rows = 1'000;
+// Changes of the other rules invalidate outbox._segment.
+constexpr std::array tables_of_rules{"_topic", "_record_format", "_topic_schema"};
+std::array<Oid, tables_of_rules.size()> watched_rules{};
+
+void note_rule_change(Oid relation) { process::control_changed |= std::ranges::count(watched_rules, relation) > 0; }
+
+// Whether the workers of this database have all ended, and, if `cleanly`, with nothing that can still reach Kafka.
+bool have_workers_ended(bool cleanly) {
+  shared::Database* database = shared::find(MyDatabaseId);
+  for (int i = 0; database && i < shared::workers_each(); i++) {
+    shared::Worker* worker = shared::worker_at(database, i);
+    if (pg_atomic_read_u32(&worker->pid) != 0 || (cleanly && pg_atomic_read_u32(&worker->may_be_sending) != 0))
+      return false;
+  }
+  return database != nullptr;
+}
 
 // Server code. A promoted standby has another place than its primary, and so takes over like any other relay.
 char* name_of_relay(const char* source) {
@@ -60,12 +75,16 @@ class Relay final : public process::Job {
   [[nodiscard]] int wake_fd() const override { return sockets_.fd(); }
   void back_off(const char* why) override;
   [[nodiscard]] bool says(const char* why) const override { return error_ == why; }
+  // Hands the sources over, in at most six seconds.
+  void finish() override;
 
  private:
   void reload();
+  void turn_sources();
 
   process::Place place_;
   Sockets sockets_;
+  Rules rules_;
   std::vector<std::unique_ptr<Source>> sources_;
   Clock::time_point reload_at_{};
   process::Retry after_error_{250ms, 30s};
@@ -74,32 +93,65 @@ class Relay final : public process::Job {
 
 bool Relay::turn(bool /*woken*/) {
   if (after_error_.due() && (process::control_changed || reload_at_ <= Clock::now())) reload();
-  sockets_.poll();
-  std::size_t slow = 0;
-  for (const auto& source : sources_) slow += source->slow();
-  for (const auto& source : sources_) source->turn(slow < most_slow_rows || source->slow() < few_slow_rows);
+  turn_sources();
   return true;
 }
 
+void Relay::turn_sources() {
+  sockets_.poll();
+  Limits limits{static_cast<std::size_t>(settings::source_parked_limit) * 1024};
+  for (const auto& source : sources_) limits.rows_of_process += source->slow();
+  for (const auto& source : sources_) source->turn(limits);
+  if (std::ranges::all_of(sources_, &Source::has_noted_withdrawals)) rules_.confirm_withdrawals();
+}
+
+// At a shutdown the workers end at the same time, within a second or two. If only this process is ended they stay, and
+// the leases run out. Whoever needs the database without us must not wait for a source.
+void Relay::finish() {
+  if (pg_atomic_read_u32(&place_.database->evictions) != 0) return;
+  const auto began = Clock::now();
+  process::control_changed = true;  // A pause may have been committed just now.
+  reload();
+  for (const auto& source : sources_) source->begin_leaving();
+  while (!std::ranges::all_of(sources_, &Source::has_left) && Clock::now() < began + 6s) {
+    if (have_workers_ended(false) || Clock::now() > began + 2s)
+      for (const auto& source : sources_) source->leave_after_settling([] { return have_workers_ended(true); });
+    turn_sources();
+    pg::call([this] {
+      (void)WaitLatchOrSocket(MyLatch, WL_SOCKET_READABLE | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sockets_.fd(), 5,
+                              PG_WAIT_EXTENSION);
+    });
+  }
+}
+
 void Relay::reload() {
-  process::control_changed = false;
+  const bool is_announced = std::exchange(process::control_changed, false);
   reload_at_ = Clock::now() + 30s;
   const process::Transaction transaction(true);
   process::watched_table = pg::call([] { return pg::relation_oid("_segment"); });
+  pg::call([] { std::ranges::transform(tables_of_rules, watched_rules.begin(), pg::relation_oid); });
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() is about publishing
   log::Situation situation = log::situation_of(found);
   const bool works = found.extension && situation.may_publish() && pg::call([] { return pg::has(Feature::sources); });
   std::vector<Definition> wanted = works ? read_definitions(found.generation) : std::vector<Definition>{};
+  const Clock::time_point changed_before = rules_.changed_at();
+  if (works) rules_.reload();
   transaction.commit();
   std::erase_if(sources_, [&wanted](const auto& source) { return std::erase(wanted, source->definition) == 0; });
   for (Definition& definition : wanted) {
     if (shared::Source* entry = shared::add_source(definition.name.c_str()))
-      sources_.push_back(std::make_unique<Source>(std::move(definition), entry, sockets_));
+      sources_.push_back(std::make_unique<Source>(std::move(definition), entry, sockets_, rules_));
     else
       situation = {shared::WorkerState::backing_off, Code::max_sources,
                    "this server has " + std::to_string(shared::max_sources) + " sources already: use a further relay"};
   }
+  const auto keeps_rules = [this](const auto& source) {
+    return source->definition.name == rules_.keeper() && source->definition.options;
+  };
+  if (std::ranges::none_of(sources_, keeps_rules)) rules_.lose_keeper();
+  if (is_announced || rules_.changed_at() != changed_before)
+    for (const auto& source : sources_) source->look_again();
   error_.clear();
   after_error_.at_once();
   shared::set_worker_state(place_.slot, situation.state, situation.code, situation.reason.c_str());
@@ -129,6 +181,9 @@ void outbox_relay_main(Datum /*argument*/) {
   unsetenv("PGPASSWORD");
   // To plan for an array of thousands of ids takes longer than to look them up.
   SetConfigOption("plan_cache_mode", "force_generic_plan", PGC_SUSET, PGC_S_OVERRIDE);
+  // Not in the middle of a turn: the sources are handed over first, see base/process/job.cpp.
+  pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
+  pg::on_relation_change(relay::note_rule_change);
   process::live(place, [](const process::Place& taken) -> process::Job* { return new relay::Relay(taken); });
   proc_exit(0);
 }

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "managed/relay/known.hpp"
 
 namespace outbox::relay {
@@ -12,7 +13,8 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::size_t most_appended = 50'000;
-constexpr std::size_t most_bytes = 256UL * 1024 * 1024;
+// What a message takes in the tables and indexes of the relay, besides its own bytes.
+constexpr std::size_t bytes_of_a_row = 300;
 constexpr std::size_t rows_at_once = 10'000;
 
 // Those that a cursor has passed without publishing them. Mostly there is none in their range, and then they are not looked up.
@@ -35,16 +37,31 @@ std::unordered_set<std::int64_t> failed_among(const std::vector<Appended>& rows)
   return failed;
 }
 
+// A withdrawn message is a dead letter before a cursor passes it, and that may wait for Kafka. Its row in this table ends
+// when one has, so the snapshot is the one in which the cursors were read.
+std::unordered_set<std::int64_t> withdrawn_among(const std::vector<Appended>& rows) {
+  const pg::Result found = pg::call([&] {
+    if (rows.empty() || !pg::has(Feature::withdrawals)) return pg::Result{};
+    return pg::sql(GetActiveSnapshot(), "SELECT id FROM outbox._withdrawn WHERE id BETWEEN $1 AND $2", rows.front().id,
+                   rows.back().id);
+  });
+  std::unordered_set<std::int64_t> withdrawn;
+  for (const pg::Row& row : found) withdrawn.insert(row.int8(1));
+  return withdrawn;
+}
+
 }  // namespace
 
 OutstandingRow outstanding_of(const SourceRow& row) {
-  const std::hash<std::string_view> hash;
+  const std::uint64_t topic = hash_of_topic(row.topic);
   const bool is_dead = row.dead_reason.has_value();
   return {row.id,
           row.message_id,
           row.taken_id.value_or(row.message_id),
           row.enqueued_at,
-          row.key && !is_dead ? (hash(row.topic) * 31 + hash(*row.key)) | 1U : 0,
+          row.key && !is_dead ? (topic * 31 + std::hash<std::string_view>{}(*row.key)) | 1U : 0,
+          topic,
+          static_cast<std::uint32_t>(row.size() + bytes_of_a_row),
           is_dead};
 }
 
@@ -56,6 +73,7 @@ void Outstanding::add(const Appended& row) {
 
 void Outstanding::add_slow(const OutstandingRow& row) {
   slow_.push_back(row);
+  room_.add(row.topic, {1, row.is_done ? 0 : row.bytes});
   if (row.key != 0) slow_keys_[row.key]++;
   if (row.is_noted_dead)
     noted_dead_++;
@@ -64,31 +82,44 @@ void Outstanding::add_slow(const OutstandingRow& row) {
 }
 
 Clock::time_point Outstanding::next_poll() const {
-  return std::min(appended_.empty() ? Clock::time_point::max() : poll_at_,
-                  slow_.empty() ? Clock::time_point::max() : round_at_);
+  return std::min(appended_.empty() ? Clock::time_point::max() : poll_at_, next_round());
+}
+
+Clock::time_point Outstanding::next_round() const {
+  if (round_.began) return {};
+  if (unconfirmed_) return Clock::time_point::max();
+  if (is_round_wanted_) return rested_at_;
+  return slow_.empty() ? Clock::time_point::max() : round_at_;
 }
 
 void Outstanding::poll(const message::Progress& progress) {
-  if (!appended_.empty() && poll_at_ <= Clock::now()) poll_appended(progress);
-  if (!slow_.empty() && round_at_ <= Clock::now()) look_up_slow();
+  const auto now = Clock::now();
+  if (!round_.began && next_round() <= now) {
+    round_.began = now;
+    is_round_wanted_ = false;
+    poll_appended(progress, withdrawn_among(appended_));
+  } else if (poll_at_ <= now) {
+    poll_appended(progress, {});
+  }
+  if (round_.began) look_up_slow();
 }
 
-void Outstanding::poll_appended(const message::Progress& progress) {
+void Outstanding::poll_appended(const message::Progress& progress, const std::unordered_set<std::int64_t>& withdrawn) {
   std::vector<Appended> passed;
   std::erase_if(appended_, [&](const Appended& row) {
     if (progress.state(row.segment, row.lane, row.xid, row.id) != message::Progress::State::published &&
-        !progress.is_gone(row.segment))
+        !progress.is_gone(row.segment) && !withdrawn.contains(row.id))
       return false;
     passed.push_back(row);
     return true;
   });
   // Workers write their progress every 20 ms. A look that finds none among many rows means that Kafka is slow or away.
-  poll_at_ = Clock::now() + (passed.empty() && !has_room() ? 100ms : 20ms);
+  poll_at_ = Clock::now() + (passed.empty() && !has_room({}) ? 100ms : 20ms);
   if (passed.empty()) return;
   const std::unordered_set<std::int64_t> failed = failed_among(passed);
   for (Appended& row : passed) {
     bytes_ -= row.bytes;
-    row.is_done = !failed.contains(row.id);
+    row.is_done = !failed.contains(row.id) && !withdrawn.contains(row.id);
     if (!row.is_done || slow_keys_.contains(row.key))
       add_slow(row);
     else
@@ -101,24 +132,9 @@ void Outstanding::look_up_slow() {
   std::vector<MessageId> ids;
   for (std::size_t i = round_.read; i < slow_.size() && ids.size() < rows_at_once; i++)
     ids.push_back(slow_[i].message_id);
-  for (const Known& known : look_up_states(ids)) {
+  for (const Known& known : ids.empty() ? std::vector<Known>() : look_up_states(ids)) {
     OutstandingRow row = slow_[round_.read++];
-    row.is_done |= known.state == Known::State::done;
-    if (known.state == Known::State::new_or_lapsed && !row.is_done)
-      throw Trouble(Code::error,
-                    "a fetched message has left the relay before its delivery was confirmed; it is fetched again");
-    if (row.is_done && !round_.blocked_keys.contains(row.key)) {
-      settled_.push_back({row.source_id, row.id_at_source, {}});
-      noted_dead_ -= row.is_noted_dead ? 1 : 0;
-      release_key(row);
-      continue;
-    }
-    if (known.state == Known::State::dead && !row.is_noted_dead) {
-      settled_.push_back({row.source_id, row.id_at_source, known.reason.empty() ? "no reason" : known.reason});
-      row.is_noted_dead = true;
-      noted_dead_++;
-      release_key(row);
-    }
+    if (!stays_slow(row, known)) continue;
     if (row.key != 0) round_.blocked_keys.insert(row.key);
     if (!row.is_noted_dead && round_.oldest == 0) round_.oldest = row.enqueued_at;
     slow_[round_.kept++] = row;
@@ -127,12 +143,50 @@ void Outstanding::look_up_slow() {
   if (round_.read == slow_.size()) end_round();
 }
 
+// A discarded row does not wait for the earlier ones of its key, since no relay must ever send it.
+bool Outstanding::stays_slow(OutstandingRow& row, const Known& known) {
+  const bool is_discarded = known.state == Known::State::discarded;
+  if (!row.is_done && (known.state == Known::State::done || is_discarded)) {
+    row.is_done = true;
+    room_.remove(row.topic, {0, row.bytes});
+  }
+  if (known.state == Known::State::new_or_lapsed && !row.is_done)
+    throw Trouble(Code::error,
+                  "a fetched message has left the relay before its delivery was confirmed; it is fetched again");
+  if (row.is_done && (is_discarded || !round_.blocked_keys.contains(row.key))) {
+    settled_.push_back({row.source_id, row.id_at_source, {}});
+    noted_dead_ -= row.is_noted_dead ? 1 : 0;
+    release_key(row);
+    room_.remove(row.topic, {1, 0});
+    return false;
+  }
+  if (known.state == Known::State::dead && !row.is_noted_dead) {
+    settled_.push_back({row.source_id, row.id_at_source, known.reason.empty() ? "no reason" : known.reason});
+    row.is_noted_dead = true;
+    noted_dead_++;
+    release_key(row);
+  }
+  return true;
+}
+
+// Rounds take a fiftieth of the time. While rows leave, held topics wait for the room, and it may be a fifth.
 void Outstanding::end_round() {
+  const auto now = Clock::now();
+  const bool any_left = round_.kept < slow_.size();
   slow_.resize(round_.kept);
   oldest_slow_ = round_.oldest;
-  round_at_ = Clock::now() + std::max<Clock::duration>(200ms, round_.took * 50);
-  round_at_ = std::min(round_at_, Clock::now() + 1min);
+  rested_at_ = now + std::min<Clock::duration>(4 * round_.took, 1min);
+  round_at_ = now + std::clamp<Clock::duration>(round_.took * (any_left ? 4 : 50), 200ms, 1min);
+  unconfirmed_ = {*round_.began, taken_ + settled_.size()};
   round_ = {};
+  if (confirmed_ == taken_) confirm_settled();
+}
+
+void Outstanding::confirm_settled() {
+  confirmed_ = taken_;
+  if (!unconfirmed_ || confirmed_ < unconfirmed_->settlements) return;
+  noted_until_ = unconfirmed_->began;
+  unconfirmed_.reset();
 }
 
 void Outstanding::release_key(OutstandingRow& row) {
@@ -145,10 +199,13 @@ std::vector<Settlement> Outstanding::take_settled() {
   const auto end = settled_.begin() + static_cast<std::ptrdiff_t>(std::min(settled_.size(), rows_at_once));
   std::vector<Settlement> taken(std::make_move_iterator(settled_.begin()), std::make_move_iterator(end));
   settled_.erase(settled_.begin(), end);
+  taken_ += taken.size();
   return taken;
 }
 
-bool Outstanding::has_room() const { return appended_.size() < most_appended && bytes_ < most_bytes; }
+bool Outstanding::has_room(const Limits& limits) const {
+  return appended_.size() < most_appended && bytes_ < room_.bytes_on_their_way(limits) && !room_.is_exhausted(limits);
+}
 
 std::int64_t Outstanding::oldest() const {
   if (appended_.empty()) return oldest_slow_;

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "managed/relay/protocol.hpp"
+#include "managed/relay/room.hpp"
 #include "send/message/state.hpp"
 
 namespace outbox::relay {
@@ -23,10 +24,13 @@ struct OutstandingRow {
   MessageId id_at_source{};      // another one if message_id is a substitute
   std::int64_t enqueued_at = 0;  // TimestampTz, by the source's clock
   std::uint64_t key = 0;         // a hash of topic and key; 0: it has no place in an order
+  std::uint64_t topic = 0;       // hash_of_topic()
+  std::uint32_t bytes = 0;       // on the relay's disk
   bool is_noted_dead = false;
   bool is_done = false;  // it only waits for earlier rows of its key
 };
 OutstandingRow outstanding_of(const SourceRow& row);
+inline std::uint64_t hash_of_topic(std::string_view topic) { return std::hash<std::string_view>{}(topic); }
 
 // With the place of its row in the log.
 struct Appended : OutstandingRow {
@@ -34,8 +38,9 @@ struct Appended : OutstandingRow {
   std::uint64_t xid = 0;
   std::int32_t segment = 0;
   std::int32_t lane = 0;
-  std::size_t bytes = 0;
 };
+
+struct Known;
 
 class Outstanding {
  public:
@@ -48,17 +53,29 @@ class Outstanding {
   // The oldest of the rows that the source can be told about.
   std::vector<Settlement> take_settled();
   [[nodiscard]] std::size_t settled() const { return settled_.size(); }
+  // The source has been told about those that were taken.
+  void confirm_settled();
+
+  // Asks for a round that begins after now.
+  void look_soon() { is_round_wanted_ = true; }
+  [[nodiscard]] bool has_unconfirmed_round() const { return unconfirmed_.has_value(); }
+  // The source has been told what had become of the rows by this time: the beginning of a round.
+  [[nodiscard]] Clock::time_point noted_until() const { return noted_until_; }
+  [[nodiscard]] bool is_all_settled() const { return slow_.empty() && !unconfirmed_; }
 
   // While Kafka is away the backlog stays at the source.
-  [[nodiscard]] bool has_room() const;
+  [[nodiscard]] bool has_room(const Limits& limits) const;
+  [[nodiscard]] const Room& room() const { return room_; }
   [[nodiscard]] std::size_t slow() const { return slow_.size(); }
   [[nodiscard]] std::size_t pending() const { return appended_.size() + slow_.size() - noted_dead_; }
   // enqueued_at of the oldest pending one; 0: there is none.
   [[nodiscard]] std::int64_t oldest() const;
 
  private:
-  void poll_appended(const message::Progress& progress);
+  void poll_appended(const message::Progress& progress, const std::unordered_set<std::int64_t>& withdrawn);
+  [[nodiscard]] Clock::time_point next_round() const;
   void look_up_slow();
+  bool stays_slow(OutstandingRow& row, const Known& known);
   void end_round();
   void release_key(OutstandingRow& row);
 
@@ -68,17 +85,30 @@ class Outstanding {
   std::unordered_map<std::uint64_t, std::uint32_t> slow_keys_;  // how many rows each has
   std::size_t noted_dead_ = 0;
   std::int64_t oldest_slow_ = 0;
+  Room room_;
   std::deque<Settlement> settled_;
+  std::size_t taken_ = 0;      // of all settlements so far
+  std::size_t confirmed_ = 0;  // of those
 
   // A round moves the rows that stay to the front of slow_.
   struct Round {
+    std::optional<Clock::time_point> began;
     std::size_t read = 0;
     std::size_t kept = 0;
     std::unordered_set<std::uint64_t> blocked_keys;
     std::int64_t oldest = 0;
     Clock::duration took{};
   } round_;
+  // A round that has ended, until the source has been told of so many settlements.
+  struct Unconfirmed {
+    Clock::time_point began;
+    std::size_t settlements;
+  };
+  std::optional<Unconfirmed> unconfirmed_;
+  Clock::time_point noted_until_{};
+  bool is_round_wanted_ = false;
   Clock::time_point round_at_{};
+  Clock::time_point rested_at_{};  // no round begins earlier, even if it is wanted
   Clock::time_point poll_at_{};
 };
 

@@ -12,6 +12,7 @@ namespace {
 constexpr std::size_t chunk_bytes = 4'000'000;
 // Twice the largest message of a source. With the rows before it, such a row stays below the largest answer of a Link.
 constexpr std::size_t largest_row = 128'000'000;
+constexpr std::size_t largest_document = 16UL * 1024 * 1024;  // outbox._offer_rules() offers none that is larger
 
 [[noreturn]] void refuse_answer() {
   throw Trouble(Code::source_refuses,
@@ -90,32 +91,44 @@ void add_ids(Request& request, std::span<const Settlement> rows) {
 // The session may still be one that a pooler lends to applications, so its search_path stays and names are qualified.
 Request greeting_request() {
   return {
-      "SELECT pg_catalog.pg_backend_pid(), pg_catalog.to_regproc('outbox._await_window') IS NOT NULL "
+      "SELECT pg_catalog.pg_backend_pid(), pg_catalog.to_regproc('outbox._await_window') IS NOT NULL, "
+      "pg_catalog.to_regproc('outbox._give_up') IS NOT NULL, pg_catalog.pg_postmaster_start_time(), "
+      "pg_catalog.current_database() "
       "FROM pg_catalog.set_config('outbox_source.greeted', 'on', false)",
       {}};
 }
 
 Greeted read_greeted(const Answer& answer) {
-  Fields fields(answer, 0, 2);
-  return {fields.integer(4), fields.integer(1) != 0};
+  Fields fields(answer, 0, 5);
+  Greeted greeted{fields.integer(4), fields.integer(1) != 0, fields.integer(1) != 0, std::string(fields.exactly(8))};
+  greeted.server += fields.bytes().value_or("");
+  return greeted;
+}
+
+std::optional<Greeted> greet(Link& link) {
+  if (const Answer answer = link.step()) return read_greeted(answer);
+  if (link.is_idle()) link.send(greeting_request());
+  return std::nullopt;
 }
 
 // This is a session's first request after the greeting, so it sets the search_path for all others. Otherwise whoever may
 // create a function or operator in a schema of that path could have it run as the relay's role.
 Request take_request(const std::string& relay, std::chrono::milliseconds timeout) {
   return {
-      "SELECT holder, pid, wait_ms FROM outbox._take($1, $2), "
+      "SELECT holder, pid, wait_ms, pg_catalog.current_setting('outbox_source.is_handed_over', true) "
+      "FROM outbox._take($1, $2), "
       "pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false) AS path, "
       "pg_catalog.set_config('outbox_source.relay_version', $3, false) AS version",
       {{relay}, milliseconds(timeout), {sql_version}}};
 }
 
 Taken read_taken(const Answer& answer) {
-  Fields fields(answer, 0, 3);
+  Fields fields(answer, 0, 4);
   Taken taken;
   if (const auto holder = fields.bytes()) taken.other_relay = printable(*holder);
   taken.pid = fields.integer(4);
   taken.wait = std::chrono::milliseconds(fields.integer(4));
+  taken.is_handed_over = fields.bytes() == "true";
   return taken;
 }
 
@@ -239,6 +252,37 @@ CapturedTables read_captures(const Answer& answer) {
           std::optional<std::string>(fields.bytes())};
 }
 
+// This request may come before the one that sets the search_path.
+Request rules_request(const std::string& relay, const std::string& known, std::optional<Revision> offer) {
+  Request request{"SELECT stamp, document, error FROM outbox._swap_rules($1, $2, $3, $4)",
+                  {{relay}, {known}, {offer ? offer->stamp : ""}, {"", Parameter::Format::null}}};
+  if (offer) request.parameters.back() = {std::move(offer->document), Parameter::Format::binary};
+  return request;
+}
+
+SavedRules read_saved_rules(const Answer& answer) {
+  Fields fields(answer, 0, 3);
+  const SavedRules saved{fields.bytes(), fields.bytes(), fields.bytes()};
+  if (saved.stamp.value_or("").size() > 100 || saved.document.value_or("").size() > largest_document) refuse_answer();
+  return {saved.stamp, saved.document, saved.error ? std::optional(saved.error->substr(0, 400)) : std::nullopt};
+}
+
+Request guard_request(const std::string& relay, const std::string& changes) {
+  return {"SELECT outbox._guard_topics($1, $2)", {{relay}, unless_empty(changes)}};
+}
+
+std::string_view read_guarded(const Answer& answer) {
+  const std::string_view json = Fields(answer, 0, 1).bytes().value_or("");
+  if (json.empty() || json.size() > largest_document) refuse_answer();
+  return json;
+}
+
+Request hold_request(const std::string& relay, const std::string& ids_by_topic) {
+  return {"SELECT outbox._hold_topics($1, $2)", {{relay}, {ids_by_topic}}};
+}
+
+Request give_up_request(const std::string& relay) { return {"SELECT outbox._give_up($1)", {{relay}}}; }
+
 Request tidy_request(const std::string& relay, bool old_keys) {
   return {old_keys ? "SELECT more, current_setting('outbox_source.version', true) FROM outbox._tidy($1, $2)"
                    : "SELECT outbox._tidy($1, $2)",
@@ -254,5 +298,7 @@ Tidied read_tidied(const Answer& answer) {
 }
 
 bool is_newer(const std::string& version) { return strverscmp(version.c_str(), sql_version) > 0; }
+
+bool has_handover(const std::string& version) { return strverscmp(version.c_str(), "0.9") >= 0; }
 
 }  // namespace outbox::relay

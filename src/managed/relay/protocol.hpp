@@ -1,6 +1,6 @@
-// The calls of managed/source/fetch.sql and watch.sql as requests, and their answers as values. An answer of another
-// shape throws Trouble. Sources are updated late, so all requests work with the script of every released version,
-// except those to await a window and for captured tables. No server calls.
+// The calls of managed/source/ as requests, and their answers as values. An answer of another shape throws Trouble.
+// Sources are updated late, so a request works with the script of every released version, unless Greeted says what it
+// needs. No server calls.
 #pragma once
 
 #include <array>
@@ -17,16 +17,21 @@ namespace outbox::relay {
 using MessageId = std::array<std::uint8_t, 16>;
 
 struct Greeted {
-  std::int64_t pid = 0;    // of the session that has answered
-  bool can_watch = false;  // the source has the routines of managed/source/watch.sql
+  std::int64_t pid = 0;        // of the session that has answered
+  bool can_watch = false;      // from 0.4 on: watch.sql, and captured tables
+  bool can_hand_over = false;  // from 0.9 on: successor.sql and hold.sql
+  std::string server;          // tells the running server and the database from any other
 };
 Request greeting_request();
 Greeted read_greeted(const Answer& answer);
+// Takes the place of link.step() for a link that has no other request.
+std::optional<Greeted> greet(Link& link);
 
 struct Taken {
   std::optional<std::string> other_relay;  // that has the source
   std::int64_t pid = 0;                    // of its session
   std::chrono::milliseconds wait{};        // until the last relay has stopped sending
+  bool is_handed_over = false;             // that one has said that it has
 };
 Request take_request(const std::string& relay, std::chrono::milliseconds timeout);
 Taken read_taken(const Answer& answer);
@@ -107,6 +112,27 @@ Request captures_request(const std::string& relay, const std::string& digest, st
                          const std::string& news);
 CapturedTables read_captures(const Answer& answer);
 
+// The rules of relays, as JSON in UTF-8 (rules_merge.sql).
+struct Revision {
+  std::string stamp;
+  std::string document;
+};
+// The views are of the answer.
+struct SavedRules {
+  std::optional<std::string_view> stamp;     // none: the source has no rules
+  std::optional<std::string_view> document;  // none: it is the known or the offered one
+  std::optional<std::string_view> error;     // why the offer was not stored
+};
+Request rules_request(const std::string& relay, const std::string& known, std::optional<Revision> offer);
+SavedRules read_saved_rules(const Answer& answer);
+
+// Without `changes` the answer has all that the source remembers. Both are JSON (guard.sql).
+Request guard_request(const std::string& relay, const std::string& changes);
+std::string_view read_guarded(const Answer& answer);
+
+Request hold_request(const std::string& relay, const std::string& ids_by_topic);
+Request give_up_request(const std::string& relay);
+
 Request tidy_request(const std::string& relay, bool old_keys);
 struct Tidied {
   bool has_released = false;           // scheduled messages
@@ -115,5 +141,7 @@ struct Tidied {
 Tidied read_tidied(const Answer& answer);
 // Whether a version of the script, such as "0.10", is newer than this library.
 bool is_newer(const std::string& version);
+// As Greeted::can_hand_over, for a version of the script.
+bool has_handover(const std::string& version);
 
 }  // namespace outbox::relay

@@ -8,9 +8,14 @@
 
 #include "base/process/retry.hpp"
 #include "base/shared/sources.hpp"
+#include "managed/relay/address_check.hpp"
 #include "managed/relay/captures.hpp"
 #include "managed/relay/greeting.hpp"
+#include "managed/relay/guard.hpp"
+#include "managed/relay/holds.hpp"
 #include "managed/relay/outstanding.hpp"
+#include "managed/relay/rules.hpp"
+#include "managed/relay/settled_letters.hpp"
 
 namespace outbox::relay {
 
@@ -25,36 +30,72 @@ struct Definition {
 
 class Source {
  public:
-  // `entry` is removed with the source.
-  Source(Definition wanted, shared::Source* entry, const Sockets& sockets);
+  // `entry` is removed with the source. The last two outlive it.
+  Source(Definition wanted, shared::Source* entry, const Sockets& sockets, Rules& rules);
   ~Source();
   Source(const Source&) = delete;
   Source& operator=(const Source&) = delete;
 
   const Definition definition;
 
-  // `may_grow`: the process has memory for more slow rows. An error of this source does not leave the call.
-  void turn(bool may_grow);
+  // An error of this source does not leave the call.
+  void turn(const Limits& limits);
   [[nodiscard]] Clock::time_point next() const;
   [[nodiscard]] std::size_t slow() const { return session_ ? session_->outstanding.slow() : 0; }
+  // An operator may have changed a rule, or withdrawn messages.
+  void look_again();
+  // Those that came before the last change of the rules.
+  [[nodiscard]] bool has_noted_withdrawals() const;
+
+  // handover.cpp. The process is to end: nothing more is fetched, and the turns go on until has_left().
+  void begin_leaving() { leaving_ = Leaving{}; }
+  // `is_quiet`: whether no worker has anything that can still reach Kafka. It is asked once the lease has ended.
+  void leave_after_settling(bool (*is_quiet)());
+  [[nodiscard]] bool has_left() const;
 
  private:
-  enum class Call : std::uint8_t { none, take, count, window, await, fetch, fetch_in_vain, settle, tidy, captures };
+  enum class Call : std::uint8_t {
+    none,
+    rules,
+    take,
+    count,
+    guard,
+    hold,
+    window,
+    await,
+    fetch,
+    fetch_in_vain,
+    settle,
+    tidy,
+    captures,
+    give_up
+  };
   // All that ends with a connection.
   struct Session {
-    Session(const Sockets& sockets, const Options& options, std::chrono::milliseconds timeout)
-        : link(sockets, options, timeout), greeting(sockets, options, timeout) {}
+    Session(const Sockets& sockets, const Definition& source, std::chrono::milliseconds timeout)
+        : link(sockets, *source.options, timeout),
+          greeting(sockets, *source.options, timeout),
+          address(sockets, *source.options, timeout),
+          guard(source.name, source.relay) {}
     Link link;
     Greeting greeting;
+    AddressCheck address;
     Call call = Call::none;
     Clock::time_point asked_at;
+    std::optional<Clock::time_point> locked_at;  // since when no other relay can take the source
+    bool is_with_other_relay = false;
     std::int64_t first_id = 0;  // of the lease; 0: the source is not taken yet
     std::string version;        // of the source's script; empty: 0.3, or not asked for yet
     Window window;
     bool is_rescan = false;
-    std::optional<OutstandingRow> awaited;  // see append.hpp
-    std::int64_t clock_ahead = 0;           // by how much the source's clock is, in microseconds
+    bool is_release = false;                      // the present or the next window brings rows that were held
+    std::optional<Clock::time_point> scanned_at;  // when the first window has ended
+    std::optional<OutstandingRow> awaited;        // see append.hpp
+    std::int64_t clock_ahead = 0;                 // by how much the source's clock is, in microseconds
     Outstanding outstanding;
+    Guard guard;
+    Holds holds;
+    SettledLetters settled_letters;
     Clock::time_point ask_at{};  // for the source, a window, or more of it
     Clock::time_point tidy_at{};
     Clock::time_point old_keys_at{};
@@ -62,38 +103,67 @@ class Source {
     Clock::time_point fetched_at = Clock::now();  // a new row
     Clock::time_point began = Clock::now();
   };
+  struct Leaving {
+    bool (*is_quiet)() = nullptr;  // null: the workers may still be at work
+    Clock::time_point settles_since{};
+    bool is_over = false;
+  };
 
+  // source.cpp
   void work(Session& session);
   void ask(Session& session);
-  void ask_for_window(Session& session);
+  bool ask_for_rules(Session& session);
+  bool tell_source(Session& session);
   void settle_under_lease(Session& session);
-  static Clock::duration poll_interval(const Session& session);
   static void send(Session& session, Call call, const Request& request);
-  [[nodiscard]] bool may_fetch(const Session& session) const { return may_grow_ && session.outstanding.has_room(); }
+  void take(Session& session, const Answer& answer);
+  void take_tidied(Session& session, const Tidied& tidied);
+  void back_off(Code code, const std::string& reason);
+  [[nodiscard]] bool keeps_rules() const { return rules_.keeper() == definition.name; }
+  [[nodiscard]] bool awaits_rules() const { return !keeps_rules() && !rules_.allow_fetching(); }
   // A script may be updated while the connection lasts.
   [[nodiscard]] static bool can_watch(const Session& session) {
-    return session.greeting.can_watch() || !session.version.empty();
+    return session.greeting.found().can_watch || !session.version.empty();
   }
-  void take(Session& session, const Answer& answer);
-  void take_source(Session& session, const Taken& taken);
-  void take_count(const Session& session, const std::optional<Count>& count);
-  void delay_count(const Session& session, bool was_refused);
+  [[nodiscard]] static bool can_hand_over(const Session& session) {
+    return session.greeting.found().can_hand_over || has_handover(session.version);
+  }
+
+  // windows.cpp
+  [[nodiscard]] bool may_fetch(const Session& session) const;
+  void fetch(Session& session);
+  void ask_for_window(Session& session);
+  static Clock::duration poll_interval(const Session& session);
   void take_window(Session& session, const Answer& answer);
   void take_chunk(Session& session, const Answer& answer);
-  void back_off(Code code, const std::string& reason);
+  bool leaves_at_source(Session& session, const SourceRow& row, bool needs_room) const;
+  void end_window(Session& session);
+
+  // handover.cpp
+  void take_source(Session& session, const Taken& taken);
+  [[nodiscard]] Clock::duration wait_for_last_relay(const Taken& taken) const;
+  bool give_up_if_settled(Session& session);
+
+  // status.cpp
+  void take_count(const Session& session, const std::optional<Count>& count);
+  void delay_count(const Session& session, bool was_refused);
   void set_running(const Session& session);
   void set_state(shared::SourceState state, Code code, const std::string& reason);
   [[nodiscard]] static std::int64_t oldest_fetched(const Session& session);
+  [[nodiscard]] bool is_behind(const Session& session) const;
   void show();
 
   shared::Source* entry_;
   const Sockets& sockets_;
+  Rules& rules_;
   std::chrono::milliseconds timeout_;
+  Clock::time_point added_at_ = Clock::now();
   std::unique_ptr<Session> session_;
   process::Retry connect_{std::chrono::milliseconds(250), std::chrono::seconds(5)};
-  bool may_grow_ = true;
+  Limits limits_;
   bool measures_ = false;  // a fetch has failed, perhaps because of rows that are larger than they say
   Captures captures_{definition.name, 4 * timeout_};
+  std::optional<Leaving> leaving_;
   Clock::time_point count_at_{};
   Count stalled_;  // the count since which nothing has left, and its time by this server's clock
   shared::SourceStatus status_{};

@@ -46,6 +46,15 @@ BEGIN
       MESSAGE = format('source "%s" does not exist', $1), DETAIL = 'outbox.add_source() has not added it.', HINT = 'See outbox.sources.';
   END IF;
   DELETE FROM outbox._source_capture c WHERE c.source = $1;
+  DELETE FROM outbox._source_topic WHERE source = drop_source.name;
+  DELETE FROM outbox._held_at_source WHERE source = drop_source.name;
+  IF EXISTS (SELECT FROM outbox._rule_keeping WHERE source = drop_source.name) THEN
+    PERFORM outbox._keep_rules_in(NULL);
+    RAISE WARNING USING
+      MESSAGE = 'the rules of this relay are no longer saved',
+      DETAIL = format('They were kept in source "%s". This relay keeps those that it has.', name),
+      HINT = 'Name another source with outbox.keep_rules_in().';
+  END IF;
   IF EXISTS (SELECT FROM pg_foreign_server v JOIN pg_foreign_data_wrapper w ON w.oid = v.srvfdw
              WHERE v.srvname = $1 AND w.fdwname = 'outbox_source') THEN
     SET LOCAL client_min_messages = warning;
@@ -68,7 +77,10 @@ SELECT s.name, o.host, o.dbname, coalesce(x.state, r.state) AS state, coalesce(x
        coalesce(r.since, x.since, pg_postmaster_start_time()) AS since, CASE WHEN r.state = 'running' THEN r.pending END AS pending,
        CASE WHEN r.state = 'running' THEN greatest(clock_timestamp() - r.oldest, '0') END AS lag,
        CASE WHEN r.state = 'running' THEN r.rate END AS rate, r.fetched, coalesce(x.code, r.code) AS code,
-       r.waiting, r.waiting_since
+       r.waiting, r.waiting_since,
+       (SELECT saved_version IS NOT DISTINCT FROM version
+        FROM outbox._rule_keeping, outbox._rule_version
+        WHERE source = s.name) AS rules_saved
 FROM outbox._source s
 LEFT JOIN outbox._source_states() r ON r.name = s.name
 LEFT JOIN LATERAL (
@@ -96,6 +108,8 @@ COMMENT ON COLUMN outbox.sources.fetched IS 'messages fetched since the relay pr
 COMMENT ON COLUMN outbox.sources.code IS 'reason in a word, for programs';
 COMMENT ON COLUMN outbox.sources.waiting IS 'messages at the source that are not known to be in Kafka, counted there every outbox.source_timeout; an estimate above 20,000. NULL without a recent count';
 COMMENT ON COLUMN outbox.sources.waiting_since IS 'when the oldest of them was enqueued or became due';
+COMMENT ON COLUMN outbox.sources.rules_saved IS
+  'whether the source has the present rules and pauses of this relay; NULL unless outbox.keep_rules_in() names it';
 
 CREATE FUNCTION outbox._source_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
@@ -121,6 +135,7 @@ CREATE FUNCTION outbox._fetched_states(message_ids uuid[]) RETURNS TABLE (n bigi
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
+  withdrawn constant integer := outbox._withdrawn_code();
   -- Ids begin with their time, so few known ones lie between new ones, and one scan finds them.
   nearest constant uuid[] := ARRAY(SELECT message_id FROM outbox._released
                                    WHERE message_id BETWEEN message_ids[1] AND message_ids[cardinality(message_ids)]
@@ -136,20 +151,25 @@ BEGIN
   END IF;
   RETURN QUERY
   SELECT u.n,
-         CASE WHEN d.discarded_at IS NOT NULL THEN 'done'
+         CASE WHEN d.discarded_at IS NOT NULL THEN 'discarded'
               WHEN d.message_id IS NOT NULL AND d.resent_at IS NULL THEN CASE WHEN d.blocks THEN 'blocking' ELSE 'dead' END
               WHEN EXISTS (SELECT FROM outbox._parked p WHERE p.id = r.id OFFSET 0) THEN 'parked'
               WHEN r.id IS NULL OR r.segment <> ALL (ARRAY(SELECT g.segment FROM outbox._log g))
                    OR outbox._message_state(r.segment, r.lane, r.xid, r.id) = 'published' THEN 'done'
-              ELSE 'pending' END, r.id, d.resent_at IS NOT NULL, d.reason
+              ELSE 'pending' END, r.id, d.resent_at IS NOT NULL,
+         -- The source stores only this text. Relays of all versions tell a withdrawal by its first words.
+         CASE WHEN d.error_code IN (0, withdrawn) THEN d.reason ELSE 'error ' || d.error_code || ': ' || d.reason END
   FROM unnest($1) WITH ORDINALITY u (message_id, n)
   LEFT JOIN LATERAL (SELECT * FROM outbox._released x WHERE x.message_id = u.message_id OFFSET 0) r ON true
-  LEFT JOIN LATERAL (SELECT x.message_id, x.discarded_at, x.resent_at, x.blocks, x.reason FROM outbox._dead_letter x
+  LEFT JOIN LATERAL (SELECT x.message_id, x.discarded_at, x.resent_at, x.blocks, x.reason, x.error_code
+                     FROM outbox._dead_letter x
                      WHERE x.message_id = u.message_id AND x.replayed = '' OFFSET 0) d ON true
   WHERE coalesce(r.message_id, d.message_id) IS NOT NULL;
 END
 $$;
-COMMENT ON FUNCTION outbox._fetched_states(uuid[]) IS 'what became of those of these messages (ascending) that the relay has: pending, parked, dead, blocking (dead, and its key waits) or done (published or discarded)';
+COMMENT ON FUNCTION outbox._fetched_states(uuid[]) IS
+  'what became of those of these messages (ascending) that the relay has: pending, parked, dead, blocking (dead, and '
+  'its key waits), done (published) or discarded';
 
 -- A row repeats the message that has its id if both have the same topic, and the same source or the same time: a source may have been
 -- added under another name. Where that message is gone, a row is not taken for sent unless its id was generated for it. The substitute

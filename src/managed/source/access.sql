@@ -132,7 +132,8 @@ DECLARE
   change text := CASE WHEN give THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END;
   names name[] := CASE kind WHEN 'producer' THEN outbox._producer_functions()
     ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
-           _table_to_compare, _last_unpublished, _serve_follower, _answer_follower}' END;
+           _table_to_compare, _last_unpublished, _serve_follower, _answer_follower,
+           _hold_topics, _swap_rules, _guard_topics, _give_up}' END;
   rights text[] := CASE kind WHEN 'producer' THEN outbox._producer_rights()
     ELSE ARRAY['REFERENCES (one_row) ON outbox._relay'] END;
   what text;

@@ -41,6 +41,9 @@ BEGIN
       MESSAGE = 'the relay''s transactions are serializable', DETAIL = 'They would make those of the application fail.',
       HINT = format('On the source: ALTER ROLE %I SET default_transaction_isolation = ''read committed''', session_user);
   END IF;
+  IF current_setting('outbox_source.rules_seen', true) <> '' THEN
+    PERFORM outbox._tell_of_rules();
+  END IF;
   IF current_setting('outbox_source.relay', true) IS DISTINCT FROM relay THEN
     -- _await_window() cannot have a search_path of its own, and relays before 0.7 do not set that of their session.
     PERFORM set_config('search_path', 'pg_catalog, pg_temp', false);
@@ -61,6 +64,8 @@ BEGIN
     ON CONFLICT (one_row) DO UPDATE
     SET relay = $1, timeout = excluded.timeout,
         send_after = greatest(r.send_after, CASE WHEN r.relay <> $1 THEN clock_timestamp() + r.timeout + interval '2 s' END);
+    -- No result has room for this. Relays before 0.9 wait as they did.
+    PERFORM set_config('outbox_source.is_handed_over', outbox._take_handover(relay)::text, false);
   END IF;
   wait_ms := (SELECT greatest(ceil(extract(epoch FROM r.send_after - clock_timestamp()) * 1000), 0) FROM outbox._relay r);
 END
@@ -78,6 +83,8 @@ BEGIN
       MESSAGE = 'this session is not the one in which the relay has taken the source',
       DETAIL = 'A pooler in transaction mode gives each call another session.',
       HINT = 'Give outbox.add_source() the direct address of the database, or that of a pooler in session mode.';
+  ELSIF current_setting('outbox_source.rules_seen', true) <> '' THEN
+    PERFORM outbox._tell_of_rules();
   END IF;
   RETURN set_config('synchronous_commit', 'local', true);
 END
@@ -95,6 +102,7 @@ DECLARE
   mode text := outbox._begin_call(relay);
   latest pg_snapshot := pg_current_snapshot();
   ended xid8[];
+  released_above bigint;
 BEGIN
   IF seen IS NULL THEN
     -- A visible row of a transaction that is not finished comes from a dump of another server.
@@ -114,8 +122,9 @@ BEGIN
     SELECT min(m.id) - 1, max(m.id), count(*) <= 2000 INTO after_id, last_id, few FROM outbox._outgoing m
     WHERE (m.xid = ANY (ended) OR m.xid >= pg_snapshot_xmax(seen) AND m.xid < pg_snapshot_xmax(latest)) AND pg_visible_in_snapshot(m.xid, latest);
   END IF;
-  IF outbox._releases_topics() THEN
-    SELECT 0, last_value, false INTO after_id, last_id, few FROM outbox._message_id;
+  released_above := outbox._release_topics();
+  IF released_above IS NOT NULL THEN
+    SELECT least(after_id, released_above), last_value, false INTO after_id, last_id, few FROM outbox._message_id;
   END IF;
   window_end := latest;
   moment := clock_timestamp();
@@ -134,14 +143,13 @@ SET enable_indexscan = on SET work_mem = '16MB'
 AS $$
 DECLARE
   mode text := outbox._begin_call(relay);
-  step constant bigint := 200000;
+  held_above constant jsonb := outbox._held_above();
+  released_above constant jsonb := nullif(current_setting('outbox_source.released_above', true), '');
+  -- Held rows are read in vain, and cost more than dead ones.
+  step constant bigint := CASE WHEN held_above IS NULL THEN 200000 ELSE 20000 END;
   -- A relay from before 0.5 does not name its version, and would make dead letters of messages with these headers.
   new_headers text[] := CASE WHEN coalesce(current_setting('outbox_source.relay_version', true), '') = ''
                              THEN '{outbox-origin, outbox-json-nulls}'::text[] END;
-  withheld text[] := string_to_array(concat(current_setting('outbox_source.withheld', true)), ' ');
-  released text[] := string_to_array(current_setting('outbox_source.released', true), ' ');
-  held_above jsonb := nullif(current_setting('outbox_source.held_above', true), '');
-  released_above jsonb := nullif(current_setting('outbox_source.released_above', true), '');
 BEGIN
   -- A small window is found by its xids, since a transaction that commits late has ids far behind the others.
   IF few THEN
@@ -154,7 +162,7 @@ BEGIN
           FROM outbox._outgoing m
           WHERE (m.xid = ANY (ARRAY(SELECT x FROM pg_snapshot_xip(seen) x WHERE pg_visible_in_snapshot(x, window_end)))
                  OR m.xid >= pg_snapshot_xmax(seen) AND m.xid < pg_snapshot_xmax(window_end))
-            AND pg_visible_in_snapshot(m.xid, window_end) AND m.id - after_id > 0 AND m.topic <> ALL (withheld)
+            AND pg_visible_in_snapshot(m.xid, window_end) AND m.id - after_id > 0
             AND (m.id > (held_above -> m.topic)::bigint) IS NOT TRUE) w
     WHERE w.bytes_before < 4000000 ORDER BY w.id;
   END IF;
@@ -166,10 +174,9 @@ BEGIN
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM (SELECT * FROM outbox._outgoing o
                 WHERE o.id > after_id AND o.id <= least(last_id, after_id + step) AND pg_visible_in_snapshot(o.xid, window_end)
-                  AND (pg_visible_in_snapshot(o.xid, seen) IS NOT TRUE OR o.topic = ANY (released)
-                       OR o.id > (released_above -> o.topic)::bigint)
+                  AND (pg_visible_in_snapshot(o.xid, seen) IS NOT TRUE OR o.id > (released_above -> o.topic)::bigint)
                   AND (o.id > (held_above -> o.topic)::bigint) IS NOT TRUE
-                  AND o.topic <> ALL (withheld) AND (with_dead OR o.dead_reason IS NULL)
+                  AND (with_dead OR o.dead_reason IS NULL)
                 ORDER BY o.id LIMIT 2000) m) w
     WHERE w.bytes_before < 4000000 ORDER BY w.id;
     after_id := least(last_id, after_id + step);
@@ -198,8 +205,9 @@ AS $$
 DECLARE
   mode text := outbox._begin_call(relay);
 BEGIN
-  -- A crash that takes this transaction back brings the rows to the relay again, which knows them.
-  PERFORM set_config('synchronous_commit', 'off', true);
+  -- A crash that takes this transaction back brings the rows to the relay again, which knows them. Another relay
+  -- would not know a withdrawal.
+  PERFORM set_config('synchronous_commit', 'off', true) WHERE cardinality(dead_ids) = 0;
   IF cardinality(dead_ids) > 0 THEN
     PERFORM outbox._topic_differs(dead.topic, dead.cause)
     FROM (SELECT DISTINCT m.topic,

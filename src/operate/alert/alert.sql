@@ -119,8 +119,11 @@ FROM outbox.sources s WHERE s.state NOT IN ('running', 'waiting', 'paused') AND 
 UNION ALL
 SELECT 'source_stalled', s.name, b.stalled_since,
        format('messages wait at the source and do not leave (%s); %s', b.waiting, coalesce(s.reason, 'see outbox.backlog there')), NULL, NULL,
-       ARRAY['database', 'outbox relay', 'source ' || s.name] || ARRAY(SELECT 'server ' || l.server COLLATE "default" FROM outbox.lanes l WHERE s.pending > 0)
+       ARRAY['database', 'outbox relay', 'source ' || s.name, 'rules_missing ' || s.name, 'relay_full ' || s.name]
+       || ARRAY(SELECT 'server ' || l.server COLLATE "default" FROM outbox.lanes l WHERE s.pending > 0)
 FROM outbox._source_states() b JOIN outbox.sources s USING (name) WHERE b.stalled_since IS NOT NULL
+UNION ALL
+SELECT code, subject, since, text, NULL, broken, needs FROM outbox._relay_problems
 UNION ALL
 SELECT 'capture_broken', p.name, p.since, p.problem, NULL, NULL, NULL FROM outbox._broken_captures() p
 UNION ALL

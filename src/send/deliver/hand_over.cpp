@@ -132,7 +132,9 @@ void Worker::hand_over_again(Connection& connection) {
     if (batch->submitted > 0) lane->crash_check().begin_anew();
     for (std::size_t place = 0; place < batch->submitted; place++) {
       const claim::Origin& origin = batch->origins[batch->index_of(batch->first_ticket + place)];
-      if (is_open(origin)) shared::note_doubt(place_.database, origin.id);
+      if (!is_open(origin)) continue;
+      shared::note_doubt(place_.database, origin.id);
+      abandoned_at_ = Clock::now();
     }
     batch->submitted = 0;
     batch->cleared = false;

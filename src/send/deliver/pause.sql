@@ -59,25 +59,10 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_other_nodes IS 'a notice that the other nodes of Citus are not concerned';
 
--- The relay that has a source cannot see whether another one waits for it.
-CREATE FUNCTION outbox._warn_of_other_relays() RETURNS void
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  IF EXISTS (TABLE outbox.sources) THEN
-    RAISE WARNING USING
-      MESSAGE = 'this pause does not stop another relay',
-      DETAIL = 'A relay that has or takes over a source publishes all messages that wait there.',
-      HINT = 'If a source was added to a second relay, make the same call there.';
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._warn_of_other_relays IS 'a warning on a relay that its pauses are its own';
-
 CREATE FUNCTION outbox.pause() RETURNS void
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT outbox._warn_of_other_nodes('outbox.pause()'), outbox._warn_of_other_relays();
+  SELECT outbox._warn_of_other_nodes('outbox.pause()'), outbox._before_pause(NULL);
   INSERT INTO outbox._pause (paused_at, paused_by)
   VALUES (clock_timestamp(), outbox._acting_role())
   ON CONFLICT DO NOTHING;
@@ -97,7 +82,7 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._check_pattern(name_or_prefix), outbox._require_read_write('outbox.pause_topic()'),
-          outbox._warn_of_other_nodes('outbox.pause_topic()'), outbox._warn_of_other_relays();
+          outbox._warn_of_other_nodes('outbox.pause_topic()'), outbox._before_pause(name_or_prefix);
   INSERT INTO outbox._paused_topic (pattern, paused_at, paused_by)
   VALUES (name_or_prefix, clock_timestamp(), outbox._acting_role())
   ON CONFLICT DO NOTHING;
@@ -118,6 +103,9 @@ BEGIN
   DELETE FROM outbox._paused_topic WHERE pattern = name_or_prefix;
   was_paused := FOUND;
   wider := (SELECT min(pause.pattern) FROM outbox._topic_pauses AS pause WHERE name_or_prefix LIKE pause.topics);
+  IF NOT was_paused THEN
+    was_paused := outbox._end_guard(name_or_prefix);
+  END IF;
   IF NOT was_paused THEN
     RAISE undefined_object USING
       MESSAGE = format('there is no pause for "%s"', name_or_prefix),

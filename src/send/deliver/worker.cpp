@@ -4,6 +4,7 @@
 
 #include "base/net/heap.hpp"
 #include "base/pg/error.hpp"
+#include "settings.hpp"
 
 namespace outbox::deliver {
 
@@ -27,7 +28,9 @@ Worker::Worker(const process::Place& place)
       reader_(place, log_, lanes_, in_flight_, servers_, withheld_, pauses_),
       parked_(dead_keys_, lanes_, in_flight_, servers_),
       progress_(place, log_, lanes_),
-      status_(place, lanes_) {}
+      status_(place, lanes_) {
+  if (pg_atomic_exchange_u32(&place.slot->may_be_sending, 1) != 0) abandoned_at_ = Clock::now();
+}
 
 // A paused worker reads on while there are withdrawn messages, so that its cursors pass them and they stop counting as pending.
 bool Worker::only_counts() const {
@@ -133,9 +136,13 @@ void Worker::back_off(const char* why) {
   status_.back_off(why);
 }
 
+// A request that Kafka has not answered can arrive after its producer is gone. A relay then does not hand over.
 void Worker::finish() {
   for (const auto& connection : servers_) connection->finish();
   apply_outcomes();
+  for (const auto& connection : servers_) hand_over_again(*connection);
+  const auto lease = std::chrono::milliseconds(settings::source_timeout);
+  if (!abandoned_at_ || *abandoned_at_ + lease < Clock::now()) pg_atomic_write_u32(&place_.slot->may_be_sending, 0);
   write_progress(true);
 }
 

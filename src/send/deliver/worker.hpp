@@ -107,6 +107,7 @@ class Worker final : public process::Job {
   Status status_;
 
   std::optional<Clock::time_point> finishing_since_;  // the next layout begins when nothing of this one is unwritten
+  std::optional<Clock::time_point> abandoned_at_;     // a producer has last ended with messages that had no outcome
   bool outcomes_without_kafka_ = false;               // messages were parked, left out, or found on their topic
   bool room_made_ = false;  // reports have made room with librdkafka for what waits: none need come to wake us
   Clock::time_point next_reload_{};

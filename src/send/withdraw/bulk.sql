@@ -9,11 +9,7 @@ BEGIN
       MESSAGE = format('topic "%s" also has scheduled messages, which were not withdrawn', topic),
       HINT = 'Find them in outbox.scheduled_messages, and remove them with outbox.cancel().';
   END IF;
-  IF EXISTS (TABLE outbox._source) THEN
-    RAISE NOTICE USING
-      MESSAGE = 'messages that still wait at a source were not withdrawn',
-      HINT = 'Repeat the call until it returns 0, and compare with outbox.backlog at the source.';
-  END IF;
+  PERFORM outbox._warn_of_rest_at_sources(topic);
 END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_later_messages IS 'notices of the messages that a withdrawal cannot reach';

@@ -8,6 +8,7 @@
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/shared/shared.hpp"
+#include "base/shared/sources.hpp"
 #include "write/log/columns.hpp"
 
 namespace outbox::log {
@@ -157,10 +158,12 @@ namespace {
 // The relay learns from outbox._released that a parked message was published, and may take a minute or two to look.
 bool relay_may_need_released() {
   constexpr int five_minutes_ms = 300'000;
+  constexpr int until_its_commit_ms = 5'000;
   shared::Database* database = shared::find(MyDatabaseId);
   if (!database || pg_atomic_read_u32(&database->relay_wanted) == 0) return false;
   const auto unparked_at = static_cast<TimestampTz>(pg_atomic_read_u64(&database->unparked_at));
-  return !TimestampDifferenceExceeds(unparked_at, GetCurrentTimestamp(), five_minutes_ms);
+  return !TimestampDifferenceExceeds(unparked_at, GetCurrentTimestamp(), five_minutes_ms) &&
+         !shared::have_sources_settled(TimestampTzPlusMilliseconds(unparked_at, until_its_commit_ms));
 }
 
 }  // namespace

@@ -173,7 +173,28 @@ Datum ask_registry(PG_FUNCTION_ARGS) {
   PG_RETURN_INT32(found.id);
 }
 
+// For a schema that another relay has saved.
+Datum check_stored_schema(PG_FUNCTION_ARGS) {
+  const auto argument = [fcinfo](int n) { return pg::call([=] { return text_to_cstring(PG_GETARG_TEXT_PP(n)); }); };
+  const pg::Result parts = pg::call([fcinfo] {
+    return pg::sql(
+        "SELECT s.type, t.text FROM outbox._schema s, unnest(array_prepend(s.schema, s.referenced)) WITH ORDINALITY t "
+        "(text, n) "
+        "WHERE s.id = $1 ORDER BY t.n",
+        PG_GETARG_INT32(1));
+  });
+  const auto bytes = [&parts](uint64 row, int column) { return pg::call([&] { return parts[row].bytes(column); }); };
+  RegisteredSchema stored;
+  stored.type = bytes(0, 1);
+  stored.text = bytes(0, 2);
+  for (uint64 row = 1; row < parts.count; row++) stored.referenced.emplace_back(bytes(row, 2));
+  check(stored, to_utf8(argument(2)));
+  const std::string url = registry_of(argument(0)).url();
+  return pg::call([&url] { return CStringGetTextDatum(url.c_str()); });
+}
+
 }  // namespace
 }  // namespace outbox::schema
 
 OUTBOX_FUNCTION(outbox_ask_registry, outbox::schema::ask_registry);
+OUTBOX_FUNCTION(outbox_check_stored_schema, outbox::schema::check_stored_schema);

@@ -13,7 +13,12 @@ class Wire:
         self._sockets = [socket.create_server((host, port))]
         self.port = self._sockets[0].getsockname()[1]
         self._sizes = []
-        _start(self._accept, cluster.port)
+        self.lead_to(cluster)
+        _start(self._accept)
+
+    def lead_to(self, cluster):
+        """For new connections. The others stay where they are."""
+        self._target = cluster.port
 
     @property
     def traffic(self):
@@ -28,10 +33,10 @@ class Wire:
             _shut(one)
             one.close()
 
-    def _accept(self, port):
+    def _accept(self):
         with contextlib.suppress(OSError):
             while True:
-                ends = [self._sockets[0].accept()[0], socket.create_connection(("127.0.0.1", port))]
+                ends = [self._sockets[0].accept()[0], socket.create_connection(("127.0.0.1", self._target))]
                 self._sockets += ends
                 _start(self._forward, *ends)
                 _start(self._forward, *reversed(ends))

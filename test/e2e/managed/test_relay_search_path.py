@@ -1,7 +1,7 @@
 """Whoever may create objects at a source gets none of them to run as the relay's role."""
 
 import pytest
-from harness import released
+from harness import released, wait_until
 from harness.followed import QUICK, T
 from harness.followed_at_source import FollowedAtSource
 from harness.source import WITHOUT_LIBRARY, Source, released_script
@@ -45,6 +45,16 @@ def managed(make_cluster):
     return cluster
 
 
+def save_hold_and_hand_over(relay, source):
+    relay.cluster.configure(**{"outbox.source_parked_limit": "1kB"})
+    relay.cluster.reload()
+    relay.run("SELECT outbox.keep_rules_in('original'), outbox.pause_topic('held')")
+    is_held = "SELECT code = 'topics_held' FROM outbox.sources"
+    wait_until(lambda: source.sql("SELECT outbox.enqueue('held', repeat('x', 1000))") and relay.value(is_held))
+    source.wait_backlog("(SELECT count(*) = 1 FROM outbox._saved_rules)")
+    relay.cluster.stop()
+
+
 @pytest.mark.parametrize("version", ["present", *released.to_update(released.since("0.5"))])
 def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(managed, make_cluster, kafka, unique, version):
     script = None if version == "present" else released_script(version)
@@ -53,8 +63,10 @@ def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(m
     pair.deploy("ALTER TABLE t ADD w int; UPDATE t SET w = 1 WHERE id = 1", "t")
     assert pair.relay.rows("SELECT rows, missing + stale + extra FROM outbox.verify_source_table('original', 't')") == [(20, 0)]
     pair.original.run("CALL outbox.repair('t')")
+    if version == "present":
+        save_hold_and_hand_over(pair.relay, pair.original.source)
 
-    pair.original.wait(lambda: not pair.original.source.sql(NOT_CALLED))
+    wait_until(lambda: not pair.original.source.sql(NOT_CALLED))
     assert "a trap has run as relay" not in managed.log
 
 

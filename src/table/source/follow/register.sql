@@ -67,26 +67,22 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._topic_differs(task.topic, 'schema_registered_late') WHERE is_refused;
 $$;
 
--- As outbox._releases_topics(), for the messages above an id. Both settings have a JSON object with that id by topic.
-CREATE OR REPLACE FUNCTION outbox._releases_shapes() RETURNS boolean
-LANGUAGE plpgsql VOLATILE
+-- The id above which each topic is held (managed/source/hold.sql). A withheld topic is held as a whole.
+CREATE OR REPLACE FUNCTION outbox._held_by_captures() RETURNS jsonb
+LANGUAGE plpgsql VOLATILE SET enable_seqscan = on
 AS $$
 DECLARE
-  before constant jsonb := nullif(current_setting('outbox_source.held_above', true), '');
   newest constant text := (SELECT max(after_id) FROM outbox._sent_shape WHERE is_held OR NOT is_described);
-  held jsonb;
-  released jsonb;
+  held jsonb := (SELECT jsonb_object_agg(topic, 0)
+                 FROM (SELECT topic FROM outbox._withheld_topic UNION ALL TABLE outbox._unregistered_topic) AS whole);
 BEGIN
-  IF newest IS NOT NULL OR before IS NOT NULL THEN
-    held := (SELECT jsonb_object_agg(topic, after_id) FROM outbox._held_shapes);
-    released := (SELECT jsonb_object_agg(key, value) FROM jsonb_each(before) WHERE (held -> key <= value) IS NOT TRUE);
+  IF newest IS NOT NULL THEN
+    held := outbox._lowest_ids(held, (SELECT jsonb_object_agg(topic, after_id) FROM outbox._held_shapes));
   END IF;
   IF newest <> concat(current_setting('outbox_source.newest_shape', true)) THEN
     RAISE INFO 'outbox has news';
   END IF;
-  PERFORM set_config('outbox_source.held_above', concat(held), false),
-          set_config('outbox_source.released_above', concat(released), false),
-          set_config('outbox_source.newest_shape', concat(newest), false);
-  RETURN released IS NOT NULL;
+  PERFORM set_config('outbox_source.newest_shape', concat(newest), false);
+  RETURN held;
 END
 $$;

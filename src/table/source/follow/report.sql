@@ -71,23 +71,3 @@ BEGIN
   RETURN members;
 END
 $$;
-
--- A window leaves out the topics that are withheld when it is opened. The first one after their release has all of
--- their rows, so each key keeps its order. The session remembers both lists for outbox._fetch().
-CREATE OR REPLACE FUNCTION outbox._releases_topics() RETURNS boolean
-LANGUAGE plpgsql VOLATILE SET enable_seqscan = on
-AS $$
-DECLARE
-  before constant text[] := string_to_array(current_setting('outbox_source.withheld', true), ' ');
-  withheld constant text[] := ARRAY(SELECT topic FROM outbox._withheld_topic
-                                    UNION ALL TABLE outbox._unregistered_topic);
-  released text[];
-BEGIN
-  IF NOT before <@ withheld THEN
-    released := ARRAY(SELECT unnest(before) EXCEPT SELECT unnest(withheld));
-  END IF;
-  PERFORM set_config('outbox_source.withheld', array_to_string(withheld, ' '), false),
-          set_config('outbox_source.released', array_to_string(released, ' '), false);
-  RETURN outbox._releases_shapes() OR released IS NOT NULL;
-END
-$$;

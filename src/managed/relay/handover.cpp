@@ -1,0 +1,77 @@
+// How a relay takes a source, and how it gives that up when it stops.
+//
+// A relay that is gone may still be sending, so the next one waits until its lease has surely run out. Only the relay
+// itself can shorten that: it settles what Kafka has, ends its lease, and tells the source if no worker has anything left
+// that can still arrive.
+#include <algorithm>
+
+#include "managed/relay/append.hpp"
+#include "managed/relay/source.hpp"
+
+namespace outbox::relay {
+
+using namespace std::chrono_literals;
+using shared::SourceState;
+
+void Source::take_source(Session& session, const Taken& taken) {
+  const auto now = Clock::now();
+  // Only a script that can hand over rewards a relay for asking often.
+  const Clock::duration pause = std::min<Clock::duration>(can_hand_over(session) ? 500ms : 2s, timeout_ / 4);
+  session.is_with_other_relay = taken.other_relay && taken.other_relay != definition.relay;
+  if (session.is_with_other_relay) {
+    session.ask_at = now + pause;
+    return set_state(SourceState::waiting, Code::other_relay, "another relay has this source: " + *taken.other_relay);
+  }
+  if (taken.other_relay) {
+    session.ask_at = now + 250ms;
+    return set_state(
+        SourceState::backing_off, Code::source_refuses,
+        "an earlier session of this relay still has the source. If that lasts, call pg_terminate_backend(" +
+            std::to_string(taken.pid) + ") there");
+  }
+  session.locked_at = session.locked_at.value_or(now);
+  if (const Clock::duration wait = wait_for_last_relay(taken); wait > 0s) {
+    session.ask_at = now + std::min(pause, wait);
+    return set_state(SourceState::waiting, Code::other_relay, "it takes over when the last relay has stopped sending");
+  }
+  // The keeper tells of newer rules with each answer.
+  if (!keeps_rules() && !rules_.are_fresh_since(*session.locked_at)) {
+    session.ask_at = now + 100ms;
+    return;
+  }
+  captures_.begin_session();
+  session.first_id = next_log_id();
+  shared::begin_lease(entry_, {session.first_id, session.asked_at + timeout_});
+}
+
+// Set-ups for the releases before 0.9 call outbox.add_source() first, and add their rules during the wait. So a new relay
+// that loads no rules keeps that time after a handover, too.
+Clock::duration Source::wait_for_last_relay(const Taken& taken) const {
+  if (!taken.is_handed_over) return taken.wait;
+  if (!rules_.keeper().empty()) return 0s;
+  return std::min<Clock::duration>(taken.wait, added_at_ + timeout_ + 2s - Clock::now());
+}
+
+void Source::leave_after_settling(bool (*is_quiet)()) {
+  if (leaving_->is_quiet) return;
+  leaving_ = {is_quiet, Clock::now()};
+  if (session_) session_->outstanding.look_soon();
+}
+
+// What is not settled is only repeated, so a round over very many slow rows is not waited for.
+bool Source::give_up_if_settled(Session& session) {
+  const bool is_settled = session.outstanding.noted_until() >= leaving_->settles_since;
+  if (!leaving_->is_quiet || (!is_settled && Clock::now() < leaving_->settles_since + 2s)) return false;
+  leaving_->is_over = true;
+  shared::end_lease(entry_);
+  if (can_hand_over(session) && leaving_->is_quiet()) send(session, Call::give_up, give_up_request(definition.relay));
+  return true;
+}
+
+bool Source::has_left() const {
+  if (!session_ || !session_->greeting.is_done()) return true;
+  const bool saves = keeps_rules() && rules_.next() <= Clock::now();
+  return (leaving_->is_over || session_->first_id == 0) && session_->link.is_idle() && !saves;
+}
+
+}  // namespace outbox::relay

@@ -1,0 +1,57 @@
+-- The topics whose messages a relay leaves at their source (holds.hpp), and the warning of a withdrawal.
+
+CREATE TABLE outbox._held_at_source (
+  source text        NOT NULL,
+  topic  text        COLLATE "C" NOT NULL,
+  since  timestamptz NOT NULL DEFAULT clock_timestamp(),
+  PRIMARY KEY (source, topic)
+);
+COMMENT ON TABLE outbox._held_at_source IS 'the topics of which the relay has left messages at a source';
+SELECT pg_extension_config_dump('outbox._held_at_source', '');
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._held_at_source
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._held_at_source ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._held_at_source IS
+  'leaves out what a subscription brings from another server';
+
+CREATE FUNCTION outbox._note_holds(its_source text, holds jsonb) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  DELETE FROM outbox._held_at_source WHERE source = its_source AND NOT holds ? topic;
+  INSERT INTO outbox._held_at_source SELECT its_source, jsonb_object_keys(holds) ON CONFLICT DO NOTHING;
+  SELECT outbox._wake_alerts() WHERE holds <> '{}';
+$$;
+COMMENT ON FUNCTION outbox._note_holds IS 'stores which topics are held at a source; they are the keys of holds';
+
+CREATE FUNCTION outbox._is_behind(source text) RETURNS boolean
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_is_behind';
+COMMENT ON FUNCTION outbox._is_behind IS 'whether the relay has yet to fetch a backlog from this source';
+
+CREATE FUNCTION outbox._warn_of_rest_at_sources(its_topic text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The relay stores a hold before it ceases to be behind, so this is asked first.
+  behind constant text := (SELECT min(name) FROM outbox._source WHERE outbox._is_behind(name));
+  holding constant text := (SELECT min(source) FROM outbox._held_at_source WHERE topic = its_topic COLLATE "C");
+BEGIN
+  IF holding IS NOT NULL THEN
+    RAISE WARNING USING
+      MESSAGE = format('more messages of topic "%s" wait at source "%s", and were not withdrawn', its_topic, holding),
+      DETAIL = 'The relay has left them there, and outbox.alerts says why. A resume would publish them.',
+      HINT = 'Discard the withdrawn messages and repeat the call until this warning ends, or raise '
+             'outbox.source_parked_limit.';
+  ELSIF behind IS NOT NULL THEN
+    RAISE WARNING USING
+      MESSAGE = format('more messages of topic "%s" may wait at source "%s", and were not withdrawn',
+                       its_topic, behind),
+      DETAIL = 'The relay has not fetched all that waits there. A resume would publish them.',
+      HINT = 'Repeat the call until this warning ends.';
+  ELSIF EXISTS (TABLE outbox._source) THEN
+    RAISE NOTICE USING
+      MESSAGE = 'messages that still wait at a source were not withdrawn',
+      HINT = 'Repeat the call until it returns 0, and compare with outbox.backlog at the source.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_rest_at_sources IS 'tells of the messages that a withdrawal cannot reach';

@@ -1,0 +1,99 @@
+#include "managed/relay/rules.hpp"
+
+#include <algorithm>
+
+#include "base/pg/feature.hpp"
+#include "base/pg/sql.hpp"
+#include "base/process/transaction.hpp"
+
+namespace outbox::relay {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+std::string text_in(const pg::Row& row, int column) {
+  return std::string(pg::call([&] { return row.bytes(column); }));
+}
+
+// Server code.
+pg::Row merge(const char* keeper, const SavedRules& saved, const char* noted_version) {
+  const auto text = [](std::optional<std::string_view> given) {
+    return given ? pg::Value(*given) : pg::Value(TEXTOID, 0, true);
+  };
+  const std::string_view bytes = saved.document.value_or("");
+  const pg::Value document(BYTEAOID,
+                           PointerGetDatum(cstring_to_text_with_len(bytes.data(), static_cast<int>(bytes.size()))),
+                           !saved.document);
+  return pg::sql("SELECT known, offer_stamp, offer, refusal FROM outbox._merge_rules($1, $2, $3, $4, $5)", keeper,
+                 text(saved.stamp), document, text(saved.error), noted_version)[0];
+}
+
+}  // namespace
+
+void Rules::reload() {
+  if (!pg::call([] { return pg::has(Feature::saved_rules); })) {
+    *this = {};
+    return;
+  }
+  const pg::Row found =
+      pg::call([] { return pg::sql("SELECT source, version, is_loaded FROM outbox._look_at_rules()")[0]; });
+  if (std::string keeper = text_in(found, 1); keeper != keeper_) {
+    *this = {};
+    keeper_ = std::move(keeper);
+  }
+  is_loaded_ |= found.boolean(3);
+  if (!found.boolean(3)) look_soon();
+  std::string version = text_in(found, 2);
+  if (version == version_) return;
+  const pg::Result sources = pg::call([] { return pg::sql("SELECT outbox._sources_with_withdrawals()"); });
+  withdrawn_from_.clear();
+  for (const pg::Row& row : sources) withdrawn_from_.insert(text_in(row, 1));
+  version_ = std::move(version);
+  changed_at_ = Clock::now();
+  look_soon();
+}
+
+bool Rules::are_fresh_since(Clock::time_point time) {
+  if (keeper_.empty() || is_keeper_away_ || looked_at_ >= time) return true;
+  look_soon();
+  return false;
+}
+
+void Rules::confirm_withdrawals() {
+  if (noted_version_ == version_) return;
+  noted_version_ = version_;
+  look_soon();
+}
+
+// The keeper may have been restored.
+void Rules::begin_session() {
+  known_.clear();
+  offer_.reset();
+  look_soon();
+}
+
+Request Rules::request(const std::string& relay) {
+  look_at_ = Clock::time_point::max();
+  return rules_request(relay, known_, std::exchange(offer_, std::nullopt));
+}
+
+void Rules::take(const Answer& answer, Clock::time_point asked_at) {
+  const SavedRules saved = read_saved_rules(answer);
+  const process::Transaction transaction(true);
+  const pg::Row merged = pg::call([&] { return merge(keeper_.c_str(), saved, noted_version_.c_str()); });
+  const std::string refusal = printable(text_in(merged, 4));
+  const bool is_merged = !merged.is_null(1);
+  known_ = text_in(merged, 1);
+  if (!merged.is_null(3)) offer_ = {text_in(merged, 2), text_in(merged, 3)};
+  transaction.commit();
+  are_unusable_ = !refusal.empty();
+  if (are_unusable_) throw Trouble(Code::awaits_rules, refusal);
+  if (offer_ || !is_merged) look_at_ = std::min(look_at_, Clock::now() + (saved.error || !is_merged ? 1s : 0s));
+  if (!is_merged) return;
+  is_loaded_ = true;
+  is_keeper_away_ = false;
+  looked_at_ = asked_at;
+}
+
+}  // namespace outbox::relay

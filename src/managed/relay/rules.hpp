@@ -1,0 +1,56 @@
+// The rules of this relay, and the source in which they are saved, the *keeper*. rules_merge.sql does the work, and this
+// class says when. Its requests go through the keeper's session, and need no lease. Owner: the process; it outlives the
+// sources. C++ code, outside of a transaction.
+#pragma once
+
+#include <set>
+
+#include "managed/relay/protocol.hpp"
+
+namespace outbox::relay {
+
+class Rules {
+ public:
+  // In a transaction, whenever a rule may have changed.
+  void reload();
+
+  // False with the SQL of an earlier version.
+  [[nodiscard]] bool exist() const { return !version_.empty(); }
+  [[nodiscard]] const std::string& version() const { return version_; }
+  [[nodiscard]] const std::string& keeper() const { return keeper_; }  // empty: the rules are not saved
+  // Schemas and formats apply when a message is fetched, so no source is fetched from before the rules are loaded.
+  [[nodiscard]] bool allow_fetching() const { return keeper_.empty() || (is_loaded_ && !are_unusable_); }
+  // Whether the keeper was asked for a newer revision since then, or is away. If not, it will be asked.
+  bool are_fresh_since(Clock::time_point time);
+
+  // A resume is not passed on before the sources have noted the withdrawals that came before it.
+  [[nodiscard]] Clock::time_point changed_at() const { return changed_at_; }
+  [[nodiscard]] bool has_withdrawals_from(const std::string& source) const { return withdrawn_from_.contains(source); }
+  void confirm_withdrawals();
+
+  // For the session of the keeper.
+  void begin_session();
+  void lose_keeper() { is_keeper_away_ = true; }
+  void look_soon() { look_at_ = {}; }
+  [[nodiscard]] Clock::time_point next() const { return look_at_; }
+  Request request(const std::string& relay);
+  // Throws Trouble if the saved rules cannot be used.
+  void take(const Answer& answer, Clock::time_point asked_at);
+
+ private:
+  std::string keeper_;
+  std::string version_;        // of outbox._rule_version
+  std::string noted_version_;  // the last one whose withdrawals are confirmed
+  Clock::time_point changed_at_{};
+  std::set<std::string> withdrawn_from_;
+  bool is_loaded_ = false;
+  bool are_unusable_ = false;
+  bool is_keeper_away_ = false;
+
+  std::string known_;  // the stamp of the revision that the keeper had last
+  std::optional<Revision> offer_;
+  Clock::time_point look_at_{};
+  Clock::time_point looked_at_{};
+};
+
+}  // namespace outbox::relay

@@ -1,0 +1,88 @@
+-- Gives this relay one rule that another one has saved. Each is checked as its public call would check it, because the
+-- owner of the source can write anything there, and that relay may have had other servers and settings.
+
+CREATE FUNCTION outbox._check_stored_schema(topic text, id integer, message text) RETURNS text
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_check_stored_schema';
+COMMENT ON FUNCTION outbox._check_stored_schema IS
+  'an error unless the topic can be encoded with this schema; returns the URL of its registry, which is not asked';
+
+CREATE FUNCTION outbox._load_schema(saved jsonb, schemas jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  used outbox._topic_schema := jsonb_populate_record(NULL::outbox._topic_schema, saved);
+  stored constant outbox._schema := jsonb_populate_record(NULL::outbox._schema, schemas -> used.id::text);
+  registry text;
+BEGIN
+  used.part := outbox._schema_part(used.topic, used.part);
+  used.set_at := clock_timestamp();
+  IF (stored.type IN ('AVRO', 'JSON', 'PROTOBUF') AND (used.part = 'value' OR used.type = '')) IS NOT TRUE THEN
+    RAISE invalid_parameter_value USING MESSAGE = 'outbox.set_schema() cannot have set it';
+  END IF;
+  PERFORM outbox._store_schema(used.id, saved ->> 'registry', stored.type, stored.schema, stored.referenced,
+                               used.topic, used.part || used.type);
+  INSERT INTO outbox._topic_schema VALUES (used.*);
+  registry := outbox._check_stored_schema(used.topic, used.id, coalesce(used.message, ''));
+  IF rtrim(registry, '/') <> rtrim(saved ->> 'registry', '/') THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('its id is of the Schema Registry %s, and this relay has %s', saved ->> 'registry', registry),
+      HINT = 'Correct "schema.registry.url", or call outbox.set_schema() here.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._load_schema IS 'gives a topic a saved schema; schemas: as from outbox._present_schemas()';
+
+CREATE FUNCTION outbox._load_pause(its_pattern text, saved jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The workers tell which pauses they hold by the time of the newest, so none may lie in the future.
+  since constant timestamptz := least((saved ->> 'paused_at')::timestamptz, clock_timestamp());
+BEGIN
+  IF its_pattern = '' THEN
+    DELETE FROM outbox._pause WHERE paused;
+    INSERT INTO outbox._pause SELECT true, since, saved ->> 'paused_by' WHERE saved IS NOT NULL;
+  ELSE
+    PERFORM outbox._check_pattern(its_pattern);
+    DELETE FROM outbox._paused_topic WHERE pattern = its_pattern;
+    INSERT INTO outbox._paused_topic SELECT its_pattern, since, saved ->> 'paused_by' WHERE saved IS NOT NULL;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._load_pause IS 'sets or ends a pause; an empty pattern stands for the database';
+
+CREATE FUNCTION outbox._load_rule(kind text, its_name text, saved jsonb, schemas jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET intervalstyle = postgres
+AS $$
+DECLARE
+  with_name constant jsonb := saved || jsonb_build_object('pattern', its_name);
+  first_word constant text := split_part(its_name, ' ', 1);
+  rest constant text := substr(its_name, length(first_word) + 2);
+BEGIN
+  CASE kind
+  WHEN 'topic rule' THEN
+    PERFORM outbox._check_create_with(saved -> 'create_with');
+    PERFORM outbox._check_server((saved ->> 'server')::name) WHERE saved ->> 'server' IS NOT NULL;
+    PERFORM outbox._take_setting(kind, its_name, with_name);
+  WHEN 'record format' THEN
+    PERFORM outbox._check_pattern(its_name), outbox._take_setting(kind, its_name, with_name);
+    PERFORM outbox._check_format(format) FROM outbox._record_format AS format WHERE pattern = its_name;
+  WHEN 'alert rule' THEN
+    DELETE FROM outbox._alert_rule WHERE code = its_name;
+    PERFORM outbox.set_alert(its_name, enabled, after, threshold, repeat_after)
+    FROM jsonb_populate_record(NULL::outbox._alert_rule, saved)
+    WHERE saved IS NOT NULL;
+  WHEN 'schema' THEN
+    DELETE FROM outbox._topic_schema WHERE topic = first_word AND concat_ws(' ', part, nullif(type, '')) = rest;
+    PERFORM outbox._load_schema(saved, schemas) WHERE saved IS NOT NULL;
+  WHEN 'pause' THEN
+    PERFORM outbox._load_pause(its_name, saved);
+  WHEN 'watched group' THEN
+    PERFORM outbox.watch_group(first_word, rest) WHERE saved IS NOT NULL;
+    PERFORM outbox.unwatch_group(first_word, rest) WHERE saved IS NULL;
+  ELSE
+    RAISE feature_not_supported USING MESSAGE = 'this version has no such rules', HINT = 'Update the relay.';
+  END CASE;
+END
+$$;
+COMMENT ON FUNCTION outbox._load_rule IS 'sets one row of outbox._present_rules(); NULL removes it';

@@ -1,0 +1,122 @@
+// How a source is fetched from: window by window, and each window chunk by chunk.
+#include <algorithm>
+
+#include "managed/relay/append.hpp"
+#include "managed/relay/checks.hpp"
+#include "managed/relay/source.hpp"
+#include "settings.hpp"
+
+namespace outbox::relay {
+
+using namespace std::chrono_literals;
+using shared::SourceState;
+
+bool Source::may_fetch(const Session& session) const {
+  return !leaving_ && rules_.allow_fetching() && session.outstanding.has_room(limits_);
+}
+
+void Source::fetch(Session& session) {
+  if (session.awaited && is_pending(session.awaited->message_id)) {
+    session.ask_at = Clock::now() + 200ms;
+  } else if (session.window.is_open()) {
+    session.awaited.reset();
+    const auto request = measures_ ? measured_fetch_request : fetch_request;
+    send(session, Call::fetch, request(definition.relay, session.window, !session.is_rescan || session.is_release));
+  } else {
+    session.is_release |= session.holds.release_unless([&](std::string_view topic) {
+      return session.guard.lacks_rule_for(topic) ||
+             session.outstanding.room().is_still_taken_by(hash_of_topic(topic), limits_);
+    });
+    if (!tell_source(session)) ask_for_window(session);
+  }
+}
+
+// Rows that are loaded from a dump have xids that no window has. So all rows are looked at again now and then, while they
+// are few. Such a rescan also releases the held rows of a script before 0.9, which knows of no holds.
+void Source::ask_for_window(Session& session) {
+  const auto now = Clock::now();
+  const bool are_few = session.outstanding.pending() < 1000 && session.holds.empty();
+  session.is_rescan = !session.window.end.empty() &&
+                      (session.is_release ? !can_hand_over(session) : session.rescan_at <= now && are_few);
+  if (session.is_rescan) session.window.end.clear();
+  // The lease counts from a request, so it has to last for two waits. Nothing can be settled during a wait, so while Kafka has yet to
+  // take a message, the waits begin short and double. Nor can rules be saved, or the source be handed over.
+  Clock::duration wait = std::min<Clock::duration>(timeout_ / 3, keeps_rules() ? 1s : 4s);
+  if (session.outstanding.pending() > 0) wait = std::min(wait, now - session.fetched_at);
+  const Clock::duration step = poll_interval(session);
+  if (can_watch(session) && !session.window.end.empty() && wait > step)
+    send(session, Call::await, await_request(definition.relay, session.window.end, wait, step));
+  else
+    send(session, Call::window, window_request(definition.relay, session.window.end));
+}
+
+// Each call costs the source about a third of a millisecond, most of it for waking up.
+Clock::duration Source::poll_interval(const Session& session) {
+  return 1ms * settings::source_poll_interval * (Clock::now() - session.fetched_at > 5s ? 3 : 1);
+}
+
+void Source::take_window(Session& session, const Answer& answer) {
+  const auto now = Clock::now();
+  if (session.window.end.empty()) session.rescan_at = now + 1min;
+  session.window = read_window(answer, std::move(session.window.end));
+  session.clock_ahead =
+      IS_VALID_TIMESTAMP(session.window.opened_at) ? session.window.opened_at - GetCurrentTimestamp() : 0;
+  if (session.window.is_open()) return;
+  session.ask_at = session.asked_at + poll_interval(session);
+  end_window(session);
+  set_running(session);
+}
+
+void Source::take_chunk(Session& session, const Answer& answer) {
+  Chunk chunk = read_chunk(answer, session.window);
+  // In both cases the rows are fetched again.
+  if (keeps_rules() && rules_.next() <= Clock::now()) return;
+  if (can_watch(session) && captures_.must_ask_before(chunk.rows)) return;
+  if (can_hand_over(session)) session.guard.note_topics(chunk.rows);
+  const auto asked_at = session.asked_at;
+  const std::int64_t before = std::exchange(session.window.after_id, chunk.reached_id);
+  session.window.span = chunk.next_span;
+  // The source works on the next request while this process appends.
+  if (session.window.is_open()) ask(session);
+  const auto leaves = [&](const SourceRow& row, bool needs_room) { return leaves_at_source(session, row, needs_room); };
+  const Appending::Result result =
+      append_chunk(chunk.rows, {definition.name, session.first_id, session.is_rescan, leaves}, session.outstanding);
+  if (result.awaited) {
+    session.window.after_id = before;
+    if (!session.link.is_idle() && session.call == Call::fetch) session.call = Call::fetch_in_vain;
+    session.awaited = outstanding_of(*result.awaited);
+    session.ask_at = Clock::now() + 50ms;
+    return set_state(SourceState::running, Code::earlier_messages,
+                     "messages that were fetched before the last connection wait for the worker: see outbox.workers");
+  }
+  if (result.count > 0) {
+    session.fetched_at = Clock::now();
+    session.address.postpone();
+  }
+  status_.fetched += static_cast<std::int64_t>(result.count);
+  if (!session.window.is_open() && session.window.few) session.ask_at = asked_at + poll_interval(session);
+  // A rescan reads past all dead rows, which takes long behind a long transaction.
+  if (session.window.seen.empty()) session.rescan_at += (Clock::now() - asked_at) * 100;
+  if (!session.window.is_open()) end_window(session);
+  set_running(session);
+}
+
+// Once a row of a topic is left, so are all later ones, or they would overtake it. A row whose topic is illegal becomes a
+// dead letter of another topic.
+bool Source::leaves_at_source(Session& session, const SourceRow& row, bool needs_room) const {
+  if (session.holds.has(row)) return true;
+  const bool lacks_room = needs_room && session.outstanding.room().is_taken_by(hash_of_topic(row.topic), limits_);
+  if ((!lacks_room && !session.guard.lacks_rule_for(row.topic)) || !has_legal_topic(row)) return false;
+  session.holds.add(row);
+  return true;
+}
+
+void Source::end_window(Session& session) {
+  session.holds.store(definition.name);
+  session.is_release = false;
+  if (session.scanned_at) return;
+  session.scanned_at = Clock::now();
+  session.outstanding.look_soon();
+}
+
+}  // namespace outbox::relay

@@ -1,0 +1,148 @@
+"""Random stories of two relays with saved rules on a real Kafka. OUTBOX_SEED repeats one.
+
+Operators set rules, pause, withdraw and resume on either relay. Relays are stopped, killed and replaced by empty ones, and
+the source is restored. No message is lost, and none is published against a rule or a pause that was shown as saved.
+"""
+
+import pytest
+from harness import seeded, size, wait_until
+from harness.relay import Relay
+
+SETTINGS = {"outbox.source_timeout": "2s", "outbox.source_parked_limit": "30kB"}
+HAS_SOURCE = "SELECT state = 'running' AND code IS DISTINCT FROM 'earlier_messages' FROM outbox.sources"
+SAVED = "SELECT (SELECT convert_from(document, 'UTF8')::jsonb -> 'rules' FROM outbox._saved_rules)"
+STATE = "SELECT (headers ->> 'rule')::integer, pause IS NOT NULL FROM outbox.topics WHERE topic = %s"
+
+
+class Story:
+    def __init__(self, source, make_cluster, kafka, topics, dice):
+        self.source, self.make_cluster, self.kafka, self.topics, self.dice = source, make_cluster, kafka, topics, dice
+        self.relays = [self.new_relay(), self.new_relay()]
+        self.rule, self.paused = dict.fromkeys(topics, 0), set()  # as shown as saved; a rule is a constant header
+        self.messages = {}  # by number: its topic, and the topic's rule when it was enqueued
+        self.forbidden = {topic: set() for topic in topics}  # enqueued during the present pause
+        self.withdrawn, self.dead, self.has_backup = set(), set(), False
+
+    def new_relay(self):
+        return Relay(self.make_cluster(SETTINGS), self.kafka).add(self.source, keeps_rules=True)
+
+    def fetching(self):
+        return wait_until(lambda: next((relay for relay in self.relays if relay.value(HAS_SOURCE)), None))
+
+    def knowing(self, topic):
+        """Either relay, once it has loaded what the other one has saved."""
+        relay = self.dice.choice(self.relays)
+        wait_until(lambda: self.knows(relay, topic))
+        return relay
+
+    def knows(self, relay, topic):
+        ((rule, is_paused),) = relay.sql(STATE, [topic]) or [(None, False)]
+        return (rule or 0, is_paused) == (self.rule[topic], topic in self.paused)
+
+    def published(self, topic):
+        return {int(record.value) for record in self.kafka.read_all(topic)}
+
+    def enqueue(self, topic=None):
+        topic, first = topic or self.dice.choice(self.topics), len(self.messages)
+        numbers = range(first, first + self.dice.choice([1, 20, 150]))
+        self.source.sql("SELECT outbox.enqueue(%s, n, n %% 5) FROM generate_series(%s::int, %s::int) n", [topic, first, numbers[-1]])
+        self.messages |= dict.fromkeys(numbers, (topic, self.rule[topic]))
+        if topic in self.paused:
+            self.forbidden[topic] |= set(numbers)
+
+    def set_rule(self):
+        topic = self.dice.choice(self.topics)
+        relay = self.knowing(topic)
+        self.rule[topic] += 1
+        relay.call("set_record_format(%s, headers => jsonb_build_object('rule', %s::text))", topic, self.rule[topic])
+        relay.wait_saved()
+        self.enqueue(topic)
+
+    def pause(self, topic=None):
+        topic = topic or self.dice.choice(self.topics)
+        relay = self.dice.choice(self.relays)
+        relay.call("pause_topic(%s)", topic)
+        relay.wait_saved()
+        self.paused.add(topic)
+        self.enqueue(topic)
+
+    def resume(self, topic=None, relay=None):
+        topic = topic or self.dice.choice(self.topics)
+        if topic in self.paused:
+            relay = relay or self.knowing(topic)
+            assert not self.published(topic) & self.forbidden[topic]
+            relay.call("resume_topic(%s)", topic)
+            relay.wait_saved()
+            self.paused.remove(topic)
+            self.forbidden[topic] = set()
+
+    def withdraw_and_resume(self):
+        """The withdrawal counts when the resume is shown as saved, whatever becomes of that relay next."""
+        topic = self.dice.choice(self.topics)
+        self.pause(topic)
+        relay = self.fetching()
+        wait_until(lambda: self.knows(relay, topic))
+        relay.call("withdraw_all(%s, 'why', key => %s)", topic, self.dice.choice([None, "1"]))
+        letters = {int(payload) for (payload,) in relay.sql("SELECT payload FROM outbox.dead_letters WHERE topic = %s", [topic])}
+        if self.dice.random() < 0.5:
+            relay.call("discard_all(%s, 'why')", topic)
+        self.dead |= letters  # Those from before the pause may be in Kafka or not.
+        self.withdrawn |= letters & self.forbidden[topic]
+        self.resume(topic, relay)
+
+    def lose_relay(self):
+        place = self.relays.index(self.fetching()) if self.dice.random() < 0.7 else self.dice.randrange(2)
+        cluster = self.relays[place].cluster
+        cluster.stop(self.dice.choice(["fast", "immediate"]))
+        if self.dice.random() < 0.5:
+            cluster.start()
+        else:
+            cluster.close()
+            self.relays[place] = self.new_relay()
+
+    def back_up_or_restore(self):
+        """The restore takes back rules and pauses, and both relays survive it. Messages would only be repeated or gone."""
+        tables = ("_saved_rules", "_guarded_topic", "_handover")
+        self.has_backup = not self.has_backup
+        if self.has_backup:
+            self.source.sql("CREATE SCHEMA backup; " + "".join(f"CREATE TABLE backup.{t} AS TABLE outbox.{t};" for t in tables))
+            return
+        for relay in self.relays:
+            relay.wait_saved()
+            wait_until(lambda relay=relay: all(self.knows(relay, topic) for topic in self.topics))
+        admin, saved = self.source.cluster, self.source.value(SAVED)
+        admin.sql("ALTER ROLE relay NOLOGIN")
+        admin.sql("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'relay'")
+        self.source.sql("".join(f"DELETE FROM outbox.{t}; INSERT INTO outbox.{t} TABLE backup.{t};" for t in tables))
+        self.source.sql("DROP SCHEMA backup CASCADE")
+        admin.sql("ALTER ROLE relay LOGIN")
+        wait_until(lambda: self.source.value(SAVED) == saved)
+
+    def check(self):
+        for topic in self.topics:
+            self.resume(topic)
+        self.fetching()
+        self.source.wait_backlog("waiting = 0")
+        for topic in self.topics:
+            records = self.kafka.read_all(topic)
+            found = [int(record.value) for record in records]
+            wanted = {number for number, (of, _) in self.messages.items() if of == topic}
+            assert wanted - self.dead <= set(found) <= wanted - self.withdrawn
+            for number, record in zip(found, records, strict=True):
+                assert int(dict(record.headers).get("rule", 0)) >= self.messages[number][1], f"{number} was published under an older rule"
+            for key in range(5):
+                first_copies = list(dict.fromkeys(number for number in found if number % 5 == key))
+                assert first_copies == sorted(first_copies)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", range(size(1, 12)))
+def test_no_message_is_lost_or_published_against_what_was_shown_as_saved(source, make_cluster, kafka, unique, story):
+    topics = [kafka.create_topic(f"{unique}.{name}", 1) for name in "ab"]
+    told = Story(source, make_cluster, kafka, topics, seeded(f"relays {story}"))
+    steps = [told.enqueue, told.set_rule, told.pause, told.resume, told.withdraw_and_resume, told.lose_relay, told.back_up_or_restore]
+    steps *= size(2, 6)
+    for step in told.dice.sample(steps, len(steps)):
+        print(step.__name__)
+        step()
+    told.check()

@@ -1,0 +1,236 @@
+"""outbox.keep_rules_in(): a new relay behaves like the old one, and two relays share their rules and pauses."""
+
+import json
+
+import pytest
+from harness import wait_until
+from harness.fixed_registry import remembering_registry
+from harness.source import Source, released_script, source_script
+from psycopg import errors
+
+from .numbered import enqueue, numbers, pass_a_message
+
+SCHEMA = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "n", "type": "int"}]})
+SHOWN = """SELECT (SELECT jsonb_agg(to_jsonb(t) - '{parked, paused_since, next_attempt_at, last_error}'::text[] ORDER BY topic) FROM outbox.topics t),
+                  (SELECT jsonb_agg(to_jsonb(s) - 'set_at' ORDER BY topic, part) FROM outbox.schemas s),
+                  (SELECT jsonb_agg(r ORDER BY code) FROM outbox.alert_rules r),
+                  (SELECT array_agg(DISTINCT topic || "group") FROM outbox.consumer_groups)"""
+ATTEMPTS = "SELECT jsonb_object_agg(topic, attempts) FROM outbox.topics WHERE rule IS NOT NULL"
+PAUSES = "SELECT ARRAY(SELECT DISTINCT pause FROM outbox.topics WHERE pause IS NOT NULL ORDER BY 1)"
+
+
+def saved_rules(source):
+    return source.value("SELECT (SELECT convert_from(document, 'UTF8')::jsonb -> 'rules' FROM outbox._saved_rules)")
+
+
+def save_by_hand(source, change):
+    """Writes a revision as the owner of the source can. `change` is an expression of `old`."""
+    source.sql(f"""UPDATE outbox._saved_rules SET stamp = md5(stamp), document = (
+        SELECT convert_to(jsonb_insert({change}, '{{history, 0}}', to_jsonb(md5(stamp)))::text, 'UTF8')
+        FROM CAST(convert_from(document, 'UTF8') AS jsonb) AS old)""")
+
+
+def cut_off(relay, source):
+    relay.add(source, conninfo=f"{source.conninfo} user=nobody").wait_source("code = 'source_unreachable'", source)
+
+
+@pytest.mark.basic
+@pytest.mark.versions
+def test_a_new_relay_has_the_rules_of_the_lost_one_and_asks_no_registry(source, new_relay, kafka, orders, unique):
+    encoded = kafka.create_topic(f"{unique}.encoded", 12)
+    keys = "SELECT count(outbox.enqueue(%s, '{\"n\": 1}', n)) FROM generate_series(1, 20) n"
+    with remembering_registry(7) as registry:
+        old = new_relay(**{"schema.registry.url": registry}).add(source, keeps_rules=True)
+        old.call("set_schema(%s, %s)", encoded, SCHEMA)
+    old.call("set_record_format(%s, 'consistent_random', 'ce_id', '{\"__TypeId__\": \"Bestellung ä\"}')", encoded)
+    old.call("set_topic('other.*', 3, '1.5 s', '1 day', 'block_key', create_with => '{\"retention.ms\": null}', keep_payload => false)")
+    old.call("set_alert('pending_age', after => '10 years'), outbox.watch_group(%s, 'a group')", orders)
+    old.call("pause_topic(%s)", orders)
+    assert old.warnings == []
+    enqueue(source, orders, 1, 50)
+    source.sql(keys, [encoded])
+    source.wait_backlog("waiting = 50")
+    shown = old.wait_saved().sql(SHOWN)
+    old.throw_away()
+
+    source.sql(keys, [encoded])
+    new = new_relay(**{"schema.registry.url": registry}).add(source, keeps_rules=True)
+    source.wait_backlog("waiting = 50")
+    assert new.wait_parked(50).wait_saved().sql(SHOWN) == shown
+    records = [(r.key, r.partition, r.value, r.header("__TypeId__"), bool(r.header("ce_id"))) for r in kafka.read_all(encoded)]
+    assert (len(records), len(set(records)), records[0][2]) == (40, 20, b"\0\0\0\0\7\2")
+    assert numbers(kafka, orders) == []
+    new.call("resume_topic(%s)", orders)
+    source.wait_empty()
+    assert numbers(kafka, orders) == list(range(1, 51))
+
+
+def test_a_pause_that_the_waiting_relay_shows_as_saved_holds_for_the_one_that_fetches(source, new_relay, kafka, orders, healthy):
+    fetching = new_relay().add(source, keeps_rules=True).wait_source("state = 'running'")
+    waiting = new_relay().add(source, keeps_rules=True).wait_source("state = 'waiting'")
+    with waiting.cluster.connect() as session:
+        session.execute("SELECT outbox.pause_topic(%s)", [orders])
+        assert session.execute("SELECT rules_saved FROM outbox.sources").fetchone() == (False,)
+    waiting.wait_saved()
+    enqueue(source, orders, 1, 3)
+    pass_a_message(source, kafka, healthy)
+    assert numbers(kafka, orders) == []
+    fetching.call("resume_topic(%s)", orders)
+    source.wait_empty()
+    wait_until(lambda: waiting.value(PAUSES) == [])
+
+
+def test_at_its_first_look_a_relay_keeps_its_rules_warns_and_adds_the_rest(source, new_relay):
+    saved = "SELECT outbox.set_topic('a', 1), outbox.set_topic('b', 2), outbox.pause_topic('incident'), outbox.pause()"
+    new_relay().add(source, keeps_rules=True, rules=saved).wait_saved().throw_away()
+    new = new_relay().add(source, keeps_rules=True, rules="SELECT outbox.set_topic('a', 5), outbox.set_topic('c', 3)").wait_saved()
+    assert (new.value(ATTEMPTS), new.value(PAUSES)) == ({"a": 5, "b": 2, "c": 3}, ["incident"])
+    new.wait("SELECT every(code = 'paused') FROM outbox.workers WHERE worker IS NOT NULL")
+    assert saved_rules(source)["topic rule"]["a"] == {"attempts": 5}
+    assert new.cluster.log.count("replaces the saved one") == new.cluster.log.count('topic rule "a" of this relay replaces') == 1
+
+
+def test_the_loser_of_a_race_warns_and_keeps_its_pauses_and_other_changes(source, new_relay):
+    before = "SELECT outbox.set_topic('both', 1), outbox.set_topic('gone', 1), outbox.pause_topic('again'), outbox.pause_topic('over')"
+    winner = new_relay().add(source, keeps_rules=True, rules=before).wait_saved()
+    loser = new_relay().add(source, keeps_rules=True).wait_saved()
+    cut_off(loser, source)
+    winner.call("set_topic('both', 2), outbox.reset_topic('gone'), outbox.resume_topic('again'), outbox.resume_topic('over')")
+    winner.wait_saved()
+    loser.call("set_topic('both', 3), outbox.set_topic('own', 4), outbox.pause_topic('again'), outbox.pause_topic('new')")
+    loser.call("set_alert('rules_unsaved', after => '0'), outbox.set_alert('source_away', false)")
+    assert "nobody" in loser.alert("rules_unsaved")
+    loser.add(source).wait_saved().wait_no_alert("rules_unsaved")
+    for relay in (loser, winner):
+        wait_until(lambda relay=relay: (relay.value(ATTEMPTS), relay.value(PAUSES)) == ({"both": 2, "own": 4}, ["again", "new"]))
+    assert 'another relay has changed the topic rule "both" first' in loser.cluster.log
+
+
+@pytest.mark.parametrize("is_written_to", [False, True])
+def test_after_a_restore_the_rules_of_a_living_relay_win(source, new_relay, is_written_to):
+    living = new_relay().add(source, keeps_rules=True, rules="SELECT outbox.set_topic('t', 1), outbox.set_topic('gone', 1)").wait_saved()
+    source.sql("CREATE TABLE backup AS TABLE outbox._saved_rules")
+    living.call("set_topic('t', 2), outbox.pause_topic('incident'), outbox.reset_topic('gone')")
+    cut_off(living.wait_saved(), source)
+    source.sql("TRUNCATE outbox._saved_rules; INSERT INTO outbox._saved_rules TABLE backup")
+    if is_written_to:  # The source has the number of the living relay's revision again, with other rules.
+        new_relay().add(source, keeps_rules=True, rules="SELECT outbox.set_topic('new', 3)").wait_saved().throw_away()
+    living.add(source)
+    wait_until(lambda: "pause" in saved_rules(source))
+    assert living.value(ATTEMPTS) == ({"t": 2, "gone": 1, "new": 3} if is_written_to else {"t": 2})
+
+
+def test_a_relay_that_cannot_use_the_rules_takes_no_source_and_says_why(source, new_relay, kafka, orders):
+    other = Source(source.cluster, "other")
+    with remembering_registry(1) as registry:
+        old = new_relay(**{"schema.registry.url": registry}).add(source, keeps_rules=True)
+        old.call("set_schema('t', %s)", SCHEMA)
+    add_server = f"CREATE SERVER east FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" '{kafka.bootstrap}')"
+    old.sql(f"{add_server}; SELECT outbox.set_topic('e.*', server => 'east')")
+    old.wait_saved().throw_away()
+    enqueue(other, orders, 1)
+
+    new = new_relay(**{"schema.registry.url": f"{registry}/another"}).add(source, keeps_rules=True).add(other)
+    new.wait_source("code = 'awaits_rules'").wait_source("reason ~ 'no Kafka server \"east\"' AND NOT rules_saved", source)
+    new.sql(add_server)
+    new.add(source).wait_source("reason ~ 'schema \"t value\": its id is of the Schema Registry'", source)
+    assert new.value("SELECT count(*) FROM outbox.topics") == 0
+    assert [one.value("SELECT relay FROM outbox.backlog") for one in (source, other)] == [None, None]
+    new.sql(f"ALTER SERVER kafka OPTIONS (SET \"schema.registry.url\" '{registry}/')")
+    new.add(source)
+    other.wait_empty()
+
+    cut_off(new, source)  # Once they are loaded, the rules serve while their source is away.
+    enqueue(other, orders, 2)
+    new.add(other)
+    other.wait_empty()
+
+
+def test_what_the_owner_of_the_source_writes_is_checked_as_the_calls_would(source, new_relay):
+    relay = new_relay().add(source, keeps_rules=True).wait_saved()
+    schema = {"topic": "t", "part": "value", "type": "", "subject": "s", "id": 1, "registry": "r"}
+    for more, reason in [
+        ({"format": 2}, "a newer version"),
+        ({"rules": []}, "no relay has written them"),
+        ({"rules": {"operator": {"app": True}}}, "no such rules"),
+        ({"rules": {"topic rule": {"t": {"attempts": 0}}}}, "cannot have 0 attempts"),
+        ({"rules": {"record format": {"t": {"partitioner": "mine"}}}}, "partitioner cannot be"),
+        ({"rules": {"pause": {"a*b": {"paused_by": "x"}}}}, "illegal prefix"),
+        ({"rules": {"alert rule": {"pending_age": {"threshold": 1}}}}, "cannot set alert"),
+        ({"rules": {"schema": {"t value": schema}}, "schemas": {"1": {"type": "AVRO", "schema": "{"}}}, "not a valid Avro schema"),
+    ]:
+        save_by_hand(source, f"old || '{json.dumps({'format': 1, 'rules': {}} | more)}'")
+        relay.add(source).wait_source(f"code = 'awaits_rules' AND reason ~ '{reason}'")
+    assert relay.value("SELECT count(*) FROM outbox.topics") == 0
+    source.sql("DELETE FROM outbox._saved_rules")
+    relay.add(source).wait_source("state = 'running' AND rules_saved")
+
+
+def test_a_relay_waits_for_a_script_that_can_keep_its_rules(make_cluster, new_relay, orders):
+    source = Source(make_cluster({"shared_preload_libraries": ""}), script=released_script("0.8"))
+    enqueue(source, orders, 1)
+    new_relay().add(source, keeps_rules=True).wait_source("code = 'awaits_rules' AND reason ~ 'older than 0.9' AND NOT rules_saved")
+    source.sql(source_script())
+    source.wait_empty()
+
+
+def test_messages_go_on_while_the_source_cannot_store_the_rules(source, new_relay, kafka, healthy):
+    relay = new_relay().add(source, keeps_rules=True, rules="SELECT outbox.set_alert('rules_unsaved', after => '0')").wait_saved()
+    source.sql("ALTER TABLE outbox._saved_rules ADD CONSTRAINT is_full CHECK (false) NOT VALID")
+    relay.call("pause_topic('t')")
+    wait_until(lambda: "is_full" in relay.alert("rules_unsaved"))
+    pass_a_message(source, kafka, healthy)
+    source.sql("ALTER TABLE outbox._saved_rules DROP CONSTRAINT is_full")
+    relay.wait_saved().wait_no_alert("rules_unsaved")
+
+
+def test_a_resume_is_saved_only_when_every_source_has_noted_the_withdrawals(source, new_relay, kafka, orders):
+    other = Source(source.cluster, "other")
+    relay = new_relay({"outbox.source_timeout": "10s"}).add(source, keeps_rules=True, rules=f"SELECT outbox.pause_topic('{orders}')").add(other)
+    enqueue(other, orders, 1, 5)
+    relay.wait_parked(5)
+    with other.connect("owner") as blocker:
+        blocker.execute("SELECT FROM outbox._outgoing FOR UPDATE")
+        assert relay.call("withdraw_all(%s, 'bad deploy')", orders) == 5
+        relay.call("resume_topic(%s), outbox.pause_topic('another')", orders)
+        wait_until(lambda: "another" in saved_rules(source)["pause"])
+        assert orders in saved_rules(source)["pause"]
+        assert relay.value("SELECT bool_and(rules_saved) FROM outbox.sources") is False
+    relay.wait_saved()
+    assert other.value("SELECT dead FROM outbox.backlog") == 5
+
+
+def test_withdrawals_are_noted_while_kafka_is_away_and_behind_parked_messages_of_their_key(source, new_relay, embedded):
+    embedded.create_topic("t", 1)
+    relay = new_relay(broker=embedded).add(source, keeps_rules=True, rules="SELECT outbox.pause_topic('t')")
+    source.sql("SELECT outbox.enqueue('t', n, 'key') FROM generate_series(1, 2) n")
+    second = relay.wait_parked(2).value("SELECT message_id FROM outbox.messages WHERE payload = '2'")
+    relay.call("withdraw(%s, 'why'), outbox.discard(%s, 'why')", second, second)
+    source.wait_backlog("(waiting, dead) = (1, 0)")
+    relay.call("pause()")
+    source.sql("SELECT outbox.enqueue(topic, 'x') FROM unnest('{u, t}'::text[]) topic")
+    relay.wait_source("pending = 3")
+    assert relay.call("withdraw_all('t', 'why')") == 2
+    source.wait_backlog("(waiting, dead) = (1, 2)")
+
+
+def test_only_a_superuser_chooses_the_source_and_what_needs_the_disk_is_warned_of(source, new_relay):
+    relay = new_relay()
+    relay.sql("CREATE ROLE watcher LOGIN IN ROLE pg_monitor; GRANT EXECUTE ON FUNCTION outbox.keep_rules_in TO watcher")
+    with pytest.raises(errors.UndefinedObject, match="This database has no source") as refused:
+        relay.call("keep_rules_in('host=db password=secret')")
+    assert "secret" not in str(refused.value)
+    relay.add(source).call("subscribe_inbox('before', 't')")
+    assert (relay.warnings, relay.value("SELECT rules_saved FROM outbox.sources")) == ([], None)
+    with pytest.raises(errors.InsufficientPrivilege, match="where the rules are kept"):
+        relay.sql("SELECT outbox.keep_rules_in('shop')", user="watcher")
+    for call, what in [("keep_rules_in('shop')", "subscriptions"), ("subscribe_inbox('s', 't')", "subscriptions"), ("expect_ack('t', 'c')", "expected answers")]:
+        relay.call(call)
+        assert f"{what} are not saved with the rules of this relay" in relay.warnings
+    assert relay.wait_saved().value("SELECT rules_saved FROM outbox.sources", user="watcher") is True
+
+    relay.call("keep_rules_in(NULL), outbox.pause_topic('t')")
+    assert (relay.warnings, relay.value("SELECT rules_saved FROM outbox.sources")) == (["this pause does not stop another relay"], None)
+    relay.call("keep_rules_in('shop')")
+    relay.wait_saved().call("drop_source('shop')")
+    assert (relay.warnings, relay.value(PAUSES)) == (["the rules of this relay are no longer saved"], ["t"])
