@@ -35,6 +35,7 @@ struct Database {
         name(name_of(given)),
         label(label_of(given)),
         own(given, nullptr),
+        readiness(given, nullptr),
         history(own.metrics, label) {}
 
   size_t number;
@@ -42,6 +43,8 @@ struct Database {
   std::string name;
   std::string label;
   Sessions own;  // With --login, only the history uses them.
+  // /readyz needs no login, so its callers must not take the turns of those who have one.
+  Session readiness;
   // The requests of all people together have as many threads as those of one role.
   std::counting_semaphore<> threads{std::ptrdiff_t{Sessions::count} * Turns::max_callers};
   History history;

@@ -41,8 +41,9 @@ int serve(const Options& options) {
   std::optional<Logins> logins;
   Server server;
   // Threads remain for the files of the page and for the other databases when sessions have their most callers.
+  // The further session of a database is that of /readyz.
   server.new_task_queue = [&] {
-    const size_t queues = databases.size() * (Sessions::count + (logins ? Logins::gates : 0)) + 1;
+    const size_t queues = databases.size() * (Sessions::count + 1 + (logins ? Logins::gates : 0)) + 1;
     return new httplib::ThreadPool(queues * Turns::max_callers);
   };
   guard(server, options);

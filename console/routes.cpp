@@ -169,6 +169,26 @@ std::string metrics(const Request& request, Response& response, const Console& c
   return scrape(account->enter(database, false).metrics);
 }
 
+// Asks no database: a restart of the console would not bring one back.
+std::string liveness(const Request& /*request*/, Response& /*response*/, const Console& /*console*/) {
+  return "live\n";
+}
+
+// A relay that waits for another one's lease is ready, or a rolling update would never end the old one. One that cannot
+// use a source is not, so that it does not replace one that can. Everybody may ask, so the answer gives no reason.
+std::string readiness(const Request& request, Response& response, const Console& console) {
+  constexpr const char* unready_sources = "SELECT FROM outbox.sources WHERE state NOT IN ('running', 'waiting')";
+  Database& database = database_of(request, console.databases);
+  try {
+    if (database.readiness.run(unready_sources).empty()) return "ready\n";
+    response.status = 503;
+    return "not ready: see outbox.sources\n";
+  } catch (const DatabaseError&) {
+    response.status = 503;
+    return "not ready: the database cannot be read\n";
+  }
+}
+
 // Everybody gets these names, and so they have no host.
 std::string login_choices(const Request& /*request*/, Response& /*response*/, const Console& console) {
   return console.logins ? list_of(console.databases, &Database::name) : "null";
@@ -221,6 +241,8 @@ void add_routes_under(const std::string& prefix, httplib::Server& server, const 
   };
   for (const PageFile& file : page_files()) server.Get(prefix + file.path, page_file(file, console.databases));
   server.Get(prefix + "/metrics", with(metrics, "text/plain; version=0.0.4; charset=utf-8"));
+  server.Get(prefix + "/livez", with(liveness, "text/plain; charset=utf-8"));
+  server.Get(prefix + "/readyz", with(readiness, "text/plain; charset=utf-8"));
   server.Get(prefix + "/api/databases", with(labels));
   server.Get(prefix + "/api/history", with(curves));
   server.Get(prefix + "/api/login", with(login_choices));
