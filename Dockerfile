@@ -1,4 +1,4 @@
-# The official image of PostgreSQL with outbox and outbox-console:  docker build -t outbox --build-arg PG_MAJOR=18 .
+# The official image of PostgreSQL with outbox and its commands:    docker build -t outbox --build-arg PG_MAJOR=18 .
 # The extension image for CloudNativePG:                            docker build -t outbox-extension --target extension .
 # docs/install.md tells how to run them.
 ARG PG_MAJOR=18
@@ -31,14 +31,16 @@ RUN make -C /outbox deb PG_CONFIG="/usr/lib/postgresql/$PG_MAJOR/bin/pg_config"
 
 FROM ${BASE} AS server
 # Kafka's certificates are checked against ca-certificates. socat leads a published port to the console, which listens on loopback.
+# outbox-relay needs libnss-wrapper under a user id that has no name.
 RUN --mount=type=bind,from=packages,source=/outbox/build,target=/packages \
     apt-get update && \
-    apt-get install -y --no-install-recommends /packages/postgresql-*-outbox_*.deb /packages/outbox-console_*.deb ca-certificates socat && \
+    apt-get install -y --no-install-recommends /packages/postgresql-*-outbox_*.deb /packages/outbox-console_*.deb \
+      ca-certificates libnss-wrapper socat && \
     rm -rf /var/lib/apt/lists/*
 # initdb makes postgresql.conf from the sample, so users change these like any other setting.
 RUN printf '%s\n' "shared_preload_libraries = 'outbox'" 'max_worker_processes = 32' >> \
     "/usr/share/postgresql/$PG_MAJOR/postgresql.conf.sample"
 COPY docker/outbox-entrypoint /usr/local/bin/
-COPY --chmod=644 docker/first-start.sql /docker-entrypoint-initdb.d/00-outbox.sql
+COPY --chmod=644 relay/variables.sql /docker-entrypoint-initdb.d/00-outbox.sql
 ENTRYPOINT ["outbox-entrypoint"]
 CMD ["postgres"]

@@ -256,6 +256,24 @@ $(UPGRADE_SCRIPT): upgrade/script.awk src/statement.awk $(UPGRADE_PARTS) src/sou
 	@$(MKDIR_P) $(@D)
 	@awk -f src/statement.awk -f $< from=upgrade/$*.sql $(UPGRADE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
 
+# The command outbox-relay stands beside the programs of the PostgreSQL that it starts.
+RELAY_FILES = $(addprefix relay/,variables.sh variables.sql roles.sql finish.sql postgresql.conf pg_hba.conf)
+.PHONY: install-relay uninstall-relay
+install: install-relay
+uninstall: uninstall-relay
+
+# Like PostgreSQL's own programs, it finds its files by a relative path, so that an installation can be moved.
+install-relay:
+	install -d '$(DESTDIR)$(bindir)'
+	sed -e '1s|.*|#!/bin/bash|' -e "s|@SHAREDIR@|$$(realpath -ms --relative-to='$(bindir)' '$(datadir)')|" relay/outbox-relay \
+	  > '$(DESTDIR)$(bindir)/outbox-relay'
+	chmod 755 '$(DESTDIR)$(bindir)/outbox-relay'
+	install -D -m 644 -t '$(DESTDIR)$(datadir)/outbox-relay' $(RELAY_FILES)
+	install -D -m 644 -t '$(DESTDIR)$(mandir)/man1' relay/outbox-relay.1
+
+uninstall-relay:
+	rm -rf '$(DESTDIR)$(bindir)/outbox-relay' '$(DESTDIR)$(datadir)/outbox-relay' '$(DESTDIR)$(mandir)/man1/outbox-relay.1'
+
 regress-output:
 	@$(MKDIR_P) $(REGRESS_OUTPUT)
 

@@ -38,7 +38,10 @@ BuildRequires:  librdkafka-devel >= 2.0
 %endif
 # An earlier minor version may lack functions that the headers of this one call, and would not start.
 Requires:       postgresql%{pgmajorversion}-server >= %{server_version}
+# For outbox-relay, which calls flock and setpriv.
+Requires:       util-linux
 Recommends:     ca-certificates
+Suggests:       nss_wrapper
 
 %description
 outbox.enqueue() writes a message in the caller's own transaction, and a
@@ -46,7 +49,8 @@ background worker in the same server publishes it to Kafka. No message is
 lost, none is sent for a transaction that rolled back, and messages of one key
 arrive in order.
 
-The server needs "outbox" in shared_preload_libraries.
+The server needs "outbox" in shared_preload_libraries. The command
+outbox-relay publishes the messages of a database that cannot load it.
 
 %prep
 %setup -q -n %{sname}-%{version}
@@ -67,9 +71,12 @@ chmod 755 %{buildroot}%{pginstdir}/lib/%{sname}.so
 %files
 %license LICENSE*
 %doc CHANGELOG.md README.md docs
+%{pginstdir}/bin/%{sname}-relay
 %{pginstdir}/lib/%{sname}.so
 %{pginstdir}/share/extension/%{sname}.control
 %{pginstdir}/share/extension/%{sname}-*.sql
+%{pginstdir}/share/man/man1/%{sname}-relay.1*
+%{pginstdir}/share/%{sname}-relay
 
 %changelog
 * Sun Jan 03 2027 the outbox authors - 0.9.0-1

@@ -10,6 +10,7 @@ import pytest
 from harness.snippets import ROOT
 
 ONLY_PRESENT = ["CMakeLists.txt", "META.json", "debian/changelog", "docs/install.md", "outbox.control", "rpm/outbox.spec"]
+ONLY_PRESENT += ["relay/kubernetes.yaml"]
 LISTS = ["Makefile", "bench/main.py", "src/version.hpp", "test/e2e/harness/released.py"]
 
 

@@ -1,5 +1,5 @@
--- Sets outbox up from the OUTBOX_ variables. The official image runs this file only when it has made a new data directory, so the
--- copy of a relay's volume does not add its source again.
+-- Sets outbox up from the OUTBOX_ variables. outbox-relay runs this file at each start. The official image runs it only when it has
+-- made a new data directory, so the copy of a relay's volume does not add its source again.
 
 \set kafka `printenv OUTBOX_KAFKA`
 \set properties `printenv OUTBOX_KAFKA_PROPERTIES`
