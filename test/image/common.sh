@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # For the checks that test/packages runs inside an image. They are the first process of a namespace, so all that they start ends with them.
 set -euxo pipefail
-cd /tmp
-install -d -o postgres /run/postgresql
+cd "${WORK:-/tmp}"
+((EUID != 0)) || install -d -o postgres /run/postgresql
 
 until_true() {
   local limit=$((SECONDS + 60))
