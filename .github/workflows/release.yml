@@ -1,4 +1,5 @@
-# Builds the packages, the PGXN archive and both images for a tag, and attaches them to this repository's release of that tag.
+# Builds the packages, the PGXN archive, the script of a source and both images for a tag, and attaches them to this repository's
+# release of that tag. It also publishes the server's image as ghcr.io/OWNER/REPOSITORY.
 # It runs no tests: make release-check comes before the tag. The repository's variables DEBFULLNAME and DEBEMAIL name the maintainer.
 name: Release
 
@@ -29,7 +30,7 @@ jobs:
           tag=${GITHUB_REF_NAME#v}
           [[ $version == "$tag" || $version == "$tag.0" ]] || { echo "The tag is $GITHUB_REF_NAME, but META.json has version $version." && exit 1; }
           echo "version=$version" >> "$GITHUB_OUTPUT"
-      - run: make dist deb-source
+      - run: make dist deb-source source-sql
         env:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
           DEBEMAIL: ${{ vars.DEBEMAIL }}
@@ -163,3 +164,28 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
+
+  # After the release, which fails for a tag that has its files already. So a published image is not replaced either.
+  publish:
+    needs: [source, release]
+    runs-on: ubuntu-24.04
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: image-server-*
+          merge-multiple: true
+      - name: Publish the image for both architectures under one tag
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          image=ghcr.io/${GITHUB_REPOSITORY,,}:$TAG
+          for architecture in amd64 arm64; do
+            docker load --input "outbox-$TAG-$architecture.image.tar.gz"
+            docker tag "outbox:$TAG" "$image-$architecture"
+            docker push "$image-$architecture"
+          done
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+        env:
+          TAG: ${{ needs.source.outputs.version }}-18-trixie
+          TOKEN: ${{ github.token }}
