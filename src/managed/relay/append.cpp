@@ -94,7 +94,7 @@ Sorted sort_out(std::vector<SourceRow>& rows, const Appending& how) {
     if (has_lapsed) sorted.parked.push_back({known.id, rows[i].message_id});
     if (has_lapsed || (known.state == Known::State::new_or_lapsed && !known.is_repeat))
       sorted.fresh.push_back(&rows[i]);
-    else if (!how.is_rescan)
+    else if (!how.is_outstanding(rows[i]))
       sorted.known.push_back(&rows[i]);
   }
   return sorted;

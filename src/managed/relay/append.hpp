@@ -16,7 +16,8 @@ namespace outbox::relay {
 struct Appending {
   const std::string& source;
   std::int64_t first_id;  // of its lease
-  bool is_rescan;         // rows that the relay has are outstanding already
+  // Whether a row that the relay has needs no further place among the outstanding ones.
+  std::function<bool(const SourceRow& row)> is_outstanding;
   // Decides whether a row that would be appended stays at the source. One that replaces its parked copy needs no room.
   std::function<bool(const SourceRow& row, bool needs_room)> leaves;
   struct Result {

@@ -135,6 +135,7 @@ void Outstanding::look_up_slow() {
   for (const Known& known : ids.empty() ? std::vector<Known>() : look_up_states(ids)) {
     OutstandingRow row = slow_[round_.read++];
     if (!stays_slow(row, known)) continue;
+    round_.awaits_resent |= known.resent;
     if (row.key != 0) round_.blocked_keys.insert(row.key);
     if (!row.is_noted_dead && round_.oldest == 0) round_.oldest = row.enqueued_at;
     slow_[round_.kept++] = row;
@@ -175,6 +176,7 @@ void Outstanding::end_round() {
   const bool any_left = round_.kept < slow_.size();
   slow_.resize(round_.kept);
   oldest_slow_ = round_.oldest;
+  awaits_resent_ = round_.awaits_resent;
   rested_at_ = now + std::min<Clock::duration>(4 * round_.took, 1min);
   round_at_ = now + std::clamp<Clock::duration>(round_.took * (any_left ? 4 : 50), 200ms, 1min);
   unconfirmed_ = {*round_.began, taken_ + settled_.size()};
@@ -205,6 +207,15 @@ std::vector<Settlement> Outstanding::take_settled() {
 
 bool Outstanding::has_room(const Limits& limits) const {
   return appended_.size() < most_appended && bytes_ < room_.bytes_on_their_way(limits) && !room_.is_exhausted(limits);
+}
+
+std::vector<std::int64_t> Outstanding::source_ids() const {
+  std::vector<std::int64_t> ids;
+  ids.reserve(appended_.size() + slow_.size());
+  for (const OutstandingRow& row : appended_) ids.push_back(row.source_id);
+  for (const OutstandingRow& row : slow_) ids.push_back(row.source_id);
+  std::ranges::sort(ids);
+  return ids;
 }
 
 std::int64_t Outstanding::oldest() const {

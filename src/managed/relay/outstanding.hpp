@@ -61,11 +61,15 @@ class Outstanding {
   [[nodiscard]] bool has_unconfirmed_round() const { return unconfirmed_.has_value(); }
   // The source has been told what had become of the rows by this time: the beginning of a round.
   [[nodiscard]] Clock::time_point noted_until() const { return noted_until_; }
+  // Whether the last round has met a dead letter that was resent, and is not published yet.
+  [[nodiscard]] bool awaits_resent() const { return awaits_resent_; }
   [[nodiscard]] bool is_all_settled() const { return slow_.empty() && !unconfirmed_; }
 
   // While Kafka is away the backlog stays at the source.
   [[nodiscard]] bool has_room(const Limits& limits) const;
   [[nodiscard]] const Room& room() const { return room_; }
+  // The ids that they have at the source, in ascending order.
+  [[nodiscard]] std::vector<std::int64_t> source_ids() const;
   [[nodiscard]] std::size_t slow() const { return slow_.size(); }
   [[nodiscard]] std::size_t pending() const { return appended_.size() + slow_.size() - noted_dead_; }
   // enqueued_at of the oldest pending one; 0: there is none.
@@ -97,6 +101,7 @@ class Outstanding {
     std::size_t kept = 0;
     std::unordered_set<std::uint64_t> blocked_keys;
     std::int64_t oldest = 0;
+    bool awaits_resent = false;
     Clock::duration took{};
   } round_;
   // A round that has ended, until the source has been told of so many settlements.
@@ -106,6 +111,7 @@ class Outstanding {
   };
   std::optional<Unconfirmed> unconfirmed_;
   Clock::time_point noted_until_{};
+  bool awaits_resent_ = false;
   bool is_round_wanted_ = false;
   Clock::time_point round_at_{};
   Clock::time_point rested_at_{};  // no round begins earlier, even if it is wanted

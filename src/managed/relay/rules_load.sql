@@ -6,7 +6,23 @@ LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_check_stored_schema';
 COMMENT ON FUNCTION outbox._check_stored_schema IS
   'an error unless the topic can be encoded with this schema; returns the URL of its registry, which is not asked';
 
-CREATE FUNCTION outbox._load_schema(saved jsonb, schemas jsonb) RETURNS void
+CREATE FUNCTION outbox._addresses_of(registry text) RETURNS SETOF text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT rtrim(btrim(address), '/') FROM string_to_table(registry, ',') AS address $$;
+COMMENT ON FUNCTION outbox._addresses_of IS 'the URLs in a value of "schema.registry.url"';
+
+-- A database has the ids of one registry, but that may have got new addresses. An address is its own if a saved schema
+-- has it, or if it has given this relay one of the saved schemas under the same id.
+CREATE FUNCTION outbox._registry_of(revision jsonb) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET bytea_output = hex
+AS $$
+  SELECT ARRAY(SELECT outbox._addresses_of(value ->> 'registry') FROM jsonb_each(revision #> '{rules, schema}')
+               UNION SELECT outbox._addresses_of(registry) FROM outbox._schema
+                     WHERE to_jsonb(schema) = revision -> 'schemas' -> id::text -> 'schema')
+$$;
+COMMENT ON FUNCTION outbox._registry_of IS 'the known addresses of the registry that the ids of saved rules are from';
+
+CREATE FUNCTION outbox._load_schema(saved jsonb, schemas jsonb, addresses text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -23,10 +39,10 @@ BEGIN
                                used.topic, used.part || used.type);
   INSERT INTO outbox._topic_schema VALUES (used.*);
   registry := outbox._check_stored_schema(used.topic, used.id, coalesce(used.message, ''));
-  IF rtrim(registry, '/') <> rtrim(saved ->> 'registry', '/') THEN
+  IF NOT ARRAY(SELECT outbox._addresses_of(registry)) && addresses THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('its id is of the Schema Registry %s, and this relay has %s', saved ->> 'registry', registry),
-      HINT = 'Correct "schema.registry.url", or call outbox.set_schema() here.';
+      HINT = 'If that is the same registry, confirm it by calling outbox.set_schema() here for one of the topics.';
   END IF;
 END
 $$;
@@ -51,7 +67,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._load_pause IS 'sets or ends a pause; an empty pattern stands for the database';
 
-CREATE FUNCTION outbox._load_rule(kind text, its_name text, saved jsonb, schemas jsonb) RETURNS void
+CREATE FUNCTION outbox._load_rule(kind text, its_name text, saved jsonb, schemas jsonb, addresses text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET intervalstyle = postgres
 AS $$
 DECLARE
@@ -74,7 +90,7 @@ BEGIN
     WHERE saved IS NOT NULL;
   WHEN 'schema' THEN
     DELETE FROM outbox._topic_schema WHERE topic = first_word AND concat_ws(' ', part, nullif(type, '')) = rest;
-    PERFORM outbox._load_schema(saved, schemas) WHERE saved IS NOT NULL;
+    PERFORM outbox._load_schema(saved, schemas, addresses) WHERE saved IS NOT NULL;
   WHEN 'pause' THEN
     PERFORM outbox._load_pause(its_name, saved);
   WHEN 'watched group' THEN

@@ -75,6 +75,8 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 SET enable_hashjoin = on  -- The relay process plans without, and would compare each rule with each.
 AS $$
 DECLARE
+  schemas constant jsonb := theirs -> 'schemas';
+  addresses constant text[] := outbox._registry_of(theirs);
   change record;
   rule text := 'their form';
   hint text;
@@ -98,7 +100,7 @@ BEGIN
         DETAIL = format('The change on this relay is lost. It was %s.', coalesce(change.own::text, 'a removal')),
         HINT = 'Repeat the call if it is still wanted.';
     END IF;
-    PERFORM outbox._load_rule(change.kind, change.name, change.saved, theirs -> 'schemas');
+    PERFORM outbox._load_rule(change.kind, change.name, change.saved, schemas, addresses);
   END LOOP;
 EXCEPTION WHEN OTHERS THEN
   GET STACKED DIAGNOSTICS hint = PG_EXCEPTION_HINT;

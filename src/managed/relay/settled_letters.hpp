@@ -15,8 +15,8 @@ class SettledLetters {
     if (Clock::now() < due_at_ || (horizon_ != 0 && outstanding.noted_until() < horizon_at_)) return;
     const process::Transaction transaction(true);
     const pg::Row done = pg::call([&] {
-      return pg::sql("SELECT more, next_horizon FROM outbox._forget_settled_letters($1, $2)", source.c_str(),
-                     pg::Value(XID8OID, UInt64GetDatum(horizon_), horizon_ == 0))[0];
+      return pg::sql("SELECT more, next_horizon FROM outbox._forget_settled_letters($1, $2, $3)", source.c_str(),
+                     pg::Value(XID8OID, UInt64GetDatum(horizon_), horizon_ == 0), !outstanding.awaits_resent())[0];
     });
     const bool more = done.boolean(1);
     if (!more) horizon_ = done.xid8(2);

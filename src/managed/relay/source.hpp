@@ -89,6 +89,7 @@ class Source {
     Window window;
     bool is_rescan = false;
     bool is_release = false;                      // the present or the next window brings rows that were held
+    std::vector<std::int64_t> before_release;     // Outstanding::source_ids() when that window began
     std::optional<Clock::time_point> scanned_at;  // when the first window has ended
     std::optional<OutstandingRow> awaited;        // see append.hpp
     std::int64_t clock_ahead = 0;                 // by how much the source's clock is, in microseconds

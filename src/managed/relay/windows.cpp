@@ -39,6 +39,7 @@ void Source::ask_for_window(Session& session) {
   session.is_rescan = !session.window.end.empty() &&
                       (session.is_release ? !can_hand_over(session) : session.rescan_at <= now && are_few);
   if (session.is_rescan) session.window.end.clear();
+  if (session.is_release) session.before_release = session.outstanding.source_ids();
   // The lease counts from a request, so it has to last for two waits. Nothing can be settled during a wait, so while Kafka has yet to
   // take a message, the waits begin short and double. Nor can rules be saved, or the source be handed over.
   Clock::duration wait = std::min<Clock::duration>(timeout_ / 3, keeps_rules() ? 1s : 4s);
@@ -78,9 +79,12 @@ void Source::take_chunk(Session& session, const Answer& answer) {
   session.window.span = chunk.next_span;
   // The source works on the next request while this process appends.
   if (session.window.is_open()) ask(session);
+  const auto is_outstanding = [&session](const SourceRow& row) {
+    return session.is_rescan || std::ranges::binary_search(session.before_release, row.id);
+  };
   const auto leaves = [&](const SourceRow& row, bool needs_room) { return leaves_at_source(session, row, needs_room); };
   const Appending::Result result =
-      append_chunk(chunk.rows, {definition.name, session.first_id, session.is_rescan, leaves}, session.outstanding);
+      append_chunk(chunk.rows, {definition.name, session.first_id, is_outstanding, leaves}, session.outstanding);
   if (result.awaited) {
     session.window.after_id = before;
     if (!session.link.is_idle() && session.call == Call::fetch) session.call = Call::fetch_in_vain;
@@ -114,6 +118,7 @@ bool Source::leaves_at_source(Session& session, const SourceRow& row, bool needs
 void Source::end_window(Session& session) {
   session.holds.store(definition.name);
   session.is_release = false;
+  session.before_release = std::vector<std::int64_t>();
   if (session.scanned_at) return;
   session.scanned_at = Clock::now();
   session.outstanding.look_soon();

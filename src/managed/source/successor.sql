@@ -34,7 +34,8 @@ CREATE OR REPLACE FUNCTION outbox._tell_of_rules() RETURNS void
 LANGUAGE plpgsql VOLATILE
 AS $$
 BEGIN
-  IF (SELECT stamp FROM outbox._saved_rules WHERE one_row) <> current_setting('outbox_source.rules_seen') THEN
+  IF coalesce((SELECT stamp FROM outbox._saved_rules WHERE one_row), 'none')
+     <> current_setting('outbox_source.rules_seen') THEN
     RAISE INFO 'outbox has other rules';
   END IF;
 END

@@ -138,6 +138,7 @@ void Worker::let_go_of_lanes() {
 }
 
 void Worker::drop_lanes() {
+  if (!in_flight_.empty()) abandoned_at_ = Clock::now();
   // A publisher that still holds records of these batches must go before their memory does.
   servers_.forget_all();
   let_go_of_lanes();

@@ -9,10 +9,9 @@ BEGIN
       MESSAGE = format('topic "%s" also has scheduled messages, which were not withdrawn', topic),
       HINT = 'Find them in outbox.scheduled_messages, and remove them with outbox.cancel().';
   END IF;
-  PERFORM outbox._warn_of_rest_at_sources(topic);
 END
 $$;
-COMMENT ON FUNCTION outbox._warn_of_later_messages IS 'notices of the messages that a withdrawal cannot reach';
+COMMENT ON FUNCTION outbox._warn_of_later_messages IS 'a notice of the messages that a withdrawal cannot reach';
 
 -- The worker goes on parking the topic's messages. So the pending ones come first, and none falls between the two.
 -- Only a custom plan looks the ids up in a hash table.
@@ -29,6 +28,8 @@ DECLARE
   lost record;
 BEGIN
   PERFORM outbox._require_pause(of_topic);
+  -- A relay may fetch the last rows while the others are withdrawn. Afterwards nothing would show that.
+  PERFORM outbox._warn_of_rest_at_sources(of_topic);
   SELECT coalesce(sum(taken.withdrawn), 0), coalesce(sum(taken.doubtful), 0) INTO withdrawn, doubtful
   FROM outbox._pending_parts AS part,
        outbox._withdraw_rows(format('SELECT * FROM (%s) AS m WHERE %s AND %s', part.query, condition, is_listed),

@@ -78,12 +78,15 @@ def test_a_withdrawal_warns_until_nothing_is_left_and_discarded_letters_leave_th
     relay.wait("SELECT count(*) = 0 FROM outbox.settled_dead_letters")
 
 
-def test_a_higher_limit_brings_the_rest(source, new_relay, kafka, orders, healthy):
+def test_a_higher_limit_brings_the_rest_and_counts_no_message_twice(source, new_relay, kafka, orders, healthy):
     relay = new_relay(LIMIT).add(source, rules=f"SELECT outbox.pause_topic('{orders}')")
-    fill(relay, source, kafka, orders, healthy)
+    with source.connect() as late:  # Its id is below those that are parked, so the release brings them again.
+        late.execute("SELECT outbox.enqueue(%s, '0')", [orders])
+        fill(relay, source, kafka, orders, healthy)
+    pass_a_message(source, kafka, healthy)
     relay.cluster.configure(**{"outbox.source_parked_limit": 0})
     relay.cluster.reload()
-    relay.wait_parked(3 * PORTION).wait_no_alert("relay_full")
+    relay.wait_parked(3 * PORTION + 1).wait_no_alert("relay_full").wait_source(f"pending = {3 * PORTION + 1}")
 
 
 @pytest.mark.soak

@@ -164,6 +164,21 @@ def test_what_the_owner_of_the_source_writes_is_checked_as_the_calls_would(sourc
     assert relay.value("SELECT count(*) FROM outbox.topics") == 0
     source.sql("DELETE FROM outbox._saved_rules")
     relay.add(source).wait_source("state = 'running' AND rules_saved")
+    source.sql("DELETE FROM outbox._saved_rules")  # A relay that is connected saves them again.
+    wait_until(lambda: saved_rules(source) == {})
+
+
+def test_one_schema_confirms_the_new_address_of_the_registry_for_all_later_relays(source, new_relay):
+    with remembering_registry(1) as registry:
+        moved = registry.replace("127.0.0.1", "localhost")
+        old = new_relay(**{"schema.registry.url": registry}).add(source, keeps_rules=True)
+        old.call("set_schema('a', %s), outbox.set_schema('b', '\"int\"')", SCHEMA)
+        old.wait_saved().cluster.stop()
+        new = new_relay(**{"schema.registry.url": moved}).add(source, keeps_rules=True).wait_source("code = 'awaits_rules'")
+        new.call("set_schema('a', %s)", SCHEMA)
+    new.add(source).wait_saved()
+    later = new_relay(**{"schema.registry.url": f"{moved}/other, {moved}/"}).add(source, keeps_rules=True).wait_saved()
+    assert later.sql("SELECT topic, id FROM outbox.schemas ORDER BY 1") == [("a", 1), ("b", 2)]
 
 
 def test_a_relay_waits_for_a_script_that_can_keep_its_rules(make_cluster, new_relay, orders):
