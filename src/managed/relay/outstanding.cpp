@@ -144,7 +144,8 @@ void Outstanding::look_up_slow() {
   if (round_.read == slow_.size()) end_round();
 }
 
-// A discarded row does not wait for the earlier ones of its key, since no relay must ever send it.
+// A discarded row is noted like a dead one before it is deleted. So it does not wait for the earlier rows of its key, and
+// the source learns that the change of a captured table is missing from its topic.
 bool Outstanding::stays_slow(OutstandingRow& row, const Known& known) {
   const bool is_discarded = known.state == Known::State::discarded;
   if (!row.is_done && (known.state == Known::State::done || is_discarded)) {
@@ -154,18 +155,18 @@ bool Outstanding::stays_slow(OutstandingRow& row, const Known& known) {
   if (known.state == Known::State::new_or_lapsed && !row.is_done)
     throw Trouble(Code::error,
                   "a fetched message has left the relay before its delivery was confirmed; it is fetched again");
-  if (row.is_done && (is_discarded || !round_.blocked_keys.contains(row.key))) {
+  if ((known.state == Known::State::dead || is_discarded) && !row.is_noted_dead) {
+    settled_.push_back({row.source_id, row.id_at_source, known.reason.empty() ? "no reason" : known.reason});
+    row.is_noted_dead = true;
+    noted_dead_++;
+    release_key(row);
+  }
+  if (row.is_done && !round_.blocked_keys.contains(row.key)) {
     settled_.push_back({row.source_id, row.id_at_source, {}});
     noted_dead_ -= row.is_noted_dead ? 1 : 0;
     release_key(row);
     room_.remove(row.topic, {1, 0});
     return false;
-  }
-  if (known.state == Known::State::dead && !row.is_noted_dead) {
-    settled_.push_back({row.source_id, row.id_at_source, known.reason.empty() ? "no reason" : known.reason});
-    row.is_noted_dead = true;
-    noted_dead_++;
-    release_key(row);
   }
   return true;
 }
@@ -178,7 +179,7 @@ void Outstanding::end_round() {
   oldest_slow_ = round_.oldest;
   awaits_resent_ = round_.awaits_resent;
   rested_at_ = now + std::min<Clock::duration>(4 * round_.took, 1min);
-  round_at_ = now + std::clamp<Clock::duration>(round_.took * (any_left ? 4 : 50), 200ms, 1min);
+  if (round_.read > 0) round_at_ = now + std::clamp<Clock::duration>(round_.took * (any_left ? 4 : 50), 200ms, 1min);
   unconfirmed_ = {*round_.began, taken_ + settled_.size()};
   round_ = {};
   if (confirmed_ == taken_) confirm_settled();
