@@ -3,6 +3,7 @@
 DO $$
 DECLARE
   sources constant text[] := ARRAY(SELECT name FROM outbox.sources ORDER BY name);
+  wrong record;
 BEGIN
   IF cardinality(sources) = 0 THEN
     RAISE 'there is no source' USING HINT = 'Set OUTBOX_SOURCE to the connection string of your database.';
@@ -11,6 +12,20 @@ BEGIN
                  JOIN pg_foreign_data_wrapper AS wrapper ON wrapper.oid = server.srvfdw
                  WHERE wrapper.fdwname = 'outbox_kafka') THEN
     RAISE 'there is no Kafka' USING HINT = 'Set OUTBOX_KAFKA to the addresses of your brokers.';
+  END IF;
+
+  -- libpq and librdkafka find these mistakes only when they connect, and the relay would wait as for a server that is away.
+  SELECT srvname, option_name INTO wrong
+  FROM pg_foreign_server, pg_options_to_table(srvoptions)
+  WHERE CASE option_name
+    WHEN 'sslmode' THEN option_value NOT IN ('disable', 'allow', 'prefer', 'require', 'verify-ca', 'verify-full')
+    WHEN 'port' THEN EXISTS (SELECT FROM regexp_matches(option_value, '\d+', 'g') AS port
+                             WHERE port[1]::numeric NOT BETWEEN 1 AND 65535)
+    WHEN 'bootstrap.servers' THEN EXISTS (SELECT FROM regexp_matches(option_value, ':(\d+) *(?:,|$)', 'g') AS port
+                                          WHERE port[1]::numeric NOT BETWEEN 1 AND 65535) END;
+  IF FOUND THEN
+    RAISE '% has an invalid %', wrong.srvname, wrong.option_name
+      USING HINT = 'A port is 1 to 65535. sslmode is disable, allow, prefer, require, verify-ca or verify-full.';
   END IF;
 
   IF EXISTS (SELECT FROM outbox._rule_keeping) THEN

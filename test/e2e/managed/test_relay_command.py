@@ -136,6 +136,8 @@ def soak(*values):
         soak({}, 'SELECT outbox.add_source(\'b\', "port={port} password=s3cret");', "ERROR:  column"),
         soak({}, "SELECT outbox.add_sorce('b', 'port={port} password=s3cret');", "outbox.add_sorce"),
         soak({}, "BEGIN; SELECT outbox.pause_topic('orders');", "BEGIN lacks its COMMIT"),
+        soak({"OUTBOX_SOURCE": "host=127.0.0.1 password=s3cret sslmode=required"}, "", "default has an invalid sslmode"),
+        soak({"OUTBOX_KAFKA": "127.0.0.1:99999"}, "", "invalid bootstrap.servers"),
         soak({"OUTBOX_SOURCE": None}, "", "Set OUTBOX_SOURCE"),
         soak({"OUTBOX_KAFKA": None}, "", "Set OUTBOX_KAFKA"),
         soak({"OUTBOX_KAFKA_PROPERTIES": "sasl.password=s3cret\nlinger.ms=soon"}, "", "linger.ms"),
