@@ -1,6 +1,7 @@
 #include "base/pg/feature.hpp"
 
 #include <algorithm>
+#include <iterator>
 
 #include "base/pg/lookup.hpp"
 

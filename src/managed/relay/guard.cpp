@@ -9,6 +9,8 @@ namespace outbox::relay {
 namespace {
 
 constexpr int32 most_guarded_topics = 10'000;
+// Messages go on between two reviews. A topic that is not reviewed yet lacks all of its needs.
+constexpr std::size_t topics_at_once = 500;
 
 void add_topics(const pg::Result& rows, std::set<std::string, std::less<>>& topics) {
   for (const pg::Row& row : rows) topics.emplace(pg::call([&row] { return row.bytes(1); }));
@@ -29,9 +31,11 @@ std::optional<Request> Guard::request(const std::string& version, bool is_noted)
   if (reviewed_.first != version || reviewed_.second != is_noted) to_review_ = topics_;
   reviewed_ = {version, is_noted};
   if (to_review_.empty()) return std::nullopt;
+  Topics batch;
+  while (!to_review_.empty() && batch.size() < topics_at_once) batch.insert(to_review_.extract(to_review_.begin()));
   const process::Transaction transaction(true);
   const std::string changes(pg::call([&] {
-    const pg::Value topics = pg::array(to_review_, [](const std::string& topic) { return topic.c_str(); });
+    const pg::Value topics = pg::array(batch, [](const std::string& topic) { return topic.c_str(); });
     return pg::sql("SELECT coalesce(outbox._review_guard($1, $2, $3, $4), '')", source_.c_str(), relay_.c_str(), topics,
                    is_noted ? version.c_str() : "")[0]
         .bytes(1);
@@ -42,7 +46,6 @@ std::optional<Request> Guard::request(const std::string& version, bool is_noted)
   lacking_.clear();
   add_topics(lacking, lacking_);
   transaction.commit();
-  to_review_.clear();
   return changes.empty() ? std::nullopt : std::optional(guard_request(relay_, changes));
 }
 

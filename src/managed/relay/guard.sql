@@ -51,6 +51,16 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT coalesce((SELECT base ->> 'id' FROM outbox._rule_keeping), relay) $$;
 COMMENT ON FUNCTION outbox._guard_name IS 'the name under which this relay notes needs';
 
+-- In a join the planner takes a source's rows for few, and reads them all for each topic.
+CREATE FUNCTION outbox._guarded(its_source text, its_topic text) RETURNS SETOF outbox._source_topic
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN QUERY SELECT * FROM outbox._source_topic WHERE source = its_source AND topic = its_topic COLLATE "C";
+END
+$$;
+COMMENT ON FUNCTION outbox._guarded IS 'the row of outbox._source_topic for a topic, if there is one';
+
 -- A relay that was restored or renamed has another name, but its rows show which needs it has noted under the old one.
 -- The texts of the source will stand in alerts, so only those are taken that a relay can have written.
 CREATE FUNCTION outbox._load_guard(its_source text, relay text, remembered jsonb, most integer) RETURNS SETOF text
@@ -65,7 +75,7 @@ DECLARE
                      ORDER BY 1),
                clock_timestamp())::outbox._source_topic
     FROM jsonb_to_recordset(remembered) AS guarded (topic text, needs text[], noted_by text)
-    LEFT JOIN outbox._source_topic AS before ON before.source = its_source AND before.topic = guarded.topic COLLATE "C"
+    LEFT JOIN outbox._guarded(its_source, guarded.topic) AS before ON true
     WHERE guarded.topic COLLATE "C" ~ '^[a-zA-Z0-9._-]{1,249}$'
       AND array_to_string(guarded.needs, ',', '!') COLLATE "C" ~ '^[a-z_, ]{0,200}$'
     LIMIT most);
@@ -86,7 +96,7 @@ AS $$
     SELECT given.topic, needs.list AS needs, lacks.list AS lacks,
            CASE WHEN lacks.list = '{}' AND needs.list <> '{}' THEN (SELECT outbox._guard_name(relay)) END AS noted_by
     FROM unnest(topics) AS given (topic)
-    LEFT JOIN outbox._source_topic AS before ON before.source = its_source AND before.topic = given.topic COLLATE "C",
+    LEFT JOIN outbox._guarded(its_source, given.topic) AS before ON true,
          outbox._needs_of(given.topic) AS has,
          LATERAL (SELECT ARRAY(SELECT unnest(before.lacks) EXCEPT SELECT unnest(has) ORDER BY 1)) AS lacks (list),
          LATERAL (SELECT ARRAY(SELECT unnest(has || lacks.list)

@@ -85,11 +85,12 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_disk IS 'a warning on a relay that is meant to be thrown away';
 
+-- Any relay subscribes by itself to the descriptions of a followed schema.
 CREATE FUNCTION outbox._needs_disk() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._warn_of_disk(TG_ARGV[0]);
+  PERFORM outbox._warn_of_disk(TG_ARGV[0]) WHERE NEW.topic NOT IN (SELECT topic FROM outbox._description_topics);
   RETURN NULL;
 END
 $$;
@@ -132,7 +133,8 @@ BEGIN
       HINT = 'Call outbox.add_source() first, best in the same transaction.';
   END IF;
   PERFORM outbox._keep_rules_in(source);
-  PERFORM outbox._warn_of_disk('subscriptions') WHERE EXISTS (TABLE outbox._subscription);
+  PERFORM outbox._warn_of_disk('subscriptions')
+  WHERE EXISTS (SELECT FROM outbox._subscription WHERE topic NOT IN (SELECT topic FROM outbox._description_topics));
   PERFORM outbox._warn_of_disk('expected answers') WHERE EXISTS (TABLE outbox._expected_ack);
 END
 $$;
@@ -166,7 +168,12 @@ CREATE FUNCTION outbox._look_at_rules(OUT source text, OUT version text, OUT is_
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  SELECT keeping.source, present.version, keeping.base IS NOT NULL INTO source, version, is_loaded
+  -- The rules in a restored relay may be old, so it must be given the source that has them.
+  SELECT keeping.source, present.version,
+         keeping.base IS NOT NULL AND EXISTS (SELECT FROM outbox._source
+                                              WHERE name = keeping.source
+                                                AND generation = (SELECT max(generation) FROM outbox._identity))
+  INTO source, version, is_loaded
   FROM outbox._rule_version AS present
   LEFT JOIN outbox._rule_keeping AS keeping ON true;
   UPDATE outbox._rule_keeping SET unsaved_since = clock_timestamp()

@@ -104,6 +104,9 @@ BEGIN
   END LOOP;
 EXCEPTION WHEN OTHERS THEN
   GET STACKED DIAGNOSTICS hint = PG_EXCEPTION_HINT;
+  IF SQLSTATE = '55P03' THEN  -- lock_not_available
+    hint := 'End the open transaction on this relay that has changed it, or that withdraws messages.';
+  END IF;
   RAISE USING ERRCODE = SQLSTATE, MESSAGE = format('%s: %s', rule, SQLERRM), HINT = hint;
 END
 $$;
@@ -176,6 +179,8 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
   GET STACKED DIAGNOSTICS hint = PG_EXCEPTION_HINT;
   refusal := rtrim(format('the saved rules cannot be used: %s. %s', SQLERRM, hint));
+  UPDATE outbox._rule_keeping SET saved_version = NULL, unsaved_since = coalesce(unsaved_since, clock_timestamp())
+  WHERE saved_version IS NOT NULL;
 END
 $$;
 COMMENT ON FUNCTION outbox._merge_rules IS 'loads what is new in the saved rules, and returns what is to be saved';

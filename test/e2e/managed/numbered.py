@@ -4,7 +4,8 @@
 def enqueue(source, topic, first, last=None, width=1):
     """The payloads are the numbers from `first` to `last`, with blanks up to `width`."""
     source.sql(
-        "SELECT count(outbox.enqueue(%s, rpad(n::text, greatest(%s, length(n::text))), (n %% 7)::text)) FROM generate_series(%s::int, %s::int) n",
+        "SELECT count(outbox.enqueue(%s, rpad(n::text, greatest(%s, length(n::text))), (n %% 7)::text)) "
+        "FROM generate_series(%s::int, %s::int) n",
         [topic, width, first, first if last is None else last],
     )
 

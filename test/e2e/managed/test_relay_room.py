@@ -48,7 +48,9 @@ def test_a_paused_topic_stays_at_the_source_and_all_of_it_arrives_after_the_resu
 
 
 def test_a_topic_that_kafka_lacks_waits_and_one_with_a_dead_letter_goes_on(source, new_relay, kafka, healthy, unique):
-    relay = new_relay(LIMIT).add(source, rules="SELECT outbox.set_topic('*', attempts => 1000000, backoff => '100 ms', backoff_cap => '200 ms')")
+    relay = new_relay(LIMIT).add(
+        source, rules="SELECT outbox.set_topic('*', attempts => 1000000, backoff => '100 ms', backoff_cap => '200 ms')"
+    )
     relay.call("set_topic(%s, max_message_bytes => 100)", healthy)
     enqueue(source, healthy, 0, width=101)
     source.wait_backlog("dead = 1")
@@ -92,7 +94,10 @@ def test_a_higher_limit_brings_the_rest_and_counts_no_message_twice(source, new_
 @pytest.mark.soak
 @pytest.mark.long
 def test_a_million_parked_messages_hold_up_only_their_topic(source, new_relay, kafka, orders, healthy):
-    relay, total = new_relay({"outbox.source_timeout": "60s"}).add(source, rules=f"SELECT outbox.pause_topic('{orders}')"), size(0, 1_200_000)
+    relay, total = (
+        new_relay({"outbox.source_timeout": "60s"}).add(source, rules=f"SELECT outbox.pause_topic('{orders}')"),
+        size(0, 1_200_000),
+    )
     enqueue(source, orders, 1, total)
     wait_until(lambda: relay.value("SELECT code = 'topics_held' FROM outbox.sources"), 600)
     pass_a_message(source, kafka, healthy)

@@ -11,7 +11,8 @@ from psycopg import errors
 from .numbered import enqueue, numbers, pass_a_message
 
 SCHEMA = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "n", "type": "int"}]})
-SHOWN = """SELECT (SELECT jsonb_agg(to_jsonb(t) - '{parked, paused_since, next_attempt_at, last_error}'::text[] ORDER BY topic) FROM outbox.topics t),
+SHOWN = """SELECT (SELECT jsonb_agg(to_jsonb(t) - '{parked, paused_since, next_attempt_at, last_error}'::text[] ORDER BY topic)
+                   FROM outbox.topics t),
                   (SELECT jsonb_agg(to_jsonb(s) - 'set_at' ORDER BY topic, part) FROM outbox.schemas s),
                   (SELECT jsonb_agg(r ORDER BY code) FROM outbox.alert_rules r),
                   (SELECT array_agg(DISTINCT topic || "group") FROM outbox.consumer_groups)"""
@@ -146,6 +147,22 @@ def test_a_relay_that_cannot_use_the_rules_takes_no_source_and_says_why(source, 
     other.wait_empty()
 
 
+def test_a_restored_relay_fetches_from_no_source_before_it_has_the_one_with_the_rules(source, new_relay, kafka, orders, healthy):
+    other = Source(source.cluster, "other")
+    lost = new_relay().add(source, keeps_rules=True).add(other).wait_saved()
+    dump = lost.cluster.dump()
+    lost.call("pause_topic(%s)", orders)
+    lost.wait_saved().call("drop_source('shop'), outbox.drop_source('other')")
+    enqueue(other, orders, 1)
+    server = lost.cluster
+    server.restore(dump, server.createdb("copy"))
+    server.sql("SELECT outbox.adopt(), outbox.add_source('other')", dbname="copy")
+    wait_until(lambda: server.value("SELECT code = 'awaits_rules' FROM outbox.sources WHERE name = 'other'", dbname="copy"))
+    server.sql("SELECT outbox.add_source('shop')", dbname="copy")
+    pass_a_message(other, kafka, healthy)
+    assert numbers(kafka, orders) == []
+
+
 def test_what_the_owner_of_the_source_writes_is_checked_as_the_calls_would(source, new_relay):
     relay = new_relay().add(source, keeps_rules=True).wait_saved()
     schema = {"topic": "t", "part": "value", "type": "", "subject": "s", "id": 1, "registry": "r"}
@@ -160,7 +177,7 @@ def test_what_the_owner_of_the_source_writes_is_checked_as_the_calls_would(sourc
         ({"rules": {"schema": {"t value": schema}}, "schemas": {"1": {"type": "AVRO", "schema": "{"}}}, "not a valid Avro schema"),
     ]:
         save_by_hand(source, f"old || '{json.dumps({'format': 1, 'rules': {}} | more)}'")
-        relay.add(source).wait_source(f"code = 'awaits_rules' AND reason ~ '{reason}'")
+        relay.add(source).wait_source(f"code = 'awaits_rules' AND reason ~ '{reason}' AND NOT rules_saved")
     assert relay.value("SELECT count(*) FROM outbox.topics") == 0
     source.sql("DELETE FROM outbox._saved_rules")
     relay.add(source).wait_source("state = 'running' AND rules_saved")
@@ -201,7 +218,9 @@ def test_messages_go_on_while_the_source_cannot_store_the_rules(source, new_rela
 
 def test_a_resume_is_saved_only_when_every_source_has_noted_the_withdrawals(source, new_relay, kafka, orders):
     other = Source(source.cluster, "other")
-    relay = new_relay({"outbox.source_timeout": "10s"}).add(source, keeps_rules=True, rules=f"SELECT outbox.pause_topic('{orders}')").add(other)
+    relay = (
+        new_relay({"outbox.source_timeout": "10s"}).add(source, keeps_rules=True, rules=f"SELECT outbox.pause_topic('{orders}')").add(other)
+    )
     enqueue(other, orders, 1, 5)
     relay.wait_parked(5)
     with other.connect("owner") as blocker:
@@ -239,7 +258,11 @@ def test_only_a_superuser_chooses_the_source_and_what_needs_the_disk_is_warned_o
     assert (relay.warnings, relay.value("SELECT rules_saved FROM outbox.sources")) == ([], None)
     with pytest.raises(errors.InsufficientPrivilege, match="where the rules are kept"):
         relay.sql("SELECT outbox.keep_rules_in('shop')", user="watcher")
-    for call, what in [("keep_rules_in('shop')", "subscriptions"), ("subscribe_inbox('s', 't')", "subscriptions"), ("expect_ack('t', 'c')", "expected answers")]:
+    for call, what in [
+        ("keep_rules_in('shop')", "subscriptions"),
+        ("subscribe_inbox('s', 't')", "subscriptions"),
+        ("expect_ack('t', 'c')", "expected answers"),
+    ]:
         relay.call(call)
         assert f"{what} are not saved with the rules of this relay" in relay.warnings
     assert relay.wait_saved().value("SELECT rules_saved FROM outbox.sources", user="watcher") is True
