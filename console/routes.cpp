@@ -175,14 +175,19 @@ std::string liveness(const Request& /*request*/, Response& /*response*/, const C
 }
 
 // A relay that waits for another one's lease is ready, or a rolling update would never end the old one. One that cannot
-// use a source is not, so that it does not replace one that can. Everybody may ask, so the answer gives no reason.
+// use a source or Kafka is not, so that it does not replace one that can. Everybody may ask, so the answer gives no
+// reason.
 std::string readiness(const Request& request, Response& response, const Console& console) {
-  constexpr const char* unready_sources = "SELECT FROM outbox.sources WHERE state NOT IN ('running', 'waiting')";
+  constexpr const char* unready_sources = R"(
+    SELECT FROM outbox.sources
+    WHERE state NOT IN ('running', 'waiting')
+       OR EXISTS (SELECT FROM outbox.workers
+                  WHERE worker IS NOT NULL AND state IN ('backing_off', 'unconfigured')))";
   Database& database = database_of(request, console.databases);
   try {
     if (database.readiness.run(unready_sources).empty()) return "ready\n";
     response.status = 503;
-    return "not ready: see outbox.sources\n";
+    return "not ready: see outbox.sources and outbox.workers\n";
   } catch (const DatabaseError&) {
     response.status = 503;
     return "not ready: the database cannot be read\n";

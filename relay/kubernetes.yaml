@@ -5,8 +5,9 @@ metadata:
   name: outbox-relay
 spec:
   replicas: 1 # a second one waits, and takes over if this one's node is lost
+  minReadySeconds: 20 # A wrong address of Kafka takes some seconds to show.
   strategy:
-    # The old pod hands over when the new one has reached the source.
+    # The old pod hands over when the new one has reached the source and Kafka.
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
     matchLabels: {app.kubernetes.io/name: outbox-relay}

@@ -39,8 +39,8 @@ BEGIN
     RAISE WARNING USING
       MESSAGE = format('more messages of topic "%s" wait at source "%s", and were not withdrawn', its_topic, holding),
       DETAIL = 'The relay has left them there, and outbox.alerts says why. A resume would publish them.',
-      HINT = 'Discard the withdrawn messages and repeat the call until this warning ends, or raise '
-             'outbox.source_parked_limit.';
+      HINT = 'Discard the withdrawn messages and repeat the call until this warning ends. If messages that you keep '
+             'fill the relay, raise outbox.source_parked_limit instead.';
   ELSIF behind IS NOT NULL THEN
     RAISE WARNING USING
       MESSAGE = format('more messages of topic "%s" may wait at source "%s", and were not withdrawn',
@@ -49,8 +49,8 @@ BEGIN
       HINT = 'Repeat the call until this warning ends.';
   ELSIF EXISTS (TABLE outbox._source) THEN
     RAISE NOTICE USING
-      MESSAGE = 'messages that still wait at a source were not withdrawn',
-      HINT = 'Repeat the call until it returns 0, and compare with outbox.backlog at the source.';
+      MESSAGE = 'messages that a source has enqueued in the last moment may not have been withdrawn',
+      HINT = 'Repeat the call if the sender still runs.';
   END IF;
 END
 $$;

@@ -75,7 +75,7 @@ class Relay final : public process::Job {
   [[nodiscard]] int wake_fd() const override { return sockets_.fd(); }
   void back_off(const char* why) override;
   [[nodiscard]] bool says(const char* why) const override { return error_ == why; }
-  // Hands the sources over, in at most six seconds.
+  // Hands the sources over, in at most five seconds.
   void finish() override;
 
  private:
@@ -113,7 +113,7 @@ void Relay::finish() {
   process::control_changed = true;  // A pause may have been committed just now.
   reload();
   for (const auto& source : sources_) source->begin_leaving();
-  while (!std::ranges::all_of(sources_, &Source::has_left) && Clock::now() < began + 6s) {
+  while (!std::ranges::all_of(sources_, &Source::has_left) && Clock::now() < began + 5s) {
     if (have_workers_ended(false) || Clock::now() > began + 2s)
       for (const auto& source : sources_) source->leave_after_settling([] { return have_workers_ended(true); });
     turn_sources();
@@ -122,6 +122,7 @@ void Relay::finish() {
                               PG_WAIT_EXTENSION);
     });
   }
+  rules_.warn_unless_saved();
 }
 
 void Relay::reload() {

@@ -66,6 +66,17 @@ void Rules::confirm_withdrawals() {
   look_soon();
 }
 
+void Rules::warn_unless_saved() const {
+  if (keeper_.empty() || !is_loaded_) return;
+  const process::Transaction transaction(true);
+  pg::call([this] {
+    if (pg::sql("SELECT FROM outbox.sources WHERE NOT rules_saved").count > 0)
+      ereport(WARNING, (errmsg("outbox stops with rules that are not saved in source \"%s\"", keeper_.c_str()),
+                        errhint("Repeat the latest pauses and changes on a relay that replaces this one.")));
+  });
+  transaction.commit();
+}
+
 // The keeper may have been restored.
 void Rules::begin_session() {
   known_.clear();

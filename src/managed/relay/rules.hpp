@@ -28,6 +28,9 @@ class Rules {
   [[nodiscard]] bool has_withdrawals_from(const std::string& source) const { return withdrawn_from_.contains(source); }
   void confirm_withdrawals();
 
+  // For the log of a relay that stops.
+  void warn_unless_saved() const;
+
   // For the session of the keeper.
   void begin_session();
   void lose_keeper() { is_keeper_away_ = true; }

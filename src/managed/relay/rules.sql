@@ -153,6 +153,13 @@ BEGIN
     WHERE pattern IN (SELECT pattern FROM outbox._paused_topic WHERE pattern = its_pattern FOR UPDATE SKIP LOCKED);
     UPDATE outbox._pause SET paused_at = paused_at + '1 us'
     WHERE paused IN (SELECT paused FROM outbox._pause WHERE its_pattern IS NULL FOR UPDATE SKIP LOCKED);
+    IF EXISTS (SELECT FROM outbox.sources WHERE rules_saved IS NOT NULL AND state = 'backing_off'
+                                            AND code <> 'too_many_failed') THEN
+      RAISE WARNING USING
+        MESSAGE = 'this pause cannot be saved now',
+        DETAIL = 'It holds on this relay, but the source that keeps the rules is not available.',
+        HINT = 'Do not replace this relay until outbox.sources shows rules_saved.';
+    END IF;
   ELSIF EXISTS (TABLE outbox._source) THEN
     RAISE WARNING USING
       MESSAGE = 'this pause does not stop another relay',

@@ -55,7 +55,7 @@ void Source::set_state(SourceState state, Code code, const std::string& reason) 
   const char* name = definition.name.c_str();
   const char* why = reason.c_str();
   if (state != SourceState::connecting &&
-      (state != status_.state || code != status_.code || code == Code::awaits_rules))
+      (state != status_.state || code != status_.code || state == SourceState::backing_off))
     pg::call([=] {
       if (code == Code::topics_held)
         ereport(LOG, (errmsg("outbox fetches from source \"%s\", but %s", name, why)));

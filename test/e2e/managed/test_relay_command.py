@@ -169,11 +169,12 @@ def test_it_waits_and_says_so_while_the_source_its_script_or_kafka_is_missing(ma
     source.sql("ALTER SCHEMA hidden RENAME TO outbox")
     waits(r"does not fetch.*0\.[89]")
     source.sql(source_script())
-    relay.wait_ready()
+    machine.wait("SELECT state = 'running' FROM outbox.sources")
+    machine.wait("SELECT bool_or(code = 'brokers_down') FROM outbox.workers")
+    waits(f"outbox worker.*{embedded.bootstrap}")
     source.sql(ENQUEUE, ["orders", 1, 1])
-    relay.wait_log(f"outbox worker.*{embedded.bootstrap}")
-    assert relay.request("/livez").status == 200
     embedded.up()
+    relay.wait_ready()
     source.wait_empty()
     assert "s3cret" not in relay.log
 

@@ -101,6 +101,9 @@ def test_the_loser_of_a_race_warns_and_keeps_its_pauses_and_other_changes(source
     loser.call("set_topic('both', 3), outbox.set_topic('own', 4), outbox.pause_topic('again'), outbox.pause_topic('new')")
     loser.call("set_alert('rules_unsaved', after => '0'), outbox.set_alert('source_away', false)")
     assert "nobody" in loser.alert("rules_unsaved")
+    loser.call("pause_topic('new')")
+    assert loser.warnings == ["this pause cannot be saved now"]
+    assert "stops with rules that are not saved" in loser.cluster.restart().log
     loser.add(source).wait_saved().wait_no_alert("rules_unsaved")
     for relay in (loser, winner):
         wait_until(lambda relay=relay: (relay.value(ATTEMPTS), relay.value(PAUSES)) == ({"both": 2, "own": 4}, ["again", "new"]))
