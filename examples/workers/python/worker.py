@@ -1,39 +1,152 @@
-"""Adds each deposit (key: the account, payload: the amount) to its balance, once. See docs/inbox.md."""
+"""Runs a handler for each record of a consumer's inboxes. Copy this file as it is: service.py shows its use.
 
+The main thread has one connection, on which it waits for records, extends leases and reports failures.
+Each handler runs in a thread, and its transaction also completes the record. So a record takes effect once.
+"""
+
+import json
 import logging
-import os
+import math
+import re
+import signal
+import threading
 import time
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from typing import Any
 
 import psycopg
+from psycopg.rows import namedtuple_row
 
-RECEIVE = "SELECT lease, key, payload FROM outbox.receive('billing', 10, '5 s')"
-DEPOSIT = """
-    INSERT INTO balances (account, balance) VALUES (%s, %s)
-    ON CONFLICT (account) DO UPDATE SET balance = balances.balance + excluded.balance"""
+Record = Any  # A named tuple with the columns of outbox.receive().
+Call = tuple[str, list[Any]]  # A call of an SQL function, and its parameters.
+Execute = Callable[[str, tuple[Any, ...]], Any]
+Transaction = Callable[[], AbstractContextManager[tuple[Any, Execute]]]
+
+log = logging.getLogger("outbox.worker")
+TRACEPARENT = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
+ADD_HEADERS = """SELECT set_config('outbox.headers',
+    (coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || %s::jsonb)::text, true)"""
 
 
-def work(db: psycopg.Connection) -> None:
-    for lease, account, amount in db.execute(RECEIVE).fetchall():
+class DoNotRetry(Exception):
+    """A handler raises this to make its record a dead record at once."""
+
+
+@dataclass
+class Worker:
+    consumer: str
+    handlers: Mapping[str, Callable[[Any, Record], Any]]  # By subscription. What a handler returns goes into the answer.
+    transaction: Transaction | None = None  # A framework's. It yields the handler's argument, and an execute(sql, params).
+    concurrency: int = 8
+    lease_time: float = 30  # Seconds for which the lease of long work is extended at a time.
+    longest_work: float = 15 * 60  # Seconds after which a lease is no longer extended.
+
+    def run(self, url: str) -> None:
+        """Works until SIGTERM or SIGINT, and returns when the running handlers have finished."""
+        self._url, self._stopping, self._local = url, False, threading.local()
+        self._jobs: dict[Future[Call | None], tuple[Record, float, float]] = {}  # The record, its start, its next extension.
+        for stop in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(stop, lambda *_: setattr(self, "_stopping", True))
+        with ThreadPoolExecutor(self.concurrency) as threads:
+            while not self._stopping or not all(job.done() for job in self._jobs):
+                try:
+                    with self._connect() as db:
+                        while self._jobs or not self._stopping:
+                            self._look_after_jobs(db)
+                            self._start_jobs(db, threads)
+                except psycopg.Error as error:
+                    log.warning("connecting again in a second: %s", error)
+                    time.sleep(1)
+
+    def drain(self, db: psycopg.Connection) -> list[Any]:
+        """For tests: handles all records in the transaction of `db`. Returns the handlers' results, or raises their error."""
+        results = []
+        while records := self._receive(db, 1, "0"):
+            with self.transaction() if self.transaction else self._own_transaction(db) as (argument, execute):
+                self._pass_trace_on(records[0], execute)
+                results.append(self._handle(records[0], argument, execute))
+        return results
+
+    def _connect(self) -> psycopg.Connection:
+        # A PgBouncer before 1.21 has no prepared statements. The TCP options find a server that has vanished.
+        return psycopg.connect(self._url, autocommit=True, prepare_threshold=None, client_encoding="UTF8",
+                               connect_timeout=10, keepalives_idle=10, tcp_user_timeout=20_000)  # fmt: skip
+
+    def _receive(self, db: psycopg.Connection, most: int, wait_for: str) -> list[Record]:
+        query = "SELECT * FROM outbox.receive(%s, %s, %s::interval)"
+        return db.cursor(row_factory=namedtuple_row).execute(query, [self.consumer, most, wait_for]).fetchall()
+
+    def _start_jobs(self, db: psycopg.Connection, threads: ThreadPoolExecutor) -> None:
+        if self._stopping or len(self._jobs) == self.concurrency:
+            wait(self._jobs, timeout=0.2, return_when=FIRST_COMPLETED)
+            return
+        for record in self._receive(db, self.concurrency - len(self._jobs), "1 s"):
+            self._jobs[threads.submit(self._work, record)] = (record, time.monotonic(), time.monotonic() + 1)
+
+    def _look_after_jobs(self, db: psycopg.Connection) -> None:
+        for job, (record, began, extend_at) in list(self._jobs.items()):
+            now = time.monotonic()
+            if job.done():
+                if call := job.result():
+                    self._call(db, *call)
+                del self._jobs[job]
+            elif now >= extend_at and now - began > self.longest_work:
+                log.error("record %s of %s takes too long, so its lease will run out", record.record_id, record.subscription)
+                self._jobs[job] = (record, began, math.inf)
+            elif now >= extend_at:
+                self._call(db, "extend_lease(%s, %s::interval)", [record.lease, f"{self.lease_time} s"])
+                self._jobs[job] = (record, began, now + self.lease_time / 3)
+
+    def _call(self, db: psycopg.Connection, call: str, params: list[Any]) -> None:
         try:
-            with db.transaction():
-                db.execute(DEPOSIT, [account, int(amount)])
-                db.execute("SELECT outbox.complete(%s)", [lease])
-        except Exception as error:
-            logging.exception("a deposit has failed")
-            db.execute("SELECT outbox.fail(%s, %s)", [lease, repr(error)])
-
-
-def main() -> None:
-    while True:
-        try:
-            # Without prepared statements it also works through a PgBouncer before 1.21.
-            with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True, prepare_threshold=None) as db:
-                while True:
-                    work(db)
+            # A handler that hangs in its commit has locked its record. Waiting for it would let the other leases run out.
+            db.execute(f"SELECT set_config('lock_timeout', '100ms', true), outbox.{call}", params)
         except psycopg.Error as error:
-            logging.warning("connecting again: %s", error)
-            time.sleep(1)
+            if db.closed:
+                raise  # The call is repeated on the next connection.
+            log.warning("outbox.%s has failed: %s", call, error)
 
+    def _work(self, record: Record) -> Call | None:
+        """Runs in a handler's thread. Returns the call that gives the record back, unless it is finished."""
+        if self._stopping:
+            return "snooze(%s, '0')", [record.lease]
+        if record.subscription not in self.handlers:
+            log.warning("subscription %s has no handler here, so its record is left to other workers", record.subscription)
+            return "snooze(%s, '10 s')", [record.lease]
+        has_begun = False
+        try:
+            with (self.transaction or self._own_transaction)() as (argument, execute):
+                self._pass_trace_on(record, execute)
+                has_begun = True
+                self._handle(record, argument, execute)
+        except Exception as error:
+            # Django and SQLAlchemy wrap the error of the driver.
+            if getattr(getattr(error.__cause__ or error, "diag", None), "sqlstate", None) == "OX003":
+                log.info("record %s of %s was finished elsewhere", record.record_id, record.subscription)
+                return None
+            log.exception("record %s of %s has failed in attempt %s", record.record_id, record.subscription, record.attempt)
+            if not has_begun:  # A lost connection is not the record's fault, so it keeps its attempt.
+                return "snooze(%s, '1 s')", [record.lease]
+            reason = str(error).replace("\0", " ").encode(errors="replace").decode()  # As text that PostgreSQL accepts.
+            return "fail(%s, %s, %s, %s)", [record.lease, reason, not isinstance(error, DoNotRetry), type(error).__name__]
+        return None
 
-if __name__ == "__main__":
-    main()
+    def _pass_trace_on(self, record: Record, execute: Execute) -> None:
+        trace = str((record.headers or {}).get("traceparent"))
+        execute(ADD_HEADERS, (json.dumps({"traceparent": trace} if TRACEPARENT.fullmatch(trace) else {}),))
+
+    def _handle(self, record: Record, argument: Any, execute: Execute) -> Any:
+        result = self.handlers[record.subscription](argument, record)
+        execute("SELECT outbox.complete(%s, %s::jsonb)", (record.lease, None if result is None else json.dumps(result)))
+        return result
+
+    @contextmanager
+    def _own_transaction(self, db: psycopg.Connection | None = None) -> Iterator[tuple[Any, Execute]]:
+        db = db or getattr(self._local, "db", None)
+        if db is None or db.closed:
+            db = self._local.db = self._connect()
+        with db.transaction():
+            yield db, db.execute
