@@ -1,36 +1,151 @@
-// Adds each deposit (key: the account, payload: the amount) to its balance, once. See docs/inbox.md.
-import { setTimeout } from 'node:timers/promises';
+// Runs a handler for each record of a consumer's inboxes. Copy this file as it is: service.js shows its use.
+//
+// One connection waits for records, extends leases and reports failures. Each handler gets a connection of a pool,
+// and its transaction also completes the record. So a record takes effect once.
+import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 
-const RECEIVE = "SELECT lease, key, payload FROM outbox.receive('billing', 10, '5 s')";
-const DEPOSIT = `
-  INSERT INTO balances (account, balance) VALUES ($1, $2)
-  ON CONFLICT (account) DO UPDATE SET balance = balances.balance + excluded.balance`;
+const RECEIVE = 'SELECT * FROM outbox.receive($1, $2, $3)';
+const TRACEPARENT = /^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/;
+const ADD_HEADERS = `SELECT set_config('outbox.headers',
+  (coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || $1::jsonb)::text, true)`;
 
-async function work(db) {
-  const { rows } = await db.query(RECEIVE);
-  for (const { lease, key, payload } of rows) {
-    try {
-      await db.query('BEGIN');
-      await db.query(DEPOSIT, [key, payload]);
-      await db.query('SELECT outbox.complete($1)', [lease]);
-      await db.query('COMMIT');
-    } catch (error) {
-      await db.query('ROLLBACK');
-      await db.query('SELECT outbox.fail($1, $2)', [lease, String(error)]);
+const seconds = () => performance.now() / 1000;
+const nameOf = (record) => `record ${record.record_id} of ${record.subscription}`;
+const ignore = () => {}; // For the event of a lost connection, which would end the process. The next query fails too.
+
+/** A handler throws this to make its record a dead record at once. */
+export class DoNotRetry extends Error {}
+
+export class Worker {
+  #jobs = new Set();
+  #stopping = false;
+  #wake = ignore;
+
+  /**
+   * `handlers` has an async (db, record) => result for each subscription. The result goes into the answer.
+   * The lease of long work is extended by `leaseTime` seconds at a time, until it has run for `longestWork` seconds.
+   */
+  constructor(consumer, handlers, { concurrency = 8, leaseTime = 30, longestWork = 15 * 60, log = console } = {}) {
+    Object.assign(this, { consumer, handlers, concurrency, leaseTime, longestWork, log });
+  }
+
+  /** Works until SIGTERM or SIGINT, and resolves when the running handlers have finished. */
+  async run(connectionString) {
+    for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => (this.#stopping = true));
+    const settings = { connectionString, connectionTimeoutMillis: 10_000, keepAlive: true, keepAliveInitialDelayMillis: 10_000 };
+    const pool = new pg.Pool({ ...settings, max: this.concurrency });
+    pool.on('error', ignore).on('connect', (db) => db.on('error', ignore));
+    while (!this.#stopping || [...this.#jobs].some((job) => !job.isDone)) {
+      const db = new pg.Client({ ...settings, query_timeout: 20_000 }).on('error', ignore);
+      try {
+        await db.connect();
+        while (this.#jobs.size > 0 || !this.#stopping) {
+          await this.#lookAfterJobs(db);
+          await this.#startJobs(db, pool);
+        }
+      } catch (error) {
+        this.log.warn(`connecting again in a second: ${error}`);
+        await sleep(1000);
+      }
+      await db.end();
+    }
+    await pool.end();
+  }
+
+  /** For tests: handles all records in the transaction of `db`. Returns the handlers' results, or throws their error. */
+  async drain(db) {
+    const results = [];
+    for (;;) {
+      const [record] = (await db.query(RECEIVE, [this.consumer, 1, '0'])).rows;
+      if (!record) return results;
+      await this.#passTraceOn(db, record);
+      results.push(await this.#handle(db, record));
     }
   }
-}
 
-for (;;) {
-  const db = new pg.Client({ connectionString: process.env.DATABASE_URL });
-  db.on('error', () => {}); // A lost connection also fails the next query.
-  try {
-    await db.connect();
-    for (;;) await work(db);
-  } catch (error) {
-    console.warn(`connecting again: ${error}`);
-    await db.end();
-    await setTimeout(1000);
+  async #startJobs(db, pool) {
+    if (this.#stopping || this.#jobs.size === this.concurrency) {
+      if ([...this.#jobs].some((job) => job.isDone)) return;
+      await Promise.race([sleep(200), new Promise((resolve) => (this.#wake = resolve))]);
+      return;
+    }
+    const { rows } = await db.query(RECEIVE, [this.consumer, this.concurrency - this.#jobs.size, '1 s']);
+    for (const record of rows) {
+      const job = { record, began: seconds(), extendAt: seconds() + 1, isDone: false };
+      this.#jobs.add(job);
+      this.#work(pool, record).then((giveBack) => {
+        Object.assign(job, { isDone: true, giveBack });
+        this.#wake();
+      });
+    }
+  }
+
+  async #lookAfterJobs(db) {
+    for (const job of this.#jobs) {
+      if (job.isDone) {
+        if (job.giveBack) await this.#call(db, ...job.giveBack);
+        this.#jobs.delete(job);
+      } else if (seconds() >= job.extendAt && seconds() - job.began > this.longestWork) {
+        this.log.error(`${nameOf(job.record)} takes too long, so its lease will run out`);
+        job.extendAt = Infinity;
+      } else if (seconds() >= job.extendAt) {
+        await this.#call(db, 'extend_lease($1, $2)', [job.record.lease, `${this.leaseTime} s`]);
+        job.extendAt = seconds() + this.leaseTime / 3;
+      }
+    }
+  }
+
+  async #call(db, call, params) {
+    try {
+      // A handler that hangs in its commit has locked its record. Waiting for it would let the other leases run out.
+      await db.query(`SELECT set_config('lock_timeout', '100ms', true), outbox.${call}`, params);
+    } catch (error) {
+      await db.query('SELECT'); // Throws if the connection is lost. The call is then repeated on the next one.
+      this.log.warn(`outbox.${call} has failed: ${error}`);
+    }
+  }
+
+  /** Returns the call that gives the record back, and its parameters, unless the record is finished. */
+  async #work(pool, record) {
+    if (this.#stopping) return ["snooze($1, '0')", [record.lease]];
+    if (!Object.hasOwn(this.handlers, record.subscription)) {
+      this.log.warn(`subscription ${record.subscription} has no handler here, so its record is left to other workers`);
+      return ["snooze($1, '10 s')", [record.lease]];
+    }
+    let db;
+    let hasBegun = false;
+    try {
+      db = await pool.connect();
+      await db.query('BEGIN');
+      await this.#passTraceOn(db, record);
+      hasBegun = true;
+      await this.#handle(db, record);
+      await db.query('COMMIT');
+      db.release();
+    } catch (error) {
+      await db?.query('ROLLBACK').then(() => db.release(), (lost) => db.release(lost));
+      if (error?.code === 'OX003') {
+        this.log.info(`${nameOf(record)} was finished elsewhere`);
+        return;
+      }
+      this.log.error(`${nameOf(record)} has failed in attempt ${record.attempt}:`, error);
+      // A lost connection is not the record's fault, so it keeps its attempt.
+      if (!hasBegun) return ["snooze($1, '1 s')", [record.lease]];
+      const reason = String(error?.message ?? error).replaceAll('\0', ' '); // PostgreSQL's text cannot have that byte.
+      return ['fail($1, $2, $3, $4)', [record.lease, reason, !(error instanceof DoNotRetry), error?.constructor?.name]];
+    }
+  }
+
+  async #passTraceOn(db, record) {
+    const traceparent = record.headers?.traceparent;
+    const isValid = typeof traceparent === 'string' && TRACEPARENT.test(traceparent);
+    await db.query(ADD_HEADERS, [JSON.stringify(isValid ? { traceparent } : {})]);
+  }
+
+  async #handle(db, record) {
+    const result = await this.handlers[record.subscription](db, record);
+    await db.query('SELECT outbox.complete($1, $2::jsonb)', [record.lease, JSON.stringify(result ?? undefined)]);
+    return result;
   }
 }
