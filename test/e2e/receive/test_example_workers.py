@@ -1,15 +1,324 @@
-"""The programs in examples/workers and the loops of docs/inbox.md survive a bad record, and the former a restart of the database."""
+"""All workers in examples/workers behave alike, and the loops of docs/inbox.md survive a bad record.
+
+workers/__init__.py describes the test service that runs on each worker. A test that needs a handler to be busy holds an advisory lock
+for which a trigger on `effects` waits, so no result depends on how fast the machine is.
+"""
 
 import contextlib
-import shutil
+import importlib
+import json
+import pkgutil
+import signal
 import subprocess
 import sys
+import uuid
 
+import confluent_kafka
 import pytest
-from harness import cache, install_outbox, snippets, wait_until
+from harness import cache, install_outbox, limit, measured, seeded, size, snippets, wait_until
 from harness.pgbouncer import PgBouncer
+from harness.source import WITHOUT_LIBRARY
 
-from receive.test_example_consumers import packages
+from receive import workers
+
+SUBSCRIPTIONS = ("deposits", "refunds", "closures", "surprises")  # No service has a handler for the last one.
+IN_WORK, IN_COMMIT = 1, 2  # The first key of an advisory lock. The second is the record's n.
+TABLES = f"""
+CREATE TABLE balances (account text PRIMARY KEY, balance bigint NOT NULL);
+CREATE TABLE effects (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, subscription text, key text, n integer, attempt integer);
+CREATE ROLE billing LOGIN;
+GRANT ALL ON balances, effects TO billing;
+
+CREATE FUNCTION wait_for_test() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(TG_ARGV[0]::integer, NEW.n);
+  RETURN NULL;
+END $$;
+CREATE TRIGGER in_work AFTER INSERT ON effects FOR EACH ROW EXECUTE FUNCTION wait_for_test({IN_WORK});
+CREATE CONSTRAINT TRIGGER in_commit AFTER INSERT ON effects INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait_for_test({IN_COMMIT});
+"""
+
+pytestmark = pytest.mark.long
+
+
+def programs(kind):
+    """The VARIANTS or EXAMPLES of all languages, as parameters. Only plain Python runs in CI."""
+    modules = [importlib.import_module(f"{workers.__name__}.{module.name}") for module in pkgutil.iter_modules(workers.__path__)]
+    builds = {name: build for module in modules for name, build in getattr(module, kind, {}).items()}
+    return [pytest.param(build, id=name, marks=[] if name == "python" else [pytest.mark.soak]) for name, build in builds.items()]
+
+
+each_worker = pytest.mark.parametrize("program", programs("VARIANTS"), indirect=True)
+
+
+@pytest.fixture(scope="session")
+def built():
+    return {}
+
+
+@pytest.fixture
+def program(request, built, tmp_path_factory):
+    """The command of a service, and the folder to run it in. Each is built once."""
+    if request.param not in built:
+        folder = tmp_path_factory.mktemp("worker", numbered=True) / "service"
+        folder.mkdir()
+        try:
+            built[request.param] = request.param(folder), folder
+        except cache.Unavailable as reason:
+            pytest.skip(str(reason))
+    return built[request.param]
+
+
+@pytest.fixture
+def make_billing(cluster, kafka, unique, closing):
+    """make_billing(…) sets up the database of the consumer `billing`. Nothing else here depends on the kind of database."""
+
+    def make(timeout="1 hour", attempts=100):
+        billing = Billing(cluster, kafka, unique, closing)
+        install_outbox(cluster, kafka)
+        cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
+        subscribe = "SELECT outbox.subscribe_inbox(%s, %s, attempts => %s, backoff => '10 ms', backoff_cap => '10 ms', timeout => %s)"
+        with cluster.connect(user="billing") as db:
+            for name in SUBSCRIPTIONS:
+                db.execute(subscribe, [name, billing.topics[name], attempts, timeout])
+                db.execute("SELECT outbox.set_consumer(%s, 'billing')", [name])
+                db.execute("SELECT outbox.set_subscription(%s, ack_topic => %s)", [name, billing.topics["answers"]])
+        return billing
+
+    return make
+
+
+def url_of(server):
+    return f"postgresql://127.0.0.1:{server.port}/postgres?user=billing&password=secret"
+
+
+def trace_of(n):
+    return f"00-{n:032x}-00f067aa0ba902b7-01"
+
+
+class Billing:
+    """The topics of the consumer, and the processes of its service. The test's `cluster` has its tables and inboxes."""
+
+    def __init__(self, cluster, kafka, unique, closing):
+        self.cluster, self.kafka, self._unique, self._closing = cluster, kafka, unique, closing
+        self.topics = {name: kafka.create_topic(f"{unique}_{name}", partitions=1) for name in (*SUBSCRIPTIONS, "answers")}
+        with contextlib.suppress(confluent_kafka.KafkaException):  # All tests share this topic. Their keys differ.
+            kafka.create_topic("receipts", partitions=1)
+        self._producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
+        self.sent = {}  # The subscription, key and message id of each n.
+
+    def produce(self, subscription, key, payload, headers=()):
+        self._producer.produce(self.topics[subscription], payload, key, headers=list(headers))
+        assert self._producer.flush(limit(30)) == 0
+
+    def send(self, key, subscription="deposits", headers=None, **fields):
+        """Sends a record to the test service, and returns its n."""
+        n, key, message_id = len(self.sent) + 1, f"{self._unique}/{key}", str(uuid.uuid4())
+        headers = [("traceparent", trace_of(n))] if headers is None else headers
+        self.produce(subscription, key, json.dumps({"n": n, "sleep_ms": 0, "fail_until": 0} | fields), [("id", message_id), *headers])
+        self.sent[n] = subscription, key, message_id
+        return n
+
+    def start(self, program, through=None, concurrency=4, lease=3, longest_work=3600):
+        command, folder = program
+        settings = {"CONCURRENCY": concurrency, "LEASE_SECONDS": lease, "LONGEST_WORK_SECONDS": longest_work}
+        environment = self.cluster.environment() | {name: str(value) for name, value in settings.items()}
+        environment |= {"DATABASE_URL": url_of(through or self.cluster), "PGUSER": "billing"}
+        self.process = process = subprocess.Popen(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL)
+        stack = self._closing(contextlib.ExitStack())
+        stack.callback(process.wait)
+        stack.callback(process.kill)
+
+    def wait_exit(self):
+        assert self.process.wait(limit(30)) == 0
+        assert self.cluster.sql("SELECT payload FROM outbox.inbox WHERE state = 'leased'") == []
+
+    def wait(self, query, params=None):
+        """Returns the first true value of the query."""
+
+        def ask():
+            assert self.process.poll() is None, "the worker has ended by itself"
+            return self.cluster.value(query, params)
+
+        inbox = "SELECT subscription, payload, state, attempts, last_error FROM outbox.inbox LIMIT 20"
+        return wait_until(ask, 60, lambda: f"{query} {params}: {self.cluster.sql(inbox)}")
+
+    def wait_record(self, n, expression, *params):
+        return self.wait(f"SELECT {expression} FROM outbox.inbox WHERE payload::jsonb -> 'n' = '{n}'", params or None)
+
+    def wait_effects(self, count):
+        self.wait("SELECT count(*) >= %s FROM effects", [count])
+
+    def attempts(self):
+        """The n of each effect, with the attempt that has made it."""
+        return self.cluster.sql("SELECT n, attempt FROM effects ORDER BY n")
+
+    def send_and_hold(self, key, moment=IN_WORK):
+        """Returns the record's n when its handler is stuck, and a connection. The handler goes on when that is closed."""
+        holder = self.cluster.connect(autocommit=True)
+        holder.execute("SELECT pg_advisory_lock(%s, %s)", [moment, len(self.sent) + 1])
+        n = self.send(key)
+        self.wait("SELECT true FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted", [n])
+        return n, holder
+
+    def receipts(self, count):
+        """What the handlers have enqueued, by n. A restart can publish a message again, with the same id."""
+
+        def ours(records):
+            return {record.id: record for record in records if record.key.decode().startswith(f"{self._unique}/")}.values()
+
+        receipts = ours(self.kafka.consume("receipts", until=lambda records: len(ours(records)) >= count))
+        assert len(receipts) == count
+        return {json.loads(receipt.value)["n"]: receipt for receipt in receipts}
+
+    def results(self, count):
+        """The results in the answers, by the id of the message that they answer."""
+        answers = self.kafka.consume(self.topics["answers"], until=lambda records: len({record.key for record in records}) >= count)
+        return {answer.key.decode(): json.loads(answer.value) for answer in answers}
+
+
+@each_worker
+def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(program, make_billing, cluster, closing):
+    billing, random = make_billing(timeout="3 s"), seeded("workers")
+    pgbouncer = closing(PgBouncer(cluster, "transaction", pool_size=10, passwords={"billing": "secret"}))
+
+    def send_deposits():
+        for number in range(size(60, 400)):
+            billing.send(random.randrange(10), sleep_ms=random.randrange(20), fail_until=int(number % 20 == 7))
+
+    send_deposits()
+    billing.start(program, through=pgbouncer)
+    billing.wait_effects(20)
+    billing.process.terminate()
+    billing.wait_exit()
+
+    billing.start(program, through=pgbouncer)
+    send_deposits()
+    _, holder = billing.send_and_hold("killed")
+    billing.process.kill()
+    holder.close()
+
+    billing.start(program)
+    send_deposits()
+    billing.send_and_hold("restarted")
+    cluster.restart()
+
+    billing.send("outlasts its lease", sleep_ms=3500)
+    send_deposits()
+    billing.send("was idle", "refunds")
+    billing.send("was idle", "closures")
+    billing.wait_effects(len(billing.sent))
+    billing.process.terminate()
+    billing.wait_exit()
+
+    effects = cluster.sql("SELECT subscription, key, n FROM effects ORDER BY subscription, key COLLATE \"C\", id")
+    assert effects == sorted((subscription, key, n) for n, (subscription, key, _) in billing.sent.items())
+    assert billing.results(len(effects)) == {message_id: {"n": n} for n, (_, _, message_id) in billing.sent.items()}
+    traces = {n: receipt.header("traceparent").decode() for n, receipt in billing.receipts(len(effects)).items()}
+    assert traces == {n: trace_of(n) for n in billing.sent}
+
+
+@each_worker
+@pytest.mark.timed
+def test_long_work_keeps_its_lease_while_all_places_are_busy_and_during_a_shutdown(program, make_billing):
+    billing = make_billing()
+    billing.start(program, concurrency=2, lease=3)
+    # This handler has locked its record, so a call that extends its lease would wait.
+    in_commit, commit_holder = billing.send_and_hold("a", IN_COMMIT)
+    in_work, work_holder = billing.send_and_hold("b")
+    surplus = billing.send("c")
+
+    first_end = billing.wait_record(in_work, "CASE WHEN next_attempt_at < now() + '1 min' THEN next_attempt_at END")
+    seen = billing.wait_record(in_work, "CASE WHEN next_attempt_at > %s THEN now() END", first_end)
+    measured("seconds that are left of a lease when it is extended", (first_end - seen).total_seconds(), at_least=0.5)
+    assert billing.wait_record(surplus, "ARRAY[state, attempts::text]") == ["waiting", "0"]
+
+    billing.process.terminate()
+    last_end = billing.wait_record(in_work, "next_attempt_at")
+    billing.wait_record(in_work, "state = 'leased' AND now() > %s", last_end)
+    commit_holder.close()
+    work_holder.close()
+    billing.wait_exit()
+    assert billing.attempts()[:2] == [(in_commit, 1), (in_work, 1)]
+
+
+@each_worker
+def test_a_hung_handler_loses_its_lease_after_the_longest_work(program, make_billing):
+    billing = make_billing(timeout="3 s")
+    billing.start(program, concurrency=2, lease=3, longest_work=2)
+    n, holder = billing.send_and_hold("a")
+    billing.wait_record(n, "attempts > 1")
+    holder.close()
+    billing.wait_effects(1)
+    billing.process.terminate()
+    billing.wait_exit()
+    assert len(billing.attempts()) == 1
+
+
+@each_worker
+def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record_that_comes_at_its_end(program, make_billing, cluster):
+    billing = make_billing(attempts=3)
+    odd_traces = [[], [None], ["nonsense"], [b"\0\xff\""], ["0" * 40_000], [trace_of(1), trace_of(2)]]
+    odd = [billing.send("odd", headers=[("traceparent", trace) for trace in traces]) for traces in odd_traces]
+    fails_twice, fails_always = billing.send("a", fail_until=2), billing.send("b", fail_until=1000)
+    unknown = billing.send("c", "surprises")
+    billing.start(program, lease=3600)
+
+    billing.wait_effects(len(odd) + 1)
+    assert billing.attempts() == [*((n, 1) for n in odd), (fails_twice, 3)]
+    error_code = billing.wait_record(fails_always, "CASE WHEN state = 'dead' THEN error_code END")
+    assert error_code not in ("OX006", "57014"), "the code is the type of the error"
+    assert billing.wait_record(unknown, "CASE WHEN state = 'snoozed' THEN ARRAY[attempts::text, error_code] END") == ["0", None]
+
+    # The waiting receive() usually leases this record, and the worker then finds it together with the signal.
+    billing.process.send_signal(signal.SIGSTOP)
+    late = billing.send("d")
+    billing.wait_record(late, "true")
+    billing.process.terminate()
+    billing.process.send_signal(signal.SIGCONT)
+    billing.wait_exit()
+    assert cluster.sql(f"SELECT attempts FROM outbox.inbox WHERE payload::jsonb -> 'n' = '{late}'") in ([], [(0,)])
+
+
+@pytest.mark.parametrize(
+    "program", [each for each in programs("VARIANTS") if each.id in ("python", "django", "sqlalchemy", "node")], indirect=True
+)
+def test_a_handler_can_give_up_at_once_and_with_any_message(program, make_billing):
+    billing = make_billing()
+    billing.send("a", give_up="nul\0and half a pair\ud800")
+    billing.start(program)
+    dead = "SELECT ARRAY[attempts::text, error_code, left(last_error, 19)] FROM outbox.inbox WHERE state = 'dead'"
+    assert billing.wait(dead) == ["1", "DoNotRetry", "nul and half a pair"]
+    assert billing.attempts() == []
+
+
+@pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)
+def test_an_example_service_adds_deposits_and_subtracts_refunds(program, make_billing):
+    billing = make_billing()
+    billing.start(program)
+    for subscription, account, amount in [("deposits", "ann", "100"), ("refunds", "ann", "30"), ("deposits", "bo", "5")]:
+        billing.produce(subscription, account, amount)
+    billing.produce("deposits", "cy", "much")
+    billing.wait("SELECT string_agg(account || ' ' || balance, ', ' ORDER BY account) = 'ann 70, bo 5' FROM balances")
+    billing.wait("SELECT true FROM outbox.inbox WHERE key = 'cy' AND error_code IS NOT NULL")
+    billing.process.terminate()
+    billing.wait_exit()
+
+
+def test_the_test_of_the_python_service_needs_neither_kafka_nor_the_preloaded_library(make_cluster):
+    cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
+    cluster.create_extension()
+    cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing');")
+    for name in ("deposits", "refunds"):
+        cluster.sql("SELECT outbox.subscribe_inbox(%s, %s)", [name, name], user="billing")
+        cluster.sql("SELECT outbox.set_consumer(%s, 'billing')", [name], user="billing")
+    command = [sys.executable, "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_service.py"]
+    environment = cluster.environment() | {"DATABASE_URL": url_of(cluster)}
+    subprocess.run(command, cwd=snippets.ROOT / "examples/workers/python", env=environment, check=True, timeout=limit(30))
+    assert cluster.sql("TABLE balances") == cluster.sql("TABLE outbox.inbox") == []
+
+
+# ---- The loops of the manual
 
 ACCOUNTS = 10
 SCHEMA = f"""
@@ -19,33 +328,6 @@ CREATE ROLE billing LOGIN;
 GRANT ALL ON balances TO billing;
 """
 DEPOSITS = f"SELECT outbox.enqueue(%s, '1', account::text) FROM generate_series(1, {ACCOUNTS}) account, generate_series(1, 20)"
-
-pytestmark = pytest.mark.long
-
-
-# ---- Each of these builds a copy of an example in `folder` and returns its command.
-
-
-def python(_folder):
-    return [sys.executable, "worker.py"]
-
-
-def java(folder):
-    cache.run("javac", "--release", 17, "-version")
-    jars = packages(folder, ["pom.xml"], "mvn", "-q", "-B", "dependency:copy-dependencies") / "target/dependency/*"
-    return ["java", "-cp", jars, "src/main/java/Worker.java"]
-
-
-def go(folder):
-    cache.run("go", "mod", "download", cwd=folder)
-    subprocess.run(["go", "build", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-w"], cwd=folder, check=True)  # compiles faster
-    return ["./worker"]
-
-
-def node(folder):
-    installed = packages(folder, ["package.json"], "npm", "install", "--ignore-scripts", "--no-audit")
-    (folder / "node_modules").symlink_to(installed / "node_modules")
-    return ["node", "worker.js"]
 
 
 @pytest.fixture
@@ -81,20 +363,6 @@ def wait_for_balances(cluster, balance):
     is_done = f"SELECT consumed = {ACCOUNTS * balance} AND {has_failed} FROM outbox.subscriptions"
     wait_until(lambda: cluster.value(is_done), 60, lambda: cluster.sql("TABLE outbox.subscriptions"))
     assert cluster.sql("SELECT balance FROM balances") == [(balance,)] * ACCOUNTS
-
-
-@pytest.mark.parametrize("build", [python, *(pytest.param(build, marks=pytest.mark.soak) for build in (java, go, node))])
-def test_a_worker_survives_a_bad_record_and_a_restart(build, cluster, topic, tmp_path, closing):
-    language = build.__name__
-    source = snippets.ROOT / "examples/workers" / language
-    folder = shutil.copytree(source, tmp_path / language, ignore=shutil.ignore_patterns("node_modules", "target"))
-    server = closing(PgBouncer(cluster, "transaction", passwords={"billing": "secret"})) if build is python else cluster
-    with running(build, folder, cluster, server.port):
-        wait_for_balances(cluster, 20)
-        cluster.sql(DEPOSITS, [topic])
-        cluster.restart()
-        cluster.sql(DEPOSITS, [topic])
-        wait_for_balances(cluster, 60)
 
 
 @pytest.mark.parametrize(

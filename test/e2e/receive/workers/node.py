@@ -1,0 +1,21 @@
+"""The Node worker."""
+
+import functools
+import pathlib
+import shutil
+
+from harness import snippets
+
+from receive.test_example_consumers import packages
+
+
+def build(program, folder):
+    shutil.copytree(snippets.ROOT / "examples/workers/node", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules"))
+    shutil.copy(pathlib.Path(__file__).parent / "services/effects.js", folder)
+    installed = packages(folder, ["package.json"], "npm", "install", "--ignore-scripts", "--no-audit")
+    (folder / "node_modules").symlink_to(installed / "node_modules")
+    return ["node", program]
+
+
+VARIANTS = {"node": functools.partial(build, "effects.js")}
+EXAMPLES = {"node": functools.partial(build, "service.js")}
