@@ -5,10 +5,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 
-const RECEIVE = 'SELECT * FROM outbox.receive($1, $2, $3)';
 const TRACEPARENT = /^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/;
-const ADD_HEADERS = `SELECT set_config('outbox.headers',
-  (coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || $1::jsonb)::text, true)`;
+const ADD_HEADERS = `SELECT set_config('outbox.headers', jsonb_strip_nulls(
+  coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || $1::jsonb)::text, true)`;
 
 const seconds = () => performance.now() / 1000;
 const nameOf = (record) => `record ${record.record_id} of ${record.subscription}`;
@@ -57,11 +56,18 @@ export class Worker {
   async drain(db) {
     const results = [];
     for (;;) {
-      const [record] = (await db.query(RECEIVE, [this.consumer, 1, '0'])).rows;
+      const [record] = await this.#receive(db, 1, '0');
       if (!record) return results;
       await this.#passTraceOn(db, record);
       results.push(await this.#handle(db, record));
     }
+  }
+
+  async #receive(db, most, wait) {
+    // The isolation level is set for this one call, since behind PgBouncer a session's setting would reach other clients.
+    const [, { rows }] = await db.query(`SET transaction_isolation = 'read committed';
+      SELECT * FROM outbox.receive(${db.escapeLiteral(this.consumer)}, ${most}, '${wait}')`);
+    return rows;
   }
 
   async #startJobs(db, pool) {
@@ -70,8 +76,7 @@ export class Worker {
       await Promise.race([sleep(200), new Promise((resolve) => (this.#wake = resolve))]);
       return;
     }
-    const { rows } = await db.query(RECEIVE, [this.consumer, this.concurrency - this.#jobs.size, '1 s']);
-    for (const record of rows) {
+    for (const record of await this.#receive(db, this.concurrency - this.#jobs.size, '1 s')) {
       const job = { record, began: seconds(), extendAt: seconds() + 1, isDone: false };
       this.#jobs.add(job);
       this.#work(pool, record).then((giveBack) => {
@@ -138,9 +143,9 @@ export class Worker {
   }
 
   async #passTraceOn(db, record) {
-    const traceparent = record.headers?.traceparent;
+    const traceparent = record.headers?.traceparent; // Anybody may have written it, so its form is checked.
     const isValid = typeof traceparent === 'string' && TRACEPARENT.test(traceparent);
-    await db.query(ADD_HEADERS, [JSON.stringify(isValid ? { traceparent } : {})]);
+    await db.query(ADD_HEADERS, [JSON.stringify({ traceparent: isValid ? traceparent : null })]);
   }
 
   async #handle(db, record) {

@@ -19,6 +19,7 @@ from typing import Any
 
 import psycopg
 from psycopg.rows import namedtuple_row
+from psycopg.types.json import set_json_loads
 
 Record = Any  # A named tuple with the columns of outbox.receive().
 Call = tuple[str, list[Any]]  # A call of an SQL function, and its parameters.
@@ -27,8 +28,8 @@ Transaction = Callable[[], AbstractContextManager[tuple[Any, Execute]]]
 
 log = logging.getLogger("outbox.worker")
 TRACEPARENT = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
-ADD_HEADERS = """SELECT set_config('outbox.headers',
-    (coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || %s::jsonb)::text, true)"""
+ADD_HEADERS = """SELECT set_config('outbox.headers', jsonb_strip_nulls(
+    coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || %s::jsonb)::text, true)"""
 
 
 class DoNotRetry(Exception):
@@ -76,8 +77,12 @@ class Worker:
                                connect_timeout=10, keepalives_idle=10, tcp_user_timeout=20_000)  # fmt: skip
 
     def _receive(self, db: psycopg.Connection, most: int, wait_for: str) -> list[Record]:
-        query = "SELECT * FROM outbox.receive(%s, %s, %s::interval)"
-        return db.cursor(row_factory=namedtuple_row).execute(query, [self.consumer, most, wait_for]).fetchall()
+        # The isolation level is set for this one call, since behind PgBouncer a session's setting would reach other clients.
+        query = "SET transaction_isolation = 'read committed'; SELECT * FROM outbox.receive(%s, %s, %s)"
+        cursor = psycopg.ClientCursor(db, row_factory=namedtuple_row)
+        set_json_loads(json.loads, cursor)  # A connection of Django, as drain() may get, would return the headers as text.
+        cursor.execute(query, [self.consumer, most, wait_for]).nextset()
+        return cursor.fetchall()
 
     def _start_jobs(self, db: psycopg.Connection, threads: ThreadPoolExecutor) -> None:
         if self._stopping or len(self._jobs) == self.concurrency:
@@ -135,8 +140,8 @@ class Worker:
         return None
 
     def _pass_trace_on(self, record: Record, execute: Execute) -> None:
-        trace = str((record.headers or {}).get("traceparent"))
-        execute(ADD_HEADERS, (json.dumps({"traceparent": trace} if TRACEPARENT.fullmatch(trace) else {}),))
+        trace = str((record.headers or {}).get("traceparent"))  # Anybody may have written it, so its form is checked.
+        execute(ADD_HEADERS, (json.dumps({"traceparent": trace if TRACEPARENT.fullmatch(trace) else None}),))
 
     def _handle(self, record: Record, argument: Any, execute: Execute) -> Any:
         result = self.handlers[record.subscription](argument, record)
