@@ -10,7 +10,6 @@ import json
 import pkgutil
 import signal
 import subprocess
-import sys
 import uuid
 
 import confluent_kafka
@@ -42,7 +41,7 @@ pytestmark = pytest.mark.long
 
 
 def programs(kind):
-    """The VARIANTS or EXAMPLES of all languages, as parameters. Only plain Python runs in CI."""
+    """The VARIANTS, EXAMPLES or UNIT_TESTS of all languages, as parameters. Only plain Python runs in CI."""
     modules = [importlib.import_module(f"{workers.__name__}.{module.name}") for module in pkgutil.iter_modules(workers.__path__)]
     builds = {name: build for module in modules for name, build in getattr(module, kind, {}).items()}
     return [pytest.param(build, id=name, marks=[] if name == "python" else [pytest.mark.soak]) for name, build in builds.items()]
@@ -222,6 +221,8 @@ def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(progr
 @pytest.mark.timed
 def test_long_work_keeps_its_lease_while_all_places_are_busy_and_during_a_shutdown(program, make_billing):
     billing = make_billing()
+    # receive() refuses this level, so the worker has to choose its own. A handler's snapshot is older than the extensions of its lease.
+    billing.cluster.sql("ALTER ROLE billing SET default_transaction_isolation = 'repeatable read'")
     billing.start(program, concurrency=2, lease=3)
     # This handler has locked its record, so a call that extends its lease would wait.
     in_commit, commit_holder = billing.send_and_hold("a", IN_COMMIT)
@@ -305,17 +306,23 @@ def test_an_example_service_adds_deposits_and_subtracts_refunds(program, make_bi
     billing.wait_exit()
 
 
-def test_the_test_of_the_python_service_needs_neither_kafka_nor_the_preloaded_library(make_cluster):
+@pytest.fixture
+def without_kafka(make_cluster):
     cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
     cluster.create_extension()
     cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing');")
     for name in ("deposits", "refunds"):
         cluster.sql("SELECT outbox.subscribe_inbox(%s, %s)", [name, name], user="billing")
         cluster.sql("SELECT outbox.set_consumer(%s, 'billing')", [name], user="billing")
-    command = [sys.executable, "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_service.py"]
-    environment = cluster.environment() | {"DATABASE_URL": url_of(cluster)}
-    subprocess.run(command, cwd=snippets.ROOT / "examples/workers/python", env=environment, check=True, timeout=limit(30))
-    assert cluster.sql("TABLE balances") == cluster.sql("TABLE outbox.inbox") == []
+    return cluster
+
+
+@pytest.mark.parametrize("program", programs("UNIT_TESTS"), indirect=True)
+def test_a_handlers_test_needs_neither_kafka_nor_the_preloaded_library(program, without_kafka):
+    command, folder = program
+    environment = without_kafka.environment() | {"DATABASE_URL": url_of(without_kafka)}
+    subprocess.run(command, cwd=folder, env=environment, check=True, timeout=limit(30))
+    assert without_kafka.sql("TABLE balances") == without_kafka.sql("TABLE outbox.inbox") == []
 
 
 # ---- The loops of the manual

@@ -1,6 +1,5 @@
 """The Python worker, alone and with Django and SQLAlchemy."""
 
-import functools
 import pathlib
 import shutil
 import sys
@@ -8,26 +7,32 @@ import sys
 from harness import snippets
 
 
-def build(program, folder, *arguments):
+def build(folder, *arguments):
     shutil.copytree(snippets.ROOT / "examples/workers/python", folder, dirs_exist_ok=True)
-    shutil.copy(pathlib.Path(__file__).parent / "services/effects.py", folder)
-    return [sys.executable, program, *arguments]
+    for service in (pathlib.Path(__file__).parent / "services").glob("*.py"):
+        shutil.copy(service, folder)
+    return [sys.executable, *arguments]
 
 
-def build_with_frameworks(program, folder, *arguments):
+def build_with_frameworks(folder, *arguments):
     """With the versions of the packages on which the snippets of the manual run."""
     shutil.copy(snippets.ROOT / "test/clients/python/requirements.txt", folder)
     *with_packages, _python, _program = snippets.python(folder, "")
-    return [*with_packages, *build(program, folder, *arguments)]
+    return [*with_packages, *build(folder, *arguments)]
 
 
 VARIANTS = {
-    "python": lambda folder: build("effects.py", folder, "psycopg"),
-    "django": lambda folder: build_with_frameworks("effects.py", folder, "django"),
-    "sqlalchemy": lambda folder: build_with_frameworks("effects.py", folder, "sqlalchemy"),
+    "python": lambda folder: build(folder, "effects.py", "psycopg"),
+    "django": lambda folder: build_with_frameworks(folder, "effects.py", "django"),
+    "sqlalchemy": lambda folder: build_with_frameworks(folder, "effects.py", "sqlalchemy"),
 }
 EXAMPLES = {
-    "python": functools.partial(build, "service.py"),
-    "django": functools.partial(build_with_frameworks, "django_service.py"),
-    "sqlalchemy": functools.partial(build_with_frameworks, "sqlalchemy_service.py"),
+    "python": lambda folder: build(folder, "service.py"),
+    "django": lambda folder: build_with_frameworks(folder, "django_service.py"),
+    "sqlalchemy": lambda folder: build_with_frameworks(folder, "sqlalchemy_service.py"),
+}
+UNIT_TESTS = {
+    "python": lambda folder: build(folder, "-m", "pytest", "-q", "test_service.py"),
+    "django": lambda folder: build_with_frameworks(folder, "drained.py", "django"),
+    "sqlalchemy": lambda folder: build_with_frameworks(folder, "drained.py", "sqlalchemy"),
 }

@@ -1,0 +1,27 @@
+"""Worker.drain() in a test's transaction of Django or SQLAlchemy, whichever the argument names."""
+
+import sys
+
+
+def check(worker, db):
+    db.execute("SELECT outbox.add_record_for_tests('deposits', '100', 'ann')")
+    db.execute("SELECT outbox.add_record_for_tests('deposits', '5', 'ann')")
+    db.execute("SELECT outbox.add_record_for_tests('refunds', '30', 'ann')")
+    assert worker.drain(db) == [None] * 3
+    assert db.execute("TABLE balances").fetchall() == [("ann", 75)]
+
+
+if sys.argv[1] == "django":
+    from django.db import connection, transaction
+    from django_service import worker
+
+    with transaction.atomic():  # As in a TestCase.
+        check(worker, connection.connection)
+        transaction.set_rollback(True)
+else:
+    from sqlalchemy_service import sessions, worker
+
+    with sessions.kw["bind"].connect() as connection:
+        connection.begin()
+        sessions.configure(bind=connection, join_transaction_mode="create_savepoint")
+        check(worker, connection.connection.driver_connection)
