@@ -244,6 +244,7 @@ def test_long_work_keeps_its_lease_while_all_places_are_busy_and_during_a_shutdo
 
 
 @each_worker
+@pytest.mark.soak
 def test_a_hung_handler_loses_its_lease_after_the_longest_work(program, make_billing):
     billing = make_billing(timeout="3 s")
     billing.start(program, concurrency=2, lease=3, longest_work=2)
@@ -284,6 +285,7 @@ def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record
 @pytest.mark.parametrize(
     "program", [each for each in programs("VARIANTS") if each.id in ("python", "django", "sqlalchemy", "node")], indirect=True
 )
+@pytest.mark.soak
 def test_a_handler_can_give_up_at_once_and_with_any_message(program, make_billing):
     billing = make_billing()
     billing.send("a", give_up="nul\0and half a pair\ud800")
