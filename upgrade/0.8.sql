@@ -1,6 +1,7 @@
 -- What has changed since 0.8, other than functions and views.
 
 DROP FUNCTION IF EXISTS outbox._warn_of_other_relays();
+DROP FUNCTION IF EXISTS outbox._receive;
 
 CREATE TABLE outbox._rule_keeping (
   one_row       boolean PRIMARY KEY DEFAULT true CHECK (one_row),
@@ -58,6 +59,26 @@ FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
 ALTER TABLE outbox._held_at_source ENABLE ALWAYS TRIGGER ignore_replicated;
 COMMENT ON TRIGGER ignore_replicated ON outbox._held_at_source IS
   'leaves out what a subscription brings from another server';
+
+ALTER INDEX outbox._subscription_pkey SET (deduplicate_items = off);
+ALTER INDEX outbox._subscription_version SET (deduplicate_items = off);
+ALTER INDEX outbox._position_pkey SET (deduplicate_items = off);
+
+CREATE TABLE outbox._consumer_member (
+  subscription text COLLATE "C" PRIMARY KEY,
+  consumer     text COLLATE "C" NOT NULL
+);
+CREATE INDEX _consumer_member_consumer ON outbox._consumer_member (consumer);
+COMMENT ON TABLE outbox._consumer_member IS 'the subscriptions whose consumer has another name than they have';
+SELECT pg_extension_config_dump('outbox._consumer_member', '');
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._consumer_member
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON outbox._consumer_member
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+ALTER TABLE outbox._consumer_member ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+COMMENT ON TRIGGER ignore_replicated ON outbox._consumer_member IS
+  'leaves out what logical replication brings from another server';
+COMMENT ON TRIGGER guard_truncate ON outbox._consumer_member IS 'refuses TRUNCATE';
 
 -- ==== after functions and views
 

@@ -55,6 +55,7 @@ constexpr Marker markers[] = {
     {Feature::inbox, "_inbox"},
     {Feature::missing_acks, "_missing_ack"},
     {Feature::saved_rules, "_rule_keeping"},
+    {Feature::consumers, "_consumer_member"},
 };
 static_assert(std::size(markers) == static_cast<std::size_t>(Feature::count));
 static_assert(std::ranges::is_sorted(markers, {}, &Marker::feature));

@@ -57,6 +57,7 @@ enum class Feature : std::uint8_t {
   missing_acks,
   // 0.9
   saved_rules,
+  consumers,
   count
 };
 

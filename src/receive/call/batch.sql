@@ -11,32 +11,21 @@ CREATE TABLE outbox._consumed_id (
 CREATE INDEX _consumed_id_oldest ON outbox._consumed_id (consumed_at);
 COMMENT ON TABLE outbox._consumed_id IS 'the headers id that each subscription has consumed, and where; for outbox.inbox_retention';
 
--- Each batch leaves a dead version of its subscription and of its positions. Beside an old snapshot they pile up, and a
--- plain look-up steps over all of them. A B-tree keeps equal keys in the order of the heap, so a backward scan meets
--- the live version first. With = in place of BETWEEN, the planner would drop that order.
 CREATE FUNCTION outbox._begin_batch(version uuid)
 RETURNS TABLE (handler outbox._handler, timeout_ms integer, deduplicate boolean, batch_size integer, partition integer, next bigint)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its outbox._subscription;
+  its outbox._subscription := outbox._lock_subscription(version);
 BEGIN
-  SELECT * INTO its FROM outbox._subscription AS stored
-  WHERE stored.version BETWEEN $1 AND $1
-  ORDER BY stored.version DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
-  IF NOT FOUND THEN
+  IF its.name IS NULL THEN
     RETURN;
   END IF;
   PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.subscribe()');
   RETURN QUERY
   SELECT its.handler, (extract(epoch FROM its.timeout) * 1000)::integer, its.deduplicate,
          CASE WHEN place.next <= place.crashed_at THEN 1 ELSE its.batch_size END, place.partition, place.next
-  FROM generate_series(0, (SELECT p.partition FROM outbox._position AS p WHERE p.subscription = its.name
-                           ORDER BY p.partition DESC LIMIT 1)) AS number,
-       LATERAL (SELECT * FROM outbox._position AS p
-                WHERE p.subscription = its.name AND p.partition BETWEEN number AND number
-                ORDER BY p.partition DESC LIMIT 1) AS place
+  FROM outbox._positions_of(its.name) AS place
   WHERE place.next IS NOT NULL;
 END
 $$;
@@ -63,11 +52,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_m
 SET enable_seqscan = off SET enable_sort = off SET jit = off
 AS $$
 DECLARE
-  -- The lock keeps another process, which notes the ends, from moving a row away from under the UPDATE.
-  places constant tid[] := ARRAY(SELECT (SELECT ctid FROM outbox._position
-                                         WHERE subscription = name AND partition BETWEEN number AND number
-                                         ORDER BY partition DESC LIMIT 1 FOR NO KEY UPDATE)
-                                 FROM unnest(partitions) AS number);
+  places constant tid[] := outbox._lock_positions(name, partitions);
 BEGIN
   UPDATE outbox._position p
   SET next = u.next, attempts = 0, first_failed_at = NULL, next_attempt_at = NULL, waiting_since = NULL,
@@ -80,9 +65,7 @@ BEGIN
   FROM unnest(places, nexts, last_offsets, last_fingerprints, last_times) u (place, next, last, fingerprint, ms)
   WHERE p.ctid = u.place AND p.next < u.next;
   UPDATE outbox._subscription s SET consumed = s.consumed + calls, deduplicated = s.deduplicated + left_out
-  WHERE calls + left_out > 0
-    AND s.ctid = (SELECT its.ctid FROM outbox._subscription AS its WHERE its.name BETWEEN $1 AND $1
-                  ORDER BY its.name DESC LIMIT 1);
+  WHERE calls + left_out > 0 AND s.ctid = (SELECT outbox._place_of_subscription($1));
 END
 $$;
 COMMENT ON FUNCTION outbox._end_batch IS 'moves the positions, in the transaction of the calls';

@@ -5,6 +5,7 @@
 #include "receive/call/caller.hpp"
 #include "receive/call/handler.hpp"
 #include "receive/fetch/arguments.hpp"
+#include "write/enqueue/message.hpp"
 
 namespace outbox::consume {
 
@@ -35,6 +36,20 @@ Datum subscribe_inbox(PG_FUNCTION_ARGS) {
 Datum set_subscription(PG_FUNCTION_ARGS) {
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
   return for_caller("SELECT outbox._set_subscription($1, $2, $3, $4, $5, $6)", at(0), at(1), at(2), at(3), at(4));
+}
+
+Datum set_consumer(PG_FUNCTION_ARGS) {
+  return for_caller("SELECT outbox._set_consumer($1, $2, $3)", argument(fcinfo, 0), argument(fcinfo, 1));
+}
+
+// The record has the bytes that outbox.enqueue() would send.
+Datum add_record_for_tests(PG_FUNCTION_ARGS) {
+  const pg::Value given = argument(fcinfo, 1);
+  const Oid type = type_is_rowtype(given.type) ? RECORDOID : getBaseType(given.type);
+  const enqueue::Field payload = enqueue::payload_bytes({given.datum, given.null}, type);
+  return for_caller("SELECT outbox._add_record_for_tests($1, $2, pg_catalog.convert_to($3, 'UTF8'), $4, $5)",
+                    argument(fcinfo, 0), pg::Value(BYTEAOID, payload.value, payload.null), argument(fcinfo, 2),
+                    argument(fcinfo, 3));
 }
 
 Datum on_ack(PG_FUNCTION_ARGS) {
@@ -127,3 +142,5 @@ OUTBOX_SERVER_FUNCTION(outbox_on_missing_ack, outbox::consume::on_missing_ack);
 OUTBOX_SERVER_FUNCTION(outbox_enqueue_as, outbox::consume::enqueue_as);
 OUTBOX_SERVER_FUNCTION(outbox_recover_subscription, outbox::consume::recover_subscription);
 OUTBOX_SERVER_FUNCTION(outbox_retry_record, outbox::consume::retry_record);
+OUTBOX_SERVER_FUNCTION(outbox_set_consumer, outbox::consume::set_consumer);
+OUTBOX_SERVER_FUNCTION(outbox_add_record_for_tests, outbox::consume::add_record_for_tests);

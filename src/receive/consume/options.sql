@@ -28,6 +28,11 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_ack_topic IS 'an error unless a role can send answers to a topic';
 
+CREATE FUNCTION outbox._is_of_copy(its outbox._subscription) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT replace((its.handler).function, '"', '') ~ '^outbox[.](mirror|_read_description)[(]' $$;
+COMMENT ON FUNCTION outbox._is_of_copy IS 'whether a subscription belongs to a mirror or a followed schema';
+
 CREATE FUNCTION outbox._set_subscription(wanted text, new_ordering text, new_limit integer, new_ack_topic text,
                                          reports boolean, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
@@ -40,7 +45,7 @@ BEGIN
   SELECT * INTO its FROM outbox._subscription WHERE name = wanted;
   new_ordering := coalesce(lower(btrim(new_ordering) COLLATE "C"), its.ordering);
   wrong := CASE
-    WHEN replace((its.handler).function, '"', '') ~ '^outbox[.](mirror|_read_description)[(]'
+    WHEN outbox._is_of_copy(its)
       THEN 'It belongs to a mirror or a followed schema, which keep the order by themselves.'
     WHEN new_ordering NOT IN ('key', 'none', 'partition') THEN '"ordering" is ''key'', ''none'' or ''partition''.'
     WHEN new_ordering = 'partition' AND (its.handler).function IS NULL

@@ -54,7 +54,8 @@ SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
        least(p.next_attempt_at, i.next_attempt_at) AS next_attempt_at,
        s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate, s.deduplicated,
        s.ordering, s.inbox_limit, coalesce(i.records - i.dead, 0) AS waiting, coalesce(i.held, 0) AS held,
-       i.waiting_since, s.ack_topic, s.consumer_group
+       i.waiting_since, s.ack_topic, s.consumer_group,
+       coalesce((SELECT consumer FROM outbox._consumer_member WHERE subscription = s.name), s.name) AS consumer
 FROM outbox._subscription s
 LEFT JOIN outbox._inbox_counts i ON i.subscription = s.name
 LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
@@ -102,6 +103,7 @@ COMMENT ON COLUMN outbox.subscriptions.held IS 'those of them that wait behind a
 COMMENT ON COLUMN outbox.subscriptions.waiting_since IS 'when the oldest of them was read';
 COMMENT ON COLUMN outbox.subscriptions.ack_topic IS 'where outbox answers its records; NULL: nowhere';
 COMMENT ON COLUMN outbox.subscriptions.consumer_group IS 'under which its progress is committed, with report_offsets';
+COMMENT ON COLUMN outbox.subscriptions.consumer IS 'the name under which it answers, and which outbox.receive() also takes';
 
 -- The second column: a change of it is one that our processes must hear of.
 DO $$
@@ -109,7 +111,7 @@ DECLARE
   its record;
 BEGIN
   FOR its IN SELECT * FROM (VALUES ('_subscription', 'version'), ('_watched_group', 'version'), ('_expected_ack', 'timeout'), ('_position', NULL),
-                                   ('_consumed_id', NULL), ('_dead_record', NULL), ('_ack', NULL),
+                                   ('_consumed_id', NULL), ('_dead_record', NULL), ('_ack', NULL), ('_consumer_member', NULL),
                                    ('_ack_handler', NULL), ('_missing_ack', NULL), ('_missing_ack_handler', 'since'))
     t (name, announced) LOOP
     PERFORM pg_extension_config_dump(format('outbox.%s', its.name)::regclass, '');

@@ -2,7 +2,7 @@
 -- batches; it gives the row a new version, and the consumer process drops all that it has fetched for the old one.
 
 CREATE TABLE outbox._subscription (
-  name          text        COLLATE "C" PRIMARY KEY,
+  name          text        COLLATE "C" PRIMARY KEY WITH (deduplicate_items = off),  -- see live_rows.sql
   topic         text        NOT NULL,
   handler       outbox._handler NOT NULL,
   start_at      timestamptz NOT NULL,
@@ -34,7 +34,7 @@ CREATE TABLE outbox._subscription (
   consumer_group text,  -- see report.sql
   skips_expired boolean     NOT NULL DEFAULT false  -- see fetch/recover.sql
 ) WITH (fillfactor = 20);
-CREATE INDEX _subscription_version ON outbox._subscription (version);
+CREATE INDEX _subscription_version ON outbox._subscription (version) WITH (deduplicate_items = off);
 COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
 
 CREATE TABLE outbox._position (
@@ -54,7 +54,7 @@ CREATE TABLE outbox._position (
   crashed_at       bigint,  -- the offset whose call a process has died in, see batch.sql
   read_in_this_log bigint,  -- the highest next since the log was replaced; NULL: it never was
   keys_have_moved  boolean NOT NULL DEFAULT false,  -- The topic has got more partitions since the last record.
-  PRIMARY KEY (subscription, partition)
+  PRIMARY KEY (subscription, partition) WITH (deduplicate_items = off)
 ) WITH (fillfactor = 20);
 COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record';
 
@@ -95,22 +95,26 @@ WHERE CASE WHEN s.name <> 'outbox.acks' AND has_function_privilege('outbox._subs
            THEN pg_has_role(to_regrole(quote_ident((s.handler).role)), 'USAGE') END;
 COMMENT ON VIEW outbox._own_subscriptions IS 'the subscriptions that the current role manages as a subscriber';
 
-CREATE FUNCTION outbox._check_own(name text, caller text, called regproc) RETURNS boolean
+CREATE FUNCTION outbox._check_manager(name text, runs_as text, caller text, called regproc) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   is_subscriber boolean := has_function_privilege(caller, 'outbox._subscriber'::regproc, 'EXECUTE');
-  runs_as text := (SELECT (s.handler).role FROM outbox._subscription s WHERE s.name = $1);
-  why_not text := CASE
+  has_left_rows boolean;
+  why_not text;
+BEGIN
+  IF runs_as IS NULL THEN
+    has_left_rows := EXISTS (SELECT FROM outbox._dead_record WHERE subscription = name);
+  END IF;
+  why_not := CASE
     WHEN has_function_privilege(caller, CASE WHEN is_subscriber THEN 'outbox._rule' ELSE called END, 'EXECUTE') THEN NULL
     WHEN NOT is_subscriber THEN format('"%s" is not a subscriber.', caller)
-    WHEN $1 = 'outbox.acks' THEN 'That is the name of the subscription which reads acknowledgements.'
-    WHEN runs_as IS NULL THEN (SELECT 'An earlier subscription of this name has left rows in outbox.settled_dead_records.'
-                               FROM outbox._dead_record d WHERE d.subscription = $1 LIMIT 1)
+    WHEN name = 'outbox.acks' THEN 'That is the name of the subscription which reads acknowledgements.'
+    WHEN has_left_rows THEN 'An earlier subscription of this name has left rows in outbox.settled_dead_records.'
+    WHEN runs_as IS NULL THEN NULL
     WHEN to_regrole(quote_ident(runs_as)) IS NULL THEN 'The role that has subscribed was dropped or renamed.'
     WHEN pg_has_role(caller, to_regrole(quote_ident(runs_as)), 'USAGE') IS NOT TRUE
       THEN format('It runs as a role whose privileges "%s" does not have.', caller) END;
-BEGIN
   IF why_not IS NOT NULL THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('permission denied for subscription "%s"', $1), DETAIL = why_not,
@@ -119,22 +123,58 @@ BEGIN
   RETURN true;
 END
 $$;
+COMMENT ON FUNCTION outbox._check_manager IS 'outbox._check_own() for a subscription that runs as this role; NULL: there is none';
+
+CREATE FUNCTION outbox._check_own(name text, caller text, called regproc) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN outbox._check_manager(name, (outbox._subscription_named(name)).handler.role, caller, called);
+END
+$$;
 COMMENT ON FUNCTION outbox._check_own IS 'true if the role that has called this public function may manage a subscription of this name, else an error';
+
+CREATE FUNCTION outbox._refuse_subscription(wanted text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RAISE undefined_object USING
+    MESSAGE = format('there is no subscription "%s"', wanted), HINT = 'See outbox.subscriptions.',
+    DETAIL = CASE WHEN EXISTS (SELECT FROM outbox._consumer_member WHERE consumer = wanted)
+                  THEN 'That is the name of a consumer. Only outbox.receive() takes one, if it has an inbox.'
+                  ELSE 'A subscription is found by its name.' END;
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_subscription IS 'the error for a name that no subscription has';
 
 CREATE FUNCTION outbox._own_subscription(wanted text, caller text, called regproc, OUT its outbox._subscription)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  SELECT * INTO its FROM outbox._subscription WHERE name = wanted;
-  PERFORM outbox._check_own(wanted, caller, called);
+  its := outbox._subscription_named(wanted);
+  PERFORM outbox._check_manager(wanted, (its.handler).role, caller, called);
   IF its.name IS NULL THEN
-    RAISE undefined_object USING
-      MESSAGE = format('there is no subscription "%s"', wanted), DETAIL = 'A subscription is found by its name.',
-      HINT = 'See outbox.subscriptions.';
+    PERFORM outbox._refuse_subscription(wanted);
   END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._own_subscription IS 'a subscription that the caller of this public function may manage';
+
+-- Each login of a service may be a member of its role, and a migration may run as a superuser.
+CREATE FUNCTION outbox._warn_of_new_role(name text, old_role text, new_role text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF NOT pg_has_role(to_regrole(quote_ident(old_role)), new_role, 'USAGE') THEN
+    RAISE WARNING USING
+      MESSAGE = format('subscription "%s" now belongs to role "%s"', name, new_role),
+      DETAIL = format('Workers that have only the privileges of "%s" can no longer receive its records.', old_role),
+      HINT = format('Subscribe after SET ROLE %I. To undo this change, roll back, or make that role an operator while '
+                    'it subscribes again.', old_role);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_new_role IS 'warns if the workers of a subscription lose their right to it';
 
 -- A subscription for programs has a handler without a function.
 CREATE FUNCTION outbox._define_subscription(role text, search_path text, name text, topic text, function regproc,
@@ -146,6 +186,7 @@ AS $$
 DECLARE
   made outbox._handler := ROW(NULL, role, NULL, NULL);
   first_ordering text := 'key';
+  before outbox._handler := (outbox._subscription_named(name)).handler;
   wrong text := CASE
     WHEN num_nulls(attempts, backoff, backoff_cap, batch_size, timeout, deduplicate) > 0
          OR function IS NULL AND called = 'outbox.subscribe'::regproc THEN 'No argument may be null.'
@@ -189,6 +230,8 @@ BEGIN
       MESSAGE = format('subscription "%s" is a mirror', name), DETAIL = 'A mirror has no function that could be replaced.',
       HINT = 'Take another name, or call outbox.unmirror() first.';
   END IF;
+  PERFORM outbox._require_one_role(name);
+  PERFORM outbox._warn_of_new_role(name, before.role, role) WHERE before.function IS NULL AND $5 IS NULL;
   PERFORM outbox._check_ack_topic(s.ack_topic, role) FROM outbox._subscription s
   WHERE s.name = $3 AND s.ack_topic IS NOT NULL;
   PERFORM outbox._bind_registrations();
@@ -228,8 +271,7 @@ AS $$
 BEGIN
   UPDATE outbox._subscription s SET version = DEFAULT WHERE s.name = $1;
   IF NOT FOUND THEN
-    RAISE undefined_object USING
-      MESSAGE = format('there is no subscription "%s"', $1), DETAIL = 'A subscription is found by its name.', HINT = 'See outbox.subscriptions.';
+    PERFORM outbox._refuse_subscription(name);
   END IF;
 END
 $$;
@@ -265,6 +307,7 @@ BEGIN
   DELETE FROM outbox._consumed_id i WHERE i.subscription = $1;
   DELETE FROM outbox._key_note WHERE subscription = $1;
   DELETE FROM outbox._unconsumed WHERE subscription = $1;
+  DELETE FROM outbox._consumer_member WHERE subscription = $1;
   DELETE FROM outbox._position p WHERE p.subscription = $1;
   DELETE FROM outbox._subscription s WHERE s.name = $1;
 END

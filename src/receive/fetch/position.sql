@@ -75,10 +75,10 @@ BEGIN
                 outbox._plural(count(*) OVER (), 'partition'),
                 outbox._way_on(name, format('outbox.seek(%L, ''earliest'', %s) skips them', name, p.partition))) END
   INTO code, reason
-  FROM outbox._position p JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (subscription, partition)
+  FROM outbox._positions_of(name) p JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (subscription, partition)
   LEFT JOIN jsonb_populate_recordset(NULL::outbox._answer, answer) a USING (partition),
   LATERAL (SELECT q.next > a.end_offset OR q.had_begun AND a.partition IS NULL) x (ends_before)
-  WHERE p.subscription = $1 AND answer <> '[]' AND (x.ends_before OR p.next < a.first_offset)
+  WHERE answer <> '[]' AND (x.ends_before OR p.next < a.first_offset)
   ORDER BY a.partition IS NOT NULL, x.ends_before IS NOT TRUE, p.partition LIMIT 1;
 END
 $$;
@@ -91,7 +91,7 @@ AS $$
 BEGIN
   RETURN QUERY
   SELECT partition, a.first_offset, a.end_offset, a.at_time, a.committed
-  FROM (SELECT * FROM outbox._position o WHERE o.subscription = $1) p
+  FROM outbox._positions_of(name) p
   FULL JOIN jsonb_populate_recordset(NULL::outbox._answer, answer) a USING (partition)
   WHERE p.next IS NULL AND a.end_offset IS NOT NULL OR p.end_offset IS DISTINCT FROM a.end_offset
      OR p.next < a.end_offset AND p.waiting_since IS NULL;
@@ -101,12 +101,14 @@ COMMENT ON FUNCTION outbox._news_of_positions IS 'the partitions whose row does 
 
 -- All of a partition that was added later is new to the subscription, whatever its start was.
 CREATE FUNCTION outbox._place_partitions(name text, start_at timestamptz, asked jsonb, answer jsonb, OUT any_new boolean)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 DECLARE
   -- If a replaced topic has another number of partitions, its keys have moved, and no partition has a time of its own.
-  common_start constant timestamptz := (SELECT min(p.start_at) FROM outbox._position AS p WHERE subscription = name
+  common_start constant timestamptz := (SELECT min(p.start_at) FROM outbox._positions_of(name) AS p
                                         HAVING every(next IS NULL) AND bool_or(read_in_this_log = 0));
+  news outbox._answer[];
+  places tid[];
 BEGIN
   INSERT INTO outbox._position (subscription, partition, start_at)
   SELECT $1, n, CASE WHEN asked = '[]' THEN $2 ELSE '-infinity' END
@@ -123,17 +125,19 @@ BEGIN
     RETURN;
   END IF;
   PERFORM outbox._note_late_beginning(name, answer) WHERE asked @? '$[*] ? (@.next == null)';
+  news := ARRAY(SELECT c FROM outbox._news_of_positions(name, answer) c);
   PERFORM outbox._mirror_begins_late($1)
-  FROM outbox._position p JOIN outbox._news_of_positions($1, answer) c USING (partition)
-  WHERE p.subscription = $1 AND p.next IS NULL AND p.start_at = '-infinity' AND c.first_offset > 0
+  FROM outbox._positions_of(name) p JOIN unnest(news) c USING (partition)
+  WHERE p.next IS NULL AND p.start_at = '-infinity' AND c.first_offset > 0
   LIMIT 1;
+  places := outbox._lock_positions(name, ARRAY(SELECT partition FROM unnest(news)));
   UPDATE outbox._position p
   SET end_offset = c.end_offset,
       start_at = CASE WHEN p.start_at > now() AND p.next IS NULL AND c.end_offset IS NOT NULL THEN now()
                       ELSE p.start_at END,
       next = coalesce(p.next, CASE p.start_at WHEN '-infinity' THEN c.first_offset WHEN 'infinity' THEN c.end_offset ELSE c.at_time END),
       waiting_since = CASE WHEN p.next < c.end_offset THEN coalesce(p.waiting_since, now()) END
-  FROM outbox._news_of_positions($1, answer) c WHERE p.subscription = $1 AND p.partition = c.partition;
+  FROM ROWS FROM (unnest(places), unnest(news)) AS c (place) WHERE p.ctid = c.place;
 END
 $$;
 COMMENT ON FUNCTION outbox._place_partitions IS 'gives new partitions a position, and notes the ends';
@@ -141,10 +145,10 @@ COMMENT ON FUNCTION outbox._place_partitions IS 'gives new partitions a position
 -- Nothing is written while nothing changes, not even the lock of a row.
 CREATE FUNCTION outbox._note_offsets(version uuid, asked jsonb, answer jsonb, code text, reason text,
                                      OUT checked boolean, OUT ask_again boolean, OUT stalled boolean)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 DECLARE
-  its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped);
+  its outbox._subscription := (SELECT s FROM outbox._subscription_at($1) s WHERE NOT s.stopped);
   lost record := outbox._lost_position(its.name, asked, answer);
 BEGIN
   -- Not at once: a broker that has just started may not know the topic yet.
@@ -154,14 +158,14 @@ BEGIN
       its.name, format('outbox.seek(%L, ''earliest'') reads all of a new one', its.name));
   END IF;
   checked := its.name IS NOT NULL AND answer <> '[]' AND lost.code IS NULL;
-  stalled := EXISTS (SELECT FROM outbox._position p WHERE p.subscription = its.name AND p.waiting_since IS NOT NULL);
+  stalled := EXISTS (SELECT FROM outbox._positions_of(its.name) p WHERE p.waiting_since IS NOT NULL);
   code := nullif(code, '');
   reason := nullif(reason, '');
   IF lost.code IS NULL AND its.reason IS NOT DISTINCT FROM reason AND its.rated = its.consumed AND its.rate = 0
      AND NOT its.skips_expired AND NOT EXISTS (SELECT FROM outbox._news_of_positions(its.name, answer)) THEN
     RETURN;
   END IF;
-  PERFORM FROM outbox._subscription s WHERE s.version = $1 AND NOT s.stopped FOR NO KEY UPDATE SKIP LOCKED;
+  PERFORM FROM outbox._lock_subscription($1) s WHERE NOT s.stopped;
   IF NOT FOUND THEN  -- an operator's change is not committed yet, and the lag grows meanwhile
     stalled := true;  -- The reader must not rest before all of its answer is stored.
     UPDATE outbox._position p
@@ -185,7 +189,7 @@ BEGIN
       start_at = CASE WHEN $4 = 'topic_missing' AND s.start_at = 'infinity' THEN '-infinity' ELSE s.start_at END,
       rate = (s.consumed - s.rated) / greatest(extract(epoch FROM now() - s.rated_at), 1),
       rated = s.consumed, rated_at = CASE WHEN s.consumed > s.rated THEN now() END
-  WHERE s.name = its.name;
+  WHERE s.ctid = (SELECT outbox._place_of_subscription(its.name));
 END
 $$;
 COMMENT ON FUNCTION outbox._note_offsets IS 'takes Kafka''s answer and the trouble of the client; checked: the positions exist; ask_again: there are new partitions; stalled: records have waited since the last answer';

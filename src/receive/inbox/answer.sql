@@ -21,10 +21,11 @@ BEGIN
     (handler).role, ack_topic, coalesce(result::text, ''),
     CASE WHEN error_code IS NULL THEN id ELSE 'failed:' || id END,
     jsonb_strip_nulls(jsonb_build_object(
-      'consumer', name, 'ack_status', CASE WHEN error_code IS NULL THEN 'acked' ELSE 'failed' END,
+      'consumer', outbox._consumer_of(wanted),
+      'ack_status', CASE WHEN error_code IS NULL THEN 'acked' ELSE 'failed' END,
       'error_code', error_code, 'traceparent', trace)))
-  FROM outbox._subscription
-  WHERE name = wanted AND ack_topic IS NOT NULL;
+  FROM outbox._subscription_named(wanted)
+  WHERE ack_topic IS NOT NULL;
 END
 $$;
 COMMENT ON FUNCTION outbox._send_answer IS 'answers a record if its subscription does so: with a code, as a failure';

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "base/pg/error.hpp"
+
 namespace outbox::consume {
 
 namespace {
@@ -14,13 +16,23 @@ struct Hint {
   bool was_expensive;  // A process's first scan also reads catalogs, so one says nothing.
 };
 
+// The limit only matters to a process that has seen many subscriptions come and go.
 Hint& hint_of(const char* subscription) {
-  static Hint hints[16];
-  static std::size_t made = 0;
-  for (Hint& hint : hints)
-    if (strcmp(hint.subscription, subscription) == 0) return hint;
-  Hint& hint = hints[made++ % std::size(hints)] = {};
-  strlcpy(hint.subscription, subscription, sizeof hint.subscription);
+  constexpr long most_hints = 4096;
+  static HTAB* hints = nullptr;
+  if (hints && hash_get_num_entries(hints) > most_hints) hash_destroy(std::exchange(hints, nullptr));
+  if (!hints) {
+    HASHCTL layout{};
+    layout.keysize = sizeof Hint::subscription;
+    layout.entrysize = sizeof(Hint);
+    hints = hash_create("outbox inbox fronts", 16, &layout, HASH_ELEM | HASH_STRINGS);
+  }
+  bool is_known = false;
+  Hint& hint = *static_cast<Hint*>(hash_search(hints, subscription, HASH_ENTER, &is_known));
+  if (!is_known) {
+    hint.valid_until = {};
+    hint.was_expensive = false;
+  }
   return hint;
 }
 
@@ -32,6 +44,23 @@ pg::Value time_value(TimestampTz time) { return {TIMESTAMPTZOID, TimestampTzGetD
 TimestampTz next_bound(const pg::Value& first, TimestampTz now) {
   constexpr int64 margin_us = 250'000;
   return std::min<TimestampTz>(first.null ? now : DatumGetTimestampTz(first.datum), now - margin_us);
+}
+
+std::chrono::milliseconds until_due(pg::Statement& select, const char* name, TimestampTz after) {
+  const TimestampTz until = TimestampTzPlusMilliseconds(after, longest_sleep.count());
+  const pg::Row row = select(name, time_value(after), time_value(until))[0];
+  if (row.is_null(1)) return longest_sleep;
+  return std::min(longest_sleep,
+                  std::chrono::milliseconds(TimestampDifferenceMilliseconds(GetCurrentTimestamp(), row.int8(1))));
+}
+
+Datum find_front_sql(PG_FUNCTION_ARGS) {
+  TupleDesc desc = nullptr;
+  if (get_call_result_type(fcinfo, nullptr, &desc) != TYPEFUNC_COMPOSITE) elog(ERROR, "return type must be a row type");
+  const Front front = find_front(text_to_cstring(PG_GETARG_TEXT_PP(0)));
+  Datum values[] = {front.due_at.datum, front.noted_at.datum};
+  bool nulls[] = {front.due_at.null, front.noted_at.null};
+  PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(BlessTupleDesc(desc), values, nulls)));
 }
 
 }  // namespace
@@ -58,11 +87,14 @@ Front find_front(const char* subscription) {
 
 std::chrono::milliseconds until_next_due(const char* subscription, const Front& front) {
   static pg::Statement select{"SELECT outbox._next_due($1, $2, $3)"};
-  const TimestampTz until = TimestampTzPlusMilliseconds(front.found_at, longest_sleep.count());
-  const pg::Row row = select(subscription, time_value(front.found_at), time_value(until))[0];
-  if (row.is_null(1)) return longest_sleep;
-  return std::min(longest_sleep,
-                  std::chrono::milliseconds(TimestampDifferenceMilliseconds(GetCurrentTimestamp(), row.int8(1))));
+  return until_due(select, subscription, front.found_at);
+}
+
+std::chrono::milliseconds until_next_due_for(const char* consumer, TimestampTz after) {
+  static pg::Statement select{"SELECT outbox._next_due_for($1, $2, $3)"};
+  return until_due(select, consumer, after);
 }
 
 }  // namespace outbox::consume
+
+OUTBOX_SERVER_FUNCTION(outbox_find_front, outbox::consume::find_front_sql);

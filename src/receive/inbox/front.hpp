@@ -27,5 +27,7 @@ Front find_front(const char* subscription);
 inline constexpr std::chrono::milliseconds longest_sleep{1000};
 // How long it is until a further record becomes due, and at most longest_sleep.
 std::chrono::milliseconds until_next_due(const char* subscription, const Front& front);
+// The same for all inboxes of a consumer, whose fronts were found `after` this time.
+std::chrono::milliseconds until_next_due_for(const char* consumer, TimestampTz after);
 
 }  // namespace outbox::consume

@@ -11,6 +11,7 @@ struct KeyPart {
 };
 
 // As it is committed now, at any isolation level. The key is the table's first columns. Returns a composite value, or 0.
+// The scan goes backward for the reason that ../consume/live_rows.sql gives.
 inline Datum latest_row(const char* name, std::initializer_list<KeyPart> key) {
   Relation table = table_open(pg::relation_oid(name), AccessShareLock);
   Relation index = index_open(pg::primary_key_index(table), AccessShareLock);
@@ -23,7 +24,7 @@ inline Datum latest_row(const char* name, std::initializer_list<KeyPart> key) {
   }
   Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
   SysScanDesc scan = systable_beginscan_ordered(table, index, snapshot, count, keys);
-  HeapTuple row = systable_getnext_ordered(scan, ForwardScanDirection);
+  HeapTuple row = systable_getnext_ordered(scan, BackwardScanDirection);
   const Datum found = row ? heap_copy_tuple_as_datum(row, RelationGetDescr(table)) : 0;
   systable_endscan_ordered(scan);
   UnregisterSnapshot(snapshot);

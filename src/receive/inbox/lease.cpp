@@ -1,4 +1,4 @@
-// outbox.complete(), outbox.fail() and outbox.snooze(): lock the record of a lease. The last two go on in lease.sql. Server code.
+// outbox.complete(), fail(), snooze() and extend_lease(): lock the record of a lease. All but the first go on in lease.sql. Server code.
 //
 // They run in a program's transaction, at any isolation level. A query would not do. Under REPEATABLE READ it would fail for a lease that
 // was extended since the snapshot. Under SERIALIZABLE it would lock pages of the index, by which workers would fail each other.
@@ -134,7 +134,7 @@ Datum complete(PG_FUNCTION_ARGS) {
 
 // Once a lease has ended, a lock on its record means that another worker has it, perhaps for long.
 template <class... Arguments>
-Datum give_back(LeasedRecord record, pg::Statement& change, const Arguments&... arguments) {
+Datum change_lease(LeasedRecord record, pg::Statement& change, const Arguments&... arguments) {
   bool is_locked = false;
   if (record.find()) {
     const pg::Row row = record.row();
@@ -152,13 +152,18 @@ Datum give_back(LeasedRecord record, pg::Statement& change, const Arguments&... 
 
 Datum fail(PG_FUNCTION_ARGS) {
   static pg::Statement change{"SELECT outbox._fail($1, $2, $3, $4, $5, $6)"};
-  return give_back({fcinfo, "outbox.fail()"}, change, pg::argument(fcinfo, TEXTOID, 1),
-                   pg::argument(fcinfo, BOOLOID, 2), pg::argument(fcinfo, TEXTOID, 3));
+  return change_lease({fcinfo, "outbox.fail()"}, change, pg::argument(fcinfo, TEXTOID, 1),
+                      pg::argument(fcinfo, BOOLOID, 2), pg::argument(fcinfo, TEXTOID, 3));
 }
 
 Datum snooze(PG_FUNCTION_ARGS) {
   static pg::Statement change{"SELECT outbox._snooze($1, $2, $3, $4)"};
-  return give_back({fcinfo, "outbox.snooze()"}, change, pg::argument(fcinfo, INTERVALOID, 1));
+  return change_lease({fcinfo, "outbox.snooze()"}, change, pg::argument(fcinfo, INTERVALOID, 1));
+}
+
+Datum extend_lease(PG_FUNCTION_ARGS) {
+  static pg::Statement change{"SELECT outbox._extend_lease($1, $2, $3, $4)"};
+  return change_lease({fcinfo, "outbox.extend_lease()"}, change, pg::argument(fcinfo, INTERVALOID, 1));
 }
 
 }  // namespace
@@ -167,3 +172,4 @@ Datum snooze(PG_FUNCTION_ARGS) {
 OUTBOX_SERVER_FUNCTION(outbox_complete, outbox::consume::complete);
 OUTBOX_SERVER_FUNCTION(outbox_fail, outbox::consume::fail);
 OUTBOX_SERVER_FUNCTION(outbox_snooze, outbox::consume::snooze);
+OUTBOX_SERVER_FUNCTION(outbox_extend_lease, outbox::consume::extend_lease);

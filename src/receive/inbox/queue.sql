@@ -36,6 +36,10 @@ END
 $$;
 COMMENT ON FUNCTION outbox._inbox_front IS 'the times of the first due record and of the first note, see front.hpp';
 
+CREATE FUNCTION outbox._find_front(name text, OUT due_from timestamptz, OUT noted_from timestamptz)
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_find_front';
+COMMENT ON FUNCTION outbox._find_front IS 'outbox._inbox_front() from where this session has last found it';
+
 CREATE FUNCTION outbox._next_due(name text, after timestamptz, until timestamptz) RETURNS timestamptz
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off

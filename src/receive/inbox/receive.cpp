@@ -1,11 +1,13 @@
-// outbox.receive(): tries to lease records (lease.sql), and waits between the tries. Server code.
+// outbox.receive(): tries to lease records (receive.sql), and waits between the tries. Server code.
 #include <algorithm>
 
 #include "base/pg/amend_error.hpp"
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/text.hpp"
 #include "receive/inbox/front.hpp"
+#include "receive/inbox/stale_join.hpp"
 #include "receive/inbox/waiters.hpp"
 
 namespace outbox::consume {
@@ -13,7 +15,7 @@ namespace outbox::consume {
 namespace {
 
 struct Request {
-  const char* subscription;
+  const char* name;  // of a subscription or a consumer
   int32 max_records;
   std::chrono::steady_clock::time_point deadline;
   const char* caller;
@@ -49,15 +51,25 @@ struct Try {
   std::chrono::milliseconds sleep{};
 };
 
-Try try_to_lease(const Request& request, bool will_wait) {
+Try lease_records(const Request& request, bool will_wait) {
+  static pg::Statement lease{"SELECT * FROM outbox._lease_records($1, $2, $3, $4)"};
+  const TimestampTz began = GetCurrentTimestamp();
+  const pg::Result rows = lease(request.name, request.max_records, will_wait, request.caller);
+  return rows.count == 0 && will_wait ? Try{rows, until_next_due_for(request.name, began)} : Try{rows};
+}
+
+Try lease_records_in_0_8(const Request& request, bool will_wait) {
   static pg::Statement lease{"SELECT * FROM outbox._receive($1, $2, $3, $4, $5, $6)"};
+  const Front front = find_front(request.name);
+  const pg::Result rows =
+      lease(request.name, front.due_at, front.noted_at, request.max_records, will_wait, request.caller);
+  return rows.count == 0 && will_wait ? Try{rows, until_next_due(request.name, front)} : Try{rows};
+}
+
+Try try_to_lease(const Request& request, bool will_wait) {
   PushActiveSnapshot(GetTransactionSnapshot());
-  const Try result = pg::as_owner([&] {
-    const Front front = find_front(request.subscription);
-    const pg::Result rows =
-        lease(request.subscription, front.due_at, front.noted_at, request.max_records, will_wait, request.caller);
-    return rows.count == 0 && will_wait ? Try{rows, until_next_due(request.subscription, front)} : Try{rows};
-  });
+  const auto lease = pg::has(Feature::consumers) ? lease_records : lease_records_in_0_8;
+  const Try result = pg::as_owner([&] { return lease(request, will_wait); });
   PopActiveSnapshot();
   return result;
 }
@@ -114,7 +126,7 @@ pg::Result wait_for_records(FunctionCallInfo fcinfo, const Request& request) {
   for (;;) {
     const auto left = std::chrono::ceil<std::chrono::milliseconds>(request.deadline - std::chrono::steady_clock::now());
     if (left.count() <= 0) return try_to_lease(request, false).leased;
-    join_waiters(request.subscription);
+    join_waiters(request.name);
     MemoryContext before = MemoryContextSwitchTo(of_try);
     const Try result = try_before_wait(request);
     MemoryContextSwitchTo(before);
@@ -125,9 +137,9 @@ pg::Result wait_for_records(FunctionCallInfo fcinfo, const Request& request) {
 }
 
 // The session fails, and may have been woken for records.
-void pass_turn_on(int /*code*/, Datum subscription) {
+void pass_turn_on(int /*code*/, Datum name) {
   leave_waiters();
-  wake_waiter(DatumGetCString(subscription));
+  wake_waiter(DatumGetCString(name));
 }
 
 pg::Value text_or_null(const pg::Value& bytes) {
@@ -164,12 +176,13 @@ Datum receive(PG_FUNCTION_ARGS) {
   PreventCommandIfReadOnly("outbox.receive()");
   const Request request = read_request(fcinfo);
   pg::begin_result_set(fcinfo);
+  warn_of_stale_join(fcinfo);
   pg::Result leased;
-  PG_ENSURE_ERROR_CLEANUP(pass_turn_on, CStringGetDatum(request.subscription));
+  PG_ENSURE_ERROR_CLEANUP(pass_turn_on, CStringGetDatum(request.name));
   leased = wait_for_records(fcinfo, request);
-  PG_END_ENSURE_ERROR_CLEANUP(pass_turn_on, CStringGetDatum(request.subscription));
+  PG_END_ENSURE_ERROR_CLEANUP(pass_turn_on, CStringGetDatum(request.name));
   leave_waiters();
-  if (leased.count > 0) wake_waiter(request.subscription);
+  if (leased.count > 0) wake_waiter(request.name);
   return_records(fcinfo, leased);
   return 0;
 }

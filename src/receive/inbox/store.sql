@@ -27,8 +27,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its outbox._subscription := (SELECT stored FROM outbox._subscription AS stored  -- as in outbox._begin_batch()
-                               WHERE stored.name BETWEEN $1 AND $1 ORDER BY stored.name DESC LIMIT 1);
+  its outbox._subscription := outbox._subscription_named(name);
   failed record;
 BEGIN
   FOR failed IN
@@ -109,7 +108,7 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET j
 SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  its outbox._subscription := (SELECT stored FROM outbox._subscription AS stored WHERE stored.name = $1);
+  its outbox._subscription := outbox._subscription_named(name);
 BEGIN
   PERFORM outbox._note_failure(place, attempt, outbox._next_attempt(its, attempt, code), code, words)
   FROM unnest(ids, codes, reasons) AS failure (failed_id, code, words),

@@ -19,8 +19,9 @@ BEGIN
   PERFORM outbox._drop_spent_notes(its.name, noted_from, coalesce(first_note, 'infinity'));
   is_unattended := its.front = present;
   IF its.front IS DISTINCT FROM present THEN
+    PERFORM FROM outbox._lock_subscription(its.version) WHERE name IS NOT NULL;
     UPDATE outbox._subscription SET front = present, front_since = CASE WHEN present IS NOT NULL THEN now() END
-    WHERE name = (SELECT name FROM outbox._subscription WHERE name = its.name FOR NO KEY UPDATE SKIP LOCKED);
+    WHERE FOUND AND ctid = (SELECT outbox._place_of_subscription(its.name));
   END IF;
 END
 $$;
@@ -32,7 +33,7 @@ CREATE FUNCTION outbox._look_at_inbox(wanted uuid, due_from timestamptz, noted_f
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-  its outbox._subscription := (SELECT stored FROM outbox._subscription AS stored WHERE version = wanted);
+  its outbox._subscription := outbox._subscription_at(wanted);
   is_rewinding boolean;
   is_moving boolean;
 BEGIN
@@ -45,10 +46,9 @@ BEGIN
   is_paused := its.paused;
   PERFORM outbox._end_last_leases(its, due_from);
   is_unattended := outbox._note_front(its, due_from, noted_from);
-  PERFORM FROM outbox._subscription
-  WHERE version = wanted AND (is_rewinding OR name IN (SELECT subscription FROM outbox._unconsumed))
-  FOR NO KEY UPDATE SKIP LOCKED;
-  IF FOUND THEN
+  IF is_rewinding IS NOT TRUE AND NOT EXISTS (SELECT FROM outbox._unconsumed WHERE subscription = its.name) THEN
+    RETURN;
+  ELSIF (outbox._lock_subscription(wanted)).name IS NOT NULL THEN
     PERFORM outbox._end_rewind(its.name, least(room, room_bytes) <= 0 AND NOT is_moving) WHERE is_rewinding;
     WITH gone AS (DELETE FROM outbox._unconsumed WHERE subscription = its.name RETURNING records)
     UPDATE outbox._subscription SET consumed = consumed - total, rated = rated - total

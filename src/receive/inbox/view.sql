@@ -21,7 +21,9 @@ SELECT record.record_id, record.subscription, its.topic, record.partition, recor
        (SELECT nullif(record_id, record.record_id) FROM outbox._inbox
         WHERE record.state = 'queued' AND subscription = record.subscription AND key_hash = record.key_hash
         ORDER BY id LIMIT 1) AS waits_behind,
-       record.read_at
+       record.read_at,
+       CASE WHEN record.state IN ('leased', 'snoozed') AND NOT record.is_rewound
+                 AND has_function_privilege('outbox.extend_lease'::regproc, 'EXECUTE') THEN record.lease END AS lease
 FROM outbox._inbox AS record
 JOIN outbox._subscription AS its ON its.name = record.subscription
 WHERE 'outbox.inbox' IN (TABLE outbox._views_shown_whole) OR its.name IN (TABLE outbox._own_subscriptions);
@@ -46,6 +48,7 @@ COMMENT ON COLUMN outbox.inbox.last_error_at IS 'when that was';
 COMMENT ON COLUMN outbox.inbox.next_attempt_at IS 'from when it can be taken; NULL while it has no time yet';
 COMMENT ON COLUMN outbox.inbox.waits_behind IS 'record_id of the first record of its key, if that is another';
 COMMENT ON COLUMN outbox.inbox.read_at IS 'when the subscription has read it from Kafka';
+COMMENT ON COLUMN outbox.inbox.lease IS 'of a leased or snoozed record, for roles that may call outbox.extend_lease()';
 
 -- Only the first record of a key can have failed. Those behind it are held. A full join cannot become a nested loop,
 -- which a plan for the empty table would choose.
@@ -90,7 +93,8 @@ JOIN outbox._inbox_counts AS inbox ON inbox.subscription = its.name,
                     OFFSET 0) AS nearly_full
               WHERE stuck >= 0.9 * its.inbox_limit OR stuck_bytes >= 0.9 * (TABLE outbox._inbox_limits)
               UNION ALL
-              SELECT 'inbox_unattended', its.front_since, 'no program takes its next record'
+              SELECT 'inbox_unattended', its.front_since,
+                     'no program takes its next record, or it does not commit outbox.receive()'
               WHERE (its.handler).function IS NULL
                 AND its.front_since NOT BETWEEN now() - interval '2 s' AND clock_timestamp()
                 AND NOT its.stopped

@@ -3,17 +3,19 @@
 #include <span>
 
 #include "base/pg/error.hpp"
+#include "base/pg/feature.hpp"
 #include "base/shared/shared.hpp"
+#include "receive/inbox/latest_row.hpp"
 
 namespace outbox::consume {
 
 namespace {
 
-// A slot has the tag of a subscription in its upper half, and the number of a PGPROC in the lower one. The tag 0: it is free.
+// A slot has the tag of a name in its upper half, and the number of a PGPROC in the lower one. The tag 0: it is free.
 std::span<pg_atomic_uint64> slots() { return shared::get() ? shared::get()->receivers : std::span<pg_atomic_uint64>(); }
 
-uint32 tag_of(const char* subscription) {
-  return hash_combine(string_hash(subscription, strlen(subscription) + 1), murmurhash32(MyDatabaseId)) | 1;
+uint32 tag_of(const char* name) {
+  return hash_combine(string_hash(name, strlen(name) + 1), murmurhash32(MyDatabaseId)) | 1;
 }
 
 void set_own_slot(uint32 tag) {
@@ -37,6 +39,15 @@ void at_transaction_end(XactEvent event, void* /*nothing*/) {
   tags_to_wake = NIL;
 }
 
+void wake_at_end(const char* name) {
+  static bool is_registered = false;
+  if (!is_registered) RegisterXactCallback(at_transaction_end, nullptr);
+  is_registered = true;
+  MemoryContext before = MemoryContextSwitchTo(TopTransactionContext);
+  tags_to_wake = list_append_unique_oid(tags_to_wake, tag_of(name));
+  MemoryContextSwitchTo(before);
+}
+
 Datum wake_receiver(PG_FUNCTION_ARGS) {
   wake_waiter_at_end(text_to_cstring(PG_GETARG_TEXT_PP(0)));
   PG_RETURN_VOID();
@@ -44,19 +55,17 @@ Datum wake_receiver(PG_FUNCTION_ARGS) {
 
 }  // namespace
 
-void join_waiters(const char* subscription) { set_own_slot(tag_of(subscription)); }
+void join_waiters(const char* name) { set_own_slot(tag_of(name)); }
 
 void leave_waiters() { set_own_slot(0); }
 
-void wake_waiter(const char* subscription) { wake_by_tag(tag_of(subscription)); }
+void wake_waiter(const char* name) { wake_by_tag(tag_of(name)); }
 
 void wake_waiter_at_end(const char* subscription) {
-  static bool is_registered = false;
-  if (!is_registered) RegisterXactCallback(at_transaction_end, nullptr);
-  is_registered = true;
-  MemoryContext before = MemoryContextSwitchTo(TopTransactionContext);
-  tags_to_wake = list_append_unique_oid(tags_to_wake, tag_of(subscription));
-  MemoryContextSwitchTo(before);
+  wake_at_end(subscription);
+  if (!pg::has(Feature::consumers)) return;
+  const Datum member = latest_row("_consumer_member", {{F_TEXTEQ, CStringGetTextDatum(subscription)}});
+  if (member) wake_at_end(TextDatumGetCString(field_of(member, "consumer")));
 }
 
 }  // namespace outbox::consume

@@ -6,11 +6,12 @@
 
 namespace outbox::consume {
 
-// Before each look at the inbox, so that no commit falls between the look and the wait.
-void join_waiters(const char* subscription);
+// Before each look at the inbox, so that no commit falls between the look and the wait. `name`: of a subscription or a consumer.
+void join_waiters(const char* name);
 void leave_waiters();
 
-void wake_waiter(const char* subscription);
+void wake_waiter(const char* name);
+// Wakes one session that waits under the name of the subscription, and one under that of its consumer.
 void wake_waiter_at_end(const char* subscription);
 
 }  // namespace outbox::consume

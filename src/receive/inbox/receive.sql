@@ -1,0 +1,186 @@
+-- outbox.receive(): leases the next records of a consumer's inboxes. Its C function (receive.cpp) tells who the caller
+-- is, and waits between the tries.
+
+-- The lease stays, so that outbox.complete() still works.
+CREATE FUNCTION outbox._note_expiry(ids uuid[], new_state text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+  UPDATE outbox._inbox
+  SET state = new_state, due_at = NULL, first_failed_at = coalesce(first_failed_at, due_at), last_failed_at = due_at,
+      error_code = '57014', reason = 'its lease has run out: the program has ended, or needs a longer timeout'
+  WHERE record_id = ANY (ids);
+  SELECT outbox._send_answer(subscription, key, headers, NULL, error_code) FROM outbox._inbox
+  WHERE record_id = ANY (ids) AND new_state = 'dead';
+  SELECT outbox._wake_alerts();
+$$;
+COMMENT ON FUNCTION outbox._note_expiry IS 'stores that the leases of these locked records have run out';
+
+CREATE FUNCTION outbox._lock_expired(its outbox._subscription, due_from timestamptz, due_until timestamptz,
+                                     were_last boolean) RETURNS uuid[]
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
+SET plan_cache_mode = force_generic_plan
+AS $$
+BEGIN
+  RETURN ARRAY(SELECT record_id FROM outbox._inbox
+               WHERE subscription = its.name AND due_at BETWEEN due_from AND due_until
+                 AND state = 'leased' AND (attempts >= its.attempts) = were_last
+               ORDER BY due_at LIMIT CASE WHEN NOT were_last THEN 1 END FOR UPDATE SKIP LOCKED);
+END
+$$;
+COMMENT ON FUNCTION outbox._lock_expired IS 'locks a record whose lease has run out, or all whose last one has';
+
+CREATE FUNCTION outbox._end_last_leases(its outbox._subscription, due_from timestamptz) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  ids uuid[] := outbox._lock_expired(its, due_from, clock_timestamp(), were_last => true);
+BEGIN
+  PERFORM outbox._note_expiry(ids, 'dead') WHERE ids <> '{}';
+END
+$$;
+COMMENT ON FUNCTION outbox._end_last_leases IS 'makes dead records of those whose last lease has run out';
+
+CREATE FUNCTION outbox._require_programs(its outbox._subscription) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF (its.handler).function IS NOT NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('subscription "%s" is not for programs', its.name), DETAIL = 'Its records go to a function.',
+      HINT = 'Create a subscription with outbox.subscribe_inbox().';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_programs IS 'an error if a subscription has a function';
+
+-- The order is random, so that no backlog starves another inbox. Taking turns would need a state, which a session
+-- behind a pooler does not keep.
+CREATE FUNCTION outbox._inboxes_to_receive(wanted text, caller text, OUT inboxes outbox._subscription[])
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  its outbox._subscription;
+BEGIN
+  IF EXISTS (SELECT FROM outbox._consumer_member WHERE consumer = wanted) THEN
+    inboxes := (SELECT array_agg(member ORDER BY random()) FROM outbox._subscriptions_of(wanted) AS member
+                WHERE (member.handler).function IS NULL);
+  END IF;
+  IF inboxes IS NULL THEN
+    inboxes := ARRAY[outbox._own_subscription(wanted, caller, 'outbox.receive')];
+    PERFORM outbox._require_programs(inboxes[1]) WHERE (inboxes[1].handler).function IS NOT NULL;
+  ELSE
+    PERFORM outbox._check_manager(wanted, (inboxes[1].handler).role, caller, 'outbox.receive');
+  END IF;
+  IF NOT outbox._is_adopted() THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('subscription "%s" is in a copy of its database', wanted),
+      DETAIL = 'The original may hand out the same records.',
+      HINT = 'If this copy replaces the original, call outbox.adopt().';
+  END IF;
+  FOREACH its IN ARRAY inboxes LOOP
+    IF (its.handler).role <> (inboxes[1].handler).role THEN
+      RAISE insufficient_privilege USING
+        MESSAGE = format('consumer "%s" has subscriptions of two roles', wanted),
+        DETAIL = 'Its workers would get the records of another team.',
+        HINT = 'An operator sees them in outbox.subscriptions, and takes them apart with outbox.set_consumer().';
+    END IF;
+    PERFORM outbox._check_role((its.handler).role, its.role_id, NULL, NULL);
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._inboxes_to_receive IS
+  'the subscriptions whose records a name gives; an error unless this role can receive them now';
+
+-- A record whose lease has run out may have crashed its program, so it is handed out alone.
+CREATE FUNCTION outbox._lock_to_lease(its outbox._subscription, due_from timestamptz, noted_from timestamptz,
+                                      most integer, has_none boolean, OUT ids uuid[], OUT noted_until timestamptz,
+                                      OUT is_alone boolean)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  expired uuid[] := '{}';
+BEGIN
+  IF has_none AND due_from IS NOT NULL THEN
+    expired := outbox._lock_expired(its, due_from, due_from, were_last => false);
+  END IF;
+  IF expired = '{}' THEN
+    SELECT * INTO ids, noted_until FROM outbox._lock_next(its.name, due_from, noted_from, most, takes_expired => false);
+  END IF;
+  IF has_none AND ids = '{}' THEN
+    expired := outbox._lock_expired(its, due_from, clock_timestamp(), were_last => false);
+  END IF;
+  is_alone := expired <> '{}';
+  IF is_alone THEN
+    ids := expired;
+    PERFORM outbox._note_expiry(ids, 'leased');
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._lock_to_lease IS
+  'locks the next records of one inbox; has_none: the call has no records of another one';
+
+-- Nothing is written before a wait, because a transaction id would hold back vacuum.
+CREATE FUNCTION outbox._lease_records(consumer text, most integer, will_wait boolean, caller text)
+RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
+               key bytea, payload bytea, headers jsonb, "timestamp" timestamptz, message_id text, attempt integer)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+#variable_conflict use_column
+DECLARE
+  its outbox._subscription;
+  front record;
+  locked record;
+  taken integer := 0;
+  leased_now integer;
+BEGIN
+  FOREACH its IN ARRAY outbox._inboxes_to_receive(consumer, caller) LOOP
+    CONTINUE WHEN its.paused;
+    front := outbox._find_front(its.name);
+    CONTINUE WHEN least(front.due_from, front.noted_from) IS NULL;
+    locked := outbox._lock_to_lease(its, front.due_from, front.noted_from, most - taken, has_none => taken = 0);
+    IF locked.ids = '{}' THEN
+      PERFORM outbox._end_last_leases(its, front.due_from) WHERE NOT will_wait;
+      CONTINUE;
+    END IF;
+    RETURN QUERY
+    WITH leased AS (
+      UPDATE outbox._inbox
+      SET state = 'leased', due_at = clock_timestamp() + its.timeout, attempts = attempts + 1, leases = leases + 1,
+          lease = concat_ws('/', record_id, leases + 1, pg_current_xact_id())
+      WHERE record_id = ANY (locked.ids)
+      RETURNING id, lease, record_id, partition, "offset", key, payload, headers, "timestamp", attempts)
+    SELECT lease, record_id, its.name COLLATE "default", its.topic, partition, "offset", key, payload, headers,
+           "timestamp", coalesce(headers #>> '{id, -1}', headers ->> 'id'), attempts
+    FROM leased
+    ORDER BY id;
+    GET DIAGNOSTICS leased_now = ROW_COUNT;
+    taken := taken + leased_now;
+    IF locked.noted_until IS NOT NULL THEN
+      PERFORM outbox._drop_spent_notes(its.name, front.noted_from, locked.noted_until);
+    END IF;
+    EXIT WHEN locked.is_alone OR taken = most;
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._lease_records IS 'one try of outbox.receive() for a role';
+
+CREATE FUNCTION outbox._next_due_for(wanted text, after timestamptz, until timestamptz) RETURNS timestamptz
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN least(outbox._next_due(wanted, after, until),
+               (SELECT min(outbox._next_due(subscription, after, until)) FROM outbox._consumer_member
+                WHERE consumer = wanted));
+END
+$$;
+COMMENT ON FUNCTION outbox._next_due_for IS 'outbox._next_due() of all inboxes of a consumer';
+
+CREATE FUNCTION outbox.receive(subscription text, max_records integer DEFAULT 1, wait interval DEFAULT '0')
+RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
+               key text, payload text, key_bytes bytea, payload_bytes bytea, headers jsonb, "timestamp" timestamptz,
+               message_id text, attempt integer)
+LANGUAGE c VOLATILE ROWS 10 AS 'MODULE_PATHNAME', 'outbox_receive';
+COMMENT ON FUNCTION outbox.receive IS
+  'leases records of a subscription or a consumer for their timeout, and waits for some if there are none';

@@ -1,0 +1,48 @@
+-- outbox.add_record_for_tests(): puts a record into an inbox without Kafka.
+
+-- A record from Kafka has texts and NULLs, and an array of them for a header that is repeated.
+CREATE FUNCTION outbox._test_headers(given jsonb) RETURNS jsonb
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF jsonb_typeof(given) NOT IN ('object', 'null') THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'headers must be a JSON object', DETAIL = format('They are a JSON %s.', jsonb_typeof(given)),
+      HINT = 'For example: ''{"type": "deposit"}''';
+  END IF;
+  RETURN jsonb_build_object('id', gen_random_uuid()) || coalesce((
+    SELECT jsonb_object_agg(key, CASE WHEN jsonb_typeof(value) = 'array' THEN value ELSE to_jsonb(value #>> '{}') END)
+    FROM jsonb_each(nullif(given, 'null'))), '{}');
+END
+$$;
+COMMENT ON FUNCTION outbox._test_headers IS 'headers as a record from Kafka would have them, with an id if none is given';
+
+-- Unlike a batch it takes no exclusive lock of the subscription, so tests that roll back can run side by side. The
+-- partition -1 keeps the record out of all positions.
+CREATE FUNCTION outbox._add_record_for_tests(name text, payload bytea, key bytea, headers jsonb, caller text)
+RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF NOT current_setting('outbox.allow_data_loss')::boolean THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'outbox.add_record_for_tests() is not allowed in this database',
+      DETAIL = 'It makes up a record that nobody has sent, and outbox.allow_data_loss is off.',
+      HINT = format('If this is a database for tests: ALTER DATABASE %I SET outbox.allow_data_loss = on, as a '
+                    'superuser, and connect again.', current_database());
+  END IF;
+  PERFORM outbox._check_own(name, caller, 'outbox.add_record_for_tests');
+  PERFORM FROM outbox._subscription AS its WHERE its.name = $1 FOR KEY SHARE;
+  PERFORM outbox._require_programs(outbox._own_subscription(name, caller, 'outbox.add_record_for_tests'));
+  PERFORM outbox._store_in_inbox(name, '{-1}', ARRAY[nextval('outbox._inbox_id')], ARRAY[key], ARRAY[payload],
+                                 ARRAY[outbox._test_headers(headers)], ARRAY[clock_timestamp()], NULL, NULL, NULL);
+  INSERT INTO outbox._unconsumed VALUES (name, -1);
+END
+$$;
+COMMENT ON FUNCTION outbox._add_record_for_tests IS 'outbox.add_record_for_tests() for a role';
+
+CREATE FUNCTION outbox.add_record_for_tests(subscription text, payload anycompatible, key text DEFAULT NULL,
+                                            headers jsonb DEFAULT NULL) RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_add_record_for_tests';
+COMMENT ON FUNCTION outbox.add_record_for_tests IS
+  'puts a record into an inbox as if Kafka had brought it; only where a superuser has set outbox.allow_data_loss';
