@@ -159,6 +159,12 @@ FROM (SELECT bool_or(has_failed) AS has_failed
 // $1: {"ids": [...]}
 constexpr const char* retry_listed = R"(
 SELECT count(*) FILTER (WHERE outbox.retry_record(id::uuid)) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
+// $1: {"ids": [...], "state": ...}. A record that was shown as snoozed may be leased by now.
+constexpr const char* release_listed = R"(
+SELECT count(*) FILTER (WHERE outbox.extend_lease(lease, '0'))
+FROM unnest(ARRAY(SELECT lease FROM outbox.inbox
+                  WHERE record_id = ANY (ARRAY(SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid))
+                    AND state = $1::jsonb ->> 'state' AND lease IS NOT NULL)) lease)";
 constexpr const char* resend_listed = R"(
 SELECT count(outbox.resend_record(id::uuid)) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
 

@@ -313,6 +313,7 @@ inline const Route routes[] = {
     {"/api/resend-records", Work::changes, resend_records, nullptr},
     {"/api/discard-record", Work::changes, discard_record, nullptr},
     {"/api/retry-listed-records", Work::changes, retry_listed, nullptr},
+    {"/api/release-listed-records", Work::changes, release_listed, nullptr},
     {"/api/resend-listed-records", Work::changes, resend_listed, nullptr},
     {"/api/discard-listed-records", Work::changes, discard_listed.c_str(), nullptr},
     {"/api/discard-listed-records-without-inbox", Work::changes, discard_listed_without_inbox.c_str(), nullptr},

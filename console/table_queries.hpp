@@ -15,7 +15,7 @@ SELECT json_build_object(
   'may', ARRAY(SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(oid, 'EXECUTE')
                AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair', 'repair_mirror', 'repair_source_table',
                                'pause_topic', 'withdraw', 'withdraw_all', '_logged_topics', 'withdraw_messages', 'retry_record',
-                               'recover_subscription', 'waive_ack')),
+                               'recover_subscription', 'waive_ack', 'extend_lease')),
   'time', extract(epoch FROM now()),
   'absent_standbys', ARRAY(
     SELECT absent FROM (

@@ -63,7 +63,7 @@ const ALERTS = {
   subscription_stalled: [(s) => `Subscription "${s}" does not move`, "subscriptions do not move", "consumers",
     "Look for a function that fails or hangs, and for a Kafka transaction that a producer has left open."],
   inbox_unattended: [(s) => `No program takes the records of subscription "${s}"`, "subscriptions have no program", "consumers",
-    "Start its workers. The records wait in the inbox."],
+    "Start its workers. If they run, check that they commit receive and fail, which a pool without autocommit does not do for them."],
   inbox_full: [(s) => `The inbox of subscription "${s}" is full`, "inboxes are full", "consumers",
     "Fix what the errors name and resend the dead records, or discard them."],
   group_stalled: [(s) => `Consumer group ${ofTopic(s)} does not move`, "consumer groups do not move", "consumers",

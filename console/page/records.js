@@ -43,6 +43,17 @@ const TRY_NOW = {
   apply: (ids, {subject}) => post("retry-listed-records", {...subject, ids}),
 };
 
+const RELEASE = {
+  leased: {
+    verb: "End lease", past: "Ended the lease of", noun: "record",
+    text: "Use this if their worker has ended. They are handed out again at once, and a record in its last attempt is dead. "
+      + "If the worker still runs, its work outside the database can happen twice.",
+  },
+  snoozed: {verb: "End snooze", past: "Ended the snooze of", noun: "record", text: "They are handed out again at once. This costs no attempt."},
+};
+
+const releaseOf = (state) => ({...RELEASE[state], apply: (ids, {subject}) => post("release-listed-records", {...subject, ids, state})});
+
 const discardOf = (state) => ({
   verb: "Discard", past: "Discarded", noun: "record", needsReason: true,
   text: "A discarded record never takes effect, and the later ones of its key go on. If it is published again with its id, it is skipped.",
@@ -50,7 +61,9 @@ const discardOf = (state) => ({
   apply: (ids, {reason, setup, subject}) => post(routeFor(setup, "discard-listed-records"), {...subject, ids, reason, state}),
 });
 
-const actionsFor = (state) => [...(state === "dead" ? [RESEND] : []), ...(state === "failed" ? [TRY_NOW] : []), discardOf(state)];
+const actionsFor = ({may}, state) => [
+  state === "dead" && RESEND, state === "failed" && TRY_NOW, RELEASE[state] && may.includes("extend_lease") && releaseOf(state), discardOf(state),
+].filter(Boolean);
 
 const lines = (...content) => element("div", {}, ...content.filter(Boolean).map((line) => element("div", {}, line)));
 
@@ -58,16 +71,16 @@ const subscriptionLink = ({subscription}) => link(subscriptionAddress(subscripti
 
 const behindLink = ({id, subscription, behind}) => link(subscriptionAddress(subscription, {state: "all", behind: id}), `${number(behind)} behind it`);
 
-const COLUMNS = {
+const recordColumns = (setup) => ({
   "State": (record) => lines(stateBadge(record.state), record.behind && behindLink(record)),
   "Place": (record) => lines(`partition\u00a0${record.partition}`, `offset\u00a0${record.offset}`),
   "Key and payload": (record) => lines(preview(record, "key"), preview(record, "payload")),
   "Error": (record) => record.reason && lines(breakable(record.reason), muted(`${count(record.attempts, "attempt")}, `,
     ...(record.state === "failed" ? ["next ", time(record.next_attempt_at)] : ["failed ", time(record.last_failed_at)]))),
-  "Actions": ({id, state}) => element("div", {"data-key": state}, actionButtons(actionsFor(state), (action) => act(action, [id]))),
-};
+  "Actions": ({id, state}) => element("div", {"data-key": state}, actionButtons(actionsFor(setup, state), (action) => act(action, [id]))),
+});
 
-export const COLUMNS_WITH_SUBSCRIPTION = {"Subscription": subscriptionLink, ...COLUMNS};
+export const columnsWithSubscription = (setup) => ({"Subscription": subscriptionLink, ...recordColumns(setup)});
 
 function sourceOf(setup, filters) {
   const {error, behind, ...others} = filters;
@@ -90,7 +103,7 @@ const groupColumns = (setup) => ({
   "Records": ({subscription, state, error, records}) => link(subscriptionAddress(subscription, {state, error}), `${number(records)}\u00a0${state}`),
   "Error": ({reason, other_reason}) => element("span", {}, other_reason ? muted("such as ") : null, breakable(reason)),
   "Actions": (group) => element("div", {"data-key": `${group.other_reason}`},
-    actionButtons(actionsFor(group.state), (action) => actOnGroup(setup, group, action), " all")),
+    actionButtons(actionsFor(setup, group.state), (action) => actOnGroup(setup, group, action), " all")),
 });
 
 // Without a subscription, these are the dead records of all.
@@ -118,9 +131,10 @@ export function showRecords({setup}, loaded, subscription) {
   showList("errors", {title: "By error", rows: loaded.groups.filter((group) => group.error != null), size: 3,
     key: (group) => JSON.stringify(filterOfGroup(group)), text: (group) => [group.subscription, group.reason],
     columns: {...(!subscription && {"Subscription": subscriptionLink}), ...groupColumns(setup)}});
-  showList("records", {title: "Records", ...loaded.page, key: (record) => record.id, columns: subscription ? COLUMNS : COLUMNS_WITH_SUBSCRIPTION,
+  showList("records", {title: "Records", ...loaded.page, key: (record) => record.id,
+    columns: subscription ? recordColumns(setup) : columnsWithSubscription(setup),
     empty: subscription ? "There is no such record." : "There are no dead records.", fields: subscription ? fieldsOf(filters) : [],
-    actions: actionsFor(filters.state), source: () => sourceOf(setup, filtersOf(subscription))});
+    actions: actionsFor(setup, filters.state), source: () => sourceOf(setup, filtersOf(subscription))});
 }
 
 export const deadRecordsPage = {title: () => "Dead records", load: getRecords, draw: showRecords};

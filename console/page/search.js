@@ -6,7 +6,7 @@ import {canonical, fromText} from "./bytes.js";
 import {actions} from "./dead_letters.js";
 import {attempt, byId, count, element, linked, messageLink, onSubmit, show, stateBadge, table, time, topicLink} from "./dom.js";
 import {getPage, showList} from "./list.js";
-import {COLUMNS_WITH_SUBSCRIPTION, routeFor} from "./records.js";
+import {columnsWithSubscription, routeFor} from "./records.js";
 import {isWaiting, withdrawButton} from "./withdraw.js";
 
 // The console sends so many messages of a key.
@@ -95,7 +95,7 @@ export const searchPage = {
   draw({setup}, records) {
     foundRecords = records?.total ?? 0;
     showList("found-records", {title: "Records of subscriptions", rows: [], ...records, key: (record) => record.id,
-      columns: COLUMNS_WITH_SUBSCRIPTION, hasTextFilter: false});
+      columns: columnsWithSubscription(setup), hasTextFilter: false});
     mayWithdraw = setup.may.includes("withdraw");
     showFound();
   },

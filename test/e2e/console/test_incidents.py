@@ -130,6 +130,20 @@ def test_the_page_of_an_inbox_shows_each_state_and_a_search_finds_its_records(in
         browser.wait_text("#outcome", "Resent 1 dead record.", "1 failed again.")
 
 
+def test_an_operator_frees_the_records_of_a_killed_worker_and_of_a_wrong_snooze(incident, browser):
+    incident.sql("SELECT outbox.subscribe_inbox('shipping', %s, timeout => '1 day')", [incident.topic])
+    incident.sql(ORDER_BY_NUMBER, [3, incident.topic])
+    incident.wait("SELECT waiting = 3 FROM outbox.subscriptions")
+    incident.sql("SELECT outbox.snooze(lease, '30 days') FROM outbox.receive('shipping', 3) WHERE key = 'order 1'")
+    browser.go("Consumers")
+    browser.click("#subscriptions", "shipping")
+    for action, outcome, attempt in ("End snooze", "snooze of 1 record.", 1), ("End lease", "lease of 1 record.", 2):
+        browser.click("#records", action)
+        browser.confirm()
+        browser.wait_text("#outcome", outcome)
+        assert incident.sql("SELECT attempt, outbox.complete(lease) FROM outbox.receive('shipping', 3)") == [(attempt, "")]
+
+
 def test_the_messages_of_a_bad_deploy_are_withdrawn_and_discarded_and_the_good_ones_stay(incident, browser):
     incident.cluster.wait_worker(incident.dbname)
     incident.run("SELECT outbox.pause_topic('orders')")
