@@ -9,9 +9,11 @@ from typing import Literal, TypeVar
 
 import backlog
 import capture
+import consuming
 import distance
 import drain
 import idle
+import inbox
 import latency
 import mirror
 import relay
@@ -180,9 +182,26 @@ def resting(both: Both) -> Iterator[str]:
     yield row("idle worker: transactions, tuples, WAL records and wakeups", runs, idle.Run.work, "{:.0f}", "less")
 
 
+def received(both: Both) -> Iterator[str]:
+    if both[1].value("SELECT to_regclass('outbox.inbox') IS NULL"):
+        return
+    with both[0].session() as first, both[1].session() as second:
+        sessions = dict(zip(both, (first, second), strict=True))
+        for stage in both:
+            consuming.make_tables(stage)
+            stage.sql(inbox.TABLES)
+            inbox.fill(stage, inbox.RECORDS)
+        for most in 10, 1:
+            calls = (f"SELECT lease, key, payload FROM outbox.receive('bench', {most})", inbox.INBOX[1])
+            once = functools.partial(lambda stage, calls: inbox.work(sessions[stage], calls, 3 * inbox.TURN), calls=calls)
+            yield row(f"a program on one subscription, {most} at a time", in_turns(both, once), float, RATE, "more")
+    for stage in both:
+        inbox.unsubscribe(stage)
+
+
 PARTS = {
     "drain": draining, "distance": far, "transactions": orders, "capture": captured, "schemas": encoded, "relay": relayed,
-    "mirror": mirrored, "source_writes": at_a_source, "latency": paced, "idle": resting,
+    "mirror": mirrored, "source_writes": at_a_source, "latency": paced, "idle": resting, "inbox": received,
 }  # fmt: skip
 
 

@@ -21,11 +21,11 @@ BUILD = os.environ.get("BUILD", "build")
 MEASURES = ["drain", "transactions", "capture", "verify_table", "verify_mirror", "latency", "idle", "backlog", "dead_tuples", "schemas"]
 MEASURES += ["pending", "maintenance", "mirror", "hundreds", "relay", "source_writes", "distance", "removal", "migrations"]
 MEASURES += ["many_tables", "first_copy", "marks", "withdraw", "search", "storage", "own_lane", "first_call", "after_commit"]
-MEASURES += ["inbox", "answers", "handover"]
+MEASURES += ["inbox", "old_snapshot", "answers", "handover"]
 ONLY_BY_NAME = ["parking", "order", "consuming", "neighbours", "acks", "standby", "change_capture", "citus"]
 ONLY_BY_NAME += ["follow", "large_log", "timed_tests", "instructions"]
 RELEASES = ["0.3", "0.4", "0.5", "0.6", "0.7", "0.8"]
-COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "mirror", "source_writes", "latency", "idle"]
+COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "mirror", "source_writes", "latency", "idle", "inbox"]
 
 
 def install(tmp):
