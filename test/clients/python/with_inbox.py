@@ -1,1 +1,1 @@
-# snippet: inbox.md#python
+# snippet: inbox.md#the-loop

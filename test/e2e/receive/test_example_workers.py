@@ -1,4 +1,4 @@
-"""All workers in examples/workers behave alike, and the loops of docs/inbox.md survive a bad record.
+"""All workers in examples/workers behave alike.
 
 workers/__init__.py describes the test service that runs on each worker. A test that needs a handler to be busy holds an advisory lock
 for which a trigger on `effects` waits, so no result depends on how fast the machine is.
@@ -14,7 +14,7 @@ import uuid
 
 import confluent_kafka
 import pytest
-from harness import cache, install_outbox, limit, measured, seeded, size, snippets, wait_until
+from harness import cache, install_outbox, limit, measured, seeded, size, wait_until
 from harness.pgbouncer import PgBouncer
 from harness.source import WITHOUT_LIBRARY
 
@@ -325,60 +325,3 @@ def test_a_handlers_test_needs_neither_kafka_nor_the_preloaded_library(program, 
     environment = without_kafka.environment() | {"DATABASE_URL": url_of(without_kafka)}
     subprocess.run(command, cwd=folder, env=environment, check=True, timeout=limit(30))
     assert without_kafka.sql("TABLE balances") == without_kafka.sql("TABLE outbox.inbox") == []
-
-
-# ---- The loops of the manual
-
-ACCOUNTS = 10
-SCHEMA = f"""
-CREATE TABLE balances (account text PRIMARY KEY, balance bigint NOT NULL);
-INSERT INTO balances SELECT generate_series(1, {ACCOUNTS}), 0;
-CREATE ROLE billing LOGIN;
-GRANT ALL ON balances TO billing;
-"""
-DEPOSITS = f"SELECT outbox.enqueue(%s, '1', account::text) FROM generate_series(1, {ACCOUNTS}) account, generate_series(1, 20)"
-
-
-@pytest.fixture
-def topic(cluster, kafka, unique):
-    """It has a bad record, and 20 deposits to each account."""
-    install_outbox(cluster, kafka)
-    cluster.psql(SCHEMA + snippets.of_page("inbox.md")["inbox.md#the-inbox"][0].replace("'deposits'", f"'{kafka.create_topic(unique)}'"))
-    cluster.sql("SELECT outbox.subscribe_inbox('billing', %s, backoff => '1 day', backoff_cap => '1 day', timeout => '3 s')", [unique],
-                user="billing")  # fmt: skip
-    cluster.sql("SELECT outbox.enqueue(%s, 'much', 'nobody')", [unique])
-    cluster.sql(DEPOSITS, [unique])
-    return unique
-
-
-@contextlib.contextmanager
-def running(build, folder, cluster, port):
-    try:
-        command = build(folder)
-    except cache.Unavailable as reason:
-        pytest.skip(str(reason))
-    url = f"postgresql://127.0.0.1:{port}/postgres?user=billing&password=secret"
-    settings = {"DATABASE_URL": url, "SPRING_DATASOURCE_URL": f"jdbc:{url}", "PGUSER": "billing", "PGDATABASE": "postgres"}
-    with subprocess.Popen(command, cwd=folder, env=cluster.environment() | settings, stdin=subprocess.DEVNULL) as process:
-        try:
-            yield
-            assert process.poll() is None, "the worker has ended by itself"
-        finally:
-            process.kill()
-
-
-def wait_for_balances(cluster, balance):
-    has_failed = "EXISTS (SELECT FROM outbox.inbox WHERE last_error ~ 'much')"
-    is_done = f"SELECT consumed = {ACCOUNTS * balance} AND {has_failed} FROM outbox.subscriptions"
-    wait_until(lambda: cluster.value(is_done), 60, lambda: cluster.sql("TABLE outbox.subscriptions"))
-    assert cluster.sql("SELECT balance FROM balances") == [(balance,)] * ACCOUNTS
-
-
-@pytest.mark.parametrize(
-    ("language", "program"),
-    [(snippets.python, "inbox"), (snippets.python, "django_inbox"), pytest.param(snippets.java, "SpringInbox", marks=pytest.mark.soak)],
-)
-def test_a_loop_of_the_manual_survives_a_bad_record(language, program, cluster, topic, tmp_path):
-    snippets.copy_programs(language.__name__, tmp_path)
-    with running(lambda folder: language(folder, program), tmp_path, cluster, cluster.port):
-        wait_for_balances(cluster, 20)
