@@ -49,8 +49,7 @@ def python(folder, program):
 
 
 def java(folder, program):
-    cache.run("javac", "--release", 17, "-version")
-    jars = _packages(folder / "pom.xml", "mvn", "-q", "-B", "dependency:copy-dependencies") / "target/dependency/*"
+    jars = jars_of(folder / "pom.xml")
     quick_start = "-XX:TieredStopAtLevel=1"
     subprocess.run(["javac", f"-J{quick_start}", "-cp", jars, "-d", ".", f"{program}.java"], cwd=folder, check=True)
     return ["java", quick_start, "-cp", f".:{jars}", f"shop.{program}"]
@@ -88,6 +87,12 @@ def rust(folder, program):
 def ruby(_folder, program):
     cache.run("ruby", "-ractive_record", "-rpg", "-e", "")
     return ["ruby", f"{program}.rb"]
+
+
+def jars_of(pom):
+    """The class path with all that a Maven project depends on. Unavailable without a compiler for Java 17."""
+    cache.run("javac", "--release", 17, "-version")
+    return _packages(pom, "mvn", "-q", "-B", "dependency:copy-dependencies") / "target/dependency/*"
 
 
 def _packages(manifest, *fetch):
