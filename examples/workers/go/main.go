@@ -1,65 +1,34 @@
-// Adds each deposit (key: the account, payload: the amount) to its balance, once. See docs/inbox.md.
+// Keeps the balances. A record's key is the account, and its payload the amount.
 package main
 
 import (
 	"context"
 	"log"
 	"os"
-	"time"
+	"os/signal"
+	"syscall"
 
+	"example.com/worker/inbox"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-const (
-	receive = "SELECT lease, key, payload FROM outbox.receive('billing', 10, '5 s')"
-	deposit = `
-		INSERT INTO balances (account, balance) VALUES ($1, $2::text::bigint)
-		ON CONFLICT (account) DO UPDATE SET balance = balances.balance + excluded.balance`
-)
-
-type record struct {
-	Lease        string
-	Key, Payload *string // Either can be NULL.
-}
-
-func handle(ctx context.Context, db *pgx.Conn, r record) error {
-	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, deposit, r.Key, r.Payload); err != nil {
-			return err
-		}
-		_, err := tx.Exec(ctx, "SELECT outbox.complete($1)", r.Lease)
-		return err
-	})
-	if err != nil {
-		_, err = db.Exec(ctx, "SELECT outbox.fail($1, $2)", r.Lease, err.Error())
-	}
-	return err
-}
-
-// work returns when its connection fails.
-func work(ctx context.Context) error {
-	db, err := pgx.Connect(ctx, os.Getenv("DATABASE_URL"))
-	if err != nil {
-		return err
-	}
-	defer db.Close(ctx)
-	for {
-		rows, _ := db.Query(ctx, receive) // CollectRows returns the error.
-		records, err := pgx.CollectRows(rows, pgx.RowToStructByPos[record])
-		if err != nil {
-			return err
-		}
-		for _, r := range records {
-			if err := handle(ctx, db, r); err != nil {
-				return err
-			}
-		}
+func add(sign int) inbox.Handler {
+	return func(ctx context.Context, tx pgx.Tx, record inbox.Record) (any, error) {
+		_, err := tx.Exec(ctx, `INSERT INTO balances VALUES ($1, $2 * $3::text::bigint)
+			ON CONFLICT (account) DO UPDATE SET balance = balances.balance + excluded.balance`, record.Key, sign, record.Payload)
+		return nil, err
 	}
 }
 
 func main() {
-	for {
-		log.Printf("connecting again: %v", work(context.Background()))
-		time.Sleep(time.Second)
+	stop, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	worker := inbox.Worker{Consumer: "billing", Handlers: map[string]inbox.Handler{"deposits": add(1), "refunds": add(-1)}}
+	config, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
+	if err == nil {
+		err = worker.Run(stop, config)
+	}
+	if err != nil {
+		log.Fatal(err)
 	}
 }
