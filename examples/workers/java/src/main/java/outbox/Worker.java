@@ -1,0 +1,197 @@
+package outbox;
+
+import com.zaxxer.hikari.HikariDataSource;
+import java.sql.SQLException;
+import java.time.*;
+import java.util.*;
+import java.util.concurrent.*;
+import java.util.concurrent.locks.LockSupport;
+import org.slf4j.*;
+import org.springframework.beans.factory.annotation.*;
+import org.springframework.boot.jdbc.DataSourceUnwrapper;
+import org.springframework.context.SmartLifecycle;
+import org.springframework.jdbc.UncategorizedSQLException;
+import org.springframework.jdbc.core.*;
+import org.springframework.transaction.*;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/** Gives each record of a consumer's inboxes to the Handler bean that has the name of its subscription. */
+public class Worker implements SmartLifecycle {
+  /** Runs in the transaction that completes the record, and returns JSON or null. Any exception rolls it back. */
+  public interface Handler {
+    String handle(InboxRecord record) throws Exception;
+  }
+
+  /** The key and the payload are null if they are missing or are not text. The headers are JSON. */
+  public record InboxRecord(String lease, UUID recordId, String subscription, String key, String payload,
+      byte[] keyBytes, byte[] payloadBytes, String headers, OffsetDateTime timestamp, String messageId, int attempt) {}
+
+  /** A handler throws this to make its record a dead record at once. */
+  @SuppressWarnings("serial")
+  public static class DoNotRetry extends RuntimeException {
+    public DoNotRetry(String reason) { super(reason); }
+  }
+
+  private record Lease(UUID recordId, long beganAt, long extendAt) {}
+
+  private static final Logger log = LoggerFactory.getLogger(Worker.class);
+  private static final long SECOND = 1_000_000_000;
+  private static final RowMapper<InboxRecord> RECORD = new DataClassRowMapper<>(InboxRecord.class);
+  private static final String RECEIVE = "SELECT * FROM outbox.receive(?, ?, ?::interval)";
+  // Anybody may have written the header, so only one of the right form is passed on. Other headers of the setting stay.
+  private static final String PASS_ON_TRACE = """
+      SELECT set_config('outbox.headers', jsonb_strip_nulls(
+        coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb ||
+        jsonb_build_object('traceparent', substring(?::jsonb ->> 'traceparent' FROM '^[0-9a-f-]{55}$')))::text, true)""";
+
+  @Value("${outbox.consumer}") private String consumer;
+  @Value("${outbox.concurrency:8}") private int concurrency;
+  @Value("${outbox.lease-time:30s}") private Duration leaseTime;
+  @Value("${outbox.longest-work:15m}") private Duration longestWork;
+  @Value("${outbox.auto-startup:true}") private boolean autoStartup;
+  @Autowired private Map<String, Handler> handlers;
+  @Autowired private JdbcTemplate db;
+  @Autowired private PlatformTransactionManager transactions;
+
+  private final Map<String, Lease> leases = new ConcurrentHashMap<>(); // Those that are still extended.
+  private final Set<String> busy = ConcurrentHashMap.newKeySet(); // The leases of all records that take up a place.
+  private volatile boolean running;
+  private Thread loop;
+
+  /** For tests: handles all waiting records in the caller's transaction, and throws what a handler throws. */
+  public void handleWaiting() throws Exception {
+    List<InboxRecord> records;
+    while (!(records = db.query(RECEIVE, RECORD, consumer, 1, "0")).isEmpty()) handle(records.get(0));
+  }
+
+  @Override public boolean isAutoStartup() { return autoStartup; }
+  @Override public boolean isRunning() { return running; }
+
+  @Override public void start() {
+    // The loop has a pool of one connection to itself, so that leases are extended while the service's pool is empty.
+    var own = new HikariDataSource();
+    DataSourceUnwrapper.unwrap(db.getDataSource(), HikariDataSource.class).copyStateTo(own);
+    int places = Math.min(concurrency, own.getMaximumPoolSize());
+    if (places < concurrency) log.warn("only {} handlers run at a time, since the pool is no larger", places);
+    own.setPoolName("outbox-" + consumer);
+    own.setMaximumPoolSize(1);
+    own.setAutoCommit(true);
+    own.setConnectionTimeout(5000);
+    running = true;
+    loop = new Thread(() -> run(own, places), "outbox-" + consumer);
+    loop.start();
+  }
+
+  /** Waits for the handlers that run. Spring calls this before it closes the pool and the EntityManagerFactory. */
+  @Override public void stop() {
+    running = false;
+    try {
+      loop.join();
+    } catch (InterruptedException interrupted) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  private void run(HikariDataSource own, int places) {
+    while (running || !busy.isEmpty()) {
+      try {
+        long wait = extendLeases(own);
+        int free = running ? places - busy.size() : 0;
+        if (free == 0) LockSupport.parkNanos(wait); // A handler that ends wakes the loop.
+        else call(own, RECEIVE, RECORD, consumer, free, wait / 1000 + " us").forEach(this::begin);
+      } catch (SQLException | RuntimeException error) {
+        log.warn("trying again in a second: {}", error.toString());
+        LockSupport.parkNanos(SECOND);
+      }
+    }
+    own.close();
+  }
+
+  /** Returns the nanoseconds until it must be called again. */
+  private long extendLeases(HikariDataSource own) throws SQLException {
+    long now = System.nanoTime();
+    for (var entry : leases.entrySet()) {
+      var lease = entry.getValue();
+      if (now - lease.beganAt >= longestWork.toNanos()) {
+        log.error("record {} has run for over {}, so its lease will run out", lease.recordId, longestWork);
+        leases.remove(entry.getKey());
+      } else if (now >= lease.extendAt) {
+        call(own, "SELECT outbox.extend_lease(?, ?::interval)", (row, n) -> null, entry.getKey(), leaseTime.toString());
+        leases.replace(entry.getKey(), new Lease(lease.recordId, lease.beganAt, now + leaseTime.toNanos() / 3));
+      }
+    }
+    return Math.max(0, leases.values().stream().mapToLong(lease -> lease.extendAt - now).reduce(SECOND, Math::min));
+  }
+
+  private void begin(InboxRecord record) {
+    busy.add(record.lease);
+    leases.put(record.lease, new Lease(record.recordId, System.nanoTime(), System.nanoTime() + SECOND));
+    new Thread(() -> work(record), "outbox-" + record.subscription).start();
+  }
+
+  private void work(InboxRecord record) {
+    try {
+      if (!running) {
+        commit("SELECT outbox.snooze(?, '0')", record.lease);
+      } else if (!handlers.containsKey(record.subscription)) {
+        log.warn("subscription {} has no handler, so record {} is snoozed", record.subscription, record.recordId);
+        commit("SELECT outbox.snooze(?, '10 s')", record.lease);
+      } else {
+        handleOrFail(record);
+      }
+    } catch (RuntimeException error) {
+      log.error("record {} comes again when its lease has run out", record.recordId, error);
+    } finally {
+      leases.remove(record.lease);
+      busy.remove(record.lease);
+      LockSupport.unpark(loop);
+    }
+  }
+
+  private void handleOrFail(InboxRecord record) {
+    try {
+      handle(record);
+    } catch (Throwable error) {
+      if (error instanceof UncategorizedSQLException sql && "OX003".equals(sql.getSQLException().getSQLState())) {
+        log.info("record {} was finished elsewhere, so this work is rolled back", record.recordId);
+        return;
+      }
+      log.error("record {} of {} has failed in attempt {}", record.recordId, record.subscription, record.attempt, error);
+      commit("SELECT outbox.fail(?, ?, ?, ?)", record.lease, error.toString().replace('\0', ' '),
+          !(error instanceof DoNotRetry), error.getClass().getSimpleName());
+    }
+  }
+
+  private void handle(InboxRecord record) throws Exception {
+    var transaction = transactions.getTransaction(TransactionDefinition.withDefaults());
+    try {
+      db.queryForList(PASS_ON_TRACE, record.headers);
+      String result = handlers.get(record.subscription).handle(record);
+      if (transaction.isRollbackOnly()) throw new UnexpectedRollbackException("the transaction is marked rollback-only");
+      transaction.flush();
+      leases.remove(record.lease); // complete locks the record, and extend_lease would wait for the commit.
+      db.queryForList("SELECT outbox.complete(?, ?::jsonb)", record.lease, result);
+    } catch (Throwable error) {
+      transactions.rollback(transaction);
+      throw error;
+    }
+    transactions.commit(transaction);
+  }
+
+  /** Without a transaction, a pool with auto-commit=false would roll the call back. */
+  private void commit(String sql, Object... values) {
+    new TransactionTemplate(transactions).executeWithoutResult(transaction -> db.queryForList(sql, values));
+  }
+
+  /** Sets the isolation level for this one call, because behind PgBouncer a session's setting would reach other clients. */
+  private static <T> List<T> call(HikariDataSource own, String sql, RowMapper<T> rows, Object... values) throws SQLException {
+    try (var connection = own.getConnection();
+        var statement = connection.prepareStatement("SET transaction_isolation = 'read committed'; " + sql)) {
+      connection.setNetworkTimeout(Runnable::run, 10_000); // A server that has vanished sends no error.
+      new ArgumentPreparedStatementSetter(values).setValues(statement);
+      statement.execute();
+      statement.getMoreResults();
+      return new RowMapperResultSetExtractor<>(rows).extractData(statement.getResultSet());
+    }
+  }
+}

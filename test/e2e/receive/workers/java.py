@@ -1,0 +1,35 @@
+"""The Spring worker."""
+
+import pathlib
+import shutil
+import subprocess
+
+from harness import snippets
+
+EXAMPLE = snippets.ROOT / "examples/workers/java"
+QUICK_START = "-XX:TieredStopAtLevel=1"
+SPRING_SETTINGS = """
+export SPRING_DATASOURCE_URL="jdbc:$DATABASE_URL"
+export OUTBOX_CONCURRENCY="${CONCURRENCY:-8}" OUTBOX_LEASETIME="${LEASE_SECONDS:-30}s" OUTBOX_LONGESTWORK="${LONGEST_WORK_SECONDS:-900}s"
+exec "$@"
+"""
+
+
+def build(folder, main, sources, *properties):
+    jars = snippets.jars_of(EXAMPLE / "pom.xml")
+    shutil.copy(EXAMPLE / "src/main/resources/application.properties", folder)
+    sources = [EXAMPLE / "src/main/java/outbox/Worker.java", *sources]
+    subprocess.run(["javac", f"-J{QUICK_START}", "-parameters", "-cp", jars, "-d", "classes", *sources], cwd=folder, check=True)
+    java = ["java", QUICK_START, *(f"-D{setting}" for setting in properties), "-cp", f"classes:{jars}", main]
+    return ["sh", "-c", SPRING_SETTINGS, "sh", *java]
+
+
+def effects(folder, *properties):
+    return build(folder, "effects.Effects", [pathlib.Path(__file__).parent / "services/Effects.java"], *properties)
+
+
+VARIANTS = {
+    "spring": effects,
+    "spring-without-autocommit": lambda folder: effects(folder, "spring.datasource.hikari.auto-commit=false"),
+}
+EXAMPLES = {"spring": lambda folder: build(folder, "billing.Billing", EXAMPLE.glob("src/main/java/billing/*.java"))}
