@@ -1,0 +1,79 @@
+"""What test_example_workers.py leaves out for Spring and Go: their own ways to fail, their pools, and the example's JUnit test."""
+
+import shutil
+import subprocess
+
+import pytest
+from harness import cache, limit, snippets
+from harness.pgbouncer import PgBouncer
+from harness.source import WITHOUT_LIBRARY
+
+from receive.test_example_workers import TABLES, built, make_billing, program, url_of  # noqa: F401
+from receive.workers import go, java
+
+# ruff: noqa: F811
+pytestmark = [pytest.mark.soak, pytest.mark.long]
+
+SPRING, GO = java.VARIANTS["spring-without-autocommit"], go.VARIANTS["go"]
+DEAD = "SELECT ARRAY[attempts::text, last_error] FROM outbox.inbox WHERE state = 'dead' AND key ~ %s"
+
+
+@pytest.mark.parametrize(("program", "way"), [(SPRING, "rollback_only"), (GO, "panic")], indirect=["program"], ids=["spring", "go"])
+def test_a_handler_fails_in_the_way_of_its_language_or_gives_up_with_any_message(program, way, make_billing):
+    billing = make_billing(attempts=2)
+    billing.send("fails", **{way: True})
+    billing.send("gives up", give_up="nul\0byte")
+    billing.start(program)
+    attempts, reason = billing.wait(DEAD, ["/fails$"])
+    assert attempts == "2" and way.replace("_", "-") in reason
+    attempts, reason = billing.wait(DEAD, ["/gives up$"])
+    assert attempts == "1" and "nul byte" in reason
+    assert billing.attempts() == []
+
+
+@pytest.mark.parametrize("program", [SPRING, GO], indirect=True, ids=["spring", "go"])
+def test_only_the_handlers_have_the_isolation_level_of_the_role_also_behind_pgbouncer(program, make_billing, cluster, closing):
+    billing = make_billing()
+    cluster.sql("ALTER ROLE billing SET default_transaction_isolation = 'repeatable read'")
+    cluster.sql("ALTER TABLE effects ADD isolation text DEFAULT current_setting('transaction_isolation')")
+    for number in range(40):
+        billing.send(number % 4, fail_until=int(number == 7))
+    billing.start(program, through=closing(PgBouncer(cluster, "transaction", passwords={"billing": "secret"})))
+    billing.wait_effects(40)
+    assert cluster.sql("SELECT DISTINCT isolation FROM effects") == [("repeatable read",)]
+
+
+def spring_with_one_connection(folder):
+    return java.effects(folder, "spring.datasource.hikari.maximum-pool-size=1")
+
+
+@pytest.mark.parametrize("program", [spring_with_one_connection], indirect=True)
+def test_spring_extends_a_lease_and_takes_no_more_records_while_its_pool_is_exhausted(program, make_billing):
+    billing = make_billing()
+    billing.start(program, concurrency=4)
+    busy, holder = billing.send_and_hold("a")
+    surplus = billing.send("b")
+    billing.wait_record(surplus, "true")
+    end = billing.wait_record(busy, "CASE WHEN next_attempt_at < now() + '1 min' THEN next_attempt_at END")
+    billing.wait_record(busy, "next_attempt_at > %s", end)
+    assert billing.wait_record(surplus, "ARRAY[attempts]") == [0]
+    holder.close()
+    billing.wait_effects(2)
+
+
+def test_the_junit_test_of_the_spring_service_needs_neither_kafka_nor_the_preloaded_library(make_cluster, tmp_path):
+    folder = shutil.copytree(java.EXAMPLE, tmp_path / "java", ignore=shutil.ignore_patterns("target"))
+    try:
+        snippets.jars_of(folder / "pom.xml")
+    except cache.Unavailable as reason:
+        pytest.skip(str(reason))
+    cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
+    cluster.create_extension()
+    cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing');")
+    for name in ("deposits", "refunds"):
+        cluster.sql("SELECT outbox.subscribe_inbox(%s, %s)", [name, name], user="billing")
+        cluster.sql("SELECT outbox.set_consumer(%s, 'billing')", [name], user="billing")
+    environment = cluster.environment() | {"SPRING_DATASOURCE_URL": f"jdbc:{url_of(cluster)}"}
+    subprocess.run(["mvn", "-q", "-B", "test"], cwd=folder, env=environment, check=True, timeout=limit(300))
+    assert "Tests run: 1, Failures: 0, Errors: 0, Skipped: 0" in (folder / "target/surefire-reports/billing.BillingTest.txt").read_text()
+    assert cluster.sql("TABLE balances") == cluster.sql("TABLE outbox.inbox") == []
