@@ -19,7 +19,7 @@ from collections.abc import Iterable
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "test" / "e2e"))
 
-from harness import cache  # noqa: E402
+from harness import cache, snippets  # noqa: E402
 
 HOURS = 4
 SQL_COLUMNS = 120
@@ -38,7 +38,7 @@ def main() -> int:
     changes = changed_lines(base)
     print(f"---- {len(changes)} files with changed lines since {base[:12]}", flush=True)
     counts = {"passed": 0, "failed": 0, "skipped": 0}
-    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, oxlint, ruff, mypy, links, clang_tidy):
+    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, oxlint, gofmt, go_vet, javac, ruff, mypy, links, clang_tidy):
         try:
             result = "passed" if linter(changes) else "failed"
             why = ""
@@ -176,6 +176,61 @@ def oxlint(changes: Changes) -> bool:
     program = "node_modules/.bin/oxlint"
     command = [str(cache.cached(f"oxlint-{OXLINT}", install) / program), "--config=.ci/oxlint.json", "--format=unix"]
     return run_and_filter(command, files, changes)
+
+
+def gofmt(changes: Changes) -> bool:
+    """Checks a changed file as a whole, because gofmt aligns a line with its neighbours."""
+    files = files_of({".go"}, changes)
+    differences = run(["gofmt", "-d", *files]).stdout if files else ""
+    print(differences, end="", flush=True)
+    return not differences
+
+
+def go_vet(changes: Changes) -> bool:
+    passed = True
+    for module in projects_of(".go", "go.mod", changes):
+        cache.run("go", "mod", "download", cwd=module)  # It also fails if this Go is too old for the module.
+        done = run(["go", "-C", str(module), "vet", "./..."])
+        done.stdout = re.sub(r"^(?:\./)?(?=\S+\.go:\d+:)", f"{module}/", done.stdout, flags=re.MULTILINE)
+        passed &= has_only_old_warnings(done, r"^(\S+\.go):(\d+):", changes, error=r"^vet: ")
+    return passed
+
+
+def javac(changes: Changes) -> bool:
+    passed = True
+    for project in projects_of(".java", "pom.xml", changes):
+        jars = snippets.jars_of(project / "pom.xml")
+        with tempfile.TemporaryDirectory() as classes:
+            # The warnings of "path" are about the manifests of other people's jars.
+            command = ["javac", "-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path", "-Werror", "-proc:none", "-cp", str(jars), "-d", classes]
+            done = run([*command, *map(str, complete_sources(project, ".java"))])
+        passed &= has_only_old_warnings(done, r"^(\S+\.java):(\d+): warning:", changes, error=r":\d+: error:")
+    return passed
+
+
+def projects_of(suffix: str, manifest: str, changes: Changes) -> list[pathlib.Path]:
+    """For each changed file that can be compiled, the nearest folder above it that has the manifest."""
+    projects = set()
+    for file in map(pathlib.Path, files_of({suffix}, changes)):
+        project = next((folder for folder in file.parents if (folder / manifest).exists()), None)
+        if project and file in complete_sources(project, suffix):
+            projects.add(project)
+    return sorted(projects)
+
+
+def complete_sources(project: pathlib.Path, suffix: str) -> list[pathlib.Path]:
+    """Leaves out the programs that are complete only with the snippets of the manual."""
+    return [file for file in sorted(project.rglob(f"*{suffix}")) if not snippets.PLACE.search(file.read_text())]
+
+
+def has_only_old_warnings(done: subprocess.CompletedProcess[str], warning: str, changes: Changes, error: str) -> bool:
+    """For a compiler. An error counts on any line, because it ends the checks. The pattern `warning` finds a file and a line."""
+    warnings = re.findall(warning, done.stdout, re.MULTILINE)
+    is_new = any(first <= int(line) <= last for file, line in warnings for first, last in changes.get(file, []))
+    if done.returncode and (is_new or not warnings or re.search(error, done.stdout, re.MULTILINE)):
+        print(done.stdout, end="", flush=True)
+        return False
+    return True
 
 
 def ruff(changes: Changes) -> bool:
