@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
+var worker = inbox.Worker{Consumer: "billing", Handlers: map[string]inbox.Handler{"deposits": add(1), "refunds": add(-1)}}
+
 func add(sign int) inbox.Handler {
 	return func(ctx context.Context, tx pgx.Tx, record inbox.Record) (any, error) {
 		_, err := tx.Exec(ctx, `INSERT INTO balances VALUES ($1, $2 * $3::text::bigint)
@@ -23,7 +25,6 @@ func add(sign int) inbox.Handler {
 
 func main() {
 	stop, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
-	worker := inbox.Worker{Consumer: "billing", Handlers: map[string]inbox.Handler{"deposits": add(1), "refunds": add(-1)}}
 	config, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
 	if err == nil {
 		err = worker.Run(stop, config)

@@ -6,9 +6,8 @@ import subprocess
 import pytest
 from harness import cache, limit, snippets
 from harness.pgbouncer import PgBouncer
-from harness.source import WITHOUT_LIBRARY
 
-from receive.test_example_workers import TABLES, built, make_billing, program, url_of  # noqa: F401
+from receive.test_example_workers import built, make_billing, program, url_of, without_kafka  # noqa: F401
 from receive.workers import go, java
 
 # ruff: noqa: F811
@@ -61,18 +60,13 @@ def test_spring_extends_a_lease_and_takes_no_more_records_while_its_pool_is_exha
     billing.wait_effects(2)
 
 
-def test_the_junit_test_of_the_spring_service_needs_neither_kafka_nor_the_preloaded_library(make_cluster, tmp_path):
+def test_the_junit_test_of_the_spring_service_needs_neither_kafka_nor_the_preloaded_library(without_kafka, tmp_path):
     folder = shutil.copytree(java.EXAMPLE, tmp_path / "java", ignore=shutil.ignore_patterns("target"))
     try:
         snippets.jars_of(folder / "pom.xml")
     except cache.Unavailable as reason:
         pytest.skip(str(reason))
-    cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
-    cluster.create_extension()
-    cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing');")
-    for name in ("deposits", "refunds"):
-        cluster.sql("SELECT outbox.subscribe_inbox(%s, %s)", [name, name], user="billing")
-        cluster.sql("SELECT outbox.set_consumer(%s, 'billing')", [name], user="billing")
+    cluster = without_kafka
     environment = cluster.environment() | {"SPRING_DATASOURCE_URL": f"jdbc:{url_of(cluster)}"}
     subprocess.run(["mvn", "-q", "-B", "test"], cwd=folder, env=environment, check=True, timeout=limit(300))
     assert "Tests run: 1, Failures: 0, Errors: 0, Skipped: 0" in (folder / "target/surefire-reports/billing.BillingTest.txt").read_text()
