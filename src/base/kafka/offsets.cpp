@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <span>
+#include <stop_token>
 
 #include "base/kafka/handles.hpp"
 #include "base/net/task.hpp"
@@ -9,6 +10,8 @@
 namespace outbox::kafka {
 
 namespace {
+
+using namespace std::chrono_literals;
 
 constexpr int timeout_ms = 3000;  // also how long the end of the process may wait
 
@@ -21,6 +24,11 @@ bool is_of_broker(rd_kafka_resp_err_t error, int failures) {
     return failures <= during_a_change;
   return error == RD_KAFKA_RESP_ERR__TIMED_OUT || error == RD_KAFKA_RESP_ERR__TIMED_OUT_QUEUE ||
          error == RD_KAFKA_RESP_ERR__TRANSPORT || error == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN;
+}
+
+// How long to wait for metadata before asking again, if the last answer took so long.
+std::chrono::milliseconds patience_after(Clock::duration took) {
+  return std::chrono::ceil<std::chrono::milliseconds>(100ms + 2 * took);
 }
 
 // The end is the high watermark, as for kafka-consumer-groups.sh: records behind an open transaction are lag, too.
@@ -37,17 +45,54 @@ struct OffsetInquiry {
   rd_kafka_t* client;
   std::map<std::string, Offsets, std::less<>> topics;
   std::vector<std::pair<std::string, std::int32_t>> with_leader{};
-  std::map<std::string, std::set<std::int32_t>> leaders{};
+  std::map<std::string, std::map<std::int32_t, std::int32_t>> partition_of_leader{};  // by topic
   rd_kafka_resp_err_t failure{};  // of a request for offsets; none is sent after it
+  // From the readers' hints: a partition for each broker that they read from, and their longest patience.
+  std::map<std::int32_t, std::pair<std::string, std::int32_t>> probes{};
+  std::chrono::milliseconds patience{};
+  std::optional<Clock::duration> metadata_took{};  // the slowest request; empty if one has failed
+  std::stop_source abandoned{};                    // nobody needs the answer any more
+
+  // We cannot choose the broker that is asked for metadata. librdkafka draws lots among those to which it has sent something most
+  // recently, in whole seconds. A slow broker is one of them, and soon the only one, since no other request follows a failed one. So
+  // when an answer is overdue, we send a small request to our own leaders, and ask again. The last try gets the whole timeout, because
+  // all brokers may have become slower. The partitions of an earlier answer would not do: the lag would miss a new one.
+  rd_kafka_resp_err_t request_metadata(rd_kafka_topic_t* handle, const rd_kafka_metadata_t** answer) {
+    const auto request = [&](int wait_ms) {
+      const auto began = Clock::now();
+      const rd_kafka_resp_err_t error = rd_kafka_metadata(client, 0, handle, answer, wait_ms);
+      if (!error) metadata_took = std::max(metadata_took.value_or(0s), Clock::now() - began);
+      return error;
+    };
+    const auto last_try_at = Clock::now() + 2s;
+    const int patience_ms = std::min(static_cast<int>(patience.count()), timeout_ms);
+    while (!probes.empty() && Clock::now() < last_try_at) {
+      const rd_kafka_resp_err_t error = request(patience_ms);
+      if (!error || abandoned.stop_requested()) return error;
+      if (error != RD_KAFKA_RESP_ERR__TIMED_OUT) break;
+      probe_leaders();
+    }
+    return abandoned.stop_requested() ? RD_KAFKA_RESP_ERR__TIMED_OUT : request(timeout_ms);
+  }
+
+  // It matters only that the requests are sent.
+  void probe_leaders() const {
+    constexpr int wait_ms = 50;
+    const PartitionsHandle list(rd_kafka_topic_partition_list_new(static_cast<int>(probes.size())));
+    for (const auto& [leader, probe] : probes)
+      rd_kafka_topic_partition_list_add(list.get(), probe.first.c_str(), probe.second)->offset = RD_KAFKA_OFFSET_END;
+    rd_kafka_offsets_for_times(client, list.get(), wait_ms);
+  }
 
   // For a nullptr, librdkafka asks for all topics that the client has a handle of.
   void list_partitions(const std::vector<rd_kafka_topic_t*>& handles) {
     for (auto& [name, found] : topics) found.error = RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
     for (rd_kafka_topic_t* handle : handles) {
       const rd_kafka_metadata_t* raw = nullptr;
-      if (const auto error = rd_kafka_metadata(client, 0, handle, &raw, timeout_ms)) {
+      if (const auto error = request_metadata(handle, &raw)) {
         for (auto& [name, found] : topics) found = {error, {}};
         with_leader.clear();
+        metadata_took.reset();
         return;
       }
       const MetadataHandle metadata(raw);
@@ -66,7 +111,7 @@ struct OffsetInquiry {
         continue;
       }
       with_leader.emplace_back(described.topic, partition.id);
-      leaders[described.topic].insert(partition.leader);
+      partition_of_leader[described.topic].try_emplace(partition.leader, partition.id);
       found.partitions[static_cast<std::size_t>(partition.id)].replicas = partition.replica_cnt;
       found.partitions[static_cast<std::size_t>(partition.id)].in_sync = partition.isr_cnt;
     }
@@ -130,6 +175,12 @@ struct AskingClient::Round {
   net::Task<> task{};
   bool has_ended = false;  // the task's end was taken
 
+  Round(rd_kafka_t* client, Times asked, Company of)
+      : inquiry{client, {}}, times(std::move(asked)), company(std::move(of)) {}
+  ~Round() { inquiry.abandoned.request_stop(); }
+  Round(const Round&) = delete;
+  Round& operator=(const Round&) = delete;
+
   [[nodiscard]] bool is_over() const { return has_ended || task.has_ended(); }
   [[nodiscard]] bool is_of_all() const { return company && company->empty(); }
 };
@@ -137,16 +188,21 @@ struct AskingClient::Round {
 AskingClient::AskingClient(const std::vector<Property>& properties, const std::string& group, int wake_fd)
     : consumer_({}, properties, options_for_asking(group)), of_group_(!group.empty()), wake_fd_(wake_fd) {}
 
-std::shared_ptr<AskingClient::Round> AskingClient::ask(const std::string& topic, Times times, const Company& company) {
+std::shared_ptr<AskingClient::Round> AskingClient::ask(const std::string& topic, Times times, const Company& company,
+                                                       const MetadataHints& hints) {
   const auto joined = std::ranges::find_if(waiting_, [&company](const auto& other) {
     return company && !other.expired() && other.lock()->company == company;
   });
   auto round = joined != waiting_.end() ? joined->lock() : nullptr;
   if (!round) {
-    round = std::make_shared<Round>(Round{{consumer_.handle(), {}}, std::move(times), company});
+    round = std::make_shared<Round>(consumer_.handle(), std::move(times), company);
     waiting_.push_back(round);
   }
-  round->inquiry.topics.try_emplace(topic);
+  OffsetInquiry& inquiry = round->inquiry;
+  inquiry.topics.try_emplace(topic);
+  for (const auto& [leader, partition] : hints.partition_of_leader)
+    inquiry.probes.try_emplace(leader, topic, partition);
+  inquiry.patience = std::max(inquiry.patience, hints.patience);
   return round;
 }
 
@@ -185,7 +241,7 @@ void AskingClient::start(Round& round) {
 // A look-up by time can be a slow read from tiered storage.
 void OffsetReader::ask(Times times) {
   const AskingClient::Company company = times.empty() ? company_ : std::nullopt;
-  round_ = client_->ask(topic_, std::move(times), company);
+  round_ = client_->ask(topic_, std::move(times), company, hints_);
 }
 
 bool OffsetReader::has_answer() const { return round_ && round_->is_over(); }
@@ -196,20 +252,33 @@ std::optional<std::vector<PartitionOffsets>> OffsetReader::answer() {
   if (!std::exchange(round->has_ended, true)) round->task.take();
   const Offsets& found = round->inquiry.topics.at(topic_);
   const bool has_failed = round->inquiry.failure && found.error == round->inquiry.failure;
-  failures_ = has_failed ? failures_ + 1 : 0;
-  if (!has_failed)
-    company_.emplace();
-  else if (is_of_broker(found.error, failures_))
-    company_ = round->inquiry.leaders[topic_];
-  else
-    company_.reset();
+  // Without metadata the reader stays in its company. If it reads from a slow broker, it would fail the round of all again.
+  if (const auto took = round->inquiry.metadata_took) {
+    hints_ = {round->inquiry.partition_of_leader[topic_], patience_after(*took)};
+    choose_company(has_failed ? found.error : RD_KAFKA_RESP_ERR_NO_ERROR);
+  }
   if (has_failed && round->inquiry.topics.size() > 1 && company_ != round->company) {
     ask({});
     return std::nullopt;
   }
   error_ = found.error;
+  // A reader whose own broker is in trouble must not flood it with tries.
+  if (has_failed || !round->inquiry.metadata_took)
+    hints_.patience = std::max<std::chrono::milliseconds>(hints_.patience, 1s);
   if (found.error >= 0) client_->consumer().health().answered(Clock::now());  // negative errors are librdkafka's own
   return found.partitions;
+}
+
+void OffsetReader::choose_company(rd_kafka_resp_err_t failure) {
+  failures_ = failure ? failures_ + 1 : 0;
+  std::set<std::int32_t> leaders;
+  for (const auto& [leader, partition] : hints_.partition_of_leader) leaders.insert(leader);
+  if (!failure)
+    company_.emplace();
+  else if (is_of_broker(failure, failures_))
+    company_ = std::move(leaders);
+  else
+    company_.reset();
 }
 
 Health OffsetReader::health() const {

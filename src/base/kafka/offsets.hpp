@@ -1,6 +1,7 @@
 // Asks Kafka which partitions a topic has, where they begin and end, and how far a consumer group is.
 #pragma once
 
+#include <chrono>
 #include <list>
 #include <map>
 #include <memory>
@@ -33,6 +34,12 @@ struct Offsets {
   std::vector<PartitionOffsets> partitions;
 };
 
+// What a reader remembers from its last question, so that a request for metadata can get past a slow broker.
+struct MetadataHints {
+  std::map<std::int32_t, std::int32_t> partition_of_leader;  // one for each leader of the topic
+  std::chrono::milliseconds patience{};                      // an answer that takes longer is overdue
+};
+
 // Waits for Kafka. `at_time` is that of `time_ms` in every partition.
 Offsets read_offsets_at(rd_kafka_t* client, rd_kafka_topic_t* topic, std::int64_t time_ms);
 
@@ -51,7 +58,7 @@ class AskingClient {
   AskingClient(const std::vector<Property>& properties, const std::string& group, int wake_fd);
 
   // The question waits for send(). Only one without company can have `times`.
-  std::shared_ptr<Round> ask(const std::string& topic, Times times, const Company& company);
+  std::shared_ptr<Round> ask(const std::string& topic, Times times, const Company& company, const MetadataHints& hints);
   // Starts the rounds for which there is a thread.
   void send();
   [[nodiscard]] Consumer& consumer() { return consumer_; }
@@ -93,12 +100,15 @@ class OffsetReader {
   [[nodiscard]] Health health() const;
 
  private:
+  void choose_company(rd_kafka_resp_err_t failure);
+
   std::shared_ptr<AskingClient> client_;
   std::string topic_;
   TopicHandle handle_;  // keeps the topic in the client's requests for metadata
   rd_kafka_resp_err_t error_{};
   int failures_ = 0;  // in a row
   AskingClient::Company company_{std::in_place};
+  MetadataHints hints_;
   std::shared_ptr<AskingClient::Round> round_;
 };
 

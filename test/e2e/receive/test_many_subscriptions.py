@@ -158,10 +158,10 @@ def test_a_slow_broker_takes_few_threads(cluster, make_embedded):
         return cluster.value("SELECT count(*) FROM outbox.subscriptions WHERE lag IS NULL")
 
     kafka.delay(4000, 3)
-    # librdkafka asks the broker for metadata that it has used last. If that is the slow one, all 150 lose their lag.
     wait_until(lambda: without_lag() >= 50, 120)
     subscriber.produce("a")
     wait_until(lambda: subscriber.got() == "a")
+    assert without_lag() == 50
     kafka.delay(0, 3)
     wait_until(lambda: without_lag() == 0, 120)
     assert max(threads) <= threads[0] + 16
