@@ -71,6 +71,7 @@ Reader::State Subscription::store(const Answer& offsets, const kafka::Health& he
     for (const kafka::PartitionOffsets& partition : offsets)
       if (partition.first >= 0) first_offsets_[partition.partition] = partition.first;
     if (lag > 0 && feed_.is_starved()) queue_for_own_client();
+    if (is_room_scarce() && feed_.holds_up_a_partition(offsets, allowance_)) feed_.suspend_partitions(allowance_);
     records_wait_ |= !may_fetch_ && lag > 0;
     has_backlog_ |= !may_fetch_ && std::cmp_greater(lag, largest_batch);
   }
@@ -155,6 +156,7 @@ void Subscription::start_partitions() {
 void Subscription::fill() {
   static pg::Statement stop{"SELECT outbox._stop_on_other_log($1::uuid, $2)"};
   const Feed::Found found = feed_.fill(allowance_);
+  if (found.may_resume) start_at_ = {};
   if (found.restart && feed_.shares_client())
     start_at_ = {};
   else if (found.restart)  // after an outage all subscriptions have a backlog at once
@@ -176,6 +178,13 @@ Clock::time_point Subscription::batch_at() const {
   return std::max({batch_at_, retry_at(), has_stored_work() ? Clock::time_point{} : fetched_batch_at()});
 }
 
+// One key runs one record at a time. So a partition that has filled the inbox may keep only one program busy, and the others go first.
+void Subscription::share_room() {
+  if (first_offsets_.size() < 2) return;
+  if (auto shares = inbox_->count_shares_if_due()) feed_.note_shares(std::move(*shares));
+  feed_.sort_by_shares();
+}
+
 // Also chooses its source. New records and those of the inbox take turns, so that neither kind starves the other.
 std::size_t Subscription::size_of_batch(std::size_t most) {
   if (!has_stored_work())
@@ -184,6 +193,7 @@ std::size_t Subscription::size_of_batch(std::size_t most) {
     source_ = Batch::Source::inbox;
   if (source_ == Batch::Source::inbox) return schemas_.ask_again() ? most : 0;
   if (inbox_) most = std::min(most, inbox_->room());
+  if (is_room_scarce()) share_room();
   return are_gaps_noted() ? schemas_.ready(feed_.records(), most) : 0;
 }
 

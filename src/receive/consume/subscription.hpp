@@ -64,6 +64,10 @@ class Subscription final : public Reader {
   [[nodiscard]] bool has_work_for_programs() const {
     return definition.is_for_programs && inbox_ && !inbox_->is_empty();
   }
+  [[nodiscard]] bool is_room_scarce() const {
+    return inbox_ && !inbox_->has_room_for(feed_.records().size(), feed_.memory());
+  }
+  void share_room();
   std::size_t size_of_batch(std::size_t most);
   void act_on(const Batch::Outcome& outcome);
   void give_way();

@@ -115,8 +115,9 @@ std::size_t Turns::for_own_clients() const {
 }
 
 std::size_t Turns::memory_at_work(const Entry& entry) {
-  const std::size_t seen = entry.subscription->feed().memory_of_a_fetch();
-  return std::max(2 * (seen > 0 ? seen : largest_allowance()), usual_batch);
+  const Feed& feed = entry.subscription->feed();
+  const std::size_t seen = feed.memory_of_a_fetch();
+  return std::max(2 * (seen > 0 ? seen : largest_allowance()), usual_batch) + feed.suspended_memory();
 }
 
 std::size_t Turns::memory_of(const Entry& entry) {

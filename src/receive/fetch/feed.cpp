@@ -1,5 +1,8 @@
 #include "receive/fetch/feed.hpp"
 
+#include <algorithm>
+#include <set>
+
 #include "base/process/kafka_log.hpp"
 
 namespace outbox::consume {
@@ -25,7 +28,7 @@ void Feed::start(std::int32_t partition, const Start& start, std::int64_t first)
   if (!fetcher_)
     fetcher_ = std::make_unique<kafka::Fetcher>(
         std::make_shared<kafka::FetchClient>(subscription_.properties, size_.bytes(), wake_fd_), subscription_.topic);
-  if (fetcher_->is_started(partition)) return;
+  if (fetcher_->is_started(partition) || suspended_.contains(partition)) return;
   // A broker answers so when the last record is in a tiered storage that is away. That must not hold up newer records.
   const bool readable = fetcher_->error_of(partition) != RD_KAFKA_RESP_ERR_UNKNOWN;
   stop(partition);
@@ -40,6 +43,7 @@ void Feed::start(std::int32_t partition, const Start& start, std::int64_t first)
 void Feed::stop(std::int32_t partition) {
   if (!fetcher_) return;
   fetcher_->stop(partition);
+  suspended_.erase(partition);
   behind_ = behind_ && fetcher_->is_behind();
   for (const kafka::Record& record : records_)
     if (record.partition == partition) memory_ -= record.bytes();
@@ -47,7 +51,9 @@ void Feed::stop(std::int32_t partition) {
 }
 
 void Feed::stop_all() {
-  pop(records_.size());
+  records_.clear();
+  memory_ = 0;
+  suspended_.clear();
   behind_ = false;
   full_fetches_ = 0;
   if (!fetcher_) return;
@@ -59,9 +65,85 @@ void Feed::stop_all() {
 
 void Feed::pop(std::size_t count) {
   for (; count > 0; count--) {
-    memory_ -= records_.front().bytes();
+    const std::int32_t partition = records_.front().partition;
+    const std::size_t bytes = records_.front().bytes();
     records_.pop_front();
+    memory_ -= bytes;
+    shares_[partition]++;
+    const auto suspended = suspended_.find(partition);
+    if (suspended == suspended_.end()) continue;
+    suspended->second.memory -= bytes;
+    if (--suspended->second.records > 0) continue;
+    suspended_.erase(suspended);
+    found_.may_resume = true;
   }
+}
+
+void Feed::note_shares(Shares shares) {
+  shares_ = std::move(shares);
+  is_sorted_ = false;
+}
+
+void Feed::sort_by_shares() {
+  if (!std::exchange(is_sorted_, true)) sort(shares_);
+}
+
+void Feed::sort(Shares shares) {
+  std::vector<std::pair<std::int64_t, std::size_t>> order;
+  order.reserve(records_.size());
+  for (const kafka::Record& record : records_) order.emplace_back(shares[record.partition]++, order.size());
+  if (std::ranges::is_sorted(order)) return;
+  std::ranges::sort(order);
+  std::deque<kafka::Record> sorted;
+  for (const auto& [share, place] : order) sorted.push_back(std::move(records_[place]));
+  records_ = std::move(sorted);
+}
+
+// Suspending wastes the answer that waits in the client. A feed that takes answers quickly can do without, since the
+// fetcher lets the partitions take turns.
+bool Feed::holds_up_a_partition(const Answer& offsets, std::size_t allowance) const {
+  constexpr std::chrono::milliseconds longest_wait{500};
+  if (shares_client_ || !is_full(allowance) || Clock::now() < taken_at_ + longest_wait) return false;
+  std::set<std::int32_t> with_records;
+  for (const kafka::Record& record : records_) with_records.insert(record.partition);
+  return std::ranges::any_of(offsets, [&](const kafka::PartitionOffsets& one) {
+    return fetcher_->is_started(one.partition) && !with_records.contains(one.partition) &&
+           one.end > fetched_.at(one.partition).next;
+  });
+}
+
+void Feed::suspend_partitions(std::size_t allowance) {
+  sort({});  // so that all partitions may keep the same number of records
+  is_sorted_ = false;
+  std::map<std::int32_t, Amount> kept;
+  std::size_t kept_records = 0;
+  for (std::size_t memory = 0; const kafka::Record& record : records_) {
+    memory += record.bytes();
+    if (memory <= allowance || kept_records == 0) {
+      kept_records++;
+      kept[record.partition].records++;
+      kept[record.partition].memory += record.bytes();
+    } else if (!kept.contains(record.partition)) {
+      return;  // A partition that kept no record would be fetched again at once, and dropped again.
+    }
+  }
+  for (; records_.size() > kept_records; records_.pop_back()) memory_ -= records_.back().bytes();
+  suspended_ = std::move(kept);
+  for (const auto& [partition, amount] : suspended_) fetcher_->stop(partition);
+  // Otherwise a few records of each partition would keep a whole answer in memory.
+  for (kafka::Record& record : records_)
+    if (record.memory) record.copy_out();
+}
+
+Feed::Amount Feed::all_suspended() const {
+  Amount sum;
+  for (const auto& [partition, amount] : suspended_) sum = {sum.records + amount.records, sum.memory + amount.memory};
+  return sum;
+}
+
+bool Feed::is_full(std::size_t allowance) const {
+  const Amount suspended = all_suspended();
+  return records_.size() - suspended.records >= largest_batch || memory_ - suspended.memory > allowance / 4;
 }
 
 void Feed::receive() {
@@ -86,8 +168,10 @@ bool Feed::is_starved() const {
 Feed::Found Feed::fill(std::size_t allowance) {
   if (shares_client_ || !fetcher_) return std::exchange(found_, {});
   process::write_kafka_log(fetcher_->client().poll());
-  if (records_.size() >= largest_batch || memory_ > allowance / 4) return {};
+  if (is_full(allowance)) return std::exchange(found_, {});
+  taken_at_ = Clock::now();
   Found found = keep(fetcher_->take());
+  found.may_resume = std::exchange(found_, {}).may_resume;
   // Once: next to large batches the size would go up and down, and each time the fetch begins before the gap.
   constexpr std::uint64_t many = 16;
   const bool in_gap = behind_ && fetcher_->empty_fetches() >= many && !std::exchange(has_met_gap_, true);
@@ -124,6 +208,7 @@ Feed::Found Feed::keep(std::deque<kafka::Record> fetched) {
     if (record.next() <= start.next) continue;
     if (shares_client_) record.copy_out();
     memory_ += records_.emplace_back(std::move(record)).bytes();
+    is_sorted_ = false;
   }
   if (shares_client_) {
     if (!fetched.empty()) served_at_ = Clock::now();

@@ -43,6 +43,20 @@ void Inbox::count() {
   transaction.commit();
 }
 
+std::optional<std::map<std::int32_t, std::int64_t>> Inbox::count_shares_if_due() {
+  static pg::Statement select{
+      "SELECT partition, count(*) FROM outbox._inbox WHERE subscription = $1 AND NOT is_rewound GROUP BY partition"};
+  const auto began = Clock::now();
+  if (began < count_shares_at_) return std::nullopt;
+  std::map<std::int32_t, std::int64_t> shares;
+  const process::Transaction transaction(true);
+  for (const pg::Row& row : pg::call([this] { return select(subscription_.name.c_str()); }))
+    shares[row.int4(1)] = row.int8(2);
+  transaction.commit();
+  count_shares_at_ = began + std::max<Clock::duration>(1s, 100 * (Clock::now() - began));
+  return shares;
+}
+
 void Inbox::poll() {
   const process::Transaction transaction(true);
   pg::call([this] {
