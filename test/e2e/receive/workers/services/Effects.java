@@ -9,6 +9,7 @@ import jakarta.persistence.Id;
 import jakarta.persistence.Table;
 import java.io.IOException;
 import java.util.Map;
+import java.util.concurrent.TimeUnit;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
@@ -44,6 +45,7 @@ public class Effects {
   @Bean Worker.Handler closures() { return this::handle; }
 
   String handle(Worker.InboxRecord record) throws IOException, InterruptedException {
+    long beganAt = System.nanoTime();
     Map<String, Object> order = JsonPath.read(record.payload(), "$");
     var effect = new Effect();
     effect.subscription = record.subscription();
@@ -52,7 +54,8 @@ public class Effects {
     entities.persist(effect);
     effect.attempt = record.attempt(); // Only a flush writes this.
     db.queryForList("SELECT outbox.enqueue('receipts', ?::text, ?::text)", record.payload(), record.key());
-    Thread.sleep((int) order.get("sleep_ms"));
+    // The whole handler takes sleep_ms, since bench/worker.py derives the possible rate from that.
+    TimeUnit.NANOSECONDS.sleep(beganAt + TimeUnit.MILLISECONDS.toNanos((int) order.get("sleep_ms")) - System.nanoTime());
     if (order.containsKey("rollback_only")) transaction.executeWithoutResult(inner -> inner.setRollbackOnly());
     if (order.get("give_up") instanceof String reason) throw new Worker.DoNotRetry(reason);
     // By default, Spring commits after a checked exception.
