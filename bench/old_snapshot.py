@@ -14,7 +14,7 @@ from stage import PAYLOAD, Stage, number
 
 RATE = 60
 RECORDS = number("BENCH_SNAPSHOT_RECORDS", 20 * 60 * RATE)
-SECONDS = number("BENCH_SNAPSHOT_SECONDS", 20)
+SECONDS = number("BENCH_SNAPSHOT_SECONDS", 30)
 SEND = f"SELECT count(outbox.enqueue(%s, {PAYLOAD}, 'key-' || i %% 1000)) FROM generate_series(%s::integer, %s::integer) i"
 
 
@@ -59,6 +59,8 @@ def measure(stage: Stage) -> list[Line]:
         dump.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
         age(stage, topic)
         wait_until(lambda: stage.value("SELECT lag = 0 FROM outbox.subscriptions WHERE name = 'aged'"), 60)
+        for _ in range(3):  # A worker that had run all the time would know by now where the inbox begins.
+            worker.execute("SELECT FROM outbox.receive('aged')")
         aged = cpu_shares(stage, worker, topic)
     stage.sql("SELECT outbox.unsubscribe('aged')")
     return [

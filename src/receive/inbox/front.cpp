@@ -77,7 +77,7 @@ Front find_front(const char* subscription) {
   const pg::Row row = select(subscription, time_value(hint.due_from), time_value(hint.noted_from))[0];
   if (is_whole) {
     const bool is_expensive = pages_read() - pages_before > many_pages;
-    if (is_expensive && hint.was_expensive) hint.valid_until = began + 50 * (std::chrono::steady_clock::now() - began);
+    if (is_expensive && hint.was_expensive) hint.valid_until = began + 100 * (std::chrono::steady_clock::now() - began);
     hint.was_expensive = is_expensive;
   }
   hint.due_from = next_bound(row.value(1), now);

@@ -3,7 +3,7 @@
 // While an old snapshot is open, as during a dump, the index entries of finished records cannot be removed. A scan from the beginning
 // would step over all of them in each call. So when that has become expensive, a process begins where it found the front last time.
 // That is only a hint, since a late commit or a rollback can put a row before it. Such a row waits for the next whole scan, and those get
-// a fiftieth of the time.
+// a hundredth of the time.
 #pragma once
 
 #include <chrono>

@@ -1,6 +1,7 @@
 #include "receive/inbox/inbox.hpp"
 
 #include <algorithm>
+#include <ctime>
 
 #include "base/process/transaction.hpp"
 #include "receive/inbox/front.hpp"
@@ -9,9 +10,22 @@ namespace outbox::consume {
 
 using namespace std::chrono_literals;
 
-// An inbox that seems empty is counted too, because another process may have had the subscription for a moment.
+namespace {
+
+Clock::duration cpu_of_thread() {
+  timespec used{};
+  (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used);
+  return std::chrono::seconds(used.tv_sec) + std::chrono::nanoseconds(used.tv_nsec);
+}
+
+}  // namespace
+
+// An inbox that seems empty is counted too, because another process may have had the subscription for a moment. Beside an old snapshot
+// a count also reads all finished records, so it is put off while there is room.
 Clock::time_point Inbox::count_at() const {
   if (is_empty_) return counted_at_ + 30s;
+  if (room() > largest_batch && count_cpu_ > 50ms)
+    return counted_at_ + std::min<Clock::duration>(100 * count_cpu_, 30s);
   const Clock::duration pause = room() > 0 ? 1s : std::clamp<Clock::duration>(counted_at_ - stored_at_, 2ms, 1s);
   return counted_at_ +
          std::clamp<Clock::duration>(20 * count_took_, pause, std::max<Clock::duration>(5s, 4 * count_took_));
@@ -26,6 +40,7 @@ void Inbox::count() {
   static pg::Statement look{"SELECT * FROM outbox._look_at_inbox($1::uuid, $2, $3)"};
   enum Column : int { is_empty = 1, room, room_bytes, is_paused, is_unattended };
   const auto began = Clock::now();
+  const Clock::duration cpu_before = cpu_of_thread();
   const process::Transaction transaction(true);
   const pg::Row row = pg::call([this] {
     const Front front = find_front(subscription_.name.c_str());
@@ -33,6 +48,7 @@ void Inbox::count() {
   });
   counted_at_ = Clock::now();
   count_took_ = counted_at_ - began;
+  count_cpu_ = cpu_of_thread() - cpu_before;
   is_empty_ = row.boolean(is_empty);
   room_ = row.int8(room);
   room_bytes_ = row.int8(room_bytes);

@@ -47,6 +47,7 @@ class Inbox {
   bool has_retries_ = false;
   Clock::time_point counted_at_{};
   Clock::duration count_took_{};
+  Clock::duration count_cpu_{};  // Unlike the time, it does not grow with the load of the machine.
   Clock::time_point count_shares_at_{};
   Clock::time_point stored_at_{};
   Clock::time_point poll_at_ = Clock::time_point::max();

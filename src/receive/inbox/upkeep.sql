@@ -39,7 +39,7 @@ DECLARE
 BEGIN
   SELECT count(*) = 0, its.inbox_limit - count(*) FILTER (WHERE NOT is_rewound),
          (TABLE outbox._inbox_limits) - coalesce(sum(bytes) FILTER (WHERE NOT is_rewound), 0),
-         bool_or(is_rewound), count(due_at) > 0 OR EXISTS (SELECT FROM outbox._key_note WHERE subscription = its.name)
+         bool_or(is_rewound), count(due_at) > 0
   INTO is_empty, room, room_bytes, is_rewinding, is_moving
   FROM outbox._inbox
   WHERE subscription = its.name;
@@ -49,7 +49,9 @@ BEGIN
   IF is_rewinding IS NOT TRUE AND NOT EXISTS (SELECT FROM outbox._unconsumed WHERE subscription = its.name) THEN
     RETURN;
   ELSIF (outbox._lock_subscription(wanted)).name IS NOT NULL THEN
-    PERFORM outbox._end_rewind(its.name, least(room, room_bytes) <= 0 AND NOT is_moving) WHERE is_rewinding;
+    PERFORM outbox._end_rewind(its.name, least(room, room_bytes) <= 0 AND NOT is_moving
+                                         AND NOT EXISTS (SELECT FROM outbox._key_note WHERE subscription = its.name))
+    WHERE is_rewinding;
     WITH gone AS (DELETE FROM outbox._unconsumed WHERE subscription = its.name RETURNING records)
     UPDATE outbox._subscription SET consumed = consumed - total, rated = rated - total
     FROM (SELECT sum(records) AS total FROM gone) AS summed
