@@ -129,7 +129,7 @@ class Billing:
         stack.callback(process.kill)
 
     def wait_exit(self):
-        assert self.process.wait(limit(30)) == 0
+        assert self.process.wait(limit(30)) in (0, 128 + signal.SIGTERM)  # A JVM has the latter after an orderly shutdown.
         assert self.cluster.sql("SELECT payload FROM outbox.inbox WHERE state = 'leased'") == []
 
     def wait(self, query, params=None):
