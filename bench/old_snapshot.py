@@ -13,6 +13,7 @@ from report import Line, at_most
 from stage import PAYLOAD, Stage, number
 
 RATE = 60
+LEASE = 10  # seconds
 RECORDS = number("BENCH_SNAPSHOT_RECORDS", 20 * 60 * RATE)
 SECONDS = number("BENCH_SNAPSHOT_SECONDS", 30)
 SEND = f"SELECT count(outbox.enqueue(%s, {PAYLOAD}, 'key-' || i %% 1000)) FROM generate_series(%s::integer, %s::integer) i"
@@ -51,14 +52,15 @@ def age(stage: Stage, topic: str) -> None:
 
 def measure(stage: Stage) -> list[Line]:
     topic = stage.topic()
-    stage.sql("SELECT outbox.subscribe_inbox('aged', %s, batch_size => 1), outbox.set_subscription('aged', ack_topic => %s)",
-              [topic, stage.topic()])  # fmt: skip
+    stage.sql("SELECT outbox.subscribe_inbox('aged', %s, batch_size => 1, timeout => %s * interval '1 s')", [topic, LEASE])
+    stage.sql("SELECT outbox.set_subscription('aged', ack_topic => %s)", [stage.topic()])
     with stage.session() as worker, stage.cluster.connect() as dump:
         work(worker, 1)
         fresh = cpu_shares(stage, worker, topic)
         dump.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
         age(stage, topic)
         wait_until(lambda: stage.value("SELECT lag = 0 FROM outbox.subscriptions WHERE name = 'aged'"), 60)
+        time.sleep(LEASE)  # The index still has the ends of the last leases, at a far higher rate.
         for _ in range(3):  # A worker that had run all the time would know by now where the inbox begins.
             worker.execute("SELECT FROM outbox.receive('aged')")
         aged = cpu_shares(stage, worker, topic)

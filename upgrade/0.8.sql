@@ -1,7 +1,7 @@
 -- What has changed since 0.8, other than functions and views.
 
 DROP FUNCTION IF EXISTS outbox._warn_of_other_relays();
-DROP FUNCTION IF EXISTS outbox._receive;
+DROP FUNCTION IF EXISTS outbox._subscription_to_receive;
 
 CREATE TABLE outbox._rule_keeping (
   one_row       boolean PRIMARY KEY DEFAULT true CHECK (one_row),

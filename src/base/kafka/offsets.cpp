@@ -75,7 +75,7 @@ struct OffsetInquiry {
     return abandoned.stop_requested() ? RD_KAFKA_RESP_ERR__TIMED_OUT : request(timeout_ms);
   }
 
-  // It matters only that the requests are sent.
+  // The answers to the probes are not needed: a leader that was asked last is the one that librdkafka asks for metadata.
   void probe_leaders() const {
     constexpr int wait_ms = 50;
     const PartitionsHandle list(rd_kafka_topic_partition_list_new(static_cast<int>(probes.size())));
@@ -252,7 +252,7 @@ std::optional<std::vector<PartitionOffsets>> OffsetReader::answer() {
   if (!std::exchange(round->has_ended, true)) round->task.take();
   const Offsets& found = round->inquiry.topics.at(topic_);
   const bool has_failed = round->inquiry.failure && found.error == round->inquiry.failure;
-  // Without metadata the reader stays in its company. If it reads from a slow broker, it would fail the round of all again.
+  // Without metadata the reader stays in its company. Back in the common round, a reader of a slow broker would fail that for all.
   if (const auto took = round->inquiry.metadata_took) {
     hints_ = {round->inquiry.partition_of_leader[topic_], patience_after(*took)};
     choose_company(has_failed ? found.error : RD_KAFKA_RESP_ERR_NO_ERROR);

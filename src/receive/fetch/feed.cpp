@@ -130,7 +130,7 @@ void Feed::suspend_partitions(std::size_t allowance) {
   for (; records_.size() > kept_records; records_.pop_back()) memory_ -= records_.back().bytes();
   suspended_ = std::move(kept);
   for (const auto& [partition, amount] : suspended_) fetcher_->stop(partition);
-  // Otherwise a few records of each partition would keep a whole answer in memory.
+  // The records are copied, because a few of each partition would keep a whole answer in memory.
   for (kafka::Record& record : records_)
     if (record.memory) record.copy_out();
 }

@@ -1,7 +1,7 @@
 -- outbox.receive(): leases the next records of a consumer's inboxes. Its C function (receive.cpp) tells who the caller
 -- is, and waits between the tries.
 
--- The lease stays, so that outbox.complete() still works.
+-- An expired record keeps the text of its lease, so that outbox.complete() still works.
 CREATE FUNCTION outbox._note_expiry(ids uuid[], new_state text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$
@@ -165,6 +165,15 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._lease_records IS 'one try of outbox.receive() for a role';
+
+-- A call that has waited through the update from 0.8 learns of that only when it takes its next lock, which is in here.
+CREATE FUNCTION outbox._receive(name text, due_from timestamptz, noted_from timestamptz, most integer,
+                                will_wait boolean, caller text)
+RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
+               key bytea, payload bytea, headers jsonb, "timestamp" timestamptz, message_id text, attempt integer)
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT * FROM outbox._lease_records(name, most, will_wait, caller) $$;
+COMMENT ON FUNCTION outbox._receive IS 'outbox._lease_records() as the library calls it in a database of 0.8';
 
 CREATE FUNCTION outbox._next_due_for(wanted text, after timestamptz, until timestamptz) RETURNS timestamptz
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -17,8 +17,8 @@ END
 $$;
 COMMENT ON FUNCTION outbox._test_headers IS 'headers as a record from Kafka would have them, with an id if none is given';
 
--- Unlike a batch it takes no exclusive lock of the subscription, so tests that roll back can run side by side. The
--- partition -1 keeps the record out of all positions.
+-- Unlike a batch it takes no exclusive lock of the subscription, so tests that roll back can run side by side. Records
+-- that two of them add at once have no order. The partition -1 keeps the record out of all positions.
 CREATE FUNCTION outbox._add_record_for_tests(name text, payload bytea, key bytea, headers jsonb, caller text)
 RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -536,6 +536,22 @@ def test_calls_delete_expired_keys_with_the_script_of_0_2_whose_maintenance_does
     assert cluster.sql("SELECT key FROM outbox._seen") == [("new",)]
 
 
+def test_a_receive_waits_through_the_update_from_0_8(extensions, make_cluster):
+    pg_config, folder = extensions
+    add_released_script(folder, "0.8")
+    cluster = make_cluster({"outbox.auto_update": "off", "outbox.allow_data_loss": "on"}, pg_config=pg_config)
+    cluster.sql("CREATE EXTENSION outbox VERSION '0.8'")
+    cluster.sql("SELECT outbox.subscribe_inbox('s', 'orders')")
+    is_waiting = "SELECT wait_event = 'Extension' FROM pg_stat_activity WHERE pid = %s"
+    with cluster.connect(autocommit=True) as worker:
+        worker.pgconn.send_query(b"SELECT payload FROM outbox.receive('s', 1, '10 min')")
+        wait_until(lambda: cluster.value(is_waiting, [worker.info.backend_pid]))
+        wait_until(lambda: update_by_hand(cluster), 120, "the extension is updated")
+        cluster.sql("SELECT outbox.add_record_for_tests('s', 'after')")
+        (result,) = iter(worker.pgconn.get_result, None)
+        assert result.ntuples == 1, result.error_message
+
+
 @pytest.mark.versions
 @pytest.mark.parametrize("version", released.to_update(released.COMMITS))
 @pytest.mark.basic
