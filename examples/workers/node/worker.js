@@ -10,7 +10,9 @@ const ADD_HEADERS = `SELECT set_config('outbox.headers', jsonb_strip_nulls(
   coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || $1::jsonb)::text, true)`;
 
 const seconds = () => performance.now() / 1000;
-const nameOf = (record) => `record ${record.record_id} of ${record.subscription}`;
+// For the log. It has neither the key nor the payload, which may be personal data.
+const nameOf = ({ record_id, subscription, topic, partition, offset }) =>
+  `record ${record_id} of ${subscription} (${topic}, partition ${partition}, offset ${offset})`;
 const ignore = () => {}; // For the event of a lost connection, which would end the process. The next query fails too.
 
 /** A handler throws this to make its record a dead record at once. */

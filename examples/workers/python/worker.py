@@ -36,6 +36,11 @@ class DoNotRetry(Exception):
     """A handler raises this to make its record a dead record at once."""
 
 
+def name_of(record: Record) -> str:
+    """For the log. It has neither the key nor the payload, which may be personal data."""
+    return f"record {record.record_id} of {record.subscription} ({record.topic}, partition {record.partition}, offset {record.offset})"
+
+
 @dataclass
 class Worker:
     consumer: str
@@ -99,7 +104,7 @@ class Worker:
                     self._call(db, *call)
                 del self._jobs[job]
             elif now >= extend_at and now - began > self.longest_work:
-                log.error("record %s of %s takes too long, so its lease will run out", record.record_id, record.subscription)
+                log.error("%s takes too long, so its lease will run out", name_of(record))
                 self._jobs[job] = (record, began, math.inf)
             elif now >= extend_at:
                 self._call(db, "extend_lease(%s, %s::interval)", [record.lease, f"{self.lease_time} s"])
@@ -130,9 +135,9 @@ class Worker:
         except Exception as error:
             # Django and SQLAlchemy wrap the error of the driver.
             if getattr(getattr(error.__cause__ or error, "diag", None), "sqlstate", None) == "OX003":
-                log.info("record %s of %s was finished elsewhere", record.record_id, record.subscription)
+                log.info("%s was finished elsewhere", name_of(record))
                 return None
-            log.exception("record %s of %s has failed in attempt %s", record.record_id, record.subscription, record.attempt)
+            log.exception("%s has failed in attempt %s", name_of(record), record.attempt)
             if not has_begun:  # A lost connection is not the record's fault, so it keeps its attempt.
                 return "snooze(%s, '1 s')", [record.lease]
             reason = str(error).replace("\0", " ").encode(errors="replace").decode()  # As text that PostgreSQL accepts.

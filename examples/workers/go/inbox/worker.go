@@ -20,11 +20,12 @@ import (
 
 // Record has columns of outbox.receive().
 type Record struct {
-	Lease, RecordID, Subscription string
-	Key, Payload, MessageID       *string // Each is nil if it is missing or is not text.
-	KeyBytes, PayloadBytes        []byte
-	Headers                       map[string]any
-	Attempt                       int
+	Lease, RecordID, Subscription, Topic string
+	Partition, Offset                    int64
+	Key, Payload, MessageID              *string // Each is nil if it is missing or is not text.
+	KeyBytes, PayloadBytes               []byte
+	Headers                              map[string]any
+	Attempt                              int
 }
 
 // Handler runs in the transaction that completes the record. Its result is marshalled as JSON, and may be nil.
@@ -44,12 +45,13 @@ type Worker struct {
 
 type job struct {
 	Record
+	log               *slog.Logger // It names neither the key nor the payload, which may be personal data.
 	beganAt, extendAt time.Time
 	letGo             atomic.Bool // The lease is no longer extended.
 }
 
-const receive = `SELECT lease, record_id, subscription, key, payload, message_id, key_bytes, payload_bytes, headers, attempt
-	FROM outbox.receive($1, $2, $3::interval)`
+const receive = `SELECT lease, record_id, subscription, topic, partition, "offset",
+	key, payload, message_id, key_bytes, payload_bytes, headers, attempt FROM outbox.receive($1, $2, $3::interval)`
 
 // Anybody may have written the header, so only one of the right form is passed on. Other headers of the setting stay.
 const passOnTrace = `SELECT set_config('outbox.headers', jsonb_strip_nulls(
@@ -73,7 +75,9 @@ func (w Worker) Run(stop context.Context, config *pgxpool.Config) error {
 			var records []Record
 			records, err = call(ctx, db, pgx.RowToStructByPos[Record], receive, w.Consumer, places-len(jobs), wait)
 			for _, record := range records {
-				j := &job{Record: record, beganAt: time.Now(), extendAt: time.Now().Add(time.Second)}
+				log := slog.With("subscription", record.Subscription, "record", record.RecordID, "attempt", record.Attempt,
+					"topic", record.Topic, "partition", record.Partition, "offset", record.Offset)
+				j := &job{Record: record, log: log, beganAt: time.Now(), extendAt: time.Now().Add(time.Second)}
 				jobs[j] = true
 				go func() { w.work(ctx, db, j, stop.Err() != nil); ended <- j }()
 			}
@@ -114,7 +118,7 @@ func (w Worker) extendLeases(ctx context.Context, db *pgxpool.Pool, jobs map[*jo
 	wait, leaseTime := time.Second, cmp.Or(w.LeaseTime, 30*time.Second)
 	for j := range jobs {
 		if time.Since(j.beganAt) > cmp.Or(w.LongestWork, 15*time.Minute) && !j.letGo.Swap(true) {
-			slog.Error("the work takes too long, so its lease will run out", "record", j.RecordID)
+			j.log.Error("the work takes too long, so its lease will run out")
 		}
 		if j.letGo.Load() {
 			continue
@@ -131,24 +135,23 @@ func (w Worker) extendLeases(ctx context.Context, db *pgxpool.Pool, jobs map[*jo
 }
 
 func (w Worker) work(ctx context.Context, db *pgxpool.Pool, j *job, isStopping bool) {
-	log := slog.With("subscription", j.Subscription, "record", j.RecordID, "attempt", j.Attempt)
 	giveBack := func(sql string, values ...any) {
 		j.letGo.Store(true)
 		if _, err := call(ctx, db, pgx.RowTo[bool], sql, values...); err != nil {
-			log.Error("the record comes again when its lease has run out", "error", err)
+			j.log.Error("the record comes again when its lease has run out", "error", err)
 		}
 	}
 	if isStopping {
 		giveBack("SELECT outbox.snooze($1, '0')", j.Lease)
 	} else if w.Handlers[j.Subscription] == nil {
-		log.Warn("the subscription has no handler, so the record is snoozed")
+		j.log.Warn("the subscription has no handler, so the record is snoozed")
 		giveBack("SELECT outbox.snooze($1, '10 s')", j.Lease)
 	} else if err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return w.handle(ctx, tx, j) }); err != nil {
 		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && refusal.Code == "OX003" {
-			log.Info("the record was finished elsewhere, so this work is rolled back")
+			j.log.Info("the record was finished elsewhere, so this work is rolled back")
 			return
 		}
-		log.Error("the record has failed", "error", err)
+		j.log.Error("the record has failed", "error", err)
 		reason, retry := strings.ToValidUTF8(strings.ReplaceAll(err.Error(), "\x00", " "), "?"), !errors.Is(err, ErrDoNotRetry)
 		for errors.Unwrap(err) != nil {
 			err = errors.Unwrap(err)

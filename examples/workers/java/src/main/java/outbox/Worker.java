@@ -23,8 +23,14 @@ public class Worker implements SmartLifecycle {
   }
 
   /** The key and the payload are null if they are missing or are not text. The headers are JSON. */
-  public record InboxRecord(String lease, UUID recordId, String subscription, String key, String payload,
-      byte[] keyBytes, byte[] payloadBytes, String headers, OffsetDateTime timestamp, String messageId, int attempt) {}
+  public record InboxRecord(String lease, UUID recordId, String subscription, String topic, int partition, long offset,
+      String key, String payload, byte[] keyBytes, byte[] payloadBytes, String headers, OffsetDateTime timestamp,
+      String messageId, int attempt) {
+    /** For the log. It has neither the key nor the payload, which may be personal data. */
+    @Override public String toString() {
+      return "record %s of %s (%s, partition %d, offset %d)".formatted(recordId, subscription, topic, partition, offset);
+    }
+  }
 
   /** A handler throws this to make its record a dead record at once. */
   @SuppressWarnings("serial")
@@ -32,7 +38,7 @@ public class Worker implements SmartLifecycle {
     public DoNotRetry(String reason) { super(reason); }
   }
 
-  private record Lease(UUID recordId, long beganAt, long extendAt) {}
+  private record Lease(InboxRecord record, long beganAt, long extendAt) {}
 
   private static final Logger log = LoggerFactory.getLogger(Worker.class);
   private static final long SECOND = 1_000_000_000;
@@ -113,11 +119,11 @@ public class Worker implements SmartLifecycle {
     for (var entry : leases.entrySet()) {
       var lease = entry.getValue();
       if (now - lease.beganAt >= longestWork.toNanos()) {
-        log.error("record {} has run for over {}, so its lease will run out", lease.recordId, longestWork);
+        log.error("{} has run for over {}, so its lease will run out", lease.record, longestWork);
         leases.remove(entry.getKey());
       } else if (now >= lease.extendAt) {
         call(own, "SELECT outbox.extend_lease(?, ?::interval)", (row, n) -> null, entry.getKey(), leaseTime.toString());
-        leases.replace(entry.getKey(), new Lease(lease.recordId, lease.beganAt, now + leaseTime.toNanos() / 3));
+        leases.replace(entry.getKey(), new Lease(lease.record, lease.beganAt, now + leaseTime.toNanos() / 3));
       }
     }
     return Math.max(0, leases.values().stream().mapToLong(lease -> lease.extendAt - now).reduce(SECOND, Math::min));
@@ -125,7 +131,7 @@ public class Worker implements SmartLifecycle {
 
   private void begin(InboxRecord record) {
     busy.add(record.lease);
-    leases.put(record.lease, new Lease(record.recordId, System.nanoTime(), System.nanoTime() + SECOND));
+    leases.put(record.lease, new Lease(record, System.nanoTime(), System.nanoTime() + SECOND));
     new Thread(() -> work(record), "outbox-" + record.subscription).start();
   }
 
@@ -140,7 +146,7 @@ public class Worker implements SmartLifecycle {
         handleOrFail(record);
       }
     } catch (RuntimeException error) {
-      log.error("record {} comes again when its lease has run out", record.recordId, error);
+      log.error("{} comes again when its lease has run out", record, error);
     } finally {
       leases.remove(record.lease);
       busy.remove(record.lease);
@@ -153,10 +159,10 @@ public class Worker implements SmartLifecycle {
       handle(record);
     } catch (Throwable error) {
       if (error instanceof UncategorizedSQLException sql && "OX003".equals(sql.getSQLException().getSQLState())) {
-        log.info("record {} was finished elsewhere, so this work is rolled back", record.recordId);
+        log.info("{} was finished elsewhere, so this work is rolled back", record);
         return;
       }
-      log.error("record {} of {} has failed in attempt {}", record.recordId, record.subscription, record.attempt, error);
+      log.error("{} has failed in attempt {}", record, record.attempt, error);
       commit("SELECT outbox.fail(?, ?, ?, ?)", record.lease, error.toString().replace('\0', ' '),
           !(error instanceof DoNotRetry), error.getClass().getSimpleName());
     }
