@@ -27,6 +27,9 @@ Execute = Callable[[str, tuple[Any, ...]], Any]
 Transaction = Callable[[], AbstractContextManager[tuple[Any, Execute]]]
 
 log = logging.getLogger("outbox.worker")
+# Python has no year after 9999, which a producer that writes microseconds gives. Such a timestamp becomes None.
+RECEIVE = """SELECT lease, record_id, subscription, topic, partition, "offset", key, payload, key_bytes, payload_bytes, headers,
+    CASE WHEN timestamp < '9999-12-31' THEN timestamp END AS timestamp, message_id, attempt FROM outbox.receive(%s, %s, %s)"""
 TRACEPARENT = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 ADD_HEADERS = """SELECT set_config('outbox.headers', jsonb_strip_nulls(
     coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || %s::jsonb)::text, true)"""
@@ -83,7 +86,7 @@ class Worker:
 
     def _receive(self, db: psycopg.Connection, most: int, wait_for: str) -> list[Record]:
         # The isolation level is set for this one call, since behind PgBouncer a session's setting would reach other clients.
-        query = "SET transaction_isolation = 'read committed'; SELECT * FROM outbox.receive(%s, %s, %s)"
+        query = f"SET transaction_isolation = 'read committed'; {RECEIVE}"
         cursor = psycopg.ClientCursor(db, row_factory=namedtuple_row)
         set_json_loads(json.loads, cursor)  # A connection of Django, as drain() may get, would return the headers as text.
         cursor.execute(query, [self.consumer, most, wait_for]).nextset()

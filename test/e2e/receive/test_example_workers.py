@@ -106,15 +106,16 @@ class Billing:
         self._producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
         self.sent = {}  # The subscription, key and message id of each n.
 
-    def produce(self, subscription, key, payload, headers=()):
-        self._producer.produce(self.topics[subscription], payload, key, headers=list(headers))
+    def produce(self, subscription, key, payload, headers=(), timestamp=0):
+        self._producer.produce(self.topics[subscription], payload, key, headers=list(headers), timestamp=timestamp)
         assert self._producer.flush(limit(30)) == 0
 
-    def send(self, key, subscription="deposits", headers=None, **fields):
+    def send(self, key, subscription="deposits", headers=None, timestamp=0, **fields):
         """Sends a record to the test service, and returns its n."""
         n, key, message_id = len(self.sent) + 1, f"{self._unique}/{key}", str(uuid.uuid4())
         headers = [("traceparent", trace_of(n))] if headers is None else headers
-        self.produce(subscription, key, json.dumps({"n": n, "sleep_ms": 0, "fail_until": 0} | fields), [("id", message_id), *headers])
+        payload = json.dumps({"n": n, "sleep_ms": 0, "fail_until": 0} | fields)
+        self.produce(subscription, key, payload, [("id", message_id), *headers], timestamp)
         self.sent[n] = subscription, key, message_id
         return n
 
@@ -262,6 +263,7 @@ def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record
     billing = make_billing(attempts=3)
     odd_traces = [[], [None], ["nonsense"], [b"\0\xff\""], ["0" * 40_000], [trace_of(1), trace_of(2)]]
     odd = [billing.send("odd", headers=[("traceparent", trace) for trace in traces]) for traces in odd_traces]
+    odd.append(billing.send("odd", timestamp=1_800_000_000_000_000))  # Microseconds, which Kafka takes for the year 59009.
     fails_twice, fails_always = billing.send("a", fail_until=2), billing.send("b", fail_until=1000)
     unknown = billing.send("c", "surprises")
     billing.start(program, lease=3600)
