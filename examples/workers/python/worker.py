@@ -135,7 +135,7 @@ class Worker:
                 self._pass_trace_on(record, execute)
                 has_begun = True
                 self._handle(record, argument, execute)
-        except Exception as error:
+        except BaseException as error:  # Also a handler's SystemExit, which would end the worker with its records leased.
             # Django and SQLAlchemy wrap the error of the driver.
             if getattr(getattr(error.__cause__ or error, "diag", None), "sqlstate", None) == "OX003":
                 log.info("%s was finished elsewhere", name_of(record))

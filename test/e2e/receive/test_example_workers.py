@@ -19,6 +19,7 @@ from harness.pgbouncer import PgBouncer
 from harness.source import WITHOUT_LIBRARY
 
 from receive import workers
+from receive.workers import python
 
 SUBSCRIPTIONS = ("deposits", "refunds", "closures", "surprises")  # No service has a handler for the last one.
 IN_WORK, IN_COMMIT = 1, 2  # The first key of an advisory lock. The second is the record's n.
@@ -295,6 +296,17 @@ def test_a_handler_can_give_up_at_once_and_with_any_message(program, make_billin
     dead = "SELECT ARRAY[attempts::text, error_code, left(last_error, 19)] FROM outbox.inbox WHERE state = 'dead'"
     assert billing.wait(dead) == ["1", "DoNotRetry", "nul and half a pair"]
     assert billing.attempts() == []
+
+
+@pytest.mark.parametrize("program", [python.VARIANTS["python"]], indirect=True, ids=["python"])
+@pytest.mark.soak
+def test_sys_exit_in_a_handler_fails_only_its_record(program, make_billing):
+    billing = make_billing(attempts=1)
+    n = billing.send("a", exit=1)
+    billing.start(program)
+    assert billing.wait_record(n, "error_code") == "SystemExit"
+    billing.send("b")
+    billing.wait_effects(1)
 
 
 @pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)

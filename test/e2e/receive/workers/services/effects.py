@@ -1,6 +1,6 @@
 """The test service that ../__init__.py describes. Its argument says whose transaction it uses: psycopg, django or sqlalchemy.
 
-A payload with the field `give_up` fails with that message, and is not tried again.
+A payload with the field `give_up` fails with that message, and is not tried again. One with `exit` calls sys.exit().
 """
 
 import json
@@ -34,6 +34,8 @@ def handle(db, record):
     execute(db, "INSERT INTO effects (subscription, key, n, attempt) VALUES (%s, %s, %s, %s)", *effect)
     execute(db, "SELECT outbox.enqueue('receipts', %s::text, %s::text)", record.payload, record.key)
     time.sleep(order["sleep_ms"] / 1000)
+    if "exit" in order:
+        sys.exit(order["exit"])
     if "give_up" in order:
         raise DoNotRetry(order["give_up"])
     if record.attempt <= order["fail_until"]:
