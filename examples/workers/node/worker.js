@@ -118,7 +118,8 @@ export class Worker {
     if (this.#stopping) return ["snooze($1, '0')", [record.lease]];
     if (!Object.hasOwn(this.handlers, record.subscription)) {
       this.log.warn(`subscription ${record.subscription} has no handler here, so its record is left to other workers`);
-      return ["snooze($1, '10 s')", [record.lease]];
+      await sleep(1000); // The record keeps its place, or the worker would spin over the whole backlog.
+      return ["snooze($1, '1 min')", [record.lease]];
     }
     let db;
     let hasBegun = false;

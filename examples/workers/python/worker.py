@@ -128,7 +128,8 @@ class Worker:
             return "snooze(%s, '0')", [record.lease]
         if record.subscription not in self.handlers:
             log.warning("subscription %s has no handler here, so its record is left to other workers", record.subscription)
-            return "snooze(%s, '10 s')", [record.lease]
+            time.sleep(1)  # The record keeps its place, or the worker would spin over the whole backlog.
+            return "snooze(%s, '1 min')", [record.lease]
         has_begun = False
         try:
             with (self.transaction or self._own_transaction)() as (argument, execute):

@@ -309,6 +309,17 @@ def test_sys_exit_in_a_handler_fails_only_its_record(program, make_billing):
     billing.wait_effects(1)
 
 
+@each_worker
+@pytest.mark.soak
+def test_records_without_a_handler_are_snoozed_slowly_and_for_a_minute(program, make_billing):
+    billing = make_billing()
+    for key in range(3):
+        billing.send(key, "surprises")
+    billing.start(program, concurrency=1)
+    billing.wait("SELECT count(*) = 3 FROM outbox.inbox WHERE state = 'snoozed' AND next_attempt_at > now() + '30 s'")
+    assert billing.wait("SELECT extract(epoch FROM max(next_attempt_at) - min(next_attempt_at)) FROM outbox.inbox") >= 1.9
+
+
 @pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)
 def test_an_example_service_adds_deposits_and_subtracts_refunds(program, make_billing):
     billing = make_billing()

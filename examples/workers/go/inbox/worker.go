@@ -145,7 +145,8 @@ func (w Worker) work(ctx context.Context, db *pgxpool.Pool, j *job, isStopping b
 		giveBack("SELECT outbox.snooze($1, '0')", j.Lease)
 	} else if w.Handlers[j.Subscription] == nil {
 		j.log.Warn("the subscription has no handler, so the record is snoozed")
-		giveBack("SELECT outbox.snooze($1, '10 s')", j.Lease)
+		giveBack("SELECT outbox.snooze($1, '1 min')", j.Lease)
+		time.Sleep(time.Second) // The record keeps its place, or the worker would spin over the whole backlog.
 	} else if err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return w.handle(ctx, tx, j) }); err != nil {
 		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && refusal.Code == "OX003" {
 			j.log.Info("the record was finished elsewhere, so this work is rolled back")

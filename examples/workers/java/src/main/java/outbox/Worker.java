@@ -140,12 +140,14 @@ public class Worker implements SmartLifecycle {
       if (!running) {
         commit("SELECT outbox.snooze(?, '0')", record.lease);
       } else if (!handlers.containsKey(record.subscription)) {
-        log.warn("subscription {} has no handler, so record {} is snoozed", record.subscription, record.recordId);
-        commit("SELECT outbox.snooze(?, '10 s')", record.lease);
+        log.warn("{} has no handler, so it is snoozed", record);
+        leases.remove(record.lease); // An extension would move the end of the snooze.
+        commit("SELECT outbox.snooze(?, '1 min')", record.lease);
+        Thread.sleep(1000); // The record keeps its place, or the worker would spin over the whole backlog.
       } else {
         handleOrFail(record);
       }
-    } catch (RuntimeException error) {
+    } catch (Exception error) {
       log.error("{} comes again when its lease has run out", record, error);
     } finally {
       leases.remove(record.lease);
