@@ -320,6 +320,20 @@ def test_records_without_a_handler_are_snoozed_slowly_and_for_a_minute(program, 
     assert billing.wait("SELECT extract(epoch FROM max(next_attempt_at) - min(next_attempt_at)) FROM outbox.inbox") >= 1.9
 
 
+@each_worker
+@pytest.mark.soak
+def test_a_record_keeps_its_attempt_if_its_transaction_cannot_begin(program, make_billing, cluster):
+    billing = make_billing(attempts=1)
+    # The first statement of a handler's transaction needs this function.
+    cluster.sql("REVOKE EXECUTE ON FUNCTION jsonb_strip_nulls FROM PUBLIC")
+    n = billing.send("a")
+    billing.start(program)
+    billing.wait_record(n, "state = 'snoozed'")
+    cluster.sql("GRANT EXECUTE ON FUNCTION jsonb_strip_nulls TO PUBLIC")
+    billing.wait_effects(1)
+    assert billing.attempts() == [(n, 1)]
+
+
 @pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)
 def test_an_example_service_adds_deposits_and_subtracts_refunds(program, make_billing):
     billing = make_billing()

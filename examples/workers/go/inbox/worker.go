@@ -48,6 +48,7 @@ type job struct {
 	log               *slog.Logger // It names neither the key nor the payload, which may be personal data.
 	beganAt, extendAt time.Time
 	letGo             atomic.Bool // The lease is no longer extended.
+	hasBegun          bool        // The handler was called.
 }
 
 const receive = `SELECT lease, record_id, subscription, topic, partition, "offset",
@@ -147,7 +148,10 @@ func (w Worker) work(ctx context.Context, db *pgxpool.Pool, j *job, isStopping b
 		j.log.Warn("the subscription has no handler, so the record is snoozed")
 		giveBack("SELECT outbox.snooze($1, '1 min')", j.Lease)
 		time.Sleep(time.Second) // The record keeps its place, or the worker would spin over the whole backlog.
-	} else if err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return w.handle(ctx, tx, j) }); err != nil {
+	} else if err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return w.handle(ctx, tx, j) }); !j.hasBegun {
+		j.log.Error("the transaction could not begin, so the record keeps its attempt", "error", err)
+		giveBack("SELECT outbox.snooze($1, '1 s')", j.Lease)
+	} else if err != nil {
 		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && refusal.Code == "OX003" {
 			j.log.Info("the record was finished elsewhere, so this work is rolled back")
 			return
@@ -171,6 +175,7 @@ func (w Worker) handle(ctx context.Context, tx pgx.Tx, j *job) (err error) {
 	if _, err := tx.Exec(ctx, passOnTrace, trace); err != nil {
 		return err
 	}
+	j.hasBegun = true
 	result, err := w.Handlers[j.Subscription](ctx, tx, j.Record)
 	if err != nil {
 		return err

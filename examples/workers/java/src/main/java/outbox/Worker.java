@@ -5,6 +5,7 @@ import java.sql.SQLException;
 import java.time.*;
 import java.util.*;
 import java.util.concurrent.*;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 import org.slf4j.*;
 import org.springframework.beans.factory.annotation.*;
@@ -63,19 +64,19 @@ public class Worker implements SmartLifecycle {
   private final Set<String> busy = ConcurrentHashMap.newKeySet(); // The leases of all records that take up a place.
   private volatile boolean running;
   private Thread loop;
+  private HikariDataSource own; // A pool of one connection, so that leases are extended while the service's pool is empty.
 
   /** For tests: handles all waiting records in the caller's transaction, and throws what a handler throws. */
   public void handleWaiting() throws Exception {
     List<InboxRecord> records;
-    while (!(records = db.query(RECEIVE, RECORD, consumer, 1, "0")).isEmpty()) handle(records.get(0));
+    while (!(records = db.query(RECEIVE, RECORD, consumer, 1, "0")).isEmpty()) handle(records.get(0), new AtomicBoolean());
   }
 
   @Override public boolean isAutoStartup() { return autoStartup; }
   @Override public boolean isRunning() { return running; }
 
   @Override public void start() {
-    // The loop has a pool of one connection to itself, so that leases are extended while the service's pool is empty.
-    var own = new HikariDataSource();
+    own = new HikariDataSource();
     DataSourceUnwrapper.unwrap(db.getDataSource(), HikariDataSource.class).copyStateTo(own);
     int places = Math.min(concurrency, own.getMaximumPoolSize());
     if (places < concurrency) log.warn("only {} handlers run at a time, since the pool is no larger", places);
@@ -84,7 +85,7 @@ public class Worker implements SmartLifecycle {
     own.setAutoCommit(true);
     own.setConnectionTimeout(5000);
     running = true;
-    loop = new Thread(() -> run(own, places), "outbox-" + consumer);
+    loop = new Thread(() -> run(places), "outbox-" + consumer);
     loop.start();
   }
 
@@ -98,13 +99,13 @@ public class Worker implements SmartLifecycle {
     }
   }
 
-  private void run(HikariDataSource own, int places) {
+  private void run(int places) {
     while (running || !busy.isEmpty()) {
       try {
-        long wait = extendLeases(own);
+        long wait = extendLeases();
         int free = running ? places - busy.size() : 0;
         if (free == 0) LockSupport.parkNanos(wait); // A handler that ends wakes the loop.
-        else call(own, RECEIVE, RECORD, consumer, free, wait / 1000 + " us").forEach(this::begin);
+        else call(RECEIVE, RECORD, consumer, free, wait / 1000 + " us").forEach(this::begin);
       } catch (SQLException | RuntimeException error) {
         log.warn("trying again in a second: {}", error.toString());
         LockSupport.parkNanos(SECOND);
@@ -114,7 +115,7 @@ public class Worker implements SmartLifecycle {
   }
 
   /** Returns the nanoseconds until it must be called again. */
-  private long extendLeases(HikariDataSource own) throws SQLException {
+  private long extendLeases() throws SQLException {
     long now = System.nanoTime();
     for (var entry : leases.entrySet()) {
       var lease = entry.getValue();
@@ -122,7 +123,7 @@ public class Worker implements SmartLifecycle {
         log.error("{} has run for over {}, so its lease will run out", lease.record, longestWork);
         leases.remove(entry.getKey());
       } else if (now >= lease.extendAt) {
-        call(own, "SELECT outbox.extend_lease(?, ?::interval)", (row, n) -> null, entry.getKey(), leaseTime.toString());
+        call("SELECT outbox.extend_lease(?, ?::interval)", (row, n) -> null, entry.getKey(), leaseTime.toString());
         leases.replace(entry.getKey(), new Lease(lease.record, lease.beganAt, now + leaseTime.toNanos() / 3));
       }
     }
@@ -156,24 +157,31 @@ public class Worker implements SmartLifecycle {
     }
   }
 
-  private void handleOrFail(InboxRecord record) {
+  private void handleOrFail(InboxRecord record) throws SQLException {
+    var hasBegun = new AtomicBoolean();
     try {
-      handle(record);
+      handle(record, hasBegun);
     } catch (Throwable error) {
       if (error instanceof UncategorizedSQLException sql && "OX003".equals(sql.getSQLException().getSQLState())) {
         log.info("{} was finished elsewhere, so this work is rolled back", record);
         return;
       }
       log.error("{} has failed in attempt {}", record, record.attempt, error);
+      if (!hasBegun.get()) { // A lost connection or an empty pool is not the record's fault, so it keeps its attempt.
+        leases.remove(record.lease);
+        call("SELECT outbox.snooze(?, '1 s')", (row, n) -> null, record.lease);
+        return;
+      }
       commit("SELECT outbox.fail(?, ?, ?, ?)", record.lease, error.toString().replace('\0', ' '),
           !(error instanceof DoNotRetry), error.getClass().getSimpleName());
     }
   }
 
-  private void handle(InboxRecord record) throws Exception {
+  private void handle(InboxRecord record, AtomicBoolean hasBegun) throws Exception {
     var transaction = transactions.getTransaction(TransactionDefinition.withDefaults());
     try {
       db.queryForList(PASS_ON_TRACE, record.headers);
+      hasBegun.set(true);
       String result = handlers.get(record.subscription).handle(record);
       if (transaction.isRollbackOnly()) throw new UnexpectedRollbackException("the transaction is marked rollback-only");
       transaction.flush();
@@ -192,7 +200,7 @@ public class Worker implements SmartLifecycle {
   }
 
   /** Sets the isolation level for this one call, because behind PgBouncer a session's setting would reach other clients. */
-  private static <T> List<T> call(HikariDataSource own, String sql, RowMapper<T> rows, Object... values) throws SQLException {
+  private <T> List<T> call(String sql, RowMapper<T> rows, Object... values) throws SQLException {
     try (var connection = own.getConnection();
         var statement = connection.prepareStatement("SET transaction_isolation = 'read committed'; " + sql)) {
       connection.setNetworkTimeout(Runnable::run, 10_000); // A server that has vanished sends no error.
