@@ -78,7 +78,8 @@ public class Worker implements SmartLifecycle {
   @Override public void start() {
     own = new HikariDataSource();
     DataSourceUnwrapper.unwrap(db.getDataSource(), HikariDataSource.class).copyStateTo(own);
-    int places = Math.min(concurrency, own.getMaximumPoolSize());
+    int poolSize = own.getMaximumPoolSize() < 1 ? 10 : own.getMaximumPoolSize(); // Some versions report their default as -1.
+    int places = Math.min(concurrency, poolSize);
     if (places < concurrency) log.warn("only {} handlers run at a time, since the pool is no larger", places);
     own.setPoolName("outbox-" + consumer);
     own.setMaximumPoolSize(1);
