@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 
+const LEASE_RAN_OUT = "SELECT true FROM outbox.inbox WHERE record_id = $1 AND error_code = '57014'";
 const TRACEPARENT = /^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/;
 const ADD_HEADERS = `SELECT set_config('outbox.headers', jsonb_strip_nulls(
   coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || $1::jsonb)::text, true)`;
@@ -20,6 +21,7 @@ export class DoNotRetry extends Error {}
 
 export class Worker {
   #jobs = new Set();
+  #suspect; // A job whose record may kill the process. No other begins beside it.
   #stopping = false;
   #wake = ignore;
 
@@ -73,18 +75,24 @@ export class Worker {
   }
 
   async #startJobs(db, pool) {
-    if (this.#stopping || this.#jobs.size === this.concurrency) {
+    const runsAlone = this.#jobs.has(this.#suspect) && seconds() - this.#suspect.began < this.leaseTime;
+    if (this.#stopping || runsAlone || this.#jobs.size === this.concurrency) {
       if ([...this.#jobs].some((job) => job.isDone)) return;
       await Promise.race([sleep(200), new Promise((resolve) => (this.#wake = resolve))]);
       return;
     }
-    for (const record of await this.#receive(db, this.concurrency - this.#jobs.size, '1 s')) {
+    const records = await this.#receive(db, this.concurrency - this.#jobs.size, '1 s');
+    for (const record of records) {
       const job = { record, began: seconds(), extendAt: seconds() + 1, isDone: false };
       this.#jobs.add(job);
       this.#work(pool, record).then((giveBack) => {
         Object.assign(job, { isDone: true, giveBack });
         this.#wake();
       });
+      if (records.length === 1 && record.attempt >= 3) {
+        const { rowCount } = await db.query(LEASE_RAN_OUT, [record.record_id]);
+        if (rowCount > 0) this.#suspect = job;
+      }
     }
   }
 

@@ -30,6 +30,7 @@ log = logging.getLogger("outbox.worker")
 # Python has no year after 9999, which a producer that writes microseconds gives. Such a timestamp becomes None.
 RECEIVE = """SELECT lease, record_id, subscription, topic, partition, "offset", key, payload, key_bytes, payload_bytes, headers,
     CASE WHEN timestamp < '9999-12-31' THEN timestamp END AS timestamp, message_id, attempt FROM outbox.receive(%s, %s, %s)"""
+LEASE_RAN_OUT = "SELECT true FROM outbox.inbox WHERE record_id = %s AND error_code = '57014'"
 TRACEPARENT = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 ADD_HEADERS = """SELECT set_config('outbox.headers', jsonb_strip_nulls(
     coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || %s::jsonb)::text, true)"""
@@ -57,6 +58,7 @@ class Worker:
         """Works until SIGTERM or SIGINT, and returns when the running handlers have finished."""
         self._url, self._stopping, self._local = url, False, threading.local()
         self._jobs: dict[Future[Call | None], tuple[Record, float, float]] = {}  # The record, its start, its next extension.
+        self._suspect, self._alone_until = None, 0.0  # A job whose record may kill the process. No other begins beside it.
         for stop in (signal.SIGTERM, signal.SIGINT):
             signal.signal(stop, lambda *_: setattr(self, "_stopping", True))
         with ThreadPoolExecutor(self.concurrency) as threads:
@@ -93,11 +95,16 @@ class Worker:
         return cursor.fetchall()
 
     def _start_jobs(self, db: psycopg.Connection, threads: ThreadPoolExecutor) -> None:
-        if self._stopping or len(self._jobs) == self.concurrency:
+        runs_alone = self._suspect in self._jobs and time.monotonic() < self._alone_until
+        if self._stopping or runs_alone or len(self._jobs) == self.concurrency:
             wait(self._jobs, timeout=0.2, return_when=FIRST_COMPLETED)
             return
-        for record in self._receive(db, self.concurrency - len(self._jobs), "1 s"):
-            self._jobs[threads.submit(self._work, record)] = (record, time.monotonic(), time.monotonic() + 1)
+        records = self._receive(db, self.concurrency - len(self._jobs), "1 s")
+        for record in records:
+            job = threads.submit(self._work, record)
+            self._jobs[job] = (record, time.monotonic(), time.monotonic() + 1)
+            if len(records) == 1 and record.attempt >= 3 and db.execute(LEASE_RAN_OUT, [record.record_id]).fetchone():
+                self._suspect, self._alone_until = job, time.monotonic() + self.lease_time
 
     def _look_after_jobs(self, db: psycopg.Connection) -> None:
         for job, (record, began, extend_at) in list(self._jobs.items()):

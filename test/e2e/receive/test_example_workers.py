@@ -334,6 +334,39 @@ def test_a_record_keeps_its_attempt_if_its_transaction_cannot_begin(program, mak
     assert billing.attempts() == [(n, 1)]
 
 
+@each_worker
+@pytest.mark.soak
+def test_nothing_begins_beside_a_record_whose_lease_has_run_out_twice(program, make_billing, cluster):
+    billing = make_billing()
+    suspect, neighbour = billing.send("a", sleep_ms=1500), billing.send("b")
+    wait_until(lambda: cluster.value("SELECT count(*) = 2 FROM outbox.inbox"), 60)
+    for _ in range(2):  # As if two workers had died with both records.
+        leases = [cluster.value("SELECT lease FROM outbox.receive('billing')", user="billing") for _ in billing.sent]
+        for lease in leases:
+            cluster.sql("SELECT outbox.extend_lease(%s, '0')", [lease], user="billing")
+    cluster.sql("ALTER TABLE effects ADD began_at timestamptz DEFAULT now()")
+    billing.start(program, lease=30)
+    billing.wait_effects(2)
+    assert billing.attempts() == [(suspect, 3), (neighbour, 3)]
+    began_at = dict(cluster.sql("SELECT n, began_at FROM effects"))
+    assert (began_at[neighbour] - began_at[suspect]).total_seconds() >= 1.5
+
+
+@each_worker
+@pytest.mark.soak
+def test_other_records_run_beside_the_third_attempt_of_one_that_has_only_failed(program, make_billing, cluster):
+    billing = make_billing()
+    holder = cluster.connect(autocommit=True)
+    holder.execute("SELECT pg_advisory_lock(%s, 1)", [IN_COMMIT])  # Only the attempt that succeeds comes to its commit.
+    billing.send("a", fail_until=2)
+    billing.start(program, lease=3600)
+    billing.wait("SELECT true FROM pg_locks WHERE locktype = 'advisory' AND NOT granted")
+    other = billing.send("b")
+    billing.wait_effects(1)
+    assert billing.attempts() == [(other, 1)]
+    holder.close()
+
+
 @pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)
 def test_an_example_service_adds_deposits_and_subtracts_refunds(program, make_billing):
     billing = make_billing()

@@ -54,6 +54,8 @@ type job struct {
 const receive = `SELECT lease, record_id, subscription, topic, partition, "offset",
 	key, payload, message_id, key_bytes, payload_bytes, headers, attempt FROM outbox.receive($1, $2, $3::interval)`
 
+const leaseRanOut = "SELECT true FROM outbox.inbox WHERE record_id = $1 AND error_code = '57014'"
+
 // Anybody may have written the header, so only one of the right form is passed on. Other headers of the setting stay.
 const passOnTrace = `SELECT set_config('outbox.headers', jsonb_strip_nulls(
 	coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb ||
@@ -62,6 +64,7 @@ const passOnTrace = `SELECT set_config('outbox.headers', jsonb_strip_nulls(
 // Run works until stop is done, and returns when the running handlers have finished. It makes a pool of its own.
 func (w Worker) Run(stop context.Context, config *pgxpool.Config) error {
 	ctx, places, config := context.WithoutCancel(stop), cmp.Or(w.Concurrency, 8), config.Copy()
+	w.LeaseTime = cmp.Or(w.LeaseTime, 30*time.Second)
 	// The handlers cannot take the loop's connection. A PgBouncer before 1.21 has no prepared statements.
 	config.MaxConns, config.ConnConfig.DefaultQueryExecMode = int32(places)+1, pgx.QueryExecModeCacheDescribe
 	db, err := pgxpool.NewWithConfig(ctx, config)
@@ -70,9 +73,11 @@ func (w Worker) Run(stop context.Context, config *pgxpool.Config) error {
 	}
 	defer db.Close()
 	jobs, ended := map[*job]bool{}, make(chan *job, places)
+	var suspect *job // Its record may kill the process, so no other job begins beside it.
 	for stop.Err() == nil || len(jobs) > 0 {
 		wait, err := w.extendLeases(ctx, db, jobs)
-		if err == nil && stop.Err() == nil && len(jobs) < places {
+		runsAlone := jobs[suspect] && time.Since(suspect.beganAt) < w.LeaseTime
+		if err == nil && stop.Err() == nil && !runsAlone && len(jobs) < places {
 			var records []Record
 			records, err = call(ctx, db, pgx.RowToStructByPos[Record], receive, w.Consumer, places-len(jobs), wait)
 			for _, record := range records {
@@ -81,6 +86,11 @@ func (w Worker) Run(stop context.Context, config *pgxpool.Config) error {
 				j := &job{Record: record, log: log, beganAt: time.Now(), extendAt: time.Now().Add(time.Second)}
 				jobs[j] = true
 				go func() { w.work(ctx, db, j, stop.Err() != nil); ended <- j }()
+				if len(records) == 1 && j.Attempt >= 3 {
+					if found, _ := call(ctx, db, pgx.RowTo[bool], leaseRanOut, j.RecordID); len(found) > 0 {
+						suspect = j
+					}
+				}
 			}
 		} else if err == nil && len(jobs) > 0 {
 			select {
@@ -116,7 +126,7 @@ func (w Worker) HandleWaiting(ctx context.Context, tx pgx.Tx) error {
 
 // extendLeases returns the time until it must be called again.
 func (w Worker) extendLeases(ctx context.Context, db *pgxpool.Pool, jobs map[*job]bool) (time.Duration, error) {
-	wait, leaseTime := time.Second, cmp.Or(w.LeaseTime, 30*time.Second)
+	wait := time.Second
 	for j := range jobs {
 		if time.Since(j.beganAt) > cmp.Or(w.LongestWork, 15*time.Minute) && !j.letGo.Swap(true) {
 			j.log.Error("the work takes too long, so its lease will run out")
@@ -125,10 +135,10 @@ func (w Worker) extendLeases(ctx context.Context, db *pgxpool.Pool, jobs map[*jo
 			continue
 		}
 		if time.Now().After(j.extendAt) {
-			if _, err := call(ctx, db, pgx.RowTo[bool], "SELECT outbox.extend_lease($1, $2)", j.Lease, leaseTime); err != nil {
+			if _, err := call(ctx, db, pgx.RowTo[bool], "SELECT outbox.extend_lease($1, $2)", j.Lease, w.LeaseTime); err != nil {
 				return 0, err
 			}
-			j.extendAt = time.Now().Add(leaseTime / 3)
+			j.extendAt = time.Now().Add(w.LeaseTime / 3)
 		}
 		wait = min(wait, max(0, time.Until(j.extendAt)))
 	}

@@ -45,6 +45,7 @@ public class Worker implements SmartLifecycle {
   private static final long SECOND = 1_000_000_000;
   private static final RowMapper<InboxRecord> RECORD = new DataClassRowMapper<>(InboxRecord.class);
   private static final String RECEIVE = "SELECT * FROM outbox.receive(?, ?, ?::interval)";
+  private static final String LEASE_RAN_OUT = "SELECT true FROM outbox.inbox WHERE record_id = ? AND error_code = '57014'";
   // Anybody may have written the header, so only one of the right form is passed on. Other headers of the setting stay.
   private static final String PASS_ON_TRACE = """
       SELECT set_config('outbox.headers', jsonb_strip_nulls(
@@ -64,6 +65,7 @@ public class Worker implements SmartLifecycle {
   private final Set<String> busy = ConcurrentHashMap.newKeySet(); // The leases of all records that take up a place.
   private volatile boolean running;
   private Thread loop;
+  private Lease suspect; // Its record may kill the process, so no other begins beside it.
   private HikariDataSource own; // A pool of one connection, so that leases are extended while the service's pool is empty.
 
   /** For tests: handles all waiting records in the caller's transaction, and throws what a handler throws. */
@@ -104,9 +106,11 @@ public class Worker implements SmartLifecycle {
     while (running || !busy.isEmpty()) {
       try {
         long wait = extendLeases();
-        int free = running ? places - busy.size() : 0;
+        boolean runsAlone = suspect != null && busy.contains(suspect.record.lease)
+            && System.nanoTime() - suspect.beganAt < leaseTime.toNanos();
+        int free = running && !runsAlone ? places - busy.size() : 0;
         if (free == 0) LockSupport.parkNanos(wait); // A handler that ends wakes the loop.
-        else call(RECEIVE, RECORD, consumer, free, wait / 1000 + " us").forEach(this::begin);
+        else begin(call(RECEIVE, RECORD, consumer, free, wait / 1000 + " us"));
       } catch (SQLException | RuntimeException error) {
         log.warn("trying again in a second: {}", error.toString());
         LockSupport.parkNanos(SECOND);
@@ -131,10 +135,15 @@ public class Worker implements SmartLifecycle {
     return Math.max(0, leases.values().stream().mapToLong(lease -> lease.extendAt - now).reduce(SECOND, Math::min));
   }
 
-  private void begin(InboxRecord record) {
-    busy.add(record.lease);
-    leases.put(record.lease, new Lease(record, System.nanoTime(), System.nanoTime() + SECOND));
-    new Thread(() -> work(record), "outbox-" + record.subscription).start();
+  private void begin(List<InboxRecord> records) throws SQLException {
+    for (var record : records) {
+      var lease = new Lease(record, System.nanoTime(), System.nanoTime() + SECOND);
+      busy.add(record.lease);
+      leases.put(record.lease, lease);
+      new Thread(() -> work(record), "outbox-" + record.subscription).start();
+      if (records.size() > 1 || record.attempt < 3) continue;
+      if (!call(LEASE_RAN_OUT, (row, n) -> true, record.recordId).isEmpty()) suspect = lease;
+    }
   }
 
   private void work(InboxRecord record) {
