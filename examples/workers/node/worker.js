@@ -62,8 +62,15 @@ export class Worker {
     for (;;) {
       const [record] = await this.#receive(db, 1, '0');
       if (!record) return results;
-      await this.#passTraceOn(db, record);
-      results.push(await this.#handle(db, record));
+      await db.query('SAVEPOINT outbox_drain');
+      try {
+        await this.#passTraceOn(db, record);
+        results.push(await this.#handle(db, record));
+      } catch (error) {
+        await db.query('ROLLBACK TO outbox_drain');
+        await db.query("SELECT outbox.snooze($1, '0')", [record.lease]); // A leased record would block its key.
+        throw error;
+      }
     }
   }
 

@@ -76,9 +76,13 @@ class Worker:
         """For tests: handles all records in the transaction of `db`. Returns the handlers' results, or raises their error."""
         results = []
         while records := self._receive(db, 1, "0"):
-            with self.transaction() if self.transaction else self._own_transaction(db) as (argument, execute):
-                self._pass_trace_on(records[0], execute)
-                results.append(self._handle(records[0], argument, execute))
+            try:
+                with self.transaction() if self.transaction else self._own_transaction(db) as (argument, execute):
+                    self._pass_trace_on(records[0], execute)
+                    results.append(self._handle(records[0], argument, execute))
+            except BaseException:
+                db.execute("SELECT outbox.snooze(%s, '0')", [records[0].lease])  # A leased record would block its key.
+                raise
         return results
 
     def _connect(self) -> psycopg.Connection:

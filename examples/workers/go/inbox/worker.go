@@ -118,8 +118,10 @@ func (w Worker) HandleWaiting(ctx context.Context, tx pgx.Tx) error {
 		if err != nil || len(records) == 0 {
 			return err
 		}
-		if err := w.handle(ctx, tx, &job{Record: records[0]}); err != nil {
-			return err
+		j := &job{Record: records[0]}
+		if err := pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error { return w.handle(ctx, savepoint, j) }); err != nil {
+			_, snoozeErr := tx.Exec(ctx, "SELECT outbox.snooze($1, '0')", j.Lease) // A leased record would block its key.
+			return errors.Join(err, snoozeErr)
 		}
 	}
 }

@@ -17,5 +17,6 @@ assert.deepEqual(await worker.drain(db), [['ann']]);
 assert.deepEqual((await db.query('TABLE balances')).rows, [{ account: 'ann', balance: '100' }]);
 await db.query("SELECT outbox.add_record_for_tests('deposits', 'much', 'bo')");
 await assert.rejects(worker.drain(db), /much/);
+await assert.rejects(worker.drain(db), /much/); // The record was given back.
 await db.query('ROLLBACK');
 await db.end();

@@ -2,6 +2,8 @@
 
 import sys
 
+import pytest
+
 
 def check(worker, db):
     db.execute("SELECT outbox.add_record_for_tests('deposits', '100', 'ann')")
@@ -9,6 +11,10 @@ def check(worker, db):
     db.execute("SELECT outbox.add_record_for_tests('refunds', '30', 'ann')")
     assert worker.drain(db) == [None] * 3
     assert db.execute("TABLE balances").fetchall() == [("ann", 75)]
+    db.execute("SELECT outbox.add_record_for_tests('deposits', 'much', 'bo')")
+    for _ in range(2):  # The record is given back, so it fails again.
+        with pytest.raises(ValueError, match="much"):
+            worker.drain(db)
 
 
 if sys.argv[1] == "django":
