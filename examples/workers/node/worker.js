@@ -26,7 +26,8 @@ export class Worker {
   #wake = ignore;
 
   /**
-   * `handlers` has an async (db, record) => result for each subscription. The result goes into the answer.
+   * `handlers` has an async (db, record) => result for each subscription. The result is published in the answer, so
+   * return nothing, or something that can be written as JSON. `(db) => db.query(…)` would publish the query's whole result.
    * The lease of long work is extended by `leaseTime` seconds at a time, until it has run for `longestWork` seconds.
    */
   constructor(consumer, handlers, { concurrency = 8, leaseTime = 30, longestWork = 15 * 60, log = console } = {}) {
