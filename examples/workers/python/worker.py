@@ -49,7 +49,7 @@ def name_of(record: Record) -> str:
 class Worker:
     consumer: str
     handlers: Mapping[str, Callable[[Any, Record], Any]]  # By subscription. What a handler returns goes into the answer.
-    transaction: Transaction | None = None  # A framework's. It yields the handler's argument, and an execute(sql, params).
+    transaction: Transaction | None = None  # An ORM needs its own here. It yields the handler's argument, and an execute(sql, params).
     concurrency: int = 8
     lease_time: float = 30  # Seconds for which the lease of long work is extended at a time.
     longest_work: float = 15 * 60  # Seconds after which a lease is no longer extended.

@@ -397,3 +397,13 @@ def test_a_handlers_test_needs_neither_kafka_nor_the_preloaded_library(program, 
     environment = without_kafka.environment() | {"DATABASE_URL": url_of(without_kafka)}
     subprocess.run(command, cwd=folder, env=environment, check=True, timeout=limit(30))
     assert without_kafka.sql("TABLE balances") == without_kafka.sql("TABLE outbox.inbox") == []
+
+
+@pytest.mark.parametrize("program", [python.UNIT_TESTS["django"]], indirect=True, ids=["django"])
+@pytest.mark.soak
+def test_a_handlers_test_runs_in_a_clone_such_as_djangos_parallel_tests_have(program, without_kafka):
+    command, folder = program
+    without_kafka.sql("SELECT outbox.grant_operator('billing')")
+    without_kafka.sql("CREATE DATABASE clone TEMPLATE postgres", dbname="template1")
+    environment = without_kafka.environment() | {"DATABASE_URL": url_of(without_kafka).replace("/postgres?", "/clone?")}
+    subprocess.run([*command, "clone"], cwd=folder, env=environment, check=True, timeout=limit(30))

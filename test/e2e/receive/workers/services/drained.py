@@ -19,10 +19,18 @@ def check(worker, db):
 
 if sys.argv[1] == "django":
     from django.db import connection, transaction
-    from django_service import worker
+    from django_service import Balance, Command
+    from django_worker import add_record_for_tests, adopt_for_tests
 
     with transaction.atomic():  # As in a TestCase.
-        check(worker, connection.connection)
+        if "clone" in sys.argv:
+            adopt_for_tests()
+        add_record_for_tests("deposits", "7", "cy")
+        add_record_for_tests("refunds", b"2", "cy")
+        Command.worker.drain()
+        assert Balance.objects.get().balance == 5
+        Balance.objects.all().delete()
+        check(Command.worker, connection.connection)
         transaction.set_rollback(True)
 else:
     from sqlalchemy_service import sessions, worker

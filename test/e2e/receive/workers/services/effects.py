@@ -12,8 +12,9 @@ from worker import DoNotRetry, Worker
 
 framework, transaction = sys.argv[1], None
 if framework == "django":
+    import django_project  # noqa: F401
     from django.db import connection
-    from django_service import atomic as transaction
+    from django_worker import atomic as transaction
 elif framework == "sqlalchemy":
     from sqlalchemy_service import in_session as transaction
 
