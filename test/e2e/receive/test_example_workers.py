@@ -73,8 +73,8 @@ def program(request, built, tmp_path_factory):
 def make_billing(cluster, kafka, unique, closing):
     """make_billing(…) sets up the database of the consumer `billing`. Nothing else here depends on the kind of database."""
 
-    def make(timeout="1 hour", attempts=100):
-        billing = Billing(cluster, kafka, unique, closing)
+    def make(timeout="1 hour", attempts=100, topic_config=None):
+        billing = Billing(cluster, kafka, unique, closing, topic_config)
         install_outbox(cluster, kafka)
         cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
         subscribe = "SELECT outbox.subscribe_inbox(%s, %s, attempts => %s, backoff => '10 ms', backoff_cap => '10 ms', timeout => %s)"
@@ -99,9 +99,9 @@ def trace_of(n):
 class Billing:
     """The topics of the consumer, and the processes of its service. The test's `cluster` has its tables and inboxes."""
 
-    def __init__(self, cluster, kafka, unique, closing):
+    def __init__(self, cluster, kafka, unique, closing, topic_config=None):
         self.cluster, self.kafka, self._unique, self._closing = cluster, kafka, unique, closing
-        self.topics = {name: kafka.create_topic(f"{unique}_{name}", partitions=1) for name in (*SUBSCRIPTIONS, "answers")}
+        self.topics = {name: kafka.create_topic(f"{unique}_{name}", 1, topic_config) for name in (*SUBSCRIPTIONS, "answers")}
         with contextlib.suppress(confluent_kafka.KafkaException):  # All tests share this topic. Their keys differ.
             kafka.create_topic("receipts", partitions=1)
         self._producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
@@ -264,7 +264,6 @@ def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record
     billing = make_billing(attempts=3)
     odd_traces = [[], [None], ["nonsense"], [b"\0\xff\""], ["0" * 40_000], [trace_of(1), trace_of(2)]]
     odd = [billing.send("odd", headers=[("traceparent", trace) for trace in traces]) for traces in odd_traces]
-    odd.append(billing.send("odd", timestamp=1_800_000_000_000_000))  # Microseconds, which Kafka takes for the year 59009.
     fails_twice, fails_always = billing.send("a", fail_until=2), billing.send("b", fail_until=1000)
     unknown = billing.send("c", "surprises")
     billing.start(program, lease=3600)
@@ -365,6 +364,17 @@ def test_other_records_run_beside_the_third_attempt_of_one_that_has_only_failed(
     billing.wait_effects(1)
     assert billing.attempts() == [(other, 1)]
     holder.close()
+
+
+@each_worker
+@pytest.mark.soak
+def test_a_timestamp_after_the_year_9999_does_no_harm(program, make_billing):
+    billing = make_billing(topic_config={"message.timestamp.after.max.ms": 2**62})
+    n = billing.send("a", timestamp=1_800_000_000_000_000)  # A producer has written microseconds.
+    wait_until(lambda: billing.cluster.value("SELECT timestamp > '10000-01-01' FROM outbox.inbox"), 60)
+    billing.start(program)
+    billing.wait_effects(1)
+    assert billing.attempts() == [(n, 1)]
 
 
 @pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)
