@@ -58,7 +58,8 @@ class Worker:
         """Works until SIGTERM or SIGINT, and returns when the running handlers have finished."""
         self._url, self._stopping, self._local = url, False, threading.local()
         self._jobs: dict[Future[Call | None], tuple[Record, float, float]] = {}  # The record, its start, its next extension.
-        self._suspect, self._alone_until = None, 0.0  # A job whose record may kill the process. No other begins beside it.
+        self._suspect: Future[Call | None] | None = None  # A job whose record may kill the process. No other begins beside it.
+        self._alone_until = 0.0
         for stop in (signal.SIGTERM, signal.SIGINT):
             signal.signal(stop, lambda *_: setattr(self, "_stopping", True))
         with ThreadPoolExecutor(self.concurrency) as threads:
