@@ -2,6 +2,7 @@
 
 DROP FUNCTION IF EXISTS outbox._warn_of_other_relays();
 DROP FUNCTION IF EXISTS outbox._subscription_to_receive;
+DROP FUNCTION IF EXISTS outbox._way_on;
 
 CREATE TABLE outbox._rule_keeping (
   one_row       boolean PRIMARY KEY DEFAULT true CHECK (one_row),

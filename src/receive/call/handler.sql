@@ -1,31 +1,9 @@
 -- Subscriptions, watched groups and acknowledgements share these checks of arguments, and handlers. A handler is a function of the users
 -- with the role that it runs as (handler.hpp).
 
-CREATE FUNCTION outbox._check_name(what text, name text) RETURNS void
-LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  IF coalesce(octet_length(name), 0) NOT BETWEEN 1 AND 255 THEN
-    RAISE USING
-      ERRCODE = CASE WHEN name IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
-      MESSAGE = format('%s must not be %s', what, CASE WHEN name IS NULL THEN 'null' WHEN name = '' THEN 'empty' ELSE 'so long' END),
-      DETAIL = 'A name has 1 to 255 bytes.', HINT = 'For example, use the name of the service.';
-  END IF;
-  -- Kafka allows such a name, and somebody may be using one, so this is no error.
-  IF name <> btrim(name, E' \t\r\n') THEN
-    RAISE WARNING USING MESSAGE = format('%s "%s" has spaces around it', what, name),
-      DETAIL = format('It is not the same name as "%s".', btrim(name, E' \t\r\n')), HINT = 'Leave them out, unless they are meant.';
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._check_name(text, text) IS 'an error unless this can be the name of a subscription, a group or a consumer';
-
 CREATE FUNCTION outbox._check_topic_name(topic text) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox._check_message($1, NULL, NULL, NULL) $$;
 COMMENT ON FUNCTION outbox._check_topic_name(text) IS 'an error unless Kafka takes this as the name of a topic';
-
-CREATE TYPE outbox._handler AS (function text, role text, owner text, search_path text);
-COMMENT ON TYPE outbox._handler IS 'a function, the role that it runs as, who owned it when it was registered, and the search_path at that time';
 
 CREATE FUNCTION outbox._check_handler(function oid) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp

@@ -3,13 +3,6 @@
 --
 -- All subscriptions that a name stands for have one role. Otherwise a team could put records into the loop of another.
 
-CREATE TABLE outbox._consumer_member (
-  subscription text COLLATE "C" PRIMARY KEY,
-  consumer     text COLLATE "C" NOT NULL
-);
-CREATE INDEX _consumer_member_consumer ON outbox._consumer_member (consumer);
-COMMENT ON TABLE outbox._consumer_member IS 'the subscriptions whose consumer has another name than they have';
-
 CREATE FUNCTION outbox._consumer_of(name text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -94,8 +87,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._set_consumer IS 'outbox.set_consumer() for a role';
-
-CREATE FUNCTION outbox.set_consumer(subscription text, consumer text) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_set_consumer';
-COMMENT ON FUNCTION outbox.set_consumer IS
-  'has a subscription answer under this name, and outbox.receive() of this name take its records too; NULL: its own';

@@ -18,7 +18,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._check_topic_name(topic);
-  IF NOT has_function_privilege(role, 'outbox.enqueue(text, text, text, jsonb, timestamptz, text)', 'EXECUTE') THEN
+  IF NOT outbox._is_producer(role) THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('permission denied to answer on topic "%s"', topic),
       DETAIL = format('Answers are enqueued, and "%s" is not a producer.', role),
@@ -27,11 +27,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._check_ack_topic IS 'an error unless a role can send answers to a topic';
-
-CREATE FUNCTION outbox._is_of_copy(its outbox._subscription) RETURNS boolean
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT replace((its.handler).function, '"', '') ~ '^outbox[.](mirror|_read_description)[(]' $$;
-COMMENT ON FUNCTION outbox._is_of_copy IS 'whether a subscription belongs to a mirror or a followed schema';
 
 CREATE FUNCTION outbox._set_subscription(wanted text, new_ordering text, new_limit integer, new_ack_topic text,
                                          reports boolean, caller text) RETURNS void
@@ -72,9 +67,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._set_subscription IS 'outbox.set_subscription() for a role';
-
-CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
-                                        ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_set_subscription';
-COMMENT ON FUNCTION outbox.set_subscription IS
-  'sets what a failed record holds up, how many may wait, and how senders learn of its progress; NULL keeps a value';

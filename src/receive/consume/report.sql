@@ -1,14 +1,5 @@
 -- What a subscription with report_offsets commits under its consumer group (report.hpp).
 
--- Two teams may use the same names for a database and a subscription. The name is stored, and so outlasts a restore.
-CREATE FUNCTION outbox._group_name(subscription text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT format('outbox.%s.%s', left(regexp_replace(subscription COLLATE "C", '[^A-Za-z0-9._-]', '_', 'g'), 200),
-                left(encode(sha256(convert_to(outbox._this_database() || '/' || subscription, 'UTF8')), 'hex'), 12))
-$$;
-COMMENT ON FUNCTION outbox._group_name IS 'the name of a consumer group that no other subscription has';
-
 CREATE FUNCTION outbox._offsets_to_report(name text) RETURNS TABLE (partition integer, next bigint)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$

@@ -7,9 +7,6 @@ SELECT p.subscription, p.partition, p.next, coalesce(p.next > 0, false) AS had_b
 FROM outbox._position p;
 COMMENT ON VIEW outbox._question IS 'the time for which Kafka is asked an offset, if any, with the position before the question';
 
-CREATE TYPE outbox._answer AS (partition integer, first_offset bigint, end_offset bigint, at_time bigint, committed bigint);
-COMMENT ON TYPE outbox._answer IS 'what Kafka has told of a partition';
-
 CREATE FUNCTION outbox._stop_subscription(name text, code text, reason text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -17,17 +14,16 @@ BEGIN
   RAISE WARNING 'outbox: subscription "%" is stopped: %', $1, $3;
   UPDATE outbox._subscription s SET version = DEFAULT, stopped = true, code = $2, reason = $3, since = now() WHERE s.name = $1;
   UPDATE outbox._position SET read_in_this_log = 0
-  WHERE subscription = name AND code IN ('topic_recreated', 'topic_deleted')
-    AND subscription NOT IN (SELECT mirror.name FROM outbox._mirror AS mirror);
-  PERFORM outbox._mirror_has_stopped($1, $2);
+  WHERE subscription = name AND code IN ('topic_recreated', 'topic_deleted') AND NOT outbox._writes_table(name);
+  PERFORM outbox._after_stop(name, code);
 END
 $$;
 COMMENT ON FUNCTION outbox._stop_subscription IS 'stops a subscription until an operator lets it go on';
 
-CREATE FUNCTION outbox._way_on(subscription text, for_a_mirror text) RETURNS text
+CREATE FUNCTION outbox._way_on(subscription text, for_a_table text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT CASE WHEN subscription IN (SELECT name FROM outbox._mirror) THEN for_a_mirror
+  SELECT CASE WHEN outbox._writes_table(subscription) THEN for_a_table
               ELSE format('outbox.recover_subscription(%L) goes on in all partitions', subscription) END
          || CASE subscription WHEN 'outbox.acks' THEN '. First have the consumers replay their lost answers, or those '
                                                       'messages are compensated' ELSE '' END
@@ -126,7 +122,7 @@ BEGIN
   END IF;
   PERFORM outbox._note_late_beginning(name, answer) WHERE asked @? '$[*] ? (@.next == null)';
   news := ARRAY(SELECT c FROM outbox._news_of_positions(name, answer) c);
-  PERFORM outbox._mirror_begins_late($1)
+  PERFORM outbox._after_late_start(name)
   FROM outbox._positions_of(name) p JOIN unnest(news) c USING (partition)
   WHERE p.next IS NULL AND p.start_at = '-infinity' AND c.first_offset > 0
   LIMIT 1;

@@ -45,7 +45,7 @@ BEGIN
   SELECT count(*) >= its.consumed, coalesce(min(consumed_at), 'infinity') INTO knows_all, known_since
   FROM outbox._consumed_id
   WHERE subscription = its.name AND its.deduplicate
-    AND consumed_at > now() - current_setting('outbox.inbox_retention')::interval / 2;
+    AND consumed_at > now() - outbox._inbox_retention() / 2;
   knows_all := knows_all AND NOT EXISTS (SELECT FROM outbox._position
                                          WHERE subscription = its.name AND start_at IS NULL);
   UPDATE outbox._position
@@ -97,7 +97,7 @@ DECLARE
 BEGIN
   PERFORM outbox._change_own_subscription(wanted, caller, 'outbox.recover_subscription');
   SELECT * INTO its FROM outbox._subscription WHERE name = wanted;
-  why_not := CASE WHEN wanted IN (SELECT name FROM outbox._mirror) THEN 'It is a mirror.'
+  why_not := CASE WHEN outbox._writes_table(wanted) THEN 'It is a mirror.'
                   WHEN its.code = 'function_crashed' THEN 'It has stopped because of its function.'
                   WHEN NOT its.stopped AND NOT its.paused THEN 'It is neither stopped nor paused.' END;
   IF why_not IS NOT NULL THEN
@@ -122,8 +122,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._recover_subscription IS 'outbox.recover_subscription() for a role';
-
-CREATE FUNCTION outbox.recover_subscription(name text) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_recover_subscription';
-COMMENT ON FUNCTION outbox.recover_subscription IS
-  'goes on after Kafka has deleted unread records, or in a topic that was replaced, and skips what has acted';

@@ -5,7 +5,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   IF EXISTS (SELECT FROM outbox._subscription
-             WHERE name = subscription AND name NOT IN (SELECT name FROM outbox._mirror)
+             WHERE name = subscription AND NOT outbox._writes_table(name)
                AND (code = 'offsets_expired' OR code = 'topic_recreated' AND isfinite(to_time))) THEN
     RAISE WARNING USING
       MESSAGE = format('this seek may make subscription "%s" skip or repeat records', subscription),
@@ -25,10 +25,7 @@ DECLARE
 BEGIN
   PERFORM outbox._change_own_subscription($1, caller, 'outbox.seek');
   PERFORM outbox._warn_of_blind_seek(name, to_time) WHERE partition IS NULL;
-  PERFORM outbox._warn_of_repeats($1)
-  WHERE to_time < 'infinity'
-     OR EXISTS (SELECT FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $3 AND p.next > to_offset);
-  PERFORM outbox._mirror_seeks($1, to_offset, to_time, $3);
+  PERFORM outbox._before_seek(name, to_offset, to_time, partition);
   PERFORM outbox._rewind_inbox($1, $3, coalesce(to_offset, 0)) WHERE to_time IS DISTINCT FROM 'infinity';
   UPDATE outbox._position p
   SET next = to_offset, last_offset = NULL, waiting_since = NULL, attempts = 0,
@@ -50,9 +47,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._seek IS 'outbox.seek() for a role, with its start as text';
-
-CREATE FUNCTION outbox.seek(name text, start anycompatible, partition integer DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_seek';
-COMMENT ON FUNCTION outbox.seek IS
-  'moves all partitions, or one, to earliest, latest, a time or an offset; the function is called again for records '
-  'that it has had';

@@ -1,10 +1,6 @@
 -- A subscription with an ack_topic answers each record, in the transaction in which that is finished or dies.
 -- ack/ack_topic.sql reads these answers at the sender.
 
-CREATE FUNCTION outbox._enqueue_as(role text, topic text, payload text, key text, headers jsonb) RETURNS void
-LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_enqueue_as';
-COMMENT ON FUNCTION outbox._enqueue_as IS 'outbox.enqueue() with the rights of a role';
-
 -- The header ack_status marks an answer, so that two subscriptions cannot answer each other for ever.
 CREATE FUNCTION outbox._send_answer(wanted text, key bytea, headers jsonb, result jsonb, error_code text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -3,8 +3,8 @@
 CREATE FUNCTION outbox._lock_dead(name text, code text, of_key text, OUT in_inbox uuid[], OUT passed uuid[])
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-  -- A mirror's batch locks its subscription before its dead records.
-  SELECT FROM outbox._subscription AS its JOIN outbox._mirror USING (name) WHERE its.name = $1 FOR NO KEY UPDATE OF its;
+  -- A batch that writes a table locks its subscription before its dead records.
+  SELECT FROM outbox._subscription AS its WHERE its.name = $1 AND outbox._writes_table($1) FOR NO KEY UPDATE;
   SELECT ARRAY(SELECT record_id FROM outbox._inbox
                WHERE subscription = name AND state = 'dead'
                  AND (code IS NULL OR error_code = code) AND (of_key IS NULL OR key = convert_to(of_key, 'UTF8'))
@@ -39,7 +39,9 @@ BEGIN
     END;
   END LOOP;
   PERFORM outbox._settle_in_inbox(its, dead.in_inbox, NULL);
-  PERFORM outbox._tell_of_newer_records(name) WHERE cardinality(dead.passed) > failed;
+  IF cardinality(dead.passed) > failed THEN
+    PERFORM outbox._tell_of_newer_records(name);
+  END IF;
   IF failed > 0 THEN
     RAISE WARNING USING
       MESSAGE = format('%s of subscription "%s" failed again', outbox._plural(failed, 'record'), name),
@@ -49,11 +51,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._resend_records IS 'outbox.resend_records() for a role';
-
-CREATE FUNCTION outbox.resend_records(subscription text, error_code text DEFAULT NULL, key text DEFAULT NULL)
-RETURNS bigint
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_resend_records';
-COMMENT ON FUNCTION outbox.resend_records IS 'resends the dead records that match, and returns their number';
 
 -- An id that is no text stands in the headers as a bytea is written.
 CREATE FUNCTION outbox._ids_of_settled(ids uuid[]) RETURNS bytea[]
@@ -77,8 +74,7 @@ BEGIN
   PERFORM outbox._check_discard_reason('records', reason);
   dead := outbox._lock_dead(name, code, of_key);
   PERFORM outbox._settle_in_inbox(its, dead.in_inbox, reason);
-  PERFORM outbox._take_dead_record(one, reason) FROM unnest(dead.passed) AS one;
-  PERFORM outbox._mirror_differs(name, 'record_discarded') WHERE dead.passed <> '{}';
+  PERFORM outbox._discard_passed(name, dead.passed, reason) WHERE dead.passed <> '{}';
   message_ids := outbox._ids_of_settled(dead.in_inbox || dead.passed);
   IF forget_ids THEN
     DELETE FROM outbox._consumed_id WHERE subscription = name AND id = ANY (message_ids);
@@ -89,9 +85,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._discard_records IS 'outbox.discard_records() for a role';
-
-CREATE FUNCTION outbox.discard_records(subscription text, reason text, error_code text DEFAULT NULL,
-                                       key text DEFAULT NULL, forget_ids boolean DEFAULT false) RETURNS bigint
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_discard_records';
-COMMENT ON FUNCTION outbox.discard_records IS
-  'discards the dead records that match, and returns their number; with forget_ids a replay of them is not skipped';

@@ -10,11 +10,6 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan =
 AS $$ SELECT EXISTS (SELECT FROM outbox._inbox WHERE subscription = name AND key_hash = its_key AND id < its_id) $$;
 COMMENT ON FUNCTION outbox._waits_behind_another IS 'whether an earlier record of the key is in the inbox';
 
-CREATE FUNCTION outbox.complete(lease text, result jsonb DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_complete';
-COMMENT ON FUNCTION outbox.complete IS
-  'finishes a record in the transaction of its work; an error if it is already finished, discarded or given up';
-
 -- If the number of the lease is the record's next one, the transaction that took it was rolled back, and nobody has
 -- had the record since. Its attempt is then not counted yet, and neither is that of a snoozed lease.
 CREATE FUNCTION outbox._attempt_of(place tid, given text, caller text, called regproc, OUT its outbox._subscription,
@@ -66,12 +61,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._fail IS 'outbox.fail() for a role and a locked record';
 
-CREATE FUNCTION outbox.fail(lease text, reason text, retry boolean DEFAULT true, error_code text DEFAULT NULL)
-RETURNS boolean
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_fail';
-COMMENT ON FUNCTION outbox.fail IS
-  'has a record tried again after its back-off, or makes it a dead record; false if it is finished or leased again';
-
 CREATE FUNCTION outbox._check_duration(duration interval, action text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -101,11 +90,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._snooze IS 'outbox.snooze() for a role and a locked record';
 
-CREATE FUNCTION outbox.snooze(lease text, "interval" interval) RETURNS boolean
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_snooze';
-COMMENT ON FUNCTION outbox.snooze IS
-  'keeps a record from being received for this time, and gives its attempt back; false as for outbox.fail()';
-
 -- A snooze stays one, so an operator who ends it costs the record no attempt.
 CREATE FUNCTION outbox._extend_lease(place tid, given text, caller text, duration interval) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
@@ -123,8 +107,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._extend_lease IS 'outbox.extend_lease() for a role and a locked record';
-
-CREATE FUNCTION outbox.extend_lease(lease text, "interval" interval) RETURNS boolean
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_extend_lease';
-COMMENT ON FUNCTION outbox.extend_lease IS
-  'lets a lease or a snooze run out after this time from now, and keeps the attempt counted; false as for outbox.fail()';

@@ -3,10 +3,6 @@
 -- A plan is often made while the inbox is empty, and is kept when it is full. So the functions of this folder turn off
 -- the plans that read all rows of a subscription: sequential scans, bitmap scans and sorts.
 
-CREATE FUNCTION outbox._wake_receiver(subscription text) RETURNS void
-LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_wake_receiver';
-COMMENT ON FUNCTION outbox._wake_receiver IS 'wakes a waiting outbox.receive() at the end of this transaction';
-
 CREATE VIEW outbox._noted_records AS
 SELECT note.ctid AS place, note.subscription, note.noted_at, note.xid,
        (SELECT CASE WHEN first.state = 'queued' AND NOT first.is_rewound THEN first.record_id END
@@ -35,10 +31,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._inbox_front IS 'the times of the first due record and of the first note, see front.hpp';
-
-CREATE FUNCTION outbox._find_front(name text, OUT due_from timestamptz, OUT noted_from timestamptz)
-LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_find_front';
-COMMENT ON FUNCTION outbox._find_front IS 'outbox._inbox_front() from where this session has last found it';
 
 CREATE FUNCTION outbox._next_due(name text, after timestamptz, until timestamptz) RETURNS timestamptz
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -72,12 +72,6 @@ BEGIN
   ELSE
     PERFORM outbox._check_manager(wanted, (inboxes[1].handler).role, caller, 'outbox.receive');
   END IF;
-  IF NOT outbox._is_adopted() THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = format('subscription "%s" is in a copy of its database', wanted),
-      DETAIL = 'The original may hand out the same records.',
-      HINT = 'If this copy replaces the original, call outbox.adopt().';
-  END IF;
   FOREACH its IN ARRAY inboxes LOOP
     IF (its.handler).role <> (inboxes[1].handler).role THEN
       RAISE insufficient_privilege USING
@@ -87,6 +81,9 @@ BEGIN
     END IF;
     PERFORM outbox._check_role((its.handler).role, its.role_id, NULL, NULL);
   END LOOP;
+  IF NOT outbox._may_hand_out(wanted) THEN
+    inboxes := '{}';
+  END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox._inboxes_to_receive IS
@@ -166,15 +163,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._lease_records IS 'one try of outbox.receive() for a role';
 
--- A call that has waited through the update from 0.8 learns of that only when it takes its next lock, which is in here.
-CREATE FUNCTION outbox._receive(name text, due_from timestamptz, noted_from timestamptz, most integer,
-                                will_wait boolean, caller text)
-RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
-               key bytea, payload bytea, headers jsonb, "timestamp" timestamptz, message_id text, attempt integer)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT * FROM outbox._lease_records(name, most, will_wait, caller) $$;
-COMMENT ON FUNCTION outbox._receive IS 'outbox._lease_records() as the library calls it in a database of 0.8';
-
 CREATE FUNCTION outbox._next_due_for(wanted text, after timestamptz, until timestamptz) RETURNS timestamptz
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -185,11 +173,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._next_due_for IS 'outbox._next_due() of all inboxes of a consumer';
-
-CREATE FUNCTION outbox.receive(subscription text, max_records integer DEFAULT 1, wait interval DEFAULT '0')
-RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
-               key text, payload text, key_bytes bytea, payload_bytes bytea, headers jsonb, "timestamp" timestamptz,
-               message_id text, attempt integer)
-LANGUAGE c VOLATILE ROWS 10 AS 'MODULE_PATHNAME', 'outbox_receive';
-COMMENT ON FUNCTION outbox.receive IS
-  'leases records of a subscription or a consumer for their timeout, and waits for some if there are none';

@@ -13,22 +13,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._refuse_record_id IS 'the error for an id that no dead record has';
 
-CREATE FUNCTION outbox._take_dead_record(record_id uuid, discard_reason text, OUT taken outbox._dead_record)
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  UPDATE outbox._dead_record d
-  SET settled_at = clock_timestamp(), settled_by = outbox._acting_role(), discard_reason = $2
-  WHERE d.record_id = $1 AND d.settled_at IS NULL RETURNING * INTO taken;
-  IF NOT FOUND THEN
-    PERFORM outbox._refuse_record_id($1);
-  END IF;
-  DELETE FROM outbox._mirror_dead m WHERE m.record_id = $1;
-END
-$$;
-COMMENT ON FUNCTION outbox._take_dead_record IS
-  'marks a dead record as settled and returns it; of two sessions one gets it';
-
 -- A record can die again after a resend, and then keeps its one row.
 CREATE FUNCTION outbox._settle_in_inbox(its outbox._subscription, ids uuid[], why_discarded text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
@@ -58,57 +42,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._settle_in_inbox IS 'discards locked records, or without a reason makes them due again';
-
-CREATE FUNCTION outbox._call_again(its outbox._subscription, dead outbox._dead_record) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  PERFORM outbox._check_role((its.handler).role, its.role_id, (its.handler).function, 'outbox.subscribe()');
-  PERFORM outbox._send_answer(its.name, dead.key, dead.headers, result, NULL)
-  FROM outbox._call_handler(its.handler, dead.topic, dead.partition, dead."offset", dead.key, dead.payload,
-                            dead.headers, dead."timestamp") AS result;
-END
-$$;
-COMMENT ON FUNCTION outbox._call_again IS 'calls the function of a subscription for a record, in this transaction';
-
-CREATE FUNCTION outbox._resend_passed(its outbox._subscription, record_id uuid, caller text) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  dead outbox._dead_record;
-BEGIN
-  IF its.name IN (SELECT name FROM outbox._mirror) THEN
-    PERFORM outbox._resend_to_mirror(its.name, record_id, caller);
-    RETURN;
-  END IF;
-  dead := outbox._take_dead_record(record_id, NULL);
-  IF (its.handler).function IS NOT NULL THEN
-    PERFORM outbox._call_again(its, dead);
-    RETURN;
-  END IF;
-  -- The record has died before programs took over from a function. It enters the inbox as it would in a batch.
-  PERFORM FROM outbox._subscription WHERE name = its.name FOR NO KEY UPDATE;
-  PERFORM outbox._store_in_inbox(its.name, ARRAY[dead.partition], ARRAY[dead."offset"], ARRAY[dead.key],
-                                 ARRAY[dead.payload], ARRAY[dead.headers], ARRAY[dead."timestamp"], NULL, NULL, NULL);
-  INSERT INTO outbox._unconsumed VALUES (its.name, -1);
-END
-$$;
-COMMENT ON FUNCTION outbox._resend_passed IS 'resends a dead record that its partition has passed';
-
-CREATE FUNCTION outbox._tell_of_newer_records(name text) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  IF name <> 'outbox.acks' AND NOT EXISTS (SELECT FROM outbox._mirror AS mirror WHERE mirror.name = $1) THEN
-    RAISE WARNING USING
-      MESSAGE = format('newer records of subscription "%s" may have acted before those that are resent', name),
-      DETAIL = 'With the ordering ''partition'', a dead record does not hold up its key.',
-      HINT = format('Check the data of their keys. outbox.set_subscription(%L, ordering => ''key'') keeps the order '
-                    'from now on.', name);
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._tell_of_newer_records IS 'warns that a resend may overwrite newer data';
 
 CREATE FUNCTION outbox._subscription_of(wanted uuid, caller text, called regproc) RETURNS outbox._subscription
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
@@ -150,10 +83,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._retry_record IS 'outbox.retry_record() for a role';
 
-CREATE FUNCTION outbox.retry_record(record_id uuid) RETURNS boolean
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_retry_record';
-COMMENT ON FUNCTION outbox.retry_record IS 'ends the back-off of a failed record in an inbox; false for any other';
-
 CREATE FUNCTION outbox._resend_record(record_id uuid, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -175,11 +104,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._resend_record IS 'outbox.resend_record() for a role';
-
-CREATE FUNCTION outbox.resend_record(record_id uuid) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_resend_record';
-COMMENT ON FUNCTION outbox.resend_record(uuid) IS
-  'calls the function for a dead record in the current transaction, or lets programs receive it again';
 
 CREATE FUNCTION outbox._check_discard_reason(what text, reason text) RETURNS void
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
@@ -219,14 +143,9 @@ BEGIN
   IF (outbox._lock_in_inbox(record_id)).state IS NOT NULL THEN
     PERFORM outbox._settle_in_inbox(its, ARRAY[record_id], reason);
   ELSE
-    PERFORM outbox._take_dead_record(record_id, reason), outbox._mirror_differs(its.name, 'record_discarded');
+    PERFORM outbox._discard_passed(its.name, ARRAY[record_id], reason);
   END IF;
   PERFORM outbox._tell_of_kept_ids(its, outbox._ids_of_settled(ARRAY[record_id]));
 END
 $$;
 COMMENT ON FUNCTION outbox._discard_record IS 'outbox.discard_record() for a role';
-
-CREATE FUNCTION outbox.discard_record(record_id uuid, reason text) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_discard_record';
-COMMENT ON FUNCTION outbox.discard_record(uuid, text) IS
-  'gives up a dead or waiting record; who did it, when and why is kept in outbox.settled_dead_records';

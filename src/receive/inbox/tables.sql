@@ -2,7 +2,6 @@
 
 CREATE SEQUENCE outbox._inbox_id AS bigint;
 COMMENT ON SEQUENCE outbox._inbox_id IS 'the order in which records have entered the inbox';
-SELECT pg_extension_config_dump('outbox._inbox_id', '');
 
 -- lease.cpp reads columns by their numbers.
 CREATE TABLE outbox._inbox (
@@ -67,20 +66,3 @@ CREATE TABLE outbox._unconsumed (
 COMMENT ON TABLE outbox._unconsumed IS
   'records that have left the inbox without effect, until they are subtracted from outbox._subscription.consumed';
 ALTER TABLE outbox._unconsumed REPLICA IDENTITY FULL;
-
-DO $$
-DECLARE
-  name text;
-BEGIN
-  FOREACH name IN ARRAY ARRAY['outbox._inbox', 'outbox._key_note', 'outbox._unconsumed'] LOOP
-    PERFORM pg_extension_config_dump(name::regclass, '');
-    EXECUTE format(
-      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s
-       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
-       CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON %1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
-       ALTER TABLE %1$s ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
-       COMMENT ON TRIGGER ignore_replicated ON %1$s IS ''leaves out what logical replication brings'';
-       COMMENT ON TRIGGER guard_truncate ON %1$s IS ''refuses TRUNCATE'';', name);
-  END LOOP;
-END
-$$;

@@ -24,13 +24,7 @@ RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  IF NOT current_setting('outbox.allow_data_loss')::boolean THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'outbox.add_record_for_tests() is not allowed in this database',
-      DETAIL = 'It makes up a record that nobody has sent, and outbox.allow_data_loss is off.',
-      HINT = format('If this is a database for tests: ALTER DATABASE %I SET outbox.allow_data_loss = on, as a '
-                    'superuser, and connect again.', current_database());
-  END IF;
+  PERFORM outbox._require_test_database();
   PERFORM outbox._check_own(name, caller, 'outbox.add_record_for_tests');
   PERFORM FROM outbox._subscription AS its WHERE its.name = $1 FOR KEY SHARE;
   PERFORM outbox._require_programs(outbox._own_subscription(name, caller, 'outbox.add_record_for_tests'));
@@ -40,9 +34,3 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._add_record_for_tests IS 'outbox.add_record_for_tests() for a role';
-
-CREATE FUNCTION outbox.add_record_for_tests(subscription text, payload anycompatible, key text DEFAULT NULL,
-                                            headers jsonb DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_add_record_for_tests';
-COMMENT ON FUNCTION outbox.add_record_for_tests IS
-  'puts a record into an inbox as if Kafka had brought it; only where a superuser has set outbox.allow_data_loss';

@@ -1,10 +1,5 @@
 -- Each function here says in words what is known of a message in one state.
 
-CREATE FUNCTION outbox._plural(n bigint, word text) RETURNS text
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT $1 || ' ' || $2 || CASE WHEN $1 = 1 THEN '' ELSE 's' END $$;
-COMMENT ON FUNCTION outbox._plural(bigint, text) IS 'a number with a word, in the plural but for one';
-
 CREATE FUNCTION outbox._time(moment timestamptz) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
 AS $$ SELECT $1::timestamptz(0)::text $$;

@@ -1,0 +1,122 @@
+-- Gives the shared files of receive/ in the extension what src/managed/source/inbox/side.sql gives them at a source.
+
+-- ---- the server
+
+CREATE FUNCTION outbox._wake_receiver(subscription text) RETURNS void
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_wake_receiver';
+COMMENT ON FUNCTION outbox._wake_receiver IS 'wakes a waiting outbox.receive() at the end of this transaction';
+
+CREATE FUNCTION outbox._find_front(name text, OUT due_from timestamptz, OUT noted_from timestamptz)
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_find_front';
+COMMENT ON FUNCTION outbox._find_front IS 'outbox._inbox_front() from where this session has last found it';
+
+CREATE FUNCTION outbox._enqueue_as(role text, topic text, payload text, key text, headers jsonb) RETURNS void
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_enqueue_as';
+COMMENT ON FUNCTION outbox._enqueue_as IS 'outbox.enqueue() with the rights of a role';
+
+CREATE FUNCTION outbox._inbox_retention() RETURNS interval
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT current_setting('outbox.inbox_retention')::interval
+$$;
+COMMENT ON FUNCTION outbox._inbox_retention IS 'for how long the id of a consumed record is kept';
+
+CREATE FUNCTION outbox._require_test_database() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF NOT current_setting('outbox.allow_data_loss')::boolean THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'outbox.add_record_for_tests() is not allowed in this database',
+      DETAIL = 'It makes up a record that nobody has sent, and outbox.allow_data_loss is off.',
+      HINT = format('If this is a database for tests: ALTER DATABASE %I SET outbox.allow_data_loss = on, as a '
+                    'superuser, and connect again.', current_database());
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._require_test_database IS 'an error unless records for tests may be added';
+
+-- ---- the identity of the database
+
+CREATE FUNCTION outbox._may_hand_out(wanted text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF NOT outbox._is_adopted() THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('subscription "%s" is in a copy of its database', wanted),
+      DETAIL = 'The original may hand out the same records.',
+      HINT = 'If this copy replaces the original, call outbox.adopt().';
+  END IF;
+  RETURN true;
+END
+$$;
+COMMENT ON FUNCTION outbox._may_hand_out IS 'true, or in a copy of the database an error';
+
+CREATE FUNCTION outbox._after_subscribe(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._bind_registrations();
+  -- The identity, by which a copy knows that it is one, is stored with the first segment.
+  PERFORM outbox._open_segment() WHERE NOT EXISTS (SELECT FROM outbox._identity) AND outbox._is_adopted();
+END
+$$;
+COMMENT ON FUNCTION outbox._after_subscribe IS 'binds a new or changed subscription to its role and this database';
+
+-- Two teams may use the same names for a database and a subscription. The name is stored, and so outlasts a restore.
+CREATE FUNCTION outbox._group_name(subscription text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT format('outbox.%s.%s', left(regexp_replace(subscription COLLATE "C", '[^A-Za-z0-9._-]', '_', 'g'), 200),
+                left(encode(sha256(convert_to(outbox._this_database() || '/' || subscription, 'UTF8')), 'hex'), 12))
+$$;
+COMMENT ON FUNCTION outbox._group_name IS 'the name of a consumer group that no other subscription has';
+
+-- ---- mirrors
+
+CREATE FUNCTION outbox._writes_table(wanted text) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT EXISTS (SELECT FROM outbox._mirror WHERE name = wanted)
+$$;
+COMMENT ON FUNCTION outbox._writes_table IS 'whether a subscription is a mirror';
+
+CREATE FUNCTION outbox._is_of_copy(its outbox._subscription) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT replace((its.handler).function, '"', '') ~ '^outbox[.](mirror|_read_description)[(]' $$;
+COMMENT ON FUNCTION outbox._is_of_copy IS 'whether a subscription belongs to a mirror or a followed schema';
+
+CREATE FUNCTION outbox._after_stop(name text, code text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._mirror_has_stopped(name, code)
+$$;
+COMMENT ON FUNCTION outbox._after_stop IS 'a subscription has stopped with this code';
+
+CREATE FUNCTION outbox._after_late_start(name text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._mirror_begins_late(name)
+$$;
+COMMENT ON FUNCTION outbox._after_late_start IS 'a subscription starts at earliest, which is not offset 0';
+
+CREATE FUNCTION outbox._before_seek(name text, to_offset bigint, to_time timestamptz, partition integer) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._warn_of_repeats($1)
+  WHERE to_time < 'infinity'
+     OR EXISTS (SELECT FROM outbox._position p WHERE p.subscription = $1 AND p.partition = $4 AND p.next > to_offset);
+  PERFORM outbox._mirror_seeks($1, to_offset, to_time, $4);
+END
+$$;
+COMMENT ON FUNCTION outbox._before_seek IS 'the positions of a subscription are about to move';
+
+CREATE FUNCTION outbox._before_unsubscribe(name text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  DELETE FROM outbox._mirror m WHERE m.name = $1;
+  DELETE FROM outbox._mirror_difference d WHERE d.mirror = $1;
+$$;
+COMMENT ON FUNCTION outbox._before_unsubscribe IS 'a subscription is about to be removed';
