@@ -78,6 +78,7 @@ DECLARE
   mode text := outbox._begin_call(relay);
 BEGIN
   IF changes IS NULL THEN
+    PERFORM pg_try_advisory_lock_shared(1869968482, 3);  -- See outbox._relay_sessions.
     RETURN (SELECT coalesce(json_agg(guarded), '[]') FROM outbox._guarded_topic AS guarded);
   END IF;
   INSERT INTO outbox._guarded_topic

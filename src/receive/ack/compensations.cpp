@@ -92,7 +92,7 @@ void Compensations::turn(std::span<const std::unique_ptr<Reader>> readers) {
   if (began < next()) return;
   next_ = began + 1s;
   const auto acks = std::ranges::find_if(readers, [](const auto& reader) {
-    return !reader->definition.is_group && reader->definition.name == "outbox.acks";
+    return reader->definition.kind != Kind::group && reader->definition.name == "outbox.acks";
   });
   std::vector<Due> all;
   const process::Transaction transaction(true);

@@ -71,7 +71,7 @@ void Batch::consume_fetched() {
 bool Batch::lock() {
   static pg::Statement select{"SELECT * FROM outbox._begin_batch($1::uuid)"};
   enum Column : int { handler = 1, timeout_ms, deduplicate, batch_size, partition, next };
-  if (subscription_.is_mirror && !pg::call([this] { return hold::keep_away(subscription_.name.c_str()); }))
+  if (subscription_.kind == Kind::mirror && !pg::call([this] { return hold::keep_away(subscription_.name.c_str()); }))
     return false;
   const pg::Result rows = pg::call([this] { return select(subscription_.version.c_str()); });
   if (rows.count == 0) return false;
@@ -84,7 +84,7 @@ bool Batch::lock() {
       most_ = std::min(most_, std::max(i, found->second.batch_size));
   timeout_ms_ = rows[0].int4(timeout_ms);
   deduplicates_ = rows[0].boolean(deduplicate);
-  if (!subscription_.is_for_programs)
+  if (subscription_.kind != Kind::programs)
     handler_ = pg::call([&rows] { return Handler(rows[0].datum(handler, RECORDOID)); });
   return true;
 }
@@ -177,7 +177,7 @@ void Batch::write_to_mirror() {
   const std::size_t retried = done_ == records_.size() ? mirror->retry_dead() : 0;
   end_calls();
   called_ = static_cast<std::int64_t>(applied.done - applied.dead + retried);
-  has_retried_ = retried > 0 && subscription_.is_mirror;
+  has_retried_ = retried > 0 && subscription_.kind == Kind::mirror;
   awaits_description_ = applied.awaits_description;
   has_news_ = applied.dead > 0 || applied.has_stopped;
 }

@@ -94,7 +94,7 @@ void Batch::call_in_groups(std::vector<Call>& calls, Keys held, const std::deque
   stage_ = Stage::calls;
   called_ = std::ssize(calls);
   try {
-    calls.resize(function.call_in_groups(calls, std::move(held), !inbox_->is_empty()));
+    calls.resize(function.call_in_groups(calls, std::move(held), !inbox_->room().is_empty()));
   } catch (const pg::ErrorInFlight&) {
     done_ = function.current() ? place_of(function.current()) : 0;
     throw;

@@ -26,7 +26,8 @@ Crew::Crew(const process::Place& self) : self_(self.process) {
 std::vector<Definition> Crew::share_of(const std::vector<Definition>& all) const {
   std::vector<Definition> share;
   for (std::size_t i = 0; i < all.size(); i++) {
-    if (!all[i].is_group && std::ranges::find(members_, all[i].name, &Member::long_call) != members_.end()) continue;
+    if (all[i].kind != Kind::group && std::ranges::find(members_, all[i].name, &Member::long_call) != members_.end())
+      continue;
     std::size_t member = i % members_.size();
     while (members_[member].process != self_ && !members_[member].long_call.empty())
       member = (member + 1) % members_.size();

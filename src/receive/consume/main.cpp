@@ -21,10 +21,11 @@
 #include "receive/call/crash_mark.hpp"
 #include "receive/call/lock_wait.hpp"
 #include "receive/consume/crew.hpp"
+#include "receive/consume/definitions.hpp"
+#include "receive/consume/local_subscription.hpp"
 #include "receive/consume/marks.hpp"
 #include "receive/consume/turns.hpp"
 #include "receive/consume/wait.hpp"
-#include "write/config/foreign_server.hpp"
 #include "write/log/situation.hpp"
 
 extern "C" PGDLLEXPORT void outbox_consumer_main(Datum argument);
@@ -54,47 +55,6 @@ class WatchedGroup final : public Reader {
     return lags ? State::stalled : State::idle;
   }
 };
-
-using StoredStates = std::map<std::string, std::string>;  // by version
-
-Ordering ordering_named(std::string_view name) {
-  return name == "key" ? Ordering::key : name == "none" ? Ordering::none : Ordering::partition;
-}
-
-// In a transaction.
-std::vector<Definition> read_definitions(StoredStates& states) {
-  std::vector<Definition> all;
-  std::map<std::string, config::KafkaServer> servers;
-  const bool names_mirrors = pg::call([] { return pg::has(Feature::mirror_problems); });
-  const bool has_states = pg::call([] { return pg::has(Feature::resting_readers); });
-  const bool has_inbox = pg::call([] { return pg::has(Feature::inbox); });
-  constexpr const char* select = "SELECT * FROM outbox._sources ORDER BY is_group, name, topic";
-  for (const pg::Row& row : pg::call([] { return pg::sql(select); })) {
-    const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
-    Definition definition{text(1), text(2), text(3), row.boolean(4)};
-    definition.is_mirror = names_mirrors && row.boolean(6);
-    if (has_states && !row.is_null(7)) states[definition.version] = text(7);
-    if (has_inbox && !definition.is_group) {
-      definition.ordering = ordering_named(text(8));
-      definition.is_for_programs = row.boolean(9);
-      definition.sends_answers = row.boolean(10);
-      if (!row.is_null(11)) definition.consumer_group = text(11);
-    }
-    const auto [known, is_new] = servers.try_emplace(text(5) ? text(5) : "");
-    if (is_new) known->second = config::read_kafka_server(text(5));
-    const config::KafkaServer& server = known->second;
-    if (server.settings) {
-      definition.properties = server.settings->properties;
-      definition.files = server.files;
-      if (pg::call([] { return pg::has(Feature::schemas); })) definition.registry = server.registry;
-    } else {
-      definition.code = server.code;
-      definition.reason = server.reason;
-    }
-    all.push_back(std::move(definition));
-  }
-  return all;
-}
 
 // Lifetime: the process.
 class Consumers final : public process::Job {
@@ -187,7 +147,8 @@ void Consumers::reload() {
   pg::call([&situation] { process::give_way_to_update(!situation.earlier_version.empty()); });
   const bool works = found.extension && situation.may_publish();
   StoredStates states;
-  definitions_ = works ? read_definitions(states) : std::vector<Definition>{};
+  KafkaServers servers;
+  definitions_ = works ? read_definitions(states, servers) : std::vector<Definition>{};
   for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
   marks_.set_needed(pg::call([] { return pg::has(Feature::marks); }) &&
                     std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
@@ -226,19 +187,21 @@ void Consumers::take_share() {
 void Consumers::add(Definition definition) {
   const auto sibling = std::ranges::find_if(readers_, [&definition](const auto& reader) {
     const Definition& other = reader->definition;
-    return other.is_group == definition.is_group && (!definition.is_group || other.name == definition.name) &&
+    const bool is_group = definition.kind == Kind::group;
+    return (other.kind == Kind::group) == is_group && (!is_group || other.name == definition.name) &&
            other.properties == definition.properties && other.files == definition.files;
   });
-  auto client = sibling != readers_.end()
-                    ? (*sibling)->asking_client()
-                    : std::make_shared<kafka::AskingClient>(
-                          definition.properties, definition.is_group ? definition.name : "", wake_.write_end());
+  auto client =
+      sibling != readers_.end()
+          ? (*sibling)->asking_client()
+          : std::make_shared<kafka::AskingClient>(
+                definition.properties, definition.kind == Kind::group ? definition.name : "", wake_.write_end());
   asking_clients_.insert(client);
-  if (definition.is_group) {
+  if (definition.kind == Kind::group) {
     readers_.push_back(std::make_unique<WatchedGroup>(std::move(definition), std::move(client)));
     return;
   }
-  auto subscription = std::make_unique<Subscription>(std::move(definition), std::move(client), wake_.write_end());
+  auto subscription = std::make_unique<LocalSubscription>(std::move(definition), std::move(client), wake_.write_end());
   turns_.add(subscription.get());
   readers_.push_back(std::move(subscription));
 }

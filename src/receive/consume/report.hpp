@@ -1,5 +1,5 @@
 // Commits the progress of a subscription under its consumer group, for lag tools. outbox never reads it back.
-// Owner: a subscription. C++ code, outside of transactions.
+// Owner: a subscription. No server calls.
 #pragma once
 
 #include "base/kafka/committer.hpp"
@@ -12,7 +12,12 @@ class Report {
   explicit Report(const Definition& subscription)
       : subscription_(subscription), committer_(subscription.properties, subscription.consumer_group) {}
 
-  void send_if_due();
+  // If so, the caller stores refusal(), finds the offsets, and calls commit().
+  bool is_due();
+  // Why Kafka keeps refusing the commits, once a minute; else empty.
+  [[nodiscard]] const std::string& refusal() const { return refusal_; }
+  // `took`: the time to find them.
+  void commit(kafka::Committer::Offsets offsets, Clock::duration took);
   [[nodiscard]] Clock::time_point next() const { return next_; }
 
  private:
@@ -20,6 +25,7 @@ class Report {
   kafka::Committer committer_;
   kafka::Committer::Offsets committed_;
   int failures_ = 0;  // in a row
+  std::string refusal_;
   Clock::time_point next_{};
   Clock::time_point renew_at_{};
 };

@@ -1,30 +1,22 @@
-// A subscription in a consumer process: has its partitions fetched from their stored positions, and hands the records to batches. The
-// tables say everything that lasts (position.sql, batch.sql). When it may fetch and when it has a batch is up to turns.hpp. C++ code.
+// The reading of a subscription in a consumer process: has its partitions fetched from their stored positions. Where positions and records
+// go is up to a subclass: this database (local_subscription.hpp) or a managed one (sources.hpp). When it may fetch and when it has a batch
+// is up to turns.hpp. C++ code.
 #pragma once
 
-#include "base/process/retry.hpp"
-#include "receive/call/batch.hpp"
-#include "receive/consume/report.hpp"
 #include "receive/fetch/feed.hpp"
-#include "receive/fetch/gaps.hpp"
 #include "receive/fetch/reader.hpp"
-#include "receive/fetch/schemas.hpp"
+#include "receive/inbox/room.hpp"
 
 namespace outbox::consume {
 
-class Subscription final : public Reader {
+class Subscription : public Reader {
  public:
   Subscription(Definition wanted, std::shared_ptr<kafka::AskingClient> client, int wake_fd)
-      : Reader(std::move(wanted), std::move(client)),
-        feed_(definition, wake_fd),
-        schemas_(definition),
-        gaps_(definition),
-        inbox_(definition.ordering == Ordering::partition ? nullptr : std::make_unique<Inbox>(definition)),
-        report_(definition.consumer_group.empty() ? nullptr : std::make_unique<Report>(definition)) {}
+      : Reader(std::move(wanted), std::move(client)), feed_(definition, wake_fd) {}
 
   // It knows that its positions exist, and may not fetch yet.
   [[nodiscard]] bool wants_to_fetch() const { return !may_fetch_ && !first_offsets_.empty() && !waits_for_room(); }
-  [[nodiscard]] bool waits_for_room() const { return inbox_ && inbox_->room() == 0; }
+  [[nodiscard]] bool waits_for_room() const { return room() && room()->records() == 0; }
   // Kafka has records for it, or it has had to drop some.
   [[nodiscard]] bool needs_to_fetch() const { return wants_to_fetch() && records_wait_; }
   // It has so many that it waits for a client of its own.
@@ -42,72 +34,65 @@ class Subscription final : public Reader {
   [[nodiscard]] const Feed& feed() const { return feed_; }
 
   // When it can have a batch; max: it has no record, and no dead record to try again.
-  [[nodiscard]] Clock::time_point batch_at() const;
-  void run_batch();
+  [[nodiscard]] virtual Clock::time_point batch_at() const = 0;
+  virtual void run_batch() = 0;
 
- private:
-  kafka::Times question() override;
-  State note(const Answer& offsets, const kafka::Health& health) override;
-  bool work() override;
-  [[nodiscard]] bool may_ask_seldom() const override {
-    return is_on_quiet_client_ && feed_.is_fetching() && !feed_.has_work();
-  }
-  [[nodiscard]] kafka::Health trouble_of_work() const override;
-  [[nodiscard]] Clock::time_point next_work() const override;
-  [[nodiscard]] std::int64_t lag_in(const Answer& offsets);
-  State store(const Answer& offsets, const kafka::Health& health);
-  void queue_for_own_client();
-  void start_partitions();
-  void fill();
-  [[nodiscard]] Clock::time_point fetched_batch_at() const;
-  [[nodiscard]] bool has_stored_work() const { return inbox_ && inbox_->has_retries(); }
-  [[nodiscard]] bool has_work_for_programs() const {
-    return definition.is_for_programs && inbox_ && !inbox_->is_empty();
-  }
-  [[nodiscard]] bool is_room_scarce() const {
-    return inbox_ && !inbox_->has_room_for(feed_.records().size(), feed_.memory());
-  }
-  void share_room();
-  std::size_t size_of_batch(std::size_t most);
-  void act_on(const Batch::Outcome& outcome);
-  void give_way();
-  void await_description();
-  bool are_gaps_noted();
-  void slow_down(Clock::duration failed_after);
-
-  // Since the first record has met a lock.
-  struct Blocked {
-    Clock::time_point since = Clock::now();
-    process::Retry retry{std::chrono::milliseconds{10}, std::chrono::seconds{2}};
-    int tries = 0;
-    bool may_queue = false;
-    std::string reason{};
+ protected:
+  struct Start {
+    std::int32_t partition;
+    Feed::Start place;
+    std::chrono::milliseconds wait{};  // after a failure
+  };
+  // What outbox._note_offsets() says of an answer of Kafka.
+  struct Verdict {
+    bool is_checked = false;  // the positions still exist
+    bool ask_again = false;   // there are new partitions
   };
 
+  // In a transaction. The subclass calls take_verdict(), at once or later.
+  virtual State store(const Answer& offsets, const kafka::Health& health) = 0;
+  // These three are called outside of transactions.
+  virtual std::vector<Start> stored_starts() = 0;
+  virtual void stop_on_other_log(std::int32_t partition) = 0;
+  virtual void count_shares() = 0;  // for Feed::note_shares(), if a count is due
+  // Null if it has no inbox.
+  [[nodiscard]] virtual const Room* room() const = 0;
+
+  void take_verdict(const Answer& offsets, Verdict verdict);
+  // Nothing is fetched until the next verdict.
+  void forget_positions();
+  // Takes what Kafka has sent, and starts partitions. True if it may fetch and has no work.
+  bool fetch();
+  void fill();
+  void start_soon() { start_at_ = {}; }
+  [[nodiscard]] Clock::time_point fetch_at() const { return may_fetch_ ? start_at_ : Clock::time_point::max(); }
+  // How many of the first `most` records have room in the inbox. It may sort them.
+  std::size_t fit_into_room(std::size_t most);
+  [[nodiscard]] std::int64_t lag_in(const Answer& offsets);
+
   Feed feed_;
-  Schemas schemas_;
-  Gaps gaps_;
-  std::unique_ptr<Inbox> inbox_;
-  std::unique_ptr<Report> report_;
-  Batch::Source source_ = Batch::Source::kafka;  // of the next batch, if both have records
-  Clock::time_point fetched_ready_at_{};         // until then they wait for a schema
-  bool has_retries_ = false;                     // of a mirror's dead records
+  std::map<std::int32_t, std::int64_t> asked_positions_;  // when Kafka was asked
+
+ private:
+  State note(const Answer& offsets, const kafka::Health& health) final;
+  [[nodiscard]] bool may_ask_seldom() const final {
+    return is_on_quiet_client_ && feed_.is_fetching() && !feed_.has_work();
+  }
+  [[nodiscard]] bool is_room_scarce() const {
+    return room() && !room()->is_enough_for(feed_.records().size(), feed_.memory());
+  }
+  void queue_for_own_client();
+  void start_partitions();
+
   bool may_fetch_ = false;
   bool is_on_quiet_client_ = false;
   bool records_wait_ = false;
   bool has_backlog_ = false;
   std::size_t allowance_ = 0;
-  std::string asked_;  // the positions when Kafka was asked, as JSON
-  std::map<std::int32_t, std::int64_t> asked_positions_;
   // Of the partitions that had a leader, in the last answer that has shown that the positions still exist.
   std::map<std::int32_t, std::int64_t> first_offsets_;
   Clock::time_point start_at_ = Clock::time_point::max();
-  std::size_t most_ = largest_batch;     // of the next batch
-  std::size_t ceiling_ = largest_batch;  // of all batches, see slow_down()
-  Clock::time_point batch_at_{};
-  std::optional<Blocked> blocked_;
   std::optional<Clock::time_point> too_short_since_;
-  std::optional<Clock::time_point> awaits_description_since_;
 };
 
 }  // namespace outbox::consume

@@ -19,22 +19,24 @@ using Answer = std::vector<kafka::PartitionOffsets>;
 // What a record that fails holds up. All but the first have an inbox.
 enum class Ordering : std::uint8_t { partition, key, none };
 
-// A row of outbox._sources, with its Kafka server.
+// Who gets the records. A watched group reads none.
+enum class Kind : std::uint8_t { function, programs, mirror, group };
+
+// A subscription or a watched group, with its Kafka server.
 struct Definition {
   std::string version;  // a UUID, new with each change by an operator
   std::string name;     // of the subscription or the group
   std::string topic;
-  bool is_group = false;
+  Kind kind = Kind::function;  // A mirror counts as a function until the extension is updated to 0.5.
   std::vector<kafka::Property> properties{};
   std::string files{};
   std::vector<kafka::Property> registry{};
   Code code = Code::none;  // why there are no properties
   std::string reason{};
-  bool is_mirror = false;  // false until the extension is updated to 0.5
   Ordering ordering = Ordering::partition;
-  bool is_for_programs = false;
   bool sends_answers = false;
   std::string consumer_group{};  // empty: it reports no offsets
+  std::string source{};          // the managed database that has the subscription; empty: this database
   bool operator==(const Definition&) const = default;
 };
 

@@ -20,19 +20,8 @@ Clock::duration cpu_of_thread() {
 
 }  // namespace
 
-// An inbox that seems empty is counted too, because another process may have had the subscription for a moment. Beside an old snapshot
-// a count also reads all finished records, so it is put off while there is room.
-Clock::time_point Inbox::count_at() const {
-  if (is_empty_) return counted_at_ + 30s;
-  if (room() > largest_batch && count_cpu_ > 50ms)
-    return counted_at_ + std::min<Clock::duration>(100 * count_cpu_, 30s);
-  const Clock::duration pause = room() > 0 ? 1s : std::clamp<Clock::duration>(counted_at_ - stored_at_, 2ms, 1s);
-  return counted_at_ +
-         std::clamp<Clock::duration>(20 * count_took_, pause, std::max<Clock::duration>(5s, 4 * count_took_));
-}
-
 void Inbox::look_if_due() {
-  if (count_at() <= Clock::now()) count();
+  if (room_.count_at() <= Clock::now()) count();
   if (poll_at_ <= Clock::now()) poll();
 }
 
@@ -46,14 +35,10 @@ void Inbox::count() {
     const Front front = find_front(subscription_.name.c_str());
     return look(subscription_.version.c_str(), front.due_at, front.noted_at)[0];
   });
-  counted_at_ = Clock::now();
-  count_took_ = counted_at_ - began;
-  count_cpu_ = cpu_of_thread() - cpu_before;
-  is_empty_ = row.boolean(is_empty);
-  room_ = row.int8(room);
-  room_bytes_ = row.int8(room_bytes);
-  const bool calls = !is_empty_ && !subscription_.is_for_programs && !row.boolean(is_paused);
-  poll_at_ = calls ? counted_at_ : Clock::time_point::max();
+  room_.note_count({row.boolean(is_empty), row.int8(room), row.int8(room_bytes), Clock::now() - began,
+                    cpu_of_thread() - cpu_before});
+  const bool calls = !room_.is_empty() && subscription_.kind != Kind::programs && !row.boolean(is_paused);
+  poll_at_ = calls ? Clock::now() : Clock::time_point::max();
   has_retries_ &= calls;
   if (row.boolean(is_unattended)) tell_of_failure();
   transaction.commit();
@@ -84,11 +69,8 @@ void Inbox::poll() {
 }
 
 void Inbox::note_stored(std::size_t records, std::size_t bytes) {
-  room_ -= static_cast<std::int64_t>(records);
-  room_bytes_ -= static_cast<std::int64_t>(bytes);
-  is_empty_ = false;
-  stored_at_ = Clock::now();
-  if (!subscription_.is_for_programs) poll_at_ = std::min(poll_at_, stored_at_ + 20ms);
+  room_.note_stored(records, bytes);
+  if (subscription_.kind != Kind::programs) poll_at_ = std::min(poll_at_, Clock::now() + 20ms);
 }
 
 // If it has got none, they may be locked by an operator.
