@@ -2,7 +2,7 @@
 --
 -- The ACL of a function is not enough. After a restore with --no-acl everybody may call every function, and a GRANT on all functions of the
 -- schema includes those of the relay. So each kind of role also has a right that neither of these gives: producers INSERT on
--- outbox.messages, and relays REFERENCES on a column of outbox._relay, which is of no other use.
+-- outbox.messages, and relays, subscribers and operators REFERENCES on a column, which is of no other use.
 --
 -- The INSERT privilege on outbox.messages is not enough either, since pg_write_all_data has it. So the owner of a
 -- captured table counts as a producer only if it may also call outbox._send_change(), as its trigger does.
@@ -16,9 +16,11 @@ DECLARE
   caller name := coalesce(nullif(current_setting('role'), 'none'), session_user);
 BEGIN
   IF NOT (CASE kind WHEN 'producer' THEN has_table_privilege(caller, 'outbox.messages'::regclass, 'INSERT')
+                    WHEN 'operator' THEN outbox._manages_all(caller, NULL)
                     ELSE has_column_privilege(caller, 'outbox._relay'::regclass, 'one_row', 'REFERENCES') END) THEN
     RAISE insufficient_privilege USING
-      MESSAGE = format('permission denied: role "%s" is not a %s', caller, kind),
+      MESSAGE = format('permission denied: role "%s" is not %s %s', caller,
+                       CASE kind WHEN 'operator' THEN 'an' ELSE 'a' END, kind),
       DETAIL = 'The right to call the function is not enough. A restore without privileges gives it to everybody.',
       HINT = format('As the owner: SELECT outbox.grant_%s(%L)', kind, quote_ident(caller));
   END IF;
@@ -59,7 +61,8 @@ $$;
 -- The functions for captures run with the caller's rights, so a producer needs each of them.
 CREATE OR REPLACE FUNCTION outbox._producer_functions() RETURNS name[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT '{enqueue, _enqueue, cancel, reschedule, consume_once, _text, _refuse_as_replica, _refuse_topic}'::name[]
+  SELECT '{enqueue, _enqueue, cancel, reschedule, consume_once, _text, _refuse_as_replica, _refuse_topic,
+           reset_for_tests}'::name[]
     -- defining a capture
     || '{origin, capture, uncapture, avro_schema, _is_excluded, _default_topic, _column_names, _names_suffice,
          _follow, _follow_names, _published, _key_index, _rows_of, _columns_named, _key_for, _parse_condition,
@@ -125,16 +128,36 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'SELECT, INSERT, UPDATE, DELETE ON outbox._own_schemas']
 $$;
 
+CREATE VIEW outbox._granted_roles AS
+SELECT 'producer' AS kind, granted.grantee::regrole AS role
+FROM pg_proc, aclexplode(proacl) AS granted
+WHERE pronamespace = 'outbox'::regnamespace AND proname = '_enqueue' AND granted.grantee <> 0
+  AND has_table_privilege(granted.grantee, 'outbox.messages'::regclass, 'INSERT')
+UNION ALL
+SELECT mark.kind, granted.grantee::regrole
+FROM (VALUES ('relay', 'outbox._relay', 'one_row'), ('subscriber', 'outbox._subscription', 'topic'),
+             ('operator', 'outbox._inbox_visit', 'life')) AS mark (kind, relation, name)
+JOIN pg_attribute ON attrelid = mark.relation::regclass AND attname = mark.name
+CROSS JOIN aclexplode(attacl) AS granted
+WHERE granted.privilege_type = 'REFERENCES' AND granted.grantee <> 0;
+
 CREATE OR REPLACE FUNCTION outbox._change_rights(kind text, role regrole, give boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   change text := CASE WHEN give THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END;
   names name[] := CASE kind WHEN 'producer' THEN outbox._producer_functions()
+    WHEN 'subscriber' THEN outbox._subscriber_functions()
+    WHEN 'operator' THEN outbox._subscriber_functions() || '{adopt, cancel, reschedule}'
     ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
            _table_to_compare, _last_unpublished, _serve_follower, _answer_follower,
-           _hold_topics, _swap_rules, _guard_topics, _give_up}' END;
+           _hold_topics, _swap_rules, _guard_topics, _give_up,
+           _list_subscriptions, _tend_subscription, _store_batch, _inbox_figures}' END;
   rights text[] := CASE kind WHEN 'producer' THEN outbox._producer_rights()
+    WHEN 'subscriber' THEN outbox._subscriber_views() || ARRAY['REFERENCES (topic) ON outbox._subscription']
+    -- outbox.messages shows its rows to who may read outbox._outgoing.
+    WHEN 'operator' THEN outbox._subscriber_views() || ARRAY[
+      'REFERENCES (life) ON outbox._inbox_visit', 'SELECT ON outbox.messages, outbox._outgoing, outbox.scheduled_messages']
     ELSE ARRAY['REFERENCES (one_row) ON outbox._relay'] END;
   what text;
   owner regrole := (SELECT c.relowner FROM pg_class c WHERE c.oid = 'outbox._outgoing'::regclass);
@@ -170,6 +193,10 @@ BEGIN
   FOREACH what IN ARRAY rights LOOP
     EXECUTE format(change, what, role);
   END LOOP;
+  -- Kinds of roles share some rights.
+  IF NOT give THEN
+    PERFORM outbox._change_rights(other.kind, other.role, true) FROM outbox._granted_roles AS other WHERE other.role = $2;
+  END IF;
   IF give OR NOT EXISTS (SELECT FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = role) THEN
     EXECUTE format(change, 'USAGE ON SCHEMA outbox', role);
     EXECUTE format(change, 'SELECT ON outbox.backlog', role);
@@ -190,8 +217,8 @@ CREATE OR REPLACE FUNCTION outbox.revoke_relay(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox._change_rights('relay', $1, false) $$;
 COMMENT ON FUNCTION outbox.revoke_relay(regrole) IS 'takes back what outbox.grant_relay() granted';
 
--- A private function may be new in this run, with rights from the owner's default privileges. So all are revoked, and producers and relays
--- get theirs again. _enqueue and _text stay, since they may have been granted by hand together with enqueue or outbox.messages.
+-- A private function may be new in this run, with rights from the owner's default privileges. So all are revoked, and each kind of role
+-- gets its own again. _enqueue and _text stay, since they may have been granted by hand together with enqueue or outbox.messages.
 DECLARE
   granted record;
 BEGIN
@@ -216,11 +243,5 @@ BEGIN
   IF installed < '{0,6}' THEN
     GRANT SELECT ON outbox.followed_schemas, outbox.left_out_tables, outbox.captured_schemas TO pg_monitor;
   END IF;
-  PERFORM outbox._change_rights('producer', a.grantee, true)
-  FROM pg_catalog.pg_proc p, pg_catalog.aclexplode(p.proacl) a
-  WHERE p.pronamespace = 'outbox'::regnamespace AND p.proname = '_enqueue'
-    AND pg_catalog.has_table_privilege(a.grantee, 'outbox.messages'::regclass, 'INSERT');
-  PERFORM outbox._change_rights('relay', a.grantee, true)
-  FROM pg_catalog.pg_attribute c, pg_catalog.aclexplode(c.attacl) a
-  WHERE c.attrelid = 'outbox._relay'::regclass AND c.attname = 'one_row' AND a.privilege_type = 'REFERENCES' AND a.grantee <> 0;
+  PERFORM outbox._change_rights(kind, role, true) FROM outbox._granted_roles;
 END;

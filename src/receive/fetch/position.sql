@@ -1,9 +1,14 @@
 -- A consumer process keeps the positions of subscriptions here: where partitions start, and whether their positions still exist.
 
 -- A look-up by time can be a read from tiered storage, so it is made only for a partition that is to start at a time.
+CREATE FUNCTION outbox._time_to_ask(next bigint, start_at timestamptz) RETURNS bigint
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT CASE WHEN next IS NULL AND isfinite(start_at) THEN greatest(floor(extract(epoch FROM start_at) * 1000), 0) END $$;
+COMMENT ON FUNCTION outbox._time_to_ask IS 'the Unix time in milliseconds for which Kafka is asked an offset, if any';
+
 CREATE VIEW outbox._question AS
 SELECT p.subscription, p.partition, p.next, coalesce(p.next > 0, false) AS had_begun,
-       CASE WHEN p.next IS NULL AND isfinite(p.start_at) THEN greatest(floor(extract(epoch FROM p.start_at) * 1000), 0) END::bigint AS time_ms
+       CASE WHEN p.next IS NULL THEN outbox._time_to_ask(p.next, p.start_at) END AS time_ms
 FROM outbox._position p;
 COMMENT ON VIEW outbox._question IS 'the time for which Kafka is asked an offset, if any, with the position before the question';
 

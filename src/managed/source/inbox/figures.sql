@@ -1,0 +1,38 @@
+-- What the relay needs for its alerts and metrics (src/managed/relay/inbox/problems.sql). It has no payload, and so no
+-- error of a program either.
+
+CREATE VIEW outbox._subscription_problems (subscription, code, since, worse_at, reason) AS
+SELECT subscription, 'dead_records', min(last_failed_at), max(last_failed_at), outbox._plural(count(*), 'dead record')
+FROM outbox._dead_records
+GROUP BY subscription
+UNION ALL
+SELECT name, CASE WHEN stopped THEN 'subscription_stopped' ELSE 'subscription_failing' END, since, NULL, reason
+FROM outbox._subscription
+WHERE since IS NOT NULL AND (stopped OR NOT paused)
+UNION ALL
+SELECT name, 'subscription_failing', pg_postmaster_start_time(), NULL, reader_reason
+FROM outbox._subscriptions_with_readers
+WHERE reader_code = 'copy' AND since IS NULL
+UNION ALL
+SELECT subject COLLATE "C", code, since, NULL, text FROM outbox._inbox_problems
+UNION ALL
+SELECT name, 'subscription_stalled', min(waiting_since), NULL,
+       CASE WHEN paused THEN 'records wait, and it is paused' ELSE 'records wait, and its position does not move' END
+FROM outbox._subscription
+JOIN outbox._position ON subscription = name
+WHERE NOT stopped AND waiting_since NOT BETWEEN now() - interval '2 s' AND clock_timestamp()
+GROUP BY name;
+
+-- A relay calls this every few seconds, so it also forgets old ids.
+CREATE FUNCTION outbox._inbox_figures(OUT figures bytea, OUT problems bytea, OUT has_old_ids boolean)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
+AS $$
+BEGIN
+  PERFORM outbox._require_role('relay');
+  SELECT textsend(jsonb_agg(shown)::text) INTO figures
+  FROM (SELECT name AS subscription, consumed, deduplicated, lag, waiting, held, dead, waiting_since
+        FROM outbox.subscriptions) AS shown;
+  SELECT textsend(jsonb_agg(problem)::text) INTO problems FROM outbox._subscription_problems AS problem;
+  has_old_ids := outbox._forget_consumed();
+END
+$$;

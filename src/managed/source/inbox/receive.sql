@@ -1,0 +1,134 @@
+-- outbox.receive() at a source. It polls, because NOTIFY would serialize commits and does not pass a pooler.
+
+-- This is src/receive/inbox/front.hpp in SQL. The hints are in a setting of the session, and are kept only while a
+-- whole scan is expensive. Behind a pooler another client may get them, which does no harm.
+CREATE FUNCTION outbox._find_front(name text, OUT due_from timestamptz, OUT noted_from timestamptz)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  many_entries constant integer := 2000;
+  began constant timestamptz := clock_timestamp();
+  margin constant timestamptz := began - interval '250 ms';
+  hints constant jsonb := coalesce(nullif(current_setting('outbox_source.fronts', true), ''), '{}');
+  valid_until timestamptz := hints -> name ->> 'valid_until';
+  entries_before bigint;
+  front record;
+BEGIN
+  IF valid_until > began THEN
+    front := outbox._inbox_front(name, (hints -> name ->> 'due_from')::timestamptz,
+                                 (hints -> name ->> 'noted_from')::timestamptz);
+  ELSE
+    entries_before := outbox._front_entries_read();
+    front := outbox._inbox_front(name, '-infinity', '-infinity');
+    valid_until := CASE WHEN outbox._front_entries_read() - entries_before > many_entries
+                        THEN began + 100 * (clock_timestamp() - began) END;
+  END IF;
+  due_from := front.due_from;
+  noted_from := front.noted_from;
+  IF valid_until IS NOT NULL THEN
+    PERFORM set_config('outbox_source.fronts', (hints || jsonb_build_object(name, jsonb_build_object(
+      'valid_until', valid_until, 'due_from', least(due_from, margin), 'noted_from', least(noted_from, margin))))::text,
+      false);
+  ELSIF hints ? name THEN
+    PERFORM set_config('outbox_source.fronts', (hints - name)::text, false);
+  END IF;
+END
+$$;
+
+CREATE FUNCTION outbox._front_entries_read() RETURNS bigint
+LANGUAGE sql VOLATILE AS $$
+  SELECT pg_catalog.pg_stat_get_xact_tuples_returned('outbox._inbox_due'::pg_catalog.regclass)
+         OPERATOR(pg_catalog.+)
+         pg_catalog.pg_stat_get_xact_tuples_returned('outbox._key_note_oldest'::pg_catalog.regclass)
+$$;
+
+-- The errors are those of src/receive/inbox/receive.cpp.
+CREATE FUNCTION outbox._check_receive(subscription text, max_records integer, wait interval) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  has_null constant boolean := num_nulls(subscription, max_records, wait) > 0;
+  wrong constant text := CASE WHEN has_null THEN 'No argument may be null.'
+                              WHEN max_records NOT BETWEEN 1 AND 10000 THEN '"max_records" is from 1 to 10000.'
+                              WHEN wait NOT BETWEEN '0' AND '1 hour' THEN '"wait" is from 0 to 1 hour.' END;
+BEGIN
+  IF current_setting('transaction_read_only') = 'on' THEN
+    PERFORM outbox._require_read_write('outbox.receive()');
+  ELSIF wrong IS NOT NULL THEN
+    RAISE USING
+      ERRCODE = CASE WHEN has_null THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
+      MESSAGE = 'invalid argument of outbox.receive()', DETAIL = wrong,
+      HINT = 'For example: SELECT * FROM outbox.receive(''billing'', 10, ''5 s'')';
+  ELSIF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    RAISE invalid_transaction_state USING
+      MESSAGE = 'outbox.receive() needs the isolation level READ COMMITTED',
+      DETAIL = 'It must see what other workers have taken and finished.',
+      HINT = 'Call it in a transaction of its own, with default_transaction_isolation = ''read committed''. '
+             'The work and outbox.complete() can have any level.';
+  END IF;
+END
+$$;
+
+-- Nothing can have changed while no transaction has ended and no record has become due.
+CREATE FUNCTION outbox._await_change(seen text, earliest timestamptz, latest timestamptz) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  step constant interval := '20 ms';
+  slept boolean;  -- Unlike PERFORM, an assignment starts no executor.
+BEGIN
+  slept := pg_sleep_until(least(greatest(earliest, clock_timestamp() + step), latest)) IS NULL;
+  WHILE clock_timestamp() < latest AND pg_current_snapshot()::text = seen LOOP
+    slept := pg_sleep_until(least(clock_timestamp() + step, latest)) IS NULL;
+  END LOOP;
+END
+$$;
+
+-- Only a rollback releases the locks on our tables, for which an update of the script would wait. In a busy database
+-- each look finds a change, so the tries get a fixed share of the time.
+CREATE FUNCTION outbox._wait_for_records(name text, most integer, wait interval)
+RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
+               key bytea, payload bytea, headers jsonb, "timestamp" timestamptz, message_id text, attempt integer)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  caller constant text := outbox._acting_role();
+  deadline timestamptz;
+  began timestamptz;
+  seen text;
+  latest timestamptz;
+  fronts text;
+BEGIN
+  PERFORM outbox._check_receive(name, most, wait);
+  deadline := clock_timestamp() + wait;
+  WHILE clock_timestamp() < deadline LOOP
+    began := clock_timestamp();
+    seen := pg_current_snapshot();
+    BEGIN
+      RETURN QUERY SELECT * FROM outbox._lease_records(name, most, true, caller);
+      IF FOUND THEN
+        RETURN;
+      END IF;
+      latest := least(outbox._next_due_for(name, began, began + interval '1 s'), began + interval '1 s', deadline);
+      fronts := current_setting('outbox_source.fronts', true);
+      RAISE no_data_found;
+    EXCEPTION WHEN no_data_found THEN
+      fronts := set_config('outbox_source.fronts', fronts, false);
+    END;
+    PERFORM outbox._await_change(seen, began + least(150 * (clock_timestamp() - began), '100 ms'), latest);
+  END LOOP;
+  RETURN QUERY SELECT * FROM outbox._lease_records(name, most, false, caller);
+END
+$$;
+
+-- It is not in PL/pgSQL, which refuses an argument and a column of the same name.
+CREATE FUNCTION outbox.receive(subscription text, max_records integer DEFAULT 1, wait interval DEFAULT '0')
+RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
+               key text, payload text, key_bytes bytea, payload_bytes bytea, headers jsonb, "timestamp" timestamptz,
+               message_id text, attempt integer)
+LANGUAGE sql VOLATILE ROWS 10 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT lease, record_id, subscription, topic, partition, "offset", outbox._text(key), outbox._text(payload),
+         key, payload, headers, "timestamp", message_id, attempt
+  FROM outbox._wait_for_records($1, $2, $3)
+$$;
