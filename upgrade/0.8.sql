@@ -81,6 +81,64 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._consumer_member IS
   'leaves out what logical replication brings from another server';
 COMMENT ON TRIGGER guard_truncate ON outbox._consumer_member IS 'refuses TRUNCATE';
 
+CREATE TABLE outbox._allowed_reading (
+  source  text NOT NULL,
+  pattern text COLLATE "C" NOT NULL,
+  PRIMARY KEY (source, pattern)
+);
+COMMENT ON TABLE outbox._allowed_reading IS 'what outbox.allow_reading() has set';
+SELECT pg_extension_config_dump('outbox._allowed_reading', '');
+CREATE TRIGGER announce AFTER INSERT OR UPDATE OR DELETE ON outbox._allowed_reading
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._announce();
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._allowed_reading
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._allowed_reading ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER announce ON outbox._allowed_reading IS 'tells maintenance and the consumer process about changes';
+COMMENT ON TRIGGER ignore_replicated ON outbox._allowed_reading IS
+  'leaves out what a subscription brings from another server';
+
+CREATE TABLE outbox._source_inbox (
+  source        text        NOT NULL,
+  name          text        NOT NULL,
+  seen_at       timestamptz NOT NULL,
+  consumed      bigint,
+  deduplicated  bigint,
+  lag           bigint,
+  waiting       bigint,
+  held          bigint,
+  dead          bigint,
+  waiting_since timestamptz,
+  PRIMARY KEY (source, name)
+);
+COMMENT ON TABLE outbox._source_inbox IS 'the figures of outbox.subscriptions at each source';
+
+CREATE TABLE outbox._source_inbox_problem (
+  source   text        NOT NULL,
+  name     text        NOT NULL,
+  code     text        NOT NULL,
+  since    timestamptz NOT NULL,
+  worse_at timestamptz,
+  text     text        NOT NULL,
+  PRIMARY KEY (source, name, code)
+);
+COMMENT ON TABLE outbox._source_inbox_problem IS
+  'the problems of the subscriptions at each source, and under its own name why it cannot be read for';
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY ARRAY['outbox._source_inbox', 'outbox._source_inbox_problem'] LOOP
+    PERFORM pg_extension_config_dump(name::regclass, 'WHERE false');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s
+       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       ALTER TABLE %1$s ENABLE ALWAYS TRIGGER ignore_replicated;
+       COMMENT ON TRIGGER ignore_replicated ON %1$s IS ''leaves out what logical replication brings'';', name);
+  END LOOP;
+END
+$$;
+
 -- ==== after functions and views
 
 CREATE TRIGGER needs_disk AFTER INSERT ON outbox._subscription

@@ -11,7 +11,7 @@ from harness import SEED, Cluster, EmbeddedKafka, RealKafka, cache, current_libr
 from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import FollowedAtSource
-from harness.inbox import Service
+from harness.inbox import Service, ServiceAtSource
 from harness.incident import Incident
 from harness.late_cluster import LateCluster
 from harness.source import WITHOUT_LIBRARY, Source
@@ -193,9 +193,14 @@ def subscriber(cluster, kafka, unique):
 
 
 @pytest.fixture
-def service(shared_cluster, database, kafka, unique):
-    """`database` with a subscriber's role and a topic of one partition; it has not subscribed yet."""
-    return Service(shared_cluster, kafka, unique, database)
+def service(request, shared_cluster, database, kafka, unique):
+    """`database` with a subscriber's role and a topic of one partition; it has not subscribed yet. See `on_both_kinds`."""
+    if getattr(request, "param", None) != "source":
+        yield Service(shared_cluster, kafka, unique, database)
+        return
+    source = Source(request.getfixturevalue("cluster_of_sources"), unique)
+    yield ServiceAtSource(source, shared_cluster, kafka, unique, database)
+    source.cluster.dropdb(unique)
 
 
 @pytest.fixture

@@ -56,6 +56,7 @@ constexpr Marker markers[] = {
     {Feature::missing_acks, "_missing_ack"},
     {Feature::saved_rules, "_rule_keeping"},
     {Feature::consumers, "_consumer_member"},
+    {Feature::source_inboxes, "_allowed_reading"},
 };
 static_assert(std::size(markers) == static_cast<std::size_t>(Feature::count));
 static_assert(std::ranges::is_sorted(markers, {}, &Marker::feature));

@@ -58,6 +58,7 @@ enum class Feature : std::uint8_t {
   // 0.9
   saved_rules,
   consumers,
+  source_inboxes,
   count
 };
 

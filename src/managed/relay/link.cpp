@@ -88,7 +88,13 @@ Sockets::Sockets() : epoll_(epoll_create1(EPOLL_CLOEXEC)) {
 void Sockets::poll() const {
   std::array<epoll_event, 256> events{};
   const int count = epoll_wait(fd(), events.data(), events.size(), 0);
-  for (int i = 0; i < count; i++) static_cast<Link*>(events[i].data.ptr)->is_ready_ = true;
+  for (int i = 0; i < count; i++)
+    if (auto* link = static_cast<Link*>(events[i].data.ptr)) link->is_ready_ = true;
+}
+
+void Sockets::watch(int other) const {
+  epoll_event event{EPOLLIN, {nullptr}};
+  if (epoll_ctl(fd(), EPOLL_CTL_ADD, other, &event) != 0) throw std::runtime_error("could not add to an epoll set");
 }
 
 // libpq would block in getaddrinfo(), and without blocking it gives no host a timeout. So it gets one address at a time.

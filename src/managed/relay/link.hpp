@@ -46,6 +46,8 @@ class Sockets {
  public:
   Sockets();
   [[nodiscard]] int fd() const { return epoll_.get(); }
+  // Makes fd() readable also when this one is, which belongs to no link.
+  void watch(int other) const;
   // Tells the links whose socket is ready.
   void poll() const;
 

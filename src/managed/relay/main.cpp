@@ -1,7 +1,5 @@
 // The relay process of one database: gives each source its turn. The launcher keeps it running while maintenance says that there are
 // sources. C++ code.
-#include <unistd.h>
-
 #include <algorithm>
 #include <array>
 
@@ -10,7 +8,6 @@
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
-#include "managed/relay/options.hpp"
 #include "managed/relay/source.hpp"
 #include "settings.hpp"
 #include "write/log/situation.hpp"
@@ -38,31 +35,6 @@ bool have_workers_ended(bool cleanly) {
       return false;
   }
   return database != nullptr;
-}
-
-// Server code. A promoted standby has another place than its primary, and so takes over like any other relay.
-char* name_of_relay(const char* source) {
-  char host[256] = "";
-  (void)gethostname(host, sizeof host - 1);
-  const identity::Identity ours = identity::current();
-  const uint32 place =
-      hash_bytes(reinterpret_cast<const unsigned char*>(ours.place), static_cast<int>(strlen(ours.place)));
-  return psprintf("%s:%s/%s as %s (%llx-%x-%x)", host, GetConfigOption("port", false, false),
-                  get_database_name(MyDatabaseId), source, static_cast<unsigned long long>(ours.system_identifier),
-                  place, ours.extension);
-}
-
-// In a transaction.
-std::vector<Definition> read_definitions(int32 generation) {
-  std::vector<Definition> all;
-  constexpr const char* select =
-      "SELECT s.name, s.xmin::text FROM outbox._source s WHERE s.generation = $1 ORDER BY s.name";
-  for (const pg::Row& row : pg::call([generation] { return pg::sql(select, generation); })) {
-    const char* name = pg::call([&row] { return row.text(1); });
-    all.push_back({name, printable(pg::call([name] { return name_of_relay(name); })), read_options(name),
-                   settings::source_timeout, pg::call([&row] { return row.text(2); })});
-  }
-  return all;
 }
 
 // Lifetime: the process.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "managed/relay/wire.hpp"
 #include "version.hpp"
 
 namespace outbox::relay {
@@ -14,75 +15,16 @@ constexpr std::size_t chunk_bytes = 4'000'000;
 constexpr std::size_t largest_row = 128'000'000;
 constexpr std::size_t largest_document = 16UL * 1024 * 1024;  // outbox._offer_rules() offers none that is larger
 
-[[noreturn]] void refuse_answer() {
-  throw Trouble(Code::source_refuses,
-                "the source gives an answer that outbox-source.sql would not give: run that again");
-}
-
-// The columns of one row of an answer, from left to right.
-class Fields {
- public:
-  Fields(const Answer& answer, int row, int columns) : result_(answer.get()), row_(row) {
-    if (row >= PQntuples(result_) || PQnfields(result_) != columns) refuse_answer();
-  }
-  [[nodiscard]] bool is_null() const { return PQgetisnull(result_, row_, column_) != 0; }
-  std::optional<std::string_view> bytes() {
-    const bool null = is_null();
-    const int column = column_++;
-    if (null) return std::nullopt;
-    return std::string_view(PQgetvalue(result_, row_, column), PQgetlength(result_, row_, column));
-  }
-  std::string_view exactly(std::size_t size) {
-    const std::string_view value = bytes().value_or("");
-    if (value.size() != size) refuse_answer();
-    return value;
-  }
-  // NULL is 0.
-  std::int64_t integer(std::size_t size) {
-    std::uint64_t value = 0;
-    for (const char byte : exactly(is_null() ? 0 : size)) value = value << 8U | static_cast<unsigned char>(byte);
-    return static_cast<std::int64_t>(value);
-  }
-
- private:
-  const PGresult* result_;
-  int row_;
-  int column_ = 0;
-};
-
-Parameter unless_empty(const std::string& text) {
-  return {text, text.empty() ? Parameter::Format::null : Parameter::Format::text};
-}
-Parameter milliseconds(Clock::duration time) { return {std::to_string(time / std::chrono::milliseconds(1))}; }
-Parameter flag(bool value) { return {value ? "t" : "f"}; }
-
-void put(std::string& to, std::uint64_t value, int size) {
-  for (int shift = 8 * (size - 1); shift >= 0; shift -= 8) to += static_cast<char>(value >> shift);
-}
-
-// PostgreSQL's binary format of an array of one dimension, without nulls. `write` appends an element with its length.
-template <class Write>
-Parameter array_of(Oid element, std::span<const Settlement> rows, Write write) {
-  Parameter array{"", Parameter::Format::binary};
-  for (const std::uint64_t word : std::array<std::uint64_t, 5>{1, 0, element, rows.size(), 1})
-    put(array.bytes, word, 4);
-  for (const Settlement& row : rows) write(array.bytes, row);
-  return array;
-}
-
-constexpr Oid type_bigint = 20;
-constexpr Oid type_text = 25;
-constexpr Oid type_uuid = 2950;
-
 void add_ids(Request& request, std::span<const Settlement> rows) {
-  request.parameters.push_back(array_of(type_bigint, rows, [](std::string& to, const Settlement& row) {
-    put(to, sizeof row.id, 4);
-    put(to, row.id, sizeof row.id);
-  }));
-  request.parameters.push_back(array_of(type_uuid, rows, [](std::string& to, const Settlement& row) {
-    put(to, row.message_id.size(), 4);
-    to.append(reinterpret_cast<const char*>(row.message_id.data()), row.message_id.size());
-  }));
+  ArrayWriter ids(Type::bigint);
+  ArrayWriter message_ids(Type::uuid);
+  for (const Settlement& row : rows) {
+    ids.add_integer(row.id);
+    message_ids.add_bytes(
+        std::string_view(reinterpret_cast<const char*>(row.message_id.data()), row.message_id.size()));
+  }
+  request.parameters.push_back(ids.finish());
+  request.parameters.push_back(message_ids.finish());
 }
 
 }  // namespace
@@ -219,10 +161,9 @@ Request settle_request(const std::string& relay, std::vector<Settlement> rows) {
   Request request{"SELECT outbox._settle($1, $2, $3, $4, $5, $6)", {{relay}}};
   add_ids(request, {rows.begin(), first_dead});
   add_ids(request, dead);
-  request.parameters.push_back(array_of(type_text, dead, [](std::string& to, const Settlement& row) {
-    put(to, row.dead_reason.size(), 4);
-    to += row.dead_reason;
-  }));
+  ArrayWriter reasons(Type::text);
+  for (const Settlement& row : dead) reasons.add_bytes(row.dead_reason);
+  request.parameters.push_back(reasons.finish());
   return request;
 }
 

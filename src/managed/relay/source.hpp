@@ -10,6 +10,7 @@
 #include "base/shared/sources.hpp"
 #include "managed/relay/address_check.hpp"
 #include "managed/relay/captures.hpp"
+#include "managed/relay/definition.hpp"
 #include "managed/relay/greeting.hpp"
 #include "managed/relay/guard.hpp"
 #include "managed/relay/holds.hpp"
@@ -18,15 +19,6 @@
 #include "managed/relay/settled_letters.hpp"
 
 namespace outbox::relay {
-
-struct Definition {
-  std::string name;
-  std::string relay;               // tells this relay from any other, for the source
-  std::optional<Options> options;  // none: its foreign server is gone
-  int timeout_ms = 0;
-  std::string added_in;  // the transaction of the last outbox.add_source(): each call makes a new connection
-  bool operator==(const Definition&) const = default;
-};
 
 class Source {
  public:

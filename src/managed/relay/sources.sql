@@ -48,6 +48,8 @@ BEGIN
   DELETE FROM outbox._source_capture c WHERE c.source = $1;
   DELETE FROM outbox._source_topic WHERE source = drop_source.name;
   DELETE FROM outbox._held_at_source WHERE source = drop_source.name;
+  DELETE FROM outbox._allowed_reading WHERE source = drop_source.name;
+  PERFORM outbox._note_source_inboxes(name, NULL, NULL, NULL);
   IF EXISTS (SELECT FROM outbox._rule_keeping WHERE source = drop_source.name) THEN
     PERFORM outbox._keep_rules_in(NULL);
     RAISE WARNING USING
@@ -80,7 +82,8 @@ SELECT s.name, o.host, o.dbname, coalesce(x.state, r.state) AS state, coalesce(x
        r.waiting, r.waiting_since,
        (SELECT saved_version IS NOT DISTINCT FROM version
         FROM outbox._rule_keeping, outbox._rule_version
-        WHERE source = s.name) AS rules_saved
+        WHERE source = s.name) AS rules_saved,
+       ARRAY(SELECT pattern COLLATE "default" FROM outbox._allowed_reading WHERE source = s.name ORDER BY 1) AS may_read
 FROM outbox._source s
 LEFT JOIN outbox._source_states() r ON r.name = s.name
 LEFT JOIN LATERAL (
@@ -110,6 +113,7 @@ COMMENT ON COLUMN outbox.sources.waiting IS 'messages at the source that are not
 COMMENT ON COLUMN outbox.sources.waiting_since IS 'when the oldest of them was enqueued or became due';
 COMMENT ON COLUMN outbox.sources.rules_saved IS
   'whether the source has the present rules and pauses of this relay; NULL unless outbox.keep_rules_in() names it';
+COMMENT ON COLUMN outbox.sources.may_read IS 'the topics that outbox.allow_reading() has allowed it';
 
 CREATE FUNCTION outbox._source_metrics() RETURNS TABLE (name text, labels jsonb, type text, value numeric, help text)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off

@@ -125,6 +125,8 @@ FROM outbox._source_states() b JOIN outbox.sources s USING (name) WHERE b.stalle
 UNION ALL
 SELECT code, subject, since, text, NULL, broken, needs FROM outbox._relay_problems
 UNION ALL
+SELECT * FROM outbox._source_inbox_problems
+UNION ALL
 SELECT 'capture_broken', p.name, p.since, p.problem, NULL, NULL, NULL FROM outbox._broken_captures() p
 UNION ALL
 SELECT p.*, NULL, NULL, ARRAY['database', 'outbox follower'] FROM outbox._follow_problems() p

@@ -7,7 +7,8 @@
 namespace outbox::maintain {
 
 inline bool needs_consumer() {
-  return pg::has_row("_subscription") || pg::has_row("_watched_group") || pg::has_row("_missing_ack_handler");
+  return pg::has_row("_subscription") || pg::has_row("_watched_group") || pg::has_row("_missing_ack_handler") ||
+         pg::has_row("_allowed_reading");
 }
 inline bool needs_ack_walk() { return pg::has(Feature::missing_acks) && pg::has_row("_expected_ack"); }
 inline bool needs_relay() { return pg::has_row("_source"); }

@@ -24,6 +24,7 @@
 #include "receive/consume/definitions.hpp"
 #include "receive/consume/local_subscription.hpp"
 #include "receive/consume/marks.hpp"
+#include "receive/consume/sources.hpp"
 #include "receive/consume/turns.hpp"
 #include "receive/consume/wait.hpp"
 #include "write/log/situation.hpp"
@@ -63,7 +64,7 @@ class Consumers final : public process::Job {
 
   bool turn(bool woken) override;
   [[nodiscard]] long sleep_ms() const override;
-  [[nodiscard]] int wake_fd() const override { return wake_.read_end(); }
+  [[nodiscard]] int wake_fd() const override { return sources_->wake_fd(); }
   void back_off(const char* why) override;
   [[nodiscard]] bool says(const char* why) const override { return error_ == why; }
 
@@ -79,15 +80,19 @@ class Consumers final : public process::Job {
 
   process::Place place_;
   net::WakePipe wake_;
+  std::unique_ptr<Sources> sources_ = open_sources(wake_.read_end(), wake_.write_end());
   std::vector<Definition> definitions_;  // of all consumer processes
+  std::vector<Definition> of_sources_;   // of this one
   Crew crew_;                            // for which readers_ is the share
   std::vector<std::unique_ptr<Reader>> readers_;
   std::set<std::shared_ptr<kafka::AskingClient>> asking_clients_;  // of the readers
   Turns turns_;
-  Marks marks_{place_.process == shared::place_of(shared::Role::consumer)};
+  const bool is_first_ = place_.process == shared::place_of(shared::Role::consumer);
+  Marks marks_{is_first_};
   Compensations compensations_;
   Clock::duration last_batch_{};
   Clock::time_point reloaded_at_{};
+  bool reload_now_ = false;
   Clock::time_point forget_at_{};
   process::Retry after_error_{250ms, 30s};
   std::string error_;
@@ -95,6 +100,7 @@ class Consumers final : public process::Job {
 
 bool Consumers::turn(bool) {
   wake_.drain();
+  if (sources_->receive()) reload_now_ = true;
   if (!after_error_.due()) return true;
   if (reload_at() <= Clock::now()) reload();
   take_share();
@@ -105,6 +111,7 @@ bool Consumers::turn(bool) {
   const auto began = Clock::now();
   turns_.run_batch();
   last_batch_ = Clock::now() - began;
+  sources_->send();
   turns_.share_memory();  // those that it lets in start their partitions at once, in the next turn
   marks_.turn(readers_);
   compensations_.turn(readers_);
@@ -131,6 +138,7 @@ void Consumers::turn_readers() {
 // A reload reads all subscriptions, and a copy announces its mirrors one by one. So with many of them it waits a little.
 // Meanwhile a subscription that was changed runs no batch, since it has another version.
 Clock::time_point Consumers::reload_at() const {
+  if (reload_now_) return {};
   const std::chrono::milliseconds pause(definitions_.size());
   return reloaded_at_ + (process::control_changed ? pause : reload_interval);
 }
@@ -149,6 +157,9 @@ void Consumers::reload() {
   StoredStates states;
   KafkaServers servers;
   definitions_ = works ? read_definitions(states, servers) : std::vector<Definition>{};
+  // A source has one link, so all of its subscriptions are in the first process.
+  of_sources_ = sources_->reload(works && is_first_ ? std::optional(found.generation) : std::nullopt, servers);
+  reload_now_ = false;
   for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
   marks_.set_needed(pg::call([] { return pg::has(Feature::marks); }) &&
                     std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
@@ -165,6 +176,7 @@ void Consumers::take_share() {
   if (crew == crew_) return;
   crew_ = std::move(crew);
   std::vector<Definition> wanted = crew_.share_of(definitions_);
+  wanted.insert(wanted.end(), of_sources_.begin(), of_sources_.end());
   std::map<std::string, const Definition*> missing;  // by version
   for (const Definition& definition : wanted) missing[definition.version] = &definition;
   std::erase_if(readers_, [&](const auto& reader) {
@@ -201,7 +213,11 @@ void Consumers::add(Definition definition) {
     readers_.push_back(std::make_unique<WatchedGroup>(std::move(definition), std::move(client)));
     return;
   }
-  auto subscription = std::make_unique<LocalSubscription>(std::move(definition), std::move(client), wake_.write_end());
+  std::unique_ptr<Subscription> subscription =
+      definition.source.empty()
+          ? std::make_unique<LocalSubscription>(std::move(definition), std::move(client), wake_.write_end())
+          : sources_->open(std::move(definition), std::move(client));
+  if (!subscription) return;
   turns_.add(subscription.get());
   readers_.push_back(std::move(subscription));
 }
@@ -215,7 +231,8 @@ void Consumers::answer_waits() {
     return pg::sql("SELECT outbox._begin_request()")[0].xid8(1);
   });
   transaction.commit();
-  for (const auto& reader : readers_) reader->request_ends(request);
+  for (const auto& reader : readers_)
+    if (reader->definition.source.empty()) reader->request_ends(request);
 }
 
 void Consumers::store_ends() {
@@ -238,7 +255,8 @@ void Consumers::forget_old() {
 
 long Consumers::sleep_ms() const {
   const auto now = Clock::now();
-  Clock::time_point wake = std::min({reload_at(), turns_.next(), marks_.next(), compensations_.next()});
+  Clock::time_point wake =
+      std::min({reload_at(), sources_->next(), turns_.next(), marks_.next(), compensations_.next()});
   if ((pg_atomic_read_u32(&place_.slot->told) & told_of_marks) != 0) wake = now;
   if (settings::consumers_per_database > 1) wake = std::min(wake, now + 1s);  // nobody tells of a long call
   for (const auto& reader : readers_) wake = std::min({wake, forget_at_, reader->next()});

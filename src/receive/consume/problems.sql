@@ -82,7 +82,12 @@ AS $$
 BEGIN
   RETURN QUERY
   SELECT m.name, jsonb_build_object('subscription', s.name), m.type, m.value::numeric, m.help
-  FROM outbox.subscriptions s, LATERAL (VALUES
+  FROM (SELECT own.name COLLATE "default", consumed, deduplicated, lag, waiting, held, waiting_since, dead, ordering
+        FROM outbox.subscriptions AS own
+        UNION ALL
+        SELECT remote.name, consumed, deduplicated, lag, waiting, held, waiting_since, dead, 'key'
+        FROM outbox._source_inbox AS remote
+        WHERE seen_at > now() - interval '1 min') s, LATERAL (VALUES
     ('outbox_records_consumed_total', 'counter', s.consumed, 'Records for which the function of a subscription has succeeded.'),
     ('outbox_records_deduplicated_total', 'counter', s.deduplicated, 'Records that a subscription has left out for their repeated header id.'),
     ('outbox_subscription_lag_records', 'gauge', s.lag, 'Offsets that a subscription is behind its topic.'),

@@ -1,6 +1,7 @@
 """A service with the subscription `s`, whose role is a subscriber and nothing more."""
 
 import confluent_kafka
+import pytest
 from psycopg.rows import namedtuple_row
 
 from .install import install_outbox
@@ -20,15 +21,32 @@ END $$
 """
 
 
+def on_both_kinds(*marks):
+    """Runs a test that has the fixture `service` with the extension, and with the script and a relay. `marks` are for the latter."""
+    return pytest.mark.parametrize("service", ["extension", pytest.param("source", marks=marks)], indirect=True)
+
+
 class Service:
+    is_at_source = False
+
     def __init__(self, cluster, kafka, name, dbname="postgres", partitions=1):
         self.cluster, self.kafka, self.role, self.dbname = cluster, kafka, name, dbname
         self.topic = kafka.create_topic(name, partitions)
         self._producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
         self._producer.list_topics(self.topic, timeout=60)
-        install_outbox(cluster, kafka, dbname)
+        self._install()
         self.as_dba(f"CREATE ROLE {name} LOGIN; GRANT CREATE ON SCHEMA public TO {name}; SELECT outbox.grant_subscriber('{name}')")
         self.sql(SCHEMA)
+
+    def _install(self):
+        install_outbox(self.cluster, self.kafka, self.dbname)
+
+    def at_reader(self, query, params=None):
+        """Runs in the database that reads Kafka, and so has the alerts."""
+        return self.as_dba(query, params)
+
+    def allow_data_loss(self):
+        self.as_dba(f"ALTER DATABASE {self.dbname} SET outbox.allow_data_loss = on")
 
     def connect(self, autocommit=False):
         return self.cluster.connect(self.dbname, self.role, autocommit, row_factory=namedtuple_row)
@@ -77,4 +95,30 @@ class Service:
 
     def wait_alerts(self, *codes):
         told = "SELECT code FROM outbox.alerts WHERE told_at IS NOT NULL AND ended_at IS NULL ORDER BY 1"
-        wait_until(lambda: self.as_dba(told) == [(code,) for code in codes], 30, lambda: self.as_dba("TABLE outbox.alerts"))
+        wait_until(lambda: self.at_reader(told) == [(code,) for code in codes], 30, lambda: self.at_reader("TABLE outbox.alerts"))
+
+
+class ServiceAtSource(Service):
+    """Its database is a `Source`, which may read the topics that begin with the service's name."""
+
+    is_at_source = True
+
+    def __init__(self, source, relay, kafka, name, relay_dbname="postgres", partitions=1):
+        self.source, self.relay, self.relay_dbname = source, relay, relay_dbname
+        super().__init__(source.cluster, kafka, name, source.dbname, partitions)
+
+    def _install(self):
+        self.use_relay(self.relay, self.relay_dbname)
+
+    def use_relay(self, relay, dbname="postgres", conninfo=None):
+        self.relay, self.relay_dbname = relay, dbname
+        if not relay.value("SELECT count(*) FROM pg_foreign_server", dbname=dbname):
+            install_outbox(relay, self.kafka, dbname)
+        self.source.add_to(relay, dbname, conninfo)
+        self.at_reader("SELECT outbox.allow_reading(%s, %s)", [self.source.dbname, [f"{self.topic}*"]])
+
+    def at_reader(self, query, params=None):
+        return self.relay.sql(query, params, self.relay_dbname)
+
+    def allow_data_loss(self):
+        self.source.sql("SELECT outbox.allow_data_loss(true)")

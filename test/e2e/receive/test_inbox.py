@@ -5,8 +5,11 @@ import concurrent.futures
 import psycopg
 import pytest
 from harness import size, wait_until
+from harness.inbox import on_both_kinds
 
 COMPLETE, FAIL = "SELECT outbox.complete(%s)", "SELECT outbox.fail(%s, 'no')"
+
+pytestmark = on_both_kinds()
 
 
 @pytest.fixture
@@ -43,10 +46,10 @@ def test_a_failure_holds_up_only_its_key_and_the_resent_record_goes_first(inbox)
     assert finish(inbox, 1) == ["b2"]
     assert (inbox.receive(), inbox.states()) == ({}, {"a1": "dead", "a2": "held"})
     assert inbox.shown("ARRAY[consumed, deduplicated, waiting, held, dead]") == [4, 1, 1, 1, 1]
-    assert not inbox.call("wait_consumed('s', '0.3 s')")
+    assert inbox.is_at_source or not inbox.call("wait_consumed('s', '0.3 s')")
     assert inbox.call("resend_records('s')") == 1
     assert finish(inbox, 2) == ["a1", "a2"]
-    assert inbox.call("wait_consumed('s', '5 min')")
+    assert inbox.is_at_source or inbox.call("wait_consumed('s', '5 min')")
 
 
 def test_a_record_that_arrives_while_the_one_before_it_is_being_finished_is_not_forgotten(inbox):
@@ -80,35 +83,44 @@ def test_receive_in_the_transaction_of_the_work_holds_up_nobody_and_a_fail_after
 def test_the_first_complete_wins_at_each_level(inbox, level):
     inbox.send("a1")
     with inbox.connect() as slow, inbox.connect() as quick, concurrent.futures.ThreadPoolExecutor() as threads:
-        for worker in slow, quick:
-            worker.execute(f"SET TRANSACTION ISOLATION LEVEL {level}; INSERT INTO got (payload) VALUES ('a1')")
         first = inbox.receive()["a1"]
         assert inbox.call("snooze(%s, '0')", first)
+        begin = f"SET TRANSACTION ISOLATION LEVEL {level}; INSERT INTO got (payload) VALUES ('a1')"
+        # At a source, a transaction above READ COMMITTED can complete a record only as its snapshot shows it.
+        if not inbox.is_at_source:
+            slow.execute(begin)
         second = inbox.receive()["a1"]
+        if inbox.is_at_source:
+            slow.execute(begin)
+        quick.execute(begin)
         slow.execute(COMPLETE, [first])
         later = threads.submit(refused, quick.execute, COMPLETE, [second])
         wait_until(lambda: inbox.as_dba("SELECT pg_blocking_pids(%s)", [quick.info.backend_pid])[0][0])
         slow.commit()
-        assert later.result() == "OX003"
+        assert later.result() == ("40001" if inbox.is_at_source and level != "READ COMMITTED" else "OX003")
     assert (inbox.got(), inbox.states()) == (["a1"], {})
 
 
 def test_serializable_workers_do_not_fail_each_other(inbox):
+    failing = [] if inbox.is_at_source else ["a1", "b1"]  # At a source, fail() writes to the index that it has read.
     inbox.send("a1 b1 c1 d1 e1 f1 g1 h1 i1 j1")
     with inbox.connect() as first, inbox.connect() as second:
         for worker in first, second:
             worker.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SAVEPOINT work")
         for n, lease in enumerate(inbox.receive().values()):
-            (first, second)[n % 2].execute(FAIL if n < 2 else COMPLETE, [lease])
-    assert inbox.states() == {"a1": "failed", "b1": "failed"}
+            (first, second)[n % 2].execute(FAIL if n < len(failing) else COMPLETE, [lease])
+    assert inbox.states() == dict.fromkeys(failing, "failed")
 
 
 @pytest.mark.basic
 @pytest.mark.versions
 def test_a_waiting_receive_holds_no_snapshot_and_no_lock_and_ends_with_its_client(inbox):
-    is_harmless = """SELECT 1 FROM pg_stat_activity AS session WHERE pid = %s AND wait_event = 'Extension'
-        AND num_nonnulls(backend_xmin, backend_xid) = 0 AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = session.pid AND relation > 0)"""
+    waits = "wait_event = 'PgSleep'" if inbox.is_at_source else "wait_event = 'Extension' AND backend_xmin IS NULL"
+    is_harmless = f"""SELECT 1 FROM pg_stat_activity AS session WHERE pid = %s AND {waits}
+        AND backend_xid IS NULL AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = session.pid AND relation > 0)"""
     killed, worker = inbox.connect(autocommit=True), inbox.connect(autocommit=True)
+    if inbox.is_at_source:  # SQL keeps its snapshot, and does not see by itself that its client has gone.
+        killed.execute("SET client_connection_check_interval = '100 ms'")
     for session in killed, worker:
         session.pgconn.send_query(b"SELECT payload, attempt FROM outbox.receive('s', 1, '10 min')")
         wait_until(lambda session=session: inbox.as_dba(is_harmless, [session.info.backend_pid]))
@@ -122,7 +134,7 @@ def test_a_waiting_receive_holds_no_snapshot_and_no_lock_and_ends_with_its_clien
 
 def test_reading_waits_at_the_limit_and_alerts_say_why(inbox):
     inbox.call("set_subscription('s', inbox_limit => 5)")
-    inbox.as_dba("SELECT outbox.set_alert('inbox_unattended', after => '0')")
+    inbox.at_reader("SELECT outbox.set_alert('inbox_unattended', after => '0')")
     inbox.produce(("a", str(n)) for n in range(12))
     inbox.wait("lag = 7 AND waiting = 5 AND code = 'inbox_full'")
     inbox.wait_alerts("inbox_unattended")

@@ -4,7 +4,7 @@
 #include <cstdlib>
 
 #include "base/pg/error.hpp"
-#include "managed/relay/options.hpp"
+#include "managed/relay/definition.hpp"
 #include "settings.hpp"
 #include "table/capture/backfill/steps.hpp"
 #include "table/compare/unasked.hpp"

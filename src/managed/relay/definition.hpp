@@ -1,0 +1,25 @@
+// The sources of this database, and how each is reached, from its foreign server and user mapping. C++ code, in a transaction.
+#pragma once
+
+#include <optional>
+
+#include "managed/relay/link.hpp"
+
+namespace outbox::relay {
+
+struct Definition {
+  std::string name;
+  std::string relay;               // tells this relay from any other, for the source
+  std::optional<Options> options;  // none: its foreign server is gone
+  int timeout_ms = 0;
+  std::string added_in;  // the transaction of the last outbox.add_source(): each call makes a new connection
+  bool operator==(const Definition&) const = default;
+};
+
+// Those that were added in this generation of the database's identity.
+std::vector<Definition> read_definitions(std::int32_t generation);
+
+// nullopt: the source has no foreign server.
+std::optional<Options> read_options(const char* name);
+
+}  // namespace outbox::relay

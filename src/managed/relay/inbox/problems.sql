@@ -1,0 +1,95 @@
+-- The alerts and metrics of the subscriptions at sources. The consumer process copies them here every few seconds.
+
+CREATE TABLE outbox._source_inbox (
+  source        text        NOT NULL,
+  name          text        NOT NULL,
+  seen_at       timestamptz NOT NULL,
+  consumed      bigint,
+  deduplicated  bigint,
+  lag           bigint,
+  waiting       bigint,
+  held          bigint,
+  dead          bigint,
+  waiting_since timestamptz,
+  PRIMARY KEY (source, name)
+);
+COMMENT ON TABLE outbox._source_inbox IS 'the figures of outbox.subscriptions at each source';
+
+CREATE TABLE outbox._source_inbox_problem (
+  source   text        NOT NULL,
+  name     text        NOT NULL,
+  code     text        NOT NULL,
+  since    timestamptz NOT NULL,
+  worse_at timestamptz,
+  text     text        NOT NULL,
+  PRIMARY KEY (source, name, code)
+);
+COMMENT ON TABLE outbox._source_inbox_problem IS
+  'the problems of the subscriptions at each source, and under its own name why it cannot be read for';
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY ARRAY['outbox._source_inbox', 'outbox._source_inbox_problem'] LOOP
+    PERFORM pg_extension_config_dump(name::regclass, 'WHERE false');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s
+       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       ALTER TABLE %1$s ENABLE ALWAYS TRIGGER ignore_replicated;
+       COMMENT ON TRIGGER ignore_replicated ON %1$s IS ''leaves out what logical replication brings'';', name);
+  END LOOP;
+END
+$$;
+
+CREATE FUNCTION outbox._rows_of_source(json_bytes bytea) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT coalesce(nullif(outbox._text(json_bytes), ''), '[]')::jsonb $$;
+COMMENT ON FUNCTION outbox._rows_of_source IS 'the JSON array that a source has sent';
+
+-- While a source cannot be asked its problems stay, since nothing says that their causes have ended. Its clock is not
+-- ours, so a time counts only if it is finite and in the past.
+CREATE FUNCTION outbox._note_source_inboxes(of_source text, figures bytea, problems bytea, trouble text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  long_ago constant timestamptz := '2000-01-01 UTC';
+BEGIN
+  DELETE FROM outbox._source_inbox WHERE source = of_source;
+  IF trouble <> '' THEN
+    INSERT INTO outbox._source_inbox_problem
+    VALUES (of_source, of_source, 'subscription_failing', now(), NULL, 'its inboxes are not filled: ' || trouble)
+    ON CONFLICT (source, name, code) DO UPDATE SET text = excluded.text;
+    RETURN;
+  END IF;
+  INSERT INTO outbox._source_inbox
+  SELECT of_source, outbox._name_at_source(of_source, convert_to(subscription, 'UTF8')), now(), consumed, deduplicated,
+         lag, waiting, held, dead, CASE WHEN waiting_since > long_ago THEN least(waiting_since, now()) END
+  FROM jsonb_to_recordset(outbox._rows_of_source(figures))
+    AS told (subscription text, consumed bigint, deduplicated bigint, lag bigint, waiting bigint, held bigint,
+             dead bigint, waiting_since timestamptz)
+  ON CONFLICT DO NOTHING;
+  DELETE FROM outbox._source_inbox_problem WHERE source = of_source;
+  INSERT INTO outbox._source_inbox_problem
+  SELECT of_source, outbox._name_at_source(of_source, convert_to(subscription, 'UTF8')), code,
+         least(greatest(since, long_ago), now()), CASE WHEN worse_at > long_ago THEN least(worse_at, now()) END,
+         format('%s (in source "%s")', left(reason, 1000), of_source)
+  FROM jsonb_to_recordset(outbox._rows_of_source(problems))
+    AS told (subscription text, code text, since timestamptz, worse_at timestamptz, reason text)
+  WHERE code IN ('dead_records', 'subscription_stopped', 'subscription_failing', 'subscription_stalled', 'inbox_full',
+                 'inbox_unattended')
+  ON CONFLICT DO NOTHING;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_source_inboxes IS 'stores what a source has told of its subscriptions, or why not';
+
+CREATE VIEW outbox._source_inbox_problems (code, subject, since, text, worse_at, broken, needs) AS
+SELECT code, name, since, text, worse_at,
+       CASE WHEN code IN ('subscription_stopped', 'subscription_failing', 'inbox_full', 'inbox_unattended')
+            THEN code || ' ' || name END,
+       CASE WHEN name = source THEN ARRAY['database', 'source ' || source]
+            WHEN code = 'subscription_stalled'
+              THEN ARRAY['subscription_failing ' || name, 'inbox_full ' || name, 'inbox_unattended ' || name] END
+FROM outbox._source_inbox_problem
+WHERE source IN (SELECT source FROM outbox._allowed_reading);
+COMMENT ON VIEW outbox._source_inbox_problems IS 'the rows of outbox._problems about the subscriptions of sources';

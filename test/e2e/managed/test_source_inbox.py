@@ -1,0 +1,132 @@
+"""What only the inbox of a source has: a relay that reads for it, and copies of the database. receive/ has what both kinds share."""
+
+import signal
+
+import psycopg
+import pytest
+from harness import processes, wait_until
+from harness.inbox import ServiceAtSource
+from harness.relay import SHORT_LEASE
+from harness.source import WITHOUT_LIBRARY, Source
+
+FINISH = "SELECT take(payload, key), outbox.complete(lease) FROM outbox.receive('s', 100)"
+LOST_BATCH = """
+DELETE FROM outbox._inbox WHERE "offset" >= 1;
+DELETE FROM outbox._consumed_id WHERE "offset" >= 1;
+UPDATE outbox._subscription SET consumed = 1;
+UPDATE outbox._position SET next = 1, last_offset = NULL
+"""
+
+
+@pytest.fixture
+def shop(source, make_cluster, kafka, unique):
+    service = ServiceAtSource(source, make_cluster(SHORT_LEASE), kafka, unique)
+    service.subscribe()
+    return service
+
+
+def finish(shop, *payloads):
+    def is_done():
+        shop.sql(FINISH)
+        return len(shop.got()) >= len(payloads)
+
+    wait_until(is_done, 30, shop.shown)
+    assert shop.got() == [*payloads]
+
+
+def wait_for_cause(shop, code):
+    shop.wait(f"code = '{code}' AND lag IS NULL")
+
+
+@pytest.mark.basic
+@pytest.mark.versions
+def test_a_record_goes_from_kafka_to_a_worker_and_its_answer_back_and_the_relay_shows_the_figures(shop, kafka):
+    answers = kafka.create_topic(f"{shop.topic}.answers", 1)
+    shop.as_dba("SELECT outbox.grant_producer(%s)", [shop.role])
+    shop.call("set_subscription('s', ack_topic => %s, report_offsets => true), outbox.set_consumer('s', 'billing')", answers)
+    shop.send("a1 b1 a1")
+    leases = shop.receive()
+    shop.call("complete(%s, '{\"paid\": true}')", leases["a1"])
+    shop.call("fail(%s, 'the secret card', false, 'declined')", leases["b1"])
+    shop.source.wait_empty()
+    assert sorted((record.key, record.value) for record in kafka.read_all(answers)) == [(b"a1", b'{"paid": true}'), (b"failed:b1", b"")]
+    shop.wait_alerts("dead_records")
+    assert "secret" not in str(shop.at_reader("TABLE outbox.alerts"))
+    metrics = "SELECT name, value FROM outbox.metrics WHERE labels ->> 'subscription' = 'shop/s'"
+    expected = {"outbox_records_consumed_total": 1, "outbox_records_deduplicated_total": 1, "outbox_dead_records": 1}
+    wait_until(lambda: expected.items() <= dict(shop.at_reader(metrics)).items(), 30, lambda: shop.at_reader(metrics))
+    shop.wait("consumer_group ^@ 'outbox.shop_s.'")
+    shop.at_reader("SELECT outbox.watch_group(%s, %s)", [shop.topic, shop.shown("consumer_group")])
+    wait_until(lambda: shop.at_reader("SELECT committed_offset FROM outbox.consumer_groups") == [(3,)])
+
+
+def test_a_source_reads_only_what_is_allowed_and_says_what_it_waits_for(shop, kafka, unique):
+    secret = kafka.create_topic(f"other.{unique}", 1)
+    shop.as_dba("SELECT outbox.enqueue(%s, 'not for you')", [secret])
+    shop.call("subscribe_inbox('nosy', %s)", secret)
+    shop.send("a1")
+    wait_until(lambda: shop.sql("SELECT code, lag, position FROM outbox.subscriptions WHERE name = 'nosy'") == [("may_not_read", None, None)])
+    shop.at_reader("SELECT outbox.allow_reading('shop', '{}')")
+    wait_for_cause(shop, "may_not_read")
+    shop.at_reader("SELECT outbox.drop_source('shop')")
+    wait_for_cause(shop, "no_relay")
+    finish(shop, "a1")
+    assert shop.states() == {}
+
+
+def test_no_record_is_skipped_when_the_source_loses_a_batch_under_a_connection_that_lasts(shop):
+    shop.send("a1 a2 a3")
+    shop.as_dba(LOST_BATCH)
+    shop.produce([("a", "a4")])
+    finish(shop, "a1", "a2", "a3", "a4")
+
+
+def test_an_empty_relay_goes_on_and_a_restart_waits_only_for_its_visit(shop, make_cluster):
+    shop.send("a1 a2")
+    shop.relay.crash()
+    shop.cluster.restart()
+    wait_for_cause(shop, "copy")
+    assert shop.receive() == {}
+    shop.produce([("a", "a3")])
+    shop.use_relay(make_cluster(SHORT_LEASE))
+    finish(shop, "a1", "a2", "a3")
+
+
+def test_a_copy_hands_out_nothing_also_with_a_relay_of_its_own_until_it_is_adopted(shop, make_cluster):
+    shop.send("a1 a2")
+    original, copy = shop.source, Source(make_cluster(WITHOUT_LIBRARY), "empty")
+    copy.cluster.sql(f"CREATE ROLE {shop.role} LOGIN")
+    copy.dbname = copy.cluster.createdb("shop")
+    copy.cluster.restore(original.cluster.dump(dbname="shop"), "shop")
+    copy.sql("ALTER SEQUENCE outbox._inbox_id RESTART")  # as after logical replication
+    shop.relay.crash()
+    shop.source, shop.cluster = copy, copy.cluster
+    shop.produce([("a", "a3")])
+    shop.use_relay(make_cluster(SHORT_LEASE))
+    shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
+    shop.wait_alerts("subscription_failing")
+    wait_for_cause(shop, "copy")
+    assert (shop.receive(), sorted(shop.states())) == ({}, ["a1", "a2"])
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        shop.call("adopt()")
+    copy.sql("SELECT outbox.adopt()")
+    shop.wait("waiting = 3")
+    finish(shop, "a1", "a2", "a3")
+
+
+def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):
+    shop.relay.sql("ALTER SYSTEM SET outbox.source_timeout = '10min'")
+    shop.relay.sql("SELECT pg_reload_conf()")
+    other = ServiceAtSource(Source(shop.cluster, "other"), shop.relay, kafka, f"{unique}_other")
+    other.subscribe()
+    shop.send("a1")
+    other.send("a1")
+    reader = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid = 2 AND database = (SELECT oid FROM pg_database WHERE datname = 'shop')"
+    pid = wait_until(lambda: shop.as_dba(reader))[0][0]
+    processes.send(pid, signal.SIGSTOP)
+    try:
+        shop.produce([("a", "a2")])
+        other.send("a2 a3")
+    finally:
+        processes.send(pid, signal.SIGCONT)
+    finish(shop, "a1", "a2")
