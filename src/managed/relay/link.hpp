@@ -1,4 +1,4 @@
-// A connection to a source that never blocks, with one request at a time. No server calls. Owner: Source. Thread: the process's only one;
+// A connection to a source that never blocks, with one request at a time. No server calls. Owner: Source or InboxLink. Thread: the process's only one;
 // names are looked up in threads of their own.
 #pragma once
 

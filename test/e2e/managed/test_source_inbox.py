@@ -7,7 +7,7 @@ import pytest
 from harness import processes, wait_until
 from harness.inbox import ServiceAtSource
 from harness.relay import SHORT_LEASE
-from harness.source import WITHOUT_LIBRARY, Source
+from harness.source import Source
 
 FINISH = "SELECT take(payload, key), outbox.complete(lease) FROM outbox.receive('s', 100)"
 LOST_BATCH = """
@@ -65,7 +65,9 @@ def test_a_source_reads_only_what_is_allowed_and_says_what_it_waits_for(shop, ka
     shop.as_dba("SELECT outbox.enqueue(%s, 'not for you')", [secret])
     shop.call("subscribe_inbox('nosy', %s)", secret)
     shop.send("a1")
-    wait_until(lambda: shop.sql("SELECT code, lag, position FROM outbox.subscriptions WHERE name = 'nosy'") == [("may_not_read", None, None)])
+    wait_until(
+        lambda: shop.sql("SELECT code, lag, position FROM outbox.subscriptions WHERE name = 'nosy'") == [("may_not_read", None, None)]
+    )
     shop.at_reader("SELECT outbox.allow_reading('shop', '{}')")
     wait_for_cause(shop, "may_not_read")
     shop.at_reader("SELECT outbox.drop_source('shop')")
@@ -94,15 +96,15 @@ def test_an_empty_relay_goes_on_and_a_restart_waits_only_for_its_visit(shop, mak
 
 def test_a_copy_hands_out_nothing_also_with_a_relay_of_its_own_until_it_is_adopted(shop, make_cluster):
     shop.send("a1 a2")
-    original, copy = shop.source, Source(make_cluster(WITHOUT_LIBRARY), "empty")
-    copy.cluster.sql(f"CREATE ROLE {shop.role} LOGIN")
-    copy.dbname = copy.cluster.createdb("shop")
-    copy.cluster.restore(original.cluster.dump(dbname="shop"), "shop")
-    copy.sql("ALTER SEQUENCE outbox._inbox_id RESTART")  # as after logical replication
     shop.relay.crash()
-    shop.source, shop.cluster = copy, copy.cluster
+    copy, dump = shop.source, shop.cluster.dump(dbname="shop")
+    shop.cluster.dropdb("shop")
+    shop.cluster.restore(dump, shop.cluster.createdb("shop"))
+    copy.sql("ALTER SEQUENCE outbox._inbox_id RESTART")  # as after logical replication
     shop.produce([("a", "a3")])
-    shop.use_relay(make_cluster(SHORT_LEASE))
+    # Behind the pooler of a provider, only the user tells two projects apart.
+    shop.as_dba("CREATE ROLE staging LOGIN IN ROLE relay")
+    shop.use_relay(make_cluster(SHORT_LEASE), conninfo=copy.conninfo.replace("user=relay", "user=staging"))
     shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
     shop.wait_alerts("subscription_failing")
     wait_for_cause(shop, "copy")
@@ -112,6 +114,17 @@ def test_a_copy_hands_out_nothing_also_with_a_relay_of_its_own_until_it_is_adopt
     copy.sql("SELECT outbox.adopt()")
     shop.wait("waiting = 3")
     finish(shop, "a1", "a2", "a3")
+
+
+def test_a_subscription_whose_upkeep_fails_says_why_and_stops_no_other(shop):
+    shop.as_dba("SELECT outbox.grant_producer(%s)", [shop.role])
+    shop.call("subscribe_inbox('retired', %s, attempts => 1), outbox.set_subscription('retired', ack_topic => 'acks')", shop.topic)
+    shop.send("a1")
+    ((lease,),) = shop.sql("SELECT lease FROM outbox.receive('retired', 1, '10 min')")
+    shop.as_dba("SELECT outbox.revoke_producer(%s)", [shop.role])
+    shop.call("extend_lease(%s, '0')", lease)
+    wait_until(lambda: shop.sql("SELECT 1 FROM outbox.subscriptions WHERE code = 'error' AND reason ~ 'denied to answer'"))
+    shop.send("a2")
 
 
 def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):

@@ -13,10 +13,11 @@ using namespace std::chrono_literals;
 
 namespace {
 
+// The poolers of Supabase and Neon have one address for many projects, and tell them apart by the user or by an option.
 std::string address_of(Options options) {
-  const std::string& database = options.contains("dbname") ? options["dbname"] : options["user"];
   const std::string& port = options.try_emplace("port", "5432").first->second;
-  return printable(options["host"] + options["hostaddr"] + ":" + port + "/" + database);
+  return printable(options["user"] + "@" + options["host"] + options["hostaddr"] + ":" + port + "/" +
+                   options["dbname"] + " " + options["options"]);
 }
 
 }  // namespace
@@ -68,9 +69,11 @@ void InboxLink::take(Session& session, const Answer& reply) {
   if (session.call == Call::list) return take_list(session, read_listed(reply));
   if (session.call == Call::figures) {
     const Figures figures = read_figures(reply);
-    session.figures_at =
-        Clock::now() + (figures.has_old_ids ? 4 * took : std::clamp<Clock::duration>(50 * took, 3s, 30s));
-    return note(figures, "");
+    session.figures_at = Clock::now() + (figures.has_old_ids ? std::max<Clock::duration>(4 * took, 1s)
+                                                             : std::clamp<Clock::duration>(50 * took, 3s, 30s));
+    // A batch that fails each time must not end its own alert by a new connection.
+    if (Clock::now() > session.began + 2 * timeout_) trouble_.clear();
+    return note(figures);
   }
   if (!session.asking) return;
   if (session.call == Call::tend) return session.asking->take_tended(read_tended(reply), took);
@@ -82,7 +85,10 @@ void InboxLink::take_list(Session& session, std::optional<std::vector<Listed>> l
   session.list_at = Clock::now() + std::min<Clock::duration>(1s, timeout_ / 4);
   if (!listed && session.is_ours) throw Trouble(Code::other_relay, "");
   session.is_ours = listed.has_value();
-  if (!listed) return note({}, "");
+  if (!listed) {
+    trouble_.clear();
+    return note(Figures{});
+  }
   has_changed_ |= *listed != listed_;
   listed_ = std::move(*listed);
 }
@@ -156,23 +162,26 @@ void InboxLink::back_off(const std::string& reason) {
   session_.reset();
   has_changed_ |= !listed_.empty();
   listed_.clear();
-  note({}, reason);
+  trouble_ = reason;
+  note(std::nullopt);
 }
 
 // The figures count as fresh for a minute, so they are stored again before that.
-void InboxLink::note(const Figures& figures, const std::string& trouble) {
+void InboxLink::note(const std::optional<Figures>& figures) {
   static pg::Statement store{"SELECT outbox._note_source_inboxes($1, $2, $3, $4)"};
-  std::string all = figures.figures + figures.problems + trouble;
+  std::string all = (figures ? figures->figures + figures->problems : "?") + trouble_;
   if (all == noted_ && Clock::now() < note_again_at_) return;
   const process::Transaction transaction(true);
   pg::call([&] {
-    store(definition.name.c_str(), consume::bytea_of(figures.figures), consume::bytea_of(figures.problems),
-          trouble.c_str());
+    const auto json = [&](std::string Figures::*part) {
+      return consume::bytea_of(figures ? std::optional<std::string_view>((*figures).*part) : std::nullopt);
+    };
+    store(definition.name.c_str(), json(&Figures::figures), json(&Figures::problems), trouble_.c_str());
   });
   transaction.commit();
   noted_ = std::move(all);
   note_again_at_ = noted_.empty() ? Clock::time_point::max() : Clock::now() + 20s;
-  if (!figures.problems.empty() || !trouble.empty()) consume::tell_of_failure();
+  if (!trouble_.empty() || (figures && !figures->problems.empty())) consume::tell_of_failure();
 }
 
 }  // namespace outbox::relay

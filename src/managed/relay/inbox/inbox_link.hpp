@@ -22,10 +22,10 @@ class InboxLink {
   InboxLink(Definition wanted, const Sockets& sockets);
 
   const Definition definition;
-  // The hosts, ports and database of its connection string, by which a source tells its relays from those of a clone.
+  // The user, hosts, ports and database of its connection string, by which a source tells its relays from those of a clone.
   const std::string address;
 
-  // Trouble with the source does not leave these two.
+  // receive() and send() catch all trouble with the source, and connect again later.
   void receive();
   void send();
   [[nodiscard]] Clock::time_point next() const;
@@ -33,7 +33,7 @@ class InboxLink {
   [[nodiscard]] const std::vector<Listed>& listed() const { return listed_; }
   // Grows with each connection of the process, so that the same subscription has another definition then.
   [[nodiscard]] std::uint64_t connection() const { return connection_; }
-  // Whether one of the two above has changed since the last call.
+  // Whether listed() has changed since the last call.
   bool take_change() { return std::exchange(has_changed_, false); }
   void list_soon();
 
@@ -57,8 +57,9 @@ class InboxLink {
     std::deque<RemoteSubscription*> subscriptions;  // the next to be tended is first
     bool is_ours = false;                           // this relay has taken the source
     Clock::time_point list_at{};
-    Clock::time_point figures_at{};
     Clock::time_point began = Clock::now();
+    // The first visit comes before them, or a restarted source would report that it may be a copy.
+    Clock::time_point figures_at = began + std::chrono::seconds(3);
   };
 
   template <class Work>
@@ -70,7 +71,7 @@ class InboxLink {
   static void send(Session& session, Call call, const Request& request, RemoteSubscription* asking = nullptr);
   [[nodiscard]] static Clock::time_point ask_at(const Session& session);
   void back_off(const std::string& reason);
-  void note(const Figures& figures, const std::string& trouble);
+  void note(const std::optional<Figures>& figures);
 
   const Sockets& sockets_;
   std::chrono::milliseconds timeout_;
@@ -79,7 +80,8 @@ class InboxLink {
   std::vector<Listed> listed_;
   std::uint64_t connection_ = 0;
   bool has_changed_ = false;
-  std::string noted_;  // what note() has stored last
+  std::string trouble_;  // that has ended the last connection, until the next one has lasted
+  std::string noted_;    // what note() has stored last
   Clock::time_point note_again_at_{};
 };
 

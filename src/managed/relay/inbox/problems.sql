@@ -47,12 +47,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT coalesce(nullif(outbox._text(json_bytes), ''), '[]')::jsonb $$;
 COMMENT ON FUNCTION outbox._rows_of_source IS 'the JSON array that a source has sent';
 
--- While a source cannot be asked its problems stay, since nothing says that their causes have ended. Its clock is not
--- ours, so a time counts only if it is finite and in the past.
+-- Without `figures` the source could not be asked. Its problems stay then, since nothing says that their causes have
+-- ended. Its clock is not ours, so a time counts only if it is finite and in the past.
 CREATE FUNCTION outbox._note_source_inboxes(of_source text, figures bytea, problems bytea, trouble text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  most_subscriptions constant integer := 100;
   long_ago constant timestamptz := '2000-01-01 UTC';
 BEGIN
   DELETE FROM outbox._source_inbox WHERE source = of_source;
@@ -60,6 +61,10 @@ BEGIN
     INSERT INTO outbox._source_inbox_problem
     VALUES (of_source, of_source, 'subscription_failing', now(), NULL, 'its inboxes are not filled: ' || trouble)
     ON CONFLICT (source, name, code) DO UPDATE SET text = excluded.text;
+  ELSE
+    DELETE FROM outbox._source_inbox_problem WHERE source = of_source AND name = of_source;
+  END IF;
+  IF figures IS NULL THEN
     RETURN;
   END IF;
   INSERT INTO outbox._source_inbox
@@ -68,8 +73,9 @@ BEGIN
   FROM jsonb_to_recordset(outbox._rows_of_source(figures))
     AS told (subscription text, consumed bigint, deduplicated bigint, lag bigint, waiting bigint, held bigint,
              dead bigint, waiting_since timestamptz)
+  LIMIT most_subscriptions
   ON CONFLICT DO NOTHING;
-  DELETE FROM outbox._source_inbox_problem WHERE source = of_source;
+  DELETE FROM outbox._source_inbox_problem WHERE source = of_source AND name <> of_source;
   INSERT INTO outbox._source_inbox_problem
   SELECT of_source, outbox._name_at_source(of_source, convert_to(subscription, 'UTF8')), code,
          least(greatest(since, long_ago), now()), CASE WHEN worse_at > long_ago THEN least(worse_at, now()) END,
@@ -78,6 +84,7 @@ BEGIN
     AS told (subscription text, code text, since timestamptz, worse_at timestamptz, reason text)
   WHERE code IN ('dead_records', 'subscription_stopped', 'subscription_failing', 'subscription_stalled', 'inbox_full',
                  'inbox_unattended')
+  LIMIT 6 * most_subscriptions
   ON CONFLICT DO NOTHING;
 END
 $$;

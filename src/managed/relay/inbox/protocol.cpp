@@ -6,7 +6,7 @@ namespace outbox::relay {
 
 namespace {
 
-constexpr int most_partitions = 100'000;
+constexpr int most_partitions = 10'000;
 constexpr std::size_t largest_figures = 1'000'000;
 
 Parameter binary(const std::string& bytes) { return {bytes, Parameter::Format::binary}; }
@@ -65,7 +65,8 @@ std::optional<Tended> read_tended(const Answer& reply) {
   if (rows > most_partitions) refuse_answer();
   Tended tended;
   for (int row = 0; row < rows; row++) {
-    Fields fields(reply, row, 12);
+    Fields fields(reply, row, 13);
+    tended.trouble = printable(fields.bytes().value_or(""));
     tended.is_checked = fields.integer(1) != 0;
     tended.ask_again = fields.integer(1) != 0;
     tended.is_empty = fields.integer(1) != 0;

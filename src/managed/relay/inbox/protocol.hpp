@@ -47,6 +47,7 @@ struct StoredPosition {
   std::int64_t last_fingerprint = 0;
 };
 struct Tended {
+  std::string trouble;  // why the upkeep of the inbox has failed
   bool is_checked = false;
   bool ask_again = false;
   bool is_empty = false;

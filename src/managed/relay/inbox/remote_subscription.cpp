@@ -64,7 +64,8 @@ kafka::Times RemoteSubscription::question() {
 // The source hears of an idle topic until the rate there is 0, and then only twice a minute.
 consume::Reader::State RemoteSubscription::store(const consume::Answer& offsets, const kafka::Health& health) {
   Tending::Offsets told{asked_, consume::to_json(offsets), name_of(health.code), printable(health.reason), {}};
-  if (!offsets.empty()) told.cluster = cluster_of(asking_client()->consumer().handle());
+  if (std::string cluster = cluster_of(asking_client()->consumer().handle()); !cluster.empty() || !offsets.empty())
+    told.cluster = std::move(cluster);
   const std::string all = told.asked + told.answer;
   const bool is_idle = health.code == Code::none && lag_in(offsets) == 0 && all == last_told_;
   times_told_ = is_idle ? times_told_ + 1 : 0;
@@ -97,6 +98,10 @@ bool RemoteSubscription::work() {
   return fetch();
 }
 
+kafka::Health RemoteSubscription::trouble_of_work() const {
+  return trouble_.empty() ? feed_.health() : kafka::Health{kafka::Health::State::backing_off, Code::error, trouble_};
+}
+
 Clock::time_point RemoteSubscription::next_work() const {
   return std::min(fetch_at(), report_ ? report_->next() : Clock::time_point::max());
 }
@@ -119,6 +124,7 @@ void RemoteSubscription::take_tended(std::optional<Tended> tended, Clock::durati
     return begin_anew();
   }
   take_positions(std::move(tended->positions));
+  if (sent_.counts_room) trouble_ = tended->trouble;
   // One slow reply may be due to the network.
   if (sent_.counts_room)
     room_.note_count({tended->is_empty, tended->room, tended->room_bytes, took,
@@ -157,6 +163,15 @@ Clock::time_point RemoteSubscription::batch_at() const {
 }
 
 void RemoteSubscription::run_batch() {
+  try {
+    send_batch();
+    forget_error();
+  } catch (const pg::ErrorInFlight&) {
+    back_off();
+  }
+}
+
+void RemoteSubscription::send_batch() {
   const std::size_t most = std::min(fit_into_room(listed_.batch_size), feed_.records().size());
   BatchRequest batch;
   std::map<std::int32_t, BatchRequest::Move> moves;

@@ -34,8 +34,9 @@ class RemoteSubscription final : public consume::Subscription {
   void count_shares() override { wanted_.counts_shares |= count_shares_at_ <= Clock::now(); }
   [[nodiscard]] const consume::Room* room() const override { return &room_; }
   bool work() override;
-  [[nodiscard]] kafka::Health trouble_of_work() const override { return feed_.health(); }
+  [[nodiscard]] kafka::Health trouble_of_work() const override;
   [[nodiscard]] Clock::time_point next_work() const override;
+  void send_batch();
   void take_positions(std::map<std::int32_t, StoredPosition> stored);
   void begin_anew();
 
@@ -47,6 +48,7 @@ class RemoteSubscription final : public consume::Subscription {
   std::string asked_;  // the positions when Kafka was asked, as JSON
   Tending wanted_;     // for the next request
   Tending sent_;
+  std::string trouble_;  // of the last upkeep at the source
   consume::Answer newest_answer_;
   consume::Answer sent_answer_;
   std::string last_told_;  // the answer and the trouble, as the source was told last

@@ -63,8 +63,9 @@ $$;
 CREATE FUNCTION outbox._tend_subscription(version uuid, address text, cluster text, asked jsonb, answer jsonb,
                                           code text, reason text, other_log integer, counts_room boolean,
                                           counts_shares boolean, group_name text, refusal text)
-RETURNS TABLE (checked boolean, ask_again boolean, is_empty boolean, room bigint, room_bytes bigint, partition integer,
-               next bigint, time_ms bigint, last_offset bigint, last_fingerprint bigint, share bigint, reached bigint)
+RETURNS TABLE (trouble bytea, checked boolean, ask_again boolean, is_empty boolean, room bigint, room_bytes bigint,
+               partition integer, next bigint, time_ms bigint, last_offset bigint, last_fingerprint bigint,
+               share bigint, reached bigint)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
 SET enable_seqscan = off
 AS $$
@@ -85,16 +86,21 @@ BEGIN
     SELECT * INTO checked, ask_again FROM outbox._take_offsets(its, asked, answer, $6, $7);
   END IF;
   IF counts_room THEN
-    SELECT look.is_empty, look.room, look.room_bytes INTO is_empty, room, room_bytes
-    FROM outbox._find_front(its.name) AS front, outbox._look_at_inbox($1, front.due_from, front.noted_from) AS look;
+    -- The answer for a dead record fails if its role is gone. That must not stop the other subscriptions.
+    BEGIN
+      SELECT look.is_empty, look.room, look.room_bytes INTO is_empty, room, room_bytes
+      FROM outbox._find_front(its.name) AS front, outbox._look_at_inbox($1, front.due_from, front.noted_from) AS look;
+    EXCEPTION WHEN OTHERS THEN
+      trouble := textsend(SQLERRM);
+    END;
   END IF;
   IF its.consumer_group <> group_name THEN
     UPDATE outbox._subscription SET consumer_group = group_name WHERE name = (outbox._lock_subscription($1)).name;
   END IF;
   PERFORM outbox._note_refused_commit($1, refusal) WHERE refusal IS NOT NULL;
   RETURN QUERY
-  SELECT checked, ask_again, is_empty, room, room_bytes, partition, place.next, outbox._time_to_ask(place.next, start_at),
-         last_offset, last_fingerprint, counted.records, tried.next
+  SELECT trouble, checked, ask_again, is_empty, room, room_bytes, partition, place.next,
+         outbox._time_to_ask(place.next, start_at), last_offset, last_fingerprint, counted.records, tried.next
   FROM (SELECT) AS always
   LEFT JOIN outbox._positions_of(its.name) AS place ON true
   LEFT JOIN (SELECT partition, count(*) AS records FROM outbox._inbox

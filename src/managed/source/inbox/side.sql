@@ -67,8 +67,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.
 
 -- ---- the relay
 
--- Its sessions hold advisory locks, so an idle subscription writes nothing to show that it is read. The session that
--- fetches messages holds the first. From 0.9 on it also holds the third, and the session that reads Kafka the second.
+-- The sessions of a relay hold advisory locks, so an idle subscription writes nothing to show that it is read. The
+-- session that fetches messages holds lock 1, and from 0.9 on also lock 3. The session that reads Kafka holds lock 2.
 CREATE VIEW outbox._relay_sessions AS
 SELECT bool_or(objid = 1) AS fetches, bool_or(objid = 2) AS reads, bool_or(objid = 3) AS can_read
 FROM pg_locks
