@@ -12,14 +12,17 @@ BEGIN
   IF coalesce(octet_length(name), 0) NOT BETWEEN 1 AND 255 THEN
     RAISE USING
       ERRCODE = CASE WHEN name IS NULL THEN 'null_value_not_allowed' ELSE 'invalid_parameter_value' END,
-      MESSAGE = format('%s must not be %s', what, CASE WHEN name IS NULL THEN 'null' WHEN name = '' THEN 'empty' ELSE 'so long' END),
+      MESSAGE = format('%s must not be %s', what,
+                       CASE WHEN name IS NULL THEN 'null' WHEN name = '' THEN 'empty' ELSE 'so long' END),
       DETAIL = 'A name has 1 to 255 bytes.', HINT = 'For example, use the name of the service.';
   END IF;
   -- Kafka allows such a name, and somebody may be using one, so this is no error.
   IF name <> btrim(name, E' \t\r\n') THEN
     RAISE WARNING USING MESSAGE = format('%s "%s" has spaces around it', what, name),
-      DETAIL = format('It is not the same name as "%s".', btrim(name, E' \t\r\n')), HINT = 'Leave them out, unless they are meant.';
+      DETAIL = format('It is not the same name as "%s".', btrim(name, E' \t\r\n')),
+      HINT = 'Leave them out, unless they are meant.';
   END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox._check_name(text, text) IS 'an error unless this can be the name of a subscription, a group or a consumer';
+COMMENT ON FUNCTION outbox._check_name(text, text) IS
+  'an error unless this can be the name of a subscription, a group or a consumer';

@@ -157,7 +157,8 @@ DECLARE
     WHEN 'subscriber' THEN outbox._subscriber_views() || ARRAY['REFERENCES (topic) ON outbox._subscription']
     -- outbox.messages shows its rows to who may read outbox._outgoing.
     WHEN 'operator' THEN outbox._subscriber_views() || ARRAY[
-      'REFERENCES (life) ON outbox._inbox_visit', 'SELECT ON outbox.messages, outbox._outgoing, outbox.scheduled_messages']
+      'REFERENCES (life) ON outbox._inbox_visit',
+      'SELECT ON outbox.messages, outbox._outgoing, outbox.scheduled_messages']
     ELSE ARRAY['REFERENCES (one_row) ON outbox._relay'] END;
   what text;
   owner regrole := (SELECT c.relowner FROM pg_class c WHERE c.oid = 'outbox._outgoing'::regclass);
@@ -195,7 +196,8 @@ BEGIN
   END LOOP;
   -- Kinds of roles share some rights.
   IF NOT give THEN
-    PERFORM outbox._change_rights(other.kind, other.role, true) FROM outbox._granted_roles AS other WHERE other.role = $2;
+    PERFORM outbox._change_rights(other.kind, other.role, true)
+    FROM outbox._granted_roles AS other WHERE other.role = $2;
   END IF;
   IF give OR NOT EXISTS (SELECT FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = role) THEN
     EXECUTE format(change, 'USAGE ON SCHEMA outbox', role);
@@ -217,8 +219,9 @@ CREATE OR REPLACE FUNCTION outbox.revoke_relay(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox._change_rights('relay', $1, false) $$;
 COMMENT ON FUNCTION outbox.revoke_relay(regrole) IS 'takes back what outbox.grant_relay() granted';
 
--- A private function may be new in this run, with rights from the owner's default privileges. So all are revoked, and each kind of role
--- gets its own again. _enqueue and _text stay, since they may have been granted by hand together with enqueue or outbox.messages.
+-- A private function may be new in this run, with rights from the owner's default privileges. So all are revoked, and
+-- each kind of role gets its own again. _enqueue and _text stay, since they may have been granted by hand together with
+-- enqueue or outbox.messages.
 DECLARE
   granted record;
 BEGIN

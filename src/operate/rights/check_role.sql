@@ -16,4 +16,5 @@ BEGIN
   END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox._check_role(text, text, text, text) IS 'an error if the name of a bound registration''s role belongs to another role now';
+COMMENT ON FUNCTION outbox._check_role(text, text, text, text) IS
+  'an error if the name of a bound registration''s role belongs to another role now';

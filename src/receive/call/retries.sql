@@ -72,27 +72,33 @@ END
 $$;
 COMMENT ON FUNCTION outbox._fail_retries IS 'counts an attempt for records of the inbox whose function has failed';
 
-CREATE FUNCTION outbox._note_failed_record(version uuid, partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb,
-                                           "timestamp" timestamptz, error_code text, reason text, OUT dead boolean)
+CREATE FUNCTION outbox._note_failed_record(version uuid, partition integer, "offset" bigint, key bytea,
+                                           payload bytea, headers jsonb, "timestamp" timestamptz, error_code text,
+                                           reason text, OUT dead boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   its outbox._subscription := (SELECT s FROM outbox._subscription s WHERE s.version = $1 FOR NO KEY UPDATE SKIP LOCKED);
   place outbox._position;
 BEGIN
-  UPDATE outbox._subscription s SET last_error = format('partition %s, offset %s: %s', $2, $3, $9), last_error_at = now() WHERE s.name = its.name;
+  UPDATE outbox._subscription s
+  SET last_error = format('partition %s, offset %s: %s', $2, $3, $9), last_error_at = now()
+  WHERE s.name = its.name;
   UPDATE outbox._position p
   SET next = $3, attempts = p.attempts + 1, first_failed_at = coalesce(p.first_failed_at, now()),
       next_attempt_at = outbox._next_attempt(its, p.attempts + 1, $8)
   WHERE p.subscription = its.name AND p.partition = $2 AND p.next <= $3 RETURNING * INTO place;
   dead := FOUND AND place.next_attempt_at IS NULL;
   IF dead THEN
-    INSERT INTO outbox._dead_record VALUES (its.name, its.topic, $2, $3, $4, $5, $6, $7, $8, $9, place.attempts, place.first_failed_at);
+    INSERT INTO outbox._dead_record
+    VALUES (its.name, its.topic, $2, $3, $4, $5, $6, $7, $8, $9, place.attempts, place.first_failed_at);
     PERFORM outbox._send_answer(its.name, key, headers, NULL, error_code);
   END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox._note_failed_record IS 'counts an attempt, and makes a dead record after the last one; nothing where the subscription was changed meanwhile';
+COMMENT ON FUNCTION outbox._note_failed_record IS
+  'counts an attempt, and makes a dead record after the last one; nothing where the subscription was changed '
+  'meanwhile';
 
 CREATE FUNCTION outbox.reject(reason text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -11,7 +11,10 @@ $$;
 COMMENT ON FUNCTION outbox._subscribe IS 'outbox.subscribe() for a role and its search_path';
 
 CREATE FUNCTION outbox.subscribe(name text, topic text, function regproc, start anycompatible DEFAULT 'earliest'::text,
-                                 attempts integer DEFAULT 10, backoff interval DEFAULT '1 s', backoff_cap interval DEFAULT '1 min',
-                                 batch_size integer DEFAULT 1000, timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
+                                 attempts integer DEFAULT 10, backoff interval DEFAULT '1 s',
+                                 backoff_cap interval DEFAULT '1 min', batch_size integer DEFAULT 1000,
+                                 timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe';
-COMMENT ON FUNCTION outbox.subscribe IS 'has the function called once for each record of the topic, as the current role, in the transaction that moves the position. Called again, it replaces function and options and keeps the positions';
+COMMENT ON FUNCTION outbox.subscribe IS
+  'has the function called once for each record of the topic, as the current role, in the transaction that moves the '
+  'position. Called again, it replaces function and options and keeps the positions';

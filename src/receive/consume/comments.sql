@@ -6,9 +6,12 @@ COMMENT ON FUNCTION outbox.set_subscription IS
   'sets what a failed record holds up, how many may wait, and how senders learn of its progress; NULL keeps a value';
 COMMENT ON FUNCTION outbox.set_consumer IS
   'has a subscription answer under this name, and outbox.receive() of this name take its records too; NULL: its own';
-COMMENT ON FUNCTION outbox.unsubscribe(text) IS 'removes a subscription with its positions; an error while it has dead records';
-COMMENT ON FUNCTION outbox.pause_subscription(text) IS 'its records are neither read nor handed out from now on; waits for the batch that is under way';
-COMMENT ON FUNCTION outbox.resume_subscription(text) IS 'ends a pause, tries failed records at once, and has a stopped subscription checked again';
+COMMENT ON FUNCTION outbox.unsubscribe(text) IS
+  'removes a subscription with its positions; an error while it has dead records';
+COMMENT ON FUNCTION outbox.pause_subscription(text) IS
+  'its records are neither read nor handed out from now on; waits for the batch that is under way';
+COMMENT ON FUNCTION outbox.resume_subscription(text) IS
+  'ends a pause, tries failed records at once, and has a stopped subscription checked again';
 COMMENT ON FUNCTION outbox.seek IS
   'moves all partitions, or one, to earliest, latest, a time or an offset; the function is called again for records '
   'that it has had';
@@ -23,7 +26,8 @@ COMMENT ON FUNCTION outbox.fail IS
 COMMENT ON FUNCTION outbox.snooze IS
   'keeps a record from being received for this time, and gives its attempt back; false as for outbox.fail()';
 COMMENT ON FUNCTION outbox.extend_lease IS
-  'lets a lease or a snooze run out after this time from now, and keeps the attempt counted; false as for outbox.fail()';
+  'lets a lease or a snooze run out after this time from now, and keeps the attempt counted; false as for '
+  'outbox.fail()';
 COMMENT ON FUNCTION outbox.retry_record IS 'ends the back-off of a failed record in an inbox; false for any other';
 COMMENT ON FUNCTION outbox.resend_record(uuid) IS
   'calls the function for a dead record in the current transaction, or lets programs receive it again';

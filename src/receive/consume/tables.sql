@@ -1,9 +1,11 @@
 -- The tables of subscriptions. Those of their inboxes are in ../inbox/tables.sql.
 
 CREATE TYPE outbox._handler AS (function text, role text, owner text, search_path text);
-COMMENT ON TYPE outbox._handler IS 'a function, the role that it runs as, who owned it when it was registered, and the search_path at that time';
+COMMENT ON TYPE outbox._handler IS
+  'a function, the role that it runs as, who owned it when it was registered, and the search_path at that time';
 
-CREATE TYPE outbox._answer AS (partition integer, first_offset bigint, end_offset bigint, at_time bigint, committed bigint);
+CREATE TYPE outbox._answer AS (partition integer, first_offset bigint, end_offset bigint,
+                               at_time bigint, committed bigint);
 COMMENT ON TYPE outbox._answer IS 'what Kafka has told of a partition';
 
 CREATE TABLE outbox._subscription (
@@ -40,7 +42,9 @@ CREATE TABLE outbox._subscription (
   skips_expired boolean     NOT NULL DEFAULT false  -- see fetch/recover.sql
 ) WITH (fillfactor = 20);
 CREATE INDEX _subscription_version ON outbox._subscription (version) WITH (deduplicate_items = off);
-COMMENT ON TABLE outbox._subscription IS 'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, since: its trouble with Kafka or its function; rated: consumed at rated_at';
+COMMENT ON TABLE outbox._subscription IS
+  'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, '
+  'since: its trouble with Kafka or its function; rated: consumed at rated_at';
 
 CREATE TABLE outbox._position (
   subscription    text    COLLATE "C" NOT NULL,
@@ -61,7 +65,9 @@ CREATE TABLE outbox._position (
   keys_have_moved  boolean NOT NULL DEFAULT false,  -- The topic has got more partitions since the last record.
   PRIMARY KEY (subscription, partition) WITH (deduplicate_items = off)
 ) WITH (fillfactor = 20);
-COMMENT ON TABLE outbox._position IS 'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its record';
+COMMENT ON TABLE outbox._position IS
+  'the next offset of each partition, NULL until Kafka has told where start_at is, and the failed attempts of its '
+  'record';
 
 CREATE TABLE outbox._consumer_member (
   subscription text COLLATE "C" PRIMARY KEY,
@@ -79,7 +85,8 @@ CREATE TABLE outbox._consumed_id (
   PRIMARY KEY (subscription, id)
 ) WITH (vacuum_truncate = off, autovacuum_vacuum_scale_factor = 0.02);
 CREATE INDEX _consumed_id_oldest ON outbox._consumed_id (consumed_at);
-COMMENT ON TABLE outbox._consumed_id IS 'the headers id that each subscription has consumed, and where; for outbox.inbox_retention';
+COMMENT ON TABLE outbox._consumed_id IS
+  'the headers id that each subscription has consumed, and where; for outbox.inbox_retention';
 
 CREATE TABLE outbox._dead_record (
   subscription    text        COLLATE "C" NOT NULL,
@@ -100,7 +107,8 @@ CREATE TABLE outbox._dead_record (
   settled_by      text,
   discard_reason  text
 );
-COMMENT ON TABLE outbox._dead_record IS 'records that have used up their attempts; settled_at: when an operator has resent or discarded it';
+COMMENT ON TABLE outbox._dead_record IS
+  'records that have used up their attempts; settled_at: when an operator has resent or discarded it';
 -- ANALYZE would copy values into pg_statistic, where they outlast their records.
 ALTER TABLE outbox._dead_record
   ALTER key SET STATISTICS 0, ALTER payload SET STATISTICS 0, ALTER headers SET STATISTICS 0,

@@ -2,8 +2,10 @@
 
 CREATE VIEW outbox.subscriptions WITH (security_barrier) AS
 SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
-       CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused' WHEN s.reader_state IS NOT NULL THEN s.reader_state
-            WHEN s.code IS NOT NULL OR p.failing THEN 'backing_off' WHEN p.lag IS NULL THEN 'starting' ELSE 'running' END AS state,
+       CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused'
+            WHEN s.reader_state IS NOT NULL THEN s.reader_state
+            WHEN s.code IS NOT NULL OR p.failing THEN 'backing_off'
+            WHEN p.lag IS NULL THEN 'starting' ELSE 'running' END AS state,
        coalesce(s.reader_code, s.code,
                 CASE WHEN p.failing THEN 'record_failed' WHEN f.is_full THEN 'inbox_full' END) AS code,
        coalesce(s.reader_reason, s.reason, CASE WHEN p.failing THEN s.last_error END,
@@ -27,10 +29,12 @@ SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
 FROM outbox._subscriptions_with_readers s
 LEFT JOIN outbox._inbox_counts i ON i.subscription = s.name
 LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
-                  CASE WHEN every(q.end_offset - q.next IS NOT NULL) THEN sum(greatest(q.end_offset - q.next, 0))::bigint END AS lag,
+                  CASE WHEN every(q.end_offset - q.next IS NOT NULL)
+                       THEN sum(greatest(q.end_offset - q.next, 0))::bigint END AS lag,
                   min(q.next_attempt_at) AS next_attempt_at
            FROM outbox._position q GROUP BY q.subscription) p ON p.subscription = s.name
-LEFT JOIN (SELECT r.subscription, count(*) AS records FROM outbox._dead_record r WHERE r.settled_at IS NULL GROUP BY r.subscription) d
+LEFT JOIN (SELECT r.subscription, count(*) AS records FROM outbox._dead_record r
+           WHERE r.settled_at IS NULL GROUP BY r.subscription) d
   ON d.subscription = s.name,
 LATERAL (SELECT s.is_read AND NOT s.stopped,
                 i.records >= s.inbox_limit OR i.bytes >= (TABLE outbox._inbox_limits)) f (fresh, is_full)
@@ -40,11 +44,14 @@ COMMENT ON COLUMN outbox.subscriptions.name IS 'name of the subscription';
 COMMENT ON COLUMN outbox.subscriptions.topic IS 'Kafka topic';
 COMMENT ON COLUMN outbox.subscriptions.function IS 'what is called for each record; NULL: programs take them';
 COMMENT ON COLUMN outbox.subscriptions.role IS 'as whom it is called';
-COMMENT ON COLUMN outbox.subscriptions.state IS 'starting, running, backing_off, paused or stopped; or why its process does not work, as in outbox.workers';
+COMMENT ON COLUMN outbox.subscriptions.state IS
+  'starting, running, backing_off, paused or stopped; or why its process does not work, as in outbox.workers';
 COMMENT ON COLUMN outbox.subscriptions.code IS 'the reason in a word, for programs';
 COMMENT ON COLUMN outbox.subscriptions.reason IS 'what is in its way now';
 COMMENT ON COLUMN outbox.subscriptions.position IS 'the next offset of each partition';
-COMMENT ON COLUMN outbox.subscriptions.lag IS 'offsets between the positions and the ends of the partitions, also behind an open transaction; NULL: not known now, see reason';
+COMMENT ON COLUMN outbox.subscriptions.lag IS
+  'offsets between the positions and the ends of the partitions, also behind an open transaction; NULL: not known '
+  'now, see reason';
 COMMENT ON COLUMN outbox.subscriptions.rate IS 'records read a second, in the last second or two';
 COMMENT ON COLUMN outbox.subscriptions.consumed IS 'records that were finished with success';
 COMMENT ON COLUMN outbox.subscriptions.dead IS 'its rows in outbox.dead_records';
@@ -65,4 +72,5 @@ COMMENT ON COLUMN outbox.subscriptions.held IS 'those of them that wait behind a
 COMMENT ON COLUMN outbox.subscriptions.waiting_since IS 'when the oldest of them was read';
 COMMENT ON COLUMN outbox.subscriptions.ack_topic IS 'where outbox answers its records; NULL: nowhere';
 COMMENT ON COLUMN outbox.subscriptions.consumer_group IS 'under which its progress is committed, with report_offsets';
-COMMENT ON COLUMN outbox.subscriptions.consumer IS 'the name under which it answers, and which outbox.receive() also takes';
+COMMENT ON COLUMN outbox.subscriptions.consumer IS
+  'the name under which it answers, and which outbox.receive() also takes';

@@ -1,4 +1,5 @@
--- The public calls of subscriptions and the inbox. Their C functions tell who the caller is, and go on in the shared SQL.
+-- The public calls of subscriptions and the inbox. Their C functions tell who the caller is, and go on in the shared
+-- SQL.
 
 CREATE FUNCTION outbox.subscribe_inbox(name text, topic text, start anycompatible DEFAULT 'earliest'::text,
                                        attempts integer DEFAULT 10, backoff interval DEFAULT '1 s',

@@ -1,20 +1,24 @@
 -- Who may manage which subscriptions in the extension.
 
--- Operators manage all subscriptions. A subscriber manages its own: those that run as a role whose privileges it has. The two kinds of
--- role are told apart by a private function that only they may execute, outbox._rule() and outbox._subscriber().
+-- Operators manage all subscriptions. A subscriber manages its own: those that run as a role whose privileges it has.
+-- The two kinds of role are told apart by a private function that only they may execute, outbox._rule() and
+-- outbox._subscriber().
 --
--- The role that runs a query need not be the one whose rights were checked: a cursor outlasts SET ROLE. So a role of neither kind must
--- itself have the right on the function or view, and each decision is a single CASE, within which the role cannot change.
+-- The role that runs a query need not be the one whose rights were checked: a cursor outlasts SET ROLE. So a role of
+-- neither kind must itself have the right on the function or view, and each decision is a single CASE, within which the
+-- role cannot change.
 CREATE FUNCTION outbox._subscriber() RETURNS void
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS '';
 COMMENT ON FUNCTION outbox._subscriber() IS 'does nothing: whoever may execute it is a subscriber';
 
--- Views, and not functions: a view calls functions with its reader's rights, and an operator from a dump of 0.2 may execute no new one.
+-- Views, and not functions: a view calls functions with its reader's rights, and an operator from a dump of 0.2 may
+-- execute no new one.
 CREATE VIEW outbox._views_shown_whole AS
 SELECT v.name
 FROM unnest(ARRAY['outbox.subscriptions', 'outbox.inbox', 'outbox.dead_records', 'outbox.settled_dead_records'])
   AS v (name)
-WHERE CASE WHEN has_function_privilege('outbox._subscriber'::regproc, 'EXECUTE') THEN has_function_privilege('outbox._rule'::regproc, 'EXECUTE')
+WHERE CASE WHEN has_function_privilege('outbox._subscriber'::regproc, 'EXECUTE')
+           THEN has_function_privilege('outbox._rule'::regproc, 'EXECUTE')
            ELSE has_table_privilege(v.name, 'SELECT') END;
 COMMENT ON VIEW outbox._views_shown_whole IS 'the views in which the current role sees the rows of all subscriptions';
 

@@ -1,7 +1,9 @@
 -- A batch leaves out the records whose ids were consumed, and moves the positions. Old ids are forgotten.
 
-CREATE FUNCTION outbox._find_consumed_ids(name text, ids bytea[]) RETURNS TABLE (n bigint, partition integer, "offset" bigint)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET plan_cache_mode = force_generic_plan
+CREATE FUNCTION outbox._find_consumed_ids(name text, ids bytea[])
+RETURNS TABLE (n bigint, partition integer, "offset" bigint)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
   -- A record at its stored offset acts again, as a seek asks. That offset may be a coincidence in a replaced log.
@@ -9,10 +11,12 @@ BEGIN
   SELECT u.n, c.partition,
          CASE WHEN c."offset" >= (SELECT p.read_in_this_log FROM outbox._position AS p
                                   WHERE p.subscription = name AND p.partition = c.partition) THEN -1 ELSE c."offset" END
-  FROM unnest(ids) WITH ORDINALITY u (id, n), LATERAL (SELECT * FROM outbox._consumed_id i WHERE i.subscription = $1 AND i.id = u.id OFFSET 0) c;
+  FROM unnest(ids) WITH ORDINALITY u (id, n),
+       LATERAL (SELECT * FROM outbox._consumed_id i WHERE i.subscription = $1 AND i.id = u.id OFFSET 0) c;
 END
 $$;
-COMMENT ON FUNCTION outbox._find_consumed_ids IS 'which of these ids, by their place in the array, a subscription has consumed, and where';
+COMMENT ON FUNCTION outbox._find_consumed_ids IS
+  'which of these ids, by their place in the array, a subscription has consumed, and where';
 
 -- Compaction and Kafka's transactions leave gaps between offsets. A last offset of -1: only such a gap was passed.
 CREATE FUNCTION outbox._end_batch(name text, partitions integer[], nexts bigint[], calls bigint, left_out bigint,

@@ -3,7 +3,8 @@
 -- A look-up by time can be a read from tiered storage, so it is made only for a partition that is to start at a time.
 CREATE FUNCTION outbox._time_to_ask(next bigint, start_at timestamptz) RETURNS bigint
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT CASE WHEN next IS NULL AND isfinite(start_at) THEN greatest(floor(extract(epoch FROM start_at) * 1000), 0) END $$;
+AS $$ SELECT CASE WHEN next IS NULL AND isfinite(start_at)
+                  THEN greatest(floor(extract(epoch FROM start_at) * 1000), 0) END $$;
 COMMENT ON FUNCTION outbox._time_to_ask IS 'the Unix time in milliseconds for which Kafka is asked an offset, if any';
 
 CREATE VIEW outbox._question AS

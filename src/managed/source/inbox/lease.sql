@@ -63,7 +63,8 @@ DECLARE
   wanted constant uuid := outbox._record_id_in(given, function);
 BEGIN
   RETURN coalesce(
-    (SELECT ctid FROM outbox._inbox WHERE record_id = wanted AND lease = given AND due_at > clock_timestamp() FOR UPDATE),
+    (SELECT ctid FROM outbox._inbox
+     WHERE record_id = wanted AND lease = given AND due_at > clock_timestamp() FOR UPDATE),
     (SELECT ctid FROM outbox._inbox WHERE record_id = wanted FOR UPDATE SKIP LOCKED));
 END
 $$;

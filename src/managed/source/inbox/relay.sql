@@ -21,7 +21,8 @@ BEGIN
             set_config('default_transaction_isolation', 'read committed', false);
   END IF;
   RETURN QUERY
-  SELECT its.version, textsend(its.name), textsend(its.topic), its.paused, its.batch_size, its.consumer_group IS NOT NULL
+  SELECT its.version, textsend(its.name), textsend(its.topic), its.paused, its.batch_size,
+         its.consumer_group IS NOT NULL
   FROM outbox._all_subscriptions() AS its
   WHERE NOT its.stopped;
 END
@@ -112,7 +113,8 @@ $$;
 
 -- This is Batch::is_new() of the extension in SQL. A record whose id is stored with its own offset is no repeat: an
 -- operator has gone back with outbox.seek(). A full join cannot become a nested loop.
-CREATE FUNCTION outbox._consume_ids(name text, partitions integer[], offsets bigint[], ids bytea[], OUT repeats bigint[])
+CREATE FUNCTION outbox._consume_ids(name text, partitions integer[], offsets bigint[], ids bytea[],
+                                    OUT repeats bigint[])
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$
 BEGIN
@@ -143,10 +145,11 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 -- The first six arrays have an element for each partition that moves, and the others one for each record.
-CREATE FUNCTION outbox._store_batch(version uuid, moved integer[], froms bigint[], nexts bigint[], last_offsets bigint[],
-                                    last_fingerprints bigint[], last_times bigint[], partitions integer[],
-                                    offsets bigint[], keys bytea[], payloads bytea[], all_headers bytea[],
-                                    times timestamptz[], fingerprints bigint[], ids bytea[]) RETURNS boolean
+CREATE FUNCTION outbox._store_batch(version uuid, moved integer[], froms bigint[], nexts bigint[],
+                                    last_offsets bigint[], last_fingerprints bigint[], last_times bigint[],
+                                    partitions integer[], offsets bigint[], keys bytea[], payloads bytea[],
+                                    all_headers bytea[], times timestamptz[], fingerprints bigint[], ids bytea[])
+RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
 SET plan_cache_mode = force_generic_plan
 AS $$
@@ -158,7 +161,8 @@ BEGIN
   PERFORM outbox._require_role('relay');
   its := outbox._lock_subscription(version);
   IF (its.paused OR its.stopped) IS NOT FALSE OR NOT outbox._may_hand_out(its.name)
-     OR EXISTS (SELECT * FROM unnest(moved, froms) EXCEPT SELECT partition, next FROM outbox._positions_of(its.name)) THEN
+     OR EXISTS (SELECT * FROM unnest(moved, froms)
+                EXCEPT SELECT partition, next FROM outbox._positions_of(its.name)) THEN
     RETURN false;
   ELSIF its.deduplicate THEN
     repeats := outbox._consume_ids(its.name, partitions, offsets, ids);

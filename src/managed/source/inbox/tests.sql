@@ -31,7 +31,8 @@ $$;
 
 CREATE FUNCTION outbox._require_test_database() RETURNS void
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT outbox._require_data_loss('outbox.add_record_for_tests()', 'It makes up a record that nobody has sent.') $$;
+AS $$ SELECT outbox._require_data_loss('outbox.add_record_for_tests()',
+                                       'It makes up a record that nobody has sent.') $$;
 
 CREATE FUNCTION outbox._add_record_as_caller(name text, payload bytea, key text, headers jsonb) RETURNS void
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
