@@ -36,7 +36,7 @@ SELECT set_eq(
   $$SELECT DISTINCT proname::text FROM ours WHERE proname NOT LIKE '\_%'$$,
   ARRAY['enqueue', 'get_message', 'version', 'pause', 'resume', 'wait_published', 'drain', 'roll', 'set_lanes', 'adopt', 'resend', 'resend_all', 'discard', 'explain', 'replay', 'reset_counters', 'set_archive_function', 'set_topic', 'reset_topic',
         'sync_nodes', 'configure_kafka', 'add_source', 'drop_source', 'keep_rules_in', 'set_schema', 'reset_schema', 'decode', 'schema_name',
-        'verify_source_table', 'repair_source_table',
+        'allow_reading', 'verify_source_table', 'repair_source_table',
         'pause_topic', 'resume_topic', 'withdraw', 'withdraw_all', 'discard_all', 'latest_messages', 'set_own_lane',
         'set_record_format', 'reset_record_format',
         'capture', 'uncapture', 'backfill', 'verify_table', 'repair', 'verify_mirror', 'repair_mirror', 'origin',
@@ -130,7 +130,10 @@ SELECT set_eq(
   'every table with rows of its own and every sequence is in a dump');
 SELECT is_empty(
   $$SELECT condition FROM pg_extension, unnest(extconfig, extcondition) t (member, condition)
-    WHERE extname = 'outbox' AND condition <> '' AND member <> 'outbox._captured'::regclass$$, 'a dump has all their rows, unless they are about OIDs');
+    WHERE extname = 'outbox' AND condition <> ''
+      AND member NOT IN ('outbox._captured'::regclass, 'outbox._source_inbox'::regclass,
+                         'outbox._source_inbox_problem'::regclass)$$,
+  'a dump has all their rows, unless they are about OIDs or are fetched from sources again');
 SELECT is_empty($$SELECT inhrelid::regclass FROM pg_inherits WHERE inhparent IN ('outbox._message'::regclass, 'outbox._progress'::regclass)$$,
   'the script makes no segment');
 SELECT is_empty($$SELECT * FROM outbox._segment$$, 'the script makes no row of a segment');
