@@ -300,7 +300,8 @@ RIGHTS = """
 SELECT p || ' on schema' FROM unnest('{USAGE, CREATE}'::text[]) p WHERE has_schema_privilege(%(role)s, 'outbox', p)
 UNION SELECT p || ' on ' || relname FROM pg_class c, unnest('{SELECT, INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER}'::text[]) p
       WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'v', 'S') AND has_table_privilege(%(role)s, c.oid, p)
-UNION SELECT 'REFERENCES on a column of _relay' WHERE has_any_column_privilege(%(role)s, 'outbox._relay', 'REFERENCES')
+UNION SELECT 'REFERENCES on a column of ' || relname FROM pg_class
+      WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r' AND has_any_column_privilege(%(role)s, oid, 'REFERENCES')
 UNION SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(%(role)s, oid, 'EXECUTE')"""
 OF_MONITORS = {"USAGE on schema", "SELECT on backlog"}
 OF_RELAYS = OF_MONITORS | {"_take", "_open_window", "_fetch", "_settle", "_tidy", "REFERENCES on a column of _relay"}
@@ -341,7 +342,19 @@ SHOW_ONLY_NAMES |= {"_is_bound", "_restored_tables", "_role_id_prefix", "_former
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way", "_bind_tables"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower", "_hold_topics", "_swap_rules", "_guard_topics", "_give_up"}
 OF_MONITORS |= {"_problem_of_followed", *(f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "captured_schemas"))}
-OF_PRODUCERS |= OF_MONITORS
+OF_PRODUCERS |= OF_MONITORS | {"reset_for_tests"}
+FILLING_INBOXES = {"_list_subscriptions", "_tend_subscription", "_store_batch", "_inbox_figures"}
+OF_RELAYS |= FILLING_INBOXES
+CALLS_OF_SUBSCRIBERS = {"_subscribe_inbox", "set_subscription", "set_consumer", "unsubscribe", "_seek_as_caller"}
+CALLS_OF_SUBSCRIBERS |= {"pause_subscription", "resume_subscription", "recover_subscription", "_add_record_as_caller"}
+CALLS_OF_SUBSCRIBERS |= {"receive", "complete", "fail", "snooze", "extend_lease"}
+CALLS_OF_SUBSCRIBERS |= {"retry_record", "resend_record", "discard_record", "resend_records", "discard_records"}
+FOR_SUBSCRIPTIONS = CALLS_OF_SUBSCRIBERS | {"subscribe_inbox", "seek", "add_record_for_tests", "_text"}
+FOR_SUBSCRIPTIONS |= {f"SELECT on {name}" for name in ("backlog", "subscriptions", "inbox", "dead_records", "settled_dead_records")}
+FOR_SUBSCRIPTIONS |= {"USAGE on schema", "DELETE on settled_dead_records"}
+OF_SUBSCRIBERS = FOR_SUBSCRIPTIONS | {"REFERENCES on a column of _subscription"}
+OF_OPERATORS = FOR_SUBSCRIPTIONS | {"REFERENCES on a column of _inbox_visit", "adopt", "cancel", "reschedule"}
+OF_OPERATORS |= {f"SELECT on {name}" for name in ("messages", "_outgoing", "scheduled_messages")}
 STEPS = "SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^_' AND NOT prosecdef"
 
 
@@ -383,9 +396,17 @@ def test_a_producer_sees_no_message_and_cannot_fetch_and_a_relay_cannot_enqueue(
             source.sql(statement, user=user)
 
 
-@pytest.mark.parametrize(("first", "second", "left"), [("producer", "relay", OF_RELAYS), ("relay", "producer", OF_PRODUCERS)])
+@pytest.mark.parametrize(
+    ("first", "second", "left"),
+    [
+        ("producer", "relay", OF_RELAYS),
+        ("relay", "producer", OF_PRODUCERS),
+        ("operator", "subscriber", OF_SUBSCRIBERS),
+        ("subscriber", "operator", OF_OPERATORS),
+    ],
+)
 def test_revoke_takes_back_one_kind_of_rights(first, second, left, source, managed):
-    source.sql(f"SELECT outbox.grant_producer('stranger'), outbox.grant_relay('stranger'), outbox.revoke_{first}('stranger')")
+    source.sql(f"SELECT outbox.grant_{first}('stranger'), outbox.grant_{second}('stranger'), outbox.revoke_{first}('stranger')")
     assert rights(managed, source.dbname, "stranger") == left
     source.sql(f"SELECT outbox.revoke_{second}('stranger');" + source_script())
     assert rights(managed, source.dbname, "stranger") == set()
@@ -418,14 +439,15 @@ def calls_that_go_through(source, role):
             except psycopg.Error:
                 pass
             passed.add(name)
-    return passed - SHOW_ONLY_NAMES - {"_bind_tables"}  # It takes no argument, and does what the next look would do.
+    # _bind_tables takes no argument, and does what the next look would do. A subscriber's calls check their arguments first.
+    return passed - SHOW_ONLY_NAMES - {"_bind_tables"} - CALLS_OF_SUBSCRIBERS
 
 
 CALLS_OF_PRODUCERS = {"_enqueue", "cancel", "reschedule", "consume_once"}
-CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters", "_note_shape"}
+CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters", "_note_shape", "reset_for_tests"}
 CALLS_OF_RELAYS_IN_0_3 = {"_take", "_open_window", "_fetch", "_settle", "_tidy"}
 CALLS_OF_RELAYS = CALLS_OF_RELAYS_IN_0_3 | {"_count_waiting", "_captured_tables", "_table_to_compare", "_last_unpublished"}
-CALLS_OF_RELAYS |= {"_answer_follower", "_hold_topics", "_swap_rules", "_guard_topics", "_give_up"}
+CALLS_OF_RELAYS |= {"_answer_follower", "_hold_topics", "_swap_rules", "_guard_topics", "_give_up"} | FILLING_INBOXES
 
 
 def restore_without_privileges(source):
@@ -439,6 +461,36 @@ def test_after_a_restore_without_privileges_functions_refuse_although_everybody_
     source.sql("GRANT USAGE ON SCHEMA outbox TO PUBLIC")
     assert calls_that_go_through(source, "stranger") == set()
     assert calls_that_go_through(source, "owner") >= CALLS_OF_PRODUCERS | CALLS_OF_RELAYS
+
+
+def test_after_a_restore_without_privileges_nobody_else_sees_or_changes_a_subscription(source):
+    source.sql("SELECT outbox.allow_data_loss(true), outbox.subscribe_inbox('s', 't')")
+    source.sql("SELECT outbox.add_record_for_tests('s', 'secret', key) FROM unnest('{a, b}'::text[]) key")
+    (lease, leased), (failed, dead) = source.sql("SELECT lease, record_id FROM outbox.receive('s', 2)")
+    source.sql("SELECT outbox.fail(%s, 'declined', false)", [failed])
+    restore_without_privileges(source)
+    source.sql("GRANT USAGE ON SCHEMA outbox TO PUBLIC")
+    arguments = {name: "'s'" for name in CALLS_OF_SUBSCRIBERS} | {
+        "_subscribe_inbox": "'new', 't', 'earliest', 1, '1 s', '1 s', 1, '1 s', true",
+        "_seek_as_caller": "'s', 'earliest', NULL",
+        "_add_record_as_caller": "'s', 'x', NULL, NULL",
+        "set_consumer": "'s', 'c'",
+        "complete": f"'{lease}'",
+        "fail": f"'{lease}', 'why'",
+        "snooze": f"'{lease}', '1 s'",
+        "extend_lease": f"'{lease}', '1 s'",
+        "retry_record": f"'{leased}'",
+        "resend_record": f"'{dead}'",
+        "discard_record": f"'{dead}', 'why'",
+        "discard_records": "'s', 'why'",
+    }
+    with source.connect("stranger", autocommit=True) as session:
+        for name, given in arguments.items():
+            with pytest.raises(errors.InsufficientPrivilege, match="not a subscriber"):
+                session.execute(f"SELECT outbox.{name}({given})")
+        for statement in ("SELECT outbox.allow_data_loss(false)", "TABLE outbox.inbox", "TABLE outbox.dead_records"):
+            with pytest.raises(errors.InsufficientPrivilege):
+                session.execute(statement)
 
 
 def test_after_a_restore_without_privileges_a_grant_gives_what_it_gives_at_a_new_source(source, managed):
