@@ -98,10 +98,11 @@ def test_files_run_in_order_before_anything_is_fetched_and_can_add_a_source(mach
     machine.file("SELECT outbox.keep_rules_in('second')", "sql/2.sql")
     machine.file("DO 'BEGIN ASSERT NOT current_setting(''outbox.enabled'')::boolean; END'", "sql/3.sql")
     rule = machine.file(f"""SELECT outbox.set_record_format('{topic}', headers => '{{"team": "é"}}')""", "the rule's file")
-    machine.start(source, machine.folder / "sql", rule, OUTBOX_SOURCE_NAME="first")
+    machine.start(source, machine.folder / "sql", rule, OUTBOX_SOURCE_NAME="first", OUTBOX_READ_TOPICS="orders, shop.*")
     assert [record.header("team") for record in kafka.consume(topic, until=2)] == ["é".encode()] * 2
     machine.wait("SELECT array_agg(rules_saved ORDER BY name) = '{NULL,t}' FROM outbox.sources")
     assert machine.sql("SHOW max_connections") == "44"
+    assert machine.sql("SELECT may_read FROM outbox.sources ORDER BY name").split() == ["{orders,shop.*}", "{}"]
 
 
 def refusal(machine, source, *arguments, **variables):
