@@ -34,6 +34,7 @@ class Service:
         self.topic = kafka.create_topic(name, partitions)
         self._producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
         self._producer.list_topics(self.topic, timeout=60)
+        self.produced = 0
         self._install()
         self.as_dba(f"CREATE ROLE {name} LOGIN; GRANT CREATE ON SCHEMA public TO {name}; SELECT outbox.grant_subscriber('{name}')")
         self.sql(SCHEMA)
@@ -67,6 +68,7 @@ class Service:
         """Each is (key, payload), and the payload is its id, too."""
         for key, payload in records:
             self._producer.produce(self.topic, payload, key, headers={"id": payload})
+            self.produced += 1
         assert self._producer.flush(120) == 0
 
     def send(self, words):
@@ -103,12 +105,12 @@ class ServiceAtSource(Service):
 
     is_at_source = True
 
-    def __init__(self, source, relay, kafka, name, relay_dbname="postgres", partitions=1):
-        self.source, self.relay, self.relay_dbname = source, relay, relay_dbname
+    def __init__(self, source, relay, kafka, name, relay_dbname="postgres", partitions=1, conninfo=None):
+        self.source, self.relay, self.relay_dbname, self._first_conninfo = source, relay, relay_dbname, conninfo
         super().__init__(source.cluster, kafka, name, source.dbname, partitions)
 
     def _install(self):
-        self.use_relay(self.relay, self.relay_dbname)
+        self.use_relay(self.relay, self.relay_dbname, self._first_conninfo)
 
     def use_relay(self, relay, dbname="postgres", conninfo=None):
         self.relay, self.relay_dbname = relay, dbname

@@ -1,17 +1,23 @@
 """Random stories of an inbox on a real Kafka. OUTBOX_SEED repeats the steps, though not the timing of the workers.
 
-Each record acts once or was discarded, those of a key act in their order, and the inbox ends empty.
+Each record acts once or was discarded, those of a key act in their order, and the inbox ends empty. At a source, relays are also
+killed, frozen and replaced, replies are lost, and a failover takes the last commits back.
 """
 
 import collections
 import concurrent.futures
 import contextlib
+import signal
+import socket
 import threading
 
 import psycopg
 import pytest
-from harness import seeded, size, wait_until
-from harness.inbox import Service
+from harness import processes, seeded, size, wait_until
+from harness.inbox import Service, ServiceAtSource
+from harness.relay import SHORT_LEASE
+from harness.source import WITHOUT_LIBRARY, Source, wait_source
+from harness.wire import Wire
 
 KEYS = [None, "hot", "hot", "hot", *map(str, range(30))]
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
@@ -65,11 +71,19 @@ class Worker:
 
 class Story:
     def __init__(self, service, dice, function):
-        self.service, self.cluster, self.dice, self.function = service, service.cluster, dice, function
+        self.service, self.dice, self.function = service, dice, function
         self.records, self.ends = [], threading.Event()
         service.sql(FLAKY)
         service.subscribe(function, f"attempts => 3, backoff => '1 ms', timeout => '{'1 min' if function else '100 ms'}'")
         service.call("set_subscription('s', inbox_limit => %s)", LIMIT)
+
+    @property
+    def cluster(self):
+        return self.service.cluster
+
+    def steps(self):
+        usual = [self.produce] * 10 + [self.repeat, self.fix, self.fix, self.settle_one, self.settle_one, self.discard] * 3
+        return [*usual, self.kill, self.kill, self.crash, self.move_to_a_dump]
 
     def produce(self, count=None, key=None):
         first = len(self.records)
@@ -111,11 +125,14 @@ class Story:
         old = self.service.dbname
         dump, copy = self.cluster.dump(dbname=old), self.cluster.createdb(f"{old}x")
         self.cluster.restore(dump, copy)
+        self.adopt(copy)
+        self.service.dbname = copy
+        self.cluster.dropdb(old)
+
+    def adopt(self, copy):
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
             self.cluster.sql("SELECT outbox.receive('s')", dbname=copy)
         self.cluster.sql("SELECT outbox.adopt()", dbname=copy)
-        self.service.dbname = copy
-        self.cluster.dropdb(old)
 
     def let_it_work(self):
         before = self.service.shown("consumed")
@@ -136,29 +153,166 @@ class Story:
             by_key[self.records[number][0]].append(number)
         assert [key for key, numbers in by_key.items() if key and numbers != sorted(numbers)] == []
 
+    def run(self, number):
+        steps = self.steps() * size(1, 3)
+        self.dice.shuffle(steps)
+        with concurrent.futures.ThreadPoolExecutor() as threads:
+            workers = [threads.submit(Worker(self, seeded(f"worker {number} {n}")).run) for n in range(0 if self.function else 3)]
+            try:
+                self.fill_the_inbox()
+                self.service.wait("dead = 1")
+                self.service.call("discard_records('s', 'no')")
+                for step in steps:
+                    print(step.__name__, self.service.shown("ARRAY[consumed, waiting, held, dead, lag]"))
+                    step()
+                    self.let_it_work()
+                wait_until(self.is_over, 300, self.service.shown)
+            finally:
+                self.ends.set()
+                for worker in workers:
+                    worker.result()
+        self.check()
+
+
+class LossyWire(Wire):
+    """While `loses_a_reply` is set, the next batch reaches the source, and its connection ends in place of the reply."""
+
+    loses_a_reply, _unanswered = False, None
+
+    def _accept(self):
+        """Unlike a plain wire, it outlasts a server that is down."""
+        while self._sockets[0].fileno() >= 0:
+            super()._accept()
+
+    def _forward(self, sender, receiver):
+        with contextlib.suppress(OSError):
+            while (data := sender.recv(65536)) and sender is not self._unanswered:
+                if self.loses_a_reply and b"_store_batch" in data:
+                    self.loses_a_reply, self._unanswered = False, receiver
+                receiver.sendall(data)
+        with contextlib.suppress(OSError):
+            receiver.shutdown(socket.SHUT_RDWR)
+
+
+class StoryAtSource(Story):
+    """Relays reach the source through a wire, which stands for the address that a provider keeps in a failover."""
+
+    def __init__(self, make_cluster, closing, kafka, name, dice):
+        self.make_cluster, self.closing = make_cluster, closing
+        source = Source(make_cluster(WITHOUT_LIBRARY))
+        self.wire = closing(LossyWire(source.cluster))
+        service = ServiceAtSource(source, make_cluster(SHORT_LEASE), kafka, name, partitions=3, conninfo=self.conninfo(source.dbname))
+        super().__init__(service, dice, None)
+
+    def conninfo(self, dbname):
+        return f"host=127.0.0.1 port={self.wire.port} dbname={dbname} user=relay"
+
+    def steps(self):
+        of_relays = [self.kill_the_relay, self.freeze_the_relay, self.replace_the_relay, self.lose_a_reply, self.lose_a_reply]
+        in_ci = [self.produce, self.produce, self.repeat, self.fix, self.settle_one, self.discard] * 2 + [self.kill, self.crash]
+        return [*size(in_ci, [*super().steps(), self.fail_over_to_another_address]), *of_relays, self.fail_over]
+
+    def use_relay(self, relay):
+        self.service.use_relay(relay, conninfo=self.conninfo(self.service.dbname))
+
+    def records_read(self):
+        return self.service.as_dba("SELECT coalesce(sum(next), 0) FROM outbox._position")[0][0]
+
+    def wait_reading(self, condition):
+        """A dead record can keep the inbox full, and then nothing is read."""
+
+        def holds():
+            if self.service.shown("code = 'inbox_full'"):
+                self.fix()
+            return condition()
+
+        wait_until(holds, 60, self.service.shown)
+
+    def let_it_read(self):
+        before = self.records_read()
+        self.produce()
+        self.wait_reading(lambda: self.records_read() > before)
+
+    def kill_the_relay(self):
+        self.produce()
+        self.service.relay.kill9()
+        self.service.relay.start()
+        self.let_it_read()
+
+    def replace_the_relay(self):
+        self.produce()
+        self.service.relay.crash()
+        self.use_relay(self.make_cluster(SHORT_LEASE))
+        self.let_it_read()
+
+    def freeze_the_relay(self):
+        """It wakes with old positions and records in its memory, after another relay has taken over."""
+        frozen, successor = self.service.relay, self.make_cluster(SHORT_LEASE)
+        self.use_relay(successor)
+        self.produce()
+        pids = processes.processes_in(frozen.data)
+        try:
+            for pid in pids:
+                processes.send(pid, signal.SIGSTOP)
+            wait_source(successor, "state = 'running'")
+            self.let_it_read()
+            self.produce()
+        finally:
+            for pid in pids:
+                processes.send(pid, signal.SIGCONT)
+        self.let_it_read()
+        frozen.stop()
+
+    def lose_a_reply(self):
+        self.wire.loses_a_reply = True
+        self.produce()
+        self.wait_reading(lambda: not self.wire.loses_a_reply)
+
+    def promote_a_standby_that_lags(self):
+        """The relay and the workers survive, and remember what the new primary never got."""
+        standby = self.cluster.standby(start=False)
+        self.let_it_read()
+        self.let_it_work()
+        lost = self.records_read()
+        self.cluster.crash()
+        standby.start().promote()
+        self.service.cluster = self.service.source.cluster = self.closing(standby)
+        assert self.records_read() < lost
+        assert self.service.receive() == {}
+
+    def fail_over(self):
+        self.promote_a_standby_that_lags()
+        self.wire.lead_to(self.cluster)
+        self.let_it_read()
+
+    def fail_over_to_another_address(self):
+        self.promote_a_standby_that_lags()
+        self.wire = self.closing(LossyWire(self.cluster))
+        self.use_relay(self.service.relay)
+        self.service.source.sql("SELECT outbox.adopt()")
+        self.let_it_read()
+
+    def adopt(self, copy):
+        assert self.cluster.sql("SELECT outbox.receive('s')", dbname=copy) == []
+        self.service.at_reader("SELECT outbox.drop_source(%s)", [self.service.dbname])
+        self.service.source.dbname = copy
+        self.service.source.sql("SELECT outbox.adopt()")
+        self.service.use_relay(self.service.relay, conninfo=self.conninfo(copy))
+
+    def is_over(self):
+        self.fix()
+        return self.records_read() == self.service.produced and not self.service.states()
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("function", ["take", None], ids=["function", "programs"])
 @pytest.mark.parametrize("number", range(size(1, 3)))
 def test_each_record_acts_once_or_is_discarded_and_each_key_keeps_its_order(cluster, kafka, unique, function, number):
-    dice = seeded(f"inbox {number}")
-    story = Story(Service(cluster, kafka, unique, cluster.createdb_with_extension("shop"), partitions=3), dice, function)
-    steps = [story.produce] * 10 + [story.repeat, story.fix, story.fix, story.settle_one, story.settle_one, story.discard] * 3
-    steps = (steps + [story.kill, story.kill, story.crash, story.move_to_a_dump]) * size(1, 3)
-    dice.shuffle(steps)
-    with concurrent.futures.ThreadPoolExecutor() as threads:
-        workers = [threads.submit(Worker(story, seeded(f"worker {number} {n}")).run) for n in range(0 if function else 3)]
-        try:
-            story.fill_the_inbox()
-            story.service.wait("dead = 1")
-            story.service.call("discard_records('s', 'no')")
-            for step in steps:
-                print(step.__name__, story.service.shown("ARRAY[consumed, waiting, held, dead, lag]"))
-                step()
-                story.let_it_work()
-            wait_until(story.is_over, 300, story.service.shown)
-        finally:
-            story.ends.set()
-            for worker in workers:
-                worker.result()
-    story.check()
+    service = Service(cluster, kafka, unique, cluster.createdb_with_extension("shop"), partitions=3)
+    Story(service, seeded(f"inbox {number}"), function).run(number)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(size(1, 3)))
+def test_the_same_holds_in_the_database_that_survives_at_a_source(make_cluster, closing, kafka, unique, number):
+    StoryAtSource(make_cluster, closing, kafka, unique, seeded(f"inbox at a source {number}")).run(number)
