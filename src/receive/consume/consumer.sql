@@ -40,7 +40,7 @@ DECLARE
 BEGIN
   IF mixed IS NOT NULL THEN
     RAISE insufficient_privilege USING
-      MESSAGE = format('consumer "%s" belongs to another role than subscription "%s"', mixed, name),
+      MESSAGE = format('subscription "%s" would give consumer "%s" a second role', name, mixed),
       DETAIL = 'All subscriptions of a consumer have one role, because its workers get the records of all of them.',
       HINT = 'Take another name, or subscribe as the role of that consumer, after SET ROLE. To change its role, first '
              'take its subscriptions apart with outbox.set_consumer(subscription, NULL).';
