@@ -16,7 +16,8 @@ DECLARE
   caller name := coalesce(nullif(current_setting('role'), 'none'), session_user);
 BEGIN
   IF NOT (CASE kind WHEN 'producer' THEN has_table_privilege(caller, 'outbox.messages'::regclass, 'INSERT')
-                    WHEN 'operator' THEN outbox._manages_all(caller, NULL)
+                    WHEN 'operator'
+                      THEN has_column_privilege(caller, 'outbox._inbox_visit'::regclass, 'life', 'REFERENCES')
                     ELSE has_column_privilege(caller, 'outbox._relay'::regclass, 'one_row', 'REFERENCES') END) THEN
     RAISE insufficient_privilege USING
       MESSAGE = format('permission denied: role "%s" is not %s %s', caller,
