@@ -212,6 +212,10 @@ class StoryAtSource(Story):
         in_ci = [self.produce, self.produce, self.repeat, self.fix, self.settle_one, self.discard] * 2 + [self.kill, self.crash]
         return [*size(in_ci, [*super().steps(), self.fail_over_to_another_address]), *of_relays, self.fail_over]
 
+    def produce(self, count=None, key=None):
+        """Most steps produce here, and CI should not wait long for the workers in the end."""
+        super().produce(count or size(10, None), key)
+
     def use_relay(self, relay):
         self.service.use_relay(relay, conninfo=self.conninfo(self.service.dbname))
 
