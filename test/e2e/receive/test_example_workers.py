@@ -1,4 +1,4 @@
-"""All workers in examples/workers behave alike.
+"""All workers in examples/workers behave alike, with the extension and in a managed database.
 
 workers/__init__.py describes the test service that runs on each worker. A test that needs a handler to be busy holds an advisory lock
 for which a trigger on `effects` waits, so no result depends on how fast the machine is.
@@ -16,7 +16,7 @@ import confluent_kafka
 import pytest
 from harness import cache, install_outbox, limit, measured, seeded, size, wait_until
 from harness.pgbouncer import PgBouncer
-from harness.source import WITHOUT_LIBRARY
+from harness.source import WITHOUT_LIBRARY, Source
 
 from receive import workers
 from receive.workers import python
@@ -51,6 +51,19 @@ def programs(kind):
 each_worker = pytest.mark.parametrize("program", programs("VARIANTS"), indirect=True)
 
 
+def on_both_kinds(source_marks=pytest.mark.soak):
+    return pytest.mark.parametrize("make_billing", ["extension", pytest.param("source", marks=source_marks)], indirect=True)
+
+
+class SourceInPostgres(Source):
+    """The script in the database `postgres`, where the tests also have the extension."""
+
+    def __init__(self, cluster):
+        self.cluster, self.dbname = cluster, "postgres"
+        cluster.sql("CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE relay LOGIN")
+        self._install(self.dbname)
+
+
 @pytest.fixture(scope="session")
 def built():
     return {}
@@ -70,15 +83,21 @@ def program(request, built, tmp_path_factory):
 
 
 @pytest.fixture
-def make_billing(cluster, kafka, unique, closing):
+def make_billing(request, cluster, make_cluster, kafka, unique, closing):
     """make_billing(…) sets up the database of the consumer `billing`. Nothing else here depends on the kind of database."""
 
     def make(timeout="1 hour", attempts=100, topic_config=None):
-        billing = Billing(cluster, kafka, unique, closing, topic_config)
         install_outbox(cluster, kafka)
-        cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
+        if getattr(request, "param", None) == "source":
+            source = SourceInPostgres(make_cluster(WITHOUT_LIBRARY)).add_to(cluster)
+            cluster.sql("SELECT outbox.allow_reading(%s, '{*}')", [source.dbname])
+            billing = Billing(source.cluster, kafka, unique, closing, topic_config)
+            billing.isolation_for_long_work = "read committed"  # Above it, complete raises 40001 after an extended lease.
+        else:
+            billing = Billing(cluster, kafka, unique, closing, topic_config)
+        billing.cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
         subscribe = "SELECT outbox.subscribe_inbox(%s, %s, attempts => %s, backoff => '10 ms', backoff_cap => '10 ms', timeout => %s)"
-        with cluster.connect(user="billing") as db:
+        with billing.cluster.connect(user="billing") as db:
             for name in SUBSCRIPTIONS:
                 db.execute(subscribe, [name, billing.topics[name], attempts, timeout])
                 db.execute("SELECT outbox.set_consumer(%s, 'billing')", [name])
@@ -97,7 +116,9 @@ def trace_of(n):
 
 
 class Billing:
-    """The topics of the consumer, and the processes of its service. The test's `cluster` has its tables and inboxes."""
+    """The topics of the consumer, and the processes of its service. `cluster` has its tables and inboxes."""
+
+    isolation_for_long_work = "repeatable read"
 
     def __init__(self, cluster, kafka, unique, closing, topic_config=None):
         self.cluster, self.kafka, self._unique, self._closing = cluster, kafka, unique, closing
@@ -179,9 +200,10 @@ class Billing:
 
 
 @each_worker
-def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(program, make_billing, cluster, closing):
+@on_both_kinds(source_marks=())
+def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(program, make_billing, closing):
     billing, random = make_billing(timeout="3 s"), seeded("workers")
-    pgbouncer = closing(PgBouncer(cluster, "transaction", pool_size=10, passwords={"billing": "secret"}))
+    pgbouncer = closing(PgBouncer(billing.cluster, "transaction", pool_size=10, passwords={"billing": "secret"}))
 
     def send_deposits():
         for number in range(size(60, 400)):
@@ -202,7 +224,7 @@ def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(progr
     billing.start(program)
     send_deposits()
     billing.send_and_hold("restarted")
-    cluster.restart()
+    billing.cluster.restart()
 
     billing.send("outlasts its lease", sleep_ms=3500)
     send_deposits()
@@ -212,7 +234,7 @@ def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(progr
     billing.process.terminate()
     billing.wait_exit()
 
-    effects = cluster.sql("SELECT subscription, key, n FROM effects ORDER BY subscription, key COLLATE \"C\", id")
+    effects = billing.cluster.sql('SELECT subscription, key, n FROM effects ORDER BY subscription, key COLLATE "C", id')
     assert effects == sorted((subscription, key, n) for n, (subscription, key, _) in billing.sent.items())
     assert billing.results(len(effects)) == {message_id: {"n": n} for n, (_, _, message_id) in billing.sent.items()}
     traces = {n: receipt.header("traceparent").decode() for n, receipt in billing.receipts(len(effects)).items()}
@@ -221,10 +243,11 @@ def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(progr
 
 @each_worker
 @pytest.mark.timed
+@on_both_kinds()
 def test_long_work_keeps_its_lease_while_all_places_are_busy_and_during_a_shutdown(program, make_billing):
     billing = make_billing()
     # receive() refuses this level, so the worker has to choose its own. A handler's snapshot is older than the extensions of its lease.
-    billing.cluster.sql("ALTER ROLE billing SET default_transaction_isolation = 'repeatable read'")
+    billing.cluster.sql(f"ALTER ROLE billing SET default_transaction_isolation = '{billing.isolation_for_long_work}'")
     billing.start(program, concurrency=2, lease=3)
     # This handler has locked its record, so a call that extends its lease would wait.
     in_commit, commit_holder = billing.send_and_hold("a", IN_COMMIT)
@@ -247,6 +270,7 @@ def test_long_work_keeps_its_lease_while_all_places_are_busy_and_during_a_shutdo
 
 @each_worker
 @pytest.mark.soak
+@on_both_kinds()
 def test_a_hung_handler_loses_its_lease_after_the_longest_work(program, make_billing):
     billing = make_billing(timeout="3 s")
     billing.start(program, concurrency=2, lease=3, longest_work=2)
@@ -260,9 +284,10 @@ def test_a_hung_handler_loses_its_lease_after_the_longest_work(program, make_bil
 
 
 @each_worker
-def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record_that_comes_at_its_end(program, make_billing, cluster):
+@on_both_kinds()
+def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record_that_comes_at_its_end(program, make_billing):
     billing = make_billing(attempts=3)
-    odd_traces = [[], [None], ["nonsense"], [b"\0\xff\""], ["0" * 40_000], [trace_of(1), trace_of(2)]]
+    odd_traces = [[], [None], ["nonsense"], [b'\0\xff"'], ["0" * 40_000], [trace_of(1), trace_of(2)]]
     odd = [billing.send("odd", headers=[("traceparent", trace) for trace in traces]) for traces in odd_traces]
     fails_twice, fails_always = billing.send("a", fail_until=2), billing.send("b", fail_until=1000)
     unknown = billing.send("c", "surprises")
@@ -281,13 +306,14 @@ def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record
     billing.process.terminate()
     billing.process.send_signal(signal.SIGCONT)
     billing.wait_exit()
-    assert cluster.sql(f"SELECT attempts FROM outbox.inbox WHERE payload::jsonb -> 'n' = '{late}'") in ([], [(0,)])
+    assert billing.cluster.sql(f"SELECT attempts FROM outbox.inbox WHERE payload::jsonb -> 'n' = '{late}'") in ([], [(0,)])
 
 
 @pytest.mark.parametrize(
     "program", [each for each in programs("VARIANTS") if each.id in ("python", "django", "sqlalchemy", "node")], indirect=True
 )
 @pytest.mark.soak
+@on_both_kinds()
 def test_a_handler_can_give_up_at_once_and_with_any_message(program, make_billing):
     billing = make_billing()
     billing.send("a", give_up="nul\0and half a pair\ud800")
@@ -299,6 +325,7 @@ def test_a_handler_can_give_up_at_once_and_with_any_message(program, make_billin
 
 @pytest.mark.parametrize("program", [python.VARIANTS["python"]], indirect=True, ids=["python"])
 @pytest.mark.soak
+@on_both_kinds()
 def test_sys_exit_in_a_handler_fails_only_its_record(program, make_billing):
     billing = make_billing(attempts=1)
     n = billing.send("a", exit=1)
@@ -310,6 +337,7 @@ def test_sys_exit_in_a_handler_fails_only_its_record(program, make_billing):
 
 @each_worker
 @pytest.mark.soak
+@on_both_kinds()
 def test_records_without_a_handler_are_snoozed_slowly_and_for_a_minute(program, make_billing):
     billing = make_billing()
     for key in range(3):
@@ -321,41 +349,44 @@ def test_records_without_a_handler_are_snoozed_slowly_and_for_a_minute(program, 
 
 @each_worker
 @pytest.mark.soak
-def test_a_record_keeps_its_attempt_if_its_transaction_cannot_begin(program, make_billing, cluster):
+@on_both_kinds()
+def test_a_record_keeps_its_attempt_if_its_transaction_cannot_begin(program, make_billing):
     billing = make_billing(attempts=1)
     # The first statement of a handler's transaction needs this function.
-    cluster.sql("REVOKE EXECUTE ON FUNCTION jsonb_strip_nulls FROM PUBLIC")
+    billing.cluster.sql("REVOKE EXECUTE ON FUNCTION jsonb_strip_nulls FROM PUBLIC")
     n = billing.send("a")
     billing.start(program)
     billing.wait_record(n, "state = 'snoozed'")
-    cluster.sql("GRANT EXECUTE ON FUNCTION jsonb_strip_nulls TO PUBLIC")
+    billing.cluster.sql("GRANT EXECUTE ON FUNCTION jsonb_strip_nulls TO PUBLIC")
     billing.wait_effects(1)
     assert billing.attempts() == [(n, 1)]
 
 
 @each_worker
 @pytest.mark.soak
-def test_nothing_begins_beside_a_record_whose_lease_has_run_out_twice(program, make_billing, cluster):
+@on_both_kinds()
+def test_nothing_begins_beside_a_record_whose_lease_has_run_out_twice(program, make_billing):
     billing = make_billing()
     suspect, neighbour = billing.send("a", sleep_ms=1500), billing.send("b")
-    wait_until(lambda: cluster.value("SELECT count(*) = 2 FROM outbox.inbox"), 60)
+    wait_until(lambda: billing.cluster.value("SELECT count(*) = 2 FROM outbox.inbox"), 60)
     for _ in range(2):  # As if two workers had died with both records.
-        leases = [cluster.value("SELECT lease FROM outbox.receive('billing')", user="billing") for _ in billing.sent]
+        leases = [billing.cluster.value("SELECT lease FROM outbox.receive('billing')", user="billing") for _ in billing.sent]
         for lease in leases:
-            cluster.sql("SELECT outbox.extend_lease(%s, '0')", [lease], user="billing")
-    cluster.sql("ALTER TABLE effects ADD began_at timestamptz DEFAULT now()")
+            billing.cluster.sql("SELECT outbox.extend_lease(%s, '0')", [lease], user="billing")
+    billing.cluster.sql("ALTER TABLE effects ADD began_at timestamptz DEFAULT now()")
     billing.start(program, lease=30)
     billing.wait_effects(2)
     assert billing.attempts() == [(suspect, 3), (neighbour, 3)]
-    began_at = dict(cluster.sql("SELECT n, began_at FROM effects"))
+    began_at = dict(billing.cluster.sql("SELECT n, began_at FROM effects"))
     assert (began_at[neighbour] - began_at[suspect]).total_seconds() >= 1.5
 
 
 @each_worker
 @pytest.mark.soak
-def test_other_records_run_beside_the_third_attempt_of_one_that_has_only_failed(program, make_billing, cluster):
+@on_both_kinds()
+def test_other_records_run_beside_the_third_attempt_of_one_that_has_only_failed(program, make_billing):
     billing = make_billing()
-    holder = cluster.connect(autocommit=True)
+    holder = billing.cluster.connect(autocommit=True)
     holder.execute("SELECT pg_advisory_lock(%s, 1)", [IN_COMMIT])  # Only the attempt that succeeds comes to its commit.
     billing.send("a", fail_until=2)
     billing.start(program, lease=3600)
@@ -368,6 +399,7 @@ def test_other_records_run_beside_the_third_attempt_of_one_that_has_only_failed(
 
 @each_worker
 @pytest.mark.soak
+@on_both_kinds()
 def test_a_timestamp_after_the_year_9999_does_no_harm(program, make_billing):
     billing = make_billing(topic_config={"message.timestamp.after.max.ms": 2**62})
     n = billing.send("a", timestamp=1_800_000_000_000_000)  # A producer has written microseconds.
@@ -378,6 +410,7 @@ def test_a_timestamp_after_the_year_9999_does_no_harm(program, make_billing):
 
 
 @pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)
+@on_both_kinds()
 def test_an_example_service_adds_deposits_and_subtracts_refunds(program, make_billing):
     billing = make_billing()
     billing.start(program)
@@ -391,9 +424,13 @@ def test_an_example_service_adds_deposits_and_subtracts_refunds(program, make_bi
 
 
 @pytest.fixture
-def without_kafka(make_cluster):
-    cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
-    cluster.create_extension()
+def without_kafka(request, make_cluster):
+    if getattr(request, "param", None) == "source":
+        cluster = make_cluster(WITHOUT_LIBRARY)
+        SourceInPostgres(cluster).sql("SELECT outbox.allow_data_loss(true)")
+    else:
+        cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
+        cluster.create_extension()
     cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing');")
     for name in ("deposits", "refunds"):
         cluster.sql("SELECT outbox.subscribe_inbox(%s, %s)", [name, name], user="billing")
@@ -402,6 +439,7 @@ def without_kafka(make_cluster):
 
 
 @pytest.mark.parametrize("program", programs("UNIT_TESTS"), indirect=True)
+@pytest.mark.parametrize("without_kafka", ["extension", pytest.param("source", marks=pytest.mark.soak)], indirect=True)
 def test_a_handlers_test_needs_neither_kafka_nor_the_preloaded_library(program, without_kafka):
     command, folder = program
     environment = without_kafka.environment() | {"DATABASE_URL": url_of(without_kafka)}
