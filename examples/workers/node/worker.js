@@ -91,6 +91,11 @@ export class Worker {
     }
     const records = await this.#receive(db, this.concurrency - this.#jobs.size, '1 s');
     for (const record of records) {
+      if ([...this.#jobs].some((job) => job.record.record_id === record.record_id && !job.isDone)) {
+        // A handler that hangs would otherwise take one more place with each attempt.
+        await this.#call(db, "fail($1, 'the handler of an earlier attempt still runs', true, 'StillRunning')", [record.lease]);
+        continue;
+      }
       const job = { record, began: seconds(), extendAt: seconds() + 1, isDone: false };
       this.#jobs.add(job);
       this.#work(pool, record).then((giveBack) => {

@@ -106,6 +106,10 @@ class Worker:
             return
         records = self._receive(db, self.concurrency - len(self._jobs), "1 s")
         for record in records:
+            if any(other.record_id == record.record_id and not job.done() for job, (other, _, _) in self._jobs.items()):
+                # A handler that hangs would otherwise take one more place with each attempt.
+                self._call(db, "fail(%s, 'the handler of an earlier attempt still runs', true, 'StillRunning')", [record.lease])
+                continue
             job = threads.submit(self._work, record)
             self._jobs[job] = (record, time.monotonic(), time.monotonic() + 1)
             if len(records) == 1 and record.attempt >= 3 and db.execute(LEASE_RAN_OUT, [record.record_id]).fetchone():

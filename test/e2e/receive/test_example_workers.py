@@ -284,6 +284,20 @@ def test_a_hung_handler_loses_its_lease_after_the_longest_work(program, make_bil
 
 
 @each_worker
+@pytest.mark.soak
+@on_both_kinds()
+def test_a_hung_handler_takes_only_one_place_and_its_record_dies(program, make_billing):
+    billing = make_billing(timeout="3 s", attempts=3)
+    billing.start(program, concurrency=2, lease=3, longest_work=2)
+    hung, holder = billing.send_and_hold("a")
+    assert billing.wait_record(hung, "CASE WHEN state = 'dead' THEN error_code END") == "StillRunning"
+    other = billing.send("b")
+    billing.wait_effects(1)
+    assert billing.attempts() == [(other, 1)]
+    holder.close()
+
+
+@each_worker
 @on_both_kinds()
 def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record_that_comes_at_its_end(program, make_billing):
     billing = make_billing(attempts=3)

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,6 +42,8 @@ type Worker struct {
 	Concurrency int           // Handlers that run at a time: 8 by default.
 	LeaseTime   time.Duration // The lease of long work is extended by this at a time: 30 s by default.
 	LongestWork time.Duration // After this it is no longer extended: 15 min by default.
+
+	inHandler *sync.Map // Has the ids of the records whose handlers run.
 }
 
 type job struct {
@@ -65,6 +68,7 @@ const passOnTrace = `SELECT set_config('outbox.headers', jsonb_strip_nulls(
 func (w Worker) Run(stop context.Context, config *pgxpool.Config) error {
 	ctx, places, config := context.WithoutCancel(stop), cmp.Or(w.Concurrency, 8), config.Copy()
 	w.LeaseTime = cmp.Or(w.LeaseTime, 30*time.Second)
+	w.inHandler = new(sync.Map)
 	// The handlers cannot take the loop's connection. A PgBouncer before 1.21 has no prepared statements.
 	config.MaxConns, config.ConnConfig.DefaultQueryExecMode = int32(places)+1, pgx.QueryExecModeCacheDescribe
 	db, err := pgxpool.NewWithConfig(ctx, config)
@@ -160,7 +164,10 @@ func (w Worker) work(ctx context.Context, db *pgxpool.Pool, j *job, isStopping b
 		j.log.Warn("the subscription has no handler, so the record is snoozed")
 		giveBack("SELECT outbox.snooze($1, '1 min')", j.Lease)
 		time.Sleep(time.Second) // The record keeps its place, or the worker would spin over the whole backlog.
-	} else if err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return w.handle(ctx, tx, j) }); !j.hasBegun {
+	} else if _, stillRuns := w.inHandler.LoadOrStore(j.RecordID, true); stillRuns {
+		// A handler that hangs would otherwise take one more place with each attempt.
+		giveBack("SELECT outbox.fail($1, 'the handler of an earlier attempt still runs', true, 'StillRunning')", j.Lease)
+	} else if err := w.handleInTransaction(ctx, db, j); !j.hasBegun {
 		j.log.Error("the transaction could not begin, so the record keeps its attempt", "error", err)
 		giveBack("SELECT outbox.snooze($1, '1 s')", j.Lease)
 	} else if err != nil {
@@ -175,6 +182,11 @@ func (w Worker) work(ctx context.Context, db *pgxpool.Pool, j *job, isStopping b
 		}
 		giveBack("SELECT outbox.fail($1, $2, $3, $4)", j.Lease, reason, retry, fmt.Sprintf("%.60T", err))
 	}
+}
+
+func (w Worker) handleInTransaction(ctx context.Context, db *pgxpool.Pool, j *job) error {
+	defer w.inHandler.Delete(j.RecordID) // Before the record is given back, since it can come again at once.
+	return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return w.handle(ctx, tx, j) })
 }
 
 func (w Worker) handle(ctx context.Context, tx pgx.Tx, j *job) (err error) {

@@ -63,6 +63,7 @@ public class Worker implements SmartLifecycle {
 
   private final Map<String, Lease> leases = new ConcurrentHashMap<>(); // Those that are still extended.
   private final Set<String> busy = ConcurrentHashMap.newKeySet(); // The leases of all records that take up a place.
+  private final Set<UUID> inHandler = ConcurrentHashMap.newKeySet(); // The ids of the records whose handlers run.
   private volatile boolean running;
   private Thread loop;
   private Lease suspect; // Its record may kill the process, so no other begins beside it.
@@ -155,6 +156,9 @@ public class Worker implements SmartLifecycle {
         leases.remove(record.lease); // An extension would move the end of the snooze.
         commit("SELECT outbox.snooze(?, '1 min')", record.lease);
         Thread.sleep(1000); // The record keeps its place, or the worker would spin over the whole backlog.
+      } else if (!inHandler.add(record.recordId)) {
+        // A handler that hangs would otherwise take one more place with each attempt.
+        commit("SELECT outbox.fail(?, 'the handler of an earlier attempt still runs', true, 'StillRunning')", record.lease);
       } else {
         handleOrFail(record);
       }
@@ -171,7 +175,9 @@ public class Worker implements SmartLifecycle {
     var hasBegun = new AtomicBoolean();
     try {
       handle(record, hasBegun);
+      inHandler.remove(record.recordId);
     } catch (Throwable error) {
+      inHandler.remove(record.recordId); // Before the record is given back, since it can come again at once.
       if (error instanceof UncategorizedSQLException sql && "OX003".equals(sql.getSQLException().getSQLState())) {
         log.info("{} was finished elsewhere, so this work is rolled back", record);
         return;
