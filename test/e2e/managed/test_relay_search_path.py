@@ -45,6 +45,13 @@ def managed(make_cluster):
     return cluster
 
 
+def fill_an_inbox(relay, source, topic):
+    relay.run(f"SELECT outbox.allow_reading('original', '{{{topic}}}')")
+    source.sql(f"SELECT outbox.subscribe_inbox('billing', '{topic}'), outbox.enqueue('{topic}', 'x')")
+    wait_until(lambda: source.sql("SELECT payload FROM outbox.inbox") == [("x",)], 60)
+    wait_until(lambda: relay.rows("SELECT 1 FROM outbox.metrics WHERE labels ->> 'subscription' = 'original/billing'"), 60)
+
+
 def save_hold_and_hand_over(relay, source):
     relay.cluster.configure(**{"outbox.source_parked_limit": "1kB"})
     relay.cluster.reload()
@@ -64,6 +71,7 @@ def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(m
     assert pair.relay.rows("SELECT rows, missing + stale + extra FROM outbox.verify_source_table('original', 't')") == [(20, 0)]
     pair.original.run("CALL outbox.repair('t')")
     if version == "present":
+        fill_an_inbox(pair.relay, pair.original.source, kafka.create_topic(f"inbox.{unique}", 1))
         save_hold_and_hand_over(pair.relay, pair.original.source)
 
     wait_until(lambda: not pair.original.source.sql(NOT_CALLED))
