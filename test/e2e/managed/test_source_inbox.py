@@ -134,7 +134,7 @@ def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):
     other.subscribe()
     shop.send("a1")
     other.send("a1")
-    reader = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid = 2 AND database = (SELECT oid FROM pg_database WHERE datname = 'shop')"
+    reader = "SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND objid = 2 AND datname = 'shop'"
     pid = wait_until(lambda: shop.as_dba(reader))[0][0]
     processes.send(pid, signal.SIGSTOP)
     try:
