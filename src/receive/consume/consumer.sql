@@ -18,7 +18,8 @@ AS $$
 BEGIN
   RETURN QUERY
   SELECT its.*
-  FROM (SELECT wanted UNION ALL SELECT subscription FROM outbox._consumer_member WHERE consumer = wanted) AS named (name),
+  FROM (SELECT wanted UNION ALL SELECT subscription FROM outbox._consumer_member WHERE consumer = wanted)
+         AS named (name),
        outbox._subscription_named(named.name) AS its
   WHERE its.name IS NOT NULL;
 END

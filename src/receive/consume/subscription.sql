@@ -41,7 +41,8 @@ BEGIN
   RETURN true;
 END
 $$;
-COMMENT ON FUNCTION outbox._check_manager IS 'outbox._check_own() for a subscription that runs as this role; NULL: there is none';
+COMMENT ON FUNCTION outbox._check_manager IS
+  'outbox._check_own() for a subscription that runs as this role; NULL: there is none';
 
 CREATE FUNCTION outbox._check_own(name text, caller text, called regproc) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

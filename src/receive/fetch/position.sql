@@ -77,7 +77,8 @@ BEGIN
                 outbox._plural(count(*) OVER (), 'partition'),
                 outbox._way_on(name, format('outbox.seek(%L, ''earliest'', %s) skips them', name, p.partition))) END
   INTO code, reason
-  FROM outbox._positions_of(name) p JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (subscription, partition)
+  FROM outbox._positions_of(name) p
+  JOIN jsonb_populate_recordset(NULL::outbox._question, asked) q USING (subscription, partition)
   LEFT JOIN jsonb_populate_recordset(NULL::outbox._answer, answer) a USING (partition),
   LATERAL (SELECT q.next > a.end_offset OR q.had_begun AND a.partition IS NULL) x (ends_before)
   WHERE answer <> '[]' AND (x.ends_before OR p.next < a.first_offset)

@@ -15,7 +15,8 @@ BEGIN
     FROM jsonb_each(nullif(given, 'null'))), '{}');
 END
 $$;
-COMMENT ON FUNCTION outbox._test_headers IS 'headers as a record from Kafka would have them, with an id if none is given';
+COMMENT ON FUNCTION outbox._test_headers IS
+  'headers as a record from Kafka would have them, with an id if none is given';
 
 -- Unlike a batch it takes no exclusive lock of the subscription, so tests that roll back can run side by side. Records
 -- that two of them add at once have no order. The partition -1 keeps the record out of all positions.

@@ -69,7 +69,7 @@ def test_a_source_reads_only_what_is_allowed_and_says_what_it_waits_for(shop, ka
         lambda: shop.sql("SELECT code, lag, position FROM outbox.subscriptions WHERE name = 'nosy'") == [("may_not_read", None, None)]
     )
     shop.at_reader("SELECT outbox.allow_reading('shop', '{}')")
-    wait_for_cause(shop, "may_not_read")
+    wait_for_cause(shop, "not_read")
     shop.at_reader("SELECT outbox.drop_source('shop')")
     wait_for_cause(shop, "no_relay")
     finish(shop, "a1")
@@ -125,6 +125,14 @@ def test_a_subscription_whose_upkeep_fails_says_why_and_stops_no_other(shop):
     shop.call("extend_lease(%s, '0')", lease)
     wait_until(lambda: shop.sql("SELECT 1 FROM outbox.subscriptions WHERE code = 'error' AND reason ~ 'denied to answer'"))
     shop.send("a2")
+
+
+def test_the_error_of_a_batch_raises_an_alert_without_the_record(shop):
+    shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
+    shop.source.sql("ALTER TABLE outbox._inbox ADD CHECK (key <> 'z')")
+    shop.produce([("z", "secret")])
+    (text,) = wait_until(lambda: shop.at_reader("SELECT text FROM outbox.alerts WHERE text ~ 'inboxes are not filled'"))[0]
+    assert "23514" in text and "secret" not in text
 
 
 def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):

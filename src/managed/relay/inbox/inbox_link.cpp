@@ -33,7 +33,11 @@ void InboxLink::guarded(Work work) {
   try {
     work();
   } catch (const Trouble& trouble) {
-    back_off(trouble.what());
+    // The words of an error in a batch can quote a record, and must not reach alerts.
+    const bool is_of_batch = trouble.error && session_ && session_->call == Call::store;
+    const char* sqlstate = is_of_batch ? PQresultErrorField(trouble.error.get(), PG_DIAG_SQLSTATE) : nullptr;
+    back_off(sqlstate ? "a batch has failed with SQLSTATE " + printable(sqlstate) + ", see the log of the source"
+                      : trouble.what());
   } catch (const pg::ErrorInFlight&) {
     char text[400];
     pg::error_message(text, sizeof text, nullptr);

@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <cstdlib>
 
+#include "base/pg/error.hpp"
 #include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "managed/relay/inbox/remote_subscription.hpp"

@@ -81,17 +81,19 @@ FROM (VALUES
   ('standby', 'standby', 'this server is a standby, and does not see the relay'),
   ('awaiting_adoption', 'copy',
    'no relay that this database knows has read Kafka for it since its server started, so it may be a copy. '
-   'If it replaces the original at another address, call outbox.adopt()'),
+   'See whether the relay reaches Kafka. If this replaces the original at another address, call outbox.adopt()'),
   ('not_running', 'no_relay', 'no relay is connected: see outbox.sources on the relay'),
   ('not_running', 'older_relay', 'the relay is older than 0.9, and cannot read Kafka for this database: update it'),
-  ('backing_off', 'may_not_read',
+  ('backing_off', 'not_read',
    'the relay reads no topic for this database: call outbox.allow_reading() there, or see its outbox.alerts')
 ) AS cause (state, code, reason)
 WHERE cause.code = (SELECT CASE WHEN pg_is_in_recovery() THEN 'standby'
                                 WHEN EXISTS (TABLE outbox._awaited_visit) THEN 'copy'
                                 WHEN reads THEN NULL
-                                WHEN can_read THEN 'may_not_read'
-                                WHEN fetches THEN 'older_relay'
+                                WHEN can_read THEN 'not_read'
+                                -- A newer relay takes lock 3 a moment after lock 1.
+                                WHEN fetches AND (SELECT send_after FROM outbox._relay) < now() - interval '2 s'
+                                  THEN 'older_relay'
                                 ELSE 'no_relay' END
                     FROM outbox._relay_sessions);
 
