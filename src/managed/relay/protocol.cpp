@@ -225,16 +225,19 @@ Request hold_request(const std::string& relay, const std::string& ids_by_topic) 
 Request give_up_request(const std::string& relay) { return {"SELECT outbox._give_up($1)", {{relay}}}; }
 
 Request tidy_request(const std::string& relay, bool old_keys) {
-  return {old_keys ? "SELECT more, current_setting('outbox_source.version', true) FROM outbox._tidy($1, $2)"
+  return {old_keys ? "SELECT more, current_setting('outbox_source.version', true), "
+                     "current_setting('outbox_source.has_subscriptions', true) FROM outbox._tidy($1, $2)"
                    : "SELECT outbox._tidy($1, $2)",
           {{relay}, flag(old_keys)}};
 }
 
 Tidied read_tidied(const Answer& answer) {
-  const bool has_version = PQnfields(answer.get()) == 2;
-  Fields fields(answer, 0, has_version ? 2 : 1);
+  const bool has_version = PQnfields(answer.get()) == 3;
+  Fields fields(answer, 0, has_version ? 3 : 1);
   Tidied tidied{fields.integer(1) != 0, std::nullopt};
-  if (has_version) tidied.version = printable(fields.bytes().value_or("").substr(0, 20));
+  if (!has_version) return tidied;
+  tidied.version = printable(fields.bytes().value_or("").substr(0, 20));
+  tidied.has_subscriptions = fields.bytes() == "true";
   return tidied;
 }
 

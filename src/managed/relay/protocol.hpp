@@ -137,6 +137,7 @@ Request tidy_request(const std::string& relay, bool old_keys);
 struct Tidied {
   bool has_released = false;           // scheduled messages
   std::optional<std::string> version;  // of the source's script; it comes with the answer to `old_keys`
+  bool has_subscriptions = false;      // This comes with the version.
 };
 Tidied read_tidied(const Answer& answer);
 // Whether a version of the script, such as "0.10", is newer than this library.

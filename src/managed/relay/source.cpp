@@ -189,7 +189,10 @@ void Source::take(Session& session, const Answer& answer) {
 
 void Source::take_tidied(Session& session, const Tidied& tidied) {
   const auto now = Clock::now();
-  if (tidied.version) session.version = *tidied.version;
+  if (tidied.version) {
+    session.version = *tidied.version;
+    note_subscriptions(tidied.has_subscriptions);
+  }
   // This call also keeps the lease while nothing is fetched. It gets slow where a long transaction keeps many dead rows.
   const auto pause = 5 * std::max(now - session.asked_at, poll_interval(session));
   session.tidy_at = now + (tidied.has_released ? 5ms : std::min<Clock::duration>(pause, timeout_ / 4));

@@ -140,6 +140,7 @@ class Source {
   // status.cpp
   void take_count(const Session& session, const std::optional<Count>& count);
   void delay_count(const Session& session, bool was_refused);
+  void note_subscriptions(bool has_any);
   void set_running(const Session& session);
   void set_state(shared::SourceState state, Code code, const std::string& reason);
   [[nodiscard]] static std::int64_t oldest_fetched(const Session& session);
@@ -154,7 +155,8 @@ class Source {
   std::unique_ptr<Session> session_;
   process::Retry connect_{std::chrono::milliseconds(250), std::chrono::seconds(5)};
   Limits limits_;
-  bool measures_ = false;  // a fetch has failed, perhaps because of rows that are larger than they say
+  bool measures_ = false;          // a fetch has failed, perhaps because of rows that are larger than they say
+  bool had_subscriptions_ = true;  // An earlier process may have noted some.
   Captures captures_{definition.name, 4 * timeout_};
   std::optional<Leaving> leaving_;
   Clock::time_point count_at_{};

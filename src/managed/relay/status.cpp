@@ -1,8 +1,12 @@
 // What operators see of a source: its state, what waits there, and how fast it is fetched.
 #include <algorithm>
 
+#include "base/pg/feature.hpp"
+#include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
+#include "base/process/transaction.hpp"
 #include "managed/relay/source.hpp"
+#include "receive/fetch/reader.hpp"
 #include "version.hpp"
 
 namespace outbox::relay {
@@ -32,6 +36,18 @@ void Source::delay_count(const Session& session, bool was_refused) {
   const auto now = Clock::now();
   const Clock::duration pause = was_refused ? 5min : std::min<Clock::duration>((now - session.asked_at) * 20, 5min);
   count_at_ = now + std::max<Clock::duration>(pause, timeout_);
+}
+
+// What a source may read is not among the saved rules, so it is easily forgotten on a new relay.
+void Source::note_subscriptions(bool has_any) {
+  if (!std::exchange(had_subscriptions_, has_any) && !has_any) return;
+  const process::Transaction transaction(true);
+  pg::call([&] {
+    if (pg::has(Feature::source_inboxes))
+      pg::sql("SELECT outbox._note_unread_source($1, $2)", definition.name.c_str(), has_any);
+  });
+  transaction.commit();
+  if (has_any) consume::tell_of_failure();
 }
 
 void Source::set_running(const Session& session) {

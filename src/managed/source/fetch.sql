@@ -246,6 +246,7 @@ BEGIN
     PERFORM outbox._forget_old_keys(5000), outbox._ask_for_look();
     -- The relay reads the version from a setting, since that query also works where the script of 0.3 has set none.
     PERFORM set_config('outbox_source.version', '@VERSION@', true);
+    PERFORM set_config('outbox_source.has_subscriptions', EXISTS (SELECT FROM outbox._all_subscriptions())::text, true);
   END IF;
 END
 $$;

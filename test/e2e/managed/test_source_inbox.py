@@ -70,6 +70,8 @@ def test_a_source_reads_only_what_is_allowed_and_says_what_it_waits_for(shop, ka
     )
     shop.at_reader("SELECT outbox.allow_reading('shop', '{}')")
     wait_for_cause(shop, "not_read")
+    shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
+    wait_until(lambda: shop.at_reader("SELECT 1 FROM outbox.alerts WHERE text ~ 'may read no topic' AND ended_at IS NULL"))
     shop.at_reader("SELECT outbox.drop_source('shop')")
     wait_for_cause(shop, "no_relay")
     finish(shop, "a1")

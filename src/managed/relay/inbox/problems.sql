@@ -90,6 +90,15 @@ END
 $$;
 COMMENT ON FUNCTION outbox._note_source_inboxes IS 'stores what a source has told of its subscriptions, or why not';
 
+CREATE FUNCTION outbox._note_unread_source(of_source text, has_subscriptions boolean) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._note_source_inboxes(
+           of_source, '', '', CASE WHEN has_subscriptions THEN 'it may read no topic, see outbox.allow_reading()' END)
+  WHERE NOT EXISTS (SELECT FROM outbox._allowed_reading WHERE source = of_source)
+$$;
+COMMENT ON FUNCTION outbox._note_unread_source IS 'notes whether a source that may read nothing has subscriptions';
+
 CREATE VIEW outbox._source_inbox_problems (code, subject, since, text, worse_at, broken, needs) AS
 SELECT code, name, since, text, worse_at,
        CASE WHEN code IN ('subscription_stopped', 'subscription_failing', 'inbox_full', 'inbox_unattended')
@@ -98,5 +107,5 @@ SELECT code, name, since, text, worse_at,
             WHEN code = 'subscription_stalled'
               THEN ARRAY['subscription_failing ' || name, 'inbox_full ' || name, 'inbox_unattended ' || name] END
 FROM outbox._source_inbox_problem
-WHERE source IN (SELECT source FROM outbox._allowed_reading);
+WHERE source IN (SELECT name FROM outbox._source);
 COMMENT ON VIEW outbox._source_inbox_problems IS 'the rows of outbox._problems about the subscriptions of sources';

@@ -81,7 +81,8 @@ FROM (VALUES
   ('standby', 'standby', 'this server is a standby, and does not see the relay'),
   ('awaiting_adoption', 'copy',
    'no relay that this database knows has read Kafka for it since its server started, so it may be a copy. '
-   'See whether the relay reaches Kafka. If this replaces the original at another address, call outbox.adopt()'),
+   'See whether the relay runs, reaches Kafka, and has had outbox.allow_reading(). '
+   'If this database replaces the original at another address, call outbox.adopt()'),
   ('not_running', 'no_relay', 'no relay is connected: see outbox.sources on the relay'),
   ('not_running', 'older_relay', 'the relay is older than 0.9, and cannot read Kafka for this database: update it'),
   ('backing_off', 'not_read',
