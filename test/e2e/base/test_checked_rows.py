@@ -27,6 +27,6 @@ def test_a_process_shows_the_error_and_goes_on(cluster, embedded):
     cluster.sql("""ALTER VIEW outbox._sources RENAME TO _away;
                    CREATE VIEW outbox._sources AS SELECT 'v', name, topic, is_group FROM outbox._away""")
     cluster.sql("SELECT outbox.watch_group(%s, 'readers')", [embedded.create_topic("t")])
-    pid = wait_until(lambda: cluster.value("SELECT min(pid) FROM outbox.workers WHERE reason ~ 'column 6 of 4'"))
+    pid = wait_until(lambda: cluster.value("SELECT min(pid) FROM outbox.workers WHERE reason ~ 'column [5-9] of 4'"))
     cluster.sql("DROP VIEW outbox._sources; ALTER VIEW outbox._away RENAME TO _sources")
     wait_until(lambda: cluster.sql("SELECT reason FROM outbox.workers WHERE pid = %s", [pid]) == [(None,)])

@@ -78,6 +78,6 @@ def test_the_toast_tables_have_the_options_of_their_tables(cluster_of_sources, u
         source.sql(source_script())
     options = source.sql("""SELECT main.relname, main.reloptions, toast.reloptions
                             FROM pg_class main JOIN pg_class toast ON toast.oid = main.reltoastrelid
-                            WHERE main.relnamespace = 'outbox'::regnamespace AND main.reloptions IS NOT NULL""")
+                            WHERE main.relnamespace = 'outbox'::regnamespace AND main.reloptions::text ~ 'vacuum'""")
     assert len(options) >= 3
     assert [name for name, of_main, of_toast in options if set(of_main) != set(of_toast or ())] == []

@@ -7,6 +7,12 @@ IF installed < '{0,9}' THEN
   -- Tools that move a database copy the sequences that belong to columns.
   ALTER SEQUENCE outbox._inbox_id OWNED BY outbox._inbox.id;
 
+  -- A TOAST table does not inherit vacuum_truncate. With an option of its own it inherits none for autovacuum either.
+  ALTER TABLE outbox._inbox SET (toast.autovacuum_vacuum_scale_factor = 0.02);
+  ALTER TABLE outbox._key_note SET (toast.vacuum_truncate = off, toast.autovacuum_vacuum_scale_factor = 0.02);
+  ALTER TABLE outbox._consumed_id SET (toast.vacuum_truncate = off, toast.autovacuum_vacuum_scale_factor = 0.02);
+  ALTER TABLE outbox._unconsumed SET (toast.vacuum_truncate = off);
+
   CREATE TABLE outbox._inbox_visit (
     one_row   boolean PRIMARY KEY DEFAULT true CHECK (one_row),
     life      text    NOT NULL,
