@@ -107,6 +107,7 @@ def picture_a_subscription(browser, stage):
     browser.picture("console-subscription")
 
 
+@pytest.mark.soak
 def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
     roomy = stage.kafka.create_topic(f"{stage.topic}.roomy", partitions=1)
     browser.open(stage.console.url + "#dead")
@@ -122,6 +123,7 @@ def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
     assert [(record.key, record.value) for record in stage.kafka.consume(roomy, until=5)] == [*untouched, (b"abc\x00\xff", None)]
 
 
+@pytest.mark.soak
 def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, kafka, closing, unique):
     stage = Stage(make_cluster({"outbox.max_message_bytes": 4000000}), "postgres", kafka, closing, topic=unique, role="ops")
     message_id = stage.dead_letter(b"x" * 3000000)
@@ -141,6 +143,7 @@ def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, ka
     assert kafka.consume(unique, until=1)[0].value == b"short"
 
 
+@pytest.mark.soak
 def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded(browser, stage):
     ids = [stage.dead_letter() for _ in range(3)]
     browser.open(stage.console.url + "#dead")

@@ -151,6 +151,7 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     assert stage.sql("SELECT topic FROM outbox.topics WHERE pause IS NOT NULL") == []
 
 
+@pytest.mark.soak
 def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
     stage.sql("SELECT outbox.set_topic('busy', attempts => 1000)")
     first = stage.enqueue(b"{}", topic="busy")
@@ -328,6 +329,7 @@ def test_a_table_shows_how_far_its_backfill_is_and_that_its_topic_forgets_rows(b
     stage.sql("SELECT outbox.uncapture('items')")
 
 
+@pytest.mark.soak
 def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closing):
     stage.sql(f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{closing(Registry()).url}')")
     avro = '{"type": "record", "name": "Parcel", "fields": [{"name": "weight", "type": "int"}]}'
@@ -372,6 +374,7 @@ def test_a_source_that_is_away_is_named(browser, stage):
     stage.sql("SELECT outbox.drop_source('branch')")
 
 
+@pytest.mark.soak
 def test_a_standby_that_is_away_is_named(browser, stage):
     stage.sql("SELECT pg_create_physical_replication_slot('standby1', true)")
     stage.sql("ALTER SYSTEM SET outbox.standby_slots = 'standby1'")
@@ -397,6 +400,7 @@ def test_the_menu_counts_mirrors_for_a_monitor_too(browser, stage, unique):
     stage.sql("SELECT outbox.unmirror('whole'), outbox.unmirror('broken')")
 
 
+@pytest.mark.soak
 def test_the_menu_leads_to_another_database_and_a_change_goes_to_that_one(browser, stage, closing):
     other = stage.cluster.createdb("other")
     install_outbox(stage.cluster, stage.kafka, other)

@@ -171,6 +171,7 @@ def test_the_messages_of_a_bad_deploy_are_withdrawn_and_discarded_and_the_good_o
     assert incident.sql("TABLE outbox.failures") == []
 
 
+@pytest.mark.soak
 def test_withdrawn_messages_are_discarded_as_a_group_and_a_resend_tells_what_fails_again(incident, browser):
     incident.order(30, headers={"outbox-partition": "7"})
     incident.drain()

@@ -150,6 +150,7 @@ def test_a_mistake_in_the_set_up_ends_it_with_a_message_that_has_no_password(mac
     assert words in refusal(machine, source, machine.file(sql.format(port=source.cluster.port)), **variables)
 
 
+@pytest.mark.soak
 def test_it_waits_and_says_so_while_the_source_its_script_or_kafka_is_missing(make_cluster, embedded, closing):
     cluster = make_cluster(WITHOUT_LIBRARY)
     source = Source(cluster, script=released_script("0.8"))

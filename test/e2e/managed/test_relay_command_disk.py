@@ -95,6 +95,7 @@ def assert_all_in_order(kafka, topic, total):
         pytest.param(3, size(20_000, 200_000), 1500, id="three_sources", marks=pytest.mark.soak),
     ],
 )
+@pytest.mark.soak
 def test_a_paused_topic_that_is_larger_than_the_disk_stops_no_other(kafka, unique, closing, source_count, messages, message_bytes):
     cluster = closing(Cluster(WITHOUT_LIBRARY | {"fsync": "off"}))
     sources = [Source(cluster, f"shop{number}") for number in range(source_count)]

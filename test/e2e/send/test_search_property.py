@@ -117,6 +117,7 @@ def compare(db, dice, rounds):
 
 
 @pytest.mark.versions
+@pytest.mark.soak
 def test_the_view_answers_as_that_of_0_6(cluster, embedded):
     dice = seeded("searches")
     db = Operated(cluster, embedded)

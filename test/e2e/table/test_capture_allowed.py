@@ -23,6 +23,7 @@ def assert_stays_allowed(database):
     assert database.sent("u") == ',"token":null}'
 
 
+@pytest.mark.soak
 def test_allowed_columns_and_renamed_schemas_at_a_source(managed, unique):
     at_source.test_the_pgtap_tests_of_captures_pass_for_an_owner_without_superuser(managed, Source(managed, unique), "capture_allowed.sql")
 

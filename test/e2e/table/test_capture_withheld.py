@@ -16,6 +16,7 @@ def outcomes(database, arguments=""):
 
 
 @pytest.mark.versions
+@pytest.mark.soak
 def test_each_cause_withholds_at_a_source_too(managed, unique):
     at_source.test_the_pgtap_tests_of_captures_pass_for_an_owner_without_superuser(managed, Source(managed, unique), "capture_withheld.sql")
 

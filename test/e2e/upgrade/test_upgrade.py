@@ -328,6 +328,7 @@ def test_captured_tables_from_a_dump_of_their_schema_publish_their_changes(relea
     change_captured_tables(cluster, embedded)
 
 
+@pytest.mark.soak
 def test_pg_upgrade_takes_the_released_extension_to_a_server_with_the_present_one(release, old, brokers, make_cluster):
     old.stop()
     new = make_cluster(start=False)
