@@ -34,7 +34,7 @@ struct Offsets {
   std::vector<PartitionOffsets> partitions;
 };
 
-// What a reader remembers from its last question, so that a request for metadata can get past a slow broker.
+// The leaders and the wait that a reader remembers from its last question, so that a request for metadata can get past a slow broker.
 struct MetadataHints {
   std::map<std::int32_t, std::int32_t> partition_of_leader;  // one for each leader of the topic
   std::chrono::milliseconds patience{};                      // an answer that takes longer is overdue

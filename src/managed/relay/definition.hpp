@@ -16,7 +16,7 @@ struct Definition {
   bool operator==(const Definition&) const = default;
 };
 
-// Those that were added in this generation of the database's identity.
+// The sources that were added in this generation of the database's identity.
 std::vector<Definition> read_definitions(std::int32_t generation);
 
 // nullopt: the source has no foreign server.

@@ -38,7 +38,7 @@ void Source::delay_count(const Session& session, bool was_refused) {
   count_at_ = now + std::max<Clock::duration>(pause, timeout_);
 }
 
-// What a source may read is not among the saved rules, so it is easily forgotten on a new relay.
+// Raises an alert for subscriptions that may read no topic. outbox.allow_reading() is not saved, so a new relay easily lacks it.
 void Source::note_subscriptions(bool has_any) {
   if (!std::exchange(had_subscriptions_, has_any) && !has_any) return;
   const process::Transaction transaction(true);

@@ -24,7 +24,7 @@ Request list_request(const std::string& relay, std::chrono::milliseconds timeout
 // Nothing if another relay has the source.
 std::optional<std::vector<Listed>> read_listed(const Answer& reply);
 
-// What one call of outbox._tend_subscription() is to do.
+// The arguments of one call of outbox._tend_subscription().
 struct Tending {
   struct Offsets {
     std::string asked;  // these two are JSON

@@ -1,5 +1,5 @@
--- What the relay needs for its alerts and metrics (src/managed/relay/inbox/problems.sql). It has no payload, and so no
--- error of a program either.
+-- The figures and problems of subscriptions, for the relay's metrics and alerts (src/managed/relay/inbox/problems.sql).
+-- They contain no payload, and so no error of a program either.
 
 CREATE VIEW outbox._subscription_problems (subscription, code, since, worse_at, reason) AS
 SELECT subscription, 'dead_records', min(last_failed_at), max(last_failed_at), outbox._plural(count(*), 'dead record')
