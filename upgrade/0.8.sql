@@ -1,7 +1,6 @@
 -- What has changed since 0.8, other than functions and views.
 
 DROP FUNCTION IF EXISTS outbox._warn_of_other_relays();
-DROP FUNCTION IF EXISTS outbox._subscription_to_receive;
 DROP FUNCTION IF EXISTS outbox._way_on;
 
 CREATE TABLE outbox._rule_keeping (

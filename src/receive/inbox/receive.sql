@@ -54,22 +54,38 @@ END
 $$;
 COMMENT ON FUNCTION outbox._require_programs IS 'an error if a subscription has a function';
 
+-- Workers mostly have the role that has subscribed. A try of 0.8 that is under way during the update calls this, too.
+CREATE FUNCTION outbox._subscription_to_receive(name text, caller text, OUT its outbox._subscription)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  its := outbox._subscription_named(name);
+  IF (its.handler).role IS DISTINCT FROM caller THEN
+    PERFORM outbox._check_manager(name, (its.handler).role, caller, 'outbox.receive');
+  END IF;
+  IF its.name IS NULL THEN
+    PERFORM outbox._refuse_subscription(name);
+  ELSIF (its.handler).function IS NOT NULL THEN
+    PERFORM outbox._require_programs(its);
+  END IF;
+  PERFORM outbox._check_role((its.handler).role, its.role_id, NULL, NULL);
+END
+$$;
+COMMENT ON FUNCTION outbox._subscription_to_receive IS 'a subscription; an error unless this role can receive from it';
+
 -- The order is random, so that no backlog starves another inbox. Taking turns would need a state, which a session
 -- behind a pooler does not keep.
-CREATE FUNCTION outbox._inboxes_to_receive(wanted text, caller text, OUT inboxes outbox._subscription[])
+CREATE FUNCTION outbox._inboxes_of_consumer(wanted text, caller text, OUT inboxes outbox._subscription[])
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   its outbox._subscription;
 BEGIN
-  IF EXISTS (SELECT FROM outbox._consumer_member WHERE consumer = wanted) THEN
-    inboxes := (SELECT array_agg(member ORDER BY random()) FROM outbox._subscriptions_of(wanted) AS member
-                WHERE (member.handler).function IS NULL);
-  END IF;
+  inboxes := (SELECT array_agg(member ORDER BY random()) FROM outbox._subscriptions_of(wanted) AS member
+              WHERE (member.handler).function IS NULL);
   IF inboxes IS NULL THEN
-    inboxes := ARRAY[outbox._own_subscription(wanted, caller, 'outbox.receive')];
-    PERFORM outbox._require_programs(inboxes[1]) WHERE (inboxes[1].handler).function IS NOT NULL;
-  ELSE
+    RETURN;
+  ELSIF (inboxes[1].handler).role <> caller THEN
     PERFORM outbox._check_manager(wanted, (inboxes[1].handler).role, caller, 'outbox.receive');
   END IF;
   FOREACH its IN ARRAY inboxes LOOP
@@ -81,13 +97,10 @@ BEGIN
     END IF;
     PERFORM outbox._check_role((its.handler).role, its.role_id, NULL, NULL);
   END LOOP;
-  IF NOT outbox._may_hand_out(wanted) THEN
-    inboxes := '{}';
-  END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox._inboxes_to_receive IS
-  'the subscriptions whose records a name gives; an error unless this role can receive them now';
+COMMENT ON FUNCTION outbox._inboxes_of_consumer IS
+  'the subscriptions for programs that a name stands for, or NULL; an error unless this role can receive from them';
 
 -- A record whose lease has run out may have crashed its program, so it is handed out alone.
 CREATE FUNCTION outbox._lock_to_lease(its outbox._subscription, due_from timestamptz, noted_from timestamptz,
@@ -126,13 +139,22 @@ SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 #variable_conflict use_column
 DECLARE
+  inboxes outbox._subscription[];
   its outbox._subscription;
   front record;
   locked record;
   taken integer := 0;
   leased_now integer;
 BEGIN
-  FOREACH its IN ARRAY outbox._inboxes_to_receive(consumer, caller) LOOP
+  PERFORM FROM outbox._consumer_member AS member WHERE member.consumer = _lease_records.consumer;
+  IF FOUND THEN
+    inboxes := outbox._inboxes_of_consumer(consumer, caller);
+  END IF;
+  inboxes := coalesce(inboxes, ARRAY[outbox._subscription_to_receive(consumer, caller)]);
+  IF NOT outbox._may_hand_out(consumer) THEN
+    RETURN;
+  END IF;
+  FOREACH its IN ARRAY inboxes LOOP
     CONTINUE WHEN its.paused;
     front := outbox._find_front(its.name);
     CONTINUE WHEN least(front.due_from, front.noted_from) IS NULL;

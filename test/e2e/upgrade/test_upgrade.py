@@ -543,6 +543,9 @@ def test_a_receive_waits_through_the_update_from_0_8(extensions, make_cluster):
     cluster = make_cluster({"outbox.auto_update": "off", "outbox.allow_data_loss": "on"}, pg_config=pg_config)
     cluster.sql("CREATE EXTENSION outbox VERSION '0.8'")
     cluster.sql("SELECT outbox.subscribe_inbox('s', 'orders')")
+    # A try that has begun just before the update's commit ends with the old function. A copy of that stands for it.
+    old_try = cluster.value("SELECT pg_get_functiondef('outbox._receive'::regproc)")
+    cluster.sql(old_try.replace("outbox._receive(", "public.old_try("))
     is_waiting = "SELECT wait_event = 'Extension' FROM pg_stat_activity WHERE pid = %s"
     with cluster.connect(autocommit=True) as worker:
         worker.pgconn.send_query(b"SELECT payload FROM outbox.receive('s', 1, '10 min')")
@@ -551,6 +554,8 @@ def test_a_receive_waits_through_the_update_from_0_8(extensions, make_cluster):
         cluster.sql("SELECT outbox.add_record_for_tests('s', 'after')")
         (result,) = iter(worker.pgconn.get_result, None)
         assert result.ntuples == 1, result.error_message
+    cluster.sql("SELECT outbox.add_record_for_tests('s', 'later')")
+    assert cluster.sql("SELECT payload FROM old_try('s', '-infinity', NULL, 1, true, current_user)") == [(b"later",)]
 
 
 @pytest.mark.versions
