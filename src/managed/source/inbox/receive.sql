@@ -69,17 +69,19 @@ BEGIN
 END
 $$;
 
--- Nothing can have changed while no transaction has ended and no record has become due.
+-- Nothing can have changed while no transaction has ended and no record has become due. To wake up costs more than to
+-- look, so the steps get longer while nothing happens.
 CREATE FUNCTION outbox._await_change(seen text, earliest timestamptz, latest timestamptz) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  step constant interval := '20 ms';
+  step interval := greatest(earliest - clock_timestamp(), '20 ms');
   slept boolean;  -- Unlike PERFORM, an assignment starts no executor.
 BEGIN
-  slept := pg_sleep_until(least(greatest(earliest, clock_timestamp() + step), latest)) IS NULL;
-  WHILE clock_timestamp() < latest AND pg_current_snapshot()::text = seen LOOP
-    slept := pg_sleep_until(least(clock_timestamp() + step, latest)) IS NULL;
+  LOOP
+    slept := pg_sleep(date_part('epoch', least(step, latest - clock_timestamp()))) IS NULL;
+    EXIT WHEN clock_timestamp() >= latest OR pg_current_snapshot()::text <> seen;
+    step := least(greatest((clock_timestamp() - earliest) / 4, '20 ms'), '50 ms');
   END LOOP;
 END
 $$;
