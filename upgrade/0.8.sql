@@ -80,6 +80,52 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._consumer_member IS
   'leaves out what logical replication brings from another server';
 COMMENT ON TRIGGER guard_truncate ON outbox._consumer_member IS 'refuses TRUNCATE';
 
+ALTER TABLE outbox._missing_ack ADD traceparent text, ADD late_at timestamptz, ADD told_up_to bigint NOT NULL DEFAULT 0;
+
+CREATE TABLE outbox._outcome_subscription (
+  name   text        COLLATE "C" PRIMARY KEY,
+  topic  text        COLLATE "C" NOT NULL,
+  number bigint      NOT NULL,
+  since  timestamptz NOT NULL DEFAULT clock_timestamp()
+);
+CREATE INDEX _outcome_subscription_topic ON outbox._outcome_subscription (topic);
+COMMENT ON TABLE outbox._outcome_subscription IS
+  'the subscriptions of outbox.subscribe_outcomes(); number ascends in the order in which they were committed';
+
+CREATE TABLE outbox._outcome (
+  number   bigint      NOT NULL,
+  id       bigint      NOT NULL,
+  noted_at timestamptz NOT NULL,
+  key      bytea,
+  payload  bytea,
+  headers  jsonb       NOT NULL,
+  PRIMARY KEY (number, id)
+) WITH (vacuum_truncate = off, toast.vacuum_truncate = off);
+COMMENT ON TABLE outbox._outcome IS 'outcomes on their way into the inbox of the subscription with this number';
+ALTER TABLE outbox._outcome ALTER key SET STATISTICS 0, ALTER payload SET STATISTICS 0, ALTER headers SET STATISTICS 0;
+
+CREATE INDEX _missing_ack_timed ON outbox._missing_ack (topic, consumer, published_at)
+WHERE published_at IS NOT NULL AND coalesce(late_at, failed_at, waived_at) IS NULL;
+CREATE INDEX _missing_ack_told ON outbox._missing_ack (topic, told_up_to)
+WHERE coalesce(late_at, failed_at) IS NOT NULL AND waived_at IS NULL;
+
+DO $$
+DECLARE
+  name text;
+BEGIN
+  FOREACH name IN ARRAY ARRAY['outbox._outcome', 'outbox._outcome_subscription'] LOOP
+    PERFORM pg_extension_config_dump(name::regclass, '');
+    EXECUTE format(
+      'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s
+       FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+       CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON %1$s FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+       ALTER TABLE %1$s ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+       COMMENT ON TRIGGER ignore_replicated ON %1$s IS ''leaves out what logical replication brings'';
+       COMMENT ON TRIGGER guard_truncate ON %1$s IS ''refuses TRUNCATE'';', name);
+  END LOOP;
+END
+$$;
+
 CREATE TABLE outbox._allowed_reading (
   source  text NOT NULL,
   pattern text COLLATE "C" NOT NULL,
@@ -123,11 +169,31 @@ CREATE TABLE outbox._source_inbox_problem (
 COMMENT ON TABLE outbox._source_inbox_problem IS
   'the problems of the subscriptions at each source, and under its own name why it cannot be read for';
 
+CREATE TABLE outbox._source_in_need (source text PRIMARY KEY);
+COMMENT ON TABLE outbox._source_in_need IS 'the sources that have subscriptions or expect answers';
+CREATE TRIGGER announce AFTER INSERT OR DELETE ON outbox._source_in_need
+FOR EACH ROW EXECUTE FUNCTION outbox._announce();
+ALTER TABLE outbox._source_in_need ENABLE ALWAYS TRIGGER announce;
+COMMENT ON TRIGGER announce ON outbox._source_in_need IS 'tells maintenance and the consumer process about changes';
+
+CREATE TABLE outbox._source_answer (
+  source       text        NOT NULL,
+  topic        text        COLLATE "C" NOT NULL,
+  consumer     text        NOT NULL,
+  seen_at      timestamptz NOT NULL,
+  late         bigint,
+  failed       bigint,
+  has_outcomes boolean,
+  PRIMARY KEY (source, topic, consumer)
+);
+COMMENT ON TABLE outbox._source_answer IS 'the figures of outbox.expected_acks at each source';
+
 DO $$
 DECLARE
   name text;
 BEGIN
-  FOREACH name IN ARRAY ARRAY['outbox._source_inbox', 'outbox._source_inbox_problem'] LOOP
+  FOREACH name IN ARRAY ARRAY['outbox._source_inbox', 'outbox._source_inbox_problem', 'outbox._source_answer',
+                              'outbox._source_in_need'] LOOP
     PERFORM pg_extension_config_dump(name::regclass, 'WHERE false');
     EXECUTE format(
       'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s

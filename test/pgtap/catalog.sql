@@ -43,6 +43,7 @@ SELECT set_eq(
         'accept_differences', 'verify', 'check_kafka', 'reset_for_tests', 'cancel', 'reschedule', 'consume_once', 'set_alert', 'set_webhook', 'drop_webhook', 'test_webhook',
         'nack', 'on_missing_ack', 'waive_ack', 'waive_acks',
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',
+        'subscribe_outcomes',
         'subscribe_inbox', 'set_subscription', 'receive', 'complete', 'fail', 'snooze', 'reject', 'resend_records', 'discard_records',
         'recover_subscription', 'retry_record', 'set_consumer', 'extend_lease', 'add_record_for_tests',
         'withdraw_messages', 'resend_failed',
@@ -132,7 +133,8 @@ SELECT is_empty(
   $$SELECT condition FROM pg_extension, unnest(extconfig, extcondition) t (member, condition)
     WHERE extname = 'outbox' AND condition <> ''
       AND member NOT IN ('outbox._captured'::regclass, 'outbox._source_inbox'::regclass,
-                         'outbox._source_inbox_problem'::regclass)$$,
+                         'outbox._source_inbox_problem'::regclass, 'outbox._source_answer'::regclass,
+                         'outbox._source_in_need'::regclass)$$,
   'a dump has all their rows, unless they are about OIDs or are fetched from sources again');
 SELECT is_empty($$SELECT inhrelid::regclass FROM pg_inherits WHERE inhparent IN ('outbox._message'::regclass, 'outbox._progress'::regclass)$$,
   'the script makes no segment');

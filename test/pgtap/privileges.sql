@@ -166,6 +166,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'SELECT on schemas', 'EXECUTE on set_schema', 'EXECUTE on set_schema', 'EXECUTE on reset_schema', 'EXECUTE on reset_schema', 'EXECUTE on decode', 'EXECUTE on schema_name',
         'EXECUTE on ack', 'EXECUTE on on_ack', 'EXECUTE on expect_ack', 'EXECUTE on unexpect_ack', 'EXECUTE on set_ack_topic',
         'EXECUTE on deliveries', 'EXECUTE on watch_group', 'EXECUTE on unwatch_group', 'EXECUTE on subscribe',
+        'EXECUTE on subscribe_outcomes',
         'SELECT on inbox', 'EXECUTE on subscribe_inbox', 'EXECUTE on set_subscription', 'EXECUTE on receive', 'EXECUTE on complete',
         'EXECUTE on fail', 'EXECUTE on snooze', 'EXECUTE on reject', 'EXECUTE on resend_records', 'EXECUTE on discard_records',
         'EXECUTE on recover_subscription', 'EXECUTE on retry_record',
@@ -248,6 +249,7 @@ CREATE ROLE tap_on_call;
 SELECT outbox.grant_subscriber('tap_subscriber'), outbox.grant_subscriber('tap_neighbour') \g /dev/null
 SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
   ARRAY['USAGE on schema', 'EXECUTE on subscribe', 'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription',
+        'EXECUTE on subscribe_outcomes',
         'SELECT on inbox', 'EXECUTE on subscribe_inbox', 'EXECUTE on set_subscription', 'EXECUTE on receive', 'EXECUTE on complete',
         'EXECUTE on fail', 'EXECUTE on snooze', 'EXECUTE on reject', 'EXECUTE on resend_records', 'EXECUTE on discard_records',
         'EXECUTE on recover_subscription', 'EXECUTE on retry_record',

@@ -57,6 +57,7 @@ constexpr Marker markers[] = {
     {Feature::saved_rules, "_rule_keeping"},
     {Feature::consumers, "_consumer_member"},
     {Feature::source_inboxes, "_allowed_reading"},
+    {Feature::outcomes, "_outcome"},
 };
 static_assert(std::size(markers) == static_cast<std::size_t>(Feature::count));
 static_assert(std::ranges::is_sorted(markers, {}, &Marker::feature));

@@ -59,6 +59,7 @@ enum class Feature : std::uint8_t {
   saved_rules,
   consumers,
   source_inboxes,
+  outcomes,
   count
 };
 

@@ -162,7 +162,7 @@ bool Outstanding::stays_slow(OutstandingRow& row, const Known& known) {
     release_key(row);
   }
   if (row.is_done && !round_.blocked_keys.contains(row.key)) {
-    settled_.push_back({row.source_id, row.id_at_source, {}});
+    settled_.push_back({row.source_id, row.id_at_source, {}, is_discarded});
     noted_dead_ -= row.is_noted_dead ? 1 : 0;
     release_key(row);
     room_.remove(row.topic, {1, 0});

@@ -15,16 +15,18 @@ constexpr std::size_t chunk_bytes = 4'000'000;
 constexpr std::size_t largest_row = 128'000'000;
 constexpr std::size_t largest_document = 16UL * 1024 * 1024;  // outbox._offer_rules() offers none that is larger
 
+Parameter message_ids_of(std::span<const Settlement> rows) {
+  ArrayWriter ids(Type::uuid);
+  for (const Settlement& row : rows)
+    ids.add_bytes(std::string_view(reinterpret_cast<const char*>(row.message_id.data()), row.message_id.size()));
+  return ids.finish();
+}
+
 void add_ids(Request& request, std::span<const Settlement> rows) {
   ArrayWriter ids(Type::bigint);
-  ArrayWriter message_ids(Type::uuid);
-  for (const Settlement& row : rows) {
-    ids.add_integer(row.id);
-    message_ids.add_bytes(
-        std::string_view(reinterpret_cast<const char*>(row.message_id.data()), row.message_id.size()));
-  }
+  for (const Settlement& row : rows) ids.add_integer(row.id);
   request.parameters.push_back(ids.finish());
-  request.parameters.push_back(message_ids.finish());
+  request.parameters.push_back(message_ids_of(rows));
 }
 
 }  // namespace
@@ -153,7 +155,7 @@ Chunk read_chunk(const Answer& answer, const Window& window) {
   return chunk;
 }
 
-Request settle_request(const std::string& relay, std::vector<Settlement> rows) {
+Request settle_request(const std::string& relay, std::vector<Settlement> rows, bool tells_discards) {
   const auto order = [](const Settlement& row) { return std::pair(!row.dead_reason.empty(), row.id); };
   std::ranges::sort(rows, {}, order);
   const auto first_dead = std::ranges::find_if(rows, [](const Settlement& row) { return !row.dead_reason.empty(); });
@@ -164,6 +166,11 @@ Request settle_request(const std::string& relay, std::vector<Settlement> rows) {
   ArrayWriter reasons(Type::text);
   for (const Settlement& row : dead) reasons.add_bytes(row.dead_reason);
   request.parameters.push_back(reasons.finish());
+  std::erase_if(rows, [](const Settlement& row) { return !row.is_discarded; });
+  if (tells_discards && !rows.empty()) {
+    request.sql = "SELECT outbox._settle($1, $2, $3, $4, $5, $6) FROM outbox._note_discarded($1, $7)";
+    request.parameters.push_back(message_ids_of(rows));
+  }
   return request;
 }
 

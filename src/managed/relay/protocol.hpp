@@ -88,8 +88,10 @@ struct Settlement {
   std::int64_t id = 0;
   MessageId message_id{};
   std::string dead_reason;  // empty: to be deleted
+  bool is_discarded = false;
 };
-Request settle_request(const std::string& relay, std::vector<Settlement> rows);
+// `tells_discards` needs the script of 0.9.
+Request settle_request(const std::string& relay, std::vector<Settlement> rows, bool tells_discards);
 
 // The messages that wait at the source. Both times are TimestampTz, by the source's clock.
 struct Count {

@@ -157,7 +157,8 @@ bool Source::tell_source(Session& session) {
 void Source::settle_under_lease(Session& session) {
   if (!shared::lease_of(definition.name.c_str()))
     throw Trouble(Code::source_unreachable, "the source did not answer within outbox.source_timeout");
-  send(session, Call::settle, settle_request(definition.relay, session.outstanding.take_settled()));
+  send(session, Call::settle,
+       settle_request(definition.relay, session.outstanding.take_settled(), can_hand_over(session)));
 }
 
 void Source::send(Session& session, Call call, const Request& request) {

@@ -49,7 +49,7 @@ BEGIN
   DELETE FROM outbox._source_topic WHERE source = drop_source.name;
   DELETE FROM outbox._held_at_source WHERE source = drop_source.name;
   DELETE FROM outbox._allowed_reading WHERE source = drop_source.name;
-  PERFORM outbox._note_source_inboxes(name, '', '', '');
+  PERFORM outbox._note_source_in_need(name, false);
   IF EXISTS (SELECT FROM outbox._rule_keeping WHERE source = drop_source.name) THEN
     PERFORM outbox._keep_rules_in(NULL);
     RAISE WARNING USING

@@ -6,7 +6,6 @@
 #include "base/pg/text.hpp"
 #include "base/process/transaction.hpp"
 #include "managed/relay/source.hpp"
-#include "receive/fetch/reader.hpp"
 #include "version.hpp"
 
 namespace outbox::relay {
@@ -38,16 +37,15 @@ void Source::delay_count(const Session& session, bool was_refused) {
   count_at_ = now + std::max<Clock::duration>(pause, timeout_);
 }
 
-// Raises an alert for subscriptions that may read no topic. outbox.allow_reading() is not saved, so a new relay easily lacks it.
+// Has the consumer process connect, also to a source that may read no topic: outcomes need none, and other subscriptions raise an alert.
 void Source::note_subscriptions(bool has_any) {
   if (!std::exchange(had_subscriptions_, has_any) && !has_any) return;
   const process::Transaction transaction(true);
   pg::call([&] {
     if (pg::has(Feature::source_inboxes))
-      pg::sql("SELECT outbox._note_unread_source($1, $2)", definition.name.c_str(), has_any);
+      pg::sql("SELECT outbox._note_source_in_need($1, $2)", definition.name.c_str(), has_any);
   });
   transaction.commit();
-  if (has_any) consume::tell_of_failure();
 }
 
 void Source::set_running(const Session& session) {

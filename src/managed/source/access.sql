@@ -63,7 +63,7 @@ $$;
 CREATE OR REPLACE FUNCTION outbox._producer_functions() RETURNS name[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT '{enqueue, _enqueue, cancel, reschedule, consume_once, _text, _refuse_as_replica, _refuse_topic,
-           reset_for_tests}'::name[]
+           reset_for_tests, ack, nack}'::name[]
     -- defining a capture
     || '{origin, capture, uncapture, avro_schema, _is_excluded, _default_topic, _column_names, _names_suffice,
          _follow, _follow_names, _published, _key_index, _rows_of, _columns_named, _key_for, _parse_condition,
@@ -149,17 +149,19 @@ DECLARE
   change text := CASE WHEN give THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END;
   names name[] := CASE kind WHEN 'producer' THEN outbox._producer_functions()
     WHEN 'subscriber' THEN outbox._subscriber_functions()
-    WHEN 'operator' THEN outbox._subscriber_functions() || '{adopt, cancel, reschedule}'
+    WHEN 'operator' THEN outbox._subscriber_functions()
+      || '{adopt, cancel, reschedule, expect_ack, unexpect_ack, set_ack_topic, ack, nack, waive_ack, waive_acks}'
     ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
            _table_to_compare, _last_unpublished, _serve_follower, _answer_follower,
            _hold_topics, _swap_rules, _guard_topics, _give_up,
-           _list_subscriptions, _tend_subscription, _store_batch, _inbox_figures}' END;
+           _list_subscriptions, _tend_subscription, _store_batch, _inbox_figures, _tend_answers, _note_discarded}' END;
   rights text[] := CASE kind WHEN 'producer' THEN outbox._producer_rights()
     WHEN 'subscriber' THEN outbox._subscriber_views() || ARRAY['REFERENCES (topic) ON outbox._subscription']
     -- outbox.messages shows its rows to who may read outbox._outgoing.
     WHEN 'operator' THEN outbox._subscriber_views() || ARRAY[
       'REFERENCES (life) ON outbox._inbox_visit',
-      'SELECT ON outbox.messages, outbox._outgoing, outbox.scheduled_messages']
+      'SELECT ON outbox.messages, outbox._outgoing, outbox.scheduled_messages',
+      'SELECT ON outbox.expected_acks, outbox.missing_acks', 'SELECT, DELETE ON outbox.waived_acks']
     ELSE ARRAY['REFERENCES (one_row) ON outbox._relay'] END;
   what text;
   owner regrole := (SELECT c.relowner FROM pg_class c WHERE c.oid = 'outbox._outgoing'::regclass);

@@ -57,6 +57,8 @@ BEGIN
   END IF;
   IF publish_at IS NULL THEN
     INSERT INTO outbox._outgoing VALUES (nextval('outbox._message_id'), pg_current_xact_id(), moment, made, size, $3, $1, $4, $2, $5);
+    PERFORM outbox._await_answers(made, currval('outbox._message_id'), moment, $1, key, $5)
+    FROM outbox._expected_ack AS expected WHERE expected.topic = $1 LIMIT 1;
   ELSE
     INSERT INTO outbox._scheduled VALUES ($6, nextval('outbox._message_id'), made, size, $3, $1, $4, $2, $5, $7);
   END IF;

@@ -58,6 +58,8 @@ BEGIN
     -- The server ends the session of a relay that is frozen or cut off.
     PERFORM set_config('outbox_source.relay', relay, false), set_config('idle_session_timeout', timeout_ms::text, false),
             set_config('tcp_user_timeout', timeout_ms::text, false), set_config('synchronous_commit', 'local', true);
+    -- Settling locks the rows of expected answers, which others change meanwhile.
+    PERFORM set_config('default_transaction_isolation', 'read committed', false);
     PERFORM set_config('transaction_timeout', '0', false)
     WHERE current_setting('transaction_timeout', true) IS NOT NULL;  -- PostgreSQL 17
     INSERT INTO outbox._relay AS r VALUES (true, $1, timeout_ms * interval '1 ms', clock_timestamp())
@@ -226,6 +228,7 @@ BEGIN
   ELSE
     DELETE FROM outbox._outgoing WHERE id = ANY (ids) AND message_id = message_ids[width_bucket(id, (SELECT ids[:]))];
   END IF;
+  PERFORM outbox._settle_answers(message_ids, is_discarded => false);
 END
 $$;
 
@@ -246,7 +249,8 @@ BEGIN
     PERFORM outbox._forget_old_keys(5000), outbox._ask_for_look();
     -- The relay reads the version from a setting, since that query also works where the script of 0.3 has set none.
     PERFORM set_config('outbox_source.version', '@VERSION@', true);
-    PERFORM set_config('outbox_source.has_subscriptions', EXISTS (SELECT FROM outbox._all_subscriptions())::text, true);
+    PERFORM set_config('outbox_source.has_subscriptions',
+                       (EXISTS (TABLE outbox._subscription) OR EXISTS (TABLE outbox._expected_ack))::text, true);
   END IF;
 END
 $$;

@@ -61,10 +61,14 @@ BEGIN
   summed AS (SELECT d.message_id, sum(d.size) OVER (ORDER BY d.publish_at, d.id) - d.size AS bytes_before FROM due d),
   taken AS (
     DELETE FROM outbox._scheduled s WHERE s.message_id = ANY (ARRAY(SELECT u.message_id FROM summed u WHERE u.bytes_before < 8000000))
-    RETURNING s.*)
-  INSERT INTO outbox._outgoing
-  SELECT nextval('outbox._message_id'), pg_current_xact_id(), moment, t.message_id, t.size, t.is_text, t.topic, t.key, t.payload, t.headers
-  FROM (SELECT * FROM taken ORDER BY publish_at, id) t;
-  any_released := FOUND;
+    RETURNING s.*),
+  released AS (
+    INSERT INTO outbox._outgoing
+    SELECT nextval('outbox._message_id'), pg_current_xact_id(), moment, message_id, size, is_text, topic, key, payload,
+           headers
+    FROM (SELECT * FROM taken ORDER BY publish_at, id) AS in_order
+    RETURNING CASE WHEN topic IN (SELECT topic FROM outbox._expected_ack)
+                   THEN outbox._await_answers(message_id, id, moment, topic, key, headers) END)
+  SELECT count(*) > 0 INTO any_released FROM released;
 END
 $$;

@@ -35,6 +35,7 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
   if (pg::has(Feature::withdrawals)) pg::sql("TRUNCATE outbox._withdrawn");
   if (pg::has(Feature::inbox)) pg::sql("TRUNCATE outbox._inbox, outbox._key_note");
   if (pg::has(Feature::missing_acks)) pg::sql("TRUNCATE outbox._missing_ack");
+  if (pg::has(Feature::outcomes)) pg::sql("TRUNCATE outbox._outcome");
   PG_RETURN_VOID();
 }
 

@@ -1,4 +1,4 @@
--- Records the answers of consumers: outbox.ack() and outbox.nack(). ack_topic.sql does the same for records of Kafka.
+-- Records acknowledgements in the extension: outbox.ack(). ack_topic.sql does the same for records of Kafka.
 
 CREATE TABLE outbox._ack_handler (
   topic   text COLLATE "C" PRIMARY KEY,
@@ -37,26 +37,41 @@ LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_take_turn';
 COMMENT ON FUNCTION outbox._take_turn(uuid) IS
   'waits for the other transactions that have acknowledged the message, and has later ones wait for this one';
 
+CREATE FUNCTION outbox._try_turn(message_id uuid) RETURNS boolean
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_try_turn';
+COMMENT ON FUNCTION outbox._try_turn(uuid) IS 'outbox._take_turn() without a wait; false if another transaction has it';
+
 CREATE FUNCTION outbox._call_on_ack(handler outbox._handler, role_id text, message_id uuid, consumer text, result jsonb,
                                     topic text, noted_key bytea, late boolean) RETURNS boolean
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_call_on_ack';
 COMMENT ON FUNCTION outbox._call_on_ack IS 'calls the function of outbox.on_ack(), and returns true';
 
-CREATE FUNCTION outbox._end_missing_ack(wanted uuid, of_consumer text) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-AS $$
-BEGIN
-  DELETE FROM outbox._missing_ack WHERE message_id = wanted AND consumer = of_consumer AND reason IS NULL;
-  IF NOT FOUND THEN
-    UPDATE outbox._missing_ack SET acked_at = clock_timestamp() WHERE message_id = wanted AND consumer = of_consumer;
-  END IF;
-END
-$$;
-COMMENT ON FUNCTION outbox._end_missing_ack IS 'deletes the row of an answer that has come, unless it has a waiver';
-
 CREATE FUNCTION outbox._noted_ack(message_id uuid, consumer text) RETURNS outbox._missing_ack
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_noted_ack';
 COMMENT ON FUNCTION outbox._noted_ack IS 'the latest row of outbox._missing_ack, also if the snapshot is older';
+
+-- Most answers come in time, and so have no row of outbox._missing_ack. Then `noted` is NULL, and the log is asked.
+CREATE FUNCTION outbox._note_acked(noted outbox._missing_ack, wanted uuid, of_consumer text, result jsonb) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  message record;
+BEGIN
+  IF noted.topic IS NULL THEN
+    message := outbox._message_row(wanted);
+    SELECT wanted, consumer, topic, message.key, message.headers ->> 'traceparent'
+    INTO noted.message_id, noted.consumer, noted.topic, noted.key, noted.traceparent
+    FROM outbox._expected_ack
+    WHERE topic = message.topic AND consumer = of_consumer
+      AND coalesce(message.headers, '{}') @> ANY (coalesce(any_of, ARRAY[headers]))
+      AND (message.headers ? 'outbox-replayed') IS NOT TRUE;
+  END IF;
+  IF noted.topic IS NOT NULL AND noted.acked_at IS NULL THEN
+    PERFORM outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_acked IS 'notes the outcome of a first acknowledgement, if that was expected';
 
 -- Segment and topic are NULL for a message that is not in the log.
 CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text)
@@ -66,6 +81,7 @@ AS $$
 DECLARE
   its outbox._ack_handler;
   noted outbox._missing_ack;
+  has_outcomes boolean;
 BEGIN
   IF topic IS NULL THEN
     noted := outbox._noted_ack($1, $2);
@@ -81,15 +97,19 @@ BEGIN
     RETURN false;
   END IF;
   SELECT * INTO its FROM outbox._ack_handler h WHERE h.topic = $5;
-  IF NOT FOUND THEN
+  has_outcomes := EXISTS (SELECT FROM outbox._outcome_subscription h WHERE h.topic = $5);
+  IF NOT FOUND AND NOT has_outcomes THEN
     PERFORM FROM outbox._missing_ack_handler h WHERE h.topic = $5;
   END IF;
-  IF FOUND THEN
+  IF FOUND OR has_outcomes THEN
     PERFORM outbox._take_turn($1);
   END IF;
   noted := outbox._noted_ack($1, $2);
   IF noted.topic IS NOT NULL THEN
     PERFORM outbox._end_missing_ack($1, $2);
+  END IF;
+  IF has_outcomes THEN
+    PERFORM outbox._note_acked(noted, message_id, consumer, result);
   END IF;
   IF its.topic IS NULL THEN
     RETURN true;
@@ -100,20 +120,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._store_ack IS
   'records an acknowledgement of a message that was found, and calls the function of its topic; false for a repeat';
-
-CREATE FUNCTION outbox._check_answer(message_id uuid, consumer text) RETURNS void
-LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  IF message_id IS NULL THEN
-    RAISE null_value_not_allowed USING
-      MESSAGE = 'message_id must not be null', DETAIL = 'It says which message is acknowledged.',
-      HINT = 'Pass the header "id" of the record.';
-  END IF;
-  PERFORM outbox._check_name('consumer', consumer);
-END
-$$;
-COMMENT ON FUNCTION outbox._check_answer IS 'an error unless an answer names a message and a consumer';
 
 -- A consumer may be faster than the worker's receipt, so the message need not be published yet.
 CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
@@ -129,52 +135,3 @@ END
 $$;
 COMMENT ON FUNCTION outbox.ack(uuid, text, jsonb) IS
   'records that a consumer has done its part; false if it has said so before, or if the message is unknown';
-
-CREATE FUNCTION outbox._take_missing_ack(wanted uuid, of_consumer text) RETURNS boolean
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
-AS $$
-DECLARE
-  noted outbox._missing_ack;
-BEGIN
-  PERFORM outbox._take_turn(wanted);
-  noted := outbox._noted_ack(wanted, of_consumer);
-  IF EXISTS (SELECT FROM outbox._ack WHERE message_id = wanted AND consumer = of_consumer) THEN
-    RETURN false;
-  ELSIF noted.topic IS NULL OR current_setting('transaction_isolation') <> 'read committed' THEN
-    -- For a row that the snapshot does not show, this raises a serialization failure.
-    INSERT INTO outbox._missing_ack (message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id)
-    SELECT message_id, consumer, message.topic, key, enqueued_at, segment, lane, xid, id
-    FROM outbox._message_row(wanted) AS message
-    JOIN outbox._expected_ack AS expected ON expected.topic = message.topic AND consumer = of_consumer
-    WHERE coalesce(message.headers, '{}') @> ANY (coalesce(any_of, ARRAY[expected.headers]))
-    FOR KEY SHARE OF expected
-    ON CONFLICT DO NOTHING;
-    noted := outbox._noted_ack(wanted, of_consumer);
-  END IF;
-  RETURN noted.topic IS NOT NULL AND noted.waived_at IS NULL;
-END
-$$;
-COMMENT ON FUNCTION outbox._take_missing_ack IS
-  'takes the turn of a message, and tells whether this answer is waited for; then it has a row of outbox._missing_ack';
-
-CREATE FUNCTION outbox.nack(message_id uuid, consumer text, error_code text DEFAULT NULL) RETURNS boolean
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
-AS $$
-BEGIN
-  PERFORM outbox._check_answer(message_id, consumer);
-  IF error_code <> '' THEN
-    PERFORM outbox._check_name('error_code', error_code);
-  END IF;
-  IF NOT outbox._take_missing_ack(message_id, consumer) THEN
-    RETURN false;
-  END IF;
-  PERFORM outbox._wake_alerts();
-  UPDATE outbox._missing_ack AS missing
-  SET failed_at = clock_timestamp(), error_code = nullif($3, ''),
-      call_at = CASE WHEN called_at IS NULL THEN clock_timestamp() END
-  WHERE missing.message_id = $1 AND missing.consumer = $2 AND failed_at IS NULL;
-  RETURN FOUND;
-END
-$$;
-COMMENT ON FUNCTION outbox.nack IS
-  'records that a consumer has given up; false if it has answered before, or if nobody waits for its answer';

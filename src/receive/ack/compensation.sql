@@ -27,24 +27,12 @@ LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_on_missing_ack';
 COMMENT ON FUNCTION outbox.on_missing_ack IS
   'has the function called once for each answer that fails or becomes late from now on; NULL: none';
 
--- A topic that does not exist has no answers, unless some were read: then a broker may not know it yet.
-CREATE FUNCTION outbox._has_read_answers(ends jsonb) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT NOT EXISTS (SELECT FROM jsonb_populate_recordset(NULL::outbox._answer, ends) AS asked
-                     FULL JOIN (SELECT partition, next FROM outbox._position WHERE subscription = 'outbox.acks')
-                       AS read USING (partition)
-                     WHERE CASE WHEN ends = '[]' THEN next > 0 ELSE coalesce(next, -1) < end_offset END)
-$$;
-COMMENT ON FUNCTION outbox._has_read_answers IS 'whether outbox.acks has reached these ends of its topic';
-
 -- The order is random, so that no topic starves another.
 CREATE FUNCTION outbox._due_compensations(read_until timestamptz) RETURNS TABLE (message_id uuid, consumer text)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off
 AS $$
 #variable_conflict use_column
 DECLARE
-  malformed constant text := 'OX007';
   its outbox._missing_ack_handler;
 BEGIN
   IF NOT EXISTS (SELECT FROM outbox._subscription WHERE name = 'outbox.acks') THEN
@@ -56,13 +44,8 @@ BEGIN
     FROM outbox._missing_ack AS missing
     WHERE topic = its.topic
       AND call_at BETWEEN its.since AND read_until
-      AND NOT EXISTS (SELECT FROM (SELECT subscription, key, headers, error_code FROM outbox._inbox
-                                   UNION ALL
-                                   SELECT subscription, key, headers, error_code FROM outbox._dead_record
-                                   WHERE settled_at IS NULL) AS answer
-                      WHERE subscription = 'outbox.acks' AND answer.error_code IS DISTINCT FROM malformed
-                        AND lower(encode(answer.key, 'escape')) = missing.message_id::text
-                        AND headers ->> 'consumer' = missing.consumer)
+      AND NOT EXISTS (SELECT FROM outbox._unapplied_answers AS answer
+                      WHERE answer.id = missing.message_id::text AND answer.consumer = missing.consumer)
     LIMIT 200
     FOR UPDATE OF missing SKIP LOCKED;
   END LOOP;

@@ -70,35 +70,15 @@ void compensate(const Due& due) {
 
 }  // namespace
 
-// In a transaction. The awaited ends stay until they are reached, since newer ones could run ahead of a busy topic for ever.
-void Compensations::follow(const Reader* acks) {
-  static pg::Statement has_read{"SELECT outbox._has_read_answers($1::jsonb)"};
-  const std::string version = acks ? acks->definition.version : "";
-  if (std::exchange(version_, version) != version) {
-    awaited_.reset();
-    read_until_ = 0;
-  }
-  if (acks && (!awaited_ || awaited_->offsets.empty())) awaited_ = acks->known_ends();
-  if (!awaited_) return;
-  const std::string ends = to_json(awaited_->offsets);
-  if (!pg::call([&] { return has_read(ends.c_str())[0].boolean(1); })) return;
-  read_until_ = awaited_->asked_at;
-  awaited_.reset();
-}
-
-void Compensations::turn(std::span<const std::unique_ptr<Reader>> readers) {
+void Compensations::turn(ReadAnswers& answers) {
   static pg::Statement select{"SELECT * FROM outbox._due_compensations($1)"};
   const auto began = Clock::now();
   if (began < next()) return;
   next_ = began + 1s;
-  const auto acks = std::ranges::find_if(readers, [](const auto& reader) {
-    return reader->definition.kind != Kind::group && reader->definition.name == "outbox.acks";
-  });
   std::vector<Due> all;
   const process::Transaction transaction(true);
-  follow(acks == readers.end() ? nullptr : acks->get());
-  for (const pg::Row& row :
-       pg::call([this] { return select(pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(read_until_))); }))
+  const pg::Value read_until = answers.until();
+  for (const pg::Row& row : pg::call([&] { return select(read_until); }))
     all.push_back({pg::call([&] { return row.text(1); }), pg::call([&] { return row.text(2); })});
   transaction.commit();
   const auto until = Clock::now() + longest_batch;

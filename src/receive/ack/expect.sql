@@ -1,4 +1,4 @@
--- Who is expected to acknowledge the messages of a topic, and within which time.
+-- outbox.expect_ack() in the extension, where it also starts the walk (walk.sql).
 
 -- PostgreSQL prefers text to outbox._topic_name (any_type.sql), so a call without headers fits only the released
 -- variant below.
@@ -7,23 +7,10 @@ CREATE FUNCTION outbox.expect_ack(topic outbox._topic_name, consumer text, timeo
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  choices jsonb[] := CASE WHEN jsonb_typeof($4) = 'array' AND $4 <> '[]'
-                          THEN ARRAY(SELECT jsonb_array_elements($4)) END;
+  choices jsonb[] := outbox._check_expectation(topic::text, consumer, timeout, headers);
   before outbox._expected_ack;
 BEGIN
-  PERFORM outbox._check_topic_name($1::text), outbox._check_name('consumer', $2);
-  IF $3 NOT BETWEEN '1 ms' AND '10 years' THEN
-    RAISE invalid_parameter_value USING
-      MESSAGE = format('timeout cannot be %s', $3), DETAIL = 'The timeout must be between 1 ms and 10 years.',
-      HINT = 'Pass NULL for no timeout.';
-  END IF;
-  PERFORM outbox._check_message($1::text, NULL, NULL, one) FROM unnest(coalesce(choices, ARRAY[$4])) AS one;
   SELECT * INTO before FROM outbox._expected_ack e WHERE e.topic = $1::text AND e.consumer = $2;
-  IF before.headers NOT IN ('{}', $4) AND NOT $4 @> ('[]' || before.headers) THEN
-    RAISE NOTICE USING
-      MESSAGE = format('the headers %s replace %s for consumer "%s"', $4, before.headers, $2),
-      HINT = 'To expect acknowledgements for both, pass an array of the two objects.';
-  END IF;
   INSERT INTO outbox._expected_ack AS e
     (topic, consumer, timeout, headers, any_of, from_id, settled_id, drawn_id, drawn_at)
   SELECT $1::text, $2, $3, coalesce($4, '{}'), choices, n + 1, n, n, clock_timestamp() FROM outbox._newest_id() n
@@ -32,7 +19,7 @@ BEGIN
       timeout_since = CASE WHEN e.timeout = $3 THEN e.timeout_since ELSE clock_timestamp() END;
   DELETE FROM outbox._missing_ack AS missing
   WHERE missing.topic = $1::text AND missing.consumer = $2 AND before.headers <> $4
-    AND waived_at IS NULL AND called_at IS NULL
+    AND waived_at IS NULL AND called_at IS NULL AND told_up_to = 0
     AND EXISTS (SELECT FROM outbox._message_row(missing.message_id) AS message
                 WHERE id IS NOT NULL AND NOT coalesce(message.headers, '{}') @> ANY (coalesce(choices, ARRAY[$4])));
   UPDATE outbox._missing_ack AS missing
@@ -49,26 +36,6 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT outbox.expect_ack($1, $2, $3, NULL) $$;
 COMMENT ON FUNCTION outbox.expect_ack(text, text, interval) IS
   'this consumer must acknowledge the messages of the topic, and within the timeout those enqueued from now on';
-
--- What was compensated is waived, so that its answer still comes as a late one.
-CREATE FUNCTION outbox.unexpect_ack(topic text, consumer text) RETURNS boolean
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  DELETE FROM outbox._expected_ack AS expected WHERE expected.topic = $1 AND expected.consumer = $2;
-  IF NOT FOUND THEN
-    RETURN false;
-  END IF;
-  DELETE FROM outbox._missing_ack AS missing
-  WHERE missing.topic = $1 AND missing.consumer = $2 AND waived_at IS NULL AND called_at IS NULL;
-  UPDATE outbox._missing_ack AS missing
-  SET waived_at = clock_timestamp(), waived_by = outbox._acting_role(), reason = 'outbox.unexpect_ack() was called'
-  WHERE missing.topic = $1 AND missing.consumer = $2 AND waived_at IS NULL;
-  RETURN true;
-END
-$$;
-COMMENT ON FUNCTION outbox.unexpect_ack(text, text) IS
-  'takes outbox.expect_ack() back; false if the consumer was not expected';
 
 CREATE FUNCTION outbox._newest_id() RETURNS bigint
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -27,17 +27,26 @@ SELECT topic, consumer, timeout, counts.*
 FROM outbox._expected_ack AS expected,
      LATERAL (SELECT count(*) FILTER (WHERE state = 'late') AS late, count(failed_at) AS failed,
                      count(last_error) AS failing_calls, min(least(failed_at, due_at)) AS since, min(id) AS first_id
-              FROM outbox._open_acks
-              WHERE topic = expected.topic AND consumer = expected.consumer AND state <> 'waiting') AS counts;
+              FROM outbox._overdue_acks
+              WHERE topic = expected.topic AND consumer = expected.consumer) AS counts;
 COMMENT ON VIEW outbox._ack_counts IS 'the late and failed answers of each expected consumer';
 
 CREATE VIEW outbox._ack_problems AS
 SELECT topic COLLATE "default" || ' ' || consumer AS subject, since,
        concat(format('"%s" has not acknowledged %s (%s late, %s failed), first %s, see outbox.missing_acks', consumer,
                      outbox._plural(late + failed, 'message'), late, failed,
-                     (SELECT message_id FROM outbox._missing_ack
-                      WHERE topic = counts.topic AND consumer = counts.consumer AND id = first_id AND waived_at IS NULL
+                     (SELECT message_id FROM outbox._overdue_acks
+                      WHERE topic = counts.topic AND consumer = counts.consumer AND id = first_id
                       LIMIT 1)),
+              (SELECT format('; "%s" has answered, but is not expected', other.consumer)
+               FROM (SELECT message_id FROM outbox._overdue_acks
+                     WHERE topic = counts.topic AND consumer = counts.consumer AND state = 'late' LIMIT 100) AS sample,
+                    LATERAL (SELECT consumer FROM outbox._other_answers
+                             WHERE message_id = sample.message_id OFFSET 0) AS other
+               WHERE other.consumer NOT IN (SELECT consumer FROM outbox._expected_ack WHERE topic = counts.topic)
+               GROUP BY other.consumer
+               ORDER BY count(*) DESC, other.consumer
+               LIMIT 1),
               '; the function of outbox.on_missing_ack() fails for ' || nullif(failing_calls, 0),
               (SELECT '; answers may be unread, because subscription "outbox.acks" ' || CASE
                         WHEN state <> 'running' THEN 'has the state ' || state
@@ -53,14 +62,13 @@ CREATE VIEW outbox.expected_acks AS
 SELECT topic COLLATE "default" AS topic, expected.consumer, expected.timeout,
        CASE WHEN expected.timeout IS NOT NULL THEN coalesce(oldest.message_id, awaited) END AS oldest_unacked,
        coalesce(oldest.since, awaited_since) + expected.timeout AS due_at,
-       (on_ack.handler).function AS on_ack, expected.headers, (on_missing.handler).function AS on_missing_ack,
-       counts.late, counts.failed
+       on_ack, expected.headers, on_missing_ack, counts.late, counts.failed,
+       (SELECT reason FROM outbox._unread_answers) AS problem
 FROM outbox._expected_ack AS expected
 JOIN outbox._ack_counts AS counts USING (topic, consumer)
 LEFT JOIN LATERAL (SELECT message_id, coalesce(published_at, enqueued_at) AS since FROM outbox._open_acks
                    WHERE topic = expected.topic AND consumer = expected.consumer ORDER BY id LIMIT 1) AS oldest ON true
-FULL JOIN outbox._ack_handler AS on_ack USING (topic)
-FULL JOIN outbox._missing_ack_handler AS on_missing USING (topic);
+FULL JOIN outbox._answer_functions USING (topic);
 COMMENT ON VIEW outbox.expected_acks IS 'what outbox.expect_ack() and outbox.on_ack() have set';
 COMMENT ON COLUMN outbox.expected_acks.topic IS 'Kafka topic';
 COMMENT ON COLUMN outbox.expected_acks.consumer IS 'who is to acknowledge; NULL: the topic has only a function';
@@ -73,3 +81,4 @@ COMMENT ON COLUMN outbox.expected_acks.headers IS 'it is expected only of messag
 COMMENT ON COLUMN outbox.expected_acks.on_missing_ack IS 'the function of outbox.on_missing_ack() for the topic';
 COMMENT ON COLUMN outbox.expected_acks.late IS 'its rows in outbox.missing_acks that are late';
 COMMENT ON COLUMN outbox.expected_acks.failed IS 'its rows in outbox.missing_acks that have failed';
+COMMENT ON COLUMN outbox.expected_acks.problem IS 'why answers are not being read; NULL: they are';

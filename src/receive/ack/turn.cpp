@@ -9,19 +9,30 @@ namespace {
 
 // An insert waits for an open transaction that has inserted the same key, also if that one has deleted it again. Unlike an advisory
 // lock this takes no shared memory, so a transaction can acknowledge any number of messages.
-Datum take_turn(PG_FUNCTION_ARGS) {
+bool enter_turn(Datum message_id, IndexUniqueCheck check) {
   PreventCommandIfReadOnly("an answer or a waiver");
   Relation table = table_open(pg::relation_oid("_ack_turn"), RowExclusiveLock);
   if (RelationGetNumberOfAttributes(table) != 1) elog(ERROR, "outbox._ack_turn was altered");
-  Datum message_id = PG_GETARG_DATUM(0);
+  Relation index = index_open(pg::primary_key_index(table), RowExclusiveLock);
   bool is_null = false;
   HeapTuple row = heap_form_tuple(RelationGetDescr(table), &message_id, &is_null);
-  CatalogTupleInsert(table, row);
+  simple_heap_insert(table, row);
+  const bool is_alone =
+      index_insert(index, &message_id, &is_null, &row->t_self, table, check, false, BuildIndexInfo(index));
   CommandCounterIncrement();
-  CatalogTupleDelete(table, &row->t_self);
+  simple_heap_delete(table, &row->t_self);
+  index_close(index, RowExclusiveLock);
   table_close(table, NoLock);
+  return is_alone;
+}
+
+Datum take_turn(PG_FUNCTION_ARGS) {
+  enter_turn(PG_GETARG_DATUM(0), UNIQUE_CHECK_YES);
   PG_RETURN_VOID();
 }
+
+// This check is that of a deferred constraint, which reports a possible conflict instead of waiting.
+Datum try_turn(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(enter_turn(PG_GETARG_DATUM(0), UNIQUE_CHECK_PARTIAL)); }
 
 Datum noted_ack(PG_FUNCTION_ARGS) {
   CommandCounterIncrement();
@@ -35,3 +46,4 @@ Datum noted_ack(PG_FUNCTION_ARGS) {
 
 OUTBOX_SERVER_FUNCTION(outbox_take_turn, outbox::consume::take_turn);
 OUTBOX_SERVER_FUNCTION(outbox_noted_ack, outbox::consume::noted_ack);
+OUTBOX_SERVER_FUNCTION(outbox_try_turn, outbox::consume::try_turn);

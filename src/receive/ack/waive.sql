@@ -17,7 +17,7 @@ CREATE FUNCTION outbox.waive_ack(message_id uuid, consumer text, reason text) RE
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 BEGIN
-  PERFORM outbox._check_waiver(message_id::text, consumer, reason);
+  PERFORM outbox._require_operator(), outbox._check_waiver(message_id::text, consumer, reason);
   IF NOT outbox._take_missing_ack(message_id, consumer) THEN
     RETURN false;
   END IF;
@@ -33,7 +33,7 @@ CREATE FUNCTION outbox.waive_acks(topic text, consumer text, reason text, until 
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 BEGIN
-  PERFORM outbox._check_waiver(topic, consumer, reason);
+  PERFORM outbox._require_operator(), outbox._check_waiver(topic, consumer, reason);
   IF NOT EXISTS (SELECT FROM outbox._expected_ack AS expected WHERE expected.topic = $1 AND expected.consumer = $2) THEN
     RAISE undefined_object USING
       MESSAGE = format('"%s" is not expected to acknowledge topic "%s"', consumer, topic),
@@ -62,21 +62,3 @@ COMMENT ON COLUMN outbox.waived_acks.waived_by IS 'by which role';
 COMMENT ON COLUMN outbox.waived_acks.reason IS 'why';
 COMMENT ON COLUMN outbox.waived_acks.acked_at IS 'when the acknowledgement has come after all';
 COMMENT ON COLUMN outbox.waived_acks.key_bytes IS 'key byte for byte';
-
--- While the log has the message, an empty row stays. Without it the answer would be missing again, and not late.
-CREATE FUNCTION outbox._delete_waiver() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-AS $$
-BEGIN
-  UPDATE outbox._missing_ack SET key = NULL, waived_by = NULL, reason = NULL, error_code = NULL
-  WHERE message_id = OLD.message_id AND consumer = OLD.consumer;
-  DELETE FROM outbox._missing_ack
-  WHERE message_id = OLD.message_id AND consumer = OLD.consumer AND to_regclass('outbox._message_' || segment) IS NULL;
-  RETURN OLD;
-END
-$$;
-COMMENT ON FUNCTION outbox._delete_waiver IS 'the DELETE on outbox.waived_acks';
-
-CREATE TRIGGER delete_waiver INSTEAD OF DELETE ON outbox.waived_acks
-FOR EACH ROW EXECUTE FUNCTION outbox._delete_waiver();
-COMMENT ON TRIGGER delete_waiver ON outbox.waived_acks IS 'lets an operator delete a waiver';

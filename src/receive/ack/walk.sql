@@ -6,7 +6,8 @@ CREATE VIEW outbox._unnoted_acks AS
 SELECT message_id, expected.consumer, topic, key, enqueued_at, segment, lane, xid, id, timeout, timeout_since,
        CASE WHEN EXISTS (SELECT FROM outbox._parked WHERE id = message.id OFFSET 0) THEN NULL
             WHEN outbox._message_state(segment, lane, xid, id) = 'published'
-            THEN coalesce(outbox._published_at(segment, lane, xid, id), statement_timestamp()) END AS published_at
+            THEN coalesce(outbox._published_at(segment, lane, xid, id), statement_timestamp()) END AS published_at,
+       message.headers ->> 'traceparent' AS traceparent
 FROM outbox._message AS message
 JOIN outbox._expected_ack AS expected USING (topic)
 WHERE id >= from_id
@@ -36,8 +37,8 @@ AS $$
 BEGIN
   PERFORM FROM outbox._expected_ack WHERE topic = its.topic AND consumer = its.consumer FOR SHARE;
   INSERT INTO outbox._missing_ack AS stored
-    (message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at, call_at)
-  SELECT message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at,
+    (message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at, traceparent, call_at)
+  SELECT message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at, traceparent,
          timestamptz_larger(published_at + timeout, coalesce(timeout_since, '-infinity'))
   FROM (SELECT DISTINCT ON (message_id) *
         FROM (SELECT * FROM outbox._unnoted_acks

@@ -33,6 +33,12 @@ Datum subscribe_inbox(PG_FUNCTION_ARGS) {
   PG_RETURN_VOID();
 }
 
+Datum subscribe_outcomes(PG_FUNCTION_ARGS) {
+  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
+  return for_caller("SELECT outbox._subscribe_outcomes($1, $2, $3, $4, $5, $6, $7)", at(0), at(1), at(2), at(3), at(4),
+                    at(5));
+}
+
 Datum set_subscription(PG_FUNCTION_ARGS) {
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
   return for_caller("SELECT outbox._set_subscription($1, $2, $3, $4, $5, $6)", at(0), at(1), at(2), at(3), at(4));
@@ -144,3 +150,4 @@ OUTBOX_SERVER_FUNCTION(outbox_recover_subscription, outbox::consume::recover_sub
 OUTBOX_SERVER_FUNCTION(outbox_retry_record, outbox::consume::retry_record);
 OUTBOX_SERVER_FUNCTION(outbox_set_consumer, outbox::consume::set_consumer);
 OUTBOX_SERVER_FUNCTION(outbox_add_record_for_tests, outbox::consume::add_record_for_tests);
+OUTBOX_SERVER_FUNCTION(outbox_subscribe_outcomes, outbox::consume::subscribe_outcomes);

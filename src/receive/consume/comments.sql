@@ -2,6 +2,8 @@
 
 COMMENT ON FUNCTION outbox.subscribe_inbox IS
   'has the records of the topic read into the inbox, from which programs take them with outbox.receive()';
+COMMENT ON FUNCTION outbox.subscribe_outcomes IS
+  'makes an inbox whose records tell how each expected answer to the messages of the topic has ended';
 COMMENT ON FUNCTION outbox.set_subscription IS
   'sets what a failed record holds up, how many may wait, and how senders learn of its progress; NULL keeps a value';
 COMMENT ON FUNCTION outbox.set_consumer IS

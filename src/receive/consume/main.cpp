@@ -18,6 +18,7 @@
 #include "base/process/retry.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/ack/compensations.hpp"
+#include "receive/ack/outcome/outcomes.hpp"
 #include "receive/call/crash_mark.hpp"
 #include "receive/call/lock_wait.hpp"
 #include "receive/consume/crew.hpp"
@@ -89,6 +90,8 @@ class Consumers final : public process::Job {
   Turns turns_;
   const bool is_first_ = place_.process == shared::place_of(shared::Role::consumer);
   Marks marks_{is_first_};
+  ReadAnswers read_answers_{readers_};
+  Outcomes outcomes_;
   Compensations compensations_;
   Clock::duration last_batch_{};
   Clock::time_point reloaded_at_{};
@@ -114,7 +117,8 @@ bool Consumers::turn(bool) {
   sources_->send();
   turns_.share_memory();  // those that it lets in start their partitions at once, in the next turn
   marks_.turn(readers_);
-  compensations_.turn(readers_);
+  outcomes_.turn(read_answers_);
+  compensations_.turn(read_answers_);
   if (!readers_.empty() && forget_at_ <= Clock::now()) forget_old();
   after_error_.at_once();
   return true;
@@ -163,6 +167,7 @@ void Consumers::reload() {
   for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
   marks_.set_needed(pg::call([] { return pg::has(Feature::marks); }) &&
                     std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
+  outcomes_.set_needed(works && pg::call([] { return pg::has_row("_outcome_subscription"); }));
   compensations_.set_needed(works && pg::call([] { return pg::has_row("_missing_ack_handler"); }));
   crew_ = {};
   transaction.commit();
@@ -256,7 +261,7 @@ void Consumers::forget_old() {
 long Consumers::sleep_ms() const {
   const auto now = Clock::now();
   Clock::time_point wake =
-      std::min({reload_at(), sources_->next(), turns_.next(), marks_.next(), compensations_.next()});
+      std::min({reload_at(), sources_->next(), turns_.next(), marks_.next(), outcomes_.next(), compensations_.next()});
   if ((pg_atomic_read_u32(&place_.slot->told) & told_of_marks) != 0) wake = now;
   if (settings::consumers_per_database > 1) wake = std::min(wake, now + 1s);  // nobody tells of a long call
   for (const auto& reader : readers_) wake = std::min({wake, forget_at_, reader->next()});

@@ -4,7 +4,9 @@ CREATE FUNCTION outbox._require_empty_inbox(name text, why text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  IF EXISTS (SELECT FROM outbox._inbox WHERE subscription = name) THEN
+  IF EXISTS (SELECT FROM outbox._inbox WHERE subscription = name)
+     OR EXISTS (SELECT FROM outbox._outcome JOIN outbox._outcome_subscription AS its USING (number)
+                WHERE its.name = $1) THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('subscription "%s" has records in its inbox', name), DETAIL = why,
       HINT = 'See outbox.inbox. Let them finish, or discard them with outbox.discard_record().';
@@ -46,6 +48,8 @@ BEGIN
     WHEN new_ordering = 'partition' AND (its.handler).function IS NULL
       THEN 'The ordering of a subscription for programs is ''key'' or ''none''.'
     WHEN new_ack_topic <> '' AND wanted = 'outbox.acks' THEN 'It reads answers, and an answer is never answered.'
+    WHEN (new_ack_topic <> '' OR reports) AND outbox._gets_outcomes(wanted)
+      THEN 'It gets outcomes, which are never answered and have no offsets in Kafka.'
     WHEN new_limit NOT BETWEEN 1 AND 10000000 THEN '"inbox_limit" is from 1 to 10000000.' END;
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING

@@ -119,9 +119,14 @@ BEGIN
          'Offsets that a watched consumer group is behind its topic.'
   FROM outbox.consumer_groups g GROUP BY g.topic, g."group" HAVING every(g.lag IS NOT NULL);
   RETURN QUERY
-  SELECT 'outbox_missing_acks', jsonb_build_object('topic', topic, 'consumer', consumer, 'state', state), 'gauge',
-         answers::numeric, 'Expected acknowledgements that are late or have failed.'
-  FROM outbox._ack_counts, LATERAL (VALUES ('late', late), ('failed', failed)) AS counted (state, answers)
+  SELECT 'outbox_missing_acks',
+         jsonb_strip_nulls(jsonb_build_object('source', source, 'topic', topic, 'consumer', consumer, 'state', state)),
+         'gauge', answers::numeric, 'Expected acknowledgements that are late or have failed.'
+  FROM (SELECT NULL AS source, topic, consumer, late, failed FROM outbox._ack_counts
+        UNION ALL
+        SELECT source, topic, consumer, late, failed FROM outbox._source_answer
+        WHERE seen_at > now() - interval '1 min' AND num_nulls(late, failed) = 0) AS expected,
+       LATERAL (VALUES ('late', late), ('failed', failed)) AS counted (state, answers)
   WHERE wanted IS NULL OR wanted = 'outbox_missing_acks'
   ORDER BY topic, consumer, state;
   RETURN QUERY

@@ -117,6 +117,11 @@ BEGIN
   PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic), outbox._check_own(name, role, called);
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
+  ELSIF before.role IS NOT NULL AND outbox._gets_outcomes(name) <> (called::text = 'outbox.subscribe_outcomes') THEN
+    RAISE duplicate_object USING
+      MESSAGE = format('subscription "%s" exists, and is of another kind', name),
+      DETAIL = 'A subscription gets either the records of a topic or the outcomes of messages.',
+      HINT = 'Take another name. outbox.set_consumer() lets one loop receive from both.';
   END IF;
   IF deduplicate AND EXISTS (SELECT FROM outbox._subscription s WHERE s.name = $3 AND NOT s.deduplicate)
      AND NOT outbox._writes_table(name) THEN
@@ -199,6 +204,9 @@ BEGIN
   DELETE FROM outbox._key_note WHERE subscription = $1;
   DELETE FROM outbox._unconsumed WHERE subscription = $1;
   DELETE FROM outbox._consumer_member WHERE subscription = $1;
+  IF outbox._gets_outcomes(name) THEN
+    DELETE FROM outbox._outcome_subscription AS its WHERE its.name = $1;
+  END IF;
   DELETE FROM outbox._position p WHERE p.subscription = $1;
   DELETE FROM outbox._subscription s WHERE s.name = $1;
 END

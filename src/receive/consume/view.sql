@@ -5,13 +5,15 @@ SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
        CASE WHEN s.stopped THEN 'stopped' WHEN s.paused THEN 'paused'
             WHEN s.reader_state IS NOT NULL THEN s.reader_state
             WHEN s.code IS NOT NULL OR p.failing THEN 'backing_off'
-            WHEN p.lag IS NULL THEN 'starting' ELSE 'running' END AS state,
+            WHEN p.lag IS NULL AND outcomes.name IS NULL THEN 'starting' ELSE 'running' END AS state,
        coalesce(s.reader_code, s.code,
                 CASE WHEN p.failing THEN 'record_failed' WHEN f.is_full THEN 'inbox_full' END) AS code,
        coalesce(s.reader_reason, s.reason, CASE WHEN p.failing THEN s.last_error END,
                 CASE WHEN f.is_full THEN 'reading waits until records leave its inbox, see outbox.inbox' END,
                 CASE WHEN p.lag > 0 THEN s.reason_of_lag END) AS reason,
-       p.position, CASE WHEN f.fresh THEN p.lag END AS lag,
+       p.position,
+       CASE WHEN NOT f.fresh THEN NULL WHEN outcomes.name IS NULL THEN p.lag
+            ELSE (SELECT count(*) FROM outbox._outcome WHERE number = outcomes.number) END AS lag,
        CASE WHEN f.fresh THEN round(s.rate::numeric, 1) ELSE 0 END AS rate,
        s.consumed - coalesce(i.records, 0)
          - (SELECT coalesce(sum(records), 0)::bigint FROM outbox._unconsumed WHERE subscription = s.name) AS consumed,
@@ -25,8 +27,10 @@ SELECT s.name, s.topic, (s.handler).function, (s.handler).role,
        s.attempts, s.backoff, s.backoff_cap, s.batch_size, s.timeout, s.deduplicate, s.deduplicated,
        s.ordering, s.inbox_limit, coalesce(i.records - i.dead, 0) AS waiting, coalesce(i.held, 0) AS held,
        i.waiting_since, s.ack_topic, nullif(s.consumer_group, '') AS consumer_group,
-       coalesce((SELECT consumer FROM outbox._consumer_member WHERE subscription = s.name), s.name) AS consumer
+       coalesce((SELECT consumer FROM outbox._consumer_member WHERE subscription = s.name), s.name) AS consumer,
+       outcomes.name IS NOT NULL AS gets_outcomes
 FROM outbox._subscriptions_with_readers s
+LEFT JOIN outbox._outcome_subscription AS outcomes ON outcomes.name = s.name
 LEFT JOIN outbox._inbox_counts i ON i.subscription = s.name
 LEFT JOIN (SELECT q.subscription, jsonb_object_agg(q.partition, q.next) AS position, bool_or(q.attempts > 0) AS failing,
                   CASE WHEN every(q.end_offset - q.next IS NOT NULL)
@@ -37,7 +41,8 @@ LEFT JOIN (SELECT r.subscription, count(*) AS records FROM outbox._dead_record r
            WHERE r.settled_at IS NULL GROUP BY r.subscription) d
   ON d.subscription = s.name,
 LATERAL (SELECT s.is_read AND NOT s.stopped,
-                i.records >= s.inbox_limit OR i.bytes >= (TABLE outbox._inbox_limits)) f (fresh, is_full)
+                (i.records >= s.inbox_limit OR i.bytes >= (TABLE outbox._inbox_limits))
+                AND outcomes.name IS NULL) f (fresh, is_full)
 WHERE 'outbox.subscriptions' IN (TABLE outbox._views_shown_whole) OR s.name IN (TABLE outbox._own_subscriptions);
 COMMENT ON VIEW outbox.subscriptions IS 'a row for each subscription: how far it is, and what is in its way';
 COMMENT ON COLUMN outbox.subscriptions.name IS 'name of the subscription';
@@ -74,3 +79,5 @@ COMMENT ON COLUMN outbox.subscriptions.ack_topic IS 'where outbox answers its re
 COMMENT ON COLUMN outbox.subscriptions.consumer_group IS 'under which its progress is committed, with report_offsets';
 COMMENT ON COLUMN outbox.subscriptions.consumer IS
   'the name under which it answers, and which outbox.receive() also takes';
+COMMENT ON COLUMN outbox.subscriptions.gets_outcomes IS
+  'it gets the outcomes of the messages of its topic, and reads nothing from Kafka';

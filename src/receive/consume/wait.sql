@@ -41,15 +41,20 @@ BEGIN
   FOR one IN
     SELECT a.key AS name, s.version, s.paused, s.stopped, s.reason, k.ends,
            EXISTS (SELECT FROM jsonb_populate_recordset(NULL::outbox._answer, k.ends) x
-                   WHERE NOT EXISTS (SELECT FROM outbox._position p
-                                     WHERE p.subscription = s.name AND p.partition = x.partition
-                                       AND p.next >= x.end_offset)
+                   WHERE outcomes.name IS NULL
+                         AND NOT EXISTS (SELECT FROM outbox._position p
+                                         WHERE p.subscription = s.name AND p.partition = x.partition
+                                           AND p.next >= x.end_offset)
+                      OR EXISTS (SELECT FROM outbox._outcome WHERE number = outcomes.number AND id < x.end_offset)
                       OR EXISTS (SELECT FROM outbox._inbox i
                                  WHERE i.subscription = s.name AND i.partition = x.partition
                                    AND i."offset" < x.end_offset AND i.state <> 'dead')) AS is_behind
     FROM jsonb_each(awaited) a LEFT JOIN outbox._subscription s ON s.name = a.key
+    LEFT JOIN outbox._outcome_subscription AS outcomes ON outcomes.name = s.name
     LEFT JOIN outbox._requested_ends e ON e.version = s.version AND e.request >= called,
-    LATERAL (SELECT coalesce(nullif(a.value, 'null'), e.answer)) k (ends)
+    LATERAL (SELECT coalesce(nullif(a.value, 'null'), e.answer,
+                             (SELECT jsonb_agg(jsonb_build_object('partition', -1, 'end_offset', last_value + 1))
+                              FROM outbox._inbox_id WHERE outcomes.name IS NOT NULL))) k (ends)
   LOOP
     IF one.version IS NULL AND by_name THEN
       RAISE undefined_object USING

@@ -7,6 +7,11 @@ CREATE FUNCTION outbox.subscribe_inbox(name text, topic text, start anycompatibl
                                        timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe_inbox';
 
+CREATE FUNCTION outbox.subscribe_outcomes(name text, topic text, attempts integer DEFAULT 10,
+                                          backoff interval DEFAULT '1 s', backoff_cap interval DEFAULT '1 min',
+                                          timeout interval DEFAULT '1 min') RETURNS void
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe_outcomes';
+
 CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
                                         ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_set_subscription';

@@ -6,7 +6,8 @@ DO $$
 DECLARE
   name text;
 BEGIN
-  FOREACH name IN ARRAY ARRAY['outbox._inbox', 'outbox._key_note', 'outbox._unconsumed'] LOOP
+  FOREACH name IN ARRAY ARRAY['outbox._inbox', 'outbox._key_note', 'outbox._unconsumed', 'outbox._outcome',
+                              'outbox._outcome_subscription'] LOOP
     PERFORM pg_extension_config_dump(name::regclass, '');
     EXECUTE format(
       'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s

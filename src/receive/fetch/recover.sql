@@ -96,6 +96,7 @@ DECLARE
   why_not text;
 BEGIN
   PERFORM outbox._change_own_subscription(wanted, caller, 'outbox.recover_subscription');
+  PERFORM outbox._require_positions(wanted);
   SELECT * INTO its FROM outbox._subscription WHERE name = wanted;
   why_not := CASE WHEN outbox._writes_table(wanted) THEN 'It is a mirror.'
                   WHEN its.code = 'function_crashed' THEN 'It has stopped because of its function.'

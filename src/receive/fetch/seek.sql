@@ -23,7 +23,7 @@ DECLARE
   to_offset bigint := substring(place FROM '^[0-9]{1,18}$');
   to_time timestamptz := CASE WHEN to_offset IS NULL THEN outbox._start_at(place) END;
 BEGIN
-  PERFORM outbox._change_own_subscription($1, caller, 'outbox.seek');
+  PERFORM outbox._change_own_subscription($1, caller, 'outbox.seek'), outbox._require_positions(name);
   PERFORM outbox._warn_of_blind_seek(name, to_time) WHERE partition IS NULL;
   PERFORM outbox._before_seek(name, to_offset, to_time, partition);
   PERFORM outbox._rewind_inbox($1, $3, coalesce(to_offset, 0)) WHERE to_time IS DISTINCT FROM 'infinity';

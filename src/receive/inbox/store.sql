@@ -12,7 +12,11 @@ DECLARE
 BEGIN
   FOR failed IN
     WITH new AS MATERIALIZED (
-      SELECT nextval('outbox._inbox_id') AS id, CASE WHEN its.ordering = 'key' THEN sha256(key) END AS key_hash, *
+      SELECT nextval('outbox._inbox_id') AS id, *,
+             CASE WHEN its.ordering = 'key' AND key IS NOT NULL THEN sha256(key)
+                  -- The outcomes of one message keep their order in any case.
+                  WHEN partition < 0 AND headers ? 'outcome' THEN sha256(convert_to(headers ->> 'id', 'UTF8'))
+             END AS key_hash
       FROM unnest(partitions, offsets, keys, payloads, all_headers, times, fingerprints, codes, reasons)
         AS given (partition, "offset", key, payload, headers, "timestamp", fingerprint, error_code, reason)),
     of_key AS MATERIALIZED (

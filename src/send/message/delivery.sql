@@ -68,6 +68,9 @@ CREATE TABLE outbox._missing_ack (
   waived_by    text,
   reason       text,  -- of the waiver; NULL once an operator has deleted that
   acked_at     timestamptz,  -- Only a waived row outlasts its acknowledgement.
+  traceparent  text,  -- This column and the next two are for outcomes (receive/ack/outcome/note.sql).
+  late_at      timestamptz,
+  told_up_to   bigint      NOT NULL DEFAULT 0,
   PRIMARY KEY (message_id, consumer)
 ) WITH (vacuum_truncate = off);
 CREATE INDEX _missing_ack_open ON outbox._missing_ack (topic, consumer, id) WHERE waived_at IS NULL;
@@ -79,7 +82,9 @@ ALTER TABLE outbox._missing_ack ALTER key SET STATISTICS 0, ALTER last_error SET
 
 -- An acknowledgement cannot delete a row that is inserted at the same time, so the row alone proves nothing.
 CREATE VIEW outbox._open_acks AS
-SELECT missing.*, published_at + timeout AS due_at,
+SELECT message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at, call_at, failed_at,
+       error_code, called_at, attempts, last_error, waived_at, waived_by, reason, acked_at,
+       published_at + timeout AS due_at,
        CASE WHEN failed_at IS NOT NULL THEN 'failed'
             WHEN published_at + timeout <= statement_timestamp() THEN 'late'
             ELSE 'waiting' END AS state

@@ -242,7 +242,8 @@ BEGIN
       PERFORM outbox._tell_of_resend(done.sent_to, done.outcome);
     END LOOP;
   END LOOP;
-  PERFORM outbox._topic_differs(topic, 'resent_elsewhere') WHERE target IS NOT NULL AND sent > 0;
+  PERFORM outbox._topic_differs(topic, 'resent_elsewhere'), outbox._warn_of_redirect_for_sources(topic, target)
+  WHERE target IS NOT NULL AND sent > 0;
   PERFORM outbox._warn_after_resend(withdrawn, left_over);
   RETURN sent;
 END
@@ -293,6 +294,8 @@ DECLARE
   discarded bigint := 0;
   any_of_row boolean;
   any_given_id boolean;
+  originals uuid[];
+  untold bigint := 0;
 BEGIN
   PERFORM outbox._require_one_topic(topic, 'outbox.discard_all()'),
           outbox._require_reason(reason, 'discarding messages'),
@@ -306,15 +309,16 @@ BEGIN
       SET discarded_at = clock_timestamp(), discarded_by = (SELECT outbox._acting_role()),
           discard_reason = discard_all.reason, blocks = false
       WHERE ctid = ANY ((SELECT outbox._rows_of_letters(batch))::tid[])
-      RETURNING CASE WHEN headers ? 'op' THEN outbox._is_of_row(letter) END AS is_of_row, message_id)
+      RETURNING CASE WHEN headers ? 'op' THEN outbox._is_of_row(letter) END AS is_of_row, message_id, replayed)
     SELECT discarded + count(*), any_of_row OR bool_or(is_of_row),
-           any_given_id OR outbox._has_given_id(array_agg(message_id))
-    INTO discarded, any_of_row, any_given_id
+           any_given_id OR outbox._has_given_id(array_agg(message_id)),
+           array_agg(message_id) FILTER (WHERE replayed = '')
+    INTO discarded, any_of_row, any_given_id, originals
     FROM settled;
+    untold := untold + outbox._end_answers_of_discarded(topic, originals);
   END LOOP;
   PERFORM outbox._topic_differs(topic, 'discarded') WHERE any_of_row;
-  PERFORM outbox._warn_of_dedup_keys(topic) WHERE discarded > 0;
-  PERFORM outbox._warn_of_given_ids() WHERE any_given_id;
+  PERFORM outbox._warn_after_discard(topic, untold, any_given_id) WHERE discarded > 0;
   RETURN discarded;
 END
 $$;

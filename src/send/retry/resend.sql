@@ -138,7 +138,8 @@ BEGIN
   END IF;
   letter := outbox._take_dead_letter($1, 'sent again');
   IF corrections <> '{}' THEN
-    PERFORM outbox._topic_differs(letter.topic, 'resent_elsewhere')
+    PERFORM outbox._topic_differs(letter.topic, 'resent_elsewhere'),
+            outbox._warn_of_redirect_for_sources(letter.topic, corrections ->> 'topic')
     WHERE corrections ->> 'topic' <> letter.topic;
     letter.headers := CASE WHEN corrections ?| '{payload, payload_base64}' THEN letter.headers - 'outbox-omitted' ELSE letter.headers END;
     replaced := outbox._replaced_constants(letter.topic, corrections ->> 'topic');
@@ -222,6 +223,16 @@ END
 $$;
 COMMENT ON FUNCTION outbox._warn_of_given_ids IS 'a notice that corrected messages might be taken for repeats';
 
+CREATE FUNCTION outbox._warn_after_discard(topic text, untold bigint, any_given_id boolean) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._warn_of_untold_discard(outbox._plural(untold, 'discarded message') || ' expected an answer')
+  WHERE untold > 0;
+  SELECT outbox._warn_of_discard_for_sources(topic), outbox._warn_of_dedup_keys(topic);
+  SELECT outbox._warn_of_given_ids() WHERE any_given_id;
+$$;
+COMMENT ON FUNCTION outbox._warn_after_discard IS 'tells an operator what a discard has left as it was';
+
 CREATE FUNCTION outbox.discard(message_id uuid, reason text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
@@ -234,8 +245,9 @@ BEGIN
   UPDATE outbox._dead_letter d SET discarded_at = clock_timestamp(), discarded_by = outbox._acting_role(), discard_reason = $2, blocks = false
   WHERE d.message_id = letter.message_id AND d.replayed = letter.replayed;
   PERFORM outbox._topic_differs(letter.topic, 'discarded') WHERE outbox._is_of_row(letter);
-  PERFORM outbox._warn_of_dedup_keys(letter.topic);
-  PERFORM outbox._warn_of_given_ids() WHERE outbox._has_given_id(ARRAY[message_id]);
+  PERFORM outbox._warn_after_discard(
+    letter.topic, CASE WHEN letter.replayed = '' THEN outbox._end_answers_of_discarded(letter.topic, ARRAY[$1]) END,
+    outbox._has_given_id(ARRAY[message_id]));
 END
 $$;
 COMMENT ON FUNCTION outbox.discard(uuid, text) IS 'gives a dead letter up: it is never sent; who did it, when and why is kept in outbox.settled_dead_letters. Of several with this id (replayed copies) the oldest';

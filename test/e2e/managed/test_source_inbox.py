@@ -69,9 +69,9 @@ def test_a_source_reads_only_what_is_allowed_and_says_what_it_waits_for(shop, ka
         lambda: shop.sql("SELECT code, lag, position FROM outbox.subscriptions WHERE name = 'nosy'") == [("may_not_read", None, None)]
     )
     shop.at_reader("SELECT outbox.allow_reading('shop', '{}')")
-    wait_for_cause(shop, "not_read")
+    wait_for_cause(shop, "may_not_read")
     shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
-    wait_until(lambda: shop.at_reader("SELECT 1 FROM outbox.alerts WHERE text ~ 'may read no topic' AND ended_at IS NULL"))
+    wait_until(lambda: shop.at_reader("SELECT 1 FROM outbox.alerts WHERE text ~ 'allow_reading' AND ended_at IS NULL"))
     shop.at_reader("SELECT outbox.drop_source('shop')")
     wait_for_cause(shop, "no_relay")
     finish(shop, "a1")

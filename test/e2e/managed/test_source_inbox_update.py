@@ -23,7 +23,8 @@ def test_a_source_of_0_8_gets_the_inbox_and_is_updated_again_beside_waiting_work
     source.sql("SELECT outbox.enqueue('t', 'before')", user="app")
     rights = set(source.sql(RIGHTS))
     source.sql(source_script())
-    assert set(source.sql(RIGHTS)) == rights | {("app", "outbox.reset_for_tests()")}
+    new = ("reset_for_tests()", "ack(uuid,text,jsonb)", "nack(uuid,text,text)")
+    assert set(source.sql(RIGHTS)) == rights | {("app", f"outbox.{call}") for call in new}
     source.sql("SELECT outbox.enqueue('t', 'after')", user="app")
     assert source.value("SELECT waiting FROM outbox.backlog") == 2
     assert source.sql("SELECT version FROM outbox._list_subscriptions('none', 1000)", user="relay") == [(None,)]

@@ -34,7 +34,8 @@ void InboxLink::guarded(Work work) {
     work();
   } catch (const Trouble& trouble) {
     // The words of an error in a batch can quote a record, and must not reach alerts.
-    const bool is_of_batch = trouble.error && session_ && session_->call == Call::store;
+    const bool is_of_batch =
+        trouble.error && session_ && (session_->call == Call::store || session_->call == Call::answers);
     const char* sqlstate = is_of_batch ? PQresultErrorField(trouble.error.get(), PG_DIAG_SQLSTATE) : nullptr;
     back_off(sqlstate ? "a batch has failed with SQLSTATE " + printable(sqlstate) + ", see the log of the source"
                       : trouble.what());
@@ -79,6 +80,7 @@ void InboxLink::take(Session& session, const Answer& reply) {
     if (Clock::now() > session.began + 2 * timeout_) trouble_.clear();
     return note(figures);
   }
+  if (session.call == Call::answers) return session.answers.take(read_tended_answers(reply), took);
   if (!session.asking) return;
   if (session.call == Call::tend) return session.asking->take_tended(read_tended(reply), took);
   session.asking->take_stored(read_stored(reply));
@@ -111,8 +113,11 @@ void InboxLink::ask(Session& session) {
   if (!session.is_ours) return;
   const auto due =
       std::ranges::find_if(session.subscriptions, [now](const auto* one) { return one->tend_at() <= now; });
-  if (session.figures_at <= now && (due == session.subscriptions.end() || session.call != Call::figures))
-    return send(session, Call::figures, figures_request());
+  if (session.figures_at <= now) return send(session, Call::figures, figures_request());
+  // With a backlog the answers are always due, so they take turns with the subscriptions.
+  session.was_for_answers =
+      session.answers.next() <= now && (due == session.subscriptions.end() || !session.was_for_answers);
+  if (session.was_for_answers) return send(session, Call::answers, session.answers.request(address));
   if (due == session.subscriptions.end()) return;
   RemoteSubscription* subscription = *due;
   std::rotate(session.subscriptions.begin(), std::next(due), session.subscriptions.end());
@@ -127,7 +132,8 @@ void InboxLink::send(Session& session, Call call, const Request& request, Remote
 }
 
 Clock::time_point InboxLink::ask_at(const Session& session) {
-  Clock::time_point at = session.is_ours ? std::min(session.list_at, session.figures_at) : session.list_at;
+  Clock::time_point at =
+      session.is_ours ? std::min({session.list_at, session.figures_at, session.answers.next()}) : session.list_at;
   for (const RemoteSubscription* subscription : session.subscriptions) at = std::min(at, subscription->tend_at());
   return at;
 }
@@ -160,6 +166,10 @@ void InboxLink::store(RemoteSubscription* subscription, const Request& batch) {
   guarded([&] { send(*session_, Call::store, batch, subscription); });
 }
 
+SourceAnswers* InboxLink::answers_for(const RemoteSubscription* subscription) {
+  return session_ && std::ranges::count(session_->subscriptions, subscription) > 0 ? &session_->answers : nullptr;
+}
+
 void InboxLink::back_off(const std::string& reason) {
   if (session_ && session_->is_ours && Clock::now() - session_->began > 5s) connect_.at_once();
   connect_.later();
@@ -172,15 +182,16 @@ void InboxLink::back_off(const std::string& reason) {
 
 // The figures count as fresh for a minute, so they are stored again before that.
 void InboxLink::note(const std::optional<Figures>& figures) {
-  static pg::Statement store{"SELECT outbox._note_source_inboxes($1, $2, $3, $4)"};
-  std::string all = (figures ? figures->figures + figures->problems : "?") + trouble_;
+  static pg::Statement store{"SELECT outbox._note_source_inboxes($1, $2, $3, $4), outbox._note_source_answers($1, $5)"};
+  std::string all = (figures ? figures->figures + figures->problems + figures->answers : "?") + trouble_;
   if (all == noted_ && Clock::now() < note_again_at_) return;
   const process::Transaction transaction(true);
   pg::call([&] {
     const auto json = [&](std::string Figures::*part) {
       return consume::bytea_of(figures ? std::optional<std::string_view>((*figures).*part) : std::nullopt);
     };
-    store(definition.name.c_str(), json(&Figures::figures), json(&Figures::problems), trouble_.c_str());
+    store(definition.name.c_str(), json(&Figures::figures), json(&Figures::problems), trouble_.c_str(),
+          json(&Figures::answers));
   });
   transaction.commit();
   noted_ = std::move(all);

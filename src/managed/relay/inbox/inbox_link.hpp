@@ -11,6 +11,7 @@
 #include "managed/relay/definition.hpp"
 #include "managed/relay/greeting.hpp"
 #include "managed/relay/inbox/protocol.hpp"
+#include "managed/relay/inbox/source_answers.hpp"
 
 namespace outbox::relay {
 
@@ -41,9 +42,11 @@ class InboxLink {
   void remove(RemoteSubscription* subscription);
   [[nodiscard]] bool may_store(const RemoteSubscription* subscription) const;
   void store(RemoteSubscription* subscription, const Request& batch);
+  // Null unless the subscription belongs to the present connection.
+  [[nodiscard]] SourceAnswers* answers_for(const RemoteSubscription* subscription);
 
  private:
-  enum class Call : std::uint8_t { none, list, figures, tend, store };
+  enum class Call : std::uint8_t { none, list, figures, answers, tend, store };
   // All that ends with a connection.
   struct Session {
     Session(const Sockets& sockets, const Options& options, std::chrono::milliseconds timeout)
@@ -51,6 +54,8 @@ class InboxLink {
     Link link;
     Greeting greeting;
     AddressCheck address;
+    SourceAnswers answers;
+    bool was_for_answers = false;  // the last upkeep
     Call call = Call::none;
     Clock::time_point asked_at;
     RemoteSubscription* asking = nullptr;           // null: it was removed meanwhile

@@ -61,11 +61,11 @@ class InboxLinks final : public consume::Sources {
 
 std::vector<consume::Definition> InboxLinks::reload(std::optional<std::int32_t> generation,
                                                     consume::KafkaServers& servers) {
-  static pg::Statement may_read{"SELECT FROM outbox._allowed_reading WHERE source = $1"};
+  static pg::Statement to_visit{"SELECT FROM outbox._sources_to_visit WHERE name = $1"};
   std::vector<Definition> wanted;
   if (generation && pg::call([] { return pg::has(Feature::source_inboxes); })) wanted = read_definitions(*generation);
   std::erase_if(wanted,
-                [](const auto& one) { return pg::call([&] { return may_read(one.name.c_str()).count == 0; }); });
+                [](const auto& one) { return pg::call([&] { return to_visit(one.name.c_str()).count == 0; }); });
   std::erase_if(links_, [&wanted](const auto& link) { return std::erase(wanted, link->definition) == 0; });
   // libpq would offer this password to every source that has none.
   if (!wanted.empty()) unsetenv("PGPASSWORD");

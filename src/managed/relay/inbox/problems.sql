@@ -27,11 +27,24 @@ CREATE TABLE outbox._source_inbox_problem (
 COMMENT ON TABLE outbox._source_inbox_problem IS
   'the problems of the subscriptions at each source, and under its own name why it cannot be read for';
 
+CREATE TABLE outbox._source_answer (
+  source       text        NOT NULL,
+  topic        text        COLLATE "C" NOT NULL,
+  consumer     text        NOT NULL,
+  seen_at      timestamptz NOT NULL,
+  late         bigint,
+  failed       bigint,
+  has_outcomes boolean,
+  PRIMARY KEY (source, topic, consumer)
+);
+COMMENT ON TABLE outbox._source_answer IS 'the figures of outbox.expected_acks at each source';
+
 DO $$
 DECLARE
   name text;
 BEGIN
-  FOREACH name IN ARRAY ARRAY['outbox._source_inbox', 'outbox._source_inbox_problem'] LOOP
+  FOREACH name IN ARRAY ARRAY['outbox._source_inbox', 'outbox._source_inbox_problem', 'outbox._source_answer',
+                              'outbox._source_in_need'] LOOP
     PERFORM pg_extension_config_dump(name::regclass, 'WHERE false');
     EXECUTE format(
       'CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON %1$s
@@ -54,6 +67,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   most_subscriptions constant integer := 100;
+  most_expectations constant integer := 500;
   long_ago constant timestamptz := '2000-01-01 UTC';
 BEGIN
   DELETE FROM outbox._source_inbox WHERE source = of_source;
@@ -83,21 +97,12 @@ BEGIN
   FROM jsonb_to_recordset(outbox._rows_of_source(problems))
     AS told (subscription text, code text, since timestamptz, worse_at timestamptz, reason text)
   WHERE code IN ('dead_records', 'subscription_stopped', 'subscription_failing', 'subscription_stalled', 'inbox_full',
-                 'inbox_unattended')
-  LIMIT 6 * most_subscriptions
+                 'inbox_unattended', 'ack_late')
+  LIMIT 6 * most_subscriptions + most_expectations
   ON CONFLICT DO NOTHING;
 END
 $$;
 COMMENT ON FUNCTION outbox._note_source_inboxes IS 'stores what a source has told of its subscriptions, or why not';
-
-CREATE FUNCTION outbox._note_unread_source(of_source text, has_subscriptions boolean) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT outbox._note_source_inboxes(
-           of_source, '', '', CASE WHEN has_subscriptions THEN 'it may read no topic, see outbox.allow_reading()' END)
-  WHERE NOT EXISTS (SELECT FROM outbox._allowed_reading WHERE source = of_source)
-$$;
-COMMENT ON FUNCTION outbox._note_unread_source IS 'notes whether a source that may read nothing has subscriptions';
 
 CREATE VIEW outbox._source_inbox_problems (code, subject, since, text, worse_at, broken, needs) AS
 SELECT code, name, since, text, worse_at,
@@ -107,5 +112,5 @@ SELECT code, name, since, text, worse_at,
             WHEN code = 'subscription_stalled'
               THEN ARRAY['subscription_failing ' || name, 'inbox_full ' || name, 'inbox_unattended ' || name] END
 FROM outbox._source_inbox_problem
-WHERE source IN (SELECT name FROM outbox._source);
+WHERE source IN (TABLE outbox._sources_to_visit);
 COMMENT ON VIEW outbox._source_inbox_problems IS 'the rows of outbox._problems about the subscriptions of sources';

@@ -113,16 +113,30 @@ Request BatchRequest::finish(const std::string& version, const std::map<std::int
 
 bool read_stored(const Answer& reply) { return Fields(reply, 0, 1).integer(1) != 0; }
 
+Request answers_request(const std::string& address, const std::optional<AnswerEnds>& ends, SourceTime read_until) {
+  return {"SELECT * FROM outbox._tend_answers($1, $2, $3, $4, $5)",
+          {{address},
+           ends ? binary(ends->version) : unless_empty(""),
+           unless_empty(ends ? ends->offsets : ""),
+           {std::to_string(ends ? ends->asked_after : 0)},
+           {std::to_string(read_until)}}};
+}
+
+TendedAnswers read_tended_answers(const Answer& reply) {
+  Fields fields(reply, 0, 3);
+  return {fields.integer(8), fields.integer(8), fields.is_null() ? std::nullopt : std::optional(fields.integer(4))};
+}
+
 Request figures_request() { return {"SELECT * FROM outbox._inbox_figures()", {}}; }
 
 Figures read_figures(const Answer& reply) {
-  Fields fields(reply, 0, 3);
+  Fields fields(reply, 0, 4);
   const auto json = [&fields] {
     const std::string_view text = fields.bytes().value_or("");
     if (text.size() > largest_figures) refuse_answer();
     return std::string(text);
   };
-  return {json(), json(), fields.integer(1) != 0};
+  return {json(), json(), json(), fields.integer(1) != 0};
 }
 
 }  // namespace outbox::relay

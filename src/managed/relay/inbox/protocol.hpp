@@ -11,6 +11,9 @@ namespace outbox::relay {
 
 inline constexpr int most_subscriptions = 100;  // of one source
 
+// Microseconds of Unix time, by the clock of the source. The relay only passes them back.
+using SourceTime = std::int64_t;
+
 struct Listed {
   std::string version;  // a UUID in binary form
   std::string name;     // as the source has sent them
@@ -32,6 +35,7 @@ struct Tending {
     std::string code;
     std::string reason;
     std::optional<std::string> cluster;
+    SourceTime asked_after = 0;  // is not sent
   };
   std::optional<Offsets> offsets;
   std::optional<std::int32_t> other_log;
@@ -100,9 +104,24 @@ class BatchRequest {
 // False if it was refused.
 bool read_stored(const Answer& reply);
 
+// The end offsets of the topic of answers.
+struct AnswerEnds {
+  std::string version;  // of outbox.acks
+  std::string offsets;  // JSON
+  SourceTime asked_after = 0;
+};
+struct TendedAnswers {
+  SourceTime read_until = 0;
+  SourceTime moment = 0;
+  std::optional<std::int64_t> rows;  // none: the source needs no such upkeep now
+};
+Request answers_request(const std::string& address, const std::optional<AnswerEnds>& ends, SourceTime read_until);
+TendedAnswers read_tended_answers(const Answer& reply);
+
 struct Figures {
-  std::string figures;  // these two are JSON, or empty
+  std::string figures;  // these three are JSON, or empty
   std::string problems;
+  std::string answers;
   bool has_old_ids = false;
 };
 Request figures_request();

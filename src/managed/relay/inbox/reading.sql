@@ -35,7 +35,6 @@ BEGIN
   PERFORM outbox._check_pattern(pattern) FROM unnest(topics) AS pattern;
   DELETE FROM outbox._allowed_reading AS allowed WHERE allowed.source = $1;
   INSERT INTO outbox._allowed_reading SELECT DISTINCT $1, unnest(topics);
-  PERFORM outbox._note_source_inboxes(source, '', '', '') WHERE cardinality(topics) = 0;
 END
 $$;
 COMMENT ON FUNCTION outbox.allow_reading IS

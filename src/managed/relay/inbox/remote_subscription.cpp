@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/process/transaction.hpp"
+#include "receive/ack/read_answers.hpp"
 #include "receive/fetch/arguments.hpp"
 
 namespace outbox::relay {
@@ -58,19 +59,24 @@ kafka::Times RemoteSubscription::question() {
              ",\"next\":" + (position.next ? std::to_string(*position.next) : "null") + '}';
   }
   asked_ = '[' + asked + ']';
+  if (answers()) asked_after_ = answers()->source_time();
   return times;
 }
 
 // The source hears of an idle topic until the rate there is 0, and then only twice a minute.
 consume::Reader::State RemoteSubscription::store(const consume::Answer& offsets, const kafka::Health& health) {
-  Tending::Offsets told{asked_, consume::to_json(offsets), name_of(health.code), printable(health.reason), {}};
+  Tending::Offsets told{asked_,      consume::to_json(offsets), name_of(health.code), printable(health.reason), {},
+                        asked_after_};
   if (std::string cluster = cluster_of(asking_client()->consumer().handle()); !cluster.empty() || !offsets.empty())
     told.cluster = std::move(cluster);
   const std::string all = told.asked + told.answer;
   const bool is_idle = health.code == Code::none && lag_in(offsets) == 0 && all == last_told_;
   times_told_ = is_idle ? times_told_ + 1 : 0;
   last_told_ = health.code == Code::none ? all : "";
-  if (times_told_ > 3 && times_told_ % 30 != 0) return State::busy;
+  if (times_told_ > 3 && times_told_ % 30 != 0) {
+    if (!offsets.empty()) pass_ends_on(offsets, asked_after_);
+    return State::busy;
+  }
   newest_answer_ = offsets;
   wanted_.offsets = std::move(told);
   return State::busy;
@@ -135,6 +141,8 @@ void RemoteSubscription::take_tended(std::optional<Tended> tended, Clock::durati
     wanted_.counts_shares = false;
   }
   if (!sent_.group.empty()) report_->commit(std::move(tended->reached), took);
+  if (sent_.offsets && (tended->is_checked || sent_.offsets->code == name_of(Code::topic_missing)))
+    pass_ends_on(sent_answer_, sent_.offsets->asked_after);
   // An answer that has come meanwhile may have put the positions in doubt.
   if (!sent_.offsets || newest_answer_.empty()) return;
   if (!tended->is_checked) last_told_.clear();
@@ -149,6 +157,17 @@ void RemoteSubscription::take_positions(std::map<std::int32_t, StoredPosition> s
   });
   if (has_moved) begin_anew();
   positions_ = std::move(stored);
+}
+
+// Null for all but the subscription that reads answers.
+SourceAnswers* RemoteSubscription::answers() const {
+  return listed_.name == consume::subscription_of_answers ? link_->answers_for(this) : nullptr;
+}
+
+// The source must have found that these offsets fit its positions. Those of a recreated topic would seem to be reached.
+void RemoteSubscription::pass_ends_on(const consume::Answer& offsets, SourceTime asked_after) {
+  if (answers() && std::ranges::all_of(offsets, [](const auto& one) { return one.end >= 0; }))
+    answers()->note_ends({listed_.version, consume::to_json(offsets), asked_after});
 }
 
 void RemoteSubscription::begin_anew() {

@@ -39,6 +39,8 @@ class RemoteSubscription final : public consume::Subscription {
   void send_batch();
   void take_positions(std::map<std::int32_t, StoredPosition> stored);
   void begin_anew();
+  [[nodiscard]] SourceAnswers* answers() const;
+  void pass_ends_on(const consume::Answer& offsets, SourceTime asked_after);
 
   std::shared_ptr<InboxLink> link_;
   const Listed listed_;
@@ -46,7 +48,8 @@ class RemoteSubscription final : public consume::Subscription {
   consume::Room room_;
   std::unique_ptr<consume::Report> report_;
   std::string asked_;  // the positions when Kafka was asked, as JSON
-  Tending wanted_;     // for the next request
+  SourceTime asked_after_ = 0;
+  Tending wanted_;  // for the next request
   Tending sent_;
   std::string trouble_;  // of the last upkeep at the source
   consume::Answer newest_answer_;

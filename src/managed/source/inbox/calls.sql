@@ -21,6 +21,12 @@ AS $$
                                  timeout, deduplicate)
 $$;
 
+CREATE FUNCTION outbox.subscribe_outcomes(name text, topic text, attempts integer DEFAULT 10,
+                                          backoff interval DEFAULT '1 s', backoff_cap interval DEFAULT '1 min',
+                                          timeout interval DEFAULT '1 min') RETURNS void
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox._subscribe_outcomes(name, topic, attempts, backoff, backoff_cap, timeout, outbox._acting_role()) $$;
+
 CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
                                         ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp

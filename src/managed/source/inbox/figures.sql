@@ -1,4 +1,4 @@
--- The figures and problems of subscriptions, for the relay's metrics and alerts (src/managed/relay/inbox/problems.sql).
+-- The figures and problems of subscriptions and answers, for the relay's metrics and alerts.
 -- They contain no payload, and so no error of a program either.
 
 CREATE VIEW outbox._subscription_problems (subscription, code, since, worse_at, reason) AS
@@ -16,6 +16,8 @@ WHERE reader_code = 'copy' AND since IS NULL
 UNION ALL
 SELECT subject COLLATE "C", code, since, NULL, text FROM outbox._inbox_problems
 UNION ALL
+SELECT subject COLLATE "C", 'ack_late', since, NULL, text FROM outbox._ack_problems
+UNION ALL
 SELECT name, 'subscription_stalled', min(waiting_since), NULL,
        CASE WHEN paused THEN 'records wait, and it is paused' ELSE 'records wait, and its position does not move' END
 FROM outbox._subscription
@@ -23,16 +25,20 @@ JOIN outbox._position ON subscription = name
 WHERE NOT stopped AND waiting_since NOT BETWEEN now() - interval '2 s' AND clock_timestamp()
 GROUP BY name;
 
--- A relay calls this every few seconds, so it also forgets old ids.
-CREATE FUNCTION outbox._inbox_figures(OUT figures bytea, OUT problems bytea, OUT has_old_ids boolean)
+-- A relay calls this every few seconds, so it also does the upkeep that is in no hurry.
+CREATE FUNCTION outbox._inbox_figures(OUT figures bytea, OUT problems bytea, OUT answers bytea, OUT has_old_ids boolean)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
 AS $$
 BEGIN
   PERFORM outbox._require_role('relay');
+  PERFORM outbox._look_at_outcome_inboxes() WHERE outbox._may_hand_out(NULL);
   SELECT textsend(jsonb_agg(shown)::text) INTO figures
   FROM (SELECT name AS subscription, consumed, deduplicated, lag, waiting, held, dead, waiting_since
         FROM outbox.subscriptions) AS shown;
   SELECT textsend(jsonb_agg(problem)::text) INTO problems FROM outbox._subscription_problems AS problem;
-  has_old_ids := outbox._forget_consumed();
+  SELECT textsend(jsonb_agg(counted)::text) INTO answers
+  FROM (SELECT topic, consumer, late, failed, topic IN (SELECT topic FROM outbox._outcome_subscription) AS has_outcomes
+        FROM outbox._ack_counts) AS counted;
+  has_old_ids := greatest(outbox._forget_consumed(), outbox._forget_untimed_answers());
 END
 $$;

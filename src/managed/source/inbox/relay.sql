@@ -16,6 +16,7 @@ BEGIN
     RETURN;
   ELSIF current_setting('outbox_source.reader', true) IS DISTINCT FROM relay THEN
     PERFORM pg_try_advisory_lock_shared(1869968482, 2), set_config('outbox_source.reader', relay, false),
+            set_config('outbox_source.reader_since', extract(epoch FROM now())::text, false),
             set_config('idle_session_timeout', timeout_ms::text, false),
             set_config('tcp_user_timeout', timeout_ms::text, false), set_config('synchronous_commit', 'off', false),
             set_config('default_transaction_isolation', 'read committed', false);
@@ -23,7 +24,7 @@ BEGIN
   RETURN QUERY
   SELECT its.version, textsend(its.name), textsend(its.topic), its.paused, its.batch_size,
          its.consumer_group IS NOT NULL
-  FROM outbox._all_subscriptions() AS its
+  FROM outbox._subscriptions_to_read AS its
   WHERE NOT its.stopped;
 END
 $$;
@@ -41,6 +42,9 @@ BEGIN
   END LOOP;
 END
 $$;
+
+CREATE VIEW outbox._subscriptions_to_read AS
+SELECT * FROM outbox._all_subscriptions() WHERE name NOT IN (SELECT name FROM outbox._outcome_subscription);
 
 -- `asked` has the positions as the relay knew them when it asked Kafka. If it did not know all, it has to ask again.
 CREATE FUNCTION outbox._take_offsets(its outbox._subscription, asked jsonb, answer jsonb, code text, reason text,
@@ -144,6 +148,28 @@ LANGUAGE sql STABLE AS $$
                             pg_catalog.jsonb_build_object('id', outbox._text(id), 'outbox-headers', json_bytes)) END
 $$;
 
+CREATE FUNCTION outbox._take_records(its outbox._subscription, partitions integer[], offsets bigint[], keys bytea[],
+                                     payloads bytea[], all_headers jsonb[], times timestamptz[], fingerprints bigint[])
+RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  left_over bigint[];
+BEGIN
+  IF (its.handler).function IS NOT NULL THEN
+    left_over := outbox._apply_answers(partitions, offsets, keys, payloads, all_headers);
+    SELECT array_agg(partition), array_agg("offset"), array_agg(key), array_agg(payload), array_agg(headers),
+           array_agg(time), array_agg(fingerprint)
+    INTO partitions, offsets, keys, payloads, all_headers, times, fingerprints
+    FROM unnest(partitions, offsets, keys, payloads, all_headers, times, fingerprints) WITH ORDINALITY
+      AS given (partition, "offset", key, payload, headers, time, fingerprint, n)
+    WHERE n = ANY (left_over);
+  END IF;
+  PERFORM outbox._store_in_inbox(its.name, partitions, offsets, keys, payloads, all_headers, times, fingerprints, NULL,
+                                 NULL);
+END
+$$;
+
 -- The first six arrays have an element for each partition that moves, and the others one for each record.
 CREATE FUNCTION outbox._store_batch(version uuid, moved integer[], froms bigint[], nexts bigint[],
                                     last_offsets bigint[], last_fingerprints bigint[], last_times bigint[],
@@ -177,8 +203,8 @@ BEGIN
   IF outbox._is_rewinding(its.name) THEN
     PERFORM outbox._drop_reread(its.name, kept.partitions, kept.offsets, kept.fingerprints);
   END IF;
-  PERFORM outbox._store_in_inbox(its.name, kept.partitions, kept.offsets, kept.keys, kept.payloads, kept.headers,
-                                 kept.times, kept.fingerprints, NULL, NULL);
+  PERFORM outbox._take_records(its, kept.partitions, kept.offsets, kept.keys, kept.payloads, kept.headers, kept.times,
+                               kept.fingerprints);
   PERFORM outbox._end_batch(its.name, moved, nexts, kept.records, cardinality(repeats), last_offsets, last_fingerprints,
                             last_times);
   RETURN true;

@@ -41,7 +41,7 @@ WHERE CASE WHEN has_column_privilege('outbox._subscription'::regclass, 'topic', 
 
 CREATE VIEW outbox._own_subscriptions AS
 SELECT name FROM outbox._subscription
-WHERE CASE WHEN has_column_privilege('outbox._subscription'::regclass, 'topic', 'REFERENCES')
+WHERE CASE WHEN name <> 'outbox.acks' AND has_column_privilege('outbox._subscription'::regclass, 'topic', 'REFERENCES')
            THEN pg_has_role(to_regrole(quote_ident((handler).role)), 'USAGE') END;
 
 CREATE FUNCTION outbox._subscriber_functions() RETURNS name[]
@@ -49,7 +49,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT '{subscribe_inbox, _subscribe_inbox, set_subscription, set_consumer, unsubscribe, pause_subscription,
            resume_subscription, seek, _seek_as_caller, recover_subscription, receive, complete, fail, snooze,
            extend_lease, retry_record, resend_record, discard_record, resend_records, discard_records,
-           add_record_for_tests, _add_record_as_caller, _text}'::name[]
+           add_record_for_tests, _add_record_as_caller, subscribe_outcomes, _text}'::name[]
 $$;
 
 CREATE FUNCTION outbox._subscriber_views() RETURNS text[]
@@ -73,7 +73,7 @@ CREATE FUNCTION outbox.grant_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT outbox._change_rights('operator', role, true) $$;
 COMMENT ON FUNCTION outbox.grant_operator IS
-  'lets a role read the messages in this database, manage all subscriptions, and adopt';
+  'lets a role read the messages in this database, manage all subscriptions and expected answers, and adopt';
 
 CREATE FUNCTION outbox.revoke_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -47,6 +47,9 @@ BEGIN
     message_id := outbox._new_id(moment); -- In the INSERT, the expression would be prepared anew for each row.
     INSERT INTO outbox._outgoing
     VALUES (nextval('outbox._message_id'), pg_current_xact_id(), moment, message_id, size + coalesce(length(payload), 0), true, $2, key, payload, headers);
+    IF EXISTS (SELECT FROM outbox._expected_ack AS expected WHERE expected.topic = $2) THEN
+      PERFORM outbox._await_answers(message_id, currval('outbox._message_id'), moment, $2, key, headers);
+    END IF;
     EXIT WHEN after IS NOT NULL OR payload IS NULL OR NOT has_key;
     payload := NULL; -- Debezium's delete is followed by a tombstone.
   END LOOP;

@@ -1,0 +1,94 @@
+-- An answer as a record of Kafka, and how far outbox.acks has read them. The key of a failure is "failed:" and the
+-- message id. Up to 0.7, a sender takes each record with the id as its key for a success, and ignores all others.
+
+CREATE FUNCTION outbox._read_answer(key bytea, payload bytea, headers jsonb, OUT id_bytes bytea, OUT is_failure boolean,
+                                    OUT consumer text, OUT error_code text, OUT result jsonb, OUT flaw text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  is_failure := substr(key, 1, 7) = 'failed:';
+  id_bytes := CASE WHEN is_failure THEN substr(key, 8) ELSE key END;
+  consumer := headers ->> 'consumer';
+  IF coalesce(octet_length(consumer), 0) NOT BETWEEN 1 AND 255 THEN
+    flaw := 'its header "consumer" is missing, empty or too long';
+  ELSIF is_failure THEN
+    error_code := headers ->> 'error_code';
+    flaw := CASE WHEN octet_length(error_code) > 255 THEN 'its header "error_code" has more than 255 bytes' END;
+  ELSIF payload <> '' THEN
+    BEGIN
+      result := convert_from(payload, 'UTF8')::jsonb;
+    EXCEPTION WHEN data_exception OR program_limit_exceeded OR feature_not_supported THEN
+      flaw := 'its payload is neither JSON nor empty';
+    END;
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._read_answer IS 'the parts of an answer; flaw: why it is malformed';
+
+CREATE FUNCTION outbox._refuse_answer(why text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RAISE SQLSTATE 'OX007' USING
+    MESSAGE = 'malformed answer: ' || why, DETAIL = 'Another attempt would not change that.',
+    HINT = 'Fix the consumer, and discard the record. outbox.ack() records the answer by hand.';
+END
+$$;
+COMMENT ON FUNCTION outbox._refuse_answer IS 'the error that makes a malformed answer dead at once';
+
+CREATE FUNCTION outbox._id_in_key(id_bytes bytea) RETURNS uuid
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN CASE WHEN id_bytes LIKE '________-____-____-____-____________'
+                   AND btrim(id_bytes, '-0123456789abcdefABCDEF') = '' AND id_bytes NOT LIKE '%-%-%-%-%-%'
+              THEN encode(id_bytes, 'escape')::uuid END;
+END
+$$;
+COMMENT ON FUNCTION outbox._id_in_key IS 'a UUID in its usual text, or NULL; a regular expression would be slower';
+
+-- Nobody knows whose message a key that is no id was meant for, so it becomes no dead record.
+CREATE FUNCTION outbox._id_of_missing(id_bytes bytea, partition integer, "offset" bigint) RETURNS uuid
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+DECLARE
+  given constant uuid := outbox._id_in_key(id_bytes);
+BEGIN
+  IF given IS NOT NULL THEN
+    RETURN (SELECT message_id FROM outbox._missing_ack WHERE message_id = given LIMIT 1);
+  END IF;
+  UPDATE outbox._subscription
+  SET last_error = format('partition %s, offset %s: the answer was ignored, because its key is not a message id as '
+                          'text of 36 characters', partition, "offset"),
+      last_error_at = now()
+  WHERE name = 'outbox.acks' AND last_error_at IS DISTINCT FROM now();
+  RETURN NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox._id_of_missing IS 'the id in a key, if outbox._missing_ack has a row for it';
+
+-- A topic that does not exist has no answers, unless some were read: then a broker may not know it yet.
+CREATE FUNCTION outbox._has_read_answers(ends jsonb) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN NOT EXISTS (SELECT FROM jsonb_populate_recordset(NULL::outbox._answer, ends) AS asked
+                     FULL JOIN outbox._positions_of('outbox.acks') AS read USING (partition)
+                     WHERE CASE WHEN ends = '[]' THEN next > 0 ELSE coalesce(next, -1) < asked.end_offset END);
+END
+$$;
+COMMENT ON FUNCTION outbox._has_read_answers IS 'whether outbox.acks has reached these ends of its topic';
+
+CREATE VIEW outbox._unapplied_answers AS
+SELECT lower(encode(key, 'escape')) AS id, headers ->> 'consumer' AS consumer
+FROM (SELECT subscription, key, headers, error_code FROM outbox._inbox
+      UNION ALL
+      SELECT subscription, key, headers, error_code FROM outbox._dead_record WHERE settled_at IS NULL) AS answer
+WHERE subscription = 'outbox.acks' AND key IS NOT NULL AND error_code IS DISTINCT FROM 'OX007';
+COMMENT ON VIEW outbox._unapplied_answers IS 'the answers that were read, are not malformed, and wait or are dead';
+
+CREATE VIEW outbox._trouble_of_acks AS
+SELECT 'subscription "outbox.acks" ' || CASE WHEN paused THEN 'is paused' ELSE 'cannot read: ' || reason END AS reason
+FROM outbox._subscription
+WHERE name = 'outbox.acks';
+COMMENT ON VIEW outbox._trouble_of_acks IS 'why the topic of answers is not read, if that is due to its subscription';

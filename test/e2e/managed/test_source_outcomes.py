@@ -1,0 +1,69 @@
+"""What only the answers of a source have. receive/test_outcomes.py has what both kinds of database share."""
+
+import pytest
+from harness import wait_until
+from harness.inbox import ServiceAtSource
+from harness.relay import SHORT_LEASE
+from harness.sender import Sender
+
+at_source = pytest.mark.parametrize("service", ["source"], indirect=True)
+
+
+def wait_problem(shop, words):
+    wait_until(lambda: words in str(shop.service.as_dba("SELECT problem FROM outbox.expected_acks")))
+
+
+def test_an_empty_relay_takes_over_the_open_answers_and_nobody_was_late_meanwhile(source, make_cluster, kafka, unique):
+    shop = Sender(ServiceAtSource(source, make_cluster(SHORT_LEASE), kafka, unique))
+    ids = shop.send("ab")
+    shop.wait_published()
+    shop.service.relay.crash()
+    shop.answer(ids["a"])
+    shop.set_timeout("1 ms")
+    wait_problem(shop, "no relay")
+    assert shop.missing() == {"a": "waiting", "b": "waiting"}
+    shop.service.use_relay(make_cluster(SHORT_LEASE))
+    shop.wait_outcomes(a="acked", b="late")
+
+
+@at_source
+def test_answers_that_may_not_be_read_raise_an_alert_and_outcomes_need_no_topic(service):
+    service.at_reader("SELECT outbox.allow_reading(%s, '{}'), outbox.set_alert('subscription_failing', after => '0')", [service.dbname])
+    shop = Sender(service)
+    shop.set_timeout("1 ms")
+    shop.send("a")
+    wait_problem(shop, "does not allow")
+    service.wait_alerts("subscription_failing")
+    shop.let_upkeep_pass()
+    assert shop.missing() == {"a": "waiting"}
+    shop.operate("set_ack_topic(NULL)")
+    shop.wait_outcomes(a="late")
+
+
+@at_source
+def test_an_answer_whose_row_is_locked_waits_and_counts_afterwards(service):
+    shop = Sender(service)
+    ids = shop.send("ab")
+    shop.wait_published()
+    with service.connect() as session:
+        session.execute("SELECT outbox.nack(%s, 'pay')", [ids["a"]])
+        shop.answer(ids["a"])
+        shop.set_timeout("1 ms")
+        shop.wait_outcomes(b="late")
+        session.rollback()
+    shop.wait_outcomes(a="acked", b="late")
+
+
+@at_source
+def test_a_redirect_warns_a_captured_row_is_awaited_and_a_wait_without_a_timeout_ends(service):
+    shop = Sender(service)
+    shop.withdraw("a")
+    wait_until(lambda: service.at_reader("TABLE outbox._source_answer"))
+    other = service.kafka.create_topic(f"{shop.topic}.other", 1)
+    assert "do not get the expectations" in str(shop.at_publisher("resend_all(%s, target_topic => %s)", shop.topic, other))
+    service.sql(f"CREATE TABLE t (id integer PRIMARY KEY); SELECT outbox.capture('t', '{shop.topic}'); INSERT INTO t VALUES (1)")
+    wait_until(lambda: len(shop.missing()) == 2)
+    shop.set_timeout(None)
+    service.as_dba("UPDATE outbox.settings SET inbox_retention = '1 s'")
+    wait_until(lambda: shop.missing() == {})
+    assert shop.outcomes() == {}
