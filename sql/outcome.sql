@@ -60,11 +60,11 @@ SELECT outbox.waive_acks('orders', 'stock', 'by hand');
 SELECT outbox.ack(:'b', 'stock', '4'), outbox.ack(:'b', 'stock', '5');
 DELETE FROM outbox.waived_acks RETURNING key, reason, acked_at IS NOT NULL;
 RESET ROLE;
-SELECT outbox._text(key), outbox._text(payload), headers - 'id' FROM outbox._outcome ORDER BY id;
 
 -- An outcome that is on its way is not lost with its subscription.
 SELECT outbox.unsubscribe('shop');
 SELECT outbox._tend_outcomes(NULL);
+SELECT key, payload, headers - 'id' FROM outbox.inbox ORDER BY "offset";
 SELECT key, payload, outbox.complete(lease) FROM outbox.receive('shop', 10);
 SELECT FROM outbox.inbox, outbox.discard_record(record_id, 'enough');
 SELECT outbox.unsubscribe('shop'), outbox.subscribe_inbox('shop', 'orders');

@@ -50,28 +50,24 @@ CREATE FUNCTION outbox._noted_ack(message_id uuid, consumer text) RETURNS outbox
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_noted_ack';
 COMMENT ON FUNCTION outbox._noted_ack IS 'the latest row of outbox._missing_ack, also if the snapshot is older';
 
--- Most answers come in time, and so have no row of outbox._missing_ack. Then `noted` is NULL, and the log is asked.
-CREATE FUNCTION outbox._note_acked(noted outbox._missing_ack, wanted uuid, of_consumer text, result jsonb) RETURNS void
+CREATE FUNCTION outbox._note_acked_in_time(wanted uuid, of_consumer text, its_result jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  message record;
+  message record := outbox._message_row(wanted);
 BEGIN
-  IF noted.topic IS NULL THEN
-    message := outbox._message_row(wanted);
-    SELECT wanted, consumer, topic, message.key, message.headers ->> 'traceparent'
-    INTO noted.message_id, noted.consumer, noted.topic, noted.key, noted.traceparent
-    FROM outbox._expected_ack
-    WHERE topic = message.topic AND consumer = of_consumer
-      AND coalesce(message.headers, '{}') @> ANY (coalesce(any_of, ARRAY[headers]))
-      AND (message.headers ? 'outbox-replayed') IS NOT TRUE;
-  END IF;
-  IF noted.topic IS NOT NULL AND noted.acked_at IS NULL THEN
-    PERFORM outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
-  END IF;
+  INSERT INTO outbox._outcome (number, id, message_id, consumer, outcome, traceparent, key, result)
+  SELECT number, nextval('outbox._inbox_id'), wanted, consumer, 'acked', message.headers ->> 'traceparent', message.key,
+         its_result
+  FROM outbox._expected_ack
+  JOIN outbox._outcome_subscription USING (topic)
+  WHERE topic = message.topic AND consumer = of_consumer
+    AND coalesce(message.headers, '{}') @> ANY (coalesce(any_of, ARRAY[headers]))
+    AND (message.headers ? 'outbox-replayed') IS NOT TRUE;
 END
 $$;
-COMMENT ON FUNCTION outbox._note_acked IS 'notes the outcome of a first acknowledgement, if that was expected';
+COMMENT ON FUNCTION outbox._note_acked_in_time IS
+  'notes the outcome of an acknowledgement that has no row of outbox._missing_ack, if it was expected';
 
 -- Segment and topic are NULL for a message that is not in the log.
 CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text)
@@ -96,8 +92,9 @@ BEGIN
   IF NOT FOUND THEN
     RETURN false;
   END IF;
+  PERFORM FROM outbox._outcome_subscription h WHERE h.topic = $5;
+  has_outcomes := FOUND;
   SELECT * INTO its FROM outbox._ack_handler h WHERE h.topic = $5;
-  has_outcomes := EXISTS (SELECT FROM outbox._outcome_subscription h WHERE h.topic = $5);
   IF NOT FOUND AND NOT has_outcomes THEN
     PERFORM FROM outbox._missing_ack_handler h WHERE h.topic = $5;
   END IF;
@@ -108,8 +105,10 @@ BEGIN
   IF noted.topic IS NOT NULL THEN
     PERFORM outbox._end_missing_ack($1, $2);
   END IF;
-  IF has_outcomes THEN
-    PERFORM outbox._note_acked(noted, message_id, consumer, result);
+  IF has_outcomes AND noted.topic IS NULL THEN
+    PERFORM outbox._note_acked_in_time(message_id, consumer, result);
+  ELSIF has_outcomes AND noted.acked_at IS NULL THEN
+    PERFORM outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
   END IF;
   IF its.topic IS NULL THEN
     RETURN true;

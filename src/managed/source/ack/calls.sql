@@ -64,7 +64,7 @@ BEGIN
   WHERE name = 'outbox.acks' AND its.topic IS DISTINCT FROM set_ack_topic.topic;
   PERFORM outbox.subscribe_inbox('outbox.acks', topic, attempts => attempts, deduplicate => false)
   WHERE topic IS NOT NULL;
-  UPDATE outbox._subscription SET handler.function = 'outbox._apply_answers', ordering = 'none'
+  UPDATE outbox._subscription SET handler.function = 'outbox._apply_answer', ordering = 'none'
   WHERE name = 'outbox.acks';
 END
 $$;
@@ -83,23 +83,29 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+CREATE FUNCTION outbox._store_ack(wanted uuid, of_consumer text, result jsonb) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$
 DECLARE
   noted outbox._missing_ack;
 BEGIN
-  PERFORM outbox._require_answering_role('outbox.ack'), outbox._check_answer(message_id, consumer);
-  SELECT * INTO noted FROM outbox._missing_ack AS missing
-  WHERE missing.message_id = ack.message_id AND missing.consumer = ack.consumer AND acked_at IS NULL
+  SELECT * INTO noted FROM outbox._missing_ack
+  WHERE message_id = wanted AND consumer = of_consumer AND acked_at IS NULL
   FOR UPDATE;
   IF NOT FOUND THEN
-    PERFORM outbox._note_unexpected_answer(message_id, consumer);
+    PERFORM outbox._note_unexpected_answer(wanted, of_consumer);
     RETURN false;
   END IF;
-  PERFORM outbox._end_missing_ack(message_id, consumer), outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
+  PERFORM outbox._end_missing_ack(wanted, of_consumer), outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
   RETURN true;
 END
+$$;
+
+CREATE FUNCTION outbox.ack(message_id uuid, consumer text, result jsonb DEFAULT NULL) RETURNS boolean
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT outbox._require_answering_role('outbox.ack'), outbox._check_answer(message_id, consumer);
+  SELECT outbox._store_ack(message_id, consumer, result);
 $$;
 COMMENT ON FUNCTION outbox.ack IS
   'records that a consumer has done its part; false if it has said so before, or if its answer is not expected';

@@ -3,44 +3,57 @@
 -- An answer is applied in the batch that brings it. It enters the inbox of outbox.acks only if it is malformed, or if
 -- another transaction holds its row, for which the batch must not wait.
 
-CREATE FUNCTION outbox._apply_answers(partitions integer[], offsets bigint[], keys bytea[], payloads bytea[],
-                                      all_headers jsonb[], OUT left_over bigint[])
+-- False if it has to wait in the inbox.
+CREATE FUNCTION outbox._apply_answer(partition integer, "offset" bigint, key bytea, payload bytea, headers jsonb)
+RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_indexscan = on SET jit = off
-SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  given record;
-  answer record;
-  wanted uuid;
-  noted outbox._missing_ack;
-  acked outbox._missing_ack[];
-  results jsonb[];
+  answer record := outbox._read_answer(key, payload, headers);
+  wanted constant uuid := outbox._id_of_missing(answer.id_bytes, partition, "offset");
 BEGIN
-  left_over := '{}';
-  FOR given IN SELECT * FROM unnest(keys, payloads, all_headers) WITH ORDINALITY AS one (key, payload, headers, n) LOOP
-    answer := outbox._read_answer(given.key, given.payload, given.headers);
-    wanted := outbox._id_in_key(answer.id_bytes);
-    SELECT * INTO noted FROM outbox._missing_ack
-    WHERE message_id = wanted AND consumer = answer.consumer AND answer.flaw IS NULL
-    FOR UPDATE SKIP LOCKED;
-    IF NOT FOUND THEN
-      CONTINUE WHEN outbox._id_of_missing(answer.id_bytes, partitions[given.n], offsets[given.n]) IS NULL;
-      IF answer.flaw IS NOT NULL
-         OR EXISTS (SELECT FROM outbox._missing_ack WHERE message_id = wanted AND consumer = answer.consumer) THEN
-        left_over := left_over || given.n;
-      ELSE
-        PERFORM outbox._note_unexpected_answer(wanted, answer.consumer);
-      END IF;
-    ELSIF answer.is_failure THEN
-      PERFORM outbox._store_failure(wanted, answer.consumer, answer.error_code);
-    ELSIF noted.acked_at IS NULL THEN
-      PERFORM outbox._end_missing_ack(wanted, answer.consumer);
-      acked := array_append(acked, noted);
-      results := array_append(results, answer.result);
-    END IF;
-  END LOOP;
-  PERFORM outbox._note_outcomes(acked, results, NULL);
+  IF wanted IS NULL OR answer.flaw IS NOT NULL THEN
+    RETURN wanted IS NULL;
+  END IF;
+  PERFORM FROM outbox._missing_ack WHERE message_id = wanted AND consumer = answer.consumer FOR UPDATE SKIP LOCKED;
+  IF NOT FOUND THEN
+    PERFORM outbox._note_unexpected_answer(wanted, answer.consumer);
+    RETURN NOT EXISTS (SELECT FROM outbox._missing_ack WHERE message_id = wanted AND consumer = answer.consumer);
+  ELSIF answer.is_failure THEN
+    PERFORM outbox._store_failure(wanted, answer.consumer, answer.error_code);
+  ELSE
+    PERFORM outbox._store_ack(wanted, answer.consumer, answer.result);
+  END IF;
+  RETURN true;
+END
+$$;
+
+-- Nearly all answers are acknowledgements that end their row. To apply those as a set takes half the time. Returns
+-- their places in the arrays.
+CREATE FUNCTION outbox._apply_plain_acks(keys bytea[], payloads bytea[], all_headers jsonb[]) RETURNS bigint[]
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  plain record;
+BEGIN
+  WITH given AS MATERIALIZED (
+    SELECT n, outbox._read_answer(key, payload, headers) AS answer
+    FROM unnest(keys, payloads, all_headers) WITH ORDINALITY AS one (key, payload, headers, n)),
+  first AS MATERIALIZED (
+    SELECT DISTINCT ON (wanted, consumer) n, outbox._id_in_key((answer).id_bytes) AS wanted, (answer).*
+    FROM given
+    ORDER BY wanted, consumer, n)
+  SELECT array_agg(n) AS numbers, array_agg(place) AS places, array_agg(noted) AS rows, array_agg(result) AS results
+  INTO plain
+  FROM (SELECT * FROM first WHERE flaw IS NULL AND NOT is_failure ORDER BY n) AS acked,
+       LATERAL (SELECT ctid AS place, noted FROM outbox._missing_ack AS noted
+                WHERE message_id = wanted AND consumer = acked.consumer AND waived_at IS NULL
+                FOR UPDATE SKIP LOCKED) AS locked;
+  DELETE FROM outbox._missing_ack WHERE ctid = ANY (plain.places);
+  PERFORM outbox._note_outcomes(plain.rows, plain.results, NULL);
+  RETURN plain.numbers;
 END
 $$;
 
@@ -62,8 +75,7 @@ BEGIN
   LOOP
     IF one.flaw IS NOT NULL THEN
       PERFORM outbox._note_failure(one.place, 1, NULL, 'OX007', 'malformed answer: ' || one.flaw);
-    ELSIF outbox._apply_answers(ARRAY[one.partition], ARRAY[one."offset"], ARRAY[one.key], ARRAY[one.payload],
-                                ARRAY[one.headers]) = '{}' THEN
+    ELSIF outbox._apply_answer(one.partition, one."offset", one.key, one.payload, one.headers) THEN
       PERFORM outbox._drop_from_inbox(ARRAY[one.record_id]);
       applied := applied + 1;
     ELSE

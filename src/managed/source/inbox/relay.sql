@@ -154,16 +154,17 @@ RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  left_over bigint[];
+  applied bigint[];
 BEGIN
   IF (its.handler).function IS NOT NULL THEN
-    left_over := outbox._apply_answers(partitions, offsets, keys, payloads, all_headers);
+    applied := outbox._apply_plain_acks(keys, payloads, all_headers);
     SELECT array_agg(partition), array_agg("offset"), array_agg(key), array_agg(payload), array_agg(headers),
            array_agg(time), array_agg(fingerprint)
     INTO partitions, offsets, keys, payloads, all_headers, times, fingerprints
     FROM unnest(partitions, offsets, keys, payloads, all_headers, times, fingerprints) WITH ORDINALITY
       AS given (partition, "offset", key, payload, headers, time, fingerprint, n)
-    WHERE n = ANY (left_over);
+    WHERE CASE WHEN n NOT IN (SELECT unnest(applied))
+               THEN NOT outbox._apply_answer(partition, "offset", key, payload, headers) END;
   END IF;
   PERFORM outbox._store_in_inbox(its.name, partitions, offsets, keys, payloads, all_headers, times, fingerprints, NULL,
                                  NULL);

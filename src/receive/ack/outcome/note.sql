@@ -9,11 +9,9 @@ CREATE FUNCTION outbox._note_outcomes(answers outbox._missing_ack[], results jso
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off
 AS $$
 BEGIN
-  INSERT INTO outbox._outcome (number, id, noted_at, key, payload, headers)
-  SELECT number, nextval('outbox._inbox_id'), clock_timestamp(), key, convert_to(result::text, 'UTF8'),
-         jsonb_strip_nulls(jsonb_build_object(
-           'id', message_id, 'outcome', outcome, 'consumer', consumer, 'traceparent', traceparent,
-           'error_code', CASE WHEN outcome = 'failed' THEN error_code END))
+  INSERT INTO outbox._outcome (number, id, message_id, consumer, outcome, error_code, traceparent, key, result)
+  SELECT number, nextval('outbox._inbox_id'), message_id, consumer, outcome,
+         CASE WHEN outcome = 'failed' THEN error_code END, traceparent, key, result
   FROM ROWS FROM (unnest(results), unnest(answers)) AS answer (result)
   JOIN outbox._outcome_subscription USING (topic),
        LATERAL (SELECT CASE

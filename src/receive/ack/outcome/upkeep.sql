@@ -69,11 +69,14 @@ BEGIN
     RETURN 0;
   END IF;
   SELECT array_agg(place) AS places, array_agg(-1) AS partitions, array_agg(id) AS ids, array_agg(key) AS keys,
-         array_agg(payload) AS payloads, array_agg(headers) AS headers, array_agg(noted_at) AS times, count(*) AS size
+         array_agg(convert_to(result, 'UTF8')) AS payloads, array_agg(noted_at) AS times, count(*) AS size,
+         array_agg(jsonb_strip_nulls(jsonb_build_object(
+           'id', message_id, 'outcome', outcome, 'consumer', consumer, 'error_code', error_code,
+           'traceparent', traceparent))) AS headers
   INTO batch
   FROM (SELECT ctid AS place, *, sum(bytes) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before
         FROM outbox._outcome,
-             LATERAL (SELECT coalesce(length(key), 0) + coalesce(length(payload), 0)) AS measured (bytes)
+             LATERAL (SELECT coalesce(length(key), 0) + coalesce(octet_length(result), 0)) AS measured (bytes)
         WHERE number = its.number
         ORDER BY id LIMIT most) AS oldest
   WHERE bytes_before < most_bytes;
@@ -121,7 +124,8 @@ AS $$
 DECLARE
   its outbox._subscription;
 BEGIN
-  FOR its IN SELECT named.* FROM outbox._outcome_subscription AS listed, outbox._subscription_named(listed.name) AS named
+  FOR its IN
+    SELECT named.* FROM outbox._outcome_subscription AS listed, outbox._subscription_named(listed.name) AS named
   LOOP
     SELECT any_unattended OR look.is_unattended INTO any_unattended
     FROM outbox._find_front(its.name) AS front,
