@@ -175,7 +175,7 @@ LANGUAGE plpgsql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   unknown_partition constant integer := -190;
-  replaced constant jsonb := outbox._replaced_constants(source, target);
+  replaced constant jsonb := outbox._constants_left_behind(source, target);
 BEGIN
   UPDATE outbox._dead_letter SET headers = outbox._without_constants(headers, replaced) - 'outbox-partition'
   WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])

@@ -123,6 +123,26 @@ END
 $$;
 COMMENT ON FUNCTION outbox._send_again(outbox._dead_letter) IS 'appends a locked dead letter to the log, and notes where';
 
+-- The header "type" wins over "ce_type". So a constant "type" of the first topic must also go if the target chooses its
+-- schema by a constant "ce_type".
+CREATE FUNCTION outbox._constants_left_behind(source text, target text) RETURNS jsonb
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  replaced constant jsonb := outbox._replaced_constants(source, target);
+  old_type constant jsonb := (outbox._format_of(source)).headers -> 'type';
+BEGIN
+  IF source <> target AND old_type IS NOT NULL
+     AND (outbox._format_of(target)).headers ->> 'ce_type' <> ''
+     AND (SELECT every(ignores_ce_type IS NOT TRUE) FROM outbox._topic_schema WHERE topic = target AND part = 'value')
+  THEN
+    RETURN coalesce(replaced, '{}') || jsonb_build_object('type', old_type);
+  END IF;
+  RETURN replaced;
+END
+$$;
+COMMENT ON FUNCTION outbox._constants_left_behind IS 'the constant headers that a resend to another topic removes';
+
 CREATE FUNCTION outbox.resend(message_id uuid, corrections jsonb DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
@@ -142,7 +162,7 @@ BEGIN
             outbox._warn_of_redirect_for_sources(letter.topic, corrections ->> 'topic')
     WHERE corrections ->> 'topic' <> letter.topic;
     letter.headers := CASE WHEN corrections ?| '{payload, payload_base64}' THEN letter.headers - 'outbox-omitted' ELSE letter.headers END;
-    replaced := outbox._replaced_constants(letter.topic, corrections ->> 'topic');
+    replaced := outbox._constants_left_behind(letter.topic, corrections ->> 'topic');
     letter.headers := outbox._without_constants(letter.headers, replaced);
     letter := outbox._corrected(letter, corrections);
     letter.corrected := true;

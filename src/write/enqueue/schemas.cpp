@@ -28,6 +28,17 @@ Misfit encode_parts(Message* message, Forms forms) {
   return {};
 }
 
+// outbox._encode(), for a resend. The constant headers that the message will get in the log must choose its schema too.
+Datum encode_sql(PG_FUNCTION_ARGS) {
+  const Message message{PG_GETARG_DATUM(0), {}, {}, PG_NARGS() > 3 ? argument(fcinfo, 3) : Field{}};
+  const schema::Part part = pg::view_of(PG_GETARG_DATUM(1)) == "key" ? schema::Part::key : schema::Part::value;
+  const Field all = with_constant_headers(message);
+  const schema::Encoded encoded =
+      schema::encode(topic_of(message), part, PG_GETARG_DATUM(2), schema::Form::unknown, all.null ? 0 : all.value);
+  if (encoded.misfit) schema::refuse_misfit(topic_of(message), part, encoded);
+  return encoded.bytes;
+}
+
 }  // namespace
 
 bool has_schemas(const Message& message) {
@@ -56,3 +67,5 @@ Failed make_publishable(Message* message, Forms forms, bool is_description) {
 }
 
 }  // namespace outbox::enqueue
+
+OUTBOX_SERVER_FUNCTION(outbox_encode, outbox::enqueue::encode_sql);

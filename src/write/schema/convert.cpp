@@ -99,15 +99,6 @@ void refuse_misfit(std::string_view topic, Part part, const Encoded& failed) {
 
 namespace {
 
-Datum encode_sql(PG_FUNCTION_ARGS) {
-  const std::string_view topic = pg::view_of(PG_GETARG_DATUM(0));
-  const Part part = pg::view_of(PG_GETARG_DATUM(1)) == "key" ? Part::key : Part::value;
-  const Encoded encoded =
-      encode(topic, part, PG_GETARG_DATUM(2), Form::unknown, PG_NARGS() > 3 ? PG_GETARG_DATUM(3) : 0);
-  if (encoded.misfit) refuse_misfit(topic, part, encoded);
-  return encoded.bytes;
-}
-
 Datum misfit_sql(PG_FUNCTION_ARGS) {
   const auto utf8 = [fcinfo](int n) { return pg::view_of(pg::utf8_bytea(PG_GETARG_DATUM(n), "schema")); };
   const std::string_view schema = utf8(0);
@@ -184,7 +175,6 @@ Datum schema_name(PG_FUNCTION_ARGS) {
 }  // namespace
 }  // namespace outbox::schema
 
-OUTBOX_SERVER_FUNCTION(outbox_encode, outbox::schema::encode_sql);
 OUTBOX_SERVER_FUNCTION(outbox_schema_name, outbox::schema::schema_name);
 OUTBOX_SERVER_FUNCTION(outbox_misfit, outbox::schema::misfit_sql);
 OUTBOX_SERVER_FUNCTION(outbox_decode, outbox::schema::decode);
