@@ -501,6 +501,7 @@ data:
       predicate_query: SELECT true FROM pg_extension WHERE extname = 'outbox'
       query: |
         SELECT current_database() AS database,
+               coalesce(labels ->> 'source', '') AS "source",
                labels ->> 'topic' AS "topic",
                labels ->> 'consumer' AS "consumer",
                labels ->> 'state' AS "state",
@@ -509,6 +510,7 @@ data:
         WHERE name = 'outbox_missing_acks' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
+        - source: {usage: LABEL}
         - topic: {usage: LABEL}
         - consumer: {usage: LABEL}
         - state: {usage: LABEL}

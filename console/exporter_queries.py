@@ -56,7 +56,7 @@ METRICS = {
         ),
         ("copied_until_timestamp_seconds", "schema", "A following copy has all that its original committed before this Unix time."),
         ("group_lag_records", "topic group", "Offsets that a watched consumer group is behind its topic."),
-        ("missing_acks", "topic consumer state", "Expected acknowledgements that are late or have failed."),
+        ("missing_acks", "source topic consumer state", "Expected acknowledgements that are late or have failed."),
         ("acks_ignored_total", "", "Acknowledgements of messages that are not in the log."),
     ],
     "outbox._source_metrics()": [
@@ -71,6 +71,9 @@ METRICS = {
 # postgres_exporter names a metric KEY_COLUMN. A key can have only one query, and the column cannot also be a label. outbox_alerts,
 # outbox_dead_letters and the label `state` leave no way to divide these names, so they get a suffix, which Prometheus removes.
 WITH_SUFFIX = ("outbox_segments", "outbox_dead_records", "outbox_process_state")
+
+# Labels that only some series of a metric have. Prometheus treats an empty label as an absent one.
+OPTIONAL_LABELS = {("outbox_missing_acks", "source")}
 
 # A standby runs none of our processes, so it would report them as down, and all counters as 0.
 ON_PRIMARY = "NOT pg_is_in_recovery()"
@@ -123,11 +126,15 @@ class Metric:
         """The column for each label. `server` is the column for the label of that name."""
         return {label: server if label == "server" else label for label in self.labels if label != "le"}
 
+    def label_value(self, label: str) -> str:
+        value = f"labels ->> '{label}'"
+        return f"coalesce({value}, '')" if (self.name, label) in OPTIONAL_LABELS else value
+
     def query(self, column: str, server: str) -> str:
         """Without the label `database`, two databases would give the same series, and the exporter would fail the whole scrape."""
         if self.usage == "HISTOGRAM":
             return HISTOGRAM.format(name=self.name, column=column, source=self.source, on_primary=ON_PRIMARY)
-        labels = [f"labels ->> '{label}' AS \"{alias}\"" for label, alias in self.label_columns(server).items()]
+        labels = [f'{self.label_value(label)} AS "{alias}"' for label, alias in self.label_columns(server).items()]
         columns = ",\n       ".join(["current_database() AS database", *labels, f"value::float8 AS {column}"])
         return f"SELECT {columns}\nFROM {self.source.format(name=self.name)}\nWHERE name = '{self.name}' AND {ON_PRIMARY}\n"
 

@@ -373,6 +373,7 @@ outbox_group_lag:
 outbox_missing:
   query: |
     SELECT current_database() AS database,
+           coalesce(labels ->> 'source', '') AS "source",
            labels ->> 'topic' AS "topic",
            labels ->> 'consumer' AS "consumer",
            labels ->> 'state' AS "state",
@@ -381,6 +382,7 @@ outbox_missing:
     WHERE name = 'outbox_missing_acks' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
+    - source: {usage: LABEL}
     - topic: {usage: LABEL}
     - consumer: {usage: LABEL}
     - state: {usage: LABEL}

@@ -86,7 +86,7 @@ groups:
         expr: outbox_missing_acks{state="failed"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "Messages of topic {{ $labels.topic }} have failed at consumer {{ $labels.consumer }}: {{ $value }}"
+          summary: "Messages of topic {{ $labels.topic }}{{ with $labels.source }} from source {{ . }}{{ end }} have failed at consumer {{ $labels.consumer }}: {{ $value }}"
 
       - alert: OutboxCaptureBroken
         expr: >-

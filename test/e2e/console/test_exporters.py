@@ -31,10 +31,14 @@ def test_the_files_for_exporters_have_a_query_for_each_metric(shared_cluster, da
         defined = {name for sql in definitions.values() for name in re.findall(r"'(outbox_\w+?)_?'", sql)}
         assert defined == {metric.name for metric in METRICS}
 
+        session.execute("SELECT outbox.expect_ack('orders', 'bank')")
+        session.execute("INSERT INTO outbox._source_answer VALUES ('east', 'orders', 'bank', now(), 0, 0)")
         session.execute("SET ROLE pg_monitor; SET TRANSACTION READ ONLY")
         for metric in METRICS:
             assert f"'{metric.help}'" in definitions[metric.source]
-            assert all(None not in row for row in session.execute(metric.query("value", "server"))), metric.name
+            rows = session.execute(metric.query("value", "server")).fetchall()
+            assert all(None not in row for row in rows), metric.name
+            assert len({str(row[:-1]) for row in rows}) == len(rows), f"{metric.name} repeats a series"
 
 
 @pytest.mark.long
