@@ -89,19 +89,22 @@ function figure(chart, points) {
 }
 
 // Each of the console's samples of a topic or subscription is a time, a counter and maybe gauges. `name` is for the counter's rate.
-function pointsOf(samples, name) {
+function pointsOf(samples, name, lagName = "in Kafka") {
   const points = samples.map(([time, value, lag, inbox], index) => {
     const [before, valueBefore] = samples[index - 1] ?? [];
     const rate = value >= valueBefore && time - before < MAX_GAP_S ? (value - valueBefore) / (time - before) : null;
-    return {time, [name]: rate, "in Kafka": lag, "in the inbox": inbox};
+    return {time, [name]: rate, [lagName]: lag, "in the inbox": inbox};
   });
   return points.length ? points : [{time: 0}];
 }
 
 export const topicChart = (samples) => figure({...CHARTS[0], series: ["published"]}, pointsOf(samples, "published"));
 
-export const subscriptionCharts = (samples) => [OF_SUBSCRIPTIONS[0], {...OF_SUBSCRIPTIONS[1], title: "Lag", series: ["in Kafka", "in the inbox"]}]
-  .map((chart) => figure(chart, pointsOf(samples, "consumed")));
+export function subscriptionCharts(samples, {gets_outcomes}) {
+  const lagName = gets_outcomes ? "before the inbox" : "in Kafka";
+  return [OF_SUBSCRIPTIONS[0], {...OF_SUBSCRIPTIONS[1], title: "Lag", series: [lagName, "in the inbox"]}]
+    .map((chart) => figure(chart, pointsOf(samples, "consumed", lagName)));
+}
 
 export function addSample(sample) {
   if (sample.time - previous?.time > MAX_GAP_S) interruptCharts();

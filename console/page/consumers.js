@@ -68,7 +68,7 @@ const SUBSCRIPTIONS = {
 const SUBSCRIPTIONS_OF_OPERATORS = {
   ...SUBSCRIPTIONS,
   "Per second": (row) => number(row.rate),
-  "Topic": (row) => topicLink(row.topic),
+  "Topic": (row) => (row.gets_outcomes ? element("span", {}, "outcomes of ", topicLink(row.topic)) : topicLink(row.topic)),
   "Function": (row) => row.function,
   "Reason": (row) => row.reason && element("span", {}, linked(row.reason), ...(row.next_attempt_at ? ["; next attempt ", time(row.next_attempt_at)] : [])),
   "Actions": (row) => element("div", {class: "actions"}, subscriptionButton(row)),

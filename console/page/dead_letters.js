@@ -27,7 +27,8 @@ const RESEND = {
 
 const DISCARD = {
   verb: "Discard", past: "Discarded", noun: "dead letter", needsReason: true,
-  text: "What is discarded is never tried again. The database keeps who did it, when and why.",
+  text: "What is discarded is never tried again. The database keeps who did it, when and why. "
+    + "If an answer is still expected and not yet late or failed, subscriptions to the topic's outcomes get 'discarded'.",
   apply: (ids, {reason, subject}) => post("discard", {...subject, ids, reason}),
 };
 

@@ -12,22 +12,30 @@ const STATES = [["", "late or failed"], ["late", "late"], ["failed", "failed"], 
 
 const WAIVE = {
   verb: "Waive", past: "Waived", noun: "answer", needsReason: true, unchanged: "had come or been waived meanwhile",
-  text: "Nobody waits for them any more, and the function of on_missing_ack is not called for them. An answer that still comes reaches on_ack as a late one.",
+  text: "Nobody waits for them any more, and the function of on_missing_ack is not called for them. Waiving sends no outcome, and revokes none. "
+    + "An acknowledgement that still comes reaches on_ack as a late one, and subscriptions to outcomes as 'acked_late'.",
   apply: (ids, {reason, subject}) => post("waive", {...subject, ids, reason}),
 };
 
 // `id` is that of the message, a space, and the consumer.
 export const waiveButton = (id) => actionButtons([WAIVE], (action) => act(action, [id]));
 
+const keyOf = (row) => JSON.stringify([row.source, row.topic, row.consumer]);
+
 // The counts are taken from the metrics, which a monitor can read too.
 function countsOf({series}) {
   const rows = new Map();
-  for (const {labels: {topic, consumer, state}, value} of series.filter(({name}) => name === "outbox_missing_acks"))
-    rows.set(`${topic} ${consumer}`, {...rows.get(`${topic} ${consumer}`), topic, consumer, [state]: value});
+  for (const {labels, value} of series.filter(({name}) => name === "outbox_missing_acks"))
+    rows.set(keyOf(labels), {...rows.get(keyOf(labels)), ...labels, [labels.state]: value});
   return [...rows.values()].sort((a, b) => (b.late + b.failed > 0) - (a.late + a.failed > 0));
 }
 
-const countLink = (state) => (row) => (row[state] ? link(answersAddress(row, state), badge("bad", number(row[state]))) : "0");
+// A relay only counts the answers of a source. They are listed and waived at the source.
+const countLink = (state) => (row) => {
+  if (!row[state]) return "0";
+  const amount = badge("bad", number(row[state]));
+  return row.source ? amount : link(answersAddress(row, state), amount);
+};
 
 const COUNTS = {"Topic": (row) => topicLink(row.topic), "Consumer": (row) => row.consumer, "Late": countLink("late"), "Failed": countLink("failed")};
 
@@ -52,10 +60,13 @@ export const missingAnswersPage = {
   draw({overview, consumers}, page) {
     const counts = countsOf(overview);
     const empty = consumers.acks.length ? "This list needs version 0.8 of the extension. See Consumers." : "No answer is expected. outbox.expect_ack() names a consumer.";
-    showList("answer-counts", {title: "By topic and consumer", rows: counts, key: (row) => `${row.topic} ${row.consumer}`, columns: COUNTS, size: 5, empty});
-    if (!page || !counts.length) return;
+    const local = counts.filter((row) => !row.source);
+    const columns = local.length < counts.length ? {"Source": (row) => row.source, ...COUNTS} : COUNTS;
+    showList("answer-counts", {title: "By topic and consumer", rows: counts, key: keyOf, columns, size: 5, empty,
+      text: (row) => [row.source, row.topic, row.consumer]});
+    if (!page || !local.length) return;
     const menu = (label, name) => filterField("answers", label, name,
-      {choices: [...new Set(["", parameter(name), ...counts.map((row) => row[name])])].sort().map((value) => [value, value || "all"])});
+      {choices: [...new Set(["", parameter(name), ...local.map((row) => row[name])])].sort().map((value) => [value, value || "all"])});
     showList("answers", {title: "Oldest first", ...page, key: (row) => row.id, columns: COLUMNS, empty: "No such answer is missing.", actions: [WAIVE], source,
       fields: [menu("Topic", "topic"), menu("Consumer", "consumer"), filterField("answers", "State", "state", {choices: STATES})]});
   },

@@ -71,7 +71,8 @@ const ALERTS = {
   group_unreadable: [(s) => `The offsets of group ${ofTopic(s)} cannot be read`, "groups have offsets that cannot be read", "consumers",
     "Fix what the error names."],
   ack_late: [(s) => `Consumer ${ofTopic(s)} is late with an acknowledgement`, "consumers are late with an acknowledgement", "consumers",
-    "See that the consumer runs, and resend its dead records. Under Missing answers you can waive those that are no longer needed."],
+    "See that the consumer runs, and resend its dead records. Under Missing answers you can waive those that are no longer needed. "
+    + "For the messages of a source, call outbox.waive_ack() there."],
 };
 
 export function headingOf({code, subject}) {

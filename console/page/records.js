@@ -8,6 +8,7 @@ import {breakable, button, count, element, link, muted, number, stateBadge, subs
 import {actionButtons, actOnAll, filterField, getPage, showList} from "./list.js";
 
 const STATES = ["dead", "failed", "held", "waiting", "leased", "snoozed"];
+const PARTITION_OF_OUTCOMES = -1;
 const POLL_MS = 500;
 const POLLS_WITHOUT_PROGRESS = 8;
 
@@ -56,7 +57,8 @@ const releaseOf = (state) => ({...RELEASE[state], apply: (ids, {subject}) => pos
 
 const discardOf = (state) => ({
   verb: "Discard", past: "Discarded", noun: "record", needsReason: true,
-  text: "A discarded record never takes effect, and the later ones of its key go on. If it is published again with its id, it is skipped.",
+  text: "A discarded record never takes effect, and the later ones of its key go on. If a record from Kafka is published again with its id, it is skipped. "
+    + "A discarded outcome cannot be read again, but a later outcome of its message still arrives.",
   notes: [!["dead", "failed"].includes(state) && "This also takes records that have not failed."],
   apply: (ids, {reason, setup, subject}) => post(routeFor(setup, "discard-listed-records"), {...subject, ids, reason, state}),
 });
@@ -73,7 +75,8 @@ const behindLink = ({id, subscription, behind}) => link(subscriptionAddress(subs
 
 const recordColumns = (setup) => ({
   "State": (record) => lines(stateBadge(record.state), record.behind && behindLink(record)),
-  "Place": (record) => lines(`partition\u00a0${record.partition}`, `offset\u00a0${record.offset}`),
+  "Place": ({partition, offset}) =>
+    (partition === PARTITION_OF_OUTCOMES ? lines(`outcome\u00a0${offset}`) : lines(`partition\u00a0${partition}`, `offset\u00a0${offset}`)),
   "Key and payload": (record) => lines(preview(record, "key"), preview(record, "payload")),
   "Error": (record) => record.reason && lines(breakable(record.reason), muted(`${count(record.attempts, "attempt")}, `,
     ...(record.state === "failed" ? ["next ", time(record.next_attempt_at)] : ["failed ", time(record.last_failed_at)]))),

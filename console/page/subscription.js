@@ -36,7 +36,8 @@ function counts({name, waiting, held, dead, ordering}, groups) {
 }
 
 const summary = (row) => card("Subscription", element("dl", {}, ...facts({
-  "State": stateBadge(stateOf(row)), "Topic": row.topic && topicLink(row.topic), "Function": row.function, "Ordering": row.ordering,
+  "State": stateBadge(stateOf(row)), [row.gets_outcomes ? "Gets outcomes of" : "Topic"]: row.topic && topicLink(row.topic),
+  "Function": row.function, "Ordering": row.ordering,
   "Lag": number(row.lag) ?? "not known", "Consumed": number(row.consumed),
 })));
 
@@ -57,7 +58,7 @@ export const subscriptionPage = {
     show(byId("tools"), tools(row, state.setup));
     show(byId("detail"),
       element("div", {}, row.reason && element("p", {class: "problem warning"}, linked(row.reason))),
-      element("div", {class: "columns"}, summary(row), ...subscriptionCharts([...earlier, [time, row.consumed, row.lag, row.waiting]])),
+      element("div", {class: "columns"}, summary(row), ...subscriptionCharts([...earlier, [time, row.consumed, row.lag, row.waiting]], row)),
       ...(loaded?.records ? [counts(row, loaded.records.groups)] : []));
     showRecords(state, loaded?.records, name);
   },

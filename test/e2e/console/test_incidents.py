@@ -214,6 +214,24 @@ def test_overdue_orders_are_listed_and_waived_and_a_failed_one_is_told_from_them
     browser.wait_text("#detail", 'Waived for "the <i>bank"', "by phone")
     assert incident.sql("TABLE outbox.missing_acks") == []
 
+    incident.sql("SELECT outbox.subscribe_outcomes('results', %s)", [incident.topic])
+    incident.sql("SELECT outbox.ack(message_id, 'the <i>bank') FROM outbox.messages WHERE key = 'order 2'")
+    incident.wait("SELECT count(*) = 1 FROM outbox.inbox WHERE headers ->> 'outcome' = 'acked_late'")
+    browser.go("Consumers")
+    browser.wait_text("#subscriptions", f"outcomes of {incident.topic}")
+    browser.click("#subscriptions", "results")
+    browser.wait_text("#detail", "Gets outcomes of", "up to date", "before the inbox")
+    browser.wait_text("#records", "order 2", "outcome")
+    assert browser.text("#tools") == "Pause" and "partition" not in browser.text("#records")
+    browser.click("#records", "Discard…")
+    browser.find("#confirm[open] #confirm-reason").send_keys("known", ENTER)
+    browser.wait_text("#outcome", "Discarded 1 record.")
+
+    for source, late in ("east", 771), ("west", 772):
+        incident.sql("INSERT INTO outbox._source_answer VALUES (%s, 'orders', 'bank', now(), %s, 0)", [source, late])
+    browser.go("Missing answers")
+    browser.wait_text("#answer-counts", "east", "771", "west", "772")
+
 
 @pytest.mark.soak
 def test_a_stopped_subscription_is_recovered(incident, browser):
