@@ -61,6 +61,15 @@ SELECT outbox.ack(:'b', 'stock', '4'), outbox.ack(:'b', 'stock', '5');
 DELETE FROM outbox.waived_acks RETURNING key, reason, acked_at IS NOT NULL;
 RESET ROLE;
 
+-- A waiver that was deleted has no key any more, so its answer makes no outcome.
+SELECT outbox.enqueue('orders', 'x', 'c') AS c \gset
+SELECT outbox.waive_ack(:'c', 'stock', 'erased');
+DELETE FROM outbox.waived_acks;
+SELECT FROM outbox.ack(:'c', 'stock');
+
+-- The answers that the old topic still has would be missed.
+SELECT outbox.set_ack_topic('answers');
+
 -- An outcome that is on its way is not lost with its subscription.
 SELECT outbox.unsubscribe('shop');
 SELECT outbox._tend_outcomes(NULL);

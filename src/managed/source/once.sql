@@ -99,6 +99,8 @@ BEGIN
     RAISE unique_violation USING
       MESSAGE = format('message_id "%s" belongs to a message of another topic', $1), DETAIL = 'A message_id identifies exactly one message.',
       HINT = 'Give each message an id of its own. An id that they share can go into a header.';
+  ELSIF seen.is_new THEN
+    PERFORM outbox._forget_waivers_of($1) FROM outbox._expected_ack AS expected WHERE expected.topic = $2 LIMIT 1;
   END IF;
   RETURN seen.is_new;
 END

@@ -107,7 +107,8 @@ BEGIN
   END IF;
   IF has_outcomes AND noted.topic IS NULL THEN
     PERFORM outbox._note_acked_in_time(message_id, consumer, result);
-  ELSIF has_outcomes AND noted.acked_at IS NULL THEN
+  -- A waiver that an operator has deleted has lost its key, without which no program could use the outcome.
+  ELSIF has_outcomes AND noted.acked_at IS NULL AND (noted.waived_at IS NULL OR noted.reason IS NOT NULL) THEN
     PERFORM outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
   END IF;
   IF its.topic IS NULL THEN

@@ -66,8 +66,7 @@ SELECT topic COLLATE "default" AS topic, expected.consumer, expected.timeout,
        (SELECT reason FROM outbox._unread_answers) AS problem
 FROM outbox._expected_ack AS expected
 JOIN outbox._ack_counts AS counts USING (topic, consumer)
-LEFT JOIN LATERAL (SELECT message_id, coalesce(published_at, enqueued_at) AS since FROM outbox._open_acks
-                   WHERE topic = expected.topic AND consumer = expected.consumer ORDER BY id LIMIT 1) AS oldest ON true
+LEFT JOIN outbox._oldest_open_acks AS oldest USING (topic, consumer)
 FULL JOIN outbox._answer_functions USING (topic);
 COMMENT ON VIEW outbox.expected_acks IS 'what outbox.expect_ack() and outbox.on_ack() have set';
 COMMENT ON COLUMN outbox.expected_acks.topic IS 'Kafka topic';
@@ -81,4 +80,5 @@ COMMENT ON COLUMN outbox.expected_acks.headers IS 'it is expected only of messag
 COMMENT ON COLUMN outbox.expected_acks.on_missing_ack IS 'the function of outbox.on_missing_ack() for the topic';
 COMMENT ON COLUMN outbox.expected_acks.late IS 'its rows in outbox.missing_acks that are late';
 COMMENT ON COLUMN outbox.expected_acks.failed IS 'its rows in outbox.missing_acks that have failed';
-COMMENT ON COLUMN outbox.expected_acks.problem IS 'why answers are not being read; NULL: they are';
+COMMENT ON COLUMN outbox.expected_acks.problem IS
+  'what keeps outbox.acks from reading answers; in a managed database also a missing relay';

@@ -88,7 +88,28 @@ WHERE subscription = 'outbox.acks' AND key IS NOT NULL AND error_code IS DISTINC
 COMMENT ON VIEW outbox._unapplied_answers IS 'the answers that were read, are not malformed, and wait or are dead';
 
 CREATE VIEW outbox._trouble_of_acks AS
-SELECT 'subscription "outbox.acks" ' || CASE WHEN paused THEN 'is paused' ELSE 'cannot read: ' || reason END AS reason
+SELECT 'subscription "outbox.acks" ' || CASE
+         WHEN paused THEN 'is paused'
+         WHEN reason IS NOT NULL THEN 'cannot read: ' || reason
+         WHEN EXISTS (SELECT FROM outbox._position WHERE subscription = name AND attempts > 0)
+              OR EXISTS (SELECT FROM outbox._inbox WHERE subscription = name AND state IN ('failed', 'dead'))
+              OR EXISTS (SELECT FROM outbox._dead_record WHERE subscription = name AND settled_at IS NULL)
+           THEN 'has failed or dead records' END AS reason
 FROM outbox._subscription
 WHERE name = 'outbox.acks';
 COMMENT ON VIEW outbox._trouble_of_acks IS 'why the topic of answers is not read, if that is due to its subscription';
+
+CREATE FUNCTION outbox._warn_of_unread_answers() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF EXISTS (TABLE outbox._outcome_subscription)
+     AND (SELECT lag FROM outbox.subscriptions WHERE name = 'outbox.acks') IS DISTINCT FROM 0 THEN
+    RAISE WARNING USING
+      MESSAGE = 'the former topic of answers may not have been read to its end',
+      DETAIL = 'The messages whose answers are left there become late, and are never acknowledged.',
+      HINT = 'Set that topic again, until the lag of "outbox.acks" in outbox.subscriptions is 0.';
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._warn_of_unread_answers IS 'a warning before outbox.acks is removed';

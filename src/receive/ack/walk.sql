@@ -229,7 +229,12 @@ AS $$
        OR acked_at IS NULL AND EXISTS (SELECT FROM outbox._ack
                                        WHERE message_id = missing.message_id AND consumer = missing.consumer
                                          AND segment < oldest_segment OFFSET 0))
-  DELETE FROM outbox._ack WHERE segment < oldest_segment
+  DELETE FROM outbox._ack AS ack
+  WHERE segment < oldest_segment
+    -- Otherwise a discard would tell the sender to undo what was acknowledged.
+    AND NOT EXISTS (SELECT FROM outbox._dead_letter
+                    WHERE message_id = ack.message_id AND replayed = '' AND resent_at IS NULL AND discarded_at IS NULL
+                      AND topic IN (SELECT topic FROM outbox._outcome_subscription))
 $$;
 COMMENT ON FUNCTION outbox._forget_acks IS 'deletes the acknowledgements of segments that have left';
 

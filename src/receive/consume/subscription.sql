@@ -199,6 +199,7 @@ BEGIN
   -- A subscriber would neither see what it leaves behind nor get the name again.
   DELETE FROM outbox._dead_record d
   WHERE d.subscription = $1 AND d.settled_at IS NOT NULL AND NOT outbox._manages_all(caller, 'outbox.unsubscribe');
+  PERFORM outbox._warn_of_unread_answers() WHERE name = 'outbox.acks';
   PERFORM outbox._before_unsubscribe(name);
   DELETE FROM outbox._consumed_id i WHERE i.subscription = $1;
   DELETE FROM outbox._key_note WHERE subscription = $1;

@@ -68,6 +68,13 @@ CREATE VIEW outbox._overdue_acks AS
 SELECT * FROM outbox._open_acks WHERE state <> 'waiting';
 COMMENT ON VIEW outbox._overdue_acks IS 'the answers that are late or have failed';
 
+CREATE VIEW outbox._oldest_open_acks AS
+SELECT topic, consumer, oldest.*
+FROM outbox._expected_ack AS expected,
+     LATERAL (SELECT message_id, coalesce(published_at, enqueued_at) AS since FROM outbox._open_acks
+              WHERE topic = expected.topic AND consumer = expected.consumer ORDER BY id LIMIT 1) AS oldest;
+COMMENT ON VIEW outbox._oldest_open_acks IS 'the first row of outbox._open_acks for each expectation';
+
 CREATE VIEW outbox._other_answers AS
 SELECT message_id, consumer FROM outbox._ack;
 COMMENT ON VIEW outbox._other_answers IS 'who has answered a message of which an answer is missing';

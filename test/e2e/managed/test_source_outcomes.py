@@ -64,6 +64,17 @@ def test_a_redirect_warns_a_captured_row_is_awaited_and_a_wait_without_a_timeout
     service.sql(f"CREATE TABLE t (id integer PRIMARY KEY); SELECT outbox.capture('t', '{shop.topic}'); INSERT INTO t VALUES (1)")
     wait_until(lambda: len(shop.missing()) == 2)
     shop.set_timeout(None)
-    service.as_dba("UPDATE outbox.settings SET inbox_retention = '1 s'")
-    wait_until(lambda: shop.missing() == {})
+    shop.send("b")
+    service.source.wait_empty()
+    service.as_dba("UPDATE outbox._missing_ack SET published_at = now() - interval '1 year' WHERE key <> 'b'")
+    wait_until(lambda: shop.missing() == {"b": "waiting"})
     assert shop.outcomes() == {}
+
+
+@at_source
+def test_an_id_that_recurs_after_a_waiver_is_awaited_anew(service):
+    shop = Sender(service)
+    message = shop.send("a")["a"]
+    shop.operate("waive_ack(%s, 'pay', 'by hand')", message)
+    service.sql("INSERT INTO outbox.messages (message_id, topic, key) VALUES (%s, %s, 'b')", [message, shop.topic])
+    assert shop.missing() == {"b": "waiting"}

@@ -178,3 +178,11 @@ def test_what_a_function_has_compensated_is_no_news_and_a_replay_makes_no_outcom
     shop.wait_outcomes(b="late")
     shop.answer(ids["a"])
     shop.wait_outcomes(a="acked_late", b="late")
+
+
+def test_a_dead_letter_that_was_acknowledged_is_not_discarded_for_its_sender_even_after_retention(shop, service):
+    service.call("ack(%s, 'pay')", shop.withdraw("a")["a"])
+    shop.operate("_forget_acks(1000000)")
+    shop.operate("discard_all(%s, 'Kafka had it')", shop.topic)
+    shop.let_upkeep_pass()
+    assert shop.outcomes() == {"a": "acked"}

@@ -18,6 +18,17 @@ BEGIN
 END
 $$;
 
+-- The id of a discarded message may be given again. Its waivers would keep the new message from being awaited.
+-- Under SERIALIZABLE the look-up would make producers fail each other, so there they stay.
+CREATE FUNCTION outbox._forget_waivers_of(given uuid) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+BEGIN
+  DELETE FROM outbox._missing_ack
+  WHERE message_id = given AND waived_at IS NOT NULL AND current_setting('transaction_isolation') <> 'serializable';
+END
+$$;
+
 CREATE FUNCTION outbox._settle_answers(message_ids uuid[], is_discarded boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_indexscan = on SET jit = off
@@ -76,25 +87,25 @@ AS $$
   SELECT outbox._settle_answers(message_ids, is_discarded => true);
 $$;
 
-CREATE FUNCTION outbox._forget_untimed_answers(OUT more boolean)
+CREATE FUNCTION outbox._forget_untimed_answers(read_until timestamptz) RETURNS integer
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_indexscan = on SET jit = off
 SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  most constant integer := 10000;
+  most constant integer := 2000;
   oldest constant tid[] := ARRAY(
     SELECT place
     FROM outbox._expected_ack AS expected,
          LATERAL (SELECT ctid AS place FROM outbox._missing_ack
                   WHERE topic = expected.topic AND consumer = expected.consumer
-                    AND published_at < now() - outbox._inbox_retention()
+                    AND published_at < read_until - outbox._inbox_retention()
                     AND coalesce(late_at, failed_at, waived_at) IS NULL
                   FOR UPDATE SKIP LOCKED) AS expired
     WHERE timeout IS NULL
     LIMIT most);
 BEGIN
   DELETE FROM outbox._missing_ack WHERE ctid = ANY (oldest);
-  more := cardinality(oldest) = most;
+  RETURN cardinality(oldest);
 END
 $$;

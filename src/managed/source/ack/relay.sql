@@ -91,10 +91,12 @@ $$;
 -- answers until then are read once that `version` of outbox.acks has reached them. `done` is NULL if nothing is to do.
 CREATE FUNCTION outbox._tend_answers(address text, version uuid, ends jsonb, asked_after bigint,
                                      INOUT read_until bigint, OUT moment bigint, OUT done integer)
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+SET lock_timeout = '100ms'
 AS $$
 DECLARE
   acks outbox._subscription;
+  read_at timestamptz;
 BEGIN
   PERFORM outbox._require_role('relay');
   moment := extract(epoch FROM clock_timestamp()) * 1000000;
@@ -114,6 +116,9 @@ BEGIN
   PERFORM outbox._settle_skipped_answers();
   done := CASE WHEN (acks.handler).function IS NOT NULL AND NOT acks.paused
                THEN outbox._apply_stored_answers() ELSE 0 END;
-  done := done + outbox._tend_outcomes(to_timestamp(read_until / 1000000.0));
+  read_at := CASE WHEN acks.name IS NULL THEN now() ELSE to_timestamp(read_until / 1000000.0) END;
+  done := done + outbox._tend_outcomes(read_at) + outbox._forget_untimed_answers(read_at);
+EXCEPTION WHEN lock_not_available THEN
+  done := 0;  -- outbox.reset_for_tests() locks these tables in another order.
 END
 $$;

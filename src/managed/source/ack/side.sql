@@ -70,6 +70,12 @@ FROM outbox._expected_ack,
       FROM outbox._relay) AS back (since)
 WHERE timeout IS NOT NULL;
 
+-- An index for this would cost each enqueue, so all expectations share one scan.
+CREATE VIEW outbox._oldest_open_acks AS
+SELECT DISTINCT ON (topic, consumer) topic, consumer, message_id, coalesce(published_at, enqueued_at) AS since
+FROM outbox._open_acks
+ORDER BY topic, consumer, id;
+
 CREATE VIEW outbox._other_answers AS
 SELECT message_id, answered_by AS consumer FROM outbox._missing_ack WHERE answered_by IS NOT NULL;
 

@@ -39,6 +39,6 @@ BEGIN
   SELECT textsend(jsonb_agg(counted)::text) INTO answers
   FROM (SELECT topic, consumer, late, failed, topic IN (SELECT topic FROM outbox._outcome_subscription) AS has_outcomes
         FROM outbox._ack_counts) AS counted;
-  has_old_ids := greatest(outbox._forget_consumed(), outbox._forget_untimed_answers());
+  has_old_ids := outbox._forget_consumed();
 END
 $$;

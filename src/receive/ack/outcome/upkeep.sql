@@ -124,6 +124,8 @@ AS $$
 DECLARE
   its outbox._subscription;
 BEGIN
+  -- outbox.unsubscribe() does not see the note of an open transaction.
+  DELETE FROM outbox._outcome WHERE number NOT IN (SELECT number FROM outbox._outcome_subscription);
   FOR its IN
     SELECT named.* FROM outbox._outcome_subscription AS listed, outbox._subscription_named(listed.name) AS named
   LOOP
