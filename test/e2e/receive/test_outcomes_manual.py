@@ -1,0 +1,127 @@
+"""The examples of docs/deliveries.md run as they are written, and so does what other pages say about outcomes."""
+
+import json
+import re
+import runpy
+
+import pytest
+from harness import snippets, wait_until
+from harness.inbox import on_both_kinds
+from harness.sender import Sender
+
+SET_UP, HANDLER = snippets.of_page("deliveries.md")["deliveries.md#expect-acknowledgements"]
+PAID, REFUSED = '{"paid": true}', '{"paid": false}'
+TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+# The refunds are read from Kafka, since a source keeps no published message.
+REFUNDS = "SELECT key, headers ->> 'traceparent' FROM outbox.inbox WHERE subscription = 'refunds' ORDER BY key"
+
+
+class Shop(Sender):
+    """Runs the manual's code with the topics and the role of a test."""
+
+    def __init__(self, service):
+        super().__init__(service, subscribes=False)
+        self.operate("unexpect_ack(%s, 'pay'), outbox.set_ack_topic(NULL)", self.topic)
+        self.refunds = service.kafka.create_topic(f"{self.topic}.refunds", 1)
+        service.sql("CREATE TABLE orders (id bigint PRIMARY KEY, status text DEFAULT 'placed')")
+        service.call("subscribe_inbox('refunds', %s)", self.refunds)
+
+    def adapt(self, code):
+        for written, ours in {"orders": self.topic, "acks": self.acks, "refunds": self.refunds, "payment": "pay"}.items():
+            code = code.replace(f"'{written}'", f"'{ours}'")
+        return code.replace("ROLE shop", f"ROLE {self.service.role}")
+
+    def run_handler(self):
+        program = {"json": json, "Worker": runpy.run_path(snippets.ROOT / "examples/workers/python/worker.py")["Worker"]}
+        exec(self.adapt(HANDLER), program)
+        with self.service.connect() as db:
+            program["worker"].drain(db)
+
+    def place(self, keys):
+        place = """WITH placed AS (INSERT INTO orders SELECT unnest(%s::bigint[]) RETURNING id)
+                   SELECT id::text, outbox.enqueue(%s, 'order', id, headers => %s::jsonb) FROM placed"""
+        return dict(self.service.sql(place, [[*keys], self.topic, json.dumps({"traceparent": TRACE})]))
+
+    def statuses(self):
+        return [status for (status,) in self.service.sql("SELECT status FROM orders ORDER BY id")]
+
+
+def end_orders_in_each_way(shop, work):
+    """1 is paid and 2 refused. 3 fails, and 4 and 5 are late. 6 is cancelled before a timely payment, and 7 is waived."""
+
+    def wait(expected, look):
+        wait_until(lambda: work() or look() == expected, 30, look)
+
+    ids = shop.place("1234567")
+    shop.service.sql("UPDATE orders SET status = 'cancelled' WHERE id = 6")
+    shop.operate("waive_ack(%s, 'pay', 'by hand')", ids["7"])
+    for key, result in {"1": PAID, "2": REFUSED, "6": PAID, "7": PAID}.items():
+        shop.answer(ids[key], result)
+    shop.answer(f"failed:{ids['3']}")
+    shop.set_timeout("1 ms")
+    wait(["paid", *5 * ["cancelled"], "paid"], shop.statuses)
+    for key, result in {"5": REFUSED, "3": PAID, "4": PAID}.items():
+        shop.answer(ids[key], result)
+    wait([(key, TRACE) for key in "346"], lambda: shop.service.sql(REFUNDS))
+    assert shop.missing() == {}
+
+
+@on_both_kinds()
+def test_the_handler_refunds_just_the_orders_that_are_paid_and_cancelled(service):
+    shop = Shop(service)
+    service.as_dba(shop.adapt(SET_UP))
+    end_orders_in_each_way(shop, shop.run_handler)
+
+    service.allow_data_loss()
+    service.sql("INSERT INTO orders VALUES (42)")
+    service.call(re.search(r"`(add_record_for_tests\('shop'.*?)`", (snippets.ROOT / "docs/testing.md").read_text())[1])
+    shop.run_handler()
+    assert service.sql("SELECT status FROM orders WHERE id = 42") == [("paid",)]
+
+
+def test_the_functions_refund_the_same_orders_and_pass_the_trace_on(service):
+    shop = Shop(service)
+    service.as_dba(shop.adapt(SET_UP.partition("SET ROLE")[0] + snippets.snippet("deliveries.md#functions-instead-of-a-program")))
+    end_orders_in_each_way(shop, lambda: None)
+
+
+ON_RELAY = """
+CREATE TABLE calls (call text);
+CREATE FUNCTION acked(key text, late boolean) RETURNS void LANGUAGE sql AS $$ INSERT INTO calls SELECT key || ' acked' $$;
+CREATE FUNCTION undo(key text) RETURNS void LANGUAGE sql AS $$ INSERT INTO calls SELECT key || ' undone' $$;
+SELECT outbox.expect_ack('orders', 'payment', '1 day'), outbox.set_ack_topic('acks'),
+       outbox.on_ack('orders', 'acked'), outbox.on_missing_ack('orders', 'undo')
+"""
+ONLY_LATE = """
+CREATE OR REPLACE FUNCTION acked(key text, late boolean) RETURNS void LANGUAGE sql
+AS $$ INSERT INTO calls SELECT key || ' acked' WHERE late $$
+"""
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("service", ["source"], indirect=True)
+def test_a_move_from_the_relay_loses_no_answer_and_compensates_once(service):
+    """The steps of upgrade.md#move-expected-answers-from-a-relay."""
+    shop = Shop(service)
+    service.at_reader(shop.adapt(ON_RELAY))
+    ids = shop.send("abc")
+    wait_until(lambda: service.as_dba("SELECT waiting, dead FROM outbox.backlog") == [(0, 0)])
+    shop.answer(ids["a"])
+    shop.at_publisher("waive_ack(%s, 'pay', 'by hand')", ids["c"])
+    shop.at_publisher("expect_ack(%s, 'pay', '1 ms')", shop.topic)
+    wait_until(lambda: not service.at_reader("SELECT key FROM outbox.missing_acks WHERE called_at IS NULL"))
+    shop.at_publisher("unexpect_ack(%s, 'pay')", shop.topic)
+    service.at_reader(ONLY_LATE)
+    service.as_dba(shop.adapt(SET_UP).replace("'shop'", "'s'"))
+
+    ids |= shop.send("de")
+    shop.wait_published()
+    shop.answer(ids["d"])
+    shop.set_timeout("1 ms")
+    shop.wait_outcomes(d="acked", e="late")
+    for key in "abce":
+        shop.answer(ids[key])
+    shop.wait_outcomes(d="acked", e="late, acked_late")
+    assert service.at_reader("SELECT outbox.wait_consumed('outbox.acks')") == [(True,)]
+    assert service.at_reader("TABLE calls ORDER BY 1") == [("a acked",), ("b acked",), ("b undone",), ("c acked",)]
+    assert not service.at_reader("SELECT key FROM outbox.waived_acks WHERE acked_at IS NULL")
