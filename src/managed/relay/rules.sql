@@ -79,7 +79,7 @@ BEGIN
     RAISE WARNING USING
       MESSAGE = format('%s are not saved with the rules of this relay', what),
       DETAIL = 'They are stored only on its disk. A relay that replaces it will have neither them nor their state.',
-      HINT = 'Give this relay a disk that lasts, or use another database for them.';
+      HINT = 'Set them up in the managed database instead, or give this relay a disk that lasts.';
   END IF;
 END
 $$;

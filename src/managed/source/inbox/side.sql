@@ -86,7 +86,7 @@ FROM (VALUES
   ('not_running', 'no_relay', 'no relay is connected: see outbox.sources on the relay'),
   ('not_running', 'older_relay', 'the relay is older than 0.9, and cannot read Kafka for this database: update it'),
   ('backing_off', 'not_read',
-   'the relay does not read for this database yet: call outbox.allow_reading() there, or see its outbox.alerts')
+   'the relay does not read for this database yet: if that lasts, see outbox.alerts on the relay')
 ) AS cause (state, code, reason)
 WHERE cause.code = (SELECT CASE WHEN pg_is_in_recovery() THEN 'standby'
                                 WHEN EXISTS (TABLE outbox._awaited_visit) THEN 'copy'
