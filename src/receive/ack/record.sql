@@ -94,7 +94,9 @@ SELECT 'subscription "outbox.acks" ' || CASE
          WHEN EXISTS (SELECT FROM outbox._position WHERE subscription = name AND attempts > 0)
               OR EXISTS (SELECT FROM outbox._inbox WHERE subscription = name AND state IN ('failed', 'dead'))
               OR EXISTS (SELECT FROM outbox._dead_record WHERE subscription = name AND settled_at IS NULL)
-           THEN 'has failed or dead records' END AS reason
+           THEN 'has failed or dead records'
+         WHEN EXISTS (SELECT FROM outbox._position WHERE subscription = name AND waiting_since < now() - interval '5 s')
+           THEN 'does not move on, perhaps because a producer has left a transaction open' END AS reason
 FROM outbox._subscription
 WHERE name = 'outbox.acks';
 COMMENT ON VIEW outbox._trouble_of_acks IS 'why the topic of answers is not read, if that is due to its subscription';
