@@ -84,9 +84,9 @@ ALTER TABLE outbox._missing_ack ALTER key SET STATISTICS 0, ALTER last_error SET
 CREATE VIEW outbox._open_acks AS
 SELECT message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, published_at, call_at, failed_at,
        error_code, called_at, attempts, last_error, waived_at, waived_by, reason, acked_at,
-       published_at + timeout AS due_at,
+       least(published_at + timeout, late_at) AS due_at,
        CASE WHEN failed_at IS NOT NULL THEN 'failed'
-            WHEN published_at + timeout <= statement_timestamp() THEN 'late'
+            WHEN late_at IS NOT NULL OR published_at + timeout <= statement_timestamp() THEN 'late'
             ELSE 'waiting' END AS state
 FROM outbox._missing_ack AS missing
 JOIN outbox._expected_ack USING (topic, consumer)

@@ -30,6 +30,7 @@ def test_each_way_in_which_an_answer_ends_is_a_record_and_only_the_first_bad_one
     assert service.call("ack(%s, 'pay')", ids["e"])
     shop.set_timeout("1 ms")
     shop.wait_outcomes(a='acked {"paid": 1}', b="failed declined", c="late", e="acked")
+    shop.set_timeout("1 day")  # The program has been told, so this changes nothing.
     assert shop.missing() == {"b": "failed", "c": "late"}
     wait_until(lambda: '"pay-refunds" has answered' in str(service.at_reader(ALERT)), 30, lambda: service.at_reader(ALERT))
     assert service.at_reader("SELECT value FROM outbox.metrics WHERE name = 'outbox_missing_acks'") == [(1,), (1,)]

@@ -43,11 +43,8 @@ LANGUAGE sql IMMUTABLE AS 'SELECT true';
 
 -- An answer is late only once a relay has found so. While none reads, it may well lie in Kafka.
 CREATE VIEW outbox._open_acks AS
-SELECT missing.*, published_at + timeout AS due_at,
-       CASE WHEN failed_at IS NOT NULL THEN 'failed'
-            WHEN late_at IS NOT NULL
-                 AND published_at + timeout <= greatest(late_at, statement_timestamp()) THEN 'late'
-            ELSE 'waiting' END AS state
+SELECT missing.*, least(published_at + timeout, late_at) AS due_at,
+       CASE WHEN failed_at IS NOT NULL THEN 'failed' WHEN late_at IS NOT NULL THEN 'late' ELSE 'waiting' END AS state
 FROM outbox._missing_ack AS missing
 JOIN outbox._expected_ack USING (topic, consumer)
 WHERE waived_at IS NULL
@@ -55,9 +52,9 @@ WHERE waived_at IS NULL
        OR NOT EXISTS (SELECT FROM outbox._outgoing
                       WHERE id = missing.id AND message_id = missing.message_id AND dead_reason IS NOT NULL OFFSET 0));
 
--- The first condition is that of the index _missing_ack_told.
+-- The condition is that of the index _missing_ack_told.
 CREATE VIEW outbox._overdue_acks AS
-SELECT * FROM outbox._open_acks WHERE coalesce(late_at, failed_at) IS NOT NULL AND state <> 'waiting';
+SELECT * FROM outbox._open_acks WHERE coalesce(late_at, failed_at) IS NOT NULL;
 
 CREATE VIEW outbox._unnoted_acks AS
 SELECT *, NULL::interval AS timeout FROM outbox._missing_ack WHERE false;
