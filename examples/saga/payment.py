@@ -1,46 +1,36 @@
-"""The payment service: a program on the inbox. Its argument is the file of the mock provider."""
+"""The payment service charges and refunds. A rollback does not undo a call of the provider, so each has an idempotency key."""
 
 import json
-import logging
-import sys
-import time
+import os
+from datetime import UTC, datetime
 
-import psycopg
-from provider import Provider
-from psycopg.types.json import Jsonb
-
-RECEIVE = "SELECT lease, message_id, headers ->> 'command', payload FROM outbox.receive('payment', 10, '5 s')"
-COMMANDS = {"pay": (1, "paid"), "refund": (-1, "refunded")}
+import provider
+from psycopg import Connection
+from worker import Record, Worker
 
 
-def work(db: psycopg.Connection, provider: Provider) -> None:
-    for lease, message_id, command, payload in db.execute(RECEIVE).fetchall():
-        try:
-            order, (sign, outcome) = json.loads(payload), COMMANDS[command]
-            amount = sign * order["amount"]
-            # A crash after this call repeats it, with the same key.
-            accepted = provider.charge(message_id, order["customer"], amount)
-            with db.transaction():
-                if accepted:
-                    db.execute("INSERT INTO payments VALUES (%s, %s, %s)", [order["id"], order["customer"], amount])
-                # Too little money is a result and no failure, after which the record would be tried again.
-                db.execute("SELECT outbox.complete(%s, %s)", [lease, Jsonb({"outcome": outcome if accepted else "refused"})])
-        except Exception as error:
-            logging.exception("a command has failed")
-            db.execute("SELECT outbox.fail(%s, %s, error_code => %s)", [lease, repr(error), type(error).__name__])
+def pay(db: Connection, record: Record) -> str:
+    order, key = json.loads(record.payload), f"pay-{record.key}"
+    is_overdue = datetime.now(UTC) > datetime.fromisoformat(order["deadline"])
+    # Only a first attempt may give up: an earlier one may have charged, and only the result "paid" leads to a refund.
+    # A dead record that is resent counts its attempts from 1 again, so the provider is asked as well.
+    if is_overdue and record.attempt == 1 and not provider.knows(key):
+        return "expired"
+    if not provider.charge(key, order["customer"], order["amount"]):
+        return "refused"  # This is a result. After an exception the record would be tried again.
+    db.execute("INSERT INTO payments VALUES (%s, %s, %s)", [record.key, order["customer"], order["amount"]])
+    return "paid"
 
 
-def main() -> None:
-    provider = Provider(sys.argv[1])
-    while True:
-        try:
-            with psycopg.connect(user="saga_payment", dbname="saga_payment", autocommit=True) as db:
-                while True:
-                    work(db, provider)
-        except psycopg.Error as error:
-            logging.warning("connecting again: %s", error)
-            time.sleep(1)
+def refund(db: Connection, record: Record) -> str:
+    # Kafka may have both a discarded refund and its replacement. So the key names the order, and not the message.
+    provider.refund(f"pay-{record.key}")
+    db.execute("UPDATE payments SET refunded = true WHERE order_id = %s", [record.key])
+    return "refunded"
 
+
+COMMANDS = {"pay": pay, "refund": refund}
+worker = Worker("payment", {"payment": lambda db, record: COMMANDS[record.headers["command"]](db, record)})
 
 if __name__ == "__main__":
-    main()
+    worker.run(os.environ["DATABASE_URL"])

@@ -1,5 +1,5 @@
--- The database of payment.py. A refund has a negative amount.
+-- The database of payment.py.
 
-CREATE TABLE payments (order_id bigint NOT NULL, customer text NOT NULL, amount bigint NOT NULL);
+CREATE TABLE payments (order_id bigint PRIMARY KEY, customer text NOT NULL, amount bigint NOT NULL, refunded boolean NOT NULL DEFAULT false);
 
 SELECT outbox.subscribe_inbox('payment', 'saga.payment'), outbox.set_subscription('payment', ack_topic => 'saga.acks');

@@ -1,196 +1,311 @@
-"""The files of examples/saga on three servers: each order is confirmed or undone, and money and stock add up, whatever happens."""
+"""The programs of examples/saga: each order is confirmed or undone, and money and stock add up, whatever happens."""
 
 import collections
 import contextlib
 import os
-import pathlib
+import runpy
 import signal
 import sqlite3
 import subprocess
-import sys
 
-import psycopg
+import confluent_kafka
 import pytest
 from harness import seeded, size, wait_until
+from harness.cluster import bindir
+from harness.source import WITHOUT_LIBRARY
 
-EXAMPLE = pathlib.Path(__file__).resolve().parents[3] / "examples" / "saga"
-ORDERS = size(15, 100)  # in each step
+from .saga import ADMIN, EXAMPLE, WORKER, OnExtension, OnPlain, WithCommand, create_topics, script_path
+
+ORDERS = size(4, 20)  # in each step
 # The first never runs out, the second does on the way, and the third is empty.
 STOCK = {"kettle": 1_000_000, "lamp": 2 * ORDERS, "piano": 0}
-WAYS = {
-    "confirmed": ["paying", "confirming", "confirmed"],
-    "payment_failed": ["paying", "releasing", "payment_failed"],
-    "cancelled": ["paying", "cancelling", "cancelled"],
-    "out_of_stock": ["out_of_stock"],
-}
+DONE = {"stock": "stock = 'reserved'", "payment": "payment = 'paid'"}
+UNDOING = {"stock": "stock = 'releasing'", "payment": "payment = 'refunding'"}
 # The pause keeps transactions open, so that kills land inside them.
 HISTORY = """
-CREATE TABLE history (n bigserial, id bigint, status text);
+CREATE TABLE history (id bigint, status text);
 CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
-BEGIN INSERT INTO history (id, status) VALUES (NEW.id, NEW.status); PERFORM pg_sleep(0.002); RETURN NULL; END $$;
-CREATE TRIGGER note AFTER UPDATE OF status ON orders FOR EACH ROW EXECUTE FUNCTION note();
+BEGIN INSERT INTO history SELECT NEW.id, NEW.status WHERE NEW.status <> OLD.status; PERFORM pg_sleep(0.002); RETURN NULL; END $$;
+CREATE TRIGGER note AFTER UPDATE ON orders FOR EACH ROW EXECUTE FUNCTION note();
 """
 
 
-class Service:
-    def __init__(self, name, cluster, kafka):
-        self.cluster, self.name = cluster, f"saga_{name}"
-        setup, own = ((EXAMPLE / f"{file}.sql").read_text() for file in ("setup", name))
-        cluster.psql(f"\\set bootstrap {kafka.bootstrap}\n\\set service {self.name}\n{setup}\\connect - {self.name}\n{own}")
-
-    def sql(self, query, params=None):
-        return self.cluster.sql(query, params, self.name, user=self.name)
-
-    def as_dba(self, query):
-        return self.cluster.sql(query, dbname=self.name)
-
-    def wait_process(self, process, other_than=()):
-        def find():
-            with contextlib.suppress(psycopg.OperationalError):
-                return [its["pid"] for its in self.cluster.backends(f"outbox {process}", self.name) if its["pid"] not in other_than]
-
-        return wait_until(find, 120, f"an outbox {process}")
-
-
 class Saga:
-    def __init__(self, make_cluster, kafka, provider):
-        for topic in ("saga.stock", "saga.payment", "saga.acks"):
-            kafka.create_topic(topic, partitions=3)
-        self.kafka, self.provider, self.dice = kafka, provider, seeded("saga")
-        self.order = Service("order", make_cluster({"outbox.consumers_per_database": 2, "outbox.retention": 0}), kafka)
-        self.stock, self.payment = (Service(name, make_cluster(), kafka) for name in ("stock", "payment"))
-        self.services = [self.order, self.stock, self.payment]
+    """Places orders, and waits for them. `ends` has the condition that an order must meet in the end."""
+
+    def __init__(self, kafka, services):
+        self.kafka, self.services, self.dice, self.ends = kafka, services, seeded("saga"), {}
+        self.order, self.stock, self.payment = services
+        self.place_order = runpy.run_path(EXAMPLE / "order.py")["place_order"]
         self.order.sql(HISTORY)
-        self.order.sql("SELECT outbox.set_ack_topic('saga.acks', attempts => 1)")
         self.stock.sql("INSERT INTO stock SELECT unnest(%s::text[]), unnest(%s::int[])", [[*STOCK], [*STOCK.values()]])
-        self.payment.sql("SELECT outbox.subscribe_inbox('payment', 'saga.payment', attempts => 2, backoff => '1 ms', timeout => '3 s')")
-        self.start_program()
 
-    def start_program(self):
-        command = [sys.executable, "-B", EXAMPLE / "payment.py", self.provider]
-        self.program = subprocess.Popen(command, env={**os.environ, **self.payment.cluster.environment()}, stderr=subprocess.DEVNULL)
-
-    def close(self):
-        self.program.kill()
-        self.program.wait()
+    def set_attempts(self, service, attempts):
+        """Leases are short, so that a kill costs little time. With many attempts, no record dies of a slow machine."""
+        options = f"attempts => {attempts}, backoff => '1 ms', backoff_cap => '1 s', timeout => '3 s'"
+        subscribe = "subscribe_outcomes" if service is self.order else "subscribe_inbox"
+        service.sql(f"SELECT outbox.{subscribe}(name, topic, {options}) FROM outbox.subscriptions")
 
     def describe(self):
-        views = ("subscriptions", "workers", "dead_records", "missing_acks")
+        views = ("subscriptions", "inbox", "missing_acks")
         return "\n".join(f"{its.name} {view}: {its.as_dba(f'TABLE outbox.{view} LIMIT 5')}" for its in self.services for view in views)
 
-    def wait(self, query):
-        wait_until(lambda: self.order.sql(query)[0][0], 180, lambda: f"{query}\n{self.describe()}")
+    def wait(self, order, condition):
+        query = f"SELECT {condition}, * FROM orders WHERE id = {order}"
+        wait_until(lambda: self.order.as_dba(query)[0][0], 30, lambda: f"{query}: {self.order.as_dba(query)}\n{self.describe()}")
 
-    def allow(self, timeout):
-        self.order.sql("SELECT outbox.expect_ack('saga.payment', 'payment', %s::interval)", [timeout])
+    def wait_missing(self, order, condition):
+        self.wait(order, f"EXISTS (SELECT FROM outbox.missing_acks WHERE key = '{order}' AND {condition})")
 
-    def place_orders(self):
-        """Returns the id of one that is in stock and can be paid."""
-        create = "SELECT create_order(%s, %s, %s, %s)"
-        for _ in range(ORDERS):
-            (item,) = self.dice.choices([*STOCK], [6, 3, 1])
-            self.order.sql(create, [str(self.dice.randrange(3 * ORDERS)), item, self.dice.randint(1, 3), self.dice.choice([10, 400, 2000])])
-        return self.order.sql(create, ["solvent", "kettle", 1, 1])[0][0]
+    def allow(self, timeout, *services):
+        for service in services or (self.stock, self.payment):
+            self.order.as_dba("SELECT outbox.expect_ack(%s, %s, %s::interval)", [service.topic, service.name, timeout])
 
-    def bad_deploy_of_payment(self):
-        """It fails after the provider has charged."""
-        self.payment.sql("ALTER TABLE payments ADD CONSTRAINT bug CHECK (false) NOT VALID")
-        self.wait(f"SELECT status = 'cancelled' FROM orders WHERE id = {self.place_orders()}")
-        self.payment.sql("ALTER TABLE payments DROP CONSTRAINT bug")
+    def place(self, end, item="kettle", amount=1, within="1 day"):
+        with self.order.cluster.connect(self.order.dbname, self.order.dbname) as db:
+            order = self.place_order(db, "solvent", item, 1, amount, within)
+        self.ends[order] = end
+        return order
 
-    def bad_deploy_of_order(self):
-        self.order.sql("ALTER TABLE orders ADD CONSTRAINT bug CHECK (status NOT IN ('confirming', 'cancelling')) NOT VALID")
-        self.place_orders()
-        self.wait("SELECT dead > 0 OR EXISTS (SELECT FROM outbox.missing_acks WHERE last_error <> '') FROM outbox.subscriptions")
-        self.order.sql("ALTER TABLE orders DROP CONSTRAINT bug")
+    def place_some(self):
+        with self.order.cluster.connect(self.order.dbname, self.order.dbname) as db:
+            for _ in range(ORDERS):
+                (item,), (within,) = self.dice.choices([*STOCK], [6, 3, 1]), self.dice.choices(["1 day", "1 s", "0"], [7, 2, 1])
+                customer, amount = str(self.dice.randrange(3 * ORDERS)), self.dice.choice([10, 400, 2000])
+                self.place_order(db, customer, item, self.dice.randint(1, 3), amount, within)
 
-    def outage_beyond_retention(self):
-        self.close()
+    @contextlib.contextmanager
+    def paused(self, service):
+        service.sql("SELECT outbox.pause_subscription(%s)", [service.name])
+        yield
+        service.sql("SELECT outbox.resume_subscription(%s)", [service.name])
+
+    @contextlib.contextmanager
+    def before_undo(self, service):
+        """Yields an order for which the service has done its part in time. After the block, the other service refuses it."""
         self.allow("1 day")
-        order = self.place_orders()
-        self.wait(f"SELECT status = 'paying' FROM orders WHERE id = {order}")
-        self.order.sql("SELECT outbox.roll()")
-        self.wait(f"SELECT count(*) = 0 FROM outbox.messages WHERE key = '{order}'")
-        self.allow("1 ms")
-        self.wait(f"SELECT status = 'cancelled' FROM orders WHERE id = {order}")
-        self.start_program()
+        with self.paused(self.payment if service is self.stock else self.stock):
+            order = self.place("stock = 'released'", amount=2000) if service is self.stock else self.place("payment = 'refunded'", "piano")
+            self.wait(order, DONE[service.name])
+            yield order
+        self.wait(order, UNDOING[service.name])
 
-    def double_the_answers(self):
-        self.dice.choice([self.stock, self.payment]).as_dba("SELECT outbox.replay('saga.acks', '-infinity', 'infinity')")
+    def add_bug(self, service, table, check):
+        self.set_attempts(service, 2)
+        service.sql(f"ALTER TABLE {table} ADD CONSTRAINT bug CHECK ({check}) NOT VALID")
 
-    def pause(self):
-        what = self.dice.choice(["topic('saga.payment')", "subscription('outbox.acks')"])
-        self.order.sql(f"SELECT outbox.pause_{what}")
-        self.place_orders()
-        self.order.sql(f"SELECT outbox.roll(), outbox.resume_{what}")
+    def fix_bug(self, service, table):
+        service.sql(f"ALTER TABLE {table} DROP CONSTRAINT bug")
+        self.set_attempts(service, 1000)
 
-    def resend(self):
+    def resend_dead_records(self):
         for service in self.services:
             service.sql("SELECT outbox.resend_records(name) FROM outbox.subscriptions")
 
-    def kill_a_process(self):
-        service, process = self.dice.choice(self.services), self.dice.choice(["worker", "consumer", "maintenance"])
+    def finish(self):
+        """One query looks at all places of an open command, since it moves from each to the next."""
+        unfinished = f"""SELECT key FROM outbox.missing_acks UNION ALL SELECT key FROM outbox.inbox
+                         UNION ALL SELECT 'an outcome' FROM outbox._outcome
+                         UNION ALL SELECT id::text FROM orders WHERE status = 'placed' OR {" OR ".join(UNDOING.values())}"""
+
+        def is_over():
+            self.resend_dead_records()
+            busy = "SELECT 1 FROM outbox.subscriptions WHERE lag + waiting + dead > 0"
+            return not any(service.as_dba(busy) for service in self.services) and not self.order.as_dba(unfinished)
+
+        wait_until(is_over, 30, lambda: f"{self.order.as_dba(unfinished)}\n{self.describe()}", interval=0.3)
+
+
+class Story(Saga):
+    """What can happen to a saga."""
+
+    def draw(self):
+        """Each kind of event once. In full size it meets each service that it can."""
+        consumers = [self.stock, self.payment]
+        events = [(self.bad_deploy_of_payment,), (self.bad_deploy_of_order,), (self.outage_of_payment,), (self.double_the_answers,)]
+        events += [(self.withdraw_and_discard, service) for service in consumers]
+        for event, services in (
+            (self.withdraw_and_resend, consumers),
+            (self.replace_relay, [its for its in self.services if its.has_relay]),
+            (self.relay_of_order_is_away, [self.order] if self.order.has_relay else []),
+            (self.relay_of_consumer_is_away, [its for its in consumers if its.has_relay]),
+            (self.kill_a_process, [its for its in self.services if not its.has_relay]),
+            (self.kill_server, self.services),
+            (self.kill_program, self.services),
+        ):
+            events += [(event, service) for service in self.dice.sample(services, len(services))[: size(1, 3)]]
+        events += size([], [(self.kill_the_broker,), (self.resend_dead_records,)])
+        self.dice.shuffle(events)
+        return events
+
+    def bad_deploy_of_payment(self):
+        """A payment and a refund fail after they have called the provider."""
+        with self.before_undo(self.payment) as refunded:
+            self.add_bug(self.payment, "payments", "false")
+        self.wait(self.place("payment = 'refunded'"), "status = 'cancelled'")
+        self.wait_missing(refunded, "state = 'failed'")
+        self.fix_bug(self.payment, "payments")
+
+    def bad_deploy_of_order(self):
+        self.add_bug(self.order, "orders", "status = 'placed'")
+        self.wait(self.place("true"), "id::text IN (SELECT key FROM outbox.dead_records)")
+        self.fix_bug(self.order, "orders")
+
+    def outage_of_payment(self):
+        """It lasts beyond timeouts, deadlines and retention."""
+        with self.before_undo(self.payment) as refunded:
+            self.payment.kill_program()
+        late = self.place("payment = 'refunded'")
+        # This one is like a dead record that is resent after its deadline: the attempt is the first, but the card is charged.
+        charged = self.place("payment = 'refunded'", within="-1 day")
+        runpy.run_path(EXAMPLE / "provider.py")["charge"](f"pay-{charged}", "solvent", 1)
+        if not self.order.has_relay:
+            self.order.as_dba("SELECT outbox.roll()")
+            self.wait(late, "id::text NOT IN (SELECT key FROM outbox.messages)")
+        self.allow("1 ms", self.payment)
+        self.wait(late, "status = 'cancelled'")
+        self.wait_missing(refunded, "state = 'late'")
+        self.payment.start_program()
+
+    def withdraw(self, service, call, end):
+        """Takes new orders, and a release or a refund."""
+        with self.before_undo(service) as undone:
+            self.order.at_publisher(f"SELECT outbox.pause_topic('{service.topic}')")
+        self.place_some()
+        order = self.place(end)
+        self.order.wait_publisher(f"SELECT count(DISTINCT key) = 2 FROM outbox.parked_messages WHERE key IN ('{undone}', '{order}')")
+        assert self.order.at_publisher(f"SELECT outbox.withdraw_all('{service.topic}', 'a bad deploy') >= 2")
+        self.order.at_publisher(f"SELECT outbox.resume_topic('{service.topic}')")
+        self.order.wait_publisher("SELECT count(*) = 0 FROM outbox.sources WHERE rules_saved IS NOT TRUE")
+        assert self.order.at_publisher(f"SELECT outbox.{call} >= 2")
+        self.order.wait_published()
+        self.wait(order, end)
+
+    def withdraw_and_discard(self, service):
+        self.withdraw(service, f"discard_all('{service.topic}', 'wrong')", f"status = 'cancelled' AND {service.name} = 'asked'")
+
+    def withdraw_and_resend(self, service):
+        self.withdraw(service, f"resend_all('{service.topic}')", "status = 'confirmed'")
+
+    def replace_relay(self, service):
+        service.lose_relay()
+        service.start_relay()
+
+    def relay_of_order_is_away(self, service):
+        """An answer that lies in Kafka meanwhile is not late."""
+        self.allow("1 day")
+        with self.paused(self.payment):
+            order = self.place("status = 'confirmed'")
+            self.wait(order, DONE["stock"])
+            service.wait_published()
+            service.lose_relay()
+        wait_until(lambda: self.payment.sql("SELECT 1 FROM payments WHERE order_id = %s", [order]), 30, self.describe)
+        self.payment.wait_published()
+        self.allow("1 ms")
+        self.place_some()
+        service.start_relay()
+        self.wait(order, "status <> 'placed'")
+
+    def relay_of_consumer_is_away(self, service):
+        service.lose_relay()
+        self.allow("1 ms", service)
+        self.wait(self.place(f"{service.name} IN ('released', 'refunded')"), "status = 'cancelled'")
+        service.start_relay()
+
+    def double_the_answers(self):
+        producer = confluent_kafka.Producer({"bootstrap.servers": self.kafka.bootstrap})
+        for record in self.kafka.read_all("saga.acks"):
+            producer.produce("saga.acks", record.value, record.key, headers=record.headers)
+        assert producer.flush(120) == 0
+
+    def double_the_undoing(self):
+        """As if each release and refund had been discarded although Kafka had it."""
+        self.order.sql("""SELECT outbox.enqueue('saga.stock', orders, id, '{"command": "release"}') FROM orders WHERE stock = 'released'""")
+        self.order.sql("""SELECT outbox.enqueue('saga.payment', orders, id, '{"command": "refund"}') FROM orders
+                          WHERE payment = 'refunded'""")
+
+    def kill_a_process(self, service):
+        process = self.dice.choice(["worker", "consumer", "maintenance"])
         pids = service.wait_process(process)
         os.kill(pids[0], self.dice.choice([signal.SIGTERM, signal.SIGKILL]))
         service.wait_process(process, other_than=pids)
 
-    def kill_a_server(self):
-        cluster = self.dice.choice(self.services).cluster
-        cluster.kill9()
-        cluster.start()
+    def kill_server(self, service):
+        service.cluster.kill9()
+        service.cluster.start()
 
-    def kill_the_program(self):
-        self.close()
-        self.start_program()
+    def kill_program(self, service):
+        service.kill_program()
+        service.start_program()
 
     def kill_the_broker(self):
         self.kafka.kill()
         self.kafka.start()
 
-    def finish(self):
-        """A repeat may still be on its way when the last order has ended, and must have had its chance to do harm."""
-        wait_until(lambda: self.resend() or not self.order.sql("TABLE outbox.missing_acks"), 300, self.describe, interval=0.5)
-        for call in ("drain('3 min')", "wait_consumed(timeout => '3 min')"):
-            assert all(service.as_dba(f"SELECT outbox.{call}")[0][0] for service in self.services)
 
-
-def check_orders(order):
-    final = dict(order.sql("SELECT id, status FROM orders"))
-    ways = dict(order.sql("SELECT id, array_agg(status ORDER BY n) FROM history GROUP BY 1"))
-    assert ways == {number: WAYS[status] for number, status in final.items()}
-    assert {"confirmed", "cancelled"} <= set(final.values())
-    assert order.sql("SELECT DISTINCT status, refund FROM orders WHERE refund IS NOT NULL") == [("cancelled", "done")]
+def check_orders(saga):
+    assert saga.order.sql("TABLE history ORDER BY id") == saga.order.sql("SELECT id, status FROM orders ORDER BY id")
+    for order, end in saga.ends.items():
+        assert saga.order.sql(f"SELECT * FROM orders WHERE id = {order} AND NOT ({end})") == [], end
 
 
 def check_money_and_stock(saga):
     def confirmed(columns):
-        return dict(saga.order.sql(f"SELECT {columns} FROM orders WHERE status = 'confirmed' GROUP BY 1"))
+        return set(saga.order.sql(f"SELECT {columns} FROM orders WHERE status = 'confirmed'"))
 
-    by_first = "GROUP BY 1 HAVING sum(amount) <> 0"
-    assert dict(saga.payment.sql(f"SELECT order_id, sum(amount) FROM payments {by_first}")) == confirmed("id, sum(amount)")
-    with contextlib.closing(sqlite3.connect(saga.provider)) as provider:
-        charged = dict(provider.execute(f"SELECT customer, sum(amount) FROM charges WHERE accepted {by_first}"))
-    assert charged == confirmed("customer, sum(amount)")
-    sold = collections.Counter(confirmed("item, sum(quantity)"))
-    assert set(saga.stock.sql("TABLE stock")) == {(item, had - sold[item], 0, sold[item]) for item, had in STOCK.items()}
+    assert set(saga.payment.sql("SELECT order_id, amount FROM payments WHERE NOT refunded")) == confirmed("id, amount")
+    with contextlib.closing(sqlite3.connect(os.environ["PROVIDER_FILE"])) as provider:
+        charged = set(provider.execute("SELECT key, customer, amount FROM charges WHERE state = 'charged'"))
+    assert charged == confirmed("'pay-' || id, customer, amount")
+    assert set(saga.stock.sql("TABLE reservations")) == confirmed("id, item, quantity")
+    sold = collections.Counter(dict(saga.stock.sql("SELECT item, sum(quantity) FROM reservations GROUP BY item")))
+    assert dict(saga.stock.sql("TABLE stock")) == {item: had - sold[item] for item, had in STOCK.items()}
 
 
 @pytest.mark.long
-def test_each_order_is_confirmed_or_undone_and_money_and_stock_add_up(make_cluster, own_kafka, tmp_path):
-    with contextlib.closing(Saga(make_cluster, own_kafka, tmp_path / "provider")) as saga:
-        saga.wait(f"SELECT status = 'confirmed' FROM orders WHERE id = {saga.place_orders()}")
-        steps = [saga.bad_deploy_of_payment, saga.bad_deploy_of_order, saga.outage_beyond_retention, saga.double_the_answers, saga.pause]
-        steps += [saga.resend, saga.kill_a_process, saga.kill_a_process, saga.kill_a_server, saga.kill_the_program]
-        steps = size(steps, [*steps, saga.kill_the_broker] * 3)
-        saga.dice.shuffle(steps)
-        for step in steps:
-            saga.allow(saga.dice.choice(["1 ms", "1 s", "1 day"]))
-            saga.place_orders()
-            print(step.__name__, saga.order.sql("SELECT status, count(*) FROM orders GROUP BY 1"))
-            step()
-        saga.double_the_answers()
-        saga.finish()
-        check_orders(saga.order)
-        check_money_and_stock(saga)
-        for service in saga.services:
-            assert service.as_dba("TABLE outbox.inbox") == service.as_dba("TABLE outbox.failures") == []
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        pytest.param([OnPlain, OnExtension, OnPlain], id="mixture"),
+        pytest.param([OnExtension] * 3, id="extension", marks=pytest.mark.soak),
+        pytest.param([OnPlain] * 3, id="plain", marks=pytest.mark.soak),
+        pytest.param([WithCommand] * 3, id="command", marks=pytest.mark.soak),
+    ],
+)
+def test_each_order_is_confirmed_or_undone_and_money_and_stock_add_up(kinds, make_cluster, own_kafka, closing, tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(WORKER)
+    monkeypatch.setenv("PROVIDER_FILE", str(tmp_path / "provider"))
+    create_topics(own_kafka)
+    services = [closing(kind(name, make_cluster, own_kafka)) for kind, name in zip(kinds, ("order", "stock", "payment"), strict=True)]
+    story = Story(own_kafka, services)
+    story.wait(story.place("status = 'confirmed'"), "status <> 'placed'")
+    story.wait(story.place("(stock, payment) = ('expired', 'expired')", within="-1 day"), "'asked' NOT IN (stock, payment)")
+    for service in services:
+        story.set_attempts(service, 1000)
+    for event, *victims in story.draw():
+        for service in (story.stock, story.payment):
+            story.allow(story.dice.choice(["1 ms", "1 s", "1 day"]), service)
+        story.place_some()
+        print(event.__name__, *(its.name for its in victims), story.order.sql("SELECT status, count(*) FROM orders GROUP BY 1"))
+        event(*victims)
+    story.double_the_undoing()
+    story.finish()
+    check_orders(story)
+    check_money_and_stock(story)
+    for service in services:
+        service.wait_published()
+        assert service.as_dba("TABLE outbox.inbox") == service.as_dba("TABLE outbox.missing_acks") == []
+
+
+@pytest.mark.parametrize("kind", [pytest.param("extension", marks=pytest.mark.basic), pytest.param("plain", marks=pytest.mark.soak)])
+def test_the_script_of_the_example_plays_an_order_for_each_end(kind, make_cluster, embedded):
+    create_topics(embedded)
+    cluster = make_cluster(WITHOUT_LIBRARY if kind == "plain" else {"max_worker_processes": 16})
+    cluster.sql(ADMIN)
+    user, script = ("admin", [script_path()]) if kind == "plain" else ("postgres", [])
+    environment = cluster.environment() | {"PATH": f"{bindir()}:{os.environ['PATH']}", "PGUSER": user}
+    subprocess.run([EXAMPLE / "run", embedded.bootstrap, *script], env=environment, check=True)
+    first, *others = cluster.sql("SELECT status, stock, payment FROM orders ORDER BY id", dbname="saga_order")
+    assert first in [("cancelled", "released", "expired"), ("cancelled", "expired", "expired")]
+    assert others == [("confirmed", "reserved", "paid"), ("cancelled", "released", "refused"), ("cancelled", "refused", "refunded")]
+    assert cluster.sql("TABLE stock", dbname="saga_stock") == [("kettle", 3)]
