@@ -38,7 +38,7 @@ demo:
 	@KEEP=$(KEEP) demo/run
 
 saga:
-	@demo/run saga
+	@MANAGED=$(MANAGED) demo/run saga
 
 docs:
 	@test/setup docs
