@@ -47,7 +47,8 @@ CREATE FUNCTION outbox.nack(message_id uuid, consumer text, error_code text DEFA
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  PERFORM outbox._require_answering_role('outbox.nack'), outbox._check_answer(message_id, consumer);
+  PERFORM outbox._require_answering_role('outbox.nack');
+  PERFORM outbox._check_answer(message_id, consumer);
   IF error_code <> '' THEN
     PERFORM outbox._check_name('error_code', error_code);
   END IF;

@@ -17,7 +17,8 @@ CREATE FUNCTION outbox.waive_ack(message_id uuid, consumer text, reason text) RE
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 BEGIN
-  PERFORM outbox._require_operator(), outbox._check_waiver(message_id::text, consumer, reason);
+  PERFORM outbox._require_operator();
+  PERFORM outbox._check_waiver(message_id::text, consumer, reason);
   IF NOT outbox._take_missing_ack(message_id, consumer) THEN
     RETURN false;
   END IF;
@@ -33,7 +34,8 @@ CREATE FUNCTION outbox.waive_acks(topic text, consumer text, reason text, until 
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 BEGIN
-  PERFORM outbox._require_operator(), outbox._check_waiver(topic, consumer, reason);
+  PERFORM outbox._require_operator();
+  PERFORM outbox._check_waiver(topic, consumer, reason);
   IF NOT EXISTS (SELECT FROM outbox._expected_ack AS expected WHERE expected.topic = $1 AND expected.consumer = $2) THEN
     RAISE undefined_object USING
       MESSAGE = format('"%s" is not expected to acknowledge topic "%s"', consumer, topic),

@@ -342,12 +342,12 @@ SHOW_ONLY_NAMES |= {"_is_bound", "_restored_tables", "_role_id_prefix", "_former
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way", "_bind_tables"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower", "_hold_topics", "_swap_rules", "_guard_topics", "_give_up"}
 OF_MONITORS |= {"_problem_of_followed", *(f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "captured_schemas"))}
-OF_PRODUCERS |= OF_MONITORS | {"reset_for_tests"}
-FILLING_INBOXES = {"_list_subscriptions", "_tend_subscription", "_store_batch", "_inbox_figures"}
+OF_PRODUCERS |= OF_MONITORS | {"reset_for_tests", "ack", "nack"}
+FILLING_INBOXES = {"_list_subscriptions", "_tend_subscription", "_store_batch", "_inbox_figures", "_tend_answers", "_note_discarded"}
 OF_RELAYS |= FILLING_INBOXES
 CALLS_OF_SUBSCRIBERS = {"_subscribe_inbox", "set_subscription", "set_consumer", "unsubscribe", "_seek_as_caller"}
 CALLS_OF_SUBSCRIBERS |= {"pause_subscription", "resume_subscription", "recover_subscription", "_add_record_as_caller"}
-CALLS_OF_SUBSCRIBERS |= {"receive", "complete", "fail", "snooze", "extend_lease"}
+CALLS_OF_SUBSCRIBERS |= {"receive", "complete", "fail", "snooze", "extend_lease", "subscribe_outcomes"}
 CALLS_OF_SUBSCRIBERS |= {"retry_record", "resend_record", "discard_record", "resend_records", "discard_records"}
 FOR_SUBSCRIPTIONS = CALLS_OF_SUBSCRIBERS | {"subscribe_inbox", "seek", "add_record_for_tests", "_text"}
 FOR_SUBSCRIPTIONS |= {f"SELECT on {name}" for name in ("backlog", "subscriptions", "inbox", "dead_records", "settled_dead_records")}
@@ -355,6 +355,8 @@ FOR_SUBSCRIPTIONS |= {"USAGE on schema", "DELETE on settled_dead_records"}
 OF_SUBSCRIBERS = FOR_SUBSCRIPTIONS | {"REFERENCES on a column of _subscription"}
 OF_OPERATORS = FOR_SUBSCRIPTIONS | {"REFERENCES on a column of _inbox_visit", "adopt", "cancel", "reschedule"}
 OF_OPERATORS |= {f"SELECT on {name}" for name in ("messages", "_outgoing", "scheduled_messages")}
+OF_OPERATORS |= {"expect_ack", "unexpect_ack", "set_ack_topic", "ack", "nack", "waive_ack", "waive_acks", "DELETE on waived_acks"}
+OF_OPERATORS |= {f"SELECT on {name}" for name in ("expected_acks", "missing_acks", "waived_acks")}
 STEPS = "SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^_' AND NOT prosecdef"
 
 
@@ -443,7 +445,7 @@ def calls_that_go_through(source, role):
     return passed - SHOW_ONLY_NAMES - {"_bind_tables"} - CALLS_OF_SUBSCRIBERS
 
 
-CALLS_OF_PRODUCERS = {"_enqueue", "cancel", "reschedule", "consume_once"}
+CALLS_OF_PRODUCERS = {"_enqueue", "cancel", "reschedule", "consume_once", "ack", "nack"}
 CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dead_letters", "_note_shape", "reset_for_tests"}
 CALLS_OF_RELAYS_IN_0_3 = {"_take", "_open_window", "_fetch", "_settle", "_tidy"}
 CALLS_OF_RELAYS = CALLS_OF_RELAYS_IN_0_3 | {"_count_waiting", "_captured_tables", "_table_to_compare", "_last_unpublished"}
@@ -472,6 +474,7 @@ def test_after_a_restore_without_privileges_nobody_else_sees_or_changes_a_subscr
     source.sql("GRANT USAGE ON SCHEMA outbox TO PUBLIC")
     arguments = {name: "'s'" for name in CALLS_OF_SUBSCRIBERS} | {
         "_subscribe_inbox": "'new', 't', 'earliest', 1, '1 s', '1 s', 1, '1 s', true",
+        "subscribe_outcomes": "'new', 't'",
         "_seek_as_caller": "'s', 'earliest', NULL",
         "_add_record_as_caller": "'s', 'x', NULL, NULL",
         "set_consumer": "'s', 'c'",
