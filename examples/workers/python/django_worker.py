@@ -58,6 +58,6 @@ def adopt_for_tests() -> None:
         cursor.execute("SELECT outbox.adopt()")
 
 
-def add_record_for_tests(subscription: str, payload: str | bytes, key: str | None = None) -> None:
+def add_record_for_tests(subscription: str, payload: str | bytes | None, key: str | None = None, headers: str | None = None) -> None:
     with connection.cursor() as cursor:
-        cursor.execute("SELECT outbox.add_record_for_tests(%s, %s, %s)", [subscription, payload, key])
+        cursor.execute("SELECT outbox.add_record_for_tests(%s, %s, %s, %s::jsonb)", [subscription, payload, key, headers])

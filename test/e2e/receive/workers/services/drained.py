@@ -25,7 +25,7 @@ if sys.argv[1] == "django":
     with transaction.atomic():  # As in a TestCase.
         if "clone" in sys.argv:
             adopt_for_tests()
-        add_record_for_tests("deposits", "7", "cy")
+        add_record_for_tests("deposits", "7", "cy", '{"type": "deposit"}')
         add_record_for_tests("refunds", b"2", "cy")
         Command.worker.drain()
         assert Balance.objects.get().balance == 5
