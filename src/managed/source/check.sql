@@ -35,6 +35,19 @@ BEGIN
 END
 $$;
 
+CREATE OR REPLACE FUNCTION outbox._warn_of_hex(payload bytea) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF encode(substr(payload, 3), 'escape') COLLATE "C" ~ '^[0-9a-fA-F]+$' THEN
+    RAISE WARNING USING
+      MESSAGE = 'payload looks like bytes that were turned into text',
+      DETAIL = E'It is "\\x" and hex digits, and Kafka gets these characters, not the bytes that they stand for.',
+      HINT = 'Pass a string, or cast the parameter to bytea.';
+  END IF;
+END
+$$;
+
 -- Returns the bytes of names and values, and 8 more for each header. An empty array makes no header, but its name is stored, so it counts.
 CREATE OR REPLACE FUNCTION outbox._check_headers(headers jsonb) RETURNS bigint
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
@@ -71,15 +84,37 @@ BEGIN
 END
 $$;
 
+-- outbox._check_headers() for ordinary headers, by expressions alone; NULL for all others. Those are an object of
+-- strings, without an escape or a name of ours. Its text has exactly 8 bytes of punctuation for each header, and a
+-- number or a boolean lacks the 2 quotes. Its callers have set the search_path.
+CREATE OR REPLACE FUNCTION outbox._size_of_plain_headers(headers jsonb) RETURNS bigint
+LANGUAGE plpgsql STABLE
+AS $$
+DECLARE
+  whole text COLLATE "C" := headers::text;
+  other_types jsonb;
+BEGIN
+  IF whole NOT LIKE '{"%' OR whole LIKE ANY (ARRAY['%"outbox-%', '%"id": %', E'%\\\\%']) THEN
+    RETURN NULL;
+  ELSIF NOT headers @? 'strict $.*.type() ? (@ != "string")' THEN
+    RETURN length(convert_to(whole, 'UTF8'))::bigint;
+  END IF;
+  other_types := jsonb_path_query_array(headers, 'strict $.*.type() ? (@ != "string")');
+  RETURN CASE WHEN other_types <@ '["number", "boolean"]'
+              THEN length(convert_to(whole, 'UTF8')) + 2 * jsonb_array_length(other_types) END;
+END
+$$;
+
+-- Its callers have set the search_path.
 CREATE OR REPLACE FUNCTION outbox._with_transaction_headers(own jsonb, setting text) RETURNS jsonb
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+LANGUAGE plpgsql STABLE
 AS $$
 DECLARE
   general jsonb := nullif(nullif(btrim(setting, E' \t\r\n'), '')::jsonb, 'null');
 BEGIN
   IF general IS NULL OR jsonb_typeof(own) <> 'object' THEN
     RETURN own;
-  ELSIF outbox._check_headers(general) > 32768 THEN
+  ELSIF coalesce(outbox._size_of_plain_headers(general), outbox._check_headers(general)) > 32768 THEN
     RAISE program_limit_exceeded USING
       MESSAGE = 'outbox.headers is too large', DETAIL = 'Names and values together may have 32768 bytes.', HINT = 'Put large data into the payload.';
   END IF;

@@ -7,7 +7,11 @@ LANGUAGE sql VOLATILE AS $$
                                         PLACING substr(int8send(floor(date_part('epoch', $1) * 1000)::bigint), 3) FROM 1), 52, 1), 53, 1), 'hex')::uuid
 $$;
 
--- Its two callers have become the owner and set the search_path. `given` is the message_id of an INSERT.
+-- Its callers have become the owner and set the search_path. `given` is the message_id of an INSERT.
+--
+-- Each transaction of the application pays for this function. A query costs many times an expression, and an
+-- expression is prepared anew in each transaction that reaches it. So a small test lets the usual message pass, and
+-- leaves all others to the full check.
 CREATE OR REPLACE FUNCTION outbox._store(topic text, payload bytea, is_text boolean, key bytea, headers jsonb, publish_at timestamptz,
                                          dedup_key text, given uuid) RETURNS uuid
 LANGUAGE plpgsql VOLATILE
@@ -15,32 +19,41 @@ AS $$
 DECLARE
   moment timestamptz := clock_timestamp();
   size bigint := coalesce(length(payload), 0)::bigint + coalesce(length(key), 0);
+  headers_size bigint;
   made uuid;
   seen record;
 BEGIN
-  IF topic IS NULL OR topic COLLATE "C" ~ '[^a-zA-Z0-9._-]' OR octet_length(topic) NOT BETWEEN 1 AND 249 OR topic IN ('.', '..') THEN
-    PERFORM outbox._refuse_topic(topic);
-  ELSIF right(topic, 8) = '._tables' COLLATE "C" THEN
+  IF (topic COLLATE "C" ~ '^[a-zA-Z0-9._-]*[a-zA-Z0-9_-]$' AND octet_length(topic) <= 249) IS NOT TRUE THEN
+    PERFORM outbox._check_topic_name(topic);
+  END IF;
+  IF topic COLLATE "C" LIKE '%.#_tables' ESCAPE '#' THEN
     PERFORM outbox._refuse_reserved(topic);
   END IF;
-  IF headers IS NOT NULL OR current_setting('outbox.headers', true) <> '' THEN
-    headers := outbox._with_transaction_headers(nullif(headers, 'null'), current_setting('outbox.headers', true));
-    IF headers ?| '{outbox-partition, outbox-timestamp}' AND jsonb_typeof(headers) = 'object' THEN
-      headers := outbox._with_plain_placement(headers);
+  IF current_setting('outbox.headers', true) <> '' THEN
+    headers := outbox._with_transaction_headers(nullif(headers, 'null'), current_setting('outbox.headers'));
+  END IF;
+  IF headers IS NOT NULL THEN
+    headers_size := outbox._size_of_plain_headers(headers);
+    IF headers_size IS NULL THEN
+      headers := nullif(headers, 'null');
+      IF headers ?| '{outbox-partition, outbox-timestamp}' AND jsonb_typeof(headers) = 'object' THEN
+        headers := outbox._with_plain_placement(headers);
+      END IF;
+      headers_size := outbox._check_headers(headers);
     END IF;
-    size := size + CASE WHEN headers IS NULL THEN 0 ELSE outbox._check_headers(headers) END;
+    size := size + headers_size;
   END IF;
   IF size > 1000 THEN
-    PERFORM outbox._check_size(topic, size);
+    PERFORM FROM outbox.settings WHERE one_row AND size <= max_message_bytes;
+    IF NOT FOUND THEN
+      PERFORM outbox._check_size(topic, size);
+    END IF;
   END IF;
   IF current_setting('transaction_read_only') = 'on' THEN
     PERFORM outbox._require_read_write('outbox.enqueue()');
   END IF;
-  IF is_text AND substr(payload, 1, 2) = decode('5c78', 'hex') AND encode(substr(payload, 3), 'escape') COLLATE "C" ~ '^[0-9a-fA-F]+$' THEN
-    RAISE WARNING USING
-      MESSAGE = 'payload looks like bytes that were turned into text',
-      DETAIL = E'It is "\\x" and hex digits, and Kafka gets these characters, not the bytes that they stand for.',
-      HINT = 'Pass a string, or cast the parameter to bytea.';
+  IF is_text AND substr(payload, 1, 2) = decode('5c78', 'hex') THEN
+    PERFORM outbox._warn_of_hex(payload);
   END IF;
   made := outbox._new_id(moment);
   IF given IS NOT NULL THEN
@@ -57,8 +70,10 @@ BEGIN
   END IF;
   IF publish_at IS NULL THEN
     INSERT INTO outbox._outgoing VALUES (nextval('outbox._message_id'), pg_current_xact_id(), moment, made, size, $3, $1, $4, $2, $5);
-    PERFORM outbox._await_answers(made, currval('outbox._message_id'), moment, $1, key, $5)
-    FROM outbox._expected_ack AS expected WHERE expected.topic = $1 LIMIT 1;
+    PERFORM FROM outbox._expected_ack AS expected WHERE expected.topic = $1;
+    IF FOUND THEN
+      PERFORM outbox._await_answers(made, currval('outbox._message_id'), moment, topic, key, headers);
+    END IF;
   ELSE
     INSERT INTO outbox._scheduled VALUES ($6, nextval('outbox._message_id'), made, size, $3, $1, $4, $2, $5, $7);
   END IF;

@@ -51,3 +51,6 @@ IF installed < '{0,9}' THEN
 
 @INCLUDE src/receive/ack/outcome/tables.sql
 END IF;
+
+-- enqueue reads these two. They are too small for autovacuum, and without statistics it would take their indexes.
+ANALYZE outbox.settings, outbox._expected_ack;
