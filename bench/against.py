@@ -91,8 +91,12 @@ def far(both: Both) -> Iterator[str]:
 
 def orders(both: Both) -> Iterator[str]:
     topics = {stage: transactions.prepare(stage) for stage in both}
-    runs = in_turns(both, lambda stage: transactions.once(stage, topics[stage], SECONDS))
-    yield row(transactions.WHAT, runs, lambda run: run[0] / run[1], "{:.2f}", "more")
+
+    def of(message: transactions.Message) -> str:
+        runs = in_turns(both, lambda stage: transactions.once(stage, topics[stage], message, SECONDS))
+        return row(f"{transactions.WHAT}, {message.name}", runs, lambda run: run[0] / run[1], "{:.2f}", "more")
+
+    yield from map(of, transactions.MESSAGES)
 
 
 def captured(both: Both) -> Iterator[str]:

@@ -6,12 +6,14 @@ import release
 import transactions
 from report import Line, at_most
 from stage import Stage, median
+from transactions import USUAL
 
 SESSIONS = 101
 VALUES = "'{topic}', repeat('x', 200), 'key-{number}'"
 YARDSTICK = f"INSERT INTO bench_message (topic, payload, key) VALUES ({VALUES})"
 CALLS = {
     "enqueue": (f"SELECT outbox.enqueue({VALUES})", 1.5),
+    f"enqueue of {USUAL.name}": ("{usual}", 4),
     "enqueue with dedup_key": (f"SELECT outbox.enqueue({VALUES}, dedup_key => '{{number}}')", 4),
     "INSERT INTO outbox.messages": (f"INSERT INTO outbox.messages (topic, payload, key) VALUES ({VALUES})", 4),
     "INSERT into a captured table": ("INSERT INTO bench_captured VALUES ({number}, repeat('x', 200))", 4),
@@ -45,7 +47,11 @@ def measure(stage: Stage) -> list[Line]:
     with Stage(stage.kafka) as ours, Stage(stage.kafka, release.install("0.6")) as released:
         topics = {side: prepare(side) for side in (ours, released)}
         turns = [
-            [first_ms(side, statement.format(topic=topic, number=number)) for side, topic in topics.items() for statement in statements]
+            [
+                first_ms(side, statement.format(topic=topic, number=number, usual=USUAL.enqueue(topic, str(number))))
+                for side, topic in topics.items()
+                for statement in statements
+            ]
             for number in range(SESSIONS)
         ]
     medians = [*map(median, zip(*turns, strict=True))]

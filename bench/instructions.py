@@ -9,6 +9,7 @@ from harness import Cluster, install_outbox
 from harness.cluster import bindir
 from report import Line, at_most
 from stage import PARTITIONS, SETTINGS, Stage
+from transactions import SMALL, USUAL, Message
 
 MESSAGES = 300
 RELEASES = os.environ.get("BENCH_RELEASES", "0.6 0.5 0.4").split()  # The target is against the first.
@@ -29,9 +30,9 @@ def tell_callgrind(cluster: Cluster, pids: list[int], *command: str) -> None:
         cluster.run("/usr/bin/vgdb", f"--pid={pid}", *command)
 
 
-def send_one_by_one(session: psycopg.Connection, watcher: psycopg.Connection, topic: str, count: int) -> None:
+def send_one_by_one(session: psycopg.Connection, watcher: psycopg.Connection, topic: str, message: Message, count: int) -> None:
     for key in range(count):
-        session.execute("SELECT outbox.enqueue(%s, repeat('x', 200), %s)", [topic, str(key)])
+        session.execute(f"SELECT outbox.enqueue(%s, repeat('x', {message.size}), %s, {message.headers}::jsonb)", [topic, str(key)])
         watcher.execute("SELECT outbox.drain('1 minute')")
 
 
@@ -39,9 +40,9 @@ def total_in(dump: pathlib.Path) -> int:
     return next(int(line.split()[1]) for line in dump.read_text().splitlines() if line.startswith("totals:"))
 
 
-def count(stage: Stage, version: str | None) -> list[float]:
+def count(stage: Stage, version: str | None, message: Message) -> list[float]:
     """For each message: of the session, and of the worker's main thread. The other threads are librdkafka's."""
-    topic = stage.kafka.create_topic(f"bench-instructions-{version}", PARTITIONS)
+    topic = stage.kafka.create_topic(f"bench-instructions-{version}-{message.size}", PARTITIONS)
     with Cluster(SETTINGS, pg_config=version and release.install(version)) as cluster:
         install_outbox(cluster, stage.kafka)
         cluster.stop()
@@ -49,19 +50,23 @@ def count(stage: Stage, version: str | None) -> list[float]:
         session, watcher = cluster.connect(autocommit=True), cluster.connect(autocommit=True)
         pids = [session.info.backend_pid, cluster.wait_worker()]
         tell_callgrind(cluster, pids, "instrumentation", "on")
-        send_one_by_one(session, watcher, topic, 30)
+        send_one_by_one(session, watcher, topic, message, 30)
         tell_callgrind(cluster, pids, "zero")
-        send_one_by_one(session, watcher, topic, MESSAGES)
+        send_one_by_one(session, watcher, topic, message, MESSAGES)
         tell_callgrind(cluster, pids, "dump")
         return [total_in(cluster.folder / f"count.{pid}.1-01") / MESSAGES for pid in pids]
 
 
-def measure(stage: Stage) -> list[Line]:
-    counts = [count(stage, version) for version in (None, *RELEASES)]
+def lines_of(stage: Stage, message: Message) -> list[Line]:
+    counts = [count(stage, version, message) for version in (None, *RELEASES)]
     (ours, _), (released, _) = counts[:2]
     lines = [
-        Line(f"instructions of {process} for one message: this code; {'; '.join(RELEASES)}", "; ".join(f"{one:,.0f}" for one in figures))
+        Line(f"instructions of {process} for {message.name}: this code; {'; '.join(RELEASES)}", "; ".join(f"{one:,.0f}" for one in figures))
         for process, figures in zip(("the session", "the worker"), zip(*counts, strict=True), strict=True)
     ]
-    what = f"instructions of an enqueue with its commit / {RELEASES[0]}'s"
+    what = f"instructions of an enqueue with its commit / {RELEASES[0]}'s, {message.name}"
     return [*lines, at_most(what, ours / released, f"{ours:,.0f} / {released:,.0f}", TARGET)]
+
+
+def measure(stage: Stage) -> list[Line]:
+    return [*lines_of(stage, SMALL), *lines_of(stage, USUAL)]

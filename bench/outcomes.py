@@ -21,18 +21,15 @@ STORED = "SELECT consumed FROM outbox._subscription WHERE name = 'bench'"
 HAS_READ = "SELECT coalesce(sum(next), 0) FROM outbox._position WHERE subscription = 'outbox.acks'"
 
 
-def orders(stage: Stage, source: Source) -> Line:
+def orders(stage: Stage, source: Source, message: transactions.Message) -> Line:
     def rate(topic: str) -> float:
-        script, clients = transactions.ENQUEUE.format(topic=topic), transactions.CLIENTS
-        output = relay.pgbench(source, script, "-c", clients, "-j", clients, "-T", transactions.SECONDS)
-        source.wait_empty()
-        return transactions.rate_in(output)
+        return relay.published_orders(source, message.enqueue(topic))
 
     expecting, plain = stage.topic(), stage.topic()
     source.sql("SELECT outbox.expect_ack(%s, 'bench', '1 day')", [expecting])
     turns = [(rate(expecting), rate(plain)) for _ in range(TURNS)]
     source.sql("SELECT outbox.unexpect_ack(%s, 'bench')", [expecting])
-    return compared("an order's transaction on a source, expecting an answer / expecting none", turns, 0.8)
+    return compared(f"an order's transaction on a source, expecting an answer / expecting none, {message.name}", turns, 0.8)
 
 
 def answered(stage: Stage, ids: list[tuple[str]]) -> str:
@@ -83,6 +80,7 @@ def measure(stage: Stage) -> list[Line]:
     with relay.new_source() as source:
         source.add_to(stage.cluster)
         stage.sql("SELECT outbox.allow_reading(%s, '{bench-*}')", [source.dbname])
-        lines = [orders(stage, source), *beside_filling(stage, source, (source.cluster, source.dbname), "at a source")]
+        lines = [orders(stage, source, message) for message in transactions.MESSAGES]
+        lines += beside_filling(stage, source, (source.cluster, source.dbname), "at a source")
         stage.sql("SELECT outbox.drop_source(%s)", [source.dbname])
         return [*lines, *beside_filling(stage, source, (stage.cluster, "postgres"), "in the extension")]

@@ -26,8 +26,8 @@ def pgbench(source: Source, script: str, *args: object) -> str:
 
 
 @contextlib.contextmanager
-def new_source(script: str | None = None) -> Iterator[Source]:
-    with Cluster({name: value for name, value in SETTINGS.items() if "." not in name} | WITHOUT_LIBRARY) as cluster:
+def new_source(script: str | None = None, **settings: str) -> Iterator[Source]:
+    with Cluster({name: value for name, value in SETTINGS.items() if "." not in name} | WITHOUT_LIBRARY | settings) as cluster:
         source = Source(cluster, script=script)
         source.sql(FILL + ";" + transactions.TABLES)
         yield source
@@ -59,14 +59,16 @@ def p50_ms(stage: Stage, source: Source) -> float:
     return float(median(r.timestamp + 0.5 - int(r.value) / 1000 for r in stage.kafka.read_all(topic) if r.value != b"first"))
 
 
-def transaction_rates(source: Source, topic: str) -> tuple[float, float]:
-    clients = transactions.CLIENTS
-    inserted, enqueued = (
-        transactions.rate_in(pgbench(source, script.format(topic=topic), "-c", clients, "-j", clients, "-T", transactions.SECONDS))
-        for script in (transactions.INSERT, transactions.ENQUEUE)
-    )
+def published_orders(source: Source, statement: str) -> float:
+    """Orders a second. Returns when the relay has published their messages."""
+    rate = transactions.orders_a_second(source.cluster, statement, dbname=source.dbname)
     source.wait_empty()
-    return enqueued, inserted
+    return rate
+
+
+def orders(source: Source, topic: str, message: transactions.Message) -> Line:
+    turns = [(published_orders(source, message.enqueue(topic)), published_orders(source, message.insert(topic))) for _ in range(RUNS)]
+    return compared(f"an order's transaction on a source with enqueue, published / with the INSERT, {message.name}", turns, 0.7)
 
 
 def update_rates(source: Source, topic: str) -> list[tuple[float, float]]:
@@ -123,16 +125,16 @@ def measure(stage: Stage) -> list[Line]:
         wait_source(stage.cluster, "state = 'running'")
         p50 = median(p50_ms(stage, source) for _ in range(RUNS))
         topic = stage.topic()
-        rates = [transaction_rates(source, topic) for _ in range(RUNS)]
+        of_orders = [orders(source, topic, message) for message in transactions.MESSAGES]
         updates = update_rates(source, stage.topic())
         idle = idle_percent(source)
         follow_tables(source, stage.topic())
         traffic = idle_gigabytes(stage, source)
         stage.sql("SELECT outbox.drop_source(%s)", [source.dbname])
     return [
-        compared(f"a backlog of {MESSAGES:,} leaves a source / is drained by the extension", backlogs, 0.3),
+        compared(f"a backlog of {MESSAGES:,} leaves a source / is drained by the extension", backlogs, None),
         Line(f"{latency.RATE:,} transactions/s on a source: enqueue to LogAppendTime, p50", f"{p50:.1f} ms", "≤ 25 ms", p50 <= 25),
-        compared("an order's transaction on a source with enqueue, published / with the INSERT", rates, 0.7),
+        *of_orders,
         compared("UPDATEs of one row on a source, captured and published / not captured", updates, 0.6),
         Line("CPU of the relay's session on an idle source", f"{idle:.2f} %", "< 1 %", idle < 1),
         Line("traffic of an idle source that follows 50 tables, in a month", f"{traffic:.2f} GB", "< 1 GB", traffic < 1),

@@ -30,9 +30,10 @@ def ratio_of(ours: float, other: float) -> str:
     return f"{ours / other:.2f} ({ours:,.0f}/s / {other:,.0f}/s)"
 
 
-def compared(what: str, turns: list[tuple[float, float]], least: float) -> Line:
+def compared(what: str, turns: list[tuple[float, float]], least: float | None) -> Line:
     ours, other = map(median, zip(*turns, strict=True))
-    return Line(what, ratio_of(ours, other), str(least), ours / other >= least)
+    result = ratio_of(ours, other)
+    return Line(what, result) if least is None else Line(what, result, str(least), ours / other >= least)
 
 
 def at_most(what: str, ratio: float, figures: str, most: float | None) -> Line:

@@ -1,6 +1,8 @@
 """Orders a second of two clients: each transaction has an enqueue that is published, or an INSERT that nobody publishes."""
 
+import json
 import re
+from typing import NamedTuple
 
 from harness import Cluster
 from report import Line, compared
@@ -18,14 +20,34 @@ CREATE TABLE IF NOT EXISTS bench_order (
   id bigserial PRIMARY KEY, customer integer NOT NULL, amount numeric NOT NULL, created_at timestamptz NOT NULL DEFAULT now());
 CREATE TABLE IF NOT EXISTS bench_message (
   id bigserial PRIMARY KEY, message_id uuid NOT NULL UNIQUE DEFAULT gen_random_uuid(), topic text NOT NULL, key text, payload text,
-  status text NOT NULL DEFAULT 'pending', created_at timestamptz NOT NULL DEFAULT now());
+  headers jsonb, status text NOT NULL DEFAULT 'pending', created_at timestamptz NOT NULL DEFAULT now());
 CREATE INDEX IF NOT EXISTS bench_message_status ON bench_message (status, created_at);
 """
 
 ORDER = "\\set i random(0, 9999)\nBEGIN;\nINSERT INTO bench_order (customer, amount) VALUES (:i, 19.99);\n{message};\nCOMMIT;\n"
-ARGUMENTS = "'{topic}', lpad((:i)::text, 200, 'x'), 'key-' || :i"
-INSERT = ORDER.format(message=f"INSERT INTO bench_message (topic, payload, key) VALUES ({ARGUMENTS})")
-ENQUEUE = ORDER.format(message=f"SELECT outbox.enqueue({ARGUMENTS})")
+HEADERS = {"type": "OrderPlaced", "content-type": "application/json", "traceparent": f"00-{'0af76519' * 4}-b7ad6b7169203331-01"}
+
+
+class Message(NamedTuple):
+    """Its statements take the number of the message from `i`, which is by default a variable of pgbench."""
+
+    name: str
+    size: int
+    headers: str
+
+    def arguments(self, topic: str, i: str) -> str:
+        return f"'{topic}', lpad(({i})::text, {self.size}, 'x'), 'key-' || {i}, {self.headers}::jsonb"
+
+    def insert(self, topic: str, i: str = ":i") -> str:
+        return f"INSERT INTO bench_message (topic, payload, key, headers) SELECT {self.arguments(topic, i)}"
+
+    def enqueue(self, topic: str, i: str = ":i") -> str:
+        return f"SELECT outbox.enqueue({self.arguments(topic, i)})"
+
+
+SMALL = Message("200 bytes", 200, "NULL")
+USUAL = Message("1,500 bytes and three headers", 1500, f"'{json.dumps(HEADERS)}'")
+MESSAGES = (SMALL, USUAL)
 
 
 def pgbench(cluster: Cluster, script: str, *args: object, dbname: str = "postgres") -> str:
@@ -42,6 +64,10 @@ def rate_in(output: str) -> float:
     return float(found[1])
 
 
+def orders_a_second(cluster: Cluster, statement: str, seconds: int = SECONDS, dbname: str = "postgres") -> float:
+    return rate_in(pgbench(cluster, ORDER.format(message=statement), "-c", CLIENTS, "-j", CLIENTS, "-T", seconds, dbname=dbname))
+
+
 def tps(stage: Stage, script: str, seconds: int) -> float:
     return rate_in(pgbench(stage.cluster, script, "-c", CLIENTS, "-j", CLIENTS, "-T", seconds))
 
@@ -50,16 +76,16 @@ def prepare(stage: Stage) -> str:
     """Makes the tables, lets their files grow for the first time, and returns the topic."""
     stage.cluster.psql(TABLES)
     topic: str = stage.topic()
-    tps(stage, INSERT.format(topic=topic), 1)
-    tps(stage, ENQUEUE.format(topic=topic), 1)
+    orders_a_second(stage.cluster, SMALL.insert(topic), 1)
+    orders_a_second(stage.cluster, SMALL.enqueue(topic), 1)
     stage.drain()
     return topic
 
 
-def once(stage: Stage, topic: str, seconds: int = SECONDS) -> tuple[float, float]:
+def once(stage: Stage, topic: str, message: Message, seconds: int = SECONDS) -> tuple[float, float]:
     """Transactions a second with enqueue, and with the INSERT."""
-    inserted = tps(stage, INSERT.format(topic=topic), seconds)
-    enqueued = tps(stage, ENQUEUE.format(topic=topic), seconds)
+    inserted = orders_a_second(stage.cluster, message.insert(topic), seconds)
+    enqueued = orders_a_second(stage.cluster, message.enqueue(topic), seconds)
     stage.drain()
     print(f"transactions: INSERT {inserted:.0f}/s, enqueue {enqueued:.0f}/s", flush=True)
     return enqueued, inserted
@@ -67,4 +93,4 @@ def once(stage: Stage, topic: str, seconds: int = SECONDS) -> tuple[float, float
 
 def measure(stage: Stage) -> list[Line]:
     topic = prepare(stage)
-    return [compared(WHAT, [once(stage, topic) for _ in range(RUNS)], TARGET)]
+    return [compared(f"{WHAT}, {message.name}", [once(stage, topic, message) for _ in range(RUNS)], TARGET) for message in MESSAGES]
