@@ -23,6 +23,7 @@ int segment_max_age = 24 * 60 * 60;
 int segment_max_size = 1024 * 1024;
 int retention = 7 * 24 * 60 * 60;
 int source_poll_interval = 20;
+int source_busy_poll_interval = 0;
 int source_timeout = 10'000;
 int source_parked_limit = 0;
 int follow_delay = 5'000;
@@ -99,6 +100,10 @@ void define_relay() {
                           "A source that has had none for five seconds is asked a third as often.",
                           &source_poll_interval, source_poll_interval, 1, 60'000, PGC_SIGHUP, GUC_UNIT_MS, nullptr,
                           nullptr, nullptr);
+  DefineCustomIntVariable(
+      "outbox.source_busy_poll_interval", "How often a relay asks a source while messages keep coming.",
+      "It applies only if outbox.source_poll_interval is not set. 0 turns it off.", &source_busy_poll_interval,
+      source_busy_poll_interval, 0, 20, PGC_SIGHUP, GUC_UNIT_MS, nullptr, nullptr, nullptr);
   DefineCustomIntVariable("outbox.source_timeout", "How long a relay goes on without an answer of a source.",
                           "Another relay waits that long before it takes the source over.", &source_timeout,
                           source_timeout, 1'000, 600'000, PGC_SIGHUP, GUC_UNIT_MS, nullptr, nullptr, nullptr);

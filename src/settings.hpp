@@ -29,9 +29,10 @@ extern int retention;         // s; -1: for ever
 extern int dedup_retention;   // s
 extern int inbox_retention;   // s
 
-extern int source_poll_interval;  // ms
-extern int source_timeout;        // ms
-extern int source_parked_limit;   // kB; 0: none
+extern int source_poll_interval;       // ms
+extern int source_busy_poll_interval;  // ms
+extern int source_timeout;             // ms
+extern int source_parked_limit;        // kB; 0: none
 
 extern int follow_delay;     // ms
 extern int follow_max_size;  // kB

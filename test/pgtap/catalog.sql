@@ -176,7 +176,7 @@ SELECT set_eq($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%'$$,
         'outbox.allow_data_loss', 'outbox.backlog_limit', 'outbox.backlog_limit_action', 'outbox.workers_per_database', 'outbox.segment_max_age',
         'outbox.dedup_retention', 'outbox.inbox_retention', 'outbox.consumers_per_database', 'outbox.consumer_memory',
         'outbox.wait_for_standbys', 'outbox.standby_slots', 'outbox.check_after_crash', 'outbox.headers', 'outbox.console_url',
-        'outbox.source_poll_interval', 'outbox.source_timeout', 'outbox.source_parked_limit',
+        'outbox.source_poll_interval', 'outbox.source_busy_poll_interval', 'outbox.source_timeout', 'outbox.source_parked_limit',
         'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval',
         'outbox.segment_max_size', 'outbox.retention', 'outbox.archive_mode', 'outbox.topic_stall_timeout', 'outbox.check_topic_limits'], 'these are the settings');
 SELECT is_empty($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%' AND coalesce(short_desc, '') = ''$$, 'every setting has a description');
@@ -197,7 +197,7 @@ FROM unnest(ARRAY['max_databases', 'max_workers_per_database', 'max_lanes']) s;
 SELECT is_empty(
   $$SELECT name, min_val, max_val FROM pg_settings WHERE name LIKE 'outbox.%' AND vartype = 'integer'
     AND (min_val::bigint < CASE WHEN name IN ('outbox.backlog_limit', 'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval',
-                                              'outbox.source_parked_limit') THEN 0
+                                              'outbox.source_parked_limit', 'outbox.source_busy_poll_interval') THEN 0
                                 WHEN name = 'outbox.retention' THEN -1 ELSE 1 END
          OR max_val::bigint >= 2147483647)$$,
   'every number has bounds');

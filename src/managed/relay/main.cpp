@@ -37,6 +37,14 @@ bool have_workers_ended(bool cleanly) {
   return database != nullptr;
 }
 
+// In a transaction. outbox-relay sets the busy interval, which must not override what its operator has chosen.
+Clock::duration read_busy_interval() {
+  constexpr const char* is_unset =
+      "SELECT FROM pg_catalog.pg_settings WHERE name = 'outbox.source_poll_interval' AND source = 'default'";
+  const bool applies = settings::source_busy_poll_interval > 0 && pg::call([] { return pg::sql(is_unset).count > 0; });
+  return applies ? 1ms * settings::source_busy_poll_interval : 0ms;
+}
+
 // Lifetime: the process.
 class Relay final : public process::Job {
  public:
@@ -110,6 +118,7 @@ void Relay::reload() {
   std::vector<Definition> wanted = works ? read_definitions(found.generation) : std::vector<Definition>{};
   const Clock::time_point changed_before = rules_.changed_at();
   if (works) rules_.reload();
+  const Clock::duration busy_interval = read_busy_interval();
   transaction.commit();
   std::erase_if(sources_, [&wanted](const auto& source) { return std::erase(wanted, source->definition) == 0; });
   for (Definition& definition : wanted) {
@@ -119,6 +128,7 @@ void Relay::reload() {
       situation = {shared::WorkerState::backing_off, Code::max_sources,
                    "this server has " + std::to_string(shared::max_sources) + " sources already: use a further relay"};
   }
+  for (const auto& source : sources_) source->set_busy_interval(busy_interval);
   const auto keeps_rules = [this](const auto& source) {
     return source->definition.name == rules_.keeper() && source->definition.options;
   };

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <utility>
 
 #include "managed/relay/wire.hpp"
 #include "version.hpp"
@@ -10,10 +11,20 @@ namespace outbox::relay {
 
 namespace {
 
+constexpr int most_rows = 10'000;
 constexpr std::size_t chunk_bytes = 4'000'000;
 // Twice the largest message of a source. With the rows before it, such a row stays below the largest answer of a Link.
 constexpr std::size_t largest_row = 128'000'000;
 constexpr std::size_t largest_document = 16UL * 1024 * 1024;  // outbox._offer_rules() offers none that is larger
+
+// The columns after the id.
+void read_message(Fields& fields, SourceRow& row) {
+  std::memcpy(row.message_id.data(), fields.exactly(row.message_id.size()).data(), row.message_id.size());
+  row.enqueued_at = fields.integer(8);
+  row.is_text = fields.integer(1) != 0;
+  row.topic = fields.bytes().value_or("");
+  for (auto* field : {&row.key, &row.payload, &row.headers, &row.dead_reason}) *field = fields.bytes();
+}
 
 Parameter message_ids_of(std::span<const Settlement> rows) {
   ArrayWriter ids(Type::uuid);
@@ -127,7 +138,6 @@ Request measured_fetch_request(const std::string& relay, const Window& window, b
 }
 
 Chunk read_chunk(const Answer& answer, const Window& window) {
-  constexpr int most_rows = 10'000;
   const bool is_measured = PQnfields(answer.get()) == 10;
   std::size_t bytes = 0;
   const int count = PQntuples(answer.get());
@@ -140,11 +150,7 @@ Chunk read_chunk(const Answer& answer, const Window& window) {
     if (row.id <= chunk.reached_id) refuse_answer();
     chunk.reached_id = row.id;
     if (fields.is_null()) continue;
-    std::memcpy(row.message_id.data(), fields.exactly(row.message_id.size()).data(), row.message_id.size());
-    row.enqueued_at = fields.integer(8);
-    row.is_text = fields.integer(1) != 0;
-    row.topic = fields.bytes().value_or("");
-    for (auto* field : {&row.key, &row.payload, &row.headers, &row.dead_reason}) *field = fields.bytes();
+    read_message(fields, row);
     if (is_measured) row.excessive_size = fields.integer(8);
     bytes += row.excessive_size != 0 ? chunk_bytes : row.topic.size() + row.size();
     chunk.rows.push_back(row);
@@ -153,6 +159,32 @@ Chunk read_chunk(const Answer& answer, const Window& window) {
   if (bytes >= chunk_bytes)
     chunk.next_span = 2 * std::min<std::int64_t>(chunk.reached_id - chunk.rows.front().id + 1, most_rows);
   return chunk;
+}
+
+Request poll_request(const std::string& relay, const std::string& seen) {
+  return {"SELECT * FROM outbox._poll($1, $2)", {{relay}, {seen}}};
+}
+
+std::optional<std::pair<Window, Chunk>> read_polled(const Answer& answer, const std::string& seen) {
+  const int count = PQntuples(answer.get());
+  if (count > most_rows) refuse_answer();
+  Window window{.seen = seen, .end = "", .few = true};
+  Chunk chunk;
+  for (int i = 0; i < count; i++) {
+    Fields fields(answer, i, 11);
+    window.end = fields.bytes().value_or("");
+    window.opened_at = fields.integer(8);
+    if (!window.end.empty()) break;
+    chunk.rows.emplace_back().id = fields.integer(8);
+    read_message(fields, chunk.rows.back());
+  }
+  if (window.end.empty()) return std::nullopt;
+  std::ranges::sort(chunk.rows, {}, &SourceRow::id);
+  for (const SourceRow& row : chunk.rows)
+    if (row.id <= std::exchange(chunk.reached_id, row.id)) refuse_answer();
+  window.after_id = chunk.rows.empty() ? 0 : chunk.rows.front().id - 1;
+  window.last_id = chunk.reached_id;
+  return std::pair(std::move(window), std::move(chunk));
 }
 
 Request settle_request(const std::string& relay, std::vector<Settlement> rows, bool tells_discards) {

@@ -83,6 +83,10 @@ Request fetch_request(const std::string& relay, const Window& window, bool with_
 Request measured_fetch_request(const std::string& relay, const Window& window, bool with_dead);
 Chunk read_chunk(const Answer& answer, const Window& window);
 
+// A small window together with its rows, from 0.9 on. None if it has to be opened and fetched instead.
+Request poll_request(const std::string& relay, const std::string& seen);
+std::optional<std::pair<Window, Chunk>> read_polled(const Answer& answer, const std::string& seen);
+
 // A row that the source is to delete, or to note as a dead letter.
 struct Settlement {
   std::int64_t id = 0;

@@ -103,13 +103,11 @@ void Source::ask(Session& session) {
   const auto now = Clock::now();
   const std::string& relay = definition.relay;
   const bool fetches = session.ask_at <= now && may_fetch(session);
-  // A backlog is settled in large steps, unless somebody waits for the end of a round.
-  const bool gathers = fetches && session.window.is_open() && !session.outstanding.has_unconfirmed_round();
   if (count_at_ <= now && session.call > Call::rules && !leaving_) {
     send(session, Call::count, count_request(can_watch(session)));
   } else if (session.first_id == 0) {
     if (session.ask_at <= now) send(session, Call::take, take_request(relay, timeout_));
-  } else if (session.outstanding.settled() > (gathers ? 8000 : 0)) {
+  } else if (session.outstanding.settled() > (gathers_settled(session, fetches) ? 8000 : 0)) {
     settle_under_lease(session);
   } else if (session.tidy_at <= now) {
     const bool old_keys = session.old_keys_at <= now;
@@ -151,12 +149,21 @@ bool Source::tell_source(Session& session) {
   return !session.link.is_idle();
 }
 
+// A backlog is settled in large steps, and frequent polls share one, unless somebody waits for the end of a round.
+bool Source::gathers_settled(const Session& session, bool fetches) const {
+  if (session.outstanding.has_unconfirmed_round()) return false;
+  if (session.window.is_open()) return fetches;
+  return may_fetch(session) && round_interval(session) < poll_interval(session) &&
+         Clock::now() < std::min(session.settled_at + 200ms, session.fetched_at + 50ms);
+}
+
 // This check is all that keeps the source from deleting rows that were never sent. A row counts as published when the cursor of its lane
 // has passed it, but a cursor also passes lapsed messages. A message lapses only after its lease has run out, and such a lease
 // is never renewed. So if the lease still holds now, after the cursors were read, none of these rows has lapsed.
 void Source::settle_under_lease(Session& session) {
   if (!shared::lease_of(definition.name.c_str()))
     throw Trouble(Code::source_unreachable, "the source did not answer within outbox.source_timeout");
+  session.settled_at = Clock::now();
   send(session, Call::settle,
        settle_request(definition.relay, session.outstanding.take_settled(), can_hand_over(session)));
 }
@@ -180,8 +187,10 @@ void Source::take(Session& session, const Answer& answer) {
   if (session.call == Call::await)
     session.tidy_at =
         std::min(session.old_keys_at, now + std::min<Clock::duration>(5 * poll_interval(session), timeout_ / 4));
-  if (session.call == Call::window || session.call == Call::await) return take_window(session, answer);
-  if (session.call == Call::fetch) return take_chunk(session, answer);
+  if (session.call == Call::window || session.call == Call::await)
+    return take_window(session, read_window(answer, session.window.end));
+  if (session.call == Call::poll) return take_polled(session, answer);
+  if (session.call == Call::fetch) return take_chunk(session, read_chunk(answer, session.window));
   if (session.call == Call::settle) return session.outstanding.confirm_settled();
   if (session.call == Call::guard) return session.guard.take(answer);
   if (session.call == Call::captures) return captures_.take(answer, now - session.asked_at);

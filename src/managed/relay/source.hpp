@@ -36,6 +36,8 @@ class Source {
   [[nodiscard]] std::size_t slow() const { return session_ ? session_->outstanding.slow() : 0; }
   // An operator may have changed a rule, or withdrawn messages.
   void look_again();
+  // The time between two polls while messages come; zero: the usual one.
+  void set_busy_interval(Clock::duration interval) { busy_interval_ = interval; }
   // Those that came before the last change of the rules.
   [[nodiscard]] bool has_noted_withdrawals() const;
 
@@ -55,6 +57,7 @@ class Source {
     hold,
     window,
     await,
+    poll,
     fetch,
     fetch_in_vain,
     settle,
@@ -89,7 +92,9 @@ class Source {
     Guard guard;
     Holds holds;
     SettledLetters settled_letters;
-    Clock::time_point ask_at{};  // for the source, a window, or more of it
+    Clock::time_point ask_at{};     // for the source, a window, or more of it
+    Clock::time_point poll_from{};  // A poll has found its window too large, or a held topic.
+    Clock::time_point settled_at{};
     Clock::time_point tidy_at{};
     Clock::time_point old_keys_at{};
     Clock::time_point rescan_at{};
@@ -107,6 +112,7 @@ class Source {
   void ask(Session& session);
   bool ask_for_rules(Session& session);
   bool tell_source(Session& session);
+  [[nodiscard]] bool gathers_settled(const Session& session, bool fetches) const;
   void settle_under_lease(Session& session);
   static void send(Session& session, Call call, const Request& request);
   void take(Session& session, const Answer& answer);
@@ -127,8 +133,11 @@ class Source {
   void fetch(Session& session);
   void ask_for_window(Session& session);
   static Clock::duration poll_interval(const Session& session);
-  void take_window(Session& session, const Answer& answer);
-  void take_chunk(Session& session, const Answer& answer);
+  [[nodiscard]] bool may_poll(const Session& session) const;
+  [[nodiscard]] Clock::duration round_interval(const Session& session) const;
+  void take_polled(Session& session, const Answer& answer);
+  void take_window(Session& session, Window window);
+  void take_chunk(Session& session, Chunk chunk);
   bool leaves_at_source(Session& session, const SourceRow& row, bool needs_room) const;
   void end_window(Session& session);
 
@@ -155,6 +164,7 @@ class Source {
   std::unique_ptr<Session> session_;
   process::Retry connect_{std::chrono::milliseconds(250), std::chrono::seconds(5)};
   Limits limits_;
+  Clock::duration busy_interval_{};
   bool measures_ = false;          // a fetch has failed, perhaps because of rows that are larger than they say
   bool had_subscriptions_ = true;  // An earlier process may have noted some.
   Captures captures_{definition.name, 4 * timeout_};

@@ -40,6 +40,7 @@ void Source::ask_for_window(Session& session) {
                       (session.is_release ? !can_hand_over(session) : session.rescan_at <= now && are_few);
   if (session.is_rescan) session.window.end.clear();
   if (session.is_release) session.before_release = session.outstanding.source_ids();
+  if (may_poll(session)) return send(session, Call::poll, poll_request(definition.relay, session.window.end));
   // The lease counts from a request, so it has to last for two waits. Nothing can be settled during a wait, so while Kafka has yet to
   // take a message, the waits begin short and double. Nor can rules be saved, or the source be handed over.
   Clock::duration wait = std::min<Clock::duration>(timeout_ / 3, keeps_rules() ? 1s : 4s);
@@ -56,20 +57,41 @@ Clock::duration Source::poll_interval(const Session& session) {
   return 1ms * settings::source_poll_interval * (Clock::now() - session.fetched_at > 5s ? 3 : 1);
 }
 
-void Source::take_window(Session& session, const Answer& answer) {
+// Messages come, and the next window is likely to be a small one.
+bool Source::may_poll(const Session& session) const {
+  const auto now = Clock::now();
+  return can_hand_over(session) && !session.window.end.empty() && !session.is_release && !measures_ &&
+         session.poll_from <= now && now < session.fetched_at + 100ms;
+}
+
+// Only a poll is cheap enough to come more often.
+Clock::duration Source::round_interval(const Session& session) const {
+  return busy_interval_ > 0s && may_poll(session) ? busy_interval_ : poll_interval(session);
+}
+
+void Source::take_polled(Session& session, const Answer& answer) {
+  auto polled = read_polled(answer, session.window.end);
+  if (!polled) {
+    session.poll_from = Clock::now() + 1s;
+    return;
+  }
+  take_window(session, std::move(polled->first));
+  if (session.window.is_open()) take_chunk(session, std::move(polled->second));
+}
+
+void Source::take_window(Session& session, Window window) {
   const auto now = Clock::now();
   if (session.window.end.empty()) session.rescan_at = now + 1min;
-  session.window = read_window(answer, std::move(session.window.end));
+  session.window = std::move(window);
   session.clock_ahead =
       IS_VALID_TIMESTAMP(session.window.opened_at) ? session.window.opened_at - GetCurrentTimestamp() : 0;
   if (session.window.is_open()) return;
-  session.ask_at = session.asked_at + poll_interval(session);
+  session.ask_at = session.asked_at + round_interval(session);
   end_window(session);
   set_running(session);
 }
 
-void Source::take_chunk(Session& session, const Answer& answer) {
-  Chunk chunk = read_chunk(answer, session.window);
+void Source::take_chunk(Session& session, Chunk chunk) {
   // In both cases the rows are fetched again.
   if (keeps_rules() && rules_.next() <= Clock::now()) return;
   if (can_watch(session) && captures_.must_ask_before(chunk.rows)) return;
@@ -98,7 +120,7 @@ void Source::take_chunk(Session& session, const Answer& answer) {
     session.address.postpone();
   }
   status_.fetched += static_cast<std::int64_t>(result.count);
-  if (!session.window.is_open() && session.window.few) session.ask_at = asked_at + poll_interval(session);
+  if (!session.window.is_open() && session.window.few) session.ask_at = asked_at + round_interval(session);
   // A rescan reads past all dead rows, which takes long behind a long transaction.
   if (session.window.seen.empty()) session.rescan_at += (Clock::now() - asked_at) * 100;
   if (!session.window.is_open()) end_window(session);
