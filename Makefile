@@ -35,7 +35,7 @@ setup:
 	@test/setup
 
 demo:
-	@KEEP=$(KEEP) demo/run
+	@KEEP=$(KEEP) MANAGED=$(MANAGED) demo/run
 
 saga:
 	@MANAGED=$(MANAGED) demo/run saga
