@@ -154,7 +154,7 @@ bool Source::gathers_settled(const Session& session, bool fetches) const {
   if (session.outstanding.has_unconfirmed_round()) return false;
   if (session.window.is_open()) return fetches;
   return may_fetch(session) && round_interval(session) < poll_interval(session) &&
-         Clock::now() < std::min(session.settled_at + 200ms, session.fetched_at + 50ms);
+         Clock::now() < session.settled_at + 200ms;
 }
 
 // This check is all that keeps the source from deleting rows that were never sent. A row counts as published when the cursor of its lane

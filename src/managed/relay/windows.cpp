@@ -60,13 +60,14 @@ Clock::duration Source::poll_interval(const Session& session) {
 // Messages come, and the next window is likely to be a small one.
 bool Source::may_poll(const Session& session) const {
   const auto now = Clock::now();
-  return can_hand_over(session) && !session.window.end.empty() && !session.is_release && !measures_ &&
-         session.poll_from <= now && now < session.fetched_at + 100ms;
+  return can_hand_over(session) && !session.window.end.empty() && !session.is_release && session.poll_from <= now &&
+         now < session.fetched_at + 100ms;
 }
 
-// Only a poll is cheap enough to come more often.
+// Only a poll is cheap enough to come more often. A lone message is followed by just a few.
 Clock::duration Source::round_interval(const Session& session) const {
-  return busy_interval_ > 0s && may_poll(session) ? busy_interval_ : poll_interval(session);
+  const bool is_busy = may_poll(session) && Clock::now() < session.fetched_at + 20ms;
+  return busy_interval_ > 0s && is_busy ? busy_interval_ : poll_interval(session);
 }
 
 void Source::take_polled(Session& session, const Answer& answer) {

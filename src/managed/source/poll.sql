@@ -10,8 +10,8 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET plan_cache_mode = force_generic_plan
 AS $$
 DECLARE
-  mode text := outbox._begin_call(relay);
   latest pg_snapshot := pg_current_snapshot();
+  mode text := outbox._begin_call(relay);  -- After the snapshot, to tell of each rule that is older than a row.
   room bigint := 1000000;
   bytes integer;
   flushed bigint;
