@@ -89,7 +89,8 @@ BEGIN
   IF has_function_privilege('public', 'outbox._enqueue(text, bytea, boolean, bytea, jsonb, timestamptz, text)'::regprocedure, 'EXECUTE') THEN
     PERFORM outbox._require_role('producer');
   END IF;
-  RETURN outbox._store($1, $2, $3, $4, $5, $6, $7, NULL);
+  -- All arguments have the collation of the call, which may conflict with that of our columns.
+  RETURN outbox._store($1 COLLATE "C", $2, $3, $4, $5, $6, $7, NULL);
 END
 $$;
 

@@ -72,3 +72,12 @@ def test_the_scripts_of_0_8_and_of_today_store_the_same_rows_or_raise_the_same_e
     assert all(expected) and all(states[state] > 20 for state in (None, "22023", "54000")), states
     for ours, theirs in zip(results(Source(cluster_of_sources, unique, encoding), drawn), expected, strict=True):
         assert ours == theirs
+
+
+def test_a_key_may_come_from_a_column_with_a_collation_of_its_own(cluster_of_sources, unique):
+    source = Source(cluster_of_sources, unique)
+    source.sql("""CREATE TABLE users AS SELECT 'ann' COLLATE "POSIX" AS name FROM generate_series(1, 2)""")
+    source.sql("SELECT outbox.expect_ack('t', 'mail')")
+    source.sql("SELECT outbox.enqueue('t', 'x', name, dedup_key => name) FROM users")
+    assert source.sql("SELECT key FROM outbox.missing_acks") == [("ann",)]
+    cluster_of_sources.dropdb(unique)

@@ -53,4 +53,8 @@ IF installed < '{0,9}' THEN
 END IF;
 
 -- enqueue reads these two. They are too small for autovacuum, and without statistics it would take their indexes.
-ANALYZE outbox.settings, outbox._expected_ack;
+BEGIN
+  ANALYZE outbox.settings, outbox._expected_ack;
+EXCEPTION WHEN lock_not_available THEN
+  NULL;  -- The first run has done it.
+END;
