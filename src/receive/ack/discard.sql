@@ -36,7 +36,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._end_answers_of_discarded IS
-  'notes the outcomes of discarded dead letters; untold: how many expected an answer, and have no subscription for that';
+  'notes the outcomes of discarded dead letters; untold: how many expected an answer, and nobody subscribes';
 
 CREATE FUNCTION outbox._warn_of_untold_discard(what text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -48,7 +48,8 @@ def calls(chance):
 
     for _ in range(size(2000, 50_000)):
         payload = seldom([None, "\\x00ff", "\\x0g"], text() + "x" * chance.choice([0, LIMIT - chance.randrange(80)]))
-        yield seldom(TOPICS, "t"), payload, seldom([None], text()), seldom([None], headers()), chance.choice(["", headers()]), chance.randrange(6)
+        own, general = seldom([None], headers()), chance.choice(["", headers()])
+        yield seldom(TOPICS, "t"), payload, seldom([None], text()), own, general, chance.randrange(6)
 
 
 def results(source, drawn):

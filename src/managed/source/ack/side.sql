@@ -17,7 +17,8 @@ END
 $$;
 
 CREATE FUNCTION outbox._check_message(topic text, key bytea, payload bytea, headers jsonb) RETURNS void
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox._check_headers(nullif(headers, 'null')) $$;
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox._check_headers(nullif(headers, 'null')) $$;
 
 -- Only outbox.acks has a function here, and only its malformed records die.
 CREATE FUNCTION outbox._call_again(its outbox._subscription, dead outbox._dead_record) RETURNS void
