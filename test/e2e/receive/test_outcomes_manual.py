@@ -9,7 +9,8 @@ from harness import snippets, wait_until
 from harness.inbox import on_both_kinds
 from harness.sender import Sender
 
-SET_UP, HANDLER = snippets.of_page("deliveries.md")["deliveries.md#expect-acknowledgements"]
+SET_UP, FIRST_HANDLER = snippets.of_page("deliveries.md")["deliveries.md#expect-acknowledgements"]
+HANDLER = snippets.snippet("deliveries.md#undo-an-order")
 PAID, REFUSED = '{"paid": true}', '{"paid": false}'
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 # The refunds are read from Kafka, since a source keeps no published message.
@@ -31,9 +32,9 @@ class Shop(Sender):
             code = code.replace(f"'{written}'", f"'{ours}'")
         return code.replace("ROLE shop", f"ROLE {self.service.role}")
 
-    def run_handler(self):
+    def run_handler(self, code=HANDLER):
         program = {"json": json, "Worker": runpy.run_path(snippets.ROOT / "examples/workers/python/worker.py")["Worker"]}
-        exec(self.adapt(HANDLER), program)
+        exec(self.adapt(code), program)
         with self.service.connect() as db:
             program["worker"].drain(db)
 
@@ -64,6 +65,18 @@ def end_orders_in_each_way(shop, work):
         shop.answer(ids[key], result)
     wait([(key, TRACE) for key in "346"], lambda: shop.service.sql(REFUNDS))
     assert shop.missing() == {}
+
+
+@on_both_kinds()
+def test_the_first_handler_marks_just_the_acknowledged_orders_as_paid(service):
+    shop = Shop(service)
+    service.as_dba(shop.adapt(SET_UP))
+    ids = shop.place("123")
+    for call, key in (("nack", "1"), ("nack", "2"), ("ack", "2"), ("ack", "3")):
+        service.call(f"{call}(%s, 'pay')", ids[key])
+    wait_until(lambda: len(service.sql("SELECT key FROM outbox.inbox WHERE subscription = 'shop'")) == 4)
+    shop.run_handler(FIRST_HANDLER)
+    assert shop.statuses() == ["placed", "paid", "paid"]
 
 
 @on_both_kinds()
