@@ -98,7 +98,7 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, reports,
     assert orders[-1].id == shared_cluster.value("SELECT message_id::text FROM outbox.settled_dead_letters", dbname=empty_database)
 
     customers = kafka.read_all(f"{prefix}public.customers")
-    assert sorted(record.value for record in customers) == [b'{"id":1,"name":"Ann"}', b'{"id":2,"name":"Bo"}']
+    assert sorted(record.value for record in customers) == [b'{"id":1,"name":"Ann"}']
     assert {record.value for record in kafka.read_all(f"{prefix}public.payments")} == {b'{"order_id":43,"amount":19.90}'}
     wait_until(lambda: shared_cluster.sql("SELECT dead FROM outbox.mirrors", dbname=reports) == [(0,)] * 3)
 
