@@ -11,9 +11,12 @@ REGRESS = pathlib.Path(__file__).resolve().parents[3] / "sql"
 ONLY_IN_THE_EXTENSION = re.compile(r"EXTENSION|outbox\.(subscribe\(|reject|metrics)|'(short|audit)'|JOIN got")
 ALLOW_DATA_LOSS = "SET LOCAL outbox.allow_data_loss = on", "DO 'BEGIN PERFORM outbox.allow_data_loss(true); END'"
 
+# A void function in SQL returns NULL, so count() would not count its calls.
 FUNCTIONS = """
-SELECT proname, pg_get_function_arguments(oid) || ' -> ' || pg_get_function_result(oid)
-FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname !~ '^_'
+SELECT proname, concat(pg_get_function_arguments(pg_proc.oid), ' -> ', pg_get_function_result(pg_proc.oid),
+                       CASE WHEN prorettype = 'void'::regtype AND lanname = 'sql' THEN ', NULL' END)
+FROM pg_proc JOIN pg_language ON pg_language.oid = prolang
+WHERE pronamespace = 'outbox'::regnamespace AND proname !~ '^_'
 """
 COLUMNS = """
 SELECT relname, string_agg(attname || ' ' || format_type(atttypid, atttypmod), ', ' ORDER BY attnum)
@@ -30,7 +33,7 @@ subscribe_outcomes unexpect_ack set_ack_topic ack nack waive_ack waive_acks
 SHARED_VIEWS = "subscriptions inbox dead_records settled_dead_records scheduled_messages expected_acks missing_acks waived_acks"
 # By name: what the extension has, and what a source has in its place.
 DIFFERENCES = {
-    "adopt": ("-> bigint", "-> void"),  # A source has no messages to take over.
+    "adopt": ("-> bigint", "-> void, NULL"),  # A source has no messages to take over.
 }
 
 
