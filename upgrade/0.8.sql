@@ -80,6 +80,7 @@ COMMENT ON TRIGGER ignore_replicated ON outbox._consumer_member IS
   'leaves out what logical replication brings from another server';
 COMMENT ON TRIGGER guard_truncate ON outbox._consumer_member IS 'refuses TRUNCATE';
 
+ALTER TABLE outbox._ack ADD came_after text;
 ALTER TABLE outbox._missing_ack ADD traceparent text, ADD late_at timestamptz, ADD told_up_to bigint NOT NULL DEFAULT 0;
 
 CREATE TABLE outbox._outcome_subscription (

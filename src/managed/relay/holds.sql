@@ -27,14 +27,26 @@ CREATE FUNCTION outbox._is_behind(source text) RETURNS boolean
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_is_behind';
 COMMENT ON FUNCTION outbox._is_behind IS 'whether the relay has yet to fetch a backlog from this source';
 
+CREATE FUNCTION outbox._rest_at_sources(its_topic text, OUT holding text, OUT behind text)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- The relay stores a hold before it ceases to be behind, so this is asked first.
+  behind := (SELECT min(name) FROM outbox._source WHERE outbox._is_behind(name));
+  holding := (SELECT min(source) FROM outbox._held_at_source WHERE topic = its_topic COLLATE "C");
+END
+$$;
+COMMENT ON FUNCTION outbox._rest_at_sources IS
+  'a source at which the relay has left messages of this topic, and one whose backlog it has not fetched yet';
+
 CREATE FUNCTION outbox._warn_of_rest_at_sources(its_topic text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The relay stores a hold before it ceases to be behind, so this is asked first.
-  behind constant text := (SELECT min(name) FROM outbox._source WHERE outbox._is_behind(name));
-  holding constant text := (SELECT min(source) FROM outbox._held_at_source WHERE topic = its_topic COLLATE "C");
+  holding text;
+  behind text;
 BEGIN
+  SELECT * INTO holding, behind FROM outbox._rest_at_sources(its_topic);
   IF holding IS NOT NULL THEN
     RAISE WARNING USING
       MESSAGE = format('more messages of topic "%s" wait at source "%s", and were not withdrawn', its_topic, holding),

@@ -69,6 +69,22 @@ $$;
 COMMENT ON FUNCTION outbox._note_acked_in_time IS
   'notes the outcome of an acknowledgement that has no row of outbox._missing_ack, if it was expected';
 
+-- The sender may have compensated meanwhile, and the row that says so is gone with the acknowledgement.
+CREATE FUNCTION outbox._note_belated(noted outbox._missing_ack) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+AS $$
+BEGIN
+  UPDATE outbox._ack SET came_after = CASE WHEN noted.failed_at IS NULL THEN 'late' ELSE 'failed' END
+  WHERE message_id = noted.message_id AND consumer = noted.consumer;
+END
+$$;
+COMMENT ON FUNCTION outbox._note_belated IS 'stores that an acknowledgement has followed a failure or its timeout';
+
+CREATE FUNCTION outbox._belated_acks(wanted uuid) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT jsonb_object_agg(consumer, came_after) FROM outbox._ack WHERE message_id = wanted $$;
+COMMENT ON FUNCTION outbox._belated_acks IS 'for the console: came_after of each acknowledgement of a message';
+
 -- Segment and topic are NULL for a message that is not in the log.
 CREATE FUNCTION outbox._store_ack(message_id uuid, consumer text, result jsonb, segment integer, topic text)
 RETURNS boolean
@@ -104,6 +120,9 @@ BEGIN
   noted := outbox._noted_ack($1, $2);
   IF noted.topic IS NOT NULL THEN
     PERFORM outbox._end_missing_ack($1, $2);
+  END IF;
+  IF num_nonnulls(noted.failed_at, noted.late_at, noted.called_at) > 0 THEN
+    PERFORM outbox._note_belated(noted);
   END IF;
   IF has_outcomes AND noted.topic IS NULL THEN
     PERFORM outbox._note_acked_in_time(message_id, consumer, result);

@@ -42,6 +42,7 @@ CREATE TABLE outbox._ack (
   segment    integer     NOT NULL,
   consumer   text        NOT NULL,
   result     jsonb,
+  came_after text,  -- 'failed' or 'late', if the answer was missing in that way before
   PRIMARY KEY (message_id, consumer)
 );
 CREATE INDEX _ack_segment ON outbox._ack (segment);

@@ -282,6 +282,29 @@ COMMENT ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, i
   'failed_since and before failed_until, with an error code, at most max_messages; NULL: no restriction. Leaves out '
   'those that another session is about to resend or discard. Returns how many';
 
+CREATE FUNCTION outbox._discard_batch(of_topic text, first_ids bigint[], why text, OUT letters bigint,
+                                      OUT has_row boolean, OUT has_given_id boolean, OUT untold bigint)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  originals uuid[];
+BEGIN
+  WITH settled AS (
+    UPDATE outbox._dead_letter AS letter
+    SET discarded_at = clock_timestamp(), discarded_by = (SELECT outbox._acting_role()), discard_reason = why,
+        blocks = false
+    WHERE ctid = ANY ((SELECT outbox._rows_of_letters(first_ids))::tid[])
+    RETURNING CASE WHEN headers ? 'op' THEN outbox._is_of_row(letter) END AS is_of_row, message_id, replayed)
+  SELECT count(*), bool_or(is_of_row), outbox._has_given_id(array_agg(message_id)),
+         array_agg(message_id) FILTER (WHERE replayed = '')
+  INTO letters, has_row, has_given_id, originals
+  FROM settled;
+  untold := outbox._end_answers_of_discarded(of_topic, originals);
+END
+$$;
+COMMENT ON FUNCTION outbox._discard_batch IS
+  'discards locked dead letters of one topic; has_row: one is the change of a captured table';
+
 CREATE FUNCTION outbox.discard_all(topic text, reason text, failed_since timestamptz DEFAULT NULL,
                                    failed_until timestamptz DEFAULT NULL, error_code integer DEFAULT NULL,
                                    max_messages integer DEFAULT NULL) RETURNS bigint
@@ -294,8 +317,7 @@ DECLARE
   discarded bigint := 0;
   any_of_row boolean;
   any_given_id boolean;
-  originals uuid[];
-  untold bigint := 0;
+  all_untold bigint := 0;
 BEGIN
   PERFORM outbox._require_one_topic(topic, 'outbox.discard_all()'),
           outbox._require_reason(reason, 'discarding messages'),
@@ -304,23 +326,43 @@ BEGIN
     SELECT * INTO after_id, batch
     FROM outbox._next_dead_letters(after_id, topic, failed_since, failed_until, error_code, max_messages - discarded);
     EXIT WHEN after_id IS NULL;
-    WITH settled AS (
-      UPDATE outbox._dead_letter AS letter
-      SET discarded_at = clock_timestamp(), discarded_by = (SELECT outbox._acting_role()),
-          discard_reason = discard_all.reason, blocks = false
-      WHERE ctid = ANY ((SELECT outbox._rows_of_letters(batch))::tid[])
-      RETURNING CASE WHEN headers ? 'op' THEN outbox._is_of_row(letter) END AS is_of_row, message_id, replayed)
-    SELECT discarded + count(*), any_of_row OR bool_or(is_of_row),
-           any_given_id OR outbox._has_given_id(array_agg(message_id)),
-           array_agg(message_id) FILTER (WHERE replayed = '')
-    INTO discarded, any_of_row, any_given_id, originals
-    FROM settled;
-    untold := untold + outbox._end_answers_of_discarded(topic, originals);
+    SELECT discarded + letters, any_of_row OR has_row, any_given_id OR has_given_id, all_untold + untold
+    INTO discarded, any_of_row, any_given_id, all_untold
+    FROM outbox._discard_batch(topic, batch, reason);
   END LOOP;
   PERFORM outbox._topic_differs(topic, 'discarded') WHERE any_of_row;
-  PERFORM outbox._warn_after_discard(topic, untold, any_given_id) WHERE discarded > 0;
+  PERFORM outbox._warn_after_discard(topic, all_untold, any_given_id) WHERE discarded > 0;
   RETURN discarded;
 END
 $$;
 COMMENT ON FUNCTION outbox.discard_all(text, text, timestamptz, timestamptz, integer, integer) IS
   'discards the dead letters of a topic, with the filters of outbox.resend_all(). Returns how many';
+
+-- outbox.discard() for each would take twenty times as long. As there, each mention of an id takes its oldest copy.
+CREATE FUNCTION outbox._discard_listed(message_ids uuid[], reason text, OUT discarded bigint)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+AS $$
+DECLARE
+  listed record;
+  done record;
+BEGIN
+  PERFORM outbox._require_reason(reason, 'discarding messages'), outbox._require_read_write('outbox.discard()');
+  discarded := 0;
+  FOR listed IN
+    SELECT topic COLLATE "default" AS topic, array_agg(first_id) AS first_ids
+    FROM (SELECT wanted, count(*) AS copies FROM unnest(message_ids) AS wanted GROUP BY wanted) AS given,
+         LATERAL (SELECT topic, first_id FROM outbox._dead_letter
+                  WHERE message_id = wanted AND coalesce(resent_at, discarded_at) IS NULL
+                  ORDER BY replayed LIMIT copies) AS oldest
+    GROUP BY 1
+  LOOP
+    done := outbox._discard_batch(listed.topic, outbox._lock_free_dead_letters(listed.first_ids), reason);
+    discarded := discarded + done.letters;
+    PERFORM outbox._topic_differs(listed.topic, 'discarded') WHERE done.has_row;
+    PERFORM outbox._warn_after_discard(listed.topic, done.untold, done.has_given_id) WHERE done.letters > 0;
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._discard_listed IS
+  'for the console: discards those of these messages that are dead letters and not locked, and returns how many';

@@ -1,0 +1,27 @@
+-- What the console's action on a list of dead letters takes, and what it leaves.
+BEGIN;
+SELECT no_plan();
+CREATE EXTENSION outbox;
+
+CREATE TEMP TABLE letters (first_id, message_id, replayed, topic) AS VALUES
+  (1, '00000000-0000-7000-8000-000000000001'::uuid, '', 'orders'),
+  (2, '00000000-0000-7000-8000-000000000001', '1', 'orders'),
+  (3, '00000000-0000-7000-8000-000000000002', '', 'refunds'),
+  (4, '00000000-0000-7000-8000-000000000003', '', 'orders'),
+  (5, '00000000-0000-7000-8000-000000000001', '2', 'orders');
+INSERT INTO outbox._dead_letter (message_id, replayed, id, first_id, lane, topic, enqueued_at, reason, error_code, attempts,
+                                 first_failed_at, last_failed_at)
+SELECT message_id, replayed, first_id, first_id, 0, topic, now(), 'refused', 10, 1, now(), now() FROM letters;
+SELECT FROM outbox.expect_ack('refunds', 'bank'), outbox.subscribe_outcomes('shop', 'refunds');
+CREATE TEMP VIEW listed AS SELECT array_agg(message_id) || gen_random_uuid() FROM letters WHERE first_id <= 3;
+
+SELECT throws_ok($$ SELECT outbox._discard_listed((TABLE listed), ' ') $$, '22023', NULL, 'it needs a reason');
+SELECT is(outbox._discard_listed(NULL, 'wrong'), 0::bigint, 'an empty list takes nothing');
+SELECT is(outbox._discard_listed((TABLE listed), 'wrong'), 3::bigint, 'each mention of an id counts, unless it is unknown');
+SELECT results_eq('SELECT first_id FROM outbox._dead_letter WHERE discard_reason = ''wrong'' ORDER BY 1',
+                  'VALUES (1::bigint), (2), (3)', 'it takes the oldest copies, in all topics');
+SELECT results_eq('SELECT outcome FROM outbox._outcome', $$ VALUES ('discarded') $$, 'the sender is told');
+SELECT is(outbox._discard_listed((TABLE listed), 'wrong'), 1::bigint, 'the next call takes the last copy');
+
+SELECT * FROM finish();
+ROLLBACK;
