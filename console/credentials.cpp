@@ -9,9 +9,10 @@ namespace outbox::console {
 namespace {
 
 // A browser does not tell cookies apart by port, so each address has a name of its own, which outlasts a restart. The header
-// Host has the port of a tunnel, and the public origin that of a proxy.
-std::string cookie_prefix(const Options& options, const httplib::Request& request) {
-  const std::string address = options.public_origin + ' ' + request.get_header_value("Host");
+// Host has the port of a tunnel, and the public origin that of a proxy. Each source has its own login, and so its own cookie.
+std::string cookie_prefix(const Options& options, const Database& database, const httplib::Request& request) {
+  std::string address = options.public_origin + ' ' + request.get_header_value("Host");
+  if (database.kind == Database::Kind::source) address += ' ' + database.public_name;
   return "outbox-console-" + std::to_string(std::hash<std::string>()(address)) + '=';
 }
 
@@ -35,9 +36,9 @@ Credentials basic_credentials(const httplib::Request& request) {
   return split_credentials(text.erase(text.find_last_not_of('\0') + 1), ':');
 }
 
-std::string token_in(const Options& options, const httplib::Request& request) {
+std::string token_in(const Options& options, const Database& database, const httplib::Request& request) {
   const std::string cookies = "; " + request.get_header_value("Cookie");
-  const std::string prefix = "; " + cookie_prefix(options, request);
+  const std::string prefix = "; " + cookie_prefix(options, database, request);
   const size_t found = cookies.find(prefix);
   if (found == std::string::npos) return "";
   const size_t start = found + prefix.size();
@@ -46,9 +47,9 @@ std::string token_in(const Options& options, const httplib::Request& request) {
 
 // A link in a chat works in spite of SameSite, since only the requests of the loaded page need the cookie. Without a Path, a
 // browser sends it only to the folder of the login, whatever a proxy has made of that.
-void set_token(const Options& options, const httplib::Request& request, httplib::Response& response,
-               const std::string& token) {
-  std::string cookie = cookie_prefix(options, request) + token + "; HttpOnly; SameSite=Strict";
+void set_token(const Options& options, const Database& database, const httplib::Request& request,
+               httplib::Response& response, const std::string& token) {
+  std::string cookie = cookie_prefix(options, database, request) + token + "; HttpOnly; SameSite=Strict";
   if (request.get_header_value("Origin").starts_with("https:")) cookie += "; Secure";
   if (token.empty()) cookie += "; Max-Age=0";
   response.set_header("Set-Cookie", cookie);

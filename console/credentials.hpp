@@ -3,6 +3,7 @@
 
 #include <httplib.h>
 
+#include "database.hpp"
 #include "options.hpp"
 #include "session.hpp"
 
@@ -12,10 +13,10 @@ namespace outbox::console {
 Credentials split_credentials(const std::string& text, char separator);
 Credentials basic_credentials(const httplib::Request& request);
 
-// Empty if the request has none.
-std::string token_in(const Options& options, const httplib::Request& request);
+// Empty if the request has none for this database.
+std::string token_in(const Options& options, const Database& database, const httplib::Request& request);
 // An empty token removes the cookie.
-void set_token(const Options& options, const httplib::Request& request, httplib::Response& response,
-               const std::string& token);
+void set_token(const Options& options, const Database& database, const httplib::Request& request,
+               httplib::Response& response, const std::string& token);
 
 }  // namespace outbox::console

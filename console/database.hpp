@@ -2,6 +2,7 @@
 #pragma once
 
 #include <deque>
+#include <optional>
 #include <semaphore>
 #include <string>
 
@@ -29,28 +30,37 @@ struct Sessions {
 };
 
 struct Database {
-  Database(size_t place, const std::string& given)
+  enum class Kind { ordinary, relay, source };
+
+  Database(size_t place, const std::string& given, Kind its_kind, const std::string& source_name = "")
       : number(place),
+        kind(its_kind),
         conninfo(given),
         name(name_of(given)),
-        label(label_of(given)),
+        public_name(kind == Kind::ordinary ? name
+                    : kind == Kind::relay  ? "relay"
+                                           : "source " + source_name),
+        label(kind == Kind::ordinary ? label_of(given) : public_name),
         own(given, nullptr),
-        readiness(given, nullptr),
-        history(own.metrics, label) {}
+        readiness(given, nullptr) {
+    if (kind != Kind::source) history.emplace(own.metrics, label);
+  }
 
   size_t number;
+  Kind kind;  // A relay is the only CONNECTION beside --source. In a source the console has no role of its own.
   std::string conninfo;
   std::string name;
+  std::string public_name;  // has no host, since the login page shows it to everybody
   std::string label;
   Sessions own;  // With --login, only the history uses them.
   // /readyz needs no login, so its callers must not take the turns of those who have one.
   Session readiness;
   // The requests of all people together have as many threads as those of one role.
   std::counting_semaphore<> threads{std::ptrdiff_t{Sessions::count} * Turns::max_callers};
-  History history;
+  std::optional<History> history;
 };
 
-// In the order of the command line. A deque never moves its elements, to which threads refer.
+// In the order of the command line, with the sources last. A deque never moves its elements, to which threads refer.
 using Databases = std::deque<Database>;
 
 }  // namespace outbox::console

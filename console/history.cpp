@@ -49,15 +49,17 @@ std::string History::json(const std::string& topic) {
   return text;
 }
 
-// A failure does not end the console: it may have been started before its database.
+// A failure does not end the console: it may have been started before its database. A managed database has no metrics.
 void History::keep_sampling(const std::stop_token& stop) {
   std::condition_variable_any stopped;
   bool is_failing = false;
+  bool has_metrics = false;
   while (!stop.stop_requested()) {
     const Clock::time_point began = Clock::now();
     Clock::duration took{};
     try {
-      take_sample();
+      has_metrics = (has_metrics && !is_failing) || !is_managed(session_);
+      if (has_metrics) take_sample();
       is_failing = false;
       took = Clock::now() - began;
     } catch (const DatabaseError& error) {

@@ -39,6 +39,29 @@ inline std::string previews(int payload_bytes) {
          "), 'base64') AS payload, left(outbox._try_decode(payload_bytes)::text, " + most + ") AS payload_json";
 }
 
+inline const std::string message_columns = R"(
+  topic, enqueued_at, left(headers::text, 10000) AS headers,
+  length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 3000), 'base64') AS key,
+  length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 30000), 'base64') AS payload,
+  left(outbox._try_decode(key_bytes)::text, 3000) AS key_json, left(outbox._try_decode(payload_bytes)::text, 30000) AS payload_json)";
+
+// Only operators may read these rows about consumers and about messages that are still to come.
+inline const std::string consumer_fields = R"(
+  'subscriptions', ARRAY(SELECT s FROM outbox.subscriptions s ORDER BY s.name),
+  'acks', ARRAY(SELECT a FROM (SELECT *, extract(epoch FROM timeout) AS seconds, extract(epoch FROM now() - due_at) AS overdue,
+                                      coalesce((to_jsonb(e) ->> 'late')::bigint + (to_jsonb(e) ->> 'failed')::bigint,
+                                               (due_at < now())::integer) AS missing
+                               FROM outbox.expected_acks e WHERE consumer IS NOT NULL) a ORDER BY a.topic, a.consumer),
+  'records', ARRAY(SELECT r FROM (
+    SELECT record_id, subscription, partition, "offset", last_failed_at, left(reason, 1000) AS reason,
+           length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
+           length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 144), 'base64') AS payload,
+           left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 144) AS payload_json
+    FROM (SELECT record_id, subscription, partition, "offset", last_failed_at, reason, key_bytes, payload_bytes
+          FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) oldest) r),
+  'scheduled', ARRAY(SELECT s FROM (SELECT message_id, topic, publish_at FROM outbox.scheduled_messages ORDER BY publish_at LIMIT 10) s),
+  'scheduled_count', (SELECT count(*) FROM (SELECT FROM outbox.scheduled_messages LIMIT 10001) s))";
+
 // ---- Dead letters
 
 // The text of a reason has sizes and times in it, so Kafka's error code makes the groups. Withdrawals differ only in their text.
@@ -64,7 +87,14 @@ inline const std::string dead_letter_page = list(
     "SELECT message_id, topic, left(reason, 1000) AS reason, last_failed_at, " + previews(48) +
         " FROM outbox.dead_letters WHERE message_id = page.id ORDER BY headers ->> 'outbox-replayed' NULLS FIRST");
 
+// $1: {"ids": [...], "reason": ...}
+constexpr const char* discard_listed_letters = R"(
+SELECT outbox._discard_listed(ids, reason) FROM jsonb_to_record($1::jsonb) AS (ids uuid[], reason text))";
+
 // ---- The messages that wait for a topic
+
+// $1: a topic.
+constexpr const char* rest_at_sources = "SELECT to_json(outbox._rest_at_sources($1))";
 
 inline const std::string waiting_page = list(
     R"(SELECT message_id AS id, enqueued_at FROM outbox.messages
@@ -82,12 +112,15 @@ constexpr const char* withdraw_messages = R"(
 SELECT outbox.withdraw_messages(topic, reason, ids) FROM jsonb_to_record($1::jsonb) AS (topic text, reason text, ids uuid[]))";
 
 // $1: {"ids": [...], "reason": ..., "began": a Unix time}. A message that Kafka may have stays a dead letter, for a person to look into.
-constexpr const char* discard_withdrawn = R"(
-SELECT count(outbox.discard(message_id, $1::jsonb ->> 'reason'))
+inline const std::string from_withdrawn = R"(
 FROM (SELECT DISTINCT ON (message_id) message_id, error_code, reason, last_failed_at FROM outbox.dead_letters
       WHERE (message_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE
       ORDER BY message_id, headers ->> 'outbox-replayed' NULLS FIRST) oldest
 WHERE error_code = -1000 AND reason NOT LIKE '%(Kafka may have it)' AND last_failed_at >= to_timestamp(($1::jsonb ->> 'began')::float8))";
+inline const std::string discard_withdrawn =
+    "SELECT count(outbox.discard(message_id, $1::jsonb ->> 'reason'))" + from_withdrawn;
+inline const std::string discard_listed_withdrawn =
+    "SELECT outbox._discard_listed(array_agg(message_id), $1::jsonb ->> 'reason')" + from_withdrawn;
 
 // ---- The records of subscriptions. Each query has a variant for the versions that have no inbox.
 
@@ -200,6 +233,9 @@ SELECT to_json(ARRAY(SELECT e FROM (
   FROM outbox.missing_acks WHERE message_id = $1::uuid AND state <> 'waiting'
   UNION ALL
   SELECT consumer, 'waived', reason, waived_at, NULL, waived_by FROM outbox.waived_acks WHERE message_id = $1::uuid) e ORDER BY consumer)))";
+
+// $1: a message id.
+constexpr const char* belated_acks = "SELECT coalesce(outbox._belated_acks($1::uuid), '{}')";
 
 // $1: {"ids": [...], "reason": ...}
 constexpr const char* waive = R"(

@@ -31,26 +31,44 @@ int bind_port(httplib::Server& server, const std::string& address, int port) {
 // Without the name of a database, libpq would take that of the role which somebody types. A core dump would have the passwords.
 void prepare_for_logins(const Options& options) {
   for (const std::string& conninfo : options.conninfos)
-    if (name_of(conninfo).empty()) throw std::invalid_argument("with --login, each connection must name its database");
+    if (options.login && name_of(conninfo).empty())
+      throw std::invalid_argument("with --login, each connection must name its database");
   prctl(PR_SET_DUMPABLE, 0);
 }
 
+void add_databases(const Options& options, Databases& databases) {
+  using Kind = Database::Kind;
+  const Kind kind = options.conninfos.size() == 1 && !options.sources.empty() ? Kind::relay : Kind::ordinary;
+  for (const std::string& conninfo : options.conninfos) databases.emplace_back(databases.size(), conninfo, kind);
+  for (const Source& source : options.sources)
+    databases.emplace_back(databases.size(), source.conninfo, Kind::source, source.name);
+}
+
+// A password is offered to all databases that share its login. A source may belong to another team, which must get
+// neither the passwords of the relay nor those of other sources.
+std::vector<Logins*> add_logins(const Options& options, const Databases& databases, std::deque<Logins>& logins) {
+  std::vector<Logins*> of_databases(options.conninfos.size(),
+                                    options.login ? &logins.emplace_back(databases) : nullptr);
+  while (of_databases.size() < databases.size()) of_databases.push_back(&logins.emplace_back(databases));
+  return of_databases;
+}
+
 int serve(const Options& options) {
-  if (options.login) prepare_for_logins(options);
+  if (options.has_logins()) prepare_for_logins(options);
   Databases databases;
-  std::optional<Logins> logins;
+  std::deque<Logins> logins;
   Server server;
   // Threads remain for the files of the page and for the other databases when sessions have their most callers.
   // The further session of a database is that of /readyz.
   server.new_task_queue = [&] {
-    const size_t queues = databases.size() * (Sessions::count + 1 + (logins ? Logins::gates : 0)) + 1;
+    const size_t queues = databases.size() * (Sessions::count + 1 + (logins.empty() ? 0 : Logins::gates)) + 1;
     return new httplib::ThreadPool(queues * Turns::max_callers);
   };
   guard(server, options);
   // The port comes first, so that a console that cannot listen ends without waiting for a database.
   const int port = bind_port(server, options.address, options.port);
-  for (const std::string& conninfo : options.conninfos) databases.emplace_back(databases.size(), conninfo);
-  add_routes(server, {options, databases, options.login ? &logins.emplace(databases) : nullptr});
+  add_databases(options, databases);
+  add_routes(server, {options, databases, add_logins(options, databases, logins)});
   std::cout << "outbox-console: listening on http://" << options.address << ':' << port << "/\n" << std::flush;
   return server.listen_after_bind() ? 0 : 1;
 }

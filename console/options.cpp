@@ -12,7 +12,8 @@ namespace outbox::console {
 const char* const usage =
     R"(outbox-console serves a page about the outbox of each database, and /metrics for Prometheus.
 
-Usage: outbox-console [--port PORT] [--login [--listen ADDRESS] [--public-url URL]] [CONNECTION...]
+Usage: outbox-console [--port PORT] [--login [--listen ADDRESS] [--public-url URL]]
+                      [--source NAME=CONNECTION]... [CONNECTION...]
 
   CONNECTION   a database name, connection string or URI, as for psql: 'host=db1 dbname=shop user=ops'.
                PGHOST, ~/.pgpass and the other defaults of libpq apply.
@@ -23,6 +24,8 @@ Usage: outbox-console [--port PORT] [--login [--listen ADDRESS] [--public-url UR
                the address to listen on, for a reverse proxy on another machine (default 127.0.0.1)
   --public-url URL
                the address that people open, such as https://ops.example.com/outbox/
+  --source NAME=CONNECTION
+               offers a source beside its relay. People sign in to it separately, also without --login.
   --help       shows this text
 
 Without --login, every user of this machine can use the page with the rights of the database role.
@@ -76,8 +79,14 @@ void check_conninfos(const std::vector<std::string>& conninfos) {
   if (std::any_of(conninfos.begin(), conninfos.end(), differs) ||
       std::count(conninfos.begin(), conninfos.end(), "=") > 0)
     throw std::invalid_argument("too many arguments: put the connection string in quotes");
-  if (conninfos.size() > max_databases)
-    throw std::invalid_argument("too many databases: one console serves at most " + std::to_string(max_databases));
+}
+
+// The name is shown to everybody, so a URI or a connection string without one must not pass for it.
+Source parse_source(const std::string& text) {
+  const size_t end = text.find_first_of("=:");
+  if (end == 0 || end == std::string::npos || text[end] != '=' || end + 1 == text.size())
+    throw std::invalid_argument("--source takes a name and a connection, such as 'shop=host=db1 dbname=shop'");
+  return {text.substr(0, end), text.substr(end + 1)};
 }
 
 }  // namespace
@@ -103,6 +112,8 @@ Options parse_options(std::span<char*> arguments) {
     } else if (name == "--public-url") {
       parse_public_url(value(), options);
       options.is_shared = true;
+    } else if (name == "--source") {
+      options.sources.push_back(parse_source(value()));
     } else if (argument.starts_with('-')) {
       throw std::invalid_argument("unknown option \"" + std::string(argument) + "\"");
     } else {
@@ -114,6 +125,8 @@ Options parse_options(std::span<char*> arguments) {
   if (options.is_shared && !options.login) throw std::invalid_argument("--listen and --public-url need --login");
   if (options.conninfos.empty()) options.conninfos.emplace_back();
   check_conninfos(options.conninfos);
+  if (options.conninfos.size() + options.sources.size() > max_databases)
+    throw std::invalid_argument("too many databases: one console serves at most " + std::to_string(max_databases));
   return options;
 }
 

@@ -7,8 +7,15 @@
 
 namespace outbox::console {
 
+// A managed database in which the console has no role of its own.
+struct Source {
+  std::string name;
+  std::string conninfo;
+};
+
 struct Options {
   std::vector<std::string> conninfos;  // at least one
+  std::vector<Source> sources;
   int port = 8432;
   bool help = false;
   bool login = false;
@@ -16,6 +23,8 @@ struct Options {
   bool is_shared = false;     // --listen or --public-url was given
   std::string public_origin;  // as a browser sends it; empty without --public-url
   std::string public_path;    // without a slash at its end
+
+  bool has_logins() const { return login || !sources.empty(); }
 };
 
 extern const char* const usage;

@@ -28,6 +28,7 @@ EMBED(login_js, "login.js");
 EMBED(others_js, "others.js");
 EMBED(repairs_js, "repairs.js");
 EMBED(main_js, "main.js");
+EMBED(managed_js, "managed.js");
 EMBED(message_js, "message.js");
 EMBED(problems_js, "problems.js");
 EMBED(search_js, "search.js");
@@ -65,6 +66,7 @@ std::vector<PageFile> page_files() {
       {"/others.js", script, others_js},
       {"/repairs.js", script, repairs_js},
       {"/main.js", script, main_js},
+      {"/managed.js", script, managed_js},
       {"/message.js", script, message_js},
       {"/problems.js", script, problems_js},
       {"/search.js", script, search_js},

@@ -3,9 +3,9 @@
 #pragma once
 
 #include <string>
-#include <string_view>
 
 #include "list_queries.hpp"
+#include "managed_queries.hpp"
 #include "table_queries.hpp"
 
 namespace outbox::console::queries {
@@ -117,12 +117,9 @@ SELECT to_json(e) FROM (
   SELECT *, EXISTS (SELECT FROM outbox.dead_letters WHERE message_id = $1::uuid) AS unsettled FROM outbox.explain($1::uuid)) e)";
 
 // $1: a message id. A dead letter outlives its segment, and is then missing from the log. `older` is as in `latest`.
-constexpr const char* message = R"(
+inline const std::string message = R"(
 SELECT to_json(m) FROM (SELECT false AS payload_removed) older, LATERAL (
-  SELECT topic, enqueued_at, left(headers::text, 10000) AS headers, (SELECT published_at FROM outbox.explain($1::uuid)), payload_removed,
-         length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 3000), 'base64') AS key,
-         length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 30000), 'base64') AS payload,
-         left(outbox._try_decode(key_bytes)::text, 3000) AS key_json, left(outbox._try_decode(payload_bytes)::text, 30000) AS payload_json,
+  SELECT )" + message_columns + R"(, (SELECT published_at FROM outbox.explain($1::uuid)), payload_removed,
          ARRAY(SELECT d FROM (SELECT consumer, state, watched, expected, due_at, acked_at, left(result::text, 1000) AS result
                               FROM outbox.deliveries($1::uuid)) d ORDER BY d.acked_at, d.consumer) AS deliveries
   FROM (SELECT topic, enqueued_at, headers, key_bytes, payload_bytes, payload_removed FROM outbox.get_message($1::uuid)
@@ -130,32 +127,18 @@ SELECT to_json(m) FROM (SELECT false AS payload_removed) older, LATERAL (
         SELECT topic, enqueued_at, headers, key_bytes, payload_bytes, false FROM outbox.dead_letters WHERE message_id = $1::uuid
         LIMIT 1) found) m)";
 
-// Only operators may read these rows about consumers and about messages that are still to come.
-constexpr std::string_view consumer_fields = R"(
+inline const std::string consumers_and_groups = R"(
 SELECT json_build_object(
-  'subscriptions', ARRAY(SELECT s FROM outbox.subscriptions s ORDER BY s.name),
   'groups', ARRAY(SELECT g FROM (
     SELECT topic, "group", sum(lag) AS lag, max(last_error) AS last_error,
            json_agg(json_build_object('partition', partition, 'offset', committed_offset, 'lag', lag) ORDER BY partition) AS partitions
-    FROM outbox.consumer_groups GROUP BY 1, 2 ORDER BY 1, 2) g),
-  'acks', ARRAY(SELECT a FROM (SELECT *, extract(epoch FROM timeout) AS seconds, extract(epoch FROM now() - due_at) AS overdue,
-                                      coalesce((to_jsonb(e) ->> 'late')::bigint + (to_jsonb(e) ->> 'failed')::bigint,
-                                               (due_at < now())::integer) AS missing
-                               FROM outbox.expected_acks e WHERE consumer IS NOT NULL) a ORDER BY a.topic, a.consumer),
-  'records', ARRAY(SELECT r FROM (
-    SELECT record_id, subscription, partition, "offset", last_failed_at, left(reason, 1000) AS reason,
-           length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
-           length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 144), 'base64') AS payload,
-           left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 144) AS payload_json
-    FROM (SELECT record_id, subscription, partition, "offset", last_failed_at, reason, key_bytes, payload_bytes
-          FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) oldest) r),
-  'scheduled', ARRAY(SELECT s FROM (SELECT message_id, topic, publish_at FROM outbox.scheduled_messages ORDER BY publish_at LIMIT 10) s),
-  'scheduled_count', (SELECT count(*) FROM (SELECT FROM outbox.scheduled_messages LIMIT 10001) s))";
-inline const std::string consumers_only = std::string(consumer_fields) + ")";
+    FROM outbox.consumer_groups GROUP BY 1, 2 ORDER BY 1, 2) g),)" +
+                                                consumer_fields;
+inline const std::string consumers_only = consumers_and_groups + ")";
 
 // The page of version 0.3 asks for the captures here. Their view is slow to plan, and can wait for the lock of a table.
 inline const std::string consumers =
-    std::string(consumer_fields) + ", 'captures', ARRAY(SELECT c FROM outbox.captures c ORDER BY c.source::text))";
+    consumers_and_groups + ", 'captures', ARRAY(SELECT c FROM outbox.captures c ORDER BY c.source::text))";
 
 // $1: a key in base64. A dead letter outlives its segment, and is then missing from outbox.messages.
 constexpr const char* search = R"(
@@ -284,6 +267,8 @@ inline const Route routes[] = {
     {"/api/followed", Work::page, followed, nullptr},
     {"/api/open-alerts", Work::page, open_alerts, nullptr},
     {"/api/mirrors", Work::page, mirrors, nullptr},
+    {"/api/managed-overview", Work::page, managed_overview.c_str(), nullptr},
+    {"/api/rest-at-sources", Work::page, rest_at_sources, "topic"},
     {"/api/topic", Work::page, topic, "topic"},
     {"/api/records-page", Work::search, records_page.c_str(), "page"},
     {"/api/records-page-without-inbox", Work::search, records_page_without_inbox.c_str(), "page"},
@@ -298,9 +283,13 @@ inline const Route routes[] = {
     {"/api/records", Work::search, records, "topic"},
     {"/api/latest", Work::search, latest, "topic"},
     {"/api/verify", Work::search, verify, "topic"},
-    {"/api/message", Work::search, message, "id"},
+    {"/api/message", Work::search, message.c_str(), "id"},
     {"/api/explain", Work::search, explain, "id"},
     {"/api/search", Work::search, search, "key"},
+    {"/api/belated-acks", Work::search, belated_acks, "id"},
+    {"/api/managed-explain", Work::search, managed_explain, "id"},
+    {"/api/managed-message", Work::search, managed_message.c_str(), "id"},
+    {"/api/managed-search", Work::search, managed_search, "key"},
     {"/api/resend", Work::changes, resend, nullptr},
     {"/api/correct", Work::changes, correct, nullptr},
     {"/api/discard", Work::changes, discard, nullptr},
@@ -319,7 +308,9 @@ inline const Route routes[] = {
     {"/api/discard-listed-records-without-inbox", Work::changes, discard_listed_without_inbox.c_str(), nullptr},
     {"/api/recover-subscription", Work::changes, recover_subscription, nullptr},
     {"/api/withdraw-messages", Work::changes, withdraw_messages, nullptr},
-    {"/api/discard-withdrawn", Work::changes, discard_withdrawn, nullptr},
+    {"/api/discard-withdrawn", Work::changes, discard_withdrawn.c_str(), nullptr},
+    {"/api/discard-listed-withdrawn", Work::changes, discard_listed_withdrawn.c_str(), nullptr},
+    {"/api/discard-listed-letters", Work::changes, discard_listed_letters, nullptr},
     {"/api/waive", Work::changes, waive, nullptr},
     {"/api/try-now", Work::changes, try_now, nullptr},
     {"/api/last-attempt", Work::changes, last_attempt, nullptr},

@@ -68,14 +68,15 @@ Database& database_of(const Request& request, Databases& databases) {
 struct Visitor {
   Database& database;
   Sessions& sessions;
-  std::shared_ptr<Account> account;  // nullptr without --login
+  std::shared_ptr<Account> account;  // nullptr if the database needs no login
   std::shared_ptr<void> thread;      // one of Database::threads
 };
 
 Visitor visitor_of(const Request& request, const Console& console) {
-  const auto account = console.logins ? console.logins->find(token_in(console.options, request)) : nullptr;
   Database& database = database_of(request, console.databases);
-  if (!account) return {database, database.own, nullptr, nullptr};
+  Logins* logins = console.logins.at(database.number);
+  if (!logins) return {database, database.own, nullptr, nullptr};
+  const std::shared_ptr<Account> account = logins->find(token_in(console.options, database, request));
   if (!database.threads.try_acquire())
     throw DatabaseError(insufficient_resources, "too many requests are waiting for the database");
   const std::shared_ptr<void> thread(&database, [](Database* of) { of->threads.release(); });
@@ -149,7 +150,7 @@ std::string labels(const Request& request, Response& /*response*/, const Console
     visitor_of(request, console);
   } catch (const DatabaseError& error) {
     if (error.sqlstate != connection_failure) throw;
-    return list_of(console.databases, &Database::name);
+    return list_of(console.databases, &Database::public_name);
   }
   return list_of(console.databases, &Database::label);
 }
@@ -157,16 +158,29 @@ std::string labels(const Request& request, Response& /*response*/, const Console
 // The console's own role has taken the samples.
 std::string curves(const Request& request, Response& /*response*/, const Console& console) {
   const Visitor visitor = visitor_of(request, console);
+  std::optional<History>& history = visitor.database.history;
+  if (!history || (visitor.account && is_managed(visitor.sessions.page))) return "[]";
   if (visitor.account) visitor.sessions.page.run("TABLE outbox.metrics LIMIT 0");
-  return visitor.database.history.json(request.get_param_value("topic"));
+  return history->json(request.get_param_value("topic"));
+}
+
+[[noreturn]] void refer_to_relay() {
+  throw DatabaseError(no_such_database, "a managed database has no metrics and no probe\nHINT: Ask its relay.");
+}
+
+std::string scrape_unless_managed(Session& session) {
+  if (is_managed(session)) refer_to_relay();
+  return scrape(session);
 }
 
 std::string metrics(const Request& request, Response& response, const Console& console) {
   Database& database = database_of(request, console.databases);
-  if (!console.logins) return scrape(database.own.metrics);
+  Logins* logins = console.logins.at(database.number);
+  if (database.kind == Database::Kind::source) refer_to_relay();
+  if (!logins) return scrape_unless_managed(database.own.metrics);
   response.set_header("WWW-Authenticate", R"(Basic realm="outbox", charset="UTF-8")");
-  const std::shared_ptr<Account> account = console.logins->check(basic_credentials(request), database);
-  return scrape(account->enter(database, false).metrics);
+  const std::shared_ptr<Account> account = logins->check(basic_credentials(request), database);
+  return scrape_unless_managed(account->enter(database, false).metrics);
 }
 
 // Asks no database: a restart of the console would not bring one back.
@@ -184,8 +198,9 @@ std::string readiness(const Request& request, Response& response, const Console&
        OR EXISTS (SELECT FROM outbox.workers
                   WHERE worker IS NOT NULL AND state IN ('backing_off', 'unconfigured')))";
   Database& database = database_of(request, console.databases);
+  if (database.kind == Database::Kind::source) refer_to_relay();
   try {
-    if (database.readiness.run(unready_sources).empty()) return "ready\n";
+    if (is_managed(database.readiness) || database.readiness.run(unready_sources).empty()) return "ready\n";
     response.status = 503;
     return "not ready: see outbox.sources and outbox.workers\n";
   } catch (const DatabaseError&) {
@@ -194,23 +209,33 @@ std::string readiness(const Request& request, Response& response, const Console&
   }
 }
 
-// Everybody gets these names, and so they have no host.
-std::string login_choices(const Request& /*request*/, Response& /*response*/, const Console& console) {
-  return console.logins ? list_of(console.databases, &Database::name) : "null";
+std::string login_choices(const Request& request, Response& /*response*/, const Console& console) {
+  const bool needs_login = console.options.login || console.logins.at(database_of(request, console.databases).number);
+  return needs_login ? list_of(console.databases, &Database::public_name) : "null";
 }
 
 std::string sign_out(const Request& request, Response& response, const Console& console) {
-  console.logins->end(token_in(console.options, request));
-  set_token(console.options, request, response, "");
+  const Logins* previous = nullptr;
+  for (const Database& database : console.databases) {
+    Logins* logins = console.logins.at(database.number);
+    if (!logins || logins == previous) continue;
+    previous = logins;
+    logins->end(token_in(console.options, database, request));
+    set_token(console.options, database, request, response, "");
+  }
   return "null";
 }
 
 // A refusal is not logged, since people type passwords into the field of the role.
 std::string sign_in(const Request& request, Response& response, const Console& console) {
   const Database& database = database_of(request, console.databases);
-  const std::shared_ptr<Account> account = console.logins->check(split_credentials(request.body, '\n'), database);
-  console.logins->end(token_in(console.options, request));
-  set_token(console.options, request, response, console.logins->begin(account));
+  Logins* logins = console.logins.at(database.number);
+  // A page can be older than the console, which may now have another source under that number.
+  if (!logins || (!console.options.sources.empty() && request.get_param_value("name") != database.public_name))
+    throw DatabaseError(no_such_database, "this console has no such login\nHINT: Load the page again.");
+  const std::shared_ptr<Account> account = logins->check(split_credentials(request.body, '\n'), database);
+  logins->end(token_in(console.options, database, request));
+  set_token(console.options, database, request, response, logins->begin(account));
   Deed{account->person.role, database, "login"}.log("done");
   return "null";
 }
@@ -251,7 +276,8 @@ void add_routes_under(const std::string& prefix, httplib::Server& server, const 
   server.Get(prefix + "/api/databases", with(labels));
   server.Get(prefix + "/api/history", with(curves));
   server.Get(prefix + "/api/login", with(login_choices));
-  if (console.logins) server.Post(prefix + "/api/login", with(sign_in)).Post(prefix + "/api/logout", with(sign_out));
+  if (console.options.has_logins())
+    server.Post(prefix + "/api/login", with(sign_in)).Post(prefix + "/api/logout", with(sign_out));
   for (const queries::Route& route : queries::routes) {
     if (is_post(route))
       server.Post(prefix + route.path, statement(route, console));

@@ -3,6 +3,8 @@
 
 #include <httplib.h>
 
+#include <vector>
+
 #include "logins.hpp"
 #include "options.hpp"
 
@@ -12,7 +14,7 @@ namespace outbox::console {
 struct Console {
   const Options& options;
   Databases& databases;
-  Logins* logins;  // nullptr without --login
+  std::vector<Logins*> logins;  // by the number of the database; nullptr if that needs no login
 };
 
 void add_routes(httplib::Server& server, const Console& console);

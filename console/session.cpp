@@ -225,4 +225,8 @@ Session::Result Session::checked(PGresult* answer) {
   throw error_of(answer, connection_.get());
 }
 
+bool is_managed(Session& session) {
+  return !session.run("SELECT WHERE to_regclass('outbox.backlog') IS NOT NULL").empty();
+}
+
 }  // namespace outbox::console

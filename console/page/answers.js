@@ -2,6 +2,7 @@
 // the browser loads the other scripts.
 
 import {get} from "./api.js";
+import {requestOfManaged} from "./managed.js";
 
 const LOGGED_PAUSE_MS = 60000;
 let logged = [];
@@ -26,7 +27,10 @@ function readLogged() {
 }
 
 async function request() {
-  const [overview, setup] = await Promise.all([get("overview", {long: 1}), get("setup")]);
+  const setup = await get("setup");
+  document.body.classList.toggle("managed", setup.is_managed);
+  if (setup.is_managed) return requestOfManaged(setup);
+  const overview = await get("overview", {long: 1});
   const {operator} = overview;
   if (setup.may.includes("_logged_topics")) readLogged();
   const [known, consumers, mirrors, warnings, sourceCaptures] = await Promise.all([

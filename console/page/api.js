@@ -5,6 +5,15 @@ const TIMEOUT_MS = 30000;
 // The number of the database is part of the page's address, so that a pasted link leads to the same one.
 export const database = new URLSearchParams(location.search).get("db") ?? "0";
 
+let labels = [];
+
+export const setDatabases = (given) => (labels = given);
+
+export const isSource = (label) => label.startsWith("source ");
+
+// The address of a page of "relay" or "source NAME", or null if the console does not offer that database.
+export const addressIn = (label, page) => (labels.includes(label) ? `?db=${labels.indexOf(label)}${page}` : null);
+
 // The console may have cut the warnings inside a character.
 const percentDecoded = (text) =>
   new TextDecoder().decode(Uint8Array.from(text.match(/%..|./g), (part) => (part.length > 1 ? parseInt(part.slice(1), 16) : part.charCodeAt(0))));
@@ -28,6 +37,6 @@ export const get = (path, parameters = {}) => request(`${path}?${new URLSearchPa
 export const post = (path, body, options = {}) =>
   request(`${path}?${new URLSearchParams({db: database})}`, {method: "POST", body: JSON.stringify(body), ...options});
 
-export const signIn = (db, role, password) => request(`login?${new URLSearchParams({db})}`, {method: "POST", body: `${role}\n${password}`});
+export const signIn = (where, role, password) => request(`login?${new URLSearchParams(where)}`, {method: "POST", body: `${role}\n${password}`});
 
 export const WITHOUT_TIMEOUT = {signal: null};

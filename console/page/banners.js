@@ -1,6 +1,6 @@
 // The banners at the top of a page, one for each kind of problem. Their number is limited, so that the overview fits one screen.
 
-import {breakable, byId, count, element, link, linked, number, show} from "./dom.js";
+import {breakable, byId, count, element, isManaged, link, linked, number, show} from "./dom.js";
 import {isOn} from "./problems.js";
 
 const MAX_IN_FULL = 2;
@@ -28,10 +28,13 @@ function byKind(problems) {
 }
 
 // A lag may be a moment's or a frozen consumer's. Until the page has seen which, it does not say that all is well.
-function withoutProblems({subscriptions, groups}, {operator}) {
-  const unseen = !operator && subscriptions.length ? " This role sees that a subscription fails or is paused only from its lag or an alert." : "";
-  const behind = [...subscriptions, ...groups].find(({progress}) => progress === "behind" || progress === "unknown");
-  if (!behind) return {tone: "good", title: "All is well", text: `Nothing is parked or dead, and no consumer or process is stuck.${unseen}`};
+function withoutProblems({subscriptions, ofSources, groups}, {operator}) {
+  const who = !operator && subscriptions.length ? "This role sees that a subscription" : ofSources.length && "A relay sees that a source's subscription";
+  const unseen = who ? ` ${who} fails or is paused only from its lag or an alert.` : "";
+  const behind = [...subscriptions, ...ofSources, ...groups].find(({progress}) => progress === "behind" || progress === "unknown");
+  const well = isManaged() ? "A relay is connected, nothing is dead, and no consumer is stuck. The relay's console has its alerts."
+    : "Nothing is parked or dead, and no consumer or process is stuck.";
+  if (!behind) return {tone: "good", title: "All is well", text: well + unseen};
   const name = behind.name ?? behind.group;
   const title = behind.lag ? `Consumer "${name}" is ${count(behind.lag, "record")} behind` : `The lag of consumer "${name}" is not known`;
   return {tone: "neutral", title, text: `The page is watching whether it moves.${unseen || " Nothing else is wrong."}`, page: "consumers"};
@@ -62,8 +65,8 @@ export function showBanners({problems, consumers, overview}, here, ofOthers = []
 
 export function showFailure(error) {
   const titles = {
-    403: "This role may not read the outbox: it needs pg_monitor or outbox.grant_operator()",
-    500: "The outbox cannot be read: is the extension installed in this database, and up to date?",
+    403: `This role may not read the outbox: it needs ${isManaged() ? "" : "pg_monitor or "}outbox.grant_operator()`,
+    500: `The outbox cannot be read: is the ${isManaged() ? "script" : "extension"} installed in this database, and up to date?`,
     503: "The database cannot be reached",
   };
   const title = error.status ? titles[error.status] ?? "The database does not answer in time" : "outbox-console does not answer";

@@ -2,10 +2,10 @@
 // and go on with those of the page.
 
 import {metric} from "./answers.js";
-import {byId, duration, element, number, show} from "./dom.js";
+import {byId, duration, element, isManaged, number, show} from "./dom.js";
 
 const MIN_SPAN_S = 30;
-const MAX_SPAN_S = 3600;
+export const MAX_SPAN_S = 3600;
 const MAX_GAP_S = 90;
 const CHARTS = [
   {title: "Messages a second", series: ["published", "enqueued"], format: number, leastTop: 1},
@@ -116,7 +116,8 @@ export function addSample(sample) {
 // A copy that publishes nothing has only the curves of what it consumes.
 export function showCharts(hasSubscriptions) {
   const publishes = points.some(({enqueued, pending, parked}) => enqueued || pending || parked);
-  const charts = hasSubscriptions ? [...(publishes ? CHARTS : []), ...OF_SUBSCRIPTIONS] : CHARTS;
+  const ofMessages = isManaged() ? [{...CHARTS[1], series: ["pending"]}] : CHARTS;
+  const charts = hasSubscriptions ? [...(publishes ? ofMessages : []), ...OF_SUBSCRIPTIONS] : ofMessages;
   show(byId("charts"), ...charts.map((chart) => figure(chart, points)));
 }
 

@@ -1,5 +1,6 @@
 // Subscriptions, watched groups and expected acknowledgements, and whether each consumer moves.
 
+import {addressIn} from "./api.js";
 import {subscriptionButton} from "./commands.js";
 import {
   answersAddress, badge, byId, duration, element, link, linked, messageLink, number, stateBadge, subscriptionAddress, time, topicLink,
@@ -21,7 +22,7 @@ function fromMetrics({series}) {
 }
 
 // Compares each position with that of the refresh before. Where a monitor knows no position, a lag that falls is the only sign.
-function noteProgress({subscriptions, groups}, now) {
+function noteProgress({subscriptions, ofSources, groups}, now) {
   const before = marks;
   marks = new Map();
   const progress = (key, position, lag) => {
@@ -33,15 +34,24 @@ function noteProgress({subscriptions, groups}, now) {
     if (now - mark.since >= STALLED_AFTER_S) return "stalled";
     return mark.wasWell ? "reading" : "behind";
   };
-  for (const row of subscriptions) row.progress = progress(`subscription ${row.name}`, JSON.stringify(row.position ?? row.consumed), row.lag);
+  for (const row of [...subscriptions, ...ofSources]) row.progress = progress(`subscription ${row.name}`, JSON.stringify(row.position ?? row.consumed), row.lag);
   for (const row of groups) {
     const all = (row.partitions ?? [row]).map((p) => progress(`group ${row.topic} ${p.partition} ${row.group}`, p.offset, p.lag));
     row.progress = ["stalled", "behind", "reading", "unknown", "up to date"].find((state) => all.includes(state));
   }
 }
 
+// A relay's metrics and alerts put the name of a source and a slash before those of its subscriptions and topics.
+export function splitAtSource({sources}, name) {
+  const source = sources.find((row) => name.startsWith(`${row.name}/`))?.name;
+  return {source, there: source && name.slice(source.length + 1)};
+}
+
 export function consumersOf({overview, consumers: ofOperator}) {
-  const consumers = ofOperator ?? fromMetrics(overview);
+  const measured = fromMetrics(overview);
+  const named = measured.subscriptions.map((row) => ({...row, ...splitAtSource(overview, row.name)}));
+  const own = ofOperator ?? {...measured, subscriptions: named.filter((row) => !row.source)};
+  const consumers = {...own, ofSources: named.filter((row) => row.source)};
   for (const row of consumers.subscriptions) row.function = row.function?.replace(/\([^(]*\)$/, "");
   noteProgress(consumers, overview.time);
   consumers.subscriptions.sort((a, b) => isFailing(b) - isFailing(a));
@@ -74,6 +84,21 @@ const SUBSCRIPTIONS_OF_OPERATORS = {
   "Actions": (row) => element("div", {class: "actions"}, subscriptionButton(row)),
 };
 
+const linkAtSource = ({source, there}, content, filters) => {
+  const href = addressIn(`source ${source}`, subscriptionAddress(there, filters));
+  return href ? link(href, content) : content;
+};
+
+const SUBSCRIPTIONS_OF_SOURCES = {
+  "Source": (row) => row.source,
+  "Name": (row) => linkAtSource(row, row.there),
+  "State": SUBSCRIPTIONS.State,
+  "Lag": SUBSCRIPTIONS.Lag,
+  "Inbox": SUBSCRIPTIONS.Inbox,
+  "Consumed": SUBSCRIPTIONS.Consumed,
+  "Dead": (row) => (row.dead ? linkAtSource(row, badge("bad", number(row.dead)), {state: "dead"}) : number(row.dead)),
+};
+
 const GROUPS = {
   "Group": (row) => row.group,
   "State": (row) => stateBadge(row.progress),
@@ -100,10 +125,11 @@ const ACKS = {
 export const consumersPage = {
   title: () => "Consumers",
   draw(state) {
-    const {subscriptions, groups, acks} = state.consumers;
-    byId("no-consumers").hidden = subscriptions.length + groups.length + acks.length > 0;
+    const {subscriptions, ofSources, groups, acks} = state.consumers;
+    byId("no-consumers").hidden = subscriptions.length + ofSources.length + groups.length + acks.length > 0;
     showList("subscriptions", {title: "Subscriptions", rows: subscriptions, key: (row) => row.name,
       columns: state.overview.operator ? SUBSCRIPTIONS_OF_OPERATORS : SUBSCRIPTIONS, text: (row) => [row.name, row.topic, row.state, stateOf(row)]});
+    showList("source-subscriptions", {title: "Subscriptions of sources", rows: ofSources, key: (row) => row.name, columns: SUBSCRIPTIONS_OF_SOURCES});
     showList("groups", {title: "Watched groups", rows: groups, key: (row) => `${row.topic} ${row.group}`, columns: GROUPS});
     showList("acks", {title: "Expected acknowledgements", rows: acks, key: (ack) => `${ack.topic} ${ack.consumer}`, columns: ACKS});
   },

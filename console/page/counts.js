@@ -1,28 +1,48 @@
 // The counts of the overview and of the menu. Each is a link to the things that it counts.
 
 import {metric} from "./answers.js";
-import {byId, element, number, show} from "./dom.js";
+import {addressIn} from "./api.js";
+import {byId, element, isManaged, number, show} from "./dom.js";
 import {isOn} from "./problems.js";
 
 const MAX_COUNTED = 10000;
 
 const short = (value) => (value < 1e6 ? number(value) : value.toLocaleString("en", {notation: "compact"}));
 
-export function showCounts(overview, {scheduled_count: scheduled, acks}) {
-  const sum = (...names) => names.reduce((total, name) => total + (metric(overview, `outbox_${name}`) ?? 0), 0);
-  const counts = [
-    ["published", sum("messages_published_total"), "topics"],
-    overview.lanes.some(({pending}) => pending == null) ? ["pending, not counted", null, "topics"] : ["pending", sum("pending_messages"), "topics"],
-    ["parked", sum("parked_messages"), "topics", "warning"],
-    ["dead letters", sum("dead_letters"), "dead", "bad"],
-    ["consumer lag", sum("subscription_lag_records", "group_lag_records"), "consumers"],
-    ["dead records", sum("dead_records"), "records", "bad"],
-    acks.length && ["late consumers", acks.filter((ack) => ack.missing > 0).length, "consumers", "warning"],
-    scheduled && [scheduled > MAX_COUNTED ? "or more scheduled" : "scheduled", scheduled, "topics"],
-    ["open alerts", sum("alerts"), "alerts", "warning"],
+const sumOf = (overview, ...names) => names.reduce((total, name) => total + (metric(overview, `outbox_${name}`) ?? 0), 0);
+
+const lateConsumers = (acks) => acks.length && ["late consumers", acks.filter((ack) => ack.missing > 0).length, "#consumers", "warning"];
+
+// Each is a label, a value, an address, and the tone of a value other than 0.
+function countsOfExtension(overview, {scheduled_count: scheduled, acks}) {
+  const sum = (...names) => sumOf(overview, ...names);
+  return [
+    ["published", sum("messages_published_total"), "#topics"],
+    overview.lanes.some(({pending}) => pending == null) ? ["pending, not counted", null, "#topics"] : ["pending", sum("pending_messages"), "#topics"],
+    ["parked", sum("parked_messages"), "#topics", "warning"],
+    ["dead letters", sum("dead_letters"), "#dead", "bad"],
+    ["consumer lag", sum("subscription_lag_records", "group_lag_records"), "#consumers"],
+    ["dead records", sum("dead_records"), "#records", "bad"],
+    lateConsumers(acks),
+    scheduled && [scheduled > MAX_COUNTED ? "or more scheduled" : "scheduled", scheduled, "#topics"],
+    ["open alerts", sum("alerts"), "#alerts", "warning"],
   ];
-  show(byId("counts"), ...counts.filter(Boolean).map(([label, value, page, tone]) =>
-    element("a", {href: `#${page}`, class: (value && tone) || "", "data-key": label}, element("b", {}, value == null ? "–" : short(value)), label)));
+}
+
+const countsOfManaged = (overview, {acks}) => [
+  ["pending", overview.backlog.waiting, addressIn("relay", "#topics")],
+  ["dead letters", overview.backlog.dead, addressIn("relay", "#dead"), "bad"],
+  ["consumer lag", metric(overview, "outbox_subscription_lag_records"), "#consumers"],
+  ["in inboxes", metric(overview, "outbox_inbox_waiting_records"), "#consumers"],
+  ["dead records", metric(overview, "outbox_dead_records"), "#records", "bad"],
+  lateConsumers(acks),
+  overview.backlog.scheduled && ["scheduled", overview.backlog.scheduled],
+];
+
+export function showCounts(overview, consumers) {
+  const counts = (isManaged() ? countsOfManaged : countsOfExtension)(overview, consumers);
+  show(byId("counts"), ...counts.filter(Boolean).map(([label, value, href, tone]) =>
+    element("a", {href, class: (value && tone) || "", "data-key": label}, element("b", {}, value == null ? "–" : short(value)), label)));
 }
 
 // A count takes the colour of the worst problem on its page, and then says how many of its things have one.
@@ -32,7 +52,7 @@ export function showMenu({overview, topics, captures, sourceCaptures, mirrors, c
   const counts = {
     topics: topics.length,
     tables: captures.length + sourceCaptures.length + mirrorCount,
-    consumers: consumers.subscriptions.length + consumers.groups.length + consumers.acks.length,
+    consumers: consumers.subscriptions.length + consumers.ofSources.length + consumers.groups.length + consumers.acks.length,
     dead: metric(overview, "outbox_dead_letters") ?? 0,
     records: metric(overview, "outbox_dead_records") ?? 0,
     answers: metric(overview, "outbox_missing_acks") ?? consumers.acks.filter((ack) => ack.missing).length,

@@ -29,7 +29,7 @@ const DISCARD = {
   verb: "Discard", past: "Discarded", noun: "dead letter", needsReason: true,
   text: "What is discarded is never tried again. The database keeps who did it, when and why. "
     + "If an answer is still expected and not yet late or failed, subscriptions to the topic's outcomes get 'discarded'.",
-  apply: (ids, {reason, subject}) => post("discard", {...subject, ids, reason}),
+  apply: (ids, {reason, setup, subject}) => post(setup.may.includes("_discard_listed") ? "discard-listed-letters" : "discard", {...subject, ids, reason}),
 };
 
 // Whoever has withdrawn messages seldom wants them published.

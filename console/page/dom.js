@@ -92,7 +92,9 @@ export const button = (text, click, attributes = {}) => element("button", {type:
 
 export const link = (href, ...content) => element("a", {href}, ...content.map((part) => (typeof part === "string" ? breakable(part) : part)));
 
-export const topicLink = (topic) => (topic.endsWith("*") ? topic : link(`#topic/${topic}`, topic));
+export const isManaged = () => document.body.matches(".managed");
+
+export const topicLink = (topic) => (topic.endsWith("*") || isManaged() ? topic : link(`#topic/${topic}`, topic));
 
 export const tableAddress = (name) => `#table/${encodeURIComponent(name)}`;
 

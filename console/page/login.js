@@ -1,6 +1,6 @@
 // The form to sign in. It takes the place of the page and leaves the address alone, so that a link survives it.
 
-import {database, get, post, signIn} from "./api.js";
+import {database, get, isSource, post, signIn} from "./api.js";
 import {byId, onSubmit} from "./dom.js";
 
 export function showLogin() {
@@ -18,13 +18,16 @@ function showChoices(names) {
   menu.value = database;
   menu.parentElement.hidden = byId("login-end").hidden = names.length < 2;
   byId("logout").hidden = false;
+  // A source has its own login, and a relay may need none.
+  if (names.some(isSource)) menu.onchange = () => location.assign(`?db=${menu.value}`);
 }
 
 get("login").then(showChoices, () => {});
 
 onSubmit(byId("login"), byId("login-outcome"), async () => {
   const chosen = byId("login-database").value || database;
-  await signIn(chosen, byId("login-role").value.trim(), byId("login-password").value);
+  const name = byId("login-database").selectedOptions[0]?.text ?? "";
+  await signIn({db: chosen, name}, byId("login-role").value.trim(), byId("login-password").value);
   if (chosen === database) location.reload();
   else location.assign(`?db=${chosen}`);
 });

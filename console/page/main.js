@@ -4,14 +4,15 @@
 
 import {address} from "./address.js";
 import {getAnswers} from "./answers.js";
-import {database, get} from "./api.js";
+import {database, get, setDatabases} from "./api.js";
 import {showBanners, showFailure} from "./banners.js";
 import {addSample, interruptCharts, showCharts} from "./charts.js";
 import {consumersOf, consumersPage} from "./consumers.js";
 import {showCounts, showMenu} from "./counts.js";
 import {deadLettersPage} from "./dead_letters.js";
-import {breakable, byId, element, show} from "./dom.js";
+import {breakable, byId, element, isManaged, show} from "./dom.js";
 import {showLogin} from "./login.js";
+import {PAGES_OF_MANAGED} from "./managed.js";
 import {messagePage} from "./message.js";
 import {missingAnswersPage} from "./missing_answers.js";
 import {otherProblems, watchOthers} from "./others.js";
@@ -58,6 +59,8 @@ async function readState() {
 // On a phone the menu is wider than the screen, and grows when it gets its counts.
 const showCurrentEntry = () => document.querySelector("nav [aria-current]").scrollIntoView({block: "nearest", inline: "center"});
 
+const hasPage = (page) => Object.hasOwn(PAGES, page) && (!isManaged() || PAGES_OF_MANAGED.includes(page));
+
 const isSignedOut = () => failure?.status === 401;
 
 function draw() {
@@ -66,7 +69,7 @@ function draw() {
   if (failure) showFailure(failure);
   if (!state) return;
   const {database, role, operator} = state.overview;
-  const host = !byId("database").hidden && byId("database").selectedOptions[0]?.parentElement.label;
+  const host = !byId("database").hidden && byId("database").selectedOptions[0]?.closest("optgroup")?.label;
   const lines = [`database ${database}`, host && `on ${host}`, `role ${role}`].filter(Boolean);
   show(byId("connection"), ...lines.map((line) => element("div", {}, breakable(line))));
   document.body.classList.toggle("operator", operator);
@@ -107,7 +110,7 @@ function redraw() {
 
 function navigate() {
   const {page: wanted, name} = address();
-  const page = Object.hasOwn(PAGES, wanted) ? wanted : "overview";
+  const page = hasPage(wanted) ? wanted : "overview";
   view = {page, name};
   for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
   for (const node of document.querySelectorAll(".list, #detail, #tools, #found, #note, #outcome, #fates")) node.replaceChildren();
@@ -125,7 +128,8 @@ function navigate() {
 async function refresh() {
   try {
     [state, failure] = [await readState(), null];
-    await redraw();
+    for (const entry of document.querySelectorAll("nav a")) entry.hidden = !hasPage(entry.hash.slice(1));
+    await (hasPage(view.page) ? redraw() : navigate());
   } catch (error) {
     failure = error;
     interruptCharts();
@@ -143,8 +147,9 @@ function showDatabases(names) {
     if (!groups.has(host)) groups.set(host, element("optgroup", {label: host}));
     groups.get(host).append(new Option(name, index));
   }
-  menu.replaceChildren(...groups.values());
+  menu.replaceChildren(...[...groups].flatMap(([host, group]) => (host ? group : [...group.children])));
   Object.assign(menu, {value: database, hidden: names.length < 2, onchange: () => location.assign(`?db=${menu.value}`)});
+  setDatabases(names);
   watchOthers(names);
 }
 

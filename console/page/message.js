@@ -3,11 +3,14 @@
 import {get} from "./api.js";
 import {block, jsonCode, preview} from "./bytes.js";
 import {actions} from "./dead_letters.js";
-import {byId, card, duration, element, facts, linked, show, stateBadge, time, topicLink} from "./dom.js";
+import {byId, card, duration, element, facts, isManaged, linked, show, stateBadge, time, topicLink} from "./dom.js";
 import {waiveButton} from "./missing_answers.js";
 import {isWaiting, withdrawButton} from "./withdraw.js";
 
 export const FOR_OPERATORS = "This role may not read messages. outbox.grant_operator() allows it.";
+
+// A managed database has its own variants of the routes for messages.
+export const getOfMessage = (route, parameters) => get(isManaged() ? `managed-${route}` : route, parameters);
 
 const isPublished = ({state}) => ["published", "delivered", "acked"].includes(state);
 
@@ -23,10 +26,23 @@ function endingStep(id, {consumer, state, reason, at, called_at, waived_by}) {
     state === "waived" ? null : waiveButton(`${id} ${consumer}`));
 }
 
-function timeline(explained, message, endings) {
+// Why an acknowledgement is no plain success, if it is not. `cameAfter` is what the sender had been told before.
+function belatedWords({acked_at, due_at}, cameAfter, isWaived) {
+  const cause = {failed: "this consumer had reported a failure", late: "its time"}[cameAfter] ?? (isWaived && "it was waived");
+  if (cause) return `It came after ${cause}. The sender may have cancelled meanwhile.`;
+  // The timeout may have been longer when it came.
+  return Date.parse(acked_at) > Date.parse(due_at) ? "It came after its time, by the present timeout." : null;
+}
+
+function timeline({explained, message, endings, belated}) {
   const later = (at) => (Date.parse(at) - Date.parse(message.enqueued_at)) / 1000;
   const step = (tone, title, at, ...text) => element("li", {class: tone}, element("b", {}, title), " ", ...text,
     element("div", {class: "muted"}, time(at), later(at) > 0 ? `, ${duration(later(at))} after it was enqueued` : null));
+  const ackStep = (ack) => {
+    const words = belatedWords(ack, belated[ack.consumer], endings.some(({consumer}) => consumer === ack.consumer));
+    return step(words ? "warning" : "good", words ? "Acked late" : "Acked", ack.acked_at, `by "${ack.consumer}" `, jsonCode(ack.result),
+      words && element("div", {}, words));
+  };
   const steps = [step("good", "Enqueued", message.enqueued_at, "for ", topicLink(message.topic))];
   if (!isPublished(explained)) {
     const title = explained.state[0].toUpperCase() + explained.state.slice(1);
@@ -39,19 +55,19 @@ function timeline(explained, message, endings) {
   return [
     ...steps,
     ...having((d) => d.state === "delivered").map((d) => step("good", "Delivered", null, `to "${d.consumer}"`)),
-    ...having((d) => d.state === "acked").map((d) =>
-      step("good", "Acked", d.acked_at, `by "${d.consumer}" `, jsonCode(d.result))),
+    ...having((d) => d.state === "acked").map(ackStep),
     ...having((d) => d.state === "waiting" && !d.expected).map((d) => step("warning", "Not delivered yet", null, `to "${d.consumer}"`)),
     ...having((d) => d.state !== "acked" && d.expected && !endings.some(({consumer}) => consumer === d.consumer)).map((d) =>
       step(Date.parse(d.due_at) < Date.now() ? "bad" : "warning", "Not acked yet", null, `by "${d.consumer}"`, d.due_at && ", due ", time(d.due_at))),
   ];
 }
 
-function parts({explained, message, endings}, may) {
+function parts(found, may) {
+  const {explained, message, endings} = found;
   // The explanation of a published message would repeat the timeline, with the time in another time zone.
   const state = element("p", {}, stateBadge(explained.state), " ", message && isPublished(explained) ? null : linked(explained.explanation));
   const steps = element("ol", {class: "timeline"},
-    ...(message ? timeline(explained, message, endings) : []), ...endings.map((ending) => endingStep(explained.id, ending)));
+    ...(message ? timeline(found) : []), ...endings.map((ending) => endingStep(explained.id, ending)));
   if (!message) return [card("State", state, steps)];
   const headers = jsonCode(message.headers);
   return [
@@ -64,8 +80,9 @@ function parts({explained, message, endings}, may) {
 export const messagePage = {
   title: (id) => `Message ${id}`,
   load: async ({overview, setup}, id) => overview.operator && {
-    explained: {id, ...(await get("explain", {id}))},
-    message: await get("message", {id}),
+    explained: {id, ...(await getOfMessage("explain", {id}))},
+    message: await getOfMessage("message", {id}),
+    belated: setup.may.includes("_belated_acks") ? await get("belated-acks", {id}) : {},
     endings: setup.may.includes("waive_ack") ? await get("endings", {id}) : [],
   },
   draw({overview, setup}, found) {

@@ -1,10 +1,10 @@
 // The expected answers that are late or have failed, counted by topic and consumer, and as a list.
 
 import {parameter} from "./address.js";
-import {post} from "./api.js";
+import {addressIn, post} from "./api.js";
 import {preview} from "./bytes.js";
 import {act} from "./dialog.js";
-import {answersAddress, badge, element, link, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
+import {answersAddress, badge, element, isManaged, link, messageLink, number, stateBadge, time, topicLink} from "./dom.js";
 import {actionButtons, filterField, getPage, showList} from "./list.js";
 
 const UUID_LENGTH = 36;
@@ -12,8 +12,10 @@ const STATES = [["", "late or failed"], ["late", "late"], ["failed", "failed"], 
 
 const WAIVE = {
   verb: "Waive", past: "Waived", noun: "answer", needsReason: true, unchanged: "had come or been waived meanwhile",
-  text: "Nobody waits for them any more, and the function of on_missing_ack is not called for them. Waiving sends no outcome, and revokes none. "
-    + "An acknowledgement that still comes reaches on_ack as a late one, and subscriptions to outcomes as 'acked_late'.",
+  get text() {
+    return "Nobody waits for them any more. Waiving sends no outcome, and revokes none. An acknowledgement that still comes is the outcome 'acked_late'."
+      + (isManaged() ? "" : " It reaches on_ack as a late one. The function of on_missing_ack is not called for them.");
+  },
   apply: (ids, {reason, subject}) => post("waive", {...subject, ids, reason}),
 };
 
@@ -34,7 +36,8 @@ function countsOf({series}) {
 const countLink = (state) => (row) => {
   if (!row[state]) return "0";
   const amount = badge("bad", number(row[state]));
-  return row.source ? amount : link(answersAddress(row, state), amount);
+  const href = row.source ? addressIn(`source ${row.source}`, answersAddress(row, state)) : answersAddress(row, state);
+  return href ? link(href, amount) : amount;
 };
 
 const COUNTS = {"Topic": (row) => topicLink(row.topic), "Consumer": (row) => row.consumer, "Late": countLink("late"), "Failed": countLink("failed")};
@@ -45,9 +48,14 @@ const COLUMNS = {
   "Consumer": (row) => row.id.slice(UUID_LENGTH + 1),
   "State": (row) => element("span", {}, stateBadge(row.state), " ", row.error_code && element("code", {}, row.error_code)),
   "Due": (row) => time(row.due_at),
-  "Function": (row) => (row.called_at ? element("span", {}, "ran ", time(row.called_at)) : row.last_error),
-  "Actions": (row) => waiveButton(row.id),
 };
+
+const columnsOf = (rows) => ({
+  ...COLUMNS,
+  ...(rows.some((row) => row.called_at || row.last_error)
+    && {"Function": (row) => (row.called_at ? element("span", {}, "ran ", time(row.called_at)) : row.last_error)}),
+  "Actions": (row) => waiveButton(row.id),
+});
 
 function source() {
   const filters = {topic: parameter("topic"), consumer: parameter("consumer"), state: parameter("state"), text: parameter("answers").trim()};
@@ -67,7 +75,7 @@ export const missingAnswersPage = {
     if (!page || !local.length) return;
     const menu = (label, name) => filterField("answers", label, name,
       {choices: [...new Set(["", parameter(name), ...local.map((row) => row[name])])].sort().map((value) => [value, value || "all"])});
-    showList("answers", {title: "Oldest first", ...page, key: (row) => row.id, columns: COLUMNS, empty: "No such answer is missing.", actions: [WAIVE], source,
+    showList("answers", {title: "Oldest first", ...page, key: (row) => row.id, columns: columnsOf(page.rows), empty: "No such answer is missing.", actions: [WAIVE], source,
       fields: [menu("Topic", "topic"), menu("Consumer", "consumer"), filterField("answers", "State", "state", {choices: STATES})]});
   },
 };

@@ -1,6 +1,6 @@
 // The problems of the databases that the page does not show, for its overview.
 
-import {database, get} from "./api.js";
+import {database, get, isSource} from "./api.js";
 import {count, redraw} from "./dom.js";
 import {headingOf} from "./problems.js";
 
@@ -17,7 +17,8 @@ export const otherProblems = () => [...found.values()].filter(Boolean);
 async function problemOf(name, db) {
   const shared = {tone: "warning", kind: `database ${db}`, key: `database ${db}`, href: `?db=${db}`};
   try {
-    const alerts = await get("open-alerts", {db});
+    // The alerts of a managed database are those of its relay.
+    const alerts = (await get("setup", {db})).is_managed ? [] : await get("open-alerts", {db});
     const text = alerts.slice(0, MAX_NAMED).map(headingOf).join(". ");
     return alerts.length ? {...shared, title: `Database ${name} has ${count(alerts.length, "open alert")}`, text} : null;
   } catch (error) {
@@ -30,7 +31,7 @@ async function problemOf(name, db) {
 export async function watchOthers(names) {
   if (document.body.matches(".signed-out")) return;
   for (const [db, name] of names.entries()) {
-    if (String(db) === database || forbidden.has(db)) continue;
+    if (String(db) === database || isSource(name) || forbidden.has(db)) continue;
     const before = found.get(db)?.title;
     if (found.set(db, await problemOf(name, db)).get(db)?.title !== before) redraw();
   }

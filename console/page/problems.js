@@ -1,10 +1,14 @@
 // Finds what is wrong, why, and what to do. Most alerts wait a minute or more, so the views are read as well.
 
 import {covers, pausesOf} from "./answers.js";
+import {addressIn} from "./api.js";
 import {giveUpButton, pauseButton, subscriptionButton, topicPauseButton, tryNowButton} from "./commands.js";
-import {answersAddress, count, subscriptionAddress, tableAddress} from "./dom.js";
+import {splitAtSource} from "./consumers.js";
+import {answersAddress, count, duration, isManaged, subscriptionAddress, tableAddress} from "./dom.js";
 import {hasFollower, isTended, withoutLead} from "./tables.js";
 import {isMissing, similarTopic} from "./topics.js";
+
+const SLOW_BACKLOG_S = 60;
 
 // For each troubled state of a worker: the headline, and the alert that would say the same.
 const STATES = {
@@ -71,8 +75,7 @@ const ALERTS = {
   group_unreadable: [(s) => `The offsets of group ${ofTopic(s)} cannot be read`, "groups have offsets that cannot be read", "consumers",
     "Fix what the error names."],
   ack_late: [(s) => `Consumer ${ofTopic(s)} is late with an acknowledgement`, "consumers are late with an acknowledgement", "consumers",
-    "See that the consumer runs, and resend its dead records. Under Missing answers you can waive those that are no longer needed. "
-    + "For the messages of a source, call outbox.waive_ack() there."],
+    "See that the consumer runs, and resend its dead records. Under Missing answers you can waive those that are no longer needed."],
 };
 
 export function headingOf({code, subject}) {
@@ -160,7 +163,7 @@ function ofSubscription(subscription, isMirror) {
     const remedy = `Fix the function. The record is retried automatically, and is a dead record after ${count(subscription.attempts, "attempt")}.`;
     return problem("subscription_failing", name, reason, {tone: "bad", title, remedy});
   }
-  if (code && !["starting", "inbox_full"].includes(code) && state !== "starting") return problem("subscription_failing", name, reason);
+  if (code && !["starting", "inbox_full", "no_relay"].includes(code) && !(code === "standby" && isManaged()) && state !== "starting") return problem("subscription_failing", name, reason);
   return subscription.progress === "stalled" ? problem("subscription_stalled", name, waiting) : null;
 }
 
@@ -173,9 +176,9 @@ function ofGroup({topic, group, lag, partitions, last_error, progress}) {
 }
 
 // A mirror is a subscription that the page of tables also shows.
-function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
+function ofConsumers({subscriptions, ofSources: remote, groups, acks, records}, mirrors) {
   const isMirror = (name) => mirrors.some(({subscription}) => subscription === name);
-  const dead = subscriptions.filter((row) => row.dead).map(({name, dead, last_error}) =>
+  const dead = [...subscriptions, ...remote].filter((row) => row.dead).map(({name, dead, last_error}) =>
     problem("dead_records", name, records.findLast((record) => record.subscription === name)?.reason ?? last_error,
       {tone: "bad", title: `Subscription "${name}" has ${count(dead, "dead record")} to resend or discard`, amount: dead,
         summed: (sum) => `subscriptions have ${count(sum, "dead record")}`}));
@@ -183,7 +186,7 @@ function ofConsumers({subscriptions, groups, acks, records}, mirrors) {
     problem("ack_late", `${topic} ${consumer}`,
       `It has failed or is late for ${count(missing, "message")}.${id ? ` The oldest one that waits is message ${id}.` : ""}`,
       {href: answersAddress({topic, consumer})}));
-  const own = [...subscriptions.map((row) => ofSubscription(row, isMirror(row.name))), ...dead].filter(Boolean);
+  const own = [...[...subscriptions, ...remote].map((row) => ofSubscription(row, isMirror(row.name))), ...dead].filter(Boolean);
   return [...own.map((found) => ({...found, alsoOn: isMirror(found.subject) && "tables"})), ...groups.map(ofGroup).filter(Boolean), ...late];
 }
 
@@ -191,6 +194,33 @@ const ofSources = (sources) => sources
   .filter(({state, code}) => !["running", "waiting", "paused"].includes(state) && code !== "standby")
   .map(({name, reason, code}) => problem("source_away", name, reason,
     code === "source_unreachable" ? {tone: "bad"} : {title: `Source "${name}" is not fetched from`, remedy: null}));
+
+// A relay only counts the records and answers of a source, so their problems lead to that database.
+function atSource(overview, found) {
+  const isOfConsumer = /^(subscription_|inbox_|dead_records|ack_late)/.test(found.code) && found.subject;
+  if (isOfConsumer && overview.sources.some(({name}) => name === found.subject)) return {...found, href: "#sources"};
+  const {source, there} = isOfConsumer ? splitAtSource(overview, found.subject) : {};
+  if (!source) return found;
+  const page = found.code === "ack_late" ? "#answers" : subscriptionAddress(there);
+  return {...found, href: addressIn(`source ${source}`, page), alsoOn: {dead_records: "records", ack_late: "answers"}[found.code],
+    remedy: `${found.remedy ?? ""} The database of source "${source}" has the details, and the console can open it.`.trim()};
+}
+
+// A managed database knows of its messages only how many wait or are dead. Its relay has the reasons.
+function ofManaged({backlog: {relay, waiting, age, dead}, is_standby}, {subscriptions, acks}) {
+  const ofRelay = (kind, title, text, page, more) => problem(kind, null, text, {title, page: "overview", href: addressIn("relay", page), ...more});
+  if (is_standby) return [ofRelay("in_recovery", "This server is a standby", "It does not see the relay.", "#sources", {tone: "neutral"})];
+  const unread = relay && !subscriptions.some(({name, code}) => name === "outbox.acks" && code) && acks[0]?.problem;
+  return [
+    !relay && ofRelay("no_relay", "No relay is connected", "Nothing is published, and no inbox is filled. Workers go on with the stored records.",
+      "#sources", {tone: "bad", alsoOn: "consumers", remedy: "Start the relay. If it runs, its page Sources says what is in its way."}),
+    relay && age > SLOW_BACKLOG_S && ofRelay("source_stalled", `Messages have waited for up to ${duration(age)}`,
+      `Kafka lacks ${count(waiting, "message")}. The relay's console says why.`, "#overview"),
+    dead > 0 && ofRelay("dead_letters", `The relay has ${count(dead, "dead letter")} of this database`, "Its page Dead letters names the reason.",
+      "#dead", {tone: "bad"}),
+    unread && ofRelay("answers_unread", "Answers are not read, and none becomes late", unread, "#alerts", {alsoOn: "answers"}),
+  ].filter(Boolean);
+}
 
 // Dead records are shown as a problem of their own.
 function ofTables({overview, captures, warnings, mirrors}, alertText) {
@@ -227,14 +257,16 @@ export function findProblems(state) {
   const absent = workers.some(({kind}) => kind === "standby") ? [] : setup.absent_standbys;
   const seen = [
     ...workers, ...absent.map((text) => ofStandby(text, "A standby is away: new messages will wait for it")),
-    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(state, alertText),
+    ...(setup.is_managed ? ofManaged(overview, consumers) : []), ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(state, alertText),
     ...ofTables(state, alertText),
   ];
   // An alert stays open for some seconds after its cause has gone. For these kinds the console knows better.
-  const isSeen = ({code, subject}) => ["dead_letters", "topic_refusing", "topic_paused", "dead_records"].includes(code)
+  const isUncounted = (subject) => splitAtSource(overview, subject).source && !consumers.ofSources.some(({name}) => name === subject);
+  const isSeen = ({code, subject}) => ["dead_letters", "topic_refusing", "topic_paused"].includes(code)
+    || (code === "dead_records" && !isUncounted(subject))
     || (code === "capture_broken" && captures.some(({source}) => source === subject))
     || (code === "mirror_broken" && mirrors.some(({subscription}) => subscription === subject))
     || seen.some((other) => other.code === code && (!other.subject || [other.subject, "*"].includes(subject)));
-  const all = [...seen, ...open.filter((alert) => !isSeen(alert)).map(ofAlert)];
+  const all = [...seen, ...open.filter((alert) => !isSeen(alert)).map(ofAlert)].map((found) => atSource(overview, found));
   return all.sort((a, b) => (b.tone === "bad") - (a.tone === "bad"));
 }

@@ -30,13 +30,19 @@ async function followPrograms(_, {began, goesOn, report}) {
   return [left.failed && `${number(left.failed)} failed again.`, left.waiting && `Programs have yet to finish ${number(left.waiting)}.`];
 }
 
-const RESEND = {
+// The text has only what holds for the subscriptions that are meant.
+const resendOf = (subscriptions) => ({
   verb: "Resend", past: "Resent", noun: "dead record",
-  text: "The function is called for each, and what it writes is committed. Programs receive them again. One that fails does not stop the others. "
-    + "A function's new error is shown only in the result. With the ordering 'partition', a resent record can overwrite what newer ones have written.",
+  text: [
+    subscriptions.some((row) => !row.function) && "Programs receive them again.",
+    subscriptions.some((row) => row.function)
+      && "The function is called for each, and what it writes is committed. Its new error is shown only in the result.",
+    "One that fails does not stop the others.",
+    subscriptions.some((row) => row.ordering !== "key") && "A resent record can overwrite what newer ones of its key have written.",
+  ].filter(Boolean).join(" "),
   apply: (ids, {subject}) => post("resend-listed-records", {...subject, ids}),
   after: followPrograms,
-};
+});
 
 const TRY_NOW = {
   verb: "Try now", past: "Ended the back-off of", noun: "record",
@@ -55,17 +61,24 @@ const RELEASE = {
 
 const releaseOf = (state) => ({...RELEASE[state], apply: (ids, {subject}) => post("release-listed-records", {...subject, ids, state})});
 
-const discardOf = (state) => ({
+const discardOf = (subscriptions, state) => ({
   verb: "Discard", past: "Discarded", noun: "record", needsReason: true,
-  text: "A discarded record never takes effect, and the later ones of its key go on. If a record from Kafka is published again with its id, it is skipped. "
-    + "A discarded outcome cannot be read again, but a later outcome of its message still arrives.",
+  text: [
+    "A discarded record is not tried again, and the later ones of its key go on.",
+    "What an attempt has done outside the database is not undone: a card may have been charged.",
+    subscriptions.every((row) => row.deduplicate && !row.gets_outcomes) && "If a record is published again with its id, it is skipped.",
+    subscriptions.some((row) => row.gets_outcomes) && "A discarded outcome cannot be read again, but a later outcome of its message still arrives.",
+  ].filter(Boolean).join(" "),
   notes: [!["dead", "failed"].includes(state) && "This also takes records that have not failed."],
   apply: (ids, {reason, setup, subject}) => post(routeFor(setup, "discard-listed-records"), {...subject, ids, reason, state}),
 });
 
-const actionsFor = ({may}, state) => [
-  state === "dead" && RESEND, state === "failed" && TRY_NOW, RELEASE[state] && may.includes("extend_lease") && releaseOf(state), discardOf(state),
-].filter(Boolean);
+// Without a subscription, the actions are for the dead records of all. `known` is the state that the pages share.
+function actionsFor(known, {subscription, state}) {
+  const meant = known.consumers.subscriptions.filter((row) => (subscription ? row.name === subscription : row.dead));
+  const mayRelease = RELEASE[state] && known.setup.may.includes("extend_lease");
+  return [state === "dead" && resendOf(meant), state === "failed" && TRY_NOW, mayRelease && releaseOf(state), discardOf(meant, state)].filter(Boolean);
+}
 
 const lines = (...content) => element("div", {}, ...content.filter(Boolean).map((line) => element("div", {}, line)));
 
@@ -73,17 +86,17 @@ const subscriptionLink = ({subscription}) => link(subscriptionAddress(subscripti
 
 const behindLink = ({id, subscription, behind}) => link(subscriptionAddress(subscription, {state: "all", behind: id}), `${number(behind)} behind it`);
 
-const recordColumns = (setup) => ({
+const recordColumns = (known) => ({
   "State": (record) => lines(stateBadge(record.state), record.behind && behindLink(record)),
   "Place": ({partition, offset}) =>
     (partition === PARTITION_OF_OUTCOMES ? lines(`outcome\u00a0${offset}`) : lines(`partition\u00a0${partition}`, `offset\u00a0${offset}`)),
   "Key and payload": (record) => lines(preview(record, "key"), preview(record, "payload")),
   "Error": (record) => record.reason && lines(breakable(record.reason), muted(`${count(record.attempts, "attempt")}, `,
     ...(record.state === "failed" ? ["next ", time(record.next_attempt_at)] : ["failed ", time(record.last_failed_at)]))),
-  "Actions": ({id, state}) => element("div", {"data-key": state}, actionButtons(actionsFor(setup, state), (action) => act(action, [id]))),
+  "Actions": (record) => element("div", {"data-key": record.state}, actionButtons(actionsFor(known, record), (action) => act(action, [record.id]))),
 });
 
-export const columnsWithSubscription = (setup) => ({"Subscription": subscriptionLink, ...recordColumns(setup)});
+export const columnsWithSubscription = (known) => ({"Subscription": subscriptionLink, ...recordColumns(known)});
 
 function sourceOf(setup, filters) {
   const {error, behind, ...others} = filters;
@@ -102,11 +115,11 @@ function actOnGroup(setup, group, action) {
   actOnAll({...action, notes}, sourceOf(setup, {...filterOfGroup(group), text: parameter("records").trim()}));
 }
 
-const groupColumns = (setup) => ({
+const groupColumns = (known) => ({
   "Records": ({subscription, state, error, records}) => link(subscriptionAddress(subscription, {state, error}), `${number(records)}\u00a0${state}`),
   "Error": ({reason, other_reason}) => element("span", {}, other_reason ? muted("such as ") : null, breakable(reason)),
   "Actions": (group) => element("div", {"data-key": `${group.other_reason}`},
-    actionButtons(actionsFor(setup, group.state), (action) => actOnGroup(setup, group, action), " all")),
+    actionButtons(actionsFor(known, group), (action) => actOnGroup(known.setup, group, action), " all")),
 });
 
 // Without a subscription, these are the dead records of all.
@@ -128,16 +141,17 @@ function fieldsOf({error, behind}) {
   ];
 }
 
-export function showRecords({setup}, loaded, subscription) {
+export function showRecords(known, loaded, subscription) {
   if (!loaded) return;
   const filters = filtersOf(subscription);
+  const none = known.overview.sources.length ? "The relay itself has no dead records. Each source keeps its own." : "There are no dead records.";
   showList("errors", {title: "By error", rows: loaded.groups.filter((group) => group.error != null), size: 3,
     key: (group) => JSON.stringify(filterOfGroup(group)), text: (group) => [group.subscription, group.reason],
-    columns: {...(!subscription && {"Subscription": subscriptionLink}), ...groupColumns(setup)}});
+    columns: {...(!subscription && {"Subscription": subscriptionLink}), ...groupColumns(known)}});
   showList("records", {title: "Records", ...loaded.page, key: (record) => record.id,
-    columns: subscription ? recordColumns(setup) : columnsWithSubscription(setup),
-    empty: subscription ? "There is no such record." : "There are no dead records.", fields: subscription ? fieldsOf(filters) : [],
-    actions: actionsFor(setup, filters.state), source: () => sourceOf(setup, filtersOf(subscription))});
+    columns: subscription ? recordColumns(known) : columnsWithSubscription(known),
+    empty: subscription ? "There is no such record." : none, fields: subscription ? fieldsOf(filters) : [],
+    actions: actionsFor(known, filters), source: () => sourceOf(known.setup, filtersOf(subscription))});
 }
 
 export const deadRecordsPage = {title: () => "Dead records", load: getRecords, draw: showRecords};

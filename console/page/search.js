@@ -1,11 +1,11 @@
 // Finds messages by id or key, and shows what outbox.explain() says of each. It also finds the records that subscriptions have not finished.
 
 import {parameter, setParameters} from "./address.js";
-import {get} from "./api.js";
 import {canonical, fromText} from "./bytes.js";
 import {actions} from "./dead_letters.js";
-import {attempt, byId, count, element, linked, messageLink, onSubmit, show, stateBadge, table, time, topicLink} from "./dom.js";
+import {attempt, byId, count, element, isManaged, linked, messageLink, onSubmit, show, stateBadge, table, time, topicLink} from "./dom.js";
 import {getPage, showList} from "./list.js";
+import {getOfMessage} from "./message.js";
 import {columnsWithSubscription, routeFor} from "./records.js";
 import {isWaiting, withdrawButton} from "./withdraw.js";
 
@@ -24,6 +24,8 @@ const COLUMNS = {
 };
 
 let rows = [];
+// The search of a link waits for the first refresh, which tells the kind of database.
+let isDue = false;
 let foundRecords = 0;
 let mayWithdraw = false;
 // It is null until a search has all its rows, so that nobody withdraws a part of them for the whole.
@@ -46,6 +48,7 @@ function asId(text) {
 
 function summary(ids, id, by) {
   if (ids.length >= MAX_FOUND) return `The newest ${MAX_FOUND} messages of this key. It may have more.`;
+  if (isManaged() && !id) return `This key has ${count(ids.length, "message")} waiting for Kafka or for an answer. This database keeps no others.`;
   if (ids.length) return `This key has ${count(ids.length, "message")}.`;
   if (id) return "";
   return `No message in the log has these bytes as its key.${by === "text" ? " A key in Avro or Protobuf has to be given in base64." : ""}`;
@@ -58,10 +61,10 @@ async function search() {
   const found = (rows = []);
   finished = null;
   show(byId("found"));
-  const add = async (id) => (found.push({id, ...(await get("explain", {id}))}), showFound());
+  const add = async (id) => (found.push({id, ...(await getOfMessage("explain", {id}))}), showFound());
   const id = by === "text" && asId(text);
   if (id) await add(id);
-  const ids = await get("search", {key: by === "text" ? fromText(text) : canonical(text)});
+  const ids = await getOfMessage("search", {key: by === "text" ? fromText(text) : canonical(text)});
   if (ids.length && found[0]?.state === "unknown") found.pop();
   // Behind a large backlog one explanation takes a second, so each is shown as it comes.
   for (const other of ids) if (!found.some((row) => row.id === other)) await add(other);
@@ -84,19 +87,23 @@ export const searchPage = {
     byId("search-text").value = parameter("text");
     byId("search-outcome").textContent = "";
     rows = [];
-    if (parameter("text")) attempt(byId("search-outcome"), search);
+    isDue = Boolean(parameter("text"));
   },
   // A dead letter has buttons, so it is followed until it is published or discarded.
   async load({overview, setup, consumers}) {
     for (const row of rows.filter(({unsettled, wasDead, state}) => unsettled || (wasDead && isWaiting({state}))))
-      Object.assign(row, await get("explain", {id: row.id}), {wasDead: true});
+      Object.assign(row, await getOfMessage("explain", {id: row.id}), {wasDead: true});
     return overview.operator && consumers.subscriptions.length ? getRecords(setup) : null;
   },
-  draw({setup}, records) {
+  draw(state, records) {
+    if (isDue) {
+      isDue = false;
+      attempt(byId("search-outcome"), search);
+    }
     foundRecords = records?.total ?? 0;
     showList("found-records", {title: "Records of subscriptions", rows: [], ...records, key: (record) => record.id,
-      columns: columnsWithSubscription(setup), hasTextFilter: false});
-    mayWithdraw = setup.may.includes("withdraw");
+      columns: columnsWithSubscription(state), hasTextFilter: false});
+    mayWithdraw = state.setup.may.includes("withdraw");
     showFound();
   },
 };

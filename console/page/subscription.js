@@ -2,11 +2,13 @@
 
 import {parameter, setParameters} from "./address.js";
 import {get, post} from "./api.js";
-import {subscriptionCharts} from "./charts.js";
+import {MAX_SPAN_S, subscriptionCharts} from "./charts.js";
 import {command, confirmedCommand, subscriptionButton} from "./commands.js";
 import {stateOf} from "./consumers.js";
 import {byId, card, element, facts, linked, number, show, stateBadge, subscriptionAddress, topicLink} from "./dom.js";
 import {getRecords, showRecords} from "./records.js";
+
+let ownSamples = [];
 
 const rowOf = ({consumers}, name) => consumers.subscriptions.find((row) => row.name === name);
 
@@ -43,6 +45,7 @@ const summary = (row) => card("Subscription", element("dl", {}, ...facts({
 
 export const subscriptionPage = {
   title: (name) => `Subscription ${name}`,
+  enter: () => (ownSamples = []),
   async load(state, name) {
     // The choice goes into the address, so that the list and its buttons do not turn to other records when the last dead one has gone.
     if (!parameter("state")) return setParameters({state: rowOf(state, name)?.dead ? "dead" : "all"});
@@ -52,13 +55,15 @@ export const subscriptionPage = {
   draw(state, loaded, name) {
     const row = rowOf(state, name);
     if (!row) return show(byId("detail"), element("p", {class: "muted"}, "There is no such subscription."));
-    // The last sample can be a minute old, so the curves end with the present figures.
+    // The console's last sample can be a minute old, and it takes none of a managed database. So the page adds its own.
     const {time} = state.overview;
     const earlier = (loaded?.samples ?? []).filter(([taken]) => taken < time - 1);
+    const since = earlier.at(-1)?.[0] ?? time - MAX_SPAN_S;
+    ownSamples = [...ownSamples.filter(([taken]) => taken > since + 1 && taken < time), [time, row.consumed, row.lag, row.waiting]];
     show(byId("tools"), tools(row, state.setup));
     show(byId("detail"),
       element("div", {}, row.reason && element("p", {class: "problem warning"}, linked(row.reason))),
-      element("div", {class: "columns"}, summary(row), ...subscriptionCharts([...earlier, [time, row.consumed, row.lag, row.waiting]], row)),
+      element("div", {class: "columns"}, summary(row), ...subscriptionCharts([...earlier, ...ownSamples], row)),
       ...(loaded?.records ? [counts(row, loaded.records.groups)] : []));
     showRecords(state, loaded?.records, name);
   },

@@ -1,5 +1,6 @@
 // The pages that are only read: sources, alerts, and processes with their lanes.
 
+import {addressIn} from "./api.js";
 import {badge, breakable, duration, element, link, linked, number, stateBadge, time} from "./dom.js";
 import {showList} from "./list.js";
 import {headingOf} from "./problems.js";
@@ -30,7 +31,7 @@ const ALERTS = {
 };
 
 const SOURCES = {
-  "Source": (source) => source.name,
+  "Source": ({name}) => (addressIn(`source ${name}`, "") ? link(addressIn(`source ${name}`, ""), name) : name),
   "State": (source) => stateBadge(source.state),
   "Database": (source) => `${source.dbname ?? "?"} on ${source.host ?? "?"}`,
   "Pending": (source) => number(source.pending),
@@ -47,7 +48,7 @@ const PROBLEMS = {
 
 export const sourcesPage = {
   title: () => "Sources",
-  draw: ({overview}) => showList("sources", {title: "Databases that this relay fetches from", rows: overview.sources, key: SOURCES.Source, columns: SOURCES,
+  draw: ({overview}) => showList("sources", {title: "Databases that this relay fetches from", rows: overview.sources, key: (source) => source.name, columns: SOURCES,
     text: (source) => [source.name, source.host, source.dbname, source.state], empty: "There are no sources. outbox.add_source() adds one."}),
 };
 

@@ -38,6 +38,7 @@ export const withoutLead = (problem) =>
 
 // The metrics name every captured table, also to a monitor. Version 0.3 of the extension has only the view.
 export async function getCaptures({overview, setup, warnings}) {
+  if (setup.is_managed) return [];
   if (!setup.has_mirrors && overview.operator) await readDefinitions();
   const rows = setup.has_mirrors
     ? overview.series.filter(({name}) => name === "outbox_capture_broken").map(({labels, value}) => ({source: labels.table, topic: labels.topic, isBroken: value > 0}))

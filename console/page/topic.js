@@ -81,7 +81,7 @@ export const topicPage = {
   enter: () => (slow = null),
   async load({overview, setup}, topic) {
     const mayWithdraw = setup.may.includes("withdraw") && (pauseOf(overview, topic) || isDatabasePaused(overview));
-    const quickParts = Promise.all([get("history", {topic}), overview.operator && get("topic", {topic}), mayWithdraw && getWaiting(topic)]);
+    const quickParts = Promise.all([get("history", {topic}), overview.operator && get("topic", {topic}), mayWithdraw && getWaiting(topic, setup.may)]);
     if (overview.operator && !slow) readSlowParts(topic, setup.may, quickParts);
     const [samples, details, waiting] = await quickParts;
     return {samples, ...details, waiting};
@@ -94,7 +94,7 @@ export const topicPage = {
     const pause = pauseOf(state.overview, name);
     const paused = pause && `This topic is paused${pause === name ? "" : ` by the prefix "${pause}"`}. Its messages wait in order until it is resumed.`;
     const parts = [
-      element("div", {}, paused && element("p", {class: "problem warning"}, paused), row?.last_error && element("p", {class: "problem warning"}, linked(row.last_error))),
+      element("div", {}, ...[paused, loaded?.waiting?.rest, row?.last_error].map((text) => text && element("p", {class: "problem warning"}, linked(text)))),
       element("div", {class: "columns"}, card("Messages", counts), settings(name, state, loaded?.rule), topicChart(loaded?.samples ?? [])),
       ...(state.overview.operator ? [] : [element("p", {class: "muted"}, FOR_OPERATORS)]),
       ...(slow && loaded?.schemas ? operatorParts(name, row, state, loaded.schemas) : []),

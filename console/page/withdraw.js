@@ -22,13 +22,26 @@ const WITHDRAW = {
   apply: (ids, {reason}) => post("withdraw", {ids, reason}),
 };
 
+// A relay can withdraw only what it has fetched.
+async function restAtSources(topic, may) {
+  const {holding, behind} = may.includes("_rest_at_sources") ? await get("rest-at-sources", {topic}) : {};
+  if (holding) {
+    return `More messages of topic "${topic}" wait in source "${holding}", and a resume would publish them. The page Alerts says why they stay there. `
+      + "If the relay is full, withdraw and discard these, and repeat that until this note is gone.";
+  }
+  return behind && `More messages of topic "${topic}" may wait in source "${behind}", and a resume would publish them. The relay has not fetched all yet.`;
+}
+
 // A withdrawal needs a committed pause, so the pause is a request of its own.
 async function ask(messages, caveat) {
-  const topics = await needingPause(messages.map(({topic}) => topic));
+  const all = [...new Set(messages.map(({topic}) => topic))];
+  const [topics, {may}] = await Promise.all([needingPause(all), get("setup")]);
+  const rests = [];
+  for (const topic of all) rests.push(await restAtSources(topic, may));
   act({
     ...WITHDRAW,
     yes: topics.length ? "Pause and withdraw" : "Withdraw",
-    notes: [...topics.map((topic) => `Topic "${topic}" has to be paused first. All its messages then wait until you resume it.`), caveat],
+    notes: [...topics.map((topic) => `Topic "${topic}" has to be paused first. All its messages then wait until you resume it.`), ...rests, caveat],
     async before() {
       for (const topic of topics) await post("pause-topic", {topic, paused: true});
     },
@@ -50,15 +63,16 @@ export function withdrawButton(text, messages, caveat) {
 }
 
 // Version 0.7 withdraws one by one.
-const withdrawalOf = (topic, may) => ({
+const withdrawalOf = (topic, may, rest) => ({
   ...WITHDRAW,
+  notes: [rest],
   otherVerb: "Withdraw and discard",
   before: (choice) => Object.assign(choice, {withdrawn: 0, discarded: 0}),
   async apply(ids, choice) {
     const request = {topic, ids, reason: choice.reason, began: choice.began};
     const withdrawn = await post(may.includes("withdraw_messages") ? "withdraw-messages" : "withdraw", request);
     choice.withdrawn += withdrawn;
-    if (choice.isOther) choice.discarded += await post("discard-withdrawn", request);
+    if (choice.isOther) choice.discarded += await post(may.includes("_discard_listed") ? "discard-listed-withdrawn" : "discard-withdrawn", request);
     return withdrawn;
   },
   after: (_, {isOther, withdrawn, discarded}) => [
@@ -97,9 +111,9 @@ const COLUMNS = {
 };
 
 // A filter that cannot be read matches nothing, so that no button is left for more than was meant.
-export async function getWaiting(topic) {
+export async function getWaiting(topic, may) {
   try {
-    return await getPage("waiting", sourceOf(topic));
+    return {...(await getPage("waiting", sourceOf(topic))), rest: await restAtSources(topic, may)};
   } catch (error) {
     return {rows: [], total: 0, empty: error.message};
   }
@@ -111,5 +125,5 @@ export function showWaiting(topic, may, page) {
   const fields = [field("From", "since", "YYYY-MM-DD hh:mm:ss"), field("Before", "until", "YYYY-MM-DD hh:mm:ss"), field("Key", "key"),
     field("Header", "header", "name=value")];
   showList("waiting", {title: "Messages that wait for the pause to end", empty: "No such message waits.", ...page, key: (message) => message.id, columns: COLUMNS, fields,
-    hasTextFilter: false, actions: [withdrawalOf(topic, may)], source: () => sourceOf(topic)});
+    hasTextFilter: false, actions: [withdrawalOf(topic, may, page.rest)], source: () => sourceOf(topic)});
 }

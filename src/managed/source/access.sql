@@ -150,7 +150,8 @@ DECLARE
   names name[] := CASE kind WHEN 'producer' THEN outbox._producer_functions()
     WHEN 'subscriber' THEN outbox._subscriber_functions()
     WHEN 'operator' THEN outbox._subscriber_functions()
-      || '{adopt, cancel, reschedule, expect_ack, unexpect_ack, set_ack_topic, ack, nack, waive_ack, waive_acks}'
+      || '{adopt, cancel, reschedule, expect_ack, unexpect_ack, set_ack_topic, ack, nack, waive_ack, waive_acks,
+           _try_decode}'
     ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
            _table_to_compare, _last_unpublished, _serve_follower, _answer_follower,
            _poll, _hold_topics, _swap_rules, _guard_topics, _give_up,
@@ -160,7 +161,7 @@ DECLARE
     -- outbox.messages shows its rows to who may read outbox._outgoing.
     WHEN 'operator' THEN outbox._subscriber_views() || ARRAY[
       'REFERENCES (life) ON outbox._inbox_visit',
-      'SELECT ON outbox.messages, outbox._outgoing, outbox.scheduled_messages',
+      'SELECT ON outbox.messages, outbox._outgoing, outbox.scheduled_messages, outbox._inbox_problems',
       'SELECT ON outbox.expected_acks, outbox.missing_acks', 'SELECT, DELETE ON outbox.waived_acks']
     ELSE ARRAY['REFERENCES (one_row) ON outbox._relay'] END;
   what text;

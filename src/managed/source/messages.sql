@@ -10,6 +10,10 @@ EXCEPTION WHEN data_exception THEN
 END
 $$;
 
+-- The console's lists call this on both kinds of database, and a source has no schemas.
+CREATE OR REPLACE FUNCTION outbox._try_decode(payload bytea) RETURNS jsonb
+LANGUAGE sql IMMUTABLE AS 'SELECT NULL::pg_catalog.jsonb';
+
 -- It runs as the owner, so it serves only the view: who may insert into that is a producer.
 CREATE OR REPLACE FUNCTION outbox._insert_message() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp

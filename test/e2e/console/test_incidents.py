@@ -1,7 +1,7 @@
 """Incidents that are finished in the console, from its overview and without SQL."""
 
 import pytest
-from harness import size
+from harness import size, wait_until
 from harness.background import InBackground
 from harness.browser import ENTER, SELECT_ALL, Browser
 from harness.console import Console
@@ -231,6 +231,35 @@ def test_overdue_orders_are_listed_and_waived_and_a_failed_one_is_told_from_them
         incident.sql("INSERT INTO outbox._source_answer VALUES (%s, 'orders', 'bank', now(), %s, 0)", [source, late])
     browser.go("Missing answers")
     browser.wait_text("#answer-counts", "east", "771", "west", "772")
+
+
+def test_an_answer_that_follows_a_failure_or_its_time_is_no_green_step(incident, browser, console):
+    incident.sql("SELECT outbox.expect_ack(%s, 'bank', '1 day'), outbox.expect_ack(%s, 'post', '1 day')", [incident.topic] * 2)
+    incident.sql("SELECT outbox.expect_ack(%s, 'stock', '1 ms')", [incident.topic])
+    incident.order(1)
+    incident.wait("SELECT count(*) = 1 FROM outbox.missing_acks WHERE state = 'late'")
+    message = incident.value("SELECT message_id FROM outbox.messages")
+    incident.sql("SELECT outbox.nack(%s, 'bank')", [message])
+    incident.sql("SELECT outbox.ack(%s, consumer) FROM unnest('{bank, post, stock}'::text[]) AS consumer", [message])
+    browser.open(f"{console.url}#message/{message}")
+    browser.wait_text("#detail", 'Acked by "post"')
+    bank, stock = browser.evaluate("[...document.querySelectorAll('.timeline .warning')].map((step) => step.innerText)")
+    assert 'Acked late by "bank"' in bank and "after this consumer had reported a failure" in bank
+    assert 'Acked late by "stock"' in stock and "after its time" in stock
+    browser.check_widths("acked-late")
+
+
+def test_the_dialog_for_withdrawing_says_that_more_messages_wait_in_a_source(incident, browser, console):
+    incident.cluster.wait_worker(incident.dbname)
+    incident.run("SELECT outbox.pause_topic('orders')")
+    incident.order(3)
+    incident.sql("INSERT INTO outbox._held_at_source VALUES ('east', %s)", [incident.topic])
+    browser.open(f"{console.url}#topic/{incident.topic}")
+    browser.click("#waiting", "Withdraw all")
+    browser.wait_text("#confirm[open]", 'wait in source "east", and a resume would publish them')
+    browser.click("#confirm", "Cancel")
+    incident.sql("DELETE FROM outbox._held_at_source")
+    wait_until(lambda: "east" not in browser.text("#detail"))
 
 
 @pytest.mark.soak
