@@ -257,7 +257,7 @@ $(UPGRADE_SCRIPT): upgrade/script.awk src/statement.awk $(UPGRADE_PARTS) src/sou
 	@awk -f src/statement.awk -f $< from=upgrade/$*.sql $(UPGRADE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
 
 # The command outbox-relay stands beside the programs of the PostgreSQL that it starts.
-RELAY_FILES = $(addprefix relay/,variables.sh variables.sql roles.sql finish.sql postgresql.conf pg_hba.conf)
+RELAY_FILES = $(addprefix relay/,variables.sh variables.sql roles.sql finish.sql sources.sql postgresql.conf pg_hba.conf)
 .PHONY: install-relay uninstall-relay
 install: install-relay
 uninstall: uninstall-relay

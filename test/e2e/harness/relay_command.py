@@ -122,6 +122,13 @@ class Relay:
             found += [pid for pid in parents if parents[pid] == parent]
         return found
 
+    def command_lines(self):
+        lines = []
+        for pid in self.pids():
+            with contextlib.suppress(OSError):
+                lines.append(pathlib.Path(f"/proc/{pid}/cmdline").read_bytes())
+        return lines
+
     def wait_exit(self):
         return self.process.wait(limit(30))
 

@@ -198,21 +198,14 @@ def test_beyond_loopback_all_but_the_probes_need_a_login(source, kafka, topic, c
 
     assert (pause_as("monitor", "m"), pause_as("operator", SECRET)) == (403, 200)
     assert '"role": "operator"' in relay.log and "s3cret" not in relay.log
-    assert not any(b"s3cret" in command_line(pid) for pid in relay.pids())
+    assert not any(b"s3cret" in line for line in relay.command_lines())
     assert relay.stop() == 0 and list(machine.tmp.iterdir()) == []
-
-
-def command_line(pid):
-    try:
-        with open(f"/proc/{pid}/cmdline", "rb") as file:
-            return file.read()
-    except OSError:
-        return b""
 
 
 @pytest.mark.soak
 def test_beyond_loopback_and_without_passwords_only_the_probes_answer(machine, source):
     relay = machine.start(source, OUTBOX_LISTEN="127.0.0.2:0").wait_ready()
+    assert relay.request("/api/login").text == '["postgres"]'
     assert "set OUTBOX_OPERATOR_PASSWORD" in relay.log
     assert [relay.request("/metrics", headers=basic("monitor", password)).status for password in ("", "x")] == [401, 401]
 
