@@ -52,6 +52,16 @@ def fill_an_inbox(relay, source, topic):
     wait_until(lambda: relay.rows("SELECT 1 FROM outbox.metrics WHERE labels ->> 'subscription' = 'original/billing'"), 60)
 
 
+def discard_an_awaited_message(relay, source, topic):
+    relay.run("SELECT outbox.pause_topic('awaited')")
+    source.sql(f"""SELECT outbox.set_ack_topic('{topic}'), outbox.expect_ack('awaited', 'pay', '1 day'),
+                          outbox.subscribe_outcomes('shop', 'awaited')""")
+    source.sql("SELECT outbox.enqueue('awaited', 'x')")
+    wait_until(lambda: relay.value("SELECT outbox.withdraw_all('awaited', 'wrong')"), 60)
+    relay.run("SELECT outbox.discard_all('awaited', 'wrong')")
+    wait_until(lambda: source.sql("SELECT headers ->> 'outcome' FROM outbox.inbox WHERE subscription = 'shop'") == [("discarded",)], 60)
+
+
 def save_hold_and_hand_over(relay, source):
     relay.cluster.configure(**{"outbox.source_parked_limit": "1kB"})
     relay.cluster.reload()
@@ -71,10 +81,12 @@ def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(m
     assert pair.relay.rows("SELECT rows, missing + stale + extra FROM outbox.verify_source_table('original', 't')") == [(20, 0)]
     pair.original.run("CALL outbox.repair('t')")
     if version == "present":
-        fill_an_inbox(pair.relay, pair.original.source, kafka.create_topic(f"inbox.{unique}", 1))
+        topic = kafka.create_topic(f"inbox.{unique}", 1)
+        fill_an_inbox(pair.relay, pair.original.source, topic)
+        discard_an_awaited_message(pair.relay, pair.original.source, topic)
         save_hold_and_hand_over(pair.relay, pair.original.source)
 
-    wait_until(lambda: not pair.original.source.sql(NOT_CALLED))
+    wait_until(lambda: not pair.original.source.sql(NOT_CALLED), message=lambda: pair.original.source.sql(NOT_CALLED))
     assert "a trap has run as relay" not in managed.log
 
 

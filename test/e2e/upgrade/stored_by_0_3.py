@@ -123,7 +123,8 @@ class StoredBy03:
         with concurrent.futures.ThreadPoolExecutor() as thread, cluster.connect() as in_the_way:
             in_the_way.execute("SELECT FROM customers WHERE id = 4 FOR UPDATE")
             call = thread.submit(backfill, cluster)
-            wait_until(lambda: cluster.sql(waiting), 60, "the backfill waits for the last row")
+            # PostgreSQL drops a cancel request that comes together with a lock timeout, after which the backfill waits again.
+            wait_until(lambda: not cluster.sql(waiting) and call.done(), 60, "the backfill is cancelled while it waits for the last row")
             assert isinstance(call.exception(), psycopg.errors.QueryCanceled)
 
     def _fetch(self, cluster, managed, version):
