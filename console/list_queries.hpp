@@ -87,6 +87,10 @@ inline const std::string dead_letter_page = list(
     "SELECT message_id, topic, left(reason, 1000) AS reason, last_failed_at, " + previews(48) +
         " FROM outbox.dead_letters WHERE message_id = page.id ORDER BY headers ->> 'outbox-replayed' NULLS FIRST");
 
+// $1: {"ids": [...]}
+constexpr const char* resend_listed_letters = R"(
+SELECT outbox._resend_listed(ids) FROM jsonb_to_record($1::jsonb) AS (ids uuid[]))";
+
 // $1: {"ids": [...], "reason": ...}
 constexpr const char* discard_listed_letters = R"(
 SELECT outbox._discard_listed(ids, reason) FROM jsonb_to_record($1::jsonb) AS (ids uuid[], reason text))";

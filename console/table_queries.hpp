@@ -18,7 +18,7 @@ SELECT json_build_object(
                AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair', 'repair_mirror', 'repair_source_table',
                                'pause_topic', 'withdraw', 'withdraw_all', '_logged_topics', 'withdraw_messages', 'retry_record',
                                'recover_subscription', 'waive_ack', 'extend_lease', '_discard_listed', '_belated_acks',
-                               '_rest_at_sources')),
+                               '_rest_at_sources', '_resend_listed')),
   'time', extract(epoch FROM now()),
   'absent_standbys', ARRAY(
     SELECT absent FROM (

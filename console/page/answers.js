@@ -26,16 +26,18 @@ function readLogged() {
   get("logged-topics").then((topics) => (logged = topics), () => {});
 }
 
-async function request() {
+// The first request reads the consumers on another connection, beside the overview. Later ones must not wait behind a search.
+async function request(isFirst) {
   const setup = await get("setup");
   document.body.classList.toggle("managed", setup.is_managed);
   if (setup.is_managed) return requestOfManaged(setup);
+  const firstConsumers = isFirst && setup.may.includes("waive_ack") && get("first-consumers").catch(() => null);
   const overview = await get("overview", {long: 1});
   const {operator} = overview;
   if (setup.may.includes("_logged_topics")) readLogged();
   const [known, consumers, mirrors, warnings, sourceCaptures] = await Promise.all([
     operator ? get("topics", {long: 1}) : overview.failures,
-    operator ? get("consumers-only") : null,
+    operator ? (await firstConsumers) || get("consumers-only") : null,
     operator && setup.may.includes("mirror") ? get("mirrors") : [],
     operator && metric(overview, "outbox_capture_broken") != null ? get("topic-warnings") : [],
     operator && setup.has_follow && overview.sources.length ? get("source-captures") : [],
@@ -45,7 +47,7 @@ async function request() {
   return {overview, setup, known, logged, backlog, consumers, mirrors, warnings, sourceCaptures};
 }
 
-let early = request();
+let early = request(true);
 early.catch(() => {}); // The first caller of getAnswers() gets the error.
 
 export function getAnswers() {

@@ -18,10 +18,13 @@ function follow(ids, began) {
   [fates, resentSince] = ids.length > MAX_FOLLOWED ? [[], began] : [ids.map((id) => ({id})), null];
 }
 
+// A lone letter takes the call that says why it fails. So do all before version 0.9.
+const routeOf = (verb, ids, {may}) => (ids.length > 1 && may.includes(`_${verb}_listed`) ? `${verb}-listed-letters` : verb);
+
 const RESEND = {
-  verb: "Resend", past: "Resent", noun: "dead letter",
+  verb: "Resend", past: "Resent", noun: "dead letter", unchanged: "had changed meanwhile, or could not be resent",
   text: "They arrive after the newer messages of their keys, and cannot be taken out of Kafka again. For a captured table, the row is sent as it is now.",
-  apply: (ids, {subject}) => post("resend", {...subject, ids}),
+  apply: (ids, {setup, subject}) => post(routeOf("resend", ids, setup), {...subject, ids}),
   after: (ids, {began}) => follow(ids, began),
 };
 
@@ -29,7 +32,7 @@ const DISCARD = {
   verb: "Discard", past: "Discarded", noun: "dead letter", needsReason: true,
   text: "What is discarded is never tried again. The database keeps who did it, when and why. "
     + "If an answer is still expected and not yet late or failed, subscriptions to the topic's outcomes get 'discarded'.",
-  apply: (ids, {reason, setup, subject}) => post(setup.may.includes("_discard_listed") ? "discard-listed-letters" : "discard", {...subject, ids, reason}),
+  apply: (ids, {reason, setup, subject}) => post(routeOf("discard", ids, setup), {...subject, ids, reason}),
 };
 
 // Whoever has withdrawn messages seldom wants them published.

@@ -147,7 +147,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
     'EXECUTE ON FUNCTION outbox._try_decode(bytea)', 'EXECUTE ON FUNCTION outbox._latest_messages(text)',
     'EXECUTE ON FUNCTION outbox._last_attempt(text, text)',
-    'EXECUTE ON FUNCTION outbox._belated_acks, outbox._discard_listed, outbox._rest_at_sources',
+    'EXECUTE ON FUNCTION outbox._belated_acks, outbox._resend_listed, outbox._discard_listed, outbox._rest_at_sources',
     'SELECT ON TABLE outbox.captures', 'EXECUTE ON FUNCTION outbox._trigger_arguments(bytea)', 'EXECUTE ON FUNCTION outbox._capture_condition(oid)',
     'EXECUTE ON FUNCTION outbox._capture_problem(oid)',
     'SELECT ON TABLE outbox.subscriptions, outbox.dead_records, outbox.consumer_groups, outbox.expected_acks',

@@ -337,32 +337,3 @@ END
 $$;
 COMMENT ON FUNCTION outbox.discard_all(text, text, timestamptz, timestamptz, integer, integer) IS
   'discards the dead letters of a topic, with the filters of outbox.resend_all(). Returns how many';
-
--- outbox.discard() for each would take twenty times as long. As there, each mention of an id takes its oldest copy.
-CREATE FUNCTION outbox._discard_listed(message_ids uuid[], reason text, OUT discarded bigint)
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-AS $$
-DECLARE
-  listed record;
-  done record;
-BEGIN
-  PERFORM outbox._require_reason(reason, 'discarding messages'), outbox._require_read_write('outbox.discard()');
-  discarded := 0;
-  FOR listed IN
-    SELECT topic COLLATE "default" AS topic, array_agg(first_id) AS first_ids
-    FROM (SELECT wanted, count(*) AS copies FROM unnest(message_ids) AS wanted GROUP BY wanted) AS given,
-         LATERAL (SELECT topic, first_id FROM outbox._dead_letter
-                  WHERE message_id = wanted AND coalesce(resent_at, discarded_at) IS NULL
-                  ORDER BY replayed LIMIT copies) AS oldest
-    GROUP BY 1
-  LOOP
-    done := outbox._discard_batch(listed.topic, outbox._lock_free_dead_letters(listed.first_ids), reason);
-    discarded := discarded + done.letters;
-    PERFORM outbox._topic_differs(listed.topic, 'discarded') WHERE done.has_row;
-    PERFORM outbox._warn_after_discard(listed.topic, done.untold, done.has_given_id) WHERE done.letters > 0;
-  END LOOP;
-END
-$$;
-COMMENT ON FUNCTION outbox._discard_listed IS
-  'for the console: discards those of these messages that are dead letters and not locked, and returns how many';

@@ -1,4 +1,4 @@
--- What the console's action on a list of dead letters takes, and what it leaves.
+-- What the console's actions on a list of dead letters take, and what they leave.
 BEGIN;
 SELECT no_plan();
 CREATE EXTENSION outbox;
@@ -21,7 +21,9 @@ SELECT is(outbox._discard_listed((TABLE listed), 'wrong'), 3::bigint, 'each ment
 SELECT results_eq('SELECT first_id FROM outbox._dead_letter WHERE discard_reason = ''wrong'' ORDER BY 1',
                   'VALUES (1::bigint), (2), (3)', 'it takes the oldest copies, in all topics');
 SELECT results_eq('SELECT outcome FROM outbox._outcome', $$ VALUES ('discarded') $$, 'the sender is told');
-SELECT is(outbox._discard_listed((TABLE listed), 'wrong'), 1::bigint, 'the next call takes the last copy');
+SELECT is(outbox._resend_listed(NULL), 0::bigint, 'an empty list resends nothing');
+SELECT is(outbox._resend_listed((TABLE listed)), 1::bigint, 'a resend takes only the copy that is left');
+SELECT results_eq('SELECT message_id FROM outbox._message', 'SELECT message_id FROM letters WHERE first_id = 5', 'the log has it');
 
 SELECT * FROM finish();
 ROLLBACK;
