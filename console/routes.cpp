@@ -231,7 +231,7 @@ std::string sign_in(const Request& request, Response& response, const Console& c
   const Database& database = database_of(request, console.databases);
   Logins* logins = console.logins.at(database.number);
   // A page can be older than the console, which may now have another source under that number.
-  if (!logins || (!console.options.sources.empty() && request.get_param_value("name") != database.public_name))
+  if (!logins || (database.kind == Database::Kind::source && request.get_param_value("name") != database.public_name))
     throw DatabaseError(no_such_database, "this console has no such login\nHINT: Load the page again.");
   const std::shared_ptr<Account> account = logins->check(split_credentials(request.body, '\n'), database);
   logins->end(token_in(console.options, database, request));

@@ -176,7 +176,7 @@ function ofGroup({topic, group, lag, partitions, last_error, progress}) {
 }
 
 // A mirror is a subscription that the page of tables also shows.
-function ofConsumers({subscriptions, ofSources: remote, groups, acks, records}, mirrors) {
+function ofConsumers({subscriptions, ofSources: remote = [], groups, acks, records}, mirrors) {
   const isMirror = (name) => mirrors.some(({subscription}) => subscription === name);
   const dead = [...subscriptions, ...remote].filter((row) => row.dead).map(({name, dead, last_error}) =>
     problem("dead_records", name, records.findLast((record) => record.subscription === name)?.reason ?? last_error,

@@ -357,6 +357,7 @@ OF_OPERATORS = FOR_SUBSCRIPTIONS | {"REFERENCES on a column of _inbox_visit", "a
 OF_OPERATORS |= {f"SELECT on {name}" for name in ("messages", "_outgoing", "scheduled_messages")}
 OF_OPERATORS |= {"expect_ack", "unexpect_ack", "set_ack_topic", "ack", "nack", "waive_ack", "waive_acks", "DELETE on waived_acks"}
 OF_OPERATORS |= {f"SELECT on {name}" for name in ("expected_acks", "missing_acks", "waived_acks")}
+OF_OPERATORS |= {"_try_decode", "SELECT on _inbox_problems"}  # for the console
 STEPS = "SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^_' AND NOT prosecdef"
 
 
