@@ -24,7 +24,7 @@ struct Options {
   std::string public_origin;  // as a browser sends it; empty without --public-url
   std::string public_path;    // without a slash at its end
 
-  bool has_logins() const { return login || !sources.empty(); }
+  [[nodiscard]] bool has_logins() const { return login || !sources.empty(); }
 };
 
 extern const char* const usage;

@@ -31,13 +31,15 @@ async function request(isFirst) {
   const setup = await get("setup");
   document.body.classList.toggle("managed", setup.is_managed);
   if (setup.is_managed) return requestOfManaged(setup);
-  const firstConsumers = isFirst && setup.may.includes("waive_ack") && get("first-consumers").catch(() => null);
+  const getConsumers = () => get("consumers-only");
+  const firstConsumers = isFirst && setup.may.includes("waive_ack") ? get("first-consumers") : null;
+  firstConsumers?.catch(() => {}); // Its failure counts only for an operator, below.
   const overview = await get("overview", {long: 1});
   const {operator} = overview;
   if (setup.may.includes("_logged_topics")) readLogged();
   const [known, consumers, mirrors, warnings, sourceCaptures] = await Promise.all([
     operator ? get("topics", {long: 1}) : overview.failures,
-    operator ? (await firstConsumers) || get("consumers-only") : null,
+    operator ? (firstConsumers?.catch(getConsumers) ?? getConsumers()) : null,
     operator && setup.may.includes("mirror") ? get("mirrors") : [],
     operator && metric(overview, "outbox_capture_broken") != null ? get("topic-warnings") : [],
     operator && setup.has_follow && overview.sources.length ? get("source-captures") : [],

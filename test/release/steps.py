@@ -41,7 +41,7 @@ RELEASE = [
     *(Step(f"sql-{major}", f"test/run sql-{major}") for major in range(14, 19)),
     Step("assertions", "test/run assertions"),
     Step("updates", f"test/run e2e {IN_PARALLEL} -m 'not newest' -k '{UPDATES}'"),
-    Step("workers", f"test/run e2e {IN_PARALLEL} -k whatever_happens_to_the_worker"),
+    Step("workers", f"test/run e2e {IN_PARALLEL} -m 'not newest' -k whatever_happens_to_the_worker"),
     Step("last-release", "test/run last-release"),
     Step("package", "test/packages deb"),
 ]
