@@ -163,7 +163,8 @@ function ofSubscription(subscription, isMirror) {
     const remedy = `Fix the function. The record is retried automatically, and is a dead record after ${count(subscription.attempts, "attempt")}.`;
     return problem("subscription_failing", name, reason, {tone: "bad", title, remedy});
   }
-  if (code && !["starting", "inbox_full", "no_relay"].includes(code) && !(code === "standby" && isManaged()) && state !== "starting") return problem("subscription_failing", name, reason);
+  const hasOwnBanner = code === "inbox_full" || (isManaged() && ["no_relay", "standby"].includes(code));
+  if (code && !hasOwnBanner && ![code, state].includes("starting")) return problem("subscription_failing", name, reason);
   return subscription.progress === "stalled" ? problem("subscription_stalled", name, waiting) : null;
 }
 
@@ -257,7 +258,8 @@ export function findProblems(state) {
   const absent = workers.some(({kind}) => kind === "standby") ? [] : setup.absent_standbys;
   const seen = [
     ...workers, ...absent.map((text) => ofStandby(text, "A standby is away: new messages will wait for it")),
-    ...(setup.is_managed ? ofManaged(overview, consumers) : []), ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(state, alertText),
+    ...(setup.is_managed ? ofManaged(overview, consumers) : []),
+    ...ofSources(overview.sources), ...ofConsumers(consumers, mirrors), ...ofTopics(state, alertText),
     ...ofTables(state, alertText),
   ];
   // An alert stays open for some seconds after its cause has gone. For these kinds the console knows better.
