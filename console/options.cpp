@@ -81,7 +81,7 @@ void check_conninfos(const std::vector<std::string>& conninfos) {
     throw std::invalid_argument("too many arguments: put the connection string in quotes");
 }
 
-// The name is shown to everybody, so a URI or a connection string without one must not pass for it.
+// The name is shown to everybody, so the password of a URI must not become a part of it.
 Source parse_source(const std::string& text) {
   const size_t end = text.find_first_of("=:");
   if (end == 0 || end == std::string::npos || text[end] != '=' || end + 1 == text.size())

@@ -9,13 +9,11 @@ const MAX_COUNTED = 10000;
 
 const short = (value) => (value < 1e6 ? number(value) : value.toLocaleString("en", {notation: "compact"}));
 
-const sumOf = (overview, ...names) => names.reduce((total, name) => total + (metric(overview, `outbox_${name}`) ?? 0), 0);
-
 const lateConsumers = (acks) => acks.length && ["late consumers", acks.filter((ack) => ack.missing > 0).length, "#consumers", "warning"];
 
 // Each is a label, a value, an address, and the tone of a value other than 0.
 function countsOfExtension(overview, {scheduled_count: scheduled, acks}) {
-  const sum = (...names) => sumOf(overview, ...names);
+  const sum = (...names) => names.reduce((total, name) => total + (metric(overview, `outbox_${name}`) ?? 0), 0);
   return [
     ["published", sum("messages_published_total"), "#topics"],
     overview.lanes.some(({pending}) => pending == null) ? ["pending, not counted", null, "#topics"] : ["pending", sum("pending_messages"), "#topics"],
