@@ -8,6 +8,7 @@ import shutil
 
 import pytest
 from harness import SEED, Cluster, EmbeddedKafka, RealKafka, cache, current_librdkafka, figures, processes, resources
+from harness.browser import Browser
 from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import FollowedAtSource
@@ -201,6 +202,12 @@ def service(request, shared_cluster, database, kafka, unique):
     source = Source(request.getfixturevalue("cluster_of_sources"), unique)
     yield ServiceAtSource(source, shared_cluster, kafka, unique, database)
     source.cluster.dropdb(unique)
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with Browser() as browser:
+        yield browser
 
 
 @pytest.fixture

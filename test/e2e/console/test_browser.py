@@ -10,17 +10,11 @@ import time
 
 import pytest
 from harness import install_outbox, wait_until
-from harness.browser import ENTER, ESCAPE, SELECT_ALL, Browser
+from harness.browser import ENTER, ESCAPE, SELECT_ALL
 from harness.console import Console
 from harness.console_stage import TOO_LARGE, Stage
 
 CORRECT = "#dead-letters tbody button"
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    with Browser() as browser:
-        yield browser
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 from harness import Cluster, install_outbox, wait_until
-from harness.browser import ENTER, Browser
+from harness.browser import ENTER
 from harness.console import Console
 from harness.console_stage import Stage
 from harness.registry import Registry, framed
@@ -23,12 +23,6 @@ def stage(kafka):
         stage.enqueue_many(20)
         stage.sql("SELECT outbox.drain()")
         yield stage
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    with Browser() as browser:
-        yield browser
 
 
 @pytest.fixture

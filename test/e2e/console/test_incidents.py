@@ -3,7 +3,7 @@
 import pytest
 from harness import size, wait_until
 from harness.background import InBackground
-from harness.browser import ENTER, SELECT_ALL, Browser
+from harness.browser import ENTER, SELECT_ALL
 from harness.console import Console
 from harness.incident import MANY
 
@@ -19,12 +19,6 @@ BEGIN
   INSERT INTO paid (id, key) VALUES ((payload ->> 'total')::integer, key);
 END $$
 """
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    with Browser() as browser:
-        yield browser
 
 
 @pytest.fixture

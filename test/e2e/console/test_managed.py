@@ -2,19 +2,13 @@
 
 import pytest
 from harness import Cluster, wait_until
-from harness.browser import ENTER, Browser
+from harness.browser import ENTER
 from harness.console import Console
 from harness.relay_command import Machine
 from harness.sender import Sender
 from harness.source import WITHOUT_LIBRARY, Source, released_script
 
 at_source = pytest.mark.parametrize("service", ["source"], indirect=True)
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    with Browser() as browser:
-        yield browser
 
 
 @pytest.fixture
@@ -52,6 +46,8 @@ def test_an_operator_resends_the_dead_records_of_a_managed_database(service, con
     browser.confirm()
     wait_until(lambda: service.states() == {"a1": "waiting", "a2": "waiting", "b1": "waiting"})
     browser.wait_text("#outcome", "Resent 2 dead records.")
+    # Records that wait for a minute would be a problem of their own.
+    wait_until(lambda: not service.sql("SELECT outbox.complete(lease) FROM outbox.receive('s', 10)") and not service.states())
     browser.go("Overview")
     browser.wait_text("#problems", "All is well")
 
