@@ -45,7 +45,8 @@ def test_a_fatal_error_of_the_producer_under_load_loses_nothing_and_keeps_the_or
     with Load(shared_cluster, unique, database) as load:
         for _ in range(size(2, 8)):
             load.wait_for_more(rng.randrange(20, 60))
-            embedded.inject("Produce", FATAL, 1)
+            # librdkafka may still send the one batch that it has ready. Kafka would refuse that too, for the gap in its sequence.
+            embedded.inject("Produce", FATAL, 2)
             wait_until_it_publishes(shared_cluster, database, 60)  # behind each error the next producer starts later
     drain(shared_cluster, database)
     records = embedded.read_all(unique)
