@@ -8,7 +8,7 @@ CREATE TABLE outbox._ack_handler (
 COMMENT ON TABLE outbox._ack_handler IS 'what outbox.on_ack() has set';
 
 CREATE UNLOGGED TABLE outbox._ack_turn (message_id uuid PRIMARY KEY) WITH (vacuum_truncate = off);
-COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes the acknowledgements of a message take turns';
+COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes those who decide an answer take turns';
 SELECT pg_extension_config_dump('outbox._ack_turn', '');
 
 CREATE FUNCTION outbox._on_ack(role text, search_path text, topic text, function regproc) RETURNS void
@@ -35,7 +35,7 @@ COMMENT ON FUNCTION outbox._count_ignored_ack() IS 'counts an acknowledgement of
 CREATE FUNCTION outbox._take_turn(message_id uuid) RETURNS void
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_take_turn';
 COMMENT ON FUNCTION outbox._take_turn(uuid) IS
-  'waits for the other transactions that have acknowledged the message, and has later ones wait for this one';
+  'waits for the other transactions that have the turn of the message, and has later ones wait for this one';
 
 CREATE FUNCTION outbox._try_turn(message_id uuid) RETURNS boolean
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_try_turn';
@@ -49,6 +49,10 @@ COMMENT ON FUNCTION outbox._call_on_ack IS 'calls the function of outbox.on_ack(
 CREATE FUNCTION outbox._noted_ack(message_id uuid, consumer text) RETURNS outbox._missing_ack
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_noted_ack';
 COMMENT ON FUNCTION outbox._noted_ack IS 'the latest row of outbox._missing_ack, also if the snapshot is older';
+
+CREATE FUNCTION outbox._is_acked(message_id uuid, consumer text) RETURNS boolean
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_is_acked';
+COMMENT ON FUNCTION outbox._is_acked IS 'whether outbox._ack has this answer by now, also if the snapshot is older';
 
 CREATE FUNCTION outbox._note_acked_in_time(wanted uuid, of_consumer text, its_result jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

@@ -19,8 +19,7 @@ BEGIN
     JOIN outbox._expected_ack AS expected ON expected.topic = of_topic
     WHERE message_id = ANY (message_ids) AND replayed = ''
       AND coalesce(letter.headers, '{}') @> ANY (coalesce(any_of, ARRAY[expected.headers]))
-      AND NOT EXISTS (SELECT FROM outbox._ack
-                      WHERE message_id = letter.message_id AND consumer = expected.consumer OFFSET 0)),
+      AND NOT outbox._is_acked(message_id, consumer)),
   noted AS (
     INSERT INTO outbox._missing_ack AS stored
       (message_id, consumer, topic, key, enqueued_at, segment, lane, xid, id, traceparent)
@@ -56,7 +55,7 @@ CREATE FUNCTION outbox._delete_waiver() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$
 BEGIN
-  UPDATE outbox._missing_ack SET key = NULL, waived_by = NULL, reason = NULL, error_code = NULL
+  UPDATE outbox._missing_ack SET key = NULL, waived_by = NULL, reason = NULL, error_code = NULL, traceparent = NULL
   WHERE message_id = OLD.message_id AND consumer = OLD.consumer;
   DELETE FROM outbox._missing_ack
   WHERE message_id = OLD.message_id AND consumer = OLD.consumer AND to_regclass('outbox._message_' || segment) IS NULL;

@@ -1,6 +1,17 @@
 -- An answer as a record of Kafka, and how far outbox.acks has read them. The key of a failure is "failed:" and the
 -- message id. Up to 0.7, a sender takes each record with the id as its key for a success, and ignores all others.
 
+-- An outcome has its result as text, in which jsonb writes 1e100000 out in full. Some thousands of those would fail the
+-- whole batch of answers, each time after taking a gigabyte of memory.
+CREATE FUNCTION outbox._is_too_long_for_outcome(result jsonb) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT EXISTS (TABLE outbox._outcome_subscription)
+     AND EXISTS (SELECT FROM jsonb_path_query(result, 'strict $.** ? (@.type() == "number")') AS number
+                 WHERE abs(number::numeric) >= 1e1000 OR scale(number::numeric) >= 1000)
+$$;
+COMMENT ON FUNCTION outbox._is_too_long_for_outcome IS 'whether outcomes are wanted, and a number has 1,000 digits';
+
 CREATE FUNCTION outbox._read_answer(key bytea, payload bytea, headers jsonb, OUT id_bytes bytea, OUT is_failure boolean,
                                     OUT consumer text, OUT error_code text, OUT result jsonb, OUT flaw text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
@@ -20,6 +31,9 @@ BEGIN
     EXCEPTION WHEN data_exception OR program_limit_exceeded OR feature_not_supported THEN
       flaw := 'its payload is neither JSON nor empty';
     END;
+    IF encode(payload, 'escape') ~ '[0-9][eE][-+]*[0-9]{4}' AND outbox._is_too_long_for_outcome(result) THEN
+      flaw := 'its payload has a number of 1,000 digits or more';
+    END IF;
   END IF;
 END
 $$;
@@ -80,7 +94,7 @@ $$;
 COMMENT ON FUNCTION outbox._has_read_answers IS 'whether outbox.acks has reached these ends of its topic';
 
 CREATE VIEW outbox._unapplied_answers AS
-SELECT lower(encode(key, 'escape')) AS id, headers ->> 'consumer' AS consumer
+SELECT lower(replace(encode(key, 'escape'), 'failed:', '')) AS id, headers ->> 'consumer' AS consumer
 FROM (SELECT subscription, key, headers, error_code FROM outbox._inbox
       UNION ALL
       SELECT subscription, key, headers, error_code FROM outbox._dead_record WHERE settled_at IS NULL) AS answer

@@ -34,16 +34,24 @@ Datum take_turn(PG_FUNCTION_ARGS) {
 // This check is that of a deferred constraint, which reports a possible conflict instead of waiting.
 Datum try_turn(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(enter_turn(PG_GETARG_DATUM(0), UNIQUE_CHECK_PARTIAL)); }
 
-Datum noted_ack(PG_FUNCTION_ARGS) {
+// The arguments of the call are a message id and a consumer.
+Datum row_of_answer(const char* table, FunctionCallInfo fcinfo) {
   CommandCounterIncrement();
-  const Datum row = latest_row("_missing_ack", {{F_UUID_EQ, PG_GETARG_DATUM(0)}, {F_TEXTEQ, PG_GETARG_DATUM(1)}});
+  return latest_row(table, {{F_UUID_EQ, PG_GETARG_DATUM(0)}, {F_TEXTEQ, PG_GETARG_DATUM(1)}});
+}
+
+Datum noted_ack(PG_FUNCTION_ARGS) {
+  const Datum row = row_of_answer("_missing_ack", fcinfo);
   fcinfo->isnull = !row;
   return row;
 }
+
+Datum is_acked(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(row_of_answer("_ack", fcinfo) != 0); }
 
 }  // namespace
 }  // namespace outbox::consume
 
 OUTBOX_SERVER_FUNCTION(outbox_take_turn, outbox::consume::take_turn);
 OUTBOX_SERVER_FUNCTION(outbox_noted_ack, outbox::consume::noted_ack);
+OUTBOX_SERVER_FUNCTION(outbox_is_acked, outbox::consume::is_acked);
 OUTBOX_SERVER_FUNCTION(outbox_try_turn, outbox::consume::try_turn);

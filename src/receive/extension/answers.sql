@@ -20,7 +20,7 @@ DECLARE
 BEGIN
   PERFORM outbox._take_turn(wanted);
   noted := outbox._noted_ack(wanted, of_consumer);
-  IF EXISTS (SELECT FROM outbox._ack WHERE message_id = wanted AND consumer = of_consumer) THEN
+  IF outbox._is_acked(wanted, of_consumer) THEN
     RETURN false;
   ELSIF noted.topic IS NULL OR current_setting('transaction_isolation') <> 'read committed' THEN
     -- For a row that the snapshot does not show, this raises a serialization failure.
@@ -46,7 +46,7 @@ AS $$
 BEGIN
   IF NOT outbox._try_turn(wanted) THEN
     RETURN false;
-  ELSIF EXISTS (SELECT FROM outbox._ack WHERE message_id = wanted AND consumer = of_consumer) THEN
+  ELSIF outbox._is_acked(wanted, of_consumer) THEN
     PERFORM outbox._end_missing_ack(wanted, of_consumer);
     RETURN false;
   END IF;
@@ -86,5 +86,7 @@ FULL JOIN outbox._missing_ack_handler AS on_missing USING (topic);
 COMMENT ON VIEW outbox._answer_functions IS 'the functions that each topic has for its answers';
 
 CREATE VIEW outbox._unread_answers AS
-SELECT reason FROM outbox._trouble_of_acks;
+SELECT coalesce((SELECT reader_reason FROM outbox._subscriptions_with_readers
+                 WHERE name = 'outbox.acks' AND NOT is_read),
+                (SELECT reason FROM outbox._trouble_of_acks)) AS reason;
 COMMENT ON VIEW outbox._unread_answers IS 'why answers are not being read';

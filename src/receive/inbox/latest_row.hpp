@@ -10,7 +10,7 @@ struct KeyPart {
   Datum value;
 };
 
-// As it is committed now, at any isolation level. The key is the table's first columns. Returns a composite value, or 0.
+// As it is committed now, at any isolation level. Returns a composite value, or 0.
 // The scan goes backward for the reason that ../consume/live_rows.sql gives.
 inline Datum latest_row(const char* name, std::initializer_list<KeyPart> key) {
   Relation table = table_open(pg::relation_oid(name), AccessShareLock);
@@ -18,9 +18,9 @@ inline Datum latest_row(const char* name, std::initializer_list<KeyPart> key) {
   ScanKeyData keys[INDEX_MAX_KEYS];
   AttrNumber count = 0;
   for (const KeyPart& part : key) {
-    ScanKey next = &keys[count++];
-    ScanKeyInit(next, count, BTEqualStrategyNumber, part.equality, part.value);
-    next->sk_collation = index->rd_indcollation[count - 1];
+    ScanKeyInit(&keys[count], index->rd_index->indkey.values[count], BTEqualStrategyNumber, part.equality, part.value);
+    keys[count].sk_collation = index->rd_indcollation[count];
+    ++count;
   }
   Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
   SysScanDesc scan = systable_beginscan_ordered(table, index, snapshot, count, keys);

@@ -217,12 +217,14 @@ def test_the_relay_says_that_a_source_is_newer_and_fetches_from_it(managed, shar
 def test_a_released_relay_serves_a_source_of_the_present_version(managed, kafka, unique, version):
     topic = kafka.create_topic(unique, partitions=1)
     source = Source(managed, unique)
+    source.sql("SELECT outbox.expect_ack(%s, 'pay', '1 day')", [topic])
     source.sql("SELECT outbox.enqueue(%(t)s, 'now'), outbox.enqueue(%(t)s, 'due', publish_at => now())", {"t": topic}, user="app")
     with released.installed(version) as pg_config, Cluster(pg_config=pg_config) as relay:
         install_outbox(relay, kafka)
         assert relay.value("SELECT extversion FROM pg_extension WHERE extname = 'outbox'") == version
         source.add_to(relay).wait_backlog("waiting + dead + scheduled = 0")
     assert sorted(record.value for record in kafka.read_all(topic)) == [b"due", b"now"]
+    assert source.sql("SELECT count(due_at) FROM outbox.missing_acks") == [(2,)], "the time for their answers has begun"
 
 
 @pytest.mark.long

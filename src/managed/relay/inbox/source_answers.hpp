@@ -1,7 +1,8 @@
 // The upkeep of a source's answers and outcomes (managed/source/ack/relay.sql). Owner: one session of an InboxLink. No server calls.
 //
 // This is receive/ack/read_answers.hpp across two machines. Their clocks differ, so a question to Kafka is dated with the last time that
-// the source has told, which is never too late. The source itself checks that it has reached the ends, since it may have lost a batch.
+// the source has told. That time lies before the question, so nobody becomes late too soon. The source itself checks that it has reached
+// the ends, since it may have lost a batch.
 #pragma once
 
 #include <utility>

@@ -54,7 +54,7 @@ $$;
 COMMENT ON FUNCTION outbox.expect_ack IS
   'this consumer must acknowledge the messages of the topic that have these headers and are enqueued from now on';
 
--- The function only marks the subscription, whose records are no program's. relay.sql applies them.
+-- Nothing calls handler.function here. It only keeps programs from receiving these records, which relay.sql applies.
 CREATE FUNCTION outbox.set_ack_topic(topic text, attempts integer DEFAULT 10) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -110,7 +110,7 @@ $$;
 COMMENT ON FUNCTION outbox.ack IS
   'records that a consumer has done its part; false if it has said so before, or if its answer is not expected';
 
--- It runs as the owner, so it serves only the view.
+-- It runs as the owner, so it deletes nothing if somebody makes it the trigger of another relation.
 CREATE FUNCTION outbox._delete_waiver() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$

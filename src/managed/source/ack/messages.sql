@@ -64,14 +64,22 @@ BEGIN
 END
 $$;
 
+-- A message's note stays while one of its rows is locked, since writing it anew in each round would bloat the table.
 CREATE FUNCTION outbox._settle_skipped_answers() RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 AS $$
 DECLARE
   skipped record;
 BEGIN
   FOR skipped IN
-    WITH taken AS (DELETE FROM outbox._settled_message WHERE true RETURNING *)
+    WITH taken AS (
+      DELETE FROM outbox._settled_message AS settled
+      WHERE NOT EXISTS (
+        SELECT FROM outbox._missing_ack AS seen
+        WHERE message_id = settled.message_id
+          AND (SELECT true FROM outbox._missing_ack WHERE ctid = seen.ctid FOR UPDATE SKIP LOCKED) IS NULL
+        OFFSET 0)
+      RETURNING *)
     SELECT array_agg(message_id) AS ids, is_discarded FROM taken GROUP BY is_discarded
   LOOP
     PERFORM outbox._settle_answers(skipped.ids, skipped.is_discarded);
