@@ -100,6 +100,11 @@ JOIN outbox._inbox_counts AS inbox ON inbox.subscription = its.name,
                 AND NOT its.stopped
               UNION ALL
               SELECT 'subscription_failing', inbox.failing_since, 'a record keeps failing, see outbox.inbox'
-              WHERE inbox.failing_since IS NOT NULL AND its.since IS NULL) AS problem (code, since, text)
-WHERE NOT its.paused;
+              WHERE inbox.failing_since IS NOT NULL AND its.since IS NULL
+              UNION ALL
+              -- Any other subscription raises this alert by its position.
+              SELECT 'subscription_stalled', inbox.waiting_since, 'outcomes wait, and it is paused'
+              WHERE inbox.waiting_since IS NOT NULL AND its.name IN (SELECT name FROM outbox._outcome_subscription)
+             ) AS problem (code, since, text)
+WHERE its.paused = (problem.code = 'subscription_stalled');
 COMMENT ON VIEW outbox._inbox_problems IS 'the rows of outbox._consumer_problems about inboxes';

@@ -6,6 +6,7 @@ from harness.inbox import ServiceAtSource
 from harness.relay import SHORT_LEASE
 from harness.sender import Sender
 
+METRIC = "SELECT value FROM outbox.metrics WHERE name = 'outbox_missing_acks' ORDER BY 1"
 at_source = pytest.mark.parametrize("service", ["source"], indirect=True)
 
 
@@ -36,22 +37,47 @@ def test_answers_that_may_not_be_read_raise_an_alert_and_outcomes_need_no_topic(
     service.wait_alerts("subscription_failing")
     shop.let_upkeep_pass()
     assert shop.missing() == {"a": "waiting"}
+    wait_until(lambda: service.at_reader("SELECT late FROM outbox._source_answer") == [(None,)])
+    assert service.at_reader(METRIC) == []
     shop.operate("set_ack_topic(NULL)")
     shop.wait_outcomes(a="late")
+    wait_until(lambda: service.at_reader(METRIC) == [(0,), (1,)])
+    service.at_reader("SELECT outbox.add_source(%s, %s)", [service.dbname, f"{service.source.conninfo} dbname=gone"])
+    wait_until(lambda: service.at_reader("SELECT late FROM outbox._source_answer") == [(None,)])
+    assert service.at_reader(METRIC) == []
 
 
 @at_source
-def test_an_answer_whose_row_is_locked_waits_and_counts_afterwards(service):
+@pytest.mark.parametrize(("prefix", "outcome"), [("", "acked"), ("failed:", "failed")])
+def test_an_answer_whose_row_is_locked_waits_and_counts_afterwards(service, prefix, outcome):
     shop = Sender(service)
     ids = shop.send("ab")
     shop.wait_published()
     with service.connect() as session:
         session.execute("SELECT outbox.nack(%s, 'pay')", [ids["a"]])
-        shop.answer(ids["a"])
+        shop.answer(f"{prefix}{ids['a']}")
         shop.set_timeout("1 ms")
         shop.wait_outcomes(b="late")
+        assert service.as_dba("SELECT id FROM outbox._unapplied_answers") == [(str(ids["a"]),)]
         session.rollback()
-    shop.wait_outcomes(a="acked", b="late")
+    shop.wait_outcomes(a=outcome, b="late")
+
+
+@at_source
+def test_a_message_that_is_published_while_its_row_is_locked_is_noted_once_and_becomes_late_afterwards(service):
+    shop = Sender(service)
+    shop.at_publisher("pause_topic(%s)", shop.topic)
+    message = shop.send("a")["a"]
+    notes = "SELECT xmin::text FROM outbox._settled_message"
+    with service.connect() as session:
+        session.execute("SELECT outbox.nack(%s, 'pay')", [message])
+        shop.at_publisher("resume_topic(%s)", shop.topic)
+        before = wait_until(lambda: service.as_dba(notes))
+        shop.let_upkeep_pass()
+        assert before[0] in service.as_dba(notes)
+        session.rollback()
+    shop.set_timeout("1 ms")
+    shop.wait_outcomes(a="late")
 
 
 @at_source

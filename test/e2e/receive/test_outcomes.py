@@ -128,6 +128,16 @@ def test_nobody_is_late_while_the_answers_are_not_read_and_a_malformed_one_is_de
 
 
 @on_both_kinds()
+def test_outcomes_that_wait_in_a_paused_subscription_raise_an_alert(shop, service):
+    service.at_reader("SELECT outbox.set_alert('subscription_stalled', after => '0')")
+    service.call("pause_subscription('s')")
+    service.call("ack(%s, 'pay')", shop.send("a")["a"])
+    service.wait_alerts("subscription_stalled")
+    service.call("resume_subscription('s')")
+    service.wait_alerts()
+
+
+@on_both_kinds()
 def test_a_discard_is_an_outcome_and_warns_where_nobody_subscribes(service):
     shop = Sender(service, subscribes=False)
     ids = shop.withdraw("abcd")

@@ -1,9 +1,11 @@
 -- What a relay knows of the answers that its sources expect: figures for metrics, and enough to warn an operator.
 
+-- `answers` is NULL while the source is away. Its counts are unknown then, but the warnings still need its topics.
 CREATE FUNCTION outbox._note_source_answers(of_source text, answers bytea) RETURNS void
-LANGUAGE sql VOLATILE STRICT SET search_path = pg_catalog, pg_temp
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
-  DELETE FROM outbox._source_answer WHERE source = of_source;
+  UPDATE outbox._source_answer SET late = NULL, failed = NULL WHERE source = of_source AND answers IS NULL;
+  DELETE FROM outbox._source_answer WHERE source = of_source AND answers IS NOT NULL;
   INSERT INTO outbox._source_answer
   SELECT of_source, left(topic, 249), left(consumer, 255), now(), late, failed, has_outcomes
   FROM jsonb_to_recordset(outbox._rows_of_source(answers))

@@ -29,15 +29,20 @@ GROUP BY name;
 CREATE FUNCTION outbox._inbox_figures(OUT figures bytea, OUT problems bytea, OUT answers bytea, OUT has_old_ids boolean)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
 AS $$
+DECLARE
+  is_unread boolean;
 BEGIN
   PERFORM outbox._require_role('relay');
   PERFORM outbox._look_at_outcome_inboxes() WHERE outbox._may_hand_out(NULL);
-  SELECT textsend(jsonb_agg(shown)::text) INTO figures
+  SELECT textsend(jsonb_agg(shown)::text), bool_or(subscription = 'outbox.acks' AND lag IS NULL) IS TRUE
+  INTO figures, is_unread
   FROM (SELECT name AS subscription, consumed, deduplicated, lag, waiting, held, dead, waiting_since
         FROM outbox.subscriptions) AS shown;
   SELECT textsend(jsonb_agg(problem)::text) INTO problems FROM outbox._subscription_problems AS problem;
+  -- Nobody becomes late or fails while answers are not read, so a count of 0 would mean nothing then.
   SELECT textsend(jsonb_agg(counted)::text) INTO answers
-  FROM (SELECT topic, consumer, late, failed, topic IN (SELECT topic FROM outbox._outcome_subscription) AS has_outcomes
+  FROM (SELECT topic, consumer, CASE WHEN late + failed > 0 OR NOT is_unread THEN late END AS late, failed,
+               topic IN (SELECT topic FROM outbox._outcome_subscription) AS has_outcomes
         FROM outbox._ack_counts) AS counted;
   has_old_ids := outbox._forget_consumed();
 END
