@@ -136,7 +136,7 @@ def test_the_recipe_for_an_erasure_leaves_nothing_of_the_person_in_a_dump(cluste
     db, topic = Operated(cluster, kafka), kafka.create_topic(unique)
     stop, delete = recipe("personal-data.md#erase-one-persons-messages-at-once", topic)
     name = f"Annabel|{b'Annabel'.hex()}"
-    db.sql("SELECT outbox.enqueue(%s, 'Annabel, published', key => 42)", [topic])
+    db.sql("""SELECT outbox.ack(outbox.enqueue(%s, 'Annabel, published', key => 42), 'pay', '"Annabel"')""", [topic])
     db.drain()
     db.sql("SELECT outbox.enqueue(%s, 'Annabel, redirected', key => 42)", [f"{topic}x"])
     run_as_operator(db, *recipe("failures.md#a-misspelt-topic", topic))
