@@ -62,7 +62,7 @@ export function showMenu({overview, topics, captures, sourceCaptures, mirrors, c
     const own = problems.filter(isOn(page));
     const troubled = new Set(own.map(({subject, key}) => subject ?? key)).size;
     const value = page === "tables" ? Math.max(listed, troubled) : listed;
-    const isPart = troubled > 0 && troubled < value && !["dead", "alerts"].includes(page);
+    const isPart = troubled > 0 && troubled < value && !["dead", "records", "answers", "alerts"].includes(page);
     const tones = own.map((problem) => problem.tone);
     if (value) tones.push({alerts: "warning", answers: "warning", records: "bad"}[page]);
     const className = `count ${["bad", "warning"].find((tone) => tones.includes(tone)) ?? ""}`;

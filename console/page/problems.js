@@ -61,7 +61,7 @@ const ALERTS = {
   webhook_failing: [(s) => `Webhook "${s}" does not take alerts`, "webhooks do not take alerts", "alerts",
     "Fix the receiver, or set another URL with outbox.set_webhook()."],
   dead_records: [(s) => `Subscription "${s}" has dead records`, null, "consumers",
-    "Fix what the error names and resend the records, or discard them."],
+    "Fix what the error names, and resend the records. Discard only those that must never run."],
   subscription_stopped: [(s) => `Subscription "${s}" has stopped`, "subscriptions have stopped", "consumers", "Run the statement that its reason names."],
   subscription_failing: [(s) => `Subscription "${s}" fails`, "subscriptions fail", "consumers", "Fix what the error names. It is retried automatically."],
   subscription_stalled: [(s) => `Subscription "${s}" does not move`, "subscriptions do not move", "consumers",
@@ -69,12 +69,12 @@ const ALERTS = {
   inbox_unattended: [(s) => `No program takes the records of subscription "${s}"`, "subscriptions have no program", "consumers",
     "Start its workers. If they run, check that they commit receive and fail, which a pool without autocommit does not do for them."],
   inbox_full: [(s) => `The inbox of subscription "${s}" is full`, "inboxes are full", "consumers",
-    "Fix what the errors name and resend the dead records, or discard them."],
+    "Fix what the errors name, and resend the dead records. Discard only those that must never run."],
   group_stalled: [(s) => `Consumer group ${ofTopic(s)} does not move`, "consumer groups do not move", "consumers",
     "The consumers are down, hang or do not commit. Restart them: they continue where they stopped."],
   group_unreadable: [(s) => `The offsets of group ${ofTopic(s)} cannot be read`, "groups have offsets that cannot be read", "consumers",
     "Fix what the error names."],
-  ack_late: [(s) => `Consumer ${ofTopic(s)} is late with an acknowledgement`, "consumers are late with an acknowledgement", "consumers",
+  ack_late: [(s) => `Consumer ${ofTopic(s)} has late or failed answers`, "consumers have late or failed answers", "consumers",
     "See that the consumer runs, and resend its dead records. Under Missing answers you can waive those that are no longer needed."],
 };
 
@@ -208,10 +208,10 @@ function atSource(overview, found) {
 }
 
 // A managed database knows of its messages only how many wait or are dead. Its relay has the reasons.
-function ofManaged({backlog: {relay, waiting, age, dead}, is_standby}, {subscriptions, acks}) {
+function ofManaged({backlog: {relay, waiting, age, dead}, is_standby}, {acks}) {
   const ofRelay = (kind, title, text, page, more) => problem(kind, null, text, {title, page: "overview", href: addressIn("relay", page), ...more});
   if (is_standby) return [ofRelay("in_recovery", "This server is a standby", "It does not see the relay.", "#sources", {tone: "neutral"})];
-  const unread = relay && !subscriptions.some(({name, code}) => name === "outbox.acks" && code) && acks[0]?.problem;
+  const unread = acks[0]?.problem;
   return [
     !relay && ofRelay("no_relay", "No relay is connected", "Nothing is published, and no inbox is filled. Workers go on with the stored records.",
       "#sources", {tone: "bad", alsoOn: "consumers", remedy: "Start the relay. If it runs, its page Sources says what is in its way."}),

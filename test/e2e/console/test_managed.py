@@ -77,6 +77,9 @@ def test_an_operator_finds_and_waives_a_missing_answer_of_a_managed_database(ser
     browser.press("by phone", ENTER)
     browser.wait_text("#detail", 'Waived for "pay"', "by phone")
     assert sender.missing() == {"order 2": "waiting"}
+    service.at_reader("SELECT outbox.drop_source(%s)", [service.dbname])
+    browser.go("Missing answers")
+    browser.wait_text("#problems", "Answers are not read", "no relay")
 
 
 def test_a_managed_database_shows_only_its_operators_anything_and_refers_prometheus_to_the_relay(cluster_of_sources, unique, closing):
@@ -114,10 +117,14 @@ def test_the_console_of_outbox_relay_leads_from_its_alert_to_the_dead_record_in_
     source, topic = guarded_source, kafka.create_topic(unique, 1)
     conninfo = f"{source.conninfo} password=s3cret options='-c my.word=it\\'s'"
     relay = closing(Machine(kafka)).start(conninfo, OUTBOX_READ_TOPICS=topic, OUTBOX_SOURCE_NAME="shop", PGSSLMODE="disable")
-    source.sql("SELECT outbox.subscribe_inbox('billing', %(topic)s), outbox.enqueue(%(topic)s, 'an order')", {"topic": topic})
-    wait_until(lambda: source.sql("SELECT outbox.fail(lease, 'no card', false) FROM outbox.receive('billing')"))
+    source.sql("SELECT outbox.subscribe_inbox('billing', %s)", [topic])
+    for _ in range(2):
+        source.sql("SELECT outbox.enqueue(%s, 'an order')", [topic])
+        wait_until(lambda: source.sql("SELECT outbox.fail(lease, 'no card', false) FROM outbox.receive('billing')"))
     browser.open(relay.wait_log(r"listening on (http\S+)")[1])
-    browser.wait_text("#problems", 'Subscription "shop/billing" has 1 dead record')
+    browser.wait_text("#problems", 'Subscription "shop/billing" has 2 dead records')
+    browser.wait_text("nav [href='#records'] .count", "2")
+    assert browser.text("nav [href='#records'] .count") == "2"
     browser.go("Consumers")
     browser.wait_text("#source-subscriptions", "shop", "billing")
     browser.check_widths("relay-consumers")
