@@ -118,11 +118,17 @@ class Story:
         admin.sql("ALTER ROLE relay LOGIN")
         wait_until(lambda: self.source.value(SAVED) == saved)
 
+    def make_room(self):
+        """Dead letters that fill a relay keep their topics in the source, until an operator discards them."""
+        relay = self.fetching()
+        if relay.value("SELECT code = 'topics_held' FROM outbox.sources"):
+            for topic in self.topics:
+                relay.call("discard_all(%s, 'why')", topic)
+
     def check(self):
         for topic in self.topics:
             self.resume(topic)
-        self.fetching()
-        self.source.wait_backlog("waiting = 0")
+        wait_until(lambda: self.make_room() or self.source.value("SELECT waiting = 0 FROM outbox.backlog"), 60)
         for topic in self.topics:
             records = self.kafka.read_all(topic)
             found = [int(record.value) for record in records]
