@@ -8,7 +8,7 @@ CREATE TABLE outbox._ack_handler (
 COMMENT ON TABLE outbox._ack_handler IS 'what outbox.on_ack() has set';
 
 CREATE UNLOGGED TABLE outbox._ack_turn (message_id uuid PRIMARY KEY) WITH (vacuum_truncate = off);
-COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes those who decide an answer take turns';
+COMMENT ON TABLE outbox._ack_turn IS 'always empty: its index makes the acknowledgements of a message take turns';
 SELECT pg_extension_config_dump('outbox._ack_turn', '');
 
 CREATE FUNCTION outbox._on_ack(role text, search_path text, topic text, function regproc) RETURNS void
