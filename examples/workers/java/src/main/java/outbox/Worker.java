@@ -7,6 +7,7 @@ import java.util.*;
 import java.util.concurrent.*;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
+import java.util.concurrent.locks.ReentrantLock;
 import org.slf4j.*;
 import org.springframework.beans.factory.annotation.*;
 import org.springframework.boot.jdbc.DataSourceUnwrapper;
@@ -68,6 +69,7 @@ public class Worker implements SmartLifecycle {
   private Thread loop;
   private Lease suspect; // Its record may kill the process, so no other begins beside it.
   private HikariDataSource own; // A pool of one connection, so that leases are extended while the service's pool is empty.
+  private final ReentrantLock turn = new ReentrantLock(true); // Hikari is not fair, so the loop could keep that connection.
 
   /** For tests: handles all waiting records in the caller's transaction, and throws what a handler throws. */
   public void handleWaiting() throws Exception {
@@ -217,6 +219,7 @@ public class Worker implements SmartLifecycle {
 
   /** Sets the isolation level for this one call, because behind PgBouncer a session's setting would reach other clients. */
   private <T> List<T> call(String sql, RowMapper<T> rows, Object... values) throws SQLException {
+    turn.lock();
     try (var connection = own.getConnection();
         var statement = connection.prepareStatement("SET transaction_isolation = 'read committed'; " + sql)) {
       connection.setNetworkTimeout(Runnable::run, 10_000); // A server that has vanished sends no error.
@@ -224,6 +227,8 @@ public class Worker implements SmartLifecycle {
       statement.execute();
       statement.getMoreResults();
       return new RowMapperResultSetExtractor<>(rows).extractData(statement.getResultSet());
+    } finally {
+      turn.unlock();
     }
   }
 }
