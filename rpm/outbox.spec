@@ -79,5 +79,5 @@ chmod 755 %{buildroot}%{pginstdir}/lib/%{sname}.so
 %{pginstdir}/share/%{sname}-relay
 
 %changelog
-* Sun Jan 03 2027 the outbox authors - 0.9.0-1
+* Mon Jan 04 2027 the outbox authors - 0.9.0-1
 - New upstream version. CHANGELOG.md lists the changes.
