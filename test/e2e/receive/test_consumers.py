@@ -9,11 +9,18 @@ IS_HARMLESS = "SELECT 1 FROM pg_stat_activity WHERE pid = %s AND wait_event = 'E
 # A function in SQL cannot give up its snapshot.
 POLLS = "SELECT 1 FROM pg_stat_activity WHERE pid = %s AND wait_event = 'PgSleep' AND backend_xid IS NULL"
 # The batches of the second subscription fill the page of the index, which would then deduplicate the entries of the first.
+# Like a real batch, each locks its subscription before the positions. The other order would deadlock with the reader's upkeep.
 AGE = """
 DO $$
+DECLARE
+  its outbox._subscription;
 BEGIN
   FOR batch IN 1 .. 12000 LOOP
-    PERFORM outbox._end_batch(CASE WHEN batch <= 3000 THEN 's' ELSE 'idle' END, '{0}', '{0}', 1, 0, '{-1}', '{-1}', '{-1}');
+    its := outbox._subscription_named(CASE WHEN batch <= 3000 THEN 's' ELSE 'idle' END);
+    WHILE (outbox._lock_subscription(its.version)).name IS NULL LOOP
+      PERFORM pg_sleep(0.001);
+    END LOOP;
+    PERFORM outbox._end_batch(its.name, '{0}', '{0}', 1, 0, '{-1}', '{-1}', '{-1}');
     COMMIT;
   END LOOP;
 END $$
