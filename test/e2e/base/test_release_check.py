@@ -65,7 +65,7 @@ class Checkout:
         done = subprocess.run(["make", "-s", *arguments], cwd=self.root, env=ENVIRONMENT, capture_output=True, text=True, check=False)
         print(done.stdout, done.stderr)
         self.summary = done.stdout.rpartition("\n---- at ")[2].splitlines()
-        self.ran = [name for name in ran.read_text().split() if name != "test-setup-test"]
+        self.ran = [name for name in ran.read_text().split() if not name.startswith("test-setup-")]
         return done.returncode == 0
 
     def lines(self, beginning):
@@ -106,6 +106,13 @@ def test_only_results_of_one_clean_commit_count(checkout):
     )  # fmt: skip
     assert not checkout.make("release-check")
     assert checkout.ran == []
+
+
+def test_the_browser_is_installed_before_a_step_would_skip_its_tests(checkout):
+    checkout.commit()
+    checkout.write("build/test-setup-more", "touch build/browser")
+    checkout.write("build/.ci-run", "[[ -e build/browser ]] || echo 'skipped: a test: there is no Selenium'")
+    assert checkout.make("release-check")
 
 
 def test_a_skip_that_is_not_listed_fails_the_check(checkout):
