@@ -1,6 +1,7 @@
 # make, make install, make installcheck: for users (PGXS; PG_CONFIG=… names the PostgreSQL to build for).
 # make RDKAFKA=DIR links the librdkafka of that prefix statically, and make PROTOBUF=no leaves libprotobuf out.
 # make source-sql: build/outbox-source.sql alone, which needs no compiler; see docs/managed.md.
+# make clients: the packages of the workers, in build/clients; LANGUAGES="python go" builds only those. See docs/workers.md.
 # make deb, make deb-source, make dist: Debian packages, their source package and the PGXN archive, in build/; see docs/install.md.
 # make demo, make test and the rest: for a look at it and for development; see CONTRIBUTING.md.
 
@@ -21,11 +22,11 @@ PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
 DEVELOPMENT := setup demo saga docs test test-more test-assertions unit soak release-check memcheck bench bench-peers format lint lint-changes \
-  lint-format lint-includes lint-tidy compile-commands deb deb-source dist test-packages source-sql
+  lint-format lint-includes lint-tidy compile-commands deb deb-source dist test-packages source-sql clients
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
 # outbox calls epoll and statx, which only Linux has. The goals that are left out here compile nothing.
-ifneq (,$(filter-out source-sql dist docs format,$(or $(MAKECMDGOALS),all)))
+ifneq (,$(filter-out source-sql clients dist docs format,$(or $(MAKECMDGOALS),all)))
 $(if $(filter Linux,$(shell uname -s)),,$(error outbox needs Linux, and this is $(shell uname -s): use the Docker image, see docs/install.md))
 endif
 
@@ -53,6 +54,9 @@ $(SOURCE_SCRIPT): src/managed/source/script.awk src/statement.awk $(SOURCE_PARTS
   src/managed/source/parts.list Makefile
 	@mkdir -p $(@D)
 	@awk -v version=$(basename $(RELEASE)) -f src/statement.awk -f $< $(SOURCE_PARTS) > $@.$$$$ && mv $@.$$$$ $@ || { rm -f $@.$$$$; exit 1; }
+
+clients:
+	@clients/build build/clients $(LANGUAGES)
 
 deb:
 	@PG_CONFIG='$(PG_CONFIG)' debian/build binary $(RELEASE)

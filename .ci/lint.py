@@ -19,7 +19,9 @@ from collections.abc import Iterable
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "test" / "e2e"))
 
-from harness import cache, snippets  # noqa: E402
+from harness import cache, clients, snippets  # noqa: E402
+
+from receive.workers import node  # noqa: E402
 
 HOURS = 4
 SQL_COLUMNS = 120
@@ -38,7 +40,8 @@ def main() -> int:
     changes = changed_lines(base)
     print(f"---- {len(changes)} files with changed lines since {base[:12]}", flush=True)
     counts = {"passed": 0, "failed": 0, "skipped": 0}
-    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, oxlint, gofmt, go_vet, javac, ruff, mypy, links, clang_tidy):
+    of_workers = (oxlint, tsc, gofmt, go_vet, javac, ruff, mypy)
+    for linter in (clang_format, includes, sql_width, shellcheck, actionlint, *of_workers, links, clang_tidy):
         try:
             result = "passed" if linter(changes) else "failed"
             why = ""
@@ -165,7 +168,7 @@ def fetch_actionlint() -> str:
 
 def oxlint(changes: Changes) -> bool:
     """The programs of test/clients are left out, because they are complete only with the snippets of the manual."""
-    files = [file for file in files_of({".js", ".mjs"}, changes) if not file.startswith("test/clients/")]
+    files = [file for file in files_of({".js", ".mjs", ".ts"}, changes) if not file.startswith("test/clients/")]
     if not files:
         return True
 
@@ -176,6 +179,18 @@ def oxlint(changes: Changes) -> bool:
     program = "node_modules/.bin/oxlint"
     command = [str(cache.cached(f"oxlint-{OXLINT}", install) / program), "--config=.ci/oxlint.json", "--format=unix"]
     return run_and_filter(command, files, changes)
+
+
+def tsc(changes: Changes) -> bool:
+    """The build of the Node worker checks its source. The examples then check its declarations against the types of each ORM."""
+    if not any(file.startswith(("clients/node/", "examples/workers/node/")) for file in changes):
+        return True
+    with tempfile.TemporaryDirectory() as folder:
+        try:
+            node.build("service.js", "prisma", pathlib.Path(folder))
+        except subprocess.CalledProcessError:
+            return False
+        return run_all([[f"{folder}/node_modules/.bin/tsc", "--project", folder]])
 
 
 def gofmt(changes: Changes) -> bool:
@@ -199,8 +214,8 @@ def go_vet(changes: Changes) -> bool:
 def javac(changes: Changes) -> bool:
     passed = True
     for project in projects_of(".java", "pom.xml", changes):
-        jars = snippets.jars_of(project / "pom.xml")
         with tempfile.TemporaryDirectory() as classes:
+            jars, _ = clients.java(pathlib.Path(classes), project / "pom.xml")
             # The warnings of "path" are about the manifests of other people's jars.
             command = ["javac", "-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path", "-Werror", "-proc:none", "-cp", str(jars), "-d", classes]
             done = run([*command, *map(str, complete_sources(project, ".java"))])

@@ -1,4 +1,4 @@
-"""The example worker for Spring, with handlers that mostly wait: how much of their time it keeps them busy."""
+"""The worker for Spring, with handlers that mostly wait: how much of their time it keeps them busy."""
 
 import os
 import pathlib

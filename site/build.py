@@ -52,7 +52,7 @@ def place_of(file: Path) -> Path:
 
 
 def all_pages() -> list[Path]:
-    folders = ("bench", "docs", "examples", "src", "test", "upgrade")
+    folders = ("bench", "clients", "docs", "examples", "src", "test", "upgrade")
     pages = [*ROOT.glob("*.md"), *(page for folder in folders for page in (ROOT / folder).rglob("*.md"))]
     return [page for page in pages if not {"node_modules", ".pytest_cache"} & {*page.parts}]
 

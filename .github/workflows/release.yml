@@ -1,5 +1,5 @@
-# Builds the packages, the PGXN archive, the script of a source and both images for a tag, and attaches them to this repository's
-# release of that tag. It also publishes the server's image as ghcr.io/OWNER/REPOSITORY.
+# Builds the packages, the PGXN archive, the script of a source, the workers and both images for a tag, and attaches them to this
+# repository's release of that tag. It also publishes the server's image as ghcr.io/OWNER/REPOSITORY.
 # It runs no tests: make release-check comes before the tag. The repository's variables DEBFULLNAME and DEBEMAIL name the maintainer.
 name: Release
 
@@ -38,6 +38,20 @@ jobs:
         with:
           name: source
           path: build/outbox*
+          if-no-files-found: error
+
+  clients:
+    needs: source
+    runs-on: ubuntu-24.04 # It has pip, npm, Maven and a JDK 17.
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: make clients
+      - uses: actions/upload-artifact@v6
+        with:
+          name: clients
+          path: build/clients/*
           if-no-files-found: error
 
   deb:
@@ -144,7 +158,7 @@ jobs:
           if-no-files-found: error
 
   release:
-    needs: [deb, rpm, image]
+    needs: [clients, deb, rpm, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

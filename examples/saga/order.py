@@ -5,10 +5,10 @@ import os
 from dataclasses import dataclass
 from datetime import datetime
 
+from outbox_worker import Record, Worker
 from psycopg import Connection
 from psycopg.rows import class_row
 from psycopg.types.json import Jsonb
-from worker import Record, Worker
 
 TOPICS = {"reserve": "saga.stock", "release": "saga.stock", "pay": "saga.payment", "refund": "saga.payment"}
 

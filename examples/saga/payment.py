@@ -5,8 +5,8 @@ import os
 from datetime import UTC, datetime
 
 import provider
+from outbox_worker import Record, Worker
 from psycopg import Connection
-from worker import Record, Worker
 
 
 def pay(db: Connection, record: Record) -> str:

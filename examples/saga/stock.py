@@ -4,8 +4,8 @@ import json
 import os
 from datetime import UTC, datetime
 
+from outbox_worker import Record, Worker
 from psycopg import Connection
-from worker import Record, Worker
 
 TAKE = "UPDATE stock SET available = available - %(quantity)s WHERE item = %(item)s AND available >= %(quantity)s"
 

@@ -28,12 +28,18 @@ def run(context: Context) -> Counts:
     return counts
 
 
-def _check_out(context: Context) -> pathlib.Path:
+def run_copied_workers(context: Context) -> Counts:
+    """The workers were files to copy until 0.9, so those stay in use. All their tests run, also those of make soak."""
+    tests = _check_out(context, "0.9") / "test"
+    return e2e.run_several(context, "-k", "test_example_workers or test_spring_and_go_workers", at_once=4, tests=tests)
+
+
+def _check_out(context: Context, version: str | None = None) -> pathlib.Path:
     """All else is a link to this checkout, so the tests get today's console and today's script of a source."""
     from harness import released
 
-    *_, commit = released.COMMITS.values()
-    tree, archive = context.folder / "last-release", context.folder / "last-release.tar"
+    version = version or [*released.COMMITS][-1]
+    commit, tree, archive = released.COMMITS[version], context.folder / f"release-{version}", context.folder / "release.tar"
     tree.mkdir()
     if context.run("git", "-c", "safe.directory=*", "-C", ROOT, "archive", "-o", archive, commit, *AS_RELEASED):
         raise Unavailable(f"the commit {commit} is not in the history of this checkout")

@@ -36,12 +36,15 @@ UPDATES = (
     " or go_on_from_their_dumps"
 )
 
+WORKERS = "whatever_happens_to_the_worker or test_worker_faults or test_worker_packages or example_service or handlers_test"
+
 RELEASE = [
     Step("ci", ".ci/run"),
     *(Step(f"sql-{major}", f"test/run sql-{major}") for major in range(14, 19)),
     Step("assertions", "test/run assertions"),
     Step("updates", f"test/run e2e {IN_PARALLEL} -m 'not newest' -k '{UPDATES}'"),
-    Step("workers", f"test/run e2e {IN_PARALLEL} -m 'not newest' -k whatever_happens_to_the_worker"),
+    Step("workers", f"test/run e2e {IN_PARALLEL} -m 'not newest' -k '{WORKERS}'"),
+    Step("copied-workers", "test/run copied-workers"),
     Step("last-release", "test/run last-release"),
     Step("package", "test/packages deb"),
 ]

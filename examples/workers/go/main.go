@@ -8,9 +8,10 @@ import (
 	"os/signal"
 	"syscall"
 
-	"example.com/worker/inbox"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"outbox-worker/inbox"
 )
 
 var worker = inbox.Worker{Consumer: "billing", Handlers: map[string]inbox.Handler{"deposits": add(1), "refunds": add(-1)}}

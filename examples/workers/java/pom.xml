@@ -12,6 +12,11 @@
   <version>1</version>
   <dependencies>
     <dependency>
+      <groupId>outbox</groupId>
+      <artifactId>outbox-worker</artifactId>
+      <version>1.0.0</version>
+    </dependency>
+    <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-data-jpa</artifactId>
     </dependency>

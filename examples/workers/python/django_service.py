@@ -1,14 +1,17 @@
 """service.py with Django. In a project, this is billing/management/commands/work.py, and `manage.py work` runs it."""
 
+from django.db import connection
 from django.db.models import F
 from django_project import Balance
-from django_worker import DjangoWorker, WorkerCommand
-from worker import Record
+from outbox_worker import Record
+from outbox_worker.django import DjangoWorker, WorkerCommand
 
 
 def add(account: str, amount: int) -> None:
     Balance.objects.get_or_create(account=account)
     Balance.objects.filter(account=account).update(balance=F("balance") + amount)
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT outbox.enqueue('receipts', %s::text, %s::text)", [amount, account])
 
 
 def deposit(_: None, record: Record) -> None:

@@ -2,8 +2,8 @@
 
 import os
 
+from outbox_worker import Record, Worker
 from psycopg import Connection
-from worker import Record, Worker
 
 ADD = """INSERT INTO balances (account, balance) VALUES (%s, %s)
          ON CONFLICT (account) DO UPDATE SET balance = balances.balance + excluded.balance"""

@@ -83,7 +83,8 @@ def test_a_failure_in_an_early_part_fails_the_whole_check_until_it_has_passed(ch
     end = checkout.write("build/test-run-sql-16", END_OF_PART)
     assert not checkout.make("release-check")
     assert checkout.lines("passed: ") == ["ci", "sql-15"]
-    assert checkout.lines("not run: ") == ["sql-16", "sql-17", "sql-18", "assertions", "updates", "workers", "last-release", "package"]
+    later = ["assertions", "updates", "workers", "copied-workers", "last-release", "package"]
+    assert checkout.lines("not run: ") == ["sql-16", "sql-17", "sql-18", *later]
 
     end.unlink()
     assert not checkout.make("release-check", "MINUTES=60")

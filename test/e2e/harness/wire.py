@@ -13,12 +13,19 @@ class Wire:
         self._sockets = [socket.create_server((host, port))]
         self.port = self._sockets[0].getsockname()[1]
         self._sizes = []
+        self._forgotten = set()
         self.lead_to(cluster)
         _start(self._accept)
 
     def lead_to(self, cluster):
         """For new connections. The others stay where they are."""
         self._target = cluster.port
+
+    def forget(self):
+        """As a proxy that has lost its state: the server's sessions end, and their clients get neither an answer nor an error."""
+        self._forgotten.update(self._sockets[1:])
+        for to_server in self._sockets[2::2]:
+            _shut(to_server)
 
     @property
     def traffic(self):
@@ -45,8 +52,10 @@ class Wire:
         with contextlib.suppress(OSError):
             while data := sender.recv(65536):
                 self._sizes.append(len(data))
-                receiver.sendall(data)
-        _shut(receiver)
+                if receiver not in self._forgotten:
+                    receiver.sendall(data)
+        if receiver not in self._forgotten:
+            _shut(receiver)
 
 
 def _start(work, *arguments):

@@ -7,14 +7,13 @@ import subprocess
 import sys
 
 import psycopg
-from harness import wait_until
+from harness import clients, wait_until
 from harness.cluster import pg_config
 from harness.relay import SHORT_LEASE, Relay
 from harness.relay_command import Machine
 from harness.source import WITHOUT_LIBRARY
 
 EXAMPLE = pathlib.Path(__file__).resolve().parents[3] / "examples" / "saga"
-WORKER = EXAMPLE.parent / "workers" / "python"
 ADMIN = "CREATE ROLE admin LOGIN CREATEDB CREATEROLE"
 
 
@@ -51,7 +50,7 @@ class OnExtension:
         return f"host=127.0.0.1 port={self.cluster.port} dbname={self.dbname} user={role}"
 
     def start_program(self):
-        environment = os.environ | {"PYTHONPATH": str(WORKER), "DATABASE_URL": self.login(self.dbname)}
+        environment = os.environ | {"PYTHONPATH": str(clients.python_path()), "DATABASE_URL": self.login(self.dbname)}
         self.program = subprocess.Popen([sys.executable, "-B", EXAMPLE / f"{self.name}.py"], env=environment)
 
     def kill_program(self):

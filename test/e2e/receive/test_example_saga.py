@@ -10,11 +10,11 @@ import subprocess
 
 import confluent_kafka
 import pytest
-from harness import seeded, size, wait_until
+from harness import clients, seeded, size, wait_until
 from harness.cluster import bindir
 from harness.source import WITHOUT_LIBRARY
 
-from .saga import ADMIN, EXAMPLE, WORKER, OnExtension, OnPlain, WithCommand, create_topics, script_path
+from .saga import ADMIN, EXAMPLE, OnExtension, OnPlain, WithCommand, create_topics, script_path
 
 ORDERS = size(4, 20)  # in each step
 # The first never runs out, the second does on the way, and the third is empty.
@@ -273,7 +273,7 @@ def check_money_and_stock(saga):
     ],
 )
 def test_each_order_is_confirmed_or_undone_and_money_and_stock_add_up(kinds, make_cluster, own_kafka, closing, tmp_path, monkeypatch):
-    monkeypatch.syspath_prepend(WORKER)
+    monkeypatch.syspath_prepend(clients.python_path())
     monkeypatch.setenv("PROVIDER_FILE", str(tmp_path / "provider"))
     create_topics(own_kafka)
     services = [closing(kind(name, make_cluster, own_kafka)) for kind, name in zip(kinds, ("order", "stock", "payment"), strict=True)]

@@ -1,11 +1,11 @@
 """The examples of docs/deliveries.md run as they are written, and so does what other pages say about outcomes."""
 
+import importlib
 import json
 import re
-import runpy
 
 import pytest
-from harness import snippets, wait_until
+from harness import clients, snippets, wait_until
 from harness.inbox import on_both_kinds
 from harness.sender import Sender
 
@@ -33,7 +33,9 @@ class Shop(Sender):
         return code.replace("ROLE shop", f"ROLE {self.service.role}")
 
     def run_handler(self, code=HANDLER):
-        program = {"json": json, "Worker": runpy.run_path(snippets.ROOT / "examples/workers/python/worker.py")["Worker"]}
+        with pytest.MonkeyPatch.context() as patch:
+            patch.syspath_prepend(clients.python_path())
+            program = {"json": json, "Worker": importlib.import_module("outbox_worker").Worker}
         exec(self.adapt(code), program)
         with self.service.connect() as db:
             program["worker"].drain(db)

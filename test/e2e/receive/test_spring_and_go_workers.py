@@ -1,13 +1,12 @@
-"""What test_example_workers.py leaves out for Spring and Go: their own ways to fail, their pools, and the example's JUnit test."""
+"""What test_workers.py leaves out for Spring and Go: their own ways to fail, their pools, and the example's JUnit test."""
 
 import shutil
 import subprocess
 
 import pytest
-from harness import cache, limit, snippets
-from harness.pgbouncer import PgBouncer
+from harness import cache, clients, limit
 
-from receive.test_example_workers import built, make_billing, program, url_of, without_kafka  # noqa: F401
+from receive.billing import built, make_billing, program, url_of, without_kafka  # noqa: F401
 from receive.workers import go, java
 
 # ruff: noqa: F811
@@ -31,13 +30,14 @@ def test_a_handler_fails_in_the_way_of_its_language_or_gives_up_with_any_message
 
 
 @pytest.mark.parametrize("program", [SPRING, GO], indirect=True, ids=["spring", "go"])
-def test_only_the_handlers_have_the_isolation_level_of_the_role_also_behind_pgbouncer(program, make_billing, cluster, closing):
+def test_only_the_handlers_have_the_isolation_level_of_the_role_also_behind_pgbouncer(program, make_billing):
     billing = make_billing()
+    cluster = billing.cluster
     cluster.sql("ALTER ROLE billing SET default_transaction_isolation = 'repeatable read'")
     cluster.sql("ALTER TABLE effects ADD isolation text DEFAULT current_setting('transaction_isolation')")
     for number in range(40):
         billing.send(number % 4, fail_until=int(number == 7))
-    billing.start(program, through=closing(PgBouncer(cluster, "transaction", passwords={"billing": "secret"})))
+    billing.start(program, through=billing.pgbouncer())
     billing.wait_effects(40)
     assert cluster.sql("SELECT DISTINCT isolation FROM effects") == [("repeatable read",)]
 
@@ -63,11 +63,12 @@ def test_spring_extends_a_lease_and_takes_no_more_records_while_its_pool_is_exha
 def test_the_junit_test_of_the_spring_service_needs_neither_kafka_nor_the_preloaded_library(without_kafka, tmp_path):
     folder = shutil.copytree(java.EXAMPLE, tmp_path / "java", ignore=shutil.ignore_patterns("target"))
     try:
-        snippets.jars_of(folder / "pom.xml")
+        maven = ["mvn", "-q", "-B", f"-Dmaven.repo.local={cache.cached('maven-repository', lambda _: None)}"]  # Not the user's.
+        cache.run(*maven, "install:install-file", f"-Dfile={clients.package('java')}", cwd=tmp_path)
     except cache.Unavailable as reason:
         pytest.skip(str(reason))
     cluster = without_kafka
     environment = cluster.environment() | {"SPRING_DATASOURCE_URL": f"jdbc:{url_of(cluster)}"}
-    subprocess.run(["mvn", "-q", "-B", "test"], cwd=folder, env=environment, check=True, timeout=limit(300))
+    subprocess.run([*maven, "test"], cwd=folder, env=environment, check=True, timeout=limit(300))
     assert "Tests run: 1, Failures: 0, Errors: 0, Skipped: 0" in (folder / "target/surefire-reports/billing.BillingTest.txt").read_text()
     assert cluster.sql("TABLE balances") == cluster.sql("TABLE outbox.inbox") == []

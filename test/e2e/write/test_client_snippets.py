@@ -288,7 +288,7 @@ def test_a_header_id_of_the_caller_is_refused(server, shop):
 
 
 def test_the_tests_of_a_handler_are_those_of_the_examples():
-    """test_example_workers.py runs them."""
+    """test_workers.py runs them."""
     examples = snippets.ROOT / "examples/workers"
     files = examples / "python/test_service.py", examples / "java/src/test/java/billing/BillingTest.java"
     for quoted, file in zip(snippets.of_page("testing.md")["testing.md#test-a-handler"], files, strict=True):

@@ -1,22 +1,28 @@
-"""The Go worker."""
+"""The Go worker, with pgx, database/sql and GORM."""
 
+import functools
 import pathlib
 import shutil
 import subprocess
 
-from harness import cache, snippets
+from harness import clients, snippets
 
 EXAMPLE = snippets.ROOT / "examples/workers/go"
+EFFECTS = pathlib.Path(__file__).parent / "services/effects.go"
 
 
-def build(main, folder, verb=("build",)):
+def build(main, arguments, folder, verb=("build",)):
     shutil.copytree(EXAMPLE, folder, dirs_exist_ok=True)
     shutil.copy(main, folder / "main.go")
-    cache.run("go", "mod", "download", cwd=folder)
-    subprocess.run(["go", *verb, "-ldflags=-w", "-o", "worker"], cwd=folder, check=True)
-    return ["./worker"]
+    clients.go(folder)
+    subprocess.run(["go", *verb, "-trimpath", "-ldflags=-w", "-o", "worker"], cwd=folder, check=True)
+    return ["./worker", *arguments]
 
 
-VARIANTS = {"go": lambda folder: build(pathlib.Path(__file__).parent / "services/effects.go", folder)}
-EXAMPLES = {"go": lambda folder: build(EXAMPLE / "main.go", folder)}
-UNIT_TESTS = {"go": lambda folder: build(EXAMPLE / "main.go", folder, ("test", "-c", "-vet=off"))}
+DRIVERS = {"go": "pgx", "database-sql": "sql", "gorm": "gorm"}
+VARIANTS = {name: functools.partial(build, EFFECTS, [driver]) for name, driver in DRIVERS.items()}
+EXAMPLES = {name: functools.partial(build, EXAMPLE / driver.replace("pgx", "") / "main.go", []) for name, driver in DRIVERS.items()}
+UNIT_TESTS = {
+    "go": functools.partial(build, EXAMPLE / "main.go", [], verb=("test", "-c", "-vet=off")),
+    "gorm": functools.partial(build, EFFECTS, ["gorm", "in a test"]),
+}

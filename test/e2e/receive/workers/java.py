@@ -4,7 +4,7 @@ import pathlib
 import shutil
 import subprocess
 
-from harness import snippets
+from harness import clients, snippets
 
 EXAMPLE = snippets.ROOT / "examples/workers/java"
 QUICK_START = "-XX:TieredStopAtLevel=1"
@@ -15,10 +15,10 @@ exec "$@"
 """
 
 
-def build(folder, main, sources, *properties):
-    jars = snippets.jars_of(EXAMPLE / "pom.xml")
+def build(folder, main, sources, *properties, release=None):
+    jars, copied = clients.java(folder, EXAMPLE / "pom.xml", release)
     shutil.copy(EXAMPLE / "src/main/resources/application.properties", folder)
-    sources = [EXAMPLE / "src/main/java/outbox/Worker.java", *sources]
+    sources = [*copied, *sources]
     subprocess.run(["javac", f"-J{QUICK_START}", "-parameters", "-cp", jars, "-d", "classes", *sources], cwd=folder, check=True)
     java = ["java", QUICK_START, *(f"-D{setting}" for setting in properties), "-cp", f"classes:{jars}", main]
     return ["sh", "-c", SPRING_SETTINGS, "sh", *java]

@@ -4,11 +4,12 @@ import pathlib
 import shutil
 import sys
 
-from harness import snippets
+from harness import clients, snippets
 
 
 def build(folder, *arguments):
     shutil.copytree(snippets.ROOT / "examples/workers/python", folder, dirs_exist_ok=True)
+    clients.python(folder)
     for service in (pathlib.Path(__file__).parent / "services").glob("*.py"):
         shutil.copy(service, folder)
     return [sys.executable, *arguments]

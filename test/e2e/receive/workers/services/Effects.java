@@ -8,6 +8,9 @@ import jakarta.persistence.GenerationType;
 import jakarta.persistence.Id;
 import jakarta.persistence.Table;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.sql.SQLException;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -15,13 +18,15 @@ import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
+import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.support.TransactionTemplate;
 import outbox.Worker;
 
 /**
- * The test service that ../__init__.py describes. A payload with the field give_up fails with that message and is not tried again.
- * One with the field rollback_only returns normally from a transaction that it has marked so.
+ * The test service that ../__init__.py describes.
+ * A payload with the field rollback_only returns normally from a transaction that it has marked so.
  */
 @SpringBootApplication
 @Import(Worker.class)
@@ -44,23 +49,44 @@ public class Effects {
   @Bean Worker.Handler refunds() { return this::handle; }
   @Bean Worker.Handler closures() { return this::handle; }
 
-  String handle(Worker.InboxRecord record) throws IOException, InterruptedException {
-    long beganAt = System.nanoTime();
-    Map<String, Object> order = JsonPath.read(record.payload(), "$");
+  void write(Worker.InboxRecord record, int n) {
     var effect = new Effect();
     effect.subscription = record.subscription();
     effect.key = record.key();
-    effect.n = (int) order.get("n");
+    effect.n = n;
     entities.persist(effect);
     effect.attempt = record.attempt(); // Only a flush writes this.
     db.queryForList("SELECT outbox.enqueue('receipts', ?::text, ?::text)", record.payload(), record.key());
-    // The whole handler takes sleep_ms, since bench/worker.py derives the possible rate from that.
+  }
+
+  void execute(Object statements, boolean isCareless) {
+    for (Object statement : statements instanceof List<?> list ? list : List.of()) {
+      try {
+        db.execute(statement.toString());
+      } catch (DataAccessException error) {
+        if (!isCareless) throw error;
+      }
+    }
+  }
+
+  String handle(Worker.InboxRecord record) throws IOException, InterruptedException, SQLException {
+    long beganAt = System.nanoTime();
+    Map<String, Object> order = JsonPath.read(new String(record.payloadBytes(), StandardCharsets.UTF_8), "$");
+    int n = (int) order.get("n");
+    execute(order.get("before"), false);
+    // JPA has no savepoints, so an inner rollback is the field rollback_only.
+    if (order.containsKey("inner")) transaction.executeWithoutResult(inner -> write(record, n));
+    else write(record, n);
+    execute(order.get("after"), order.containsKey("careless"));
+    if (order.containsKey("commit")) DataSourceUtils.getConnection(db.getDataSource()).commit();
+    // The whole handler takes sleep_ms, since bench/spring_worker.py derives the possible rate from that.
     TimeUnit.NANOSECONDS.sleep(beganAt + TimeUnit.MILLISECONDS.toNanos((int) order.get("sleep_ms")) - System.nanoTime());
     if (order.containsKey("rollback_only")) transaction.executeWithoutResult(inner -> inner.setRollbackOnly());
     if (order.get("give_up") instanceof String reason) throw new Worker.DoNotRetry(reason);
     // By default, Spring commits after a checked exception.
     if (record.attempt() <= (int) order.get("fail_until")) throw new IOException("attempt " + record.attempt() + " fails");
-    return "{\"n\": " + effect.n + "}";
+    if (order.get("timestamp") instanceof Long time && time != record.timestamp().toInstant().toEpochMilli()) throw new AssertionError();
+    return "{\"n\": " + n + "}";
   }
 
   public static void main(String[] arguments) {

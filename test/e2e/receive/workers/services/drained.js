@@ -1,22 +1,34 @@
-// Worker.drain() in a test's transaction.
+// Worker.drain() in a test's transaction. The argument is a name of orms.js.
 import assert from 'node:assert/strict';
+import { Worker } from 'outbox-worker';
 import pg from 'pg';
-import { Worker } from './worker.js';
+import { ORMS } from './orms.js';
 
-async function deposits(db, { key, payload }) {
-  await db.query('INSERT INTO balances VALUES ($1, $2)', [key, payload]);
-  return [key];
+const { transaction, execute, close } = await ORMS[process.argv[2]]();
+
+async function deposits(db, { key, payload, payload_bytes, headers, timestamp }) {
+  await execute(db, 'INSERT INTO balances VALUES ($1, $2::text::bigint)', key, payload);
+  return [key, payload_bytes.toString(), headers.event_type, timestamp instanceof Date];
 }
 
-const worker = new Worker('billing', { deposits });
-const db = new pg.Client(process.env.DATABASE_URL);
-await db.connect();
-await db.query('BEGIN');
-await db.query("SELECT outbox.add_record_for_tests('deposits', '100', 'ann')");
-assert.deepEqual(await worker.drain(db), [['ann']]);
-assert.deepEqual((await db.query('TABLE balances')).rows, [{ account: 'ann', balance: '100' }]);
-await db.query("SELECT outbox.add_record_for_tests('deposits', 'much', 'bo')");
-await assert.rejects(worker.drain(db), /much/);
-await assert.rejects(worker.drain(db), /much/); // The record was given back.
-await db.query('ROLLBACK');
-await db.end();
+const worker = new Worker('billing', { deposits }, { transaction });
+
+async function check(db) {
+  await execute(db, `SELECT outbox.add_record_for_tests('deposits', '100', 'ann', '{"event_type": "deposit"}')`);
+  assert.deepEqual(await worker.drain(db), [['ann', '100', 'deposit', true]]);
+  await execute(db, 'SELECT 1 / count(*) FROM balances WHERE balance = 100');
+  await execute(db, "SELECT outbox.add_record_for_tests('deposits', 'much', 'bo')");
+  await assert.rejects(worker.drain(db), /much/);
+  await assert.rejects(worker.drain(db), /much/); // The record was given back.
+}
+
+if (transaction) {
+  await assert.rejects(transaction.run((db) => check(db).then(() => assert.fail('roll back'))), /roll back/);
+  await close();
+} else {
+  const db = new pg.Client(process.env.DATABASE_URL);
+  await db.connect();
+  await db.query('BEGIN');
+  await check(db);
+  await db.end();
+}

@@ -20,7 +20,7 @@ def check(worker, db):
 if sys.argv[1] == "django":
     from django.db import connection, transaction
     from django_service import Balance, Command
-    from django_worker import add_record_for_tests, adopt_for_tests
+    from outbox_worker.django import add_record_for_tests, adopt_for_tests
 
     with transaction.atomic():  # As in a TestCase.
         if "clone" in sys.argv:

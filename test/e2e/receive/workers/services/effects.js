@@ -1,20 +1,36 @@
-// The test service that ../__init__.py describes. A payload with the field `give_up` fails with that message, and is not tried again.
+// The test service that ../__init__.py describes. Its argument is a name of orms.js.
+import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { DoNotRetry, Worker } from './worker.js';
+import { DoNotRetry, Worker } from 'outbox-worker';
+import { ORMS } from './orms.js';
 
-async function handle(db, { subscription, key, payload, attempt }) {
-  const order = JSON.parse(payload);
-  await db.query('INSERT INTO effects (subscription, key, n, attempt) VALUES ($1, $2, $3, $4)', [subscription, key, order.n, attempt]);
-  await db.query("SELECT outbox.enqueue('receipts', $1::text, $2::text)", [payload, key]);
+const { transaction, execute, inner, wrap } = await ORMS[process.argv[2]]();
+
+async function handle(given, { subscription, key, payload, payload_bytes, attempt, timestamp }) {
+  const [db, order] = [wrap?.(given) ?? given, JSON.parse(payload_bytes)];
+
+  async function write(tx) {
+    await execute(tx, 'INSERT INTO effects (subscription, key, n, attempt) VALUES ($1, $2, $3, $4)', subscription, key, order.n, attempt);
+    await execute(tx, "SELECT outbox.enqueue('receipts', $1::text, $2::text)", payload, key);
+  }
+
+  for (const statement of order.before ?? []) await execute(db, statement);
+  if (order.inner === 'rollback') await assert.rejects(inner(db, (tx) => write(tx).then(() => assert.fail('undo'))), /undo/);
+  await (order.inner ? inner(db, write) : write(db));
+  for (const statement of order.after ?? []) await execute(db, statement).catch((error) => order.careless || Promise.reject(error));
+  if (order.commit) await execute(db, 'COMMIT');
   await sleep(order.sleep_ms);
   if (order.give_up) throw new DoNotRetry(order.give_up);
   if (attempt <= order.fail_until) throw new RangeError(`attempt ${attempt} fails`);
+  if (order.timestamp) assert.equal(timestamp.getTime(), order.timestamp);
   return { n: order.n };
 }
 
 const options = {
+  transaction,
   concurrency: Number(process.env.CONCURRENCY),
   leaseTime: Number(process.env.LEASE_SECONDS),
   longestWork: Number(process.env.LONGEST_WORK_SECONDS),
 };
 await new Worker('billing', { deposits: handle, refunds: handle, closures: handle }, options).run(process.env.DATABASE_URL);
+if (transaction) process.exit(); // An ORM cannot end its pool after a proxy has forgotten the sessions.

@@ -18,6 +18,8 @@ class Balances {
     entities.createNativeQuery("INSERT INTO balances VALUES (?, 0) ON CONFLICT DO NOTHING").setParameter(1, account).executeUpdate();
     var row = entities.find(Balance.class, account, LockModeType.PESSIMISTIC_WRITE);
     row.balance += amount;
+    entities.createNativeQuery("SELECT outbox.enqueue('receipts', CAST(? AS text), CAST(? AS text))")
+        .setParameter(1, amount).setParameter(2, account).getSingleResult();
     return "{\"balance\": " + row.balance + "}";
   }
 }

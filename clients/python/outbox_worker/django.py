@@ -1,7 +1,7 @@
-"""The worker for Django. Copy this file and worker.py as they are, next to manage.py: django_service.py shows their use.
+"""The worker for Django. Its handlers run in transaction.atomic() of the database "default".
 
 A plain Worker completes a record on a connection of its own. The ORM would then write outside the record's transaction,
-and a record could take effect twice. Here the handlers run in transaction.atomic() of the database "default".
+and a record could take effect twice.
 
 In DATABASES, set CONN_MAX_AGE, or each record opens a connection. Also set CONN_HEALTH_CHECKS, so that a lost connection
 is replaced before a record meets it.
@@ -16,14 +16,19 @@ import psycopg
 from django.core.management import BaseCommand
 from django.db import close_old_connections, connection, transaction
 from psycopg.conninfo import make_conninfo
-from worker import Execute, Transaction, Worker
+
+from .connections import watch
+from .transaction import Execute, Transaction
+from .worker import Worker
 
 
 @contextmanager
 def atomic() -> Iterator[tuple[None, Execute]]:
     if not connection.in_atomic_block:  # The transaction of a TestCase must stay open.
         close_old_connections()  # Django replaces a lost connection only here, as it does between requests.
+    watch(connection.connection)  # For the health check, which may replace it.
     with transaction.atomic(), connection.cursor() as cursor:
+        watch(connection.connection)
         yield None, cursor.execute
 
 
@@ -33,7 +38,7 @@ class DjangoWorker(Worker):
 
     transaction: Transaction | None = atomic
 
-    def drain(self, db: psycopg.Connection | None = None) -> list[Any]:
+    def drain(self, db: psycopg.Connection[Any] | None = None) -> list[Any]:
         """For tests: handles all records in the transaction of the TestCase."""
         connection.ensure_connection()
         return super().drain(db or connection.connection)

@@ -1,0 +1,228 @@
+package inbox
+
+// The loop has one connection, on which it receives records, extends leases and gives records back.
+// Each handler runs in a goroutine. ../../README.md explains the rules, which the workers of all languages share.
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	quickWork = 10 * time.Millisecond // The loop waits this long for a handler, before it waits in the server.
+	shortGap  = time.Millisecond      // It waits this long for each further one.
+	deadline  = 10 * time.Second      // A statement of the worker's own gets its answer within this time.
+)
+
+const receive = `SELECT lease, record_id, subscription, topic, partition, "offset",
+	key, payload, message_id, key_bytes, payload_bytes, headers, attempt FROM outbox.receive($1, $2, $3::interval)`
+
+const leaseRanOut = "SELECT true FROM outbox.inbox WHERE record_id = $1 AND error_code = '57014'"
+
+type loop struct {
+	Worker
+	stop      context.Context
+	pool      *pgxpool.Pool
+	conn      *pgxpool.Conn
+	closedTx  pgx.Tx        // See inPgx.
+	jobs      map[*job]bool // Each takes a place. True once its goroutine has ended.
+	ended     chan *job
+	suspect   *job      // Its record may kill the process, so no other job begins beside it.
+	lastStart time.Time // When a job last began.
+}
+
+func (l *loop) run(ctx context.Context) {
+	for l.stop.Err() == nil || len(l.jobs) > 0 {
+		err := l.turn(ctx)
+		if err == nil {
+			continue
+		}
+		slog.Warn("connecting again", "error", err)
+		l.disconnect(ctx, err)
+		if errors.Is(err, context.DeadlineExceeded) {
+			l.cutLostSessions(ctx)
+		} else {
+			time.Sleep(time.Second)
+		}
+		l.collect(0)
+		if l.stop.Err() != nil && !l.isRunning(func(*job) bool { return true }) {
+			break // The records that could not be given back come again when their leases have run out.
+		}
+	}
+	l.disconnect(ctx, nil)
+}
+
+func (l *loop) turn(ctx context.Context) error {
+	wait, err := l.lookAfterJobs(ctx)
+	if err != nil {
+		return err
+	}
+	_, runsAlone := l.jobs[l.suspect]
+	runsAlone = runsAlone && time.Since(l.suspect.beganAt) < l.LeaseTime
+	if l.stop.Err() != nil || runsAlone || len(l.jobs) == l.Concurrency {
+		l.collect(wait)
+		return nil
+	}
+	// The commit of a handler frees the next record of its key, which a receive that waits in a managed database finds late.
+	if time.Since(l.lastStart) < quickWork {
+		wait = 0
+	}
+	free := l.Concurrency - len(l.jobs)
+	records, err := call(ctx, l, pgx.RowToStructByPos[Record], receive, l.Consumer, free, wait)
+	if err != nil {
+		return err
+	}
+	for _, record := range records {
+		l.start(ctx, record, len(records) == 1)
+	}
+	l.awaitQuickWork()
+	return nil
+}
+
+// awaitQuickWork waits for a job to end. While more end in quick succession it waits on, so that one receive fills all their places.
+func (l *loop) awaitQuickWork() {
+	isYoung := func(j *job) bool { return time.Since(j.beganAt) < quickWork }
+	for wait := quickWork - time.Since(l.lastStart); l.collect(wait) && l.isRunning(isYoung); {
+		wait = shortGap
+	}
+}
+
+func (l *loop) start(ctx context.Context, record Record, cameAlone bool) {
+	j := newJob(ctx, record)
+	l.lastStart = j.beganAt
+	stillRuns := record.Attempt > 1 && l.isRunning(func(other *job) bool { return other.RecordID == record.RecordID })
+	l.jobs[j] = false
+	go func() {
+		j.giveBack = l.work(j, stillRuns)
+		l.ended <- j
+	}()
+	if cameAlone && record.Attempt >= 3 {
+		if found, _ := call(ctx, l, pgx.RowTo[bool], leaseRanOut, record.RecordID); len(found) > 0 {
+			l.suspect = j
+		}
+	}
+}
+
+func (l *loop) isRunning(matches func(*job) bool) bool {
+	l.collect(0)
+	for j, hasEnded := range l.jobs {
+		if !hasEnded && matches(j) {
+			return true
+		}
+	}
+	return false
+}
+
+// collect notes the jobs that have ended. If none has, it waits for one. It returns whether it has found any.
+func (l *loop) collect(wait time.Duration) (found bool) {
+	if wait > 0 && len(l.jobs) > 0 && len(l.ended) == 0 {
+		select {
+		case j := <-l.ended:
+			l.jobs[j], found = true, true
+		case <-time.After(wait):
+		}
+	}
+	for len(l.ended) > 0 {
+		l.jobs[<-l.ended], found = true, true
+	}
+	return found
+}
+
+// lookAfterJobs returns the time until it must be called again.
+func (l *loop) lookAfterJobs(ctx context.Context) (time.Duration, error) {
+	wait := time.Second
+	for j, hasEnded := range l.jobs {
+		switch {
+		case hasEnded:
+			if err := l.changeLease(ctx, j, j.giveBack); err != nil {
+				return 0, err
+			}
+			delete(l.jobs, j)
+		case j.isLetGo:
+		case time.Since(j.beganAt) > l.LongestWork:
+			j.log().Error("the work takes too long, so its lease will run out")
+			j.isLetGo = true
+		default:
+			if time.Now().After(j.extendAt) {
+				if err := l.changeLease(ctx, j, &change{"extend_lease($1, $2)", []any{l.LeaseTime}}); err != nil {
+					return 0, err
+				}
+				j.extendAt = time.Now().Add(l.LeaseTime / 3)
+			}
+			wait = min(wait, max(0, time.Until(j.extendAt)))
+		}
+	}
+	return wait, nil
+}
+
+// changeLease returns an error only if the call should be repeated on another connection.
+func (l *loop) changeLease(ctx context.Context, j *job, wanted *change) error {
+	if wanted == nil {
+		return nil
+	}
+	// A handler that hangs in its commit has locked its record. Waiting for it would let the other leases run out.
+	sql := "SELECT outbox." + wanted.call + " FROM set_config('lock_timeout', '100ms', true)"
+	_, err := call(ctx, l, pgx.RowTo[bool], sql, append([]any{j.Lease}, wanted.values...)...)
+	if err != nil && l.conn != nil && !l.conn.Conn().IsClosed() && sqlState(err) != readOnly {
+		j.log().Warn("the lease could not be changed", "call", wanted.call, "error", err)
+		return nil
+	}
+	return err
+}
+
+func (l *loop) connect(ctx context.Context) (err error) {
+	if l.conn == nil {
+		l.conn, err = l.pool.Acquire(ctx)
+	}
+	if err == nil && l.closedTx == nil {
+		err = pgx.BeginFunc(ctx, l.conn.Conn(), func(tx pgx.Tx) error { l.closedTx = tx; return nil })
+	}
+	return err
+}
+
+// disconnect also closes the idle connections of the handlers. They have probably shared the fate of the loop's,
+// and at a connection limit they would keep the loop from getting a new one.
+func (l *loop) disconnect(ctx context.Context, cause error) {
+	if l.conn != nil {
+		endIfReadOnly(ctx, cause, execOn(l.conn))
+		l.conn.Release()
+		l.conn = nil
+	}
+	l.pool.Reset()
+}
+
+// cutLostSessions follows a call that got no answer. If a new session answers at once, then the server is not slow,
+// and something between has lost the old sessions. The handlers would wait for ever in theirs.
+func (l *loop) cutLostSessions(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if _, err := call(ctx, l, pgx.RowTo[bool], "SELECT true FROM outbox.inbox WHERE false"); err == nil {
+		for j := range l.jobs {
+			j.cancel()
+		}
+	}
+}
+
+// call sets the isolation level for one statement, because behind PgBouncer a session's setting would reach other clients.
+func call[T any](ctx context.Context, l *loop, row pgx.RowToFunc[T], sql string, values ...any) (all []T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, deadline)
+	defer cancel()
+	if err := l.connect(ctx); err != nil {
+		return nil, err
+	}
+	var batch pgx.Batch
+	batch.Queue("SET transaction_isolation = 'read committed'")
+	batch.Queue(sql, values...).Query(func(rows pgx.Rows) (err error) {
+		all, err = pgx.CollectRows(rows, row)
+		return err
+	})
+	if err := l.conn.SendBatch(ctx, &batch).Close(); err != nil {
+		return nil, err
+	}
+	return all, nil
+}

@@ -1,0 +1,170 @@
+package inbox
+
+// The transaction of a record, with pgx and with database/sql. ../../README.md explains its statements.
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"runtime/debug"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	opening = `SELECT CASE WHEN current_setting('transaction_read_only')::boolean THEN outbox.complete(NULL) END,
+		set_config('outbox_worker.role', current_setting('role'), true),
+		set_config('outbox.headers', jsonb_strip_nulls(
+			coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || '{"traceparent": %s}')::text, true);
+		DECLARE outbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit the transaction of its record')`
+	closeGuard = "CLOSE outbox_guard"
+	closing    = closeGuard + `;
+		SELECT set_config('role', current_setting('outbox_worker.role'), false)
+			WHERE current_setting('role') <> current_setting('outbox_worker.role');
+		SELECT outbox.complete('%s', %s)`
+	endReadOnlySession = "ROLLBACK; SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean"
+)
+
+const (
+	readOnly     = "25006"
+	noSuchCursor = "34000"
+	leaseEnded   = "OX003"
+)
+
+var errTransactionEnded = errors.New("the handler has committed or rolled back the transaction of its record")
+
+var traceparent = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+
+// exec runs statements without parameters. Drivers send them in one round trip.
+type exec func(ctx context.Context, statements string) error
+
+func (j *job) inPgx(pool *pgxpool.Pool, closedTx pgx.Tx, handler Handler) error {
+	timer := time.AfterFunc(deadline, j.cancel)
+	defer timer.Stop()
+	conn, err := pool.Acquire(j.ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release() // The pool closes a connection that is still in a transaction.
+	tx, err := conn.BeginTx(j.ctx, pgx.TxOptions{BeginQuery: "BEGIN; " + j.opening()})
+	if err != nil {
+		endIfReadOnly(j.ctx, err, execOn(conn))
+		return err
+	}
+	timer.Stop()
+	// pgx does not see our COMMIT. Without the exchange, a goroutine that a handler has left behind could use the connection.
+	lent := &struct{ pgx.Tx }{tx}
+	defer func() { lent.Tx = closedTx }()
+	err = j.handle(func() (any, error) { return handler(j.ctx, lent, j.Record) }, execOn(conn), "; COMMIT")
+	if err != nil {
+		_ = tx.Rollback(j.ctx) // The first error is the one that says why.
+	}
+	return err
+}
+
+func (j *job) inSQL(db *sql.DB, handler SQLHandler) error {
+	timer := time.AfterFunc(deadline, j.cancel)
+	defer timer.Stop()
+	tx, err := db.BeginTx(j.ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	if err := execInSQL(tx)(j.ctx, j.opening()); err != nil {
+		endIfReadOnly(j.ctx, err, execInSQL(tx))
+		return err
+	}
+	timer.Stop()
+	if err := j.handle(func() (any, error) { return handler(j.ctx, tx, j.Record) }, execInSQL(tx), ""); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+func (j *job) opening() string {
+	trace := "null"
+	// Anybody may have written the header, so only one of the right form is passed on.
+	if header, _ := j.Headers["traceparent"].(string); traceparent.MatchString(header) {
+		trace = `"` + header + `"`
+	}
+	return fmt.Sprintf(opening, trace)
+}
+
+// handle calls the handler and completes the record. The statement `last` goes with the completion.
+func (j *job) handle(handler func() (any, error), execute exec, last string) error {
+	j.hasBegun = true
+	result, err := resultOf(handler)
+	if err != nil {
+		if j.hasEnded(execute(j.ctx, closeGuard)) {
+			return fmt.Errorf("%w: %w", errTransactionEnded, err)
+		}
+		return err
+	}
+	if err = execute(j.ctx, fmt.Sprintf(closing, j.Lease, result)+last); j.hasEnded(err) {
+		return errTransactionEnded
+	}
+	return err
+}
+
+// hasEnded takes the error of closing the guard.
+func (j *job) hasEnded(err error) bool {
+	return sqlState(err) == noSuchCursor || errors.Is(err, sql.ErrTxDone) && j.ctx.Err() == nil
+}
+
+// resultOf returns the handler's result as an SQL expression. In hexadecimal, no setting of the session changes its meaning.
+func resultOf(handler func() (any, error)) (expression string, err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
+		}
+	}()
+	result, err := handler()
+	if err != nil {
+		return "", err
+	}
+	encoded, err := json.Marshal(result)
+	if err != nil || string(encoded) == "null" {
+		return "NULL", err
+	}
+	return fmt.Sprintf("convert_from(decode('%x', 'hex'), 'UTF8')::jsonb", encoded), nil
+}
+
+// endIfReadOnly ends the session in the server. To close the connection would leave the session to a pooler's next client.
+func endIfReadOnly(ctx context.Context, cause error, execute exec) {
+	if sqlState(cause) == readOnly {
+		ctx, cancel := context.WithTimeout(ctx, deadline)
+		defer cancel()
+		_ = execute(ctx, endReadOnlySession) // It fails if it works.
+	}
+}
+
+func execOn(db interface {
+	Exec(context.Context, string, ...any) (pgconn.CommandTag, error)
+}) exec {
+	return func(ctx context.Context, statements string) error {
+		_, err := db.Exec(ctx, statements)
+		return err
+	}
+}
+
+func execInSQL(tx *sql.Tx) exec {
+	return func(ctx context.Context, statements string) error {
+		_, err := tx.ExecContext(ctx, statements)
+		return err
+	}
+}
+
+// sqlState knows the errors of pgx and of lib/pq.
+func sqlState(err error) string {
+	var refusal interface{ SQLState() string }
+	if errors.As(err, &refusal) {
+		return refusal.SQLState()
+	}
+	return ""
+}

@@ -1,0 +1,134 @@
+package outbox;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.core.ConnectionCallback;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
+
+/** The transaction of a record. clients/README.md explains its statements. */
+final class Attempt {
+  /** Nobody knows what a retry would do after this, so the record is a dead record at once. */
+  @SuppressWarnings("serial")
+  static final class TransactionEnded extends RuntimeException {
+    TransactionEnded(Throwable cause) {
+      super("the handler has committed or rolled back the transaction of its record" + (cause == null ? "" : ": " + cause), cause);
+    }
+  }
+
+  static final String READ_ONLY = "25006";
+  static final String LEASE_ENDED = "OX003";
+  private static final String NO_SUCH_CURSOR = "34000";
+
+  // Anybody may have written the header, so only one of the right form is passed on.
+  private static final String OPENING = """
+      SELECT CASE WHEN current_setting('transaction_read_only')::boolean THEN outbox.complete(NULL) END,
+        set_config('outbox_worker.role', current_setting('role'), true),
+        set_config('outbox.headers', jsonb_strip_nulls(
+          coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb ||
+          jsonb_build_object('traceparent', substring(?::jsonb ->> 'traceparent' FROM '^[0-9a-f-]{55}$')))::text, true);
+      DECLARE outbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit the transaction of its record')""";
+  private static final String CLOSE_GUARD = "CLOSE outbox_guard";
+  private static final String CLOSING = CLOSE_GUARD + """
+      ; SELECT set_config('role', current_setting('outbox_worker.role'), false)
+      WHERE current_setting('role') <> current_setting('outbox_worker.role');
+      SELECT outbox.complete(?, ?::jsonb)""";
+  private static final String END_READ_ONLY_SESSION =
+      "ROLLBACK; SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean";
+
+  final Worker.InboxRecord record;
+  /** The handler was called. */
+  volatile boolean hasBegun;
+
+  private final Worker worker;
+  private volatile Connection connection;
+
+  Attempt(Worker worker, Worker.InboxRecord record) {
+    this.worker = worker;
+    this.record = record;
+  }
+
+  void run() throws Exception {
+    var transaction = worker.transactions.getTransaction(TransactionDefinition.withDefaults());
+    try {
+      worker.db.execute((ConnectionCallback<Void>) this::begin);
+      hasBegun = true;
+      complete(handle(transaction));
+    } catch (Throwable error) {
+      try {
+        worker.transactions.rollback(transaction);
+      } catch (RuntimeException later) {
+        error.addSuppressed(later); // The first error is the one that says why.
+      }
+      throw error;
+    }
+    worker.transactions.commit(transaction);
+  }
+
+  /** Another thread may call this. It does nothing once the connection is back in its pool. */
+  void cut() throws SQLException {
+    if (connection != null && !connection.isClosed()) connection.abort(Runnable::run);
+  }
+
+  private Void begin(Connection given) throws SQLException {
+    connection = given;
+    int timeout = given.getNetworkTimeout();
+    given.setNetworkTimeout(Runnable::run, Session.DEADLINE_MILLIS);
+    try {
+      execute(OPENING, record.headers());
+    } catch (SQLException error) {
+      endIfReadOnly(error, given);
+      throw error;
+    }
+    given.setNetworkTimeout(Runnable::run, timeout);
+    return null;
+  }
+
+  private String handle(TransactionStatus transaction) throws Exception {
+    try {
+      String result = worker.handlers.get(record.subscription()).handle(record);
+      if (transaction.isRollbackOnly()) throw new UnexpectedRollbackException("the transaction is marked rollback-only");
+      transaction.flush();
+      return result;
+    } catch (Throwable error) {
+      try {
+        execute(CLOSE_GUARD);
+      } catch (SQLException refusal) {
+        if (NO_SUCH_CURSOR.equals(refusal.getSQLState())) throw new TransactionEnded(error);
+      }
+      throw error;
+    }
+  }
+
+  private void complete(String result) {
+    try {
+      worker.db.execute((ConnectionCallback<Boolean>) same -> execute(CLOSING, record.lease(), result));
+    } catch (DataAccessException error) {
+      throw NO_SUCH_CURSOR.equals(sqlStateOf(error)) ? new TransactionEnded(null) : error;
+    }
+  }
+
+  private boolean execute(String statements, String... values) throws SQLException {
+    try (var statement = connection.prepareStatement(statements)) {
+      for (int n = 0; n < values.length; n++) statement.setString(n + 1, values[n]);
+      return statement.execute();
+    }
+  }
+
+  /** Ends the session in the server. To close the connection would leave the session to a pooler's next client. */
+  static void endIfReadOnly(Exception cause, Connection connection) {
+    if (!READ_ONLY.equals(sqlStateOf(cause))) return;
+    try (var statement = connection.createStatement()) {
+      statement.execute(END_READ_ONLY_SESSION);
+    } catch (SQLException ended) {
+      Worker.log.debug("a read-only session has been ended", ended); // The statement fails if it works.
+    }
+  }
+
+  static String sqlStateOf(Throwable error) {
+    while (error != null && !(error instanceof SQLException)) error = error.getCause();
+    return error instanceof SQLException refusal ? refusal.getSQLState() : null;
+  }
+}

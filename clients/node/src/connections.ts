@@ -1,0 +1,69 @@
+// The worker's own connections, and the deadline of its statements.
+import pg from 'pg';
+import type { Run } from './transaction.js';
+
+const DEADLINE = 10_000; // Milliseconds within which a statement of the worker's own gets its answer.
+
+export class NoAnswer extends Error {}
+
+export class Connection {
+  readonly client: pg.Client;
+  /** Why it was lost. The driver tells a later query only that it is closed. */
+  lostBy?: Error;
+  readonly run: Run = (statements) => this.client.query(statements.join(';'));
+
+  constructor(connectionString?: string) {
+    this.client = new pg.Client({
+      connectionString,
+      connectionTimeoutMillis: DEADLINE,
+      keepAlive: true,
+      keepAliveInitialDelayMillis: 10_000,
+    });
+    this.client.on('error', (error) => (this.lostBy ??= error));
+  }
+
+  /** Cuts the connection if the call takes too long. */
+  async inTime<T>(call: Promise<T>): Promise<T> {
+    const timer = setTimeout(() => this.cut(), DEADLINE);
+    try {
+      return await call;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  cut(): void {
+    this.client.connection.stream.destroy(new NoAnswer('the database has not answered in time'));
+  }
+
+  /** It does not wait for the other side, which may never answer. */
+  close(): void {
+    void this.inTime(this.client.end());
+  }
+}
+
+/** It opens a connection whenever none is idle, so the number of handlers is its limit. */
+export class Pool {
+  #idle: Connection[] = [];
+
+  constructor(private readonly connectionString?: string) {}
+
+  async connect(): Promise<Connection> {
+    const connection = new Connection(this.connectionString);
+    await connection.client.connect();
+    return connection;
+  }
+
+  async take(): Promise<Connection> {
+    this.#idle = this.#idle.filter((connection) => !connection.lostBy);
+    return this.#idle.pop() ?? this.connect();
+  }
+
+  putBack(connection: Connection): void {
+    this.#idle.push(connection);
+  }
+
+  closeIdle(): void {
+    for (const connection of this.#idle.splice(0)) connection.close();
+  }
+}

@@ -1,0 +1,5 @@
+// Runs a handler for each record of a consumer's inboxes. The handler's transaction also completes the record, so it takes effect once.
+export { withDrizzle, withKysely, withPrisma } from './orms.js';
+export { DoNotRetry, type InboxRecord } from './record.js';
+export { type Transaction, TransactionEnded } from './transaction.js';
+export { type Handler, type Log, type Options, Worker } from './worker.js';

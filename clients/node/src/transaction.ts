@@ -1,0 +1,101 @@
+// The statements with which the transaction of a record begins and ends. ../../README.md explains them.
+import type { InboxRecord } from './record.js';
+
+/** How the worker uses an ORM. `Db` is the ORM's transaction, which the handlers get. */
+export interface Transaction<Db> {
+  /** Calls `work` in a new transaction, and commits it unless `work` throws. */
+  run(work: (db: Db) => Promise<void>): PromiseLike<unknown>;
+  /** Runs one statement without parameters, and returns its rows. */
+  query(db: Db, statement: string): PromiseLike<unknown>;
+}
+
+/** Runs statements in their order, and stops at an error. */
+export type Run = (statements: string[]) => Promise<unknown>;
+
+export const READ_ONLY = '25006';
+export const LEASE_ENDED = 'OX003';
+const NO_SUCH_CURSOR = '34000';
+const TRACEPARENT = /^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/;
+const CLOSE_GUARD = 'CLOSE outbox_guard';
+
+/** Nobody knows what a retry would do after this, so the record is a dead record at once. */
+export class TransactionEnded extends Error {
+  constructor(cause?: unknown) {
+    super(`the handler has committed or rolled back the transaction of its record${cause ? `: ${messageOf(cause)}` : ''}`, { cause });
+  }
+}
+
+/** Drizzle leaves the database's words to the cause. */
+export function messageOf(error: any): string {
+  const [message, cause] = [String(error?.message ?? error), error?.cause?.message];
+  return cause && !message.includes(cause) ? `${message}: ${cause}` : message;
+}
+
+/** Drizzle wraps the error of the driver. Prisma puts its code into `meta`, in a place that depends on its version. */
+export function sqlstateOf(error: any): string | undefined {
+  return error?.meta?.driverAdapterError?.cause?.originalCode ?? error?.meta?.code ?? error?.code ?? error?.cause?.code;
+}
+
+/** An SQL expression for a text. In hexadecimal, no setting of the session changes its meaning. */
+export function textOf(text: string): string {
+  return `convert_from(decode('${Buffer.from(text).toString('hex')}', 'hex'), 'UTF8')`;
+}
+
+/** The statements `first` go in the same round trip. */
+export async function begin(record: InboxRecord, run: Run, first: string[] = []): Promise<void> {
+  const header = record.headers?.traceparent; // Anybody may have written it, so its form is checked.
+  const headers = JSON.stringify({ traceparent: typeof header === 'string' && TRACEPARENT.test(header) ? header : null });
+  try {
+    await run([
+      ...first,
+      `SELECT CASE WHEN current_setting('transaction_read_only')::boolean THEN outbox.complete(NULL)::text END,
+         set_config('outbox_worker.role', current_setting('role'), true),
+         set_config('outbox.headers', jsonb_strip_nulls(
+           coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || '${headers}')::text, true)`,
+      "DECLARE outbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit the transaction of its record')",
+    ]);
+  } catch (error) {
+    await endIfReadOnly(error, run);
+    throw error;
+  }
+}
+
+/** Calls the handler, completes the record, and returns the handler's result. The statements `last` go with the completion. */
+export async function handle(record: InboxRecord, handler: () => unknown, run: Run, last: string[] = []): Promise<unknown> {
+  let result: unknown;
+  let json: string | undefined;
+  try {
+    result = await handler();
+    json = JSON.stringify(result ?? undefined);
+  } catch (error) {
+    const hasEnded = await run([CLOSE_GUARD]).then(() => false, (refusal) => sqlstateOf(refusal) === NO_SUCH_CURSOR);
+    throw hasEnded ? new TransactionEnded(error) : error;
+  }
+  const literal = json === undefined ? 'NULL' : `${textOf(json)}::jsonb`;
+  try {
+    await run([
+      CLOSE_GUARD,
+      `SELECT set_config('role', current_setting('outbox_worker.role'), false)
+       WHERE current_setting('role') <> current_setting('outbox_worker.role')`,
+      `SELECT outbox.complete('${record.lease}', ${literal})::text`, // Prisma cannot read the type void.
+      ...last,
+    ]);
+  } catch (error) {
+    throw sqlstateOf(error) === NO_SUCH_CURSOR ? new TransactionEnded() : error;
+  }
+  return result;
+}
+
+/** Ends the session in the server. To close the connection would leave the session to a pooler's next client. */
+export async function endIfReadOnly(error: unknown, run: Run): Promise<void> {
+  if (sqlstateOf(error) !== READ_ONLY) return;
+  const end = "SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean";
+  await run(['ROLLBACK', end]).catch(() => {}); // It fails if it works.
+}
+
+/** Not every ORM takes several statements at once. */
+export function oneByOne<Db>(transaction: Pick<Transaction<Db>, 'query'>, db: Db): Run {
+  return async (statements) => {
+    for (const statement of statements) await transaction.query(db, statement);
+  };
+}

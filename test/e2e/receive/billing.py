@@ -1,0 +1,233 @@
+"""The consumer `billing`, on which the workers of clients/ are tested: its database, its topics and its service.
+
+workers/__init__.py describes the service. A test that needs a handler to be busy holds an advisory lock for which a trigger on `effects`
+waits, so no result depends on how fast the machine is.
+"""
+
+import contextlib
+import importlib
+import json
+import signal
+import subprocess
+import uuid
+
+import confluent_kafka
+import pytest
+from harness import cache, install_outbox, limit, released, wait_until
+from harness.pgbouncer import PgBouncer
+from harness.source import WITHOUT_LIBRARY, Source, released_script
+
+from receive import workers
+
+SUBSCRIPTIONS = ("deposits", "refunds", "closures", "surprises")  # No service has a handler for the last one.
+IN_WORK, IN_COMMIT = 1, 2  # The first key of an advisory lock. The second is the record's n.
+TABLES = f"""
+CREATE TABLE balances (account text PRIMARY KEY, balance bigint NOT NULL);
+CREATE TABLE effects (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, subscription text, key text, n integer, attempt integer);
+CREATE ROLE billing LOGIN;
+GRANT ALL ON balances, effects TO billing;
+
+CREATE FUNCTION wait_for_test() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(TG_ARGV[0]::integer, NEW.n);
+  RETURN NULL;
+END $$;
+CREATE TRIGGER in_work AFTER INSERT ON effects FOR EACH ROW EXECUTE FUNCTION wait_for_test({IN_WORK});
+CREATE CONSTRAINT TRIGGER in_commit AFTER INSERT ON effects INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait_for_test({IN_COMMIT});
+"""
+
+
+def programs(kind):
+    """The VARIANTS, EXAMPLES or UNIT_TESTS of all languages, as parameters. Only plain Python runs in CI."""
+    modules = [importlib.import_module(f"{workers.__name__}.{language}") for language in workers.LANGUAGES]
+    builds = {name: build for module in modules for name, build in getattr(module, kind, {}).items()}
+    return [pytest.param(build, id=name, marks=[] if name == "python" else [pytest.mark.soak]) for name, build in builds.items()]
+
+
+each_worker = pytest.mark.parametrize("program", programs("VARIANTS"), indirect=True)
+
+
+def on_each(in_ci, in_soak):
+    """A kind of database begins with "extension" or "source". "-pooled" puts PgBouncer before it, and "-0.9" takes that release."""
+    kinds = [*in_ci, *(pytest.param(kind, marks=pytest.mark.soak) for kind in in_soak)]
+    return pytest.mark.parametrize("make_billing", kinds, indirect=True)
+
+
+def on_both_kinds():
+    return on_each(["extension"], ["source"])
+
+
+class SourceInPostgres(Source):
+    """The script in the database `postgres`, where the tests also have the extension."""
+
+    def __init__(self, cluster, script=None):
+        self.cluster, self.dbname = cluster, "postgres"
+        cluster.sql("CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE relay LOGIN")
+        self._install(self.dbname, script)
+
+
+@pytest.fixture(scope="session")
+def built():
+    return {}
+
+
+@pytest.fixture
+def program(request, built, tmp_path_factory):
+    """The command of a service, and the folder to run it in. Each is built once."""
+    if request.param not in built:
+        folder = tmp_path_factory.mktemp("worker", numbered=True) / "service"
+        folder.mkdir()
+        try:
+            built[request.param] = request.param(folder), folder
+        except cache.Unavailable as reason:
+            pytest.skip(str(reason))
+    return built[request.param]
+
+
+@pytest.fixture
+def make_billing(request, make_cluster, kafka, unique, closing):
+    """make_billing(…) sets up the database of the consumer `billing`. Nothing else here depends on the kind of database."""
+
+    def make(timeout="1 hour", attempts=100, topic_config=None):
+        kind = getattr(request, "param", "extension")
+        if kind == "extension-0.9":
+            cluster = make_cluster(pg_config=closing(contextlib.ExitStack()).enter_context(released.installed("0.9")))
+        else:
+            cluster = make_cluster()
+        install_outbox(cluster, kafka)
+        if kind.startswith("source"):
+            source = SourceInPostgres(make_cluster(WITHOUT_LIBRARY), released_script("0.9") if kind == "source-0.9" else None)
+            source.add_to(cluster)
+            cluster.sql("SELECT outbox.allow_reading(%s, '{*}')", [source.dbname])
+            billing = Billing(source.cluster, kafka, unique, closing, topic_config)
+            billing.isolation_for_long_work = "read committed"  # Above it, complete raises 40001 after an extended lease.
+        else:
+            billing = Billing(cluster, kafka, unique, closing, topic_config)
+        billing.cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
+        subscribe = "SELECT outbox.subscribe_inbox(%s, %s, attempts => %s, backoff => '10 ms', backoff_cap => '10 ms', timeout => %s)"
+        with billing.cluster.connect(user="billing") as db:
+            for name in SUBSCRIPTIONS:
+                db.execute(subscribe, [name, billing.topics[name], attempts, timeout])
+                db.execute("SELECT outbox.set_consumer(%s, 'billing')", [name])
+                db.execute("SELECT outbox.set_subscription(%s, ack_topic => %s)", [name, billing.topics["answers"]])
+        billing.server = billing.pgbouncer() if kind.endswith("pooled") else billing.cluster
+        return billing
+
+    return make
+
+
+def url_of(server):
+    return f"postgresql://127.0.0.1:{server.port}/postgres?user=billing&password=secret"
+
+
+def trace_of(n):
+    return f"00-{n:032x}-00f067aa0ba902b7-01"
+
+
+class Billing:
+    """The topics of the consumer, and the processes of its service.
+
+    `cluster` has its tables and inboxes, and the service connects to `server`.
+    """
+
+    isolation_for_long_work = "repeatable read"
+
+    def __init__(self, cluster, kafka, unique, closing, topic_config=None):
+        self.cluster, self.kafka, self._unique, self._closing = cluster, kafka, unique, closing
+        self.topics = {name: kafka.create_topic(f"{unique}_{name}", 1, topic_config) for name in (*SUBSCRIPTIONS, "answers")}
+        with contextlib.suppress(confluent_kafka.KafkaException):  # All tests share this topic. Their keys differ.
+            kafka.create_topic("receipts", partitions=1)
+        self._producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
+        self.sent = {}  # The subscription, key and message id of each n.
+
+    def pgbouncer(self):
+        return self._closing(PgBouncer(self.cluster, "transaction", pool_size=10, passwords={"billing": "secret"}))
+
+    def produce(self, subscription, key, payload, headers=(), timestamp=0):
+        self._producer.produce(self.topics[subscription], payload, key, headers=list(headers), timestamp=timestamp)
+        assert self._producer.flush(limit(30)) == 0
+
+    def send(self, key, subscription="deposits", headers=None, timestamp=0, **fields):
+        """Sends a record to the test service, and returns its n."""
+        n, key, message_id = len(self.sent) + 1, f"{self._unique}/{key}", str(uuid.uuid4())
+        headers = [("traceparent", trace_of(n))] if headers is None else headers
+        fields |= {"timestamp": timestamp} if 0 < timestamp < 10**13 else {}
+        payload = json.dumps({"n": n, "sleep_ms": 0, "fail_until": 0} | fields, ensure_ascii="give_up" in fields)
+        self.produce(subscription, key, payload, [("id", message_id), *headers], timestamp)
+        self.sent[n] = subscription, key, message_id
+        return n
+
+    def start(self, program, through=None, concurrency=4, lease=3, longest_work=3600):
+        command, folder = program
+        settings = {"CONCURRENCY": concurrency, "LEASE_SECONDS": lease, "LONGEST_WORK_SECONDS": longest_work}
+        environment = self.cluster.environment() | {name: str(value) for name, value in settings.items()}
+        environment |= {"DATABASE_URL": url_of(through or self.server), "PGUSER": "billing"}
+        self.process = process = subprocess.Popen(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL)
+        stack = self._closing(contextlib.ExitStack())
+        stack.callback(process.wait)
+        stack.callback(process.kill)
+
+    def wait_exit(self):
+        assert self.process.wait(limit(30)) in (0, 128 + signal.SIGTERM)  # A JVM has the latter after an orderly shutdown.
+        assert self.cluster.sql("SELECT payload FROM outbox.inbox WHERE state = 'leased'") == []
+
+    def wait(self, query, params=None, timeout=60):
+        """Returns the first true value of the query."""
+
+        def ask():
+            assert self.process.poll() is None, "the worker has ended by itself"
+            return self.cluster.value(query, params)
+
+        inbox = "SELECT subscription, payload, state, attempts, last_error FROM outbox.inbox LIMIT 20"
+        return wait_until(ask, timeout, lambda: f"{query} {params}: {self.cluster.sql(inbox)}")
+
+    def wait_record(self, n, expression, *params):
+        return self.wait(f"SELECT {expression} FROM outbox.inbox WHERE payload::jsonb -> 'n' = '{n}'", params or None)
+
+    def wait_stored(self, count):
+        wait_until(lambda: self.cluster.value("SELECT count(*) FROM outbox.inbox") == count, 60)
+
+    def wait_effects(self, count):
+        self.wait("SELECT count(*) >= %s FROM effects", [count], timeout=120)
+
+    def attempts(self):
+        """The n of each effect, with the attempt that has made it."""
+        return self.cluster.sql("SELECT n, attempt FROM effects ORDER BY n")
+
+    def send_and_hold(self, key, moment=IN_WORK, **fields):
+        """Returns the record's n when its handler is stuck, and a connection. The handler goes on when that is closed."""
+        holder = self.cluster.connect(autocommit=True)
+        holder.execute("SELECT pg_advisory_lock(%s, %s)", [moment, len(self.sent) + 1])
+        n = self.send(key, **fields)
+        self.wait("SELECT true FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted", [n])
+        return n, holder
+
+    def receipts(self, count):
+        """What the handlers have enqueued. A restart can publish a message again, with the same id."""
+
+        def ours(records):
+            return {record.id: record for record in records if record.key.decode().startswith(f"{self._unique}/")}.values()
+
+        receipts = ours(self.kafka.consume("receipts", until=lambda records: len(ours(records)) >= count))
+        assert len(receipts) == count
+        return receipts
+
+    def results(self, count):
+        """The results in the answers, by the id of the message that they answer."""
+        answers = self.kafka.consume(self.topics["answers"], until=lambda records: len({record.key for record in records}) >= count)
+        return {answer.key.decode(): json.loads(answer.value) for answer in answers}
+
+
+@pytest.fixture
+def without_kafka(request, make_cluster):
+    if getattr(request, "param", None) == "source":
+        cluster = make_cluster(WITHOUT_LIBRARY)
+        SourceInPostgres(cluster).sql("SELECT outbox.allow_data_loss(true)")
+    else:
+        cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
+        cluster.create_extension()
+    cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
+    for name in ("deposits", "refunds"):
+        cluster.sql("SELECT outbox.subscribe_inbox(%s, %s)", [name, name], user="billing")
+        cluster.sql("SELECT outbox.set_consumer(%s, 'billing')", [name], user="billing")
+    return cluster
