@@ -153,3 +153,29 @@ def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):
     finally:
         processes.send(pid, signal.SIGCONT)
     finish(shop, "a1", "a2")
+
+
+def test_receive_polls_in_short_steps_only_while_a_record_waits_behind_one_that_was_just_leased_or_finished(shop):
+    def is_busy():
+        """It first makes all leases and notes new, and a machine that stalls makes it false."""
+        with shop.cluster.connect(shop.dbname) as db:
+            db.execute("UPDATE outbox._inbox SET due_at = clock_timestamp() + '1 day' WHERE due_at IS NOT NULL")
+            db.execute("UPDATE outbox._key_note SET noted_at = clock_timestamp()")
+            return db.execute("SELECT outbox._has_busy_key('billing')").fetchone()[0]
+
+    shop.call("set_consumer('s', 'billing')")
+    assert not is_busy()
+    shop.send("a1 b1")
+    leases = shop.receive()
+    assert not is_busy()
+    shop.call("snooze(%s, '1 day')", leases["b1"])
+    shop.send("b2")
+    assert not is_busy()
+    shop.send("a2")
+    wait_until(is_busy)
+    shop.as_dba("UPDATE outbox._inbox SET due_at = due_at - interval '1 s'")
+    assert not shop.as_dba("SELECT outbox._has_busy_key('billing')")[0][0]
+    shop.call("complete(%s)", leases["a1"])
+    wait_until(is_busy)
+    shop.call("pause_subscription('s')")
+    assert not is_busy()

@@ -69,6 +69,53 @@ BEGIN
 END
 $$;
 
+-- The next record of a key becomes free when the handler of the one before it commits. That is likely soon if the
+-- handler has just begun. If it has committed since the try, its note stands for the next record.
+--
+-- A lease ends a timeout after it has begun. Snoozed and failed records can be due then too, so only a few are read.
+CREATE FUNCTION outbox._has_busy_key(wanted text) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
+SET plan_cache_mode = force_generic_plan
+AS $$
+DECLARE
+  moment constant timestamptz := clock_timestamp();
+  lately constant timestamptz := moment - interval '200 ms';
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM outbox._subscriptions_of(wanted) AS member
+    WHERE NOT member.paused
+      AND (EXISTS (SELECT FROM (SELECT state, key_hash, id FROM outbox._inbox
+                                WHERE subscription = member.name
+                                  AND due_at BETWEEN lately + member.timeout AND moment + member.timeout
+                                ORDER BY due_at DESC LIMIT 100) AS newest,
+                               LATERAL (SELECT FROM outbox._inbox
+                                        WHERE subscription = member.name
+                                          AND key_hash = newest.key_hash
+                                          AND id > newest.id
+                                        LIMIT 1) AS behind
+                   WHERE newest.state = 'leased')
+           OR EXISTS (SELECT FROM outbox._noted_records
+                      WHERE subscription = member.name AND noted_at >= lately AND record_id IS NOT NULL)));
+END
+$$;
+
+-- Each step is a quarter of the time that has passed, so a busy key loses at most that share of its rate.
+CREATE FUNCTION outbox._await_handler(seen text, busy_since timestamptz, latest timestamptz) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  step interval;
+  slept boolean;
+BEGIN
+  LOOP
+    step := greatest((clock_timestamp() - busy_since) / 4, '1 ms');
+    slept := pg_sleep(date_part('epoch', least(step, latest - clock_timestamp()))) IS NULL;
+    EXIT WHEN clock_timestamp() >= latest OR pg_current_snapshot()::text <> seen;
+  END LOOP;
+END
+$$;
+
 -- Nothing can have changed while no transaction has ended and no record has become due. To wake up costs more than to
 -- look, so the steps get longer while nothing happens.
 CREATE FUNCTION outbox._await_change(seen text, earliest timestamptz, latest timestamptz) RETURNS void
@@ -94,12 +141,15 @@ RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partit
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  short_steps constant interval := '200 ms';
   caller constant text := outbox._acting_role();
   deadline timestamptz;
   began timestamptz;
   seen text;
   latest timestamptz;
   fronts text;
+  is_first_try boolean := true;
+  busy_since timestamptz;
 BEGIN
   PERFORM outbox._check_receive(name, most, wait);
   deadline := clock_timestamp() + wait;
@@ -112,12 +162,20 @@ BEGIN
         RETURN;
       END IF;
       latest := least(outbox._next_due_for(name, began, began + interval '1 s'), began + interval '1 s', deadline);
+      IF is_first_try THEN
+        busy_since := CASE WHEN outbox._has_busy_key(name) THEN clock_timestamp() END;
+        is_first_try := false;
+      END IF;
       fronts := current_setting('outbox_source.fronts', true);
       RAISE no_data_found;
     EXCEPTION WHEN no_data_found THEN
       fronts := set_config('outbox_source.fronts', fronts, false);
     END;
-    PERFORM outbox._await_change(seen, began + least(150 * (clock_timestamp() - began), '100 ms'), latest);
+    IF clock_timestamp() < busy_since + short_steps THEN
+      PERFORM outbox._await_handler(seen, busy_since, least(latest, busy_since + short_steps));
+    ELSE
+      PERFORM outbox._await_change(seen, began + least(150 * (clock_timestamp() - began), '100 ms'), latest);
+    END IF;
   END LOOP;
   RETURN QUERY SELECT * FROM outbox._lease_records(name, most, false, caller);
 END
