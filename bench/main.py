@@ -22,6 +22,7 @@ MEASURES = ["drain", "transactions", "capture", "verify_table", "verify_mirror",
 MEASURES += ["pending", "maintenance", "mirror", "hundreds", "relay", "source_writes", "distance", "removal", "migrations"]
 MEASURES += ["many_tables", "first_copy", "marks", "withdraw", "search", "storage", "own_lane", "first_call", "after_commit"]
 MEASURES += ["inbox", "old_snapshot", "source_inbox", "spring_worker", "answers", "outcomes", "source_enqueue", "router", "handover"]
+MEASURES += ["workers"]
 ONLY_BY_NAME = ["parking", "order", "consuming", "neighbours", "acks", "standby", "change_capture", "citus"]
 ONLY_BY_NAME += ["follow", "large_log", "timed_tests", "instructions"]
 RELEASES = ["0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "0.9"]
