@@ -36,7 +36,9 @@ UPDATES = (
     " or go_on_from_their_dumps"
 )
 
-WORKERS = "whatever_happens_to_the_worker or test_worker_faults or test_worker_packages or example_service or handlers_test"
+WORKERS = (
+    "whatever_happens_to_the_worker or test_worker_faults or test_worker_packages or example_service or handlers_test or outlives_its"
+)
 
 RELEASE = [
     Step("ci", ".ci/run"),

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -49,8 +50,7 @@ func (l *loop) run(ctx context.Context) {
 		} else {
 			time.Sleep(time.Second)
 		}
-		l.collect(0)
-		if l.stop.Err() != nil && !l.isRunning(func(*job) bool { return true }) {
+		if l.stop.Err() != nil && len(l.running()) == 0 {
 			break // The records that could not be given back come again when their leases have run out.
 		}
 	}
@@ -87,7 +87,7 @@ func (l *loop) turn(ctx context.Context) error {
 // awaitQuickWork waits for a job to end. While more end in quick succession it waits on, so that one receive fills all their places.
 func (l *loop) awaitQuickWork() {
 	isYoung := func(j *job) bool { return time.Since(j.beganAt) < quickWork }
-	for wait := quickWork - time.Since(l.lastStart); l.collect(wait) && l.isRunning(isYoung); {
+	for wait := quickWork - time.Since(l.lastStart); l.collect(wait) && slices.ContainsFunc(l.running(), isYoung); {
 		wait = shortGap
 	}
 }
@@ -95,7 +95,8 @@ func (l *loop) awaitQuickWork() {
 func (l *loop) start(ctx context.Context, record Record, cameAlone bool) {
 	j := newJob(ctx, record)
 	l.lastStart = j.beganAt
-	stillRuns := record.Attempt > 1 && l.isRunning(func(other *job) bool { return other.RecordID == record.RecordID })
+	isSame := func(other *job) bool { return other.RecordID == record.RecordID }
+	stillRuns := record.Attempt > 1 && slices.ContainsFunc(l.running(), isSame)
 	l.jobs[j] = false
 	go func() {
 		j.giveBack = l.work(j, stillRuns)
@@ -108,14 +109,14 @@ func (l *loop) start(ctx context.Context, record Record, cameAlone bool) {
 	}
 }
 
-func (l *loop) isRunning(matches func(*job) bool) bool {
+func (l *loop) running() (jobs []*job) {
 	l.collect(0)
 	for j, hasEnded := range l.jobs {
-		if !hasEnded && matches(j) {
-			return true
+		if !hasEnded {
+			jobs = append(jobs, j)
 		}
 	}
-	return false
+	return jobs
 }
 
 // collect notes the jobs that have ended. If none has, it waits for one. It returns whether it has found any.
@@ -190,19 +191,24 @@ func (l *loop) connect(ctx context.Context) (err error) {
 func (l *loop) disconnect(ctx context.Context, cause error) {
 	if l.conn != nil {
 		endIfReadOnly(ctx, cause, execOn(l.conn))
-		l.conn.Release()
+		// The pool would count a silent connection for 15 seconds more, while the handlers have all the others.
+		_ = l.conn.Hijack().Close(ctx)
 		l.conn = nil
 	}
 	l.pool.Reset()
 }
 
-// cutLostSessions follows a call that got no answer. If a new session answers at once, then the server is not slow,
+// cutLostSessions follows a call that got no answer. If a new session commits at once, then the server is not slow,
 // and something between has lost the old sessions. The handlers would wait for ever in theirs.
 func (l *loop) cutLostSessions(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if _, err := call(ctx, l, pgx.RowTo[bool], "SELECT true FROM outbox.inbox WHERE false"); err == nil {
-		for j := range l.jobs {
+	running := l.running()
+	if len(running) == 0 {
+		return
+	}
+	if _, err := call(ctx, l, pgx.RowTo[bool], "SELECT outbox.extend_lease($1, $2)", running[0].Lease, l.LeaseTime); err == nil {
+		for _, j := range running {
 			j.cancel()
 		}
 	}

@@ -2,9 +2,19 @@
 import pg from 'pg';
 import type { Run } from './transaction.js';
 
-const DEADLINE = 10_000; // Milliseconds within which a statement of the worker's own gets its answer.
+const DEADLINE = 10; // Seconds within which a statement of the worker's own gets its answer.
 
-export class NoAnswer extends Error {}
+export class NoAnswer extends Error {
+  constructor() {
+    super('the database has not answered in time');
+  }
+}
+
+/** It counts ticks, because after a handler has blocked the event loop, a timer fires before a waiting answer is read. */
+export function atDeadline(action: () => void): NodeJS.Timeout {
+  let ticks = 0;
+  return setInterval(() => ++ticks === DEADLINE && action(), 1000);
+}
 
 export class Connection {
   readonly client: pg.Client;
@@ -15,7 +25,7 @@ export class Connection {
   constructor(connectionString?: string) {
     this.client = new pg.Client({
       connectionString,
-      connectionTimeoutMillis: DEADLINE,
+      connectionTimeoutMillis: DEADLINE * 1000,
       keepAlive: true,
       keepAliveInitialDelayMillis: 10_000,
     });
@@ -24,16 +34,16 @@ export class Connection {
 
   /** Cuts the connection if the call takes too long. */
   async inTime<T>(call: Promise<T>): Promise<T> {
-    const timer = setTimeout(() => this.cut(), DEADLINE);
+    const timer = atDeadline(() => this.cut());
     try {
       return await call;
     } finally {
-      clearTimeout(timer);
+      clearInterval(timer);
     }
   }
 
   cut(): void {
-    this.client.connection.stream.destroy(new NoAnswer('the database has not answered in time'));
+    this.client.connection.stream.destroy(new NoAnswer());
   }
 
   /** It does not wait for the other side, which may never answer. */

@@ -1,7 +1,7 @@
 // Runs handlers in the transaction of a test.
 import type pg from 'pg';
+import { lendClient } from './lend.js';
 import type { InboxRecord } from './record.js';
-import { withSavepoints } from './savepoints.js';
 import { begin, handle, oneByOne, textOf, type Transaction } from './transaction.js';
 import type { Worker } from './worker.js';
 
@@ -16,10 +16,10 @@ export async function drain(worker: Worker<any>, db: any): Promise<unknown[]> {
   for (;;) {
     const record = await receiveOne(driver, db, worker.consumer);
     if (!record) return results;
-    const handler = () => worker.handlers[record.subscription](worker.transaction ? db : withSavepoints(db), record);
+    const handler = (lent: unknown) => worker.handlers[record.subscription](lent, record);
     try {
       await begin(record, run, ['SAVEPOINT outbox_test']);
-      results.push(await handle(record, handler, run, ['RELEASE outbox_test']));
+      results.push(await handle(record, () => (worker.transaction ? handler(db) : lendClient(db, handler)), run, ['RELEASE outbox_test']));
     } catch (error) {
       // A leased record would block its key. This fails if the handler has ended the transaction, which `error` says.
       await run(['ROLLBACK TO outbox_test', `SELECT outbox.snooze('${record.lease}', '0')`]).catch(() => {});

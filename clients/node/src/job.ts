@@ -1,8 +1,8 @@
 // A job is one attempt of a record. This file decides what becomes of the record.
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Connection, Pool } from './connections.js';
+import { atDeadline, type Connection, NoAnswer, type Pool } from './connections.js';
+import { lendClient } from './lend.js';
 import { DoNotRetry, type InboxRecord, nameOf } from './record.js';
-import { withSavepoints } from './savepoints.js';
 import { begin, handle, LEASE_ENDED, messageOf, oneByOne, sqlstateOf, type Transaction, TransactionEnded } from './transaction.js';
 import type { Worker } from './worker.js';
 
@@ -54,7 +54,7 @@ export class Job {
     try {
       await connection.inTime(begin(this.record, connection.run, ['BEGIN']));
       this.#hasBegun = true;
-      await handle(this.record, () => handler(withSavepoints(connection.client)), connection.run, ['COMMIT']);
+      await handle(this.record, () => lendClient(connection.client, handler), connection.run, ['COMMIT']);
       pool.putBack(connection);
     } catch (error) {
       const firstError = sqlstateOf(error) ? error : (connection.lostBy ?? error);
@@ -65,23 +65,28 @@ export class Job {
     }
   }
 
+  /** The ORM's connection cannot be cut. So a transaction that does not begin in time is left behind, and gets no handler. */
   async #inOrm(transaction: Transaction<unknown>, handler: (db: unknown) => unknown): Promise<void> {
     const errors: unknown[] = []; // A rollback that fails would hide the first one.
-    try {
-      await transaction.run(async (db) => {
-        const run = oneByOne(transaction, db);
-        try {
-          await begin(this.record, run);
-          this.#hasBegun = true;
-          await handle(this.record, () => handler(db), run);
-        } catch (error) {
-          errors.push(error);
-          throw error;
-        }
-      });
-    } catch (error) {
-      errors.push(error);
-    }
+    let timer: NodeJS.Timeout | undefined;
+    const work = async (db: unknown) => {
+      const run = oneByOne(transaction, db);
+      try {
+        await begin(this.record, run);
+        if (errors.length > 0) throw errors[0];
+        clearInterval(timer);
+        this.#hasBegun = true;
+        await handle(this.record, () => handler(db), run);
+      } catch (error) {
+        errors.push(error);
+        throw error;
+      }
+    };
+    await new Promise((resolve, reject) => {
+      timer = atDeadline(() => reject(new NoAnswer()));
+      transaction.run(work).then(resolve, reject);
+    }).catch((error) => errors.push(error));
+    clearInterval(timer);
     if (errors.length > 0) throw errors[0];
   }
 }

@@ -10,6 +10,7 @@ import type { Worker } from './worker.js';
 
 const QUICK_WORK = 0.01; // Seconds for which the loop waits for a handler, before it waits in the server.
 const SHORT_GAP = 0.001; // It waits this long for each further one.
+const IDLE_TIME = 10; // Seconds without a record after which the handlers' connections are closed, as in a pool of node-postgres.
 const LEASE_RAN_OUT = "SELECT true FROM outbox.inbox WHERE record_id = $1 AND error_code = '57014'";
 
 export class Loop {
@@ -40,6 +41,7 @@ export class Loop {
 
   async #turn(): Promise<void> {
     await this.#lookAfterJobs();
+    if (this.#jobs.size === 0 && seconds() - this.#lastStart > IDLE_TIME) this.#pool.closeIdle();
     const { consumer, concurrency, leaseTime } = this.worker;
     const runsAlone = this.#suspect && this.#jobs.has(this.#suspect) && seconds() - this.#suspect.beganAt < leaseTime;
     if (this.stopping || runsAlone || this.#jobs.size === concurrency) {
@@ -155,12 +157,14 @@ export class Loop {
   }
 
   /**
-   * If a new session answers at once, then the server is not slow, and something between has lost the old sessions.
+   * If a new session commits at once, then the server is not slow, and something between has lost the old sessions.
    * The handlers would wait for ever in theirs.
    */
   async #cutLostSessions(): Promise<void> {
-    const askedAt = seconds();
-    const answer = await this.#call((db) => db.query('SELECT FROM outbox.inbox WHERE false')).catch(() => undefined);
+    const [askedAt, [first]] = [seconds(), this.#running()];
+    if (!first) return;
+    const extend = (db: pg.Client) => db.query('SELECT outbox.extend_lease($1, $2)', [first.record.lease, `${this.worker.leaseTime} s`]);
+    const answer = await this.#call(extend).catch(() => undefined);
     if (answer && seconds() - askedAt < 1) for (const job of this.#jobs) job.connection?.cut();
   }
 }

@@ -1,4 +1,5 @@
 // The option `transaction` for each ORM. What is used of their types is described here, so that the package needs none of them.
+import { lend } from './lend.js';
 import type { Transaction } from './transaction.js';
 
 type Work<Tx> = (tx: Tx) => Promise<void>;
@@ -19,7 +20,10 @@ export function withDrizzle<Tx extends { execute(statement: string): PromiseLike
   db: { transaction(work: Work<Tx>): PromiseLike<unknown> },
 ): Transaction<Tx> {
   return {
-    run: (work) => db.transaction(work),
+    // Unlike those of Prisma and Kysely, its `tx` still works after the transaction. All its statements pass this method.
+    run: (work) => db.transaction(async (tx: any) => {
+      await lend(tx.session, 'prepareQuery', tx.session.prepareQuery, (session) => work(Object.create(tx, { session: { value: session } })));
+    }),
     query: (tx, statement) => tx.execute(statement).then((result) => result.rows ?? result), // The form depends on its driver.
   };
 }

@@ -25,9 +25,9 @@ export class TransactionEnded extends Error {
   }
 }
 
-/** Drizzle leaves the database's words to the cause. */
+/** Drizzle and Prisma leave the database's words to the cause. */
 export function messageOf(error: any): string {
-  const [message, cause] = [String(error?.message ?? error), error?.cause?.message];
+  const [message, cause] = [String(error?.message ?? error), error?.cause?.originalMessage ?? error?.cause?.message];
   return cause && !message.includes(cause) ? `${message}: ${cause}` : message;
 }
 

@@ -173,13 +173,16 @@ class Loop:
         self._pool.close_idle()
 
     def _cut_lost_sessions(self) -> None:
-        """If a new session answers at once, then the server is not slow, and something between has lost the old sessions.
+        """If a new session commits at once, then the server is not slow, and something between has lost the old sessions.
         The handlers would wait for ever in theirs."""
-        asked_at = time.monotonic()
+        jobs, asked_at = self._running(), time.monotonic()
+        if not jobs:
+            return
         with suppress(psycopg.Error), self._calling() as db:
-            db.execute("SELECT FROM outbox.inbox WHERE false")
-            for job in self._jobs if time.monotonic() - asked_at < 1 else []:
-                job.watch.cut()
+            db.execute("SELECT outbox.extend_lease(%s, %s::interval)", [jobs[0].record.lease, f"{self._worker.lease_time} s"])
+            if time.monotonic() - asked_at < 1:
+                for job in jobs:
+                    job.watch.cut()
 
     def _enforce_deadlines(self, is_over: threading.Event) -> None:
         while not is_over.wait(1):

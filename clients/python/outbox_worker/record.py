@@ -1,7 +1,7 @@
 """A record, and the query that receives it."""
 
 import json
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -15,7 +15,7 @@ RECEIVE = """SET transaction_isolation = 'read committed';
 SELECT lease, record_id, subscription, topic, partition, "offset", key, payload, key_bytes, payload_bytes, headers,
        extract(epoch FROM timestamp AT TIME ZONE 'UTC') AS timestamp, message_id, attempt
 FROM outbox.receive(%s, %s, %s)"""
-EPOCH = datetime.fromtimestamp(0, UTC)
+EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 
 class DoNotRetry(Exception):

@@ -40,7 +40,7 @@ class TransactionEnded(Exception):
 
 def sqlstate_of(error: BaseException) -> str | None:
     """Django and SQLAlchemy wrap the error of the driver."""
-    return getattr(error, "sqlstate", None) or getattr(error.__cause__, "sqlstate", None)
+    return getattr(getattr(error, "diag", None) or getattr(error.__cause__, "diag", None), "sqlstate", None)
 
 
 def begin(record: Record, execute: Execute, first: str = "") -> None:

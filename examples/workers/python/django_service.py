@@ -11,7 +11,7 @@ def add(account: str, amount: int) -> None:
     Balance.objects.get_or_create(account=account)
     Balance.objects.filter(account=account).update(balance=F("balance") + amount)
     with connection.cursor() as cursor:
-        cursor.execute("SELECT outbox.enqueue('receipts', %s::text, %s::text)", [amount, account])
+        cursor.execute("SELECT outbox.enqueue('receipts', %s::text, %s::text)", [str(amount), account])
 
 
 def deposit(_: None, record: Record) -> None:

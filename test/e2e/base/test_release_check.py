@@ -103,7 +103,7 @@ def test_only_results_of_one_clean_commit_count(checkout):
     checkout.write("build/test-packages-deb", "touch changed")
     assert not checkout.make("release-check", "ONLY=^ci$|package")
     assert (checkout.lines("failed: ")[0].split(": ")[-1], len(checkout.lines("not run: "))) == (
-        "the checkout has changed during the check", 9
+        "the checkout has changed during the check", 10
     )  # fmt: skip
     assert not checkout.make("release-check")
     assert checkout.ran == []

@@ -63,7 +63,7 @@ def test_spring_extends_a_lease_and_takes_no_more_records_while_its_pool_is_exha
 def test_the_junit_test_of_the_spring_service_needs_neither_kafka_nor_the_preloaded_library(without_kafka, tmp_path):
     folder = shutil.copytree(java.EXAMPLE, tmp_path / "java", ignore=shutil.ignore_patterns("target"))
     try:
-        maven = ["mvn", "-q", "-B", f"-Dmaven.repo.local={cache.cached('maven-repository', lambda _: None)}"]  # Not the user's.
+        maven = ["mvn", "-q", "-B", "-Dstyle.color=never", f"-Dmaven.repo.local={cache.cached('maven-repository', lambda _: None)}"]  # Not the user's.
         cache.run(*maven, "install:install-file", f"-Dfile={clients.package('java')}", cwd=tmp_path)
     except cache.Unavailable as reason:
         pytest.skip(str(reason))

@@ -93,16 +93,15 @@ def test_sessions_that_have_become_read_only_are_ended_and_cost_no_attempt(progr
 def test_a_worker_goes_on_and_can_be_stopped_after_a_proxy_has_forgotten_its_sessions(program, make_billing, variant):
     billing = make_billing(attempts=2)
     with Wire(billing.server) as proxy:
-        billing.start(program, through=proxy)
+        billing.start(program, through=proxy, concurrency=2)
         if variant in NODE_ORMS:
             billing.wait("SELECT true FROM pg_stat_activity WHERE usename = 'billing' AND query ~ 'outbox.receive'")
             proxy.forget()
         else:
-            _, holder = billing.send_and_hold("busy")
-            billing.send("leaves an idle connection")
-            billing.wait_effects(1)
+            holders = [billing.send_and_hold(key)[1] for key in "ab"]  # They take all places, and all connections.
             proxy.forget()
-            holder.close()
+            for holder in holders:
+                holder.close()
         # A call that waited in the server may lease the next record, whose answer is lost.
         still_waits = "SELECT FROM pg_stat_activity WHERE usename = 'billing' AND state = 'active' AND query_start < %s"
         billing.wait(f"SELECT NOT EXISTS ({still_waits})", [billing.cluster.value("SELECT now()")])

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 from harness import limit, measured, seeded, size, wait_until
+from harness.wire import Wire
 
 from receive.billing import (  # noqa: F401
     IN_COMMIT,
@@ -21,7 +22,7 @@ from receive.billing import (  # noqa: F401
     url_of,
     without_kafka,
 )
-from receive.workers import python
+from receive.workers import node, python
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.long
@@ -286,3 +287,52 @@ def test_a_handlers_test_runs_in_a_clone_such_as_djangos_parallel_tests_have(pro
     without_kafka.sql("CREATE DATABASE clone TEMPLATE postgres", dbname="template1")
     environment = without_kafka.environment() | {"DATABASE_URL": url_of(without_kafka).replace("/postgres?", "/clone?")}
     subprocess.run([*command, "clone"], cwd=folder, env=environment, check=True, timeout=limit(30))
+
+
+@pytest.mark.parametrize("program", [node.VARIANTS["drizzle"]], indirect=True, ids=["drizzle"])
+@pytest.mark.soak
+def test_a_record_keeps_its_attempt_if_the_pool_of_an_orm_gives_no_answer(program, make_billing):
+    billing = make_billing(attempts=1)
+    with Wire(billing.server) as proxy:
+        command, folder = program
+        billing.start((["env", f"ORM_URL={url_of(proxy)}", *command], folder))
+        billing.send("a")
+        billing.wait("SELECT count(*) = 1 AND NOT EXISTS (TABLE outbox.inbox) FROM effects")
+        proxy.forget()
+        billing.send("b")
+        billing.wait_effects(2)
+    assert billing.attempts() == [(n, 1) for n in billing.sent]
+
+
+@pytest.mark.parametrize("program", [node.VARIANTS["node"]], indirect=True, ids=["node"])
+@pytest.mark.soak
+def test_a_handler_that_blocks_the_event_loop_or_rolls_back_after_a_failed_commit_does_no_harm(program, make_billing):
+    billing = make_billing(attempts=1)
+    billing.start(program, lease=3600)
+    _, holder = billing.send_and_hold("beside it")
+    billing.send("blocks", block_ms=12_000)
+    billing.wait_effects(1)
+    holder.close()
+    billing.send("rolls back", after=["BEGIN", "SELECT 1 / 0", "COMMIT", "ROLLBACK"], careless=True)
+    billing.wait_effects(3)
+    assert billing.attempts() == [(n, 1) for n in billing.sent]
+
+
+@pytest.mark.parametrize("program", node.VARIANTS.values(), indirect=True, ids=node.VARIANTS)
+@pytest.mark.soak
+def test_a_promise_that_outlives_its_failed_handler_writes_nothing(program, make_billing):
+    billing = make_billing(attempts=2)
+    n = billing.send("a", siblings=True)
+    billing.start(program)
+    billing.wait("SELECT EXISTS (TABLE effects) AND NOT EXISTS (TABLE outbox.inbox)")
+    assert billing.attempts() == [(n, 2)]
+
+
+@pytest.mark.parametrize("program", [node.VARIANTS["drizzle-on-client"]], indirect=True, ids=["drizzle-on-client"])
+@pytest.mark.soak
+def test_two_inner_transactions_at_once_are_refused(program, make_billing):
+    billing = make_billing(attempts=1)
+    n = billing.send("a", overlap=True)
+    billing.start(program)
+    assert "only one inner transaction at a time" in billing.wait_record(n, "last_error")
+    assert billing.attempts() == []

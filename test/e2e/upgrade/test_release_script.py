@@ -11,16 +11,16 @@ import pytest
 from harness.snippets import ROOT
 
 ONLY_PRESENT = ["CMakeLists.txt", "debian/changelog", "docs/install.md", "outbox.control", "rpm/outbox.spec"]
-ONLY_PRESENT += ["relay/kubernetes.yaml", "docs/workers.md", "examples/workers/java/pom.xml"]
-ONLY_PRESENT += ["clients/python/pyproject.toml", "clients/node/package.json", "clients/go/inbox/worker.go", "clients/java/pom.xml"]
-GO_MODULES = ["examples/workers/go/go.mod", "bench/services/go/go.mod"]
+ONLY_PRESENT += ["relay/kubernetes.yaml", "docs/workers.md"]
+ONLY_PRESENT += ["clients/python/pyproject.toml", "clients/node/package.json", "clients/go/inbox/worker.go"]
+AMONG_OTHERS = ["examples/workers/go/go.mod", "bench/services/go/go.mod", "examples/workers/java/pom.xml", "clients/java/pom.xml"]
 LISTS = ["Makefile", "bench/main.py", "src/version.hpp", "test/e2e/harness/released.py"]
 
 
 class Copy:
     def __init__(self, root):
         self.root = root
-        for file in [*ONLY_PRESENT, *GO_MODULES, *LISTS, "META.json", "CHANGELOG.md", "test/release/exceptions.toml", "upgrade/release"]:
+        for file in [*ONLY_PRESENT, *AMONG_OTHERS, *LISTS, "META.json", "CHANGELOG.md", "test/release/exceptions.toml", "upgrade/release"]:
             (root / file).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / file, root / file)
         self.git("init")
@@ -56,8 +56,8 @@ def test_a_release_is_dated_and_the_next_version_begins_on_its_commit(dated):
     assert state == "unreleased" and re.fullmatch(r"\d{4}-\d\d-\d\d", day)
     is_old = re.compile(rf"(?<![\d.]){re.escape(old)}")
     assert [file for file in ONLY_PRESENT if is_old.search(dated.read(file)) or new not in dated.read(file)] == []
-    for file in GO_MODULES:
-        assert dated.read(file) == (ROOT / file).read_text().replace(f"outbox-worker v{old}.0", f"outbox-worker v{new}.0")
+    for file in AMONG_OTHERS:
+        assert dated.read(file) == re.sub(rf"(outbox-worker(?: v|</artifactId>\s*<version>)){old}", rf"\g<1>{new}", (ROOT / file).read_text())
     meta = json.loads(dated.read("META.json"))
     assert (meta["version"], meta["provides"]["outbox"]["version"], meta["meta-spec"]["version"]) == (f"{new}.0", f"{new}.0", "1.0.0")
     assert [file for file in [*LISTS, f"upgrade/{old}.sql"] if old not in dated.read(file)] == []

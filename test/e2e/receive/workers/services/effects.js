@@ -1,4 +1,5 @@
 // The test service that ../__init__.py describes. Its argument is a name of orms.js.
+// With `block_ms` it blocks the event loop, with `siblings` it writes after it has failed, and with `overlap` in two transactions at once.
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DoNotRetry, Worker } from 'outbox-worker';
@@ -14,12 +15,16 @@ async function handle(given, { subscription, key, payload, payload_bytes, attemp
     await execute(tx, "SELECT outbox.enqueue('receipts', $1::text, $2::text)", payload, key);
   }
 
+  if (order.siblings && attempt === 1) await Promise.all([Promise.reject(new Error('one fails')), sleep(200).then(() => write(db))]);
+  if (order.siblings && attempt === 2) await sleep(1000);
+  if (order.overlap) await Promise.all([inner(db, write), inner(db, write)]);
   for (const statement of order.before ?? []) await execute(db, statement);
   if (order.inner === 'rollback') await assert.rejects(inner(db, (tx) => write(tx).then(() => assert.fail('undo'))), /undo/);
   await (order.inner ? inner(db, write) : write(db));
   for (const statement of order.after ?? []) await execute(db, statement).catch((error) => order.careless || Promise.reject(error));
   if (order.commit) await execute(db, 'COMMIT');
   await sleep(order.sleep_ms);
+  if (order.block_ms) await sleep(100).then(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, order.block_ms));
   if (order.give_up) throw new DoNotRetry(order.give_up);
   if (attempt <= order.fail_until) throw new RangeError(`attempt ${attempt} fails`);
   if (order.timestamp) assert.equal(timestamp.getTime(), order.timestamp);

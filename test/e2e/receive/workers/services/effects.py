@@ -18,9 +18,11 @@ if framework == "django":
     from outbox_worker.django import atomic as transaction
 elif framework == "sqlalchemy":
     from outbox_worker.sqlalchemy import in_session
-    from sqlalchemy_service import sessions
+    from sqlalchemy import orm
+    from sqlalchemy_service import Balance, sessions
 
-    transaction = in_session(sessions)
+    sessions.configure(binds={Balance: sessions.kw["bind"]})  # A model then asks for the engine, and not for the session's bind.
+    transaction = in_session(orm.scoped_session(sessions))
 
 
 def execute(db, query, *params):
@@ -28,7 +30,7 @@ def execute(db, query, *params):
         with django.db.connection.cursor() as cursor:
             cursor.execute(query, params)
     elif framework == "sqlalchemy":
-        db.connection().exec_driver_sql(query, params)
+        db.connection({"mapper": Balance}).exec_driver_sql(query, params)
     else:
         db.execute(query, params)
 

@@ -2,7 +2,7 @@
 import { withDrizzle, withKysely, withPrisma } from 'outbox-worker';
 import pg from 'pg';
 
-const connectionString = process.env.DATABASE_URL;
+const connectionString = process.env.ORM_URL ?? process.env.DATABASE_URL;
 
 function newPool() {
   return new pg.Pool({ connectionString }).on('error', console.warn).on('connect', (client) => client.on('error', console.warn));

@@ -28,7 +28,8 @@ final class Attempt {
         set_config('outbox_worker.role', current_setting('role'), true),
         set_config('outbox.headers', jsonb_strip_nulls(
           coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb ||
-          jsonb_build_object('traceparent', substring(?::jsonb ->> 'traceparent' FROM '^[0-9a-f-]{55}$')))::text, true);
+          jsonb_build_object('traceparent', substring(
+            ?::jsonb ->> 'traceparent' FROM '^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$')))::text, true);
       DECLARE outbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit the transaction of its record')""";
   private static final String CLOSE_GUARD = "CLOSE outbox_guard";
   private static final String CLOSING = CLOSE_GUARD + """

@@ -9,7 +9,6 @@ import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
-import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.springframework.jdbc.core.DataClassRowMapper;
 import org.springframework.jdbc.core.RowMapper;
@@ -53,7 +52,7 @@ final class Loop implements Runnable {
         } catch (SQLException | RuntimeException error) {
           recover(error);
           // The records that could not be given back come again when their leases have run out.
-          if (stopping && !isRunning(job -> true)) return;
+          if (stopping && running().findAny().isEmpty()) return;
         }
       }
     } catch (InterruptedException interrupted) {
@@ -76,7 +75,7 @@ final class Loop implements Runnable {
   }
 
   private void start(InboxRecord record, boolean cameAlone) throws SQLException, InterruptedException {
-    boolean stillRuns = record.attempt() > 1 && isRunning(other -> other.record.recordId().equals(record.recordId()));
+    boolean stillRuns = record.attempt() > 1 && running().anyMatch(other -> other.record.recordId().equals(record.recordId()));
     var job = new Job(worker, record);
     new Thread(() -> work(job, stillRuns), "outbox-" + record.subscription()).start();
     jobs.add(job);
@@ -102,7 +101,7 @@ final class Loop implements Runnable {
   /** Waits for a job to end. While more end in quick succession it waits on, so that one receive fills all their places. */
   private void awaitQuickWork() throws InterruptedException {
     long wait = lastStart + QUICK_WORK - System.nanoTime();
-    while (collect(wait) && isRunning(job -> job.age() < QUICK_WORK)) wait = SHORT_GAP;
+    while (collect(wait) && running().anyMatch(job -> job.age() < QUICK_WORK)) wait = SHORT_GAP;
   }
 
   /** Notes the jobs that have ended. If none has, it waits for one. Returns whether it has found any. */
@@ -112,9 +111,9 @@ final class Loop implements Runnable {
     return first != null;
   }
 
-  private boolean isRunning(Predicate<Job> matches) throws InterruptedException {
+  private Stream<Job> running() throws InterruptedException {
     collect(0);
-    return jobs.stream().anyMatch(job -> !job.hasEnded && matches.test(job));
+    return jobs.stream().filter(job -> !job.hasEnded);
   }
 
   /** Returns the time until it must be called again. */
@@ -160,13 +159,15 @@ final class Loop implements Runnable {
   }
 
   /**
-   * If a new session answers at once, then the server is not slow, and something between has lost the old sessions.
+   * If a new session commits at once, then the server is not slow, and something between has lost the old sessions.
    * The handlers would wait for ever in theirs.
    */
-  private void cutLostSessions() {
+  private void cutLostSessions() throws InterruptedException {
+    var first = running().findFirst();
+    if (first.isEmpty()) return;
     long askedAt = System.nanoTime();
     try {
-      session.call("SELECT FROM outbox.inbox WHERE false", ANY_ROW);
+      session.call("SELECT outbox.extend_lease(?, ?::interval)", ANY_ROW, first.get().record.lease(), worker.leaseTime.toString());
       if (System.nanoTime() - askedAt >= SECOND) return;
       for (var job : jobs) job.attempt.cut();
     } catch (SQLException | RuntimeException error) {
