@@ -1,4 +1,5 @@
 // Runs a handler for each record of a consumer's inboxes. The handler's transaction also completes the record, so it takes effect once.
+// The package is CommonJS, which both kinds of modules and Jest can load.
 export { withDrizzle, withKysely, withPrisma } from './orms.js';
 export { DoNotRetry, type InboxRecord } from './record.js';
 export { type Transaction, TransactionEnded } from './transaction.js';

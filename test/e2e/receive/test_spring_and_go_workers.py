@@ -4,7 +4,7 @@ import shutil
 import subprocess
 
 import pytest
-from harness import cache, clients, limit
+from harness import cache, clients, limit, snippets
 
 from receive.billing import built, make_billing, program, url_of, without_kafka  # noqa: F401
 from receive.workers import go, java
@@ -63,12 +63,14 @@ def test_spring_extends_a_lease_and_takes_no_more_records_while_its_pool_is_exha
 def test_the_junit_test_of_the_spring_service_needs_neither_kafka_nor_the_preloaded_library(without_kafka, tmp_path):
     folder = shutil.copytree(java.EXAMPLE, tmp_path / "java", ignore=shutil.ignore_patterns("target"))
     try:
-        maven = ["mvn", "-q", "-B", "-Dstyle.color=never", f"-Dmaven.repo.local={cache.cached('maven-repository', lambda _: None)}"]  # Not the user's.
-        cache.run(*maven, "install:install-file", f"-Dfile={clients.package('java')}", cwd=tmp_path)
+        jar = clients.package("java")
     except cache.Unavailable as reason:
         pytest.skip(str(reason))
+    options = ["-q", "-B", f"-Dmaven.repo.local={cache.cached('maven-repository', lambda _: None)}"]  # Not the user's.
+    install = snippets.snippet("workers.md#install").splitlines()[-1].split()
+    subprocess.run([*install, *options], cwd=jar.parent, check=True, timeout=limit(300))
     cluster = without_kafka
     environment = cluster.environment() | {"SPRING_DATASOURCE_URL": f"jdbc:{url_of(cluster)}"}
-    subprocess.run([*maven, "test"], cwd=folder, env=environment, check=True, timeout=limit(300))
+    subprocess.run(["mvn", *options, "test"], cwd=folder, env=environment, check=True, timeout=limit(300))
     assert "Tests run: 1, Failures: 0, Errors: 0, Skipped: 0" in (folder / "target/surefire-reports/billing.BillingTest.txt").read_text()
     assert cluster.sql("TABLE balances") == cluster.sql("TABLE outbox.inbox") == []

@@ -11,7 +11,7 @@ import zipfile
 import pytest
 from harness import cache, clients, snippets
 
-from receive.workers import LANGUAGES
+from receive.workers import LANGUAGES, node
 
 VERSION = json.loads((snippets.ROOT / "META.json").read_text())["version"]
 URL = "https://git.invalid/team/outbox.git"  # git is told to read a folder instead.
@@ -84,3 +84,10 @@ def test_go_takes_the_module_from_git(git_url, tmp_path, monkeypatch):
     monkeypatch.setenv("GOFLAGS", "-modcacherw")
     commit = cache.run("git", "rev-parse", "HEAD", cwd=tmp_path / "outbox.git").strip()
     subprocess.run(["bash", "-ec", f"go mod init service\n{commands_for('go').replace('COMMIT', commit)}\ngo vet"], cwd=service, check=True)
+
+
+@pytest.mark.soak
+def test_the_node_package_loads_where_require_cannot_load_a_module_as_in_jest(tmp_path):
+    package("node")
+    clients.node(tmp_path, node.EXAMPLE / "package.json")
+    subprocess.run(["node", "--no-experimental-require-module", "-e", "new (require('outbox-worker').Worker)()"], cwd=tmp_path, check=True)

@@ -57,7 +57,8 @@ def test_a_release_is_dated_and_the_next_version_begins_on_its_commit(dated):
     is_old = re.compile(rf"(?<![\d.]){re.escape(old)}")
     assert [file for file in ONLY_PRESENT if is_old.search(dated.read(file)) or new not in dated.read(file)] == []
     for file in AMONG_OTHERS:
-        assert dated.read(file) == re.sub(rf"(outbox-worker(?: v|</artifactId>\s*<version>)){old}", rf"\g<1>{new}", (ROOT / file).read_text())
+        ours = rf"(outbox-worker(?: v|</artifactId>\s*<version>)){old}"
+        assert dated.read(file) == re.sub(ours, rf"\g<1>{new}", (ROOT / file).read_text())
     meta = json.loads(dated.read("META.json"))
     assert (meta["version"], meta["provides"]["outbox"]["version"], meta["meta-spec"]["version"]) == (f"{new}.0", f"{new}.0", "1.0.0")
     assert [file for file in [*LISTS, f"upgrade/{old}.sql"] if old not in dated.read(file)] == []
