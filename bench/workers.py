@@ -23,8 +23,8 @@ from receive.workers import java, node
 SERVICES = pathlib.Path(__file__).parent / "services"
 LAST_RELEASE = "0.9"  # The last one whose workers were files to copy.
 RECORDS, KEYS = number("BENCH_WORKERS", 40_000), 5000
-TURNS, SECONDS = number("BENCH_RUNS", 3), number("BENCH_SECONDS", 4)
-WARM_UP = {"Spring": 20}  # Seconds more, in which the JVM compiles.
+TURNS, SECONDS = number("BENCH_RUNS", 3), number("BENCH_SECONDS", 3)
+WARM_UP = {"Spring": 8}  # Seconds more, in which the JVM compiles.
 LANGUAGES = os.environ.get("BENCH_LANGUAGES", "Go Python Node Spring").split()
 TABLE = "CREATE TABLE bench_effects (key text, at timestamptz DEFAULT clock_timestamp())"
 RATE = """
@@ -38,6 +38,10 @@ class Service:
     language: str
     command: list[str]
     folder: pathlib.Path
+
+
+def backlog(keys: int) -> int:
+    return RECORDS if keys == KEYS else RECORDS // 4
 
 
 def build(language: str, folder: pathlib.Path, release: str | None) -> list[str]:
@@ -79,7 +83,8 @@ class Race:
 
     def _topic(self, keys: int) -> str:
         topic: str = self.stage.kafka.create_topic(f"bench-keys-{keys}", 6)
-        self.stage.sql(f"SELECT count(outbox.enqueue('{topic}', {PAYLOAD}, 'key-' || i % {keys})) FROM generate_series(1, {RECORDS}) i")
+        numbers = f"generate_series(1, {backlog(keys)}) i"
+        self.stage.sql(f"SELECT count(outbox.enqueue('{topic}', {PAYLOAD}, 'key-' || i % {keys})) FROM {numbers}")
         self.stage.drain()
         return topic
 
@@ -104,7 +109,7 @@ class Race:
         return float(cluster.value(RATE, [SECONDS], dbname))
 
     def outbox(self, service: Service, dbname: str, keys: int, handlers: int = 8) -> float:
-        source_inbox.fill((self.stage.cluster, dbname), self.topic(keys), RECORDS)
+        source_inbox.fill((self.stage.cluster, dbname), self.topic(keys), backlog(keys))
         rate = self._rate(service, dbname, self._environment(dbname, handlers))
         source_inbox.unsubscribe((self.stage.cluster, dbname))
         return rate

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	quickWork = 10 * time.Millisecond // The loop waits this long for a handler, before it waits in the server.
-	shortGap  = time.Millisecond      // It waits this long for each further one.
-	deadline  = 10 * time.Second      // A statement of the worker's own gets its answer within this time.
+	quickWork   = 10 * time.Millisecond  // The loop waits this long for a handler, before it waits in the server.
+	shortGap    = time.Millisecond       // It waits this long for each further one.
+	longestWait = 950 * time.Millisecond // Below a second, a common limit of statement_timeout and of the log of slow statements.
+	deadline    = 10 * time.Second       // A statement of the worker's own gets its answer within this time.
 )
 
 const receive = `SELECT lease, record_id, subscription, topic, partition, "offset",
@@ -136,7 +137,7 @@ func (l *loop) collect(wait time.Duration) (found bool) {
 
 // lookAfterJobs returns the time until it must be called again.
 func (l *loop) lookAfterJobs(ctx context.Context) (time.Duration, error) {
-	wait := time.Second
+	wait := longestWait
 	for j, hasEnded := range l.jobs {
 		switch {
 		case hasEnded:

@@ -28,7 +28,8 @@ const (
 		SELECT set_config('role', current_setting('outbox_worker.role'), false)
 			WHERE current_setting('role') <> current_setting('outbox_worker.role');
 		SELECT outbox.complete('%s', %s)`
-	endReadOnlySession = "ROLLBACK; SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean"
+	endReadOnlySession = `ROLLBACK; SELECT set_config('role', 'none', true), pg_terminate_backend(pg_backend_pid())
+		WHERE current_setting('transaction_read_only')::boolean`
 )
 
 const (
@@ -41,8 +42,8 @@ var errTransactionEnded = errors.New("the handler has committed or rolled back t
 
 var traceparent = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
 
-// exec runs statements without parameters. Drivers send them in one round trip.
-type exec func(ctx context.Context, statements string) error
+// exec runs one statement with parameters, or several without any. Drivers send those in one round trip.
+type exec func(ctx context.Context, statements string, values ...any) error
 
 func (j *job) inPgx(pool *pgxpool.Pool, closedTx pgx.Tx, handler Handler) error {
 	timer := time.AfterFunc(deadline, j.cancel)
@@ -99,7 +100,7 @@ func (j *job) opening() string {
 // handle calls the handler and completes the record. The statement `last` goes with the completion.
 func (j *job) handle(handler func() (any, error), execute exec, last string) error {
 	j.hasBegun = true
-	result, err := resultOf(handler)
+	result, err := j.resultOf(handler, execute)
 	if err != nil {
 		if j.hasEnded(execute(j.ctx, closeGuard)) {
 			return fmt.Errorf("%w: %w", errTransactionEnded, err)
@@ -117,8 +118,8 @@ func (j *job) hasEnded(err error) bool {
 	return sqlState(err) == noSuchCursor || errors.Is(err, sql.ErrTxDone) && j.ctx.Err() == nil
 }
 
-// resultOf returns the handler's result as an SQL expression. In hexadecimal, no setting of the session changes its meaning.
-func resultOf(handler func() (any, error)) (expression string, err error) {
+// resultOf returns the handler's result as an SQL expression.
+func (j *job) resultOf(handler func() (any, error), execute exec) (expression string, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
@@ -132,7 +133,9 @@ func resultOf(handler func() (any, error)) (expression string, err error) {
 	if err != nil || string(encoded) == "null" {
 		return "NULL", err
 	}
-	return fmt.Sprintf("convert_from(decode('%x', 'hex'), 'UTF8')::jsonb", encoded), nil
+	// As a parameter, the result stays out of pg_stat_activity and the server's log.
+	err = execute(j.ctx, "SELECT set_config('outbox_worker.result', $1, true) IS NULL", string(encoded))
+	return "current_setting('outbox_worker.result')::jsonb", err
 }
 
 // endIfReadOnly ends the session in the server. To close the connection would leave the session to a pooler's next client.
@@ -147,15 +150,15 @@ func endIfReadOnly(ctx context.Context, cause error, execute exec) {
 func execOn(db interface {
 	Exec(context.Context, string, ...any) (pgconn.CommandTag, error)
 }) exec {
-	return func(ctx context.Context, statements string) error {
-		_, err := db.Exec(ctx, statements)
+	return func(ctx context.Context, statements string, values ...any) error {
+		_, err := db.Exec(ctx, statements, values...)
 		return err
 	}
 }
 
 func execInSQL(tx *sql.Tx) exec {
-	return func(ctx context.Context, statements string) error {
-		_, err := tx.ExecContext(ctx, statements)
+	return func(ctx context.Context, statements string, values ...any) error {
+		_, err := tx.ExecContext(ctx, statements, values...)
 		return err
 	}
 }

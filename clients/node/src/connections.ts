@@ -20,7 +20,7 @@ export class Connection {
   readonly client: pg.Client;
   /** Why it was lost. The driver tells a later query only that it is closed. */
   lostBy?: Error;
-  readonly run: Run = (statements) => this.client.query(statements.join(';'));
+  readonly run: Run = (statements, values) => this.client.query(statements.join(';'), values);
 
   constructor(connectionString?: string) {
     this.client = new pg.Client({

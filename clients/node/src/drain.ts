@@ -2,12 +2,12 @@
 import type pg from 'pg';
 import { lendClient } from './lend.js';
 import type { InboxRecord } from './record.js';
-import { begin, handle, oneByOne, textOf, type Transaction } from './transaction.js';
+import { begin, handle, oneByOne, type Transaction } from './transaction.js';
 import type { Worker } from './worker.js';
 
 type Query = Pick<Transaction<any>, 'query'>;
 
-const withPg: Query = { query: async (db: pg.ClientBase, statement) => (await db.query(statement)).rows };
+const withPg: Query = { query: async (db: pg.ClientBase, statement, values) => (await db.query(statement, values)).rows };
 
 export async function drain(worker: Worker<any>, db: any): Promise<unknown[]> {
   const driver = worker.transaction ?? withPg;
@@ -33,7 +33,7 @@ async function receiveOne(driver: Query, db: unknown, consumer: string): Promise
   const [row] = (await driver.query(db, `
     SELECT (to_jsonb(record) || jsonb_build_object('offset', "offset"::text, 'key_bytes', encode(key_bytes, 'hex'),
                                                    'payload_bytes', encode(payload_bytes, 'hex')))::text AS json
-    FROM outbox.receive(${textOf(consumer)}) AS record`)) as { json: string }[];
+    FROM outbox.receive($1) AS record`, [consumer])) as { json: string }[];
   if (!row) return;
   const record = JSON.parse(row.json);
   for (const name of ['key_bytes', 'payload_bytes']) record[name] = record[name] === null ? null : Buffer.from(record[name], 'hex');

@@ -10,6 +10,7 @@ import type { Worker } from './worker.js';
 
 const QUICK_WORK = 0.01; // Seconds for which the loop waits for a handler, before it waits in the server.
 const SHORT_GAP = 0.001; // It waits this long for each further one.
+const LONGEST_WAIT = '950 ms'; // Below a second, a common limit of statement_timeout and of the log of slow statements.
 const IDLE_TIME = 10; // Seconds without a record after which the handlers' connections are closed, as in a pool of node-postgres.
 const LEASE_RAN_OUT = "SELECT true FROM outbox.inbox WHERE record_id = $1 AND error_code = '57014'";
 
@@ -49,7 +50,7 @@ export class Loop {
       return;
     }
     // The commit of a handler frees the next record of its key, which a receive that waits in a managed database finds late.
-    const wait = seconds() - this.#lastStart < QUICK_WORK ? '0' : '1 s';
+    const wait = seconds() - this.#lastStart < QUICK_WORK ? '0' : LONGEST_WAIT;
     const records = await this.#call((db) => receive(db, consumer, concurrency - this.#jobs.size, wait));
     for (const record of records) await this.#start(record, records.length === 1);
     await this.#awaitQuickWork();

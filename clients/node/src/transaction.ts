@@ -5,12 +5,12 @@ import type { InboxRecord } from './record.js';
 export interface Transaction<Db> {
   /** Calls `work` in a new transaction, and commits it unless `work` throws. */
   run(work: (db: Db) => Promise<void>): PromiseLike<unknown>;
-  /** Runs one statement without parameters, and returns its rows. */
-  query(db: Db, statement: string): PromiseLike<unknown>;
+  /** Runs one statement, and returns its rows. */
+  query(db: Db, statement: string, values: string[]): PromiseLike<unknown>;
 }
 
-/** Runs statements in their order, and stops at an error. */
-export type Run = (statements: string[]) => Promise<unknown>;
+/** Runs statements in their order, and stops at an error. Only a single one can have parameters. */
+export type Run = (statements: string[], values?: string[]) => Promise<unknown>;
 
 export const READ_ONLY = '25006';
 export const LEASE_ENDED = 'OX003';
@@ -34,11 +34,6 @@ export function messageOf(error: any): string {
 /** Drizzle wraps the error of the driver. Prisma puts its code into `meta`, in a place that depends on its version. */
 export function sqlstateOf(error: any): string | undefined {
   return error?.meta?.driverAdapterError?.cause?.originalCode ?? error?.meta?.code ?? error?.code ?? error?.cause?.code;
-}
-
-/** An SQL expression for a text. In hexadecimal, no setting of the session changes its meaning. */
-export function textOf(text: string): string {
-  return `convert_from(decode('${Buffer.from(text).toString('hex')}', 'hex'), 'UTF8')`;
 }
 
 /** The statements `first` go in the same round trip. */
@@ -67,17 +62,19 @@ export async function handle(record: InboxRecord, handler: () => unknown, run: R
   try {
     result = await handler();
     json = JSON.stringify(result ?? undefined);
+    // As a parameter, the result stays out of pg_stat_activity and the server's log.
+    if (json !== undefined) await run(["SELECT set_config('outbox_worker.result', $1, true) IS NULL"], [json]);
   } catch (error) {
     const hasEnded = await run([CLOSE_GUARD]).then(() => false, (refusal) => sqlstateOf(refusal) === NO_SUCH_CURSOR);
     throw hasEnded ? new TransactionEnded(error) : error;
   }
-  const literal = json === undefined ? 'NULL' : `${textOf(json)}::jsonb`;
+  const expression = json === undefined ? 'NULL' : "current_setting('outbox_worker.result')::jsonb";
   try {
     await run([
       CLOSE_GUARD,
       `SELECT set_config('role', current_setting('outbox_worker.role'), false)
        WHERE current_setting('role') <> current_setting('outbox_worker.role')`,
-      `SELECT outbox.complete('${record.lease}', ${literal})::text`, // Prisma cannot read the type void.
+      `SELECT outbox.complete('${record.lease}', ${expression})::text`, // Prisma cannot read the type void.
       ...last,
     ]);
   } catch (error) {
@@ -89,13 +86,14 @@ export async function handle(record: InboxRecord, handler: () => unknown, run: R
 /** Ends the session in the server. To close the connection would leave the session to a pooler's next client. */
 export async function endIfReadOnly(error: unknown, run: Run): Promise<void> {
   if (sqlstateOf(error) !== READ_ONLY) return;
-  const end = "SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean";
+  const end = `SELECT set_config('role', 'none', true), pg_terminate_backend(pg_backend_pid())
+    WHERE current_setting('transaction_read_only')::boolean`;
   await run(['ROLLBACK', end]).catch(() => {}); // It fails if it works.
 }
 
 /** Not every ORM takes several statements at once. */
 export function oneByOne<Db>(transaction: Pick<Transaction<Db>, 'query'>, db: Db): Run {
-  return async (statements) => {
-    for (const statement of statements) await transaction.query(db, statement);
+  return async (statements, values = []) => {
+    for (const statement of statements) await transaction.query(db, statement, values);
   };
 }

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 QUICK_WORK = 0.01  # Seconds for which the loop waits for a handler, before it waits in the server.
 SHORT_GAP = 0.001  # It waits this long for each further one.
+LONGEST_WAIT = "950 ms"  # Below a second, a common limit of statement_timeout and of the log of slow statements.
 LEASE_RAN_OUT = "SELECT true FROM outbox.inbox WHERE record_id = %s AND error_code = '57014'"
 
 
@@ -69,7 +70,7 @@ class Loop:
             self._collect(0.2)
             return
         # The commit of a handler frees the next record of its key, which a receive that waits in a managed database finds late.
-        wait = "0" if time.monotonic() - self._last_start < QUICK_WORK else "1 s"
+        wait = "0" if time.monotonic() - self._last_start < QUICK_WORK else LONGEST_WAIT
         with self._calling() as db:
             records = receive(db, worker.consumer, worker.concurrency - len(self._jobs), wait)
         for record in records:

@@ -27,7 +27,9 @@ CLOSING = """CLOSE outbox_guard;
 SELECT set_config('role', current_setting('outbox_worker.role'), false)
 WHERE current_setting('role') <> current_setting('outbox_worker.role');
 SELECT outbox.complete('{lease}', {result})"""
-END_READ_ONLY_SESSION = "ROLLBACK; SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean"
+RESULT = "current_setting('outbox_worker.result')::jsonb"
+END_READ_ONLY_SESSION = """ROLLBACK;
+SELECT set_config('role', 'none', true), pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean"""
 
 
 class TransactionEnded(Exception):
@@ -57,14 +59,14 @@ def handle(record: Record, handler: Callable[[], Any], execute: Execute, last: s
     """Calls the handler, completes the record, and returns the handler's result. The statement `last` goes with the completion."""
     try:
         result = handler()
-        # In hexadecimal, no setting of the session changes the meaning of the text.
-        literal = "NULL" if result is None else f"convert_from(decode('{json.dumps(result).encode().hex()}', 'hex'), 'UTF8')::jsonb"
+        if result is not None:  # As a parameter, the result stays out of pg_stat_activity and the server's log.
+            execute("SELECT set_config('outbox_worker.result', %s, true) IS NULL", (json.dumps(result),))
     except BaseException as error:
         if _has_ended(execute):
             raise TransactionEnded from error
         raise
     try:
-        execute(CLOSING.format(lease=record.lease, result=literal) + last, ())
+        execute(CLOSING.format(lease=record.lease, result="NULL" if result is None else RESULT) + last, ())
     except Exception as error:
         if sqlstate_of(error) == NO_SUCH_CURSOR:
             raise TransactionEnded from None

@@ -179,3 +179,12 @@ def test_receive_polls_in_short_steps_only_while_a_record_waits_behind_one_that_
     wait_until(is_busy)
     shop.call("pause_subscription('s')")
     assert not is_busy()
+
+
+def test_only_one_session_of_a_consumer_polls_in_short_steps_and_it_keeps_no_lock(shop):
+    step = "SELECT outbox._await_handler(%s, '', now(), now())"
+    with shop.cluster.connect(shop.dbname) as first:
+        assert first.execute(step, ["s"]).fetchone() == (True,)
+        assert shop.as_dba(step, ["s"]) == [(True,)]
+        first.execute("SELECT pg_advisory_xact_lock(1869968490, hashtext('s'))")  # As while it sleeps.
+        assert shop.as_dba(step, ["s"]) + shop.as_dba(step, ["other"]) == [(False,), (True,)]

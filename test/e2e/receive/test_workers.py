@@ -336,3 +336,12 @@ def test_two_inner_transactions_at_once_are_refused(program, make_billing):
     billing.start(program)
     assert "only one inner transaction at a time" in billing.wait_record(n, "last_error")
     assert billing.attempts() == []
+
+
+@pytest.mark.parametrize("program", [each for each in programs("VARIANTS") if each.id != "django"], indirect=True)  # It binds in the client.
+def test_a_result_is_not_in_the_text_of_a_statement(program, make_billing):
+    billing = make_billing()
+    billing.start(program)
+    billing.send_and_hold("a", IN_COMMIT)
+    statements = billing.cluster.value("SELECT string_agg(query, ' ') FROM pg_stat_activity WHERE wait_event = 'advisory'")
+    assert '"n"' not in statements and b'"n"'.hex() not in statements

@@ -100,19 +100,27 @@ BEGIN
 END
 $$;
 
--- Each step is a quarter of the time that has passed, so a busy key loses at most that share of its rate.
-CREATE FUNCTION outbox._await_handler(seen text, busy_since timestamptz, latest timestamptz) RETURNS void
+-- Each step is a quarter of the time that has passed, so a busy key loses at most that share of its rate. One
+-- session of a consumer is enough for that, and the others get false. Only a rollback releases the lock.
+CREATE FUNCTION outbox._await_handler(name text, seen text, busy_since timestamptz, latest timestamptz) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  lock_of_consumers constant integer := 1869968490;
   step interval;
   slept boolean;
 BEGIN
+  IF NOT pg_try_advisory_xact_lock(lock_of_consumers, hashtext(name)) THEN
+    RETURN false;
+  END IF;
   LOOP
     step := greatest((clock_timestamp() - busy_since) / 4, '1 ms');
     slept := pg_sleep(date_part('epoch', least(step, latest - clock_timestamp()))) IS NULL;
     EXIT WHEN clock_timestamp() >= latest OR pg_current_snapshot()::text <> seen;
   END LOOP;
+  RAISE no_data_found;
+EXCEPTION WHEN no_data_found THEN
+  RETURN true;
 END
 $$;
 
@@ -172,10 +180,10 @@ BEGIN
       fronts := set_config('outbox_source.fronts', fronts, false);
     END;
     IF clock_timestamp() < busy_since + short_steps THEN
-      PERFORM outbox._await_handler(seen, busy_since, least(latest, busy_since + short_steps));
-    ELSE
-      PERFORM outbox._await_change(seen, began + least(150 * (clock_timestamp() - began), '100 ms'), latest);
+      CONTINUE WHEN outbox._await_handler(name, seen, busy_since, least(latest, busy_since + short_steps));
+      busy_since := NULL;
     END IF;
+    PERFORM outbox._await_change(seen, began + least(150 * (clock_timestamp() - began), '100 ms'), latest);
   END LOOP;
   RETURN QUERY SELECT * FROM outbox._lease_records(name, most, false, caller);
 END

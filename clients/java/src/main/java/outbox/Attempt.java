@@ -36,8 +36,9 @@ final class Attempt {
       ; SELECT set_config('role', current_setting('outbox_worker.role'), false)
       WHERE current_setting('role') <> current_setting('outbox_worker.role');
       SELECT outbox.complete(?, ?::jsonb)""";
-  private static final String END_READ_ONLY_SESSION =
-      "ROLLBACK; SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only')::boolean";
+  private static final String END_READ_ONLY_SESSION = """
+      ROLLBACK; SELECT set_config('role', 'none', true), pg_terminate_backend(pg_backend_pid())
+      WHERE current_setting('transaction_read_only')::boolean""";
 
   final Worker.InboxRecord record;
   /** The handler was called. */

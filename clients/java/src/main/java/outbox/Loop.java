@@ -27,6 +27,7 @@ final class Loop implements Runnable {
   private static final long SECOND = 1_000_000_000;
   private static final long QUICK_WORK = 10_000_000; // The loop waits this long for a handler, before it waits in the server.
   private static final long SHORT_GAP = 1_000_000; // It waits this long for each further one.
+  private static final long LONGEST_WAIT = 950_000_000; // Below a second, a common limit of statement_timeout and of the log of slow statements.
 
   volatile boolean stopping;
 
@@ -118,7 +119,7 @@ final class Loop implements Runnable {
 
   /** Returns the time until it must be called again. */
   private long lookAfterJobs() throws SQLException {
-    long wait = SECOND;
+    long wait = LONGEST_WAIT;
     for (var job : List.copyOf(jobs)) {
       if (job.hasEnded) {
         if (job.giveBack != null) changeLease(job, job.giveBack);
