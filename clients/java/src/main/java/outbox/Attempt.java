@@ -2,6 +2,7 @@ package outbox;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.regex.Pattern;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.transaction.TransactionDefinition;
@@ -22,14 +23,13 @@ final class Attempt {
   static final String LEASE_ENDED = "OX003";
   private static final String NO_SUCH_CURSOR = "34000";
 
-  // Anybody may have written the header, so only one of the right form is passed on.
+  // Anybody may have written the header, so only one of the right form is passed on. This is how jsonb writes it.
+  private static final Pattern TRACEPARENT = Pattern.compile("[{ ](\"traceparent\": \"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}\")");
   private static final String OPENING = """
       SELECT CASE WHEN current_setting('transaction_read_only')::boolean THEN outbox.complete(NULL) END,
         set_config('outbox_worker.role', current_setting('role'), true),
         set_config('outbox.headers', jsonb_strip_nulls(
-          coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb ||
-          jsonb_build_object('traceparent', substring(
-            ?::jsonb ->> 'traceparent' FROM '^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$')))::text, true);
+          coalesce(nullif(current_setting('outbox.headers', true), ''), '{}')::jsonb || ?::jsonb)::text, true);
       DECLARE outbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit the transaction of its record')""";
   private static final String CLOSE_GUARD = "CLOSE outbox_guard";
   private static final String CLOSING = CLOSE_GUARD + """
@@ -79,7 +79,8 @@ final class Attempt {
     int timeout = given.getNetworkTimeout();
     given.setNetworkTimeout(Runnable::run, Session.DEADLINE_MILLIS);
     try {
-      execute(OPENING, record.headers());
+      var trace = TRACEPARENT.matcher(record.headers());
+      execute(OPENING, "{" + (trace.find() ? trace.group(1) : "\"traceparent\": null") + "}");
     } catch (SQLException error) {
       endIfReadOnly(error, given);
       throw error;

@@ -4,13 +4,14 @@ import static outbox.Worker.log;
 
 import java.net.SocketTimeoutException;
 import java.sql.SQLException;
+import java.time.OffsetDateTime;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.UUID;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
-import org.springframework.jdbc.core.DataClassRowMapper;
 import org.springframework.jdbc.core.RowMapper;
 import outbox.Job.Change;
 import outbox.Worker.InboxRecord;
@@ -21,7 +22,11 @@ import outbox.Worker.InboxRecord;
  */
 final class Loop implements Runnable {
   static final String RECEIVE = "SELECT * FROM outbox.receive(?, ?, ?::interval)";
-  static final RowMapper<InboxRecord> RECORD = new DataClassRowMapper<>(InboxRecord.class);
+  static final RowMapper<InboxRecord> RECORD = (row, n) -> new InboxRecord(
+      row.getString("lease"), row.getObject("record_id", UUID.class), row.getString("subscription"), row.getString("topic"),
+      row.getInt("partition"), row.getLong("offset"), row.getString("key"), row.getString("payload"), row.getBytes("key_bytes"),
+      row.getBytes("payload_bytes"), row.getString("headers"), row.getObject("timestamp", OffsetDateTime.class),
+      row.getString("message_id"), row.getInt("attempt"));
   private static final RowMapper<Boolean> ANY_ROW = (row, n) -> true;
   private static final String LEASE_RAN_OUT = "SELECT true FROM outbox.inbox WHERE record_id = ? AND error_code = '57014'";
   private static final long SECOND = 1_000_000_000;
