@@ -338,8 +338,9 @@ def test_two_inner_transactions_at_once_are_refused(program, make_billing):
     assert billing.attempts() == []
 
 
-@pytest.mark.parametrize("program", [each for each in programs("VARIANTS") if each.id != "django"], indirect=True)  # It binds in the client.
+@pytest.mark.parametrize("program", [each for each in programs("VARIANTS") if each.id != "django"], indirect=True)
 def test_a_result_is_not_in_the_text_of_a_statement(program, make_billing):
+    """Django puts all parameters into the text."""
     billing = make_billing()
     billing.start(program)
     billing.send_and_hold("a", IN_COMMIT)
