@@ -45,7 +45,7 @@ SELECT set_eq(
         'ack', 'on_ack', 'expect_ack', 'unexpect_ack', 'set_ack_topic', 'deliveries', 'watch_group', 'unwatch_group', 'subscribe',
         'subscribe_outcomes',
         'subscribe_inbox', 'set_subscription', 'receive', 'complete', 'fail', 'snooze', 'reject', 'resend_records', 'discard_records',
-        'recover_subscription', 'retry_record', 'set_consumer', 'extend_lease', 'add_record_for_tests',
+        'resend_answers', 'recover_subscription', 'retry_record', 'set_consumer', 'extend_lease', 'add_record_for_tests',
         'withdraw_messages', 'resend_failed',
         'wait_consumed', 'mark', 'wait_copied', 'read_topic', 'get_payload',
         'unsubscribe', 'pause_subscription', 'resume_subscription', 'seek', 'resend_record', 'discard_record',

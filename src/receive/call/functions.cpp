@@ -110,6 +110,10 @@ Datum resend_records(PG_FUNCTION_ARGS) {
   return for_caller("SELECT outbox._resend_records($1, $2, $3, $4)", at(0), at(1), at(2));
 }
 
+Datum resend_answers(PG_FUNCTION_ARGS) {
+  return for_caller("SELECT outbox._resend_answers($1, $2, $3)", argument(fcinfo, 0), argument(fcinfo, 1));
+}
+
 Datum discard_records(PG_FUNCTION_ARGS) {
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
   return for_caller("SELECT outbox._discard_records($1, $2, $3, $4, $5, $6)", at(0), at(1), at(2), at(3), at(4));
@@ -151,3 +155,4 @@ OUTBOX_SERVER_FUNCTION(outbox_retry_record, outbox::consume::retry_record);
 OUTBOX_SERVER_FUNCTION(outbox_set_consumer, outbox::consume::set_consumer);
 OUTBOX_SERVER_FUNCTION(outbox_add_record_for_tests, outbox::consume::add_record_for_tests);
 OUTBOX_SERVER_FUNCTION(outbox_subscribe_outcomes, outbox::consume::subscribe_outcomes);
+OUTBOX_SERVER_FUNCTION(outbox_resend_answers, outbox::consume::resend_answers);

@@ -40,3 +40,5 @@ COMMENT ON FUNCTION outbox.discard_records IS
   'discards the dead records that match, and returns their number; with forget_ids a replay of them is not skipped';
 COMMENT ON FUNCTION outbox.add_record_for_tests IS
   'puts a record into an inbox as if Kafka had brought it; only where a superuser has set outbox.allow_data_loss';
+COMMENT ON FUNCTION outbox.resend_answers IS
+  'enqueues again the answers that a subscription has given since then, and returns their number; no handler runs';

@@ -70,6 +70,9 @@ CREATE FUNCTION outbox.discard_records(subscription text, reason text, error_cod
                                        key text DEFAULT NULL, forget_ids boolean DEFAULT false) RETURNS bigint
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_discard_records';
 
+CREATE FUNCTION outbox.resend_answers(subscription text, since timestamptz) RETURNS bigint
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_resend_answers';
+
 CREATE FUNCTION outbox.add_record_for_tests(subscription text, payload anycompatible, key text DEFAULT NULL,
                                             headers jsonb DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_add_record_for_tests';

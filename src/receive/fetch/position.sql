@@ -31,8 +31,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT CASE WHEN outbox._writes_table(subscription) THEN for_a_table
               ELSE format('outbox.recover_subscription(%L) goes on in all partitions', subscription) END
-         || CASE subscription WHEN 'outbox.acks' THEN '. First have the consumers replay their lost answers, or those '
-                                                      'messages are compensated' ELSE '' END
+         || CASE subscription WHEN 'outbox.acks'
+              THEN '. First have each consumer call outbox.resend_answers() for the time of the lost answers, or '
+                   'their messages are compensated' ELSE '' END
 $$;
 COMMENT ON FUNCTION outbox._way_on IS 'the advice for a subscription that has lost its position';
 

@@ -28,6 +28,21 @@ LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp
 AS $$ SELECT ARRAY[bytes, outbox._encode(topic, 'key', bytes)] FROM convert_to(key, 'UTF8') AS bytes $$;
 COMMENT ON FUNCTION outbox._key_forms IS 'the bytes that a key which is given as text can have in the log';
 
+-- A segment whose last writer had ended before `since` has nothing younger. When a segment was opened says nothing:
+-- copies, resent and adopted messages have their old time.
+CREATE FUNCTION outbox._first_segment_since(since timestamptz) RETURNS integer
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT min(segment) FROM outbox._log WHERE quiet_at IS NULL OR quiet_at + interval '1 minute' >= since $$;
+COMMENT ON FUNCTION outbox._first_segment_since IS 'the oldest segment that can have a message of this time or later';
+
+-- Segments are numbered from 1 without gaps. A younger one can leave before an older one that is still needed.
+CREATE FUNCTION outbox._log_is_complete_since() RETURNS timestamptz
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT max(opened_at) FROM outbox._log WHERE segment > 1 AND segment - 1 NOT IN (SELECT segment FROM outbox._log)
+$$;
+COMMENT ON FUNCTION outbox._log_is_complete_since IS 'since when no message has left the log; NULL: none ever has';
+
 -- It is planned for each call, so that only the segments in question are locked. PostgreSQL prefers text to
 -- outbox._topic_name, so a call without a key fits only the released variant.
 CREATE FUNCTION outbox.replay(topic outbox._topic_name, since timestamptz, until timestamptz,
@@ -54,11 +69,14 @@ BEGIN
   END IF;
   PERFORM outbox._require_read_write('outbox.replay()'), outbox._check_topic(name), outbox._check_topic(target_topic);
   PERFORM outbox._require_usable_rules(target);
+  IF since < outbox._log_is_complete_since() AND isfinite(since) THEN
+    RAISE WARNING USING
+      MESSAGE = format('messages from before %s may be missing', outbox._log_is_complete_since()),
+      DETAIL = 'They have left the log after outbox.retention.', HINT = 'If you have an archive, it has them.';
+  END IF;
   since := coalesce(since, '-infinity');
   keys := outbox._key_forms(name, key);
-  -- A segment whose last writer had ended before `since` has nothing younger. When a segment was opened says nothing: copies,
-  -- resent and adopted messages have their old time.
-  SELECT min(s.segment) INTO first_segment FROM outbox._log s WHERE s.quiet_at IS NULL OR s.quiet_at + interval '1 minute' >= since;
+  first_segment := outbox._first_segment_since(since);
   -- A record in the framing of a Schema Registry begins with a zero byte.
   SELECT count(outbox._append(target, m.key_bytes,
                               CASE WHEN m.removed_digest IS NULL THEN m.payload_bytes

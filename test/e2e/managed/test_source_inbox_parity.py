@@ -28,7 +28,7 @@ SHARED_FUNCTIONS = """
 subscribe_inbox set_subscription set_consumer unsubscribe pause_subscription resume_subscription seek recover_subscription
 receive complete fail snooze extend_lease retry_record resend_record resend_records discard_record discard_records
 grant_subscriber revoke_subscriber grant_operator revoke_operator adopt add_record_for_tests reset_for_tests
-subscribe_outcomes unexpect_ack set_ack_topic ack nack waive_ack waive_acks
+subscribe_outcomes unexpect_ack set_ack_topic ack nack waive_ack waive_acks resend_answers
 """
 SHARED_VIEWS = "subscriptions inbox dead_records settled_dead_records scheduled_messages expected_acks missing_acks waived_acks"
 # By name: what the extension has, and what a source has in its place.

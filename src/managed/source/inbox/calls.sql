@@ -125,3 +125,7 @@ CREATE FUNCTION outbox.discard_records(subscription text, reason text, error_cod
                                        key text DEFAULT NULL, forget_ids boolean DEFAULT false) RETURNS bigint
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT outbox._discard_records(subscription, reason, error_code, key, forget_ids, outbox._acting_role()) $$;
+
+CREATE FUNCTION outbox.resend_answers(subscription text, since timestamptz) RETURNS bigint
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT outbox._resend_answers(subscription, since, outbox._acting_role()) $$;

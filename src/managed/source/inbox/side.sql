@@ -49,13 +49,17 @@ $$;
 -- The relay names the group, or a source could commit the offsets of a stranger.
 CREATE FUNCTION outbox._group_name(subscription text) RETURNS text LANGUAGE sql IMMUTABLE AS $$ SELECT '' $$;
 
+-- Another team may take the name.
+CREATE FUNCTION outbox._before_unsubscribe(name text) RETURNS void
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$ DELETE FROM outbox._given_answer WHERE subscription = name $$;
+
 -- ---- functions and mirrors
 
 CREATE FUNCTION outbox._writes_table(wanted text) RETURNS boolean LANGUAGE sql IMMUTABLE AS 'SELECT false';
 CREATE FUNCTION outbox._is_of_copy(its outbox._subscription) RETURNS boolean LANGUAGE sql IMMUTABLE AS 'SELECT false';
 CREATE FUNCTION outbox._after_stop(name text, code text) RETURNS void LANGUAGE sql VOLATILE AS '';
 CREATE FUNCTION outbox._after_late_start(name text) RETURNS void LANGUAGE sql VOLATILE AS '';
-CREATE FUNCTION outbox._before_unsubscribe(name text) RETURNS void LANGUAGE sql VOLATILE AS '';
 CREATE FUNCTION outbox._before_seek(name text, to_offset bigint, to_time timestamptz, partition integer) RETURNS void
 LANGUAGE sql VOLATILE AS '';
 
