@@ -7,6 +7,7 @@ import operator
 from collections.abc import Callable, Iterator
 from typing import Literal, TypeVar
 
+import answers_against
 import backlog
 import capture
 import consuming
@@ -203,9 +204,20 @@ def received(both: Both) -> Iterator[str]:
         inbox.unsubscribe(stage)
 
 
+def answered(both: Both) -> Iterator[str]:
+    if both[1].value("SELECT to_regclass('outbox._outcome') IS NULL"):
+        return
+    for way in answers_against.WAYS:
+        yield row(f"answers {way}", in_turns(both, functools.partial(answers_against.reading_rate, way=way)), float, RATE, "more")
+    with sources_of(both) as sources:
+        runs = in_turns(both, lambda stage: answers_against.answering_rate(stage, sources[stage]))
+    yield row("a program at a source that answers each record", runs, float, RATE, "more")
+
+
 PARTS = {
     "drain": draining, "distance": far, "transactions": orders, "capture": captured, "schemas": encoded, "relay": relayed,
     "mirror": mirrored, "source_writes": at_a_source, "latency": paced, "idle": resting, "inbox": received,
+    "answers": answered,
 }  # fmt: skip
 
 

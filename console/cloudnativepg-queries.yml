@@ -523,11 +523,13 @@ data:
       predicate_query: SELECT true FROM pg_extension WHERE extname = 'outbox'
       query: |
         SELECT current_database() AS database,
+               coalesce(labels ->> 'source', '') AS "source",
                value::float8 AS acks_ignored_total
         FROM outbox._consumer_metric('outbox_acks_ignored_total')
         WHERE name = 'outbox_acks_ignored_total' AND NOT pg_is_in_recovery()
       metrics:
         - database: {usage: LABEL}
+        - source: {usage: LABEL}
         - acks_ignored_total: {usage: COUNTER, description: "Acknowledgements of messages that are not in the log."}
 
     outbox_source_up:

@@ -57,7 +57,7 @@ METRICS = {
         ("copied_until_timestamp_seconds", "schema", "A following copy has all that its original committed before this Unix time."),
         ("group_lag_records", "topic group", "Offsets that a watched consumer group is behind its topic."),
         ("missing_acks", "source topic consumer state", "Expected acknowledgements that are late or have failed."),
-        ("acks_ignored_total", "", "Acknowledgements of messages that are not in the log."),
+        ("acks_ignored_total", "source", "Acknowledgements of messages that are not in the log."),
     ],
     "outbox._source_metrics()": [
         ("source_up", "source", "1 if the relay fetches from a source or waits for another relay that does."),
@@ -73,7 +73,7 @@ METRICS = {
 WITH_SUFFIX = ("outbox_segments", "outbox_dead_records", "outbox_process_state")
 
 # Labels that only some series of a metric have. Prometheus treats an empty label as an absent one.
-OPTIONAL_LABELS = {("outbox_missing_acks", "source")}
+OPTIONAL_LABELS = {("outbox_missing_acks", "source"), ("outbox_acks_ignored_total", "source")}
 
 # A standby runs none of our processes, so it would report them as down, and all counters as 0.
 ON_PRIMARY = "NOT pg_is_in_recovery()"

@@ -391,11 +391,13 @@ outbox_missing:
 outbox_acks_ignored:
   query: |
     SELECT current_database() AS database,
+           coalesce(labels ->> 'source', '') AS "source",
            value::float8 AS total
     FROM outbox._consumer_metric('outbox_acks_ignored_total')
     WHERE name = 'outbox_acks_ignored_total' AND NOT pg_is_in_recovery()
   metrics:
     - database: {usage: LABEL}
+    - source: {usage: LABEL}
     - total: {usage: COUNTER, description: "Acknowledgements of messages that are not in the log."}
 
 outbox_source:

@@ -34,3 +34,7 @@ COMMENT ON COLUMN outbox._rule_keeping.is_failing IS 'the problem is a failure, 
 COMMENT ON COLUMN outbox._rule_keeping.own_files IS 'the rules that the files have set, until the first look';
 COMMENT ON COLUMN outbox._rule_keeping.note IS 'which options came from files, as it is to be saved';
 COMMENT ON COLUMN outbox._rule_keeping.holds_files IS 'what the files change is not saved before this relay is ready';
+
+DROP FUNCTION IF EXISTS outbox._note_acked_in_time;
+
+ALTER TABLE outbox._source_inbox ADD COLUMN ignored bigint;

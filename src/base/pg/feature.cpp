@@ -61,6 +61,7 @@ constexpr Marker markers[] = {
     {Feature::unusable_rules, "_set_aside_rule"},
     {Feature::saved_alerts, "_unfinished_alerts"},
     {Feature::own_topics, "_topic_publishers"},
+    {Feature::plain_acks, "_takes_plain_acks"},
 };
 static_assert(std::size(markers) == static_cast<std::size_t>(Feature::count));
 static_assert(std::ranges::is_sorted(markers, {}, &Marker::feature));

@@ -64,6 +64,7 @@ enum class Feature : std::uint8_t {
   unusable_rules,
   saved_alerts,
   own_topics,
+  plain_acks,
   count
 };
 

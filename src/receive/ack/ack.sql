@@ -54,24 +54,23 @@ CREATE FUNCTION outbox._is_acked(message_id uuid, consumer text) RETURNS boolean
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_is_acked';
 COMMENT ON FUNCTION outbox._is_acked IS 'whether outbox._ack has this answer by now, also if the snapshot is older';
 
-CREATE FUNCTION outbox._note_acked_in_time(wanted uuid, of_consumer text, its_result jsonb) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION outbox._note_acks_in_time(ids uuid[], consumers text[], results jsonb[]) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off
 AS $$
-DECLARE
-  message record := outbox._message_row(wanted);
 BEGIN
   INSERT INTO outbox._outcome (number, id, message_id, consumer, outcome, traceparent, key, result)
-  SELECT number, nextval('outbox._inbox_id'), wanted, consumer, 'acked', message.headers ->> 'traceparent', message.key,
-         its_result
-  FROM outbox._expected_ack
+  SELECT number, nextval('outbox._inbox_id'), ack.message_id, ack.consumer, 'acked',
+         (message).headers ->> 'traceparent', (message).key, ack.result
+  FROM (SELECT *, outbox._message_row(message_id) AS message
+        FROM unnest(ids, consumers, results) AS given (message_id, consumer, result) OFFSET 0) AS ack
+  JOIN outbox._expected_ack AS expected ON expected.topic = (message).topic AND expected.consumer = ack.consumer
   JOIN outbox._outcome_subscription USING (topic)
-  WHERE topic = message.topic AND consumer = of_consumer
-    AND coalesce(message.headers, '{}') @> ANY (coalesce(any_of, ARRAY[headers]))
-    AND (message.headers ? 'outbox-replayed') IS NOT TRUE;
+  WHERE coalesce((message).headers, '{}') @> ANY (coalesce(any_of, ARRAY[expected.headers]))
+    AND ((message).headers ? 'outbox-replayed') IS NOT TRUE;
 END
 $$;
-COMMENT ON FUNCTION outbox._note_acked_in_time IS
-  'notes the outcome of an acknowledgement that has no row of outbox._missing_ack, if it was expected';
+COMMENT ON FUNCTION outbox._note_acks_in_time IS
+  'notes the outcomes of acknowledgements that have no row of outbox._missing_ack, if they were expected';
 
 -- The sender may have compensated meanwhile, and the row that says so is gone with the acknowledgement.
 CREATE FUNCTION outbox._note_belated(noted outbox._missing_ack) RETURNS void
@@ -83,6 +82,22 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox._note_belated IS 'stores that an acknowledgement has followed a failure or its timeout';
+
+CREATE FUNCTION outbox._end_noted_ack(noted outbox._missing_ack, result jsonb, has_outcomes boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  PERFORM outbox._end_missing_ack(noted.message_id, noted.consumer);
+  IF num_nonnulls(noted.failed_at, noted.late_at, noted.called_at) > 0 THEN
+    PERFORM outbox._note_belated(noted);
+  END IF;
+  -- A waiver that an operator has deleted has lost its key, without which no program could use the outcome.
+  IF has_outcomes AND noted.acked_at IS NULL AND (noted.waived_at IS NULL OR noted.reason IS NOT NULL) THEN
+    PERFORM outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
+  END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox._end_noted_ack IS 'what a new acknowledgement does to its row of outbox._missing_ack';
 
 CREATE FUNCTION outbox._belated_acks(wanted uuid) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -123,16 +138,9 @@ BEGIN
   END IF;
   noted := outbox._noted_ack($1, $2);
   IF noted.topic IS NOT NULL THEN
-    PERFORM outbox._end_missing_ack($1, $2);
-  END IF;
-  IF num_nonnulls(noted.failed_at, noted.late_at, noted.called_at) > 0 THEN
-    PERFORM outbox._note_belated(noted);
-  END IF;
-  IF has_outcomes AND noted.topic IS NULL THEN
-    PERFORM outbox._note_acked_in_time(message_id, consumer, result);
-  -- A waiver that an operator has deleted has lost its key, without which no program could use the outcome.
-  ELSIF has_outcomes AND noted.acked_at IS NULL AND (noted.waived_at IS NULL OR noted.reason IS NOT NULL) THEN
-    PERFORM outbox._note_outcomes(ARRAY[noted], ARRAY[result], NULL);
+    PERFORM outbox._end_noted_ack(noted, result, has_outcomes);
+  ELSIF has_outcomes THEN
+    PERFORM outbox._note_acks_in_time(ARRAY[message_id], ARRAY[consumer], ARRAY[result]);
   END IF;
   IF its.topic IS NULL THEN
     RETURN true;

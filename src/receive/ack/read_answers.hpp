@@ -11,8 +11,6 @@
 
 namespace outbox::consume {
 
-inline constexpr std::string_view subscription_of_answers = "outbox.acks";
-
 class ReadAnswers {
  public:
   explicit ReadAnswers(const std::vector<std::unique_ptr<Reader>>& readers) : readers_(readers) {}

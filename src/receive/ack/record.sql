@@ -12,6 +12,15 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._is_too_long_for_outcome IS 'whether outcomes are wanted, and a number has 1,000 digits';
 
+CREATE FUNCTION outbox._may_have_long_number(payload bytea) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN encode(payload, 'escape') ~ '[0-9][eE][-+]*[0-9]{4}';
+END
+$$;
+COMMENT ON FUNCTION outbox._may_have_long_number IS 'whether JSON has what looks like an exponent of four digits';
+
 CREATE FUNCTION outbox._read_answer(key bytea, payload bytea, headers jsonb, OUT id_bytes bytea, OUT is_failure boolean,
                                     OUT consumer text, OUT error_code text, OUT result jsonb, OUT flaw text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
@@ -31,7 +40,7 @@ BEGIN
     EXCEPTION WHEN data_exception OR program_limit_exceeded OR feature_not_supported THEN
       flaw := 'its payload is neither JSON nor empty';
     END;
-    IF encode(payload, 'escape') ~ '[0-9][eE][-+]*[0-9]{4}' THEN
+    IF outbox._may_have_long_number(payload) THEN
       BEGIN
         flaw := CASE WHEN outbox._is_too_long_for_outcome(result)
                      THEN 'its payload has a number of 1,000 digits or more' ELSE flaw END;

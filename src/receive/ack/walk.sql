@@ -161,6 +161,32 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_held_up IS 'looks at the next rows whose message had not reached Kafka';
 
+-- A transaction that is older than the first subscription to outcomes takes no turn when it acknowledges, and notes no
+-- outcome. So the answer can be told as late beside it, and its row then outlasts the acknowledgement.
+CREATE FUNCTION outbox._tell_of_overlooked_acks() RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off
+AS $$
+DECLARE
+  longest_transaction constant interval := '1 day';
+  first record;
+BEGIN
+  FOR first IN
+    SELECT topic, min(since) AS since FROM outbox._outcome_subscription
+    GROUP BY topic HAVING min(since) > now() - longest_transaction
+  LOOP
+    PERFORM outbox._end_noted_ack(noted, result, has_outcomes => true)
+    FROM (SELECT noted, ack.result
+          FROM outbox._missing_ack AS noted
+          JOIN outbox._ack AS ack USING (message_id, consumer)
+          WHERE topic = first.topic AND told_up_to > 0 AND enqueued_at < first.since
+            AND coalesce(late_at, failed_at) IS NOT NULL AND waived_at IS NULL
+          LIMIT 1000 FOR UPDATE OF noted SKIP LOCKED) AS overlooked
+    WHERE outbox._try_turn((noted).message_id);
+  END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox._tell_of_overlooked_acks IS 'notes acked_late for acknowledgements that could not do so';
+
 CREATE FUNCTION outbox._look_for_late_acks() RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET lock_timeout = '50 ms'
 AS $$
@@ -189,6 +215,11 @@ BEGIN
       NULL;  -- The next call tries again.
     END;
   END LOOP;
+  BEGIN
+    PERFORM outbox._tell_of_overlooked_acks();
+  EXCEPTION WHEN lock_not_available THEN
+    NULL;
+  END;
   RETURN has_more;
 END
 $$;

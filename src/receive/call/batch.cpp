@@ -35,7 +35,7 @@ Batch::Outcome Batch::run(std::chrono::milliseconds lock_wait) {
       pg::call([] { end_of_calls(); });
       throw;
     }
-    if (lock_wait::was_ended() || (stage_ != Stage::ours && called_ > 0)) return fail();
+    if (lock_wait::was_ended() || stage_ == Stage::plain_acks || (stage_ != Stage::ours && called_ > 0)) return fail();
     if (stage_ == Stage::mirror) pg::call([] { end_of_calls(); });
     throw;
   }
@@ -59,6 +59,7 @@ Batch::Outcome Batch::call_and_commit(std::chrono::milliseconds lock_wait) {
 
 void Batch::consume_fetched() {
   if (deduplicates_) find_repeats();
+  if (subscription_.name == subscription_of_answers) store_plain_acks();
   if (inbox_)
     call_or_store();
   else if (handler_->is_mirror())
@@ -104,6 +105,31 @@ void Batch::find_repeats() {
   }
 }
 
+// A record in the inbox may hold up its key. An error halves the batch, and a single record takes the usual way.
+void Batch::store_plain_acks() {
+  static pg::Statement may_store{"TABLE outbox._takes_plain_acks"};
+  static pg::Statement store{"SELECT unnest(outbox._store_plain_acks($1, $2, $3))"};
+  if (inbox_ && !inbox_->room().is_empty()) return;
+  std::vector<const Record*> fresh;
+  for (std::size_t i = 0, bytes = 0; i < most_ && bytes < most_bytes; i++) {
+    const auto position = positions_.find(records_[i].partition);
+    if (records_[i].is_end || position == positions_.end() || records_[i].offset < position->second.next) continue;
+    fresh.push_back(&records_[i]);
+    bytes += records_[i].payload.value_or("").size();
+  }
+  if (fresh.size() < 2 || !pg::call([] { return pg::has(Feature::plain_acks) && may_store().count > 0; })) return;
+  stage_ = Stage::plain_acks;
+  crash_mark::set(subscription_.version, *fresh.back());
+  const pg::Result places = pg::call([&] {
+    return store(pg::array(fresh, [](const Record* one) { return bytea_of(one->key); }),
+                 pg::array(fresh, [](const Record* one) { return bytea_of(one->payload); }),
+                 pg::array(fresh, [](const Record* one) { return headers_of(*one); }));
+  });
+  for (const pg::Row& row : places) plain_acks_.insert(fresh.at(static_cast<std::size_t>(row.int8(1) - 1)));
+  crash_mark::clear();
+  stage_ = Stage::ours;
+}
+
 // Also moves the position. A partition that was started again after an error may bring records that have been here.
 bool Batch::is_new(const Record& record) {
   const auto found = positions_.find(record.partition);
@@ -147,7 +173,7 @@ void Batch::call_for_each() {
   for (; done_ < most_ && calls.may_go_on(); done_++) {
     if (!is_new(records_[done_])) continue;
     called_++;
-    calls.call({&records_[done_]});
+    calls.call({.record = &records_[done_], .is_applied = plain_acks_.contains(&records_[done_])});
   }
   stage_ = Stage::deferred_triggers;
   end_calls();
@@ -227,7 +253,9 @@ void Batch::move_positions() {
 
 // A deferred trigger does not tell which record it has failed for, nor a mirror which row is locked: the batch is halved until it is one.
 Batch::Outcome Batch::fail() {
-  const bool halves = stage_ == Stage::deferred_triggers || (stage_ == Stage::mirror && lock_wait::was_for_row());
+  if (stage_ == Stage::plain_acks) done_ = most_;
+  const bool halves = stage_ == Stage::deferred_triggers || stage_ == Stage::plain_acks ||
+                      (stage_ == Stage::mirror && lock_wait::was_for_row());
   const std::size_t good = stage_ == Stage::calls ? done_ : halves ? done_ / 2 : 0;
   const Failure failure = Failure::of_error_in_flight();
   pg::recover(false);

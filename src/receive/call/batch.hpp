@@ -8,6 +8,8 @@
 // With an inbox, only locks and deferred triggers end a batch in that way. A record whose call fails (calls.hpp) is stored in the inbox, and
 // so are those of its key that follow. Other batches take their records from there. For programs, all records are stored.
 //
+// A batch of answers first records its plain acknowledgements as a set (ack/ack_topic.sql), and calls nothing for those.
+//
 // A mirror gets all records at once, and deals with their errors itself (table/mirror/mirror.hpp).
 #pragma once
 
@@ -71,6 +73,7 @@ class Batch {
   bool lock();
   void consume_fetched();
   void find_repeats();
+  void store_plain_acks();
   void call_for_each();
   void write_to_mirror();
   void begin_calls() const;
@@ -102,6 +105,7 @@ class Batch {
   std::map<std::int32_t, Position> positions_;
   std::map<std::int32_t, Position> positions_before_;  // take_new()
   std::unordered_set<const kafka::Record*> repeats_;   // their id was consumed at another offset
+  std::unordered_set<const kafka::Record*> plain_acks_;
   std::unordered_set<std::string_view> stored_ids_;
   std::unordered_set<std::string_view> ids_;  // of this batch
   std::vector<const kafka::Record*> with_new_id_;
@@ -111,7 +115,7 @@ class Batch {
   bool has_retried_ = false;
   bool awaits_description_ = false;
   bool has_news_ = false;  // for alerts
-  enum class Stage : std::uint8_t { ours, calls, deferred_triggers, mirror } stage_ = Stage::ours;
+  enum class Stage : std::uint8_t { ours, calls, deferred_triggers, mirror, plain_acks } stage_ = Stage::ours;
 };
 
 }  // namespace outbox::consume

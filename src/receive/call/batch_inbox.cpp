@@ -125,7 +125,8 @@ void Batch::call_or_store() {
   if (fresh.empty()) return;
   std::vector<Call> calls;
   calls.reserve(fresh.size());
-  for (const kafka::Record* record : fresh) calls.push_back({record});
+  for (const kafka::Record* record : fresh)
+    calls.push_back({.record = record, .is_applied = plain_acks_.contains(record)});
   if (handler_) call_in_groups(calls, held_keys(subscription_, fresh), records_);
   if (calls.size() < fresh.size()) take_back_from(*fresh[calls.size()]);
   called_ = std::ssize(calls);

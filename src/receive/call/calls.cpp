@@ -54,6 +54,7 @@ bool Calls::may_go_on() {
 }
 
 void Calls::call(const Call& one) {
+  if (one.is_applied) return;
   current_ = one.record;
   crash_mark::set(subscription_.version, *current_);
   consumed = {subscription_.topic, id_of(*current_), current_->key, current_->payload};

@@ -30,7 +30,8 @@ struct Call {
   const kafka::Record* record;
   const pg::Row* stored = nullptr;  // its row of outbox._begin_retries(), if it comes from the inbox
   std::optional<Failure> failure{};
-  bool is_held = false;  // by an earlier record of its key, so the function was not called
+  bool is_held = false;     // by an earlier record of its key, so the function was not called
+  bool is_applied = false;  // as one of a set of acknowledgements, so the function need not be called
 
   [[nodiscard]] bool is_finished() const { return !failure && !is_held; }
 };

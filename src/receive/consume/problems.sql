@@ -136,8 +136,12 @@ BEGIN
   WHERE wanted IS NULL OR wanted = 'outbox_missing_acks'
   ORDER BY topic, consumer, state;
   RETURN QUERY
-  SELECT 'outbox_acks_ignored_total', '{}'::jsonb, 'counter', c.acks_ignored::numeric, 'Acknowledgements of messages that are not in the log.'
-  FROM outbox._database_counters() c;
+  SELECT 'outbox_acks_ignored_total', jsonb_strip_nulls(jsonb_build_object('source', source)), 'counter',
+         ignored::numeric, 'Acknowledgements of messages that are not in the log.'
+  FROM (SELECT NULL AS source, acks_ignored AS ignored FROM outbox._database_counters()
+        UNION ALL
+        SELECT source, max(ignored) FROM outbox._source_inbox
+        WHERE seen_at > now() - interval '1 min' AND ignored IS NOT NULL GROUP BY source) AS counted;
 END
 $$;
 COMMENT ON FUNCTION outbox._consumer_metric IS 'outbox._consumer_metrics() without the costly rows that are not wanted';

@@ -97,6 +97,8 @@ std::string_view tracestate_of(Jsonb* headers) {
 
 }  // namespace
 
+pg::Value headers_of(const kafka::Record& record) { return jsonb_of(record, Headers::as_they_are); }
+
 pg::Value bytea_of(std::optional<std::string_view> bytes) {
   if (!bytes) return {BYTEAOID, 0, true};
   return {BYTEAOID, PointerGetDatum(cstring_to_text_with_len(bytes->data(), static_cast<int>(bytes->size())))};

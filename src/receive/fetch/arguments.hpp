@@ -18,7 +18,8 @@ enum class Headers : bool { as_they_are, with_id };
 // Server code. Topic, partition, offset, key, payload, headers and timestamp.
 std::array<pg::Value, record_arguments> arguments_of(const std::string& topic, const kafka::Record& record,
                                                      Headers shown = Headers::with_id);
-// Server code.
+// Server code, like the next one.
+pg::Value headers_of(const kafka::Record& record);
 pg::Value bytea_of(std::optional<std::string_view> bytes);
 
 // Server code. The last header `id` of the record that has these arguments, as text.

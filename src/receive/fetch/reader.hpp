@@ -22,6 +22,8 @@ enum class Ordering : std::uint8_t { partition, key, none };
 // Who gets the records. A watched group reads none.
 enum class Kind : std::uint8_t { function, programs, mirror, group };
 
+inline constexpr std::string_view subscription_of_answers = "outbox.acks";
+
 // A subscription or a watched group, with its Kafka server.
 struct Definition {
   std::string version;  // a UUID, new with each change by an operator

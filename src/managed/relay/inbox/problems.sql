@@ -11,6 +11,7 @@ CREATE TABLE outbox._source_inbox (
   held          bigint,
   dead          bigint,
   waiting_since timestamptz,
+  ignored       bigint,
   PRIMARY KEY (source, name)
 );
 COMMENT ON TABLE outbox._source_inbox IS 'the figures of outbox.subscriptions at each source';
@@ -83,10 +84,10 @@ BEGIN
   END IF;
   INSERT INTO outbox._source_inbox
   SELECT of_source, outbox._name_at_source(of_source, convert_to(subscription, 'UTF8')), now(), consumed, deduplicated,
-         lag, waiting, held, dead, CASE WHEN waiting_since > long_ago THEN least(waiting_since, now()) END
+         lag, waiting, held, dead, CASE WHEN waiting_since > long_ago THEN least(waiting_since, now()) END, ignored
   FROM jsonb_to_recordset(outbox._rows_of_source(figures))
     AS told (subscription text, consumed bigint, deduplicated bigint, lag bigint, waiting bigint, held bigint,
-             dead bigint, waiting_since timestamptz)
+             dead bigint, waiting_since timestamptz, ignored bigint)
   LIMIT most_subscriptions
   ON CONFLICT DO NOTHING;
   DELETE FROM outbox._source_inbox_problem WHERE source = of_source AND name <> of_source;

@@ -13,8 +13,10 @@ DECLARE
   answer record := outbox._read_answer(key, payload, headers);
   wanted constant uuid := outbox._id_of_missing(answer.id_bytes, partition, "offset");
 BEGIN
-  IF wanted IS NULL OR answer.flaw IS NOT NULL THEN
-    RETURN wanted IS NULL;
+  IF wanted IS NULL THEN
+    RETURN nextval('outbox._ignored_answers') IS NOT NULL;
+  ELSIF answer.flaw IS NOT NULL THEN
+    RETURN false;
   END IF;
   PERFORM FROM outbox._missing_ack WHERE message_id = wanted AND consumer = answer.consumer FOR UPDATE SKIP LOCKED;
   IF NOT FOUND THEN

@@ -52,6 +52,11 @@ IF installed < '{0,9}' THEN
 @INCLUDE src/receive/ack/outcome/tables.sql
 END IF;
 
+IF installed < '{1,0}' THEN
+  CREATE SEQUENCE outbox._ignored_answers;
+  COMMENT ON SEQUENCE outbox._ignored_answers IS 'counts the answers from Kafka for whose message nobody waits';
+END IF;
+
 -- enqueue reads these two. They are too small for autovacuum, and without statistics it would take their indexes.
 BEGIN
   ANALYZE outbox.settings, outbox._expected_ack;

@@ -36,7 +36,9 @@ BEGIN
   PERFORM outbox._look_at_outcome_inboxes() WHERE outbox._may_hand_out(NULL);
   SELECT textsend(jsonb_agg(shown)::text), bool_or(subscription = 'outbox.acks' AND lag IS NULL) IS TRUE
   INTO figures, is_unread
-  FROM (SELECT name AS subscription, consumed, deduplicated, lag, waiting, held, dead, waiting_since
+  FROM (SELECT name AS subscription, consumed, deduplicated, lag, waiting, held, dead, waiting_since,
+               CASE name WHEN 'outbox.acks'
+                 THEN coalesce(pg_sequence_last_value('outbox._ignored_answers'), 0) END AS ignored
         FROM outbox.subscriptions) AS shown;
   SELECT textsend(jsonb_agg(problem)::text) INTO problems FROM outbox._subscription_problems AS problem;
   -- Nobody becomes late or fails while answers are not read, so a count of 0 would mean nothing then.
@@ -45,5 +47,6 @@ BEGIN
                topic IN (SELECT topic FROM outbox._outcome_subscription) AS has_outcomes
         FROM outbox._ack_counts) AS counted;
   has_old_ids := outbox._forget_consumed();
+  has_old_ids := outbox._forget_given_answers() OR has_old_ids;
 END
 $$;
