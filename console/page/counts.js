@@ -12,14 +12,15 @@ const short = (value) => (value < 1e6 ? number(value) : value.toLocaleString("en
 const lateConsumers = (acks) => acks.length && ["late consumers", acks.filter((ack) => ack.missing > 0).length, "#consumers", "warning"];
 
 // Each is a label, a value, an address, and the tone of a value other than 0.
-function countsOfExtension(overview, {scheduled_count: scheduled, acks}) {
+function countsOfExtension(overview, {scheduled_count: scheduled, acks, subscriptions, ofSources = []}) {
+  const isLagKnown = [...subscriptions, ...ofSources].every(({lag}) => lag != null);
   const sum = (...names) => names.reduce((total, name) => total + (metric(overview, `outbox_${name}`) ?? 0), 0);
   return [
     ["published", sum("messages_published_total"), "#topics"],
     overview.lanes.some(({pending}) => pending == null) ? ["pending, not counted", null, "#topics"] : ["pending", sum("pending_messages"), "#topics"],
     ["parked", sum("parked_messages"), "#topics", "warning"],
     ["dead letters", sum("dead_letters"), "#dead", "bad"],
-    ["consumer lag", sum("subscription_lag_records", "group_lag_records"), "#consumers"],
+    ["consumer lag", isLagKnown ? sum("subscription_lag_records", "group_lag_records") : null, "#consumers"],
     ["dead records", sum("dead_records"), "#records", "bad"],
     lateConsumers(acks),
     scheduled && [scheduled > MAX_COUNTED ? "or more scheduled" : "scheduled", scheduled, "#topics"],

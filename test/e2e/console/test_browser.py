@@ -280,11 +280,11 @@ def test_a_count_that_is_not_known_is_not_shown_as_zero(browser, stage):
         const overview = {time: 1, series, metrics: [], lanes: [{pending: null}]};
         const backlog = Array.from({length: 256}, (_, number) => ({topic: `t${number}`, pending: 1, is_complete: true}));
         const row = topics.topicsOf({overview, known: [{topic: "further"}], backlog}, []).find(({topic}) => topic === "further");
-        counts.showCounts(overview, {acks: []});
+        counts.showCounts(overview, {acks: [], subscriptions: [{lag: 0}, {lag: null}], ofSources: []});
         return [document.querySelector("#counts").textContent, topics.TOPIC_COUNTS.Published(row), topics.TOPIC_COUNTS.Pending(row)];
     })"""
     overview, *of_topic = browser.evaluate(counts)
-    assert "pending, not counted" in overview and of_topic == ["not counted", "not counted"]
+    assert "pending, not counted" in overview and "–consumer lag" in overview and of_topic == ["not counted", "not counted"]
 
 
 def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(browser, stage):

@@ -1,7 +1,7 @@
 """The console on a managed database: by itself, and beside the relay in outbox-relay."""
 
 import pytest
-from harness import Cluster, wait_until
+from harness import Cluster, size, wait_until
 from harness.browser import ENTER
 from harness.console import Console
 from harness.relay_command import Machine
@@ -163,3 +163,12 @@ def test_a_source_and_its_relay_do_not_get_each_others_passwords(guarded_source,
     assert statuses(cookie) == [401, 401, 401]
     connections = [line for line in source.cluster.log.splitlines() if "connection authorized" in line and "outbox-console" in line]
     assert connections and all("user=ops" in line for line in connections) and "stale" not in source.cluster.log
+
+
+@at_source
+def test_the_overview_loads_with_very_many_late_answers(service, console):
+    late, sender = size(1000, 200_000), Sender(service)
+    sender.set_timeout("1 ms")
+    service.sql("SELECT count(outbox.enqueue(%s, 'order', n)) FROM generate_series(1, %s) AS n", [service.topic, late])
+    wait_until(lambda: service.as_dba("SELECT consumed FROM outbox._subscription WHERE name = 's'") == [(late,)], 600, interval=0.5)
+    assert [ack["late"] for ack in console.get("managed-overview")["consumers"]["acks"]] == [late]
