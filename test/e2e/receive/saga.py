@@ -57,6 +57,13 @@ class OnExtension:
         self.program.kill()
         self.program.wait()
 
+    def restore(self, dump):
+        """The program stays stopped."""
+        self.kill_program()
+        self.cluster.dropdb(self.dbname)
+        self.cluster.restore(dump, self.cluster.createdb(self.dbname))
+        self.as_dba("SELECT outbox.adopt()")
+
     def __exit__(self, *_):
         self.kill_program()
 

@@ -10,7 +10,7 @@ import subprocess
 
 import confluent_kafka
 import pytest
-from harness import clients, seeded, size, wait_until
+from harness import clients, seeded, size, snippets, wait_until
 from harness.cluster import bindir
 from harness.source import WITHOUT_LIBRARY
 
@@ -28,6 +28,11 @@ CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN INSERT INTO history SELECT NEW.id, NEW.status WHERE NEW.status <> OLD.status; PERFORM pg_sleep(0.002); RETURN NULL; END $$;
 CREATE TRIGGER note AFTER UPDATE ON orders FOR EACH ROW EXECUTE FUNCTION note();
 """
+RECIPE = "restore.md#find-the-orders-that-were-lost"
+CREATE_AGAIN = """
+INSERT INTO orders (id, customer, item, quantity, amount, deadline) OVERRIDING SYSTEM VALUE
+SELECT %s::bigint, customer, item, quantity, amount, now() FROM json_populate_record(NULL::orders, %s::json) ON CONFLICT DO NOTHING
+"""
 
 
 class Saga:
@@ -38,6 +43,7 @@ class Saga:
         self.order, self.stock, self.payment = services
         self.place_order = runpy.run_path(EXAMPLE / "order.py")["place_order"]
         self.order.sql(HISTORY)
+        self.began_at = self.order.sql("SELECT now()")[0][0]
         self.stock.sql("INSERT INTO stock SELECT unnest(%s::text[]), unnest(%s::int[])", [[*STOCK], [*STOCK.values()]])
 
     def set_attempts(self, service, attempts):
@@ -123,6 +129,7 @@ class Story(Saga):
         """Each kind of event once. In full size it meets each service that it can."""
         consumers = [self.stock, self.payment]
         events = [(self.bad_deploy_of_payment,), (self.bad_deploy_of_order,), (self.outage_of_payment,), (self.double_the_answers,)]
+        events += [(self.lose_the_answers,)]
         events += [(self.withdraw_and_discard, service) for service in consumers]
         for event, services in (
             (self.withdraw_and_resend, consumers),
@@ -218,6 +225,63 @@ class Story(Saga):
             producer.produce("saga.acks", record.value, record.key, headers=record.headers)
         assert producer.flush(120) == 0
 
+    def lose_the_answers(self):
+        """The topic is recreated before the shop has read them, and the payment's relay has no history."""
+        self.allow("1 day")
+        self.wait(self.place("true"), "status <> 'placed'")  # A partition that was never read cannot show that it is new.
+        self.order.as_dba("SELECT outbox.pause_subscription('outbox.acks')")
+        order = self.place("payment = 'refunded'")
+        self.place_some()
+        wait_until(lambda: self.payment.sql("SELECT 1 FROM payments WHERE order_id = %s", [order]), 30, self.describe)
+        for service in self.services:
+            service.wait_published()
+        self.kafka.delete_topic("saga.acks")
+        self.kafka.create_topic("saga.acks", 6)
+        if self.payment.has_relay:
+            self.replace_relay(self.payment)
+        self.order.as_dba("SELECT outbox.resume_subscription('outbox.acks')")
+        advice = "SELECT reason FROM outbox.subscriptions WHERE name = 'outbox.acks' AND state = 'stopped'"
+        assert "resend_answers" in wait_until(lambda: self.order.as_dba(advice), 90, self.describe)[0][0]
+        self.order.sql("UPDATE orders SET status = 'cancelled' WHERE id = %s", [order])
+        for service in (self.stock, self.payment):
+            service.sql("SELECT outbox.resend_answers(%s, %s)", [service.name, self.began_at])
+            service.wait_published()
+        self.order.as_dba("SELECT outbox.recover_subscription('outbox.acks')")
+
+    def restore_the_shop(self):
+        """The orders that our recipe lists are undone. One order of the backup is cancelled and refunded after it."""
+        self.allow("1 day")
+        with self.paused(self.stock):
+            undone = self.place("status = 'cancelled'", "piano")
+            self.wait(undone, DONE["payment"])
+            backup_at, backup = self.order.sql("SELECT now()")[0][0], self.order.cluster.dump(dbname=self.order.dbname)
+        self.place_some()
+        self.finish()
+        lost = {order for (order,) in self.order.sql("SELECT id FROM orders WHERE id > %s", [undone])}
+        self.order.restore(backup)
+
+        listed = [row for service in (self.stock, self.payment) for row in self.find_lost(service.topic, backup_at)]
+        assert {int(key) for key, is_lost, _, _ in listed if is_lost} == lost and str(undone) in {key for key, *_ in listed}
+        assert all(answers for *_, answers in listed)
+        for key, _, payload, _ in listed:
+            self.order.sql(CREATE_AGAIN, [key, payload])
+            self.order.sql("UPDATE orders SET status = 'cancelled', stock = 'releasing', payment = 'refunding' WHERE id = %s", [key])
+            for topic, command in ("saga.stock", "release"), ("saga.payment", "refund"):
+                self.order.sql("SELECT outbox.enqueue(%s, '{}', %s, jsonb_build_object('command', %s::text))", [topic, key, command])
+        self.order.sql("SELECT setval(pg_get_serial_sequence('orders', 'id'), max(id)) FROM orders")
+        self.order.start_program()
+
+    def find_lost(self, topic, backup_at):
+        subscribe, compare, remove = (
+            code.replace("'orders'", f"'{topic}'").replace("'acks'", "'saga.acks'") for code in snippets.of_page("restore.md")[RECIPE]
+        )
+        self.order.sql(subscribe.replace("2027-01-04 09:55+00", str(self.began_at)))
+        is_read = "SELECT every(lag IS NOT DISTINCT FROM 0) FROM outbox.subscriptions WHERE name ^@ 'lost'"
+        wait_until(lambda: self.order.sql(is_read)[0][0], 60, self.describe)
+        listed = self.order.sql(compare.replace("2027-01-04 10:00+00", str(backup_at)))
+        self.order.sql(remove)
+        return listed
+
     def double_the_undoing(self):
         """As if each release and refund had been discarded although Kafka had it."""
         self.order.sql("""SELECT outbox.enqueue('saga.stock', orders, id, '{"command": "release"}') FROM orders WHERE stock = 'released'""")
@@ -289,6 +353,9 @@ def test_each_order_is_confirmed_or_undone_and_money_and_stock_add_up(kinds, mak
         print(event.__name__, *(its.name for its in victims), story.order.sql("SELECT status, count(*) FROM orders GROUP BY 1"))
         event(*victims)
     story.double_the_undoing()
+    story.finish()
+    story.restore_the_shop()
+    story.place_some()
     story.finish()
     check_orders(story)
     check_money_and_stock(story)
