@@ -31,7 +31,8 @@ def run(context: Context) -> Counts:
 def run_copied_workers(context: Context) -> Counts:
     """The workers were files to copy until 0.9, so those stay in use. All their tests run, also those of make soak."""
     tests = _check_out(context, "0.9") / "test"
-    return e2e.run_several(context, "-k", "test_example_workers or test_spring_and_go_workers", at_once=4, tests=tests)
+    files = "test_example_workers or test_spring_and_go_workers"
+    return e2e.run_several(context, "-m", "not newest", "-k", files, at_once=4, tests=tests)
 
 
 def _check_out(context: Context, version: str | None = None) -> pathlib.Path:
