@@ -17,9 +17,10 @@ READ_ONLY, NO_SUCH_CURSOR, LEASE_ENDED = "25006", "34000", "OX003"
 TRACEPARENT = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 
 # These have no parameters, so that psycopg sends each in one round trip.
+# The names of a statement's columns must differ, since a test's connection may make named tuples of its rows.
 OPENING = """
 SELECT CASE WHEN current_setting('transaction_read_only')::boolean THEN outbox.complete(NULL) END,
-       set_config('outbox_worker.role', current_setting('role'), true),
+       set_config('outbox_worker.role', current_setting('role'), true) AS role,
        set_config('outbox.headers', jsonb_strip_nulls(
          coalesce(nullif(current_setting('outbox.headers', true), ''), '{{}}')::jsonb || '{headers}')::text, true);
 DECLARE outbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit the transaction of its record')"""
