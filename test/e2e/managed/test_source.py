@@ -489,6 +489,7 @@ def test_after_a_restore_without_privileges_nobody_else_sees_or_changes_a_subscr
         "resend_record": f"'{dead}'",
         "discard_record": f"'{dead}', 'why'",
         "discard_records": "'s', 'why'",
+        "resend_answers": "'s', NULL",
     }
     with source.connect("stranger", autocommit=True) as session:
         for name, given in arguments.items():
