@@ -14,7 +14,7 @@ import (
 )
 
 // Version is that of outbox.
-const Version = "1.0.0"
+const Version = "1.1.0"
 
 // Record has columns of outbox.receive().
 type Record struct {

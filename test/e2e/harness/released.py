@@ -23,6 +23,7 @@ COMMITS = {
     "0.7": "24a8662",
     "0.8": "f6788edd",
     "0.9": "c3ad10c9",
+    "1.0": "9f9cc1ac",
 }
 # Arguments of make. PGXS names the compiler that PostgreSQL was built with, and options of it, which this machine may not have.
 OUR_COMPILER = ["CC=gcc", "CXX=g++", "CFLAGS="]

@@ -1,0 +1,1 @@
+-- What has changed since 1.0, other than functions and views.
