@@ -235,8 +235,6 @@ $(PUBLISH_HEADER): FORCE
 endif
 
 -include $(OBJS:.o=.d)
-# The assembler embeds this file, so the compiler does not list it.
-$(BUILD)/units/retry.o: src/send/retry/make_dead.sql
 
 # Changes when another PostgreSQL, librdkafka, compiler or flag is chosen: then what knows of it is compiled again.
 # The server's headers count by their content, since the tests unpack a server into a new folder for each run.

@@ -1,7 +1,6 @@
 #include "managed/relay/captures.hpp"
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
@@ -21,7 +20,7 @@ bool Captures::must_ask_before(std::span<const SourceRow> rows) {
 }
 
 // A request that fails is not repeated at once, so it cannot keep the messages from leaving. A single failure may only have been a restart.
-std::optional<Request> Captures::request(const std::string& relay) {
+Request Captures::request(const std::string& relay) {
   constexpr std::size_t most_topics = 100'000;
   if (known_.size() > most_topics) known_.clear();
   looks_ = unknown_.empty();
@@ -29,13 +28,8 @@ std::optional<Request> Captures::request(const std::string& relay) {
   unknown_.clear();
   if (looks_) look_at_ = Clock::now() + (is_unanswered_ ? 3 * pause_ : pause_ / 8);
   const process::Transaction transaction(true);
-  const std::string_view found = pg::call([this] {
-    if (!pg::has(Feature::source_captures)) return std::string_view();
-    return pg::sql(table_hooks::news_for_source, source_.c_str())[0].bytes(1);
-  });
-  std::string news(found);
+  std::string news(pg::call([this] { return pg::sql(table_hooks::news_for_source, source_.c_str())[0].bytes(1); }));
   transaction.commit();
-  if (news.empty()) return std::nullopt;
   // A topic that is lost again makes the same news.
   const bool is_new = told_ != news || !news.starts_with(R"({"lost": [])");
   news_ = news;

@@ -28,8 +28,7 @@ class Captures {
   }
   // A row may be the first of a table that was just captured. It must wait for the answer, or a broker could create the topic first.
   bool must_ask_before(std::span<const SourceRow> rows);
-  // None if this database has the SQL of an earlier version.
-  std::optional<Request> request(const std::string& relay);
+  Request request(const std::string& relay);
   void take(const Answer& answer, Clock::duration took);
 
  private:

@@ -1,6 +1,5 @@
 #include "managed/relay/holds.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 
@@ -38,10 +37,7 @@ void Holds::store(const std::string& source) {
   const std::string json =
       as_json([](const Hold& hold) { return std::string(hold.lack == Lack::room ? "true" : "false"); });
   const process::Transaction transaction(true);
-  pg::call([&] {
-    if (pg::has(Feature::saved_rules))
-      pg::sql("SELECT outbox._note_holds($1, $2::jsonb)", source.c_str(), json.c_str());
-  });
+  pg::call([&] { pg::sql("SELECT outbox._note_holds($1, $2::jsonb)", source.c_str(), json.c_str()); });
   transaction.commit();
   is_unstored_ = false;
 }

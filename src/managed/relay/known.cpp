@@ -5,7 +5,6 @@
 #include <numeric>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "write/enqueue/message.hpp"
 
 namespace outbox::relay {
@@ -25,7 +24,6 @@ bool is_generated(const SourceRow& row) {
 // Server code. nullptr: the row keeps its id.
 const pg_uuid_t* substitute_for(const SourceRow& row, const char* source, bool is_noted, const SourceRow& first) {
   static pg::Statement select{"SELECT outbox._substitute_id($1, $2, $3, $4, $5, $6, $7)"};
-  if (!pg::has(Feature::given_ids)) return nullptr;
   const auto topic_of = [](const SourceRow& of) {
     return pg::Value(BYTEAOID,
                      PointerGetDatum(cstring_to_text_with_len(of.topic.data(), static_cast<int>(of.topic.size()))));

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <array>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/invalidation.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
@@ -115,7 +114,7 @@ void Relay::reload() {
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() is about publishing
   log::Situation situation = log::situation_of(found);
-  const bool works = found.extension && situation.may_publish() && pg::call([] { return pg::has(Feature::sources); });
+  const bool works = found.extension && situation.may_publish();
   std::vector<Definition> wanted = works ? read_definitions(found.generation) : std::vector<Definition>{};
   const Clock::time_point changed_before = rules_.changed_at();
   if (works) rules_.reload();

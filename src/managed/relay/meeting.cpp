@@ -1,6 +1,5 @@
 #include "managed/relay/meeting.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 #include "base/shared/sources.hpp"
@@ -69,10 +68,10 @@ const char* locks_query(bool looks) {
   return (looks ? looking : blind)->c_str();
 }
 
-// Server code. The SQL before 0.9 lets a source read nothing.
+// Server code.
 bool may_read(const char* source, const char* topic) {
   static pg::Statement select{"SELECT topic IS NOT NULL FROM outbox._reading_for($1, '', convert_to($2, 'UTF8'))"};
-  return pg::has(Feature::source_inboxes) && select(source, topic)[0].boolean(1);
+  return select(source, topic)[0].boolean(1);
 }
 
 // Server code.

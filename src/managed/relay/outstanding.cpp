@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "managed/relay/known.hpp"
 
 namespace outbox::relay {
@@ -41,7 +40,7 @@ std::unordered_set<std::int64_t> failed_among(const std::vector<Appended>& rows)
 // when one has, so the snapshot is the one in which the cursors were read.
 std::unordered_set<std::int64_t> withdrawn_among(const std::vector<Appended>& rows) {
   const pg::Result found = pg::call([&] {
-    if (rows.empty() || !pg::has(Feature::withdrawals)) return pg::Result{};
+    if (rows.empty()) return pg::Result{};
     return pg::sql(GetActiveSnapshot(), "SELECT id FROM outbox._withdrawn WHERE id BETWEEN $1 AND $2", rows.front().id,
                    rows.back().id);
   });

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 
@@ -32,10 +31,6 @@ pg::Row merge(const char* keeper, const SavedRules& saved, const char* noted_ver
 }  // namespace
 
 void Rules::reload() {
-  if (!pg::call([] { return pg::has(Feature::saved_rules); })) {
-    *this = {};
-    return;
-  }
   const pg::Row found =
       pg::call([] { return pg::sql("SELECT source, version, is_loaded FROM outbox._look_at_rules()")[0]; });
   if (std::string keeper = text_in(found, 1); keeper != keeper_) {
@@ -58,9 +53,7 @@ void Rules::reload() {
 // In a transaction.
 void Rules::count_unusable() {
   awaits_.clear();
-  unusable_ = pg::call([] {
-    return pg::has(Feature::unusable_rules) ? pg::sql("SELECT count(*) FROM outbox._set_aside_rule")[0].int8(1) : 0;
-  });
+  unusable_ = pg::call([] { return pg::sql("SELECT count(*) FROM outbox._set_aside_rule")[0].int8(1); });
   if (unusable_ == 0) return;
   const pg::Result first = pg::call([] {
     return pg::sql("SELECT format('%s \"%s\": %s', kind, name, reason) FROM outbox._set_aside_rule ORDER BY 1 LIMIT 1");
@@ -134,9 +127,7 @@ void Rules::take(const Answer& answer, Clock::time_point asked_at) {
   const std::string refusal = printable(text_in(merged, 4));
   const bool is_merged = !merged.is_null(1);
   known_ = text_in(merged, 1);
-  holds_files_ = pg::call([] {
-    return pg::has(Feature::unusable_rules) && pg::sql("SELECT FROM outbox._rule_keeping WHERE holds_files").count > 0;
-  });
+  holds_files_ = pg::call([] { return pg::sql("SELECT FROM outbox._rule_keeping WHERE holds_files").count > 0; });
   if (!merged.is_null(3)) offer_ = {text_in(merged, 2), text_in(merged, 3)};
   count_unusable();
   transaction.commit();

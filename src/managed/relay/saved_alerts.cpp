@@ -1,6 +1,5 @@
 #include "managed/relay/saved_alerts.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 #include "managed/relay/wire.hpp"
@@ -12,17 +11,16 @@ bool SavedAlerts::have_been_inherited() {
   return has_asked_to_inherit_;
 }
 
-std::optional<Request> SavedAlerts::request() {
+Request SavedAlerts::request() {
   next_ = Clock::now() + std::chrono::milliseconds(source_.timeout_ms) / 4;
   has_asked_to_inherit_ = inherits_;
-  if (!pg::has(Feature::saved_alerts)) return std::nullopt;
   const process::Transaction transaction(true);
   std::string changes(pg::call([this] {
     static pg::Statement select{"SELECT outbox._alerts_to_save($1::jsonb)::text"};
     return select(saved_.c_str())[0].bytes(1);
   }));
   transaction.commit();
-  return Request{"SELECT outbox._swap_alerts($1, $2, $3)", {{source_.relay}, {std::move(changes)}, flag(inherits_)}};
+  return {"SELECT outbox._swap_alerts($1, $2, $3)", {{source_.relay}, {std::move(changes)}, flag(inherits_)}};
 }
 
 void SavedAlerts::take(const Answer& answer) {

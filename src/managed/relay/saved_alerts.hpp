@@ -17,8 +17,7 @@ class SavedAlerts {
   // Whether this relay has taken over the alerts of those that are gone. If not, it does from the next request on.
   bool have_been_inherited();
 
-  // None with the SQL of an earlier version.
-  std::optional<Request> request();
+  Request request();
   void take(const Answer& answer);
 
  private:

@@ -123,7 +123,7 @@ void Source::ask(Session& session) {
   } else if (session.yielding && !leaving_) {
     yield_if_settled(session);
   } else if (can_watch(session) && captures_.is_due() && !leaving_) {
-    if (const std::optional<Request> request = captures_.request(relay)) send(session, Call::captures, *request);
+    send(session, Call::captures, captures_.request(relay));
   } else if (fetches) {
     fetch(session);
   }
@@ -150,7 +150,7 @@ bool Source::ask_for_others(Session& session) {
   if (!leaving_ && rules_.allow_fetching() && session.meeting.next() <= now) {
     send(session, Call::meet, session.meeting.request(rules_));
   } else if (saves_alerts(session) && session.alerts.next() <= now) {
-    if (const std::optional<Request> request = session.alerts.request()) send(session, Call::alerts, *request);
+    send(session, Call::alerts, session.alerts.request());
   }
   return !session.link.is_idle();
 }

@@ -1,7 +1,6 @@
 // What operators see of a source: its state, what waits there, and how fast it is fetched.
 #include <algorithm>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
 #include "base/process/transaction.hpp"
@@ -41,10 +40,7 @@ void Source::delay_count(const Session& session, bool was_refused) {
 void Source::note_subscriptions(bool has_any) {
   if (!std::exchange(had_subscriptions_, has_any) && !has_any) return;
   const process::Transaction transaction(true);
-  pg::call([&] {
-    if (pg::has(Feature::source_inboxes))
-      pg::sql("SELECT outbox._note_source_in_need($1, $2)", definition.name.c_str(), has_any);
-  });
+  pg::call([&] { pg::sql("SELECT outbox._note_source_in_need($1, $2)", definition.name.c_str(), has_any); });
   transaction.commit();
 }
 

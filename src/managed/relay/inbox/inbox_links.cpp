@@ -3,7 +3,6 @@
 #include <cstdlib>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "managed/relay/inbox/remote_subscription.hpp"
 #include "receive/consume/sources.hpp"
@@ -20,7 +19,7 @@ std::string key_of(const InboxLink& link, const Listed& listed) {
 // Server code. That rule may name another Kafka server, and the positions would not fit the topic of the default one.
 bool awaits_rule(const char* topic) {
   static pg::Statement select{"SELECT FROM outbox._set_aside_rule HAVING count(*) > 0 AND outbox._awaits_rule($1)"};
-  return pg::has(Feature::unusable_rules) && select(topic).count > 0;
+  return select(topic).count > 0;
 }
 
 // In a transaction. A subscription that may not read gets neither its topic nor the properties of a Kafka server.
@@ -76,7 +75,7 @@ std::vector<consume::Definition> InboxLinks::reload(std::optional<std::int32_t> 
                                                     consume::KafkaServers& servers) {
   static pg::Statement to_visit{"SELECT FROM outbox._sources_to_visit WHERE name = $1"};
   std::vector<Definition> wanted;
-  if (generation && pg::call([] { return pg::has(Feature::source_inboxes); })) wanted = read_definitions(*generation);
+  if (generation) wanted = read_definitions(*generation);
   std::erase_if(wanted,
                 [](const auto& one) { return pg::call([&] { return to_visit(one.name.c_str()).count == 0; }); });
   std::erase_if(links_, [&wanted](const auto& link) { return std::erase(wanted, link->definition) == 0; });
