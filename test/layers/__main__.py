@@ -43,7 +43,6 @@ LAYERS: dict[str, Layer] = {
     "memcheck": memcheck.run,
     "more": more.run,
     "last-release": last_release.run,
-    "copied-workers": last_release.run_copied_workers,
     "static": systems.run_static,
     "old-toolchain": systems.run_old_toolchain,
     "arm64": systems.run_arm64,

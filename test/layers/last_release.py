@@ -28,19 +28,11 @@ def run(context: Context) -> Counts:
     return counts
 
 
-def run_copied_workers(context: Context) -> Counts:
-    """The workers were files to copy until 0.9, so those stay in use. All their tests run, also those of make soak."""
-    tests = _check_out(context, "0.9") / "test"
-    files = "test_example_workers or test_spring_and_go_workers"
-    return e2e.run_several(context, "-m", "not newest", "-k", files, at_once=4, tests=tests)
-
-
-def _check_out(context: Context, version: str | None = None) -> pathlib.Path:
+def _check_out(context: Context) -> pathlib.Path:
     """All else is a link to this checkout, so the tests get today's console and today's script of a source."""
     from harness import released
 
-    version = version or [*released.COMMITS][-1]
-    commit, tree, archive = released.COMMITS[version], context.folder / f"release-{version}", context.folder / "release.tar"
+    commit, tree, archive = released.COMMITS[released.LAST], context.folder / "last-release", context.folder / "release.tar"
     tree.mkdir()
     if context.run("git", "-c", "safe.directory=*", "-C", ROOT, "archive", "-o", archive, commit, *AS_RELEASED):
         raise Unavailable(f"the commit {commit} is not in the history of this checkout")

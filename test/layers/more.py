@@ -27,6 +27,5 @@ def build_newest_release() -> None:
     import pytest
     from harness import released
 
-    *_, newest = released.COMMITS
-    with durations.of(f"outbox {newest}", "build"), contextlib.suppress(pytest.skip.Exception), released.installed(newest):
+    with durations.of(f"outbox {released.LAST}", "build"), contextlib.suppress(pytest.skip.Exception), released.installed(released.LAST):
         pass

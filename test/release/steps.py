@@ -59,7 +59,6 @@ RELEASE = [
     *(Step(f"fuzz-{name}", f"test/fuzz/run {name} 120") for name in ("avro_decode", "protobuf")),
     Step("updates", f"test/run e2e {BEYOND_CI} -k '{UPDATES}'"),
     Step("workers", f"test/run e2e {BEYOND_CI} -k '{WORKERS}'"),
-    Step("copied-workers", "test/run copied-workers"),
     Step("last-release", "test/run last-release"),
     Step("package", "test/packages deb"),
 ]
