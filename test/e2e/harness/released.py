@@ -1,10 +1,14 @@
-"""Outbox as it was released, built from the history of this checkout, in a copy of the PostgreSQL under test."""
+"""Outbox as it was released, in a copy of the PostgreSQL under test.
+
+Its scripts and dumps are archives in upgrade/releases. Only its library is built from the history of this checkout.
+"""
 
 import contextlib
 import hashlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 
@@ -27,7 +31,9 @@ COMMITS = {
 }
 # Arguments of make. PGXS names the compiler that PostgreSQL was built with, and options of it, which this machine may not have.
 OUR_COMPILER = ["CC=gcc", "CXX=g++", "CFLAGS="]
+LAST = [*COMMITS][-1]
 _ROOT = pathlib.Path(__file__).resolve().parents[3]
+ARCHIVES = _ROOT / "test/e2e/upgrade/releases"
 
 
 def since(first):
@@ -43,7 +49,7 @@ def to_update(versions):
 
 def to_compile(versions):
     """Parameters for a test that calls installed(). A build takes minutes, so only `make soak` has those before the newest."""
-    return [pytest.param(version, marks=[pytest.mark.soak] * (version != [*COMMITS][-1])) for version in versions]
+    return [pytest.param(version, marks=[pytest.mark.soak] * (version != LAST)) for version in versions]
 
 
 @contextlib.contextmanager
@@ -63,7 +69,7 @@ def _install(version):
     """(pg_config, folder to remove); raises cache.Unavailable. Compiled once for each PostgreSQL, into the user's cache."""
     server = subprocess.check_output([_compile_for(), "--version"], text=True)
     key = hashlib.sha256(f"{COMMITS[version]} {server}".encode()).hexdigest()[:12]
-    library = cache.cached(f"outbox-{version}-{key}", lambda folder: _make(version, ["outbox.so"], folder)) / "outbox.so"
+    library = cache.cached(f"outbox-{version}-{key}", lambda folder: make(version, ["outbox.so"], folder)) / "outbox.so"
     files = [*scripts(version).iterdir()]
     copy, folder = copy_server()
     for present in folder.rglob("outbox*"):
@@ -76,16 +82,53 @@ def _install(version):
 
 
 def scripts(version):
-    """The folder with its outbox.control, outbox--VERSION.sql and, from 0.3 on, outbox-source.sql. Nothing is compiled for them."""
-    files = ["outbox.control", f"build/outbox--{version}.sql", *([] if version in ("0.1", "0.2") else ["build/outbox-source.sql"])]
-    return cache.cached(f"outbox-{version}-scripts-{COMMITS[version]}", lambda folder: _make(version, files, folder))
+    """The folder with its outbox.control and outbox--VERSION.sql, from 0.3 on outbox-source.sql, and from 1.0 on outbox-events.sql."""
+    return _unpacked(f"{version}-scripts")
+
+
+def dumps(version):
+    """The folder with the dumps that upgrade/freeze.py has made with this release."""
+    return _unpacked(f"{version}-dumps")
+
+
+def _unpacked(name):
+    archive = ARCHIVES / f"{name}.tar.xz"
+    digest = hashlib.sha256(archive.read_bytes()).hexdigest()[:12]
+    return cache.cached(f"outbox-{name}-{digest}", lambda folder: shutil.unpack_archive(archive, folder))
+
+
+def add_script(folder, version):
+    """Makes CREATE EXTENSION outbox VERSION '…' work under the present library, in a server that copy_server() has made.
+
+    `folder` is its folder of extensions: folder_of(pg_config, "sharedir") / "extension".
+    """
+    script = (scripts(version) / f"outbox--{version}.sql").read_text()
+    (folder / f"outbox--{version}.sql").write_text(script if version == LAST else _without_missing_symbols(script))
+    # The control file of one version must not name a default version.
+    control = re.sub(r"default_version.*", "", (scripts(version) / "outbox.control").read_text())
+    (folder / f"outbox--{version}.control").write_text(control)
+
+
+def _without_missing_symbols(script):
+    """CREATE FUNCTION looks its C symbol up. So a function gets another one at first, and then its own, as in a database of the release."""
+    exported = set(cache.run("nm", "-D", "--defined-only", folder_of(pg_config(), "pkglibdir") / "outbox.so").split())
+
+    def replace(definition):
+        symbol = definition[1]
+        if symbol in exported:
+            return definition[0]
+        return f"""AS 'MODULE_PATHNAME', 'outbox_announce';
+            UPDATE pg_catalog.pg_proc SET prosrc = '{symbol}' WHERE oid = (SELECT max(oid) FROM pg_catalog.pg_proc);"""
+
+    return re.sub(r"AS 'MODULE_PATHNAME', '(\w+)';", replace, script)
 
 
 def _compile_for():
     return os.environ.get("OUTBOX_BUILD_PG_CONFIG") or pg_config()
 
 
-def _make(version, files, folder):
+def make(version, files, folder):
+    """Builds these files from the commit of a release, and copies them into `folder`."""
     git = ["git", "-c", "safe.directory=*", "-C", _ROOT]  # root may run the tests in the checkout of somebody else
     try:
         cache.run(*git, "cat-file", "-e", COMMITS[version] + "^{commit}")
