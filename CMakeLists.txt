@@ -89,9 +89,6 @@ pkg_check_modules(LIBPQ REQUIRED IMPORTED_TARGET libpq)
 target_link_libraries(outbox PRIVATE publish PkgConfig::LIBPQ)
 target_include_directories(outbox SYSTEM PRIVATE ${server_include})
 target_compile_definitions(outbox PRIVATE "PGDLLEXPORT=__attribute__((visibility(\"default\")))")
-# The assembler embeds make_dead.sql, and looks for it on the include path.
-set_source_files_properties(src/send/retry/make_dead_functions.cpp PROPERTIES
-                            INCLUDE_DIRECTORIES ${PROJECT_SOURCE_DIR} OBJECT_DEPENDS ${PROJECT_SOURCE_DIR}/src/send/retry/make_dead.sql)
 
 # The end-to-end tests compile it by themselves; here it is for clang-tidy.
 add_library(neighbour MODULE EXCLUDE_FROM_ALL test/e2e/harness/neighbour.cpp)

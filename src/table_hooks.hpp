@@ -1,5 +1,5 @@
-// All that the library's code for events asks of the SQL of table/. It cannot go through table/hooks.sql, since the
-// library also serves the SQL of released versions. So a name here never changes, and a caller asks pg::has() first.
+// All that the library's code for events asks of the SQL of table/. It is kept apart from table/hooks.sql, since
+// the library also runs with the SQL of the last release. So each statement here must work with that SQL, too.
 #pragma once
 
 namespace outbox::table_hooks {

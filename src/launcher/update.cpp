@@ -1,6 +1,5 @@
 #include "launcher/update.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
 #include "write/enqueue/message.hpp"
@@ -30,7 +29,8 @@ UpdateStatement before_statement(Node* statement) {
   // What the script grants is no part of a dump, so the rest is granted after it. The difference to what was granted before:
   // a right that somebody has taken away does not come back.
   update.granted = pg::sql("SELECT outbox._producer_rights(), outbox._operator_rights()").begin();
-  if (pg::has(Feature::subscribers)) update.of_subscribers = pg::sql("SELECT outbox._subscriber_rights()").begin();
+  if (strcmp(pg::extension_version(), "0.3") >= 0)
+    update.of_subscribers = pg::sql("SELECT outbox._subscriber_rights()").begin();
   return update;
 }
 

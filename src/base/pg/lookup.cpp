@@ -73,14 +73,6 @@ char* extension_version() {
   return version;
 }
 
-void refuse_before_update(const char* what) {
-  ereport(ERROR,
-          (errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("%s needs an update of the extension \"outbox\"", what),
-           errdetail("The library is newer than version %s, which this database has.", extension_version()),
-           errhint("ALTER EXTENSION outbox UPDATE, as a superuser; with outbox.auto_update the worker does it.")));
-  pg_unreachable();
-}
-
 bool is_template_database(Oid database) {
   HeapTuple tuple = SearchSysCache1(DATABASEOID, ObjectIdGetDatum(database));
   if (!HeapTupleIsValid(tuple)) return false;

@@ -19,8 +19,6 @@ Oid extension_schema();
 bool extension_is_committed();
 // The version that CREATE EXTENSION installed, palloc'd; nullptr without the extension.
 char* extension_version();
-// The error for an argument that the installed version of the SQL cannot serve.
-[[noreturn]] void refuse_before_update(const char* what);
 
 bool is_template_database(Oid database);
 // An option of a foreign server or user mapping; nullptr if it is not there.

@@ -3,7 +3,6 @@
 #include "base/pg/amend_error.hpp"
 #include "base/pg/callee.hpp"
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/hide_values.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
@@ -101,7 +100,6 @@ bool keep(std::int32_t segment) {
 
 namespace {
 
-// The SQL of 0.1 and 0.2 has the columns up to registered_at.
 enum FunctionColumn : int {
   function_column = 2,
   role_column,
@@ -153,16 +151,6 @@ void call_function(const pg::Callee& callee, Oid table) {
   AtEOXact_GUC(false, guc_level);  // whatever the function has set
 }
 
-// A column that an earlier version lacks.
-template <std::size_t size>
-void read_text(char (&into)[size], HeapTuple tuple, TupleDesc desc, FunctionColumn column, const char* if_missing) {
-  bool null = true;
-  const Datum value = column <= desc->natts && TupleDescAttr(desc, column - 1)->atttypid == TEXTOID
-                          ? heap_getattr(tuple, column, desc, &null)
-                          : 0;
-  strlcpy(into, null ? if_missing : TextDatumGetCString(value), size);
-}
-
 }  // namespace
 
 ArchiveFunction read_archive_function(Snapshot snapshot) {
@@ -170,7 +158,7 @@ ArchiveFunction read_archive_function(Snapshot snapshot) {
   const Oid oid = pg::relation_oid("_archive_function");
   Relation relation = OidIsValid(oid) ? pg::try_open(oid, AccessShareLock) : nullptr;
   if (!relation) return found;
-  pg::require_columns(relation, {BOOLOID, TEXTOID, NAMEOID, NAMEOID}, 0);
+  pg::require_columns(relation, {BOOLOID, TEXTOID, NAMEOID, NAMEOID, TIMESTAMPTZOID, TEXTOID, TEXTOID}, 0);
   TupleDesc desc = RelationGetDescr(relation);
   SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, snapshot, 0, nullptr);
   HeapTuple tuple = systable_getnext(scan);
@@ -180,8 +168,11 @@ ArchiveFunction read_archive_function(Snapshot snapshot) {
     strlcpy(found.role, NameStr(*DatumGetName(pg::not_null(tuple, role_column, desc))), sizeof found.role);
     strlcpy(found.owner, NameStr(*DatumGetName(pg::not_null(tuple, owner_column, desc))), sizeof found.owner);
     found.registered_at = DatumGetTimestampTz(pg::not_null(tuple, registered_at_column, desc));
-    read_text(found.role_id, tuple, desc, role_id_column, "");
-    read_text(found.search_path, tuple, desc, search_path_column, "\"$user\", public");
+    bool is_unbound = true;
+    const Datum role_id = heap_getattr(tuple, role_id_column, desc, &is_unbound);
+    if (!is_unbound) strlcpy(found.role_id, TextDatumGetCString(role_id), sizeof found.role_id);
+    strlcpy(found.search_path, TextDatumGetCString(pg::not_null(tuple, search_path_column, desc)),
+            sizeof found.search_path);
   }
   systable_endscan(scan);
   table_close(relation, AccessShareLock);
@@ -269,7 +260,7 @@ void store_archive_function(const char* name, Oid role, const char* owner) {
       "INSERT INTO outbox._archive_function (function, role, owner, registered_at) "
       "VALUES ($1, $2, $3, pg_catalog.clock_timestamp())",
       name, GetUserNameFromId(role, false), owner);
-  if (pg::has(Feature::bound_roles)) pg::sql("SELECT outbox._bind_registrations()");
+  pg::sql("SELECT outbox._bind_registrations()");
 }
 
 Datum set_archive_function(PG_FUNCTION_ARGS) {

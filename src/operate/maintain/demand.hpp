@@ -1,7 +1,6 @@
 // Which further processes a database needs. Maintenance tells the launcher. Server code.
 #pragma once
 
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "table_hooks.hpp"
 
@@ -11,7 +10,7 @@ inline bool needs_consumer() {
   return pg::has_row("_subscription") || pg::has_row("_watched_group") || pg::has_row("_missing_ack_handler") ||
          pg::has_row("_allowed_reading") || pg::has_row("_source_in_need");
 }
-inline bool needs_ack_walk() { return pg::has(Feature::missing_acks) && pg::has_row("_expected_ack"); }
+inline bool needs_ack_walk() { return pg::has_row("_expected_ack"); }
 inline bool needs_relay() { return pg::has_row("_source"); }
 inline bool needs_follower() {
   return pg::has_row(table_hooks::followed_schemas) || pg::has_row(table_hooks::followed_sources);

@@ -1,7 +1,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
@@ -126,7 +125,6 @@ bool Expiry::save_missing_acks(std::int32_t segment) {
     if (Clock::now() > end) return false;
     const process::Transaction transaction(true);
     const Ids left = pg::call([&] {
-      if (!pg::has(Feature::missing_acks)) return Ids{1, 0};
       const pg::Row row =
           pg::sql("SELECT * FROM outbox._save_missing_acks($1, $2, $3)", segment, ids.next, ids.last)[0];
       return Ids{row.int8(1), row.int8(2)};

@@ -7,7 +7,6 @@
 #include <optional>
 
 #include "base/net/heap.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
@@ -53,8 +52,7 @@ class Maintenance final : public process::Job {
   void show_state();
   [[nodiscard]] bool may_work() const { return situation_.state == WorkerState::running; }
   [[nodiscard]] bool tells_alerts() const {
-    return (may_work() || situation_.state == WorkerState::awaiting_adoption) && settings::enabled &&
-           pg::has(Feature::alerts);
+    return (may_work() || situation_.state == WorkerState::awaiting_adoption) && settings::enabled;
   }
 
   shared::Database* database_;
@@ -127,8 +125,7 @@ void Maintenance::reload() {
   const uint32 relays = found.extension && may_work() && pg::call([] { return needs_relay(); }) ? 1 : 0;
   const uint32 follows = found.extension && may_work() && pg::call([] { return needs_follower(); }) ? 1 : 0;
   ack_walk_.set_needed(found.extension && may_work() && pg::call([] { return needs_ack_walk(); }));
-  if (found.extension && may_work() && pg::call([] { return pg::has(Feature::crash_sentinel); }))
-    pg::call([] { pg::sql(table_hooks::note_emptied_tables); });
+  if (found.extension && may_work()) pg::call([] { pg::sql(table_hooks::note_emptied_tables); });
   transaction.commit();
   if (pg_atomic_exchange_u32(&database_->relay_wanted, relays) != relays) {
     shared::wake_launcher();
@@ -143,9 +140,8 @@ void Maintenance::reload() {
 
 void Maintenance::work() {
   next_work_ = std::min({closing_.turn(log_), draining_.turn(log_), expiry_.turn(log_), archive_.turn(log_),
-                         summaries_.turn(log_), waits_for_.turn(log_, closing_, expiry_, archive_)});
-  if (pg::has(Feature::key_expiry)) next_work_ = std::min(next_work_, old_keys_.turn());
-  next_work_ = std::min(next_work_, ack_walk_.turn());
+                         summaries_.turn(log_), waits_for_.turn(log_, closing_, expiry_, archive_), old_keys_.turn(),
+                         ack_walk_.turn()});
 }
 
 long Maintenance::sleep_ms() const {

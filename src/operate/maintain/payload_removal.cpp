@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <span>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
@@ -72,10 +71,7 @@ Datum payload_digest(PG_FUNCTION_ARGS) {
 
 }  // namespace
 
-int32 read_removal_rules() {
-  if (!pg::has(Feature::payload_removal)) return 0;
-  return pg::sql("SELECT outbox._removal_rules()")[0].int4(1);
-}
+int32 read_removal_rules() { return pg::sql("SELECT outbox._removal_rules()")[0].int4(1); }
 
 Datum topics_to_remove(int32 segment) {
   const pg::Row row = pg::sql("SELECT outbox._topics_to_remove($1)", segment)[0];

@@ -1,6 +1,5 @@
 // outbox.reset_for_tests(): removes all messages of a database, from the tables and from the memory of its workers. Server code.
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/process.hpp"
@@ -26,17 +25,13 @@ Datum reset_for_tests(PG_FUNCTION_ARGS) {
   // A worker that stayed would publish what it has read ahead. The next one counts anew what is pending.
   if (shared::get()) process::take_alone(MyDatabaseId);
   enqueue::use_at_commit();
-  if (pg::has(Feature::marks)) pg::sql(table_hooks::before_reset);
+  pg::sql(table_hooks::before_reset);
   // The progress log stays: a cursor is a snapshot, which holds whatever the messages are.
   pg::sql(
       "TRUNCATE outbox._message, outbox._parked, outbox._parked_message, outbox._held_topic, outbox._overtaken, "
       "outbox._dead_letter, outbox._scheduled, outbox._released, outbox._seen, outbox._ack, outbox._consumed_id, "
-      "outbox._dead_record");
-  if (pg::has(Feature::capture_state)) pg::sql(table_hooks::after_reset);
-  if (pg::has(Feature::withdrawals)) pg::sql("TRUNCATE outbox._withdrawn");
-  if (pg::has(Feature::inbox)) pg::sql("TRUNCATE outbox._inbox, outbox._key_note");
-  if (pg::has(Feature::missing_acks)) pg::sql("TRUNCATE outbox._missing_ack");
-  if (pg::has(Feature::outcomes)) pg::sql("TRUNCATE outbox._outcome");
+      "outbox._dead_record, outbox._withdrawn, outbox._inbox, outbox._key_note, outbox._missing_ack, outbox._outcome");
+  pg::sql(table_hooks::after_reset);
   PG_RETURN_VOID();
 }
 

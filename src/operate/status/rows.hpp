@@ -8,7 +8,7 @@ namespace outbox::operate {
 inline pg::Value number_or_null(int32 number) { return {INT4OID, Int32GetDatum(number), number == 0}; }
 inline pg::Value time_or_null(TimestampTz time) { return {TIMESTAMPTZOID, TimestampTzGetDatum(time), time == 0}; }
 
-// The SQL of an earlier version may take fewer columns.
+// The SQL of the last release may take fewer columns.
 template <std::size_t columns>
 void add_row(FunctionCallInfo fcinfo, const pg::Value (&row)[columns]) {
   Datum values[columns];

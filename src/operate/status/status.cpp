@@ -20,7 +20,6 @@ struct Reason {
   int32 segment = 0;
 };
 
-// The SQL of 0.1 takes the columns up to `lanes`.
 void add_process(FunctionCallInfo fcinfo, int process, int pid, shared::WorkerState state, const Reason& reason,
                  TimestampTz since, Datum lanes) {
   add_row(fcinfo, {shared::role_at(process).type, number_or_null(process < shared::workers_each() ? process + 1 : 0),

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/citus/citus.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/call/consumed.hpp"
@@ -117,7 +116,7 @@ void Batch::store_plain_acks() {
     fresh.push_back(&records_[i]);
     bytes += records_[i].payload.value_or("").size();
   }
-  if (fresh.size() < 2 || !pg::call([] { return pg::has(Feature::plain_acks) && may_store().count > 0; })) return;
+  if (fresh.size() < 2 || !pg::call([] { return may_store().count > 0; })) return;
   stage_ = Stage::plain_acks;
   crash_mark::set(subscription_.version, *fresh.back());
   const pg::Result places = pg::call([&] {
@@ -231,7 +230,6 @@ void Batch::store() {
 
 void Batch::move_positions() {
   static pg::Statement move{"SELECT outbox._end_batch($1, $2, $3, $4, $5, $6, $7, $8)"};
-  static pg::Statement move_in_0_2{"SELECT outbox._end_batch($1, $2, $3, $4)"};
   const auto stays = [](const auto& position) { return !position.second.has_moved; };
   if (!std::ranges::all_of(positions_, stays)) std::erase_if(positions_, stays);  // An empty pg::array has no type.
   pg::call([this] {
@@ -243,11 +241,8 @@ void Batch::move_positions() {
         return position.second.last ? std::invoke(part, position.second.last) : -1;
       });
     };
-    if (!pg::has(Feature::checked_positions))
-      move_in_0_2(name, partitions, nexts, called_);
-    else
-      move(name, partitions, nexts, called_, left_out_, of_last(&Record::offset), of_last(&Record::fingerprint),
-           of_last(&Record::timestamp_ms));
+    move(name, partitions, nexts, called_, left_out_, of_last(&Record::offset), of_last(&Record::fingerprint),
+         of_last(&Record::timestamp_ms));
   });
 }
 

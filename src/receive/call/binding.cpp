@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/pg/amend_error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
 #include "receive/fetch/arguments.hpp"
 #include "write/schema/catalog.hpp"
@@ -52,7 +51,6 @@ pg::Value convert(const pg::Value& bytes, Oid type, const char* part) {
 
 Binding::Binding(Oid function, const char* kind) {
   static pg::Statement select{"SELECT outbox._places_of_arguments($1, $2)"};
-  if (!pg::has(Feature::inbox)) return;
   const Datum places = select(pg::oid_value(function), kind)[0].datum(1, INT4ARRAYOID);
   if (!places) return;
   int count = 0;

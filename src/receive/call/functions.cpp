@@ -3,7 +3,6 @@
 #include <initializer_list>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
 #include "receive/call/caller.hpp"
@@ -123,18 +122,16 @@ Datum discard_records(PG_FUNCTION_ARGS) {
 }
 
 // The function is variadic, so PostgreSQL has not checked its arguments.
-bool has_arguments(FunctionCallInfo fcinfo, std::initializer_list<Oid> types) {
+bool has_record_arguments(FunctionCallInfo fcinfo) {
+  constexpr Oid types[] = {TEXTOID, INT4OID, INT8OID, BYTEAOID, BYTEAOID, JSONBOID, TIMESTAMPTZOID};
   if (PG_ARGISNULL(0) || PG_NARGS() != 1 + std::ssize(types)) return false;
   int at = 0;
   return std::ranges::all_of(types, [&](Oid type) { return getBaseType(argument(fcinfo, ++at).type) == type; });
 }
 
 Datum call_handler(PG_FUNCTION_ARGS) {
-  // The SQL of 0.7 and before also calls the function of outbox.on_ack() in this way.
-  const bool is_ack = !pg::has(Feature::inbox) && has_arguments(fcinfo, {UUIDOID, TEXTOID, JSONBOID});
-  if (!is_ack && !has_arguments(fcinfo, {TEXTOID, INT4OID, INT8OID, BYTEAOID, BYTEAOID, JSONBOID, TIMESTAMPTZOID}))
-    elog(ERROR, "outbox._call_handler() takes a handler and its arguments");
-  Handler handler(PG_GETARG_DATUM(0), is_ack ? Handler::Of::acks : Handler::Of::subscription);
+  if (!has_record_arguments(fcinfo)) elog(ERROR, "outbox._call_handler() takes a handler and its arguments");
+  Handler handler(PG_GETARG_DATUM(0), Handler::Of::subscription);
   const int count = PG_NARGS() - 1;
   auto* arguments = static_cast<pg::Value*>(palloc(sizeof(pg::Value) * count));
   for (int i = 0; i < count; i++) arguments[i] = argument(fcinfo, i + 1);

@@ -1,7 +1,6 @@
 #include "receive/consume/definitions.hpp"
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 
 namespace outbox::consume {
@@ -12,13 +11,12 @@ Ordering ordering_named(std::string_view name) {
   return name == "key" ? Ordering::key : name == "none" ? Ordering::none : Ordering::partition;
 }
 
-// The only place that asks what kind a subscription is. `row` is of outbox._sources, whose older versions have fewer columns.
+// The only place that asks what kind a subscription is. `row` is of outbox._sources.
 Kind kind_in(const pg::Row& row) {
   enum Column : int { is_group = 4, is_mirror = 6, is_for_programs = 9 };
-  const auto is = [&row](int column) { return column <= row.desc->natts && row.boolean(column); };
-  if (is(is_group)) return Kind::group;
-  if (is(is_mirror)) return Kind::mirror;
-  return is(is_for_programs) ? Kind::programs : Kind::function;
+  if (row.boolean(is_group)) return Kind::group;
+  if (row.boolean(is_mirror)) return Kind::mirror;
+  return row.boolean(is_for_programs) ? Kind::programs : Kind::function;
 }
 
 }  // namespace
@@ -30,7 +28,7 @@ void KafkaServers::complete(Definition& definition, const char* name) {
   if (server.settings) {
     definition.properties = server.settings->properties;
     definition.files = server.files;
-    if (pg::call([] { return pg::has(Feature::schemas); })) definition.registry = server.registry;
+    definition.registry = server.registry;
   } else {
     definition.code = server.code;
     definition.reason = server.reason;
@@ -39,14 +37,12 @@ void KafkaServers::complete(Definition& definition, const char* name) {
 
 std::vector<Definition> read_definitions(StoredStates& states, KafkaServers& servers) {
   std::vector<Definition> all;
-  const bool has_states = pg::call([] { return pg::has(Feature::resting_readers); });
-  const bool has_inbox = pg::call([] { return pg::has(Feature::inbox); });
   constexpr const char* select = "SELECT * FROM outbox._sources ORDER BY is_group, name, topic";
   for (const pg::Row& row : pg::call([] { return pg::sql(select); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     Definition definition{text(1), text(2), text(3), kind_in(row)};
-    if (has_states && !row.is_null(7)) states[definition.version] = text(7);
-    if (has_inbox && definition.kind != Kind::group) {
+    if (!row.is_null(7)) states[definition.version] = text(7);
+    if (definition.kind != Kind::group) {
       definition.ordering = ordering_named(text(8));
       definition.sends_answers = row.boolean(10);
       if (!row.is_null(11)) definition.consumer_group = text(11);

@@ -1,6 +1,5 @@
 #include "receive/consume/local_subscription.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/process/transaction.hpp"
 #include "receive/call/lock_wait.hpp"
 #include "table_hooks.hpp"
@@ -36,7 +35,7 @@ Reader::State LocalSubscription::store(const Answer& offsets, const kafka::Healt
   if (definition.kind == Kind::mirror && noted.boolean(checked))
     has_retries_ = pg::call([&] { return has_retries(definition.name.c_str())[0].boolean(1); });
   take_verdict(offsets, {noted.boolean(checked), noted.boolean(ask_again)});
-  if (pg::call([] { return pg::has(Feature::checked_positions); }) && noted.boolean(stalled)) return State::stalled;
+  if (noted.boolean(stalled)) return State::stalled;
   // A topic that is gone stops the subscription after a while, and a partition with an error is started again with each answer.
   const bool has_begun = std::ranges::any_of(asked_positions_, [](const auto& entry) { return entry.second > 0; });
   const bool retries = health.code == Code::topic_missing ? has_begun : health.code != Code::none && !offsets.empty();
@@ -88,8 +87,7 @@ std::vector<Subscription::Start> LocalSubscription::stored_starts() {
   const process::Transaction transaction(true);
   for (const pg::Row& row : pg::call([this] { return select(definition.version.c_str()); })) {
     Feed::Start place{row.int8(next), -1, 0};
-    if (pg::call([] { return pg::has(Feature::checked_positions); }) && !row.is_null(last_offset))
-      place = {place.next, row.int8(last_offset), row.int8(last_fingerprint)};
+    if (!row.is_null(last_offset)) place = {place.next, row.int8(last_offset), row.int8(last_fingerprint)};
     if (definition.kind == Kind::mirror) place.last_ms = std::max<std::int64_t>(row.int8(last_ms), 0);
     starts.push_back({row.int4(partition), place, std::chrono::milliseconds(row.int8(wait_ms))});
   }

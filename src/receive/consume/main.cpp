@@ -11,7 +11,6 @@
 #endif
 
 #include "base/net/wake.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/job.hpp"
 #include "base/process/kafka_log.hpp"
@@ -165,13 +164,12 @@ void Consumers::reload() {
   of_sources_ = sources_->reload(works && is_first_ ? std::optional(found.generation) : std::nullopt, servers);
   reload_now_ = false;
   for (const auto& reader : readers_) reader->note_stored_state(states[reader->definition.version]);
-  marks_.set_needed(pg::call([] { return pg::has(Feature::marks); }) &&
-                    std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
+  marks_.set_needed(std::ranges::any_of(definitions_, [](const auto& one) { return one.name.ends_with("._tables"); }));
   outcomes_.set_needed(works && pg::call([] { return pg::has_row("_outcome_subscription"); }));
   compensations_.set_needed(works && pg::call([] { return pg::has_row("_missing_ack_handler"); }));
   crew_ = {};
   transaction.commit();
-  if (works && pg::has(Feature::checked_positions)) crash_mark::note_last_crash();
+  if (works) crash_mark::note_last_crash();
   error_.clear();
   shared::set_worker_state(place_.slot, situation.state, situation.code, situation.reason.c_str());
 }
@@ -231,10 +229,7 @@ void Consumers::answer_waits() {
   if ((pg_atomic_fetch_and_u32(&place_.slot->told, ~told_of_marks) & told_of_marks) != 0) marks_.wake();
   if (readers_.empty() || (pg_atomic_fetch_and_u32(&place_.slot->told, ~told_of_wait) & told_of_wait) == 0) return;
   const process::Transaction transaction(true);
-  const std::uint64_t request = pg::call([] {
-    if (!pg::has(Feature::wait_consumed)) return uint64{0};  // the session is gone, and its SQL with it
-    return pg::sql("SELECT outbox._begin_request()")[0].xid8(1);
-  });
+  const std::uint64_t request = pg::call([] { return pg::sql("SELECT outbox._begin_request()")[0].xid8(1); });
   transaction.commit();
   for (const auto& reader : readers_)
     if (reader->definition.source.empty()) reader->request_ends(request);

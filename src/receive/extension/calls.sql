@@ -76,12 +76,3 @@ LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_resend_answers';
 CREATE FUNCTION outbox.add_record_for_tests(subscription text, payload anycompatible, key text DEFAULT NULL,
                                             headers jsonb DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_add_record_for_tests';
-
--- A call that has waited through the update from 0.8 learns of that only when it takes its next lock, which is in here.
-CREATE FUNCTION outbox._receive(name text, due_from timestamptz, noted_from timestamptz, most integer,
-                                will_wait boolean, caller text)
-RETURNS TABLE (lease text, record_id uuid, subscription text, topic text, partition integer, "offset" bigint,
-               key bytea, payload bytea, headers jsonb, "timestamp" timestamptz, message_id text, attempt integer)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT * FROM outbox._lease_records(name, most, will_wait, caller) $$;
-COMMENT ON FUNCTION outbox._receive IS 'outbox._lease_records() as the library calls it in a database of 0.8';

@@ -29,7 +29,7 @@ struct Definition {
   std::string version;  // a UUID, new with each change by an operator
   std::string name;     // of the subscription or the group
   std::string topic;
-  Kind kind = Kind::function;  // A mirror counts as a function until the extension is updated to 0.5.
+  Kind kind = Kind::function;
   std::vector<kafka::Property> properties{};
   std::string files{};
   std::vector<kafka::Property> registry{};

@@ -3,7 +3,6 @@
 
 #include "base/pg/amend_error.hpp"
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/text.hpp"
 #include "receive/inbox/front.hpp"
@@ -58,18 +57,9 @@ Try lease_records(const Request& request, bool will_wait) {
   return rows.count == 0 && will_wait ? Try{rows, until_next_due_for(request.name, began)} : Try{rows};
 }
 
-Try lease_records_in_0_8(const Request& request, bool will_wait) {
-  static pg::Statement lease{"SELECT * FROM outbox._receive($1, $2, $3, $4, $5, $6)"};
-  const Front front = find_front(request.name);
-  const pg::Result rows =
-      lease(request.name, front.due_at, front.noted_at, request.max_records, will_wait, request.caller);
-  return rows.count == 0 && will_wait ? Try{rows, until_next_due(request.name, front)} : Try{rows};
-}
-
 Try try_to_lease(const Request& request, bool will_wait) {
   PushActiveSnapshot(GetTransactionSnapshot());
-  const auto lease = pg::has(Feature::consumers) ? lease_records : lease_records_in_0_8;
-  const Try result = pg::as_owner([&] { return lease(request, will_wait); });
+  const Try result = pg::as_owner([&] { return lease_records(request, will_wait); });
   PopActiveSnapshot();
   return result;
 }

@@ -3,7 +3,6 @@
 #include <span>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/shared/shared.hpp"
 #include "receive/inbox/latest_row.hpp"
 
@@ -63,7 +62,6 @@ void wake_waiter(const char* name) { wake_by_tag(tag_of(name)); }
 
 void wake_waiter_at_end(const char* subscription) {
   wake_at_end(subscription);
-  if (!pg::has(Feature::consumers)) return;
   const Datum member = latest_row("_consumer_member", {{F_TEXTEQ, CStringGetTextDatum(subscription)}});
   if (member) wake_at_end(TextDatumGetCString(field_of(member, "consumer")));
 }

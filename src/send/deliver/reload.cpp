@@ -2,7 +2,6 @@
 // Lets go of what does not hold any more.
 #include <algorithm>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/process/transaction.hpp"
 #include "send/deliver/name_database.hpp"
@@ -62,7 +61,6 @@ void Worker::read_catalogs() {
   withdrawals_.reload(holds, pauses_.any());
   // Also during outbox.pause(), so that a due message is in the log before those that are enqueued later.
   schedule_.begin_anew(place_.process == 0 && holds && outbox::settings::enabled &&
-                       pg::call([] { return pg::has(Feature::scheduled_messages); }) &&
                        found.verdict != identity::Verdict::none_yet);
   const bool same_log = log_.is_of(found.extension_oid, found.generation);
   const bool next_layout = same_log && holds && !log_.reload(active_snapshot(), !lanes_.empty());
@@ -80,9 +78,7 @@ void Worker::read_catalogs() {
     next_reload_ = std::min(next_reload_, parked_.reload(log_));
     if (lanes_.is_incomplete()) next_reload_ = std::min(next_reload_, Clock::now() + 1s);
     settings = KafkaServers::read_settings(lanes_);
-    // Not with the SQL of 0.1: somebody may go back to that library, which does not know the option.
-    if (found.verdict == identity::Verdict::ours && pg::call([] { return pg::has(Feature::database_option); }))
-      name_database_in(settings);
+    if (found.verdict == identity::Verdict::ours) name_database_in(settings);
   }
   transaction.commit();
   lanes_.give_back_borrowed();

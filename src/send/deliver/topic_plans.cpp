@@ -4,7 +4,6 @@
 #include <set>
 #include <utility>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 #include "table_hooks.hpp"
@@ -45,7 +44,7 @@ void TopicPlans::inspect_if_due() {
   const auto now = Clock::now();
   if (now < next()) return;
   is_wanted_ = false;
-  if (!situation_.may_publish() || !pg::has(Feature::topic_plans)) return;
+  if (!situation_.may_publish()) return;
   not_before_ = now + 500ms;
   std::map<std::string, Inspected> inspected;
   const process::Transaction transaction(true);
@@ -80,24 +79,22 @@ void TopicPlans::plan(publish::Publisher& publisher) const {
   const std::vector<std::string> topics = publisher.unplanned();
   if (topics.empty()) return;
   std::map<std::string, publish::TopicPlan> plans;
-  if (pg::has(Feature::topic_plans)) {
-    const process::Transaction transaction(true);
-    static pg::Statement read{"SELECT * FROM outbox._topic_plans($1)"};
-    std::set<std::string> with_own_lag;  // their rule sets the lag, or removes it with a null
-    const auto as_text = [](const std::string& topic) { return std::string_view(topic); };
-    for (const pg::Row& row : pg::call([&] { return read(pg::array(topics, as_text)); })) {
-      const auto [topic, key, value] = pg::call([&] { return std::array{row.bytes(1), row.bytes(5), row.bytes(6)}; });
-      publish::TopicPlan& plan = plans[std::string(topic)];
-      plan.is_reported = row.boolean(2);
-      plan.insists = row.boolean(3);
-      if (row.boolean(4) && !plan.create_with) plan.create_with.emplace();
-      if (plan.create_with && !row.is_null(6)) plan.create_with->emplace(key, value);
-      if (key == compaction_lag) with_own_lag.emplace(topic);
-    }
-    transaction.commit();
-    for (auto& [topic, plan] : plans)
-      if (!with_own_lag.contains(topic)) add_compaction_lag(plan);
+  const process::Transaction transaction(true);
+  static pg::Statement read{"SELECT * FROM outbox._topic_plans($1)"};
+  std::set<std::string> with_own_lag;  // their rule sets the lag, or removes it with a null
+  const auto as_text = [](const std::string& topic) { return std::string_view(topic); };
+  for (const pg::Row& row : pg::call([&] { return read(pg::array(topics, as_text)); })) {
+    const auto [topic, key, value] = pg::call([&] { return std::array{row.bytes(1), row.bytes(5), row.bytes(6)}; });
+    publish::TopicPlan& plan = plans[std::string(topic)];
+    plan.is_reported = row.boolean(2);
+    plan.insists = row.boolean(3);
+    if (row.boolean(4) && !plan.create_with) plan.create_with.emplace();
+    if (plan.create_with && !row.is_null(6)) plan.create_with->emplace(key, value);
+    if (key == compaction_lag) with_own_lag.emplace(topic);
   }
+  transaction.commit();
+  for (auto& [topic, plan] : plans)
+    if (!with_own_lag.contains(topic)) add_compaction_lag(plan);
   publisher.plan(plans, situation_.may_publish());
 }
 

@@ -193,7 +193,6 @@ Datum message_row(PG_FUNCTION_ARGS) {
 }
 
 // The record answers a message that was published, and it was fetched before the transaction that handles it began.
-// outbox._locate_row() of 0.4 to 0.6 calls this too.
 Datum locate_by_key(PG_FUNCTION_ARGS) {
   pg_uuid_t message_id;
   const bool is_id = !PG_ARGISNULL(0) && parse_uuid(PG_GETARG_BYTEA_PP(0), &message_id);

@@ -1,6 +1,5 @@
 // Waiting for Kafka in a client's session: outbox.wait_published() and outbox.drain(). Mostly C++ code.
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/shared/shared.hpp"
@@ -89,10 +88,7 @@ struct Awaited {
 
 // Server code.
 Awaited find_awaited(Datum message_id) {
-  // The SQL of 0.1 tells a state only through outbox.explain().
-  const char* sql = pg::has(Feature::scheduled_messages)
-                        ? "SELECT s.state, s.segment, s.id, s.lane, s.xid FROM outbox._state_of($1) s"
-                        : "SELECT e.state, f.* FROM outbox.explain($1) e, outbox._find_id($1) f";
+  const char* sql = "SELECT s.state, s.segment, s.id, s.lane, s.xid FROM outbox._state_of($1) s";
   const pg::Row found = pg::sql(GetLatestSnapshot(), sql, pg::Value(UUIDOID, message_id))[0];
   Awaited awaited{"", found.int4(2), found.int8(3), found.int4(4), found.xid8(5)};
   strlcpy(awaited.state, found.text(1), sizeof awaited.state);
@@ -210,10 +206,9 @@ bool none_due(TimestampTz at) {
   return pg::call([at] {
     const char* sql =
         "SELECT FROM outbox._scheduled s WHERE s.publish_at <= $1 AND s.xid <> $2 ORDER BY s.publish_at DESC LIMIT 1";
-    return !pg::has(Feature::scheduled_messages) ||
-           pg::sql(GetLatestSnapshot(), sql, pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(at)),
+    return pg::sql(GetLatestSnapshot(), sql, pg::Value(TIMESTAMPTZOID, TimestampTzGetDatum(at)),
                    U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
-                   .count == 0;
+               .count == 0;
   });
 }
 

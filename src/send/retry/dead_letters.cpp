@@ -5,11 +5,9 @@
 #include <utility>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "send/retry/announce.hpp"
-#include "send/retry/make_dead_functions.hpp"
 #include "send/retry/refusing.hpp"
 #include "send/retry/stored_in.hpp"
 #include "write/enqueue/message.hpp"
@@ -68,7 +66,7 @@ constexpr auto copied = [](const auto& one) { return has_copy(one.topic); };
 Stored store_refused(int32 segment, int32 lane, std::span<const Refused> refused) {
   const bool copies = std::ranges::any_of(refused, copied);
   const pg::Result stored =
-      pg::sql(select_from_make_dead("_make_dead_of_refused($1, $2, $3, $4, $5, $6, $7, $8)"), lane, segment,
+      pg::sql("SELECT * FROM outbox._make_dead_of_refused($1, $2, $3, $4, $5, $6, $7, $8)", lane, segment,
               pg::array(refused, &Refused::id), pg::array(refused, &Refused::xid), pg::array(refused, reason_of),
               pg::array(refused, code_of), pg::array(refused, blocks), copies);
   if (stored.count != refused.size())
@@ -86,7 +84,7 @@ Stored store_parked(int32 segment, int32 lane, std::span<const GivenUp> given_up
   const pg::Value ids = pg::array(given_up, &GivenUp::id);
   Ids rows;
   for (const GivenUp& one : given_up) rows.add(one.id);
-  const pg::Result stored = pg::sql(select_from_make_dead("_make_dead_of_parked($1, $2, $3, $4, $5, $6, $7, $8)"), lane,
+  const pg::Result stored = pg::sql("SELECT * FROM outbox._make_dead_of_parked($1, $2, $3, $4, $5, $6, $7, $8)", lane,
                                     join_with_messages(segment, rows), ids, pg::array(given_up, reason_of),
                                     pg::array(given_up, code_of), pg::array(given_up, blocks), tried, copies);
   if (copies) copy_to_topics(stored);
@@ -103,7 +101,7 @@ Stored store_parked(int32 segment, int32 lane, std::span<const GivenUp> given_up
                  " of topic \"%s\": %s",
                  given_up.front().id, given_up.front().topic.c_str(), given_up.front().cause.reason.c_str()),
        errhint("See outbox.parked_messages for those that are still there.")));
-  const pg::Row dead = pg::sql(select_from_make_dead("_sort_out_parked($1)"), ids)[0];
+  const pg::Row dead = pg::sql("SELECT * FROM outbox._sort_out_parked($1)", ids)[0];
   delete_parked(dead.value(1));
   return summary_of(stored);
 }
@@ -143,11 +141,11 @@ constexpr int most_at_a_time = 1000;
 
 // Server code.
 pg::Result read_exhausted(int32 lane, std::string_view topic) {
-  const char* select = psprintf(
+  const char* select =
       "SELECT p.id, p.segment, h.error_code, h.reason, h.attempts - p.since_attempt, p.key FROM outbox._held_topic h "
       "JOIN outbox._parked p ON p.lane = h.lane AND p.topic = h.topic WHERE h.lane = $1 AND h.topic = $2 "
-      "AND h.attempts - p.since_attempt >= %s ORDER BY p.place LIMIT $4",
-      pg::has(Feature::given_up_places) ? "CASE WHEN p.place <= h.given_up_place THEN 1 ELSE $3 END" : "$3");
+      "AND h.attempts - p.since_attempt >= CASE WHEN p.place <= h.given_up_place THEN 1 ELSE $3 END "
+      "ORDER BY p.place LIMIT $4";
   return pg::sql(select, lane, topic, topic::rule_of(topic).attempts, most_at_a_time);
 }
 

@@ -1,9 +1,5 @@
 -- The worker makes dead letters with these functions (dead_letters.cpp). Each call is for messages of one segment, and names only that
 -- segment's table: a session that waits to drop another segment would hold up whoever touches outbox._message.
---
--- The library also carries this file, for a database whose extension is not updated yet (make_dead_functions.hpp). So the file consists
--- of functions only, which use the tables as version 0.1 has them, call no private function of another file, and have only built-in
--- types in their signatures.
 
 -- The query `failed` gives the columns of a message, and reason, error_code, blocks, attempts and first_failed_at. A message that was
 -- sent again and failed again is the same dead letter; what an operator has corrected stands in its row already.

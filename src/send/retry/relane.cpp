@@ -1,7 +1,6 @@
 #include "send/retry/relane.hpp"
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 
@@ -10,20 +9,19 @@ namespace outbox::retry {
 namespace {
 
 // Server code. $1 old lane, $2 old layout, $3 layout: the lanes of the same Kafka server are taken, or the default one's if that
-// is gone. SQL before 0.7 has no own lanes.
+// is gone.
 const char* with_new_lanes(const char* statement) {
-  const bool has_own_lanes = pg::has(Feature::own_lanes);
-  const char* own_lane =
-      "(SELECT own.lane FROM outbox._own_lanes own WHERE own.layout = $3 AND own.server = t.server "
-      "AND p.topic LIKE own.topics ORDER BY own.rank DESC LIMIT 1)";
   return psprintf(
-      "WITH target AS MATERIALIZED (SELECT n.server, n.lanes FROM outbox.%s n WHERE n.layout = $3 AND n.server IN ('', "
+      "WITH target AS MATERIALIZED (SELECT n.server, n.lanes FROM outbox._shared_lanes n "
+      "WHERE n.layout = $3 AND n.server IN ('', "
       "(SELECT o.server FROM outbox._layout o WHERE o.layout = $2 AND $1 = ANY (o.lanes))) "
       "ORDER BY n.server DESC LIMIT 1), "
       "moved AS (SELECT p.id, p.topic, "
-      "coalesce(%s, t.lanes[outbox._lane_of(p.topic, p.key, p.id, cardinality(t.lanes)) + 1]) AS lane "
+      "coalesce((SELECT own.lane FROM outbox._own_lanes own WHERE own.layout = $3 AND own.server = t.server "
+      "AND p.topic LIKE own.topics ORDER BY own.rank DESC LIMIT 1), "
+      "t.lanes[outbox._lane_of(p.topic, p.key, p.id, cardinality(t.lanes)) + 1]) AS lane "
       "FROM outbox._parked p, target t WHERE p.lane = $1 AND p.layout = $2) %s",
-      has_own_lanes ? "_shared_lanes" : "_layout", has_own_lanes ? own_lane : "NULL", statement);
+      statement);
 }
 
 // Server code. Attempts are counted from the lane's own, so those of messages that come to another one are moved along.

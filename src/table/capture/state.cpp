@@ -1,8 +1,5 @@
 #include "table/capture/state.hpp"
 
-#include <algorithm>
-
-#include "base/pg/feature.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 
 namespace outbox::capture {
@@ -11,13 +8,6 @@ namespace {
 
 pg::Value subjects_of(Cause cause) {
   return {TEXTARRAYOID, text_array(cause.subject ? lappend(NIL, pstrdup(cause.subject)) : NIL), !cause.subject};
-}
-
-// The SQL of 0.4 stores a description. It gets the words of the name, and asks for a repair.
-const char* in_words(Cause cause) {
-  char* words = pstrdup(cause.name);
-  std::replace(words, words + strlen(words), '_', ' ');
-  return cause.subject ? psprintf("%s (%s)", words, cause.subject) : words;
 }
 
 // A restore brings the triggers without any row of ours.
@@ -41,34 +31,23 @@ bool has_any_trigger() {
 
 // SnapshotSelf also shows what was committed while the statement waited for its lock.
 bool is_in_use() {
-  if (!pg::has(Feature::capture_state)) return false;
   for (const char* table : {"_captured", "_captured_schema", "_ended_capture", "_withheld_table"})
     if (pg::has_row(table, SnapshotSelf)) return true;
   return has_any_trigger();
 }
 
 void note_difference(const char* topic, const char* table_name, Cause cause) {
-  if (pg::has(Feature::shapes))
-    call_state("SELECT outbox._note_difference($1, $2, $3, $4)", topic, table_name, cause.name, subjects_of(cause));
-  else if (pg::has(Feature::capture_state))
-    call_state("SELECT outbox._note_difference($1, $2, $3, true)", topic, table_name, in_words(cause));
+  call_state("SELECT outbox._note_difference($1, $2, $3, $4)", topic, table_name, cause.name, subjects_of(cause));
 }
 
 void note_difference(Oid table, Cause cause, bool warns) {
-  if (pg::has(Feature::shapes))
-    call_state("SELECT outbox._differs($1, $2, $3, $4, $5)", pg::oid_value(table), cause.name, subjects_of(cause),
-               pg::oid_value(cause.partition), warns);
-  else
-    call_state("SELECT outbox._differs($1, $2, true, NULL, $3)", pg::oid_value(table), in_words(cause), warns);
+  call_state("SELECT outbox._differs($1, $2, $3, $4, $5)", pg::oid_value(table), cause.name, subjects_of(cause),
+             pg::oid_value(cause.partition), warns);
 }
 
 void note_causes(Oid table, List* known, bool warns) {
-  if (!pg::has(Feature::capture_state)) return;
-  constexpr const char* of_0_4 =
-      "SELECT outbox._differs($1, cause, true, NULL, $3) FROM pg_catalog.unnest(outbox._causes_of($1)) cause "
-      "WHERE cause OPERATOR(pg_catalog.<>) ALL ($2)";
-  call_state(pg::has(Feature::shapes) ? "SELECT outbox._note_causes($1, $2, $3)" : of_0_4, pg::oid_value(table),
-             pg::Value(TEXTARRAYOID, text_array(known)), warns);
+  call_state("SELECT outbox._note_causes($1, $2, $3)", pg::oid_value(table), pg::Value(TEXTARRAYOID, text_array(known)),
+             warns);
 }
 
 }  // namespace outbox::capture

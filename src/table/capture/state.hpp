@@ -1,7 +1,6 @@
 // The way from C++ to the SQL of problem/. Server code.
 #pragma once
 
-#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
 #include "table/capture/define/definition.hpp"
@@ -32,8 +31,7 @@ void note_causes(Oid table, List* known = NIL, bool warns = false);
 
 // False if the table has no problem.
 inline bool warn_of_problem(Oid table) {
-  return pg::has(Feature::capture_state) &&
-         call_state("SELECT outbox._warn_of_capture($1)", pg::oid_value(table))[0].boolean(1);
+  return call_state("SELECT outbox._warn_of_capture($1)", pg::oid_value(table))[0].boolean(1);
 }
 
 }  // namespace outbox::capture

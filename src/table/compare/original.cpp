@@ -3,7 +3,6 @@
 #include <array>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
 #include "table/capture/send/headers.hpp"
 #include "table/capture/send/send.hpp"
@@ -24,22 +23,21 @@ const char* quoted_name(const FormData_pg_attribute* column) {
 // Server code.
 bool has_default(Oid table, const char* column) {
   constexpr const char* select = "SELECT FROM outbox._defaulted_columns WHERE source = $1 AND name = quote_ident($2)";
-  return pg::has(Feature::shapes) && capture::call_state(select, pg::oid_value(table), column).count > 0;
+  return capture::call_state(select, pg::oid_value(table), column).count > 0;
 }
 
 // Server code.
 std::int64_t rows_since_ms(Oid table) {
   constexpr const char* select =
       "SELECT pg_catalog.max(time_ms) FROM outbox._rows_since WHERE source OPERATOR(pg_catalog.=) $1";
-  return pg::has(Feature::copy_gate) ? capture::call_state(select, pg::oid_value(table))[0].int8(1) : 0;
+  return capture::call_state(select, pg::oid_value(table))[0].int8(1);
 }
 
 // Server code.
 const char* description_to_read_by(Oid table) {
   constexpr const char* select =
       "SELECT description FROM outbox._unrewritten_tables WHERE source OPERATOR(pg_catalog.=) $1";
-  const pg::Result rows =
-      pg::has(Feature::copy_gate) ? capture::call_state(select, pg::oid_value(table)) : pg::Result{};
+  const pg::Result rows = capture::call_state(select, pg::oid_value(table));
   return rows.count > 0 ? pg::in_utf8(rows[0].text(1)) : "";
 }
 

@@ -1,6 +1,5 @@
 // outbox.verify_table(). Server code.
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "table/capture/state.hpp"
 #include "table/compare/tally.hpp"
 
@@ -22,7 +21,7 @@ Datum verify_table(PG_FUNCTION_ARGS) {
     static_cast<Tally*>(to)->add(found.kind, found.key);
   };
   const int64 rows = find_differences(PG_GETARG_OID(0), add, &tally).rows;
-  if (tally.is_empty() && !XactReadOnly && pg::has(Feature::copy_gate))
+  if (tally.is_empty() && !XactReadOnly)
     capture::call_state("SELECT outbox._remember_equality($1)", pg::oid_value(PG_GETARG_OID(0)));
   return tally.result(fcinfo, rows);
 }

@@ -1,6 +1,5 @@
 // outbox.mirror() and outbox.unmirror(), for a table or a schema. Server code.
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "receive/call/caller.hpp"
 
 namespace outbox::mirror {
@@ -36,10 +35,8 @@ void move_sequence(const pg::Row& move) {
   if (moved > 0) ereport(NOTICE, (errmsg("moved sequence %s past the rows of its table", move.text(sequence))));
 }
 
-// The SQL of 0.4 moves no sequences.
 Datum end_mirrors(const char* sql, const char* moves_sql, const pg::Value& which) {
-  pg::Result moves;
-  if (pg::has(Feature::mirror_problems)) moves = pg::as_owner([&] { return pg::sql(moves_sql, which); });
+  const pg::Result moves = pg::as_owner([&] { return pg::sql(moves_sql, which); });
   consume::for_caller(sql, which);
   for (const pg::Row& move : moves) move_sequence(move);
   PG_RETURN_VOID();

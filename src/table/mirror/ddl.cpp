@@ -1,6 +1,5 @@
 #include "table/mirror/ddl.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
 
@@ -14,7 +13,7 @@ bool may_be_mirrored(Oid table) {
   const char kind = get_rel_relkind(table);
   return (kind == RELKIND_RELATION || kind == RELKIND_PARTITIONED_TABLE) &&
          get_rel_persistence(table) == RELPERSISTENCE_PERMANENT && get_rel_namespace(table) != pg::schema_oid() &&
-         pg::has(Feature::mirror_problems) && OidIsValid(pg::extension_oid()) && pg::has_row("_mirror", SnapshotSelf);
+         OidIsValid(pg::extension_oid()) && pg::has_row("_mirror", SnapshotSelf);
 }
 
 // IsA() and castNode() would mean the Node of this namespace.

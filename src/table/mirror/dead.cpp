@@ -1,7 +1,6 @@
 #include "table/mirror/dead.hpp"
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
 #include "receive/fetch/arguments.hpp"
 #include "table/mirror/key_text.hpp"
@@ -38,10 +37,8 @@ std::vector<Input> inputs_in(const pg::Result& rows) {
     Input& input =
         inputs.emplace_back(Input{row.int4(partition_at), row.int8(offset_at), bytes(key_at), bytes(payload_at),
                                   bytes(op_at).value_or(""), false, row.value(id_at), row.int8(failed_at)});
-    if (pg::call([] { return pg::has(Feature::mirror_problems); })) {
-      input.json_nulls = bytes(nulls_at).value_or("");
-      input.key_hash = bytes(hash_at).value_or("");
-    }
+    input.json_nulls = bytes(nulls_at).value_or("");
+    input.key_hash = bytes(hash_at).value_or("");
     input.is_overtaken = !row.is_null(overwritten_at);
     if (!input.is_overtaken) continue;
     ArrayType* numbers = pg::call([&row] { return DatumGetArrayTypeP(row.datum(overwritten_at, INT2ARRAYOID)); });

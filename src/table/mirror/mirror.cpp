@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "receive/call/hold.hpp"
 #include "receive/fetch/arguments.hpp"
@@ -189,8 +188,7 @@ bool Mirror::awaits_description(std::span<Input> rest, const ErrorData& misfit) 
   enum : int { early_from = 1, is_overdue };
   const pg::Row answer = pg::call([&] { return ask(target_.subscription, rest[0].time_ms)[0]; });
   const bool has_limit = !target_.appends() || misfit.sqlerrcode != ERRCODE_UNDEFINED_COLUMN;
-  const bool gives_up =
-      has_limit && pg::call([] { return pg::has(Feature::overdue_descriptions); }) && answer.boolean(is_overdue);
+  const bool gives_up = has_limit && answer.boolean(is_overdue);
   const std::span<Input> answered = gives_up && target_.appends() ? rest.first(1) : rest;
   for (Input& input : answered)
     input.may_be_early &= !gives_up && !answer.is_null(early_from) && input.time_ms >= answer.int8(early_from);

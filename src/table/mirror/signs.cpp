@@ -44,7 +44,6 @@ void ask_for_fields(std::span<Input> inputs) {
 void note_signs(const Target& target, std::span<const Input> applied, const ChangeReader& reader) {
   static pg::Statement note{"SELECT outbox._note_origins($1, $2), outbox._note_fields($1, $3, $4)"};
   constexpr std::size_t most_origins = 100;
-  if (!target.keeps_problems) return;
   std::vector<std::string> origins;
   for (const Input& input : applied)
     if (!input.is_obsolete && origins.size() < most_origins && std::ranges::count(origins, input.origin) == 0 &&
@@ -59,7 +58,6 @@ void note_signs(const Target& target, std::span<const Input> applied, const Chan
 }
 
 void note_rounding(const Target& target, const ChangeReader& reader) {
-  if (!target.keeps_problems) return;
   for (const int column : reader.rounded) note_cause(target, "rounded", target.columns[column].name());
 }
 

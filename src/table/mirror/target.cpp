@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
 #include "table/mirror/plain_values.hpp"
 
@@ -90,22 +89,18 @@ Target::Target(const char* subscription, LOCKMODE mode) : subscription(subscript
   as_replica = row.boolean(replica_at);
   has_dead = row.boolean(dead_at);
   has_conflicts = row.boolean(conflicts_at);
-  keeps_problems = pg::call([] { return pg::has(Feature::mirror_problems); });
-  if (keeps_problems) {
-    has_due = row.boolean(due_at);
-    partitions = row.int4(partitions_at);
-    date_style = pg::call([&row] { return iso_date_style(row.text(date_style_at)); });
-    if (!row.is_null(rows_since_at)) rows_since_ms = row.int8(rows_since_at);
-  }
+  has_due = row.boolean(due_at);
+  partitions = row.int4(partitions_at);
+  date_style = pg::call([&row] { return iso_date_style(row.text(date_style_at)); });
+  if (!row.is_null(rows_since_at)) rows_since_ms = row.int8(rows_since_at);
   const std::span<Datum> former_names = pg::call([&row] { return elements_of(row, former_names_at); });
   const std::span<Datum> former_columns = pg::call([&row] { return elements_of(row, former_columns_at); });
   for (std::size_t i = 0; i < former_names.size(); i++)
     by_field_.emplace(pg::call([&] { return pg::in_utf8(TextDatumGetCString(former_names[i])); }),
                       DatumGetInt16(former_columns[i]) - 1);
-  if (keeps_problems)
-    for (const Datum number : pg::call([&row] { return elements_of(row, own_columns_at); }))
-      leave_alone(DatumGetInt16(number) - 1);
-  if (pg::call([] { return pg::has(Feature::copy_gate); })) read_description(row);
+  for (const Datum number : pg::call([&row] { return elements_of(row, own_columns_at); }))
+    leave_alone(DatumGetInt16(number) - 1);
+  read_description(row);
 
   std::vector<int> wanted;
   for (const Datum number : pg::call([&row] { return elements_of(row, key_at); }))

@@ -71,7 +71,6 @@ struct Target {
   bool has_due = false;                    // dead records that were not tried since the table was altered
   bool skips_equal = false;                // an UPDATE leaves out the rows that would stay as they are
   bool keeps_plans = false;                // see plans.hpp
-  bool keeps_problems = false;             // false until the extension is updated to 0.5
   int partitions = 0;                      // of the topic
   std::int64_t rows_since_ms = INT64_MIN;  // older records are skipped, see table/follow/README.md
   const char* date_style = "ISO, MDY";

@@ -1,6 +1,5 @@
 // What is refused at once, before anything is written. Server code.
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
 #include "base/pg/text.hpp"
@@ -107,7 +106,7 @@ const char* why_too_large(const Message& message) {
 }
 
 bool is_reserved(std::string_view topic) {
-  return topic.ends_with("._tables") && pg::has(Feature::followed_schemas) &&
+  return topic.ends_with("._tables") &&
          pg::as_owner([=] { return pg::sql(GetLatestSnapshot(), table_hooks::find_reserved_topic, topic).count > 0; });
 }
 

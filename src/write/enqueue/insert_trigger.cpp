@@ -40,7 +40,7 @@ Field text_or_bytes(const NewRow& row, const char* text_name, const char* bytes_
 
 void refuse_columns_of_ours(const NewRow& row) {
   for (const char* name : {"enqueued_at", "lane", "state", "kafka_partition", "kafka_offset", "payload_removed"}) {
-    if (get_attnum(row.view, name) <= 0 || row.field(name).null) continue;
+    if (row.field(name).null) continue;
     ereport(ERROR, (errcode(ERRCODE_GENERATED_ALWAYS),
                     errmsg("cannot insert a value into column \"%s\" of outbox.messages", name),
                     errdetail("The column is filled by the extension."),
@@ -50,13 +50,11 @@ void refuse_columns_of_ours(const NewRow& row) {
 
 HeapTuple filled_in(const NewRow& row, const Stamp& place) {
   int columns[] = {row.column("message_id"), row.column("enqueued_at"), row.column("lane"), row.column("state"),
-                   get_attnum(row.view, "payload_removed")};
+                   row.column("payload_removed")};
   Datum values[] = {UUIDPGetDatum(place.message_id), TimestampTzGetDatum(place.enqueued_at), Int32GetDatum(place.lane),
                     CStringGetTextDatum("pending"), BoolGetDatum(false)};
   bool nulls[lengthof(columns)] = {};
-  // The view of 0.3 lacks the last one.
-  const int count = static_cast<int>(lengthof(columns)) - (columns[lengthof(columns) - 1] > 0 ? 0 : 1);
-  return heap_modify_tuple_by_cols(row.tuple, row.desc, count, columns, values, nulls);
+  return heap_modify_tuple_by_cols(row.tuple, row.desc, lengthof(columns), columns, values, nulls);
 }
 
 // A repeat is not written. It counts as an inserted row all the same, since an ORM takes any other count for a failure.

@@ -2,7 +2,6 @@
 // caller's transaction. Where no maintenance process deletes the old keys, each call deletes a few, so neither needs one. Server code.
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
@@ -31,14 +30,13 @@ struct Keys {
 Keys dedup_keys{'d', &settings::dedup_retention};
 Keys consumed_ids{'c', &settings::inbox_retention};
 
-// Maintenance does no work before outbox.adopt(), while outbox.enabled is off, or after an error of its own. With the
-// SQL of 0.2 it has no function that deletes keys.
+// Maintenance does no work before outbox.adopt(), while outbox.enabled is off, or after an error of its own.
 bool maintenance_forgets_keys() {
   using shared::WorkerState;
   shared::Database* database = shared::find(MyDatabaseId);
   if (!database) return false;
   shared::Worker* maintenance = shared::worker_at(database, shared::place_of(shared::Role::maintenance));
-  if (pg_atomic_read_u32(&maintenance->pid) == 0 || !pg::has(Feature::key_expiry)) return false;
+  if (pg_atomic_read_u32(&maintenance->pid) == 0) return false;
   LWLockAcquire(shared::get()->lock, LW_SHARED);
   const WorkerState state = maintenance->state;
   const Code code = maintenance->code;
@@ -132,7 +130,6 @@ Datum consume_once(PG_FUNCTION_ARGS) {
 }  // namespace
 
 pg_uuid_t* deduplicate(Datum topic, Datum dedup_key, pg_uuid_t* message_id) {
-  if (!pg::has(Feature::deduplication)) pg::refuse_before_update("dedup_key");
   const Datum key = checked({dedup_key, false}, "dedup_key", longest_key, "Pass NULL for a message without one.");
   const Seen seen = remember(&dedup_keys, topic, key, message_id);
   return seen.before ? seen.message_id : nullptr;
@@ -140,7 +137,6 @@ pg_uuid_t* deduplicate(Datum topic, Datum dedup_key, pg_uuid_t* message_id) {
 
 bool take_given_id(Datum topic, const Stamp& place) {
   static pg::Statement take{"SELECT outbox._take_id($1, $2, $3, $4, $5)"};
-  if (!pg::has(Feature::given_ids)) pg::refuse_before_update("message_id");
   const TimestampTz since = GetCurrentTimestamp() - settings::dedup_retention * USECS_PER_SEC;
   const pg::Row taken = pg::as_owner([&] {
     return take(pg::Value(UUIDOID, UUIDPGetDatum(place.message_id)), pg::Value(TEXTOID, topic), place.id, place.segment,

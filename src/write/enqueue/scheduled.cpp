@@ -1,13 +1,11 @@
 // A message with publish_at: it is written into outbox._scheduled, and the worker hears of its time at commit. Server code.
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "write/enqueue/message.hpp"
 
 namespace outbox::enqueue {
 
 void schedule(const Message& message, const Stamp& place, TimestampTz publish_at, Field dedup_key) {
-  if (!pg::has(Feature::scheduled_messages)) pg::refuse_before_update("publish_at");
   Relation table = table_open(pg::relation_oid("_scheduled"), RowExclusiveLock);
   pg::require_columns(
       table,

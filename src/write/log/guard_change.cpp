@@ -5,7 +5,6 @@
 #include <string_view>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "settings.hpp"
 
@@ -119,7 +118,7 @@ void guard_view(const Query* query) {
   if (query->commandType != CMD_DELETE && query->commandType != CMD_UPDATE) return;
   const RangeTblEntry* target = list_nth_node(RangeTblEntry, query->rtable, query->resultRelation - 1);
   if (target->relkind != RELKIND_VIEW || target->relid != pg::relation_oid("messages")) return;
-  if (!pg::has(Feature::withdrawals)) return;  // the SQL of 0.6, or somebody else's schema
+  if (!OidIsValid(pg::extension_oid())) return;  // somebody else's schema
   ereport(ERROR,
           (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
            errmsg("cannot %s view \"messages\"", query->commandType == CMD_DELETE ? "delete from" : "update"),

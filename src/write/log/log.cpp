@@ -4,7 +4,6 @@
 #include <span>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/shared/shared.hpp"
@@ -99,14 +98,13 @@ void apply_events(Log* log, Relation relation, Snapshot snapshot) {
 }
 
 void leave_out_gone(Log* log) {
-  const bool can_index = pg::has(Feature::search_indexes);
   int kept = 0;
   for (int i = 0; i < log->count; i++) {
     Entry entry = log->entries[i];
     if (entry.row.generation == gone) continue;
     entry.messages = pg::leaf_oid("_message", entry.row.segment);
     entry.progress = pg::leaf_oid("_progress", entry.row.segment);
-    entry.lacks_indexes = can_index && OidIsValid(entry.messages) && !OidIsValid(index_of_keys(entry.row.segment));
+    entry.lacks_indexes = OidIsValid(entry.messages) && !OidIsValid(index_of_keys(entry.row.segment));
     log->entries[kept++] = entry;
   }
   log->count = kept;
@@ -169,15 +167,13 @@ bool relay_may_need_released() {
 }  // namespace
 
 void forget(const Log& log) {
-  // A parked message outlives its segment. The SQL of 0.1 has neither table.
-  if (log.count > 0 && pg::has(Feature::scheduled_messages)) {
+  // A parked message outlives its segment.
+  if (log.count > 0) {
     pg::sql(
         "DELETE FROM outbox._released r WHERE r.segment < $1 AND $2 "
         "AND NOT EXISTS (SELECT FROM outbox._parked p WHERE p.id = r.id OFFSET 0)",
         log.entries[0].row.segment, !relay_may_need_released());
-    pg::sql(pg::has(Feature::missing_acks) ? "SELECT outbox._forget_acks($1)"
-                                           : "DELETE FROM outbox._ack a WHERE a.segment < $1",
-            log.entries[0].row.segment);
+    pg::sql("SELECT outbox._forget_acks($1)", log.entries[0].row.segment);
   }
   const pg::Value numbers = pg::array(std::span(log.gone, log.gone_count));
   pg::sql("DELETE FROM outbox._segment WHERE segment = ANY ($1)", numbers);

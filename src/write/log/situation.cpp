@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "settings.hpp"
 #include "version.hpp"
@@ -26,7 +25,6 @@ const char* missing_part() {
 }  // namespace
 
 Catalogs read_catalogs() {
-  pg::remember_features();
   Catalogs found;
   const char* version = pg::extension_version();
   found.extension = version != nullptr;

@@ -3,7 +3,6 @@
 #include <array>
 #include <map>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/invalidation.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/role.hpp"
@@ -58,25 +57,24 @@ void change_cache(F&& change) {
 }
 
 void add_setting(const pg::Row& row) {
-  const bool has_types = pg::has(Feature::schema_types);
   const std::string_view topic = row.bytes(1);
   const Part part = row.bytes(2) == "key" ? Part::key : Part::value;
   const int32 id = row.int4(4);
-  const std::string_view type = has_types ? row.bytes(6) : "";
-  const std::string_view message = has_types ? row.bytes(7) : "";
-  const bool ignores_ce_type = pg::has(Feature::ignored_ce_type) ? row.boolean(8) : !pg::has(Feature::ce_type);
+  const std::string_view type = row.bytes(6);
+  const std::string_view message = row.bytes(7);
+  const bool ignores_ce_type = row.boolean(8);
   change_cache([=] {
     cache->topics[std::string(topic)][static_cast<int>(part)][std::string(type)] = {id, std::string(message),
                                                                                     ignores_ce_type};
   });
 }
 
-// False: the SQL of an earlier version has no schemas.
+// False without the extension.
 bool load() {
   AcceptInvalidationMessages();
   if (loaded == changes) return true;
   const uint64 seen = changes;
-  if (!pg::has(Feature::schemas) || !OidIsValid(pg::extension_oid())) return false;
+  if (!OidIsValid(pg::extension_oid())) return false;
   watched = pg::relation_oid("_topic_schema");
   watched_schemas = pg::relation_oid("_schema");
   change_cache([] { *cache = {}; });

@@ -10,7 +10,6 @@ namespace outbox::schema {
 
 namespace {
 
-// The SQL of 0.3 passes only the first four, and itself makes the topic use the schema.
 enum Argument : std::uint8_t {
   topic_arg,
   part_arg,
@@ -137,17 +136,16 @@ std::string to_utf8(const char* text) {
 }
 
 Datum ask_registry(PG_FUNCTION_ARGS) {
+  if (PG_NARGS() <= is_migration_arg) pg::raise_bug("outbox._ask_registry() takes eight arguments");
   const auto argument = [fcinfo](int n) {
-    return pg::call([=]() -> const char* {
-      return n >= PG_NARGS() || PG_ARGISNULL(n) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(n));
-    });
+    return pg::call([=]() -> const char* { return PG_ARGISNULL(n) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(n)); });
   };
   const auto utf8 = [&](int n) { return to_utf8(argument(n)); };
   const char* topic = argument(topic_arg);
   const char* part = argument(part_arg);
   const char* header = argument(type_arg);
   const Registry registry = registry_of(topic);
-  const std::string earlier = PG_NARGS() > type_arg ? earlier_message(topic, part, header) : "";
+  const std::string earlier = earlier_message(topic, part, header);
   const std::string type = utf8(type_arg);
   const std::string message = utf8(message_arg);
   const std::string kind = utf8(kind_arg);
@@ -159,7 +157,7 @@ Datum ask_registry(PG_FUNCTION_ARGS) {
       given.type.empty() ? message : check(given, binding_for(given, type, message, earlier).message);
   std::string subject = utf8(subject_arg);
   if (subject.empty()) subject = utf8(topic_arg) + "-" + (type.empty() ? utf8(part_arg) : name.empty() ? type : name);
-  const bool is_derived = PG_NARGS() > is_migration_arg && !PG_ARGISNULL(is_migration_arg);
+  const bool is_derived = !PG_ARGISNULL(is_migration_arg);
   const RegisteredSchema found =
       fetch(registry, subject, given, is_derived ? std::optional(PG_GETARG_BOOL(is_migration_arg)) : std::nullopt);
   if (!kind.empty() && found.type != kind)
@@ -168,8 +166,7 @@ Datum ask_registry(PG_FUNCTION_ARGS) {
   const Binding bound = binding_for(found, type, message, earlier);
   const std::string taken = check(found, bound.message);
   store(found, registry.url(), topic, (std::string(part) + header).c_str());
-  if (PG_NARGS() > type_arg)
-    pg::call([&] { use(topic, part, subject.c_str(), found.id, header, bound, taken.c_str()); });
+  pg::call([&] { use(topic, part, subject.c_str(), found.id, header, bound, taken.c_str()); });
   PG_RETURN_INT32(found.id);
 }
 

@@ -15,9 +15,6 @@ FAULTS = [
     ("send/publish/send.cpp", '#include "base/pg/sql.hpp"', "may include only"),
     ("table/mirror/ddl.cpp", '#include "fmgr.h"', "is a header of the server"),
     ("launcher/probe.cpp", '#include "send/deliver/pace.hpp"', "is included outside of send/deliver/"),
-    ("send/retry/park.cpp", 'bool is_new = OidIsValid(pg::relation_oid("_withdrawn"));', "ask pg::has()"),
-    ("send/retry/write.cpp", "bool is_new = row.desc->natts > 3;", "ask pg::has()"),
-    ("send/retry/parked.cpp", "auto version = pg::extension_version();", "ask pg::has()"),
     ("order.toml", '"write/log"._copies = "It was needed once."', "no longer needs the exception _copies"),
 ]
 

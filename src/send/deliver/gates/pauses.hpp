@@ -40,7 +40,7 @@ class Pauses {
   [[nodiscard]] bool matches(std::string_view topic) const;
 
   Oid of_database_ = InvalidOid;
-  Oid of_topics_ = InvalidOid;  // The SQL of 0.6 has no such table.
+  Oid of_topics_ = InvalidOid;
   Version version_;
   bool are_outdated_ = false;
   std::set<std::string, std::less<>> names_;

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <vector>
 
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
@@ -13,10 +12,9 @@ namespace outbox::deliver {
 using namespace std::chrono_literals;
 
 void Withdrawals::reload(bool has_lanes, bool any_pause) {
-  const bool has_table = has_lanes && pg::call([] { return pg::has(Feature::withdrawals); });
-  any_ = has_table && pg::call([] { return pg::has_row("_withdrawn"); });
-  may_get_more_ = has_table && any_pause;
-  checks_ = has_table && (checks_ || any_ || may_get_more_);
+  any_ = has_lanes && pg::call([] { return pg::has_row("_withdrawn"); });
+  may_get_more_ = has_lanes && any_pause;
+  checks_ = has_lanes && (checks_ || any_ || may_get_more_);
   for (const auto& batch : in_flight_.batches()) batch->is_checked = false;
   between_passes_ = shortest_rest;
   forget_at_ = std::min(forget_at_, Clock::now() + shortest_rest);

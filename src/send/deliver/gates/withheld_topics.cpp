@@ -1,7 +1,6 @@
 #include "send/deliver/gates/withheld_topics.hpp"
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "table_hooks.hpp"
 
@@ -11,7 +10,6 @@ namespace {
 
 // Server code. Returns topics and their reasons in turns.
 List* scan_withheld(Snapshot snapshot) {
-  if (!pg::has(Feature::followed_schemas)) return NIL;
   Relation table = pg::try_open(pg::relation_oid(table_hooks::withheld_topics), AccessShareLock);
   if (!table) return NIL;
   pg::require_columns(table, {TEXTOID, TEXTOID}, 2);

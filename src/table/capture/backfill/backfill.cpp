@@ -2,7 +2,6 @@
 #include "base/citus/citus.hpp"
 #include "base/net/heap.hpp"
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "table/capture/backfill/chunk.hpp"
 #include "table/capture/backfill/steps.hpp"
 #include "table/capture/state.hpp"
@@ -42,10 +41,8 @@ class Backfill {
   void tell_end() const {
     const auto rows = static_cast<long long>(progress_.rows);
     const pg::Result capture =
-        pg::has(Feature::capture_state)
-            ? call_state("SELECT c.source, c.topic FROM outbox._captures c WHERE c.source = outbox._captured_table($1)",
-                         pg::oid_value(table_))
-            : pg::Result{};
+        call_state("SELECT c.source, c.topic FROM outbox._captures c WHERE c.source = outbox._captured_table($1)",
+                   pg::oid_value(table_));
     const bool has_left = capture.count == 0 || !awaits_kafka_ || await_outcomes(capture[0].text(2));
     if (capture.count > 0 && warn_of_problem(capture[0].oid(1)))
       ereport(NOTICE, (errmsg("backfill of %s has ended after %lld rows, and the table has a problem", name_, rows)));

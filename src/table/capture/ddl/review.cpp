@@ -1,8 +1,6 @@
 // After a statement: stores what it has done to each capture that watch.hpp has noted, and warns. Server code.
-#include "base/pg/feature.hpp"
 #include "table/capture/attempt.hpp"
 #include "table/capture/ddl/conversions.hpp"
-#include "table/capture/ddl/sql_0_4.hpp"
 #include "table/capture/define/condition.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "table/capture/define/triggers.hpp"
@@ -118,11 +116,10 @@ struct Review {
     });
   }
 
-  List* remember(const Definition& definition, const char* condition, List* gone_columns) const {
-    return strings_in(call_state("SELECT outbox._remember_capture($1, $2, $3, $4, $5, $6)", pg::oid_value(oid),
-                                 before.schema, before.relname, pg::Value(BYTEAOID, to_bytes(definition)), condition,
-                                 pg::Value(TEXTARRAYOID, text_array(gone_columns)))[0]
-                          .datum(1, TEXTARRAYOID));
+  void remember(const Definition& definition, const char* condition, List* gone_columns) const {
+    call_state("SELECT outbox._remember_capture($1, $2, $3, $4, $5, $6)", pg::oid_value(oid), before.schema,
+               before.relname, pg::Value(BYTEAOID, to_bytes(definition)), condition,
+               pg::Value(TEXTARRAYOID, text_array(gone_columns)));
   }
 
   // False if the row trigger is lost.
@@ -140,7 +137,7 @@ struct Review {
   void compare_with(Relation table, const Definition& now) const {
     Node* found = find_condition(table, now, watch.function);
     const char* condition = found ? condition_text(table, found) : nullptr;
-    List* former_columns = remember(now, condition ? condition : before.condition, gone_columns(before, table));
+    remember(now, condition ? condition : before.condition, gone_columns(before, table));
     if (now.key && is_complete(table, now, watch.function)) tell_of_dropped_columns(before, table);
     const bool excludes_more = is_migration() && list_length(now.renamed) != list_length(before.definition.renamed);
     if (now.format == Format::avro && (excludes_more || has_other_columns(before, table))) make_schema_due(now);
@@ -149,10 +146,6 @@ struct Review {
       leave_schemas(before.definition);
     } else if (before.shape) {
       compare_shapes(condition);
-    } else if (!pg::has(Feature::shapes) && now.key) {
-      const bool has_other_condition = condition && before.condition && strcmp(condition, before.condition) != 0;
-      if ((has_other_condition || may_have_changed_rows(before, table, now, former_columns)) && has_rows(table))
-        differs({"it was changed before the extension was updated"});
     }
   }
 
@@ -193,15 +186,6 @@ struct Review {
   }
 };
 
-// The SQL of 0.3 can show no difference, so there a statement that would end all messages is refused.
-void guard_without_state(const Watch& watch, const Before& before) {
-  const bool alters = watch.statement && IsA(watch.statement, AlterTableStmt);
-  if (!alters || !before.columns) return;
-  Relation table = table_open(before.definition.table, NoLock);
-  require_complete(table, before.definition, watch.function);
-  table_close(table, NoLock);
-}
-
 }  // namespace
 
 // A statement that is CONCURRENTLY has ended its snapshot.
@@ -210,13 +194,8 @@ void review(Watch& watch) {
   CommandCounterIncrement();
   if (trigger_function() != watch.function) return;
   PushActiveSnapshot(GetTransactionSnapshot());
-  for (int i = 0; i < list_length(watch.captures); i++) {
-    const auto& before = *static_cast<Before*>(list_nth(watch.captures, i));
-    if (pg::has(Feature::capture_state))
-      Review{watch, before}.run();
-    else
-      guard_without_state(watch, before);
-  }
+  for (int i = 0; i < list_length(watch.captures); i++)
+    Review{watch, *static_cast<Before*>(list_nth(watch.captures, i))}.run();
   PopActiveSnapshot();
 }
 

@@ -7,7 +7,6 @@
 #include "table/capture/state.hpp"
 
 #include <algorithm>
-#include "base/pg/feature.hpp"
 
 namespace outbox::capture {
 
@@ -111,7 +110,6 @@ Oid partition_in(const AlterTableStmt& alter, AlterTableType type) {
 void before_attach(Oid attached, Relation parent, const Before& before) {
   LockRelationOid(attached, AccessExclusiveLock);
   refuse_secret_partition(attached, parent, before.definition);
-  if (!pg::has(Feature::capture_state)) return;
   List* captured = captured_members(attached, AccessExclusiveLock);
   for (int i = 0; i < list_length(captured); i++)
     absorb_capture(list_nth_oid(captured, i), before.definition, before.condition);
@@ -125,8 +123,7 @@ void before_alter(const AlterTableStmt& alter) {
              [&alter](Relation table, Before& before) {
                if (const Oid attached = partition_in(alter, AT_AttachPartition); OidIsValid(attached))
                  before_attach(attached, table, before);
-               if (before.lost_condition || !pg::has(Feature::capture_state) || !is_held_by_condition(alter, before))
-                 return;
+               if (before.lost_condition || !is_held_by_condition(alter, before)) return;
                require_right_on_trigger(table);
                before.lost_condition = true;
                drop_trigger(RelationGetRelid(table), TriggerNames(triggers_of(table, trigger_function())).condition);
@@ -143,8 +140,7 @@ void before_create_trigger(const CreateTrigStmt& create) {
     List* arguments = NIL;
     for (int i = 0; i < list_length(create.args); i++) arguments = lappend(arguments, strVal(list_nth(create.args, i)));
     const Definition definition = from_arguments(table, arguments);
-    if (const int64 shard = citus::shard_number(create.trigname);
-        shard != 0 && definition.key && pg::has(Feature::capture_state))
+    if (const int64 shard = citus::shard_number(create.trigname); shard != 0 && definition.key)
       call_state("SELECT outbox._note_new_shard($1, $2, $3)", pg::oid_value(table), shard, definition.topic);
   }
   if (!create.replace || !has_triggers(table) || pg_class_aclcheck(table, GetUserId(), ACL_TRIGGER) != ACLCHECK_OK)
@@ -256,8 +252,7 @@ void follow_defaults(const AlterTableStmt& alter) {
   for (int i = 0; i < list_length(alter.cmds); i++) {
     const AlterTableCmd* command = list_nth_node(AlterTableCmd, alter.cmds, i);
     if (command->subtype != AT_ColumnDefault || !command->def) continue;
-    if (const Oid table = own_table(alter.relation);
-        OidIsValid(table) && has_row_trigger(table) && pg::has(Feature::shapes))
+    if (const Oid table = own_table(alter.relation); OidIsValid(table) && has_row_trigger(table))
       call_state("SELECT outbox._after_new_default($1, $2)", pg::oid_value(table), command->name);
   }
 }

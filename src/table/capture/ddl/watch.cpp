@@ -4,7 +4,6 @@
 
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "table/capture/define/condition.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "table/capture/own_rows.hpp"
@@ -32,7 +31,7 @@ Before* note_anew(Relation table, const Definition& definition, Reads reads) {
   before->relname = get_rel_name(definition.table);
   if (Node* condition = find_condition(table, definition, current->function))
     before->condition = condition_text(table, condition);
-  if ((reads == Reads::causes || reads == Reads::causes_and_shape) && pg::has(Feature::capture_state))
+  if (reads == Reads::causes || reads == Reads::causes_and_shape)
     before->causes = strings_in(
         call_state("SELECT outbox._causes_of($1)", pg::oid_value(definition.table))[0].datum(1, TEXTARRAYOID));
   current->captures = lappend(current->captures, before);
@@ -40,13 +39,11 @@ Before* note_anew(Relation table, const Definition& definition, Reads reads) {
 }
 
 void note_columns(Relation table, Before& before, Reads reads) {
-  if ((reads == Reads::shape || reads == Reads::causes_and_shape) && pg::has(Feature::shapes))
+  if (reads == Reads::shape || reads == Reads::causes_and_shape)
     before.shape = shape_of(before.definition.table, before.condition);
   before.columns = CreateTupleDescCopy(RelationGetDescr(table));
   if (Node* condition = find_condition(table, before.definition, current->function))
     pull_varattnos(condition, PRS2_NEW_VARNO, &before.condition_columns);
-  if (List* leaves = leaves_of(table, NoLock)) before.leaf = linitial_oid(leaves);
-  before.file = file_of(before.leaf);
 }
 
 // The statement takes that lock next, or has it.
@@ -150,14 +147,6 @@ bool has_rows(Relation table) {
     table_close(leaf, NoLock);
   }
   return found;
-}
-
-Oid file_of(Oid table) {
-  HeapTuple tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(table));
-  if (!HeapTupleIsValid(tuple)) return InvalidOid;
-  const Oid file = reinterpret_cast<Form_pg_class>(GETSTRUCT(tuple))->relfilenode;
-  ReleaseSysCache(tuple);
-  return file;
 }
 
 namespace {

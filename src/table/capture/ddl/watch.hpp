@@ -18,8 +18,6 @@ struct Before {
   // These are set only if the table itself is touched, and not just a partition.
   TupleDesc columns = nullptr;
   Bitmapset* condition_columns = nullptr;
-  Oid leaf = InvalidOid;  // for sql_0_4.hpp: the table or one of its partitions, and its file
-  Oid file = InvalidOid;
   bool lost_condition = false;  // it was dropped to let ALTER TABLE pass
   bool is_absorbed = false;     // by the capture of its parent (define/triggers.hpp)
 };
@@ -76,6 +74,5 @@ void note_access(ObjectAccessType access, Oid catalog, Oid object, int column);
 
 // Its partitions count, and are locked like a reader would.
 bool has_rows(Relation table);
-Oid file_of(Oid table);
 
 }  // namespace outbox::capture

@@ -1,6 +1,5 @@
 #include "table/capture/define/arguments.hpp"
 
-#include "base/pg/feature.hpp"
 #include "table/capture/define/exclusions.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "table/capture/send/key_index.hpp"
@@ -82,11 +81,6 @@ void require_unique(Relation table, List* key) {
 
 Format format_named(const char* name) {
   const std::optional<Format> format = format_of(name);
-  if (format == Format::avro && !pg::has(Feature::capture_state))
-    ereport(ERROR,
-            (errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("the format \"avro\" needs version 0.4 of the extension"),
-             errdetail("This database has an earlier version of the extension."),
-             errhint("Run: ALTER EXTENSION outbox UPDATE;")));
   if (format) return *format;
   ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("unknown format \"%s\"", name),
                   errdetail("The formats are \"row\", \"debezium\" and \"avro\"."),
@@ -138,7 +132,6 @@ void set_exclude(const Arguments& given, Relation table, Definition& definition)
 
 // A new capture in a followed schema begins as the follower's would. Returns the exclusions that are declared for the table.
 List* take_followed_defaults(Definition& definition) {
-  if (!pg::has(Feature::shapes)) return NIL;
   const pg::Result found = call_state("SELECT * FROM outbox._followed_defaults($1)", pg::oid_value(definition.table));
   if (found.count == 0) return NIL;
   definition.topic = psprintf("%s%s", found[0].text(1), definition.topic);

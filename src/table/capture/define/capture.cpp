@@ -1,6 +1,5 @@
 // outbox.capture(), outbox.uncapture() and outbox.accept_differences(), with the caller's rights. Server code.
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "table/capture/ddl/watch.hpp"
 #include "table/capture/define/arguments.hpp"
@@ -39,8 +38,7 @@ Relation open_table(FunctionCallInfo fcinfo, LOCKMODE mode) {
 }
 
 bool is_in_followed_schema(Oid table) {
-  return pg::has(Feature::shapes) &&
-         call_state("SELECT FROM outbox._followed_defaults($1)", pg::oid_value(table)).count > 0;
+  return call_state("SELECT FROM outbox._followed_defaults($1)", pg::oid_value(table)).count > 0;
 }
 
 // In a followed schema, a partition may have a capture only because it is older than its parent. Elsewhere a person has chosen that.
@@ -76,7 +74,6 @@ struct Remembered {
 };
 
 Remembered remembered_of(Oid table) {
-  if (!pg::has(Feature::capture_state)) return {};
   const pg::Row row = call_state("SELECT * FROM outbox._remembered($1)", pg::oid_value(table))[0];
   if (row.is_null(1)) return {};
   const Definition definition = from_bytes(table, row.datum(1, BYTEAOID));
@@ -157,12 +154,10 @@ void put_triggers(FunctionCallInfo fcinfo, const Arguments& given, Oid function)
   else if (!keeps_condition)
     store_condition(oid, names.condition, condition);
   if (!is_same) call_state("SELECT outbox._forget_backfill($1)", pg::oid_value(oid));
-  if (pg::has(Feature::capture_state))
-    call_state("SELECT outbox._begin_capture($1, $2, $3, $4)", pg::oid_value(oid),
-               pg::Value(BYTEAOID, to_bytes(definition)), text, given.columns != nullptr);
+  call_state("SELECT outbox._begin_capture($1, $2, $3, $4)", pg::oid_value(oid),
+             pg::Value(BYTEAOID, to_bytes(definition)), text, given.columns != nullptr);
   if (given.exclude) allow_columns(definition, present);
-  if (pg::has(Feature::capture_state) && definition.format != Format::avro &&
-      schema::of_topic(definition.topic, schema::Part::value))
+  if (definition.format != Format::avro && schema::of_topic(definition.topic, schema::Part::value))
     call_state("SELECT outbox._warn_of_misfits($1)", definition.topic);
 }
 
@@ -187,9 +182,7 @@ void drop_triggers(FunctionCallInfo fcinfo, Oid function) {
   table_close(table, NoLock);
   keep_exclusions(oid);
   for (const char* name : {names.rows, names.condition, names.truncate}) drop_trigger(oid, name);
-  call_state(
-      pg::has(Feature::capture_state) ? "SELECT outbox._forget_capture($1)" : "SELECT outbox._forget_backfill($1)",
-      pg::oid_value(oid));
+  call_state("SELECT outbox._forget_capture($1)", pg::oid_value(oid));
 }
 
 void end_capture(FunctionCallInfo fcinfo) {
@@ -199,7 +192,6 @@ void end_capture(FunctionCallInfo fcinfo) {
 
 // True if the table is a mirror and nothing else (table/mirror/problem.sql).
 bool accept_for_mirror(FunctionCallInfo fcinfo, Oid function) {
-  if (!pg::has(Feature::shapes)) return false;
   Relation table = open_table(fcinfo, AccessShareLock);
   const bool is_captured = definition_of(table, function).has_value();
   table_close(table, NoLock);
@@ -218,7 +210,7 @@ void accept_differences(FunctionCallInfo fcinfo) {
     (void)note_capture(table, Reads::causes_and_shape);
     table_close(table, NoLock);
   });
-  if (pg::has(Feature::shapes)) call_state("SELECT outbox._remember_acceptance($1)", pg::oid_value(PG_GETARG_OID(0)));
+  call_state("SELECT outbox._remember_acceptance($1)", pg::oid_value(PG_GETARG_OID(0)));
   call_state("SELECT outbox._accept_differences($1)", pg::oid_value(PG_GETARG_OID(0)));
   (void)warn_of_problem(PG_GETARG_OID(0));
 }

@@ -1,6 +1,5 @@
 #include "table/capture/define/exclusions.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/pg/lookup.hpp"
 #include "table/capture/ddl/watch.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
@@ -50,7 +49,7 @@ List* newly_revealing(Oid table, const Definition& definition, List* changed) {
 
 // A list of columns may end later, so only the columns that it names need no judgement.
 List* listed_by_schema(const Definition& definition, List* added) {
-  if (!added || !pg::has(Feature::withheld_tables)) return NIL;
+  if (!added) return NIL;
   const pg::Result listed =
       call_state("SELECT outbox._withhold_new_columns($1, $2, $3, $4)", pg::oid_value(definition.table),
                  list_value(added), list_value(merged(definition.key, definition.columns)), all_exclusions(definition));
@@ -75,7 +74,6 @@ void store_in_partitions(Oid root, const Definition& definition) {
 }  // namespace
 
 void inherit_exclusions(Definition& definition, bool has_list) {
-  if (!pg::has(Feature::exclusions)) return;
   const pg::Value table = pg::oid_value(definition.table);
   if (!has_list) call_state("SELECT outbox._require_excluded_columns($1)", table);
   const pg::Row earlier = call_state("SELECT * FROM outbox._exclusions_of($1)", table)[0];
@@ -84,21 +82,21 @@ void inherit_exclusions(Definition& definition, bool has_list) {
 }
 
 List* kept_exclusions(const Definition& definition, List* named) {
-  if (!definition.exclude || !pg::has(Feature::allowed_columns)) return NIL;
+  if (!definition.exclude) return NIL;
   const pg::Result kept = call_state("SELECT outbox._kept_exclusions($1, $2, $3)", pg::oid_value(definition.table),
                                      list_value(definition.exclude), list_value(named));
   return strings_in(kept[0].datum(1, TEXTARRAYOID));
 }
 
 void admit_named_columns(Definition& definition) {
-  if (!definition.renamed || !pg::has(Feature::exclusions)) return;
+  if (!definition.renamed) return;
   const pg::Result kept = call_state("SELECT outbox._unless_named($1, $2, $3)", pg::oid_value(definition.table),
                                      list_value(definition.renamed), list_value(definition.columns));
   definition.renamed = strings_in(kept[0].datum(1, TEXTARRAYOID));
 }
 
 List* exclude_generated(Definition& definition) {
-  if (!definition.exclude || !pg::has(Feature::exclusions)) return NIL;
+  if (!definition.exclude) return NIL;
   constexpr const char* sql = "SELECT outbox._generated_to_exclude($1, $2, $3, $4)";
   List* names = strings_in(ask_of_generated(sql, definition.table, definition)[0].datum(1, TEXTARRAYOID));
   definition.renamed = merged(definition.renamed, names);
@@ -112,24 +110,22 @@ void tell_of_generated(const Definition& definition, List* names) {
 }
 
 void allow_columns(const Definition& definition, const std::optional<Definition>& earlier) {
-  if (!pg::has(Feature::allowed_columns)) return;
   const pg::Value replaced(TEXTARRAYOID, text_array(earlier ? earlier->exclude : NIL), definition.exclude == NIL);
   call_state("SELECT outbox._allow_columns($1, $2)", pg::oid_value(definition.table), replaced);
 }
 
 void keep_exclusions(Oid table, const char* schema, const char* name) {
-  if (!pg::has(Feature::exclusions) || !may_have_been_captured(table)) return;
+  if (!may_have_been_captured(table)) return;
   call_state("SELECT outbox._pass_exclusions($1, $2, $3)", pg::oid_value(table),
              schema ? schema : get_namespace_name(get_rel_namespace(table)), name ? name : get_rel_name(table));
 }
 
 void follow_kept_exclusions(Oid table, const RenameStmt& rename) {
-  if (pg::has(Feature::exclusions) && may_have_been_captured(table))
+  if (may_have_been_captured(table))
     call_state("SELECT outbox._follow_excluded($1, $2, $3)", pg::oid_value(table), rename.subname, rename.newname);
 }
 
 void refuse_secret_partition(Oid partition, Relation parent, const Definition& definition) {
-  if (!pg::has(Feature::exclusions)) return;
   List* published = merged(strings_in(published_names(RelationGetDescr(parent), definition)), definition.key);
   call_state("SELECT outbox._refuse_attach($1, $2, $3)", pg::oid_value(partition), pg::oid_value(definition.table),
              list_value(published));
@@ -138,7 +134,7 @@ void refuse_secret_partition(Oid partition, Relation parent, const Definition& d
 // Citus repeats a statement for each shard, so a shard changes only its own trigger.
 void follow_generated(Relation table, List* changed) {
   std::optional<Definition> definition = definition_of(table, trigger_function());
-  if (!definition || !pg::has(Feature::exclusions)) return;
+  if (!definition) return;
   const bool is_of_citus = is_shard(table, trigger_function());
   const Oid root = is_of_citus ? RelationGetRelid(table) : definition->table;
   List* listed = listed_by_schema(*definition, changed);

@@ -1,5 +1,5 @@
 // Adds the exclusions that nobody has named: those of generated columns (exclusions.sql), and those of an earlier
-// capture (ended.sql). Until the extension is updated to 0.5, these functions do nothing. Server code.
+// capture (ended.sql). Server code.
 #pragma once
 
 #include "table/capture/define/definition.hpp"
@@ -17,7 +17,7 @@ void admit_named_columns(Definition& definition);
 // Returns the names that it has added. An error if one of them is in the key.
 List* exclude_generated(Definition& definition);
 void tell_of_generated(const Definition& definition, List* names);
-// After a call that has passed `exclude`. Stores which patterns of the schema's lists it has lifted, from 0.7 on.
+// After a call that has passed `exclude`. Stores which patterns of the schema's lists it has lifted.
 void allow_columns(const Definition& definition, const std::optional<Definition>& earlier);
 
 // ---- for DDL

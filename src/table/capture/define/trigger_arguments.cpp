@@ -52,7 +52,6 @@ List* split(Datum arguments) {
   return strings;
 }
 
-// The view outbox.captures of 0.3 reads this result, too.
 Datum split_arguments(PG_FUNCTION_ARGS) {
   List* values = NIL;
   for (const char* value : values_of(split(PG_GETARG_DATUM(0))).at) values = lappend(values, pstrdup(value));

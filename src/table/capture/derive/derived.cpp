@@ -1,6 +1,5 @@
 #include "table/capture/derive/derived.hpp"
 
-#include "base/pg/feature.hpp"
 #include "base/pg/writable.hpp"
 #include "table/capture/define/condition.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
@@ -95,7 +94,7 @@ void derive_schemas(const Definition& definition, Datum published, bool renews_k
 
 void end_unused_schemas(const Definition& definition) {
   const bool is_avro = definition.format == Format::avro;
-  if (!pg::has(Feature::capture_state) || (is_avro && definition.key)) return;
+  if (is_avro && definition.key) return;
   call_state("SELECT outbox._end_derived($1, $2, $3)", pg::oid_value(definition.table), definition.topic,
              is_avro ? "key" : nullptr);
 }

@@ -1,6 +1,5 @@
 #include "table/capture/send/copies.hpp"
 
-#include "base/pg/feature.hpp"
 #include "receive/call/consumed.hpp"
 #include "settings.hpp"
 #include "table/capture/state.hpp"
@@ -55,9 +54,7 @@ bool is_published_by_original(const Definition& definition) {
 
 void refuse_loop(const Definition& definition, const enqueue::Message& message) {
   using consume::consumed;
-  if (!consumed || consumed->topic != definition.topic || !are_equal(message.key, consumed->key) ||
-      !pg::has(Feature::capture_state))
-    return;
+  if (!consumed || consumed->topic != definition.topic || !are_equal(message.key, consumed->key)) return;
   if (!consumed->is_own)
     consumed->is_own = call_state("SELECT outbox._is_own_record($1, $2)", consumed->id,
                                   are_equal(message.payload, consumed->payload))[0]

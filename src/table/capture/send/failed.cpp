@@ -1,6 +1,5 @@
 #include "table/capture/send/failed.hpp"
 
-#include "base/pg/feature.hpp"
 #include "table/capture/state.hpp"
 
 namespace outbox::capture {
@@ -26,7 +25,6 @@ void warn_once(const Definition& definition, enqueue::Failed failed, bool is_kep
 
 // The tables of outbox take no row from a worker of logical replication. No repair could send an event later, so each one is kept.
 int room_for_dead_letters(const Definition& definition) {
-  if (!pg::has(Feature::capture_state)) return INT_MAX;
   if (IsLogicalWorker()) return 0;
   if (!definition.key) return INT_MAX;
   return call_state("SELECT outbox._room_for_dead_letters($1, $2)", definition.topic, most_dead_letters)[0].int4(1);

@@ -1,7 +1,6 @@
 #include "table/capture/send/headers.hpp"
 
 #include "base/citus/citus.hpp"
-#include "base/pg/feature.hpp"
 #include "table/capture/send/failed.hpp"
 #include "table/capture/state.hpp"
 #include "write/enqueue/record_format.hpp"
@@ -11,7 +10,7 @@ namespace outbox::capture {
 
 // Each node of Citus would have an origin of its own, and mirrors would take them for several databases.
 const char* own_origin() {
-  if (!pg::has(Feature::shapes) || citus::is_present()) return nullptr;
+  if (citus::is_present()) return nullptr;
   // The same as outbox.origin(), which would cost a session's first change the start of PL/pgSQL and a plan.
   const identity::Identity first = identity::first();
   const uint64 cluster = pg_hton64(static_cast<uint64>(first.system_identifier));
@@ -28,7 +27,7 @@ const char* own_origin() {
 
 namespace {
 
-// The origin of a database never changes while it has this view, which is gone with the extension and new in 0.5.
+// The origin of a database never changes while it has this view, which is gone with the extension.
 Datum own_headers(Operation operation) {
   constexpr const char* names[] = {"insert", "update", "delete", "read"};
   static MemoryContext memory = AllocSetContextCreate(TopMemoryContext, "outbox headers", ALLOCSET_SMALL_SIZES);

@@ -1,5 +1,4 @@
 #include "table/capture/send/send.hpp"
-#include "base/pg/feature.hpp"
 #include "settings.hpp"
 #include "table/capture/attempt.hpp"
 #include "table/capture/send/copies.hpp"
@@ -37,16 +36,14 @@ Datum debezium_envelope(const Table& table, Operation operation, TupleTableSlot*
   return PointerGetDatum(cstring_to_text_with_len(json->data, json->len));
 }
 
-// A row that is known to be far too large is not converted, since that takes several times its size in memory. The SQL of
-// 0.3 would resend a dead letter without a payload as an empty record, so there every row is converted.
+// A row that is known to be far too large is not converted, since that takes several times its size in memory.
 enqueue::Failed known_too_large(const Table& table, TupleTableSlot* before, TupleTableSlot* after) {
   // The dead letter of an event is its only copy.
   const int64 always_converted = int64{table.definition().key ? 4 : 64} * 1024 * 1024;
   Table::Size size;
   for (TupleTableSlot* row : {before, after})
     if (row) table.add_size_of(row, size);
-  if (size.stored <= always_converted || size.least <= settings::max_message_bytes || !pg::has(Feature::capture_state))
-    return {};
+  if (size.stored <= always_converted || size.least <= settings::max_message_bytes) return {};
   return {psprintf("The message would have at least %lld bytes, and outbox.max_message_bytes allows %d.",
                    static_cast<long long>(size.least), settings::max_message_bytes),
           enqueue::message_too_large};
@@ -86,7 +83,7 @@ Content content_of(const Table& table, Operation operation, TupleTableSlot* befo
     const Datum json = is_debezium ? debezium_envelope(table, operation, before, after) : table.json_of(after);
     content.payload = {pg::utf8_bytea(json, "row"), false};
   };
-  if (operation != Operation::read || !table.fallible_columns() || !pg::has(Feature::capture_state))
+  if (operation != Operation::read || !table.fallible_columns())
     convert();
   else if (const ErrorData* error = attempt(is_bad_input, convert))  // Its message may quote the value.
     content.failed = {psprintf("The conversion of column %s to JSON fails with SQLSTATE %s.", table.fallible_columns(),

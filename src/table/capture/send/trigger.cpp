@@ -7,7 +7,6 @@
 
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "table/capture/define/condition.hpp"
 #include "table/capture/own_rows.hpp"
 #include "table/capture/send/copies.hpp"
@@ -77,11 +76,10 @@ void note_if_replicated(Oid shard, const Definition& definition) {
     note_difference(definition.topic, name_of(definition.table), {"shards_replicated"});
 }
 
-// Null if nothing is sent. A capture that is not complete has a problem, and writes do not fail for it; 0.3's SQL could not show that.
+// Null if nothing is sent. A capture that is not complete has a problem, and writes do not fail for it.
 Table* table_to_send(Relation relation, Oid function) {
   const std::optional<Definition> definition = definition_of(relation, function);
-  if (!definition || (!is_complete(relation, *definition, function) && pg::has(Feature::capture_state)) ||
-      is_published_by_original(*definition))
+  if (!definition || !is_complete(relation, *definition, function) || is_published_by_original(*definition))
     return nullptr;
   if (is_shard(relation, function)) {
     // Citus moves a shard by logical replication, and the node that it leaves has published these changes.
@@ -137,8 +135,8 @@ void send_removal_of_all(Relation relation, Oid function) {
 
 // A hypertable has rows of its own only while create_hypertable() moves them. Any other TRUNCATE is the application's.
 void refuse_conversion(Relation relation) {
-  if (OidIsValid(get_extension_oid("timescaledb", true)) && pg::has(Feature::allowed_columns) &&
-      relation->rd_rel->relkind == RELKIND_RELATION && has_own_rows(relation))
+  if (OidIsValid(get_extension_oid("timescaledb", true)) && relation->rd_rel->relkind == RELKIND_RELATION &&
+      has_own_rows(relation))
     call_state("SELECT outbox._refuse_hypertable($1)", pg::oid_value(RelationGetRelid(relation)));
 }
 

@@ -5,7 +5,6 @@
 // topic is read last, and keys that have a record there are left out: the mirror has just written them, or is about to.
 #pragma once
 
-#include "base/pg/feature.hpp"
 #include "operate/readback/notices.hpp"
 #include "operate/readback/reader.hpp"
 #include "receive/fetch/schemas.hpp"
@@ -40,8 +39,7 @@ class ExtraKeys {
   }
   // Server code. Comes before the number of those rows is judged.
   void store(Oid table) const {
-    if (pg::has(Feature::copy_gate))
-      capture::call_state("SELECT outbox._note_extra_keys($1, $2)", pg::oid_value(table), static_cast<int64>(digest_));
+    capture::call_state("SELECT outbox._note_extra_keys($1, $2)", pg::oid_value(table), static_cast<int64>(digest_));
   }
 
  private:

@@ -1,6 +1,5 @@
 #include "table/compare/mirror/plan.hpp"
 
-#include "base/pg/feature.hpp"
 #include "operate/readback/whole.hpp"
 #include "table/capture/state.hpp"
 #include "table/mirror/signs.hpp"
@@ -49,7 +48,6 @@ class Planner {
   // See table/follow/copy/gate.sql. The comparison knows by now which records it skips, and has yet to read the others.
   // So a topic that the gate finds whole has a record that counts for each row.
   void ask_gate() {
-    if (!pg::call([] { return pg::has(Feature::copy_gate); })) return;
     enum : int { refuses_deletes_at = 1, spares_deleted_rows_at };
     const pg::Row gate = pg::call([this] {
       return pg::sql(GetLatestSnapshot(), "SELECT * FROM outbox._gate_for_repair($1, $2)",

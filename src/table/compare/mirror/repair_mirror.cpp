@@ -5,7 +5,6 @@
 // no repair. That mirror goes on, and the steps leave those rows out (written.sql).
 //
 // The steps write as a batch does, with the same rights, triggers and dead records.
-#include "base/pg/feature.hpp"
 #include "base/pg/text.hpp"
 #include "operate/readback/whole.hpp"
 #include "receive/call/hold.hpp"
@@ -91,7 +90,7 @@ class MirrorRepair {
 
   [[nodiscard]] bool is_described() const {
     constexpr const char* select = "SELECT description IS NOT NULL FROM outbox._described_limits($1)";
-    return pg::has(Feature::copy_gate) && capture::call_state(select, pg::oid_value(table_))[0].boolean(1);
+    return capture::call_state(select, pg::oid_value(table_))[0].boolean(1);
   }
 
   void forget_written() const { capture::call_state("SELECT outbox._forget_written($1)", pg::oid_value(table_)); }
@@ -191,7 +190,7 @@ class MirrorRepair {
                             plan_.rows_to_delete + plan_.unknown_rows.count())));
     plan_.extra_keys.store(table_);
     // Nothing else ends a person's answer that rows are to stay.
-    if (occasion_ == Occasion::call && deletes_ && plan_.kept_rows == 0 && pg::has(Feature::copy_gate))
+    if (occasion_ == Occasion::call && deletes_ && plan_.kept_rows == 0)
       capture::call_state("UPDATE outbox._all_copies SET keeps_extra_rows = false WHERE relation = $1",
                           pg::oid_value(table_));
     capture::call_state("SELECT outbox._end_mirror_repair($1, $2, $3, $4, $5, $6, $7)", mirror.subscription,

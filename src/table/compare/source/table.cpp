@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
-#include "base/pg/feature.hpp"
 #include "base/process/errand.hpp"
 #include "managed/relay/json_weight.hpp"
 #include "settings.hpp"
@@ -14,14 +13,6 @@
 namespace outbox::compare {
 
 namespace {
-
-// Server code.
-void refuse_older_script(const char* source) {
-  ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                  errmsg("source \"%s\" has a script that is older than version 0.5", source),
-                  errdetail("It cannot show the rows of a table to its relay."),
-                  errhint("Run the present outbox-source.sql there, and then outbox.allow_repair() for the table.")));
-}
 
 // Server code.
 void refuse_script_for_events(const char* source) {
@@ -56,12 +47,8 @@ TimestampTz require_held(const char* source, TimestampTz since) {
 
 SourceTable::SourceTable(SourceSession& session, const std::string& table_name)
     : session_(session), held_since_(require_held(source())) {
-  const relay::Answer script =
-      session_.ask({"SELECT to_regproc('outbox._table_to_compare')::text, to_regproc('outbox._has_tables')::text", {}});
-  if (!field_of(script, 0, 0)) {
-    const auto refuse = field_of(script, 0, 1) ? refuse_script_for_events : refuse_older_script;
-    pg::call([&] { refuse(source()); });
-  }
+  const relay::Answer script = session_.ask({"SELECT to_regproc('outbox._table_to_compare')::text", {}});
+  if (!field_of(script, 0, 0)) pg::call([this] { refuse_script_for_events(source()); });
   const relay::Answer found = session_.ask({"SELECT * FROM outbox._table_to_compare($1)", {{table_name}}});
   relation_ = text_in(found, 0, 0);
   topic_ = text_in(found, 0, 3);
@@ -94,7 +81,7 @@ Published SourceTable::describe() {
 // An operator may read any topic, so only an errand is checked. That has been ordered by the source.
 void SourceTable::require_own_topic() const {
   pg::call([this] {
-    if (process::Errand::current && pg::has(Feature::own_topics))
+    if (process::Errand::current)
       capture::call_state("SELECT outbox._check_source_comparison($1, $2, $3)", source(), topic(),
                           schema::in_database_encoding(origin_.c_str()));
   });

@@ -5,7 +5,6 @@
 #include <span>
 #include <utility>
 
-#include "base/pg/feature.hpp"
 #include "base/process/transaction.hpp"
 #include "table/capture/backfill/chunk.hpp"
 #include "table/capture/backfill/steps.hpp"
@@ -21,7 +20,6 @@ using compare::Occasion;
 
 using Task = OwnSite::Task;
 
-// The SQL of 0.5 knows no urgent tasks.
 std::optional<Task> next_task(bool only_urgent) {
   static pg::Statement next{
       "SELECT * FROM outbox._next_task(outbox._may_publish()) "
@@ -29,8 +27,7 @@ std::optional<Task> next_task(bool only_urgent) {
   static pg::Statement has_urgent{"SELECT EXISTS (SELECT FROM outbox._follow_task WHERE is_urgent)"};
   std::optional<Task> task;
   const process::Transaction transaction(true);
-  const bool may_have_one =
-      !only_urgent || pg::call([] { return pg::has(Feature::copy_gate) && has_urgent()[0].boolean(1); });
+  const bool may_have_one = !only_urgent || pg::call([] { return has_urgent()[0].boolean(1); });
   for (const pg::Row& row : pg::call([may_have_one] { return next(may_have_one); })) {
     const auto text = [&row](int column) { return pg::call([&] { return row.text(column); }); };
     constexpr int is_urgent = 9;
@@ -86,17 +83,13 @@ Site::Signatures OwnSite::look() {
       "SELECT migrations, news, catalogs::text "
       "FROM outbox._catalog_signatures($1::jsonb, string_to_array(rtrim($2), ' ')::oid[]) AS catalogs, "
       "outbox._signatures(catalogs)"};
-  static pg::Statement watch_0_5{
-      "SELECT concat(outbox._catalog_signature(false)), "
-      "concat(outbox._catalog_signature(true), outbox._news_signature()), '{}'"};
   const ChangedRelations changed = std::exchange(changed_relations, {});
   std::string oids;
   for (const Oid oid : std::span(changed.oids).first(changed.count)) oids += std::to_string(oid) + ' ';
   const process::Transaction transaction(true);
   const auto [migrations, news, catalogs] = pg::call([&] {
     tend();
-    const pg::Row row = (pg::has(Feature::copy_gate) ? watch(changed.are_all ? "{}" : catalogs_.c_str(), oids.c_str())
-                                                     : watch_0_5())[0];
+    const pg::Row row = watch(changed.are_all ? "{}" : catalogs_.c_str(), oids.c_str())[0];
     return std::array{row.text(1), row.text(2), row.text(3)};
   });
   catalogs_ = catalogs;
@@ -109,12 +102,7 @@ void OwnSite::plan_tasks(Tasks which, const std::string& earlier, const std::str
   static pg::Statement plan{"SELECT outbox._plan_tasks(outbox._schemas_with_news($1, $2))"};
   static pg::Statement plan_urgent{"SELECT outbox._plan_urgent_tasks(outbox._schemas_with_news($1, $2))"};
   const process::Transaction transaction(true);
-  pg::call([&] {
-    if (pg::has(Feature::copy_gate))
-      (which == Tasks::all ? plan : plan_urgent)(earlier.c_str(), news.c_str());
-    else if (which == Tasks::all)
-      pg::sql("SELECT outbox._plan_tasks()");
-  });
+  pg::call([&] { (which == Tasks::all ? plan : plan_urgent)(earlier.c_str(), news.c_str()); });
   transaction.commit();
 }
 
