@@ -9,28 +9,11 @@ connection_variables=(OUTBOX_KAFKA OUTBOX_KAFKA_PROPERTIES OUTBOX_SOURCE OUTBOX_
 
 # ---- Text
 
-# Windows PowerShell writes UTF-16. Without a byte order mark, the zero byte of the first character gives it away.
-utf16_of() { # FILE: prints the name that iconv has for its UTF-16, or fails
-  case $(od -An -tx1 -N2 < "$1") in
-    ' ff fe' | ' fe ff') echo UTF-16 ;;
-    ' '??' 00') echo UTF-16LE ;;
-    ' 00 '??) echo UTF-16BE ;;
-    *) return 1 ;;
-  esac
+# A zero byte is valid UTF-8, but the shell drops it, and psql drops the rest of its line. It is also all that gives away UTF-16
+# without a byte order mark. So it becomes a byte that iconv refuses.
+require_utf8() { # WHAT: checks the standard input
+  tr '\0' '\377' | iconv -f UTF-8 -t UTF-8 &> /dev/null || fail "$1 is not text in UTF-8: save it as UTF-8, and not as UTF-16 or Latin-1"
 }
-
-text_of() { # FILE: prints it, and converts it if it is UTF-16
-  local encoding
-  if encoding=$(utf16_of "$1"); then iconv -f "$encoding" -t UTF-8 < "$1" 2> /dev/null; else cat < "$1"; fi
-}
-
-# The shell drops a zero byte, and psql drops the rest of its line.
-is_text() { # FILE
-  local zeros
-  zeros=$(text_of "$1" | tr -dc '\0' | wc -c) && ((zeros == 0))
-}
-
-convert_from() { printf %s "$2" | iconv -f "$1" -t UTF-8 2> /dev/null; } # ENCODING TEXT
 
 # An env file keeps the quotes around a value, and an editor adds a byte order mark and line ends.
 unwrapped() { # TEXT: prints it without these, and without the blanks around it
@@ -48,8 +31,8 @@ path_in() { if [[ -e $1 ]]; then printf %s "$1"; else unwrapped "$1"; fi; } # TE
 # We may still be root, and so can read a secret that the user postgres cannot.
 read_file() { # NAME_FILE FILE: sets value
   [[ -r $2 && ! -d $2 && -s $2 ]] || fail "the file that $1 names is missing, empty or not readable"
-  value=$(text_of "$2" | tr -d '\0') || fail "the file that $1 names is not valid UTF-16: save it as UTF-8"
-  is_text "$2" || say "the file that $1 names has zero bytes, which are left out: save it as UTF-8"
+  require_utf8 "the file that $1 names" < "$2"
+  value=$(< "$2")
   # Linux starts no program that has a longer variable.
   (($(printf %s "$value" | wc -c) < 131000)) || fail "the file that $1 names is larger than 128 kB"
   [[ $(unwrapped "$value") ]] || say "the file that $1 names is blank"
@@ -65,7 +48,7 @@ trim_password() { # NAME: changes value
   [[ $value != *$'\n'* ]] || say "$1 has several lines, which all count as part of the password"
 }
 
-read_variable() { # NAME: exports it as UTF-8, from itself or from the file that NAME_FILE names
+read_variable() { # NAME: exports it, from itself or from the file that NAME_FILE names
   local name=$1 of_file=$1_FILE value=${!1:-} file
   file=$(path_in "${!of_file:-}")
   if [[ $file ]]; then
@@ -73,11 +56,7 @@ read_variable() { # NAME: exports it as UTF-8, from itself or from the file that
     read_file "$of_file" "$file"
   fi
   [[ $value || -v $name ]] || return 0
-  # Java writes its properties in Latin-1. Windows-1252 is the same, but has letters in place of most control characters.
-  if ! convert_from UTF-8 "$value" > /dev/null; then
-    say "$name is not UTF-8, so it is read as Latin-1"
-    value=$(convert_from WINDOWS-1252 "$value") || fail "$name is neither UTF-8 nor Latin-1: save it as UTF-8"
-  fi
+  require_utf8 "the value of $name" < <(printf %s "$value")
   if [[ $name == *_PASSWORD ]]; then trim_password "$name"; else value=$(unwrapped "$value"); fi
   export "$name=$value"
 }

@@ -1,7 +1,7 @@
 -- Sets outbox up from the OUTBOX_ variables. outbox-relay runs this file at each start. The official image runs it only when it has
 -- made a new data directory, so the copy of a relay's volume does not add its source again.
 
--- variables.sh has converted the values, whatever encoding the database has.
+-- variables.sh has checked that the values are UTF-8, whatever encoding the database has.
 \encoding UTF8
 \set kafka `printenv OUTBOX_KAFKA`
 \set properties `printenv OUTBOX_KAFKA_PROPERTIES`

@@ -5,6 +5,7 @@ A start of the relay costs seconds. So the forms of a variable are given to vari
 
 import os
 import subprocess
+import threading
 
 import psycopg
 import pytest
@@ -53,27 +54,26 @@ def test_a_variable_loses_the_quotes_blanks_and_line_ends_around_it(read):
         assert read("OUTBOX_SOURCE", OUTBOX_SOURCE=nothing, OUTBOX_SOURCE_FILE=nothing) == ("", "")
 
 
-def test_a_file_may_be_saved_as_notepad_or_powershell_do(read, saved):
-    for encoding in "utf-8", "utf-16-le", "utf-16-be":
-        for mark in "", BOM:
-            file = saved(f"{mark}{CONNINFO}\r\n".encode(encoding))
-            assert read("OUTBOX_SOURCE", OUTBOX_SOURCE_FILE=f'"{file}"\r') == (CONNINFO, ""), (encoding, mark)
+def test_a_file_may_be_saved_as_notepad_does(read, saved):
+    for mark in "", BOM:
+        file = saved(f"{mark}{CONNINFO}\r\n".encode())
+        assert read("OUTBOX_SOURCE", OUTBOX_SOURCE_FILE=f'"{file}"\r') == (CONNINFO, ""), mark
 
 
-def test_latin_1_is_converted_with_a_warning(read, saved):
-    name, text = "OUTBOX_KAFKA_PROPERTIES", "# für Zürich\r\nsasl.password=s3cret é€"
-    for variables in {name: text.encode("cp1252")}, {f"{name}_FILE": saved(text.encode("cp1252"))}:
-        assert read(name, **variables) == (text, f"{name} is not UTF-8, so it is read as Latin-1\n")
+def test_a_value_or_file_that_is_not_utf_8_is_refused_by_name(read, saved):
+    refused = "is not text in UTF-8: save it as UTF-8, and not as UTF-16 or Latin-1\n"
+    latin_1 = "s3cret é".encode("latin-1")
+    assert read("OUTBOX_SOURCE", OUTBOX_SOURCE=latin_1) == (None, f"the value of OUTBOX_SOURCE {refused}")
+    # Without a byte order mark, these are valid UTF-8.
+    utf_16 = [f"{mark}s3cret\r\n".encode(encoding) for mark in ("", BOM) for encoding in ("utf-16-le", "utf-16-be")]
+    appended_by_powershell = b"host=a " + "password=s3cret".encode("utf-16-le")
+    for content in latin_1, *utf_16, appended_by_powershell:
+        got = read("OUTBOX_SOURCE", OUTBOX_SOURCE_FILE=saved(content))
+        assert got == (None, f"the file that OUTBOX_SOURCE_FILE names {refused}"), content
 
 
-def test_a_file_that_is_damaged_blank_or_huge_is_named(read, saved):
-    for content, value, words in [
-        (b"\xff\xfes\x003", None, "not valid UTF-16"),
-        (b"s3cret\x81", None, "neither UTF-8 nor Latin-1"),
-        (b"s3cret\n" * 20_000, None, "larger than 128 kB"),
-        (b"\r\n", "", "is blank"),
-        (b"host=a " + "port=1".encode("utf-16-le"), "host=a port=1", "zero bytes"),  # PowerShell's >> has added to it.
-    ]:
+def test_a_file_that_is_blank_or_huge_is_named(read, saved):
+    for content, value, words in (b"s3cret\n" * 20_000, None, "larger than 128 kB"), (b"\r\n", "", "is blank"):
         got, said = read("OUTBOX_SOURCE", OUTBOX_SOURCE_FILE=saved(content))
         assert got == value and words in said and "OUTBOX_SOURCE" in said
 
@@ -163,9 +163,9 @@ def test_a_relay_that_was_set_up_on_windows_has_all_its_rules_and_names_the_file
     skipped = ["rules.sql.txt", ".hidden.sql"]
     files = {
         "1.sql": f"{BOM}CREATE TABLE ran (what text);\r\n",
-        "2.Sql": note(2).encode("utf-16"),
-        "3.sql": f"\\encoding LATIN1\r\n{note(3)}".encode("latin-1"),
-        "RULES.SQL": rule.encode("utf-16"),
+        "2.Sql": BOM + note(2),
+        "3.sql": note(3),
+        "RULES.SQL": rule,
     }
     source.sql("SELECT outbox.enqueue(%s, 'x')", [topic])
     relay = machine.start(
@@ -173,10 +173,10 @@ def test_a_relay_that_was_set_up_on_windows_has_all_its_rules_and_names_the_file
         f"{config_map(machine, files | dict.fromkeys(skipped, note(0)))}\r",
         OUTBOX_SOURCE_NAME="'shop'\r",
         OUTBOX_KAFKA=f"{kafka.bootstrap}\r\n{kafka.bootstrap}\r\n",
-        OUTBOX_KAFKA_PROPERTIES_FILE=machine.file("# für Zürich\r\nclient.id=zürich\r\n".encode("latin-1")),
-        OUTBOX_READ_TOPICS_FILE=machine.file("['orders', 'shop.*']\r\n".encode("utf-16")),
+        OUTBOX_KAFKA_PROPERTIES_FILE=machine.file("# für Zürich\r\nclient.id=zürich\r\n"),
+        OUTBOX_READ_TOPICS_FILE=machine.file(f"{BOM}['orders', 'shop.*']\r\n"),
         OUTBOX_LISTEN='"0"\r',
-        OUTBOX_OPERATOR_PASSWORD_FILE=machine.file("s3cret é\r\n".encode("utf-16")),
+        OUTBOX_OPERATOR_PASSWORD_FILE=machine.file(f"{BOM}s3cret é\r\n"),
         OUTBOX_MONITOR_PASSWORD="s3cret\n",
         OUTBOX_MONITOR_PASWORD="s3cret",
         TMPDIR=f"{machine.tmp}\r",
@@ -192,10 +192,24 @@ def test_a_relay_that_was_set_up_on_windows_has_all_its_rules_and_names_the_file
     assert "OUTBOX_MONITOR_PASWORD is not used" in relay.log and "s3cret" not in relay.log
 
 
-def test_a_file_of_sql_that_is_no_text_and_a_long_tmpdir_are_refused_with_their_cause(machine):
-    mixed = b"SELECT 1;\n" + "SELECT outbox.pause();".encode("utf-16-be")
-    assert "mixes encodings" in refusal(machine, None, machine.file(mixed))
-    assert "is not text" in refusal(machine, None, machine.file("SELECT 1".encode("utf-16")[:-1]))
+def test_a_file_of_sql_that_is_not_utf_8_is_refused_by_name(machine):
+    utf_16 = ["SELECT 's3cret';".encode(encoding) for encoding in ("utf-16", "utf-16-le", "utf-16-be")]
+    for content in "SELECT 's3cret é';".encode("latin-1"), *utf_16:
+        file = machine.file(content)
+        assert f"the file {file} is not text in UTF-8: save it as UTF-8" in refusal(machine, None, file), content
+
+
+@pytest.mark.long
+def test_a_pipe_is_run_and_checked_like_a_file(machine):
+    contents = {"first": b"DO 'BEGIN RAISE WARNING ''it has run''; END';", "second": "SELECT 1;".encode("utf-16-be")}
+    for name, content in contents.items():
+        os.mkfifo(machine.folder / name)
+        threading.Thread(target=(machine.folder / name).write_bytes, args=[content], daemon=True).start()
+    log = refusal(machine, None, *(machine.folder / name for name in contents))
+    assert "it has run" in log and "second is not text in UTF-8" in log
+
+
+def test_a_long_tmpdir_is_refused_with_its_cause(machine):
     long = folder_of_length(machine, 67)
     assert "set TMPDIR to a path of at most 66 bytes" in refusal(machine, None, TMPDIR=long)
 
@@ -228,8 +242,7 @@ MISTAKES = [
 @pytest.mark.long
 def test_errors_hide_what_may_be_a_password_and_keep_the_rest(machine):
     statements = "\n".join(["\\set ON_ERROR_STOP off", *(statement for statement, _ in MISTAKES), "\\set ON_ERROR_STOP on"])
-    file = machine.file(statements.encode() + "\nSELECT 'é s3cret';".encode("latin-1"))
+    file = machine.file(f"{statements}\nSELECT 1 / 0;")
     # This start also shows that the longest TMPDIR works.
     log = refusal(machine, None, file, TMPDIR=folder_of_length(machine, 66))
     assert [words for _, words in MISTAKES if words not in log] == [], log
-    assert 'invalid byte sequence for encoding "UTF8"' in log
