@@ -1,13 +1,7 @@
 -- An event is what is told of an alert: a JSON object of strings. Here it becomes a request as its receiver wants it, and the answer is judged.
 
 CREATE FUNCTION outbox._url_encoded(part text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT string_agg(CASE WHEN chr(least(byte, 127)) COLLATE "C" ~ '[a-zA-Z0-9._-]' THEN chr(byte)
-                         ELSE '%' || lpad(to_hex(byte), 2, '0') END, '' ORDER BY place)
-  FROM convert_to(part, CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END) AS bytes,
-       generate_series(0, length(bytes) - 1) AS place,
-       get_byte(bytes, place) AS byte
-$$;
+LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_url_encoded';
 COMMENT ON FUNCTION outbox._url_encoded IS 'a text as a part of a URL';
 
 -- An address with a query, such as ?db=1, has chosen its database itself.
@@ -107,7 +101,7 @@ BEGIN
     ELSE outbox._fill_template(format, outbox._placeholders(event, secret)) END, 'UTF8');
   IF format = 'dingtalk' AND secret IS NOT NULL THEN
     url := url || CASE WHEN url LIKE '%?%' THEN '&' ELSE '?' END || 'timestamp=' || stamp || '&sign='
-           || replace(replace(replace(encode(outbox._hmac_sha256(key, stamped), 'base64'), '+', '%2B'), '/', '%2F'), '=', '%3D');
+           || outbox._url_encoded(encode(outbox._hmac_sha256(key, stamped), 'base64'));
   ELSIF format <> 'feishu' THEN
     header := 'X-Outbox-Signature: sha256=' || encode(outbox._hmac_sha256(key, body), 'hex');
   END IF;

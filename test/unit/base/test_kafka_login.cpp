@@ -108,6 +108,10 @@ TEST(Login, ATokenFileEndsWhenItsClaimSaysAndWhatIsNoSuchFileIsRefused) {
   std::ofstream(path) << token << "\r\n";
   EXPECT_EQ(read_token_file(path).value, token);
   EXPECT_EQ(read_token_file(path).expires_at, ten_o_clock);
+  std::ofstream(path) << "\xEF\xBB\xBF " << token << " \r\n";
+  EXPECT_EQ(read_token_file(path).value, token);
+  std::ofstream(path) << " \n";
+  EXPECT_THROW(read_token_file(path), LoginFailure);
   std::ofstream(path) << "opaque";
   EXPECT_GT(read_token_file(path).expires_at, WallClock::now());
   std::ofstream(path) << std::string(70'000, 'x');
@@ -115,6 +119,25 @@ TEST(Login, ATokenFileEndsWhenItsClaimSaysAndWhatIsNoSuchFileIsRefused) {
   std::filesystem::remove(path);
   EXPECT_THROW(read_token_file(path), LoginFailure);
   EXPECT_THROW(read_token_file(path.parent_path()), LoginFailure);
+}
+
+TEST(Login, APasswordInAFileKeepsItsBlanks) {
+  const auto path = std::filesystem::temp_directory_path() / ("password-" + std::to_string(std::random_device{}()));
+  std::ofstream(path) << "\xEF\xBB\xBF a b \r\n";
+  std::string password;
+  EXPECT_EQ(read_secret_file(path, password), "");
+  EXPECT_EQ(password, " a b ");
+  std::filesystem::remove(path);
+}
+
+TEST(Login, OnlyTheUnreservedCharactersAreNotPercentEncoded) {
+  constexpr std::string_view unreserved = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~";
+  for (int byte = 0; byte < 256; byte++) {
+    const std::string text(1, static_cast<char>(byte));
+    const std::string escaped{'%', "0123456789ABCDEF"[byte / 16], "0123456789ABCDEF"[byte % 16]};
+    EXPECT_EQ(percent_encoded(text), unreserved.find(text) == std::string_view::npos ? escaped : text);
+  }
+  EXPECT_EQ(percent_encoded(unreserved.substr(0, 0)), "");
 }
 
 TEST(Login, ClientsWithTheSameLoginShareOneSource) {

@@ -1,5 +1,6 @@
 #include "base/kafka/login/text.hpp"
 
+#include <curl/curl.h>
 #include <fcntl.h>
 #include <openssl/evp.h>
 #include <sys/stat.h>
@@ -7,9 +8,12 @@
 #include <algorithm>
 #include <cerrno>
 #include <ctime>
+#include <memory>
+#include <new>
 #include <nlohmann/json.hpp>
 #include <system_error>
 
+#include "base/kafka/words.hpp"
 #include "base/net/handles.hpp"
 
 namespace outbox::kafka {
@@ -42,17 +46,12 @@ WallClock::time_point parse_utc(const std::string& text) {
 }
 
 std::string percent_encoded(std::string_view text) {
-  constexpr std::string_view unreserved = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~";
-  constexpr std::string_view digits = "0123456789ABCDEF";
-  std::string encoded;
-  for (const char c : text) {
-    const auto byte = static_cast<unsigned char>(c);
-    if (unreserved.find(c) != std::string_view::npos)
-      encoded += c;
-    else
-      encoded += {'%', digits[byte >> 4], digits[byte & 15]};
-  }
-  return encoded;
+  // libcurl would take the length 0 as a request to call strlen().
+  if (text.empty()) return {};
+  const std::unique_ptr<char, net::Deleter<curl_free>> encoded(
+      curl_easy_escape(nullptr, text.data(), static_cast<int>(text.size())));
+  if (!encoded) throw std::bad_alloc();
+  return encoded.get();
 }
 
 std::string base64url(std::string_view bytes) {
@@ -78,24 +77,36 @@ std::string from_base64url(std::string_view text) {
   return decoded < 0 ? std::string() : bytes.substr(0, size);
 }
 
-std::string read_small_file(const std::string& path) {
+std::string read_secret_file(const std::string& path, std::string& content) {
   constexpr std::size_t largest = std::size_t{64} * 1024;
-  const auto fail = [&path](const std::string& why) { return LoginFailure("file \"" + path + "\" " + why); };
-  const net::FileDescriptor file(
-      ::open(path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));  // a pipe would wait for its writer
+  // Without O_NONBLOCK, opening a named pipe would wait for a writer.
+  const net::FileDescriptor file(::open(path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC | O_NOCTTY));
   struct stat status {};
-  if (file.get() < 0 || ::fstat(file.get(), &status) != 0)
-    throw fail("cannot be read: " + std::generic_category().message(errno));
-  if (!S_ISREG(status.st_mode)) throw fail("is not a regular file");
-  std::string text(largest + 1, '\0');
-  const ssize_t size = ::read(file.get(), text.data(), text.size());
-  if (size < 0) throw fail("cannot be read: " + std::generic_category().message(errno));
-  if (static_cast<std::size_t>(size) > largest) throw fail("is larger than 64 kB");
-  text.resize(static_cast<std::size_t>(size));
-  text.erase(text.find_last_not_of(" \t\r\n") + 1);
-  text.erase(0, text.find_first_not_of(" \t\r\n"));
-  if (text.empty()) throw fail("is empty");
-  return text;
+  if (file.get() < 0 || ::fstat(file.get(), &status) != 0) return std::generic_category().message(errno);
+  if (!S_ISREG(status.st_mode)) return "it is not a regular file";
+  content.resize(largest + 1);
+  std::size_t size = 0;
+  while (size < content.size()) {
+    const ssize_t got = ::read(file.get(), content.data() + size, content.size() - size);
+    if (got == 0) break;
+    if (got < 0 && errno != EINTR) return std::generic_category().message(errno);
+    if (got > 0) size += static_cast<std::size_t>(got);
+  }
+  if (size > largest) return "it is larger than 64 kB";
+  content.resize(size);
+  if (content.starts_with("\xEF\xBB\xBF")) content.erase(0, 3);
+  content.erase(content.find_last_not_of("\r\n") + 1);
+  if (content.empty()) return "it is empty";
+  return content.find('\0') == std::string::npos ? "" : "it is not text: it contains a zero byte";
+}
+
+std::string read_small_file(const std::string& path) {
+  std::string content;
+  std::string problem = read_secret_file(path, content);
+  const std::string_view token = words::trim(content);
+  if (problem.empty() && token.empty()) problem = "it is empty";
+  if (!problem.empty()) throw LoginFailure("cannot use the file \"" + path + "\": " + problem);
+  return std::string(token);
 }
 
 }  // namespace outbox::kafka
