@@ -1,6 +1,6 @@
 #include "write/config/options/properties_file.hpp"
 
-#include <charconv>
+#include <nlohmann/json.hpp>
 
 #include "base/kafka/words.hpp"
 
@@ -19,27 +19,18 @@ std::string_view take_physical_line(std::string_view& text) {
 
 bool is_continued(std::string_view line) { return (line.size() - (line.find_last_not_of('\\') + 1)) % 2 == 1; }
 
-// Takes the four digits of a \u escape. Returns 0 for anything else.
-unsigned take_utf16_unit(std::string_view& text) {
-  unsigned unit = 0;
-  if (text.size() < 4 || std::from_chars(text.data(), text.data() + 4, unit, 16).ptr != text.data() + 4) return 0;
-  text.remove_prefix(4);
-  return unit;
-}
-
-bool append_unicode_escape(std::string_view& text, std::string& to) {
-  unsigned code = take_utf16_unit(text);
-  if (code >> 10 == 0xD800 >> 10 && text.starts_with("\\u")) {
-    text.remove_prefix(2);
-    const unsigned low = take_utf16_unit(text);
-    if (low >> 10 != 0xDC00 >> 10) return false;
-    code = 0x10000 + ((code & 0x3FF) << 10) + (low & 0x3FF);
-  }
-  if (code == 0 || (code >= 0xD800 && code <= 0xDFFF)) return false;
-  int more = (code >= 0x80 ? 1 : 0) + (code >= 0x800 ? 1 : 0) + (code >= 0x10000 ? 1 : 0);
-  to += static_cast<char>(more == 0 ? code : (0xFF80U >> more) | (code >> (6 * more)));
-  while (more-- > 0) to += static_cast<char>(0x80 | ((code >> (6 * more)) & 0x3F));
-  return true;
+// Takes the digits of a \u escape and all such escapes that follow it, since two of them can make one character. They
+// mean the same as in a string of JSON.
+bool append_unicode_escapes(std::string_view& text, std::string& to) {
+  std::size_t size = 4;
+  while (size < text.size() && text.substr(size).starts_with("\\u")) size += 6;
+  if (size > text.size()) return false;
+  const auto decoded = nlohmann::json::parse("\"\\u" + std::string(text.substr(0, size)) + '"', nullptr, false);
+  if (!decoded.is_string()) return false;
+  text.remove_prefix(size);
+  const auto characters = decoded.get<std::string>();
+  to += characters;
+  return characters.find('\0') == std::string::npos;
 }
 
 std::optional<std::string> without_escapes(std::string_view text, bool keeps_comma_escaped) {
@@ -52,7 +43,7 @@ std::optional<std::string> without_escapes(std::string_view text, bool keeps_com
       result += c;
     else if (const std::size_t at = std::string_view("tnrf").find(c); at != std::string_view::npos)
       result += "\t\n\r\f"[at];
-    else if (c != 'u' || !append_unicode_escape(text, result))
+    else if (c != 'u' || !append_unicode_escapes(text, result))
       return std::nullopt;
   }
   return result;
