@@ -1,6 +1,9 @@
 // Reads and prints the logical types that are text in JSON. The calendar is the proleptic Gregorian one, as in
-// PostgreSQL and Avro; the sums are Howard Hinnant's, as the years of std::chrono end at 32767.
+// PostgreSQL and Avro.
 #include "format/avro/logical.hpp"
+
+#include <charconv>
+#include <chrono>
 
 #include "format/avro/decimal.hpp"
 #include "format/avro/wire.hpp"
@@ -20,20 +23,22 @@ struct Civil {
 std::int64_t floor_divide(std::int64_t a, std::int64_t b) { return a / b - (a % b < 0 ? 1 : 0); }
 std::int64_t floor_rest(std::int64_t a, std::int64_t b) { return (a % b + b) % b; }
 
-std::int64_t days_of(Civil date) {
-  const auto year = date.year - (date.month <= 2 ? 1 : 0);
-  const auto in_era = floor_rest(year, 400);
-  const auto in_year = (153 * ((date.month + 9) % 12) + 2) / 5 + date.day - 1;
-  return floor_divide(year, 400) * 146'097 + in_era * 365 + in_era / 4 - in_era / 100 + in_year - 719'468;
+// The years of std::chrono end at 32767, and those of PostgreSQL much later. But the calendar repeats after 400 years.
+constexpr std::int64_t era_years = 400;
+constexpr std::int64_t era_days = 146'097;
+
+// Returns nothing for a day that the calendar lacks.
+std::optional<std::int64_t> days_of(Civil date) {
+  const auto in_era = std::chrono::year(static_cast<int>(floor_rest(date.year, era_years))) /
+                      static_cast<int>(date.month) / static_cast<int>(date.day);
+  if (!in_era.ok()) return std::nullopt;
+  return floor_divide(date.year, era_years) * era_days + std::chrono::sys_days(in_era).time_since_epoch().count();
 }
 
 Civil civil_of(std::int64_t days) {
-  const auto in_era = floor_rest(days + 719'468, 146'097);
-  const auto year = (in_era - in_era / 1460 + in_era / 36'524 - in_era / 146'096) / 365;
-  const auto in_year = in_era - (365 * year + year / 4 - year / 100);
-  const auto month = (5 * in_year + 2) / 153;
-  return {year + floor_divide(days + 719'468, 146'097) * 400 + (month >= 10 ? 1 : 0), (month + 2) % 12 + 1,
-          in_year - (153 * month + 2) / 5 + 1};
+  const std::chrono::year_month_day in_era{std::chrono::sys_days{std::chrono::days{floor_rest(days, era_days)}}};
+  return {floor_divide(days, era_days) * era_years + int{in_era.year()}, unsigned{in_era.month()},
+          unsigned{in_era.day()}};
 }
 
 // Takes parts off the front of a text. A part that is wrong clears `good`, so that the caller asks only at the end.
@@ -82,12 +87,12 @@ struct Cursor {
     Civil date{number(4, 9), 0, 0};
     need(date.year > 0 && eat("-"));
     date.month = two_digits(12);
-    need(date.month > 0 && eat("-"));
+    need(eat("-"));
     date.day = two_digits(31);
     if (before_christ) date.year = 1 - date.year;
     const auto days = days_of(date);
-    need(date.day > 0 && (date.day <= 28 || civil_of(days).day == date.day));
-    return days;
+    need(days.has_value());
+    return days.value_or(0);
   }
 
   // Reads minutes and seconds, and returns the whole time in units of 10^-scale seconds.
@@ -265,10 +270,10 @@ void append_duration(std::string_view bytes, std::string& to) {
 bool read_hex(std::string_view digits, std::string& to) {
   if (digits.size() % 2 != 0) return false;
   for (std::size_t i = 0; i < digits.size(); i += 2) {
-    const int high = hex_digit(digits[i]);
-    const int low = hex_digit(digits[i + 1]);
-    if (high < 0 || low < 0) return false;
-    to += static_cast<char>(high * 16 + low);
+    const char* pair = digits.data() + i;
+    unsigned char byte = 0;
+    if (std::from_chars(pair, pair + 2, byte, 16).ptr != pair + 2) return false;
+    to += static_cast<char>(byte);
   }
   return true;
 }

@@ -1,6 +1,8 @@
 // Scans JSON text (RFC 8259) into a Document, and writes JSON strings.
 #include "format/json/json.hpp"
 
+#include <charconv>
+
 #include "format/json/error.hpp"
 
 namespace outbox::json {
@@ -141,12 +143,11 @@ class Scanner {
   }
 
   unsigned code_unit() {
+    const auto next = json_.substr(at_, 4);
     unsigned unit = 0;
-    for (int i = 0; i < 4; ++i, ++at_) {
-      const int digit = hex_digit(peek());
-      if (digit < 0) refuse("a hexadecimal digit");
-      unit = unit * 16 + digit;
-    }
+    const auto taken = std::from_chars(next.data(), next.data() + next.size(), unit, 16).ptr - next.data();
+    at_ += taken;
+    if (taken < 4) refuse("a hexadecimal digit");
     return unit;
   }
 
@@ -189,12 +190,6 @@ const Value* Value::member(std::string_view key) const {
     if (name->text == key) return name->next();
   }
   return nullptr;
-}
-
-int hex_digit(char c) {
-  if (is_digit(c)) return c - '0';
-  const int lower = c | 0x20;
-  return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
 }
 
 bool is_utf8(std::string_view text) {

@@ -37,8 +37,6 @@ class Document {
 };
 
 inline bool is_digit(char c) { return c >= '0' && c <= '9'; }
-// Gives -1 for what is no hexadecimal digit.
-int hex_digit(char c);
 bool is_utf8(std::string_view text);
 std::size_t quoted_size(std::string_view text);
 void append_quoted(std::string_view text, std::string& to);

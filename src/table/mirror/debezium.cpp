@@ -2,6 +2,7 @@
 
 #include "base/pg/postgres.hpp"
 #include "format/avro/decimal.hpp"
+#include "format/avro/logical.hpp"
 #include "table/mirror/misfit.hpp"
 
 namespace outbox::mirror {
@@ -68,8 +69,8 @@ void append_moment(std::int64_t count, std::int64_t per_day, std::string& to) {
 std::string bytes_in(std::string_view text) {
   if (!text.starts_with("\\x")) return from_base64(text);
   std::string bytes;
-  for (std::size_t i = 2; i + 1 < text.size(); i += 2)
-    bytes += static_cast<char>(json::hex_digit(text[i]) * 16 + json::hex_digit(text[i + 1]));
+  if (!avro::read_hex(text.substr(2), bytes))
+    throw Misfit{ERRCODE_INVALID_TEXT_REPRESENTATION, "the value is not in hexadecimal digits"};
   return bytes;
 }
 

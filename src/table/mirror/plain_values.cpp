@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <charconv>
 #include <chrono>
 
 #include "format/json/json.hpp"
@@ -16,10 +17,9 @@ std::optional<Datum> read_uuid(std::string_view text) {
   for (std::size_t at = 0; unsigned char& byte : uuid->data) {
     const bool needs_hyphen = at == 8 || at == 13 || at == 18 || at == 23;
     if (needs_hyphen && text[at++] != '-') return std::nullopt;
-    const int high = json::hex_digit(text[at++]);
-    const int low = json::hex_digit(text[at++]);
-    if (high < 0 || low < 0) return std::nullopt;
-    byte = static_cast<unsigned char>(16 * high + low);
+    const char* pair = text.data() + at;
+    if (std::from_chars(pair, pair + 2, byte, 16).ptr != pair + 2) return std::nullopt;
+    at += 2;
   }
   return UUIDPGetDatum(uuid);
 }

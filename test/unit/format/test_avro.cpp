@@ -143,6 +143,23 @@ TEST(Avro, TimesAreAsPostgresPrintsThem) {
   EXPECT_EQ(back(logical("string", "date"), R"("invalid, so a string")"), R"("invalid, so a string")");
 }
 
+TEST(Avro, TheCalendarHasAllYearsOfPostgres) {
+  const auto date = logical("int", "date");
+  for (const auto& [days, text] : {std::pair("-2440588", R"("4714-11-24 BC")"),
+                                   {"-2440550", R"("4713-01-01 BC")"},
+                                   {"-719469", R"("0001-02-29 BC")"},
+                                   {"-719162", R"("0001-01-01")"},
+                                   {"2932897", R"("10000-01-01")"},
+                                   {"2145042905", R"("5874897-12-31")"}}) {
+    EXPECT_EQ(avro_of(date, text), avro_of(date, days)) << text;
+  }
+  for (const auto* text : {R"("4713-01-01 BC")", R"("0001-02-29 BC")", R"("40000-02-29")", R"("5874897-12-31")"})
+    EXPECT_EQ(back(date, text), text);
+  for (const auto* text :
+       {R"("40100-02-29")", R"("2026-04-31")", R"("2026-00-01")", R"("2026-01-00")", R"("0000-01-01")"})
+    EXPECT_TRUE(misfits(date, text)) << text;
+}
+
 TEST(Avro, AUnionTakesTheBestFit) {
   EXPECT_EQ(avro_of(R"(["double","long","int"])", "1"), "\4\2");
   EXPECT_EQ(avro_of(R"(["double","long","int"])", R"({"long":1})"), "\2\2");
