@@ -49,7 +49,7 @@ docs:
 SOURCE_SCRIPTS := $(BUILD)/outbox-events.sql $(BUILD)/outbox-source.sql
 source-sql: $(SOURCE_SCRIPTS)
 SOURCE_PARTS := $(shell sed 's/\#.*//' src/managed/source/parts.list)
-NOT_FOR_EVENTS := $(filter-out src/table/source/hooks.sql,$(filter src/table/% %/before_1_0.sql,$(SOURCE_PARTS)))
+NOT_FOR_EVENTS := $(filter-out src/table/source/hooks.sql,$(filter src/table/% upgrade/source/tables% upgrade/source/before_1_0/%,$(SOURCE_PARTS)))
 INCLUDED_PARTS := $(shell sed -n 's/^ *@INCLUDE //p' $(SOURCE_PARTS))
 $(BUILD)/outbox-events.sql: PARTS = $(filter-out $(NOT_FOR_EVENTS),$(SOURCE_PARTS))
 $(BUILD)/outbox-source.sql: PARTS = $(SOURCE_PARTS)

@@ -7,7 +7,7 @@
 -- cannot both match by chance.
 
 -- The OID of this table is a part of outbox._location(), so it exists even where nothing fills it.
-IF installed < '{0,5}' THEN
+IF installed IS NULL THEN
   CREATE TABLE outbox._origin (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row), origin text NOT NULL);
 END IF;
 COMMENT ON TABLE outbox._origin IS 'the id of this database in the records of captured tables, once a relay has come';
@@ -63,8 +63,7 @@ BEGIN
 END
 $$;
 
--- The first prefix is the one that 0.6 has computed, so what was stored with it goes on to count.
-IF installed < '{0,7}' THEN
+IF installed IS NULL THEN
   CREATE TABLE outbox._binding (prefix text NOT NULL, written_by text NOT NULL);
   ALTER TABLE outbox._binding REPLICA IDENTITY FULL;
   COMMENT ON TABLE outbox._binding IS 'tells whether the stored OIDs are of this database; written_by: the row''s xmin';

@@ -55,11 +55,7 @@ END
 $$;
 
 -- To replace the view would wait for every transaction that has inserted into it.
-DO $$
-BEGIN
-  IF pg_catalog.to_regclass('outbox.messages') IS NOT NULL THEN
-    RETURN;
-  END IF;
+IF installed IS NULL THEN
   CREATE VIEW outbox.messages WITH (security_barrier) AS
   SELECT m.message_id, m.topic, outbox._text(m.key) AS key, outbox._text(m.payload) AS payload, m.key AS key_bytes, m.payload AS payload_bytes,
          m.headers, m.enqueued_at, NULL::integer AS lane, m.state, NULL::integer AS kafka_partition, NULL::bigint AS kafka_offset
@@ -73,5 +69,4 @@ BEGIN
   CREATE TRIGGER enqueue INSTEAD OF INSERT ON outbox.messages FOR EACH ROW EXECUTE FUNCTION outbox._insert_message();
   ALTER VIEW outbox.messages ALTER COLUMN kafka_offset SET DEFAULT
     CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' THEN outbox._refuse_as_replica() END;
-END
-$$;
+END IF;

@@ -1,7 +1,7 @@
 -- What relays keep here to choose the one that works, and to end each other's alerts (src/managed/relay/meeting.hpp).
 -- Relays call these functions from 1.0 on, so their arguments and results never change.
 
-IF pg_catalog.to_regclass('outbox._last_cluster') IS NULL THEN
+IF installed IS NULL THEN
   CREATE TABLE outbox._last_cluster (
     one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row),
     cluster integer NOT NULL

@@ -32,7 +32,7 @@ BEGIN
 END
 $$;
 
-IF installed < '{0,9}' THEN
+IF installed IS NULL THEN
   CREATE TRIGGER require_row BEFORE UPDATE ON outbox.settings
   FOR EACH STATEMENT EXECUTE FUNCTION outbox._require_settings();
 END IF;

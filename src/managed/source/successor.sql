@@ -1,7 +1,7 @@
 -- What a relay leaves here for the next one: its rules, what its topics need, and word that it has stopped sending.
 -- Relays call the functions with the owner's rights from 0.9 on, so their arguments and results never change.
 
-IF pg_catalog.to_regclass('outbox._saved_rules') IS NULL THEN
+IF installed IS NULL THEN
   CREATE TABLE outbox._saved_rules (
     one_row  boolean     PRIMARY KEY DEFAULT true CHECK (one_row),
     stamp    text        NOT NULL,

@@ -1,6 +1,4 @@
--- The tables of messages. A later change is a step under its version, which a new database takes too, so that it is the
--- same as an updated one. A step that alters a table needs a moment in which no transaction has that table open. If
--- there is none, the script tries again for some seconds (end.sql). Then it fails with 55P03, and changes nothing.
+-- The tables of messages. A change of any table also needs a step for existing databases (upgrade/source/README.md).
 
 IF installed IS NULL THEN
   -- CACHE 1: ids are drawn in the order of the calls, so of two writers that hold one lock the later has the larger id.
@@ -82,5 +80,4 @@ IF installed IS NULL THEN
   CREATE SEQUENCE outbox._flushes AS bigint;
   COMMENT ON SEQUENCE outbox._flushes IS 'is set by a transaction that must flush the WAL and has no row to write';
   COMMENT ON SEQUENCE outbox._message_id IS 'ids of messages';
-  installed := '{0,3}';
 END IF;

@@ -74,8 +74,8 @@ def test_they_also_do_if_two_deploys_add_the_tables_at_once(make_source):
 
 
 def test_they_also_do_with_an_update_in_between(make_source):
-    later_table = "IF installed_tables < '{10,100}' THEN CREATE TABLE outbox._later (); END IF;\n-- The last steps for tables."
-    later_whole = future_script().replace("-- The last steps for tables.", later_table)
+    later_table = "IF installed_tables IS NULL OR installed_tables < '{10,100}' THEN CREATE TABLE outbox._later (); END IF;\n"
+    later_whole = future_script().replace("-- The last steps for tables.", later_table + "-- The last steps for tables.")
     expected = schema_of(make_source(later_whole))
     assert "CREATE TABLE outbox._later (" in expected
     assert schema_of(make_source(events_script(), future_script(events_script), later_whole)) == expected

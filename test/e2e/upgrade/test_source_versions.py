@@ -14,7 +14,7 @@ from psycopg import errors
 from upgrade.test_upgrade import FOLLOWED, wait_updated, with_present_library
 
 VERSIONS = released.since("0.3")  # earlier ones had no sources
-END_OF_STEPS = "-- The waiting messages, for "
+END_OF_STEPS = "-- script.awk turns each CREATE VIEW "
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def present_version():
 def future_script(present_script=source_script):
     """The script of a version 10.100, which adds a column to the table of messages."""
     script = present_script()
-    step = "IF installed < '{10,100}' THEN ALTER TABLE outbox._outgoing ADD future integer; END IF;\n"
+    step = "IF installed IS NULL OR installed < '{10,100}' THEN ALTER TABLE outbox._outgoing ADD future integer; END IF;\n"
     assert script.count(END_OF_STEPS) == 1
     return script.replace(f"'{present_version()}'", "'10.100'").replace(END_OF_STEPS, step + END_OF_STEPS)
 
@@ -51,7 +51,9 @@ def run_present_script(source):
 
 def schema_of(source):
     """Definitions, owners, comments and rights. pg_dump lists grants in the order in which they were made, and may add a random key."""
-    lines = source.cluster.dump("--schema-only", dbname=source.dbname).splitlines()
+    dump = source.cluster.dump("--schema-only", dbname=source.dbname)
+    # From PostgreSQL 18 on, a NOT NULL constraint keeps the name of the table in which it was first made.
+    lines = re.sub(r"CONSTRAINT \w+_not_null\d* (?=NOT NULL)", "", dump).splitlines()
     return sorted(line for line in lines if not line.startswith("\\"))
 
 

@@ -122,7 +122,7 @@ BEGIN
 END
 $$;
 
-IF installed < '{0,9}' THEN
+IF installed IS NULL THEN
   CREATE TRIGGER delete_waiver INSTEAD OF DELETE ON outbox.waived_acks
   FOR EACH ROW EXECUTE FUNCTION outbox._delete_waiver();
 END IF;

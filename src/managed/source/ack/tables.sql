@@ -1,7 +1,7 @@
 -- The tables of expected answers. A source keeps no message that Kafka has, so it has no log to walk. Instead, each
 -- expected answer has a row from its enqueue on, and the lock of that row decides between the answer and its timeout.
 
-IF installed < '{0,9}' THEN
+IF installed IS NULL THEN
   CREATE TABLE outbox._expected_ack (
     topic         text  COLLATE "C" NOT NULL,
     consumer      text  NOT NULL,
@@ -49,12 +49,10 @@ IF installed < '{0,9}' THEN
   COMMENT ON TABLE outbox._settled_message IS 'messages that have left while a row of their answers was locked';
   ALTER TABLE outbox._settled_message REPLICA IDENTITY FULL;
 
-@INCLUDE src/receive/ack/outcome/tables.sql
-END IF;
-
-IF installed < '{1,0}' THEN
   CREATE SEQUENCE outbox._ignored_answers;
   COMMENT ON SEQUENCE outbox._ignored_answers IS 'counts the answers from Kafka for whose message nobody waits';
+
+@INCLUDE src/receive/ack/outcome/tables.sql
 END IF;
 
 -- enqueue reads these two. They are too small for autovacuum, and without statistics it would take their indexes.

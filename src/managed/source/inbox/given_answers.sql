@@ -1,6 +1,6 @@
 -- A source deletes a message once Kafka has it. So it keeps each answer apart, for outbox.resend_answers().
 
-IF installed < '{1,0}' THEN
+IF installed IS NULL THEN
   CREATE TABLE outbox._given_answer (
     given_at     timestamptz NOT NULL DEFAULT clock_timestamp(),
     subscription text        COLLATE "C" NOT NULL,
@@ -22,8 +22,6 @@ IF installed < '{1,0}' THEN
     since   timestamptz NOT NULL
   ) WITH (vacuum_truncate = off);
   COMMENT ON TABLE outbox._answers_kept IS 'one row once answers were removed, or given by a script that kept none';
-  INSERT INTO outbox._answers_kept (since)
-  SELECT clock_timestamp() WHERE EXISTS (SELECT FROM outbox._subscription WHERE ack_topic IS NOT NULL);
 END IF;
 
 CREATE FUNCTION outbox._keep_answer(name text, record_key bytea, key text, payload text, headers jsonb) RETURNS void

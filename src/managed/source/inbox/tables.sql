@@ -1,6 +1,6 @@
 -- The tables of subscriptions and inboxes, which are the extension's, and the state that only a source needs.
 
-IF installed < '{0,9}' THEN
+IF installed IS NULL THEN
 @INCLUDE src/receive/consume/tables.sql
 @INCLUDE src/receive/inbox/tables.sql
 

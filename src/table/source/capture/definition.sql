@@ -75,11 +75,6 @@ BEGIN
 END
 $$;
 
--- The next function returns more columns from 0.7 on.
-IF installed_tables < '{0,7}' AND pg_catalog.to_regproc('outbox._key_index') IS NOT NULL THEN
-  DROP FUNCTION outbox._key_index(regclass, text[]);
-END IF;
-
 -- The columns of the key in the order of its unique index, with the index's operators: those of an extension are not in our search_path.
 -- No row if the key does not identify a row. Without a SET clause, the query becomes part of its caller's plan, which is kept.
 -- `collated` is a COLLATE clause if the index has another collation than the column.

@@ -1,16 +1,29 @@
--- The state of captures that their triggers cannot hold: the tables as 0.4 has made them, and then the later changes.
+-- The state of captures that their triggers cannot hold.
 
-IF installed_tables < '{0,4}' THEN
-  CREATE TYPE outbox._definition AS (topic text, format text, key text[], columns text[], condition text, condition_columns text[], exclude text[],
-                                     renamed text[], name text, names text[]);
-  COMMENT ON TYPE outbox._definition IS 'a capture; columns: NULL for all; renamed: later names of excluded columns; name and names: of the table and of its columns, NULL for a dropped one';
-  CREATE TYPE outbox._capture_mark AS ENUM ();
-  COMMENT ON TYPE outbox._capture_mark IS 'the triggers of captured tables name this type, so that they are dropped with the schema';
+IF installed_tables IS NULL THEN
+  -- version: that of the script that has made the definition
+  CREATE TYPE outbox._definition AS (
+    topic text, format text, key text[], columns text[], condition text, condition_columns text[], exclude text[],
+    renamed text[], name text, names text[], version text);
+  COMMENT ON TYPE outbox._definition IS
+    'a capture; columns: NULL for all; renamed: later names of excluded columns; name and names: of the table and of '
+    'its columns, NULL for a dropped one';
 
-  CREATE TABLE outbox._captured (
-    source               regclass PRIMARY KEY,
-    definition           jsonb    NOT NULL,
-    is_ended             boolean  NOT NULL DEFAULT false,
+  CREATE TYPE outbox._queries AS (
+    definition jsonb, source regclass, topic text, format text, has_key boolean, compares boolean, required_owner name,
+    has_unseen_columns boolean, states text, is_present text, present text, newest_secret integer, new_shape text);
+  COMMENT ON TYPE outbox._queries IS 'how the changes of a table are read after a migration';
+
+  -- Debezium 3.6 reads all enums of a database when it starts, and fails on one without values.
+  CREATE TYPE outbox._capture_mark AS ENUM ('unused');
+  COMMENT ON TYPE outbox._capture_mark IS
+    'the triggers of captured tables name this type, so that they are dropped with the schema';
+
+  -- `source` is no regclass, because a dump would have the name of the table, and could not be restored without it.
+  CREATE TABLE outbox._stored_capture (
+    source               oid     PRIMARY KEY,
+    definition           jsonb   NOT NULL,
+    is_ended             boolean NOT NULL DEFAULT false,
     numbered_in          oid,
     numbering            text[],
     seen                 jsonb,
@@ -19,101 +32,61 @@ IF installed_tables < '{0,4}' THEN
     backfill_started_at  timestamptz,
     backfill_advanced_at timestamptz,
     backfill_finished_at timestamptz,
-    retention            text
+    retention            text,
+    members              oid[],
+    accepted_name        text,
+    repair_allowed_by    name,
+    former_columns       text[]  NOT NULL DEFAULT '{}',
+    shares_topic         boolean NOT NULL DEFAULT false,
+    keeps_keys           boolean NOT NULL DEFAULT false
   );
-  CREATE INDEX _captured_name ON outbox._captured ((definition ->> 'name'));
-  COMMENT ON TABLE outbox._captured IS 'captures as they were seen last. is_ended: the row stays for its exclusions; numbering: the names of the columns by position, before any rename that the definition lacks; numbered_in: the OID that the table had then, which a restore changes; seen: its shape; last_key: the columns of the index, and then their values up to which the backfill has come; retention: by which Kafka deletes old records of its topic, as the relay has found';
+  CREATE INDEX ON outbox._stored_capture ((definition ->> 'name'));
+  CREATE INDEX ON outbox._stored_capture ((definition ->> 'topic') COLLATE "C");
+  COMMENT ON TABLE outbox._stored_capture IS
+    'captures as they were seen last. is_ended: the row stays for its exclusions; numbering: the names of the columns '
+    'by position, before any rename that the definition lacks; numbered_in: the OID that the table had then, which a '
+    'restore changes; seen: its shape; last_key: the columns of the index, and then their values up to which the '
+    'backfill has come; retention: by which Kafka deletes old records of its topic, as the relay has found';
+  COMMENT ON COLUMN outbox._stored_capture.members IS 'the table and its partitions, which inherit its exclusions';
 
+  -- The extension has the same columns (src/table/capture/problem/extension/store.sql).
   CREATE TABLE outbox._difference (
-    topic         text        COLLATE "C" NOT NULL,
-    cause         text        NOT NULL,
-    needs_deletes boolean     NOT NULL,
-    since         timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(),
-    is_claimed    boolean     NOT NULL DEFAULT false,
-    id            uuid        PRIMARY KEY DEFAULT pg_catalog.gen_random_uuid()
+    topic        text        COLLATE "C" NOT NULL,
+    cause        text        COLLATE "C" NOT NULL,
+    needs_repair boolean,
+    since        timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(),
+    id           uuid        PRIMARY KEY DEFAULT pg_catalog.gen_random_uuid(),
+    name         text        COLLATE "C" NOT NULL DEFAULT '',
+    partition    oid,
+    noted_in     xid8        NOT NULL DEFAULT pg_catalog.pg_current_xact_id(),
+    claimed_at   timestamptz,
+    subjects     text[]
   );
   CREATE INDEX _difference_topic ON outbox._difference (topic);
-  COMMENT ON TABLE outbox._difference IS 'events after which a topic may differ from its table; needs_deletes: a backfill is not enough; is_claimed: one has begun since';
-
-  CREATE TABLE outbox._relay_schema (topic text COLLATE "C" PRIMARY KEY, hashes jsonb NOT NULL);
-  COMMENT ON TABLE outbox._relay_schema IS 'the topics of captured tables that the relay knows; hashes: "outbox.derived" of each part that has a schema there, empty if that is not derived';
-
-  CREATE TABLE outbox._captured_schema (
-    schema       name    PRIMARY KEY,
-    exclude      text[]  NOT NULL,
-    topic_prefix text    NOT NULL,
-    format       text    NOT NULL,
-    keyless      boolean NOT NULL,
-    hidden       oid[]   NOT NULL
-  );
-  COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema; hidden: the tables that were excluded, also under an earlier name';
-END IF;
-
-IF installed_tables = '{0,4}' THEN
-  DROP VIEW outbox._own_captured, outbox._own_differences;
-END IF;
-
-IF installed_tables < '{0,5}' THEN
-  -- A definition has the version of the script that has made it. Those of 0.4 have NULL.
-  ALTER TYPE outbox._definition ADD ATTRIBUTE version text;
-
-  CREATE TYPE outbox._queries AS (
-    definition jsonb, source regclass, topic text, format text, has_key boolean, compares boolean, required_owner name,
-    has_unseen_columns boolean, states text, is_present text, present text);
-  COMMENT ON TYPE outbox._queries IS 'how the changes of a table are read after a migration';
-
-  ALTER TABLE outbox._captured
-    ADD members        oid[],
-    ADD accepted_name  text,
-    ADD repair_allowed_by name,
-    ADD former_columns text[]  NOT NULL DEFAULT '{}',
-    ADD shares_topic   boolean NOT NULL DEFAULT false,
-    ADD keeps_keys     boolean NOT NULL DEFAULT false;
-  UPDATE outbox._captured SET members = ARRAY(SELECT jsonb_object_keys(seen -> 'files')::oid), seen = NULL WHERE true;
-  CREATE INDEX _captured_topic ON outbox._captured ((definition ->> 'topic') COLLATE "C");
-  COMMENT ON COLUMN outbox._captured.members IS 'the table and its partitions, which inherit its exclusions';
-
-  ALTER TABLE outbox._captured_schema ADD exclude_future text[] NOT NULL DEFAULT '{}', ADD left_out jsonb;
-
-  -- The table becomes that of the extension (src/table/capture/problem/extension/store.sql).
-  ALTER TABLE outbox._difference RENAME needs_deletes TO needs_repair;
-  ALTER TABLE outbox._difference
-    ALTER needs_repair DROP NOT NULL,
-    ALTER cause TYPE text COLLATE "C",
-    ADD name       text COLLATE "C" NOT NULL DEFAULT '',
-    ADD partition  oid,
-    ADD noted_in   xid8 NOT NULL DEFAULT '0',
-    ADD claimed_at timestamptz,
-    ADD subjects   text[];
-  UPDATE outbox._difference SET claimed_at = '-infinity' WHERE is_claimed;
-  ALTER TABLE outbox._difference DROP is_claimed, ALTER noted_in SET DEFAULT pg_current_xact_id();
   COMMENT ON TABLE outbox._difference IS
     'why a topic may differ from the table of that name. cause: a name in outbox._causes, and subjects: for its '
     'description; needs_repair: only in rows of 0.4; claimed_at: a backfill has begun since';
-END IF;
 
-IF installed_tables = '{0,4}' THEN
-  DROP FUNCTION outbox._note_difference(text, text, boolean), outbox._warn_of_capture(regclass),
-                outbox._shape(outbox._captures), outbox._changes(outbox._captures, jsonb, jsonb),
-                outbox._causes(outbox._captures), outbox._look_at(regclass, boolean),
-                outbox._expressions(regclass, jsonb),
-                outbox._leave_topic(regclass, text, text[]), outbox._send_truncate(regclass, outbox._definition, text);
-END IF;
+  CREATE TABLE outbox._relay_schema (topic text COLLATE "C" PRIMARY KEY, hashes jsonb NOT NULL);
+  COMMENT ON TABLE outbox._relay_schema IS
+    'the topics of captured tables that the relay knows; hashes: "outbox.derived" of each part that has a schema '
+    'there, empty if that is not derived';
 
-IF installed_tables = '{0,5}' THEN
-  DROP FUNCTION outbox._possible_secret, outbox._new_tables;
-END IF;
-
-IF installed_tables < '{0,6}' THEN
-  CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
-  COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
-  INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
-  ALTER TYPE outbox._queries ADD ATTRIBUTE newest_secret integer, ADD ATTRIBUTE new_shape text;
-
-  -- src/table/capture/define/captures.sql explains these.
-  ALTER TABLE outbox._captured_schema ADD unapplied jsonb NOT NULL DEFAULT '{}', ADD suspects jsonb;
-  ALTER TABLE outbox._captured_schema ADD rewrite_topics boolean NOT NULL DEFAULT true;
-  ALTER TABLE outbox._captured_schema ADD include text[] NOT NULL DEFAULT '{*}';
+  -- src/table/capture/define/captures.sql explains the columns.
+  CREATE TABLE outbox._captured_schema (
+    schema         name    PRIMARY KEY,
+    exclude        text[]  NOT NULL,
+    topic_prefix   text    NOT NULL,
+    format         text    NOT NULL,
+    keyless        boolean NOT NULL,
+    hidden         oid[]   NOT NULL,
+    exclude_future text[]  NOT NULL DEFAULT '{}',
+    left_out       jsonb,
+    unapplied      jsonb   NOT NULL DEFAULT '{}',
+    suspects       jsonb,
+    rewrite_topics boolean NOT NULL DEFAULT true,
+    include        text[]  NOT NULL DEFAULT '{*}'
+  );
   COMMENT ON TABLE outbox._captured_schema IS 'the arguments of the last outbox.capture_schema() for each schema';
 
   CREATE TABLE outbox._withheld_table (
@@ -128,25 +101,8 @@ IF installed_tables < '{0,6}' THEN
   ALTER TABLE outbox._withheld_table REPLICA IDENTITY FULL;
   COMMENT ON TABLE outbox._withheld_table IS
     'the causes for which tables were withheld when they were last judged; is_captured: only a part of the table is';
-END IF;
 
-IF installed_tables < '{0,7}' THEN
-  -- A dump has the name of a regclass, and cannot be restored without that table. The rows move to a new table, since a
-  -- logical subscriber could never apply the steps of a change in place. Views still depend on the old one, so
-  -- updated.sql drops it.
-  IF installed_tables >= '{0,5}' THEN
-    DROP FUNCTION IF EXISTS outbox._as_seen_now;
-    DROP VIEW IF EXISTS outbox._own_captured, outbox._own_ended;
-  END IF;
-  ALTER TABLE outbox._captured RENAME TO _captured_of_0_6;
-  CREATE TABLE outbox._stored_capture (LIKE outbox._captured_of_0_6 INCLUDING ALL);
-  ALTER TABLE outbox._stored_capture ALTER source TYPE oid;
-  INSERT INTO outbox._stored_capture SELECT * FROM outbox._captured_of_0_6;
-  EXECUTE format('COMMENT ON TABLE outbox._stored_capture IS %L',
-                 obj_description('outbox._captured_of_0_6'::regclass, 'pg_class'));
-END IF;
-
--- Debezium 3.6 reads all enums of a database when it starts, and fails on one without values.
-IF installed_tables < '{0,9}' THEN
-  ALTER TYPE outbox._capture_mark ADD VALUE 'unused';
+  CREATE UNLOGGED TABLE outbox._crash_sentinel (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row));
+  COMMENT ON TABLE outbox._crash_sentinel IS 'has a row until PostgreSQL empties the unlogged tables';
+  INSERT INTO outbox._crash_sentinel DEFAULT VALUES;
 END IF;

@@ -5,7 +5,7 @@
 
 CREATE OR REPLACE VIEW outbox._follow_event AS
 SELECT NULL::name AS caller, NULL::text AS event, NULL::oid AS subject, NULL::text[] AS arguments WHERE false;
-IF installed_tables < '{0,5}' THEN
+IF installed_tables IS NULL THEN
   ALTER VIEW outbox._follow_event ALTER caller SET DEFAULT current_user;
 END IF;
 
@@ -68,7 +68,7 @@ BEGIN
 END
 $$;
 
-IF installed_tables < '{0,5}' THEN
+IF installed_tables IS NULL THEN
   CREATE TRIGGER take INSTEAD OF INSERT ON outbox._follow_event
   FOR EACH ROW EXECUTE FUNCTION outbox._take_follow_event();
   CREATE TRIGGER follow AFTER UPDATE OR DELETE ON outbox._captured_schema

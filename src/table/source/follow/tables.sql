@@ -1,6 +1,6 @@
 -- The state of followed schemas at a source: that of the extension, and what the relay has told it.
 
-IF installed_tables < '{0,5}' THEN
+IF installed_tables IS NULL THEN
   @INCLUDE src/table/follow/tables.sql
 
   CREATE TABLE outbox._following (
@@ -43,31 +43,7 @@ IF installed_tables < '{0,5}' THEN
 
   CREATE TABLE outbox._order (xid xid8 PRIMARY KEY, role name NOT NULL, statement text NOT NULL);
   COMMENT ON TABLE outbox._order IS 'what the agent of a role is to run in a transaction of the follower';
-END IF;
 
-IF installed_tables = '{0,5}' THEN
-  ALTER TABLE outbox._followed_table ADD belongs_to_user boolean NOT NULL DEFAULT false, ADD extra_rows bigint,
-    ADD extra_digest bigint;
-  ALTER TABLE outbox._followed_schema ADD include text[] NOT NULL DEFAULT '{*}', ADD from_schema name;
-  ALTER TABLE outbox._follow_task ADD is_urgent boolean NOT NULL DEFAULT false;
-  CREATE INDEX _follow_task_order ON outbox._follow_task (
-    is_urgent DESC,
-    array_position('{recapture, register, accept, end, describe, alter, seek, capture, complete}', work),
-    (work = 'compare'), (relation = 0), not_before, name) WHERE NOT is_done;
-
-  -- Public views depend on the first two, which therefore go only when the new ones have taken their place.
-  ALTER VIEW outbox._originals RENAME TO _originals_of_0_5;
-  ALTER VIEW outbox._copies RENAME TO _copies_of_0_5;
-  DROP FUNCTION
-    outbox._plan_followed, outbox._identify_columns, outbox._outdates_records, outbox._begin_records_anew,
-    outbox._end_doubt, outbox._remedy_for, outbox._state_to_publish, outbox._work_for_original,
-    outbox._describe_original, outbox._state_of_original, outbox._owns_subject, outbox._next_task,
-    outbox._schemas_to_register, outbox._plan_tasks, outbox._catalog_signature, outbox._news_signature,
-    outbox._local_news, outbox._begin_following;
-  DROP VIEW outbox._original_states, outbox._summed_findings;
-END IF;
-
-IF installed_tables < '{0,6}' THEN
   @INCLUDE src/table/follow/mark/tables.sql
 
   -- Writers must not wait for each other, so nothing is unique.

@@ -161,7 +161,7 @@ BEGIN
 END
 $$;
 
-IF installed_tables < '{0,6}' THEN
+IF installed_tables IS NULL THEN
   CREATE TRIGGER new_lists BEFORE UPDATE OF exclude, exclude_future ON outbox._captured_schema
   FOR EACH ROW EXECUTE FUNCTION outbox._before_new_lists();
   CREATE TRIGGER schema_call AFTER UPDATE OF unapplied ON outbox._captured_schema

@@ -1,4 +1,32 @@
--- The steps of an update that need the new functions and views.
+-- The steps to 1.0 that need the new functions and views.
+
+-- The first prefix is the one that 0.6 has computed, so what was stored with it goes on to count.
+IF installed < '{0,7}' THEN
+  PERFORM outbox._store_binding(outbox._location());
+END IF;
+
+IF installed < '{0,9}' THEN
+  CREATE TRIGGER require_row BEFORE UPDATE ON outbox.settings
+  FOR EACH STATEMENT EXECUTE FUNCTION outbox._require_settings();
+  CREATE TRIGGER delete_waiver INSTEAD OF DELETE ON outbox.waived_acks
+  FOR EACH ROW EXECUTE FUNCTION outbox._delete_waiver();
+END IF;
+
+IF installed_tables < '{0,5}' THEN
+  ALTER VIEW outbox._follow_event ALTER caller SET DEFAULT current_user;
+  CREATE TRIGGER take INSTEAD OF INSERT ON outbox._follow_event
+  FOR EACH ROW EXECUTE FUNCTION outbox._take_follow_event();
+  CREATE TRIGGER follow AFTER UPDATE OR DELETE ON outbox._captured_schema
+  FOR EACH ROW EXECUTE FUNCTION outbox._keep_followed_in_step();
+END IF;
+
+IF installed_tables < '{0,6}' THEN
+  CREATE TRIGGER new_lists BEFORE UPDATE OF exclude, exclude_future ON outbox._captured_schema
+  FOR EACH ROW EXECUTE FUNCTION outbox._before_new_lists();
+  CREATE TRIGGER schema_call AFTER UPDATE OF unapplied ON outbox._captured_schema
+  FOR EACH ROW EXECUTE FUNCTION outbox._after_schema_call();
+  ALTER TABLE outbox._captured_schema ENABLE ALWAYS TRIGGER new_lists, ENABLE ALWAYS TRIGGER schema_call;
+END IF;
 
 IF installed_tables < '{0,7}' THEN
   PERFORM outbox._note_last_names();
@@ -17,7 +45,7 @@ IF installed_tables = '{0,4}' THEN
   DROP FUNCTION outbox._problem(outbox._captures);
   PERFORM outbox._look_at(source) FROM outbox._captures;
 
-  -- The trigger functions get the new settings of trigger.sql. Those of other owners wait for outbox.capture().
+  -- The trigger functions get the new settings. Those of other owners wait for outbox.capture().
   DECLARE
     function regprocedure;
   BEGIN

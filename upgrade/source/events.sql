@@ -1,0 +1,1 @@
+-- The steps since 1.0 for what both scripts have. They come before all functions and views. README.md has the rules.

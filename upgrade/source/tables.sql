@@ -1,0 +1,1 @@
+-- The steps since 1.0 for what only outbox-source.sql has. They come before its functions and views for tables.

@@ -1,0 +1,1 @@
+-- The steps since 1.0 for what only outbox-source.sql has, if they need the new functions and views.
