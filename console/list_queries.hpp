@@ -49,16 +49,11 @@ inline const std::string message_columns = R"(
 inline const std::string consumer_fields = R"(
   'subscriptions', ARRAY(SELECT s FROM outbox.subscriptions s ORDER BY s.name),
   'acks', ARRAY(SELECT a FROM (SELECT *, extract(epoch FROM timeout) AS seconds, extract(epoch FROM now() - due_at) AS overdue,
-                                      coalesce((to_jsonb(e) ->> 'late')::bigint + (to_jsonb(e) ->> 'failed')::bigint,
-                                               (due_at < now())::integer) AS missing
-                               FROM outbox.expected_acks e WHERE consumer IS NOT NULL) a ORDER BY a.topic, a.consumer),
+                                      late + failed AS missing
+                               FROM outbox.expected_acks WHERE consumer IS NOT NULL) a ORDER BY a.topic, a.consumer),
   'records', ARRAY(SELECT r FROM (
-    SELECT record_id, subscription, partition, "offset", last_failed_at, left(reason, 1000) AS reason,
-           length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
-           length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 144), 'base64') AS payload,
-           left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 144) AS payload_json
-    FROM (SELECT record_id, subscription, partition, "offset", last_failed_at, reason, key_bytes, payload_bytes
-          FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) oldest) r),
+    SELECT subscription, left(reason, 1000) AS reason
+    FROM outbox.dead_records ORDER BY first_failed_at, partition, "offset" LIMIT 50) r),
   'scheduled', ARRAY(SELECT s FROM (SELECT message_id, topic, publish_at FROM outbox.scheduled_messages ORDER BY publish_at LIMIT 10) s),
   'scheduled_count', (SELECT count(*) FROM (SELECT FROM outbox.scheduled_messages LIMIT 10001) s))";
 
@@ -67,18 +62,16 @@ inline const std::string consumer_fields = R"(
 // The text of a reason has sizes and times in it, so Kafka's error code makes the groups. Withdrawals differ only in their text.
 inline const std::string cause = "concat_ws(' ', error_code, CASE error_code WHEN -1000 THEN hashtext(reason) END)";
 
-// $1: not empty for a long list.
 inline const std::string reasons =
     "SELECT to_json(ARRAY(SELECT r FROM (SELECT topic, error_code, " + cause + R"( AS cause,
   count(*) AS dead, max(reason COLLATE "C") AS reason, max(last_failed_at) AS last_failed_at
-  FROM outbox.dead_letters GROUP BY 1, 2, 3 ORDER BY dead DESC, 1, 2, 3 LIMIT CASE $1 WHEN '' THEN 20 ELSE 5000 END) r)))";
+  FROM outbox.dead_letters GROUP BY 1, 2, 3 ORDER BY dead DESC, 1, 2, 3 LIMIT 5000) r)))";
 
-// "topic" may have an error code or a cause after a space. Replayed copies share an id, by which an action reaches only the oldest.
+// "topic" may have a cause after a space. Replayed copies share an id, by which an action reaches only the oldest.
 // So a copy is left out of the ids while an older one is dead in another way.
 inline const std::string dead_letter_page = list(
     "SELECT message_id AS id, enqueued_at FROM outbox.dead_letters letter WHERE true" +
-        if_given("topic", "@ = topic OR @ = topic || ' ' || error_code OR @ = topic || ' ' || " + cause) +
-        has_text("topic || ' ' || reason") +
+        if_given("topic", "@ = topic OR @ = topic || ' ' || " + cause) + has_text("topic || ' ' || reason") +
         if_given("dead_again_since", "resends > 0 AND last_failed_at >= to_timestamp(@::float8)") + if_given("ids", R"(
     (headers ? 'outbox-replayed') IS NOT TRUE OR (topic, )" + cause + ") = (SELECT topic, " + cause + R"(
       FROM outbox.dead_letters WHERE message_id = letter.message_id
@@ -116,17 +109,14 @@ constexpr const char* withdraw_messages = R"(
 SELECT outbox.withdraw_messages(topic, reason, ids) FROM jsonb_to_record($1::jsonb) AS (topic text, reason text, ids uuid[]))";
 
 // $1: {"ids": [...], "reason": ..., "began": a Unix time}. A message that Kafka may have stays a dead letter, for a person to look into.
-inline const std::string from_withdrawn = R"(
+constexpr const char* discard_listed_withdrawn = R"(
+SELECT outbox._discard_listed(array_agg(message_id), $1::jsonb ->> 'reason')
 FROM (SELECT DISTINCT ON (message_id) message_id, error_code, reason, last_failed_at FROM outbox.dead_letters
       WHERE (message_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE
       ORDER BY message_id, headers ->> 'outbox-replayed' NULLS FIRST) oldest
 WHERE error_code = -1000 AND reason NOT LIKE '%(Kafka may have it)' AND last_failed_at >= to_timestamp(($1::jsonb ->> 'began')::float8))";
-inline const std::string discard_withdrawn =
-    "SELECT count(outbox.discard(message_id, $1::jsonb ->> 'reason'))" + from_withdrawn;
-inline const std::string discard_listed_withdrawn =
-    "SELECT outbox._discard_listed(array_agg(message_id), $1::jsonb ->> 'reason')" + from_withdrawn;
 
-// ---- The records of subscriptions. Each query has a variant for the versions that have no inbox.
+// ---- The records of subscriptions
 
 inline const std::string dead_records = R"(
   SELECT record_id, subscription, partition, "offset", key_bytes, payload_bytes, headers, attempts, error_code,
@@ -149,40 +139,37 @@ inline const std::string error_group =
     R"(error_code || ' ' || rtrim(split_part(translate(left(reason, 60), '123456789"''', '00000000000'), '0', 1), 'abcdef'))";
 
 // A search has "key" in base64, its text as "id", and "uuid" if it is one.
-inline std::string record_page(const std::string& records, const std::string& behind) {
-  const std::string filters = if_given("subscription", "subscription = @") + if_given("state", "state = @") +
-                              if_given("error", error_group + " = @") +
-                              if_given("behind", "waits_behind = (SELECT @::uuid)") +
-                              has_text("concat(subscription, ' ', reason)") + if_given("key", R"(
+inline const std::string record_filters = if_given("subscription", "subscription = @") +
+                                          if_given("state", "state = @") + if_given("error", error_group + " = @") +
+                                          if_given("behind", "waits_behind = (SELECT @::uuid)") +
+                                          has_text("concat(subscription, ' ', reason)") + if_given("key", R"(
     key_bytes = decode(@, 'base64') OR record_id = ($1::jsonb ->> 'uuid')::uuid
     OR headers -> 'id' ?| ARRAY[$1::jsonb ->> 'id', $1::jsonb ->> 'uuid'])");
-  return list(
-      R"(SELECT record_id AS id, subscription, partition, "offset" FROM ()" + records + ") r WHERE true" + filters,
-      R"(subscription, partition, "offset", id)",
-      "SELECT page.*, state, attempts, left(reason, 1000) AS reason, last_failed_at, next_attempt_at, " + behind +
-          " AS behind, " + previews(144) + " FROM (" + records + ") r WHERE record_id = page.id");
-}
 
-inline const std::string records_page = record_page(all_records, R"(
+inline const std::string records_behind = R"(
   (SELECT jsonb_object_agg(waits_behind, records) FROM (
      SELECT waits_behind, count(*) AS records FROM outbox.inbox
      WHERE key_bytes = ANY (ARRAY(SELECT (SELECT key_bytes FROM outbox.inbox WHERE record_id = id) FROM page)) AND waits_behind IS NOT NULL
-     GROUP BY waits_behind) counted) -> page.id::text)");
-inline const std::string records_page_without_inbox = record_page(dead_records, "0");
+     GROUP BY waits_behind) counted) -> page.id::text)";
+
+inline const std::string records_page = list(
+    R"(SELECT record_id AS id, subscription, partition, "offset" FROM ()" + all_records + ") r WHERE true" +
+        record_filters,
+    R"(subscription, partition, "offset", id)",
+    "SELECT page.*, state, attempts, left(reason, 1000) AS reason, last_failed_at, next_attempt_at, " + records_behind +
+        " AS behind, " + previews(144) + " FROM (" + all_records + ") r WHERE record_id = page.id");
 
 // $1: {"subscription": ..., "state": ...}. Leased and snoozed records make a group each.
-inline std::string record_groups(const std::string& records) {
-  const std::string error = "CASE WHEN state IN ('dead', 'failed') THEN " + error_group + " END";
-  const std::string found = "(" + records + ") r WHERE (next_attempt_at IS NOT NULL OR last_failed_at IS NOT NULL)" +
-                            if_given("subscription", "subscription = @");
-  return "SELECT to_json(ARRAY(SELECT g FROM (SELECT subscription, state, " + error + R"( AS error, count(*) AS records,
-  left(min(reason COLLATE "C"), 1000) AS reason, left(nullif(max(reason COLLATE "C"), min(reason COLLATE "C")), 1000) AS other_reason
-  FROM )" +
-         found + " GROUP BY 1, 2, 3 ORDER BY state IN ('dead', 'failed'), records DESC, 1, 2, 3 LIMIT 1000) g))";
-}
-
-inline const std::string groups_of_records = record_groups(all_records);
-inline const std::string groups_of_records_without_inbox = record_groups(dead_records);
+inline const std::string groups_of_records = R"(
+SELECT to_json(ARRAY(SELECT g FROM (
+  SELECT subscription, state, CASE WHEN state IN ('dead', 'failed') THEN )" +
+                                             error_group + R"( END AS error,
+         count(*) AS records, left(min(reason COLLATE "C"), 1000) AS reason,
+         left(nullif(max(reason COLLATE "C"), min(reason COLLATE "C")), 1000) AS other_reason
+  FROM ()" + all_records + R"() r
+  WHERE (next_attempt_at IS NOT NULL OR last_failed_at IS NOT NULL))" +
+                                             if_given("subscription", "subscription = @") + R"(
+  GROUP BY 1, 2, 3 ORDER BY state IN ('dead', 'failed'), records DESC, 1, 2, 3 LIMIT 1000) g)))";
 
 // $1: a Unix time. What has become of the records that were resent to programs since then. A join would depend on fresh statistics.
 constexpr const char* resent_records = R"(
@@ -206,14 +193,10 @@ constexpr const char* resend_listed = R"(
 SELECT count(outbox.resend_record(id::uuid)) FROM jsonb_array_elements_text($1::jsonb -> 'ids') id)";
 
 // $1: {"ids": [...], "reason": ..., "state": ...}. A record that has left the state in which it was shown may be at work again.
-inline std::string discard_of(const std::string& records) {
-  return "SELECT count(outbox.discard_record(id, $1::jsonb ->> 'reason')) FROM unnest(ARRAY(SELECT record_id FROM (" +
-         records + ") r WHERE (record_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE" +
-         if_given("state", "state = @") + R"( ORDER BY subscription, partition, "offset")) id)";
-}
-
-inline const std::string discard_listed = discard_of(all_records);
-inline const std::string discard_listed_without_inbox = discard_of(dead_records);
+inline const std::string discard_listed =
+    "SELECT count(outbox.discard_record(id, $1::jsonb ->> 'reason')) FROM unnest(ARRAY(SELECT record_id FROM (" +
+    all_records + ") r WHERE (record_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE" +
+    if_given("state", "state = @") + R"( ORDER BY subscription, partition, "offset")) id)";
 
 // $1: {"name": ...}
 constexpr const char* recover_subscription = R"(

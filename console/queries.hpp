@@ -10,8 +10,8 @@
 
 namespace outbox::console::queries {
 
-// All that a member of pg_monitor may read. Here and in `topics` and `reasons`, a $1 that is not empty asks for long lists, which the
-// page divides into pages. Failures and alerts are both a view and a metric. Each is read once, since it scans all dead letters.
+// All that a member of pg_monitor may read. A $1 that is not empty asks for long lists, which the page divides into pages.
+// Failures and alerts are both a view and a metric. Each is read once, since it scans all dead letters.
 constexpr const char* overview = R"(
 WITH alert AS MATERIALIZED (TABLE outbox.alerts),
 metric AS MATERIALIZED (
@@ -40,9 +40,9 @@ constexpr const char* open_alerts = R"(
 SELECT to_json(ARRAY(SELECT a FROM (SELECT code, subject FROM outbox.alerts WHERE ended_at IS NULL ORDER BY since DESC) a)))";
 
 constexpr const char* topics = R"(
-SELECT to_json(ARRAY(SELECT t FROM outbox.topics t ORDER BY t.parked + t.dead DESC, t.topic LIMIT CASE $1 WHEN '' THEN 100 ELSE 5000 END)))";
+SELECT to_json(ARRAY(SELECT t FROM outbox.topics t ORDER BY t.parked + t.dead DESC, t.topic LIMIT 5000)))";
 
-// The counters begin anew with the server, so the log has topics that they lack. `setup` says whether the function is there.
+// The counters begin anew with the server, so the log has topics that they lack.
 constexpr const char* logged_topics = R"(
 SELECT to_json(ARRAY(SELECT topic FROM outbox._logged_topics() ORDER BY topic LIMIT 5000)))";
 
@@ -50,17 +50,13 @@ SELECT to_json(ARRAY(SELECT topic FROM outbox._logged_topics() ORDER BY topic LI
 constexpr const char* backlog = R"(
 SELECT to_json(ARRAY(SELECT b FROM outbox._topic_backlog() b ORDER BY b.pending DESC, b.topic LIMIT 256)))";
 
-// $1: a topic.
-constexpr const char* parked = R"(
-SELECT coalesce(sum(parked), 0) FROM outbox.failures WHERE topic = $1)";
-
 // $1: {"topic": ..., "time": ...}
 constexpr const char* has_parked = R"(
 SELECT to_json(EXISTS (SELECT FROM outbox.parked_messages WHERE topic = $1::jsonb ->> 'topic' AND enqueued_at <= ($1::jsonb ->> 'time')::timestamptz)))";
 
-// $1: a topic. Version 0.3 has no column payload_removed, and the name then refers to that of the outer query.
+// $1: a topic.
 constexpr const char* latest = R"(
-SELECT to_json(ARRAY(SELECT m FROM (SELECT false AS payload_removed) older, LATERAL (
+SELECT to_json(ARRAY(SELECT m FROM (
   SELECT message_id, state, enqueued_at, left(headers::text, 300) AS headers, payload_removed,
          length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 96), 'base64') AS key,
          length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 300), 'base64') AS payload,
@@ -70,33 +66,6 @@ SELECT to_json(ARRAY(SELECT m FROM (SELECT false AS payload_removed) older, LATE
 // $1: a topic. An hour of most topics can be read within the time limit of a statement.
 constexpr const char* verify = R"(
 SELECT to_json(v) FROM outbox.verify($1, now() - interval '1 hour') v)";
-
-// $1: a topic, a topic and an error code with a space between them, or empty for all.
-// The oldest come first, so that resending list after list keeps the order of a key.
-constexpr const char* dead_letters = R"(
-SELECT to_json(ARRAY(SELECT d FROM (
-  SELECT message_id, topic, reason, last_failed_at, left(outbox._try_decode(key_bytes)::text, 48) AS key_json,
-         length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
-         length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 72), 'base64') AS payload,
-         left(outbox._try_decode(payload_bytes)::text, 72) AS payload_json
-  FROM (SELECT * FROM outbox.dead_letters WHERE $1 IN ('', topic) OR $1 = topic || ' ' || error_code
-        ORDER BY enqueued_at, message_id, headers ->> 'outbox-replayed' NULLS FIRST LIMIT 100) oldest) d)))";
-
-// $1: {"text": ..., "offset": ..., "limit": ...}
-constexpr const char* dead_record_page = R"(
-WITH found AS NOT MATERIALIZED (
-  SELECT * FROM outbox.dead_records
-  WHERE $1::jsonb ->> 'text' = '' OR strpos(lower((subscription || ' ' || reason) COLLATE "C"), lower($1::jsonb ->> 'text' COLLATE "C")) > 0
-     OR position(convert_to($1::jsonb ->> 'text', 'UTF8') IN key_bytes) > 0
-     OR CASE WHEN substr(key_bytes, 1, 1) = decode('00', 'hex') THEN strpos(outbox._try_decode(key_bytes)::text, $1::jsonb ->> 'text') > 0 END)
-SELECT json_build_object('total', (SELECT count(*) FROM found), 'rows', ARRAY(SELECT r FROM (
-  SELECT record_id, subscription, partition, "offset", last_failed_at, left(reason, 1000) AS reason,
-         length(key_bytes) AS key_size, encode(substr(key_bytes, 1, 48), 'base64') AS key,
-         length(payload_bytes) AS payload_size, encode(substr(payload_bytes, 1, 144), 'base64') AS payload,
-         left(outbox._try_decode(key_bytes)::text, 48) AS key_json, left(outbox._try_decode(payload_bytes)::text, 144) AS payload_json
-  FROM (SELECT record_id, subscription, partition, "offset", last_failed_at, reason, key_bytes, payload_bytes FROM found
-        ORDER BY first_failed_at, partition, "offset", record_id
-        OFFSET ($1::jsonb ->> 'offset')::bigint LIMIT least(($1::jsonb ->> 'limit')::int, 100)) page) r)))";
 
 // $1: a message id. Replayed copies share it; this is the copy that outbox.resend() takes. Of a key or payload beyond 2 MiB
 // the page gets the first 4 KiB.
@@ -116,9 +85,9 @@ constexpr const char* explain = R"(
 SELECT to_json(e) FROM (
   SELECT *, EXISTS (SELECT FROM outbox.dead_letters WHERE message_id = $1::uuid) AS unsettled FROM outbox.explain($1::uuid)) e)";
 
-// $1: a message id. A dead letter outlives its segment, and is then missing from the log. `older` is as in `latest`.
+// $1: a message id. A dead letter outlives its segment, and is then missing from the log.
 inline const std::string message = R"(
-SELECT to_json(m) FROM (SELECT false AS payload_removed) older, LATERAL (
+SELECT to_json(m) FROM (
   SELECT )" + message_columns + R"(, (SELECT published_at FROM outbox.explain($1::uuid)), payload_removed,
          ARRAY(SELECT d FROM (SELECT consumer, state, watched, expected, due_at, acked_at, left(result::text, 1000) AS result
                               FROM outbox.deliveries($1::uuid)) d ORDER BY d.acked_at, d.consumer) AS deliveries
@@ -127,18 +96,13 @@ SELECT to_json(m) FROM (SELECT false AS payload_removed) older, LATERAL (
         SELECT topic, enqueued_at, headers, key_bytes, payload_bytes, false FROM outbox.dead_letters WHERE message_id = $1::uuid
         LIMIT 1) found) m)";
 
-inline const std::string consumers_and_groups = R"(
+inline const std::string consumers = R"(
 SELECT json_build_object(
   'groups', ARRAY(SELECT g FROM (
     SELECT topic, "group", sum(lag) AS lag, max(last_error) AS last_error,
            json_agg(json_build_object('partition', partition, 'offset', committed_offset, 'lag', lag) ORDER BY partition) AS partitions
     FROM outbox.consumer_groups GROUP BY 1, 2 ORDER BY 1, 2) g),)" +
-                                                consumer_fields;
-inline const std::string consumers_only = consumers_and_groups + ")";
-
-// The page of version 0.3 asks for the captures here. Their view is slow to plan, and can wait for the lock of a table.
-inline const std::string consumers =
-    consumers_and_groups + ", 'captures', ARRAY(SELECT c FROM outbox.captures c ORDER BY c.source::text))";
+                                     consumer_fields + ")";
 
 // $1: a key in base64. A dead letter outlives its segment, and is then missing from outbox.messages.
 constexpr const char* search = R"(
@@ -163,11 +127,6 @@ constexpr const char* discard = R"(
 SELECT count(outbox.discard(id::uuid, $1::jsonb ->> 'reason'))
 FROM jsonb_array_elements_text(coalesce($1::jsonb -> 'ids', 'null')) id)";
 
-// $1: {"topic": ..., "error_code": ...}. A thousand at a time stay well within the time limit of a statement.
-constexpr const char* resend_all = R"(
-SELECT outbox.resend_all(topic, error_code => error_code, max_messages => 1000)
-FROM jsonb_to_record($1::jsonb) AS (topic text, error_code integer) WHERE topic IS NOT NULL)";
-
 // $1: {"paused": ...}
 constexpr const char* pause = R"(
 SELECT count(CASE WHEN paused THEN outbox.pause() ELSE outbox.resume() END)
@@ -187,19 +146,6 @@ FROM jsonb_array_elements_text(coalesce($1::jsonb -> 'ids', 'null')) id)";
 constexpr const char* pause_subscription = R"(
 SELECT count(CASE WHEN paused THEN outbox.pause_subscription(name) ELSE outbox.resume_subscription(name) END)
 FROM jsonb_to_record($1::jsonb) AS (name text, paused boolean) WHERE paused IS NOT NULL)";
-
-// $1: {"id": ...}
-constexpr const char* resend_record = R"(
-SELECT count(outbox.resend_record(($1::jsonb ->> 'id')::uuid)))";
-
-// $1: {"name": ...}
-constexpr const char* resend_records = R"(
-SELECT count(outbox.resend_record(record_id))
-FROM (SELECT record_id FROM outbox.dead_records WHERE subscription = $1::jsonb ->> 'name' ORDER BY partition, "offset" LIMIT 100) oldest)";
-
-// $1: {"id": ..., "reason": ...}
-constexpr const char* discard_record = R"(
-SELECT count(outbox.discard_record(($1::jsonb ->> 'id')::uuid, $1::jsonb ->> 'reason')))";
 
 // $1: {"topic": ...}. One message of each lane is enough to move the attempt of them all.
 constexpr const char* try_now = R"(
@@ -246,21 +192,16 @@ struct Route {
   const char* parameter;
 };
 
-// Some are only for the pages of earlier versions.
 inline const Route routes[] = {
     {"/api/overview", Work::page, overview, "long"},
-    {"/api/topics", Work::page, topics, "long"},
-    {"/api/dead-letters", Work::page, dead_letters, "topic"},
+    {"/api/topics", Work::page, topics, nullptr},
     {"/api/dead-letter", Work::page, dead_letter, "id"},
-    {"/api/reasons", Work::page, reasons.c_str(), "long"},
+    {"/api/reasons", Work::page, reasons.c_str(), nullptr},
     {"/api/backlog", Work::page, backlog, nullptr},
     {"/api/consumers", Work::page, consumers.c_str(), nullptr},
-    {"/api/consumers-only", Work::page, consumers_only.c_str(), nullptr},
-    {"/api/parked", Work::page, parked, "topic"},
     {"/api/has-parked", Work::page, has_parked, "before"},
     {"/api/setup", Work::page, setup, nullptr},
     {"/api/dead-letter-page", Work::page, dead_letter_page.c_str(), "page"},
-    {"/api/dead-record-page", Work::page, dead_record_page, "page"},
     {"/api/captures", Work::page, captures, "tables"},
     {"/api/topic-warnings", Work::page, topic_warnings, nullptr},
     {"/api/source-captures", Work::page, source_captures, nullptr},
@@ -270,11 +211,9 @@ inline const Route routes[] = {
     {"/api/managed-overview", Work::page, managed_overview.c_str(), nullptr},
     {"/api/rest-at-sources", Work::page, rest_at_sources, "topic"},
     {"/api/topic", Work::page, topic, "topic"},
-    {"/api/first-consumers", Work::search, consumers_only.c_str(), nullptr},
+    {"/api/first-consumers", Work::search, consumers.c_str(), nullptr},
     {"/api/records-page", Work::search, records_page.c_str(), "page"},
-    {"/api/records-page-without-inbox", Work::search, records_page_without_inbox.c_str(), "page"},
     {"/api/record-groups", Work::page, groups_of_records.c_str(), "of"},
-    {"/api/record-groups-without-inbox", Work::page, groups_of_records_without_inbox.c_str(), "of"},
     {"/api/resent-records", Work::search, resent_records, "since"},
     {"/api/waiting-page", Work::search, waiting_page.c_str(), "page"},
     {"/api/answers-page", Work::search, answers_page.c_str(), "page"},
@@ -294,23 +233,17 @@ inline const Route routes[] = {
     {"/api/resend", Work::changes, resend, nullptr},
     {"/api/correct", Work::changes, correct, nullptr},
     {"/api/discard", Work::changes, discard, nullptr},
-    {"/api/resend-all", Work::changes, resend_all, nullptr},
     {"/api/pause", Work::changes, pause, nullptr},
     {"/api/pause-topic", Work::changes, pause_topic, nullptr},
     {"/api/withdraw", Work::changes, withdraw, nullptr},
     {"/api/pause-subscription", Work::changes, pause_subscription, nullptr},
-    {"/api/resend-record", Work::changes, resend_record, nullptr},
-    {"/api/resend-records", Work::changes, resend_records, nullptr},
-    {"/api/discard-record", Work::changes, discard_record, nullptr},
     {"/api/retry-listed-records", Work::changes, retry_listed, nullptr},
     {"/api/release-listed-records", Work::changes, release_listed, nullptr},
     {"/api/resend-listed-records", Work::changes, resend_listed, nullptr},
     {"/api/discard-listed-records", Work::changes, discard_listed.c_str(), nullptr},
-    {"/api/discard-listed-records-without-inbox", Work::changes, discard_listed_without_inbox.c_str(), nullptr},
     {"/api/recover-subscription", Work::changes, recover_subscription, nullptr},
     {"/api/withdraw-messages", Work::changes, withdraw_messages, nullptr},
-    {"/api/discard-withdrawn", Work::changes, discard_withdrawn.c_str(), nullptr},
-    {"/api/discard-listed-withdrawn", Work::changes, discard_listed_withdrawn.c_str(), nullptr},
+    {"/api/discard-listed-withdrawn", Work::changes, discard_listed_withdrawn, nullptr},
     {"/api/resend-listed-letters", Work::changes, resend_listed_letters, nullptr},
     {"/api/discard-listed-letters", Work::changes, discard_listed_letters, nullptr},
     {"/api/waive", Work::changes, waive, nullptr},

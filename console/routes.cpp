@@ -93,19 +93,6 @@ bool is_post(const queries::Route& route) {
   return route.work == queries::Work::changes || route.work == queries::Work::repairs;
 }
 
-// A header has neither line breaks nor a character set.
-std::string percent_encoded(std::string_view text) {
-  constexpr std::string_view digits = "0123456789ABCDEF";
-  std::string encoded;
-  for (const unsigned char c : text) {
-    if (c > ' ' && c < 127 && c != '%')
-      encoded += static_cast<char>(c);
-    else
-      encoded += {'%', digits[c >> 4], digits[c & 15]};
-  }
-  return encoded;
-}
-
 // A repair commits as it goes, so its beginning is logged too. The text of an error may quote a payload.
 Rows run_change(const queries::Route& route, const std::string& body, const Visitor& visitor, std::string& warnings) {
   Session& session = session_for(route.work, visitor.sessions);
@@ -123,7 +110,8 @@ Rows run_change(const queries::Route& route, const std::string& body, const Visi
   }
 }
 
-// The warnings of a statement travel in a header, so that the body is the statement's answer alone.
+// The warnings of a statement travel in a header, so that the body is the statement's answer alone. A header has
+// neither line breaks nor a character set, so it has the form of a URL's query.
 Handler statement(const queries::Route& route, const Console& console) {
   return answer(json, [route, console](const Request& request, Response& response) {
     const Visitor visitor = visitor_of(request, console);
@@ -132,7 +120,8 @@ Handler statement(const queries::Route& route, const Console& console) {
     if (route.parameter != nullptr) parameters.push_back(request.get_param_value(route.parameter));
     const Rows rows = is_post(route) ? run_change(route, request.body, visitor, warnings)
                                      : session_for(route.work, visitor.sessions).run(route.sql, parameters, &warnings);
-    if (!warnings.empty()) response.set_header("Outbox-Warnings", percent_encoded(warnings));
+    if (!warnings.empty())
+      response.set_header("Outbox-Warnings", httplib::append_query_params("", {{"text", warnings}}));
     return json_of(rows);
   });
 }
@@ -196,8 +185,8 @@ std::string readiness(const Request& request, Response& response, const Console&
   constexpr const char* unready_sources = R"(
     SELECT FROM outbox.sources
     WHERE state NOT IN ('running', 'waiting')
-       OR state = 'waiting' AND to_jsonb(sources) @@ '$.code == "lacks_kafka"
-            || ($.code == "lacks_rules" || $.code == "lacks_topics") && $.rules_saved != null'
+       OR state = 'waiting' AND code = 'lacks_kafka'
+       OR state = 'waiting' AND code IN ('lacks_rules', 'lacks_topics') AND rules_saved IS NOT NULL
        OR EXISTS (SELECT FROM outbox.workers
                   WHERE worker IS NOT NULL AND state IN ('backing_off', 'unconfigured')))";
   Database& database = database_of(request, console.databases);

@@ -1,5 +1,4 @@
-// The SQL behind the pages of tables and topics. The page asks `setup` first, and then only for what this version of the extension
-// has and this role may use.
+// The SQL behind the pages of tables and topics. The page asks `setup` first, and then only for what this role may use.
 #pragma once
 
 #include <string>
@@ -11,14 +10,9 @@ namespace outbox::console::queries {
 constexpr const char* setup = R"(
 SELECT json_build_object(
   'is_managed', to_regclass('outbox.backlog') IS NOT NULL,
-  'has_subscriptions', to_regclass('outbox.subscriptions') IS NOT NULL,
-  'has_mirrors', to_regclass('outbox.mirrors') IS NOT NULL,
-  'has_follow', to_regclass('outbox.followed_schemas') IS NOT NULL,
   'may', ARRAY(SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(oid, 'EXECUTE')
-               AND proname IN ('mirror', 'read_topic', 'check_kafka', 'verify_table', 'repair', 'repair_mirror', 'repair_source_table',
-                               'pause_topic', 'withdraw', 'withdraw_all', '_logged_topics', 'withdraw_messages', 'retry_record',
-                               'recover_subscription', 'waive_ack', 'extend_lease', '_discard_listed', '_belated_acks',
-                               '_rest_at_sources', '_resend_listed')),
+               AND proname IN ('read_topic', 'check_kafka', 'repair', 'repair_mirror', 'repair_source_table', 'pause_topic',
+                               'withdraw', 'recover_subscription', 'waive_ack', 'extend_lease')),
   'time', extract(epoch FROM now()),
   'absent_standbys', ARRAY(
     SELECT absent FROM (

@@ -2,9 +2,6 @@
 
 import {redraw} from "./dom.js";
 
-// The console once was a single page, and links to its headings still lead to the right one.
-const FORMER = {captures: "tables", groups: "consumers", acks: "consumers", scheduled: "topics", workers: "processes"};
-
 function decoded(text) {
   try {
     return decodeURIComponent(text);
@@ -15,8 +12,7 @@ function decoded(text) {
 
 export function address() {
   const [, path, page, name = "", query = ""] = location.hash.match(/^#?(([^/?]*)(?:\/([^?]*))?)(?:\?(.*))?$/s);
-  const part = page.replace(/-heading$/, "");
-  return {path, page: Object.hasOwn(FORMER, part) ? FORMER[part] : part, name: decoded(name), parameters: new URLSearchParams(query)};
+  return {path, page, name: decoded(name), parameters: new URLSearchParams(query)};
 }
 
 export const parameter = (name) => address().parameters.get(name) ?? "";

@@ -31,18 +31,18 @@ async function request(isFirst) {
   const setup = await get("setup");
   document.body.classList.toggle("managed", setup.is_managed);
   if (setup.is_managed) return requestOfManaged(setup);
-  const getConsumers = () => get("consumers-only");
+  const getConsumers = () => get("consumers");
   const firstConsumers = isFirst && setup.may.includes("waive_ack") ? get("first-consumers") : null;
   firstConsumers?.catch(() => {}); // Its failure counts only for an operator, below.
   const overview = await get("overview", {long: 1});
   const {operator} = overview;
-  if (setup.may.includes("_logged_topics")) readLogged();
+  if (operator) readLogged();
   const [known, consumers, mirrors, warnings, sourceCaptures] = await Promise.all([
-    operator ? get("topics", {long: 1}) : overview.failures,
+    operator ? get("topics") : overview.failures,
     operator ? (firstConsumers?.catch(getConsumers) ?? getConsumers()) : null,
-    operator && setup.may.includes("mirror") ? get("mirrors") : [],
+    operator ? get("mirrors") : [],
     operator && metric(overview, "outbox_capture_broken") != null ? get("topic-warnings") : [],
-    operator && setup.has_follow && overview.sources.length ? get("source-captures") : [],
+    operator && overview.sources.length ? get("source-captures") : [],
   ]);
   // A backlog that is too slow to count must not take the rest of the page with it.
   const backlog = metric(overview, "outbox_pending_messages") === 0 ? [] : await get("backlog").catch(() => null);

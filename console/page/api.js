@@ -14,17 +14,13 @@ export const isSource = (label) => label.startsWith("source ");
 // The address of a page of "relay" or "source NAME", or null if the console does not offer that database.
 export const addressIn = (label, page) => (labels.includes(label) ? `?db=${labels.indexOf(label)}${page}` : null);
 
-// The console may have cut the warnings inside a character.
-const percentDecoded = (text) =>
-  new TextDecoder().decode(Uint8Array.from(text.match(/%..|./g), (part) => (part.length > 1 ? parseInt(part.slice(1), 16) : part.charCodeAt(0))));
-
 async function request(path, options) {
   const headers = {"Outbox-Console": "1", "Content-Type": "application/json"};
   const response = await fetch(`api/${path}`, {headers, signal: AbortSignal.timeout(TIMEOUT_MS), ...options}).catch(() => {
     throw new Error("The request got no answer. Is outbox-console running, and the tunnel to it open?");
   });
   const warnings = response.headers.get("Outbox-Warnings");
-  if (warnings) document.dispatchEvent(new CustomEvent("warnings", {detail: percentDecoded(warnings).trim()}));
+  if (warnings) document.dispatchEvent(new CustomEvent("warnings", {detail: new URLSearchParams(warnings).get("text").trim()}));
   if (response.ok) return response.json();
   // A proxy answers with a page of its own when it cannot reach the console.
   if (response.headers.get("Content-Type")?.startsWith("text/html")) throw new Error(`A proxy has answered with the status ${response.status}.`);

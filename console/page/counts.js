@@ -54,7 +54,7 @@ export function showMenu({overview, topics, captures, sourceCaptures, mirrors, c
     consumers: consumers.subscriptions.length + consumers.ofSources.length + consumers.groups.length + consumers.acks.length,
     dead: metric(overview, "outbox_dead_letters") ?? 0,
     records: metric(overview, "outbox_dead_records") ?? 0,
-    answers: metric(overview, "outbox_missing_acks") ?? consumers.acks.filter((ack) => ack.missing).length,
+    answers: metric(overview, "outbox_missing_acks") ?? 0,
     sources: overview.sources.length,
     alerts: metric(overview, "outbox_alerts") ?? 0,
     processes: overview.workers.length,

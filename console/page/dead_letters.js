@@ -18,13 +18,13 @@ function follow(ids, began) {
   [fates, resentSince] = ids.length > MAX_FOLLOWED ? [[], began] : [ids.map((id) => ({id})), null];
 }
 
-// A lone letter takes the call that says why it fails. So do all before version 0.9.
-const routeOf = (verb, ids, {may}) => (ids.length > 1 && may.includes(`_${verb}_listed`) ? `${verb}-listed-letters` : verb);
+// A lone letter takes the call that says why it fails.
+const routeOf = (verb, ids) => (ids.length > 1 ? `${verb}-listed-letters` : verb);
 
 const RESEND = {
   verb: "Resend", past: "Resent", noun: "dead letter", unchanged: "had changed meanwhile, or could not be resent",
   text: "They arrive after the newer messages of their keys, and cannot be taken out of Kafka again. For a captured table, the row is sent as it is now.",
-  apply: (ids, {setup, subject}) => post(routeOf("resend", ids, setup), {...subject, ids}),
+  apply: (ids, {subject}) => post(routeOf("resend", ids), {...subject, ids}),
   after: (ids, {began}) => follow(ids, began),
 };
 
@@ -32,7 +32,7 @@ const DISCARD = {
   verb: "Discard", past: "Discarded", noun: "dead letter", needsReason: true,
   text: "What is discarded is never tried again. The database keeps who did it, when and why. "
     + "If an answer is still expected and not yet late or failed, subscriptions to the topic's outcomes get 'discarded'.",
-  apply: (ids, {reason, setup, subject}) => post(routeOf("discard", ids, setup), {...subject, ids, reason}),
+  apply: (ids, {reason, subject}) => post(routeOf("discard", ids), {...subject, ids, reason}),
 };
 
 // Whoever has withdrawn messages seldom wants them published.
@@ -94,7 +94,7 @@ async function showFates() {
 function draw({topics}, loaded) {
   if (!loaded) return;
   const {reasons, letters} = loaded;
-  const groups = reasons.filter((group) => ["", group.topic, `${group.topic} ${group.error_code}`, filterOf(group)].includes(parameter("topic")));
+  const groups = reasons.filter((group) => ["", group.topic, filterOf(group)].includes(parameter("topic")));
   showList("reasons", {title: "By reason", rows: groups, key: filterOf, columns: REASONS, size: 3, text: (group) => [group.topic, group.reason]});
   const names = new Set(["", parameter("topic"), ...topics.filter((row) => row.dead).map((row) => row.topic)]);
   const choices = [...names].sort().map((name) => [name, name.split(" ", 2).join(", error ") || "all topics"]);
@@ -113,7 +113,7 @@ export const deadLettersPage = {
   },
   async load({overview}) {
     if (!overview.operator) return null;
-    const [reasons, letters] = await Promise.all([get("reasons", {long: 1}), getPage("dead-letters", sourceOf()), showFates()]);
+    const [reasons, letters] = await Promise.all([get("reasons"), getPage("dead-letters", sourceOf()), showFates()]);
     return {reasons, letters};
   },
   draw,

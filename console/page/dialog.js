@@ -93,8 +93,7 @@ async function carryOut(action, ids, choice) {
   let more;
   let hasFailed = false;
   try {
-    choice.setup = await get("setup");
-    choice.began = choice.setup.time;
+    choice.began = (await get("setup")).time;
     await action.before?.(choice);
     await applyInParts(action, ids, choice, done);
     more = (await action.after?.(ids.slice(0, done.tried), choice)) ?? [];

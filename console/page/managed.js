@@ -25,7 +25,6 @@ const seriesOf = ({acks}) => acks.flatMap((ack) =>
 
 // The answers have the form of those in answers.js.
 export async function requestOfManaged(setup) {
-  if (!setup.has_subscriptions) throw Object.assign(new Error("Run the outbox-source.sql of version 0.9 or later."), {status: 500});
   const {consumers, ...own} = await get("managed-overview");
   const overview = {
     ...own, operator: true, workers: [], lanes: [], sources: [], metrics: metricsOf(consumers, own.backlog), series: seriesOf(consumers),

@@ -82,8 +82,8 @@ export const messagePage = {
   load: async ({overview, setup}, id) => overview.operator && {
     explained: {id, ...(await getOfMessage("explain", {id}))},
     message: await getOfMessage("message", {id}),
-    belated: setup.may.includes("_belated_acks") ? await get("belated-acks", {id}) : {},
-    endings: setup.may.includes("waive_ack") ? await get("endings", {id}) : [],
+    belated: setup.is_managed ? {} : await get("belated-acks", {id}),
+    endings: await get("endings", {id}),
   },
   draw({overview, setup}, found) {
     if (!overview.operator) show(byId("detail"), element("p", {class: "muted"}, FOR_OPERATORS));

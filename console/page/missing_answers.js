@@ -64,10 +64,10 @@ function source() {
 
 export const missingAnswersPage = {
   title: () => "Missing answers",
-  load: ({overview, setup}) => (overview.operator && setup.may.includes("waive_ack") ? getPage("answers", source()) : null),
-  draw({overview, consumers}, page) {
+  load: ({overview}) => (overview.operator ? getPage("answers", source()) : null),
+  draw({overview}, page) {
     const counts = countsOf(overview);
-    const empty = consumers.acks.length ? "This list needs version 0.8 of the extension. See Consumers." : "No answer is expected. outbox.expect_ack() names a consumer.";
+    const empty = "No answer is expected. outbox.expect_ack() names a consumer.";
     const local = counts.filter((row) => !row.source);
     const columns = local.length < counts.length ? {"Source": (row) => row.source, ...COUNTS} : COUNTS;
     showList("answer-counts", {title: "By topic and consumer", rows: counts, key: keyOf, columns, size: 5, empty,

@@ -113,14 +113,14 @@ function ofWorkers(workers) {
   return workers.filter((worker) => worker.state in STATES).filter(isFirst).map(ofWorker);
 }
 
-function ofParked({topic, parked, last_error, order_on_failure}, {topics, setup}, alertText) {
+function ofParked({topic, parked, last_error, order_on_failure}, {topics}, alertText) {
   const text = last_error ?? alertText("topic_refusing", topic);
   const summed = (sum) => `topics are ${isMissing(text) ? "missing in Kafka" : "held up"}: ${count(sum, "message")} parked`;
   const shared = {title: `Topic "${topic}" is held up: ${count(parked, "message")} parked`, amount: parked, summed};
   if (!isMissing(text)) return problem("topic_refusing", topic, text, {...shared, actions: () => [tryNowButton(topic)]});
   // The search for a similar name is made only for the problems that are shown.
   const hint = () => [similarTopic(topic, topics)].filter(Boolean).map((similar) => ` Did you mean "${similar}"?`).join("");
-  const giveUp = () => giveUpButton(topic, similarTopic(topic, topics), setup.may.includes("withdraw_all"));
+  const giveUp = () => giveUpButton(topic, similarTopic(topic, topics), true);
   const actions = () => [tryNowButton(topic), ...(order_on_failure === "block_key" ? [] : [giveUp()])];
   const remedy = "Create the topic in Kafka. If its name is wrong, fix the producer, and redirect or discard the messages.";
   return problem("topic_refusing", topic, text, {...shared, kind: "topic_missing", remedy, hint, actions});

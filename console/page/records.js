@@ -12,13 +12,8 @@ const PARTITION_OF_OUTCOMES = -1;
 const POLL_MS = 500;
 const POLLS_WITHOUT_PROGRESS = 8;
 
-const hasInbox = ({may}) => may.includes("retry_record");
-
-export const routeFor = (setup, route) => (hasInbox(setup) ? route : `${route}-without-inbox`);
-
 // A function is called by the resend itself. Programs take their records later, so these are followed for as long as they leave.
 async function followPrograms(_, {began, goesOn, report}) {
-  if (!hasInbox(await get("setup"))) return [];
   let left = await get("resent-records", {since: began});
   for (let idle = 0; left.waiting && idle < POLLS_WITHOUT_PROGRESS && goesOn(); idle++) {
     report(`They are resent. Waiting for programs to take ${count(left.waiting, "record")}.`);
@@ -70,7 +65,7 @@ const discardOf = (subscriptions, state) => ({
     subscriptions.some((row) => row.gets_outcomes) && "A discarded outcome cannot be read again, but a later outcome of its message still arrives.",
   ].filter(Boolean).join(" "),
   notes: [!["dead", "failed"].includes(state) && "This also takes records that have not failed."],
-  apply: (ids, {reason, setup, subject}) => post(routeFor(setup, "discard-listed-records"), {...subject, ids, reason, state}),
+  apply: (ids, {reason, subject}) => post("discard-listed-records", {...subject, ids, reason, state}),
 });
 
 // Without a subscription, the actions are for the dead records of all. `known` is the state that the pages share.
@@ -98,9 +93,9 @@ const recordColumns = (known) => ({
 
 export const columnsWithSubscription = (known) => ({"Subscription": subscriptionLink, ...recordColumns(known)});
 
-function sourceOf(setup, filters) {
+function sourceOf(filters) {
   const {error, behind, ...others} = filters;
-  return {route: routeFor(setup, "records-page"), filters, words: {...others, "error": error && `${error}…`, "a place behind record": behind}};
+  return {route: "records-page", filters, words: {...others, "error": error && `${error}…`, "a place behind record": behind}};
 }
 
 const filtersOf = (subscription) => ({
@@ -110,25 +105,25 @@ const filtersOf = (subscription) => ({
 
 const filterOfGroup = ({subscription, state, error}) => ({subscription, state, error});
 
-function actOnGroup(setup, group, action) {
+function actOnGroup(group, action) {
   const notes = [group.other_reason && `The errors of this group differ. The filter of the list narrows them down. Two of them are "${group.reason}" and "${group.other_reason}".`];
-  actOnAll({...action, notes}, sourceOf(setup, {...filterOfGroup(group), text: parameter("records").trim()}));
+  actOnAll({...action, notes}, sourceOf({...filterOfGroup(group), text: parameter("records").trim()}));
 }
 
 const groupColumns = (known) => ({
   "Records": ({subscription, state, error, records}) => link(subscriptionAddress(subscription, {state, error}), `${number(records)}\u00a0${state}`),
   "Error": ({reason, other_reason}) => element("span", {}, other_reason ? muted("such as ") : null, breakable(reason)),
   "Actions": (group) => element("div", {"data-key": `${group.other_reason}`},
-    actionButtons(actionsFor(known, group), (action) => actOnGroup(known.setup, group, action), " all")),
+    actionButtons(actionsFor(known, group), (action) => actOnGroup(group, action), " all")),
 });
 
 // Without a subscription, these are the dead records of all.
-export async function getRecords({overview, setup}, subscription) {
+export async function getRecords({overview}, subscription) {
   if (!overview.operator) return null;
   // The two requests use different connections, and so run side by side.
   const [groups, page] = await Promise.all([
-    get(routeFor(setup, "record-groups"), {of: JSON.stringify({subscription, state: subscription ? "" : "dead"})}),
-    getPage("records", sourceOf(setup, filtersOf(subscription))),
+    get("record-groups", {of: JSON.stringify({subscription, state: subscription ? "" : "dead"})}),
+    getPage("records", sourceOf(filtersOf(subscription))),
   ]);
   return {groups, page};
 }
@@ -151,7 +146,7 @@ export function showRecords(known, loaded, subscription) {
   showList("records", {title: "Records", ...loaded.page, key: (record) => record.id,
     columns: subscription ? recordColumns(known) : columnsWithSubscription(known),
     empty: subscription ? "There is no such record." : none, fields: subscription ? fieldsOf(filters) : [],
-    actions: actionsFor(known, filters), source: () => sourceOf(known.setup, filtersOf(subscription))});
+    actions: actionsFor(known, filters), source: () => sourceOf(filtersOf(subscription))});
 }
 
 export const deadRecordsPage = {title: () => "Dead records", load: getRecords, draw: showRecords};

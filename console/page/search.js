@@ -6,7 +6,7 @@ import {actions} from "./dead_letters.js";
 import {attempt, byId, count, element, isManaged, linked, messageLink, onSubmit, show, stateBadge, table, time, topicLink} from "./dom.js";
 import {getPage, showList} from "./list.js";
 import {getOfMessage} from "./message.js";
-import {columnsWithSubscription, routeFor} from "./records.js";
+import {columnsWithSubscription} from "./records.js";
 import {isWaiting, withdrawButton} from "./withdraw.js";
 
 // The console sends so many messages of a key.
@@ -74,10 +74,10 @@ async function search() {
   return summary(ids, id, by);
 }
 
-function getRecords(setup) {
+function getRecords() {
   const text = parameter("text");
   const filters = parameter("by") === "base64" ? {key: canonical(text)} : {key: fromText(text), id: text.trim(), uuid: asId(text)};
-  return filters.key ? getPage("found-records", {route: routeFor(setup, "records-page"), filters}) : null;
+  return filters.key ? getPage("found-records", {route: "records-page", filters}) : null;
 }
 
 export const searchPage = {
@@ -90,10 +90,10 @@ export const searchPage = {
     isDue = Boolean(parameter("text"));
   },
   // A dead letter has buttons, so it is followed until it is published or discarded.
-  async load({overview, setup, consumers}) {
+  async load({overview, consumers}) {
     for (const row of rows.filter(({unsettled, wasDead, state}) => unsettled || (wasDead && isWaiting({state}))))
       Object.assign(row, await getOfMessage("explain", {id: row.id}), {wasDead: true});
-    return overview.operator && consumers.subscriptions.length ? getRecords(setup) : null;
+    return overview.operator && consumers.subscriptions.length ? getRecords() : null;
   },
   draw(state, records) {
     if (isDue) {

@@ -31,7 +31,7 @@ const tools = (row, {may}) => element("div", {class: "actions"},
 function counts({name, waiting, held, dead, ordering}, groups) {
   const of = (state) => groups.filter((group) => group.state === state).reduce((sum, group) => sum + group.records, 0);
   const [leased, snoozed, failed] = ["leased", "snoozed", "failed"].map(of);
-  const inInbox = (ordering ?? "partition") !== "partition" && {waiting: Math.max(waiting - held - leased - snoozed - failed, 0), leased, snoozed, failed, held};
+  const inInbox = ordering !== "partition" && {waiting: Math.max(waiting - held - leased - snoozed - failed, 0), leased, snoozed, failed, held};
   const tones = {failed: "warning", held: "warning", dead: "bad"};
   return element("div", {"class": "counts", "data-key": "counts"}, ...Object.entries({...inInbox, dead}).map(([state, value]) =>
     element("a", {href: subscriptionAddress(name, {state}), class: (value && tones[state]) || ""}, element("b", {}, number(value)), state)));

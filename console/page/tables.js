@@ -36,13 +36,11 @@ export const isTended = ({problem}) => Boolean(problem?.endsWith("outbox will se
 export const withoutLead = (problem) =>
   problem?.replace(/^.*? may differ from (?:table|topic) .*?: (.)/, (_, first) => first.toUpperCase());
 
-// The metrics name every captured table, also to a monitor. Version 0.3 of the extension has only the view.
+// The metrics name every captured table, also to a monitor.
 export async function getCaptures({overview, setup, warnings}) {
   if (setup.is_managed) return [];
-  if (!setup.has_mirrors && overview.operator) await readDefinitions();
-  const rows = setup.has_mirrors
-    ? overview.series.filter(({name}) => name === "outbox_capture_broken").map(({labels, value}) => ({source: labels.table, topic: labels.topic, isBroken: value > 0}))
-    : [...definitions.values()].map((row) => ({...row, isBroken: Boolean(row.problem)}));
+  const rows = overview.series.filter(({name}) => name === "outbox_capture_broken")
+    .map(({labels, value}) => ({source: labels.table, topic: labels.topic, isBroken: value > 0}));
   if (overview.operator && hasFollower(overview) && rows.some((row) => row.isBroken)) {
     // Without an answer the tables are shown as broken, and the rest of the page stays.
     await readDefinitions().catch(() => {});

@@ -60,10 +60,10 @@ function settings(name, {captures, mirrors}, rule) {
   })));
 }
 
-function operatorParts(name, row, {overview, setup, topics}, schemas) {
+function operatorParts(name, row, {overview, topics}, schemas) {
   const {records, latest} = slow;
   const pause = pauseOf(overview, name);
-  const withdraws = setup.may.includes("withdraw_all") && isMissing(row?.last_error);
+  const withdraws = isMissing(row?.last_error);
   // A paused topic makes no last attempt.
   const mayGiveUp = (row?.parked || row?.dead) && row.order_on_failure !== "block_key" && (withdraws || !pause);
   return [
@@ -81,7 +81,7 @@ export const topicPage = {
   enter: () => (slow = null),
   async load({overview, setup}, topic) {
     const mayWithdraw = setup.may.includes("withdraw") && (pauseOf(overview, topic) || isDatabasePaused(overview));
-    const quickParts = Promise.all([get("history", {topic}), overview.operator && get("topic", {topic}), mayWithdraw && getWaiting(topic, setup.may)]);
+    const quickParts = Promise.all([get("history", {topic}), overview.operator && get("topic", {topic}), mayWithdraw && getWaiting(topic)]);
     if (overview.operator && !slow) readSlowParts(topic, setup.may, quickParts);
     const [samples, details, waiting] = await quickParts;
     return {samples, ...details, waiting};
@@ -101,6 +101,6 @@ export const topicPage = {
     ];
     show(byId("detail"), ...parts.filter(Boolean));
     if (state.setup.may.includes("pause_topic")) show(byId("tools"), topicPauseButton(pause ?? name, Boolean(pause)));
-    showWaiting(name, state.setup.may, loaded?.waiting);
+    showWaiting(name, loaded?.waiting);
   },
 };

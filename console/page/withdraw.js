@@ -23,8 +23,8 @@ const WITHDRAW = {
 };
 
 // A relay can withdraw only what it has fetched.
-async function restAtSources(topic, may) {
-  const {holding, behind} = may.includes("_rest_at_sources") ? await get("rest-at-sources", {topic}) : {};
+async function restAtSources(topic) {
+  const {holding, behind} = await get("rest-at-sources", {topic});
   if (holding) {
     return `More messages of topic "${topic}" wait in source "${holding}", and a resume would publish them. The page Alerts says why they stay there. `
       + "If the relay is full, withdraw and discard these, and repeat that until this note is gone.";
@@ -35,9 +35,9 @@ async function restAtSources(topic, may) {
 // A withdrawal needs a committed pause, so the pause is a request of its own.
 async function ask(messages, caveat) {
   const all = [...new Set(messages.map(({topic}) => topic))];
-  const [topics, {may}] = await Promise.all([needingPause(all), get("setup")]);
+  const topics = await needingPause(all);
   const rests = [];
-  for (const topic of all) rests.push(await restAtSources(topic, may));
+  for (const topic of all) rests.push(await restAtSources(topic));
   act({
     ...WITHDRAW,
     yes: topics.length ? "Pause and withdraw" : "Withdraw",
@@ -62,17 +62,16 @@ export function withdrawButton(text, messages, caveat) {
   return element("div", {class: "actions"}, node);
 }
 
-// Version 0.7 withdraws one by one.
-const withdrawalOf = (topic, may, rest) => ({
+const withdrawalOf = (topic, rest) => ({
   ...WITHDRAW,
   notes: [rest],
   otherVerb: "Withdraw and discard",
   before: (choice) => Object.assign(choice, {withdrawn: 0, discarded: 0}),
   async apply(ids, choice) {
     const request = {topic, ids, reason: choice.reason, began: choice.began};
-    const withdrawn = await post(may.includes("withdraw_messages") ? "withdraw-messages" : "withdraw", request);
+    const withdrawn = await post("withdraw-messages", request);
     choice.withdrawn += withdrawn;
-    if (choice.isOther) choice.discarded += await post(may.includes("_discard_listed") ? "discard-listed-withdrawn" : "discard-withdrawn", request);
+    if (choice.isOther) choice.discarded += await post("discard-listed-withdrawn", request);
     return withdrawn;
   },
   after: (_, {isOther, withdrawn, discarded}) => [
@@ -111,19 +110,19 @@ const COLUMNS = {
 };
 
 // A filter that cannot be read matches nothing, so that no button is left for more than was meant.
-export async function getWaiting(topic, may) {
+export async function getWaiting(topic) {
   try {
-    return {...(await getPage("waiting", sourceOf(topic))), rest: await restAtSources(topic, may)};
+    return {...(await getPage("waiting", sourceOf(topic))), rest: await restAtSources(topic)};
   } catch (error) {
     return {rows: [], total: 0, empty: error.message};
   }
 }
 
-export function showWaiting(topic, may, page) {
+export function showWaiting(topic, page) {
   if (!page) return byId("waiting").replaceChildren();
   const field = (label, name, placeholder) => filterField("waiting", label, name, {placeholder});
   const fields = [field("From", "since", "YYYY-MM-DD hh:mm:ss"), field("Before", "until", "YYYY-MM-DD hh:mm:ss"), field("Key", "key"),
     field("Header", "header", "name=value")];
   showList("waiting", {title: "Messages that wait for the pause to end", empty: "No such message waits.", ...page, key: (message) => message.id, columns: COLUMNS, fields,
-    hasTextFilter: false, actions: [withdrawalOf(topic, may, page.rest)], source: () => sourceOf(topic)});
+    hasTextFilter: false, actions: [withdrawalOf(topic, page.rest)], source: () => sourceOf(topic)});
 }

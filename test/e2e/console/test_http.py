@@ -2,6 +2,7 @@
 
 import base64
 import concurrent.futures
+import json
 import socket
 import subprocess
 import urllib.parse
@@ -65,8 +66,9 @@ def test_a_dead_letter_is_found_by_its_key_and_corrected_byte_for_byte(stage):
 def test_the_oldest_dead_letters_are_listed_and_a_selection_changes_as_a_whole(stage):
     ids = stage.enqueue_many(101, TOO_LARGE)
     wait_until(lambda: stage.dead_ids() == set(ids))
-    assert [letter["message_id"] for letter in stage.console.get("dead-letters")] == ids[:100]
-    assert stage.console.get("dead-letters", topic="' OR true --") == []
+    page = stage.console.get("dead-letter-page", page=json.dumps({"limit": 1000}))
+    assert (page["total"], [letter["message_id"] for letter in page["rows"]]) == (101, ids[:100])
+    assert stage.console.get("dead-letter-page", page=json.dumps({"topic": "' OR true --"})) == {"total": 0, "rows": []}
 
     assert stage.console.post("discard", ids=ids[:2], reason="it's 旧").text == "2"
     assert stage.sql("SELECT settled_by, discard_reason FROM outbox.settled_dead_letters") == [(stage.role, "it's 旧")] * 2
@@ -80,7 +82,7 @@ def test_the_warnings_of_a_statement_come_in_a_header_of_its_answer_alone(stage)
     stage.sql("""CREATE OR REPLACE FUNCTION outbox.pause() RETURNS void LANGUAGE plpgsql AS
                  $$ BEGIN RAISE NOTICE 'unsaid'; RAISE WARNING '旧 %', repeat('x', 9000); END $$""")
     answer = stage.console.post("pause", paused=True)
-    warnings = urllib.parse.unquote(answer.headers["Outbox-Warnings"])
+    (warnings,) = urllib.parse.parse_qs(answer.headers["Outbox-Warnings"].removeprefix("?"))["text"]
     assert answer.text == "1" and warnings.startswith("旧 xxx") and warnings.endswith("(the server log has the rest)")
     assert "Outbox-Warnings" not in stage.console.post("pause", paused=False).headers
 
@@ -133,7 +135,7 @@ def test_a_monitor_gets_counts_and_no_messages(stage):
     overview = console.get("overview")
     assert not overview["operator"] and [(row["topic"], row["dead"]) for row in overview["failures"]] == [(stage.topic, 1)]
     assert f'\noutbox_dead_letters{{topic="{stage.topic}"}} 1\n' in console.metrics().text
-    for path in ("dead-letters", f"dead-letter?id={message_id}", f"explain?id={message_id}", "search?key="):
+    for path in ("reasons", f"dead-letter?id={message_id}", f"explain?id={message_id}", "search?key="):
         assert console.request("GET", f"/api/{path}").status == 403
     assert console.post("resend", ids=[message_id]).status == 403
     assert [metric["value"] for metric in overview["metrics"] if metric["name"] == "outbox_alerts"] == [len(overview["alerts"])]
@@ -217,3 +219,14 @@ def test_the_history_grows_while_another_database_hangs(stage, closing):
     dead = {"name": "outbox_dead_letters", "le": None, "value": 1}
     assert dead in first["metrics"] and dead in overview["metrics"]
     assert console.get("history") == console.get("history", db=1) == []
+
+
+@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1", "SQL_ASCII"])
+def test_the_link_of_an_alert_has_its_subject_percent_encoded_as_utf_8(cluster, encoding):
+    cluster.sql(f"CREATE DATABASE \"a&b\" ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
+    cluster.configure(**{"outbox.console_url": "http://127.0.0.1/"})
+    cluster.reload()
+    with cluster.connect("a&b", client_encoding="UTF8") as session:
+        session.execute("CREATE EXTENSION outbox")
+        link = wait_until(lambda: session.execute("SELECT outbox._console_link('capture_broken', 'a.\"é /?\"')").fetchone()[0])
+    assert link == "http://127.0.0.1/?database=a%26b#table/a.%22%C3%A9%20%2F%3F%22"

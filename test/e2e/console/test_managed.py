@@ -6,7 +6,7 @@ from harness.browser import ENTER
 from harness.console import Console
 from harness.relay_command import Machine
 from harness.sender import Sender
-from harness.source import WITHOUT_LIBRARY, Source, released_script
+from harness.source import WITHOUT_LIBRARY, Source
 
 at_source = pytest.mark.parametrize("service", ["source"], indirect=True)
 
@@ -89,14 +89,6 @@ def test_a_managed_database_shows_only_its_operators_anything_and_refers_prometh
     assert producer.request("GET", "/api/managed-overview").status == 403
     assert (owner.get("history"), owner.request("GET", "/readyz").status) == ([], 200)
     assert (owner.metrics().status, "Ask its relay" in owner.metrics().text) == (404, True)
-    cluster_of_sources.dropdb(unique)
-
-
-@pytest.mark.soak
-def test_a_script_before_0_9_is_named_as_the_cause(cluster_of_sources, unique, closing, browser):
-    source = Source(cluster_of_sources, unique, script=released_script("0.8"))
-    browser.open(closing(Console(source.cluster, unique, "owner")).url)
-    browser.wait_text("#problems", "is the script installed in this database, and up to date?", "version 0.9")
     cluster_of_sources.dropdb(unique)
 
 

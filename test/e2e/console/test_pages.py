@@ -1,16 +1,13 @@
-"""Every page of outbox-console: with much to show, and with the SQL of an earlier release."""
+"""Every page of outbox-console, with much to show."""
 
-import contextlib
 import statistics
 
 import pytest
-from harness import install_outbox, measured, processes, released, wait_until
-from harness.browser import ENTER, Browser
+from harness import measured, wait_until
+from harness.browser import Browser
 from harness.console import Console
 from harness.console_stage import Stage
 from harness.subscriber import ARGUMENTS
-
-from upgrade.test_upgrade import add_released_script
 
 LISTS = ["overview", "topics", "tables", "consumers", "dead", "records", "answers", "sources", "alerts", "processes", "search"]
 
@@ -89,42 +86,6 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
     })"""
     assert browser.evaluate(height) == 900
     measured("seconds to load the slowest page", max(seconds.values()), below=1)
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("version", ["0.3", "0.7"])
-def test_every_page_works_with_the_sql_of_an_earlier_release(browser, make_cluster, embedded, closing, version):
-    pg_config, folder = released.copy_server()
-    closing(contextlib.ExitStack()).callback(processes.remove_folder, folder)
-    add_released_script(released.folder_of(pg_config, "sharedir") / "extension", version)
-    cluster = make_cluster({"outbox.auto_update": "off"}, pg_config=pg_config)
-    cluster.sql(f"CREATE EXTENSION outbox VERSION '{version}'")
-    install_outbox(cluster, embedded)
-    cluster.sql("CREATE TABLE stock (id int PRIMARY KEY, amount int); SELECT outbox.capture('stock', 'stock')")
-    cluster.sql("INSERT INTO stock VALUES (7)")
-    cluster.sql("CREATE ROLE ops LOGIN; SELECT outbox.grant_operator('ops')")
-    console = closing(Console(cluster, user="ops"))
-    words = {"tables": "id, amount", "table/public.stock": "id, amount", "topic/stock": '"id"', "dead": "There are no dead letters"}
-    words[f"message/{cluster.value('SELECT message_id FROM outbox.messages')}"] = '"id": 7'
-    cluster.sql(f"CREATE FUNCTION fail({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RAISE 'no room'; END $$")
-    cluster.sql("SELECT outbox.subscribe('s', 'stock', 'fail', attempts => 1)")
-    words |= {"records": "no room", "subscription/s": "no room"}
-    load(browser, console.url)
-    for page in [*words, "answers", "topics", "consumers", "sources", "alerts", "processes"]:
-        browser.evaluate("new Promise((done) => ((onhashchange = () => done()), (location.hash = arguments[0])))", page)
-        browser.find("#state[aria-busy=false]")
-        browser.wait_text("main", words.get(page, ""))
-        assert browser.text("#note") == "", page
-    browser.go("Dead records")
-    browser.click("#errors", "Discard all")
-    browser.find("#confirm[open] #confirm-reason").send_keys("why", ENTER)
-    browser.wait_text("#outcome", "Discarded 1 record.")
-    if version == "0.7":
-        cluster.sql("SELECT outbox.pause_topic('stock'); INSERT INTO stock VALUES (8)")
-        browser.open(f"{console.url}#topic/stock")
-        browser.click("#waiting", "Withdraw all 1")
-        browser.find("#confirm[open] #confirm-reason").send_keys("why", ENTER)
-        browser.wait_text("#outcome", "Withdrew 1 message.")
 
 
 @pytest.mark.soak
