@@ -40,6 +40,18 @@ Result copy_rows() {
   return result;
 }
 
+// PostgreSQL invalidates a plan only once it is kept. The parser reads invalidations whenever it takes a lock, so it may
+// hear that a function is dropped after it has looked that up. Such a plan would fail for good, so it is made again.
+SPIPlanPtr prepare_and_keep(const char* sql, Arguments& with) {
+  for (;;) {
+    const uint64 heard = SharedInvalidMessageCounter;
+    SPIPlanPtr made = SPI_prepare(sql, with.count, with.types);
+    if (!made || SPI_keepplan(made) != 0) elog(ERROR, "could not prepare: %s", sql);
+    if (heard == SharedInvalidMessageCounter) return made;
+    SPI_freeplan(made);
+  }
+}
+
 // Rewritten: a rule has made something else of it.
 Result finish(const char* sql, int status, MemoryContext outside) {
   if (status < 0 || status == SPI_OK_REWRITTEN) elog(ERROR, "could not execute: %s", sql);
@@ -120,11 +132,7 @@ Result Statement::run(std::initializer_list<Value> values) {
   Arguments with(values);
   MemoryContext outside = CurrentMemoryContext;
   connect();
-  if (!plan_) {
-    SPIPlanPtr made = SPI_prepare(sql_, with.count, with.types);
-    if (!made || SPI_keepplan(made) != 0) elog(ERROR, "could not prepare: %s", sql_);
-    plan_ = made;
-  }
+  if (!plan_) plan_ = prepare_and_keep(sql_, with);
   return finish(sql_, SPI_execute_plan(plan_, with.values, with.nulls, false, 0), outside);
 }
 
