@@ -6,23 +6,28 @@ namespace outbox::process {
 
 namespace {
 
+// False if none is left. The worker that updates the extension is the caller itself.
+bool terminate_others(shared::Database* database) {
+  bool any = false;
+  for (int i = 0; i < shared::processes_each(); i++) {
+    shared::Worker* worker = shared::worker_at(database, i);
+    const auto pid = static_cast<pid_t>(pg_atomic_read_u32(&worker->pid));
+    if (pid == 0 || pid == MyProcPid) continue;
+    pg_atomic_write_u32(&worker->healthy, 1);  // one that we end before its first turn is not one that failed to start
+    kill(pid, SIGTERM);
+    any = true;
+  }
+  return any;
+}
+
 // A process sees the eviction count after it has shown its pid, and we read the pids after raising the count: one of the
 // two notices the other.
 void send_away(shared::Database* database) {
   constexpr long timeout_ms = 10'000;
   const TimestampTz give_up = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), timeout_ms);
   ConditionVariablePrepareToSleep(&database->moved);
-  while (shared::someone_there(database) && GetCurrentTimestamp() < give_up) {
-    for (int i = 0; i < shared::processes_each(); i++) {
-      shared::Worker* worker = shared::worker_at(database, i);
-      const auto pid = static_cast<pid_t>(pg_atomic_read_u32(&worker->pid));
-      if (pid == 0) continue;
-      pg_atomic_write_u32(&worker->healthy,
-                          1);  // one that we end before its first turn is not one that failed to start
-      kill(pid, SIGTERM);
-    }
+  while (terminate_others(database) && GetCurrentTimestamp() < give_up)
     (void)ConditionVariableTimedSleep(&database->moved, 100, PG_WAIT_EXTENSION);
-  }
   ConditionVariableCancelSleep();
 }
 

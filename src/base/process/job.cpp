@@ -176,8 +176,6 @@ void take_turns(Job& job) {
 
 }  // namespace
 
-void give_way_to_update(bool is_due) { set("lock_timeout", is_due ? "100ms" : "1s"); }
-
 Place begin() {
   const Given place = given();
   if (!take_place(place)) proc_exit(1);

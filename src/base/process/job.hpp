@@ -43,10 +43,6 @@ Place begin();
 // Takes turns until there is nothing left to do; then, and whatever else ends the process, the job is destroyed.
 void live(const Place& place, Job* (*make)(const Place& place));
 
-// An update of the extension locks tables and then views, which our processes lock in the other order. So while one is due they wait for
-// a lock less long than it does. Server code.
-void give_way_to_update(bool is_due);
-
 // Set by invalidation callbacks and signals: the catalogs are looked at again.
 extern bool control_changed;
 // outbox._segment: every change of ours that a process must hear of invalidates it, see outbox._announce().

@@ -9,7 +9,8 @@ namespace outbox::process {
 void register_launcher();
 void define_eviction_callback();
 
-// Ends the processes of a database and waits for that; they come back when this transaction has ended. Server code, with shared memory.
+// Ends the processes of a database, other than the caller, and waits for that. They come back when this transaction has
+// ended. Server code, with shared memory.
 void take_alone(Oid oid);
 
 // First thing in a process of ours that lives on: it hears of reloads from here on, and of one that it was too young to hear of.

@@ -117,7 +117,6 @@ void Maintenance::reload() {
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() is about publishing
   situation_ = log::situation_of(found);
-  pg::call([this] { process::give_way_to_update(!situation_.earlier_version.empty()); });
   if (may_work() && !situation_.extension_gone) log_ = read_overview(found.generation);
   if (log_.unknown != 0)
     next_reload_ = Clock::now() + std::chrono::seconds(10);  // nobody tells that its table was dropped

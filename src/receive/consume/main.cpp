@@ -155,7 +155,6 @@ void Consumers::reload() {
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() is about publishing
   const log::Situation situation = log::situation_of(found);
-  pg::call([&situation] { process::give_way_to_update(!situation.earlier_version.empty()); });
   const bool works = found.extension && situation.may_publish();
   StoredStates states;
   KafkaServers servers;
