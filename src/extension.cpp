@@ -1,6 +1,7 @@
 // The library's entry: magic, settings, hooks, launcher. Nothing else.
 #include "base/citus/citus.hpp"
 #include "base/pg/postgres.hpp"
+#include "base/pg/sql_version.hpp"
 #include "base/process/process.hpp"
 #include "base/shared/shared.hpp"
 #include "launcher/hooks.hpp"
@@ -24,6 +25,7 @@ PGDLLEXPORT void _PG_init(void);
 void _PG_init(void) {
   using namespace outbox;
   settings::define(enqueue::check_headers_setting);
+  pg::define_sql_version_callback();
   enqueue::define_commit_callbacks();
   citus::define_hooks();
   enqueue::define_open_segment_callback();

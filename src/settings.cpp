@@ -63,10 +63,10 @@ void define_reloadable() {
   DefineCustomBoolVariable("outbox.enabled", "Publishes messages to Kafka.",
                            "off: the workers of all databases are idle; messages are still enqueued.", &enabled, true,
                            PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
-  DefineCustomBoolVariable("outbox.auto_update",
-                           "Updates the extension in each database after a new library was installed.",
-                           "off: messages are published as before, and ALTER EXTENSION outbox UPDATE is left to you.",
-                           &auto_update, true, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
+  DefineCustomBoolVariable(
+      "outbox.auto_update", "Updates the extension in each database after a new library was installed.",
+      "off: ALTER EXTENSION outbox UPDATE is left to you. Until then only the version before this one works.",
+      &auto_update, true, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
   DefineCustomStringVariable(
       "outbox.server", "Foreign server with the settings of the Kafka cluster.",
       "Name of a foreign server of the foreign data wrapper outbox_kafka, looked up in each database.", &server,

@@ -69,8 +69,7 @@ void use_two_phases(bool has_begun) {
   if (!OidIsValid(table) || (table != checked && !is_distributed(table)))
     ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE), errmsg("outbox is not set up for Citus"),
                     errdetail("The transaction uses distributed tables, and its messages could not commit with them."),
-                    errhint("As a superuser at the coordinator, update the extension if it is older than 0.4, and run: "
-                            "SELECT * FROM outbox.sync_nodes();")));
+                    errhint("As a superuser at the coordinator, run: SELECT * FROM outbox.sync_nodes();")));
   checked = table;
   // Only the INSERT also begins Citus's transaction, but it waits until the pool of connections has room for every node.
   pg::Statement& write = has_begun && is_coordinator() ? remove : insert;

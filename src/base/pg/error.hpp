@@ -15,6 +15,7 @@
 #include <type_traits>
 
 #include "base/pg/postgres.hpp"
+#include "base/pg/sql_version.hpp"
 
 namespace outbox::pg {
 
@@ -119,13 +120,22 @@ void error_message(char* buffer, size_t size, int* sqlstate);
 }  // namespace outbox::pg
 
 // Defines the C symbol `symbol` for CREATE FUNCTION … AS 'MODULE_PATHNAME', 'symbol'; the body is C++ code.
-#define OUTBOX_FUNCTION(symbol, fn)                                           \
-  extern "C" {                                                                \
-  PGDLLEXPORT Datum symbol(PG_FUNCTION_ARGS);                                 \
-  PG_FUNCTION_INFO_V1(symbol);                                                \
-  Datum symbol(PG_FUNCTION_ARGS) { return outbox::pg::boundary<fn>(fcinfo); } \
-  }                                                                           \
+// A call fails while the SQL of the database is too old for the library.
+#define OUTBOX_FUNCTION(symbol, fn) OUTBOX_C_SYMBOL(symbol, fn, outbox::pg::refuse_too_old_sql())
+
+// The same without that check, for what other statements call by the way. Its body must not depend on our SQL.
+#define OUTBOX_FUNCTION_FOR_ANY_SQL(symbol, fn) OUTBOX_C_SYMBOL(symbol, fn, (void)0)
+
+#define OUTBOX_C_SYMBOL(symbol, fn, check)    \
+  extern "C" {                                \
+  PGDLLEXPORT Datum symbol(PG_FUNCTION_ARGS); \
+  PG_FUNCTION_INFO_V1(symbol);                \
+  Datum symbol(PG_FUNCTION_ARGS) {            \
+    check;                                    \
+    return outbox::pg::boundary<fn>(fcinfo);  \
+  }                                           \
+  }                                           \
   static_assert(true)
 
-// The same for a body that is server code. That has no exceptions of its own, but one that passed it would restart the server.
+// OUTBOX_FUNCTION for a body that is server code. That has no exceptions of its own, but one that passed it would restart the server.
 #define OUTBOX_SERVER_FUNCTION(symbol, fn) OUTBOX_FUNCTION(symbol, fn)

@@ -137,5 +137,5 @@ Datum version(PG_FUNCTION_ARGS) {
 
 OUTBOX_SERVER_FUNCTION(outbox_workers, outbox::operate::workers);
 OUTBOX_SERVER_FUNCTION(outbox_default_server, outbox::operate::default_server);
-OUTBOX_SERVER_FUNCTION(outbox_announce, outbox::operate::announce);
-OUTBOX_FUNCTION(outbox_version, outbox::operate::version);
+OUTBOX_FUNCTION_FOR_ANY_SQL(outbox_announce, outbox::operate::announce);
+OUTBOX_FUNCTION_FOR_ANY_SQL(outbox_version, outbox::operate::version);

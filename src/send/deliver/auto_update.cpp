@@ -1,18 +1,17 @@
 #include "send/deliver/auto_update.hpp"
 
 #include "base/pg/sql.hpp"
-#include "base/process/job.hpp"
 #include "base/process/transaction.hpp"
 #include "settings.hpp"
 #include "version.hpp"
 
 namespace outbox::deliver {
 
-void AutoUpdate::try_if_due(const std::string& installed) {
-  if (installed.empty() || !settings::auto_update || !retry_.due()) return;
+bool AutoUpdate::try_if_due(const log::Situation& situation) {
+  if (situation.earlier_version.empty() || !settings::auto_update || !retry_.due()) return false;
   retry_.later();
-  const char* from = installed.c_str();
-  // Not an error of the worker: it publishes with the SQL that is there.
+  const char* from = situation.earlier_version.c_str();
+  // Not an error of the worker: it goes on as far as the SQL that is there allows.
   try {
     const process::Transaction transaction(true);
     // Not to the default version: files of a later library may be there before the server is restarted with it.
@@ -26,19 +25,23 @@ void AutoUpdate::try_if_due(const std::string& installed) {
       ereport(LOG, (errmsg("outbox has updated its extension from version %s to %s in database \"%s\"", from,
                            sql_version, database)));
     });
-    process::control_changed = true;
+    return true;
   } catch (const pg::ErrorInFlight&) {
     char text[512];
     pg::error_message(text, sizeof text, nullptr);
     pg::recover(false);
-    if (told_ == text) return;
+    if (told_ == text) return false;
     told_ = text;
     const char* why = text;
-    pg::call([from, why] {
+    const char* meanwhile = situation.state == shared::WorkerState::incompatible
+                                ? "nothing is published, and calls of outbox fail"
+                                : "messages are published as before";
+    pg::call([from, why, meanwhile] {
       ereport(LOG, (errmsg("outbox could not update its extension from version %s to %s: %s", from, sql_version, why),
-                    errdetail("It is tried again. Meanwhile messages are published as before."),
+                    errdetail("It is tried again. Meanwhile %s.", meanwhile),
                     errhint("Or call ALTER EXTENSION outbox UPDATE yourself, as a superuser.")));
     });
+    return false;
   }
 }
 

@@ -80,7 +80,11 @@ bool Worker::turn(bool woken) {
   if (lanes_.is_outdated() || is_asked_to_hold()) process::control_changed = true;
   if (retry_at_ <= Clock::now()) {
     if (process::control_changed || next_reload_ <= Clock::now()) reload();
-    if (place_.process == 0) update_.try_if_due(situation_.earlier_version);
+    if (place_.process == 0 && update_.try_if_due(situation_)) {
+      // The update has ended our other processes. This one ends as for SIGTERM, so it first writes its progress.
+      ShutdownRequestPending = 1;
+      return true;
+    }
     // The first reload may only have let go of the old lanes.
     if (process::control_changed && !situation_.extension_gone) reload();
     if (situation_.extension_gone) return false;

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/pg/lookup.hpp"
+#include "base/pg/sql_version.hpp"
 #include "base/shared/shared.hpp"
 #include "send/search/conditions.hpp"
 #include "send/search/search.hpp"
@@ -27,7 +28,7 @@ bool is_segment(const RelOptInfo* relation, const RangeTblEntry* table) {
   bool has_brin = false;
   for (int i = 0; i < list_length(relation->indexlist); i++)
     has_brin |= list_nth_node(IndexOptInfo, relation->indexlist, i)->relam == BRIN_AM_OID;
-  return has_brin && is_ours(table, "_message_") && OidIsValid(pg::extension_oid());
+  return has_brin && is_ours(table, "_message_") && OidIsValid(pg::extension_oid()) && !pg::is_sql_too_old();
 }
 
 // Statistics know neither keys nor states, and the default of 0.5 % would choose joins for tens of thousands of rows.

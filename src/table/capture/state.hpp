@@ -3,6 +3,7 @@
 
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
+#include "base/pg/sql_version.hpp"
 #include "table/capture/define/definition.hpp"
 
 namespace outbox::capture {
@@ -12,8 +13,10 @@ namespace outbox::capture {
 bool is_in_use();
 
 // As the extension's owner, but with the caller's search_path: the statement only calls functions of ours.
+// With SQL that is too old it fails, and so does the DDL that would otherwise change a capture unnoticed.
 template <class... Values>
 pg::Result call_state(const char* sql, const Values&... values) {
+  pg::refuse_too_old_sql();
   return pg::as_owner([&] { return pg::sql(sql, values...); });
 }
 

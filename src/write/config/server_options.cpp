@@ -135,4 +135,4 @@ Mapping mapping_of(const ForeignServer* server) {
 
 }  // namespace outbox::config
 
-OUTBOX_FUNCTION(outbox_kafka_options, outbox::config::kafka_options);
+OUTBOX_FUNCTION_FOR_ANY_SQL(outbox_kafka_options, outbox::config::kafka_options);

@@ -70,11 +70,6 @@ Field with_plain_placement(Field headers) {
   const JsonbValue* partition = find_header(headers, partition_header);
   const JsonbValue* time = find_header(headers, timestamp_header);
   if (!partition && !time) return headers;
-  if (!topic::load_formats())
-    ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-                    errmsg("header name \"%s\" is reserved", (partition ? partition_header : timestamp_header).data()),
-                    errdetail("The extension in this database is older than this header."),
-                    errhint("Run ALTER EXTENSION outbox UPDATE.")));
   constexpr int64 year_2001 = 1'000'000'000'000;
   if (is_absent_or_within(partition, 0, 999'999'999) && is_absent_or_within(time, year_2001, 10 * year_2001))
     return headers;

@@ -148,5 +148,5 @@ void guard_statement(Node* statement) {
 
 }  // namespace outbox::log
 
-OUTBOX_SERVER_FUNCTION(outbox_guard_change, outbox::log::guard_change);
-OUTBOX_SERVER_FUNCTION(outbox_ignore_replicated, outbox::log::ignore_replicated);
+OUTBOX_FUNCTION_FOR_ANY_SQL(outbox_guard_change, outbox::log::guard_change);
+OUTBOX_FUNCTION_FOR_ANY_SQL(outbox_ignore_replicated, outbox::log::ignore_replicated);

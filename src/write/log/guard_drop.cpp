@@ -4,6 +4,7 @@
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
+#include "base/pg/sql_version.hpp"
 #include "base/shared/shared.hpp"
 #include "settings.hpp"
 
@@ -68,7 +69,9 @@ int64 count_unpublished() {
                     errhint("Restore outbox._message, or set outbox.allow_data_loss = on.")));
   }
   (void)pg::sql("LOCK TABLE outbox._message IN ACCESS EXCLUSIVE MODE");
-  return settings::allow_data_loss ? 0 : pg::sql("SELECT outbox._unpublished()")[0].int8(1);
+  if (settings::allow_data_loss) return 0;
+  pg::refuse_too_old_sql();
+  return pg::sql("SELECT outbox._unpublished()")[0].int8(1);
 }
 
 }  // namespace
@@ -105,4 +108,4 @@ Datum guard_drop(PG_FUNCTION_ARGS) {
 }  // namespace
 }  // namespace outbox::log
 
-OUTBOX_SERVER_FUNCTION(outbox_guard_drop, outbox::log::guard_drop);
+OUTBOX_FUNCTION_FOR_ANY_SQL(outbox_guard_drop, outbox::log::guard_drop);

@@ -1,8 +1,7 @@
 #include "write/log/situation.hpp"
 
-#include <algorithm>
-
 #include "base/pg/lookup.hpp"
+#include "base/pg/sql_version.hpp"
 #include "settings.hpp"
 #include "version.hpp"
 
@@ -31,6 +30,8 @@ Catalogs read_catalogs() {
   if (!found.extension) return found;
   strlcpy(found.version, version, sizeof found.version);
   found.extension_oid = pg::extension_oid();
+  found.is_too_old = pg::is_sql_too_old();
+  if (found.is_too_old) return found;
   if ((found.missing = missing_part()) != nullptr) return found;
   found.paused = pg::has_row("_pause");
   found.verdict = identity::check(&found.generation, found.why, sizeof found.why);
@@ -41,18 +42,21 @@ Catalogs read_catalogs() {
 
 namespace {
 
-bool is_earlier(const char* version) {
-  return std::ranges::any_of(earlier_sql_versions, [=](const char* known) { return strcmp(version, known) == 0; });
+std::string why_update(const Catalogs& found) {
+  return std::string("version ") + found.version + " of the extension is installed, the library is version " +
+         library_version + (found.is_too_old ? ", and nothing is published before" : ":") +
+         " ALTER EXTENSION outbox UPDATE";
 }
 
 Situation judge(const Catalogs& found) {
   if (!found.extension) return {WorkerState::running, Code::none, "", true};
+  if (found.is_too_old) return {WorkerState::incompatible, Code::update_needed, why_update(found)};
   if (found.missing)
     return {WorkerState::incompatible, Code::part_missing,
             std::string("outbox.") + found.missing +
                 " is missing: restore it, or discard what is in the outbox with SET outbox.allow_data_loss = on; "
                 "DROP EXTENSION outbox CASCADE; and create it again"};
-  if (strcmp(found.version, sql_version) != 0 && !is_earlier(found.version))
+  if (strcmp(found.version, sql_version) != 0 && !pg::is_released_version(found.version))
     return {WorkerState::incompatible, Code::unknown_version,
             std::string("the library is version ") + library_version + " and does not know version " + found.version +
                 " of the extension, which this database has: install the matching library "
@@ -71,13 +75,11 @@ Situation judge(const Catalogs& found) {
 
 Situation situation_of(const Catalogs& found) {
   Situation situation = judge(found);
-  if (!found.extension || situation.state == WorkerState::incompatible || !is_earlier(found.version)) return situation;
+  if (found.missing || !pg::is_released_version(found.version)) return situation;
   situation.earlier_version = found.version;
   if (situation.state != WorkerState::running) return situation;
   situation.code = Code::update_needed;
-  situation.reason = std::string("version ") + found.version +
-                     " of the extension is installed, the library is version " + library_version +
-                     ": ALTER EXTENSION outbox UPDATE";
+  situation.reason = why_update(found);
   return situation;
 }
 

@@ -15,6 +15,7 @@ struct Catalogs {
   Oid extension_oid = InvalidOid;
   bool paused = false;
   char version[64] = "";
+  bool is_too_old = false;        // Nothing is read of such a database.
   const char* missing = nullptr;  // a part of it that somebody has dropped or renamed
   identity::Verdict verdict = identity::Verdict::none_yet;
   int32 generation = 0;
@@ -28,7 +29,7 @@ struct Situation {
   Code code = Code::none;
   std::string reason;
   bool extension_gone = false;
-  std::string earlier_version{};  // of the SQL, which the library works with until the extension is updated; else empty
+  std::string earlier_version{};  // of the SQL, while an update is due; else empty
   [[nodiscard]] bool may_publish() const { return state == shared::WorkerState::running; }
 };
 Situation situation_of(const Catalogs& found);

@@ -54,7 +54,7 @@ class ByPattern {
     const uint64 seen = changes_;
     watched_ = pg::relation_oid(table_);
     Relation relation = OidIsValid(watched_) ? pg::try_open(watched_, AccessShareLock) : nullptr;
-    if (!relation) return replace({});  // no extension, or an older one: looked for again the next time
+    if (!relation) return replace({});  // no extension: looked for again the next time
     check_(relation);
     replace(read_all(relation));
     table_close(relation, AccessShareLock);
@@ -64,7 +64,6 @@ class ByPattern {
     if (relation == InvalidOid || relation == watched_) changes_++;
   }
 
-  [[nodiscard]] bool exists() const { return OidIsValid(watched_); }
   [[nodiscard]] bool empty() const { return all_.count == 0; }
   // The exact name before the longest prefix. Valid until the next load().
   [[nodiscard]] const Entry* find(std::string_view topic) const {

@@ -31,10 +31,7 @@ constinit ByPattern<StoredFormat> formats{"_record_format", check_formats, read_
 
 }  // namespace
 
-bool load_formats() {
-  formats.load();
-  return formats.exists();
-}
+void load_formats() { formats.load(); }
 
 Format format_of(std::string_view topic) {
   if (formats.empty()) return {};

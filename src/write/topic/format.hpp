@@ -19,8 +19,8 @@ struct Format {
   }
 };
 
-// Server code, in a transaction: reads outbox._record_format again if it has changed. False: the installed SQL is older than that table.
-bool load_formats();
+// Server code, in a transaction: reads outbox._record_format again if it has changed.
+void load_formats();
 // As loaded, without a server call. Valid until the next load_formats().
 Format format_of(std::string_view topic);
 

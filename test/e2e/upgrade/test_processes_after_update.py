@@ -81,6 +81,7 @@ def test_a_query_that_was_prepared_while_its_function_was_replaced_calls_the_new
 def test_a_function_that_an_update_interrupts_loses_no_attempt(server, make_cluster, kafka, unique):
     cluster = make_cluster(pg_config=server)
     install_outbox(cluster, kafka)
+    cluster.sql(ADD_GATE)
     cluster.sql("""CREATE TABLE handled (payload text); CREATE SEQUENCE calls;
                    CREATE FUNCTION handle(payload text) RETURNS void LANGUAGE sql
                    AS $$SELECT pg_sleep(600) WHERE nextval('calls') = 1; INSERT INTO handled VALUES (payload)$$""")

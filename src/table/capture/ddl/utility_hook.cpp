@@ -1,6 +1,7 @@
 #include "table/capture/ddl/utility_hook.hpp"
 
 #include "base/citus/citus.hpp"
+#include "base/pg/sql_version.hpp"
 #include "table/capture/define/exclusions.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "table/capture/define/triggers.hpp"
@@ -232,9 +233,10 @@ void follow_expressions(const RangeVar* name, List* changed) {
 }
 
 // A table that has got a name may have taken it from a captured one, as in a swap. That one is not locked for this.
+// While the SQL is too old, no captured table can give up its name.
 void follow_name(const char* schema, const char* name) {
   const Oid table = schema ? get_relname_relid(name, get_namespace_oid(schema, true)) : RelnameGetRelid(name);
-  if (OidIsValid(table) && get_rel_persistence(table) != RELPERSISTENCE_TEMP && is_in_use())
+  if (OidIsValid(table) && get_rel_persistence(table) != RELPERSISTENCE_TEMP && !pg::is_sql_too_old() && is_in_use())
     call_state("SELECT outbox._name_differs($1)", pg::oid_value(table));
 }
 
@@ -273,7 +275,7 @@ Oid function_if_watched(Node* statement) {
                               T_CreateTableAsStmt, T_AlterEnumStmt};
   if (!OidIsValid(MyDatabaseId) || std::ranges::count(tags, nodeTag(statement)) == 0) return InvalidOid;
   // While our own script runs, the functions that a review calls are not all there.
-  return creating_extension && CurrentExtensionObject == pg::extension_oid() ? InvalidOid : trigger_function();
+  return pg::is_in_own_script() ? InvalidOid : trigger_function();
 }
 
 // The server changes the tree of a statement while it runs.

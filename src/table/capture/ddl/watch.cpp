@@ -4,6 +4,7 @@
 
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
+#include "base/pg/sql_version.hpp"
 #include "table/capture/define/condition.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "table/capture/own_rows.hpp"
@@ -108,6 +109,7 @@ Before* note_capture(Relation table, Reads reads) {
   MemoryContext memory = MemoryContextSwitchTo(current->memory);
   Before* before = nullptr;
   if (const std::optional<Definition> definition = definition_of(table, current->function)) {
+    pg::refuse_too_old_sql();
     before = noted(definition->table);
     if (!before) before = note_anew(table, *definition, reads);
     if (!before->columns && definition->table == RelationGetRelid(table)) note_columns(table, *before, reads);

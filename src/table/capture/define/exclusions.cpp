@@ -1,6 +1,7 @@
 #include "table/capture/define/exclusions.hpp"
 
 #include "base/pg/lookup.hpp"
+#include "base/pg/sql_version.hpp"
 #include "table/capture/ddl/watch.hpp"
 #include "table/capture/define/trigger_arguments.hpp"
 #include "table/capture/define/triggers.hpp"
@@ -13,8 +14,9 @@ namespace {
 
 // Maintenance detaches the tables of the log under locks that enqueuers wait for.
 bool may_have_been_captured(Oid table) {
-  return get_rel_persistence(table) != RELPERSISTENCE_TEMP && get_rel_namespace(table) != pg::schema_oid() &&
-         is_in_use();
+  if (get_rel_persistence(table) == RELPERSISTENCE_TEMP || get_rel_namespace(table) == pg::schema_oid()) return false;
+  // With SQL that is too old the statement fails, which is worth it only where exclusions could be lost.
+  return pg::is_sql_too_old() ? pg::has_row("_ended_capture", SnapshotSelf) : is_in_use();
 }
 
 pg::Value list_value(List* names) { return {TEXTARRAYOID, text_array(names)}; }
