@@ -19,7 +19,7 @@ from harness.source import WITHOUT_LIBRARY, Source, TableSource
 from harness.subscriber import Subscriber
 from harness.topics import Topics
 
-pytest.register_assert_rewrite(*(f"upgrade.stored_by_0_{minor}" for minor in range(2, 8)))
+pytest.register_assert_rewrite("upgrade")
 
 _numbers = itertools.count(1)
 

@@ -31,10 +31,7 @@ SOAK = [
 ]
 
 # Each release, compiled from its commit, is updated in place and restored from its dump.
-UPDATES = (
-    "updates_the_extension_by_itself or dump_of_the_released or functions_of_a_released_script or test_source_versions"
-    " or go_on_from_their_dumps"
-)
+UPDATES = "test_upgrade or test_update_scripts or test_rights_after_update or test_source_versions"
 
 WORKERS = (
     "whatever_happens_to_the_worker or test_worker_faults or test_worker_packages or example_service or handlers_test or outlives_its"

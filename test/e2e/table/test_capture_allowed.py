@@ -2,15 +2,15 @@
 
 import psycopg
 import pytest
-from harness import wait_until
+from harness import released
 from harness.source import TableSource
 
 from table import test_capture_secrets as secrets
 from table import test_source_capture as at_source
 from table.test_capture_secrets import Database
-from upgrade import test_upgrade as upgrade
+from upgrade.updating import wait_updated, with_present_library
 
-either, managed, extensions = secrets.either, secrets.managed, upgrade.extensions
+either, managed = secrets.either, secrets.managed
 ALLOW = """CREATE TABLE t (id integer PRIMARY KEY, token text, pin text);
            SELECT outbox.capture_schema('public', exclude_future => '{*.*token*, *.pin}', follow => true);
            SELECT outbox.capture('t', exclude => '{}'); SELECT outbox.capture('t', exclude => '{pin}')"""
@@ -56,13 +56,14 @@ def test_a_dump_carries_what_was_allowed(either, closing):
 
 
 @pytest.mark.soak
-def test_a_key_that_was_allowed_under_0_6_fails_no_migration_after_the_update(extensions, make_cluster, closing):
-    pg_config, folder = extensions
-    upgrade.add_released_script(folder, "0.6")
-    cluster = make_cluster({"outbox.auto_update": "off"}, pg_config=pg_config)
+@pytest.mark.timeout(1800)  # the release may have to be compiled
+def test_a_key_that_was_allowed_under_0_6_fails_no_migration_after_the_update(make_cluster, closing):
+    cluster = make_cluster(pg_config=closing(released.installed("0.6")))
     database = closing(Database(cluster, "postgres"))
-    database.run("CREATE EXTENSION outbox VERSION '0.6'")
+    database.run("CREATE EXTENSION outbox")
     database.run("SELECT outbox.capture_schema('public', exclude_future => '{*.*token*}', follow => true)")
     database.run("CREATE TABLE sessions (token integer PRIMARY KEY); SELECT outbox.capture('sessions', exclude => '{}')")
-    wait_until(lambda: upgrade.update_by_hand(cluster), 120, "the extension is updated")
+    with_present_library(cluster)
+    wait_updated("0.6", cluster)
+    database = closing(Database(cluster, "postgres"))
     database.run("CREATE TABLE IF NOT EXISTS sessions (); ALTER TABLE sessions RENAME TO logins")

@@ -3,9 +3,24 @@
 import hmac
 
 from harness import wait_until
-from harness.subscriber import produce
+from harness.subscriber import ARGUMENTS, produce
 
-from upgrade.test_program_for_0_2 import ALERT_CODES, APPLICATION, DONE
+ALERT_CODES = """dead_letters topic_refusing pending_age worker_missing worker_unconfigured awaiting_adoption worker_backing_off
+    log_not_cleaned backlog_limit webhook_failing dead_records subscription_stopped subscription_failing ack_late"""
+
+APPLICATION = f"""
+CREATE TABLE done (n serial, what text, role name DEFAULT current_user);
+CREATE TABLE refused AS SELECT 'x' AS payload;
+GRANT ALL ON done, done_n_seq, refused TO PUBLIC;
+CREATE FUNCTION ship({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF convert_from($5, 'UTF8') IN (TABLE refused) THEN RAISE check_violation; END IF;
+  INSERT INTO done (what) VALUES (convert_from($5, 'UTF8'));
+END $$;
+CREATE FUNCTION mark_paid(message_id uuid, consumer text, result jsonb) RETURNS void LANGUAGE sql
+AS $$ INSERT INTO done (what) VALUES (result ->> 'order') $$;
+"""
+DONE = "SELECT coalesce(string_agg(what, '' ORDER BY n), '') FROM done"
 
 # What the views show of it, without what changes by itself.
 SHOWN = [

@@ -9,7 +9,7 @@ from harness import released, wait_until
 from harness.registry import framed
 from harness.source import Source
 
-from upgrade.test_program_for_0_3 import SCHEMA_ID, set_schema
+from upgrade.sample import SCHEMA_ID, set_schema
 
 TABLES = """
 CREATE TABLE customers (id integer PRIMARY KEY, email text NOT NULL UNIQUE, name text, status text, secret text);
@@ -111,7 +111,7 @@ class StoredBy03:
         create_topics(kafka)
         capture_tables(cluster)
         self._interrupt_a_backfill(cluster)
-        set_schema(cluster, "new.avro", "ops")
+        set_schema(cluster, "new.avro")
         cluster.sql(AVRO, ['{"id": 1}'], user="app")
         self._fetch(cluster, managed, version)
         self.shown, self.backfill = self._shown(cluster), cluster.sql(BACKFILL)

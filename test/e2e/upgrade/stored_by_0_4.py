@@ -5,7 +5,7 @@ import json
 from harness import released, wait_until
 from harness.captured import follow_advice
 from harness.registry import framed
-from harness.source import Source, source_script
+from harness.source import Source
 
 PREFIX = "new.four."
 PROTOBUF = 'syntax = "proto3"; message Paid { int32 amount = 1; } message Refunded { string reason = 1; }'
@@ -157,12 +157,10 @@ class StoredBy04:
         assert cluster.sql("TABLE copy.items ORDER BY id") == cluster.sql("TABLE mall.items ORDER BY id")
 
     def _source_goes_on(self, cluster):
-        """First with the script that it has, and then with the present one."""
         if cluster is not self.original:  # In a copy, a source is added again.
             cluster.sql("SELECT outbox.add_source('depot')")
         self.source.sql("INSERT INTO depot.items VALUES (4, 40)")
         self.source.wait_empty()
-        self.source.sql(source_script())
         assert self.source.sql(CAPTURES) == self.shown[0]
         self.source.sql(DEPLOY.format("depot"))
         follow_advice(lambda: self.source.value("SELECT min(problem) FROM outbox.captures"), self.source.sql)

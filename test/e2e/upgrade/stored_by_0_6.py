@@ -74,9 +74,8 @@ class LogOf06:
     def goes_on(self, cluster):
         """The database publishes."""
         self._orders_are_found(cluster)
-        if cluster.value("SELECT to_regproc('outbox.latest_messages') IS NOT NULL"):
-            wait_until(lambda: not cluster.sql(WITHOUT_INDEXES), 120, lambda: cluster.sql(WITHOUT_INDEXES))
-            self._orders_are_found(cluster)
+        wait_until(lambda: not cluster.sql(WITHOUT_INDEXES), 120, lambda: cluster.sql(WITHOUT_INDEXES))
+        self._orders_are_found(cluster)
         self.kafka.topic_error("new.six.missing", "NO_ERROR")
         cluster.sql("UPDATE outbox.parked_messages SET next_attempt_at = now() WHERE topic = 'new.six.missing'", user="ops")
         assert cluster.value("SELECT outbox.replay('new.six.orders', NULL, NULL, 'new.six.again')", user="ops") == len(self.orders)

@@ -8,8 +8,6 @@ from harness import wait_until
 from harness.inbox import Service, ServiceAtSource
 from harness.relay import Relay
 from harness.sender import Sender
-from harness.source import source_script
-from psycopg import errors
 
 INBOX = {"a1": "dead", "a2": "held", "b1": "leased", "c1": "waiting"}
 OF_SERVICE = [
@@ -122,19 +120,10 @@ class StoredBy09:
         assert cluster.sql(RULES) == self.rules
         cluster.stop()
 
-    def update_source(self):
-        """The script gives way to the relay's calls."""
-        try:
-            self.source.sql(source_script())
-        except errors.LockNotAvailable:
-            return False
-        return True
-
     def goes_on(self, cluster):
         self.local.service.cluster = self.managed.service.relay = cluster
         assert (cluster.sql(RULES), cluster.sql(MAY_READ)) == (self.rules, self.may_read)
         cluster.sql("SELECT outbox.add_source(%s)", [self.source.dbname])  # A restored relay waits for this call.
-        wait_until(self.update_source, 120, "the source is updated")
         self.local.goes_on()
         self.managed.goes_on()
         assert self.kafka.read_all(self.ruled) == []
