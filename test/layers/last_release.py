@@ -1,4 +1,4 @@
-"""The pgTAP and `basic` tests of the last release, as they were released, against this build.
+"""The pgTAP and `basic` tests of the last release and those of its manual, as they were released, against this build.
 
 Our own tests change with the code, so they cannot show that a program of that release still works.
 """
@@ -14,13 +14,16 @@ from context import ROOT, TEST, Context, Unavailable
 from counts import Counts
 
 AS_RELEASED = ("test", "docs", "examples", "README.md")  # The tests run the statements of the manual.
+# These words select by the names of tests, files and markers.
+CHOSEN = "basic or manual or test_client_snippets or test_from_producer or test_advice_for_senders"
 
 
 def run(context: Context) -> Counts:
     tests = _check_out(context) / "test"
     counts = Counts()
     counts.add(pgtap.run(context, tests), "pgtap.")
-    counts.add(e2e.run_several(context, "-m", f"basic and {e2e.ON_OWN_SERVER}", tests=tests), "e2e.")
+    of_earlier_releases = f"--ignore={tests / 'e2e/upgrade'}"
+    counts.add(e2e.run_several(context, "-m", e2e.ON_OWN_SERVER, "-k", CHOSEN, of_earlier_releases, tests=tests), "e2e.")
     for name, reason in tomllib.loads((TEST / "release/exceptions.toml").read_text())["last_release"].items():
         others = [failure for failure in counts.failed if name not in failure]
         context.say(f"expected to fail: {name}: {reason}")
