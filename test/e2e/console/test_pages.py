@@ -1,10 +1,11 @@
-"""Every page of outbox-console, with much to show."""
+"""Every page of outbox-console: with much to show, and with the SQL that a database has until its update."""
 
+import contextlib
 import statistics
 
 import pytest
-from harness import measured, wait_until
-from harness.browser import Browser
+from harness import install_outbox, measured, processes, released, wait_until
+from harness.browser import ENTER, Browser
 from harness.console import Console
 from harness.console_stage import Stage
 from harness.subscriber import ARGUMENTS
@@ -86,6 +87,34 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
     })"""
     assert browser.evaluate(height) == 900
     measured("seconds to load the slowest page", max(seconds.values()), below=1)
+
+
+def test_every_page_works_with_the_sql_of_the_last_release(browser, make_cluster, embedded, closing):
+    pg_config, folder = released.copy_server()
+    closing(contextlib.ExitStack()).callback(processes.remove_folder, folder)
+    released.add_script(released.folder_of(pg_config, "sharedir") / "extension", released.LAST)
+    cluster = make_cluster({"outbox.auto_update": "off"}, pg_config=pg_config)
+    cluster.sql(f"CREATE EXTENSION outbox VERSION '{released.LAST}'")
+    install_outbox(cluster, embedded)
+    cluster.sql("CREATE TABLE stock (id int PRIMARY KEY, amount int); SELECT outbox.capture('stock', 'stock')")
+    cluster.sql("INSERT INTO stock VALUES (7)")
+    cluster.sql(f"CREATE FUNCTION fail({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RAISE 'no room'; END $$")
+    cluster.sql("SELECT outbox.subscribe('s', 'stock', 'fail', attempts => 1)")
+    cluster.sql("CREATE ROLE ops LOGIN; SELECT outbox.grant_operator('ops')")
+    console = closing(Console(cluster, user="ops"))
+    words = {"tables": "id, amount", "table/public.stock": "id, amount", "topic/stock": '"id"', "dead": "There are no dead letters"}
+    words |= {"records": "no room", "subscription/s": "no room"}
+    words[f"message/{cluster.value('SELECT message_id FROM outbox.messages')}"] = '"id": 7'
+    for page in dict.fromkeys([*words, *LISTS]):
+        load(browser, f"{console.url}#{page}")
+        browser.wait_text("main", words.get(page, ""))
+    browser.go("Dead records")
+    browser.click("#errors", "Discard all")
+    browser.find("#confirm[open] #confirm-reason").send_keys("why", ENTER)
+    browser.wait_text("#outcome", "Discarded 1 record.")
+    assert console.post("pause-topic", topic="stock", paused=True).status == 200
+    cluster.sql("INSERT INTO stock VALUES (8)")
+    assert [console.post(route, topic="stock", to="other").text for route in ("withdraw-topic", "settle-all")] == ["1", "1"]
 
 
 @pytest.mark.soak
