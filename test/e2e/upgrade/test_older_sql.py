@@ -6,6 +6,7 @@ import psycopg
 import pytest
 
 from harness import processes, released, wait_until
+from harness.install import pg_upgrade
 
 VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'outbox'"
 PRESENT = "SELECT default_version FROM pg_available_extensions WHERE name = 'outbox'"
@@ -124,3 +125,15 @@ def test_an_update_that_gets_no_lock_says_what_waits_for_it_and_is_tried_again(c
         assert cluster.worker_pids() == [worker], "a new worker would try again at once"
     wait_until(lambda: cluster.value(VERSION) == cluster.value(PRESENT), 120)
     cluster.wait_worker(other_than=[worker])
+
+
+@pytest.mark.soak
+def test_pg_upgrade_takes_it_to_a_server_that_updates_it(cluster_with, server, make_cluster):
+    old = cluster_with("0.9", BY_HAND)
+    old.psql(CAPTURE + OTHER_WORK)
+    old.stop()
+    new = make_cluster(start=False, new_identity=True, pg_config=server)
+    pg_upgrade(old, new)
+    new.start()
+    wait_until(lambda: new.value(VERSION) == new.value(PRESENT), 120)
+    new.sql("INSERT INTO captured VALUES (2)")
