@@ -7,7 +7,7 @@ import subprocess
 import time
 
 import pytest
-from harness import Cluster, measured, processes, wait_until
+from harness import Cluster, measured, processes, released, wait_until
 from harness.relay_command import Machine
 from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script
 
@@ -153,7 +153,7 @@ def test_a_mistake_in_the_set_up_ends_it_with_a_message_that_has_no_password(mac
 @pytest.mark.soak
 def test_it_waits_and_says_so_while_the_source_its_script_or_kafka_is_missing(make_cluster, embedded, closing):
     cluster = make_cluster(WITHOUT_LIBRARY)
-    source = Source(cluster, script=released_script("0.8"))
+    source = Source(cluster, script=released_script(released.LAST))
     source.sql("ALTER SCHEMA outbox RENAME TO hidden")
     cluster.stop()
     embedded.create_topic("orders", 1)
@@ -169,7 +169,8 @@ def test_it_waits_and_says_so_while_the_source_its_script_or_kafka_is_missing(ma
     cluster.start()
     waits('does not fetch.*(schema "outbox"|script is missing)')
     source.sql("ALTER SCHEMA hidden RENAME TO outbox")
-    waits(r"does not fetch.*0\.[89]")
+    waits("does not fetch.*is older than this relay")
+    machine.wait("SELECT code = 'older_source' FROM outbox.sources")
     source.sql(source_script())
     machine.wait("SELECT state = 'running' FROM outbox.sources")
     machine.wait("SELECT bool_or(code = 'brokers_down') FROM outbox.workers")
