@@ -262,7 +262,7 @@ $(SCRIPT): $(SQL_SOURCES) src/sources.list
 	   for part in $(SQL_SOURCES); do printf '\n-- %s\n\n' $$part; cat $$part; done; } > $@.$$$$ && mv $@.$$$$ $@
 
 UPGRADE_PARTS = upgrade/begin.sql $(RELEASED:%=upgrade/%.sql) $(SQL_SOURCES) upgrade/end.sql
-$(UPGRADE_SCRIPT): upgrade/script.awk src/statement.awk $(UPGRADE_PARTS) src/sources.list
+$(UPGRADE_SCRIPT): upgrade/script.awk src/statement.awk $(UPGRADE_PARTS) upgrade/retire.sql src/sources.list
 	@$(MKDIR_P) $(@D)
 	@awk -f src/statement.awk -f $< from=upgrade/$*.sql $(UPGRADE_PARTS) > $@.$$$$ && mv $@.$$$$ $@
 

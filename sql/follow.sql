@@ -16,11 +16,7 @@ CREATE TABLE "Copy".orders (id integer PRIMARY KEY);
 CREATE TABLE "Copy".notes (id integer PRIMARY KEY);
 SAVEPOINT unfollowed;
 
--- The calls of 0.4 work, for a role that was granted only the signatures of 0.4.
-SELECT oid::regprocedure::text COLLATE "C" AS granted
-FROM pg_proc, aclexplode(proacl)
-WHERE proname IN ('capture_schema', 'mirror_schema') AND grantee = 'regress_app'::regrole
-ORDER BY 1;
+-- A schema is given by its name or by its OID.
 SELECT * FROM outbox.capture_schema('shop', '{users.password}');
 SELECT outcome FROM outbox.capture_schema('shop', '{users.password}', '', 'row', false);
 SELECT outcome FROM outbox.capture_schema(schema => 'shop');

@@ -4,6 +4,7 @@
 #include "base/pg/sql_version.hpp"
 #include "base/process/process.hpp"
 #include "base/shared/shared.hpp"
+#include "launcher/dumped_grants.hpp"
 #include "launcher/hooks.hpp"
 #include "settings.hpp"
 #include "table/mirror/mirror.hpp"
@@ -33,6 +34,7 @@ void _PG_init(void) {
   topic::define_formats_callback();
   schema::define_catalog_callback();
   mirror::define_table_writer();
+  launcher::define_grant_hook();
   // Also without shared_preload_libraries: a server may be promoted first and preload the library later.
   shared::set_started_as_standby(identity::note_standby());
   if (!process_shared_preload_libraries_in_progress) {

@@ -1,1 +1,38 @@
 -- What has changed since 1.0, other than functions and views.
+
+DROP FUNCTION IF EXISTS
+  outbox._ask_registry(text, text, text, text), outbox._encode(text, text, bytea), outbox._first_unacked,
+  outbox._first_late, outbox._reasons_to_leave_out, outbox._plan_schema, outbox._grant_new, outbox._grant_new_rights,
+  outbox._amend_saved_rule, outbox._after_rule_set,
+  outbox._receive(text, timestamptz, timestamptz, integer, boolean, text);
+
+-- A new function loses the right that 1.0 gave to PUBLIC. A REVOKE would make the rights of operators initial ones.
+DO $$
+BEGIN
+  IF to_regproc('outbox._newest_held_pause') IS NOT NULL THEN
+    ALTER FUNCTION outbox._newest_held_pause() RENAME TO _newest_held_pause_1_0;
+  END IF;
+END
+$$;
+
+CREATE TABLE outbox._kept_option (
+  subscription text COLLATE "C" NOT NULL,
+  option       text COLLATE "C" NOT NULL,
+  PRIMARY KEY (subscription, option)
+);
+COMMENT ON TABLE outbox._kept_option IS
+  'the options that outbox.set_subscription() has set, which do not return to their defaults';
+SELECT pg_extension_config_dump('outbox._kept_option', '');
+
+-- ==== after functions and views
+
+DROP FUNCTION IF EXISTS outbox._newest_held_pause_1_0;
+
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._kept_option
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+CREATE TRIGGER guard_truncate BEFORE TRUNCATE ON outbox._kept_option
+FOR EACH STATEMENT EXECUTE FUNCTION outbox._guard_change();
+ALTER TABLE outbox._kept_option ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE ALWAYS TRIGGER guard_truncate;
+COMMENT ON TRIGGER ignore_replicated ON outbox._kept_option IS
+  'leaves out what logical replication brings from another server';
+COMMENT ON TRIGGER guard_truncate ON outbox._kept_option IS 'refuses TRUNCATE';

@@ -7,10 +7,27 @@ SET LOCAL search_path = pg_catalog, pg_temp;
 SET LOCAL default_tablespace = '';
 SET LOCAL lock_timeout = '300ms';
 
--- The objects that keep their rights. The table is unlogged, so that no publication sends it to a subscriber.
+-- For end.sql: the objects that keep their rights, and what each kind of role was given. Subscribers came with 0.3. The
+-- table is unlogged, so that no publication sends it to a subscriber.
 CREATE UNLOGGED TABLE outbox._before_update AS
 SELECT ARRAY(SELECT c.oid::regclass FROM pg_class c WHERE c.relnamespace = 'outbox'::regnamespace) AS relations,
-       ARRAY(SELECT p.oid::regprocedure FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace) AS functions;
+       ARRAY(SELECT p.oid::regprocedure FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace) AS functions,
+       jsonb_build_object('producer', outbox._producer_rights(), 'operator', outbox._operator_rights()) AS rights,
+       NULL::jsonb AS retired;
+DO $$
+BEGIN
+  IF to_regproc('outbox._subscriber_rights') IS NOT NULL THEN
+    UPDATE outbox._before_update SET rights = rights || jsonb_build_object('subscriber', outbox._subscriber_rights())
+    WHERE true;
+  END IF;
+END
+$$;
+
+@INCLUDE upgrade/retired.sql
+
+@INCLUDE upgrade/retire.sql
+
+UPDATE outbox._before_update SET retired = outbox._drop_retired() WHERE true;
 
 -- CREATE OR REPLACE VIEW takes ACCESS EXCLUSIVE even if it changes nothing. So the definition is first made into a view of another
 -- name, and PostgreSQL itself tells whether the two differ.

@@ -1,22 +1,51 @@
--- Producers and operators get their new rights after the script, since what a script grants is no part of a dump (update.cpp).
-SELECT outbox._set_first_rights(b.relations, b.functions) FROM outbox._before_update b;
 
-DROP FUNCTION outbox._update_view(text, text);
-DROP TABLE outbox._before_update;
+-- ---- the rights
 
--- These ask for the right on their released signatures (table/capture/define/schema.sql).
-GRANT EXECUTE ON FUNCTION
-  outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text),
-  outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]),
-  outbox.mirror_schema(text, text[], text, boolean, text),
-  outbox.mirror_schema(name, text[], text, boolean, text, text, text[])
-TO PUBLIC;
--- outbox.topics calls this, and the operators in an older dump have no right to it. A second GRANT would turn the
--- rights of operators into initial ones, which a dump leaves out.
-DO $$
+SELECT outbox._set_first_rights(relations, functions) FROM outbox._before_update;
+
+-- A view of pg_monitor may call an older private function by now. In a new database, that right is an initial one.
+SELECT outbox._change_rights(ARRAY(
+  SELECT given FROM unnest(outbox._monitor_rights()) AS given
+  WHERE CASE WHEN outbox._is_implied(given)
+             THEN NOT outbox._has_direct_grant(substring(given FROM ' ON ROUTINE (.*)')::regprocedure, 'pg_monitor') END),
+  'pg_monitor', true);
+
+-- A role gets what its kind did not have before, so a right that somebody has revoked does not come back. A function
+-- that replaces a retired one has that one's rights instead, and a further overload goes to the whole kind.
+CREATE FUNCTION outbox._new_rights(kind text) RETURNS text[]
+LANGUAGE sql STABLE AS $$
+  SELECT ARRAY(
+    SELECT given
+    FROM outbox._before_update AS before,
+         unnest(outbox._rights_of(kind)) AS given,
+         substring(given FROM ' ON ROUTINE outbox[.]([a-z0-9_]+)') AS function
+    WHERE CASE WHEN outbox._is_implied(given) THEN true
+               WHEN function IS NULL THEN NOT before.rights -> kind ? given
+               WHEN before.rights ->> kind !~ format('outbox[.]%s[^a-z0-9_]', function) THEN true
+               ELSE NOT before.retired @> jsonb_build_array(jsonb_build_object('function', function))
+                    AND substring(given FROM ' ON ROUTINE (.*)')::regprocedure <> ALL (before.functions) END)
+$$;
+
+-- The rights of operators include those of pg_monitor, which outbox._set_first_rights() grants only on new objects.
+CREATE FUNCTION outbox._grant_new_rights() RETURNS void
+LANGUAGE plpgsql VOLATILE AS $$
+DECLARE
+  statement text;
 BEGIN
-  IF NOT has_function_privilege('public', 'outbox._newest_held_pause()', 'EXECUTE') THEN
-    GRANT EXECUTE ON FUNCTION outbox._newest_held_pause() TO PUBLIC;
-  END IF;
+  FOR statement IN SELECT outbox._inherited_grants(retired) FROM outbox._before_update LOOP
+    EXECUTE statement;
+  END LOOP;
+  PERFORM outbox._change_rights(outbox._new_rights(kind), role, true) FROM outbox._granted_roles();
+  PERFORM outbox._change_rights(ARRAY(SELECT unnest(outbox._monitor_rights())
+                                      INTERSECT SELECT unnest(outbox._new_rights('operator'))), 'pg_monitor', true);
 END
 $$;
+
+-- A GRANT in a script makes all rights on its object initial ones, which a dump leaves out. Inside this function it does not.
+CREATE FUNCTION outbox._run_outside_script(statement text) RETURNS void
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_run_outside_script';
+SELECT outbox._run_outside_script('SELECT outbox._grant_new_rights()');
+
+DROP FUNCTION outbox._run_outside_script, outbox._grant_new_rights, outbox._new_rights, outbox._drop_retired,
+              outbox._inherited_grants, outbox._update_view;
+DROP TABLE outbox._before_update;

@@ -9,6 +9,10 @@ FNR == 1 {
   if (FILENAME == from) reached_from = 1
   past_mark = 0
 }
+FILENAME == "upgrade/begin.sql" && $1 == "@INCLUDE" {
+  while ((getline line < $2) > 0) print line
+  next
+}
 FILENAME == "upgrade/begin.sql" { print; next }
 FILENAME == "upgrade/end.sql" { ending = ending $0 "\n"; next }
 is_step && !reached_from { next }

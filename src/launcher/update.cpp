@@ -1,22 +1,22 @@
 #include "launcher/update.hpp"
 
+#include <utility>
+
+#include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
-#include "base/pg/role.hpp"
+#include "base/pg/sql.hpp"
 #include "write/enqueue/message.hpp"
 
 namespace outbox::launcher {
 
 UpdateStatement before_statement(Node* statement) {
-  UpdateStatement update;
   if (!IsA(statement, AlterExtensionStmt) ||
       strcmp(reinterpret_cast<AlterExtensionStmt*>(statement)->extname, "outbox") != 0)
-    return update;
+    return std::nullopt;
   // Whoever may not do it learns that from the statement.
   const Oid owner = pg::extension_owner();
-  if (!OidIsValid(owner) || !superuser()) return update;
+  if (!OidIsValid(owner) || !superuser()) return std::nullopt;
 
-  // As its owner, so that new objects belong to whom the others do, whichever superuser it is; and the functions that are called
-  // here are the owner's.
   if (!superuser_arg(owner)) {
     const char* name = GetUserNameFromId(owner, false);
     ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
@@ -24,24 +24,26 @@ UpdateStatement before_statement(Node* statement) {
                     errhint("ALTER ROLE %s SUPERUSER; ALTER EXTENSION outbox UPDATE; ALTER ROLE %s NOSUPERUSER;",
                             quote_identifier(name), quote_identifier(name))));
   }
-  update.before = pg::become(owner, pg::Restricted::no);
-
-  // What the script grants is no part of a dump, so the rest is granted after it. The difference to what was granted before:
-  // a right that somebody has taken away does not come back.
-  update.granted = pg::sql("SELECT outbox._producer_rights(), outbox._operator_rights()").begin();
-  if (strcmp(pg::extension_version(), "0.3") >= 0)
-    update.of_subscribers = pg::sql("SELECT outbox._subscriber_rights()").begin();
-  return update;
+  return pg::become(owner, pg::Restricted::no);
 }
 
 void after_statement(const UpdateStatement& update) {
-  if (!update.granted) return;
-  pg::sql("SELECT outbox._grant_new_rights($1, $2)", update.granted->value(1), update.granted->value(2));
-  if (update.of_subscribers)
-    pg::sql("SELECT outbox._grant_new('outbox._subscriber()', outbox._subscriber_rights(), $1)",
-            update.of_subscribers->value(1));
-  pg::go_back(update.before);
-  enqueue::forget_open_segment();  // every process of ours looks at the catalogs again
+  if (!update) return;
+  pg::go_back(*update);
+  enqueue::forget_open_segment();  // Each session looks at the catalogs again.
 }
 
+namespace {
+
+// For upgrade/end.sql. After an error, PostgreSQL resets the flag as it leaves the script.
+Datum run_outside_script(PG_FUNCTION_ARGS) {
+  const bool is_in_script = std::exchange(creating_extension, false);
+  pg::sql(text_to_cstring(PG_GETARG_TEXT_PP(0)));
+  creating_extension = is_in_script;
+  PG_RETURN_VOID();
+}
+
+}  // namespace
 }  // namespace outbox::launcher
+
+OUTBOX_SERVER_FUNCTION(outbox_run_outside_script, outbox::launcher::run_outside_script);

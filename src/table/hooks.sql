@@ -290,7 +290,7 @@ AS 'DELETE FROM outbox._source_capture WHERE source = dropped';
 COMMENT ON FUNCTION outbox._forget_tables_of IS 'a source was dropped';
 
 CREATE FUNCTION outbox._rights_for_tables(wanted text) RETURNS text[]
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT CASE wanted WHEN 'producer' THEN outbox._producer_table_rights()
                      WHEN 'subscriber' THEN outbox._subscriber_table_rights()
                      WHEN 'monitor' THEN outbox._monitor_table_rights()

@@ -111,12 +111,12 @@ SELECT is_empty(
 SELECT function_returns('outbox', 'wait_published', ARRAY['uuid', 'interval'], 'boolean', 'wait_published tells whether it was published');
 SELECT function_returns('outbox', 'drain', ARRAY['interval'], 'boolean', 'drain tells whether everything was published');
 SELECT has_function('outbox', 'resend', ARRAY['uuid', 'jsonb'], 'resend takes corrections');
-SELECT function_returns('outbox', 'resend_all', ARRAY['text', 'timestamp with time zone', 'timestamp with time zone', 'integer', 'integer'], 'bigint',
+SELECT function_returns('outbox', 'resend_all', ARRAY['text', 'timestamp with time zone', 'timestamp with time zone', 'integer', 'integer', 'text'], 'bigint',
   'resend_all tells how many it has resent');
 SELECT has_function('outbox', 'discard', ARRAY['uuid', 'text'], 'discard takes a reason');
 SELECT is((SELECT count(*) FROM outbox.explain('01890000-0000-7000-8000-000000000000')), 1::bigint, 'explain has always one row');
 SELECT has_trigger('outbox', 'parked_messages', 'set_next_attempt', 'UPDATE of outbox.parked_messages has a trigger');
-SELECT function_returns('outbox', 'replay', ARRAY['text', 'timestamp with time zone', 'timestamp with time zone', 'text'], 'bigint',
+SELECT function_returns('outbox', 'replay', ARRAY['text', 'timestamp with time zone', 'timestamp with time zone', 'text', 'text'], 'bigint',
   'replay tells how many messages it has copied');
 SELECT has_function('outbox', 'get_message', ARRAY['uuid'], 'get_message takes an id');
 SELECT has_function('outbox', 'adopt', ARRAY[]::name[], 'adopt has no required argument');

@@ -37,7 +37,7 @@ SELECT is(pg_temp.topics_after($$SELECT outbox.mirror_schema('s', from_schema =>
   'Far.b Far.c', 'ordinary mirrors read the topics of the other schema');
 SELECT is(pg_temp.topics_after($$SELECT outbox.mirror_schema('s', include => '{b, d, e}');
                                  CREATE TABLE s.e (e integer PRIMARY KEY); SELECT outbox.mirror_schema('s'::regnamespace)$$),
-  'Far.b Far.d Far.e', 'both arguments are kept, also for the released signature');
+  'Far.b Far.d Far.e', 'both arguments are kept');
 SELECT lives_ok(format('SELECT outbox.mirror_schema(''s''%s%s)', type, arguments),
                 format('the call with ''s''%s%s is not ambiguous', type, arguments))
 FROM unnest('{"", ::text, ::varchar, ::name}'::text[]) AS type,

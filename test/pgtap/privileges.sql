@@ -26,15 +26,7 @@ CREATE ROLE tap_monitor IN ROLE pg_monitor;
 SELECT outbox.grant_producer('tap_producer'), outbox.grant_producer('tap_both') \g /dev/null
 SELECT outbox.grant_operator('tap_operator'), outbox.grant_operator('tap_both') \g /dev/null
 
--- These ask for the right on their released signatures, as sql/follow.sql shows.
-CREATE FUNCTION pg_temp.open_signatures() RETURNS SETOF regprocedure LANGUAGE sql AS $$
-  VALUES ('outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text)'::regprocedure),
-         ('outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[])'),
-         ('outbox.mirror_schema(name, text[], text, boolean, text, text, text[])'),
-         ('outbox.mirror_schema(text, text[], text, boolean, text)'), ('outbox._newest_held_pause()')
-$$;
-
--- Everything else that a role may do in the schema: its right, and on what.
+-- Everything that a role may do in the schema: its right, and on what.
 CREATE FUNCTION pg_temp.rights_of(role name) RETURNS SETOF text LANGUAGE sql AS $$
   SELECT p || ' on schema' FROM unnest(ARRAY['USAGE', 'CREATE']) p WHERE has_schema_privilege(role, 'outbox', p)
   UNION ALL
@@ -50,7 +42,6 @@ CREATE FUNCTION pg_temp.rights_of(role name) RETURNS SETOF text LANGUAGE sql AS 
   WHERE c.relnamespace = 'outbox'::regnamespace AND c.relkind = 'S' AND has_sequence_privilege(role, c.oid, p)
   UNION ALL
   SELECT 'EXECUTE on ' || f.proname FROM pg_proc f WHERE f.pronamespace = 'outbox'::regnamespace AND has_function_privilege(role, f.oid, 'EXECUTE')
-    AND f.oid NOT IN (SELECT pg_temp.open_signatures())
   UNION ALL
   SELECT 'USAGE on ' || fdwname FROM pg_foreign_data_wrapper WHERE fdwname IN ('outbox_kafka', 'outbox_source') AND has_foreign_data_wrapper_privilege(role, oid, 'USAGE')
   UNION ALL
@@ -60,10 +51,7 @@ $$;
 -- ---- nobody
 
 SELECT is_empty($$SELECT pg_temp.rights_of('tap_default')$$, 'default privileges give no right');
-SELECT is_empty($$SELECT pg_temp.rights_of('tap_nobody')$$, 'PUBLIC has no other right');
-SELECT set_eq(
-  $$SELECT oid::regprocedure FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND (proacl IS NULL OR EXISTS (SELECT FROM aclexplode(proacl) WHERE grantee = 0))$$,
-  'SELECT pg_temp.open_signatures()', 'only the signatures with follow and a function of outbox.topics are granted to PUBLIC');
+SELECT is_empty($$SELECT pg_temp.rights_of('tap_nobody')$$, 'PUBLIC has no right');
 SET ROLE tap_nobody;
 SELECT throws_ok($$SELECT outbox.enqueue('orders', 'p')$$, '42501', NULL, 'a role without rights cannot enqueue');
 SELECT throws_ok($$INSERT INTO outbox.messages (topic) VALUES ('orders')$$, '42501', NULL, 'nor insert');
@@ -81,7 +69,7 @@ SELECT set_eq($$SELECT pg_temp.rights_of('tap_producer')$$,
         'EXECUTE on accept_differences', 'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on avro_schema', 'EXECUTE on origin',
         'EXECUTE on capture', 'EXECUTE on uncapture', 'EXECUTE on backfill', 'EXECUTE on _capture', 'SELECT on captures',
         'EXECUTE on _trigger_arguments', 'EXECUTE on _capture_condition', 'EXECUTE on _capture_problem',
-        'EXECUTE on _reasons_to_leave_out', 'EXECUTE on mark',
+        'EXECUTE on mark',
         'EXECUTE on _read_include', 'EXECUTE on _is_included', 'EXECUTE on _unmatched_entries',
         'EXECUTE on _warn_of_include', 'EXECUTE on _uncapture_unlisted', 'EXECUTE on _end_rewriting',
         'EXECUTE on capture_schema', 'EXECUTE on uncapture_schema', 'EXECUTE on backfill_schema', 'EXECUTE on _capture_in_schema', 'EXECUTE on _prepare_in_schema', 'EXECUTE on _backfill_in_schema',
@@ -161,9 +149,9 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'SELECT on disk_usage', 'EXECUTE on latest_messages', 'EXECUTE on set_own_lane',
         'EXECUTE on set_record_format', 'EXECUTE on reset_record_format',
         'SELECT on dead_letters', 'SELECT on topics', 'SELECT on settled_dead_letters', 'DELETE on settled_dead_letters', 'SELECT on parked_messages', 'UPDATE on parked_messages.next_attempt_at',
-        'EXECUTE on get_message', 'EXECUTE on wait_published', 'EXECUTE on drain', 'EXECUTE on pause', 'EXECUTE on resume', 'EXECUTE on roll', 'EXECUTE on set_lanes', 'EXECUTE on set_archive_function', 'EXECUTE on set_topic', 'EXECUTE on set_topic', 'EXECUTE on reset_topic', 'EXECUTE on adopt',
+        'EXECUTE on get_message', 'EXECUTE on wait_published', 'EXECUTE on drain', 'EXECUTE on pause', 'EXECUTE on resume', 'EXECUTE on roll', 'EXECUTE on set_lanes', 'EXECUTE on set_archive_function', 'EXECUTE on set_topic', 'EXECUTE on reset_topic', 'EXECUTE on adopt',
         'EXECUTE on avro_schema', 'EXECUTE on set_alert', 'EXECUTE on test_webhook', 'SELECT on scheduled_messages', 'EXECUTE on cancel', 'EXECUTE on reschedule',
-        'SELECT on schemas', 'EXECUTE on set_schema', 'EXECUTE on set_schema', 'EXECUTE on reset_schema', 'EXECUTE on reset_schema', 'EXECUTE on decode', 'EXECUTE on schema_name',
+        'SELECT on schemas', 'EXECUTE on set_schema', 'EXECUTE on reset_schema', 'EXECUTE on decode', 'EXECUTE on schema_name',
         'EXECUTE on ack', 'EXECUTE on on_ack', 'EXECUTE on expect_ack', 'EXECUTE on unexpect_ack', 'EXECUTE on set_ack_topic',
         'EXECUTE on deliveries', 'EXECUTE on watch_group', 'EXECUTE on unwatch_group', 'EXECUTE on subscribe',
         'EXECUTE on subscribe_outcomes',
@@ -173,7 +161,7 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on recover_subscription', 'EXECUTE on retry_record',
         'EXECUTE on set_consumer', 'EXECUTE on extend_lease', 'EXECUTE on add_record_for_tests',
         'EXECUTE on wait_consumed', 'EXECUTE on wait_copied', 'EXECUTE on mark',
-        'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
+        'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on unsubscribe', 'EXECUTE on pause_subscription', 'EXECUTE on resume_subscription', 'EXECUTE on seek',
         'EXECUTE on resend_record', 'EXECUTE on discard_record', 'SELECT on subscriptions', 'SELECT on dead_records',
         'EXECUTE on nack', 'EXECUTE on on_missing_ack', 'EXECUTE on waive_ack', 'EXECUTE on waive_acks',
@@ -187,8 +175,8 @@ SELECT bag_eq($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r NOT LI
         'EXECUTE on origin', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         'EXECUTE on pause_topic', 'EXECUTE on resume_topic', 'EXECUTE on withdraw', 'EXECUTE on withdraw_all', 'EXECUTE on discard_all',
         'EXECUTE on withdraw_messages', 'EXECUTE on resend_failed',
-        -- These have further signatures.
-        'EXECUTE on cancel', 'EXECUTE on expect_ack', 'EXECUTE on resend_all', 'EXECUTE on replay', 'EXECUTE on replay'], 'an operator sees and mends, but does not enqueue or grant');
+        -- Like mirror_schema, it has a second signature.
+        'EXECUTE on replay'], 'an operator sees and mends, but does not enqueue or grant');
 SELECT is_empty($$SELECT r FROM pg_temp.rights_of('tap_operator') r WHERE r ~ '^(INSERT|UPDATE|DELETE|TRUNCATE|CREATE|REFERENCES|TRIGGER|USAGE on (server|outbox_kafka))'
              AND r NOT IN ('UPDATE on parked_messages.next_attempt_at', 'DELETE on settled_dead_letters',
                            'DELETE on settled_dead_records', 'DELETE on waived_acks')$$,
@@ -257,7 +245,7 @@ SELECT bag_eq($$SELECT pg_temp.rights_of('tap_subscriber')$$,
         'EXECUTE on recover_subscription', 'EXECUTE on retry_record',
         'EXECUTE on set_consumer', 'EXECUTE on extend_lease', 'EXECUTE on add_record_for_tests',
         'EXECUTE on wait_consumed', 'EXECUTE on wait_copied',
-        'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
+        'SELECT on mirrors', 'EXECUTE on mirror', 'EXECUTE on mirror_schema', 'EXECUTE on mirror_schema', 'EXECUTE on unmirror', 'EXECUTE on unmirror_schema',
         'EXECUTE on verify_table', 'EXECUTE on repair', 'EXECUTE on verify_mirror', 'EXECUTE on repair_mirror', 'EXECUTE on accept_differences',
         'EXECUTE on origin',
         'SELECT on followed_schemas', 'SELECT on left_out_tables', 'EXECUTE on _problem_of_followed',

@@ -1,1 +1,5 @@
 -- The steps since 1.0 for what only outbox-source.sql has. They come before its functions and views for tables.
+
+IF installed_tables < '{1,1}' THEN
+  DROP FUNCTION IF EXISTS outbox._reasons_to_leave_out, outbox._plan_schema;
+END IF;

@@ -38,7 +38,7 @@ Callee look_up(const Registered& registered, const Purpose& purpose) {
     ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
                     errmsg("role \"%s\", which has registered the %s, does not exist", registered.role, purpose.what),
                     errhint("%s", purpose.hint)));
-  static Statement find{"SELECT pg_catalog.to_regprocedure($1), pg_catalog.to_regprocedure($2)"};
+  static Statement find{"SELECT pg_catalog.to_regprocedure($1), pg_catalog.to_regproc($2)"};
   const Row found = find(registered.name, purpose.registrar)[0];
   const Oid function = found.oid(1);
   const Oid setter = found.oid(2);

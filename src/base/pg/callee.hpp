@@ -15,7 +15,7 @@ struct Registered {
 // What a function is registered for.
 struct Purpose {
   const char* what;                    // "archive function"
-  const char* registrar;               // our function that registers it, with argument types
+  const char* registrar;               // our function that registers it
   const char* hint;                    // how to register it again
   const char* role_kind = "operator";  // the least that a role must be for the registrar
 };

@@ -45,6 +45,11 @@ void refuse_too_old_sql() {
                           "does that by itself, or says in the server log why it cannot.")));
 }
 
+bool is_sql_current() {
+  const char* version = extension_version();
+  return version && strcmp(version, sql_version) == 0 && !is_in_own_script();
+}
+
 void define_sql_version_callback() {
   on_relation_change([](Oid) { relation_changes++; });
 }

@@ -16,6 +16,9 @@ bool is_released_version(const char* version);
 bool is_sql_too_old();
 void refuse_too_old_sql();
 
+// Whether the update has run, so that what is new in this version exists. False in our own script.
+bool is_sql_current();
+
 // From _PG_init.
 void define_sql_version_callback();
 

@@ -75,7 +75,7 @@ $$;
 COMMENT ON FUNCTION outbox._require_usable_rules IS 'an error for a topic that waits for a rule';
 
 -- A call keeps the options that it omits, so it must not replace a rule that is set aside by the few that it names.
-CREATE FUNCTION outbox._amend_saved_rule(its_kind text, its_name text, options jsonb) RETURNS void
+CREATE FUNCTION outbox._after_rule_set(its_kind text, its_name text, options jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -86,15 +86,7 @@ BEGIN
                                 FROM outbox._applied_rules() AS own, jsonb_each(own.value) AS option
                                 WHERE (own.kind, own.name) = (its_kind, its_name) AND option.key = ANY (named))
   WHERE (kind, name) = (its_kind, its_name) AND named <> '{}';
-END
-$$;
-COMMENT ON FUNCTION outbox._amend_saved_rule IS 'gives a rule that is set aside the options that are not NULL';
-
-CREATE FUNCTION outbox._after_rule_set(kind text, name text, options jsonb) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  PERFORM outbox._amend_saved_rule(kind, name, options), outbox._warn_if_saving_fails('change');
+  PERFORM outbox._warn_if_saving_fails('change');
 END
 $$;
 COMMENT ON FUNCTION outbox._after_rule_set IS 'the part of a relay in a call that has set these options';

@@ -46,6 +46,7 @@ DECLARE
   changes_role boolean := table_owner <> current_user;
   relations_before oid[] := '{}';
   routines_before oid[] := '{}';
+  retired_rights jsonb;
   has_whole_script boolean;
   installed integer[];  -- the version that this database has, as {0,3}; NULL: none
   installed_tables integer[];  -- the same for the parts that publish tables, which set it themselves

@@ -1,6 +1,6 @@
 -- Messages with publish_at. When one is due the relay moves it to outbox._outgoing; the lock of its row decides between that and a cancel.
 
-CREATE OR REPLACE FUNCTION outbox.cancel(message_id uuid, keep_dedup_key boolean) RETURNS boolean
+CREATE OR REPLACE FUNCTION outbox.cancel(message_id uuid, keep_dedup_key boolean DEFAULT false) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$
 DECLARE
@@ -21,11 +21,9 @@ BEGIN
   RETURN cancelled.topic IS NOT NULL;
 END
 $$;
-COMMENT ON FUNCTION outbox.cancel(uuid, boolean) IS 'removes a scheduled message; with keep_dedup_key a repeated enqueue does not bring it back. False if it is not scheduled, or not any more';
-
-CREATE OR REPLACE FUNCTION outbox.cancel(message_id uuid) RETURNS boolean
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.cancel($1, false) $$;
-COMMENT ON FUNCTION outbox.cancel(uuid) IS 'removes a scheduled message and frees its dedup_key; false if it is not scheduled, or not any more';
+COMMENT ON FUNCTION outbox.cancel IS
+  'removes a scheduled message and frees its dedup_key; with keep_dedup_key a repeated enqueue does not bring it back. '
+  'False if it is not scheduled, or not any more';
 
 CREATE OR REPLACE FUNCTION outbox.reschedule(message_id uuid, publish_at timestamptz) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off

@@ -46,18 +46,13 @@ FROM outbox._adopted_webhook w, LATERAL (
   LIMIT 1) e;
 COMMENT ON VIEW outbox._next_webhook_event IS 'the event of each webhook that is to be sent next';
 
--- Operators from the dump of an older version may not call outbox._this_database(), so the view spells its value out.
--- It has the system identifier without a sign, that is modulo 2^64.
 CREATE VIEW outbox._silent_webhook AS
 SELECT webhook.name,
-       CASE WHEN webhook.database IS DISTINCT FROM
-                 format('%s/%s', mod(cluster.system_identifier + 18446744073709551616, 18446744073709551616), here.oid)
+       CASE WHEN webhook.database IS DISTINCT FROM outbox._this_database()
             THEN 'the webhook comes from another database (a restored dump or a template): to post from here, '
                  'SELECT outbox.adopt()'
             ELSE maintenance.reason END AS reason
 FROM outbox._webhook AS webhook
-CROSS JOIN pg_control_system() AS cluster
-JOIN pg_database AS here ON here.datname = current_database()
 LEFT JOIN outbox._workers() AS maintenance
   ON maintenance.process = 'outbox maintenance'
  AND maintenance.state IN ('awaiting_adoption', 'paused', 'incompatible', 'not_running')

@@ -28,9 +28,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET bytea_output = hex
            'mappings', (SELECT jsonb_object_agg(m.usename, coalesce(m.umoptions, '{}')) FROM pg_user_mappings m WHERE m.srvid = s.oid))
   FROM pg_foreign_server s JOIN pg_foreign_data_wrapper w ON w.oid = s.srvfdw WHERE w.fdwname IN ('outbox_kafka', 'outbox_webhook')
   UNION ALL
-  SELECT k.kind, pg_get_userbyid(a.grantee), 'true'
-  FROM (VALUES ('producer', '_refuse_as_replica'), ('subscriber', '_subscriber'), ('operator', '_rule')) k (kind, mark)
-  JOIN pg_proc p ON p.oid = ('outbox.' || k.mark)::regproc, aclexplode(p.proacl) a WHERE a.grantee NOT IN (0, p.proowner)
+  SELECT kind, pg_get_userbyid(role), 'true' FROM outbox._granted_roles()
   UNION ALL
   SELECT 'topic rule', t.pattern COLLATE "default", jsonb_strip_nulls(to_jsonb(t)) FROM outbox._topic t
   UNION ALL

@@ -111,7 +111,7 @@ enum FunctionColumn : int {
 
 constexpr const char* set_again = "SELECT outbox.set_archive_function(...)";
 
-constexpr pg::Purpose archiving{"archive function", "outbox.set_archive_function(regprocedure)", set_again};
+constexpr pg::Purpose archiving{"archive function", "outbox.set_archive_function", set_again};
 
 struct Setting {
   const char* name;

@@ -1,143 +1,86 @@
 -- What producers, subscribers, monitors and operators may use, and the functions that grant it.
+--
+-- Functions are listed by name, so that one can get a further argument. The other entries are compared as text by an
+-- update, which grants those that its version did not have.
+
+CREATE FUNCTION outbox._execute_on(functions name[]) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+  SELECT ARRAY(SELECT 'EXECUTE ON ROUTINE ' || oid::regprocedure FROM pg_proc
+               WHERE pronamespace = 'outbox'::regnamespace AND proname = ANY (functions)
+               ORDER BY proname, proargtypes)
+$$;
+COMMENT ON FUNCTION outbox._execute_on IS 'the right on each function or procedure that has one of these names';
 
 CREATE FUNCTION outbox._view_rights() RETURNS text[]
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT ARRAY[
-    'EXECUTE ON FUNCTION outbox._text(bytea)',
-    'EXECUTE ON FUNCTION outbox._message_state(integer, integer, xid8, bigint)',
-    'EXECUTE ON FUNCTION outbox._kafka_partition(integer, integer, xid8, bigint)',
-    'EXECUTE ON FUNCTION outbox._kafka_offset(integer, integer, xid8, bigint)']
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._execute_on('{_text, _message_state, _kafka_partition, _kafka_offset}')
 $$;
 COMMENT ON FUNCTION outbox._view_rights() IS 'the functions that outbox.messages calls';
 
 -- Rights on the columns of outbox.messages are enough for INSERT ... RETURNING, and show no row.
 CREATE FUNCTION outbox._producer_rights() RETURNS text[]
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._view_rights() || outbox._rights_for_tables('producer') || ARRAY[
-    'USAGE ON SCHEMA outbox',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, text, text, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, json, text, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, jsonb, text, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, text, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, bytea, bytea, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, text, outbox._headers, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(outbox._topic_name, anycompatible, "any", outbox._headers, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.enqueue(text, outbox._bytes, outbox._cast_key, jsonb, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)', 'EXECUTE ON FUNCTION outbox._headers_in(cstring)',
-    'EXECUTE ON FUNCTION outbox.reset_for_tests()',
-    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.cancel(uuid, boolean)',
-    'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
-    'EXECUTE ON FUNCTION outbox.consume_once(text, text)', 'EXECUTE ON FUNCTION outbox.consume_once(text, uuid)',
-    'EXECUTE ON FUNCTION outbox.nack',
-    'EXECUTE ON FUNCTION outbox.ack', 'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
-    'INSERT ON TABLE outbox.messages', 'EXECUTE ON FUNCTION outbox._refuse_as_replica()',
-    'SELECT (message_id) ON TABLE outbox.messages',
-    'SELECT (topic, key, payload, key_bytes, payload_bytes, headers, enqueued_at, lane, state, kafka_partition, kafka_offset) ON TABLE outbox.messages',
-    'SELECT (payload_removed) ON TABLE outbox.messages']
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._view_rights() || outbox._rights_for_tables('producer') || outbox._execute_on(
+    '{enqueue, reset_for_tests, cancel, reschedule, consume_once, nack, ack, decode, schema_name,
+      _topic_name_in, _headers_in, _refuse_as_replica}') || ARRAY[
+    'USAGE ON SCHEMA outbox', 'INSERT ON TABLE outbox.messages', 'SELECT (message_id) ON TABLE outbox.messages',
+    'SELECT (topic, key, payload, key_bytes, payload_bytes, headers, enqueued_at, lane, state, kafka_partition, '
+    'kafka_offset) ON TABLE outbox.messages', 'SELECT (payload_removed) ON TABLE outbox.messages']
 $$;
 COMMENT ON FUNCTION outbox._producer_rights() IS 'what outbox.grant_producer() grants';
 
 -- The functions and views keep a subscriber to its own subscriptions (subscription.sql).
 CREATE FUNCTION outbox._subscriber_rights() RETURNS text[]
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._rights_for_tables('subscriber') || ARRAY[
-    'USAGE ON SCHEMA outbox',
-    'SELECT ON TABLE outbox.subscriptions, outbox.dead_records', 'SELECT, DELETE ON TABLE outbox.settled_dead_records',
-    'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
-    'SELECT ON TABLE outbox.inbox', 'EXECUTE ON FUNCTION outbox.subscribe_inbox, outbox.set_subscription',
-    'EXECUTE ON FUNCTION outbox.receive, outbox.complete, outbox.fail, outbox.snooze, outbox.reject',
-    'EXECUTE ON FUNCTION outbox.resend_records, outbox.discard_records, outbox.recover_subscription',
-    'EXECUTE ON FUNCTION outbox.retry_record', 'EXECUTE ON FUNCTION outbox.subscribe_outcomes',
-    'EXECUTE ON FUNCTION outbox.resend_answers',
-    'EXECUTE ON FUNCTION outbox.set_consumer, outbox.extend_lease, outbox.add_record_for_tests',
-    'EXECUTE ON FUNCTION outbox.wait_consumed',
-    'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record', 'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
-    'EXECUTE ON FUNCTION outbox._subscriber()', 'EXECUTE ON FUNCTION outbox._text(bytea)', 'EXECUTE ON FUNCTION outbox._workers()']
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._rights_for_tables('subscriber') || outbox._execute_on(
+    '{subscribe, unsubscribe, pause_subscription, resume_subscription, seek, subscribe_inbox, set_subscription,
+      receive, complete, fail, snooze, reject, resend_records, discard_records, recover_subscription, retry_record,
+      subscribe_outcomes, resend_answers, set_consumer, extend_lease, add_record_for_tests, wait_consumed,
+      resend_record, discard_record, decode, schema_name,
+      _subscriber, _text, _workers}') || ARRAY[
+    'USAGE ON SCHEMA outbox', 'SELECT ON TABLE outbox.subscriptions, outbox.dead_records',
+    'SELECT, DELETE ON TABLE outbox.settled_dead_records', 'SELECT ON TABLE outbox.inbox']
 $$;
 COMMENT ON FUNCTION outbox._subscriber_rights() IS 'what outbox.grant_subscriber() grants';
 
 CREATE FUNCTION outbox._monitor_rights() RETURNS text[]
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._rights_for_tables('monitor') || ARRAY[
-    'USAGE ON SCHEMA outbox',
-    'SELECT ON TABLE outbox.lanes', 'SELECT ON TABLE outbox.workers', 'SELECT ON TABLE outbox.segments',
-    'SELECT ON TABLE outbox.failures', 'SELECT ON TABLE outbox.metrics', 'SELECT ON TABLE outbox.alerts',
-    'SELECT ON TABLE outbox.alert_rules', 'SELECT ON TABLE outbox.webhooks', 'SELECT ON TABLE outbox.disk_usage',
-    'EXECUTE ON FUNCTION outbox._counter_metrics()', 'EXECUTE ON FUNCTION outbox._state_metrics()', 'EXECUTE ON FUNCTION outbox._open_alerts()',
-    'EXECUTE ON FUNCTION outbox._consumer_metrics()', 'EXECUTE ON FUNCTION outbox._default_server()', 'EXECUTE ON FUNCTION outbox._lane_counters()',
-    'EXECUTE ON FUNCTION outbox._topic_backlog()',
-    'EXECUTE ON FUNCTION outbox._state_metric(text)', 'EXECUTE ON FUNCTION outbox._consumer_metric(text)',
-    'SELECT ON TABLE outbox.nodes', 'EXECUTE ON FUNCTION outbox._nodes()',
-    'SELECT ON TABLE outbox.sources', 'EXECUTE ON FUNCTION outbox._source_states()', 'EXECUTE ON FUNCTION outbox._source_metrics()',
-    'EXECUTE ON FUNCTION outbox._workers()', 'EXECUTE ON FUNCTION outbox._segment_waits()', 'EXECUTE ON FUNCTION outbox._bytes(regclass)', 'EXECUTE ON FUNCTION outbox.version()']
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._rights_for_tables('monitor') || outbox._execute_on(
+    '{version,
+      _counter_metrics, _state_metrics, _open_alerts, _consumer_metrics, _default_server, _lane_counters,
+      _topic_backlog, _state_metric, _consumer_metric, _nodes, _source_states, _source_metrics, _workers,
+      _segment_waits, _bytes, _this_database}') || ARRAY[
+    'USAGE ON SCHEMA outbox', 'SELECT ON TABLE outbox.lanes', 'SELECT ON TABLE outbox.workers',
+    'SELECT ON TABLE outbox.segments', 'SELECT ON TABLE outbox.failures', 'SELECT ON TABLE outbox.metrics',
+    'SELECT ON TABLE outbox.alerts', 'SELECT ON TABLE outbox.alert_rules', 'SELECT ON TABLE outbox.webhooks',
+    'SELECT ON TABLE outbox.disk_usage', 'SELECT ON TABLE outbox.nodes', 'SELECT ON TABLE outbox.sources']
 $$;
 COMMENT ON FUNCTION outbox._monitor_rights() IS 'what pg_monitor may read';
 
 CREATE FUNCTION outbox._operator_rights() RETURNS text[]
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._monitor_rights() || outbox._view_rights() || outbox._rights_for_tables('operator') || ARRAY[
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT outbox._monitor_rights() || outbox._view_rights() || outbox._rights_for_tables('operator')
+    || outbox._execute_on(
+    '{cancel, reschedule, get_message, latest_messages, explain, wait_published, drain, pause, resume, pause_topic,
+      resume_topic, withdraw, withdraw_messages, resend_failed, withdraw_all, discard_all, resend_all, replay, roll,
+      set_lanes, set_own_lane, set_topic, reset_topic, set_record_format, reset_record_format, set_archive_function,
+      adopt, set_alert, test_webhook, resend, discard, reset_counters, verify, read_topic, get_payload, check_kafka,
+      set_schema, reset_schema, decode, schema_name, subscribe, unsubscribe, pause_subscription, resume_subscription,
+      seek, subscribe_inbox, set_subscription, receive, complete, fail, snooze, reject, resend_records,
+      discard_records, recover_subscription, retry_record, subscribe_outcomes, resend_answers, set_consumer,
+      extend_lease, add_record_for_tests, wait_consumed, resend_record, discard_record, watch_group, unwatch_group,
+      deliveries, nack, on_missing_ack, waive_ack, waive_acks, ack, on_ack, expect_ack, unexpect_ack, set_ack_topic,
+      _find_id, _logged_topics, _newest_held_pause, _rule, _read_topic, _try_decode, _latest_messages, _last_attempt,
+      _belated_acks, _resend_listed, _discard_listed, _rest_at_sources, _published_at, _ack_record,
+      _format_of}') || ARRAY[
     'SELECT ON TABLE outbox.messages', 'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
-    'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters', 'SELECT ON TABLE outbox.parked_messages',
-    'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages', 'SELECT ON TABLE outbox._located_message',
-    'SELECT ON TABLE outbox.scheduled_messages',
-    'EXECUTE ON FUNCTION outbox.cancel(uuid)', 'EXECUTE ON FUNCTION outbox.cancel(uuid, boolean)',
-    'EXECUTE ON FUNCTION outbox.reschedule(uuid, timestamptz)',
-    'EXECUTE ON FUNCTION outbox._find_id(uuid, text)',
-    'EXECUTE ON FUNCTION outbox.get_message(uuid)',
-    'EXECUTE ON FUNCTION outbox.latest_messages(text, integer)', 'EXECUTE ON FUNCTION outbox._logged_topics()',
-    'EXECUTE ON FUNCTION outbox.explain(uuid)',
-    'EXECUTE ON FUNCTION outbox.wait_published(uuid, interval)',
-    'EXECUTE ON FUNCTION outbox.drain(interval)',
-    'EXECUTE ON FUNCTION outbox.pause()', 'EXECUTE ON FUNCTION outbox.resume()',
-    'EXECUTE ON FUNCTION outbox.pause_topic(text)', 'EXECUTE ON FUNCTION outbox.resume_topic(text)',
-    'EXECUTE ON FUNCTION outbox.withdraw(uuid, text)',
-    'EXECUTE ON FUNCTION outbox.withdraw_messages, outbox.resend_failed',
-    'EXECUTE ON FUNCTION outbox.withdraw_all(text, text, timestamptz, timestamptz, text, jsonb)',
-    'EXECUTE ON FUNCTION outbox.discard_all(text, text, timestamptz, timestamptz, integer, integer)',
-    'EXECUTE ON FUNCTION outbox.resend_all(outbox._topic_name, timestamptz, timestamptz, integer, integer, text)',
-    'EXECUTE ON FUNCTION outbox.replay(outbox._topic_name, timestamptz, timestamptz, text, text)',
-    'EXECUTE ON FUNCTION outbox.replay(uuid)', 'EXECUTE ON FUNCTION outbox._newest_held_pause()',
-    'EXECUTE ON FUNCTION outbox.roll()', 'EXECUTE ON FUNCTION outbox.set_lanes(integer, name)',
-    'EXECUTE ON FUNCTION outbox.set_own_lane(text, boolean)',
-    'EXECUTE ON FUNCTION outbox.set_topic(text, integer, interval, interval, text, boolean, integer, name, text, text)',
-    'EXECUTE ON FUNCTION outbox.set_topic(outbox._topic_name, integer, interval, interval, text, boolean, integer, name, text, text, jsonb, boolean)',
-    'EXECUTE ON FUNCTION outbox.reset_topic(text)',
-    'EXECUTE ON FUNCTION outbox.set_record_format(text, text, text, jsonb)',
-    'EXECUTE ON FUNCTION outbox.reset_record_format(text)',
-    'EXECUTE ON FUNCTION outbox._rule(text)',
-    'EXECUTE ON FUNCTION outbox.set_archive_function(regprocedure)',
-    'EXECUTE ON FUNCTION outbox.adopt()',
-    'EXECUTE ON FUNCTION outbox.set_alert(text, boolean, interval, numeric, interval)', 'EXECUTE ON FUNCTION outbox.test_webhook(text)',
-    'EXECUTE ON FUNCTION outbox.resend(uuid, jsonb)',
-    'EXECUTE ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer)',
-    'EXECUTE ON FUNCTION outbox.discard(uuid, text)',
-    'EXECUTE ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text)',
-    'EXECUTE ON FUNCTION outbox.reset_counters()', 'EXECUTE ON FUNCTION outbox.verify(text, timestamptz, timestamptz)',
-    'EXECUTE ON FUNCTION outbox.read_topic', 'EXECUTE ON FUNCTION outbox._read_topic', 'EXECUTE ON FUNCTION outbox.get_payload',
-    'EXECUTE ON FUNCTION outbox.check_kafka(name, text)',
-    'SELECT ON TABLE outbox.schemas', 'EXECUTE ON FUNCTION outbox.set_schema(text, text, text, text), outbox.reset_schema(text, text)',
-    'EXECUTE ON FUNCTION outbox.set_schema(outbox._topic_name, text, text, text, text, text, text)',
-    'EXECUTE ON FUNCTION outbox.reset_schema(outbox._topic_name, text, text)',
-    'EXECUTE ON FUNCTION outbox.decode(bytea)', 'EXECUTE ON FUNCTION outbox.schema_name',
-    'EXECUTE ON FUNCTION outbox._try_decode(bytea)', 'EXECUTE ON FUNCTION outbox._latest_messages(text)',
-    'EXECUTE ON FUNCTION outbox._last_attempt(text, text)',
-    'EXECUTE ON FUNCTION outbox._belated_acks, outbox._resend_listed, outbox._discard_listed, outbox._rest_at_sources',
+    'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters',
+    'SELECT ON TABLE outbox.parked_messages', 'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages',
+    'SELECT ON TABLE outbox._located_message', 'SELECT ON TABLE outbox.scheduled_messages',
+    'SELECT ON TABLE outbox.schemas',
     'SELECT ON TABLE outbox.subscriptions, outbox.dead_records, outbox.consumer_groups, outbox.expected_acks',
-    'SELECT, DELETE ON TABLE outbox.settled_dead_records',
-    'EXECUTE ON FUNCTION outbox.subscribe, outbox.unsubscribe, outbox.pause_subscription, outbox.resume_subscription, outbox.seek',
-    'SELECT ON TABLE outbox.inbox', 'EXECUTE ON FUNCTION outbox.subscribe_inbox, outbox.set_subscription',
-    'EXECUTE ON FUNCTION outbox.receive, outbox.complete, outbox.fail, outbox.snooze, outbox.reject',
-    'EXECUTE ON FUNCTION outbox.resend_records, outbox.discard_records, outbox.recover_subscription',
-    'EXECUTE ON FUNCTION outbox.retry_record', 'EXECUTE ON FUNCTION outbox.subscribe_outcomes',
-    'EXECUTE ON FUNCTION outbox.resend_answers',
-    'EXECUTE ON FUNCTION outbox.set_consumer, outbox.extend_lease, outbox.add_record_for_tests',
-    'EXECUTE ON FUNCTION outbox.wait_consumed',
-    'EXECUTE ON FUNCTION outbox.resend_record, outbox.discard_record, outbox.watch_group, outbox.unwatch_group, outbox.deliveries',
-    'EXECUTE ON FUNCTION outbox.nack, outbox.on_missing_ack, outbox.waive_ack, outbox.waive_acks, outbox._published_at',
-    'SELECT ON TABLE outbox.missing_acks', 'SELECT, DELETE ON TABLE outbox.waived_acks',
-    'EXECUTE ON FUNCTION outbox.ack, outbox.on_ack, outbox.expect_ack(text, text, interval), outbox.unexpect_ack, outbox.set_ack_topic',
-    'EXECUTE ON FUNCTION outbox.expect_ack(outbox._topic_name, text, interval, jsonb)', 'EXECUTE ON FUNCTION outbox._topic_name_in(cstring)',
-    'EXECUTE ON FUNCTION outbox._ack_record']
+    'SELECT, DELETE ON TABLE outbox.settled_dead_records', 'SELECT ON TABLE outbox.inbox',
+    'SELECT ON TABLE outbox.missing_acks', 'SELECT, DELETE ON TABLE outbox.waived_acks']
 $$;
 COMMENT ON FUNCTION outbox._operator_rights() IS 'what outbox.grant_operator() grants';
 
@@ -145,7 +88,7 @@ CREATE FUNCTION outbox._change_rights(rights text[], role regrole, give boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  on_function constant text := 'EXECUTE ON FUNCTION ';
+  on_function constant text := 'EXECUTE ON ROUTINE ';
   what text;
 BEGIN
   -- Each GRANT on a function runs outbox._guard_grant(), so the functions share one statement.
@@ -215,31 +158,17 @@ CREATE FUNCTION outbox.revoke_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._operator_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_operator(regrole) IS 'takes back what outbox.grant_operator() granted';
 
--- ALTER EXTENSION outbox UPDATE ends with these grants. Producers, subscribers and operators are those to whom outbox.grant_producer()
--- and its like gave a private function, which nobody grants by hand. Nobody revokes one either, so all private functions are granted
--- again: an update may have made one anew. In an entry with several functions, 0.3 has left out arguments that are named now.
-CREATE FUNCTION outbox._grant_new(given regprocedure, has text[], had text[]) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  rights text[] := ARRAY(SELECT r FROM unnest(has) r
-                         WHERE r <> ALL (had) AND (r NOT LIKE '%), outbox.%' OR regexp_replace(r, '[(][^)]*[)]', '', 'g') <> ALL (had))
-                            OR starts_with(r, 'EXECUTE ON FUNCTION outbox._'));
-BEGIN
-  PERFORM outbox._change_rights(rights, a.grantee, true)
-  FROM pg_proc p, aclexplode(p.proacl) a WHERE p.oid = given AND a.grantee NOT IN (0, p.proowner);
-END
+-- Each kind of role is known by a private function that only it gets, and that nobody grants by hand.
+CREATE FUNCTION outbox._granted_roles() RETURNS TABLE (kind text, role regrole, mark text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT marks.kind, granted.grantee::regrole, marks.function
+  FROM (VALUES ('producer', '_refuse_as_replica'), ('subscriber', '_subscriber'), ('operator', '_rule'))
+    AS marks (kind, function)
+  JOIN pg_proc ON pronamespace = 'outbox'::regnamespace AND proname = marks.function::name
+  CROSS JOIN aclexplode(proacl) AS granted
+  WHERE granted.grantee NOT IN (0, proowner)
 $$;
-COMMENT ON FUNCTION outbox._grant_new IS 'after an update: grants those who were given this function what their kind of role did not have before';
-
-CREATE FUNCTION outbox._grant_new_rights(producers_had text[], operators_had text[]) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT outbox._grant_new('outbox._refuse_as_replica()', outbox._producer_rights(), $1);
-  SELECT outbox._grant_new('outbox._rule(text)', outbox._operator_rights(), $2);
-  -- The rights of operators include those of pg_monitor, which the script grants only on new objects.
-  SELECT outbox._change_rights(ARRAY(SELECT unnest(outbox._monitor_rights()) EXCEPT SELECT unnest(operators_had)),
-                               'pg_monitor', true);
-$$;
-COMMENT ON FUNCTION outbox._grant_new_rights(text[], text[]) IS 'after an update: grants producers and operators what they did not have before';
+COMMENT ON FUNCTION outbox._granted_roles IS 'the producers, subscribers and operators';
 
 CREATE FUNCTION outbox._revoke_function(function regprocedure) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -267,7 +196,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._revoke_function(p.oid) FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.oid <> ALL ($2);
   SELECT outbox._change_rights(ARRAY(
     SELECT r FROM unnest(outbox._monitor_rights()) r
-    WHERE substring(r FROM ' ON TABLE (.*)')::regclass <> ALL ($1) OR substring(r FROM ' ON FUNCTION (.*)')::regprocedure <> ALL ($2)),
+    WHERE substring(r FROM ' ON TABLE (.*)')::regclass <> ALL ($1) OR substring(r FROM ' ON ROUTINE (.*)')::regprocedure <> ALL ($2)),
     'pg_monitor', true);
 $$;
 COMMENT ON FUNCTION outbox._set_first_rights(regclass[], regprocedure[]) IS 'leaves all relations and functions but the older ones to their owner and pg_monitor';
@@ -286,8 +215,6 @@ END
 $$;
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 SELECT outbox._set_first_rights('{}', '{}');
--- outbox.topics calls this, and the operators in an older dump have no right to it.
-GRANT EXECUTE ON FUNCTION outbox._newest_held_pause() TO PUBLIC;
 
 -- What a dump must carry. The segments themselves are ordinary tables, not members of the extension.
 SELECT pg_catalog.pg_extension_config_dump('outbox._identity', '');

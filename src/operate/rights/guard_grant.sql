@@ -2,7 +2,7 @@
 -- protects them, and "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA" is a habit of many set-up scripts. So the outcome of each GRANT is checked.
 --
 -- Nobody grants this function by its name. A GRANT that includes it is one on all functions, and is refused. A private function that no
--- kind of role needs is revoked with a warning instead, since the dump of an earlier version may grant it, and must be restored.
+-- kind of role needs is revoked with a warning instead, since a dump may grant it, and must be restored.
 CREATE FUNCTION outbox._guard_grant() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET enable_indexscan = on
 AS $$

@@ -268,10 +268,3 @@ AS $$
                       AND topic IN (SELECT topic FROM outbox._outcome_subscription))
 $$;
 COMMENT ON FUNCTION outbox._forget_acks IS 'deletes the acknowledgements of segments that have left';
-
-CREATE FUNCTION outbox._first_unacked(text, text, jsonb, bigint, bigint, boolean) RETURNS void
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS '';
-COMMENT ON FUNCTION outbox._first_unacked IS 'stays because a dump of 0.3 may name it';
-CREATE FUNCTION outbox._first_late(outbox._expected_ack, bigint) RETURNS void
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS '';
-COMMENT ON FUNCTION outbox._first_late IS 'stays because a dump of 0.3 may name it';

@@ -13,12 +13,10 @@ namespace outbox::consume {
 
 namespace {
 
-constexpr pg::Purpose for_records{
-    "function",
-    "outbox.subscribe(text, text, regproc, anycompatible, integer, interval, interval, integer, interval, boolean)",
-    "register it again with outbox.subscribe()", "subscriber"};
-constexpr pg::Purpose for_acks{"function", "outbox.on_ack(text, regproc)", "register it again with outbox.on_ack()"};
-constexpr pg::Purpose for_missing_acks{"function", "outbox.on_missing_ack(text, regproc)",
+constexpr pg::Purpose for_records{"function", "outbox.subscribe", "register it again with outbox.subscribe()",
+                                  "subscriber"};
+constexpr pg::Purpose for_acks{"function", "outbox.on_ack", "register it again with outbox.on_ack()"};
+constexpr pg::Purpose for_missing_acks{"function", "outbox.on_missing_ack",
                                        "register it again with outbox.on_missing_ack()"};
 
 struct Description {

@@ -11,8 +11,6 @@ CREATE FUNCTION outbox._subscriber() RETURNS void
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS '';
 COMMENT ON FUNCTION outbox._subscriber() IS 'does nothing: whoever may execute it is a subscriber';
 
--- Views, and not functions: a view calls functions with its reader's rights, and an operator from a dump of 0.2 may
--- execute no new one.
 CREATE VIEW outbox._views_shown_whole AS
 SELECT v.name
 FROM unnest(ARRAY['outbox.subscriptions', 'outbox.inbox', 'outbox.dead_records', 'outbox.settled_dead_records'])

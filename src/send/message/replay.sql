@@ -43,9 +43,8 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._log_is_complete_since IS 'since when no message has left the log; NULL: none ever has';
 
--- It is planned for each call, so that only the segments in question are locked. PostgreSQL prefers text to
--- outbox._topic_name, so a call without a key fits only the released variant.
-CREATE FUNCTION outbox.replay(topic outbox._topic_name, since timestamptz, until timestamptz,
+-- It is planned for each call, so that only the segments in question are locked.
+CREATE FUNCTION outbox.replay(topic text, since timestamptz, until timestamptz,
                               target_topic text DEFAULT NULL, key text DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET plan_cache_mode = force_custom_plan SET jit = off SET row_security = off
@@ -104,15 +103,10 @@ BEGIN
   RETURN replayed;
 END
 $$;
-COMMENT ON FUNCTION outbox.replay(outbox._topic_name, timestamptz, timestamptz, text, text) IS
-  'the same for the messages of one key';
-
-CREATE FUNCTION outbox.replay(topic text, since timestamptz, until timestamptz, target_topic text DEFAULT NULL)
-RETURNS bigint
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$ SELECT outbox.replay(topic, since, until, target_topic, key => NULL) $$;
-COMMENT ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text) IS
-  'publishes again what was published of a topic, enqueued from since until before until (NULL: no bound), as far as the log still has it: in order, with its message_id and the header outbox-replayed, to target_topic if given. Returns how many messages';
+COMMENT ON FUNCTION outbox.replay(text, timestamptz, timestamptz, text, text) IS
+  'publishes again what was published of a topic or of one of its keys, enqueued from since until before until (NULL: '
+  'no bound), as far as the log still has it: in order, with its message_id and the header outbox-replayed, to '
+  'target_topic if given. Returns how many messages';
 
 CREATE FUNCTION outbox.replay(message_id uuid) RETURNS bigint
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp

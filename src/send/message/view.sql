@@ -48,8 +48,7 @@ FROM outbox._saved_message;
 COMMENT ON VIEW outbox._located_message IS 'messages with the place of their row';
 
 -- Acknowledgements and offsets are looked up for each message, and only in topics that ask for them: a join would read
--- all of them. A function would need a right that the operators in an older dump lack. NULLIF changes nothing, but
--- marks the state for send/search/conditions.cpp.
+-- all of them. NULLIF changes nothing, but marks the state for send/search/conditions.cpp.
 CREATE VIEW outbox._message_parts AS
 SELECT m.segment, m.id, m.xid, m.lane, m.message_id, m.topic, m.key, m.payload, m.headers, m.enqueued_at,
        nullif(CASE

@@ -264,27 +264,19 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox.resend_failed IS 'outbox.resend_all() without the messages that were withdrawn';
 
--- PostgreSQL prefers text to outbox._topic_name, so a call without target_topic fits only the released variant.
-CREATE FUNCTION outbox.resend_all(topic outbox._topic_name, failed_since timestamptz DEFAULT NULL,
+CREATE FUNCTION outbox.resend_all(topic text DEFAULT NULL, failed_since timestamptz DEFAULT NULL,
                                   failed_until timestamptz DEFAULT NULL, error_code integer DEFAULT NULL,
                                   max_messages integer DEFAULT NULL, target_topic text DEFAULT NULL) RETURNS bigint
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT outbox._resend_where(topic::text, failed_since, failed_until, error_code, max_messages, target_topic,
+  SELECT outbox._resend_where(topic, failed_since, failed_until, error_code, max_messages, target_topic,
                               takes_withdrawn => true, call => 'outbox.resend_all()')
 $$;
-COMMENT ON FUNCTION outbox.resend_all(outbox._topic_name, timestamptz, timestamptz, integer, integer, text) IS
-  'the same for one topic, whose dead letters are sent to target_topic instead';
-
-CREATE FUNCTION outbox.resend_all(topic text DEFAULT NULL, failed_since timestamptz DEFAULT NULL,
-                                  failed_until timestamptz DEFAULT NULL, error_code integer DEFAULT NULL,
-                                  max_messages integer DEFAULT NULL) RETURNS bigint
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$ SELECT outbox.resend_all(topic, failed_since, failed_until, error_code, max_messages, target_topic => NULL) $$;
-COMMENT ON FUNCTION outbox.resend_all(text, timestamptz, timestamptz, integer, integer) IS
+COMMENT ON FUNCTION outbox.resend_all IS
   'sends dead letters again, in the order in which they were enqueued: of a topic, that failed last at or after '
-  'failed_since and before failed_until, with an error code, at most max_messages; NULL: no restriction. Leaves out '
-  'those that another session is about to resend or discard. Returns how many';
+  'failed_since and before failed_until, with an error code, at most max_messages; NULL: no restriction. Those of one '
+  'topic can go to target_topic instead. Leaves out those that another session is about to resend or discard. Returns '
+  'how many';
 
 CREATE FUNCTION outbox._discard_batch(of_topic text, first_ids bigint[], why text, OUT letters bigint,
                                       OUT has_row boolean, OUT has_given_id boolean, OUT untold bigint)

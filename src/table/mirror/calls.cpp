@@ -1,4 +1,4 @@
-// outbox.mirror() and outbox.unmirror(), for a table or a schema. Server code.
+// outbox.mirror(), outbox.unmirror() and outbox.unmirror_schema(). Server code.
 #include "base/pg/error.hpp"
 #include "receive/call/caller.hpp"
 
@@ -11,12 +11,6 @@ Datum mirror_table(PG_FUNCTION_ARGS) {
   consume::register_for_caller("SELECT outbox._set_mirror($1, $2, $3, $4, $5, $6, $7, $8)", at(0), at(1), at(2), at(3),
                                at(4), consume::as_text(at(5)));
   PG_RETURN_VOID();
-}
-
-Datum mirror_schema(PG_FUNCTION_ARGS) {
-  const auto at = [fcinfo](int i) { return consume::argument(fcinfo, i); };
-  return consume::register_for_caller("SELECT outbox._mirror_schema($1, $2, $3, $4, $5)", at(0), at(1), at(2))
-      .datum(1, INT4OID);
 }
 
 // Planning a query of a table can run its owner's functions, and a default can name anybody's sequence. So the owner moves it.
@@ -56,6 +50,5 @@ Datum unmirror_schema(PG_FUNCTION_ARGS) {
 }  // namespace outbox::mirror
 
 OUTBOX_SERVER_FUNCTION(outbox_mirror, outbox::mirror::mirror_table);
-OUTBOX_SERVER_FUNCTION(outbox_mirror_schema, outbox::mirror::mirror_schema);
 OUTBOX_SERVER_FUNCTION(outbox_unmirror, outbox::mirror::unmirror);
 OUTBOX_SERVER_FUNCTION(outbox_unmirror_schema, outbox::mirror::unmirror_schema);

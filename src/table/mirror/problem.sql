@@ -1,6 +1,6 @@
 -- The findings of each mirror, and the problem that outbox.mirrors shows. causes.sql has their names and words.
 --
--- Readers of outbox.mirrors may come from an older dump, and then may execute no new function. So these are all views.
+-- A view calls functions with its reader's rights. These are all views, so the readers of outbox.mirrors need none.
 
 CREATE VIEW outbox._unfilled_columns AS
 SELECT name AS mirror,

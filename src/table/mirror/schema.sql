@@ -118,13 +118,7 @@ BEGIN
   RETURN cardinality(added);
 END
 $$;
-COMMENT ON FUNCTION outbox._mirror_schema IS 'outbox.mirror_schema() for a role and its search_path';
-
-CREATE FUNCTION outbox.mirror_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL) RETURNS integer
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_schema';
-COMMENT ON FUNCTION outbox.mirror_schema(regnamespace, text[], text) IS
-  'mirrors each table of a schema that is not mirrored yet, and returns their number; what is omitted is kept from the '
-  'last call';
+COMMENT ON FUNCTION outbox._mirror_schema IS 'the part of outbox.mirror_schema() that makes the mirrors';
 
 CREATE FUNCTION outbox._unmirror_schema(schema regnamespace, caller text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

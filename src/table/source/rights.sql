@@ -41,7 +41,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
          _queries_by_key, _values_of_key, _present_form, _send_former_key, _send_tombstone, _send_keys,
          _agent_name, _value_of_plain_key, _require_readable}'
     -- following
-    || '{_tell_follower, _declared_for, _reasons_to_leave_out, _problem_of_followed, _role_id_prefix, _timeline,
+    || '{_tell_follower, _declared_for, _problem_of_followed, _role_id_prefix, _timeline,
          _forget_backfill, _give_way, _declared_meanwhile, _follow_lists, _newest_secret, _look_at_secret,
          _new_shape, _note_shape, _note_present_shape, mark}'
     -- restores

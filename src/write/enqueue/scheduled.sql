@@ -91,7 +91,7 @@ CREATE FUNCTION outbox._announce_due(publish_at timestamptz) RETURNS void
 LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_announce_due';
 COMMENT ON FUNCTION outbox._announce_due(timestamptz) IS 'tells the worker at commit that a message is due at this time';
 
-CREATE FUNCTION outbox.cancel(message_id uuid, keep_dedup_key boolean) RETURNS boolean
+CREATE FUNCTION outbox.cancel(message_id uuid, keep_dedup_key boolean DEFAULT false) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 AS $$
 DECLARE
@@ -115,11 +115,9 @@ BEGIN
   RETURN cancelled.topic IS NOT NULL;
 END
 $$;
-COMMENT ON FUNCTION outbox.cancel(uuid, boolean) IS 'removes a scheduled message; with keep_dedup_key a repeated enqueue does not bring it back. False if it is not scheduled, or not any more';
-
-CREATE FUNCTION outbox.cancel(message_id uuid) RETURNS boolean
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.cancel($1, false) $$;
-COMMENT ON FUNCTION outbox.cancel(uuid) IS 'removes a scheduled message and frees its dedup_key; false if it is not scheduled, or not any more';
+COMMENT ON FUNCTION outbox.cancel IS
+  'removes a scheduled message and frees its dedup_key; with keep_dedup_key a repeated enqueue does not bring it back. '
+  'False if it is not scheduled, or not any more';
 
 CREATE FUNCTION outbox.reschedule(message_id uuid, publish_at timestamptz) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off

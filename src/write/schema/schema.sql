@@ -88,10 +88,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._schema_part(text, text) IS 'checks a topic and a part, and returns key or value';
 
-CREATE FUNCTION outbox._ask_registry(topic text, part text, subject text, schema text) RETURNS integer
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_ask_registry';
-COMMENT ON FUNCTION outbox._ask_registry(text, text, text, text) IS 'stays because a dump of 0.3 may name it';
-
 CREATE FUNCTION outbox._ask_registry(topic text, part text, subject text, schema text, type text, message text, kind text, is_migration boolean)
 RETURNS integer
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_ask_registry';
@@ -111,15 +107,15 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._use_schema IS 'the keys or values of the topic are encoded with this stored schema from now on';
 
--- PostgreSQL prefers text to outbox._topic_name (any_type.sql), so a call without the last three arguments fits only the released variant.
-CREATE FUNCTION outbox.set_schema(topic outbox._topic_name, schema text DEFAULT NULL, subject text DEFAULT NULL, part text DEFAULT 'value',
-                                  type text DEFAULT NULL, message text DEFAULT NULL, kind text DEFAULT NULL) RETURNS integer
+CREATE FUNCTION outbox.set_schema(topic text, schema text DEFAULT NULL, subject text DEFAULT NULL,
+                                  part text DEFAULT 'value', type text DEFAULT NULL, message text DEFAULT NULL,
+                                  kind text DEFAULT NULL) RETURNS integer
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   id integer;
 BEGIN
-  part := outbox._schema_part($1::text, part);
+  part := outbox._schema_part(topic, part);
   IF part = 'key' AND type <> '' THEN
     RAISE invalid_parameter_value USING
       MESSAGE = 'the schema of a key cannot depend on the type', HINT = 'Leave out "type".',
@@ -129,62 +125,56 @@ BEGIN
       MESSAGE = format('kind cannot be "%s"', kind), DETAIL = 'A registry has three kinds of schemas.', HINT = 'Pass ''avro'', ''json'' or ''protobuf''.';
   END IF;
   PERFORM outbox._require_read_write('outbox.set_schema()');
-  id := outbox._ask_registry($1::text, part, subject, schema, type, message, upper(kind COLLATE "C"), NULL);
+  id := outbox._ask_registry(topic, part, subject, schema, type, message, upper(kind COLLATE "C"), NULL);
   IF subject LIKE ':._%:%' AND subject NOT LIKE ':.:%' THEN
     RAISE WARNING USING
       MESSAGE = format('subject "%s" is in a context with ids of its own', subject),
       DETAIL = format('This database now takes the id %s for this schema, and would decode a record of another context with that id wrongly.', id),
       HINT = 'Let all topics that this database writes or reads use the same context.';
   END IF;
-  IF type <> '' AND EXISTS (SELECT FROM outbox._topic_schema t WHERE t.topic = $1::text AND t.ignores_ce_type) THEN
+  IF type <> '' AND EXISTS (SELECT FROM outbox._topic_schema t WHERE t.topic = $1 AND t.ignores_ce_type) THEN
     RAISE NOTICE USING
       MESSAGE = format('the header "ce_type" does not choose a schema of topic "%s"', topic),
       DETAIL = 'The topic keeps the choice that it had before version 0.7, in which only the header "type" counts.',
       HINT = 'To change that, reset its schema without a type and set it again, in one transaction.';
   END IF;
-  PERFORM outbox._after_new_value_schema($1::text) WHERE part = 'value';
-  PERFORM outbox._after_schema_set(concat_ws(' ', topic::text, part, nullif(type, '')), id);
+  PERFORM outbox._after_new_value_schema(topic) WHERE part = 'value';
+  PERFORM outbox._after_schema_set(concat_ws(' ', topic, part, nullif(type, '')), id);
   RETURN id;
 END
 $$;
-COMMENT ON FUNCTION outbox.set_schema(outbox._topic_name, text, text, text, text, text, text) IS
-  'the same; type: only for messages with this header "type"; message: that of a Protobuf schema (NULL: the one that the type had or is named like, else its first); kind: avro, json or protobuf (NULL: as the text parses)';
+COMMENT ON FUNCTION outbox.set_schema IS
+  'registers a schema, or without one takes the latest of the subject (NULL: <topic>-<part>), encodes the values or '
+  'keys of the topic with it from now on, and returns its id. type: only for messages with this header "type"; '
+  'message: that of a Protobuf schema; kind: avro, json or protobuf (NULL: as the text parses)';
 
-CREATE FUNCTION outbox.set_schema(topic text, schema text DEFAULT NULL, subject text DEFAULT NULL, part text DEFAULT 'value') RETURNS integer
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.set_schema($1, $2, $3, $4, NULL) $$;
-COMMENT ON FUNCTION outbox.set_schema(text, text, text, text) IS 'registers a schema, or without one takes the latest of the subject (NULL: <topic>-<part>), and encodes the values or keys of the topic with it from now on; returns its id';
-
-CREATE FUNCTION outbox.reset_schema(topic outbox._topic_name, part text DEFAULT 'value', type text DEFAULT NULL) RETURNS void
+CREATE FUNCTION outbox.reset_schema(topic text, part text DEFAULT 'value', type text DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   was_set_aside boolean;
 BEGIN
-  part := outbox._schema_part($1::text, part);
+  part := outbox._schema_part(topic, part);
   PERFORM outbox._require_read_write('outbox.reset_schema()');
-  was_set_aside := outbox._reset_saved_rule('schema', concat_ws(' ', topic::text, part, nullif(type, '')));
-  DELETE FROM outbox._topic_schema t WHERE t.topic = $1::text AND t.part = $2 AND t.type = coalesce($3, '');
+  was_set_aside := outbox._reset_saved_rule('schema', concat_ws(' ', topic, part, nullif(type, '')));
+  DELETE FROM outbox._topic_schema t WHERE t.topic = $1 AND t.part = $2 AND t.type = coalesce($3, '');
   IF NOT FOUND AND NOT was_set_aside THEN
     RAISE undefined_object USING
       MESSAGE = format('topic "%s" has no schema for its %ss%s', $1, part, ' of type "' || nullif(type, '') || '"'),
       DETAIL = 'outbox.set_schema() has not set one.', HINT = 'See outbox.schemas. The schema of a type is reset with the argument "type".';
   END IF;
-  PERFORM outbox._topic_differs($1::text, 'key_schema_changed') WHERE part = 'key';
+  PERFORM outbox._topic_differs(topic, 'key_schema_changed') WHERE part = 'key';
 END
 $$;
-COMMENT ON FUNCTION outbox.reset_schema(outbox._topic_name, text, text) IS 'the same for the schema of one type';
+COMMENT ON FUNCTION outbox.reset_schema IS
+  'the values or keys of the topic, or those of one type, are no longer encoded with their schema; the registry is '
+  'not changed';
 
-CREATE FUNCTION outbox.reset_schema(topic text, part text DEFAULT 'value') RETURNS void
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.reset_schema($1, $2, NULL) $$;
-COMMENT ON FUNCTION outbox.reset_schema(text, text) IS 'the values or keys of the topic are sent as they are enqueued again, unless it has schemas for types; the registry is not changed';
-
-CREATE FUNCTION outbox._encode(topic text, part text, value bytea) RETURNS bytea
+CREATE FUNCTION outbox._encode(topic text, part text, value bytea, headers jsonb DEFAULT '{}') RETURNS bytea
 LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_encode';
-COMMENT ON FUNCTION outbox._encode(text, text, bytea) IS 'the key or value of a dead letter as the schema of its topic wants it; what is encoded already, or is no text, stays';
-
-CREATE FUNCTION outbox._encode(topic text, part text, value bytea, headers jsonb) RETURNS bytea
-LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_encode';
-COMMENT ON FUNCTION outbox._encode(text, text, bytea, jsonb) IS 'the same, with the schema that the header "type" chooses';
+COMMENT ON FUNCTION outbox._encode IS
+  'the key or value of a dead letter as the schema wants it that its topic and its header "type" choose; what is '
+  'encoded already, or is no text, stays';
 
 CREATE FUNCTION outbox.schema_name(payload bytea) RETURNS text
 LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', 'outbox_schema_name';

@@ -37,24 +37,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_create_with IS 'an error unless a topic can be asked for with this';
 
--- PostgreSQL prefers text to outbox._topic_name (any_type.sql), so a call without the last two arguments fits only the released variant.
-CREATE FUNCTION outbox.set_topic(
-  name_or_prefix outbox._topic_name, attempts integer DEFAULT NULL, backoff interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
-  order_on_failure text DEFAULT NULL, strict boolean DEFAULT NULL, max_message_bytes integer DEFAULT NULL,
-  server name DEFAULT NULL, old_timestamps text DEFAULT NULL, dead_letter_topic text DEFAULT NULL, create_with jsonb DEFAULT NULL,
-  keep_payload boolean DEFAULT NULL) RETURNS void
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  PERFORM outbox._check_create_with($11), outbox.set_topic($1::text, $2, $3, $4, $5, $6, $7, $8, $9, $10);
-  UPDATE outbox._topic t SET create_with = coalesce($11, t.create_with), keep_payload = coalesce($12, t.keep_payload) WHERE t.pattern = $1::text;
-  PERFORM outbox._amend_saved_rule('topic rule', name_or_prefix::text,
-                                   jsonb_build_object('create_with', create_with, 'keep_payload', keep_payload));
-END
-$$;
-COMMENT ON FUNCTION outbox.set_topic(outbox._topic_name, integer, interval, interval, text, boolean, integer, name, text, text, jsonb, boolean) IS
-  'the same, and what a missing topic is created with: true, false, or an object with partitions, replicas and configurations; keep_payload: false removes payloads from the log once Kafka has them';
-
 -- The rule is read from its table, since the cache of outbox._rule() may be older than a message that was committed with the rule.
 -- Events without a key are never compacted, whatever their prefix has.
 CREATE FUNCTION outbox._topic_plans(topics text[])

@@ -28,7 +28,7 @@ FROM outbox._record_format;
 COMMENT ON VIEW outbox._record_formats IS 'topics is a pattern for LIKE, and for each value the highest rank counts';
 
 CREATE FUNCTION outbox._format_of(topic text) RETURNS outbox._record_format
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
   WITH matching AS (SELECT * FROM outbox._record_formats WHERE topic LIKE topics)
   SELECT topic,

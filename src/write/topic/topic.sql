@@ -217,48 +217,63 @@ END
 $$;
 COMMENT ON FUNCTION outbox._give_first_lane IS 'gives a Kafka server that a rule names a lane, unless it has one';
 
+CREATE FUNCTION outbox._store_rule(given outbox._topic) RETURNS outbox._topic
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+  INSERT INTO outbox._topic AS rule
+  VALUES (given.pattern, given.attempts, given.backoff, given.backoff_cap, given.order_on_failure, given.strict,
+          given.max_message_bytes, nullif(given.server, outbox._default_server()), given.old_timestamps,
+          given.dead_letter_topic, given.create_with, given.keep_payload)
+  ON CONFLICT (pattern) DO UPDATE
+  SET attempts = coalesce(given.attempts, rule.attempts),
+      backoff = coalesce(given.backoff, rule.backoff),
+      backoff_cap = coalesce(given.backoff_cap, rule.backoff_cap),
+      order_on_failure = coalesce(given.order_on_failure, rule.order_on_failure),
+      strict = coalesce(given.strict, rule.strict),
+      max_message_bytes = coalesce(given.max_message_bytes, rule.max_message_bytes),
+      server = CASE WHEN given.server IS NULL THEN rule.server ELSE excluded.server END,
+      old_timestamps = coalesce(given.old_timestamps, rule.old_timestamps),
+      dead_letter_topic = coalesce(given.dead_letter_topic, rule.dead_letter_topic),
+      create_with = coalesce(given.create_with, rule.create_with),
+      keep_payload = coalesce(given.keep_payload, rule.keep_payload)
+  RETURNING *
+$$;
+COMMENT ON FUNCTION outbox._store_rule IS 'stores the options that are not NULL, and returns the whole rule';
+
 CREATE FUNCTION outbox.set_topic(
   name_or_prefix text, attempts integer DEFAULT NULL, backoff interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
   order_on_failure text DEFAULT NULL, strict boolean DEFAULT NULL, max_message_bytes integer DEFAULT NULL,
-  server name DEFAULT NULL, old_timestamps text DEFAULT NULL, dead_letter_topic text DEFAULT NULL) RETURNS void
+  server name DEFAULT NULL, old_timestamps text DEFAULT NULL, dead_letter_topic text DEFAULT NULL,
+  create_with jsonb DEFAULT NULL, keep_payload boolean DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-#variable_conflict use_column
 DECLARE
+  given constant outbox._topic := ROW(
+    name_or_prefix, attempts, backoff, backoff_cap, lower(order_on_failure COLLATE "C"), set_topic.strict,
+    max_message_bytes, server, lower(old_timestamps COLLATE "C"), dead_letter_topic, create_with, keep_payload);
   rule outbox._topic;
   old_server text;
 BEGIN
-  PERFORM outbox._check_pattern($1);
-  $5 := lower($5 COLLATE "C");
-  $9 := lower($9 COLLATE "C");
-  IF $8 <> outbox._default_server() THEN
-    PERFORM outbox._check_server($8);
+  PERFORM outbox._check_pattern(name_or_prefix), outbox._check_create_with(create_with);
+  IF server <> outbox._default_server() THEN
+    PERFORM outbox._check_server(server);
     PERFORM outbox._require_read_committed('outbox.set_topic() with a server', 'not show what the lanes are now');
   END IF;
   BEGIN
     old_server := outbox._server_of(name_or_prefix);
-    INSERT INTO outbox._topic AS t
-    VALUES ($1, $2, $3, $4, $5, $6, $7, nullif($8, outbox._default_server()), $9, $10)
-    ON CONFLICT (pattern) DO UPDATE
-    SET attempts = coalesce($2, t.attempts), backoff = coalesce($3, t.backoff), backoff_cap = coalesce($4, t.backoff_cap),
-        order_on_failure = coalesce($5, t.order_on_failure), strict = coalesce($6, t.strict),
-        max_message_bytes = coalesce($7, t.max_message_bytes),
-        server = CASE WHEN $8 IS NULL THEN t.server ELSE excluded.server END,
-        old_timestamps = coalesce($9, t.old_timestamps), dead_letter_topic = coalesce($10, t.dead_letter_topic)
-    RETURNING * INTO rule;
+    rule := outbox._store_rule(given);
   EXCEPTION WHEN lock_not_available THEN
-    PERFORM outbox._refuse_locked_rule($1);
+    PERFORM outbox._refuse_locked_rule(name_or_prefix);
   END;
   PERFORM outbox._check_rule(rule);
   PERFORM outbox._give_first_lane(rule.server);
-  PERFORM outbox._after_rule_set('topic rule', name_or_prefix, jsonb_build_object(
-    'attempts', $2, 'backoff', $3, 'backoff_cap', $4, 'order_on_failure', $5, 'strict', $6, 'max_message_bytes', $7,
-    'server', $8, 'old_timestamps', $9, 'dead_letter_topic', $10));
+  PERFORM outbox._after_rule_set('topic rule', name_or_prefix, to_jsonb(given) - 'pattern');
   PERFORM outbox._warn_of_move(name_or_prefix, old_server);
 END
 $$;
-COMMENT ON FUNCTION outbox.set_topic(text, integer, interval, interval, text, boolean, integer, name, text, text) IS
-  'what to do with the messages of a topic, or of all topics with a prefix that ends in "*"; an argument that is NULL leaves what was set before. The exact name goes before the longest prefix, and one rule applies as a whole';
+COMMENT ON FUNCTION outbox.set_topic IS
+  'what to do with the messages of a topic, or of all topics with a prefix that ends in "*"; an argument that is NULL '
+  'leaves what was set before. The exact name goes before the longest prefix, and one rule applies as a whole';
 
 CREATE FUNCTION outbox.reset_topic(name_or_prefix text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -318,14 +333,8 @@ SELECT n.topic COLLATE "default" AS topic, r.rule, r.attempts, r.backoff, r.back
         WHERE own.layout = (SELECT max(layout) FROM outbox._layout) AND n.topic LIKE own.topics
           AND own.server = coalesce((SELECT t.server FROM outbox._topic t WHERE t.pattern = r.rule), '')
         ORDER BY own.rank DESC LIMIT 1) AS own_lane,
-       -- This is outbox._format_of(), which the operators of an older dump may not call.
-       coalesce((SELECT partitioner COLLATE "default" FROM outbox._record_formats
-                 WHERE n.topic LIKE topics AND partitioner IS NOT NULL ORDER BY rank DESC LIMIT 1),
-                'murmur2_random') AS partitioner,
-       coalesce((SELECT id_header COLLATE "default" FROM outbox._record_formats
-                 WHERE n.topic LIKE topics AND id_header IS NOT NULL ORDER BY rank DESC LIMIT 1), 'id') AS id_header,
-       (SELECT headers FROM outbox._record_formats
-        WHERE n.topic LIKE topics AND headers IS NOT NULL ORDER BY rank DESC LIMIT 1) AS headers
+       format.partitioner COLLATE "default" AS partitioner, format.id_header COLLATE "default" AS id_header,
+       format.headers
 FROM (SELECT c.topic, max(c.parked), max(c.dead), max(c.overtaken)
       FROM (SELECT t.pattern, 0::bigint, 0::bigint, 0::bigint FROM outbox._topic t
             UNION ALL SELECT p.pattern, 0, 0, 0 FROM outbox._paused_topic p
@@ -337,6 +346,7 @@ FROM (SELECT c.topic, max(c.parked), max(c.dead), max(c.overtaken)
             UNION ALL SELECT o.topic, 0, 0, o.messages FROM outbox._overtaken o) c (topic, parked, dead, overtaken)
       GROUP BY c.topic) n (topic, parked, dead, overtaken)
 CROSS JOIN LATERAL outbox._rule(n.topic COLLATE "default") r
+CROSS JOIN LATERAL outbox._format_of(n.topic) AS format
 LEFT JOIN LATERAL (SELECT * FROM outbox._topic_pauses WHERE n.topic LIKE topics
                    ORDER BY paused_at LIMIT 1) pause ON true
 LEFT JOIN (SELECT h.topic, min(h.next_attempt_at) AS next_attempt_at, (array_agg(h.reason ORDER BY h.last_failed_at DESC))[1] AS reason

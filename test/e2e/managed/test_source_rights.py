@@ -54,7 +54,6 @@ SHOW_ONLY_NAMES = {
     "_declared_for",
     "_declared_meanwhile",
     "_secrets_of_dropped",
-    "_reasons_to_leave_out",
     "_problem_of_followed",
     "_read_include",
     "_is_included",

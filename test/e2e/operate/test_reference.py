@@ -31,7 +31,6 @@ SPELLINGS = {
     r"outbox\._topic_name": "text",
     r"outbox\._headers": "jsonb",
     "'00:00:00'": "'0'",
-    "'00:00:01'": "'1 s'",
     "'00:00:10'": "'10 s'",
     "'00:01:00'": "'1 min'",
 }
@@ -50,6 +49,9 @@ def inputs(function, arguments):
         arguments = re.sub(pattern, spelling, arguments)
     if function == "enqueue":  # it takes any type for these two
         arguments = re.sub(r"\b(payload|key) [^ ,]+", r"\1", arguments)
+        arguments = re.sub(r"\bkey,", "key DEFAULT NULL,", arguments)
+    elif function in ("capture_schema", "mirror_schema"):
+        arguments = re.sub("^schema text", "schema regnamespace", arguments)
     parts = [argument.partition(" DEFAULT ") for argument in arguments.split(", ") if argument and not argument.startswith("OUT ")]
     return {argument: default for argument, _, default in parts}
 
@@ -66,16 +68,11 @@ def template(function, arguments, result):
     return call if result == "void" else f"{call} → {result.lower()}"
 
 
-def argument_lists(overloads):
-    """A function gets new optional arguments by a further overload. The reference shows only the longest of these."""
-    defaults = {argument: default for overload in overloads for argument, default in overload.items() if default}
-    for overload in overloads:
-        if any(overload.keys() < other.keys() <= overload.keys() | defaults.keys() for other in overloads):
-            continue
-        required = [argument for argument in overload if argument not in defaults]
-        optional = [f"{argument} = {overload[argument] or defaults[argument]}" for argument in overload if argument in defaults]
-        brackets = [f"[{', '.join(optional)}]".replace(" = NULL", "")] if optional else []
-        yield ", ".join(required + brackets)
+def argument_list(arguments):
+    required = [argument for argument, default in arguments.items() if not default]
+    optional = [f"{argument} = {default}" for argument, default in arguments.items() if default]
+    brackets = [f"[{', '.join(optional)}]".replace(" = NULL", "")] if optional else []
+    return ", ".join(required + brackets)
 
 
 def amount(text, unit):
@@ -86,10 +83,8 @@ def amount(text, unit):
 
 def test_the_reference_has_the_signatures_of_the_catalog(shared_cluster, database):
     """Each "outbox.name(…)" counts as a signature, so a sentence that only mentions a call omits the schema."""
-    functions = {}
-    for name, arguments, result in shared_cluster.sql(FUNCTIONS, dbname=database):
-        functions.setdefault(template(name, arguments, result), []).append(inputs(name, arguments))
-    actual = {form.format(arguments) for form, overloads in functions.items() for arguments in argument_lists(overloads)}
+    functions = shared_cluster.sql(FUNCTIONS, dbname=database)
+    actual = {template(name, arguments, result).format(argument_list(inputs(name, arguments))) for name, arguments, result in functions}
     documented = re.findall(r"(?:CALL )?outbox\.\w+\(.*?\)(?: → (?:setof )?(?:\(.*?\)|[\w.]+))?", " ".join(REFERENCE.split()))
     assert set(documented) == actual
 

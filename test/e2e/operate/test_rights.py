@@ -18,18 +18,10 @@ FOR_PRODUCERS += ["accept_differences", "verify_table", "repair", "capture_schem
 FOR_PRODUCERS += ["_prepare_in_schema", "schema_name"]
 FOR_PRODUCERS += ["_capture_in_schema", "_schema_tables", "_is_excluded", "_default_topic", "_exclusions", "_check_exclude", "_plan_schema"]
 FOR_PRODUCERS += ["_check_plan", "_lock_tables", "_captured_in", "_backfill_in_schema", "avro_schema", "origin", "mark"]
-FOR_PRODUCERS += ["_reasons_to_leave_out", "_problem_of_followed", "_follow_schema"]
+FOR_PRODUCERS += ["_problem_of_followed", "_follow_schema"]
 FOR_PRODUCERS += ["_read_include", "_is_included", "_unmatched_entries", "_warn_of_include", "_uncapture_unlisted", "_end_rewriting"]
 VIEWS_OF_PRODUCERS = [f"outbox.{name}" for name in ("messages", "captures", "_captures", "_own_schemas")]
 VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables", "outbox.captured_schemas"]
-# outbox.topics calls the first one. The others ask for the right on their released signatures.
-FOR_EVERYBODY = [
-    "outbox._newest_held_pause()",
-    "outbox.capture_schema(name,text[],text,text,boolean,boolean,text[],text,boolean,text[])",
-    "outbox.capture_schema(text,text[],text,text,boolean,boolean,text[],text)",
-    "outbox.mirror_schema(name,text[],text,boolean,text,text,text[])",
-    "outbox.mirror_schema(text,text[],text,boolean,text)",
-]
 
 
 @pytest.fixture(scope="module")
@@ -129,7 +121,7 @@ def everything_forbidden(server, db, role):
                 if not isinstance(error := attempt(c, statement), Denied):
                     yield f"{statement}: {error}"
         # asked, not called: PostgreSQL does not check the rights of a strict function that it calls with NULL
-        yield from (f"may call {signature}" for signature, allowed in functions if allowed and signature not in FOR_EVERYBODY)
+        yield from (f"may call {signature}" for signature, allowed in functions if allowed)
         calls = ("pause()", "resume()", "roll()", "drain()", "adopt()", "reset_counters()", "version()", "_open_segment()",
                  "get_message(gen_random_uuid())", "resend(gen_random_uuid())", "wait_published(gen_random_uuid())",
                  f"grant_operator('{role}')", f"grant_producer('{role}')")
@@ -198,7 +190,7 @@ def test_a_restore_without_privileges_opens_nothing(server, db, embedded, make_r
     copy = server.createdb(f"{db}_copy")
     try:
         server.restore(server.dump("--no-acl", dbname=db), copy)
-        assert server.sql(CALLABLE, ["", producer], copy) == [(signature,) for signature in FOR_EVERYBODY]
+        assert server.sql(CALLABLE, ["", producer], copy) == []
         server.sql("SELECT outbox.grant_producer(%s::text::regrole)", [producer], copy)
         assert server.sql(CALLABLE, ["", producer], copy) == before
         assert list(everything_forbidden(server, copy, producer)) == []

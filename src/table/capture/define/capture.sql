@@ -2,27 +2,12 @@ CREATE FUNCTION outbox._capture() RETURNS trigger
 LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_capture_change';
 COMMENT ON FUNCTION outbox._capture() IS 'enqueues the changes of a captured table';
 
-CREATE FUNCTION outbox.capture(source regclass, topic text DEFAULT NULL, key text[] DEFAULT NULL, columns text[] DEFAULT NULL,
-                               condition text DEFAULT NULL, format text DEFAULT NULL) RETURNS void
+CREATE FUNCTION outbox.capture(source regclass, topic text DEFAULT NULL, key text[] DEFAULT NULL,
+                               columns text[] DEFAULT NULL, condition text DEFAULT NULL, format text DEFAULT NULL,
+                               exclude text[] DEFAULT NULL, keyless boolean DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_capture';
-COMMENT ON FUNCTION outbox.capture(regclass, text, text[], text[], text, text) IS 'publishes every change of a table from now on; for a table that is captured already, what is omitted is kept';
-
--- The released signature has defaults for all but the table, so each further one has a second argument without a default, or a call would
--- fit both. Where a call has a topic and fits both, PostgreSQL prefers text (write/enqueue/any_type.sql).
-CREATE FUNCTION outbox.capture(source regclass, topic outbox._topic_name, key text[] DEFAULT NULL, columns text[] DEFAULT NULL, condition text DEFAULT NULL,
-                               format text DEFAULT NULL, exclude text[] DEFAULT NULL, keyless boolean DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_capture';
-COMMENT ON FUNCTION outbox.capture(regclass, outbox._topic_name, text[], text[], text, text, text[], boolean) IS 'the same, without the columns in exclude; with keyless, the changes of a table without a key are published as events';
-
-CREATE FUNCTION outbox.capture(source regclass, exclude text[], key text[] DEFAULT NULL, columns text[] DEFAULT NULL, condition text DEFAULT NULL,
-                               format text DEFAULT NULL, keyless boolean DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_capture';
-COMMENT ON FUNCTION outbox.capture(regclass, text[], text[], text[], text, text, boolean) IS 'the same, for a call that names exclude and no topic';
-
-CREATE FUNCTION outbox.capture(source regclass, keyless boolean, key text[] DEFAULT NULL, columns text[] DEFAULT NULL, condition text DEFAULT NULL,
-                               format text DEFAULT NULL) RETURNS void
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_capture';
-COMMENT ON FUNCTION outbox.capture(regclass, boolean, text[], text[], text, text) IS 'the same, for a call that names keyless, and neither topic nor exclude';
+COMMENT ON FUNCTION outbox.capture IS
+  'publishes every change of a table from now on; for a table that is captured already, what is omitted is kept';
 
 CREATE FUNCTION outbox._capture_in_schema(source regclass, topic text, format text, keyless boolean, also_exclude text[]) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_capture';

@@ -46,7 +46,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox._is_hypertable IS 'whether a table is a hypertable of TimescaleDB';
 
--- This is for views, whose readers may have come from an older dump and so lack the right on the function above.
 CREATE VIEW outbox._hypertable_chunks AS
 SELECT inhparent AS hypertable, inhrelid AS chunk
 FROM pg_catalog.pg_inherits

@@ -88,10 +88,10 @@ END
 $$;
 COMMENT ON FUNCTION outbox._free_topic_for IS 'the topic for a table that is not captured yet';
 
--- withheld.sql decides what is left out. A role from an older dump has no right on its functions, and this one shows
--- only names. Nothing reads is_hidden, but a function with another result would lose its grants in an update.
+-- withheld.sql decides what is left out. The caller has no right on its functions, and this one shows only names.
 CREATE FUNCTION outbox._plan_schema(given outbox._captured_schema, schema regnamespace)
-RETURNS TABLE (source regclass, name text, topic text, format text, exclude text[], outcome text, reason text, is_captured boolean, is_hidden boolean)
+RETURNS TABLE (source regclass, name text, topic text, format text, exclude text[], outcome text, reason text,
+               is_captured boolean)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   SELECT present.target,
          present.name,
@@ -105,8 +105,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
               WHEN NOT declared.patterns <@ capture.exclude OR capture.is_outdated THEN 'changed'
               ELSE 'unchanged' END,
          withheld.reason,
-         capture.trigger IS NOT NULL,
-         declared.is_excluded IS TRUE
+         capture.trigger IS NOT NULL
   FROM outbox._schema_tables(schema) AS present
   LEFT JOIN LATERAL (SELECT * FROM outbox._captures WHERE source = present.target OFFSET 0) AS capture ON true
   LEFT JOIN outbox._declared_exclusions(given, outbox._uncaptured_in(given.schema)) AS declared
@@ -151,10 +150,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._check_plan IS 'an error if outbox.capture_schema() cannot do that; returns the tables whose triggers change';
 
--- The first signature has a regnamespace. A further one with defaults is no rival only if it differs in that first
--- argument, and PostgreSQL then prefers the text for a literal. All calls come here, also those of a role from an older
--- dump. Everybody may therefore execute the further signatures, and this one asks for the right on the first.
-CREATE FUNCTION outbox.capture_schema(schema name, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+CREATE FUNCTION outbox.capture_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
                                       format text DEFAULT NULL, keyless boolean DEFAULT NULL,
                                       follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
                                       take_over text DEFAULT NULL, rewrite_topics boolean DEFAULT NULL,
@@ -164,7 +160,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 #variable_conflict use_column
 DECLARE
-  namespace constant regnamespace := schema::text;
+  namespace constant regnamespace := schema;
   new_include constant text[] := include;
   given outbox._captured_schema;
   planned record;
@@ -175,11 +171,7 @@ DECLARE
   is_first_call boolean;
   earlier_include text[];
 BEGIN
-  IF NOT has_function_privilege('outbox.capture_schema(regnamespace, text[], text, text, boolean)', 'EXECUTE') THEN
-    RAISE insufficient_privilege USING
-      MESSAGE = 'permission denied for function capture_schema', DETAIL = 'The role is not a producer.',
-      HINT = 'See outbox.grant_producer().';
-  ELSIF to_regproc('outbox._notice_new_name') IS NOT NULL THEN
+  IF to_regproc('outbox._notice_new_name') IS NOT NULL THEN
     PERFORM outbox._notice_new_name(namespace);  -- Only a source has it, in place of the hook for DDL.
   END IF;
   SELECT n.nspname, coalesce($2, s.exclude, '{}'), coalesce($3, s.topic_prefix, ''),
@@ -268,30 +260,24 @@ BEGIN
   ORDER BY t.name;
 END
 $$;
-COMMENT ON FUNCTION outbox.capture_schema(name, text[], text, text, boolean, boolean, text[], text, boolean, text[]) IS
-  'the same; include lists the only tables to take; without rewrite_topics, a light migration sends no row again';
+COMMENT ON FUNCTION
+  outbox.capture_schema(regnamespace, text[], text, text, boolean, boolean, text[], text, boolean, text[]) IS
+  'captures each table of a schema that is not captured yet, and returns what became of each; what is omitted is '
+  'kept from the last call. With follow, new tables are captured and remedies are run in the background';
 
--- A name with its quotes may be too long for the type name, so the OID is passed.
+-- Neither a name from the catalogs nor a driver's varchar is cast to regnamespace by itself.
 CREATE FUNCTION outbox.capture_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
                                       format text DEFAULT NULL, keyless boolean DEFAULT NULL,
                                       follow boolean DEFAULT NULL, exclude_future text[] DEFAULT NULL,
-                                      take_over text DEFAULT NULL)
+                                      take_over text DEFAULT NULL, rewrite_topics boolean DEFAULT NULL,
+                                      include text[] DEFAULT NULL)
 RETURNS TABLE (source regclass, topic text, outcome text, detail text)
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT * FROM outbox.capture_schema(schema::regnamespace::oid::name, exclude, topic_prefix, format, keyless, follow,
-                                      exclude_future, take_over)
+  SELECT * FROM outbox.capture_schema(schema::regnamespace, exclude, topic_prefix, format, keyless, follow,
+                                      exclude_future, take_over, rewrite_topics, include)
 $$;
-COMMENT ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text) IS
-  'the same; with follow, new tables are captured and remedies are run in the background';
-
-CREATE FUNCTION outbox.capture_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
-                                      format text DEFAULT NULL, keyless boolean DEFAULT NULL)
-RETURNS TABLE (source regclass, topic text, outcome text, detail text)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
-AS 'SELECT * FROM outbox.capture_schema(schema::text, exclude, topic_prefix, format, keyless)';
-COMMENT ON FUNCTION outbox.capture_schema(regnamespace, text[], text, text, boolean) IS
-  'captures each table of a schema that is not captured yet, and returns what became of each; what is omitted is '
-  'kept from the last call';
+COMMENT ON FUNCTION outbox.capture_schema(text, text[], text, text, boolean, boolean, text[], text, boolean, text[]) IS
+  'the same for the name of a schema';
 
 -- OFFSET 0 keeps the planner from reading the view anew for each table.
 CREATE FUNCTION outbox._captured_in(schema regnamespace, lacks_backfill boolean) RETURNS regclass[]

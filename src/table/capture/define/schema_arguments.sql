@@ -27,7 +27,7 @@ COMMENT ON COLUMN outbox.captured_schemas.rewrite_topics IS 'what a call that om
 COMMENT ON COLUMN outbox.captured_schemas.include IS 'what a call that omits this argument uses';
 
 -- A column of a table is also one of the tables that inherit from it. If a table has the name of its schema, an entry
--- that begins with this name means the table. A role from an older dump has no right on the functions of entries.sql.
+-- that begins with this name means the table. The caller has no right on the functions of entries.sql.
 CREATE FUNCTION outbox._exclusions(schema regnamespace, exclude text[]) RETURNS TABLE (entry text, source regclass, pattern text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   WITH RECURSIVE tables AS MATERIALIZED (SELECT * FROM outbox._schema_tables(schema)),

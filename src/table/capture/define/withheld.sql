@@ -380,8 +380,3 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
   ORDER BY relation, rank, subjects
 $$;
 COMMENT ON FUNCTION outbox._withheld_tables IS 'the tables of a schema that are not to be captured, and why';
-
-CREATE FUNCTION outbox._reasons_to_leave_out(given outbox._captured_schema) RETURNS jsonb
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$ SELECT coalesce(jsonb_object_agg(relation, reason), '{}') FROM outbox._withheld_tables(given) $$;
-COMMENT ON FUNCTION outbox._reasons_to_leave_out IS 'the same as an object; it stays because dumps of 0.5 grant it';

@@ -169,8 +169,7 @@ COMMENT ON FUNCTION outbox._pass_lists IS 'gives a renamed schema its arguments,
 
 -- ---- the calls for a schema
 --
--- They run with the caller's rights, and come here through triggers. So outbox._own_schemas decides who may do that,
--- and a role from an older dump needs no further right.
+-- They run with the caller's rights, and come here through triggers. So outbox._own_schemas decides who may do that.
 
 -- The follower may not have seen a table yet that the old lists concern.
 CREATE FUNCTION outbox._before_new_lists() RETURNS trigger

@@ -162,12 +162,6 @@ DECLARE
   following outbox._followed_schema;
   earlier record;
 BEGIN
-  IF NOT has_function_privilege(caller, 'outbox.mirror_schema(regnamespace, text[], text)', 'EXECUTE') THEN
-    RAISE insufficient_privilege USING
-      MESSAGE = 'permission denied for function mirror_schema',
-      DETAIL = 'The role is not a subscriber.',
-      HINT = 'See outbox.grant_subscriber().';
-  END IF;
   SELECT * INTO following FROM outbox._followed_schema WHERE schema = schema_name AND is_copy;
   accepted := outbox._origin_named('accept_origin', accepted, is_followed => coalesce(follow, FOUND));
   PERFORM outbox._check_copy(caller, copy) WHERE follow OR following.is_copy;
@@ -210,14 +204,7 @@ BEGIN
   RETURN outbox._mirror_schema(caller, search_path, copy, exclude, prefix, original_name, include);
 END
 $$;
-COMMENT ON FUNCTION outbox._mirror_or_follow IS 'the further signature of outbox.mirror_schema(), for a role';
-
--- The comment on outbox.capture_schema() says why the schema is a text here.
-CREATE FUNCTION outbox.mirror_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
-                                     follow boolean DEFAULT NULL, accept_origin text DEFAULT NULL) RETURNS integer
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_or_follow';
-COMMENT ON FUNCTION outbox.mirror_schema(text, text[], text, boolean, text) IS
-  'the same; with follow, tables are created, altered and repaired in the background as their original describes them';
+COMMENT ON FUNCTION outbox._mirror_or_follow IS 'outbox.mirror_schema() for a role and its search_path';
 
 CREATE FUNCTION outbox._schema_named(argument text, given text) RETURNS name
 LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp
@@ -250,12 +237,20 @@ END
 $$;
 COMMENT ON FUNCTION outbox._schema_for_copy IS 'the schema that outbox.mirror_schema() is to fill';
 
-CREATE FUNCTION outbox.mirror_schema(schema name, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+CREATE FUNCTION outbox.mirror_schema(schema regnamespace, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
                                      follow boolean DEFAULT NULL, accept_origin text DEFAULT NULL,
                                      from_schema text DEFAULT NULL, include text[] DEFAULT NULL) RETURNS integer
-LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_from_schema';
-COMMENT ON FUNCTION outbox.mirror_schema(name, text[], text, boolean, text, text, text[]) IS
-  'the same; from_schema is the name of the schema at the original, and include lists the only tables to take';
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_schema';
+COMMENT ON FUNCTION outbox.mirror_schema(regnamespace, text[], text, boolean, text, text, text[]) IS
+  'mirrors each table of a schema that is not mirrored yet, and returns their number; what is omitted is kept from the '
+  'last call. With follow, tables are created, altered and repaired in the background as their original describes them';
+
+CREATE FUNCTION outbox.mirror_schema(schema text, exclude text[] DEFAULT NULL, topic_prefix text DEFAULT NULL,
+                                     follow boolean DEFAULT NULL, accept_origin text DEFAULT NULL,
+                                     from_schema text DEFAULT NULL, include text[] DEFAULT NULL) RETURNS integer
+LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_mirror_schema';
+COMMENT ON FUNCTION outbox.mirror_schema(text, text[], text, boolean, text, text, text[]) IS
+  'the same for the name of a schema, which is created if a following copy has from_schema';
 
 -- The tables are the user's from then on, who may write to them.
 CREATE FUNCTION outbox._release_copy(caller text, copy regnamespace) RETURNS boolean

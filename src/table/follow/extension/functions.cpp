@@ -2,6 +2,7 @@
 #include "base/pg/error.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
+#include "receive/call/caller.hpp"
 
 namespace outbox::follow {
 
@@ -25,29 +26,14 @@ Datum follow_schema(PG_FUNCTION_ARGS) {
 }
 
 Datum mirror_schema(PG_FUNCTION_ARGS) {
-  const char* caller = GetUserNameFromId(GetUserId(), false);
-  const char* search_path = namespace_search_path;
-  return pg::as_owner([&] {
-    return pg::sql("SELECT outbox._mirror_or_follow($1, $2, $3::pg_catalog.regnamespace, $4, $5, $6, $7)", caller,
-                   search_path, argument(fcinfo, TEXTOID, 0), argument(fcinfo, TEXTARRAYOID, 1),
-                   argument(fcinfo, TEXTOID, 2), argument(fcinfo, BOOLOID, 3), argument(fcinfo, TEXTOID, 4))[0]
-        .datum(1, INT4OID);
-  });
-}
-
-Datum mirror_from_schema(PG_FUNCTION_ARGS) {
   constexpr const char* select =
-      "SELECT outbox._mirror_or_follow($1, $2, outbox._schema_for_copy($1, $3, $6 AND $8 IS NOT NULL), $4, $5, $6, $7, "
-      "outbox._schema_named('from_schema', $8), $9)";
-  const char* caller = GetUserNameFromId(GetUserId(), false);
-  const char* search_path = namespace_search_path;
-  const char* schema = PG_ARGISNULL(0) ? nullptr : NameStr(*PG_GETARG_NAME(0));
-  return pg::as_owner([&] {
-    return pg::sql(select, caller, search_path, schema, argument(fcinfo, TEXTARRAYOID, 1), argument(fcinfo, TEXTOID, 2),
-                   argument(fcinfo, BOOLOID, 3), argument(fcinfo, TEXTOID, 4), argument(fcinfo, TEXTOID, 5),
-                   argument(fcinfo, TEXTARRAYOID, 6))[0]
-        .datum(1, INT4OID);
-  });
+      "SELECT outbox._mirror_or_follow($1, $2, outbox._schema_for_copy($1, $3::pg_catalog.text, $6 AND $8 IS NOT "
+      "NULL), "
+      "$4, $5, $6, $7, outbox._schema_named('from_schema', $8), $9)";
+  const auto at = [fcinfo](Oid type, int i) { return consume::optional_argument(fcinfo, type, i); };
+  return consume::register_for_caller(select, consume::argument(fcinfo, 0), at(TEXTARRAYOID, 1), at(TEXTOID, 2),
+                                      at(BOOLOID, 3), at(TEXTOID, 4), at(TEXTOID, 5), at(TEXTARRAYOID, 6))
+      .datum(1, INT4OID);
 }
 
 // Only outbox._finds_rows_as() declares the result.
@@ -65,6 +51,8 @@ Datum run_as(PG_FUNCTION_ARGS) {
 }  // namespace outbox::follow
 
 OUTBOX_SERVER_FUNCTION(outbox_follow_schema, outbox::follow::follow_schema);
-OUTBOX_SERVER_FUNCTION(outbox_mirror_or_follow, outbox::follow::mirror_schema);
-OUTBOX_SERVER_FUNCTION(outbox_mirror_from_schema, outbox::follow::mirror_from_schema);
+OUTBOX_SERVER_FUNCTION(outbox_mirror_schema, outbox::follow::mirror_schema);
 OUTBOX_SERVER_FUNCTION(outbox_run_as, outbox::follow::run_as);
+// Only the SQL of the last release names these two.
+OUTBOX_SERVER_FUNCTION(outbox_mirror_or_follow, outbox::follow::mirror_schema);
+OUTBOX_SERVER_FUNCTION(outbox_mirror_from_schema, outbox::follow::mirror_schema);

@@ -1,8 +1,6 @@
 -- The extension shows its captures and their problems in a view, and reports them to the alerts.
 
--- The plan of outbox._capture_problems is large: it is worth keeping, and far too slow to compile. A view calls
--- functions with its reader's rights, and a role from an older dump may execute no new one. So this function of 0.3
--- keeps its signature, and its argument is a schema now.
+-- The plan of outbox._capture_problems is large: it is worth keeping, and far too slow to compile.
 CREATE FUNCTION outbox._capture_problem(row_trigger oid) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
 SET plan_cache_mode = force_generic_plan

@@ -1,0 +1,112 @@
+// Lets a GRANT or REVOKE name a function of an earlier version (upgrade/retired.sql), and gives the roles of a dump the
+// private functions of this one (upgrade/dumped_grants.sql). Server code.
+#include "launcher/dumped_grants.hpp"
+
+#include "base/pg/lookup.hpp"
+#include "base/pg/role.hpp"
+#include "base/pg/sql.hpp"
+#include "base/pg/sql_version.hpp"
+
+namespace outbox::launcher {
+
+namespace {
+
+ProcessUtility_hook_type next_hook = nullptr;
+
+// nullptr for a function of another schema.
+const char* our_name(const ObjectWithArgs* function) {
+  const bool is_ours =
+      list_length(function->objname) == 2 && strcmp(strVal(linitial(function->objname)), "outbox") == 0;
+  return is_ours ? strVal(lsecond(function->objname)) : nullptr;
+}
+
+bool names_our_functions(Node* statement) {
+  if (!IsA(statement, GrantStmt)) return false;
+  const GrantStmt* grant = castNode(GrantStmt, statement);
+  if (grant->targtype != ACL_TARGET_OBJECT ||
+      (grant->objtype != OBJECT_FUNCTION && grant->objtype != OBJECT_PROCEDURE && grant->objtype != OBJECT_ROUTINE))
+    return false;
+  for (int i = 0; i < list_length(grant->objects); i++)
+    if (our_name(list_nth_node(ObjectWithArgs, grant->objects, i))) return true;
+  return false;
+}
+
+ObjectWithArgs* with_arguments(const ObjectWithArgs* function, const oidvector* types) {
+  ObjectWithArgs* made = makeNode(ObjectWithArgs);
+  made->objname = function->objname;
+  for (int i = 0; i < types->dim1; i++)
+    made->objargs = lappend(made->objargs, makeTypeNameFromOid(types->values[i], -1));
+  return made;
+}
+
+// The functions that the statement is to name in place of one that does not exist. If that one is not retired, it stays,
+// and PostgreSQL reports it.
+List* successors_of(ObjectWithArgs* function, const char* name) {
+  const int count = list_length(function->objargs);
+  auto* types = static_cast<Oid*>(palloc(sizeof(Oid) * count));
+  for (int i = 0; i < count; i++)
+    types[i] = LookupTypeNameOid(nullptr, list_nth_node(TypeName, function->objargs, i), false);
+  const pg::Value arguments(OIDVECTOROID, PointerGetDatum(buildoidvector(types, count)));
+  const pg::Result found =
+      pg::as_owner([&] { return pg::sql("SELECT * FROM outbox._successors($1, $2)", name, arguments); });
+  List* successors = NIL;
+  for (const pg::Row& row : found)
+    successors =
+        lappend(successors,
+                with_arguments(function, reinterpret_cast<oidvector*>(PG_DETOAST_DATUM(row.datum(1, OIDVECTOROID)))));
+  return successors ? successors : list_make1(function);
+}
+
+// A private function is part of a role, and needs no successor.
+void replace_missing_functions(GrantStmt* grant) {
+  List* present = NIL;
+  ListCell* cell;
+  foreach (cell, grant->objects) {
+    auto* function = lfirst_node(ObjectWithArgs, cell);
+    const char* name = our_name(function);
+    if (!name || function->args_unspecified || OidIsValid(LookupFuncWithArgs(grant->objtype, function, true)))
+      present = lappend(present, function);
+    else if (name[0] != '_')
+      present = list_concat(present, successors_of(function, name));
+    else
+      ereport(NOTICE, (errmsg("private function outbox.%s does not exist with these arguments, skipping", name)));
+  }
+  grant->objects = present;
+}
+
+void complete_roles(const GrantStmt* grant) {
+  for (int i = 0; i < list_length(grant->objects); i++) {
+    const char* name = our_name(list_nth_node(ObjectWithArgs, grant->objects, i));
+    if (!name || name[0] != '_') continue;
+    for (int k = 0; k < list_length(grant->grantees); k++) {
+      const RoleSpec* grantee = list_nth_node(RoleSpec, grant->grantees, k);
+      if (grantee->roletype == ROLESPEC_PUBLIC) continue;
+      const pg::Value role = pg::oid_value(get_rolespec_oid(grantee, false));
+      pg::as_owner([&] { pg::sql("SELECT outbox._complete_role($1, $2)", name, role); });
+    }
+  }
+}
+
+void grant_hook(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessUtilityContext context,
+                ParamListInfo params, QueryEnvironment* environment, DestReceiver* destination,
+                QueryCompletion* completion) {
+  GrantStmt* grant = nullptr;
+  if (names_our_functions(pstmt->utilityStmt) && pg::is_sql_current()) {
+    pstmt = static_cast<PlannedStmt*>(copyObjectImpl(pstmt));
+    grant = castNode(GrantStmt, pstmt->utilityStmt);
+    replace_missing_functions(grant);
+  }
+  (next_hook ? next_hook : standard_ProcessUtility)(pstmt, text, read_only_tree, context, params, environment,
+                                                    destination, completion);
+  // Our own functions grant whole roles, and the call below grants too.
+  if (grant && grant->is_grant && context == PROCESS_UTILITY_TOPLEVEL) complete_roles(grant);
+}
+
+}  // namespace
+
+void define_grant_hook() {
+  next_hook = ProcessUtility_hook;
+  ProcessUtility_hook = grant_hook;
+}
+
+}  // namespace outbox::launcher
