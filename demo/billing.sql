@@ -1,6 +1,6 @@
 -- The billing service would have a database of its own.
 CREATE TABLE invoices (order_id int, item text);
-SELECT outbox.subscribe_inbox('billing', 'demo.orders'), outbox.set_subscription('billing', ack_topic => 'demo.acks');
+SELECT outbox.subscribe_inbox('billing', 'demo.orders', ack_topic => 'demo.acks');
 
 SELECT lease, key, payload FROM outbox.receive('billing', wait => '1 min') \gset
 BEGIN;

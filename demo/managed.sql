@@ -8,7 +8,7 @@ SELECT outbox.enqueue('demo.orders', to_jsonb(o), key => o.id) FROM orders o WHE
 COMMIT;
 
 -- The billing service would have a database of its own.
-SELECT outbox.subscribe_inbox('billing', 'demo.orders'), outbox.set_subscription('billing', ack_topic => 'demo.acks');
+SELECT outbox.subscribe_inbox('billing', 'demo.orders', ack_topic => 'demo.acks');
 SELECT lease FROM outbox.receive('billing', wait => '2 min') \gset
 SELECT outbox.complete(:'lease', '{"paid": true}');
 

@@ -9,6 +9,10 @@ SELECT outbox.subscribe('s', 'orders', 'take', now() - interval '1 day');
 SELECT outbox.subscribe('s', 'orders', 'take', attempts => 3), outbox.pause_subscription('s');
 SELECT name, topic, state, position, lag, consumed, attempts, batch_size, deduplicate FROM outbox.subscriptions;
 
+-- It takes the options of set_subscription, and keeps those that set_subscription has set.
+SELECT outbox.set_subscription('s', attempts => 2), outbox.subscribe('s', 'orders', 'take', ordering => 'none', inbox_limit => 9);
+SELECT attempts, ordering, inbox_limit FROM outbox.subscriptions;
+
 SELECT outbox.subscribe('s', 'other', 'take');
 SELECT outbox.subscribe('', 'orders', 'take');
 SELECT outbox.subscribe('t', 'no topic', 'take');

@@ -3,4 +3,4 @@
 CREATE TABLE stock (item text PRIMARY KEY, available integer NOT NULL CHECK (available >= 0));
 CREATE TABLE reservations (order_id bigint PRIMARY KEY, item text NOT NULL REFERENCES stock, quantity integer NOT NULL);
 
-SELECT outbox.subscribe_inbox('stock', 'saga.stock'), outbox.set_subscription('stock', ack_topic => 'saga.acks');
+SELECT outbox.subscribe_inbox('stock', 'saga.stock', ack_topic => 'saga.acks');

@@ -20,18 +20,36 @@ Datum register_function(const pg::Value& function, const char* sql, const Argume
   PG_RETURN_VOID();
 }
 
+bool has_arguments_from(FunctionCallInfo fcinfo, int first) {
+  for (int i = first; i < PG_NARGS(); i++)
+    if (!PG_ARGISNULL(i)) return true;
+  return false;
+}
+
+// ordering, inbox_limit, ack_topic and report_offsets follow each other in all calls that have them.
+void set_lasting_options(FunctionCallInfo fcinfo, int first) {
+  const auto at = [=](int i) { return argument(fcinfo, first + i); };
+  for_caller("SELECT outbox._set_subscription($1, $2, $3, $4, $5, $6)", argument(fcinfo, 0), at(0), at(1), at(2),
+             at(3));
+}
+
 Datum subscribe(PG_FUNCTION_ARGS) {
+  constexpr int ordering = 10;
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
-  return register_function(at(2), "SELECT outbox._subscribe($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)", at(0),
-                           at(1), at(2), as_text(at(3)), at(4), at(5), at(6), at(7), at(8), at(9));
+  register_function(at(2), "SELECT outbox._subscribe($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)", at(0), at(1),
+                    at(2), as_text(at(3)), at(4), at(5), at(6), at(7), at(8), at(9));
+  if (has_arguments_from(fcinfo, ordering)) set_lasting_options(fcinfo, ordering);
+  PG_RETURN_VOID();
 }
 
 Datum subscribe_inbox(PG_FUNCTION_ARGS) {
+  constexpr int ordering = 9;
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
   register_for_caller(
       "SELECT outbox._define_subscription($1, $2, $3, $4, NULL, $5, $6, $7, $8, $9, $10, $11, "
       "'outbox.subscribe_inbox')",
       at(0), at(1), as_text(at(2)), at(3), at(4), at(5), at(6), at(7), at(8));
+  if (has_arguments_from(fcinfo, ordering)) set_lasting_options(fcinfo, ordering);
   PG_RETURN_VOID();
 }
 
@@ -42,8 +60,16 @@ Datum subscribe_outcomes(PG_FUNCTION_ARGS) {
 }
 
 Datum set_subscription(PG_FUNCTION_ARGS) {
-  const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
-  return for_caller("SELECT outbox._set_subscription($1, $2, $3, $4, $5, $6)", at(0), at(1), at(2), at(3), at(4));
+  constexpr int ordering = 1;
+  constexpr int attempts = 5;
+  set_lasting_options(fcinfo, ordering);
+  if (!has_arguments_from(fcinfo, attempts)) PG_RETURN_VOID();
+  const auto at = [fcinfo](int i) { return argument(fcinfo, attempts + i); };
+  pg::as_owner([&] {
+    pg::sql("SELECT outbox._keep_options($1, $2, $3, $4, $5, $6, $7)", argument(fcinfo, 0), at(0), at(1), at(2), at(3),
+            at(4), at(5));
+  });
+  PG_RETURN_VOID();
 }
 
 Datum set_consumer(PG_FUNCTION_ARGS) {

@@ -11,9 +11,11 @@ $$;
 COMMENT ON FUNCTION outbox._subscribe IS 'outbox.subscribe() for a role and its search_path';
 
 CREATE FUNCTION outbox.subscribe(name text, topic text, function regproc, start anycompatible DEFAULT 'earliest'::text,
-                                 attempts integer DEFAULT 10, backoff interval DEFAULT '1 s',
-                                 backoff_cap interval DEFAULT '1 min', batch_size integer DEFAULT 1000,
-                                 timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
+                                 attempts integer DEFAULT NULL, backoff interval DEFAULT NULL,
+                                 backoff_cap interval DEFAULT NULL, batch_size integer DEFAULT NULL,
+                                 timeout interval DEFAULT NULL, deduplicate boolean DEFAULT NULL,
+                                 ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
+                                 ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe';
 COMMENT ON FUNCTION outbox.subscribe IS
   'has the function called once for each record of the topic, as the current role, in the transaction that moves the '

@@ -5,7 +5,7 @@ COMMENT ON FUNCTION outbox.subscribe_inbox IS
 COMMENT ON FUNCTION outbox.subscribe_outcomes IS
   'makes an inbox whose records tell how each expected answer to the messages of the topic has ended';
 COMMENT ON FUNCTION outbox.set_subscription IS
-  'sets what a failed record holds up, how many may wait, and how senders learn of its progress; NULL keeps a value';
+  'changes the options that are not NULL, which then outlast a call that subscribes without naming them';
 COMMENT ON FUNCTION outbox.set_consumer IS
   'has a subscription answer under this name, and outbox.receive() of this name take its records too; NULL: its own';
 COMMENT ON FUNCTION outbox.unsubscribe(text) IS

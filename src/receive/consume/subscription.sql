@@ -105,26 +105,28 @@ AS $$
 DECLARE
   made outbox._handler := ROW(NULL, role, NULL, NULL);
   first_ordering text := 'key';
-  before outbox._handler := (outbox._subscription_named(name)).handler;
-  wrong text := CASE
-    WHEN num_nulls(attempts, backoff, backoff_cap, batch_size, timeout, deduplicate) > 0
-         OR function IS NULL AND called::text = 'outbox.subscribe' THEN 'No argument may be null.'
-    WHEN attempts < 1 THEN '"attempts" is 1 or more.'
-    WHEN backoff NOT BETWEEN '1 ms' AND backoff_cap OR backoff_cap > '1 day' THEN '"backoff" is from 1 ms to "backoff_cap", which is 1 day at most.'
-    WHEN batch_size NOT BETWEEN 1 AND 1000 THEN '"batch_size" is from 1 to 1000.'
-    WHEN timeout NOT BETWEEN '1 ms' AND '1 day' THEN '"timeout" is from 1 ms to 1 day.' END;
+  before outbox._handler;
+  options outbox._subscription;
+  wrong text;
 BEGIN
   PERFORM outbox._check_name('name', name), outbox._check_topic_name(topic), outbox._check_own(name, role, called);
+  -- Without the lock, we could overwrite what a concurrent outbox.set_subscription() is about to commit.
+  SELECT (s.handler).* INTO before FROM outbox._subscription s WHERE s.name = $3 FOR UPDATE;
+  options := outbox._take_options(name, attempts, backoff, backoff_cap, batch_size, timeout, deduplicate);
+  wrong := CASE WHEN function IS NULL AND called::text = 'outbox.subscribe' THEN '"function" must not be null.'
+                ELSE outbox._fault_of_options(options) END;
   IF wrong IS NOT NULL THEN
-    RAISE invalid_parameter_value USING MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong, HINT = 'Leave it out for the default.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('cannot subscribe "%s"', name), DETAIL = wrong,
+      HINT = 'An option that is left out gets its default, unless outbox.set_subscription() has set it.';
   ELSIF before.role IS NOT NULL AND outbox._gets_outcomes(name) <> (called::text = 'outbox.subscribe_outcomes') THEN
     RAISE duplicate_object USING
       MESSAGE = format('subscription "%s" exists, and is of another kind', name),
       DETAIL = 'A subscription gets either the records of a topic or the outcomes of messages.',
       HINT = 'Take another name. outbox.set_consumer() lets one loop receive from both.';
   END IF;
-  IF deduplicate AND EXISTS (SELECT FROM outbox._subscription s WHERE s.name = $3 AND NOT s.deduplicate)
-     AND NOT outbox._writes_table(name) THEN
+  IF deduplicate IS NULL AND options.deduplicate AND NOT outbox._writes_table(name)
+     AND EXISTS (SELECT FROM outbox._subscription s WHERE s.name = $3 AND NOT s.deduplicate) THEN
     RAISE WARNING USING
       MESSAGE = format('subscription "%s" now skips records that repeat a header id', name),
       DETAIL = 'It had deduplicate => false, and an option that is omitted returns to its default.',
@@ -138,8 +140,8 @@ BEGIN
   END IF;
   INSERT INTO outbox._subscription AS s
     (name, topic, handler, start_at, attempts, backoff, backoff_cap, batch_size, timeout, deduplicate, ordering)
-  VALUES (name, topic, made, outbox._start_at(start), attempts, backoff, backoff_cap, batch_size, timeout, deduplicate,
-          first_ordering)
+  VALUES (name, topic, made, outbox._start_at(start), options.attempts, options.backoff, options.backoff_cap,
+          options.batch_size, options.timeout, options.deduplicate, first_ordering)
   ON CONFLICT ON CONSTRAINT _subscription_pkey DO UPDATE
   SET handler = excluded.handler, attempts = excluded.attempts, backoff = excluded.backoff, backoff_cap = excluded.backoff_cap,
       ordering = CASE WHEN function IS NULL AND s.ordering = 'partition' THEN 'key' ELSE s.ordering END,
@@ -205,6 +207,7 @@ BEGIN
   DELETE FROM outbox._key_note WHERE subscription = $1;
   DELETE FROM outbox._unconsumed WHERE subscription = $1;
   DELETE FROM outbox._consumer_member WHERE subscription = $1;
+  DELETE FROM outbox._kept_option WHERE subscription = $1;
   IF outbox._gets_outcomes(name) THEN
     DELETE FROM outbox._outcome_subscription AS its WHERE its.name = $1;
   END IF;

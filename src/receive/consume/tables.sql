@@ -46,6 +46,14 @@ COMMENT ON TABLE outbox._subscription IS
   'what outbox.subscribe() has set, and how it goes. start_at: -infinity is earliest, infinity latest; code, reason, '
   'since: its trouble with Kafka or its function; rated: consumed at rated_at';
 
+CREATE TABLE outbox._kept_option (
+  subscription text COLLATE "C" NOT NULL,
+  option       text COLLATE "C" NOT NULL,
+  PRIMARY KEY (subscription, option)
+);
+COMMENT ON TABLE outbox._kept_option IS
+  'the options that outbox.set_subscription() has set, which do not return to their defaults';
+
 CREATE TABLE outbox._position (
   subscription    text    COLLATE "C" NOT NULL,
   partition       integer NOT NULL,

@@ -2,18 +2,23 @@
 -- SQL.
 
 CREATE FUNCTION outbox.subscribe_inbox(name text, topic text, start anycompatible DEFAULT 'earliest'::text,
-                                       attempts integer DEFAULT 10, backoff interval DEFAULT '1 s',
-                                       backoff_cap interval DEFAULT '1 min', batch_size integer DEFAULT 1000,
-                                       timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
+                                       attempts integer DEFAULT NULL, backoff interval DEFAULT NULL,
+                                       backoff_cap interval DEFAULT NULL, batch_size integer DEFAULT NULL,
+                                       timeout interval DEFAULT NULL, deduplicate boolean DEFAULT NULL,
+                                       ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
+                                       ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe_inbox';
 
-CREATE FUNCTION outbox.subscribe_outcomes(name text, topic text, attempts integer DEFAULT 10,
-                                          backoff interval DEFAULT '1 s', backoff_cap interval DEFAULT '1 min',
-                                          timeout interval DEFAULT '1 min') RETURNS void
+CREATE FUNCTION outbox.subscribe_outcomes(name text, topic text, attempts integer DEFAULT NULL,
+                                          backoff interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
+                                          timeout interval DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_subscribe_outcomes';
 
 CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
-                                        ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
+                                        ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL,
+                                        attempts integer DEFAULT NULL, backoff interval DEFAULT NULL,
+                                        backoff_cap interval DEFAULT NULL, batch_size integer DEFAULT NULL,
+                                        timeout interval DEFAULT NULL, deduplicate boolean DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_set_subscription';
 
 CREATE FUNCTION outbox.set_consumer(subscription text, consumer text) RETURNS void

@@ -28,7 +28,7 @@ BEGIN
   FOR its IN SELECT * FROM (VALUES ('_subscription', 'version'), ('_watched_group', 'version'),
                                    ('_expected_ack', 'timeout'), ('_position', NULL),
                                    ('_consumed_id', NULL), ('_dead_record', NULL),
-                                   ('_ack', NULL), ('_consumer_member', NULL),
+                                   ('_ack', NULL), ('_consumer_member', NULL), ('_kept_option', NULL),
                                    ('_ack_handler', NULL), ('_missing_ack', NULL), ('_missing_ack_handler', 'since'))
     t (name, announced) LOOP
     PERFORM pg_extension_config_dump(format('outbox.%s', its.name)::regclass, '');

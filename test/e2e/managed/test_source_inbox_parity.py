@@ -28,7 +28,7 @@ SHARED_FUNCTIONS = """
 subscribe_inbox set_subscription set_consumer unsubscribe pause_subscription resume_subscription seek recover_subscription
 receive complete fail snooze extend_lease retry_record resend_record resend_records discard_record discard_records
 grant_subscriber revoke_subscriber grant_operator revoke_operator adopt add_record_for_tests reset_for_tests
-subscribe_outcomes unexpect_ack set_ack_topic ack nack waive_ack waive_acks resend_answers
+subscribe_outcomes unexpect_ack set_ack_topic ack nack waive_ack waive_acks resend_answers cancel reschedule expect_ack
 """
 SHARED_VIEWS = "subscriptions inbox dead_records settled_dead_records scheduled_messages expected_acks missing_acks waived_acks"
 # By name: what the extension has, and what a source has in its place.
@@ -70,7 +70,7 @@ def transcript(cluster, dbname, script):
     return (done.stdout + done.stderr).splitlines()
 
 
-@pytest.mark.parametrize("file", ["inbox.sql", "consumer.sql", "outcome.sql"])
+@pytest.mark.parametrize("file", ["inbox.sql", "consumer.sql", "outcome.sql", "subscription_options.sql"])
 def test_the_statements_of_pg_regress_have_the_same_results_errors_and_warnings(shared_cluster, database, source, file):
     script = shared_statements(file)
     expected = transcript(shared_cluster, database, script)

@@ -14,20 +14,24 @@ AS $$
 $$;
 
 CREATE FUNCTION outbox.subscribe_inbox(name text, topic text, start anycompatible DEFAULT 'earliest'::text,
-                                       attempts integer DEFAULT 10, backoff interval DEFAULT '1 s',
-                                       backoff_cap interval DEFAULT '1 min', batch_size integer DEFAULT 1000,
-                                       timeout interval DEFAULT '1 min', deduplicate boolean DEFAULT true) RETURNS void
+                                       attempts integer DEFAULT NULL, backoff interval DEFAULT NULL,
+                                       backoff_cap interval DEFAULT NULL, batch_size integer DEFAULT NULL,
+                                       timeout interval DEFAULT NULL, deduplicate boolean DEFAULT NULL,
+                                       ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
+                                       ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._subscribe_inbox(name, topic, to_json(start) #>> '{}', attempts, backoff, backoff_cap, batch_size,
                                   timeout, deduplicate);
+  PERFORM outbox.set_subscription(name, ordering, inbox_limit, ack_topic, report_offsets)
+  WHERE num_nonnulls(ordering, inbox_limit, ack_topic, report_offsets) > 0;
 END
 $$;
 
-CREATE FUNCTION outbox.subscribe_outcomes(name text, topic text, attempts integer DEFAULT 10,
-                                          backoff interval DEFAULT '1 s', backoff_cap interval DEFAULT '1 min',
-                                          timeout interval DEFAULT '1 min') RETURNS void
+CREATE FUNCTION outbox.subscribe_outcomes(name text, topic text, attempts integer DEFAULT NULL,
+                                          backoff interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
+                                          timeout interval DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -36,11 +40,15 @@ END
 $$;
 
 CREATE FUNCTION outbox.set_subscription(name text, ordering text DEFAULT NULL, inbox_limit integer DEFAULT NULL,
-                                        ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL) RETURNS void
+                                        ack_topic text DEFAULT NULL, report_offsets boolean DEFAULT NULL,
+                                        attempts integer DEFAULT NULL, backoff interval DEFAULT NULL,
+                                        backoff_cap interval DEFAULT NULL, batch_size integer DEFAULT NULL,
+                                        timeout interval DEFAULT NULL, deduplicate boolean DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._set_subscription(name, ordering, inbox_limit, ack_topic, report_offsets, outbox._acting_role());
+  PERFORM outbox._keep_options(name, attempts, backoff, backoff_cap, batch_size, timeout, deduplicate);
 END
 $$;
 
