@@ -36,3 +36,9 @@ ALTER TABLE outbox._kept_option ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE 
 COMMENT ON TRIGGER ignore_replicated ON outbox._kept_option IS
   'leaves out what logical replication brings from another server';
 COMMENT ON TRIGGER guard_truncate ON outbox._kept_option IS 'refuses TRUNCATE';
+
+-- Only enqueue has that type by now.
+SELECT outbox._run_outside_script(format('REVOKE EXECUTE ON FUNCTION outbox._topic_name_in FROM %s', role))
+FROM outbox._granted_roles()
+GROUP BY role
+HAVING bool_or(kind = 'operator') AND NOT bool_or(kind = 'producer');

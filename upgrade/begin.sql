@@ -47,3 +47,8 @@ BEGIN
 END
 $$;
 
+
+-- A GRANT or REVOKE in a script makes all rights on its object initial ones, which a dump leaves out. Inside this
+-- function it does not.
+CREATE FUNCTION outbox._run_outside_script(statement text) RETURNS void
+LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_run_outside_script';

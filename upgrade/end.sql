@@ -41,9 +41,6 @@ BEGIN
 END
 $$;
 
--- A GRANT in a script makes all rights on its object initial ones, which a dump leaves out. Inside this function it does not.
-CREATE FUNCTION outbox._run_outside_script(statement text) RETURNS void
-LANGUAGE c VOLATILE STRICT AS 'MODULE_PATHNAME', 'outbox_run_outside_script';
 SELECT outbox._run_outside_script('SELECT outbox._grant_new_rights()');
 
 DROP FUNCTION outbox._run_outside_script, outbox._grant_new_rights, outbox._new_rights, outbox._drop_retired,

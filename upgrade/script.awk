@@ -43,7 +43,7 @@ function take(text,    word, name) {
   split(text, word, /[ \n(]+/)
   if (text ~ /^CREATE (FUNCTION|PROCEDURE) /) {
     printf "\nCREATE OR REPLACE %s", substr(text, length("CREATE ") + 1)
-  } else if (text ~ /^COMMENT ON (FUNCTION|PROCEDURE) /) {
+  } else if (text ~ /^COMMENT ON (FUNCTION|PROCEDURE)[ \n]/) {
     printf "%s", text
   } else if (text ~ /^CREATE VIEW /) {
     is_view[name = word[3]] = 1

@@ -35,7 +35,7 @@ void after_statement(const UpdateStatement& update) {
 
 namespace {
 
-// For upgrade/end.sql. After an error, PostgreSQL resets the flag as it leaves the script.
+// For upgrade/begin.sql. After an error, PostgreSQL resets the flag as it leaves the script.
 Datum run_outside_script(PG_FUNCTION_ARGS) {
   const bool is_in_script = std::exchange(creating_extension, false);
   pg::sql(text_to_cstring(PG_GETARG_TEXT_PP(0)));
