@@ -126,9 +126,7 @@ BEGIN
      OR after.id_header = 'id' AND before.id_header <> 'id' THEN
     RAISE WARNING USING
       MESSAGE = format('consumers of "%s" will no longer find the header "%s"', after.pattern, before.id_header),
-      DETAIL = format('New records have the message id in "%s".', after.id_header)
-               || CASE before.id_header
-                    WHEN 'id' THEN ' Subscriptions of outbox 0.6 or older will not recognise repeats.' ELSE '' END,
+      DETAIL = format('New records have the message id in "%s".', after.id_header),
       HINT = format('Let all consumers that use the id read "%s".', after.id_header);
   END IF;
 END
