@@ -4,6 +4,7 @@ Nothing is compiled for this. A database of a release is its own script with its
 """
 
 import json
+import re
 
 import psycopg
 import pytest
@@ -14,7 +15,7 @@ from harness.source import WITHOUT_LIBRARY, Source
 from upgrade import sample
 from upgrade.updating import VERSION, update_source, wait_updated, with_present_library
 
-# A dump gets old, and what it holds must not expire for that.
+# What a dump holds must not expire for its age.
 KEEP_ALL = {"outbox.retention": -1, "outbox.dedup_retention": 2_000_000_000, "outbox.inbox_retention": 2_000_000_000}
 # The triggers of a release call the library, which refuses old SQL. The rows of its dump have passed them once.
 DISABLE_TRIGGERS = """
@@ -36,8 +37,10 @@ RULES = "SELECT rule, attempts FROM outbox.topics WHERE topic = rule AND rule IN
 
 
 def dump_of(version, name, kafka):
+    """Its times are moved back by four years, so that its leases and back-offs have ended on whichever day the test runs."""
     sample.fill_topics(kafka)
-    return (released.dumps(version) / name).read_text().replace(sample.BROKER, kafka.bootstrap)
+    dump = (released.dumps(version) / name).read_text().replace(sample.BROKER, kafka.bootstrap)
+    return re.sub(r"\b\d{4}(?=-\d\d-\d\d [\d:]{8}\.\d+\+00)", lambda year: str(int(year[0]) - 4), dump)
 
 
 @pytest.mark.parametrize("version", released.COMMITS)
