@@ -15,8 +15,8 @@ namespace outbox {
   X(no_acknowledgement) X(throttled) X(max_lanes) X(waiting_for_standby) \
   X(message_refused) X(topic_refusing) X(topic_missing) X(may_not_read) X(cannot_read) X(lock_wait) X(long_call) X(registry_away) \
   X(awaits_description) \
-  X(source_unreachable) X(source_refuses) X(other_relay) X(earlier_messages) X(too_many_failed) X(max_sources) X(newer_source) \
-  X(awaits_rules) X(topics_held) X(lacks_kafka) X(lacks_rules) X(lacks_topics) X(other_cluster) \
+  X(source_unreachable) X(source_refuses) X(other_relay) X(earlier_messages) X(too_many_failed) X(max_sources) \
+  X(older_source) X(newer_source) X(awaits_rules) X(topics_held) X(lacks_kafka) X(lacks_rules) X(lacks_topics) X(other_cluster) \
   X(cannot_drop) X(unknown_segment) X(no_archive_function) X(archive_failed) X(segment_waits) X(log_locked)
 // clang-format on
 

@@ -42,7 +42,7 @@ struct Rank {
 // Another relay, as its advisory locks at the source describe it.
 struct Peer {
   bool has_source = false;
-  bool is_ranked = false;  // A relay before 1.0 shows only that it has the source.
+  bool is_ranked = false;  // It shows its rank a moment after it has taken the source.
   Rank rank{};
   std::int32_t cluster = 0;                // to which it publishes this source's messages
   std::set<std::int32_t> unreadable = {};  // the keys of topics
@@ -50,15 +50,10 @@ struct Peer {
 
 // This relay's own rank, with the names of the rule and the topics that lower it.
 struct Fitness {
-  struct Topic {
-    std::string name;
-    bool is_read = false;  // by the relay that has the source
-  };
-
   Kafka kafka = Kafka::away;
   bool has_ever_reached_kafka = false;
   std::size_t unusable_rules = 0;
-  std::map<std::int32_t, Topic> unreadable{};  // by their keys
+  std::map<std::int32_t, std::string> unreadable{};  // topics, by their keys
   std::string first_unusable{};
 
   [[nodiscard]] Rank rank() const { return {kafka, unusable_rules, unreadable.size()}; }
@@ -81,8 +76,9 @@ inline Shortfall other_cluster() {
 }
 
 // This compares each kind by itself. So a relay that lacks other topics than the peer falls short, although it has the same rank.
+// A peer that has not shown its rank yet is taken to lack nothing.
 inline Shortfall shortfall_of(const Fitness& own, const Peer& peer) {
-  if (own.kafka == Kafka::away && (peer.is_ranked ? peer.rank.kafka == Kafka::reached : !own.has_ever_reached_kafka))
+  if (own.kafka == Kafka::away && peer.rank.kafka == Kafka::reached)
     return {Code::lacks_kafka,
             "this relay does not reach Kafka, and leaves the source to another one: see outbox.workers"};
   if (own.unusable_rules > peer.rank.unusable_rules)
@@ -91,10 +87,10 @@ inline Shortfall shortfall_of(const Fitness& own, const Peer& peer) {
             "the other relay. It cannot use the " +
                 own.first_unusable};
   for (const auto& [key, topic] : own.unreadable)
-    if (peer.is_ranked ? !peer.unreadable.contains(key) : topic.is_read)
+    if (!peer.unreadable.contains(key))
       return {
           Code::lacks_topics,
-          "another relay may read topic \"" + topic.name +
+          "another relay may read topic \"" + topic +
               "\" for this source, and this one may not: add it to OUTBOX_READ_TOPICS or outbox.allow_reading(). To "
               "take it away on purpose, unsubscribe or stop the other relay"};
   return own.kafka == Kafka::other_cluster ? other_cluster() : Shortfall{};

@@ -1,5 +1,7 @@
 #include "managed/relay/greeting.hpp"
 
+#include "version.hpp"
+
 namespace outbox::relay {
 
 namespace {
@@ -10,11 +12,19 @@ namespace {
                 "outbox.add_source() the direct address of the database, or that of a pooler in session mode");
 }
 
+[[noreturn]] void refuse_older_script(const std::string& version) {
+  throw Trouble(Code::older_source,
+                "the script of the source" + (version.empty() ? "" : ", version " + version + ",") +
+                    " is older than this relay: run outbox-events.sql of version " + sql_version +
+                    " there, or outbox-source.sql if it has that. The relay then goes on by itself");
+}
+
 }  // namespace
 
 void Greeting::step(Link& link) {
   if (const Answer answer = link.step()) {
     const Greeted greeted = read_greeted(answer);
+    if (greeted.version && is_older(*greeted.version)) refuse_older_script(*greeted.version);
     if (stage_ != Stage::first && greeted.pid != found_.pid) refuse_pooler();
     found_ = greeted;
     if (stage_ == Stage::again) second_.emplace(sockets_, options_, timeout_);

@@ -1,5 +1,6 @@
-// The first requests of a connection: they find out what the script can do, and refuse a pooler in transaction mode before
-// the relay leaves a lock or a timeout in one of its sessions. No server calls. Owner: a session of Source.
+// The first requests of a connection. They refuse a script that is older than this relay, and a pooler in transaction mode,
+// before the relay leaves a lock or a timeout in one of its sessions. So the relay that has the source sees no rival in this one.
+// No server calls. Owner: a session of Source or of InboxLink.
 //
 // A pooler shows by a process id of its own making. In transaction mode it either gives one connection several server sessions, or it
 // hands the session that was used last to the next client. So behind a pooler the relay asks for the session's process id several times,

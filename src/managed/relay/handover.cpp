@@ -13,10 +13,7 @@ namespace outbox::relay {
 using namespace std::chrono_literals;
 using shared::SourceState;
 
-// Only a script that can hand over rewards a relay for asking often.
-Clock::duration Source::take_interval(const Session& session) const {
-  return std::min<Clock::duration>(can_hand_over(session) ? 500ms : 2s, timeout_ / 4);
-}
+Clock::duration Source::take_interval() const { return std::min<Clock::duration>(500ms, timeout_ / 4); }
 
 void Source::take_refusal(Session& session, const Taken& taken) {
   if (!session.is_with_other_relay) {
@@ -26,9 +23,9 @@ void Source::take_refusal(Session& session, const Taken& taken) {
         "an earlier session of this relay still has the source. If that lasts, call pg_terminate_backend(" +
             std::to_string(taken.pid) + ") there");
   }
-  session.ask_at = Clock::now() + take_interval(session);
+  session.ask_at = Clock::now() + take_interval();
   if (const Peer* holder = session.meeting.holder())
-    show_waiting(session, shortfall_beside(session, *holder));
+    show_waiting(session, shortfall_of(session.meeting.own(), *holder));
   else if (session.meeting.is_blind())
     show_waiting(session, {});
 }
@@ -40,8 +37,8 @@ void Source::take_source(Session& session, const Taken& taken) {
   // Only with that name can this relay ask for the topics. If a fitter one shows up then, it gets the source.
   if (session.meeting.note_holder(taken.other_relay.value_or(definition.relay), !taken.other_relay)) return;
   if (taken.other_relay) return take_refusal(session, taken);
-  if (const Clock::duration wait = wait_for_last_relay(taken); wait > 0s) {
-    session.ask_at = now + std::min(take_interval(session), wait);
+  if (!taken.is_handed_over && taken.wait > 0s) {
+    session.ask_at = now + std::min<Clock::duration>(take_interval(), taken.wait);
     if (session.meeting.own().kafka == Kafka::other_cluster) return show_waiting(session, other_cluster());
     return set_state(SourceState::waiting, Code::other_relay, "it takes over when the last relay has stopped sending");
   }
@@ -63,14 +60,6 @@ void Source::begin_fetching(Session& session) {
   shared::begin_lease(entry_, {session.first_id, session.asked_at + timeout_});
 }
 
-// Set-ups for the releases before 0.9 call outbox.add_source() first, and add their rules during the wait. So a new relay
-// that loads no rules keeps that time after a handover, too.
-Clock::duration Source::wait_for_last_relay(const Taken& taken) const {
-  if (!taken.is_handed_over) return taken.wait;
-  if (!rules_.keeper().empty()) return 0s;
-  return std::min<Clock::duration>(taken.wait, added_at_ + timeout_ + 2s - Clock::now());
-}
-
 void Source::begin_leaving() {
   leaving_ = Leaving{};
   if (session_) session_->alerts.save_soon();
@@ -88,7 +77,7 @@ bool Source::give_up_if_settled(Session& session) {
   if (!leaving_->is_quiet || (!is_settled && Clock::now() < leaving_->settles_since + 2s)) return false;
   leaving_->is_over = true;
   shared::end_lease(entry_);
-  if (can_hand_over(session) && leaving_->is_quiet()) send(session, Call::give_up, give_up_request(definition.relay));
+  if (leaving_->is_quiet()) send(session, Call::give_up, give_up_request(definition.relay));
   return true;
 }
 

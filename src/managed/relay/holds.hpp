@@ -1,8 +1,8 @@
 // The topics whose rows above an id the relay leaves at the source, for lack of room (room.hpp) or of a rule (guard.hpp,
 // rules.hpp). Owner: a session of Source. C++ code.
 //
-// A hold begins with the first row that is left, so it says that something waits. The relay skips such rows itself, which
-// works with every script. One of 0.9 or newer is told, and then does not send them (managed/source/hold.sql).
+// A hold begins with the first row that is left, so it says that something waits. The source is told, and then does not
+// send such rows (managed/source/hold.sql). Until then the relay skips them itself.
 #pragma once
 
 #include <functional>

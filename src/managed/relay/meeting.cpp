@@ -19,9 +19,7 @@ constexpr int most_locks = 10'000;
 // session of a relay that is frozen or cut off, or the others would leave the source to it.
 Request session_request(int timeout_ms) {
   return {
-      "SELECT pg_catalog.to_regproc('outbox._list_subscriptions') IS NOT NULL, "
-      "pg_catalog.to_regproc('outbox._note_cluster') IS NOT NULL, "
-      "pg_catalog.has_table_privilege('pg_catalog.pg_locks', 'SELECT') "
+      "SELECT pg_catalog.has_table_privilege('pg_catalog.pg_locks', 'SELECT') "
       "AND pg_catalog.has_table_privilege('pg_catalog.pg_stat_activity', 'SELECT') "
       "FROM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false) AS path, "
       "pg_catalog.set_config('idle_session_timeout', $1, false) AS idle, "
@@ -30,16 +28,9 @@ Request session_request(int timeout_ms) {
 }
 
 // The source lists its subscriptions only for the name of the relay that has it. With that name in the setting, it does not
-// take this session for the one that reads Kafka. A relay before 1.0 does not show what it may read, but what has a lag is read.
-Request topics_request(const std::string& holder, bool asks_for_lags) {
-  return {R"(
-    SELECT topic, CASE WHEN $2 THEN name IN (
-             SELECT textsend(subscription)
-             FROM outbox._inbox_figures(),
-                  jsonb_to_recordset(convert_from(figures, 'UTF8')::jsonb) AS told (subscription text, lag bigint)
-             WHERE lag IS NOT NULL) END
-    FROM outbox._list_subscriptions(set_config('outbox_source.reader', $1, true), 0))",
-          {{holder}, flag(asks_for_lags)}};
+// take this session for the one that reads Kafka.
+Request topics_request(const std::string& holder) {
+  return {"SELECT topic FROM outbox._list_subscriptions(set_config('outbox_source.reader', $1, true), 0)", {{holder}}};
 }
 
 Request cluster_request(const std::string& relay, std::int32_t used) {
@@ -50,7 +41,7 @@ Request cluster_request(const std::string& relay, std::int32_t used) {
 const char* locks_query(bool looks) {
   const auto with = [](const std::string& others) {
     return new std::string(R"(
-      SELECT to_regproc('outbox._list_subscriptions') IS NOT NULL, to_regproc('outbox._note_cluster') IS NOT NULL, others.*
+      SELECT others.*
       FROM (SELECT count(CASE WHEN kind > 0 THEN pg_try_advisory_lock_shared(kind, key)
                               ELSE pg_advisory_unlock_shared(-kind, key) END)
             FROM unnest($1::integer[], $2::integer[]) AS change (kind, key)) AS changed
@@ -100,8 +91,8 @@ void Meeting::note_fetching() {
 
 Meeting::Step Meeting::next_step() const {
   if (!is_set_up_) return Step::session;
-  if (step_ < Step::topics && is_whole_ && has_inboxes_ && !holder_name_.empty()) return Step::topics;
-  if (step_ < Step::cluster && has_notes_ && (is_fetching_ ? noted_cluster_ != memory_.last_cluster : is_whole_))
+  if (step_ < Step::topics && is_whole_ && !holder_name_.empty()) return Step::topics;
+  if (step_ < Step::cluster && (is_fetching_ ? noted_cluster_ != memory_.last_cluster : is_whole_))
     return Step::cluster;
   return Step::locks;
 }
@@ -115,16 +106,12 @@ Request Meeting::request(const Rules& rules) {
   if (step_ == Step::session) return session_request(source_.timeout_ms);
   if (step_ == Step::cluster) return cluster_request(source_.relay, is_fetching_ ? memory_.last_cluster : 0);
   if (step_ == Step::locks) return locks_request();
-  const bool is_beside_older = holder() && !holder()->is_ranked;
-  return topics_request(holder_name_, is_beside_older && (!has_listed_ || !memory_.unreadable.empty()));
+  return topics_request(holder_name_);
 }
 
 bool Meeting::take(const Answer& answer) {
   if (step_ == Step::session) {
-    Fields fields(answer, 0, 3);
-    has_inboxes_ = fields.integer(1) != 0;
-    has_notes_ = fields.integer(1) != 0;
-    is_blind_ = fields.integer(1) == 0;
+    is_blind_ = Fields(answer, 0, 1).integer(1) == 0;
     is_set_up_ = true;
   } else if (step_ == Step::topics) {
     take_topics(answer);
@@ -141,38 +128,33 @@ bool Meeting::take(const Answer& answer) {
   return true;
 }
 
-// Only a script that notes the cluster can say that there is none yet. With an older one, a relay that has not seen the source
-// at work cannot know that its Kafka is the right one.
 void Meeting::rank() {
   const shared::ReachedKafka reached = shared::reached_kafka();
   if (is_fetching_ && reached.is_up) {
     const std::int32_t before = std::exchange(memory_.last_cluster, reached.cluster);
     if (before != 0 && before != reached.cluster) pg::call([this] { warn_of_other_cluster(source_.name.c_str()); });
   }
-  const bool is_known = memory_.last_cluster != 0;
-  if (is_known && reached.cluster != 0 && reached.cluster != memory_.last_cluster)
+  if (memory_.last_cluster != 0 && reached.cluster != 0 && reached.cluster != memory_.last_cluster)
     own_.kafka = Kafka::other_cluster;
   else
-    own_.kafka = reached.is_up && (is_known || has_notes_) ? Kafka::reached : Kafka::away;
+    own_.kafka = reached.is_up ? Kafka::reached : Kafka::away;
   own_.has_ever_reached_kafka = reached.cluster != 0;
   own_.unreadable = memory_.unreadable;
 }
 
 void Meeting::take_topics(const Answer& answer) {
-  std::map<std::string, bool> topics;
+  std::set<std::string> topics;
   for (int row = 0; row < std::min(PQntuples(answer.get()), most_subscriptions); row++) {
-    Fields fields(answer, row, 2);
+    Fields fields(answer, row, 1);
     if (fields.is_null()) return;  // Another relay has taken the source meanwhile.
-    bool& is_read = topics[printable(fields.bytes().value_or("").substr(0, 249))];
-    is_read |= fields.integer(1) != 0;
+    topics.insert(printable(fields.bytes().value_or("").substr(0, 249)));
   }
-  has_listed_ = true;
   memory_.unreadable.clear();
   if (topics.empty()) return;
   const process::Transaction transaction(true);
-  for (const auto& topic : topics)
-    if (!pg::call([&] { return may_read(source_.name.c_str(), topic.first.c_str()); }))
-      memory_.unreadable[shared::key_of(topic.first)] = {topic.first, topic.second};
+  for (const std::string& topic : topics)
+    if (!pg::call([&] { return may_read(source_.name.c_str(), topic.c_str()); }))
+      memory_.unreadable[shared::key_of(topic)] = topic;
   transaction.commit();
 }
 
@@ -205,9 +187,7 @@ Request Meeting::locks_request() {
 void Meeting::take_locks(const Answer& answer) {
   peers_.clear();
   for (int row = 0; row < std::clamp(PQntuples(answer.get()), 1, most_locks); row++) {
-    Fields fields(answer, row, 5);
-    has_inboxes_ = fields.integer(1) != 0;
-    has_notes_ = fields.integer(1) != 0;
+    Fields fields(answer, row, 3);
     if (fields.is_null()) break;
     Peer& peer = peers_[fields.integer(4)];
     const std::int64_t kind = fields.integer(4);

@@ -1,5 +1,5 @@
 // How relays learn of each other. They meet only in the source, where each one shows its fitness (fitness.hpp) as advisory
-// locks. Those end with the session, and work with every script. A *meeting* is up to three requests in a row: for the subscribed
+// locks. Those end with the session. A *meeting* is up to three requests in a row: for the subscribed
 // topics, for the cluster that the source has last used, and to show this relay's locks and read those of the others.
 // Owner: a session of Source. Each call is made outside of a transaction.
 #pragma once
@@ -14,9 +14,9 @@ namespace outbox::relay {
 
 class Meeting {
  public:
-  // State that is kept across reconnects. A free source does not list its topics, and a script before 1.0 notes no cluster.
+  // State that is kept across reconnects. A free source does not list its topics.
   struct Memory {
-    std::map<std::int32_t, Fitness::Topic> unreadable;
+    std::map<std::int32_t, std::string> unreadable;
     std::int32_t last_cluster = 0;  // 0: not known
   };
 
@@ -43,8 +43,8 @@ class Meeting {
   [[nodiscard]] std::map<std::int64_t, Peer> fitter() const;
   // The relay's role may not read pg_locks or pg_stat_activity, and so sees no other relay.
   [[nodiscard]] bool is_blind() const { return is_blind_; }
-  // Whether the script is 1.0 or newer.
-  [[nodiscard]] bool has_notes() const { return has_notes_; }
+  // Whether the session has its search_path and its timeouts.
+  [[nodiscard]] bool is_set_up() const { return is_set_up_; }
 
  private:
   enum class Step : std::uint8_t { none, session, topics, cluster, locks };
@@ -65,10 +65,7 @@ class Meeting {
   bool is_whole_ = true;
 
   bool is_set_up_ = false;
-  bool has_inboxes_ = false;  // These two are of the script.
-  bool has_notes_ = false;
   bool is_blind_ = false;
-  bool has_listed_ = false;
   bool may_show_ = false;  // This relay knows the topics, or cannot ask for them.
   bool has_source_ = false;
   bool is_fetching_ = false;

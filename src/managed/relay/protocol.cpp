@@ -12,6 +12,7 @@ namespace outbox::relay {
 namespace {
 
 constexpr int most_rows = 10'000;
+constexpr std::size_t longest_version = 20;
 constexpr std::size_t chunk_bytes = 4'000'000;
 // More than the largest message of a source. With the rows before it, such a row stays below AnswerLimit::messages.
 constexpr std::size_t largest_row = 72'000'000;
@@ -64,18 +65,26 @@ void add_ids(Request& request, std::span<const Settlement> rows) {
 
 // A proxy that keeps a client on its session once it has changed a setting is as good as a pooler in session mode.
 // The session may still be one that a pooler lends to applications, so its search_path stays and names are qualified.
+// The version is read from the definition of outbox.backlog, because to select it would count all waiting messages.
+// pg_get_viewdef() runs a query with unqualified operators, so the search_path is set for this transaction.
 Request greeting_request() {
-  return {
-      "SELECT pg_catalog.pg_backend_pid(), pg_catalog.to_regproc('outbox._await_window') IS NOT NULL, "
-      "pg_catalog.to_regproc('outbox._give_up') IS NOT NULL, pg_catalog.pg_postmaster_start_time(), "
-      "pg_catalog.current_database() "
-      "FROM pg_catalog.set_config('outbox_source.greeted', 'on', false)",
-      {}};
+  return {R"(
+    SELECT pg_catalog.pg_backend_pid(),
+           CASE WHEN pg_catalog.to_regproc('outbox._take') IS NOT NULL THEN pg_catalog.concat(pg_catalog.substring(
+             pg_catalog.pg_get_viewdef(pg_catalog.to_regclass('outbox.backlog')), $1::pg_catalog.text)) END,
+           pg_catalog.pg_postmaster_start_time(), pg_catalog.current_database()
+    FROM pg_catalog.set_config('outbox_source.greeted', 'on', false) AS greeted,
+         pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true) AS path,
+         pg_catalog.set_config('lock_timeout', '1s', true) AS patience)",
+          {{R"('([0-9.]+)'\S* AS "?version)"}}};
 }
 
 Greeted read_greeted(const Answer& answer) {
-  Fields fields(answer, 0, 5);
-  Greeted greeted{fields.integer(4), fields.integer(1) != 0, fields.integer(1) != 0, std::string(fields.exactly(8))};
+  Fields fields(answer, 0, 4);
+  Greeted greeted;
+  greeted.pid = fields.integer(4);
+  if (const auto version = fields.bytes()) greeted.version = printable(version->substr(0, longest_version));
+  greeted.server = fields.exactly(8);
   greeted.server += fields.word();
   return greeted;
 }
@@ -217,7 +226,7 @@ std::optional<std::pair<Window, Chunk>> read_polled(const Answer& answer, const 
   return std::pair(std::move(window), std::move(chunk));
 }
 
-Request settle_request(const std::string& relay, std::vector<Settlement> rows, bool tells_discards) {
+Request settle_request(const std::string& relay, std::vector<Settlement> rows) {
   const auto order = [](const Settlement& row) { return std::pair(!row.dead_reason.empty(), row.id); };
   std::ranges::sort(rows, {}, order);
   const auto first_dead = std::ranges::find_if(rows, [](const Settlement& row) { return !row.dead_reason.empty(); });
@@ -229,25 +238,18 @@ Request settle_request(const std::string& relay, std::vector<Settlement> rows, b
   for (const Settlement& row : dead) reasons.add_bytes(row.dead_reason);
   request.parameters.push_back(reasons.finish());
   std::erase_if(rows, [](const Settlement& row) { return !row.is_discarded; });
-  if (tells_discards && !rows.empty()) {
+  if (!rows.empty()) {
     request.sql = "SELECT outbox._settle($1, $2, $3, $4, $5, $6) FROM outbox._note_discarded($1, $7)";
     request.parameters.push_back(message_ids_of(rows));
   }
   return request;
 }
 
-// The view reads the whole table, so it is not asked where that is large.
-Request count_request(bool can_watch) {
-  return {can_watch ? "SELECT * FROM outbox._count_waiting()"
-                    : "SELECT waiting, waiting_since, clock_timestamp() FROM outbox.backlog "
-                      "WHERE (SELECT pg_relation_size('outbox._outgoing') < 100000000)",
-          {}};
-}
+Request count_request() { return {"SELECT * FROM outbox._count_waiting()", {}}; }
 
-std::optional<Count> read_count(const Answer& answer) {
-  if (PQntuples(answer.get()) == 0) return std::nullopt;
+Count read_count(const Answer& answer) {
   Fields fields(answer, 0, 3);
-  return Count{fields.integer(8), fields.time(), fields.time()};
+  return {fields.integer(8), fields.time(), fields.time()};
 }
 
 Request captures_request(const std::string& relay, const std::string& digest, std::optional<std::int64_t> after,
@@ -309,13 +311,13 @@ Tidied read_tidied(const Answer& answer) {
   Fields fields(answer, 0, has_version ? 3 : 1);
   Tidied tidied{fields.integer(1) != 0, std::nullopt};
   if (!has_version) return tidied;
-  tidied.version = printable(fields.bytes().value_or("").substr(0, 20));
+  tidied.version = printable(fields.bytes().value_or("").substr(0, longest_version));
   tidied.has_subscriptions = fields.bytes() == "true";
   return tidied;
 }
 
 bool is_newer(const std::string& version) { return strverscmp(version.c_str(), sql_version) > 0; }
 
-bool has_handover(const std::string& version) { return strverscmp(version.c_str(), "0.9") >= 0; }
+bool is_older(const std::string& version) { return strverscmp(version.c_str(), sql_version) < 0; }
 
 }  // namespace outbox::relay

@@ -1,6 +1,5 @@
 // The calls of managed/source/ as requests, and their answers as values. An answer of another shape throws Trouble.
-// Sources are updated late, so a request works with the script of every released version, unless Greeted says what it
-// needs. No server calls.
+// They need the script of this version or a newer one, which greeting.hpp checks. No server calls.
 #pragma once
 
 #include <array>
@@ -17,10 +16,9 @@ namespace outbox::relay {
 using MessageId = std::array<std::uint8_t, 16>;
 
 struct Greeted {
-  std::int64_t pid = 0;        // of the session that has answered
-  bool can_watch = false;      // from 0.4 on: watch.sql, and captured tables
-  bool can_hand_over = false;  // from 0.9 on: successor.sql and hold.sql
-  std::string server;          // tells the running server and the database from any other
+  std::int64_t pid = 0;                // of the session that has answered
+  std::optional<std::string> version;  // of the script; empty if that does not name it, and none without a script
+  std::string server;                  // tells the running server and the database from any other
 };
 Request greeting_request();
 Greeted read_greeted(const Answer& answer);
@@ -79,12 +77,12 @@ struct Chunk {
   std::int64_t next_span = 0;
 };
 Request fetch_request(const std::string& relay, const Window& window, bool with_dead);
-// The source limits an answer by the column `size` of its rows, which can be far too small: the script of 0.3 does not count every
-// header's name, and the owner can write any row. This request limits the answer by its real bytes, at some cost to the source.
+// The source limits an answer by the column `size` of its rows, which can be far too small, since the owner can write any
+// row. This request limits the answer by its real bytes, at some cost to the source.
 Request measured_fetch_request(const std::string& relay, const Window& window, bool with_dead);
 Chunk read_chunk(const Answer& answer, const Window& window);
 
-// A small window together with its rows, from 0.9 on. None if it has to be opened and fetched instead.
+// A small window together with its rows. None if it has to be opened and fetched instead.
 Request poll_request(const std::string& relay, const std::string& seen);
 std::optional<std::pair<Window, Chunk>> read_polled(const Answer& answer, const std::string& seen);
 
@@ -95,8 +93,7 @@ struct Settlement {
   std::string dead_reason;  // empty: to be deleted
   bool is_discarded = false;
 };
-// `tells_discards` needs the script of 0.9.
-Request settle_request(const std::string& relay, std::vector<Settlement> rows, bool tells_discards);
+Request settle_request(const std::string& relay, std::vector<Settlement> rows);
 
 // The messages that wait at the source. Both times are TimestampTz, by the source's clock.
 struct Count {
@@ -104,9 +101,8 @@ struct Count {
   std::int64_t since = 0;  // 0: none waits
   std::int64_t counted_at = 0;
 };
-Request count_request(bool can_watch);
-// None if the source is too large to be counted.
-std::optional<Count> read_count(const Answer& answer);
+Request count_request();
+Count read_count(const Answer& answer);
 
 // See table/source/capture/relay.sql. The texts are JSON in UTF-8.
 struct CapturedTables {
@@ -147,9 +143,8 @@ struct Tidied {
   bool has_subscriptions = false;      // This comes with the version.
 };
 Tidied read_tidied(const Answer& answer);
-// Whether a version of the script, such as "0.10", is newer than this library.
+// Compare a version of the script, such as "1.10", with that of this library.
 bool is_newer(const std::string& version);
-// As Greeted::can_hand_over, for a version of the script.
-bool has_handover(const std::string& version);
+bool is_older(const std::string& version);
 
 }  // namespace outbox::relay

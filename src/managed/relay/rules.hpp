@@ -15,8 +15,6 @@ class Rules {
   // In a transaction, whenever a rule may have changed.
   void reload();
 
-  // False with the SQL of an earlier version.
-  [[nodiscard]] bool exist() const { return !version_.empty(); }
   [[nodiscard]] const std::string& version() const { return version_; }
   [[nodiscard]] const std::string& keeper() const { return keeper_; }  // empty: the rules are not saved
   // Schemas and formats apply when a message is fetched, so no source is fetched from before the rules are loaded.

@@ -65,7 +65,7 @@ AS $$
   SELECT 'pause', '', to_jsonb(pause) - 'paused' FROM outbox._pause AS pause  -- of the database
   UNION ALL
   SELECT 'alert rule', code, to_jsonb(rule) - 'code' FROM outbox._alert_rule AS rule
-  WHERE code <> 'spare_unfit'  -- A relay of 0.9 drops the source for a code that it does not know.
+  WHERE code <> 'spare_unfit'  -- A relay of 1.0 would remove it from the saved rules, and so reset it on all relays.
   UNION ALL
   SELECT 'watched group', (topic || ' ' || name) COLLATE "default", '{}' FROM outbox._watched_group
 $$;
@@ -196,8 +196,8 @@ BEGIN
   ELSIF EXISTS (TABLE outbox._source) THEN
     RAISE WARNING USING
       MESSAGE = 'this pause does not stop another relay',
-      DETAIL = 'A relay before 0.9 that takes over a source publishes all that waits there. A newer one leaves the '
-               'paused topics there, if it is the next one and they were fetched before.',
+      DETAIL = 'A relay that takes over a source leaves the paused topics there only if it is the next one, and if '
+               'they were fetched before.',
       HINT = 'If a source was added to a second relay, make the same call there, or see outbox.keep_rules_in().';
   END IF;
 END

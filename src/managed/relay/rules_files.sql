@@ -8,7 +8,7 @@
 --   displaced   what an operator had set before the files named that option; it returns when they no longer do
 --   is_left     the files no longer have the rule, which stays until somebody resets it
 --
--- A relay of 0.9 ignores the note, and saves revisions without it. A newer one that still has it saves it again.
+-- A revision may lack the note. A relay that still has it then saves it again.
 -- Without a note, an option that the files do not name may be an operator's, so it stays.
 
 -- A pause in a file holds at each start, and nothing in a file ends one.

@@ -68,7 +68,7 @@ void Source::work(Session& session) {
     transaction.commit();
   }
   if (!leaving_) session.address.step(session.greeting.found().server);
-  if (limits_.bytes > 0 && session.scanned_at && rules_.exist() && !leaving_)
+  if (limits_.bytes > 0 && session.scanned_at && !leaving_)
     session.settled_letters.forget_if_due(definition.name, session.outstanding);
   if (session.link.is_idle()) ask(session);
   if (answer) show();
@@ -109,7 +109,7 @@ void Source::ask(Session& session) {
   const std::string& relay = definition.relay;
   const bool fetches = session.ask_at <= now && may_fetch(session);
   if (count_at_ <= now && !session.meeting.holder_name().empty() && !leaving_) {
-    send(session, Call::count, count_request(can_watch(session)));
+    send(session, Call::count, count_request());
   } else if (session.first_id == 0) {
     if (session.ask_at <= now) ask_for_source(session);
   } else if (session.outstanding.settled() > (gathers_settled(session, fetches) ? 8000 : 0)) {
@@ -122,7 +122,7 @@ void Source::ask(Session& session) {
     return;
   } else if (session.yielding && !leaving_) {
     yield_if_settled(session);
-  } else if (can_watch(session) && captures_.is_due() && !leaving_) {
+  } else if (captures_.is_due() && !leaving_) {
     send(session, Call::captures, captures_.request(relay));
   } else if (fetches) {
     fetch(session);
@@ -132,10 +132,6 @@ void Source::ask(Session& session) {
 // True if nothing else may be asked now.
 bool Source::ask_for_rules(Session& session) {
   if (!keeps_rules()) return false;
-  if (!can_hand_over(session))
-    throw Trouble(Code::awaits_rules,
-                  "the rules of this relay are kept there, and its script is missing or older than 0.9: run the "
-                  "script of this version in that database");
   if (rules_.next() > Clock::now()) {
     session.ask_at = rules_.allow_fetching() ? session.ask_at : rules_.next();
     return !rules_.allow_fetching() && session.first_id == 0;
@@ -167,12 +163,10 @@ void Source::ask_for_source(Session& session) {
 
 // Sends what the guard or the holds have for the source. The guard's first request comes before the first fetch.
 bool Source::tell_source(Session& session) {
-  if (!can_hand_over(session)) return false;
   if (session.holds.is_untold()) {
     send(session, Call::hold, session.holds.request(definition.relay));
-  } else if (rules_.exist()) {
-    const std::optional<Request> request = session.guard.request(rules_.version(), has_noted_withdrawals());
-    if (request) send(session, Call::guard, *request);
+  } else if (const std::optional<Request> request = session.guard.request(rules_.version(), has_noted_withdrawals())) {
+    send(session, Call::guard, *request);
   }
   return !session.link.is_idle();
 }
@@ -192,8 +186,7 @@ void Source::settle_under_lease(Session& session) {
   if (!shared::lease_of(definition.name.c_str()))
     throw Trouble(Code::source_unreachable, "the source did not answer within outbox.source_timeout");
   session.settled_at = Clock::now();
-  send(session, Call::settle,
-       settle_request(definition.relay, session.outstanding.take_settled(), can_hand_over(session)));
+  send(session, Call::settle, settle_request(definition.relay, session.outstanding.take_settled()));
 }
 
 void Source::send(Session& session, Call call, const Request& request) {

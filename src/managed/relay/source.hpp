@@ -101,7 +101,7 @@ class Source {
     std::map<std::int64_t, Clock::time_point> fitter_since;  // by the process ids of their sessions
     std::optional<Yielding> yielding;
     std::int64_t first_id = 0;  // of the lease; 0: the source is not taken yet
-    std::string version;        // of the source's script; empty: 0.3, or not asked for yet
+    std::string version;        // of the source's script; it may be updated while the connection lasts
     Window window;
     bool is_rescan = false;
     bool is_release = false;                      // the present or the next window brings rows that were held
@@ -143,14 +143,7 @@ class Source {
   void back_off(Code code, const std::string& reason, shared::SourceState state = shared::SourceState::backing_off);
   [[nodiscard]] bool keeps_rules() const { return rules_.keeper() == definition.name; }
   [[nodiscard]] bool awaits_rules() const { return !keeps_rules() && !rules_.allow_fetching(); }
-  [[nodiscard]] bool saves_alerts(const Session& session) const { return keeps_rules() && session.meeting.has_notes(); }
-  // A script may be updated while the connection lasts.
-  [[nodiscard]] static bool can_watch(const Session& session) {
-    return session.greeting.found().can_watch || !session.version.empty();
-  }
-  [[nodiscard]] static bool can_hand_over(const Session& session) {
-    return session.greeting.found().can_hand_over || has_handover(session.version);
-  }
+  [[nodiscard]] bool saves_alerts(const Session& session) const { return keeps_rules() && session.meeting.is_set_up(); }
 
   // windows.cpp
   [[nodiscard]] bool may_fetch(const Session& session) const;
@@ -169,20 +162,18 @@ class Source {
   void take_source(Session& session, const Taken& taken);
   void begin_fetching(Session& session);
   void take_refusal(Session& session, const Taken& taken);
-  [[nodiscard]] Clock::duration take_interval(const Session& session) const;
-  [[nodiscard]] Clock::duration wait_for_last_relay(const Taken& taken) const;
+  [[nodiscard]] Clock::duration take_interval() const;
   bool give_up_if_settled(Session& session);
 
   // yield.cpp
   void take_meeting(Session& session);
   [[nodiscard]] std::optional<Shortfall> reason_to_leave_free(const Session& session) const;
-  [[nodiscard]] Shortfall shortfall_beside(const Session& session, const Peer& holder) const;
   void show_waiting(const Session& session, const Shortfall& shortfall);
   void watch_fitter(Session& session);
   void yield_if_settled(Session& session);
 
   // status.cpp
-  void take_count(const Session& session, const std::optional<Count>& count);
+  void take_count(const Session& session, const Count& count);
   void delay_count(const Session& session, bool was_refused);
   void note_subscriptions(bool has_any);
   void set_running(const Session& session);

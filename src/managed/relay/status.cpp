@@ -14,18 +14,18 @@ using shared::SourceState;
 
 // Messages are stalled if two counts have the same oldest one, and the later count is no smaller: many messages may have one time. If
 // this relay has fetched the oldest one, then it waits for Kafka or an operator, and other alerts say so.
-void Source::take_count(const Session& session, const std::optional<Count>& count) {
+void Source::take_count(const Session& session, const Count& count) {
   delay_count(session, false);
-  if (!count || !IS_VALID_TIMESTAMP(count->counted_at)) return;
+  if (!IS_VALID_TIMESTAMP(count.counted_at)) return;
   const TimestampTz now = GetCurrentTimestamp();
   const std::int64_t fetched = oldest_fetched(session);
-  const bool is_fetched = fetched != 0 && IS_VALID_TIMESTAMP(fetched) && fetched - USECS_PER_SEC <= count->since;
+  const bool is_fetched = fetched != 0 && IS_VALID_TIMESTAMP(fetched) && fetched - USECS_PER_SEC <= count.since;
   const bool stalls =
-      count->waiting > 0 && !is_fetched && count->since == stalled_.since && count->waiting >= stalled_.waiting;
-  if (!stalls) stalled_ = {count->waiting, count->since, now};
+      count.waiting > 0 && !is_fetched && count.since == stalled_.since && count.waiting >= stalled_.waiting;
+  if (!stalls) stalled_ = {count.waiting, count.since, now};
   const TimestampTz since =
-      count->waiting > 0 && IS_VALID_TIMESTAMP(count->since) ? count->since + (now - count->counted_at) : 0;
-  status_.backlog = {count->waiting, since, stalls ? stalled_.counted_at : 0,
+      count.waiting > 0 && IS_VALID_TIMESTAMP(count.since) ? count.since + (now - count.counted_at) : 0;
+  status_.backlog = {count.waiting, since, stalls ? stalled_.counted_at : 0,
                      TimestampTzPlusMilliseconds(now, (count_at_ - Clock::now() + timeout_) / 1ms)};
 }
 

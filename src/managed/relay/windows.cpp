@@ -21,7 +21,7 @@ void Source::fetch(Session& session) {
   } else if (session.window.is_open()) {
     session.awaited.reset();
     const auto request = measures_ ? measured_fetch_request : fetch_request;
-    send(session, Call::fetch, request(definition.relay, session.window, !session.is_rescan || session.is_release));
+    send(session, Call::fetch, request(definition.relay, session.window, !session.is_rescan));
   } else {
     session.is_release |= session.holds.release([&](std::string_view topic) {
       if (session.guard.lacks_rule_for(topic) || rules_.is_awaited_by(topic)) return Lack::rule;
@@ -32,12 +32,11 @@ void Source::fetch(Session& session) {
 }
 
 // Rows that are loaded from a dump have xids that no window has. So all rows are looked at again now and then, while they
-// are few. Such a rescan also releases the held rows of a script before 0.9, which knows of no holds.
+// are few.
 void Source::ask_for_window(Session& session) {
   const auto now = Clock::now();
   const bool are_few = session.outstanding.pending() < 1000 && session.holds.empty();
-  session.is_rescan = !session.window.end.empty() &&
-                      (session.is_release ? !can_hand_over(session) : session.rescan_at <= now && are_few);
+  session.is_rescan = !session.window.end.empty() && !session.is_release && session.rescan_at <= now && are_few;
   if (session.is_rescan) session.window.end.clear();
   if (session.is_release) session.before_release = session.outstanding.source_ids();
   if (may_poll(session)) return send(session, Call::poll, poll_request(definition.relay, session.window.end));
@@ -46,7 +45,7 @@ void Source::ask_for_window(Session& session) {
   Clock::duration wait = std::min<Clock::duration>(timeout_ / 3, keeps_rules() ? 1s : 4s);
   if (session.outstanding.pending() > 0) wait = std::min(wait, now - session.fetched_at);
   const Clock::duration step = poll_interval(session);
-  if (can_watch(session) && !session.window.end.empty() && wait > step)
+  if (!session.window.end.empty() && wait > step)
     send(session, Call::await, await_request(definition.relay, session.window.end, wait, step));
   else
     send(session, Call::window, window_request(definition.relay, session.window.end));
@@ -60,7 +59,7 @@ Clock::duration Source::poll_interval(const Session& session) {
 // Messages come, and the next window is likely to be a small one.
 bool Source::may_poll(const Session& session) const {
   const auto now = Clock::now();
-  return can_hand_over(session) && !session.window.end.empty() && !session.is_release && session.poll_from <= now &&
+  return !session.window.end.empty() && !session.is_release && session.poll_from <= now &&
          now < session.fetched_at + 100ms;
 }
 
@@ -95,11 +94,11 @@ void Source::take_window(Session& session, Window window) {
 void Source::take_chunk(Session& session, Chunk chunk) {
   // In both cases the rows are fetched again.
   if (keeps_rules() && rules_.next() <= Clock::now()) return;
-  if (can_watch(session) && captures_.must_ask_before(chunk.rows)) {
+  if (captures_.must_ask_before(chunk.rows)) {
     session.ask_at = captures_.rested_at();
     return;
   }
-  if (can_hand_over(session)) session.guard.note_topics(chunk.rows);
+  session.guard.note_topics(chunk.rows);
   session.outstanding.before_fetching(limits_);
   const auto asked_at = session.asked_at;
   const std::int64_t before = std::exchange(session.window.after_id, chunk.reached_id);

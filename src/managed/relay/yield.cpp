@@ -33,12 +33,12 @@ void Source::take_meeting(Session& session) {
   if (!shortfall) return;
   if (session.locked_at) throw StoodBack(*shortfall);
   // Kafka usually answers a relay some milliseconds after its start.
-  session.ask_at = now + std::clamp<Clock::duration>(now - *session.free_since, 10ms, take_interval(session));
+  session.ask_at = now + std::clamp<Clock::duration>(now - *session.free_since, 10ms, take_interval());
   show_waiting(session, *shortfall);
 }
 
-// A relay before 1.0 shows no rank, and a fitter one may not be connected yet. So a relay that has never reached the source's
-// Kafka, or has stood back before, lets a free source wait for them.
+// A fitter relay may not be connected yet. So one that has never reached the source's Kafka, or has stood back before, lets a
+// free source wait for it.
 std::optional<Shortfall> Source::reason_to_leave_free(const Session& session) const {
   const Fitness& own = session.meeting.own();
   if (const auto fitter = session.meeting.fitter(); !fitter.empty()) return shortfall_of(own, fitter.begin()->second);
@@ -47,14 +47,6 @@ std::optional<Shortfall> Source::reason_to_leave_free(const Session& session) co
   if (last_shortfall_.code != Code::other_relay && !own.has_top_rank()) return last_shortfall_;
   if (own.has_ever_reached_kafka) return std::nullopt;
   return Shortfall{Code::starting, "it waits some seconds for Kafka, or for a relay that reaches it"};
-}
-
-// After a restart of the source, its holder needs a moment to show what it reads.
-Shortfall Source::shortfall_beside(const Session& session, const Peer& holder) const {
-  const Fitness& own = session.meeting.own();
-  const bool is_too_early = !holder.is_ranked && Clock::now() < session.began + for_others_to_connect;
-  if (is_too_early && last_shortfall_.code == Code::lacks_topics && !own.unreadable.empty()) return last_shortfall_;
-  return shortfall_of(own, holder);
 }
 
 // A relay that shows itself as waiting is ready. So it does not before it has compared itself, or while Kafka may yet answer.

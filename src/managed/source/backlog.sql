@@ -1,4 +1,4 @@
--- outbox.backlog. The script of 0.3 checks no version, but fails here over a newer source, since it cannot take the column `version` away.
+-- outbox.backlog. Its column `version` stays a plain constant, which a relay reads from the view's definition.
 
 -- Producers may read these codes, so they name no subscription.
 CREATE VIEW outbox._relay_trouble (place, code) AS

@@ -102,7 +102,7 @@ BEGIN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('this database has version %s of the script', array_to_string(installed, '.')),
       DETAIL = 'This script has the older version @VERSION@, and its functions may not fit the tables.',
-      HINT = 'Keep the newer version, and take either script from that. An older relay can fetch from it.';
+      HINT = 'Keep the newer version, and take either script from that.';
   ELSIF has_whole_script AND '@SCRIPT@' = 'outbox-events.sql' THEN
     -- The functions for tables would stay as they are, and no longer fit the others.
     RAISE object_not_in_prerequisite_state USING

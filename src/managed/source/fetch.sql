@@ -1,5 +1,5 @@
 -- The functions that a relay calls (src/managed/relay/protocol.hpp). Each call is a transaction of its own, and short.
--- Relays of every released version call them, so their arguments and results never change.
+-- A script is updated before its relay, so it also serves the calls of the last release.
 --
 -- The relay reads by windows, as the worker of the extension does: the rows whose transaction is finished in one snapshot and was not in
 -- the one before, in the order of their ids. Its position only spares this database the dead rows. The first window of a connection has
@@ -29,6 +29,22 @@ BEGIN
 END
 $$;
 
+-- An older relay would make dead letters of messages with headers that it does not know.
+CREATE FUNCTION outbox._require_supported_relay() RETURNS void
+LANGUAGE plpgsql STABLE
+AS $$
+DECLARE
+  version constant text := coalesce(current_setting('outbox_source.relay_version', true), '');
+BEGIN
+  IF string_to_array(version, '.')::integer[] < '{1,0}' THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'this relay is too old for version @VERSION@ of the script',
+      DETAIL = 'The script needs a relay of 1.0 or later, and the messages wait until one has come.',
+      HINT = 'Update the relay to version @VERSION@.';
+  END IF;
+END
+$$;
+
 -- A session's advisory lock keeps other relays away. One that has lost it may still be sending, for the timeout that it has named and
 -- the moment that it needs to stop, so the next one waits that long. `holder` is NULL if the caller has the source.
 CREATE OR REPLACE FUNCTION outbox._take(relay text, timeout_ms integer, OUT holder text, OUT pid integer, OUT wait_ms integer)
@@ -36,6 +52,11 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._require_role('relay'), outbox._require_read_write('outbox._take()');
+  -- A relay sets its version in the statement that makes this call, so the first call may not see it yet.
+  IF current_setting('outbox_source.relay_version', true) <> ''
+     OR current_setting('outbox_source.relay', true) = relay THEN
+    PERFORM outbox._require_supported_relay();
+  END IF;
   IF current_setting('transaction_isolation') = 'serializable' THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = 'the relay''s transactions are serializable', DETAIL = 'They would make those of the application fail.',
@@ -45,8 +66,6 @@ BEGIN
     PERFORM outbox._tell_of_rules();
   END IF;
   IF current_setting('outbox_source.relay', true) IS DISTINCT FROM relay THEN
-    -- _await_window() cannot have a search_path of its own, and relays before 0.7 do not set that of their session.
-    PERFORM set_config('search_path', 'pg_catalog, pg_temp', false);
     IF NOT pg_try_advisory_lock(1869968482, 1) THEN
       holder := coalesce((SELECT r.relay FROM outbox._relay r), 'unknown');
       pid := (SELECT min(l.pid) FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
@@ -65,7 +84,7 @@ BEGIN
     ON CONFLICT (one_row) DO UPDATE
     SET relay = $1, timeout = excluded.timeout,
         send_after = greatest(r.send_after, CASE WHEN r.relay <> $1 THEN clock_timestamp() + r.timeout + interval '2 s' END);
-    -- No result has room for this. Relays before 0.9 wait as they did.
+    -- No result has room for this.
     PERFORM set_config('outbox_source.is_handed_over', outbox._take_handover(relay)::text, false);
   END IF;
   wait_ms := (SELECT greatest(ceil(extract(epoch FROM r.send_after - clock_timestamp()) * 1000), 0) FROM outbox._relay r);
@@ -87,6 +106,7 @@ BEGIN
   ELSIF current_setting('outbox_source.rules_seen', true) <> '' THEN
     PERFORM outbox._tell_of_rules();
   END IF;
+  PERFORM outbox._require_supported_relay();
   RETURN set_config('synchronous_commit', 'local', true);
 END
 $$;
@@ -148,16 +168,12 @@ DECLARE
   released_above constant jsonb := nullif(current_setting('outbox_source.released_above', true), '');
   -- Held rows are read in vain, and cost more than dead ones.
   step constant bigint := CASE WHEN held_above IS NULL THEN 200000 ELSE 20000 END;
-  -- A relay from before 0.5 does not name its version, and would make dead letters of messages with these headers.
-  new_headers text[] := CASE WHEN coalesce(current_setting('outbox_source.relay_version', true), '') = ''
-                             THEN '{outbox-origin, outbox-json-nulls}'::text[] END;
 BEGIN
   -- A small window is found by its xids, since a transaction that commits late has ids far behind the others.
   IF few THEN
     PERFORM set_config('enable_bitmapscan', 'on', true), set_config('enable_indexscan', 'off', true);
     RETURN QUERY
-    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload,
-           textsend((CASE WHEN w.headers ?| new_headers THEN w.headers - new_headers ELSE w.headers END)::text),
+    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload, textsend(w.headers::text),
            textsend(w.dead_reason)
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM outbox._outgoing m
@@ -169,8 +185,7 @@ BEGIN
   END IF;
   WHILE NOT few AND NOT FOUND AND after_id < last_id AND clock_timestamp() < statement_timestamp() + interval '200 ms' LOOP
     RETURN QUERY
-    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload,
-           textsend((CASE WHEN w.headers ?| new_headers THEN w.headers - new_headers ELSE w.headers END)::text),
+    SELECT w.id, w.message_id, w.enqueued_at, w.is_text, textsend(w.topic), w.key, w.payload, textsend(w.headers::text),
            textsend(w.dead_reason)
     FROM (SELECT m.*, sum(m.size) OVER (ORDER BY m.id ROWS UNBOUNDED PRECEDING) - m.size AS bytes_before
           FROM (SELECT * FROM outbox._outgoing o
@@ -242,7 +257,7 @@ BEGIN
   PERFORM outbox._tidy_tables(is_thorough => old_keys);
   IF old_keys THEN
     PERFORM outbox._forget_old_keys(5000);
-    -- The relay reads the version from a setting, since that query also works where the script of 0.3 has set none.
+    -- No result has room for these two.
     PERFORM set_config('outbox_source.version', '@VERSION@', true);
     PERFORM set_config('outbox_source.has_subscriptions',
                        (EXISTS (TABLE outbox._subscription) OR EXISTS (TABLE outbox._expected_ack))::text, true);

@@ -11,13 +11,6 @@ CREATE OR REPLACE FUNCTION outbox._held_above() RETURNS jsonb
 LANGUAGE plpgsql STABLE
 AS $$
 BEGIN
-  -- The scripts before 0.9 have kept withheld topics in these settings.
-  IF concat(current_setting('outbox_source.withheld', true), current_setting('outbox_source.released', true)) <> '' THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'outbox-source.sql was updated while topics were withheld',
-      DETAIL = 'This session does not know them any more.',
-      HINT = 'The relay connects again.';
-  END IF;
   RETURN nullif(current_setting('outbox_source.held_above', true), '');
 END
 $$;
@@ -57,8 +50,7 @@ BEGIN
 END
 $$;
 
--- Relays call this function from 0.9 on, so its arguments and result never change. `above` replaces all holds of the
--- relay. A new one applies to the next fetch, and a release to the next window.
+-- `above` replaces all holds of the relay. A new one applies to the next fetch, and a release to the next window.
 CREATE OR REPLACE FUNCTION outbox._hold_topics(relay text, above jsonb) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s'
 AS $$

@@ -2,7 +2,7 @@
 -- what outbox._open_window() and outbox._fetch() would, with one round trip and one scan.
 --
 -- The rows come in any order. A further row that has a `window_end` says that they are the whole window.
--- Without it, the relay drops them and opens the window. Relays call this from 0.9 on, so it never changes.
+-- Without it, the relay drops them and opens the window.
 CREATE FUNCTION outbox._poll(relay text, seen pg_snapshot)
 RETURNS TABLE (window_end text, moment timestamptz, id bigint, message_id uuid, enqueued_at timestamptz,
                is_text boolean, topic bytea, key bytea, payload bytea, headers bytea, dead_reason bytea)

@@ -1,5 +1,4 @@
 -- What relays keep here to choose the one that works, and to end each other's alerts (src/managed/relay/meeting.hpp).
--- Relays call these functions from 1.0 on, so their arguments and results never change.
 
 IF installed IS NULL THEN
   CREATE TABLE outbox._last_cluster (

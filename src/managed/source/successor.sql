@@ -1,5 +1,4 @@
 -- What a relay leaves here for the next one: its rules, what its topics need, and word that it has stopped sending.
--- Relays call the functions with the owner's rights from 0.9 on, so their arguments and results never change.
 
 IF installed IS NULL THEN
   CREATE TABLE outbox._saved_rules (
@@ -78,7 +77,6 @@ DECLARE
   mode text := outbox._begin_call(relay);
 BEGIN
   IF changes IS NULL THEN
-    PERFORM pg_try_advisory_lock_shared(1869968482, 3);  -- See outbox._relay_sessions.
     RETURN (SELECT coalesce(json_agg(guarded), '[]') FROM outbox._guarded_topic AS guarded);
   END IF;
   INSERT INTO outbox._guarded_topic

@@ -1,12 +1,11 @@
--- How a relay watches a source: it waits here for the next message, and it counts those that have not left. Relays call these
--- routines from 0.4 on, so their arguments and results never change.
+-- How a relay watches a source: it waits here for the next message, and it counts those that have not left.
 
 -- Opens windows until one has rows or `wait_ms` are over, and returns the last one, as _open_window() would. So the polling of an idle
 -- source does not cross the network, and writers pay nothing for it, as they would for NOTIFY. The earlier windows were empty, so the
 -- last one has the same rows as one that begins at `seen`.
 --
 -- The procedure commits around each sleep, so it keeps no lock and no old snapshot. A procedure that commits cannot have the owner's
--- rights or settings of its own. It relies on the search_path that _take() has set for the session.
+-- rights or settings of its own. It relies on the search_path that the relay has set for its session.
 CREATE OR REPLACE PROCEDURE outbox._await_window(relay text, seen pg_snapshot, wait_ms integer, step_ms integer, OUT window_end text,
                                                  OUT after_id bigint, OUT last_id bigint, OUT few boolean, OUT moment timestamptz)
 LANGUAGE plpgsql

@@ -1,5 +1,5 @@
 -- An answer as a record of Kafka, and how far outbox.acks has read them. The key of a failure is "failed:" and the
--- message id. Up to 0.7, a sender takes each record with the id as its key for a success, and ignores all others.
+-- message id.
 
 -- An outcome has its result as text, in which jsonb writes 1e100000 out in full. Some thousands of those would fail the
 -- whole batch of answers, each time after taking a gigabyte of memory.

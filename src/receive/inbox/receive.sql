@@ -54,7 +54,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._require_programs IS 'an error if a subscription has a function';
 
--- Workers mostly have the role that has subscribed. A try of 0.8 that is under way during the update calls this, too.
+-- Workers mostly have the role that has subscribed.
 CREATE FUNCTION outbox._subscription_to_receive(name text, caller text, OUT its outbox._subscription)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$

@@ -19,7 +19,6 @@ ALTER TABLE outbox._source_capture ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS
 COMMENT ON TRIGGER announce ON outbox._source_capture IS 'tells the worker that a topic may have to be created';
 COMMENT ON TRIGGER ignore_replicated ON outbox._source_capture IS 'leaves out what a subscription brings from another server';
 
--- A source of 0.4 knows of no differences but `lost`, and ignores the others.
 CREATE FUNCTION outbox._topic_news(source text) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$

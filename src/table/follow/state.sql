@@ -37,8 +37,7 @@ SELECT original.relation AS source, original.description
 FROM outbox._all_originals AS original
 WHERE EXISTS (SELECT FROM outbox._followed_schema JOIN outbox._captured_schema USING (schema)
               WHERE topic = original.followed AND NOT is_copy AND NOT rewrite_topics)
-  AND NOT EXISTS (SELECT FROM outbox._left_out_table WHERE relation = original.relation)
-  AND NOT EXISTS (TABLE outbox._old_relay);
+  AND NOT EXISTS (SELECT FROM outbox._left_out_table WHERE relation = original.relation);
 COMMENT ON VIEW outbox._unrewritten_tables IS 'the tables whose older records are read through their description';
 
 CREATE VIEW outbox._all_copies AS

@@ -73,9 +73,9 @@ BEGIN
 END
 $$;
 
--- Relays call this function from 0.4 on, so its arguments and results never change. `tables` is NULL if its digest is
--- `known`, which spares an idle source the traffic. A database without tables may have had some before a restore. Its
--- empty report makes the relay forget the schemas that it followed then.
+-- A relay calls this function. `tables` is NULL if its digest is `known`, which spares an idle source the traffic. A
+-- database without tables may have had some before a restore. Its empty report makes the relay forget the schemas that
+-- it followed then.
 CREATE FUNCTION outbox._captured_tables(relay text, known text, after bigint, news jsonb, OUT digest text,
                                         OUT tables text, OUT reached bigint, OUT problems text)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off

@@ -3,9 +3,7 @@
 import pathlib
 import subprocess
 
-import pytest
-
-from . import cache, released
+from . import released
 from .cluster import pg_config
 from .waiting import wait_until
 
@@ -25,19 +23,13 @@ def source_script():
     return installed_script("outbox-source.sql")
 
 
-def released_script(version):
-    """outbox-source.sql as it was released. The test is skipped where the history lacks it."""
-    commit = released.COMMITS[version]
-    git = ["git", "-c", "safe.directory=*", "-C", pathlib.Path(__file__).resolve().parents[3]]
-    try:
-        cache.run(*git, "cat-file", "-e", commit + "^{commit}")
-    except cache.Unavailable:
-        pytest.skip(f"the commit of version {version} is not in the history of this checkout")
-    with cache.scratch() as work:
-        cache.run(*git, "archive", "-o", work / "source.tar", commit)
-        cache.run("tar", "-xf", work / "source.tar", "-C", work)
-        cache.run("make", "-s", "-C", work, "BUILD=build", "source-sql")
-        return (work / "build/outbox-source.sql").read_text()
+def released_script(version, name="outbox-source.sql"):
+    return (released.scripts(version) / name).read_text()
+
+
+def taking(relay):
+    """The statement by which a relay of this name takes a source. It returns the name of another one that has it."""
+    return f"SELECT holder FROM outbox._take('{relay}', 600000), set_config('outbox_source.relay_version', '{released.LAST}', false)"
 
 
 class Source:

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 from harness import Cluster, free_port, install_outbox, size, wait_until
 from harness.load import Load, check
-from harness.source import WITHOUT_LIBRARY, Source, released_script, wait_source
+from harness.source import WITHOUT_LIBRARY, Source, wait_source
 
 ENQUEUE_MANY = "SELECT count(outbox.enqueue(%s, n, n %% 10)) FROM generate_series(%s::integer, %s) n"
 
@@ -141,9 +141,10 @@ def test_a_row_that_fails_the_checks_is_a_dead_letter_and_blocks_nothing(source,
 def test_rows_that_are_larger_than_they_say_are_dead_letters_although_no_answer_holds_them_all(managed, relay, kafka, topic, unique):
     relay.configure(**{"outbox.source_timeout": "2min"})
     relay.reload()
-    source = Source(managed, unique, script=released_script("0.3"))
+    source = Source(managed, unique)
     source.sql(ENQUEUE_MANY, [topic, 1, 2])
-    source.sql("SELECT outbox.enqueue(%s, 0, headers => jsonb_build_object(repeat('n', 2000000), '[]'::jsonb))", [topic])
+    source.sql("""SELECT outbox.enqueue(%s, 0, headers => '{"n": "v"}')""", [topic])
+    source.sql("UPDATE outbox._outgoing SET headers = jsonb_build_object(repeat('n', 2000000), '[]'::jsonb) WHERE headers ? 'n'")
     source.sql("""
         INSERT INTO outbox._outgoing
         SELECT nextval('outbox._message_id'), xid, enqueued_at, gen_random_uuid(), size, is_text, topic, key, payload, headers

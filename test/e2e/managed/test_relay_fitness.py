@@ -6,7 +6,7 @@ import pytest
 from harness import processes, released, snippets, wait_until
 from harness.relay import Relay, wrong_address
 from harness.relay_command import Machine
-from harness.source import WITHOUT_LIBRARY, Source, released_script
+from harness.source import Source
 
 from .numbered import enqueue, numbers, pass_a_record
 
@@ -15,13 +15,10 @@ pytestmark = pytest.mark.long
 RUNS = "state = 'running'"
 ADVISES_ADOPT = "SELECT text FROM outbox.alerts WHERE text ~ 'adopt'"
 AT_ONCE = "SELECT outbox.set_alert('spare_unfit', after => '0'), outbox.set_alert('subscription_failing', after => '0')"
-with_either_script = pytest.mark.parametrize("source", [None, "0.9"], indirect=True, ids=["present script", "script of 0.9"])
 
 
 @pytest.fixture
-def source(request, make_cluster, orders):
-    version = getattr(request, "param", None)
-    source = Source(make_cluster(WITHOUT_LIBRARY), script=version and released_script(version))
+def source(source, orders):
     source.sql("SELECT outbox.subscribe_inbox('s', %s)", [orders])
     return source
 
@@ -68,7 +65,6 @@ def test_after_a_restart_of_the_source_the_relay_that_reaches_kafka_has_it(sourc
     assert (right.value("SELECT state FROM outbox.sources"), wrong.times_fetching()) == ("running", 0)
 
 
-@with_either_script
 def test_a_relay_without_kafka_yields_the_source_and_suggests_no_adoption(source, start, new_relay, orders):
     start().wait_source(RUNS)
     pass_a_record(source, orders)
@@ -124,7 +120,6 @@ def test_a_relay_that_can_use_a_saved_rule_gets_the_source_from_one_that_cannot(
     assert numbers(kafka, healthy) == [1, 2, 3]
 
 
-@pytest.mark.parametrize("source", [None, pytest.param("0.9", marks=pytest.mark.soak)], indirect=True)
 def test_a_spare_relay_of_another_cluster_gets_nothing_during_an_outage_until_it_is_alone(source, start, make_embedded, orders):
     production, staging = make_embedded(), make_embedded()
     for cluster in (production, staging):
@@ -215,11 +210,10 @@ def test_the_query_for_a_managed_database_finds_a_dead_relay_and_an_inbox_that_a
     wait_trouble(source)
 
 
-@with_either_script
 def test_relays_of_the_last_release_and_of_today_hand_over_to_each_other(source, start, make_cluster, kafka, orders, healthy):
     long_lease = {"outbox.source_timeout": "10min"}  # So a relay that takes over has been handed the source.
     source.sql("SELECT outbox.subscribe_inbox('mistyped', 'odrers')")
-    with released.installed("0.9") as pg_config, make_cluster(long_lease, pg_config=pg_config) as older:
+    with released.installed(released.LAST) as pg_config, make_cluster(long_lease, pg_config=pg_config) as older:
         Relay(older, kafka).add(source, keeps_rules=True, rules=f"SELECT outbox.pause_topic('{healthy}')", may_read=[orders])
         pass_a_record(source, orders)
         wrong = [start(wrong_address(), **long_lease), start(may_read=(), **long_lease)]

@@ -45,11 +45,9 @@ def test_a_stop_settles_what_kafka_has(source, new_relay, kafka, orders):
     assert (source.value("SELECT waiting FROM outbox.backlog"), source.value(IS_HANDED_OVER)) == (0, True)
 
 
-def test_a_new_relay_without_saved_rules_keeps_its_time_to_get_them(source, new_relay, orders):
+def test_a_new_relay_without_saved_rules_also_goes_on_at_once(source, new_relay, orders):
     new_relay(LONG_LEASE).add(source).wait_source("state = 'running'").cluster.stop()
-    new = new_relay(LONG_LEASE).add(source).wait_source("reason ~ 'when the last relay has stopped sending'")
-    new.cluster.configure(**{"outbox.source_timeout": "1s"})
-    new.cluster.reload()
+    new_relay(LONG_LEASE).add(source)
     enqueue(source, orders, 1)
     source.wait_empty()
 

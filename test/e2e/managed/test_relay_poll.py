@@ -4,6 +4,7 @@ import time
 
 import pytest
 from harness import wait_until
+from harness.source import taking
 
 POLL = "SELECT window_end, payload FROM outbox._poll('north', %s)"
 CALLS = "SELECT coalesce(sum(calls), 0) FROM pg_stat_user_functions WHERE funcname = '_poll'"
@@ -19,7 +20,7 @@ def test_a_poll_has_what_was_committed_since_or_says_that_it_is_not_the_whole_wi
         return sorted(payload for _, payload in rows)
 
     with source.connect("relay", autocommit=True) as relay, source.connect() as slow:
-        relay.execute("SELECT outbox._take('north', 600000)")
+        relay.execute(taking("north"))
         ends = [relay.execute("SELECT window_end FROM outbox._open_window('north', NULL)").fetchone()[0]]
         slow.execute("SELECT outbox.enqueue('t', 'slow')")
         source.sql("SELECT outbox.enqueue('t', 'a'), outbox.enqueue('t', 'b')")

@@ -2,7 +2,6 @@
 
 import pytest
 from harness import segments, size, wait_until
-from harness.source import WITHOUT_LIBRARY, Source, released_script
 
 from .numbered import enqueue, numbers, pass_a_message
 
@@ -29,9 +28,8 @@ def assert_all_in_order(kafka, topic, last):
     assert all(of_key == sorted(of_key) for of_key in ([n for n in found if n % 7 == key] for key in range(7)))
 
 
-@pytest.mark.parametrize("script", [pytest.param(None, marks=pytest.mark.basic), "0.8", pytest.param("0.3", marks=pytest.mark.soak)])
-def test_a_paused_topic_stays_at_the_source_and_all_of_it_arrives_after_the_resume(make_cluster, new_relay, kafka, orders, healthy, script):
-    source = Source(make_cluster(WITHOUT_LIBRARY), script=script and released_script(script))
+@pytest.mark.basic
+def test_a_paused_topic_stays_at_the_source_and_all_of_it_arrives_after_the_resume(source, new_relay, kafka, orders, healthy):
     relay = new_relay(LIMIT).add(source, rules=f"SELECT outbox.pause_topic('{orders}')")
     with source.connect() as late:
         late.execute("SELECT outbox.enqueue(%s, %s, 'a key of its own')", [orders, str(3 * PORTION + 1)])

@@ -1,10 +1,10 @@
 """Whoever may create objects at a source gets none of them to run as the relay's role."""
 
 import pytest
-from harness import released, wait_until
+from harness import wait_until
 from harness.followed import QUICK, T
 from harness.followed_at_source import FollowedAtSource
-from harness.source import WITHOUT_LIBRARY, Source, released_script
+from harness.source import WITHOUT_LIBRARY
 
 # A twin in public for each built-in function and operator, and one operator that fits better than any built-in one.
 TRAPS = """
@@ -72,28 +72,16 @@ def save_hold_and_hand_over(relay, source):
     relay.cluster.stop()
 
 
-@pytest.mark.parametrize("version", ["present", *released.to_update(released.since("0.5"))])
-def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(managed, make_cluster, kafka, unique, version):
-    script = None if version == "present" else released_script(version)
-    pair = FollowedAtSource(managed, make_cluster(QUICK), kafka, unique, f"{TRAPS}; {T}", script=script)
+def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(managed, make_cluster, kafka, unique):
+    pair = FollowedAtSource(managed, make_cluster(QUICK), kafka, unique, f"{TRAPS}; {T}")
     pair.wait_equal("t")
     pair.deploy("ALTER TABLE t ADD w int; UPDATE t SET w = 1 WHERE id = 1", "t")
     assert pair.relay.rows("SELECT rows, missing + stale + extra FROM outbox.verify_source_table('original', 't')") == [(20, 0)]
     pair.original.run("CALL outbox.repair('t')")
-    if version in ["present", *released.since("0.9")]:
-        topic = kafka.create_topic(f"inbox.{unique}", 1)
-        fill_an_inbox(pair.relay, pair.original.source, topic)
-        discard_an_awaited_message(pair.relay, pair.original.source, topic)
-        save_hold_and_hand_over(pair.relay, pair.original.source)
+    topic = kafka.create_topic(f"inbox.{unique}", 1)
+    fill_an_inbox(pair.relay, pair.original.source, topic)
+    discard_an_awaited_message(pair.relay, pair.original.source, topic)
+    save_hold_and_hand_over(pair.relay, pair.original.source)
 
     wait_until(lambda: not pair.original.source.sql(NOT_CALLED), message=lambda: pair.original.source.sql(NOT_CALLED))
     assert "a trap has run as relay" not in managed.log
-
-
-def test_the_script_protects_a_relay_that_does_not_set_its_search_path(managed):
-    source = Source(managed)
-    source.sql(TRAPS, user="postgres")
-    with source.connect("relay", autocommit=True) as older_relay:
-        older_relay.execute("SELECT holder FROM outbox._take('older', 60000)")
-        (window,) = older_relay.execute("CALL outbox._await_window('older', NULL, 10, 5, NULL, NULL, NULL, NULL, NULL)")
-    assert window[0], "it has the snapshot at which the window ends"

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 from harness import Cluster, install_outbox, processes, wait_until
 from harness.pgbouncer import PgBouncer
-from harness.source import WITHOUT_LIBRARY, Source, released_script, wait_source
+from harness.source import WITHOUT_LIBRARY, Source, taking, wait_source
 from harness.wire import Wire
 
 ENQUEUE = "SELECT count(outbox.enqueue('orders', n)) FROM generate_series(1, %s) n"
@@ -59,9 +59,8 @@ def of_session(source, expression):
 # ---- what waits
 
 
-@pytest.mark.parametrize("version", ["present", pytest.param("0.3", marks=pytest.mark.soak)])
-def test_messages_that_do_not_leave_raise_an_alert_although_the_relay_does_not_have_the_source(managed, unique, make_relay, version):
-    source = Source(managed, unique, script=released_script(version) if version == "0.3" else None)
+def test_messages_that_do_not_leave_raise_an_alert_although_the_relay_does_not_have_the_source(managed, unique, make_relay):
+    source = Source(managed, unique)
     relay = make_relay(SHORT_TIMEOUT)
     with source.connect(autocommit=True) as stranger:
         stranger.execute(TAKE_LOCK)
@@ -219,7 +218,7 @@ def test_a_wait_ends_before_the_statement_timeout_and_sees_a_prepared_transactio
     wait = "CALL outbox._await_window('me', %s, 600000, 10, NULL, NULL, NULL, NULL, NULL)"
     with source.connect("relay", autocommit=True) as session, source.connect(autocommit=True) as writer:
         session.execute(f"SET default_transaction_isolation = '{isolation}'; SET statement_timeout = '2s'")
-        session.execute("SELECT outbox._take('me', 600000)")
+        session.execute(taking("me"))
         writer.execute("BEGIN; SELECT outbox.enqueue('orders', 1); PREPARE TRANSACTION 'late'")
         seen = session.execute("SELECT window_end FROM outbox._open_window('me', NULL)").fetchone()[0]
         for _ in range(2):

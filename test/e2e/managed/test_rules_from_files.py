@@ -1,9 +1,8 @@
 """A restart of outbox-relay applies what has changed in its files, and keeps what operators have set."""
 
 import pytest
-from harness import released, wait_until
 from harness.fixed_registry import remembering_registry
-from harness.relay import SHORT_LEASE, Relay, wrong_address
+from harness.relay import wrong_address
 from harness.relay_command import Machine
 
 from .test_saved_rules import add_east, saved_rules
@@ -118,31 +117,3 @@ def test_a_changed_file_and_its_rollback_change_only_their_own_options(source, s
     old.wait_saved()
     start(new_file)
     assert options(source, "topic rule", "new") == {"attempts": 1}
-
-
-@pytest.fixture(scope="module")
-def server_of_0_9():
-    with released.installed("0.9") as pg_config:
-        yield pg_config
-
-
-@pytest.mark.long
-def test_a_relay_of_0_9_shares_the_rules_and_nobody_saves_to_and_fro(server_of_0_9, source, start, make_cluster, kafka):
-    old = Relay(make_cluster(SHORT_LEASE, pg_config=server_of_0_9), kafka)
-    old.add(source, keeps_rules=True, rules=f"{HEADERS}, outbox.set_topic('t', 3, strict => true)")
-    old.call("set_record_format('t', 'consistent_random')")
-    old.wait_saved()
-    new = start(f"{HEADERS}, outbox.set_topic('t', 3, strict => true)")
-    assert options(source, "record format") == {"headers": {"team": "a"}, "partitioner": "consistent_random"}
-
-    before = source.value(REVISION)
-    old.call("set_topic('t', 4)")
-    wait_until(lambda: source.value(REVISION) >= before + 2, message="the change, and the note that 0.9 has dropped")
-    new.call("pause_topic('p')")
-    old.wait("SELECT count(*) = 1 FROM outbox.topics WHERE pause = 'p'").wait_saved()
-    assert new.wait_saved() and source.value(REVISION) == before + 3
-    new.throw_away()
-
-    start(f"{HEADERS}, outbox.set_topic('t', 3)")
-    old.wait("SELECT NOT strict AND attempts = 4 AND partitioner = 'consistent_random' FROM outbox.topics WHERE topic = 't'")
-    assert "cannot be used" not in old.cluster.log

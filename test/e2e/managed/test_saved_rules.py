@@ -5,7 +5,7 @@ import json
 import pytest
 from harness import wait_until
 from harness.fixed_registry import remembering_registry
-from harness.source import Source, released_script, source_script
+from harness.source import Source
 from psycopg import errors
 
 from .numbered import enqueue, numbers, pass_a_message
@@ -268,14 +268,6 @@ def test_a_relay_with_another_registry_saves_none_of_its_ids(source, new_relay):
     assert saved_rules(source)["schema"] == saved
     assert new.sql("SELECT name FROM outbox._unusable_rules ORDER BY 1") == [("a value",), ("b value",)]
     assert new.value("SELECT rules_saved FROM outbox.sources") is False
-
-
-def test_a_relay_waits_for_a_script_that_can_keep_its_rules(make_cluster, new_relay, orders):
-    source = Source(make_cluster({"shared_preload_libraries": ""}), script=released_script("0.8"))
-    enqueue(source, orders, 1)
-    new_relay().add(source, keeps_rules=True).wait_source("code = 'awaits_rules' AND reason ~ 'older than 0.9' AND NOT rules_saved")
-    source.sql(source_script())
-    source.wait_empty()
 
 
 def test_messages_go_on_while_the_source_cannot_store_the_rules(source, new_relay, kafka, healthy):

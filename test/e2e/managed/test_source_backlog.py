@@ -2,7 +2,7 @@
 
 import pytest
 from harness import Cluster
-from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script
+from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script, taking
 from psycopg import errors
 
 ENQUEUE = "SELECT outbox.enqueue('t', n, 'key') FROM generate_series(%s::integer, %s) n"
@@ -23,7 +23,7 @@ def source(managed, unique):
 def take(source):
     relay = source.connect("relay", autocommit=True)
     try:
-        assert relay.execute("SELECT holder FROM outbox._take('north', 600000)").fetchone() == (None,)
+        assert relay.execute(taking("north")).fetchone() == (None,)
     except errors.Error:
         relay.close()
         raise

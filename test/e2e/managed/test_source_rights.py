@@ -170,7 +170,7 @@ def calls_that_go_through(source, role):
     assert len(calls) >= 13
     passed = set()
     with source.connect(role, autocommit=True) as session:
-        session.execute("SET outbox_source.relay = 'me'")
+        session.execute("SET outbox_source.relay = 'me'; SET outbox_source.relay_version = '1.0'")
         for name, call in calls:
             try:
                 with session.transaction(force_rollback=True):

@@ -9,7 +9,7 @@ import textwrap
 import pytest
 from harness import Cluster
 from harness.snippets import ROOT, snippet
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, events_script, released_script, source_script
+from harness.source import WITHOUT_LIBRARY, Source, TableSource, events_script, released_script, source_script, taking
 from psycopg import errors
 
 from managed.test_source_rights import calls_that_go_through
@@ -173,7 +173,7 @@ def test_the_other_tables_that_the_script_fills_get_their_rows_again_after_a_dum
     if dumped is Source:
         without_data.sql(source_script())
     assert_captures_work(without_data)
-    without_data.sql("SELECT outbox._take('me', 1000); SELECT outbox._captured_tables('me', '', 0, '{}')", user="relay")
+    without_data.sql(f"{taking('me')}; SELECT outbox._captured_tables('me', '', 0, '{{}}')", user="relay")
     assert filled(TableSource(managed, f"{unique}_new")) - filled(without_data) == {"settings"}
 
 

@@ -13,9 +13,9 @@ import uuid
 
 import confluent_kafka
 import pytest
-from harness import cache, install_outbox, limit, released, wait_until
+from harness import cache, install_outbox, limit, wait_until
 from harness.pgbouncer import PgBouncer
-from harness.source import WITHOUT_LIBRARY, Source, released_script
+from harness.source import WITHOUT_LIBRARY, Source
 
 from receive import workers
 
@@ -48,7 +48,7 @@ each_worker = pytest.mark.parametrize("program", programs("VARIANTS"), indirect=
 
 
 def on_each(in_ci, in_soak):
-    """A kind of database begins with "extension" or "source". "-pooled" puts PgBouncer before it, and "-0.9" takes that release."""
+    """A kind of database begins with "extension" or "source". "-pooled" puts PgBouncer before it."""
     kinds = [*in_ci, *(pytest.param(kind, marks=pytest.mark.soak) for kind in in_soak)]
     return pytest.mark.parametrize("make_billing", kinds, indirect=True)
 
@@ -90,13 +90,10 @@ def make_billing(request, make_cluster, kafka, unique, closing):
 
     def make(timeout="1 hour", attempts=100, topic_config=None):
         kind = getattr(request, "param", "extension")
-        if kind == "extension-0.9":
-            cluster = make_cluster(pg_config=closing(contextlib.ExitStack()).enter_context(released.installed("0.9")))
-        else:
-            cluster = make_cluster()
+        cluster = make_cluster()
         install_outbox(cluster, kafka)
         if kind.startswith("source"):
-            source = SourceInPostgres(make_cluster(WITHOUT_LIBRARY), released_script("0.9") if kind == "source-0.9" else None)
+            source = SourceInPostgres(make_cluster(WITHOUT_LIBRARY))
             source.add_to(cluster)
             cluster.sql("SELECT outbox.allow_reading(%s, '{*}')", [source.dbname])
             billing = Billing(source.cluster, kafka, unique, closing, topic_config)

@@ -1,7 +1,7 @@
 """A subscription answers its records, and reports its offsets under a consumer group."""
 
 import pytest
-from harness import install_outbox, released, wait_until
+from harness import wait_until
 from harness.inbox import Service
 from harness.subscriber import produce
 
@@ -91,24 +91,3 @@ def test_kafkas_own_tool_shows_the_lag(cluster, own_kafka, unique):
     tool = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
     said = own_kafka.tool(tool, "--bootstrap-server", own_kafka.bootstrap, "--describe", "--group", group, "--timeout", 120_000)
     assert [group, unique, "0", "3", "5", "2"] in [line.split()[:6] for line in said.splitlines()]
-
-
-@pytest.fixture
-def pg_config_of_0_7():
-    with released.installed("0.7") as pg_config:
-        yield pg_config
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(1800)
-def test_a_sender_of_0_7_takes_no_failure_for_a_success(pg_config_of_0_7, make_cluster, service, kafka):
-    old, acks = make_cluster(pg_config=pg_config_of_0_7), kafka.create_topic(f"{service.topic}.acks", 1)
-    install_outbox(old, kafka)
-    service.sql("INSERT INTO bad VALUES ('p')")
-    service.subscribe("take", "attempts => 1")
-    answer_on(service, acks)
-    old.sql("SELECT outbox.set_ack_topic(%s), outbox.expect_ack(%s, 's'), outbox.enqueue(%s, 'p')", [acks, service.topic, service.topic])
-    seen = "SELECT consumed, dead, message.state FROM outbox.subscriptions, outbox.messages AS message"
-    wait_until(lambda: old.sql(seen) == [(1, 0, "published")], 60)
-    service.sql("DELETE FROM bad; SELECT outbox.resend_records('s')")
-    wait_until(lambda: old.sql(seen) == [(2, 0, "acked")], 60)

@@ -105,11 +105,12 @@ def test_a_source_says_what_it_has_not_kept_and_forgets_the_rest_in_time(service
 
 def test_a_source_says_that_it_has_no_answers_from_before_its_update(cluster_of_sources, shared_cluster, database, kafka, unique):
     source = Source(cluster_of_sources, unique, script=released_script("0.9"))
+    source.sql("SELECT outbox.subscribe_inbox('earlier', 't'), outbox.set_subscription('earlier', ack_topic => 'acks')")
+    since = source.value("SELECT clock_timestamp()")
+    source.sql(source_script())
+    source.sql("SELECT outbox.unsubscribe('earlier')")
     service = ServiceAtSource(source, shared_cluster, kafka, unique, database)
     answer_on_a_topic(service)
-    since = now(service)
-    finish(service, {"a1": "1"})
-    source.sql(source_script())
     updated = now(service)
     finish(service, {"b1": "2"})
     sent, (warning,) = resend(service, since)

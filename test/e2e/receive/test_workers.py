@@ -29,7 +29,7 @@ pytestmark = pytest.mark.long
 
 
 @each_worker
-@on_each(["extension", "source"], ["extension-0.9", "source-0.9"])
+@on_each(["extension", "source"], [])
 def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(program, make_billing):
     billing, random = make_billing(timeout="3 s"), seeded("workers")
     pgbouncer = billing.pgbouncer()

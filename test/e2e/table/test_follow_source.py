@@ -7,7 +7,7 @@ import pytest
 from harness import install_outbox
 from harness.followed import QUICK, Side, T
 from harness.registry import Registry
-from harness.source import TableSource
+from harness.source import TableSource, taking
 
 soak = pytest.mark.soak
 at_a_source = pytest.mark.parametrize("make_followed", ["source"], indirect=True)
@@ -54,7 +54,7 @@ def test_only_the_owner_of_the_tables_decides_what_is_followed(source, unique):
 
 def test_a_released_topic_is_fetched_whole_and_in_order(source):
     with source.connect("relay", autocommit=True) as relay, source.connect() as open_writer:
-        relay.execute("SELECT outbox._take('r', 600000)")
+        relay.execute(taking("r"))
         ends = [None]
 
         def next_keys():

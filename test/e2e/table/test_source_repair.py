@@ -9,7 +9,7 @@ import pytest
 from harness import install_outbox, processes, wait_until
 from harness.captured_at_source import CapturedAtSource
 from harness.registry import Registry
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, released_script, source_script, wait_source
+from harness.source import WITHOUT_LIBRARY, TableSource, wait_source
 from psycopg import errors
 
 from table.test_verify_table import FILL, REPAIR, TABLE, finds_and_repairs, unseen
@@ -176,20 +176,6 @@ def test_the_relay_compares_avro_by_its_own_schemas(capture, closing):
     table.run(FILL.format(20))
     table.records()
     finds_and_repairs(table, 6)
-
-
-@pytest.mark.soak
-def test_a_source_with_an_older_script_is_told_what_to_run(make_cluster, kafka, unique):
-    source, relay = Source(make_cluster(WITHOUT_LIBRARY), script=released_script("0.4")), make_cluster()
-    install_outbox(relay, kafka)
-    source.add_to(relay).sql(f"{TABLE}; SELECT outbox.capture('t', '{unique}'); {FILL.format(3)}")
-    source.wait_empty()
-    verify = "SELECT rows, missing + stale + extra FROM outbox.verify_source_table('shop', 't')"
-    with pytest.raises(errors.ObjectNotInPrerequisiteState, match=r"outbox-source\.sql"):
-        relay.sql(verify)
-    source.sql(source_script())
-    source.sql("SELECT outbox.allow_repair('t')")
-    assert relay.sql(verify) == [(3, 0)]
 
 
 @pytest.mark.soak

@@ -2,12 +2,12 @@
 
 import psycopg
 import pytest
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, released_script, source_script
+from harness.source import WITHOUT_LIBRARY, Source, TableSource, released_script, source_script, taking
 from harness.waiting import wait_until
 
 PEOPLE = "CREATE TABLE t (id int PRIMARY KEY, old text, name text, ssn text)"
 LOOK = "SELECT outbox._look_at(source) FROM outbox._captures"
-AS_RELAY = "SELECT outbox._take('r', 60000); SELECT outbox._captured_tables('r', NULL, 0, NULL)"
+AS_RELAY = f"{taking('r')}; SELECT outbox._captured_tables('r', NULL, 0, NULL)"
 AS_MONITOR = "SET ROLE pg_monitor; TABLE outbox.followed_schemas; TABLE outbox.left_out_tables; TABLE outbox.captured_schemas"
 AS_REPLICA = "SET session_replication_role = replica;"
 LEAVE_A_GAP = "ALTER TABLE s.t ADD old text; ALTER TABLE s.t DROP old"

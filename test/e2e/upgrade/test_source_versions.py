@@ -1,19 +1,25 @@
-"""A source and its relay are updated at different times: each works with the other's versions, and an update loses nothing."""
+"""The script of a source is updated first, and then its relay. An update gives way to the application, and loses nothing."""
 
 import concurrent.futures
+import contextlib
+import json
 import re
+import threading
 
 import pytest
 from harness import Cluster, install_outbox, released, size, wait_until
 from harness.followed import QUICK
 from harness.inbox import ServiceAtSource
 from harness.load import Load, check
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, released_script, source_script, wait_source
+from harness.relay import Relay
+from harness.source import WITHOUT_LIBRARY, Source, TableSource, installed_script, released_script, source_script, taking, wait_source
 from psycopg import errors
 
-from upgrade.test_upgrade import FOLLOWED, wait_updated, with_present_library
+from upgrade.test_upgrade import FOLLOWED
+from upgrade.updating import wait_updated, with_present_library
 
 VERSIONS = released.since("0.3")  # earlier ones had no sources
+IS_TOO_EARLY = "state = 'backing_off' AND code = 'older_source' AND reason ~ 'run outbox-events.sql of version'"
 END_OF_STEPS = "-- script.awk turns each CREATE VIEW "
 
 
@@ -40,13 +46,15 @@ def future_script(present_script=source_script):
     return script.replace(f"'{present_version()}'", "'10.100'").replace(END_OF_STEPS, step + END_OF_STEPS)
 
 
-def run_present_script(source):
-    """The script gives way to the relay's follower, as it does to a producer."""
-    try:
-        source.sql(source_script())
-    except errors.LockNotAvailable:
-        return False
-    return True
+def update(source, script=None):
+    """The script gives way to other transactions, and on a slow machine it may run out of attempts."""
+
+    def has_run():
+        with contextlib.suppress(errors.LockNotAvailable):
+            source.sql(script or source_script())
+            return True
+
+    wait_until(has_run, 120, "the source is updated")
 
 
 def schema_of(source):
@@ -73,26 +81,36 @@ def test_an_updated_source_is_the_same_as_a_new_one_whoever_updates_it(managed, 
     assert schema_of(old) == schema_of(TableSource(managed, f"{unique}_new"))
 
 
+def test_an_updated_script_for_events_is_the_same_as_a_new_one_and_can_get_the_tables(managed, unique):
+    old = Source(managed, unique, script=released_script("1.0", Source.SCRIPT))
+    old.sql(installed_script(Source.SCRIPT))
+    assert schema_of(old) == schema_of(Source(managed, f"{unique}_new"))
+    other = Source(managed, f"{unique}_other", script=released_script("1.0", Source.SCRIPT))
+    other.sql(source_script())
+    assert schema_of(other) == schema_of(TableSource(managed, f"{unique}_whole"))
+
+
 @pytest.mark.basic
-def test_an_old_source_goes_on_before_and_after_its_update_with_messages_waiting(managed, old_script, cluster, kafka, unique):
-    install_outbox(cluster, kafka)
+def test_a_relay_takes_an_old_source_only_after_its_update_and_then_publishes_what_waits(managed, old_script, cluster, kafka, unique):
+    relay, source = Relay(cluster, kafka), Source(managed, unique, script=old_script)
     topic = kafka.create_topic(unique, partitions=3)
-    source = Source(managed, unique, script=old_script).add_to(cluster)
     first = source.value("SELECT outbox.enqueue(%s, 'x', dedup_key => 'k', publish_at => 'infinity')", [topic], user="app")
     with Load(managed, topic, unique, writers=2) as load:
+        relay.add(source).wait_source(f"{IS_TOO_EARLY} AND fetched = 0")
         load.wait_for_more(20)
-        wait_source(cluster, "state = 'running' AND code IS NULL AND fetched > 0")
-        kafka.consume(topic, until=1)
-        cluster.sql("SELECT outbox.pause()")
+        assert source.sql("TABLE outbox._relay") == []
+        update(source)
         load.wait_for_more(20)
-        source.sql(source_script())
-        assert source.value("SELECT waiting > 0 AND scheduled = 1 FROM outbox.backlog")
-        load.wait_for_more(20)
-        cluster.sql("SELECT outbox.resume()")
     source.wait_empty()
     check(load, kafka.read_all(topic))
     assert source.value("SELECT outbox.enqueue(%s, 'x', dedup_key => 'k')", [topic], user="app") == first
     assert "permission denied" not in cluster.log
+
+
+def test_a_relay_reads_the_version_whatever_the_source_quotes(managed, cluster, kafka, unique):
+    source = Source(managed, unique)
+    source.sql(f"ALTER DATABASE {unique} SET quote_all_identifiers = on")
+    Relay(cluster, kafka).add(source).wait_source("state = 'running' AND code IS NULL")
 
 
 STORED_BY_0_4 = """
@@ -215,14 +233,143 @@ def test_the_relay_says_that_a_source_is_newer_and_fetches_from_it(managed, shar
     wait_source(shared_cluster, f"state = 'running' AND CASE name WHEN '{unique}' THEN {says} ELSE code IS NULL END", database)
 
 
-@pytest.mark.long
+# How relays have taken a source. Those before 0.5 name no version.
+TAKE_OF_0_4 = "SELECT holder, pid, wait_ms FROM outbox._take('old', 600000)"
+TAKE_OF_0_9 = f"{TAKE_OF_0_4}, set_config('outbox_source.relay_version', '0.9', false) AS version"
+SETTLE = "SELECT outbox._settle('old', %s::bigint[], %s::uuid[], '{}', '{}', '{}')"
+
+
+@pytest.mark.versions
+@pytest.mark.parametrize("take", [TAKE_OF_0_4, TAKE_OF_0_9], ids=["0.4", "0.9"])
+def test_the_script_refuses_a_relay_before_1_0_also_in_a_session_from_before_the_update(managed, unique, take):
+    def assert_is_refused(session):
+        calls = [(SETTLE, ids), ("SELECT outbox._open_window('old', NULL)", None), ("SELECT outbox._tidy('old', true)", None), (take, None)]
+        for call, params in calls:
+            with pytest.raises(errors.ObjectNotInPrerequisiteState, match="this relay is too old"):
+                session.execute(call, params)
+
+    source = Source(managed, unique, script=released_script("0.9"))
+    source.sql("SELECT outbox.enqueue('t', 'x')")
+    (ids,) = source.sql("SELECT array_agg(id), array_agg(message_id) FROM outbox._outgoing")
+    with source.connect("relay", autocommit=True) as earlier:
+        earlier.execute(take)
+        source.sql(source_script())
+        assert_is_refused(earlier)
+    source.wait_backlog("relay IS NULL")
+    with source.connect("relay", autocommit=True) as later:
+        later.execute(take)  # This call cannot know the version yet.
+        assert_is_refused(later)
+    assert source.value("SELECT waiting FROM outbox.backlog") == 1
+
+
+def test_the_update_of_a_following_source_of_0_8_waits_until_a_relay_that_it_would_serve_is_gone(managed, unique):
+    source = Source(managed, unique, script=released_script("0.8"))
+    source.sql("CREATE TABLE t (id integer PRIMARY KEY); SELECT outbox.capture_schema('public', follow => true)")
+    with source.connect("relay", autocommit=True) as relay:
+        relay.execute(f"{taking('r')}; SELECT outbox._captured_tables('r', NULL, 0, NULL)")
+        with pytest.raises(errors.ObjectInUse, match="the relay must not be connected"):
+            source.sql(source_script())
+    source.wait_backlog("relay IS NULL")
+    source.sql(source_script())
+    assert source.value("SELECT version FROM outbox.backlog") == present_version()
+
+
+@pytest.mark.soak
 @pytest.mark.timeout(1800)  # the release may have to be compiled
-@pytest.mark.parametrize("version", released.to_compile(VERSIONS))
-def test_a_released_relay_serves_sources_with_both_present_scripts(managed, kafka, unique, version):
+def test_a_relay_of_0_9_stops_at_the_update_and_says_why(managed, kafka, unique):
+    source, topic = Source(managed, unique, script=released_script("0.9")), kafka.create_topic(unique)
+    with released.installed("0.9") as pg_config, Cluster(pg_config=pg_config) as cluster:
+        relay = Relay(cluster, kafka).add(source).wait_source("state = 'running'")
+        update(source)
+        source.sql("SELECT outbox.enqueue(%s, 'x')", [topic])
+        relay.wait_source("code = 'source_refuses' AND reason ~ 'this relay is too old'")
+    assert (source.value("SELECT waiting FROM outbox.backlog"), kafka.read_all(topic)) == (1, [])
+
+
+@contextlib.contextmanager
+def working(service, receipts):
+    """A worker of the inbox, which sends a receipt for each record. Any error of its calls fails the test."""
+
+    def work():
+        with service.connect() as session:
+            while not stopping.is_set():
+                leased = session.execute("SELECT lease, key, payload FROM outbox.receive('s', 10, wait => '100 ms')").fetchall()
+                session.commit()
+                for lease, key, payload in leased:
+                    session.execute("SELECT take(%s, %s), outbox.enqueue(%s, %s::text)", [payload, key, receipts, payload])
+                    session.execute("SELECT outbox.complete(%s)", [lease])
+                    session.commit()
+
+    def wait_for(count):
+        wait_until(lambda: worker.done() or len(service.got()) >= count, 120, lambda: service.shown())
+
+    stopping = threading.Event()
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        worker = threads.submit(work)
+        try:
+            yield wait_for
+        finally:
+            stopping.set()
+        worker.result()
+
+
+# This test guards the promise to users of 1.0, so it uses only what the manual of 1.0 shows.
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("script", [Source.SCRIPT, TableSource.SCRIPT])
+def test_a_source_of_1_0_is_updated_under_traffic_and_a_relay_that_comes_too_early_waits(managed, make_cluster, kafka, unique, script):
+    def assert_all_goes_on():
+        sent = len(load.events())
+        load.wait_for_more(20)
+        wait_for_records(sent + 1)
+
+    source = Source(managed, unique, script=released_script("1.0", script))
+    receipts = kafka.create_topic(f"{unique}.receipts")
+    with released.installed("1.0") as pg_config, Cluster(pg_config=pg_config) as of_1_0:
+        old = Relay(of_1_0, kafka)
+        service = ServiceAtSource(source, of_1_0, kafka, unique, partitions=3)
+        old.sql("SELECT outbox.set_topic(%s, attempts => 77), outbox.keep_rules_in(%s)", [receipts, unique])
+        source.sql("SELECT outbox.grant_producer(%s)", [service.role])
+        service.subscribe()
+        with working(service, receipts) as wait_for_records:
+            with Load(managed, service.topic, unique, writers=2) as load:
+                assert_all_goes_on()
+                holder = source.value("SELECT relay FROM outbox.backlog")
+                old.wait_saved()
+
+                at_once = "SELECT outbox.set_alert('source_away', after => '0')"
+                new = Relay(make_cluster(), kafka).add(source, keeps_rules=True, rules=at_once, may_read=[service.topic])
+                assert "version 1.0, is older than this relay" in new.alert("source_away")
+                assert_all_goes_on()
+                new.wait_source(f"{IS_TOO_EARLY} AND fetched = 0 AND NOT rules_saved")
+                source.wait_backlog(f"relay = '{holder}' AND code IS NULL")
+
+                update(source, installed_script(script))
+                new.wait_source("state = 'waiting' AND code = 'other_relay'").wait_no_alert("source_away")
+                assert_all_goes_on()
+                source.wait_backlog(f"relay = '{holder}'")
+
+                of_1_0.stop()
+                new.wait_source("state = 'running'")
+                assert_all_goes_on()
+            events = load.events().values()
+            wait_for_records(len(events))
+    source.wait_empty()
+
+    check(load, kafka.read_all(service.topic), repeats=True)
+    taken = [json.loads(payload) for payload in service.got()]
+    by_key = [(record["key"], record["version"]) for record in sorted(taken, key=lambda record: record["key"])]
+    assert by_key == sorted((event.key, event.version) for event in events), "each record has acted once, and in its order"
+    assert {record.value.decode() for record in kafka.read_all(receipts)} == set(service.got())
+    assert new.value("SELECT attempts FROM outbox.topics WHERE topic = %s", [receipts]) == 77
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_a_relay_of_the_last_release_serves_new_sources_with_both_scripts(managed, kafka, unique):
     sources = [Source(managed, f"{unique}_small"), TableSource(managed, f"{unique}_whole")]
-    with released.installed(version) as pg_config, Cluster(pg_config=pg_config) as relay:
+    with released.installed(released.LAST) as pg_config, Cluster(pg_config=pg_config) as relay:
         install_outbox(relay, kafka)
-        assert relay.value("SELECT extversion FROM pg_extension WHERE extname = 'outbox'") == version
         for source in sources:
             topic = kafka.create_topic(source.dbname, partitions=1)
             source.sql("SELECT outbox.expect_ack(%s, 'pay', '1 day')", [topic])
@@ -233,30 +380,46 @@ def test_a_released_relay_serves_sources_with_both_present_scripts(managed, kafk
             assert sorted(record.value for record in kafka.read_all(topic)) == [b"due", b"now"]
             assert source.sql("SELECT count(due_at) FROM outbox.missing_acks") == [(2,)], "the time for their answers has begun"
         assert "does not exist" not in relay.log
-        if version in released.since("0.9"):
-            service = ServiceAtSource(sources[0], relay, kafka, f"{unique}_inbox")
-            service.subscribe()
-            service.send("a1 b1")
-            assert set(service.receive()) == {"a1", "b1"}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_a_relay_whose_own_database_is_not_updated_yet_fetches_and_reads(managed, kafka, unique):
+    source, topic = Source(managed, unique), kafka.create_topic(f"{unique}.sent")
+    with released.installed(released.LAST) as pg_config, Cluster(pg_config=pg_config) as cluster:
+        relay = Relay(cluster, kafka)
+        service = ServiceAtSource(source, cluster, kafka, unique)
+        relay.sql("SELECT outbox.keep_rules_in(%s), outbox.pause_topic(%s)", [unique, topic])
+        source.sql("SELECT outbox.enqueue(%s, 'before')", [topic])
+        relay.wait_parked(1)
+        with_present_library(cluster, **{"outbox.auto_update": "off"})
+        source.sql("SELECT outbox.enqueue(%s, 'after')", [topic])
+        relay.call("resume_topic(%s)", topic)
+        source.wait_empty()
+        service.subscribe()
+        service.send("a1")
+        relay.wait_saved()
+        assert relay.value("SELECT extversion FROM pg_extension WHERE extname = 'outbox'") == released.LAST
+        assert "does not exist" not in cluster.log
+    assert (list(service.receive()), {record.value for record in kafka.read_all(topic)}) == (["a1"], {b"before", b"after"})
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("version", released.to_compile(released.since("0.5")))
-@pytest.mark.parametrize("steps", ["script-relay", *(pytest.param(one, marks=pytest.mark.soak) for one in ("dump-script", "relay-script"))])
-def test_a_following_source_goes_on_whether_its_script_or_its_relay_is_updated_first(make_cluster, kafka, unique, version, steps):
-    """A dump updates the relay and the copy, and leaves the source its script."""
+def test_a_following_source_goes_on_after_the_update_of_its_script_and_of_its_relay(make_cluster, kafka, unique, version):
     source = Source(make_cluster(WITHOUT_LIBRARY), script=released_script(version))
     with released.installed(version) as pg_config, Cluster(QUICK, pg_config=pg_config) as relay:
         # While a backfill is held, the relay plans only a tenth of the time, and each step takes that much longer.
         stored = FOLLOWED[version](relay, kafka, unique, source, held_rows=size((), (10, 20)))
-        for step in steps.split("-"):
-            if step == "script":
-                wait_until(lambda: run_present_script(source), 120, "the source is updated")
-            elif step == "dump":
-                stored.move_by_dump(make_cluster(QUICK), managed=make_cluster(WITHOUT_LIBRARY))
-            else:
-                with_present_library(relay)
-                wait_updated(version, stored.original.relay, stored.copy)
+        if version in released.since("1.0"):
+            update(source)
             stored.goes_on()
+        else:
+            relay.stop()
+            source.wait_backlog("relay IS NULL")
+            update(source)
+        with_present_library(relay)
+        wait_updated(version, stored.original.relay, stored.copy)
+        stored.goes_on()
         stored.last_steps()

@@ -10,7 +10,7 @@ namespace {
 
 enum TopicKey : std::uint8_t { orders = 1, mistyped };
 
-Fitness reaching(std::map<std::int32_t, Fitness::Topic> unreadable = {}) {
+Fitness reaching(std::map<std::int32_t, std::string> unreadable = {}) {
   return {Kafka::reached, true, 0, std::move(unreadable)};
 }
 
@@ -37,21 +37,21 @@ TEST(Fitness, TheKeyOfARankKeepsItsForm) {
 }
 
 TEST(Fitness, ATopicThatNoRelayMayReadMakesNoneUnfit) {
-  const Fitness both = reaching({{mistyped, {"odrers"}}});
+  const Fitness both = reaching({{mistyped, "odrers"}});
   EXPECT_FALSE(both.is_outranked_by(shown(both)));
   EXPECT_EQ(shortfall_of(both, shown(both)).code, Code::other_relay);
 }
 
 TEST(Fitness, ARelayThatLacksAnotherTopicFallsShortAlthoughItHasTheSameRank) {
-  const Fitness own = reaching({{orders, {"orders"}}});
-  const Peer working = shown(reaching({{mistyped, {"odrers"}}}));
+  const Fitness own = reaching({{orders, "orders"}});
+  const Peer working = shown(reaching({{mistyped, "odrers"}}));
   EXPECT_FALSE(own.is_outranked_by(working));
   EXPECT_EQ(shortfall_of(own, working).code, Code::lacks_topics);
   EXPECT_NE(shortfall_of(own, working).reason.find("\"orders\""), std::string::npos);
 }
 
 TEST(Fitness, DuringAnOutageARelayOfAnotherClusterOutranksNobody) {
-  const Fitness production{Kafka::away, true, 1, {{orders, {"orders"}}}};
+  const Fitness production{Kafka::away, true, 1, {{orders, "orders"}}};
   const Fitness staging{Kafka::other_cluster, true};
   EXPECT_FALSE(production.is_outranked_by(shown(staging)));
   EXPECT_TRUE(staging.is_outranked_by(shown(production)));
@@ -59,13 +59,12 @@ TEST(Fitness, DuringAnOutageARelayOfAnotherClusterOutranksNobody) {
   EXPECT_EQ(shortfall_of({Kafka::away, true}, shown(production)).code, Code::other_relay);
 }
 
-TEST(Fitness, AnOlderRelayOutranksNobodyButWhatItReadsMustBeReadable) {
-  const Peer older{.has_source = true};
-  EXPECT_FALSE(Fitness{}.is_outranked_by(older));
-  EXPECT_EQ(shortfall_of(Fitness{}, older).code, Code::lacks_kafka);
-  EXPECT_EQ(shortfall_of({Kafka::away, true}, older).code, Code::other_relay);
-  EXPECT_EQ(shortfall_of(reaching({{mistyped, {"odrers", false}}}), older).code, Code::other_relay);
-  EXPECT_EQ(shortfall_of(reaching({{orders, {"orders", true}}}), older).code, Code::lacks_topics);
+TEST(Fitness, ARelayThatShowsNoRankYetOutranksNobodyButIsTakenToLackNothing) {
+  const Peer unranked{.has_source = true};
+  EXPECT_FALSE(Fitness{}.is_outranked_by(unranked));
+  EXPECT_EQ(shortfall_of(Fitness{}, unranked).code, Code::lacks_kafka);
+  EXPECT_EQ(shortfall_of(reaching({{orders, "orders"}}), unranked).code, Code::lacks_topics);
+  EXPECT_EQ(shortfall_of(reaching(), unranked).code, Code::other_relay);
 }
 
 }  // namespace

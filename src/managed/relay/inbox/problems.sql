@@ -107,7 +107,6 @@ $$;
 COMMENT ON FUNCTION outbox._note_source_inboxes IS 'stores what a source has told of its subscriptions, or why not';
 
 -- An outage of Kafka is one cause, for the workers and for all subscriptions.
--- A script before 1.0 takes itself for a copy even if it is the relay that lacks Kafka.
 CREATE VIEW outbox._source_inbox_problems (code, subject, since, text, worse_at, broken, needs) AS
 SELECT code, name, since, text, worse_at,
        CASE WHEN is_of_kafka THEN 'server ' || outbox._default_server()
@@ -120,7 +119,5 @@ SELECT code, name, since, text, worse_at,
             WHEN code = 'subscription_failing' THEN ARRAY['server ' || outbox._default_server()] END
 FROM outbox._source_inbox_problem,
      LATERAL (SELECT code = 'subscription_failing' AND outbox._are_words_of_server(text)) AS cause (is_of_kafka)
-WHERE source IN (TABLE outbox._sources_to_visit)
-  AND NOT (text ^@ 'no relay that this database knows'
-           AND EXISTS (SELECT FROM outbox._workers() AS worker WHERE outbox._is_of_server(worker.code)));
+WHERE source IN (TABLE outbox._sources_to_visit);
 COMMENT ON VIEW outbox._source_inbox_problems IS 'the rows of outbox._problems about the subscriptions of sources';

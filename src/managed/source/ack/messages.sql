@@ -87,7 +87,7 @@ BEGIN
 END
 $$;
 
--- Relays call this from 0.9 on, in one statement with outbox._settle(), which takes all messages for published ones.
+-- A relay calls this in one statement with outbox._settle(), which takes all messages for published ones.
 CREATE FUNCTION outbox._note_discarded(relay text, message_ids uuid[]) RETURNS void
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s'
 AS $$

@@ -124,9 +124,9 @@ BEGIN
 END
 $$;
 
--- Relays call this from 0.9 on, so its arguments and results never change. All times are by the clock of this server,
--- in microseconds of Unix time. The relay has asked Kafka for `ends` after it got `asked_after` as a `moment`. So all
--- answers until then are read once that `version` of outbox.acks has reached them. `done` is NULL if nothing is to do.
+-- A relay calls this function. All times are by the clock of this server, in microseconds of Unix time. The relay has
+-- asked Kafka for `ends` after it got `asked_after` as a `moment`. So all answers until then are read once that
+-- `version` of outbox.acks has reached them. `done` is NULL if nothing is to do.
 CREATE FUNCTION outbox._tend_answers(address text, version uuid, ends jsonb, asked_after bigint,
                                      INOUT read_until bigint, OUT moment bigint, OUT done integer)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off

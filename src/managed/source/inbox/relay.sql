@@ -1,4 +1,4 @@
--- The calls with which a relay's consumer process fills the inboxes (src/managed/relay/inbox/). They never change.
+-- The calls with which a relay's consumer process fills the inboxes (src/managed/relay/inbox/).
 --
 -- The relay that has taken the source reads for it. For a moment there can be two, or a reply can be lost, or a
 -- failover can take commits back. So a batch names the positions from which it starts, and is refused if they differ.

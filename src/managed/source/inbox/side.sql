@@ -75,9 +75,9 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.
 -- ---- the relay
 
 -- The sessions of a relay hold advisory locks, so an idle subscription writes nothing to show that it is read. The
--- session that fetches messages holds lock 1, and from 0.9 on also lock 3. The session that reads Kafka holds lock 2.
-CREATE VIEW outbox._relay_sessions AS
-SELECT bool_or(objid = 1) AS fetches, bool_or(objid = 2) AS reads, bool_or(objid = 3) AS can_read
+-- session that fetches messages holds lock 1, and the session that reads Kafka holds lock 2.
+CREATE VIEW outbox._relay_locks AS
+SELECT bool_or(objid = 1) AS fetches, bool_or(objid = 2) AS reads
 FROM pg_locks
 WHERE locktype = 'advisory' AND granted AND classid = 1869968482::oid AND objsubid = 2
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database());
@@ -93,7 +93,6 @@ FROM (VALUES
   ('backing_off', 'lacks_kafka',
    'the relay has not reached Kafka since the server of this database started: see outbox.workers on the relay'),
   ('not_running', 'no_relay', 'no relay is connected: see outbox.sources on the relay'),
-  ('not_running', 'older_relay', 'the relay is older than 0.9, and cannot read Kafka for this database: update it'),
   ('backing_off', 'not_read',
    'the relay does not read for this database yet: if that lasts, see outbox.alerts on the relay')
 ) AS cause (state, code, reason)
@@ -103,12 +102,9 @@ WHERE cause.code = (SELECT CASE WHEN pg_is_in_recovery() THEN 'standby'
                                   THEN coalesce((SELECT 'lacks_kafka' FROM outbox._relay_ranks
                                                  WHERE has_source AND lacks_kafka LIMIT 1), 'copy')
                                 WHEN reads THEN NULL
-                                WHEN can_read THEN 'not_read'
-                                -- A newer relay takes lock 3 a moment after lock 1.
-                                WHEN fetches AND (SELECT send_after FROM outbox._relay) < now() - interval '2 s'
-                                  THEN 'older_relay'
+                                WHEN fetches THEN 'not_read'
                                 ELSE 'no_relay' END
-                    FROM outbox._relay_sessions);
+                    FROM outbox._relay_locks);
 
 CREATE VIEW outbox._subscriptions_with_readers AS
 SELECT its.*, missing.state AS reader_state, missing.code AS reader_code, missing.reason AS reader_reason,

@@ -85,9 +85,6 @@ COMMENT ON VIEW outbox._finished_backfills IS 'the tables that were backfilled, 
 CREATE VIEW outbox._backfilled_rows AS SELECT source, rows FROM outbox._backfill;
 COMMENT ON VIEW outbox._backfilled_rows IS 'how many rows the latest backfill of each table has sent';
 
-CREATE VIEW outbox._old_relay AS SELECT NULL::text AS version WHERE false;
-COMMENT ON VIEW outbox._old_relay IS 'has a row only at a source whose relay is older than 0.6';
-
 CREATE VIEW outbox._read_descriptions AS
 SELECT followed, origin, topic, revision, md5(description ->> 'columns') AS columns_digest FROM outbox._description;
 COMMENT ON VIEW outbox._read_descriptions IS 'what an original needs to know of the descriptions that were read';

@@ -60,7 +60,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._begin_mark IS 'stores a mark for this request and time, and sets its barrier';
 
--- A copy of 0.5 skips a record with the header op. No mark is sent while descriptions fail, since marks would pile up.
+-- No mark is sent while descriptions fail, since marks would pile up.
 CREATE FUNCTION outbox._finish_mark(last outbox._last_mark) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$

@@ -61,7 +61,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox._note_unexplained IS 'gives a heavy cause to the differences that a description leaves';
 
--- A copy of 0.5 would ignore `former` and `absent`, and it refuses the version 2.
+-- A description has the version 2 if its readers must not ignore `former` and `absent`.
 CREATE FUNCTION outbox._version_to_publish(captured oid, its_topic text) RETURNS integer
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
 AS $$

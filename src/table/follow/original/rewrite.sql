@@ -15,7 +15,7 @@ BEGIN
   RAISE WARNING USING
     MESSAGE = format('the topics of schema "%s" are not rewritten after light migrations', schema_name),
     DETAIL = 'Older records lack new columns, and keep the old names of renamed ones.',
-    HINT = 'Following copies read them from version 0.6 on. Ordinary mirrors need the rewrite.';
+    HINT = 'Following copies can read them. Ordinary mirrors need the rewrite.';
 END
 $$;
 COMMENT ON FUNCTION outbox._end_rewriting IS 'the last step of a call with rewrite_topics => false';
@@ -25,12 +25,6 @@ CREATE FUNCTION outbox._change_rewriting(given outbox._captured_schema) RETURNS 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  IF NOT given.rewrite_topics AND EXISTS (TABLE outbox._old_relay) THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'rewrite_topics => false needs a relay of version 0.6 or later',
-      DETAIL = 'The comparisons of an older relay would send all rows again.',
-      HINT = 'Update outbox on the relay first.';
-  END IF;
   UPDATE outbox._originals SET described_version = NULL
   WHERE followed IN (SELECT topic FROM outbox._followed_schema WHERE schema = given.schema)
     AND topic IN (SELECT topic FROM outbox._difference);

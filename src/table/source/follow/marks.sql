@@ -13,12 +13,6 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   PERFORM outbox._require_role('producer') WHERE has_function_privilege('public', 'outbox.mark(text)', 'EXECUTE');
-  IF EXISTS (TABLE outbox._old_relay) THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'outbox.mark() needs a relay of version 0.6 or later',
-      DETAIL = 'An older relay may make dead letters of marks.',
-      HINT = 'Update outbox on the relay first.';
-  END IF;
   RETURN nextval('outbox._mark_request');
 END
 $$;

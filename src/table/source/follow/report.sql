@@ -27,7 +27,7 @@ BEGIN
 END
 $$;
 
--- No result of the relay's regular calls has room for this, and older relays ignore the message.
+-- No result of the relay's regular calls has room for this.
 CREATE OR REPLACE FUNCTION outbox._ask_for_look() RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -51,11 +51,8 @@ DECLARE
   report constant jsonb := outbox._follow_report();
   before constant bigint := coalesce((SELECT pulse FROM outbox._pulse), 0);
   present_id constant bigint := (SELECT last_value FROM outbox._message_id);
-  relay_version constant text := concat(current_setting('outbox_source.relay_version', true));
   members jsonb := '{}';
 BEGIN
-  DELETE FROM outbox._relay_version WHERE version <> relay_version;
-  INSERT INTO outbox._relay_version VALUES (true, relay_version) ON CONFLICT DO NOTHING;
   DELETE FROM outbox._unregistered_topic WHERE topic NOT IN (SELECT topic FROM outbox._lacking_schemas);
   PERFORM outbox._withhold_unregistered();
   IF report <> '{}' THEN

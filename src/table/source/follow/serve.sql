@@ -9,8 +9,6 @@
 --   judge    task, wrong, extra         whether a comparison may send what it has found
 --   end      task, whether it is done
 --   fail     task, SQLSTATE, text
---
--- Relays use these from 0.5 on, so they never change.
 
 -- A topic of descriptions that has lost its claims has lost the descriptions too.
 CREATE OR REPLACE FUNCTION outbox._take_reading(reading outbox._readings, news jsonb) RETURNS void

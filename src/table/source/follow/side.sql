@@ -19,9 +19,6 @@ WHERE backfill_finished_at IS NOT NULL;
 
 CREATE OR REPLACE VIEW outbox._backfilled_rows AS SELECT source::oid, backfill_rows AS rows FROM outbox._captured;
 
-CREATE OR REPLACE VIEW outbox._old_relay AS
-SELECT version FROM outbox._relay_version WHERE version ~ '^(0[.]5([.]|$)|$)';
-
 CREATE OR REPLACE FUNCTION outbox._forget_backfill(captured oid) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   UPDATE outbox._own_captured
@@ -69,7 +66,6 @@ JOIN outbox._followed_schema AS schema USING (schema)
 LEFT JOIN outbox._relay_schema AS known ON known.topic = definition ->> 'topic' COLLATE "C"
 UNION ALL SELECT followed, xmin::text FROM outbox._sent_shape
 UNION ALL SELECT followed, xmin::text FROM outbox._read_descriptions
-UNION ALL SELECT NULL, version FROM outbox._old_relay
 UNION ALL SELECT NULL, history FROM outbox._history;
 
 -- A source keeps no log of what it has sent, and is adopted when a relay adds it.
@@ -141,7 +137,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT CASE WHEN pg_is_in_recovery() THEN NULL  -- A standby does not see the relay's session.
               WHEN (SELECT relay FROM outbox.backlog) IS NULL THEN 'no relay is connected'
               WHEN NOT EXISTS (TABLE outbox._following)
-                THEN 'the relay has not begun to follow. It needs version 0.5; see outbox.alerts there'
+                THEN 'the relay has not begun to follow; see outbox.alerts there'
               WHEN (SELECT is_paused FROM outbox._following)
                 THEN 'the relay does not publish; see outbox.workers there' END
 $$;

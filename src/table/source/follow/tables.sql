@@ -63,7 +63,4 @@ IF installed_tables IS NULL THEN
   CREATE INDEX _sent_shape_source ON outbox._sent_shape (source, after_id);
   CREATE INDEX _sent_shape_new ON outbox._sent_shape (after_id) WHERE is_held OR NOT is_described;
   COMMENT ON TABLE outbox._sent_shape IS 'the columns with which followed tables have sent changes';
-
-  CREATE TABLE outbox._relay_version (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row), version text NOT NULL);
-  COMMENT ON TABLE outbox._relay_version IS 'the version of the relay that has looked last; empty before 0.5';
 END IF;

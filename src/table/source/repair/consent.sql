@@ -94,8 +94,7 @@ $$;
 COMMENT ON FUNCTION outbox.allow_repair IS
   'lets the relay compare a captured table with its topic, and repair that; it gets only what the capture publishes';
 
--- Relays call this function and the next from 0.5 on, so their arguments and results never change. A name without a
--- schema is enough if only one captured table has it.
+-- A relay calls this function and the next. A name without a schema is enough if only one captured table has it.
 CREATE OR REPLACE FUNCTION outbox._table_to_compare(table_name text, OUT relation text, OUT agent text,
                                                     OUT full_name text, OUT its_topic text)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off

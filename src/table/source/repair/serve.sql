@@ -11,8 +11,6 @@
 --   end       that time, undeleted  the problem that is left, and its advice
 --   backfill  the last answer       whether it is complete; the arguments of the next request, which begin as null
 --   obey                            nothing. It runs what the follower has ordered (../follow/side.sql)
---
--- Relays use these from 0.5 on, so they never change.
 
 -- The relay asks for all rows in one snapshot. A place is a partition and a ctid, since a key could be that of a row
 -- outside the condition, and a cursor could be replaced by the relay. A table that was rewritten after the snapshot
