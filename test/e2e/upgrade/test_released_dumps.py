@@ -43,13 +43,22 @@ def dump_of(version, name, kafka):
     return re.sub(r"\b\d{4}(?=-\d\d-\d\d [\d:]{8}\.\d+\+00)", lambda year: str(int(year[0]) - 4), dump)
 
 
+def private_functions(rights):
+    return {right for right in rights if right.startswith("outbox._")}
+
+
 @pytest.mark.parametrize("version", released.COMMITS)
 def test_the_dump_of_a_release_is_restored_into_the_present_version(version, make_cluster, embedded):
     cluster = make_cluster(KEEP_ALL)
     cluster.sql(sample.ROLES)
     cluster.restore(dump_of(version, "extension.sql", embedded), "postgres")
     assert cluster.value(VERSION) != version
-    OpenedExtension(version, cluster, cluster, embedded).goes_on()
+    opened = OpenedExtension(version, cluster, cluster, embedded)
+    opened.goes_on()
+    # A public right that the dump lacks may have been revoked on purpose, so only the private functions are added.
+    for its, present in opened.rights_beside_those_of_new_roles():
+        assert private_functions(present) - its == set()
+        assert its - private_functions(its) - present == set()
 
 
 @pytest.mark.parametrize("version", released.COMMITS)
@@ -59,7 +68,10 @@ def test_the_database_of_a_release_is_updated(version, cluster_with_script, embe
     cluster.restore(DISABLE_TRIGGERS + dump_of(version, "extension.sql", embedded) + ENABLE_TRIGGERS, "postgres")
     with_present_library(cluster, shared_preload_libraries="outbox", **{"outbox.auto_update": "on"})
     wait_updated(version, cluster)
-    OpenedExtension(version, cluster, cluster, embedded).goes_on()
+    opened = OpenedExtension(version, cluster, cluster, embedded)
+    opened.goes_on()
+    for its, present in opened.rights_beside_those_of_new_roles():
+        assert its == present
 
 
 @pytest.mark.parametrize("version", released.since("0.3"))
@@ -67,7 +79,10 @@ def test_the_dump_of_a_source_is_restored_and_gets_the_present_script(version, m
     source = RestoredSource(make_cluster(WITHOUT_LIBRARY), dump_of(version, "source.sql", embedded))
     update_source(source)
     install_outbox(cluster, embedded)
-    OpenedSource(version, source, cluster, embedded).goes_on()
+    opened = OpenedSource(version, source, cluster, embedded)
+    opened.goes_on()
+    for its, present in opened.rights_beside_those_of_new_roles():
+        assert its == present
 
 
 class RestoredSource(Source):
@@ -87,11 +102,11 @@ class Opened(sample.Sample):
     def rights_of(self, role):
         return {right for (right,) in self.sql(RIGHTS, {"role": role})}
 
-    def roles_have_the_present_rights(self, **roles_by_kind):
-        for kind, role in roles_by_kind.items():
+    def rights_beside_those_of_new_roles(self):
+        for kind, role in self.roles_by_kind().items():
             self.sql(f"CREATE ROLE new_{kind}", user="postgres")
             self.sql(f"SELECT outbox.grant_{kind}('new_{kind}')")
-            assert self.rights_of(role) == self.rights_of(f"new_{kind}"), role
+            yield self.rights_of(role), self.rights_of(f"new_{kind}")
 
     def orders_go_on(self):
         """The message that was published before the dump is not sent again."""
@@ -144,6 +159,9 @@ class Opened(sample.Sample):
 
 
 class OpenedExtension(Opened):
+    def roles_by_kind(self):
+        return {"producer": "app", "operator": "ops"} | ({"subscriber": "billing"} if self.has("0.3") else {})
+
     def goes_on(self):
         self.all_is_there()
         assert self.value("SELECT outbox.adopt()", user="ops") == 1
@@ -165,7 +183,6 @@ class OpenedExtension(Opened):
             self.the_topic_is_still_paused_and_keeps_its_format("ops")
         if self.has("0.8"):
             self.the_inbox_goes_on()
-        self.roles_have_the_present_rights(producer="app", operator="ops", **({"subscriber": "billing"} if self.has("0.3") else {}))
 
     def all_is_there(self):
         """The payload of each message is its state."""
@@ -196,7 +213,7 @@ class OpenedExtension(Opened):
             self.sql("SELECT outbox.set_topic(%s, attempts => 2)", [role], user=role)
         # No private function stays open that no kind of role needs.
         needed = self.rights_of("app") | self.rights_of("billing") | self.rights_of("ops")
-        assert {right for right in self.rights_of("everything") if right.startswith("outbox._")} <= needed
+        assert private_functions(self.rights_of("everything")) - needed == set()
 
     def the_schema_still_encodes(self):
         self.sql("""SELECT outbox.enqueue('encoded', '{"id": 1}'::jsonb)""", user="app")
@@ -204,10 +221,11 @@ class OpenedExtension(Opened):
 
 
 class OpenedSource(Opened):
+    def roles_by_kind(self):
+        return {"producer": "app", "relay": "relay"} | ({"subscriber": "billing", "operator": "ops"} if self.has("0.9") else {})
+
     def goes_on(self):
         source, relay = self.database, self.publisher
-        later_kinds = {"subscriber": "billing", "operator": "ops"} if self.has("0.9") else {}
-        self.roles_have_the_present_rights(producer="app", relay="relay", **later_kinds)
         assert self.sql("SELECT waiting, dead, scheduled FROM outbox.backlog", user="monitor") == [(2, 1, 1)]
         self.sql("SELECT outbox.adopt()")
         source.add_to(relay)
