@@ -26,6 +26,7 @@ SELECT pg_extension_config_dump('outbox._kept_option', '');
 
 -- ==== after functions and views
 
+DROP VIEW IF EXISTS outbox._old_relay;
 DROP FUNCTION IF EXISTS outbox._newest_held_pause_1_0;
 
 CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._kept_option
