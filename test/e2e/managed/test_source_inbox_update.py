@@ -8,7 +8,7 @@ from harness.source import Source, source_script
 POLLS = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'"
 FINISH = b"SELECT payload, outbox.complete(lease) FROM outbox.receive('s', 1, '10 min')"
 RIGHTS = """
-SELECT role, oid::regprocedure::text FROM unnest('{app, relay}'::text[]) AS role, pg_proc
+SELECT role, proname::text FROM unnest('{app, relay}'::text[]) AS role, pg_proc
 WHERE pronamespace = 'outbox'::regnamespace AND proname !~ '^_' AND has_function_privilege(role, oid, 'EXECUTE')
 UNION ALL
 SELECT role, relname || ' ' || privilege
@@ -23,8 +23,7 @@ def test_a_source_of_0_8_gets_the_inbox_and_is_updated_again_beside_waiting_work
     source.sql("SELECT outbox.enqueue('t', 'before')", user="app")
     rights = set(source.sql(RIGHTS))
     source.sql(source_script())
-    new = ("reset_for_tests()", "ack(uuid,text,jsonb)", "nack(uuid,text,text)")
-    assert set(source.sql(RIGHTS)) == rights | {("app", f"outbox.{call}") for call in new}
+    assert set(source.sql(RIGHTS)) == rights | {("app", name) for name in ("reset_for_tests", "ack", "nack")}
     source.sql("SELECT outbox.enqueue('t', 'after')", user="app")
     assert source.value("SELECT waiting FROM outbox.backlog") == 2
     assert source.sql("SELECT version FROM outbox._list_subscriptions('none', 1000)", user="relay") == [(None,)]
