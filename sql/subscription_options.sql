@@ -28,13 +28,19 @@ SELECT attempts, batch_size FROM options;
 SELECT outbox.subscribe_inbox('s', 'orders');
 SELECT attempts, batch_size FROM options;
 
+-- A back-off gives way to a cap that set_subscription has set, and the other way round.
+SELECT outbox.subscribe_inbox('s', 'orders', backoff => '30 s');
+SELECT backoff, backoff_cap FROM options;
+SELECT outbox.set_subscription('s', backoff => '2 s'), outbox.subscribe_inbox('s', 'orders', backoff_cap => '1 s');
+SELECT backoff, backoff_cap FROM options;
+SELECT outbox.set_subscription('s', backoff_cap => '3 s');
+
 -- A call that is refused changes nothing.
 SELECT outbox.set_subscription('s', inbox_limit => 8, attempts => 0);
 SELECT outbox.set_subscription('s', backoff => '4 s');
 SELECT outbox.set_subscription('s', batch_size => 1001);
 SELECT outbox.set_subscription('s', timeout => '2 days');
 SELECT outbox.set_subscription('t', attempts => 1);
-SELECT outbox.subscribe_inbox('s', 'orders', backoff => '4 s');
 SELECT outbox.subscribe_inbox('s', 'orders', attempts => 2, ordering => 'partition');
 SELECT outbox.subscribe_inbox('t', 'orders', inbox_limit => 0);
 TABLE options;

@@ -46,6 +46,12 @@ BEGIN
   its.attempts := coalesce(attempts, CASE WHEN 'attempts' = ANY (kept) THEN its.attempts END, 10);
   its.backoff := coalesce(backoff, CASE WHEN 'backoff' = ANY (kept) THEN its.backoff END, '1 s');
   its.backoff_cap := coalesce(backoff_cap, CASE WHEN 'backoff_cap' = ANY (kept) THEN its.backoff_cap END, '1 min');
+  -- A service that subscribes at each start must not fail for what an operator has set, so the other value gives way.
+  IF 'backoff_cap' = ANY (kept) THEN
+    its.backoff := least(its.backoff, its.backoff_cap);
+  ELSIF 'backoff' = ANY (kept) THEN
+    its.backoff_cap := greatest(its.backoff, its.backoff_cap);
+  END IF;
   its.batch_size := coalesce(batch_size, CASE WHEN 'batch_size' = ANY (kept) THEN its.batch_size END, 1000);
   its.timeout := coalesce(timeout, CASE WHEN 'timeout' = ANY (kept) THEN its.timeout END, '1 min');
   its.deduplicate := coalesce(deduplicate, CASE WHEN 'deduplicate' = ANY (kept) THEN its.deduplicate END, true);
