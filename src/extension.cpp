@@ -34,7 +34,7 @@ void _PG_init(void) {
   topic::define_formats_callback();
   schema::define_catalog_callback();
   mirror::define_table_writer();
-  launcher::define_grant_hook();
+  if (!IsBinaryUpgrade) launcher::define_grant_hook();  // pg_upgrade brings the functions along.
   // Also without shared_preload_libraries: a server may be promoted first and preload the library later.
   shared::set_started_as_standby(identity::note_standby());
   if (!process_shared_preload_libraries_in_progress) {

@@ -27,6 +27,21 @@ $$;
 
 @INCLUDE upgrade/retire.sql
 
+DO $do$
+BEGIN
+  CREATE FUNCTION outbox._end_processes() RETURNS void LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_end_processes';
+EXCEPTION WHEN undefined_function THEN
+  RAISE object_not_in_prerequisite_state USING
+    MESSAGE = 'the server still runs an older library of outbox', DETAIL = 'That cannot work with the new SQL.',
+    HINT = 'Restart the server. outbox then updates the extension by itself, unless outbox.auto_update is off.';
+END
+$do$;
+
+-- Our processes would hold locks that the script needs, and would keep what they have read of the old SQL. They come
+-- back when the transaction has ended. An update that a user's view blocks is tried again and again, so it fails first.
+SELECT outbox._retired_functions();
+SELECT outbox._end_processes();
+
 UPDATE outbox._before_update SET retired = outbox._drop_retired() WHERE true;
 
 -- CREATE OR REPLACE VIEW takes ACCESS EXCLUSIVE even if it changes nothing. So the definition is first made into a view of another

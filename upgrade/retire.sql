@@ -1,9 +1,8 @@
 -- Drops the functions of retired.sql before the present ones are created, and passes their rights on. An update of the
--- extension or of a script calls outbox._drop_retired() first and outbox._inherited_grants() last, and drops both.
+-- extension or of a script calls outbox._drop_retired() first and outbox._inherited_grants() last, and drops all of these.
 
--- Returns an array with an object for each right, or for a function that has none. An initial privilege is left out: a
--- script has granted it, and the present script decides that anew.
-CREATE FUNCTION outbox._drop_retired(OUT rights jsonb)
+-- An error if an object of the user's depends on one of them.
+CREATE FUNCTION outbox._retired_functions() RETURNS regprocedure[]
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -22,7 +21,19 @@ BEGIN
       DETAIL = 'PostgreSQL has bound that to a function of outbox which gets other arguments. Nothing was changed.',
       HINT = 'Drop it, update outbox, and create it again with the same text.';
   END IF;
-  SELECT coalesce(jsonb_agg(jsonb_build_object('function', proname, 'grantee', granted.grantee,
+  RETURN retired;
+END
+$$;
+
+-- Returns an array with an object for each right, or for a function that has none. An initial privilege is left out: a
+-- script has granted it, and the present script decides that anew.
+CREATE FUNCTION outbox._drop_retired(OUT rights jsonb)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  retired constant regprocedure[] := outbox._retired_functions();
+BEGIN
+  SELECT coalesce(jsonb_agg(jsonb_build_object('function', proname, 'arguments', pronargs, 'grantee', granted.grantee,
                                                'is_grantable', granted.is_grantable)), '[]')
   INTO rights
   FROM pg_proc
@@ -37,14 +48,22 @@ BEGIN
 END
 $$;
 
+-- A successor has at least the arguments of its predecessor, so replay for one message does not replace that for a topic.
+CREATE FUNCTION outbox._heirs(rights jsonb) RETURNS TABLE (successor regprocedure, grantee oid, is_grantable boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT DISTINCT oid::regprocedure, grantee, is_grantable
+  FROM jsonb_to_recordset(rights) AS earlier (function name, arguments integer, grantee oid, is_grantable boolean)
+  JOIN pg_proc ON pronamespace = 'outbox'::regnamespace AND proname = earlier.function AND pronargs >= earlier.arguments
+$$;
+
 CREATE FUNCTION outbox._inherited_grants(rights jsonb) RETURNS SETOF text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
-  SELECT format('GRANT EXECUTE ON ROUTINE %s TO %s %s', string_agg(DISTINCT successor.oid::regprocedure::text, ', '),
+  SELECT format('GRANT EXECUTE ON ROUTINE %s TO %s %s', string_agg(successor::text, ', '),
                 CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
                 CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END)
-  FROM jsonb_to_recordset(rights) AS earlier (function name, grantee oid, is_grantable boolean)
-  JOIN pg_proc AS successor ON pronamespace = 'outbox'::regnamespace AND proname = earlier.function
+  FROM outbox._heirs(rights)
   WHERE grantee IS NOT NULL
   GROUP BY grantee, is_grantable
 $$;

@@ -1,5 +1,5 @@
-// Lets a GRANT or REVOKE name a function of an earlier version (upgrade/retired.sql), and gives the roles of a dump the
-// private functions of this one (upgrade/dumped_grants.sql). Server code.
+// Lets a GRANT or REVOKE name a function of an earlier version (upgrade/retired.sql), and gives the roles of a dump what
+// the views of this one need (upgrade/dumped_grants.sql). Server code.
 #include "launcher/dumped_grants.hpp"
 
 #include "base/pg/lookup.hpp"
@@ -74,32 +74,35 @@ void replace_missing_functions(GrantStmt* grant) {
   grant->objects = present;
 }
 
+// Each script of pg_dump turns check_function_bodies off.
+bool is_from_dump(ProcessUtilityContext context) {
+  return context == PROCESS_UTILITY_TOPLEVEL && !check_function_bodies &&
+         has_privs_of_role(GetUserId(), pg::extension_owner());
+}
+
 void complete_roles(const GrantStmt* grant) {
-  for (int i = 0; i < list_length(grant->objects); i++) {
-    const char* name = our_name(list_nth_node(ObjectWithArgs, grant->objects, i));
-    if (!name || name[0] != '_') continue;
-    for (int k = 0; k < list_length(grant->grantees); k++) {
-      const RoleSpec* grantee = list_nth_node(RoleSpec, grant->grantees, k);
-      if (grantee->roletype == ROLESPEC_PUBLIC) continue;
-      const pg::Value role = pg::oid_value(get_rolespec_oid(grantee, false));
-      pg::as_owner([&] { pg::sql("SELECT outbox._complete_role($1, $2)", name, role); });
-    }
-  }
+  for (int i = 0; i < list_length(grant->objects); i++)
+    if (const char* name = our_name(list_nth_node(ObjectWithArgs, grant->objects, i)))
+      pg::as_owner([name] { pg::sql("SELECT outbox._after_dumped_grant($1)", name); });
 }
 
 void grant_hook(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessUtilityContext context,
                 ParamListInfo params, QueryEnvironment* environment, DestReceiver* destination,
                 QueryCompletion* completion) {
-  GrantStmt* grant = nullptr;
-  if (names_our_functions(pstmt->utilityStmt) && pg::is_sql_current()) {
-    pstmt = static_cast<PlannedStmt*>(copyObjectImpl(pstmt));
-    grant = castNode(GrantStmt, pstmt->utilityStmt);
-    replace_missing_functions(grant);
-  }
-  (next_hook ? next_hook : standard_ProcessUtility)(pstmt, text, read_only_tree, context, params, environment,
-                                                    destination, completion);
-  // Our own functions grant whole roles, and the call below grants too.
-  if (grant && grant->is_grant && context == PROCESS_UTILITY_TOPLEVEL) complete_roles(grant);
+  const auto run = [&](PlannedStmt* statement) {
+    (next_hook ? next_hook : standard_ProcessUtility)(statement, text, read_only_tree, context, params, environment,
+                                                      destination, completion);
+  };
+  if (!names_our_functions(pstmt->utilityStmt) || !pg::is_sql_current()) return run(pstmt);
+  const bool is_restoring = is_from_dump(context);
+  // The jobs of pg_restore count on each having a function to itself, and would fail with "tuple concurrently updated".
+  if (is_restoring) LockDatabaseObject(ExtensionRelationId, pg::extension_oid(), 0, ShareUpdateExclusiveLock);
+  auto* copy = static_cast<PlannedStmt*>(copyObjectImpl(pstmt));
+  GrantStmt* grant = castNode(GrantStmt, copy->utilityStmt);
+  replace_missing_functions(grant);
+  if (grant->objects == NIL) return;
+  run(copy);
+  if (is_restoring && grant->is_grant) complete_roles(grant);
 }
 
 }  // namespace

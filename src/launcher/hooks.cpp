@@ -1,5 +1,5 @@
 // What utility statements mean for our processes: a statement that changes what the worker reads wakes it at commit; one
-// that needs a database for itself, or updates the extension, sends our processes away first. Server code.
+// that needs a database for itself sends our processes away first. Server code.
 #include "launcher/hooks.hpp"
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
@@ -132,17 +132,6 @@ void lock_all_of_ours(Node* statement) {
     pg::sql("LOCK TABLE outbox.messages, outbox._message IN ACCESS EXCLUSIVE MODE");
 }
 
-// Whoever may not do it learns that from the statement. Migration tools run it on each start, mostly with nothing to do.
-bool updates_extension(Node* statement) {
-  if (!IsA(statement, AlterExtensionStmt) || !shared::get() || !superuser()) return false;
-  const AlterExtensionStmt* alter = castNode(AlterExtensionStmt, statement);
-  constexpr const char* find_update =
-      "SELECT FROM pg_catalog.pg_available_extensions WHERE name OPERATOR(pg_catalog.=) 'outbox' "
-      "AND installed_version OPERATOR(pg_catalog.<>) COALESCE($1, default_version)";
-  return strcmp(alter->extname, "outbox") == 0 &&
-         pg::sql(find_update, pg::option_value(alter->options, "new_version")).count > 0;
-}
-
 void run(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params,
          QueryEnvironment* environment, DestReceiver* destination, QueryCompletion* completion) {
   const auto run_next = [&] {
@@ -174,8 +163,6 @@ void utility(PlannedStmt* pstmt, const char* text, bool read_only_tree, ProcessU
   // A prepared transaction may have scheduled messages, for any time.
   if (commit_prepared && !IsTransactionBlock()) enqueue::announce_due_now(DT_NOBEGIN);
   const UpdateStatement update = before_statement(statement);
-  // Our processes would hold locks that the script needs, and would keep what they have read of the old SQL.
-  if (updates_extension(statement)) process::take_alone(MyDatabaseId);
   capture::follow(statement,
                   [&] { run(pstmt, text, read_only_tree, context, params, environment, destination, completion); });
 

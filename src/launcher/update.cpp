@@ -5,6 +5,8 @@
 #include "base/pg/error.hpp"
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
+#include "base/process/process.hpp"
+#include "base/shared/shared.hpp"
 #include "write/enqueue/message.hpp"
 
 namespace outbox::launcher {
@@ -35,7 +37,14 @@ void after_statement(const UpdateStatement& update) {
 
 namespace {
 
-// For upgrade/begin.sql. After an error, PostgreSQL resets the flag as it leaves the script.
+// ---- for upgrade/begin.sql
+
+Datum end_processes(FunctionCallInfo) {
+  if (shared::get()) process::take_alone(MyDatabaseId);
+  PG_RETURN_VOID();
+}
+
+// After an error, PostgreSQL resets the flag as it leaves the script.
 Datum run_outside_script(PG_FUNCTION_ARGS) {
   const bool is_in_script = std::exchange(creating_extension, false);
   pg::sql(text_to_cstring(PG_GETARG_TEXT_PP(0)));
@@ -47,3 +56,4 @@ Datum run_outside_script(PG_FUNCTION_ARGS) {
 }  // namespace outbox::launcher
 
 OUTBOX_SERVER_FUNCTION(outbox_run_outside_script, outbox::launcher::run_outside_script);
+OUTBOX_SERVER_FUNCTION(outbox_end_processes, outbox::launcher::end_processes);

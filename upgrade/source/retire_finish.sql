@@ -6,4 +6,5 @@ BEGIN
     EXECUTE statement;
   END LOOP;
 END;
-DROP FUNCTION outbox._is_retired, outbox._drop_retired, outbox._inherited_grants;
+DROP FUNCTION outbox._is_retired, outbox._retired_functions, outbox._drop_retired, outbox._heirs,
+              outbox._inherited_grants;

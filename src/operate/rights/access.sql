@@ -158,10 +158,10 @@ CREATE FUNCTION outbox.revoke_operator(role regrole) RETURNS void
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT outbox._revoke(outbox._operator_rights(), $1)';
 COMMENT ON FUNCTION outbox.revoke_operator(regrole) IS 'takes back what outbox.grant_operator() granted';
 
--- Each kind of role is known by a private function that only it gets, and that nobody grants by hand.
-CREATE FUNCTION outbox._granted_roles() RETURNS TABLE (kind text, role regrole, mark text)
+-- Each kind of role is known by a private function that only it gets.
+CREATE FUNCTION outbox._granted_roles() RETURNS TABLE (kind text, role regrole)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT marks.kind, granted.grantee::regrole, marks.function
+  SELECT marks.kind, granted.grantee::regrole
   FROM (VALUES ('producer', '_refuse_as_replica'), ('subscriber', '_subscriber'), ('operator', '_rule'))
     AS marks (kind, function)
   JOIN pg_proc ON pronamespace = 'outbox'::regnamespace AND proname = marks.function::name
@@ -196,7 +196,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT outbox._revoke_function(p.oid) FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.oid <> ALL ($2);
   SELECT outbox._change_rights(ARRAY(
     SELECT r FROM unnest(outbox._monitor_rights()) r
-    WHERE substring(r FROM ' ON TABLE (.*)')::regclass <> ALL ($1) OR substring(r FROM ' ON ROUTINE (.*)')::regprocedure <> ALL ($2)),
+    WHERE substring(r FROM ' ON TABLE (.*)')::regclass <> ALL ($1)
+       OR substring(r FROM ' ON ROUTINE (.*)')::regprocedure <> ALL ($2)),
     'pg_monitor', true);
 $$;
 COMMENT ON FUNCTION outbox._set_first_rights(regclass[], regprocedure[]) IS 'leaves all relations and functions but the older ones to their owner and pg_monitor';

@@ -15,6 +15,8 @@ class AutoUpdate {
   // Outside of a transaction. It waits for locks a moment at most, as others queue behind it; what is not possible now is
   // tried again later and later. True if the extension was updated.
   bool try_if_due(const log::Situation& situation);
+  // Why the last try has failed; empty if none has.
+  [[nodiscard]] const std::string& failure() const { return told_; }
 
  private:
   process::Retry retry_{std::chrono::seconds{5}, std::chrono::minutes{10}};

@@ -171,8 +171,10 @@ Status::Now Worker::state_now() const {
   if (!lanes_.out_of_reach().empty())
     return {WorkerState::backing_off, Code::max_lanes, lanes_.out_of_reach(), std::nullopt, false};
   const WorkerState state = idle() ? WorkerState::idle : WorkerState::running;
-  if (health.reason.empty()) return {state, situation_.code, situation_.reason};
-  return {state, health.code, health.reason};
+  if (!health.reason.empty()) return {state, health.code, health.reason};
+  if (situation_.code == Code::update_needed && !update_.failure().empty())
+    return {state, situation_.code, "the update of the extension fails: " + update_.failure()};
+  return {state, situation_.code, situation_.reason};
 }
 
 }  // namespace outbox::deliver

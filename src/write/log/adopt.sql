@@ -43,6 +43,9 @@ BEGIN
   LOCK TABLE outbox._withdrawn IN SHARE UPDATE EXCLUSIVE MODE;
   PERFORM outbox._lock_log();
   PERFORM outbox._adopt_servers(), outbox._bind_registrations();
+  -- Producers from a dump of 0.3 lack this column, which INSERT ... RETURNING * needs.
+  PERFORM outbox._change_rights('{SELECT (payload_removed) ON TABLE outbox.messages}', role, true)
+  FROM outbox._granted_roles() WHERE kind = 'producer';
 
   SELECT max(i.generation) INTO old_generation FROM outbox._identity i;
   IF outbox._is_adopted() THEN

@@ -4,7 +4,6 @@ import contextlib
 
 import psycopg
 import pytest
-
 from harness import processes, released, wait_until
 from harness.install import pg_upgrade
 

@@ -1,8 +1,9 @@
 """No process outlives an update with anything of the old SQL."""
 
 import pytest
-
 from harness import install_outbox, processes, released, wait_until
+
+from upgrade.updating import update_by_hand
 
 OURS = "SELECT backend_type, pid FROM pg_stat_activity WHERE backend_type LIKE 'outbox %' AND datname = current_database()"
 FOLLOWER = "FROM pg_stat_activity WHERE backend_type = 'outbox follower'"
@@ -11,6 +12,11 @@ ADD_GATE = """
 CREATE TABLE gate AS SELECT * FROM outbox._next_task(false) WITH NO DATA;
 ALTER FUNCTION outbox._next_task RENAME TO _real_next_task;
 CREATE FUNCTION outbox._next_task(boolean) RETURNS SETOF gate LANGUAGE sql AS 'SELECT * FROM outbox._real_next_task($1)';
+"""
+# As in upgrade/begin.sql.
+END_PROCESSES = """
+CREATE FUNCTION outbox._end_processes() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_end_processes';
+SELECT outbox._end_processes();
 """
 REPLACE_FUNCTION = """
 DROP FUNCTION outbox._next_task;
@@ -26,7 +32,7 @@ def server():
     extensions = released.folder_of(pg_config, "sharedir") / "extension"
     present = (extensions / "outbox.control").read_text().partition("default_version = '")[2].partition("'")[0]
     keep_version = f"UPDATE pg_extension SET extversion = '{present}' WHERE extname = 'outbox';"
-    (extensions / f"outbox--{present}--next.sql").write_text(REPLACE_FUNCTION + keep_version)
+    (extensions / f"outbox--{present}--next.sql").write_text(END_PROCESSES + REPLACE_FUNCTION + keep_version)
     yield pg_config
     processes.remove_folder(folder)
 
@@ -90,3 +96,19 @@ def test_a_function_that_an_update_interrupts_loses_no_attempt(server, make_clus
     wait_until(lambda: cluster.value("SELECT is_called FROM calls"), 60)
     cluster.sql("ALTER EXTENSION outbox UPDATE TO 'next'")
     assert wait_until(lambda: cluster.sql("TABLE handled"), 60) == [("payload",)]
+
+
+def test_the_update_from_the_last_release_ends_our_processes_unless_a_view_blocks_it(cluster_with_script, embedded):
+    cluster = cluster_with_script("1.0")
+    cluster.sql("CREATE EXTENSION outbox VERSION '1.0'; CREATE VIEW reminders AS SELECT outbox.cancel(gen_random_uuid())")
+    install_outbox(cluster, embedded)
+    wait_until(lambda: {"outbox worker", "outbox maintenance"} <= dict(cluster.sql(OURS)).keys())
+    ours = {row for row in cluster.sql(OURS) if row[0] in ("outbox worker", "outbox maintenance")}
+    cluster.configure(**{"outbox.auto_update": "on"})
+    cluster.reload()
+    wait_until(lambda: cluster.value("SELECT reason ~ 'view public.reminders' FROM outbox.workers WHERE worker = 1"))
+    assert 'in database "postgres": cannot update outbox' in cluster.log
+    assert ours <= set(cluster.sql(OURS))
+    cluster.sql("DROP VIEW reminders")
+    update_by_hand(cluster)
+    wait_until(lambda: not ours & set(cluster.sql(OURS)))

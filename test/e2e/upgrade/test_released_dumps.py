@@ -33,6 +33,9 @@ WHERE pronamespace = 'outbox'::regnamespace AND has_function_privilege(%(role)s,
 UNION ALL
 SELECT format('%%s ON %%s', privilege, relname) FROM pg_class, unnest('{SELECT, INSERT, UPDATE}'::text[]) AS privilege
 WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'p', 'v') AND has_any_column_privilege(%(role)s, oid, privilege)"""
+READABLE_VIEWS = """
+SELECT oid::regclass::text FROM pg_class
+WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'v' AND relname !~ '^_' AND has_table_privilege(%s, oid, 'SELECT')"""
 RULES = "SELECT rule, attempts FROM outbox.topics WHERE topic = rule AND rule IN ('dead', 'miss*') ORDER BY rule"
 
 
@@ -55,9 +58,10 @@ def test_the_dump_of_a_release_is_restored_into_the_present_version(version, mak
     assert cluster.value(VERSION) != version
     opened = OpenedExtension(version, cluster, cluster, embedded)
     opened.goes_on()
-    # A public right that the dump lacks may have been revoked on purpose, so only the private functions are added.
+    for role in ("app", "billing", "ops", "pg_monitor"):
+        views = [view for (view,) in cluster.sql(READABLE_VIEWS, [role])]
+        cluster.psql(f"SET ROLE {role};" + "".join(f"SELECT * FROM {view} LIMIT 0;" for view in views))
     for its, present in opened.rights_beside_those_of_new_roles():
-        assert private_functions(present) - its == set()
         assert its - private_functions(its) - present == set()
 
 
@@ -212,8 +216,9 @@ class OpenedExtension(Opened):
             assert self.value("SELECT outbox.cancel(%s)", [later], user=role)
             self.sql("SELECT outbox.set_topic(%s, attempts => 2)", [role], user=role)
         # No private function stays open that no kind of role needs.
-        needed = self.rights_of("app") | self.rights_of("billing") | self.rights_of("ops")
-        assert private_functions(self.rights_of("everything")) - needed == set()
+        self.sql("CREATE ROLE every_kind", user="postgres")
+        self.sql("SELECT outbox.grant_producer('every_kind'), outbox.grant_subscriber('every_kind'), outbox.grant_operator('every_kind')")
+        assert private_functions(self.rights_of("everything")) - self.rights_of("every_kind") == set()
 
     def the_schema_still_encodes(self):
         self.sql("""SELECT outbox.enqueue('encoded', '{"id": 1}'::jsonb)""", user="app")

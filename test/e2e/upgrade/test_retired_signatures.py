@@ -73,14 +73,14 @@ def test_calls_that_fitted_several_signatures_or_none_work(shared_cluster, datab
 def test_an_update_passes_rights_on_and_brings_back_none_that_was_revoked(server, old, unique):
     old("SELECT outbox.grant_producer('app'), outbox.grant_subscriber('app'), outbox.grant_operator('ops')")
     old(BY_HAND.format(role="odd"))
-    old("REVOKE EXECUTE ON FUNCTION outbox.adopt(), outbox.set_subscription FROM ops")
+    old("REVOKE EXECUTE ON FUNCTION outbox.adopt(), outbox.set_subscription, outbox.replay(uuid) FROM ops")
     before = {role: callable_by(old, role) for role in ("app", "ops")}
     update(old)
     assert callable_by(old, "odd") == {"cancel", "subscribe_inbox", "capture_schema"}
     assert callable_by(old, "public") == set(), "1.0 let everybody call four signatures"
     for role, names in before.items():
         assert names <= callable_by(old, role)
-    assert not {"adopt", "set_subscription"} & callable_by(old, "ops")
+    assert not {"adopt", "set_subscription", "replay"} & callable_by(old, "ops")
     assert old("SELECT count(*) FROM outbox.topics", user="ops") == [(0,)]
     assert old("SELECT DISTINCT proowner::regrole::text FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace") == [("owner",)]
 
@@ -95,6 +95,23 @@ def test_an_update_passes_rights_on_and_brings_back_none_that_was_revoked(server
     server.dropdb(f"{unique}_new")
 
 
+def test_the_jobs_of_pg_restore_pass_on_the_rights_of_all_twins(server, old, unique):
+    old("SELECT outbox.grant_producer('app'), outbox.grant_subscriber('app'), outbox.grant_operator('ops')")
+    old("GRANT USAGE ON SCHEMA outbox TO odd; GRANT SELECT ON outbox.topics TO odd; GRANT EXECUTE ON FUNCTION outbox._rule TO odd")
+    server.run("pg_dump", "-Fc", "-f", f"{unique}.dump", unique)
+    copy = server.createdb(f"{unique}_new")
+    server.run("pg_restore", "--jobs=8", "--exit-on-error", "-d", copy, f"{unique}.dump")
+
+    def restored(query, params=None, **more):
+        return server.sql(query, params, dbname=copy, **more)
+
+    for role in ("app", "ops"):
+        assert callable_by(old, role) <= callable_by(restored, role)
+    assert restored("TABLE outbox.topics", user="odd") == []
+    assert restored("SELECT has_function_privilege('odd', 'outbox._latest_messages'::regproc, 'EXECUTE')") == [(False,)]
+    server.dropdb(copy)
+
+
 def test_an_update_names_the_view_and_the_function_that_are_in_its_way(old):
     old("CREATE VIEW reminders AS SELECT outbox.cancel(gen_random_uuid())")
     old("CREATE FUNCTION forget(id uuid) RETURNS boolean RETURN outbox.cancel(id)")
@@ -103,6 +120,14 @@ def test_an_update_names_the_view_and_the_function_that_are_in_its_way(old):
     assert old("TABLE reminders") == [(False,)]
     old("DROP VIEW reminders; DROP FUNCTION forget")
     update(old)
+
+
+def test_the_owners_default_privileges_cause_no_warning(server, old):
+    old("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO odd", user="owner")
+    old("SELECT outbox.grant_operator('ops')")
+    update(old)
+    assert "private functions of outbox are for its owner" not in server.log
+    assert callable_by(old, "odd") == set()
 
 
 def test_only_a_superuser_updates_and_only_while_the_owner_is_one(old):
@@ -136,6 +161,7 @@ def test_a_grant_and_a_revoke_may_name_a_retired_signature_and_no_other(make_clu
 
         session.execute("CREATE ROLE odd; CREATE EXTENSION IF NOT EXISTS outbox; SET quote_all_identifiers = on")
         session.execute(f"GRANT ALL ON FUNCTION {OLD_SET_TOPIC}, outbox.pause(), outbox._gone(text) TO odd")
+        session.execute("GRANT ALL ON FUNCTION outbox._gone(text) TO odd")
         session.execute('GRANT ALL ON FUNCTION "outbox"."cancel"("message_id" "uuid") TO "odd"')
         assert callable_by(query, "odd") == {"set_topic", "pause", "cancel"}
         session.execute(f"REVOKE ALL ON FUNCTION {OLD_SET_TOPIC} FROM odd")
