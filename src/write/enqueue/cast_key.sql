@@ -1,7 +1,7 @@
--- outbox.enqueue() for a payload without a type and a key whose type a user has given an implicit cast to bytea. Both are
--- taken as bytea. The variant for a key of any type fits such a call just as well, and PostgreSQL breaks the tie only in favour of a
--- payload of the string category. So this variant takes bytea under a name of that category. Its key is a domain, which loses
--- against bytea itself: no other call comes here.
+-- outbox.enqueue() for a payload without a type and a key whose type a user has given an implicit cast to bytea. Both
+-- are taken as bytea. The variant for a key of any type fits such a call just as well, and PostgreSQL breaks the tie
+-- only in favour of a payload of the string category. So this variant takes bytea under a name of that category. Its
+-- key is a domain, which loses against bytea itself: no other call comes here.
 
 CREATE TYPE outbox._bytes;
 CREATE FUNCTION outbox._bytes_in(cstring) RETURNS outbox._bytes LANGUAGE internal IMMUTABLE STRICT PARALLEL SAFE AS 'byteain';

@@ -107,8 +107,7 @@ DECLARE
   is_round constant boolean := round <> (before -> 'round')::bigint;
   is_pending boolean := request IS DISTINCT FROM (before -> 'request')::bigint;
 BEGIN
-  IF (is_round OR before -> 'is_pending' = 'true')
-     AND current_setting('outbox_source.relay_version', true) !~ '^(0[.]5([.]|$)|$)' THEN
+  IF (is_round OR before -> 'is_pending' = 'true') AND current_setting('outbox_source.relay_version', true) <> '' THEN
     BEGIN
       is_pending := outbox._send_marks((before -> 'request')::bigint, now(), is_round) OR is_pending;
     EXCEPTION
