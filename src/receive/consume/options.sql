@@ -154,8 +154,8 @@ BEGIN
   IF wrong IS NOT NULL THEN
     PERFORM outbox._refuse_option(wanted, wrong);
   ELSIF new_ordering <> its.ordering THEN
-    PERFORM outbox._require_empty_inbox(wanted, 'Its ordering cannot change while they wait. For a new subscription, '
-                                                'pass it to the call that subscribes.');
+    PERFORM outbox._require_empty_inbox(wanted, format(
+      'Its ordering cannot change while they wait. Leave "ordering" out to go on with %L.', its.ordering));
     UPDATE outbox._position SET next_attempt_at = NULL WHERE subscription = wanted;
   END IF;
   PERFORM outbox._check_ack_topic(new_ack_topic, role) FROM unnest(ARRAY[caller, (its.handler).role]) AS role
