@@ -69,7 +69,7 @@ PQconninfoOption* parse_conninfo(std::string_view text) {
 // libpq ends the password of a URI at its first "@" or "/", and takes the rest for host, port or database, which everybody can read.
 void refuse_address(const char* keyword) {
   ereport(ERROR, (errcode(ERRCODE_SYNTAX_ERROR), errmsg("conninfo has no valid %s", keyword),
-                  errdetail("In a URI, \"@\" in a password is written as %%40, and \"/\" as %%2F."),
+                  errdetail("In a URI, \"@\" in a password or a database is written as %%40, and \"/\" as %%2F."),
                   errhint("%s", conninfo_hint)));
 }
 
@@ -87,14 +87,10 @@ void check_public_option(const PQconninfoOption& option) {
              errhint("%s", conninfo_hint)));
 }
 
-// In user:123/rest@host/shop, libpq finds a valid host and port, and the rest of the password becomes the database. A database
-// can have an "@" in its name, so we refuse one only if the URI lacks its user, or if a port or a path follows.
-void check_path(std::string_view conninfo, bool has_user) {
+// In user:123/rest@host and user:a@b/rest@host, libpq finds a valid address, and the rest of the password becomes the database.
+void check_path(std::string_view conninfo) {
   const std::string_view rest = after_address(conninfo);
-  const std::string_view path = rest.substr(0, rest.find('?'));
-  const std::size_t at = path.find('@');
-  if (at != std::string_view::npos && (!has_user || path.find_first_of(":/", at) != std::string_view::npos))
-    refuse_address("dbname");
+  if (kafka::words::has(rest.substr(0, rest.find('?')), "@")) refuse_address("dbname");
 }
 
 List* drop_all(List* options) {
@@ -111,16 +107,14 @@ void write_conninfo(char* name, const ForeignServer* server, std::string_view co
   PQconninfoOption* parsed = parse_conninfo(conninfo);
   PG_TRY();
   {
-    bool has_user = false;
     for (const PQconninfoOption* option = parsed; option->keyword; option++) {
       if (!option->val) continue;
-      has_user |= std::string_view(option->keyword) == "user";
       const bool is_secret = strchr(option->dispchar, '*') || std::string_view(option->keyword).starts_with("scram_");
       if (!is_secret) check_public_option(*option);
       List*& changes = is_secret ? of_mapping : of_server;
       changes = config::append_change(changes, option->keyword, option->val);
     }
-    check_path(conninfo, has_user);
+    check_path(conninfo);
   }
   PG_FINALLY();
   { PQconninfoFree(parsed); }

@@ -110,6 +110,7 @@ def test_a_variable_that_is_not_used_gets_a_warning_unless_kubernetes_has_set_it
     [
         "postgresql://relay:1/s3cret@127.0.0.1/shop",
         "postgres://relay:/s3cret@127.0.0.1",
+        "postgres://relay:x@127.0.0.1/s3cret@127.0.0.1",
         "jdbc:postgresql://relay:x@127.0.0.1/s3cret@127.0.0.1:1/shop",
         "postgres://relay:1/x?s3cret=x@127.0.0.1/shop",
         "host=127.0.0.1;user=relay;Password=s3cret",
@@ -128,8 +129,8 @@ def test_add_source_still_takes_an_at_sign_in_other_places(shared_cluster, sourc
     dbname = "SELECT option_value FROM pg_foreign_server, pg_options_to_table(srvoptions) WHERE option_name = 'dbname'"
     with shared_cluster.connect(sources_database) as session:
         for conninfo in [
-            "postgres://relay:password=1%2Fx@127.0.0.1:1/a@b",
-            "postgres://127.0.0.1:1/a@b?user=relay@server&password=x@y/z",
+            "postgres://relay:password=1%2Fx@127.0.0.1:1/a%40b",
+            "postgres://127.0.0.1:1/a%40b?user=relay@server&password=x@y/z",
             "postgres://127.0.0.1:1/a%40b",
             "postgres://127.0.0.1/a@b",
             f"{BOM}host=127.0.0.1 port=1 dbname=a@b\r\n",
