@@ -26,6 +26,7 @@ int source_poll_interval = 20;
 int source_busy_poll_interval = 0;
 int source_timeout = 10'000;
 int source_parked_limit = 0;
+bool throwaway = false;
 int follow_delay = 5'000;
 int follow_max_size = 10 * 1024 * 1024;
 int verify_interval = 7 * 24 * 60 * 60;
@@ -111,6 +112,9 @@ void define_relay() {
                           "Size of the parked messages and dead letters that a relay takes from each source.",
                           "At the limit, the topics that take the room stay at the source. 0: no limit.",
                           &source_parked_limit, 0, 0, for_years, PGC_SIGHUP, GUC_UNIT_KB, nullptr, nullptr, nullptr);
+  DefineCustomBoolVariable("outbox.throwaway", "Says that this relay's data ends with its server.",
+                           "It then refuses messages and subscriptions of its own. outbox-relay sets it.", &throwaway,
+                           false, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
 }
 
 void define_following() {

@@ -31,8 +31,9 @@ extern int inbox_retention;   // s
 
 extern int source_poll_interval;       // ms
 extern int source_busy_poll_interval;  // ms
-extern int source_timeout;             // ms
-extern int source_parked_limit;        // kB; 0: none
+extern bool throwaway;
+extern int source_timeout;       // ms
+extern int source_parked_limit;  // kB; 0: none
 
 extern int follow_delay;     // ms
 extern int follow_max_size;  // kB

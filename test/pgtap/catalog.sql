@@ -175,7 +175,7 @@ SELECT set_eq($$SELECT name FROM pg_settings WHERE name LIKE 'outbox.%'$$,
   ARRAY['outbox.enabled', 'outbox.auto_update', 'outbox.server', 'outbox.max_message_bytes', 'outbox.max_databases', 'outbox.max_workers_per_database', 'outbox.max_lanes',
         'outbox.allow_data_loss', 'outbox.backlog_limit', 'outbox.backlog_limit_action', 'outbox.workers_per_database', 'outbox.segment_max_age',
         'outbox.dedup_retention', 'outbox.inbox_retention', 'outbox.consumers_per_database', 'outbox.consumer_memory',
-        'outbox.wait_for_standbys', 'outbox.standby_slots', 'outbox.check_after_crash', 'outbox.headers', 'outbox.console_url',
+        'outbox.throwaway', 'outbox.wait_for_standbys', 'outbox.standby_slots', 'outbox.check_after_crash', 'outbox.headers', 'outbox.console_url',
         'outbox.source_poll_interval', 'outbox.source_busy_poll_interval', 'outbox.source_timeout', 'outbox.source_parked_limit',
         'outbox.follow_delay', 'outbox.follow_max_size', 'outbox.verify_interval',
         'outbox.segment_max_size', 'outbox.retention', 'outbox.archive_mode', 'outbox.topic_stall_timeout', 'outbox.check_topic_limits'], 'these are the settings');

@@ -8,6 +8,7 @@
 #include "receive/call/caller.hpp"
 #include "receive/call/handler.hpp"
 #include "write/enqueue/message.hpp"
+#include "write/log/throwaway.hpp"
 
 namespace outbox::consume {
 
@@ -34,6 +35,7 @@ void set_lasting_options(FunctionCallInfo fcinfo, int first) {
 }
 
 Datum subscribe(PG_FUNCTION_ARGS) {
+  log::refuse_if_throwaway("subscribe");
   constexpr int ordering = 10;
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
   register_function(at(2), "SELECT outbox._subscribe($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)", at(0), at(1),
@@ -43,6 +45,7 @@ Datum subscribe(PG_FUNCTION_ARGS) {
 }
 
 Datum subscribe_inbox(PG_FUNCTION_ARGS) {
+  log::refuse_if_throwaway("subscribe");
   constexpr int ordering = 9;
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
   register_for_caller(
@@ -54,6 +57,7 @@ Datum subscribe_inbox(PG_FUNCTION_ARGS) {
 }
 
 Datum subscribe_outcomes(PG_FUNCTION_ARGS) {
+  log::refuse_if_throwaway("subscribe");
   const auto at = [fcinfo](int i) { return argument(fcinfo, i); };
   return for_caller("SELECT outbox._subscribe_outcomes($1, $2, $3, $4, $5, $6, $7)", at(0), at(1), at(2), at(3), at(4),
                     at(5));

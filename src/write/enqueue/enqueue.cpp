@@ -2,6 +2,7 @@
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
 #include "write/enqueue/message.hpp"
+#include "write/log/throwaway.hpp"
 
 namespace outbox::enqueue {
 
@@ -35,6 +36,7 @@ Datum enqueue(FunctionCallInfo fcinfo, Oid payload_type, Oid key_type) {
     apply_schemas(&message, {form_of(key_type), form_of(payload_type)});
     check(message);
     refuse_reserved(topic_of(message));
+    log::refuse_if_throwaway("enqueue");
     citus::commit_with_other_nodes("outbox.enqueue()");
     return UUIDPGetDatum(store(message, argument(fcinfo, publish_at_arg), argument(fcinfo, dedup_key_arg)));
   });

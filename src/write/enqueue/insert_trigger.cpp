@@ -4,6 +4,7 @@
 #include "base/citus/citus.hpp"
 #include "base/pg/error.hpp"
 #include "write/enqueue/message.hpp"
+#include "write/log/throwaway.hpp"
 
 namespace outbox::enqueue {
 
@@ -78,6 +79,7 @@ Datum enqueue_row(const NewRow& row, Datum topic) {
   apply_schemas(&message, {form("key"), form("payload")});
   check(message);
   refuse_reserved(topic_of(message));
+  log::refuse_if_throwaway("enqueue");
   const Field given = row.field("message_id");
   return PointerGetDatum(
       filled_in(row, given.null ? insert(message) : insert_once(message, DatumGetUUIDP(given.value))));

@@ -267,3 +267,16 @@ def test_it_runs_as_process_1_under_a_user_id_without_a_name_and_with_a_read_onl
     os.kill(process_1, signal.SIGTERM)
     assert relay.wait_exit() == 0 and "exit code 2" not in relay.log
     assert values(kafka, topic) == [1, 2, 3] and list(machine.tmp.iterdir()) == []
+
+
+def test_its_own_database_refuses_messages_and_subscriptions_and_names_the_right_one(machine, source):
+    machine.start(source).wait_ready()
+    for statement in (
+        "SELECT outbox.enqueue('orders', 'placed')",
+        "INSERT INTO outbox.messages (topic) VALUES ('orders')",
+        "SELECT outbox.subscribe_inbox('billing', 'orders')",
+        "SELECT outbox.subscribe_outcomes('shop', 'orders')",
+        "SELECT outbox.set_ack_topic('acks')",
+    ):
+        refusal = machine.psql("-c", statement).stderr
+        assert "in the database of outbox-relay" in refusal and f'such as "{source.dbname}" on 127.0.0.1' in refusal
