@@ -210,8 +210,8 @@ void define_console() {
 void define_failover() {
   DefineCustomEnumVariable(
       "outbox.wait_for_standbys", "Publishes a message only when the standbys have its commit.",
-      "auto: waits for outbox.standby_slots, and for synchronous standbys where commits do. on: for "
-      "synchronous standbys whatever synchronous_commit is. off: for none.",
+      "auto: waits for outbox.standby_slots, and for synchronous standbys where commits do, or else for the most "
+      "advanced standby. on: for synchronous standbys whatever synchronous_commit is. off: for none.",
       &wait_for_standbys, standbys_auto, standby_waits, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
   DefineCustomStringVariable(
       "outbox.standby_slots",

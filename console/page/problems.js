@@ -35,6 +35,8 @@ const ALERTS = {
   worker_missing: [(s) => `The process "${s}" is not running`, "processes are not running", "processes"],
   worker_unconfigured: [(s) => `The process "${s}" has no usable Kafka server`, "processes have no usable Kafka server", "processes"],
   worker_backing_off: [(s) => `The process "${s}" cannot go on, and keeps trying`, "processes cannot go on, and keep trying", "processes"],
+  standby_gone: [() => "The standby has gone, and messages are published without it", "standbys have gone", "processes",
+    "Bring it back. If it is gone for good, this alert ends within an hour."],
   awaiting_adoption: [() => "This database is a copy, and waits to be adopted", "processes wait for this copy to be adopted", "processes"],
   capture_broken: [(s) => `Table ${s} may differ from its topic`, "tables may differ from their topics", "tables"],
   mirror_broken: [(s) => `The mirror ${s} may differ from its topic`, "mirrors may differ from their topics", "tables"],
@@ -96,7 +98,7 @@ function problem(code, subject, text, more = {}) {
 }
 
 const ofStandby = (text, title) => problem("worker_backing_off", null, text, {kind: "standby", tone: "bad", title, several: "standbys are away",
-  remedy: "Bring the standby back. If it is gone for good, take it out of the setting that names it, and reload."});
+  remedy: "Bring the standby back. If it is gone for good and a setting names it, take it out there, and reload."});
 
 function ofWorker({process, worker, state, reason: text, code: cause}) {
   const [title, code] = STATES[state];

@@ -159,6 +159,7 @@ struct Shared {
   pg_atomic_uint32 claims_refused;     // a database found no slot: to be asked again when one is free
   pg_atomic_uint64 replayed_at;        // the newest time that a call of outbox.replay() has; see replay.cpp
   pg_atomic_uint64 first_xid;          // the next one when recovery had ended
+  pg_atomic_uint64 last_standby;       // see send/deliver/gates/streaming_standbys.cpp
   pg_atomic_uint32
       commits_are_local;             // the server's synchronous_commit is off or local; a worker has a value of its own
   TimestampTz initialized_at;        // later than the start of the postmaster: after a crash

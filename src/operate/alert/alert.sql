@@ -101,6 +101,11 @@ WHERE w.state NOT IN ('running', 'idle', 'paused') AND w.code NOT IN ('standby',
        OR w.process IN ('outbox maintenance', 'outbox relay', 'outbox follower', 'outbox consumer')
           AND w.state <> 'awaiting_adoption')
 UNION ALL
+SELECT 'standby_gone', 'standby', min(since), min(reason), NULL, NULL, NULL
+FROM outbox._workers()
+WHERE code = 'standby_gone'
+HAVING count(*) > 0
+UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
        format('segment %s is %s and waits for this: %s', s.segment, s.state, coalesce(
          (SELECT w.waits_for FROM outbox._segment_waits() w WHERE w.segment = s.segment), 'maintenance, see outbox.workers')), NULL,

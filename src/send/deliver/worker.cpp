@@ -174,6 +174,7 @@ Status::Now Worker::state_now() const {
   if (!health.reason.empty()) return {state, health.code, health.reason};
   if (situation_.code == Code::update_needed && !update_.failure().empty())
     return {state, situation_.code, "the update of the extension fails: " + update_.failure()};
+  if (const char* warning = standbys_.warning()) return {state, Code::standby_gone, warning};
   return {state, situation_.code, situation_.reason};
 }
 

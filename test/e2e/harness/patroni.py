@@ -108,7 +108,7 @@ class Patroni(Resource):
     """Started by the constructor; the test is skipped where Patroni or etcd is missing.
 
     `host` and `port` name both servers, as libpq takes them. connect(), sql() and value() reach the primary.
-    settings: over Patroni's dynamic configuration below, such as synchronous_mode_strict=True.
+    settings: over Patroni's dynamic configuration below, such as synchronous_mode=True.
     """
 
     def __init__(self, **settings):
@@ -116,6 +116,7 @@ class Patroni(Resource):
             pytest.skip(f"{' and '.join(missing)} not found: make soak installs Debian's patroni and etcd-server")
         self.folder = processes.make_folder("etcd-", for_server=True)
         self.nodes, self._etcd = [], None
+        self._is_synchronous = settings.get("synchronous_mode", False)
         self.register()
         try:
             self._start(settings)
@@ -134,7 +135,7 @@ class Patroni(Resource):
         )  # fmt: skip
         postgresql = {"use_pg_rewind": True, "parameters": DEFAULTS | {"log_line_prefix": "%n [%p] ", "wal_retrieve_retry_interval": 200}}
         # primary_start_timeout: a crashed primary is replaced, not started again
-        defaults = {"synchronous_mode": True, "primary_start_timeout": 0, "maximum_lag_on_failover": 1 << 30, "postgresql": postgresql}
+        defaults = {"primary_start_timeout": 0, "maximum_lag_on_failover": 1 << 30, "postgresql": postgresql}
         for name, its_port in (("a", port + 2), ("b", port + 4)):
             folder = processes.make_folder("patroni-", for_server=True)
             self.nodes.append(Node(name, folder, its_port, f"127.0.0.1:{port}", TIMES | defaults | settings))
@@ -144,16 +145,17 @@ class Patroni(Resource):
         self.primary.start()
         wait_until(lambda: self.primary.is_primary, 60, "the first node is the primary")
         self.standby.start()
-        self.wait_synchronous()
+        self.wait_standby()
 
-    def wait_synchronous(self):
+    def wait_standby(self):
         """Until Patroni would promote the standby."""
 
         def roles():
             return {member["name"]: member["role"] for member in json.loads(self.primary.ask("/cluster"))["members"]}
 
-        wanted = {self.primary.name: "leader", self.standby.name: "sync_standby"}
-        wait_until(lambda: roles() == wanted, 90, lambda: f"a synchronous standby: {roles()}", interval=0.25)
+        wanted = {self.primary.name: "leader", self.standby.name: "sync_standby" if self._is_synchronous else "replica"}
+        wait_until(lambda: roles() == wanted, 90, lambda: f"a standby: {roles()}", interval=0.25)
+        wait_until(lambda: self.value("SELECT count(replay_lsn) FROM pg_stat_replication WHERE state = 'streaming'"), 90, interval=0.25)
 
     # ---- each of these returns when the other node is the primary; the old one comes back as its standby by itself
 

@@ -18,6 +18,8 @@ OF_CAPTURES = {"capture_broken", "mirror_broken", "follow_stopped", "follow_fail
 OF_CAPTURES |= {"original_silent"}
 # and send/test_pause.py this one
 OF_PAUSES = {"topic_paused"}
+# and send/test_standbys.py this one
+OF_STANDBYS = {"standby_gone"}
 ONLY = "SELECT outbox.set_alert(code, code = %s, after * 0) FROM outbox.alert_rules"
 WORKER = "SELECT state, code FROM outbox.workers WHERE worker = 1"
 ENQUEUE = "SELECT count(outbox.enqueue('orders', 'secret payload')) FROM generate_series(1, 8)"
@@ -129,7 +131,7 @@ def test_a_problem_is_told_once_and_again_and_when_it_is_over(problem, make_clus
     cluster.sql("SELECT outbox.roll()")
     wait_until(lambda: cluster.sql("SELECT state, lanes FROM outbox.workers") == [("idle", [0]), ("idle", None)])
     rules = {rule for (rule,) in cluster.sql("SELECT code FROM outbox.alert_rules")}
-    assert rules == {its.__name__ for its in PROBLEMS} | OF_CONSUMERS | OF_RELAYS | OF_PAUSES | OF_CAPTURES
+    assert rules == {its.__name__ for its in PROBLEMS} | OF_CONSUMERS | OF_RELAYS | OF_PAUSES | OF_STANDBYS | OF_CAPTURES
     events = listen(cluster)
     cluster.sql(ONLY, [code])
     with contextlib.contextmanager(problem)(cluster, embedded) as (subject, words):

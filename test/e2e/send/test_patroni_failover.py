@@ -62,7 +62,7 @@ def fail_over(patroni, kafka, topic, ways):
             load.wait_for_more(50)
             way(patroni, topic)
             promotions.append(patroni.primary.promoted_at)
-            patroni.wait_synchronous()
+            patroni.wait_standby()
         load.wait_for_more(50)
     drain(patroni)
     records = kafka.read_all(topic)
@@ -92,4 +92,4 @@ def test_switchovers_and_killed_primaries_leave_each_message_once_and_with_its_r
 
 
 def test_in_strict_mode_publishing_goes_on_when_the_old_primary_is_back_as_a_standby(closing, kafka, topic):
-    fail_over(closing(Patroni(synchronous_mode_strict=True)), kafka, topic, WAYS[:2])
+    fail_over(closing(Patroni(synchronous_mode=True, synchronous_mode_strict=True)), kafka, topic, WAYS[:2])

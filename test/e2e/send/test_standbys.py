@@ -1,10 +1,12 @@
 """A message is published only when the standbys have its commit, so a failover leaves none in Kafka whose row is gone."""
 
 import signal
+import subprocess
 
 import psycopg
 import pytest
 from harness import install_outbox, processes, segments, wait_until
+from harness.cluster import bindir
 from harness.load import Load, check, drain
 
 WORKER = "SELECT code, reason FROM outbox.workers WHERE worker = 1"
@@ -47,6 +49,11 @@ def waits(cluster, words=""):
 
 def wait_held(cluster, words=""):
     wait_until(lambda: waits(cluster, words), message=lambda: f"waiting_for_standby, {words!r}: {cluster.sql(WORKER)}")
+
+
+def wait_streaming(primary, count):
+    streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND flush_lsn IS NOT NULL"
+    wait_until(lambda: primary.value(streaming) == count)
 
 
 def standby_on_slot(primary, slot):
@@ -118,17 +125,22 @@ def test_with_wait_for_standbys_off_such_a_commit_leaves_a_message_without_its_r
 
 
 @pytest.mark.versions
-@pytest.mark.basic
-def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_message(make_primary, closing, kafka, topic):
-    primary = make_primary({"outbox.standby_slots": "far", "wal_sender_timeout": 0})
+@pytest.mark.parametrize(
+    ("slots", "reason"),
+    [pytest.param("", "no standby has confirmed", marks=pytest.mark.basic), ("far", '"far" has a standby that is behind')],
+    ids=["by default", "on a named slot"],
+)
+def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_message(make_primary, closing, kafka, topic, slots, reason):
+    primary = make_primary({"outbox.standby_slots": slots, "wal_sender_timeout": 0})
     standby = closing(standby_on_slot(primary, "far"))
+    wait_streaming(primary, 1)
     # With asynchronous=1 the writers count on no commit, so check() lets the failover lose some.
     with Load(primary, topic, writers=2, asynchronous=1) as load:
         wait_until(lambda: primary.value(PUBLISHED) >= 10)
         receiver = standby.value("SELECT pid FROM pg_stat_wal_receiver")
         processes.send(receiver, signal.SIGSTOP)
         load.wait_for_more(10)
-        wait_held(primary, '"far" has a standby that is behind')
+        wait_held(primary, reason)
     committed = load.events()
     primary.crash()
     standby.kill9(receiver)  # with the WAL that its socket still holds
@@ -215,6 +227,76 @@ def test_a_promoted_standby_says_that_it_lacks_the_slot_which_it_was_told_to_wai
     segments.configure(standby, standby_slots="")
     drain(standby)
     assert ids_on(kafka, topic) == [held]
+
+
+# ---- without a setting
+
+
+def test_a_stalled_standby_holds_nothing_up_while_another_one_has_the_commits(make_primary, closing, kafka, topic):
+    primary = make_primary({"wal_sender_timeout": 0})
+    stalled, _ = (closing(primary.standby()) for _ in range(2))
+    wait_streaming(primary, 2)
+    receiver = stalled.value("SELECT pid FROM pg_stat_wal_receiver")
+    processes.send(receiver, signal.SIGSTOP)
+    sent = write(primary, topic)
+    drain(primary)
+    assert ids_on(kafka, topic) == [sent]
+    processes.send(receiver, signal.SIGCONT)
+
+
+@pytest.mark.long
+@pytest.mark.versions
+def test_a_server_that_has_lost_its_standby_waits_also_after_a_crash_and_then_goes_on_under_an_alert(make_primary, closing, kafka, topic):
+    primary = make_primary({})
+    standby = closing(primary.standby())
+    wait_streaming(primary, 1)
+    sent = [write(primary, topic)]
+    drain(primary)
+    standby.stop()
+    primary.restart("immediate")
+    sent.append(write(primary, topic))
+    wait_until(lambda: "the last one has gone" in primary.log, 60, "the wait is logged")
+    drain(primary)
+    assert ids_on(kafka, topic) == sent
+    alerts = "SELECT code FROM outbox.alerts WHERE ended_at IS NULL"
+    wait_until(lambda: primary.sql(alerts) == [("standby_gone",)], message=lambda: primary.sql(alerts))
+    assert "the last standby has gone" in primary.log
+    standby.start()
+    wait_until(lambda: write(primary, topic) and not primary.sql(alerts), interval=0.2)
+
+
+def test_a_promoted_standby_does_not_wait_for_the_standby_that_its_primary_had(make_primary, closing, kafka, topic):
+    primary = make_primary({})
+    closing(primary.standby())
+    wait_streaming(primary, 1)
+    write(primary, topic)
+    drain(primary)
+    second = closing(primary.standby())  # Its base backup has the note of the first one.
+    primary.stop()
+    second.promote()
+    write(second, topic)
+    drain(second)
+    assert "wait for a standby" not in second.log and "standby has gone" not in second.log
+
+
+@pytest.mark.versions
+@pytest.mark.parametrize("program", ["pg_receivewal", "pg_recvlogical"])
+def test_a_reader_of_the_wal_that_is_no_standby_is_not_waited_for(make_primary, kafka, topic, program):
+    primary = make_primary({"wal_level": "logical", "wal_sender_timeout": 0})
+    if program == "pg_recvlogical":
+        primary.sql("SELECT pg_create_logical_replication_slot('changes', 'test_decoding')")
+    folder = processes.make_folder("wal-")
+    arguments = ["--synchronous", "-D", folder] if program == "pg_receivewal" else ["-d", "postgres", "-S", "changes", "--start", "-f", "-"]
+    command = [bindir() / program, "-h", primary.host, "-p", str(primary.port), "-U", "postgres", "-s", "1", *arguments]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as reader:
+        try:
+            wait_until(lambda: write(primary, topic) and primary.value("SELECT count(flush_lsn) FROM pg_stat_replication"), interval=0.2)
+            reader.send_signal(signal.SIGSTOP)
+            write(primary, topic)
+            drain(primary)
+        finally:
+            reader.kill()
+    processes.remove_folder(folder)
 
 
 def test_a_list_with_what_cannot_be_the_name_of_a_slot_is_refused(cluster):

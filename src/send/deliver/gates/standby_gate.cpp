@@ -42,9 +42,22 @@ const char* slot_problem(const char* name, XLogRecPtr position) {
   return problem;
 }
 
+bool does_setting_decide() {
+  return settings::wait_for_standbys == settings::standbys_off || waits_for_synchronous_standbys() ||
+         !settings::names_in(settings::standby_slots).empty();
+}
+
 // Empty if all standbys have the position.
-std::string standby_behind(XLogRecPtr position) {
+std::string standby_behind(XLogRecPtr position, const StreamingStandbys& streaming) {
+  using State = StreamingStandbys::State;
   if (settings::wait_for_standbys == settings::standbys_off) return {};
+  const auto with_way_out = [](std::string reason) {
+    return reason +
+           ". To wait for no standby: ALTER SYSTEM SET outbox.wait_for_standbys = off; SELECT pg_reload_conf();";
+  };
+  if (streaming.state == State::present && streaming.flushed < position)
+    return with_way_out("no standby has confirmed their commits; see pg_stat_replication");
+  if (streaming.state == State::awaited) return with_way_out("the last one has gone, and is awaited for 30 seconds");
   if (waits_for_synchronous_standbys() && pg::call([] { return confirmed_by_synchronous_standbys(); }) < position)
     return "the synchronous standby has not confirmed their commits; see pg_stat_replication, or change "
            "synchronous_standby_names";
@@ -59,8 +72,21 @@ std::string standby_behind(XLogRecPtr position) {
 
 }  // namespace
 
+void StandbyGate::begin_turn() {
+  closed_ = false;
+  const bool was_alone = warning() != nullptr;
+  streaming_ = does_setting_decide() ? StreamingStandbys{} : look_for_standbys();
+  if (const char* text = warning(); text && !was_alone)
+    pg::call([text] { ereport(WARNING, (errmsg("outbox worker: %s", text))); });
+}
+
+const char* StandbyGate::warning() const {
+  if (streaming_.state != StreamingStandbys::State::gone) return nullptr;
+  return "the last standby has gone, so messages are published without one, and a failover can lose their rows";
+}
+
 bool StandbyGate::passes(std::uint64_t wal_position) {
-  std::string reason = standby_behind(wal_position);
+  std::string reason = standby_behind(wal_position, streaming_);
   if (reason.empty()) return true;
   if (closed_) return false;  // the worker shows the wait of its first Kafka server
   if (wal_position != awaited_) since_ = Clock::now();

@@ -1,5 +1,5 @@
-// Keeps messages back until the standbys that the operator relies on have their commits, so that no failover can lose the row of a
-// message that is in Kafka. Owner: Worker. C++ code.
+// Keeps messages back until the standbys have their commits, so that a failover loses no row of a message that is in Kafka. Those
+// are the standbys that a setting names, or else the most advanced one that streams. Owner: Worker. C++ code.
 //
 // That a commit is visible proves nothing: a commit that waits for its synchronous standby becomes visible without it when the wait is
 // cancelled, the session is terminated or the server restarts. Nobody sets our latch when a standby answers, so the gate is polled.
@@ -10,6 +10,8 @@
 #include <optional>
 #include <string>
 
+#include "send/deliver/gates/streaming_standbys.hpp"
+
 namespace outbox::deliver {
 
 class StandbyGate {
@@ -17,16 +19,19 @@ class StandbyGate {
   using Clock = std::chrono::steady_clock;
 
   // Each turn of the worker begins with this.
-  void begin_turn() { closed_ = false; }
-  // Whether those standbys have flushed the WAL up to this position. There is no timeout.
+  void begin_turn();
+  // Whether those standbys have flushed the WAL up to this position. For one that a setting names, there is no timeout.
   bool passes(std::uint64_t wal_position);
 
   // When the gate is to be asked again; nullopt: nothing waits.
   [[nodiscard]] std::optional<Clock::time_point> next() const;
   // For operators, once the same messages have waited for a second.
   [[nodiscard]] std::optional<std::string> reason() const;
+  // For operators, while the server goes on without the standby that it had; else nullptr.
+  [[nodiscard]] const char* warning() const;
 
  private:
+  StreamingStandbys streaming_;  // none where a setting decides
   bool closed_ = false;
   std::uint64_t awaited_ = 0;
   Clock::time_point since_{};
