@@ -3,6 +3,8 @@
 #include <optional>
 #include <string_view>
 
+#include "secret.hpp"
+
 namespace outbox::console {
 
 namespace {
@@ -10,6 +12,7 @@ namespace {
 struct Refusal {
   int status;
   const char* text;
+  bool needs_link = false;
 };
 
 // A site can make its own name resolve to 127.0.0.1 (DNS rebinding); the browser then sends that name as Host. The port is
@@ -33,7 +36,8 @@ bool is_from_own_page(const httplib::Request& request, const Options& options) {
 }
 
 // A proxy may send any Host. A site that has rebound its name to a shared console gets no cookie of it.
-std::optional<Refusal> refusal_of(const httplib::Request& request, const Options& options) {
+std::optional<Refusal> refusal_of(const httplib::Request& request, const Options& options,
+                                  const std::optional<std::string>& secret) {
   if (!options.is_shared && !is_loopback(request.get_header_value("Host")))
     return Refusal{403, "outbox-console answers only as 127.0.0.1, localhost or [::1]\n"};
   const bool reads = request.method == "GET" || request.method == "HEAD";
@@ -43,6 +47,9 @@ std::optional<Refusal> refusal_of(const httplib::Request& request, const Options
     return Refusal{403, options.login
                             ? "the request does not come from the console's own page: is --public-url right?\n"
                             : "the request does not come from the console's own page\n"};
+  // Without this check, every user of the machine could read payloads and discard messages as the console's role.
+  if ((!reads || is_of_api) && secret && !is_same_secret(*secret, request.get_header_value("Outbox-Console")))
+    return Refusal{403, "open the link that outbox-console printed at its start, or that outbox-relay logged\n", true};
   // cpp-httplib 0.11 compares only Content-Length with the size limit.
   if (!reads && (!request.has_header("Content-Length") || request.has_header("Transfer-Encoding") ||
                  request.has_header("Content-Encoding")))
@@ -52,7 +59,7 @@ std::optional<Refusal> refusal_of(const httplib::Request& request, const Options
 
 }  // namespace
 
-void guard(httplib::Server& server, const Options& options) {
+void guard(httplib::Server& server, const Options& options, const std::optional<std::string>& secret) {
   server.set_default_headers({
       {"Content-Security-Policy",
        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; "
@@ -62,10 +69,11 @@ void guard(httplib::Server& server, const Options& options) {
       {"X-Content-Type-Options", "nosniff"},
       {"Cache-Control", "no-store"},
   });
-  server.set_pre_routing_handler([options](const httplib::Request& request, httplib::Response& response) {
-    const std::optional<Refusal> refusal = refusal_of(request, options);
+  server.set_pre_routing_handler([options, secret](const httplib::Request& request, httplib::Response& response) {
+    const std::optional<Refusal> refusal = refusal_of(request, options, secret);
     if (!refusal) return httplib::Server::HandlerResponse::Unhandled;
     response.status = refusal->status;
+    if (refusal->needs_link) response.set_header("Outbox-Needs-Link", "1");
     response.set_content(refusal->text, "text/plain; charset=utf-8");
     return httplib::Server::HandlerResponse::Handled;
   });

@@ -1,10 +1,9 @@
 #include "logins.hpp"
 
-#include <openssl/crypto.h>
-#include <openssl/rand.h>
-
 #include <algorithm>
 #include <condition_variable>
+
+#include "secret.hpp"
 
 namespace outbox::console {
 
@@ -16,26 +15,15 @@ constexpr std::chrono::minutes unused_login{30};
 constexpr std::chrono::hours longest_login{12};
 constexpr size_t max_accounts = 50;
 constexpr int max_logins_of_account = 20;
+constexpr size_t token_digits = 64;
 
 [[noreturn]] void ask_to_sign_in() {
   throw DatabaseError(not_signed_in, "sign in with your PostgreSQL role and password");
 }
 
-bool is_same_secret(const std::string& one, const std::string& other) {
-  return one.size() == other.size() && CRYPTO_memcmp(one.data(), other.data(), one.size()) == 0;
-}
-
 // For an empty text libpq would take the console's own role or password. It cuts a text at a zero byte, and the server cuts a long name.
 bool is_usable(const std::string& text, size_t longest) {
   return !text.empty() && text.size() <= longest && text.find('\0') == std::string::npos;
-}
-
-std::string new_token() {
-  std::array<unsigned char, 64> bytes{};
-  if (RAND_bytes(bytes.data(), bytes.size()) != 1) throw DatabaseError("58000", "the console gets no random numbers");
-  std::string token;
-  for (const unsigned char byte : bytes) token += "0123456789abcdef"[byte % 16];
-  return token;
 }
 
 }  // namespace
@@ -124,7 +112,7 @@ std::string Logins::begin(std::shared_ptr<Account> account) {
   const std::lock_guard lock(mutex_);
   if (std::ranges::count(logins_, account, &Login::account) >= max_logins_of_account)
     logins_.erase(std::ranges::find(logins_, account, &Login::account));
-  logins_.push_back({new_token(), std::move(account), Clock::now(), Clock::now()});
+  logins_.push_back({new_secret(token_digits), std::move(account), Clock::now(), Clock::now()});
   return logins_.back().token;
 }
 

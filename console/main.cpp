@@ -3,16 +3,20 @@
 
 #include <cerrno>
 #include <iostream>
+#include <optional>
 #include <system_error>
 
 #include "guard.hpp"
 #include "options.hpp"
 #include "routes.hpp"
+#include "secret.hpp"
 #include "server.hpp"
 
 namespace outbox::console {
 
 namespace {
+
+constexpr size_t link_secret_digits = 32;  // 128 bits
 
 int bind_port(httplib::Server& server, const std::string& address, int port) {
   // cpp-httplib's default is SO_REUSEPORT, with which the consoles of two databases would share a port without an error.
@@ -53,6 +57,14 @@ std::vector<Logins*> add_logins(const Options& options, const Databases& databas
   return of_databases;
 }
 
+// The secret is given out only here. Other users can read a command line, and programs inherit an environment.
+void announce(const Options& options, int port, const std::optional<std::string>& secret) {
+  const std::string url = "http://" + options.address + ':' + std::to_string(port) + '/';
+  std::cout << "outbox-console: listening on " << url << '\n';
+  if (secret) std::cout << "outbox-console: open this secret link: " << url << "?secret=" << *secret << '\n';
+  std::cout << std::flush;
+}
+
 int serve(const Options& options) {
   if (options.has_logins()) prepare_for_logins(options);
   Databases databases;
@@ -64,12 +76,13 @@ int serve(const Options& options) {
     const size_t queues = databases.size() * (Sessions::count + 1 + (logins.empty() ? 0 : Logins::gates)) + 1;
     return new httplib::ThreadPool(queues * Turns::max_callers);
   };
-  guard(server, options);
+  const auto secret = options.login ? std::nullopt : std::optional(new_secret(link_secret_digits));
+  guard(server, options, secret);
   // The port comes first, so that a console that cannot listen ends without waiting for a database.
   const int port = bind_port(server, options.address, options.port);
   add_databases(options, databases);
   add_routes(server, {options, databases, add_logins(options, databases, logins)});
-  std::cout << "outbox-console: listening on http://" << options.address << ':' << port << "/\n" << std::flush;
+  announce(options, port, secret);
   return server.listen_after_bind() ? 0 : 1;
 }
 

@@ -28,7 +28,8 @@ Usage: outbox-console [--port PORT] [--login [--listen ADDRESS] [--public-url UR
                offers a source beside its relay. People sign in to it separately, also without --login.
   --help       shows this text
 
-Without --login, every user of this machine can use the page with the rights of the database role.
+Without --login, the console prints a secret link at each start. Whoever has it can use the page with the
+rights of the database role. /metrics, /livez and /readyz need no secret.
 )";
 
 namespace {

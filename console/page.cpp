@@ -32,6 +32,7 @@ EMBED(managed_js, "managed.js");
 EMBED(message_js, "message.js");
 EMBED(problems_js, "problems.js");
 EMBED(search_js, "search.js");
+EMBED(secret_js, "secret.js");
 EMBED(system_js, "system.js");
 EMBED(tables_js, "tables.js");
 EMBED(topic_js, "topic.js");
@@ -70,6 +71,7 @@ std::vector<PageFile> page_files() {
       {"/message.js", script, message_js},
       {"/problems.js", script, problems_js},
       {"/search.js", script, search_js},
+      {"/secret.js", script, secret_js},
       {"/system.js", script, system_js},
       {"/tables.js", script, tables_js},
       {"/topic.js", script, topic_js},

@@ -9,6 +9,6 @@ CREATE EXTENSION IF NOT EXISTS outbox;
 -- An empty password is no password, and with that nobody can sign in.
 CREATE ROLE operator LOGIN PASSWORD :'operator_password';
 CREATE ROLE monitor LOGIN PASSWORD :'monitor_password' IN ROLE pg_monitor;
--- The console connects as this role for its curves and probes, and for everybody while it asks for no login.
+-- The console connects as this role for its curves and probes, and for whoever has its secret link.
 CREATE ROLE console LOGIN;
 SELECT outbox.grant_operator('operator'), outbox.grant_operator('console');

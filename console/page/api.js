@@ -1,5 +1,7 @@
 // Requests to outbox-console. A failure is an Error with PostgreSQL's text, and with `status` if the console has answered.
 
+import {secret} from "./secret.js";
+
 const TIMEOUT_MS = 30000;
 
 // The number of the database is part of the page's address, so that a pasted link leads to the same one.
@@ -15,7 +17,7 @@ export const isSource = (label) => label.startsWith("source ");
 export const addressIn = (label, page) => (labels.includes(label) ? `?db=${labels.indexOf(label)}${page}` : null);
 
 async function request(path, options) {
-  const headers = {"Outbox-Console": "1", "Content-Type": "application/json"};
+  const headers = {"Outbox-Console": secret() ?? "1", "Content-Type": "application/json"};
   const response = await fetch(`api/${path}`, {headers, signal: AbortSignal.timeout(TIMEOUT_MS), ...options}).catch(() => {
     throw new Error("The request got no answer. Is outbox-console running, and the tunnel to it open?");
   });
@@ -25,7 +27,8 @@ async function request(path, options) {
   // A proxy answers with a page of its own when it cannot reach the console.
   if (response.headers.get("Content-Type")?.startsWith("text/html")) throw new Error(`A proxy has answered with the status ${response.status}.`);
   const text = (await response.text()).trim() || response.statusText;
-  throw Object.assign(new Error(text), {status: response.headers.has("Outbox-Signed-Out") ? 401 : response.status});
+  const needsLink = response.headers.has("Outbox-Needs-Link");
+  throw Object.assign(new Error(text), {needsLink, status: needsLink || response.headers.has("Outbox-Signed-Out") ? 401 : response.status});
 }
 
 export const get = (path, parameters = {}) => request(`${path}?${new URLSearchParams({db: database, ...parameters})}`);

@@ -1,14 +1,24 @@
-// The form to sign in. It takes the place of the page and leaves the address alone, so that a link survives it.
+// The form to sign in, and the request to open the console's secret link. Each takes the place of the page and leaves the address
+// alone, so that a link survives it.
 
 import {database, get, isSource, post, signIn} from "./api.js";
 import {byId, onSubmit} from "./dom.js";
+import {onNewSecret} from "./secret.js";
+
+function replacePage(id, title) {
+  for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+  document.title = `${title} – outbox`;
+  document.body.className = "signed-out";
+  byId(id).hidden = false;
+  onNewSecret(() => location.reload());
+}
 
 export function showLogin() {
-  for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
-  document.title = "Sign in – outbox";
-  document.body.className = "signed-out";
+  replacePage("login", "Sign in");
   byId("login-role").focus();
 }
+
+export const askForLink = () => replacePage("needs-link", "Open the console's link");
 
 // A console without --login has no names.
 function showChoices(names) {

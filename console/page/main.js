@@ -11,7 +11,7 @@ import {consumersOf, consumersPage} from "./consumers.js";
 import {showCounts, showMenu} from "./counts.js";
 import {deadLettersPage} from "./dead_letters.js";
 import {breakable, byId, element, isManaged, show} from "./dom.js";
-import {showLogin} from "./login.js";
+import {askForLink, showLogin} from "./login.js";
 import {PAGES_OF_MANAGED} from "./managed.js";
 import {messagePage} from "./message.js";
 import {missingAnswersPage} from "./missing_answers.js";
@@ -174,4 +174,5 @@ for (;;) {
   if (failure?.status !== 403) setTimeout(wake, Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS));
   await woken;
 }
-showLogin();
+if (failure.needsLink) askForLink();
+else showLogin();

@@ -47,7 +47,7 @@ def resend_to(browser, topic):
 
 def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(browser, cluster, kafka, closing):
     stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="shop.orders", role="ops")
-    browser.open(stage.console.url)
+    browser.open(stage.console.link)
     browser.wait_text("#problems", "All is well")
     order = json.dumps({"id": 42, "status": "placed", "note": "Please ring twice. " * 150}, indent=2)
     message_id = stage.dead_letter(order.encode(), b"42", '{"type": "OrderPlaced"}')
@@ -96,7 +96,7 @@ def picture_a_subscription(browser, stage):
     for step in range(100):
         stage.sql(order, stage.topic, 5 * step + 1, 5 * step + int(15 + 6 * math.sin(step / 10)))
         time.sleep(0.3)
-    browser.open(f"{stage.console.url}#subscription/shipping")
+    browser.open(f"{stage.console.link}#subscription/shipping")
     browser.wait_text("#records", "behind it")
     browser.picture("console-subscription")
 
@@ -104,7 +104,7 @@ def picture_a_subscription(browser, stage):
 @pytest.mark.soak
 def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
     roomy = stage.kafka.create_topic(f"{stage.topic}.roomy", partitions=1)
-    browser.open(stage.console.url + "#dead")
+    browser.open(stage.console.link + "#dead")
     untouched = [(b"\xff\x00", bytes(range(256)) * 12), (b"", b"a\r\n" * 999), (None, b"\xef\xbb\xbf\n" + TOO_LARGE), (TOO_LARGE, None)]
     for key, payload in untouched:
         open_editor(browser, stage.dead_letter(payload, key))
@@ -121,13 +121,13 @@ def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
 def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, kafka, closing, unique):
     stage = Stage(make_cluster({"outbox.max_message_bytes": 4000000}), "postgres", kafka, closing, topic=unique, role="ops")
     message_id = stage.dead_letter(b"x" * 3000000)
-    browser.open(stage.console.url + "#dead")
+    browser.open(stage.console.link + "#dead")
     open_editor(browser, message_id)
     browser.wait_text("#editor", "only the beginning is shown")
     browser.find("#editor-resend").click()
     wait_until(lambda: stage.sql("SELECT resends, corrected, length(payload_bytes) FROM outbox.dead_letters") == [(1, False, 3000000)])
 
-    browser.open(stage.console.url + "#dead")
+    browser.open(stage.console.link + "#dead")
     open_editor(browser, message_id)
     browser.find("#editor-payload-replace").click()
     browser.press("short")
@@ -140,7 +140,7 @@ def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, ka
 @pytest.mark.soak
 def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded(browser, stage):
     ids = [stage.dead_letter() for _ in range(3)]
-    browser.open(stage.console.url + "#dead")
+    browser.open(stage.console.link + "#dead")
     browser.find(CORRECT)
     browser.find("#dead-letters .bulk input").click()
     browser.tab_to(f'[value="{ids[1]}"]')
@@ -164,7 +164,7 @@ def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded
 def test_markup_stays_text(browser, stage):
     markup = "</textarea><img src=x><i>slanted</i>"
     message_id = stage.dead_letter(markup.encode() + TOO_LARGE, markup.encode(), json.dumps({markup: markup}))
-    browser.open(stage.console.url + "#dead")
+    browser.open(stage.console.link + "#dead")
     browser.wait_text("#dead-letters", markup)
     open_editor(browser, message_id)
     browser.wait_text("#editor-facts", markup)
@@ -187,11 +187,11 @@ def other_site(tmp_path):
 
 def test_a_page_of_another_origin_can_neither_press_buttons_nor_frame_them(browser, stage, other_site):
     message_id = stage.dead_letter()
-    discard = """Promise.allSettled(["cors", "no-cors"].map((mode) =>
-        fetch(arguments[0] + "api/discard", {mode, method: "POST", headers: {"Outbox-Console": "1"}, body: arguments[1]}))).then(() => 0)"""
+    discard = """Promise.allSettled(["cors", "no-cors"].map((mode) => fetch(arguments[0] + "api/discard",
+        {mode, method: "POST", headers: {"Outbox-Console": arguments[2]}, body: arguments[1]}))).then(() => 0)"""
     body = json.dumps({"ids": [message_id], "reason": "by script"})
     browser.open(other_site)
-    browser.evaluate(discard, stage.console.url, body)
+    browser.evaluate(discard, stage.console.url, body, stage.console.secret)
     assert stage.dead_ids() == {message_id}
     frame = """new Promise((onload) =>
         document.body.append(Object.assign(document.createElement("iframe"), {src: arguments[0], onload}))).then(() => 0)"""
@@ -199,14 +199,14 @@ def test_a_page_of_another_origin_can_neither_press_buttons_nor_frame_them(brows
     browser.driver.switch_to.frame(0)
     assert browser.evaluate("document.querySelector('#problems')") is None
 
-    browser.open(stage.console.url)
-    browser.evaluate(discard, stage.console.url, body)
+    browser.open(stage.console.link)
+    browser.evaluate(discard, stage.console.url, body, stage.console.secret)
     assert stage.dead_ids() == set(), "the same script works on the console's own page"
 
 
 def test_the_page_fits_a_phone(browser, stage):
     message_id = stage.dead_letter(key=b"k" * 200)
-    browser.open(stage.console.url + "#dead")
+    browser.open(stage.console.link + "#dead")
     browser.resize(360, 1700)
     browser.find(CORRECT)
     browser.picture("phone")
@@ -217,7 +217,7 @@ def test_the_page_fits_a_phone(browser, stage):
 
 def test_a_monitor_is_told_what_it_may_not_see(browser, stage):
     stage.dead_letter()
-    browser.open(stage.console_of_monitor().url)
+    browser.open(stage.console_of_monitor().link)
     for entry, *words in [
         ("Dead letters", "1 dead letter", "may not read or change messages"),
         ("Processes", "outbox worker"),
@@ -239,7 +239,7 @@ def test_the_curves_are_rates_and_quantiles_between_two_samples(browser, stage):
         found = browser.evaluate("import('/charts.js').then((charts) => charts.pointOf(...arguments))", now, sample(10, 50, 50, 50))
         return [found.get(name) for name in ("published", "median", "p99")]
 
-    browser.open(stage.console.url)
+    browser.open(stage.console.link)
     assert point(sample(12, 75, 125, 150)) == [50, 6, 10]
     assert point(sample(12, 50, 50, 50)) == [0, None, None]
     assert point(sample(12, 1, 1, 1)) == [None, None, None], "the counters were reset"
@@ -248,7 +248,7 @@ def test_the_curves_are_rates_and_quantiles_between_two_samples(browser, stage):
 
 
 def test_a_banner_counts_the_problems_that_one_alert_stands_for(browser, stage):
-    browser.open(stage.console.url)
+    browser.open(stage.console.link)
     subjects = {"*": "40 more, such as branch: t10"} | {f"branch: t{number}": "its trigger was dropped" for number in range(10)}
     alerts = [{"code": "capture_broken", "subject": subject, "text": text} for subject, text in subjects.items()]
     banner = """Promise.all(['answers', 'problems', 'banners'].map((name) => import(`/${name}.js`))).then(async ([a, p, b]) => {
@@ -263,7 +263,7 @@ def test_a_banner_counts_the_problems_that_one_alert_stands_for(browser, stage):
 
 
 def test_a_command_is_carried_out_while_another_one_waits(browser, stage):
-    browser.open(stage.console.url)
+    browser.open(stage.console.link)
     both = """import('/commands.js').then(({command}) => {
         const done = [];
         const waits = command("Waits", () => new Promise(() => done.push("first")));
@@ -274,7 +274,7 @@ def test_a_command_is_carried_out_while_another_one_waits(browser, stage):
 
 
 def test_a_count_that_is_not_known_is_not_shown_as_zero(browser, stage):
-    browser.open(stage.console.url)
+    browser.open(stage.console.link)
     counts = """Promise.all([import('/counts.js'), import('/topics.js')]).then(([counts, topics]) => {
         const series = [{name: "outbox_topic_messages_published_total", labels: {topic: "*"}, value: 9}];
         const overview = {time: 1, series, metrics: [], lanes: [{pending: null}]};
@@ -288,7 +288,7 @@ def test_a_count_that_is_not_known_is_not_shown_as_zero(browser, stage):
 
 
 def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(browser, stage):
-    browser.open(f"{stage.console.url}#search?by=id&text={stage.dead_letter()}")
+    browser.open(f"{stage.console.link}#search?by=id&text={stage.dead_letter()}")
     browser.click("#found", "Discard")
     browser.find("#confirm-reason").send_keys("a test", ENTER)
     browser.wait_text("#found", "a test")
@@ -302,7 +302,7 @@ def test_a_uuid_is_looked_up_as_an_id_and_as_a_key(browser, stage):
     listed = "[...document.querySelectorAll('#found tbody tr')].map((row) => row.dataset.key)"
     searches = {f"text={first}": [first, second], f"by=id&text={second.upper()}": [second], f"text={no_id}": [first]}
     for query, ids in searches.items():
-        browser.open(f"{stage.console.url}#search?{query}")
+        browser.open(f"{stage.console.link}#search?{query}")
         wait_until(lambda ids=ids: browser.evaluate(listed) == ids, message=query)
 
 
@@ -313,14 +313,14 @@ def test_the_topics_of_the_log_are_listed_after_a_restart(browser, cluster, embe
     cluster.sql("CREATE ROLE ops LOGIN; SELECT outbox.grant_operator('ops'), outbox.enqueue('earlier', 'x')")
     assert cluster.value("SELECT outbox.drain()")
     cluster.restart()
-    browser.open(closing(Console(cluster, user="ops")).url + "#topics")
+    browser.open(closing(Console(cluster, user="ops")).link + "#topics")
     browser.wait_text("#topics", "earlier")
     wait_refreshed(browser)
     assert not browser.evaluate("performance.getEntriesByType('resource').some(({name}) => name.includes('logged-topics'))")
 
 
 def test_json_is_indented_without_changing_a_value(browser, stage):
-    browser.open(stage.console.url)
+    browser.open(stage.console.link)
     indented = "import('/bytes.js').then((bytes) => bytes.indented(arguments[0]))"
     assert browser.evaluate(indented, '{"2":9007199254740993, "1":["a, \\"{"],"e":{}}').splitlines() == [
         *("{", '  "2": 9007199254740993,', '  "1": [', '    "a, \\"{"', "  ],", '  "e": {}', "}")
@@ -329,7 +329,7 @@ def test_json_is_indented_without_changing_a_value(browser, stage):
 
 
 def test_a_preview_marks_json_that_is_cut_and_shows_line_ends_of_windows_as_text(browser, stage):
-    browser.open(stage.console.url)
+    browser.open(stage.console.link)
     preview = "import('/bytes.js').then((bytes) => bytes.preview(arguments[0], 'key').textContent)"
     assert browser.evaluate(preview, {"key_json": '{"id": 123', "key_size": 9}) == '{"id": 123… (decoded from 9 bytes)'
     assert browser.evaluate(preview, {"key_json": '{"id": 123}', "key_size": 9}) == '{"id": 123} (decoded from 9 bytes)'
@@ -341,7 +341,7 @@ def test_a_list_is_paged_and_filtered_and_its_address_shows_the_same_again(brows
     ids = stage.enqueue_many(22, TOO_LARGE)
     wanted = stage.dead_letter(key=b"needle")
     wait_until(lambda: len(stage.dead_ids()) == 23)
-    browser.open(stage.console.url + "#dead")
+    browser.open(stage.console.link + "#dead")
     browser.wait_text("nav [href='#dead']", "23")
     browser.click("#dead-letters", "Next")
     browser.find(f'[value="{ids[20]}"]')
@@ -355,7 +355,7 @@ def test_a_list_is_paged_and_filtered_and_its_address_shows_the_same_again(brows
 
 def test_the_page_says_when_the_database_or_the_console_is_away(browser, cluster, embedded, closing):
     console = closing(Console(cluster))
-    browser.open(console.url)
+    browser.open(console.link)
     browser.wait_text("#problems", "is the extension installed")
     install_outbox(cluster, embedded)
     cluster.stop()
@@ -382,7 +382,7 @@ def test_the_top_of_the_page_names_each_fault_and_no_other(browser, cluster, own
         stage = Stage(cluster, cluster.createdb(f"shop{number}"), own_kafka, closing, topic=f"orders{number}", role=f"ops{number}")
         stage.enqueue_many(20)
         own_kafka.consume(stage.topic, until=20)
-        browser.open(stage.console.url)
+        browser.open(stage.console.link)
         browser.wait_text("#problems", "All is well")
         provoke(stage)
         stage.enqueue_many(20)

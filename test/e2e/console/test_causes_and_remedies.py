@@ -27,7 +27,7 @@ def stage(kafka):
 
 @pytest.fixture
 def browser(chromium, stage):
-    chromium.open(stage.console.url)
+    chromium.open(stage.console.link)
     yield chromium
     chromium.open("about:blank")
 
@@ -44,7 +44,7 @@ def test_a_frozen_consumer_is_never_all_is_well(browser, stage):
     assert "All is well" not in browser.text("#problems")
     browser.wait_text("#problems", 'group "billing" of topic "sales.invoices" does not move', "25 records behind", "Restart them")
     browser.check_widths("frozen-consumer")
-    browser.open(stage.monitor.url)
+    browser.open(stage.monitor.link)
     browser.wait_text("#problems", '"billing" is 25 records behind')
     commit(stage.kafka, "billing", topic, {0: 30})
     browser.wait_text("#problems", "All is well")
@@ -101,7 +101,7 @@ def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     assert browser.text("#detail").count("offset") == 1
     browser.check_widths("message")
     address = browser.driver.current_url
-    browser.open(address.replace(stage.console.url, stage.monitor.url))
+    browser.open(address.replace(stage.console.url, stage.monitor.link))
     browser.wait_text("#detail", "may not read messages")
     browser.open(address)
     stage.sql("SELECT outbox.ack(%s, 'shipping')", message_id)
@@ -166,7 +166,7 @@ def test_a_topic_is_paused_and_what_a_search_finds_is_withdrawn_before_it_is_res
     topic = stage.kafka.create_topic("sales.prices", partitions=1)
     stage.enqueue(b"early", b"wrong", topic=topic)
     stage.sql("SELECT outbox.drain()")
-    browser.open(f"{stage.console.url}#topic/{topic}")
+    browser.open(f"{stage.console.link}#topic/{topic}")
     browser.click("#tools", "Pause topic")
     browser.wait_text("main", "This topic is paused", "Resume topic")
     wait_until(lambda: stage.sql("SELECT topic FROM outbox.topics WHERE paused_since IS NOT NULL"))
@@ -196,20 +196,20 @@ def test_a_withdrawal_pauses_first_and_says_what_it_left_and_what_kafka_may_have
     oldest, *_ = [stage.enqueue(b"{}", b"many", topic="lost") for _ in range(21)]
     wait_until(lambda: stage.sql("SELECT parked FROM outbox.failures WHERE topic = 'lost'") == [(21,)])
     stage.cluster.restart()  # Kafka may have any message that is older than the server's start.
-    browser.open(f"{stage.console.url}#search?by=text&text=many")
+    browser.open(f"{stage.console.link}#search?by=text&text=many")
     browser.click("#found", "Withdraw these 20")
     browser.wait_text("#confirm[open]", '"lost" has to be paused first', "Older ones may be waiting", "Pause and withdraw")
     browser.check_widths("withdraw")
     browser.find("#confirm-reason").send_keys("wrong; all of them", ENTER)
     browser.wait_text("#outcome", "Withdrew 20 messages", "Kafka may have 20", "stays paused until you resume it", "Older ones may be")
     browser.picture("withdrawn")
-    browser.open(f"{stage.console.url}#message/{oldest}")
+    browser.open(f"{stage.console.link}#message/{oldest}")
     browser.click("#detail", "Withdraw")
     browser.find("#confirm[open] #confirm-reason").send_keys("wrong; this too", ENTER)
     browser.wait_text("#outcome", "Withdrew 1 message")
     browser.go("Dead letters")
     browser.wait_text("#dead-letters", "wrong; this too (Kafka may have it)")
-    browser.open(stage.monitor.url)
+    browser.open(stage.monitor.link)
     browser.wait_text("#problems", 'Topic "lost" is paused')
     stage.sql("SELECT outbox.discard_all('lost', 'a test'), outbox.resume_topic('lost'), outbox.reset_topic('lost')")
 
@@ -252,7 +252,7 @@ def test_dead_letters_are_grouped_by_reason_beside_scheduled_messages_and_captur
     browser.confirm()
     browser.wait_text("#outcome", "Resent 2 dead letters")
     wait_until(lambda: stage.sql("SELECT resends FROM outbox.dead_letters") == [(1,), (1,)])
-    browser.open(stage.monitor.url)
+    browser.open(stage.monitor.link)
     browser.wait_text("#problems", "2 dead letters")
     assert not browser.evaluate("[...document.querySelectorAll('button')].some((button) => button.offsetParent)")
     stage.sql("SELECT outbox.discard(message_id, 'a test') FROM outbox.dead_letters")
@@ -332,7 +332,7 @@ def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closi
         stage.sql("SELECT outbox.set_schema(%s, %s)", topic, schema)
         stage.sql("SELECT outbox.enqueue(%s, jsonb_build_object('weight', 7))", topic)
         stage.kafka.consume(topic, until=1)
-        browser.open(f"{stage.console.url}#topic/{topic}")
+        browser.open(f"{stage.console.link}#topic/{topic}")
         browser.wait_text(".record pre", '{\n  "weight": 7\n}', "decoded from")
         browser.find("[data-key=Schemas] summary").click()
         browser.wait_text("[data-key=Schemas]", f"{topic}-value", "Parcel")
@@ -340,7 +340,7 @@ def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closi
 
     ((schema_id,),) = stage.sql("SELECT outbox.set_schema(%s, '\"long\"', part => 'key')", stage.topic)
     message_id = stage.dead_letter(key=framed(schema_id, b"\x8e\xda\x96\x01"))  # 1234567
-    browser.open(f"{stage.console.url}#dead?dead-letters=234567")
+    browser.open(f"{stage.console.link}#dead?dead-letters=234567")
     browser.find(f'#dead-letters [value="{message_id}"]')
     stage.sql("SELECT outbox.discard(%s, 'a test'), outbox.reset_schema(%s, 'key')", message_id, stage.topic)
     stage.sql('ALTER SERVER kafka OPTIONS (DROP "schema.registry.url")')
@@ -350,7 +350,7 @@ def test_a_locked_table_does_not_stop_the_page(browser, stage):
     stage.sql("CREATE TABLE migrated (id int PRIMARY KEY); SELECT outbox.capture('migrated', 'sales.orders', condition => 'id > 0')")
     with stage.cluster.connect(stage.database) as migration:
         migration.execute("LOCK migrated")
-        browser.open(stage.console.url + "#tables")
+        browser.open(stage.console.link + "#tables")
         browser.wait_text("#captures", "public.migrated")
         wait_until(lambda: browser.find("#state").get_attribute("aria-busy") == "false")
         assert "timeout" not in browser.text("main")
@@ -389,7 +389,7 @@ def test_the_menu_counts_mirrors_for_a_monitor_too(browser, stage, unique):
         stage.sql(f"CREATE TABLE {table} (id int PRIMARY KEY); SELECT outbox.mirror('{table}', '{unique}')")
     stage.sql("ALTER TABLE broken DROP CONSTRAINT broken_pkey")
     ((tables,),) = stage.sql("SELECT (SELECT count(*) FROM outbox.mirrors) + count(*) FROM outbox.captures")
-    browser.open(stage.monitor.url)
+    browser.open(stage.monitor.link)
     browser.wait_text("nav [href='#tables']", f"1 of {tables}")
     stage.sql("SELECT outbox.unmirror('whole'), outbox.unmirror('broken')")
 
@@ -400,7 +400,7 @@ def test_the_menu_leads_to_another_database_and_a_change_goes_to_that_one(browse
     install_outbox(stage.cluster, stage.kafka, other)
     conninfo = f"host={stage.cluster.host} port={stage.cluster.port} dbname={other} user=postgres"
     console = closing(Console(stage.cluster, stage.database, more=[conninfo]))
-    browser.open(console.url)
+    browser.open(console.link)
     browser.find("#database:not([hidden])").send_keys("other")
     wait_until(lambda: browser.evaluate("document.querySelector('#connection')?.innerText.includes('database other')"))
     assert browser.evaluate("document.querySelector('#database').selectedOptions[0].text") == "other"

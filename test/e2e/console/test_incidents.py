@@ -28,7 +28,7 @@ def console(incident, closing):
 
 @pytest.fixture
 def browser(chromium, console):
-    chromium.open(console.url)
+    chromium.open(console.link)
     yield chromium
     assert chromium.evaluate("document.querySelector('i')") is None and chromium.text("#note") == ""
     chromium.open("about:blank")
@@ -114,7 +114,7 @@ def test_the_page_of_an_inbox_shows_each_state_and_a_search_finds_its_records(in
     browser.go("Find a message")
     browser.find("#search-text").send_keys(dead[1], ENTER)
     browser.wait_text("#found-records", "1–3 of 3", "held")
-    browser.open(f"{console.url}#search?by=text&text={dead[2].upper()}")
+    browser.open(f"{console.link}#search?by=text&text={dead[2].upper()}")
     browser.wait_text("#found-records", "1–1 of 1", "unknown <i>country")
     browser.check_widths("found-records")
     program = "SELECT outbox.fail(lease, 'again', false) FROM outbox.receive('shipping')"
@@ -235,7 +235,7 @@ def test_an_answer_that_follows_a_failure_or_its_time_is_no_green_step(incident,
     message = incident.value("SELECT message_id FROM outbox.messages")
     incident.sql("SELECT outbox.nack(%s, 'bank')", [message])
     incident.sql("SELECT outbox.ack(%s, consumer) FROM unnest('{bank, post, stock}'::text[]) AS consumer", [message])
-    browser.open(f"{console.url}#message/{message}")
+    browser.open(f"{console.link}#message/{message}")
     browser.wait_text("#detail", 'Acked by "post"')
     bank, stock = browser.evaluate("[...document.querySelectorAll('.timeline .warning')].map((step) => step.innerText)")
     assert 'Acked late by "bank"' in bank and "after this consumer had reported a failure" in bank
@@ -248,7 +248,7 @@ def test_the_dialog_for_withdrawing_says_that_more_messages_wait_in_a_source(inc
     incident.run("SELECT outbox.pause_topic('orders')")
     incident.order(3)
     incident.sql("INSERT INTO outbox._held_at_source VALUES ('east', %s)", [incident.topic])
-    browser.open(f"{console.url}#topic/{incident.topic}")
+    browser.open(f"{console.link}#topic/{incident.topic}")
     browser.click("#waiting", "Withdraw all")
     browser.wait_text("#confirm[open]", 'wait in source "east", and a resume would publish them')
     browser.click("#confirm", "Cancel")

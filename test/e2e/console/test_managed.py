@@ -30,7 +30,7 @@ def test_an_operator_resends_the_dead_records_of_a_managed_database(service, con
     service.subscribe()
     service.send("a1 a2 b1")
     service.sql("SELECT outbox.fail(lease, 'no stock for <i>' || key, false) FROM outbox.receive('s', 10)")
-    browser.open(f"{console.url}#topics")
+    browser.open(f"{console.link}#topics")
     browser.wait_text("#problems", 'Subscription "s" has 2 dead records')
     assert browser.text("#heading") == "Overview"
     menu = browser.evaluate("[...document.querySelectorAll('nav a:not([hidden])')].map((entry) => entry.hash)")
@@ -56,7 +56,7 @@ def test_an_operator_resends_the_dead_records_of_a_managed_database(service, con
     assert "fails" not in browser.text("#problems")
     browser.wait_text("#counts", "–\nconsumer lag")
     waiting = service.as_dba("SELECT outbox.enqueue('orders', 'an <i>order', 'c')")[0][0]
-    browser.open(f"{console.url}#search?by=text&text=c")
+    browser.open(f"{console.link}#search?by=text&text=c")
     browser.click("#found", str(waiting))
     browser.wait_text("#detail", "It waits for the relay", "an <i>order")
 
@@ -67,7 +67,7 @@ def test_an_operator_finds_and_waives_a_missing_answer_of_a_managed_database(ser
     ids = sender.send(["order 1", "order 2"])
     sender.wait_published()
     service.call("nack(%s, 'pay', 'HTTP 402')", ids["order 1"])
-    browser.open(console.url)
+    browser.open(console.link)
     browser.click("#problems [data-key^=ack_late]", "Show details")
     browser.wait_text("#answers", "order 1", "HTTP 402", "1–1 of 1")
     browser.check_widths("managed-answers")
@@ -113,7 +113,7 @@ def test_the_console_of_outbox_relay_leads_from_its_alert_to_the_dead_record_in_
     for _ in range(2):
         source.sql("SELECT outbox.enqueue(%s, 'an order')", [topic])
         wait_until(lambda: source.sql("SELECT outbox.fail(lease, 'no card', false) FROM outbox.receive('billing')"))
-    browser.open(relay.wait_log(r"listening on (http\S+)")[1])
+    browser.open(relay.wait_link())
     browser.wait_text("#problems", 'Subscription "shop/billing" has 2 dead records')
     browser.wait_text("nav [href='#records'] .count", "2")
     assert browser.text("nav [href='#records'] .count") == "2"

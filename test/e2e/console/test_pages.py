@@ -66,7 +66,7 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
 
     name, seconds = "warehouse.customer_order_line_items_1", {}
     for page in [*LISTS, "dead?dead-letters-page=5000", f"table/{name}", f"topic/{name}", f"message/{message_id}"]:
-        seconds[page] = round(statistics.median(load(browser, f"{stage.console.url}#{page}") for _ in range(3)), 2)
+        seconds[page] = round(statistics.median(load(browser, f"{stage.console.link}#{page}") for _ in range(3)), 2)
         wait_until(lambda: "Loading" not in browser.text("main"))
         for scheme in ("light", "dark"):
             browser.set_colour_scheme(scheme)
@@ -77,7 +77,7 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
     print("seconds to load:", seconds)
 
     # The same with more kinds of problems than the overview has banners for, each with a long text.
-    load(browser, stage.console.url)
+    load(browser, stage.console.link)
     browser.resize(1200, 900)
     height = """import('/banners.js').then((banners) => {
         const [text, actions] = ["long ".repeat(500), () => [Object.assign(document.createElement("button"), {textContent: "Act"})]];
@@ -106,7 +106,7 @@ def test_every_page_works_with_the_sql_of_the_last_release(browser, make_cluster
     words |= {"records": "no room", "subscription/s": "no room"}
     words[f"message/{cluster.value('SELECT message_id FROM outbox.messages')}"] = '"id": 7'
     for page in dict.fromkeys([*words, *LISTS]):
-        load(browser, f"{console.url}#{page}")
+        load(browser, f"{console.link}#{page}")
         browser.wait_text("main", words.get(page, ""))
     browser.go("Dead records")
     browser.click("#errors", "Discard all")
@@ -126,14 +126,14 @@ def test_a_relay_that_is_a_copy_shows_verifies_and_repairs_both_kinds_of_tables(
     pair.relay.run("DELETE FROM t WHERE id = 1; ALTER TABLE t ADD CHECK (id < 100)")
     pair.original.run("INSERT INTO t VALUES (100); DROP TABLE gone; ALTER TABLE a DISABLE TRIGGER outbox_capture; INSERT INTO a VALUES (7)")
     pair.original.wait_alert("capture_broken")
-    url = closing(Console(pair.cluster, "relay")).url
+    link = closing(Console(pair.cluster, "relay")).link
     wanted = {
         "overview": ["Lag of subscriptions", "original: public.a may differ", "The capture trigger of"],
         "tables": ["Tables of sources", "original: public.t", "Followed schemas", "Copied until", "has dropped it"],
         "consumers": ["has dead records"],
     }
     for page, words in wanted.items():
-        load(browser, f"{url}#{page}")
+        load(browser, f"{link}#{page}")
         browser.wait_text("main", *words)
         assert "No table is captured" not in browser.text("main")
         for scheme in ("light", "dark"):

@@ -35,18 +35,23 @@ def request(port, method, path, body=None, headers=None):
 
 
 class Console(Resource):
-    """One process; close() ends it. `more`: the connection strings of further databases."""
+    """One process; close() ends it. `more`: the connection strings of further databases.
+
+    A browser opens `link`, which is `url` with the secret. With --login there is no secret, and the two are the same.
+    """
 
     def __init__(self, cluster, dbname="postgres", user="postgres", more=(), flags=(), environment=None):
         conninfo = f"host={cluster.host} port={cluster.port} dbname={dbname} user={user}"
         command = [program(), "--port", "0", *flags, conninfo, *more]
         self._process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=os.environ | (environment or {}))
         self.url = self._process.stdout.readline().split()[-1]
+        self.link = self.url if "--login" in flags else self._process.stdout.readline().split()[-1]
+        self.secret = self.link.partition("?secret=")[2]
         self.port = urllib.parse.urlsplit(self.url).port
 
     def request(self, method, path, body=None, headers=None):
         """Sends the headers of the page; `headers` replaces some, and None leaves one out."""
-        given = {"Outbox-Console": "1", "Origin": self.url.rstrip("/")} | (headers or {})
+        given = {"Outbox-Console": self.secret or "1", "Origin": self.url.rstrip("/")} | (headers or {})
         return request(self.port, method, path, body, {name: value for name, value in given.items() if value is not None})
 
     def get(self, name, **parameters):

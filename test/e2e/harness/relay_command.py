@@ -100,7 +100,12 @@ class Relay:
 
         return wait_until(look, 30, pattern)
 
+    def wait_link(self):
+        """The secret link of a console that asks for no login."""
+        return self.wait_log(r"secret link: (\S+)\n")[1]
+
     def request(self, path, method="GET", body=None, headers=None):
+        """Sends no secret, unless `headers` has it."""
         address, port = self.wait_log(r"listening on http://(.*):(\d+)/").groups()
         with contextlib.closing(http.client.HTTPConnection(address, int(port), timeout=limit(30))) as connection:
             connection.request(method, path, body, {"Outbox-Console": "1", "Origin": f"http://{address}:{port}"} | (headers or {}))

@@ -182,6 +182,20 @@ def test_it_waits_and_says_so_while_the_source_its_script_or_kafka_is_missing(ma
     assert "s3cret" not in relay.log
 
 
+def test_without_a_password_only_the_logged_link_opens_the_console(machine, source, topic):
+    relay = machine.start(source).wait_ready()
+    pause = ("/api/pause-topic", "POST", f'{{"topic": "{topic}", "paused": true}}')
+    for guess in ({}, {"Outbox-Console": "0" * 32}):
+        assert [relay.request("/api/overview", headers=guess).status, relay.request(*pause, guess).status] == [403, 403]
+    assert [relay.request(path).status for path in ("/livez", "/readyz", "/metrics")] == [200, 200, 200]
+    assert "outbox_topic_paused{" not in relay.request("/metrics").text
+
+    secret = relay.wait_link().partition("?secret=")[2]
+    assert relay.request(*pause, {"Outbox-Console": secret}).status == 200
+    assert "outbox_topic_paused{" in relay.request("/metrics").text
+    assert not any(secret.encode() in line for line in relay.command_lines())
+
+
 def test_beyond_loopback_all_but_the_probes_need_a_login(source, kafka, topic, closing):
     machine = closing(Machine(kafka, user="root"))
     password = machine.file(SECRET + "\n")
