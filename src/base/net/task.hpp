@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include <chrono>
+#include <cstdlib>
 #include <future>
 #include <thread>
 #include <utility>
@@ -13,6 +14,12 @@
 #include "base/net/handles.hpp"
 
 namespace outbox::net {
+
+// For a process that may end while a thread is in a library. exit() would run OpenSSL's handlers, which free what that thread
+// uses, and the crash would restart the server. Handlers run in reverse order, and PostgreSQL has cleaned up before it calls exit().
+inline void skip_exit_handlers() {
+  [[maybe_unused]] static const int is_registered = on_exit([](int code, void*) { _exit(code); }, nullptr);
+}
 
 // Owner: one thread, which is not the task's. The destructor and an assignment wait for the work, so its owner tells it to stop first.
 template <class Result = void>
@@ -43,6 +50,7 @@ class Task {
   void detach() { thread_.detach(); }
   // As detach(), for work that nobody needs any more. It gets only the CPU time that others leave.
   void abandon() {
+    skip_exit_handlers();
     const sched_param none{};
     (void)pthread_setschedparam(thread_.native_handle(), SCHED_IDLE, &none);
     detach();
