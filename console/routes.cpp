@@ -185,7 +185,7 @@ std::string readiness(const Request& request, Response& response, const Console&
   constexpr const char* unready_sources = R"(
     SELECT FROM outbox.sources
     WHERE state NOT IN ('running', 'waiting')
-       OR state = 'waiting' AND code = 'lacks_kafka'
+       OR state = 'waiting' AND code IN ('lacks_kafka', 'other_cluster', 'copy')
        OR state = 'waiting' AND code IN ('lacks_rules', 'lacks_topics') AND rules_saved IS NOT NULL
        OR EXISTS (SELECT FROM outbox.workers
                   WHERE worker IS NOT NULL AND state IN ('backing_off', 'unconfigured')))";

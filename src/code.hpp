@@ -12,7 +12,7 @@ namespace outbox {
   X(max_databases) \
   X(part_missing) X(unknown_version) X(update_needed) X(copy) X(paused) X(disabled) X(error) \
   X(no_server) X(bad_options) X(brokers_down) X(tls_failed) X(login_refused) X(no_token) X(may_not_write) X(producer_failed) \
-  X(no_acknowledgement) X(throttled) X(max_lanes) X(waiting_for_standby) X(standby_gone) \
+  X(no_acknowledgement) X(throttled) X(max_lanes) X(waiting_for_standby) X(standby_unseen) X(other_server) X(standby_gone) \
   X(message_refused) X(topic_refusing) X(topic_missing) X(may_not_read) X(cannot_read) X(lock_wait) X(long_call) X(registry_away) \
   X(awaits_description) \
   X(source_unreachable) X(source_refuses) X(other_relay) X(earlier_messages) X(too_many_failed) X(max_sources) \

@@ -32,5 +32,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifi
       'boolean)',
     'subscribe(text, text, regproc, anycompatible, integer, interval, interval, integer, interval, boolean)',
     'subscribe_inbox(text, text, anycompatible, integer, interval, interval, integer, interval, boolean)')
+    -- Only that of a source has got an argument.
+    OR function = 'adopt' AND arguments = '' AND NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'outbox')
 $$;
 COMMENT ON FUNCTION outbox._is_retired IS 'whether an earlier release had a public function with this signature';

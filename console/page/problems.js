@@ -35,8 +35,9 @@ const ALERTS = {
   worker_missing: [(s) => `The process "${s}" is not running`, "processes are not running", "processes"],
   worker_unconfigured: [(s) => `The process "${s}" has no usable Kafka server`, "processes have no usable Kafka server", "processes"],
   worker_backing_off: [(s) => `The process "${s}" cannot go on, and keeps trying`, "processes cannot go on, and keep trying", "processes"],
-  standby_gone: [() => "The standby has gone, and messages are published without it", "standbys have gone", "processes",
+  standby_gone: [(s) => `The standby${s === "standby" ? "" : ` of source "${s}"`} has gone, and messages are published without it`, "standbys have gone", "processes",
     "Bring it back. If it is gone for good, this alert ends within an hour."],
+  standby_unseen: [(s) => `Source "${s}" has a standby that the relay cannot wait for`, "sources have standbys that cannot be waited for", "sources"],
   awaiting_adoption: [() => "This database is a copy, and waits to be adopted", "processes wait for this copy to be adopted", "processes"],
   capture_broken: [(s) => `Table ${s} may differ from its topic`, "tables may differ from their topics", "tables"],
   mirror_broken: [(s) => `The mirror ${s} may differ from its topic`, "mirrors may differ from their topics", "tables"],
@@ -103,6 +104,7 @@ const ofStandby = (text, title) => problem("worker_backing_off", null, text, {ki
 function ofWorker({process, worker, state, reason: text, code: cause}) {
   const [title, code] = STATES[state];
   if (cause === "waiting_for_standby") return ofStandby(text, "A standby is away or behind: publishing waits for it");
+  if (cause === "other_server") return problem(code, null, text, {tone: "bad", page: "processes", title: "Another server may publish for this database"});
   if (cause === "standby") return problem(code, null, text, {kind: "in_recovery", tone: "neutral", page: "processes", title: "This server is a standby"});
   const shared = {kind: state, page: "processes", several: `processes are ${state.replace("_", " ")}`};
   if (worker == null) return problem(code, null, text, {...shared, title: `The process "${process}" is ${state.replace("_", " ")}`});
@@ -211,13 +213,24 @@ function atSource(overview, found) {
     remedy: `${found.remedy ?? ""} The database of source "${source}" has the details, and the console can open it.`.trim()};
 }
 
+// The headlines for what a relay shows in outbox.backlog.
+const RELAY_WAITS = {
+  copy: "This database may be a copy, and waits to be adopted",
+  other_cluster: "The relay reaches another Kafka cluster, so nothing is published",
+  waiting_for_standby: "A standby is away or behind: publishing waits for it",
+  standby_gone: "The standby has gone, and messages are published without it",
+  standby_unseen: "The relay cannot see how far the standby is",
+};
+
 // A managed database knows of its messages only how many wait or are dead. Its relay has the reasons.
-function ofManaged({backlog: {relay, waiting, age, dead}, is_standby}, {acks}) {
+function ofManaged({backlog: {relay, waiting, age, dead, code}, is_standby}, {acks}) {
   const ofRelay = (kind, title, text, page, more) => problem(kind, null, text, {title, page: "overview", href: addressIn("relay", page), ...more});
   if (is_standby) return [ofRelay("in_recovery", "This server is a standby", "It does not see the relay.", "#sources", {tone: "neutral"})];
   const unread = acks[0]?.problem;
   return [
-    !relay && ofRelay("no_relay", "No relay is connected", "Nothing is published, and no inbox is filled. Workers go on with the stored records.",
+    code in RELAY_WAITS && ofRelay(code, RELAY_WAITS[code], "The relay's page Sources has the reason, and what to do.", "#sources",
+      {tone: code.startsWith("standby") ? "warning" : "bad"}),
+    !relay && !(code in RELAY_WAITS) && ofRelay("no_relay", "No relay is connected", "Nothing is published, and no inbox is filled. Workers go on with the stored records.",
       "#sources", {tone: "bad", alsoOn: "consumers", remedy: "Start the relay. If it runs, its page Sources says what is in its way."}),
     relay && age > SLOW_BACKLOG_S && ofRelay("source_stalled", `Messages have waited for up to ${duration(age)}`,
       `Kafka lacks ${count(waiting, "message")}. The relay's console says why.`, "#overview"),

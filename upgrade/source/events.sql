@@ -8,4 +8,23 @@ IF installed < '{1,1}' THEN
   );
   COMMENT ON TABLE outbox._kept_option IS
     'the options that outbox.set_subscription() has set, which do not return to their defaults';
+
+  CREATE TABLE outbox._fetch_visit (
+    one_row   boolean PRIMARY KEY DEFAULT true CHECK (one_row),
+    life      text    NOT NULL,
+    addresses text[]  NOT NULL
+  );
+  COMMENT ON TABLE outbox._fetch_visit IS
+    'one row once a relay has fetched; life: that in which this database was last found to be the original; '
+    'addresses: by which relays have reached it';
+
+  CREATE TABLE outbox._last_standby (
+    one_row boolean   PRIMARY KEY DEFAULT true CHECK (one_row),
+    history text      NOT NULL,
+    pids    integer[] NOT NULL,
+    gone_at timestamptz
+  );
+  COMMENT ON TABLE outbox._last_standby IS
+    'one row while this server has standbys, and for an hour after; pids: of their WAL senders; history: the cluster, '
+    'database and timeline for which that holds';
 END IF;

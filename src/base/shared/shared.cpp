@@ -71,7 +71,8 @@ void initialize_database(Database* database) {
   pg_atomic_init_u32(&database->segment_wanted, 0);
   pg_atomic_init_u32(&database->consumer_wanted, 0);
   pg_atomic_init_u32(&database->relay_wanted, 0);
-  pg_atomic_init_u32(&database->reached_kafka, 0);
+  pg_atomic_init_u32(&database->other_server, 0);
+  pg_atomic_init_u32(&database->heartbeat_error, 0);
   pg_atomic_init_u32(&database->follower_wanted, 0);
   pg_atomic_init_u32(&database->workers_changed, 0);
   pg_atomic_init_u32(&database->progress_wanted, 0);
@@ -131,6 +132,7 @@ void start_up() {
     pg_atomic_init_u32(&instance->claims_refused, 0);
     pg_atomic_init_u64(&instance->replayed_at, 0);
     pg_atomic_init_u64(&instance->first_xid, 0);
+    pg_atomic_init_u64(&instance->writable_at, 0);
     pg_atomic_init_u64(&instance->last_standby, 0);
     for (pg_atomic_uint64& receiver : instance->receivers) pg_atomic_init_u64(&receiver, 0);
     pg_atomic_init_u32(&instance->commits_are_local, 0);
@@ -211,7 +213,10 @@ Database* claim(Oid database) {
       pg_atomic_write_u32(&slot->segment_wanted, 0);
       pg_atomic_write_u32(&slot->consumer_wanted, 0);
       pg_atomic_write_u32(&slot->relay_wanted, 0);
-      pg_atomic_write_u32(&slot->reached_kafka, 0);
+      pg_atomic_write_u32(&slot->other_server, 0);
+      pg_atomic_write_u32(&slot->heartbeat_error, 0);
+      slot->reached_cluster[0] = '\0';
+      slot->is_kafka_up = false;
       pg_atomic_write_u32(&slot->follower_wanted, 0);
       pg_atomic_write_u32(&slot->lanes_used, 0);
       pg_atomic_write_u64(&slot->awaiting_adoption, 0);

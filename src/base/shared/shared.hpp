@@ -124,7 +124,11 @@ struct Database {
   pg_atomic_uint32 abandoned;        // a process of ours found no extension: to be released when all have left
   pg_atomic_uint32 consumer_wanted;  // maintenance has found subscriptions or watched groups
   pg_atomic_uint32 relay_wanted;     // maintenance has found sources
-  pg_atomic_uint32 reached_kafka;    // of a relay; see sources.hpp
+  pg_atomic_uint32 other_server;     // see write/log/other_server.hpp
+  pg_atomic_uint32 heartbeat_error;  // librdkafka's code for why Kafka takes no heartbeat; 0: it does
+  // Of a relay, under Shared::lock; see sources.hpp.
+  char reached_cluster[256];
+  bool is_kafka_up;
   pg_atomic_uint32 follower_wanted;  // maintenance has found a followed schema
   pg_atomic_uint32 segment_wanted;   // an enqueuer waits for the first segment
   pg_atomic_uint32
@@ -159,6 +163,7 @@ struct Shared {
   pg_atomic_uint32 claims_refused;     // a database found no slot: to be asked again when one is free
   pg_atomic_uint64 replayed_at;        // the newest time that a call of outbox.replay() has; see replay.cpp
   pg_atomic_uint64 first_xid;          // the next one when recovery had ended
+  pg_atomic_uint64 writable_at;        // when recovery had ended; see write/log/other_server.cpp
   pg_atomic_uint64 last_standby;       // see send/deliver/gates/streaming_standbys.cpp
   pg_atomic_uint32
       commits_are_local;             // the server's synchronous_commit is off or local; a worker has a value of its own

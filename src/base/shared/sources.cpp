@@ -1,7 +1,6 @@
 #include "base/shared/sources.hpp"
 
 #include <algorithm>
-#include <cstdlib>
 
 #include "base/shared/shared.hpp"
 
@@ -49,8 +48,9 @@ void show_source(Source* source, const SourceStatus& status) {
 
 bool any_source_has_trouble() {
   return std::any_of(sources(), sources() + max_sources, [](const Source& source) {
-    return source.database == MyDatabaseId && (!source.status.is_up() || source.status.is_stale() ||
-                                               source.status.stands_back() || source.status.backlog.stalled_since != 0);
+    const SourceStatus& status = source.status;
+    return source.database == MyDatabaseId && (!status.is_up() || status.is_stale() || status.stands_back() ||
+                                               status.backlog.stalled_since != 0 || is_without_standby(status.code));
   });
 }
 
@@ -77,16 +77,38 @@ int32 key_of(std::string_view name) {
   return static_cast<int32>(hash % PG_INT32_MAX) + 1;
 }
 
-// The sign says whether it is up.
-void show_reached_kafka(ReachedKafka reached) {
-  if (Database* database = find(MyDatabaseId))
-    pg_atomic_write_u32(&database->reached_kafka, reached.is_up ? reached.cluster : -reached.cluster);
+void show_reached_kafka(const ReachedKafka& reached) {
+  Database* database = find(MyDatabaseId);
+  if (!database) return;
+  LWLockAcquire(get()->lock, LW_EXCLUSIVE);
+  if (!reached.cluster.empty())
+    strlcpy(database->reached_cluster, reached.cluster.c_str(), sizeof database->reached_cluster);
+  database->is_kafka_up = reached.is_up;
+  LWLockRelease(get()->lock);
 }
 
 ReachedKafka reached_kafka() {
   Database* database = find(MyDatabaseId);
-  const int32 shown = database ? static_cast<int32>(pg_atomic_read_u32(&database->reached_kafka)) : 0;
-  return {std::abs(shown), shown > 0 && pg_atomic_read_u32(&worker_at(database, 0)->pid) != 0};
+  if (!database) return {};
+  char cluster[sizeof database->reached_cluster];
+  LWLockAcquire(get()->lock, LW_SHARED);
+  strlcpy(cluster, database->reached_cluster, sizeof cluster);
+  const bool is_up = database->is_kafka_up;
+  LWLockRelease(get()->lock);
+  return {cluster, is_up && pg_atomic_read_u32(&worker_at(database, 0)->pid) != 0};
+}
+
+void bind_to_cluster(Source* source, std::optional<int32> cluster) {
+  LWLockAcquire(get()->lock, LW_EXCLUSIVE);
+  source->cluster = cluster;
+  LWLockRelease(get()->lock);
+}
+
+bool may_use_kafka(const char* name, const ReachedKafka& kafka) {
+  const int32 key = kafka.key();
+  return any_source([name, key](const Source& source) {
+    return strcmp(source.name, name) == 0 && (source.cluster == 0 || source.cluster == key);
+  });
 }
 
 void begin_lease(Source* source, Lease lease) {

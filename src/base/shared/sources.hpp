@@ -7,6 +7,7 @@
 #include <chrono>
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 
 #include "base/pg/postgres.hpp"
@@ -18,7 +19,7 @@ constexpr int max_sources = 256;
 // The header by which a message in the log names its source. Kafka does not get it.
 constexpr const char* source_header = "outbox-source";
 
-enum class SourceState : std::uint8_t { connecting, running, waiting, backing_off, unconfigured };
+enum class SourceState : std::uint8_t { connecting, running, waiting, backing_off, unconfigured, awaiting_adoption };
 
 // The messages that wait at the source. Times are by this server's clock, and 0 stands for none.
 struct SourceBacklog {
@@ -27,6 +28,9 @@ struct SourceBacklog {
   TimestampTz stalled_since;  // the oldest message has not left since then, and this relay does not have it
   TimestampTz fresh_until;
 };
+
+// Messages are published, but a failover could lose their rows.
+inline bool is_without_standby(Code code) { return code == Code::standby_gone || code == Code::standby_unseen; }
 
 struct SourceStatus {
   SourceState state;
@@ -43,8 +47,10 @@ struct SourceStatus {
   TimestampTz fresh_until;
 
   [[nodiscard]] bool is_up() const { return state == SourceState::running || state == SourceState::waiting; }
-  // This relay waits for another one, and could not do all of its work.
-  [[nodiscard]] bool stands_back() const { return state == SourceState::waiting && code != Code::other_relay; }
+  // This relay may not work for the source, or it waits for another one and could not do all of its work.
+  [[nodiscard]] bool stands_back() const {
+    return state == SourceState::awaiting_adoption || (state == SourceState::waiting && code != Code::other_relay);
+  }
   // A source that is up answers or fails within outbox.source_timeout, so the process has stopped working.
   [[nodiscard]] bool is_stale() const { return is_up() && fresh_until < GetCurrentTimestamp(); }
 };
@@ -60,6 +66,7 @@ struct Source {
   Oid database;  // InvalidOid: the entry is free
   char name[NAMEDATALEN];
   Lease lease;
+  std::optional<int32> cluster;  // the key of the source's Kafka cluster, or 0 for any; none: it may use none
   SourceStatus status;
 };
 
@@ -69,7 +76,7 @@ Source* sources();
 Source* add_source(const char* name);
 void remove_source(Source* source);
 void show_source(Source* source, const SourceStatus& status);
-// Whether a source of this database cannot be fetched from, is stalled, or is left to a fitter relay.
+// Whether a source of this database cannot be fetched from, is stalled, lacks a standby, or is left to a fitter relay.
 // The caller has Shared::lock.
 bool any_source_has_trouble();
 // Whether this relay leaves a source of this database to a fitter one.
@@ -82,13 +89,21 @@ bool have_sources_settled(TimestampTz time);
 // Stands for the name of a cluster or a topic in an advisory lock at a source. It is positive, and the same in all versions.
 int32 key_of(std::string_view name);
 
-// The default Kafka server's cluster and state, as last seen by the first worker of this database.
+// The default Kafka server's cluster and state, as last seen by the first worker of this database. C++ code.
 struct ReachedKafka {
-  int32 cluster = 0;  // the key of the last one that has answered; 0: none has
+  std::string cluster;  // the id of the last one that has answered; empty: none has
   bool is_up = false;
+
+  bool operator==(const ReachedKafka&) const = default;
+  [[nodiscard]] int32 key() const { return cluster.empty() ? 0 : key_of(cluster); }
 };
-void show_reached_kafka(ReachedKafka reached);
+// An empty cluster leaves the last one.
+void show_reached_kafka(const ReachedKafka& reached);
 ReachedKafka reached_kafka();
+
+void bind_to_cluster(Source* source, std::optional<int32> cluster);
+// Whether a relay with this default Kafka may publish and read for a source of this database.
+bool may_use_kafka(const char* name, const ReachedKafka& kafka);
 
 void begin_lease(Source* source, Lease lease);
 inline void end_lease(Source* source) { begin_lease(source, {}); }

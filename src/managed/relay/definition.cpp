@@ -26,6 +26,14 @@ char* name_of_relay(const char* source) {
 
 }  // namespace
 
+// The poolers of Supabase and Neon have one address for many projects, and tell them apart by the user or by an option.
+std::string Definition::address() const {
+  Options all = options.value_or(Options{});
+  const std::string& port = all.try_emplace("port", "5432").first->second;
+  return printable(all["user"] + "@" + all["host"] + all["hostaddr"] + ":" + port + "/" + all["dbname"] + " " +
+                   all["options"]);
+}
+
 std::vector<Definition> read_definitions(std::int32_t generation) {
   std::vector<Definition> all;
   constexpr const char* select =

@@ -14,6 +14,9 @@ struct Definition {
   int timeout_ms = 0;
   std::string added_in;  // the transaction of the last outbox.add_source(): each call makes a new connection
   bool operator==(const Definition&) const = default;
+
+  // The user, hosts, ports and database of its connection string, by which a source tells its relays from those of a clone.
+  [[nodiscard]] std::string address() const;
 };
 
 // The sources that were added in this generation of the database's identity.

@@ -9,6 +9,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <set>
 #include <string>
 
@@ -16,9 +17,9 @@
 
 namespace outbox::relay {
 
-// A relay that reaches another cluster than the source has last used comes last. Otherwise a spare one that points at staging
-// would publish the messages of production there during an outage, and the source would delete them.
-enum class Kafka : std::uint8_t { other_cluster, away, reached };
+// A relay that is *barred* comes last, and never takes the source: it reaches another cluster than the source's, or the source may be
+// a copy (source/admit.sql). Only outbox.adopt() at the source ends that.
+enum class Kafka : std::uint8_t { barred, away, reached };
 
 struct Rank {
   Kafka kafka = Kafka::reached;
@@ -44,18 +45,19 @@ struct Peer {
   bool has_source = false;
   bool is_ranked = false;  // It shows its rank a moment after it has taken the source.
   Rank rank{};
-  std::int32_t cluster = 0;                // to which it publishes this source's messages
   std::set<std::int32_t> unreadable = {};  // the keys of topics
 };
 
 // This relay's own rank, with the names of the rule and the topics that lower it.
 struct Fitness {
   Kafka kafka = Kafka::away;
-  bool has_ever_reached_kafka = false;
   std::size_t unusable_rules = 0;
   std::map<std::int32_t, std::string> unreadable{};  // topics, by their keys
   std::string first_unusable{};
+  std::string cluster{};  // the id of the one that it has reached last
+  bool is_of_copy = false;
 
+  [[nodiscard]] bool has_ever_reached_kafka() const { return !cluster.empty(); }
   [[nodiscard]] Rank rank() const { return {kafka, unusable_rules, unreadable.size()}; }
   [[nodiscard]] bool has_top_rank() const { return rank().key() == Rank{}.key(); }
   [[nodiscard]] bool is_outranked_by(const Peer& peer) const {
@@ -67,17 +69,33 @@ struct Fitness {
 struct Shortfall {
   Code code = Code::other_relay;
   std::string reason{};
+
+  [[nodiscard]] bool is_bar() const { return code == Code::copy || code == Code::other_cluster; }
 };
 
-inline Shortfall other_cluster() {
-  return {Code::other_cluster,
-          "this relay reaches another Kafka cluster than the source has last used, so it takes over only when no other "
-          "relay is left"};
+// The statement names the cluster, or whichever relay came first after it would decide.
+inline std::optional<Shortfall> bar_of(const Fitness& own) {
+  if (own.kafka != Kafka::barred) return std::nullopt;
+  std::string literal;
+  for (const char c : own.cluster) literal.append(c == '\'' ? 2 : 1, c);
+  const std::string adopt = "SELECT outbox.adopt(" + (literal.empty() ? "" : '\'' + literal + '\'') + ");";
+  if (own.is_of_copy)
+    return Shortfall{Code::copy,
+                     "the source may be a copy, since it has started anew and does not know this address. If it is to "
+                     "publish, run there: " +
+                         adopt +
+                         " A copy for tests first drops the waiting and scheduled messages of its original: SELECT "
+                         "outbox.allow_data_loss(true), outbox.reset_for_tests();"};
+  return Shortfall{Code::other_cluster,
+                   "this relay reaches another Kafka cluster than that of the source: correct its Kafka. To move the "
+                   "source to this cluster, run there: " +
+                       adopt};
 }
 
 // This compares each kind by itself. So a relay that lacks other topics than the peer falls short, although it has the same rank.
 // A peer that has not shown its rank yet is taken to lack nothing.
 inline Shortfall shortfall_of(const Fitness& own, const Peer& peer) {
+  if (const auto bar = bar_of(own)) return *bar;
   if (own.kafka == Kafka::away && peer.rank.kafka == Kafka::reached)
     return {Code::lacks_kafka,
             "this relay does not reach Kafka, and leaves the source to another one: see outbox.workers"};
@@ -93,7 +111,7 @@ inline Shortfall shortfall_of(const Fitness& own, const Peer& peer) {
           "another relay may read topic \"" + topic +
               "\" for this source, and this one may not: add it to OUTBOX_READ_TOPICS or outbox.allow_reading(). To "
               "take it away on purpose, unsubscribe or stop the other relay"};
-  return own.kafka == Kafka::other_cluster ? other_cluster() : Shortfall{};
+  return {};
 }
 
 }  // namespace outbox::relay

@@ -168,7 +168,8 @@ Datum add_source(PG_FUNCTION_ARGS) {
 }
 
 Datum source_states(PG_FUNCTION_ARGS) {
-  constexpr const char* states[] = {"connecting", "running", "waiting", "backing_off", "unconfigured"};
+  constexpr const char* states[] = {"connecting",  "running",      "waiting",
+                                    "backing_off", "unconfigured", "awaiting_adoption"};
   constexpr const char* stale_reason = "the relay process is frozen or waits for a lock: see it in pg_stat_activity";
   pg::begin_result_set(fcinfo);
   for_each_source([&](const shared::Source& source) {

@@ -27,7 +27,7 @@ void Source::take_refusal(Session& session, const Taken& taken) {
   if (const Peer* holder = session.meeting.holder())
     show_waiting(session, shortfall_of(session.meeting.own(), *holder));
   else if (session.meeting.is_blind())
-    show_waiting(session, {});
+    show_waiting(session, bar_of(session.meeting.own()).value_or(Shortfall{}));
 }
 
 void Source::take_source(Session& session, const Taken& taken) {
@@ -37,9 +37,9 @@ void Source::take_source(Session& session, const Taken& taken) {
   // Only with that name can this relay ask for the topics. If a fitter one shows up then, it gets the source.
   if (session.meeting.note_holder(taken.other_relay.value_or(definition.relay), !taken.other_relay)) return;
   if (taken.other_relay) return take_refusal(session, taken);
+  if (const auto bar = bar_of(session.meeting.own())) throw StoodBack(*bar);
   if (!taken.is_handed_over && taken.wait > 0s) {
     session.ask_at = now + std::min<Clock::duration>(take_interval(), taken.wait);
-    if (session.meeting.own().kafka == Kafka::other_cluster) return show_waiting(session, other_cluster());
     return set_state(SourceState::waiting, Code::other_relay, "it takes over when the last relay has stopped sending");
   }
   // The keeper tells of newer rules with each answer.

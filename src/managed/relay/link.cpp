@@ -217,9 +217,13 @@ void Link::take_status(PostgresPollingStatusType status) {
   const PQnoticeReceiver note = [](void* link, const PGresult* notice) {
     const char* text = PQresultErrorField(notice, PG_DIAG_MESSAGE_PRIMARY);
     if (!text) return;
-    std::array<bool, 2>& notices = static_cast<Link*>(link)->notices_;
+    const char* severity = PQresultErrorField(notice, PG_DIAG_SEVERITY_NONLOCALIZED);
+    Notices& notices = static_cast<Link*>(link)->notices_;
     notices[news] |= std::strstr(text, "outbox has news") != nullptr;
     notices[other_rules] |= std::strstr(text, "outbox has other rules") != nullptr;
+    notices[standbys] |= std::strstr(text, "outbox has standbys") != nullptr;
+    notices[subscriptions] |= std::strstr(text, "outbox has subscriptions") != nullptr;
+    notices[warning] |= severity && std::strcmp(severity, "WARNING") == 0;
   };
   PQsetNoticeReceiver(connection_.get(), note, this);
   // Only the fields of an error are read. libpq would make two more copies of them, for its own text.

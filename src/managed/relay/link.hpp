@@ -74,8 +74,9 @@ class Link {
   Answer step();
   [[nodiscard]] bool is_idle() const { return state_ == State::idle; }
   [[nodiscard]] bool is_in_transaction() const { return PQtransactionStatus(connection_.get()) != PQTRANS_IDLE; }
-  // What the source says where no result has room for it: by outbox._ask_for_look(), and by outbox._tell_of_rules().
-  enum Notice : std::uint8_t { news, other_rules };
+  // What the source says where no result has room for it, each as "outbox has ...", and whether it has raised any WARNING.
+  enum Notice : std::uint8_t { news, other_rules, standbys, subscriptions, warning };
+  using Notices = std::array<bool, warning + 1>;
   // Whether it has come since the last call.
   bool take_notice(Notice notice) { return std::exchange(notices_[notice], false); }
   // The process id that the other side has named at the login.
@@ -125,7 +126,7 @@ class Link {
   int watched_ = -1;
   std::uint32_t events_ = 0;
   bool is_ready_ = false;
-  std::array<bool, 2> notices_{};
+  Notices notices_{};
   std::uint64_t received_before_ = 0;
   AnswerLimit limit_ = AnswerLimit::usual;
   Clock::time_point deadline_;

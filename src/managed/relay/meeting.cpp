@@ -1,5 +1,8 @@
 #include "managed/relay/meeting.hpp"
 
+#include <algorithm>
+#include <array>
+
 #include "base/pg/sql.hpp"
 #include "base/process/transaction.hpp"
 #include "base/shared/sources.hpp"
@@ -10,8 +13,15 @@ namespace outbox::relay {
 namespace {
 
 // The first keys of the advisory locks, which managed/source/ranks.sql reads too. The second keys are 1 for the source, a
-// Rank::key(), and keys of a cluster and of a topic.
-enum LockKind : std::int32_t { lock_of_source = 1869968482, lock_of_rank, lock_of_cluster, lock_of_unreadable };
+// Rank::key(), the key of a topic, and a place in shown_codes, from 1.
+enum LockKind : std::int32_t {
+  lock_of_source = 1869968482,
+  lock_of_rank,
+  lock_of_unreadable = 1869968485,
+  lock_of_code = 1869968487
+};
+constexpr std::array shown_codes{Code::copy, Code::other_cluster, Code::waiting_for_standby, Code::standby_gone,
+                                 Code::standby_unseen};
 
 constexpr int most_locks = 10'000;
 
@@ -33,8 +43,10 @@ Request topics_request(const std::string& holder) {
   return {"SELECT topic FROM outbox._list_subscriptions(set_config('outbox_source.reader', $1, true), 0)", {{holder}}};
 }
 
-Request cluster_request(const std::string& relay, std::int32_t used) {
-  return {"SELECT outbox._note_cluster($1, $2)", {{relay}, unless_empty(used != 0 ? std::to_string(used) : "")}};
+Request admission_request(const Definition& source, std::int32_t reached, bool fetches) {
+  return {
+      "SELECT * FROM outbox._admit($1, $2, $3, $4)",
+      {{source.relay}, {source.address()}, unless_empty(reached != 0 ? std::to_string(reached) : ""), flag(fetches)}};
 }
 
 // Everybody can take an advisory lock, so a rank counts only if its session has the mark of outbox.grant_relay().
@@ -65,13 +77,6 @@ bool may_read(const char* source, const char* topic) {
   return select(source, topic)[0].boolean(1);
 }
 
-// Server code.
-void warn_of_other_cluster(const char* source) {
-  ereport(WARNING,
-          (errmsg("outbox publishes the messages of source \"%s\" to another Kafka cluster than before", source),
-           errhint("If that is not meant, stop this relay.")));
-}
-
 }  // namespace
 
 bool Meeting::note_holder(const std::string& name, bool is_this_session) {
@@ -83,30 +88,40 @@ bool Meeting::note_holder(const std::string& name, bool is_this_session) {
   return true;
 }
 
-// The source learns the cluster before the first fetch, or as soon as Kafka answers.
+// This relay is admitted once more before its first fetch, since another one may have given the source a cluster meanwhile.
 void Meeting::note_fetching() {
   is_fetching_ = true;
+  admitted_with_.reset();
   meet_briefly();
 }
 
+void Meeting::note_code(Code code) {
+  const auto* found = std::ranges::find(shown_codes, code);
+  const auto place = static_cast<std::int32_t>(found == shown_codes.end() ? 0 : found - shown_codes.begin() + 1);
+  if (std::exchange(code_, place) != place) meet_briefly();
+}
+
+// pg_locks stops all lockers of the server for a moment. So a relay that fetches and that nobody can outrank does not read it.
 Meeting::Step Meeting::next_step() const {
   if (!is_set_up_) return Step::session;
   if (step_ < Step::topics && is_whole_ && !holder_name_.empty()) return Step::topics;
-  if (step_ < Step::cluster && (is_fetching_ ? noted_cluster_ != memory_.last_cluster : is_whole_))
-    return Step::cluster;
-  return Step::locks;
+  if (step_ < Step::admission && (is_whole_ || admitted_with_ != reached_)) return Step::admission;
+  return is_unrivalled() && shown_ == own_locks() ? Step::none : Step::locks;
 }
 
-Request Meeting::request(const Rules& rules) {
+std::optional<Request> Meeting::request(const Rules& rules) {
   if (step_ == Step::none) is_whole_ = whole_at_ <= Clock::now();
   own_.unusable_rules = rules.unusable();
   own_.first_unusable = rules.first_unusable();
   rank();
   step_ = next_step();
   if (step_ == Step::session) return session_request(source_.timeout_ms);
-  if (step_ == Step::cluster) return cluster_request(source_.relay, is_fetching_ ? memory_.last_cluster : 0);
+  if (step_ == Step::topics) return topics_request(holder_name_);
+  if (step_ == Step::admission) return admission_request(source_, admitted_with_.emplace(reached_), is_fetching_);
   if (step_ == Step::locks) return locks_request();
-  return topics_request(holder_name_);
+  peers_.clear();
+  finish();
+  return std::nullopt;
 }
 
 bool Meeting::take(const Answer& answer) {
@@ -115,30 +130,36 @@ bool Meeting::take(const Answer& answer) {
     is_set_up_ = true;
   } else if (step_ == Step::topics) {
     take_topics(answer);
-  } else if (step_ == Step::cluster) {
-    noted_cluster_ = static_cast<std::int32_t>(Fields(answer, 0, 1).integer(4));
-    if (noted_cluster_ != 0 && !is_fetching_) memory_.last_cluster = noted_cluster_;
+  } else if (step_ == Step::admission) {
+    Fields fields(answer, 0, 2);
+    memory_.cluster = static_cast<std::int32_t>(fields.integer(4));
+    memory_.is_copy = fields.integer(1) != 0;
   }
   if (step_ != Step::locks) return false;
   take_locks(answer);
   rank();
-  step_ = Step::none;
-  if (is_whole_) whole_at_ = Clock::now() + std::chrono::milliseconds(source_.timeout_ms) / 3;
-  next_ = whole_at_;
+  finish();
   return true;
+}
+
+// A brief meeting of an unrivalled relay makes no request, unless its rank has changed.
+void Meeting::finish() {
+  const auto now = Clock::now();
+  const std::chrono::milliseconds timeout(source_.timeout_ms);
+  step_ = Step::none;
+  if (is_whole_) whole_at_ = now + (is_unrivalled() ? timeout : timeout / 3);
+  next_ = std::min(whole_at_, now + timeout / 3);
 }
 
 void Meeting::rank() {
   const shared::ReachedKafka reached = shared::reached_kafka();
-  if (is_fetching_ && reached.is_up) {
-    const std::int32_t before = std::exchange(memory_.last_cluster, reached.cluster);
-    if (before != 0 && before != reached.cluster) pg::call([this] { warn_of_other_cluster(source_.name.c_str()); });
-  }
-  if (memory_.last_cluster != 0 && reached.cluster != 0 && reached.cluster != memory_.last_cluster)
-    own_.kafka = Kafka::other_cluster;
+  reached_ = reached.key();
+  if (memory_.is_copy || (memory_.cluster != 0 && reached_ != 0 && reached_ != memory_.cluster))
+    own_.kafka = Kafka::barred;
   else
     own_.kafka = reached.is_up ? Kafka::reached : Kafka::away;
-  own_.has_ever_reached_kafka = reached.cluster != 0;
+  own_.cluster = printable(reached.cluster);
+  own_.is_of_copy = memory_.is_copy;
   own_.unreadable = memory_.unreadable;
 }
 
@@ -150,6 +171,7 @@ void Meeting::take_topics(const Answer& answer) {
     topics.insert(printable(fields.bytes().value_or("").substr(0, 249)));
   }
   memory_.unreadable.clear();
+  has_found_topics_ = !topics.empty();
   if (topics.empty()) return;
   const process::Transaction transaction(true);
   for (const std::string& topic : topics)
@@ -161,12 +183,11 @@ void Meeting::take_topics(const Answer& answer) {
 Meeting::Locks Meeting::own_locks() const {
   if (!may_show_) return {};
   Locks locks{{lock_of_rank, own_.rank().key()}};
-  if (is_fetching_ && memory_.last_cluster != 0) locks.emplace(lock_of_cluster, memory_.last_cluster);
+  if (code_ != 0) locks.emplace(lock_of_code, code_);
   for (const auto& [key, topic] : own_.unreadable) locks.emplace(lock_of_unreadable, key);
   return locks;
 }
 
-// pg_locks stops all lockers of the server for a moment. So a relay that fetches and that nobody can outrank does not read it.
 Request Meeting::locks_request() {
   const Locks before = std::exchange(shown_, own_locks());
   ArrayWriter kinds(Type::integer);
@@ -180,8 +201,7 @@ Request Meeting::locks_request() {
   };
   add(shown_, before, 1);
   add(before, shown_, -1);
-  const bool looks = !is_blind_ && (!is_fetching_ || !own_.has_top_rank());
-  return {locks_query(looks), {kinds.finish(), keys.finish()}};
+  return {locks_query(!is_blind_ && !is_unrivalled()), {kinds.finish(), keys.finish()}};
 }
 
 void Meeting::take_locks(const Answer& answer) {
@@ -195,11 +215,9 @@ void Meeting::take_locks(const Answer& answer) {
     peer.has_source |= kind == lock_of_source && key == 1;
     peer.is_ranked |= kind == lock_of_rank;
     if (kind == lock_of_rank) peer.rank = Rank::of_key(key);
-    if (kind == lock_of_cluster) peer.cluster = key;
     if (kind == lock_of_unreadable) peer.unreadable.insert(key);
   }
   may_show_ |= !holder();
-  if (holder() && holder()->cluster != 0) memory_.last_cluster = holder()->cluster;
 }
 
 const Peer* Meeting::holder() const {

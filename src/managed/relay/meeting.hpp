@@ -1,6 +1,6 @@
 // How relays learn of each other. They meet only in the source, where each one shows its fitness (fitness.hpp) as advisory
 // locks. Those end with the session. A *meeting* is up to three requests in a row: for the subscribed
-// topics, for the cluster that the source has last used, and to show this relay's locks and read those of the others.
+// topics, to be admitted (source/admit.sql), and to show this relay's locks and read those of the others.
 // Owner: a session of Source. Each call is made outside of a transaction.
 #pragma once
 
@@ -17,7 +17,8 @@ class Meeting {
   // State that is kept across reconnects. A free source does not list its topics.
   struct Memory {
     std::map<std::int32_t, std::string> unreadable;
-    std::int32_t last_cluster = 0;  // 0: not known
+    std::int32_t cluster = 0;  // the source's; 0: it has none
+    bool is_copy = false;
   };
 
   // Both outlive the meeting.
@@ -30,7 +31,11 @@ class Meeting {
   bool note_holder(const std::string& name, bool is_this_session);
   void note_fetching();
 
-  Request request(const Rules& rules);
+  // The source shows some codes of its relays.
+  void note_code(Code code);
+
+  // None if the meeting is over.
+  std::optional<Request> request(const Rules& rules);
   // True if the meeting is over.
   bool take(const Answer& answer);
 
@@ -43,15 +48,18 @@ class Meeting {
   [[nodiscard]] std::map<std::int64_t, Peer> fitter() const;
   // The relay's role may not read pg_locks or pg_stat_activity, and so sees no other relay.
   [[nodiscard]] bool is_blind() const { return is_blind_; }
+  [[nodiscard]] bool has_found_topics() const { return has_found_topics_; }
   // Whether the session has its search_path and its timeouts.
   [[nodiscard]] bool is_set_up() const { return is_set_up_; }
 
  private:
-  enum class Step : std::uint8_t { none, session, topics, cluster, locks };
+  enum class Step : std::uint8_t { none, session, topics, admission, locks };
   using Locks = std::set<std::pair<std::int32_t, std::int32_t>>;
 
   [[nodiscard]] Step next_step() const;
+  [[nodiscard]] bool is_unrivalled() const { return is_fetching_ && own_.has_top_rank(); }
   void rank();
+  void finish();
   [[nodiscard]] Locks own_locks() const;
   Request locks_request();
   void take_topics(const Answer& answer);
@@ -70,7 +78,10 @@ class Meeting {
   bool has_source_ = false;
   bool is_fetching_ = false;
   std::string holder_name_;
-  std::int32_t noted_cluster_ = 0;  // in the source
+  bool has_found_topics_ = false;
+  std::int32_t reached_ = 0;                   // the key of this relay's cluster
+  std::optional<std::int32_t> admitted_with_;  // the same at the last admission, unless it has begun to fetch since
+  std::int32_t code_ = 0;
 
   Fitness own_;
   Locks shown_;

@@ -43,6 +43,7 @@ struct Window {
   bool few = false;
   std::int64_t opened_at = 0;  // TimestampTz, by the source's clock
   std::int64_t span = 0;       // the next measured fetch asks for this many ids; 0: for all that are left
+  bool was_awaited = false;    // One wait for the standbys covers all its rows.
   [[nodiscard]] bool is_open() const { return after_id < last_id; }
 };
 Request window_request(const std::string& relay, const std::string& seen);

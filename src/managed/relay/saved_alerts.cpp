@@ -11,8 +11,10 @@ bool SavedAlerts::have_been_inherited() {
   return has_asked_to_inherit_;
 }
 
-Request SavedAlerts::request() {
-  next_ = Clock::now() + std::chrono::milliseconds(source_.timeout_ms) / 4;
+std::optional<Request> SavedAlerts::request() {
+  const auto now = Clock::now();
+  const std::chrono::milliseconds timeout(source_.timeout_ms);
+  next_ = now + timeout / 4;
   has_asked_to_inherit_ = inherits_;
   const process::Transaction transaction(true);
   std::string changes(pg::call([this] {
@@ -20,7 +22,9 @@ Request SavedAlerts::request() {
     return select(saved_.c_str())[0].bytes(1);
   }));
   transaction.commit();
-  return {"SELECT outbox._swap_alerts($1, $2, $3)", {{source_.relay}, {std::move(changes)}, flag(inherits_)}};
+  if (changes == "{}" && saved_ == "{}" && now < must_ask_at_) return std::nullopt;
+  must_ask_at_ = now + 3 * timeout;
+  return Request{"SELECT outbox._swap_alerts($1, $2, $3)", {{source_.relay}, {std::move(changes)}, flag(inherits_)}};
 }
 
 void SavedAlerts::take(const Answer& answer) {

@@ -13,11 +13,12 @@ class SavedAlerts {
   explicit SavedAlerts(const Definition& source) : source_(source) {}
 
   [[nodiscard]] Clock::time_point next() const { return next_; }
-  void save_soon() { next_ = {}; }
+  void save_soon() { next_ = must_ask_at_ = {}; }
   // Whether this relay has taken over the alerts of those that are gone. If not, it does from the next request on.
   bool have_been_inherited();
 
-  Request request();
+  // None while no relay has an alert, except now and then to learn of a new one.
+  std::optional<Request> request();
   void take(const Answer& answer);
 
  private:
@@ -26,6 +27,7 @@ class SavedAlerts {
   bool inherits_ = false;
   bool has_asked_to_inherit_ = false;
   Clock::time_point next_{};
+  Clock::time_point must_ask_at_{};
 };
 
 }  // namespace outbox::relay

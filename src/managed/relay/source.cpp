@@ -36,7 +36,7 @@ void Source::turn(const Limits& limits) {
     if (!session_) session_ = std::make_unique<Session>(sockets_, definition, timeout_, memory_);
     work(*session_);
   } catch (const StoodBack& why) {
-    back_off(why.code, why.what(), why.code == Code::starting ? SourceState::connecting : SourceState::waiting);
+    back_off(why.code, why.what(), why.state);
   } catch (const Trouble& trouble) {
     process::Transaction::abort();
     if (session_ && session_->call == Call::fetch) measures_ = true;
@@ -58,9 +58,11 @@ void Source::work(Session& session) {
     session.address.postpone();
     if (keeps_rules()) rules_.begin_session();
   }
-  const Answer answer = session.link.step();
+  Answer answer = session.link.step();
+  const bool is_answered = answer != nullptr;
   if (session.link.take_notice(Link::other_rules) && keeps_rules()) rules_.look_soon();
-  if (answer) take(session, answer);
+  if (answer) take(session, std::move(answer));
+  if (session.link.take_notice(Link::subscriptions)) note_subscriptions(true);
   if (session.link.take_notice(Link::news)) captures_.look_now();
   if (session.outstanding.next_poll() <= Clock::now()) {
     const process::Transaction transaction(true);
@@ -68,10 +70,11 @@ void Source::work(Session& session) {
     transaction.commit();
   }
   if (!leaving_) session.address.step(session.greeting.found().server);
+  session.standbys.step(session.greeting.found().server);
   if (limits_.bytes > 0 && session.scanned_at && !leaving_)
     session.settled_letters.forget_if_due(definition.name, session.outstanding);
   if (session.link.is_idle()) ask(session);
-  if (answer) show();
+  if (is_answered) show();
 }
 
 Clock::time_point Source::next() const {
@@ -79,8 +82,11 @@ Clock::time_point Source::next() const {
   if (!session_) return connect_.at();
   const Session& session = *session_;
   if (!session.greeting.is_done()) return session.greeting.next(session.link);
-  Clock::time_point next = std::min({session.link.next(), session.outstanding.next_poll(), session.address.next()});
+  Clock::time_point next = std::min(
+      {session.link.next(), session.outstanding.next_poll(), session.address.next(), session.standbys.next_step()});
   if (!session.link.is_idle()) return next;
+  next = std::min(next, session.standbys.look_at());
+  if (session.unreplicated) return std::min(next, session.unreplicated->kept_until);
   if (keeps_rules()) next = std::min(next, rules_.next());
   if (saves_alerts(session) && rules_.allow_fetching()) next = std::min(next, session.alerts.next());
   if (!leaving_ && rules_.allow_fetching()) next = std::min(next, session.meeting.next());
@@ -103,7 +109,7 @@ bool Source::has_noted_withdrawals() const {
 }
 
 void Source::ask(Session& session) {
-  if (ask_for_rules(session) || ask_for_others(session)) return;
+  if (ask_for_standbys(session) || ask_for_rules(session) || ask_for_others(session)) return;
   if (leaving_ && (leaving_->is_over || session.first_id == 0)) return;
   const auto now = Clock::now();
   const std::string& relay = definition.relay;
@@ -144,10 +150,13 @@ bool Source::ask_for_rules(Session& session) {
 bool Source::ask_for_others(Session& session) {
   const auto now = Clock::now();
   if (!leaving_ && rules_.allow_fetching() && session.meeting.next() <= now) {
-    send(session, Call::meet, session.meeting.request(rules_));
-  } else if (saves_alerts(session) && session.alerts.next() <= now) {
-    send(session, Call::alerts, session.alerts.request());
+    if (const std::optional<Request> request = session.meeting.request(rules_))
+      send(session, Call::meet, *request);
+    else
+      take_meeting(session);
   }
+  if (session.link.is_idle() && saves_alerts(session) && session.alerts.next() <= now)
+    if (const std::optional<Request> request = session.alerts.request()) send(session, Call::alerts, *request);
   return !session.link.is_idle();
 }
 
@@ -196,7 +205,7 @@ void Source::send(Session& session, Call call, const Request& request) {
 }
 
 // An answer shows that the session had the source when the request was sent, and no more than that.
-void Source::take(Session& session, const Answer& answer) {
+void Source::take(Session& session, Answer answer) {
   if (session.call == Call::rules) return keeps_rules() ? rules_.take(answer, session.asked_at) : void();
   if (session.call == Call::take) return take_source(session, read_taken(answer));
   if (session.call == Call::count) return take_count(session, read_count(answer));
@@ -212,8 +221,15 @@ void Source::take(Session& session, const Answer& answer) {
         std::min(session.old_keys_at, now + std::min<Clock::duration>(5 * poll_interval(session), timeout_ / 4));
   if (session.call == Call::window || session.call == Call::await)
     return take_window(session, read_window(answer, session.window.end));
-  if (session.call == Call::poll) return take_polled(session, answer);
-  if (session.call == Call::fetch) return take_chunk(session, read_chunk(answer, session.window));
+  if (session.call == Call::poll) return take_polled(session, std::move(answer));
+  if (session.call == Call::fetch) {
+    Chunk chunk = read_chunk(answer, session.window);
+    return take_rows(session, std::move(chunk), std::move(answer));
+  }
+  if (session.call == Call::standbys) {
+    session.standbys.take(answer);
+    return set_running(session);
+  }
   if (session.call == Call::settle) return session.outstanding.confirm_settled();
   if (session.call == Call::guard) return session.guard.take(answer);
   if (session.call == Call::captures) return captures_.take(answer, now - session.asked_at);
@@ -222,6 +238,7 @@ void Source::take(Session& session, const Answer& answer) {
 
 void Source::take_tidied(Session& session, const Tidied& tidied) {
   const auto now = Clock::now();
+  if (session.link.take_notice(Link::standbys)) session.standbys.look_soon();
   if (tidied.version) {
     session.version = *tidied.version;
     note_subscriptions(tidied.has_subscriptions);

@@ -19,6 +19,7 @@
 #include "managed/relay/rules.hpp"
 #include "managed/relay/saved_alerts.hpp"
 #include "managed/relay/settled_letters.hpp"
+#include "managed/relay/standbys.hpp"
 
 namespace outbox::relay {
 
@@ -64,6 +65,7 @@ class Source {
     poll,
     fetch,
     fetch_in_vain,
+    standbys,
     settle,
     tidy,
     captures,
@@ -75,7 +77,18 @@ class Source {
   };
   // Ends the session, and with it the lock on the source.
   struct StoodBack : Trouble {
-    explicit StoodBack(const Shortfall& shortfall) : Trouble(shortfall.code, shortfall.reason) {}
+    explicit StoodBack(const Shortfall& shortfall) : Trouble(shortfall.code, shortfall.reason) {
+      if (shortfall.is_bar()) state = shared::SourceState::awaiting_adoption;
+      if (code == Code::starting) state = shared::SourceState::connecting;
+    }
+    shared::SourceState state = shared::SourceState::waiting;
+  };
+  // Rows that wait for the standbys. Any other request could outdate them, so after a moment they are dropped, and fetched again later.
+  struct Unreplicated {
+    Answer answer;  // has the bytes of the chunk
+    Chunk chunk;
+    Clock::time_point asked_at;
+    Clock::time_point kept_until;
   };
   // All that ends with a connection.
   struct Session {
@@ -84,12 +97,15 @@ class Source {
         : link(sockets, *source.options, timeout),
           greeting(sockets, *source.options, timeout),
           address(sockets, *source.options, timeout),
+          standbys(sockets, *source.options, timeout),
           meeting(source, memory),
           alerts(source),
           guard(source.name, source.relay) {}
     Link link;
     Greeting greeting;
     AddressCheck address;
+    Standbys standbys;
+    std::optional<Unreplicated> unreplicated;
     Call call = Call::none;
     Clock::time_point asked_at;
     std::optional<Clock::time_point> locked_at;  // since when no other relay can take the source
@@ -138,7 +154,7 @@ class Source {
   [[nodiscard]] bool gathers_settled(const Session& session, bool fetches) const;
   void settle_under_lease(Session& session);
   static void send(Session& session, Call call, const Request& request);
-  void take(Session& session, const Answer& answer);
+  void take(Session& session, Answer answer);
   void take_tidied(Session& session, const Tidied& tidied);
   void back_off(Code code, const std::string& reason, shared::SourceState state = shared::SourceState::backing_off);
   [[nodiscard]] bool keeps_rules() const { return rules_.keeper() == definition.name; }
@@ -149,10 +165,13 @@ class Source {
   [[nodiscard]] bool may_fetch(const Session& session) const;
   void fetch(Session& session);
   void ask_for_window(Session& session);
+  [[nodiscard]] Clock::duration longest_wait(const Session& session) const;
   static Clock::duration poll_interval(const Session& session);
   [[nodiscard]] bool may_poll(const Session& session) const;
   [[nodiscard]] Clock::duration round_interval(const Session& session) const;
-  void take_polled(Session& session, const Answer& answer);
+  void take_polled(Session& session, Answer answer);
+  void take_rows(Session& session, Chunk chunk, Answer answer);
+  bool ask_for_standbys(Session& session);
   void take_window(Session& session, Window window);
   void take_chunk(Session& session, Chunk chunk);
   bool leaves_at_source(Session& session, const SourceRow& row, bool needs_room) const;
@@ -193,8 +212,8 @@ class Source {
   process::Retry connect_{std::chrono::milliseconds(250), std::chrono::seconds(5)};
   Limits limits_;
   Clock::duration busy_interval_{};
-  bool measures_ = false;          // a fetch has failed, perhaps because of rows that are larger than they say
-  bool had_subscriptions_ = true;  // An earlier process may have noted some.
+  bool measures_ = false;                  // a fetch has failed, perhaps because of rows that are larger than they say
+  std::optional<bool> has_subscriptions_;  // as this process has noted it
   Captures captures_{definition.name, 4 * timeout_};
   std::optional<Leaving> leaving_;
   Clock::time_point count_at_{};

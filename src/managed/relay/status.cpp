@@ -38,20 +38,26 @@ void Source::delay_count(const Session& session, bool was_refused) {
 
 // Has the consumer process connect, also to a source that may read no topic: outcomes need none, and other subscriptions raise an alert.
 void Source::note_subscriptions(bool has_any) {
-  if (!std::exchange(had_subscriptions_, has_any) && !has_any) return;
+  if (has_subscriptions_ == has_any) return;
   const process::Transaction transaction(true);
   pg::call([&] { pg::sql("SELECT outbox._note_source_in_need($1, $2)", definition.name.c_str(), has_any); });
   transaction.commit();
+  has_subscriptions_ = has_any;
 }
 
 void Source::set_running(const Session& session) {
-  if (session.outstanding.room().is_exhausted(limits_))
+  const std::optional<Standbys::Shown> standbys = session.standbys.shown();
+  if (standbys && standbys->code == Code::waiting_for_standby)
+    set_state(SourceState::backing_off, standbys->code, standbys->reason);
+  else if (session.outstanding.room().is_exhausted(limits_))
     set_state(SourceState::backing_off, Code::too_many_failed,
               "the relay has far more parked messages and dead letters than it has room for, and nothing more is "
               "fetched until they are published or discarded: see outbox.failures");
   else if (!session.holds.empty())
     set_state(SourceState::running, Code::topics_held,
               "the messages of some topics stay at the source, and the others go on: see outbox.alerts");
+  else if (standbys)
+    set_state(SourceState::running, standbys->code, standbys->reason);
   else if (is_newer(session.version))
     set_state(SourceState::running, Code::newer_source,
               "the source has version " + session.version + " of the script, and this relay has version " +
@@ -61,21 +67,23 @@ void Source::set_running(const Session& session) {
 }
 
 void Source::set_state(SourceState state, Code code, const std::string& reason) {
+  if (session_) session_->meeting.note_code(code);
   if (state == status_.state && code == status_.code && reason == status_.reason) return;
   const char* name = definition.name.c_str();
   const char* why = reason.c_str();
+  const bool is_without_standby = shared::is_without_standby(code);
   if (state != SourceState::connecting &&
       (state != status_.state || code != status_.code || state == SourceState::backing_off))
     pg::call([=] {
-      if (code == Code::topics_held)
+      if (code == Code::topics_held || is_without_standby)
         ereport(LOG, (errmsg("outbox fetches from source \"%s\", but %s", name, why)));
       else if (state == SourceState::running)
         ereport(LOG, (errmsg("outbox fetches from source \"%s\"", name)));
       else
         ereport(LOG, (errmsg("outbox does not fetch from source \"%s\": %s", name, why)));
     });
-  // The alert of a spare relay counts from there.
-  if (state != status_.state || (state == SourceState::waiting && code != status_.code)) {
+  // The alerts of these codes count from there.
+  if (state != status_.state || ((state == SourceState::waiting || is_without_standby) && code != status_.code)) {
     status_.since = GetCurrentTimestamp();
     if (keeps_rules()) rules_.look_if_files_wait();
   }

@@ -12,7 +12,8 @@ using namespace std::chrono_literals;
 using shared::SourceState;
 
 bool Source::may_fetch(const Session& session) const {
-  return !leaving_ && !session.yielding && rules_.allow_fetching() && session.outstanding.has_room(limits_);
+  return !leaving_ && !session.yielding && !session.standbys.is_waiting() && rules_.allow_fetching() &&
+         session.outstanding.has_room(limits_);
 }
 
 void Source::fetch(Session& session) {
@@ -40,15 +41,22 @@ void Source::ask_for_window(Session& session) {
   if (session.is_rescan) session.window.end.clear();
   if (session.is_release) session.before_release = session.outstanding.source_ids();
   if (may_poll(session)) return send(session, Call::poll, poll_request(definition.relay, session.window.end));
-  // The lease counts from a request, so it has to last for two waits. Nothing can be settled during a wait, so while Kafka has yet to
-  // take a message, the waits begin short and double. Nor can rules be saved, or the source be handed over.
-  Clock::duration wait = std::min<Clock::duration>(timeout_ / 3, keeps_rules() ? 1s : 4s);
-  if (session.outstanding.pending() > 0) wait = std::min(wait, now - session.fetched_at);
+  const Clock::duration wait = longest_wait(session);
   const Clock::duration step = poll_interval(session);
   if (!session.window.end.empty() && wait > step)
     send(session, Call::await, await_request(definition.relay, session.window.end, wait, step));
   else
     send(session, Call::window, window_request(definition.relay, session.window.end));
+}
+
+// The lease counts from a request, so it has to last for two waits. Nothing can be settled during a wait, so while Kafka has yet to
+// take a message, the waits begin short and double. Nor can rules be saved, or the inboxes be handed over, so only a keeper
+// that has nothing to do saves the traffic of short waits.
+Clock::duration Source::longest_wait(const Session& session) const {
+  const auto now = Clock::now();
+  const bool is_quiet = has_subscriptions_ == false && now > std::max(session.fetched_at, rules_.changed_at()) + 10s;
+  const Clock::duration wait = std::min<Clock::duration>(timeout_ / 3, keeps_rules() && !is_quiet ? 1s : 4s);
+  return session.outstanding.pending() > 0 ? std::min(wait, now - session.fetched_at) : wait;
 }
 
 // Each call costs the source about a third of a millisecond, most of it for waking up.
@@ -69,14 +77,39 @@ Clock::duration Source::round_interval(const Session& session) const {
   return busy_interval_ > 0s && is_busy ? busy_interval_ : poll_interval(session);
 }
 
-void Source::take_polled(Session& session, const Answer& answer) {
+void Source::take_polled(Session& session, Answer answer) {
   auto polled = read_polled(answer, session.window.end);
   if (!polled) {
     session.poll_from = Clock::now() + 1s;
     return;
   }
   take_window(session, std::move(polled->first));
-  if (session.window.is_open()) take_chunk(session, std::move(polled->second));
+  if (session.window.is_open()) take_rows(session, std::move(polled->second), std::move(answer));
+}
+
+void Source::take_rows(Session& session, Chunk chunk, Answer answer) {
+  const bool has_standbys = session.link.take_notice(Link::standbys);
+  if (!has_standbys || std::exchange(session.window.was_awaited, true)) return take_chunk(session, std::move(chunk));
+  session.standbys.begin_waiting();
+  session.unreplicated = {std::move(answer), std::move(chunk), session.asked_at, Clock::now() + 100ms};
+}
+
+// True if nothing else may be asked now.
+bool Source::ask_for_standbys(Session& session) {
+  const auto now = Clock::now();
+  if (session.unreplicated && (!session.standbys.is_waiting() || session.unreplicated->kept_until <= now)) {
+    Unreplicated rows = std::move(*session.unreplicated);
+    session.unreplicated.reset();
+    session.asked_at = rows.asked_at;
+    if (may_fetch(session)) take_chunk(session, std::move(rows.chunk));
+    if (!session.link.is_idle()) return true;
+  }
+  if (session.standbys.look_at() > now) return session.unreplicated.has_value();
+  if (leaving_)
+    session.standbys.stop_looking();
+  else
+    send(session, Call::standbys, Standbys::request(definition.relay));
+  return !session.link.is_idle() || session.unreplicated;
 }
 
 void Source::take_window(Session& session, Window window) {

@@ -1,4 +1,4 @@
-// How a relay leaves a source to a fitter one (fitness.hpp).
+// How a relay leaves a source to a fitter one, or because it is barred (fitness.hpp).
 //
 // A relay that does not fetch yet gives way at once. One that fetches first lets the fitter one prove that it lasts, since the
 // handover costs a pause and may repeat messages. It does not say that it has stopped sending, so the next one waits as after a
@@ -18,7 +18,10 @@ constexpr auto for_others_to_connect = 7s;
 }  // namespace
 
 void Source::take_meeting(Session& session) {
+  shared::bind_to_cluster(entry_, memory_.is_copy ? std::nullopt : std::optional(memory_.cluster));
   if (session.first_id != 0) return watch_fitter(session);
+  // The inboxes are filled as soon as this relay has the lock, also while it waits for the lease of a lost one.
+  if (session.meeting.has_found_topics()) note_subscriptions(true);
   if (session.meeting.holder()) {
     session.free_since.reset();
     // That call fails, but it names the holder and tells of new rules. If it came later, the source could be free by then.
@@ -41,20 +44,23 @@ void Source::take_meeting(Session& session) {
 // free source wait for it.
 std::optional<Shortfall> Source::reason_to_leave_free(const Session& session) const {
   const Fitness& own = session.meeting.own();
+  if (auto bar = bar_of(own)) return bar;
   if (const auto fitter = session.meeting.fitter(); !fitter.empty()) return shortfall_of(own, fitter.begin()->second);
   if (Clock::now() >= session.free_since.value() + for_others_to_connect) return std::nullopt;
-  if (own.kafka == Kafka::other_cluster) return other_cluster();
-  if (last_shortfall_.code != Code::other_relay && !own.has_top_rank()) return last_shortfall_;
-  if (own.has_ever_reached_kafka) return std::nullopt;
+  if (last_shortfall_.code != Code::other_relay && !last_shortfall_.is_bar() && !own.has_top_rank())
+    return last_shortfall_;
+  if (own.has_ever_reached_kafka()) return std::nullopt;
   return Shortfall{Code::starting, "it waits some seconds for Kafka, or for a relay that reaches it"};
 }
 
 // A relay that shows itself as waiting is ready. So it does not before it has compared itself, or while Kafka may yet answer.
 void Source::show_waiting(const Session& session, const Shortfall& shortfall) {
   const bool awaits_kafka =
-      !session.meeting.own().has_ever_reached_kafka && Clock::now() < added_at_ + for_others_to_connect;
+      !session.meeting.own().has_ever_reached_kafka() && Clock::now() < added_at_ + for_others_to_connect;
   if (shortfall.code == Code::starting || (shortfall.code == Code::lacks_kafka && awaits_kafka))
     return set_state(SourceState::connecting, Code::starting, shortfall.reason);
+  if (shortfall.is_bar() && !session.is_with_other_relay)
+    return set_state(SourceState::awaiting_adoption, shortfall.code, shortfall.reason);
   last_shortfall_ = shortfall;
   const std::string holder =
       session.is_with_other_relay ? "another relay has this source: " + session.meeting.holder_name() : "";
@@ -64,6 +70,10 @@ void Source::show_waiting(const Session& session, const Shortfall& shortfall) {
 
 void Source::watch_fitter(Session& session) {
   const auto now = Clock::now();
+  if (const auto bar = bar_of(session.meeting.own()); bar && !session.yielding && !leaving_) {
+    session.yielding = {*bar, now};
+    session.outstanding.look_soon();
+  }
   const std::map<std::int64_t, Peer> fitter = session.meeting.fitter();
   std::erase_if(session.fitter_since, [&fitter](const auto& known) { return !fitter.contains(known.first); });
   for (const auto& [pid, peer] : fitter) {

@@ -4,16 +4,20 @@
 CREATE VIEW outbox._relay_trouble (place, code) AS
 SELECT 1, 'standby' WHERE pg_is_in_recovery()
 UNION ALL
-SELECT 2, 'no_relay' WHERE NOT EXISTS (SELECT FROM outbox._relay_ranks WHERE has_source)
+SELECT 2, coalesce(min(code COLLATE "C") COLLATE "default", 'no_relay') FROM outbox._relay_ranks
+HAVING bool_or(has_source) IS NOT TRUE
 UNION ALL
-SELECT 3, 'lacks_kafka' FROM outbox._relay_ranks WHERE has_source AND lacks_kafka
+SELECT 3, CASE WHEN lacks_kafka THEN 'lacks_kafka' ELSE code END FROM outbox._relay_ranks
+WHERE has_source AND (lacks_kafka OR code = 'waiting_for_standby')
 UNION ALL
 SELECT 4, code FROM outbox._missing_reader WHERE EXISTS (TABLE outbox._subscription)
 UNION ALL
 SELECT 5, min(code COLLATE "C") COLLATE "default" FROM outbox._subscription WHERE stopped OR NOT paused
 HAVING count(code) > 0
 UNION ALL
-SELECT 6, 'spare_unfit' FROM outbox._relay_ranks HAVING min(rank) < max(rank) FILTER (WHERE has_source);
+SELECT 6, 'spare_unfit' FROM outbox._relay_ranks HAVING min(rank) < max(rank) FILTER (WHERE has_source)
+UNION ALL
+SELECT 7, code FROM outbox._relay_ranks WHERE has_source AND code IS NOT NULL;
 
 CREATE OR REPLACE VIEW outbox.backlog AS
 SELECT o.waiting + s.due AS waiting, least(o.waiting_since, s.due_since) AS waiting_since, o.dead,

@@ -91,7 +91,7 @@ BEGIN
 END
 $$;
 
--- A relay does not wait for a standby, which may be away: it would lose the source meanwhile.
+-- A relay's commits wait for no standby, which may be away: it would lose the source meanwhile.
 CREATE OR REPLACE FUNCTION outbox._begin_call(relay text) RETURNS text
 LANGUAGE plpgsql VOLATILE
 AS $$
@@ -202,8 +202,7 @@ BEGIN
     END IF;
   END LOOP;
   IF FOUND THEN
-    -- With synchronous_commit = off a commit is visible before it is on disk. This one flushes all that came before it.
-    PERFORM setval('outbox._flushes', 1);
+    PERFORM outbox._flush_fetched();
   ELSE
     id := CASE WHEN few THEN last_id ELSE after_id END;
     RETURN NEXT;
@@ -256,11 +255,21 @@ BEGIN
   END IF;
   PERFORM outbox._tidy_tables(is_thorough => old_keys);
   IF old_keys THEN
-    PERFORM outbox._forget_old_keys(5000);
+    PERFORM outbox._forget_old_keys(5000), outbox._tell_of_standbys();
     -- No result has room for these two.
     PERFORM set_config('outbox_source.version', '@VERSION@', true);
-    PERFORM set_config('outbox_source.has_subscriptions',
-                       (EXISTS (TABLE outbox._subscription) OR EXISTS (TABLE outbox._expected_ack))::text, true);
+    PERFORM set_config('outbox_source.has_subscriptions', outbox._needs_reader()::text, false);
+  ELSIF current_setting('outbox_source.has_subscriptions', true) = 'false' AND outbox._needs_reader() THEN
+    PERFORM set_config('outbox_source.has_subscriptions', 'true', false);
+    RAISE INFO 'outbox has subscriptions';
   END IF;
+END
+$$;
+
+CREATE FUNCTION outbox._needs_reader() RETURNS boolean
+LANGUAGE plpgsql STABLE
+AS $$
+BEGIN
+  RETURN EXISTS (TABLE outbox._subscription) OR EXISTS (TABLE outbox._expected_ack);
 END
 $$;

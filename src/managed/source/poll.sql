@@ -14,7 +14,6 @@ DECLARE
   mode text := outbox._begin_call(relay);  -- After the snapshot, to tell of each rule that is older than a row.
   room bigint := 1000000;
   bytes integer;
-  flushed bigint;
 BEGIN
   IF coalesce(outbox._held_above(), outbox._held_for_tables()) IS NOT NULL THEN
     RETURN;
@@ -34,7 +33,7 @@ BEGIN
     RETURN NEXT;
   END LOOP;
   IF FOUND THEN
-    flushed := setval('outbox._flushes', 1);  -- as in outbox._fetch()
+    PERFORM outbox._flush_fetched();
   END IF;
   key := NULL;
   payload := NULL;

@@ -1,12 +1,6 @@
 -- What relays keep here to choose the one that works, and to end each other's alerts (src/managed/relay/meeting.hpp).
 
 IF installed IS NULL THEN
-  CREATE TABLE outbox._last_cluster (
-    one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row),
-    cluster integer NOT NULL
-  );
-  COMMENT ON TABLE outbox._last_cluster IS 'a hash of the id of the Kafka cluster that has last got these messages';
-
   CREATE TABLE outbox._saved_alert (
     id       uuid  PRIMARY KEY,
     saved_by text  NOT NULL,
@@ -14,20 +8,6 @@ IF installed IS NULL THEN
   );
   COMMENT ON TABLE outbox._saved_alert IS 'the open alerts of the relays that keep their rules here';
 END IF;
-
--- Returns the cluster that was last used. The relay that has the source passes its own, and the others NULL.
-CREATE FUNCTION outbox._note_cluster(relay text, used integer) RETURNS integer
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s'
-AS $$
-BEGIN
-  PERFORM outbox._require_role('relay');
-  IF used IS NOT NULL THEN
-    PERFORM outbox._begin_call(relay);
-    INSERT INTO outbox._last_cluster VALUES (true, used) ON CONFLICT (one_row) DO UPDATE SET cluster = used;
-  END IF;
-  RETURN (SELECT cluster FROM outbox._last_cluster);
-END
-$$;
 
 -- `changes` has alerts by their ids, and null for those that are over. The result has all saved ids, with null for
 -- those of other relays. Each caller holds a lock for its name, so a relay whose lock is free is gone.
@@ -52,12 +32,16 @@ BEGIN
 END
 $$;
 
--- A larger rank is that of a fitter relay. Its highest digit says whether the relay reaches Kafka.
+-- A larger rank is that of a fitter relay. Its highest digit says whether the relay reaches Kafka. The codes
+-- are numbered as in meeting.cpp.
 CREATE VIEW outbox._relay_ranks AS
 SELECT bool_or((classid, objid) = (1869968482::oid, 1::oid)) AS has_source,
        max(objid::bigint) FILTER (WHERE classid = 1869968483::oid) AS rank,
-       max(objid::bigint) FILTER (WHERE classid = 1869968483::oid) / 100000000 = 1 AS lacks_kafka
+       max(objid::bigint) FILTER (WHERE classid = 1869968483::oid) / 100000000 = 1 AS lacks_kafka,
+       ('{copy, other_cluster, waiting_for_standby, standby_gone, standby_unseen}'::text[])
+         [min(objid::integer) FILTER (WHERE classid = 1869968487::oid)] AS code
 FROM pg_locks
-WHERE locktype = 'advisory' AND granted AND objsubid = 2 AND classid IN (1869968482::oid, 1869968483::oid)
+WHERE locktype = 'advisory' AND granted AND objsubid = 2
+  AND classid IN (1869968482::oid, 1869968483::oid, 1869968487::oid)
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 GROUP BY pid;

@@ -1,5 +1,6 @@
 -- A database that was made from a dump without data has no row in outbox.settings. The defaults of its columns hold
 -- then, here and in outbox._check_size().
+COMMENT ON TABLE outbox.settings IS 'one row, in place of the extension''s settings of the same names';
 COMMENT ON COLUMN outbox.settings.one_row IS 'always true';
 COMMENT ON COLUMN outbox.settings.max_message_bytes IS 'from 1000 to 64000000; the default is 1000000';
 COMMENT ON COLUMN outbox.settings.dedup_retention IS 'from 1 s to 20 years; the default is 1 day';

@@ -106,6 +106,9 @@ FROM outbox._workers()
 WHERE code = 'standby_gone'
 HAVING count(*) > 0
 UNION ALL
+SELECT code, name, since, reason, NULL, NULL, NULL FROM outbox._source_states()
+WHERE code IN ('standby_gone', 'standby_unseen')
+UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
        format('segment %s is %s and waits for this: %s', s.segment, s.state, coalesce(
          (SELECT w.waits_for FROM outbox._segment_waits() w WHERE w.segment = s.segment), 'maintenance, see outbox.workers')), NULL,

@@ -30,7 +30,7 @@ FROM (VALUES ('dead_letters', interval '0', 1), ('topic_refusing', '10 s', NULL)
              ('possible_secret', '0', NULL), ('original_silent', '30 min', NULL), ('failed_messages', NULL, 10000),
              ('topic_paused', '1 hour', NULL), ('inbox_unattended', '5 min', NULL), ('inbox_full', '0', NULL),
              ('rules_unsaved', '1 min', NULL), ('rules_missing', '0', NULL), ('relay_full', '0', NULL),
-             ('spare_unfit', '1 min', NULL), ('standby_gone', '0', NULL)
+             ('spare_unfit', '1 min', NULL), ('standby_gone', '0', NULL), ('standby_unseen', '1 min', NULL)
      ) d (code, after, threshold)
 LEFT JOIN outbox._alert_rule r ON r.code = d.code;
 COMMENT ON VIEW outbox.alert_rules IS 'a row for each kind of alert';

@@ -48,6 +48,7 @@ bool Watch::looks_well() const {
     // Maintenance is `running` as long as a segment waits for something.
     const bool works = state == WorkerState::running && process != shared::place_of(shared::Role::maintenance);
     well &= !shared::is_in_long_call(shared::worker_at(database_, process));
+    well &= shared::worker_at(database_, process)->code != Code::standby_gone;
     well &=
         !shared::is_expected(database_, process) || works || state == WorkerState::idle || state == WorkerState::paused;
   }

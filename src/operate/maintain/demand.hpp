@@ -8,7 +8,7 @@ namespace outbox::maintain {
 
 inline bool needs_consumer() {
   return pg::has_row("_subscription") || pg::has_row("_watched_group") || pg::has_row("_missing_ack_handler") ||
-         pg::has_row("_allowed_reading") || pg::has_row("_source_in_need");
+         pg::has_row("_source_in_need");
 }
 inline bool needs_ack_walk() { return pg::has_row("_expected_ack"); }
 inline bool needs_relay() { return pg::has_row("_source"); }

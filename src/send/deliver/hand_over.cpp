@@ -64,7 +64,8 @@ class TopicRun {
 
 void Worker::hand_over() {
   room_made_ = false;
-  standbys_.begin_turn();
+  standbys_.begin_turn(situation_.may_publish());
+  clusters_.begin_turn();
   for (const auto& connection : servers_) {
     connection->waits_for_tails = false;
     if (!connection->publisher || !may_send()) continue;
@@ -111,7 +112,7 @@ bool Worker::hand_over(Connection& connection, claim::Batch& batch) {
     } else if (const std::string* reason = withheld_.reason_for(record.topic)) {
       if (lane) lane->take(batch, withheld_outcome(record, *reason));
       outcomes_without_kafka_ = true;
-    } else if (!connection.publisher->submit(record)) {
+    } else if (!clusters_.passes(batch.origins[index].source) || !connection.publisher->submit(record)) {
       return false;
     } else if (lane) {
       lane->note_handed_over(id);
@@ -160,6 +161,14 @@ void Worker::stop_without_lease() {
     };
     if (connection->publisher && std::ranges::any_of(lanes_, has_lost)) concerned.push_back(connection.get());
   }
+  replace_publishers(concerned);
+}
+
+void Worker::stop_without_cluster() {
+  if (pg_atomic_read_u32(&place_.database->relay_wanted) == 0 || !clusters_.has_lost_cluster()) return;
+  std::vector<Connection*> concerned;
+  for (const auto& connection : servers_)
+    if (connection->publisher && connection->route.server.empty()) concerned.push_back(connection.get());
   replace_publishers(concerned);
 }
 

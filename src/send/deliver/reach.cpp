@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/shared/sources.hpp"
 #include "settings.hpp"
 
 namespace outbox::deliver {
@@ -33,8 +32,9 @@ void Reach::show(const Connection* connection) {
   if (is_let_in && cluster.empty()) awaits_answer_since_ = since.value_or(kafka::Clock::now());
   // With brokers that can be reached only at their bootstrap address, the trouble ends and begins again every few seconds.
   if (publisher && !is_let_in) steady_at_ = kafka::Clock::now() + 1ms * settings::source_timeout;
-  const int32 key = cluster.empty() ? shared::reached_kafka().cluster : shared::key_of(cluster);
-  shared::show_reached_kafka({key, !cluster.empty() && steady_at_ <= kafka::Clock::now()});
+  shared::ReachedKafka reached{cluster, !cluster.empty() && steady_at_ <= kafka::Clock::now()};
+  if (reached != shown_) shared::show_reached_kafka(reached);
+  shown_ = std::move(reached);
 }
 
 // The working relay notices a Kafka that hangs within seconds. A spare one must too, or it would seem fitter and get the source.

@@ -5,6 +5,7 @@
 #include <optional>
 
 #include "base/process/job.hpp"
+#include "base/shared/sources.hpp"
 #include "send/deliver/connection.hpp"
 
 namespace outbox::deliver {
@@ -22,6 +23,7 @@ class Reach {
   void probe_if_spare(publish::Publisher* publisher);
 
   process::Place place_;
+  std::optional<shared::ReachedKafka> shown_;
   std::optional<kafka::Clock::time_point> awaits_answer_since_;
   kafka::Clock::time_point probe_at_{};
   kafka::Clock::time_point steady_at_{};

@@ -57,6 +57,7 @@ long Worker::sleep_ms() const {
   at(servers_.next_poll());
   at(standbys_.next());
   at(leases_.next());
+  at(clusters_.next());
   at(status_.next());
   at(reach_.next());
   if (retry_at_ > now) return ms_until(std::min(wake, retry_at_));
@@ -99,6 +100,7 @@ bool Worker::turn(bool woken) {
   if (retry_at_ <= Clock::now()) withdrawals_.check_batches(outcomes_without_kafka_);
   hand_over();
   take_reports();
+  stop_without_cluster();
   if (retry_at_ <= Clock::now()) {
     write_progress(false);
     topics_.answer();

@@ -9,6 +9,7 @@
 
 #include "base/process/job.hpp"
 #include "send/deliver/auto_update.hpp"
+#include "send/deliver/gates/cluster_gate.hpp"
 #include "send/deliver/gates/leases.hpp"
 #include "send/deliver/gates/pauses.hpp"
 #include "send/deliver/gates/standby_gate.hpp"
@@ -61,6 +62,7 @@ class Worker final : public process::Job {
   void hand_over_again(Connection& connection);
   void replace_publishers(const std::vector<Connection*>& connections);
   void stop_without_lease();
+  void stop_without_cluster();
   void take_reports();
   void apply_outcomes();
 
@@ -105,6 +107,7 @@ class Worker final : public process::Job {
   ProgressWriter progress_;
   StandbyGate standbys_;
   Leases leases_;
+  ClusterGate clusters_{servers_};
   Status status_;
   Reach reach_{place_};
 

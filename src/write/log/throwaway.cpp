@@ -10,7 +10,8 @@ void refuse_if_throwaway(const char* action) {
   if (!settings::throwaway) return;
   constexpr const char* list_sources =
       "SELECT pg_catalog.string_agg(pg_catalog.concat('\"', COALESCE(dbname, name), '\"', "
-      "' on ' OPERATOR(pg_catalog.||) host), ' or ') FROM (SELECT * FROM outbox.sources ORDER BY name LIMIT 3) AS first";
+      "' on ' OPERATOR(pg_catalog.||) host), ' or ') FROM (SELECT * FROM outbox.sources ORDER BY name LIMIT 3) AS "
+      "first";
   const pg::Row sources = pg::as_owner([] { return pg::sql(list_sources); })[0];
   ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                   errmsg("cannot %s in the database of outbox-relay", action),

@@ -32,6 +32,11 @@ class Wire:
         """Bytes in both directions so far."""
         return sum(size + OVERHEAD for size in self._sizes)
 
+    @property
+    def payload(self):
+        """The same without the headers of packets."""
+        return sum(self._sizes)
+
     def __enter__(self):
         return self
 
@@ -43,7 +48,12 @@ class Wire:
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
-                ends = [self._sockets[0].accept()[0], socket.create_connection(("127.0.0.1", self._target))]
+                client = self._sockets[0].accept()[0]
+                try:
+                    ends = [client, socket.create_connection(("127.0.0.1", self._target))]
+                except ConnectionError:
+                    client.close()
+                    continue
                 self._sockets += ends
                 _start(self._forward, *ends)
                 _start(self._forward, *reversed(ends))

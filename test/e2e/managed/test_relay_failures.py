@@ -49,6 +49,8 @@ def test_a_second_relay_waits_and_takes_over_and_the_first_one_sends_nothing_old
     wait_source(first, "pending = 5")
     # The first relay loses the source while its producer has the five messages.
     source.add_to(first, conninfo=f"{source.conninfo} user=nobody")
+    wait_source(first, "state = 'backing_off'")
+    source.sql("SELECT outbox.adopt()")
     source.wait_empty()
     source.add_to(first)
     wait_source(first, "state = 'waiting'")

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.long
 
 RUNS = "state = 'running'"
 ADVISES_ADOPT = "SELECT text FROM outbox.alerts WHERE text ~ 'adopt'"
-AT_ONCE = "SELECT outbox.set_alert('spare_unfit', after => '0'), outbox.set_alert('subscription_failing', after => '0')"
+AT_ONCE = "SELECT outbox.set_alert(code, after => '0') FROM unnest('{spare_unfit, subscription_failing}'::text[]) AS code"
 
 
 @pytest.fixture
@@ -65,19 +65,18 @@ def test_after_a_restart_of_the_source_the_relay_that_reaches_kafka_has_it(sourc
     assert (right.value("SELECT state FROM outbox.sources"), wrong.times_fetching()) == ("running", 0)
 
 
-def test_a_relay_without_kafka_yields_the_source_and_suggests_no_adoption(source, start, new_relay, orders):
-    start().wait_source(RUNS)
+def test_a_relay_without_kafka_yields_the_source_and_suggests_no_adoption(source, start, orders):
+    right = start().wait_source(RUNS)
     pass_a_record(source, orders)
-    source.cluster.sql("CREATE ROLE stranger LOGIN IN ROLE relay; ALTER ROLE relay NOLOGIN")
+    right.cluster.stop()
     source.cluster.restart()
-    wrong = new_relay(broker=wrong_address())
-    wrong.add(source, True, AT_ONCE, source.conninfo.replace("user=relay", "user=stranger"), [orders]).wait_source(RUNS)
+    wrong = start(wrong_address()).wait_source(RUNS)
     wrong.wait("SELECT count(*) > 0 FROM outbox._source_inbox")  # It has the source's problems by then.
     wrong.wait("SELECT bool_or(code = 'brokers_down') FROM outbox.workers")
     assert wrong.sql(ADVISES_ADOPT) == []
     enqueue(source, orders, 1, 20)
     wrong.wait_source("pending >= 20")
-    source.cluster.sql("ALTER ROLE relay LOGIN")
+    right.cluster.start()
     source.wait_empty()
     pass_a_record(source, orders)
     wrong.wait_source("code = 'lacks_kafka'")
@@ -120,7 +119,7 @@ def test_a_relay_that_can_use_a_saved_rule_gets_the_source_from_one_that_cannot(
     assert numbers(kafka, healthy) == [1, 2, 3]
 
 
-def test_a_spare_relay_of_another_cluster_gets_nothing_during_an_outage_until_it_is_alone(source, start, make_embedded, orders):
+def test_a_spare_relay_of_another_cluster_gets_nothing_during_an_outage(source, start, make_embedded, orders):
     production, staging = make_embedded(), make_embedded()
     for cluster in (production, staging):
         cluster.create_topic(orders, 1)
@@ -137,21 +136,9 @@ def test_a_spare_relay_of_another_cluster_gets_nothing_during_an_outage_until_it
     working.wait_source(RUNS)
     spare.wait_beyond_patience("code = 'other_cluster'")
     assert (spare.times_fetching(), staging.read_all(orders)) == (0, [])
-    working.cluster.stop()
+    production.up()
     source.wait_empty()
-    assert numbers(staging, orders) == [1, 2, 3, 4, 5]
-    assert "to another Kafka cluster than before" in spare.cluster.log
-
-
-def test_a_relay_of_another_cluster_reads_nothing_while_it_waits_for_the_lease_of_a_lost_one(source, start, embedded, orders):
-    embedded.create_topic(orders, 1)
-    working = start(**{"outbox.source_timeout": "10min"})
-    pass_a_record(source, orders)
-    spare = start(embedded).wait_source("code = 'other_cluster'")
-    working.throw_away()
-    source.wait_backlog(f"relay ~ ':{spare.cluster.port}/'")
-    source.wait_backlog(f"clock_timestamp() > '{source.value('SELECT now()')}'::timestamptz + '4 s'")
-    assert source.sql("SELECT code FROM outbox.subscriptions WHERE state = 'stopped'") == []
+    assert [record.value for record in production.read_all(orders)][1:] == [b"1", b"2", b"3", b"4", b"5"]
 
 
 def test_relays_that_all_lack_kafka_keep_their_places_and_an_operator_can_withdraw(source, start, embedded, orders):
@@ -204,7 +191,8 @@ def test_the_query_for_a_managed_database_finds_a_dead_relay_and_an_inbox_that_a
     source.cluster.sql("CREATE ROLE staging LOGIN IN ROLE relay")
     source.cluster.restart()
     relay = new_relay().add(source, rules=AT_ONCE, conninfo=source.conninfo.replace("user=relay", "user=staging"), may_read=[orders])
-    wait_until(lambda: trouble_on(relay) == {"subscription_failing"})
+    relay.call("set_alert('source_away', after => '0')")
+    wait_until(lambda: trouble_on(relay) == {"source_away"})
     wait_trouble(source, "copy")
     source.sql("SELECT outbox.adopt()")
     wait_trouble(source)

@@ -62,6 +62,20 @@ def discard_an_awaited_message(relay, source, topic):
     wait_until(lambda: source.sql("SELECT headers ->> 'outcome' FROM outbox.inbox WHERE subscription = 'shop'") == [("discarded",)], 60)
 
 
+def publish_with_a_synchronous_standby(source, topic):
+    def name_standbys(names):
+        source.cluster.configure(synchronous_standby_names=names)
+        source.cluster.reload()
+        wait_until(lambda: source.cluster.value("SHOW synchronous_standby_names") == names)
+
+    with source.cluster.standby():
+        name_standbys("*")
+        source.sql("SELECT outbox.enqueue(%s, 'replicated')", [topic])
+        source.wait_backlog("waiting = 0")
+        name_standbys("")
+    source.sql("UPDATE outbox.settings SET wait_for_standbys = 'off'")
+
+
 def save_hold_and_hand_over(relay, source):
     relay.cluster.configure(**{"outbox.source_parked_limit": "1kB"})
     relay.cluster.reload()
@@ -81,6 +95,7 @@ def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(m
     topic = kafka.create_topic(f"inbox.{unique}", 1)
     fill_an_inbox(pair.relay, pair.original.source, topic)
     discard_an_awaited_message(pair.relay, pair.original.source, topic)
+    publish_with_a_synchronous_standby(pair.original.source, topic)
     save_hold_and_hand_over(pair.relay, pair.original.source)
 
     wait_until(lambda: not pair.original.source.sql(NOT_CALLED), message=lambda: pair.original.source.sql(NOT_CALLED))

@@ -78,6 +78,7 @@ def test_a_batch_that_fails_holds_up_only_its_subscription(shop):
     ids=["figures", "tables", "problems", "guard", "array in the guard", "rules"],
 )
 def test_json_that_grows_when_it_is_parsed_is_refused(shop, function, column, json):
+    shop.subscribe()
     with PeakMemory(shop.relay) as peak, altered(shop.source, function, texts(json, column)):
         shop.source.add_to(shop.relay)
         if function == "_swap_rules":
@@ -215,7 +216,7 @@ def test_a_login_that_takes_an_hour_delays_neither_the_neighbour_nor_a_shutdown(
     slow = Source(source.cluster, "slow")
     make_logins_slow(slow)
     slow.add_to(shop.relay, conninfo=f"{slow.conninfo} password=secret")
-    shop.at_reader("SELECT outbox.allow_reading('slow', '{nothing}')")
+    shop.at_reader("SELECT outbox._note_source_in_need('slow', true)")  # as before its logins became slow
     said = "SELECT reason FROM outbox.sources UNION ALL SELECT text FROM outbox._source_inbox_problem"
     wait_until(lambda: str(shop.at_reader(said)).count("an earlier login") == 2, message=lambda: shop.at_reader(said))
     source.sql("SELECT outbox.enqueue(%s, 'goes on')", [shop.topic])

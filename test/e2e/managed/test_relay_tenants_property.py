@@ -17,12 +17,13 @@ SECRET = "of-the-neighbour"
 SHARED_BUFFERS_MB = 32  # of outbox-relay
 
 # The calls of one list come from one process, so that a bad answer to one of them would keep the others from being made.
-OF_RELAY = "_take _note_cluster _count_waiting _tidy _guard_topics _captured_tables _open_window _await_window _poll _fetch _settle".split()
+OF_RELAY = "_take _admit _count_waiting _tidy _guard_topics _captured_tables _open_window _await_window _poll _fetch _settle".split()
 OF_CONSUMER = "_list_subscriptions _tend_subscription _store_batch _tend_answers _inbox_figures".split()
 OF_TABLES = "_serve_follower _table_to_compare _last_unpublished _serve_relay".split()
 # The relay reads nothing of the first three answers. The next two are asked only of the source that is trusted with all rules,
 # and _answer_follower only by _serve_follower.
 LEFT_OUT = "_hold_topics _note_discarded _give_up _swap_rules _swap_alerts _answer_follower".split()
+LEFT_OUT += "_note_cluster _look_at_standbys _commit_on_standbys".split()
 
 
 def extremes(random):

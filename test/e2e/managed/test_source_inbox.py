@@ -121,8 +121,8 @@ def test_a_copy_hands_out_nothing_also_with_a_relay_of_its_own_until_it_is_adopt
     # Behind the pooler of a provider, only the user tells two projects apart.
     shop.as_dba("CREATE ROLE staging LOGIN IN ROLE relay")
     shop.use_relay(make_cluster(SHORT_LEASE), conninfo=copy.conninfo.replace("user=relay", "user=staging"))
-    shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
-    shop.wait_alerts("subscription_failing")
+    shop.at_reader("SELECT outbox.set_alert('source_away', after => '0')")
+    shop.wait_alerts("source_away")
     wait_for_cause(shop, "copy")
     assert (shop.receive(), sorted(shop.states())) == ({}, ["a1", "a2"])
     with pytest.raises(psycopg.errors.InsufficientPrivilege):

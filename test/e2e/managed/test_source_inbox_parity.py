@@ -33,7 +33,7 @@ subscribe_outcomes unexpect_ack set_ack_topic ack nack waive_ack waive_acks rese
 SHARED_VIEWS = "subscriptions inbox dead_records settled_dead_records scheduled_messages expected_acks missing_acks waived_acks"
 # By name: what the extension has, and what a source has in its place.
 DIFFERENCES = {
-    "adopt": ("-> bigint", "-> void, NULL"),  # A source has no messages to take over.
+    "adopt": (" -> bigint", "cluster text DEFAULT NULL::text -> void"),  # A source has no foreign server, and takes over no messages.
 }
 
 

@@ -19,7 +19,7 @@ OF_CAPTURES |= {"original_silent"}
 # and send/test_pause.py this one
 OF_PAUSES = {"topic_paused"}
 # and send/test_standbys.py this one
-OF_STANDBYS = {"standby_gone"}
+OF_STANDBYS = {"standby_gone", "standby_unseen"}
 ONLY = "SELECT outbox.set_alert(code, code = %s, after * 0) FROM outbox.alert_rules"
 WORKER = "SELECT state, code FROM outbox.workers WHERE worker = 1"
 ENQUEUE = "SELECT count(outbox.enqueue('orders', 'secret payload')) FROM generate_series(1, 8)"

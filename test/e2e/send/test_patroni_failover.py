@@ -52,7 +52,7 @@ def faults(events, records):
     }
 
 
-def fail_over(patroni, kafka, topic, ways):
+def fail_over(patroni, kafka, topic, ways, is_synchronous):
     """Returns the seconds from each promotion to the first record after it."""
     install_outbox(patroni, kafka)
     promotions = []
@@ -71,7 +71,10 @@ def fail_over(patroni, kafka, topic, ways):
     rewinds = sum(node.rewinds for node in patroni.nodes)
     print(f"{dict(collections.Counter(way.__name__ for way in ways))}, {rewinds} times pg_rewind; {len(records)} records: {found}")
     print(f"from the promotion to the first record: median {statistics.median(first):.2f} s, {min(first):.2f} to {max(first):.2f} s")
+    print([(way.__name__, round(seconds, 1)) for way, seconds in zip(ways, first, strict=True)])
     assert not any(found.values()), found
+    if not is_synchronous:
+        load.acknowledged.clear()  # A failover may lose commits then, as long as their messages are not in Kafka.
     check(load, records)
     assert_nothing_is_left(patroni)
     return first
@@ -86,10 +89,10 @@ def topic(kafka, unique, monkeypatch):
 @pytest.mark.timed
 def test_switchovers_and_killed_primaries_leave_each_message_once_and_with_its_row(closing, kafka, topic):
     patroni = closing(Patroni())
-    first = fail_over(patroni, kafka, topic, size(WAYS[:3], WAYS * 2))
+    first = fail_over(patroni, kafka, topic, size(WAYS[:3], WAYS * 2), is_synchronous=False)
     assert any(node.rewinds for node in patroni.nodes), "no old primary was rewound"
     measured("most seconds from a promotion to the first record", max(first), below=10)
 
 
 def test_in_strict_mode_publishing_goes_on_when_the_old_primary_is_back_as_a_standby(closing, kafka, topic):
-    fail_over(closing(Patroni(synchronous_mode=True, synchronous_mode_strict=True)), kafka, topic, WAYS[:2])
+    fail_over(closing(Patroni(synchronous_mode=True, synchronous_mode_strict=True)), kafka, topic, WAYS[:2], is_synchronous=True)

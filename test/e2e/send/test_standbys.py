@@ -8,6 +8,7 @@ import pytest
 from harness import install_outbox, processes, segments, wait_until
 from harness.cluster import bindir
 from harness.load import Load, check, drain
+from harness.standbys import Stall, standby_on_slot, wait_streaming
 
 WORKER = "SELECT code, reason FROM outbox.workers WHERE worker = 1"
 PUBLISHED = "SELECT coalesce(sum(published), 0) FROM outbox.lanes"
@@ -49,16 +50,6 @@ def waits(cluster, words=""):
 
 def wait_held(cluster, words=""):
     wait_until(lambda: waits(cluster, words), message=lambda: f"waiting_for_standby, {words!r}: {cluster.sql(WORKER)}")
-
-
-def wait_streaming(primary, count):
-    streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND flush_lsn IS NOT NULL"
-    wait_until(lambda: primary.value(streaming) == count)
-
-
-def standby_on_slot(primary, slot):
-    primary.sql("SELECT pg_create_physical_replication_slot(%s, true)", [slot])
-    return primary.standby({"primary_slot_name": slot})
 
 
 # ---- each of these makes a commit visible that the synchronous standby does not have
@@ -137,16 +128,12 @@ def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_mess
     # With asynchronous=1 the writers count on no commit, so check() lets the failover lose some.
     with Load(primary, topic, writers=2, asynchronous=1) as load:
         wait_until(lambda: primary.value(PUBLISHED) >= 10)
-        receiver = standby.value("SELECT pid FROM pg_stat_wal_receiver")
-        processes.send(receiver, signal.SIGSTOP)
+        stall = Stall(standby)
         load.wait_for_more(10)
         wait_held(primary, reason)
     committed = load.events()
-    primary.crash()
-    standby.kill9(receiver)  # with the WAL that its socket still holds
-    standby.kill9()
     standby.configure(**{"outbox.standby_slots": ""})
-    standby.start().promote()
+    stall.fail_over(primary)
     drain(standby)
     load.cluster = standby
     assert load.events().keys() < committed.keys(), "the failover has lost no commit"
@@ -236,12 +223,11 @@ def test_a_stalled_standby_holds_nothing_up_while_another_one_has_the_commits(ma
     primary = make_primary({"wal_sender_timeout": 0})
     stalled, _ = (closing(primary.standby()) for _ in range(2))
     wait_streaming(primary, 2)
-    receiver = stalled.value("SELECT pid FROM pg_stat_wal_receiver")
-    processes.send(receiver, signal.SIGSTOP)
+    stall = Stall(stalled)
     sent = write(primary, topic)
     drain(primary)
     assert ids_on(kafka, topic) == [sent]
-    processes.send(receiver, signal.SIGCONT)
+    stall.end()
 
 
 @pytest.mark.long
@@ -263,6 +249,19 @@ def test_a_server_that_has_lost_its_standby_waits_also_after_a_crash_and_then_go
     assert "the last standby has gone" in primary.log
     standby.start()
     wait_until(lambda: write(primary, topic) and not primary.sql(alerts), interval=0.2)
+
+
+def test_a_synchronous_standby_is_awaited_although_its_cluster_manager_has_cleared_the_setting(make_primary, closing, topic):
+    primary = make_primary({"synchronous_standby_names": "*"})
+    standby = closing(primary.standby())
+    wait_streaming(primary, 1)
+    write(primary, topic)
+    drain(primary)
+    standby.stop()
+    primary.configure(synchronous_standby_names="")
+    primary.reload()
+    write(primary, topic)
+    wait_until(lambda: "the last one has gone" in primary.log or "the last standby has gone" in primary.log)
 
 
 def test_a_promoted_standby_does_not_wait_for_the_standby_that_its_primary_had(make_primary, closing, kafka, topic):

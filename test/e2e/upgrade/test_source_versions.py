@@ -191,9 +191,9 @@ def test_two_runs_of_the_script_at_once_take_turns(managed, unique):
 
 
 WRITES = """
-SELECT outbox.enqueue('t', repeat('x', 2000), dedup_key => 'k') FROM generate_series(1, 2);
-SELECT outbox.cancel(outbox.enqueue('t', 'x', publish_at => 'infinity')), outbox.consume_once('c', 'm');
+SELECT outbox.enqueue('t', 'x'), outbox.cancel(outbox.enqueue('t', 'x', publish_at => 'infinity'));
 INSERT INTO outbox.messages (topic) VALUES ('t'); INSERT INTO plain VALUES (1); INSERT INTO followed.t VALUES (1)"""
+READS_SETTINGS = "SELECT outbox.enqueue('t', repeat('x', 2000), dedup_key => random()::text), outbox.consume_once('c', random()::text)"
 
 
 @pytest.mark.basic
@@ -206,6 +206,19 @@ def test_the_update_from_the_last_release_and_writers_do_not_wait_for_each_other
         update.execute(source_script())
         earlier.rollback()
         later.execute(f"SET lock_timeout = '1 s'; {WRITES}")
+
+
+def test_the_update_gives_way_to_writers_while_it_waits_to_change_the_settings(managed, unique):
+    source = Source(managed, unique, script=released_script(VERSIONS[-1]))
+    with concurrent.futures.ThreadPoolExecutor() as pool, source.connect("owner") as earlier:
+        earlier.execute(READS_SETTINGS)
+        update = pool.submit(source.connect("owner", autocommit=True).execute, source_script())
+        waits = "SELECT count(*) FROM pg_locks WHERE relation = 'outbox.settings'::regclass AND NOT granted"
+        wait_until(lambda: update.done() or source.value(waits), interval=0.02)
+        source.sql(READS_SETTINGS)  # It would wait for ever behind an update that does not give way.
+    assert isinstance(update.exception(), errors.LockNotAvailable | None)
+    source.sql(source_script())
+    assert source.sql("SELECT wait_for_standbys, waiting FROM outbox.settings, outbox.backlog") == [(True, 2)]
 
 
 def test_an_older_script_changes_nothing_even_in_a_psql_that_goes_on_after_errors(managed, unique):

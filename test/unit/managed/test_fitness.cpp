@@ -11,7 +11,7 @@ namespace {
 enum TopicKey : std::uint8_t { orders = 1, mistyped };
 
 Fitness reaching(std::map<std::int32_t, std::string> unreadable = {}) {
-  return {Kafka::reached, true, 0, std::move(unreadable)};
+  return {Kafka::reached, 0, std::move(unreadable)};
 }
 
 Peer shown(const Fitness& fitness) {
@@ -21,9 +21,9 @@ Peer shown(const Fitness& fitness) {
 }
 
 TEST(Fitness, KafkaCountsBeforeRulesAndRulesBeforeTopics) {
-  const std::vector<Rank> ascending{{Kafka::other_cluster, 0, 0}, {Kafka::away, 20'000, 100}, {Kafka::away, 0, 0},
-                                    {Kafka::reached, 2, 0},       {Kafka::reached, 1, 100},   {Kafka::reached, 0, 100},
-                                    {Kafka::reached, 0, 1},       {Kafka::reached, 0, 0}};
+  const std::vector<Rank> ascending{{Kafka::barred, 0, 0},  {Kafka::away, 20'000, 100}, {Kafka::away, 0, 0},
+                                    {Kafka::reached, 2, 0}, {Kafka::reached, 1, 100},   {Kafka::reached, 0, 100},
+                                    {Kafka::reached, 0, 1}, {Kafka::reached, 0, 0}};
   for (std::size_t i = 1; i < ascending.size(); i++) EXPECT_LT(ascending[i - 1].key(), ascending[i].key()) << i;
 }
 
@@ -33,7 +33,7 @@ TEST(Fitness, TheKeyOfARankKeepsItsForm) {
   EXPECT_EQ((Rank{Kafka::away, 2, 3}.key()), 199'979'996);
   EXPECT_EQ(Rank::of_key(199'979'996).key(), 199'979'996);
   EXPECT_EQ(Rank::of_key(INT32_MAX).key(), Rank{}.key());
-  EXPECT_EQ(Rank::of_key(-1).kafka, Kafka::other_cluster);
+  EXPECT_EQ(Rank::of_key(-1).kafka, Kafka::barred);
 }
 
 TEST(Fitness, ATopicThatNoRelayMayReadMakesNoneUnfit) {
@@ -51,12 +51,21 @@ TEST(Fitness, ARelayThatLacksAnotherTopicFallsShortAlthoughItHasTheSameRank) {
 }
 
 TEST(Fitness, DuringAnOutageARelayOfAnotherClusterOutranksNobody) {
-  const Fitness production{Kafka::away, true, 1, {{orders, "orders"}}};
-  const Fitness staging{Kafka::other_cluster, true};
+  const Fitness production{Kafka::away, 1, {{orders, "orders"}}};
+  const Fitness staging{Kafka::barred};
   EXPECT_FALSE(production.is_outranked_by(shown(staging)));
   EXPECT_TRUE(staging.is_outranked_by(shown(production)));
   EXPECT_EQ(shortfall_of(staging, shown(production)).code, Code::other_cluster);
-  EXPECT_EQ(shortfall_of({Kafka::away, true}, shown(production)).code, Code::other_relay);
+  EXPECT_EQ(shortfall_of({Kafka::away}, shown(production)).code, Code::other_relay);
+}
+
+TEST(Fitness, ABarredRelayNamesTheStatementThatAdmitsIt) {
+  const auto reason = [](const Fitness& own) { return bar_of(own).value_or(Shortfall{}).reason; };
+  EXPECT_FALSE(bar_of(reaching()));
+  EXPECT_TRUE(reason({.kafka = Kafka::barred, .cluster = "it's"}).ends_with("SELECT outbox.adopt('it''s');"));
+  const Fitness of_copy{.kafka = Kafka::barred, .unreadable = {{orders, "orders"}}, .is_of_copy = true};
+  EXPECT_NE(reason(of_copy).find("SELECT outbox.adopt();"), std::string::npos);
+  EXPECT_EQ(shortfall_of(of_copy, shown(reaching())).code, Code::copy);
 }
 
 TEST(Fitness, ARelayThatShowsNoRankYetOutranksNobodyButIsTakenToLackNothing) {

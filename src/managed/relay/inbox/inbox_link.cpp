@@ -12,20 +12,9 @@ namespace outbox::relay {
 
 using namespace std::chrono_literals;
 
-namespace {
-
-// The poolers of Supabase and Neon have one address for many projects, and tell them apart by the user or by an option.
-std::string address_of(Options options) {
-  const std::string& port = options.try_emplace("port", "5432").first->second;
-  return printable(options["user"] + "@" + options["host"] + options["hostaddr"] + ":" + port + "/" +
-                   options["dbname"] + " " + options["options"]);
-}
-
-}  // namespace
-
 InboxLink::InboxLink(Definition wanted, const Sockets& sockets)
     : definition(std::move(wanted)),
-      address(address_of(definition.options.value_or(Options{}))),
+      address(definition.address()),
       sockets_(sockets),
       timeout_(definition.timeout_ms) {}
 

@@ -24,7 +24,6 @@ class InboxLink {
   InboxLink(Definition wanted, const Sockets& sockets);
 
   const Definition definition;
-  // The user, hosts, ports and database of its connection string, by which a source tells its relays from those of a clone.
   const std::string address;
 
   // receive() and send() catch all trouble with the source, and connect again later.

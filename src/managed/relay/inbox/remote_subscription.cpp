@@ -4,6 +4,7 @@
 
 #include "base/kafka/conf.hpp"
 #include "base/process/transaction.hpp"
+#include "base/shared/sources.hpp"
 #include "receive/ack/read_answers.hpp"
 #include "receive/fetch/arguments.hpp"
 
@@ -58,6 +59,9 @@ kafka::Times RemoteSubscription::question() {
 
 // The source hears of an idle topic until the rate there is 0, and then only twice a minute.
 consume::Reader::State RemoteSubscription::store(const consume::Answer& offsets, const kafka::Health& health) {
+  // The offsets of another cluster could stop the subscription, and its records would be handed out.
+  if (!offsets.empty() && !shared::may_use_kafka(definition.source.c_str(), shared::reached_kafka()))
+    return State::busy;
   Tending::Offsets told{asked_,      consume::to_json(offsets), name_of(health.code), printable(health.reason), {},
                         asked_after_};
   std::string cluster = printable(kafka::cluster_id(asking_client()->consumer().handle()));

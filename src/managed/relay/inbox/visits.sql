@@ -1,4 +1,4 @@
--- Which sources get a link of the consumer process. One that may read gets it before it has subscribed.
+-- Which sources get a link of the consumer process. That link costs traffic, so only those that need it do.
 
 CREATE TABLE outbox._source_in_need (source text PRIMARY KEY);
 COMMENT ON TABLE outbox._source_in_need IS 'the sources that have subscriptions or expect answers';
@@ -8,8 +8,7 @@ ALTER TABLE outbox._source_in_need ENABLE ALWAYS TRIGGER announce;
 COMMENT ON TRIGGER announce ON outbox._source_in_need IS 'tells maintenance and the consumer process about changes';
 
 CREATE VIEW outbox._sources_to_visit AS
-SELECT name FROM outbox._source
-WHERE name IN (SELECT source FROM outbox._allowed_reading UNION ALL SELECT source FROM outbox._source_in_need);
+SELECT name FROM outbox._source WHERE name IN (TABLE outbox._source_in_need);
 COMMENT ON VIEW outbox._sources_to_visit IS 'the sources to which the consumer process connects';
 
 CREATE FUNCTION outbox._note_source_in_need(name text, is_in_need boolean) RETURNS void

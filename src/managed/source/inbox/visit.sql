@@ -57,12 +57,3 @@ BEGIN
   RETURN true;
 END
 $$;
-
-CREATE FUNCTION outbox.adopt() RETURNS void
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT outbox._require_role('operator'), outbox._require_read_write('outbox.adopt()');
-  UPDATE outbox._inbox_visit SET addresses = '{}', clusters = '{}' WHERE EXISTS (TABLE outbox._awaited_visit);
-  SELECT outbox._begin_life();
-$$;
-COMMENT ON FUNCTION outbox.adopt IS 'lets a copy that replaces its original hand out records, and trust the next relay';

@@ -1,6 +1,7 @@
 #include "send/deliver/gates/standby_gate.hpp"
 
 #include <algorithm>
+#include <thread>
 
 #include "base/pg/error.hpp"
 #include "base/shared/shared.hpp"
@@ -51,9 +52,10 @@ bool does_setting_decide() {
 std::string standby_behind(XLogRecPtr position, const StreamingStandbys& streaming) {
   using State = StreamingStandbys::State;
   if (settings::wait_for_standbys == settings::standbys_off) return {};
-  const auto with_way_out = [](std::string reason) {
+  const auto with_way_out = [](const std::string& reason) {
     return reason +
-           ". To wait for no standby: ALTER SYSTEM SET outbox.wait_for_standbys = off; SELECT pg_reload_conf();";
+           ". To wait for no standby, run these one at a time: ALTER SYSTEM SET outbox.wait_for_standbys = off; "
+           "SELECT pg_reload_conf();";
   };
   if (streaming.state == State::present && streaming.flushed < position)
     return with_way_out("no standby has confirmed their commits; see pg_stat_replication");
@@ -72,10 +74,12 @@ std::string standby_behind(XLogRecPtr position, const StreamingStandbys& streami
 
 }  // namespace
 
-void StandbyGate::begin_turn() {
+void StandbyGate::begin_turn(bool may_publish) {
   closed_ = false;
   const bool was_alone = warning() != nullptr;
-  streaming_ = does_setting_decide() ? StreamingStandbys{} : look_for_standbys();
+  // We look also while a setting decides, since a cluster manager clears that when it loses the standby.
+  streaming_ = look_for_standbys();
+  if (!may_publish || does_setting_decide()) streaming_ = {};
   if (const char* text = warning(); text && !was_alone)
     pg::call([text] { ereport(WARNING, (errmsg("outbox worker: %s", text))); });
 }
@@ -85,8 +89,22 @@ const char* StandbyGate::warning() const {
   return "the last standby has gone, so messages are published without one, and a failover can lose their rows";
 }
 
+// The worker sleeps for whole milliseconds, and a standby nearby answers in a fraction of one.
+void StandbyGate::await_briefly(std::uint64_t wal_position) {
+  using namespace std::chrono_literals;
+  const auto until = Clock::now() + 1ms;
+  for (auto pause = 0us; streaming_.state == StreamingStandbys::State::present && streaming_.flushed < wal_position &&
+                         Clock::now() < until;
+       pause = 40us) {
+    std::this_thread::sleep_for(pause);
+    streaming_ = look_for_standbys();
+  }
+}
+
 bool StandbyGate::passes(std::uint64_t wal_position) {
+  if (is_nearby_ && wal_position != awaited_) await_briefly(wal_position);
   std::string reason = standby_behind(wal_position, streaming_);
+  if (wal_position == awaited_) is_nearby_ = Clock::now() - since_ < std::chrono::microseconds(1500);
   if (reason.empty()) return true;
   if (closed_) return false;  // the worker shows the wait of its first Kafka server
   if (wal_position != awaited_) since_ = Clock::now();

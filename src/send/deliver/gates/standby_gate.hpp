@@ -18,8 +18,8 @@ class StandbyGate {
  public:
   using Clock = std::chrono::steady_clock;
 
-  // Each turn of the worker begins with this.
-  void begin_turn();
+  // Each turn of the worker begins with this. A worker that may not publish does not ask passes(), and is not warned.
+  void begin_turn(bool may_publish);
   // Whether those standbys have flushed the WAL up to this position. For one that a setting names, there is no timeout.
   bool passes(std::uint64_t wal_position);
 
@@ -31,7 +31,10 @@ class StandbyGate {
   [[nodiscard]] const char* warning() const;
 
  private:
+  void await_briefly(std::uint64_t wal_position);
+
   StreamingStandbys streaming_;  // none where a setting decides
+  bool is_nearby_ = true;        // by the last wait that took more than one turn
   bool closed_ = false;
   std::uint64_t awaited_ = 0;
   Clock::time_point since_{};

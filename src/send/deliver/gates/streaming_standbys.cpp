@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <utility>
 
 #include "base/pg/error.hpp"
 #include "base/shared/shared.hpp"
@@ -55,7 +56,8 @@ void note_standby_for_next_start() {
   const TimeLineID timeline = pg::insertion_timeline();
   const int file = open(standby_file, O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR | S_IRGRP);
   if (file < 0 || write(file, &timeline, sizeof timeline) != sizeof timeline || fsync(file) != 0)
-    pg::call([] { ereport(LOG, (errcode_for_file_access(), errmsg("could not write file \"%s\": %m", standby_file))); });
+    pg::call(
+        [] { ereport(LOG, (errcode_for_file_access(), errmsg("could not write file \"%s\": %m", standby_file))); });
   if (file >= 0) close(file);
 }
 
@@ -82,8 +84,12 @@ StreamingStandbys look_for_standbys() {
     if (last == still_there) return {State::awaited};
   }
   const Clock::duration since = now - Clock::duration(last);
-  if (since < standby_remembered) return {since < standby_grace ? State::awaited : State::gone};
-  if (pg_atomic_compare_exchange_u64(shared_state, &last, never_seen)) unlink(standby_file);
+  if (since < standby_grace) return {State::awaited};
+  // The standby is not awaited again after a restart.
+  static uint64 unlinked_for = not_looked_for;
+  if (std::exchange(unlinked_for, last) != last) unlink(standby_file);
+  if (since < standby_remembered) return {State::gone};
+  (void)pg_atomic_compare_exchange_u64(shared_state, &last, never_seen);
   return {};
 }
 

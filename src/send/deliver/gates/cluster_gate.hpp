@@ -1,0 +1,61 @@
+// Keeps the messages of a source away from another Kafka cluster than its own, since the source deletes what is published.
+//
+// The relay process takes no source of another cluster. But it fetches while Kafka has not answered, so that an operator can
+// withdraw, and the address of Kafka can change at any time. So each worker asks its own producer of the default server. If that
+// reaches the wrong cluster, the relay ends its lease, and the messages lapse (leases.hpp). Owner: Worker. C++ code.
+#pragma once
+
+#include <optional>
+#include <utility>
+
+#include "base/shared/sources.hpp"
+#include "send/deliver/kafka_servers.hpp"
+
+namespace outbox::deliver {
+
+class ClusterGate {
+ public:
+  // `servers` outlives it.
+  explicit ClusterGate(const KafkaServers& servers) : servers_(servers) {}
+
+  // Each turn of the worker begins with this.
+  void begin_turn() {
+    source_ = nullptr;
+    is_closed_ = false;
+  }
+
+  // `source` is null for a message of this database. Neighbours mostly have one source, whose name then has one address.
+  bool passes(const char* source) {
+    if (!source || source == source_) return true;
+    const Connection* connection = servers_.find({});
+    const std::string cluster = connection && connection->publisher ? connection->publisher->cluster() : "";
+    const bool is_open = shared::may_use_kafka(source, {cluster});
+    source_ = is_open ? source : nullptr;
+    is_closed_ |= !is_open;
+    return is_open;
+  }
+
+  // True once for each outage of the default server. Another cluster may come back at its address, and a producer would send what
+  // it has before it learns that. So a relay replaces its producers, and the new ones get nothing until they know their cluster.
+  bool has_lost_cluster() {
+    const Connection* connection = servers_.find({});
+    if (!connection || !connection->publisher) return false;
+    const Code code = connection->publisher->health().code;
+    if (code == Code::brokers_down) return std::exchange(had_cluster_, false);
+    had_cluster_ = had_cluster_ || !connection->publisher->cluster().empty();
+    return false;
+  }
+
+  // A producer wakes nobody when it learns its cluster.
+  [[nodiscard]] std::optional<kafka::Clock::time_point> next() const {
+    return is_closed_ ? std::optional(kafka::Clock::now() + std::chrono::milliseconds(50)) : std::nullopt;
+  }
+
+ private:
+  const KafkaServers& servers_;
+  const char* source_ = nullptr;  // the last one that has passed
+  bool is_closed_ = false;
+  bool had_cluster_ = false;
+};
+
+}  // namespace outbox::deliver
