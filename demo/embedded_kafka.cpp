@@ -42,15 +42,16 @@ struct ClusterDeleter {
 using Kafka = std::unique_ptr<rd_kafka_t, KafkaDeleter>;
 using Cluster = std::unique_ptr<rd_kafka_mock_cluster_t, ClusterDeleter>;
 
-constexpr std::array<std::pair<std::string_view, std::int16_t>, 9> api_keys{{{"Produce", 0},
-                                                                             {"Fetch", 1},
-                                                                             {"ListOffsets", 2},
-                                                                             {"Metadata", 3},
-                                                                             {"FindCoordinator", 10},
-                                                                             {"SaslHandshake", 17},
-                                                                             {"ApiVersions", 18},
-                                                                             {"InitProducerId", 22},
-                                                                             {"DescribeConfigs", 32}}};
+constexpr std::array<std::pair<std::string_view, std::int16_t>, 10> api_keys{{{"Produce", 0},
+                                                                              {"Fetch", 1},
+                                                                              {"ListOffsets", 2},
+                                                                              {"Metadata", 3},
+                                                                              {"OffsetFetch", 9},
+                                                                              {"FindCoordinator", 10},
+                                                                              {"SaslHandshake", 17},
+                                                                              {"ApiVersions", 18},
+                                                                              {"InitProducerId", 22},
+                                                                              {"DescribeConfigs", 32}}};
 
 int to_int(const std::string& word) {
   int value = 0;

@@ -24,6 +24,13 @@ COMMENT ON TABLE outbox._kept_option IS
   'the options that outbox.set_subscription() has set, which do not return to their defaults';
 SELECT pg_extension_config_dump('outbox._kept_option', '');
 
+CREATE TABLE outbox._heartbeat (
+  one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row),
+  "group" text    NOT NULL,
+  topic   text    COLLATE "C" NOT NULL
+);
+COMMENT ON TABLE outbox._heartbeat IS 'where Kafka has taken the heartbeat of this database; outbox.adopt() empties it';
+
 -- ==== after functions and views
 
 DROP VIEW IF EXISTS outbox._old_relay;
@@ -37,6 +44,11 @@ ALTER TABLE outbox._kept_option ENABLE ALWAYS TRIGGER ignore_replicated, ENABLE 
 COMMENT ON TRIGGER ignore_replicated ON outbox._kept_option IS
   'leaves out what logical replication brings from another server';
 COMMENT ON TRIGGER guard_truncate ON outbox._kept_option IS 'refuses TRUNCATE';
+
+CREATE TRIGGER ignore_replicated BEFORE INSERT OR UPDATE OR DELETE ON outbox._heartbeat
+FOR EACH ROW EXECUTE FUNCTION outbox._ignore_replicated();
+ALTER TABLE outbox._heartbeat ENABLE ALWAYS TRIGGER ignore_replicated;
+COMMENT ON TRIGGER ignore_replicated ON outbox._heartbeat IS 'leaves out what logical replication brings';
 
 -- Only enqueue has that type by now.
 SELECT outbox._run_outside_script(format('REVOKE EXECUTE ON FUNCTION outbox._topic_name_in FROM %s', role))

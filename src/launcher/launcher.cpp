@@ -11,6 +11,7 @@
 #include "base/shared/shared.hpp"
 #include "launcher/probes.hpp"
 #include "settings.hpp"
+#include "write/log/other_server.hpp"
 
 extern "C" {
 PGDLLEXPORT void outbox_launcher_main(Datum argument);
@@ -275,6 +276,7 @@ void outbox_launcher_main(Datum) {
   process::fix_transactions();
   BackgroundWorkerInitializeConnection(nullptr, nullptr, 0);
   launcher::show_synchronous_commit();
+  log::note_end_of_recovery();
   if (pg_atomic_read_u64(&shared::get()->first_xid) == 0)
     pg_atomic_write_u64(&shared::get()->first_xid, U64FromFullTransactionId(ReadNextFullTransactionId()));
   shared::get()->launcher = MyLatch;

@@ -21,6 +21,14 @@ BEGIN
   END IF;
   PERFORM outbox._check_topic(topic);
   RETURN QUERY SELECT * FROM outbox._check_kafka(server, coalesce(topic, ''));
+  RETURN QUERY
+  SELECT 'right', 'heartbeat', false, error,
+         CASE WHEN error ~ 'Coordinator'
+              THEN 'See that Kafka has as many brokers as its offsets.topic.replication.factor.'
+              ELSE 'Grant the Kafka user Read on its topics, and on the groups that begin with "outbox.".' END
+         || ' Without a heartbeat, a disk snapshot or a promoted standby publishes beside this server.'
+  FROM outbox._heartbeat_error() AS error
+  WHERE error IS NOT NULL AND server = outbox._default_server();
 END
 $$;
 COMMENT ON FUNCTION outbox.check_kafka(name, text) IS

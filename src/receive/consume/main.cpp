@@ -27,6 +27,7 @@
 #include "receive/consume/sources.hpp"
 #include "receive/consume/turns.hpp"
 #include "receive/consume/wait.hpp"
+#include "write/log/other_server.hpp"
 #include "write/log/situation.hpp"
 
 extern "C" PGDLLEXPORT void outbox_consumer_main(Datum argument);
@@ -154,6 +155,7 @@ void Consumers::reload() {
   process::watched_topics = pg::call([] { return pg::relation_oid("_topic"); });
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() is about publishing
+  found.has_other_server = pg::call([] { return log::has_other_server(); });
   const log::Situation situation = log::situation_of(found);
   const bool works = found.extension && situation.may_publish();
   StoredStates states;

@@ -49,10 +49,10 @@ BEGIN
       DETAIL = 'The original may hand out the same records.',
       HINT = 'If this copy replaces the original, call outbox.adopt().';
   END IF;
-  RETURN true;
+  RETURN NOT outbox._has_other_server();
 END
 $$;
-COMMENT ON FUNCTION outbox._may_hand_out IS 'true, or in a copy of the database an error';
+COMMENT ON FUNCTION outbox._may_hand_out IS 'false while this database may be a copy, and an error if it is one';
 
 CREATE FUNCTION outbox._after_subscribe(name text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp

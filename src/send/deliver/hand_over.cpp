@@ -64,11 +64,12 @@ class TopicRun {
 
 void Worker::hand_over() {
   room_made_ = false;
-  standbys_.begin_turn(situation_.may_publish());
+  const bool is_alone = !heartbeat_.sees_other_server();
+  standbys_.begin_turn(situation_.may_publish() && is_alone);
   clusters_.begin_turn();
   for (const auto& connection : servers_) {
     connection->waits_for_tails = false;
-    if (!connection->publisher || !may_send()) continue;
+    if (!connection->publisher || !may_send() || !is_alone || !heartbeat_.passes(connection->route)) continue;
     // All new batches note their position now, so that they wait for a distant standby together.
     for (claim::Batch* batch : connection->waiting)
       if (batch->wal_position == 0) batch->wal_position = flush_commits_of(*batch);

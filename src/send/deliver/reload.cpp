@@ -57,6 +57,7 @@ void Worker::read_catalogs() {
     pg_atomic_write_u64(&place_.database->awaiting_adoption, 0);
   const WorkerState state = situation_.state;
   const bool holds = found.extension && (state == WorkerState::running || state == WorkerState::paused);
+  heartbeat_.reload(holds);
   pauses_.read(active_snapshot());
   withdrawals_.reload(holds, pauses_.any());
   // Also during outbox.pause(), so that a due message is in the log before those that are enqueued later.

@@ -63,6 +63,7 @@ long Worker::sleep_ms() const {
   if (retry_at_ > now) return ms_until(std::min(wake, retry_at_));
   if (process::control_changed || is_asked_to_hold() || next_reload_ <= now) return 0;
   at(next_reload_);
+  at(heartbeat_.next());
   at(schedule_.next());
   at(topics_.next());
   at(withdrawals_.next());
@@ -89,6 +90,7 @@ bool Worker::turn(bool woken) {
     // The first reload may only have let go of the old lanes.
     if (process::control_changed && !situation_.extension_gone) reload();
     if (situation_.extension_gone) return false;
+    heartbeat_.watch(servers_.find({}));
     schedule_.release_if_due();
     withdrawals_.forget_if_due();
     read();
@@ -104,6 +106,7 @@ bool Worker::turn(bool woken) {
   if (retry_at_ <= Clock::now()) {
     write_progress(false);
     topics_.answer();
+    heartbeat_.begin_if_due(servers_.find({}));
     lanes_.give_up_left();
     progress_.tell_maintenance();
     failures_ = 0;
@@ -147,6 +150,7 @@ void Worker::back_off(const char* why) {
 // A request that Kafka has not answered can arrive after its producer is gone. A relay then does not hand over.
 void Worker::finish() {
   for (const auto& connection : servers_) connection->finish();
+  heartbeat_.finish();
   apply_outcomes();
   for (const auto& connection : servers_) hand_over_again(*connection);
   const auto lease = std::chrono::milliseconds(settings::source_timeout);
@@ -168,6 +172,7 @@ Status::Now Worker::state_now() const {
     return {WorkerState::unconfigured, health.code, health.reason, server};
   if (health.state == kafka::Health::State::backing_off)
     return {WorkerState::backing_off, health.code, health.reason, server};
+  if (const char* reason = heartbeat_.reason()) return {WorkerState::backing_off, Code::other_server, reason};
   if (auto reason = standbys_.reason())
     return {WorkerState::backing_off, Code::waiting_for_standby, *std::move(reason)};
   if (!lanes_.out_of_reach().empty())

@@ -10,6 +10,7 @@
 #include "base/process/job.hpp"
 #include "send/deliver/auto_update.hpp"
 #include "send/deliver/gates/cluster_gate.hpp"
+#include "send/deliver/gates/heartbeat_gate.hpp"
 #include "send/deliver/gates/leases.hpp"
 #include "send/deliver/gates/pauses.hpp"
 #include "send/deliver/gates/standby_gate.hpp"
@@ -106,6 +107,7 @@ class Worker final : public process::Job {
   ParkedSender parked_;
   ProgressWriter progress_;
   StandbyGate standbys_;
+  HeartbeatGate heartbeat_{place_};
   Leases leases_;
   ClusterGate clusters_{servers_};
   Status status_;

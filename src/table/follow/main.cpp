@@ -13,6 +13,7 @@
 #include "table/capture/backfill/steps.hpp"
 #include "table/follow/extension/own_site.hpp"
 #include "table/follow/sources/sources.hpp"
+#include "write/log/other_server.hpp"
 #include "write/log/situation.hpp"
 
 extern "C" PGDLLEXPORT void outbox_follower_main(Datum argument);
@@ -75,6 +76,7 @@ void Follower::reload() {
   process::watched_table = pg::call([] { return pg::relation_oid("_segment"); });
   log::Catalogs found = pg::call([] { return log::read_catalogs(); });
   found.paused = false;  // outbox.pause() stops only the tasks that publish
+  found.has_other_server = pg::call([] { return log::has_other_server(); });
   may_work_ = found.extension && found.verdict == identity::Verdict::ours && log::situation_of(found).may_publish() &&
               pg::call([] { return maintain::needs_follower(); });
   has_sources_ = may_work_ && pg::call([] { return maintain::needs_relay(); });

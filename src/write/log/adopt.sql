@@ -48,9 +48,11 @@ BEGIN
   FROM outbox._granted_roles() WHERE kind = 'producer';
 
   SELECT max(i.generation) INTO old_generation FROM outbox._identity i;
-  IF outbox._is_adopted() THEN
+  IF outbox._is_adopted() AND NOT outbox._has_other_server() THEN
     RETURN (SELECT count(*) FROM outbox._message m WHERE has_waited AND outbox._message_state(m.segment, m.lane, m.xid, m.id) = 'pending');
   END IF;
+  -- With the original's heartbeat, this database would stop the original at its next restart.
+  DELETE FROM outbox._heartbeat WHERE one_row;
   old_generation := coalesce(old_generation, 0);
   SELECT array_agg(s.segment ORDER BY s.segment) INTO old_segments
   FROM outbox._log s

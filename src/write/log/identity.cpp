@@ -25,7 +25,9 @@ enum Column : int {
   place_column
 };
 
-constexpr int32 no_timeline = -1;  // in the stored identity of a copy that was not adopted
+// In the stored identity of a copy that was not adopted. The second one says that Kafka has shown it to be one.
+constexpr int32 no_timeline = -1;
+constexpr int32 timeline_of_other_server = -2;
 
 void read_place(char* place, size_t size) {
   static char known[64] = "";  // does not change while a server runs
@@ -80,6 +82,9 @@ const char* difference(const Identity& stored, const Identity& now) {
     return "the messages come from another cluster (a restored dump)";
   if (stored.database != now.database) return "the messages come from another database (a restored dump or a template)";
   if (stored.extension != now.extension) return "the extension was created anew (a restored dump or pg_upgrade)";
+  if (stored.timeline == timeline_of_other_server)
+    return "another server has gone on publishing for this database (a disk snapshot, or a standby that was promoted "
+           "beside its primary). After a failover, stop the old primary first";
   if (strcmp(stored.place, now.place) != 0) return "the data directory is a copy";
   if (stored.timeline != now.timeline) return "the server was recovered to a point in time";
   return nullptr;
@@ -126,7 +131,7 @@ Verdict check(int32* generation, char* why, size_t why_size) {
   const Identity now = current();
   const char* found = difference(stored, now);
   if (!found) return Verdict::ours;
-  if (is_of_this_database(stored, now) && stored.timeline != no_timeline && shared::started_as_standby())
+  if (is_of_this_database(stored, now) && stored.timeline > no_timeline && shared::started_as_standby())
     return Verdict::promoted;
   strlcpy(why, found, why_size);
   return Verdict::foreign;
@@ -149,11 +154,16 @@ void store_promoted(int32 generation) {
 void store_copied() {
   Identity stored{};
   int32 generation = 0;
-  if (!read_stored(Which::newest, &stored, &generation) || stored.timeline == no_timeline) return;
+  if (!read_stored(Which::newest, &stored, &generation) || stored.timeline <= no_timeline) return;
   // The row may be newer than the caller's verdict, as after adopt().
   const Identity now = current();
   if (!is_of_this_database(stored, now) || !difference(stored, now)) return;
   pg::sql("UPDATE outbox._identity SET timeline = $2 WHERE generation = $1", generation, no_timeline);
+}
+
+void store_other_server() {
+  pg::sql("UPDATE outbox._identity SET timeline = $1 WHERE generation = (SELECT max(generation) FROM outbox._identity)",
+          timeline_of_other_server);
 }
 
 namespace {

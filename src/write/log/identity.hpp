@@ -35,6 +35,8 @@ bool is_adopted();
 void store_promoted(int32 generation);
 // In a copy: notes that nobody goes on under the stored identity. A standby of the copy is a copy, too.
 void store_copied();
+// The same where only Kafka has shown that this is a copy (other_server.hpp).
+void store_other_server();
 
 // Whether this server follows another one, or has until its promotion; also when it was started again since. Recovery to a point
 // in time makes a copy. To be called by the postmaster, or by a session that has loaded the library by itself.

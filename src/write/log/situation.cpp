@@ -4,6 +4,7 @@
 #include "base/pg/sql_version.hpp"
 #include "settings.hpp"
 #include "version.hpp"
+#include "write/log/other_server.hpp"
 
 namespace outbox::log {
 
@@ -64,6 +65,7 @@ Situation judge(const Catalogs& found) {
   if (found.verdict == identity::Verdict::foreign)
     return {WorkerState::awaiting_adoption, Code::copy,
             std::string(found.why) + ": to publish from here, SELECT outbox.adopt()"};
+  if (found.has_other_server) return {WorkerState::backing_off, Code::other_server, other_server_reason};
   if (found.paused) return {WorkerState::paused, Code::paused, "outbox.pause() was called: SELECT outbox.resume()"};
   if (!settings::enabled)
     return {WorkerState::paused, Code::disabled,

@@ -14,6 +14,7 @@ struct Catalogs {
   bool extension = false;
   Oid extension_oid = InvalidOid;
   bool paused = false;
+  bool has_other_server = false;  // Whoever must wait for it sets this, see other_server.hpp.
   char version[64] = "";
   bool is_too_old = false;        // Nothing is read of such a database.
   const char* missing = nullptr;  // a part of it that somebody has dropped or renamed

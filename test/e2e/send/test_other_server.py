@@ -1,0 +1,199 @@
+"""A copy that looks like a restart or a failover from inside learns from Kafka that its original lives."""
+
+import psycopg
+import pytest
+from harness import install_outbox, segments, wait_until
+from harness.load import drain
+from harness.secure import install_secure
+from harness.standbys import catch_up
+
+pytestmark = pytest.mark.long
+
+CODE = "SELECT code FROM outbox.workers WHERE worker = 1"
+GROUP = 'SELECT "group" FROM outbox._heartbeat'
+RECEIVE = "SELECT payload FROM outbox.receive('s', wait => %s)"
+WAITED = "another server has just published"
+
+
+@pytest.fixture
+def topic(kafka, unique):
+    return kafka.create_topic(unique, partitions=1)
+
+
+@pytest.fixture
+def original(make_cluster, kafka, topic):
+    """It has published the message "first", and beats."""
+    cluster = make_cluster({"outbox.wait_for_standbys": "off"})
+    install_outbox(cluster, kafka)
+    publish(cluster, topic, "first")
+    wait_until(lambda: cluster.value(GROUP), 60)
+    return cluster
+
+
+def enqueue(cluster, topic, payload):
+    cluster.sql("SELECT outbox.enqueue(%s, %s::text)", [topic, payload])
+
+
+def publish(cluster, topic, payload):
+    enqueue(cluster, topic, payload)
+    drain(cluster)
+
+
+def payloads(kafka, topic):
+    return [record.value.decode() for record in kafka.read_all(topic)]
+
+
+def wait_code(cluster, code, timeout=30):
+    wait_until(lambda: cluster.value(CODE) == code, timeout, lambda: cluster.sql("TABLE outbox.workers"))
+
+
+def promoted_beside(original, closing):
+    standby = closing(original.standby())
+    catch_up(original, standby)
+    standby.promote()
+    return standby
+
+
+def test_a_standby_that_is_promoted_for_a_test_becomes_a_copy_and_neither_publishes_nor_hands_out(original, closing, kafka, topic):
+    original.sql("SELECT outbox.subscribe_inbox('s', %s)", [topic])
+    wait_until(lambda: original.value("SELECT count(*) FROM outbox.inbox"))
+    original.sql("SELECT outbox.pause()")  # It beats all the same.
+    test = promoted_beside(original, closing)
+    assert test.sql(RECEIVE, ["0"]) == []
+    test.sql("SELECT outbox.resume()")
+    enqueue(test, topic, "test")
+    wait_code(test, "other_server")
+    assert test.sql(RECEIVE, ["1 s"]) == []
+    wait_code(test, "copy", 120)
+    assert "another server has gone on publishing" in test.log and "SELECT outbox.adopt()" in test.log
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="is in a copy"):
+        test.sql(RECEIVE, ["0"])
+
+    original.stop()
+    wait_code(test.restart(), "copy")
+    assert payloads(kafka, topic) == ["first"]
+    assert test.value("SELECT outbox.adopt()") == 1
+    drain(test)
+    assert payloads(kafka, topic) == ["first", "test"]
+    assert test.sql(RECEIVE, ["30 s"]) == [("first",)]
+
+
+@pytest.mark.basic
+@pytest.mark.versions
+def test_adopt_ends_the_wait_and_the_adopted_copy_does_not_stop_its_original(original, closing, kafka, topic):
+    test = promoted_beside(original, closing)
+    enqueue(test, topic, "test")
+    wait_code(test, "other_server")
+    publish(original, topic, "second")
+    assert payloads(kafka, topic) == ["first", "second"]
+    assert test.value("SELECT outbox.adopt()") == 1
+    drain(test)
+    assert wait_until(lambda: test.value(GROUP)) != original.value(GROUP)
+    publish(original.restart(), topic, "third")
+    assert payloads(kafka, topic) == ["first", "second", "test", "third"]
+    assert WAITED not in original.log
+
+
+def test_a_disk_snapshot_waits_while_its_original_runs(original, closing, kafka, topic):
+    snapshot = closing(original.base_backup())
+    wait_code(snapshot, "copy")
+    # A snapshot has the inodes of its original, which a test cannot arrange.
+    snapshot.sql("""SET outbox.allow_data_loss = on;
+                    UPDATE outbox._identity SET (timeline, place) = (SELECT timeline, place FROM outbox._this_identity())""")
+    enqueue(snapshot.restart(), topic, "test")
+    wait_code(snapshot, "other_server")
+    assert payloads(kafka, topic) == ["first"]
+
+
+def test_a_copy_that_is_not_enabled_does_not_take_the_place_of_an_original_that_is_down(original, closing, topic):
+    test = closing(original.standby({"outbox.enabled": "off"}))
+    original.stop()
+    test.promote()
+    wait_code(test, "disabled")
+    publish(original.start(), topic, "second")
+    assert WAITED not in original.log
+    segments.configure(test, enabled="on")
+    wait_code(test, "other_server")
+
+
+@pytest.mark.versions
+def test_a_restart_a_crash_and_a_switchover_do_not_wait(original, closing, kafka, topic):
+    standby = closing(original.standby())
+    publish(original.restart(), topic, "restarted")
+    publish(original.restart("immediate"), topic, "crashed")
+    catch_up(original, standby)
+    original.stop()
+    standby.promote()
+    publish(standby, topic, "switched")
+    assert payloads(kafka, topic) == ["first", "restarted", "crashed", "switched"]
+    assert WAITED not in original.log + standby.log
+
+
+@pytest.mark.parametrize("stops_late", [False, True])
+def test_a_failover_goes_on_once_the_old_primary_is_silent(original, closing, kafka, topic, stops_late):
+    original.sql("SELECT outbox.subscribe_inbox('s', %s)", [topic])
+    standby = closing(original.standby())
+    if stops_late:
+        standby.promote()
+        wait_code(standby, "other_server")
+    original.crash()
+    if not stops_late:
+        standby.promote()
+    publish(standby, topic, "second")
+    assert payloads(kafka, topic) == ["first", "second"]
+    wait_until(lambda: standby.value("SELECT count(*) FROM outbox.inbox") == 2)
+    assert standby.sql(RECEIVE, ["0"])
+
+
+def test_while_kafka_cannot_be_asked_the_inbox_and_other_kafka_servers_go_on(cluster, embedded, kafka, topic):
+    install_outbox(cluster, embedded)
+    install_outbox(cluster, kafka, server="second")
+    embedded.create_topic("orders", 1)
+    cluster.sql("SELECT outbox.set_topic(%s, server => 'second'), outbox.subscribe_inbox('s', 'orders')", [topic])
+    publish(cluster, "orders", "first")
+    wait_until(lambda: cluster.value(GROUP) and cluster.value("SELECT count(*) FROM outbox.inbox"))
+    embedded.down()
+    assert cluster.restart().sql(RECEIVE, ["0"]) == [("first",)]
+    enqueue(cluster, "orders", "second")
+    enqueue(cluster, topic, "elsewhere")
+    kafka.consume(topic, until=1)
+    embedded.up()
+    drain(cluster)
+    assert payloads(embedded, "orders") == ["first", "second"]
+
+
+def test_a_copy_that_gets_no_answer_for_a_minute_goes_on_but_leaves_the_group_to_its_original(cluster, embedded, closing):
+    install_outbox(cluster, embedded)
+    embedded.create_topic("orders", 1)
+    publish(cluster, "orders", "first")
+    group = wait_until(lambda: cluster.value(GROUP))
+    embedded.inject("OffsetFetch", "COORDINATOR_LOAD_IN_PROGRESS", count=10_000)
+    test = promoted_beside(cluster, closing)
+    enqueue(test, "orders", "test")
+    wait_until(lambda: "Kafka does not say whether another server" in test.log)
+    assert payloads(embedded, "orders") == ["first"]
+    wait_until(lambda: len(payloads(embedded, "orders")) == 2, 120, interval=1)
+    embedded.clear("OffsetFetch")
+    assert wait_until(lambda: test.value(GROUP), 60) != group
+
+
+def test_the_heartbeat_moves_to_another_topic_if_its_own_is_deleted(original, kafka, topic):
+    other = kafka.create_topic(f"{topic}.other", partitions=1)
+    group = original.value(GROUP)
+    kafka.delete_topic(topic, wait=True)
+    publish(original, other, "second")
+    wait_until(lambda: original.sql("TABLE outbox._heartbeat") == [(True, group, other)], 90)
+
+
+def test_where_kafka_refuses_the_group_messages_go_on_and_check_kafka_says_what_is_lost(cluster, make_real_kafka):
+    kafka = make_real_kafka(secure=True)
+    kafka.create_topic("orders", partitions=1)
+    kafka.grant("alice", "Write", "Describe", "Read", topic="orders")
+    install_secure(cluster, kafka, "postgres", mechanism="PLAIN")
+    publish(cluster, "orders", "first")
+    faults = "SELECT seen, advice FROM outbox.check_kafka() WHERE subject = 'heartbeat' AND NOT ok"
+    wait_until(lambda: "publishes without a heartbeat" in cluster.log)
+    ((seen, advice),) = cluster.sql(faults)
+    assert "Group authorization failed" in seen and "disk snapshot" in advice
+    publish(cluster.restart(), "orders", "second")
+    assert (payloads(kafka, "orders"), cluster.value(GROUP)) == (["first", "second"], None)
