@@ -13,6 +13,7 @@ import capture
 import consuming
 import distance
 import drain
+import failover
 import idle
 import inbox
 import latency
@@ -21,6 +22,7 @@ import relay
 import release
 import schemas
 import source_writes
+import standby
 import table_memory
 import transactions
 from harness import released
@@ -60,6 +62,13 @@ def row(what: str, results: list[list[T]], figure: Callable[[T], float], form: s
     overlap = max(map(min, figures)) <= min(map(max, figures))
     held = "yes" if not worse else "unclear" if overlap else "**no**"
     return f"| {what} | {form.format(ours)} | {form.format(theirs)} | {ratio} | {target} | {held} |"
+
+
+def row_with_margin(what: str, results: list[list[float]], margin: float, unit: str) -> str:
+    """This code may take `margin` longer."""
+    ours, theirs = map(median, results)
+    held = "yes" if ours <= theirs + margin else "**no**"
+    return f"| {what} | {ours:.2f} {unit} | {theirs:.2f} {unit} | {ours / theirs:.2f} | ≤ {margin:.2f} {unit} more | {held} |"
 
 
 def drain_once(stage: Stage) -> tuple[drain.Run, float]:
@@ -214,10 +223,37 @@ def answered(both: Both) -> Iterator[str]:
     yield row("a program at a source that answers each record", runs, float, RATE, "more")
 
 
+def failing_over(both: Both) -> Iterator[str]:
+    """It comes last, since a server that has had a standby waits for it for a while."""
+    for event, margin in zip(failover.EVENTS, (1, 10, 1, 10), strict=True):
+        pauses = in_turns(both, functools.partial(failover.pause_seconds, event=event))
+        yield row_with_margin(f"the pause after a {event}", pauses, margin, "s")
+    with sources_of(both) as sources:
+        (ours, our_packets), (theirs, their_packets) = failover.idle_traffic(sources)
+    held = "yes" if ours <= 1 else "**no**"
+    yield f"| traffic of an idle relay in a month | {ours:.2f} GB | {theirs:.2f} GB | {ours / theirs:.2f} | ≤ 1 GB | {held} |"
+    yield row("the same with the headers of packets", [[our_packets], [their_packets]], float, "{:.2f} GB", "less")
+    latency.warm_up(both[0])
+    with sources_of(both) as sources, contextlib.ExitStack() as stack:
+        for stage in both:
+            stack.enter_context(failover.fetched(stage, sources[stage]))
+        alone = in_turns(both, lambda stage: relay.p50_ms(stage, sources[stage]))
+        for stage in both:
+            stack.enter_context(failover.asynchronous_standby(sources[stage].cluster))
+        relayed_times = in_turns(both, lambda stage: relay.p50_ms(stage, sources[stage]))
+    with standby.synchronous_standby(both[1]):
+        trip = standby.round_trip_ms(both[1])
+    with failover.asynchronous_standby(both[0].cluster), failover.asynchronous_standby(both[1].cluster):
+        times = in_turns(both, lambda stage: latency.outbox_once(stage, latency.RATE, SECONDS + 1).p50)
+    yield row("enqueue through a relay to LogAppendTime, p50", alone, float, "{:.2f} ms", "less")
+    yield row_with_margin("the same with an asynchronous standby", relayed_times, trip + 2, "ms")
+    yield row_with_margin("the same with the extension", times, trip, "ms")
+
+
 PARTS = {
     "drain": draining, "distance": far, "transactions": orders, "capture": captured, "schemas": encoded, "relay": relayed,
     "mirror": mirrored, "source_writes": at_a_source, "latency": paced, "idle": resting, "inbox": received,
-    "answers": answered,
+    "answers": answered, "failover": failing_over,
 }  # fmt: skip
 
 
