@@ -179,12 +179,12 @@ std::string liveness(const Request& /*request*/, Response& /*response*/, const C
 
 // A relay that waits for another one's lease is ready, or a rolling update would never end the old one. One that cannot
 // use a source or Kafka is not, so that it does not replace one that can. Nor is one that lacks rules or topics of the
-// working relay. For these only the source that keeps the rules counts, or any other could block each rollout. Everybody
-// may ask, so the answer gives no reason.
+// working relay. For these only the source that keeps the rules counts, or any other could block each rollout. A wait
+// for a standby is no fault of the relay. Everybody may ask, so the answer gives no reason.
 std::string readiness(const Request& request, Response& response, const Console& console) {
   constexpr const char* unready_sources = R"(
     SELECT FROM outbox.sources
-    WHERE state NOT IN ('running', 'waiting')
+    WHERE state NOT IN ('running', 'waiting') AND code IS DISTINCT FROM 'waiting_for_standby'
        OR state = 'waiting' AND code IN ('lacks_kafka', 'other_cluster', 'copy')
        OR state = 'waiting' AND code IN ('lacks_rules', 'lacks_topics') AND rules_saved IS NOT NULL
        OR EXISTS (SELECT FROM outbox.workers

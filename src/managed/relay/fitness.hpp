@@ -81,14 +81,15 @@ inline std::optional<Shortfall> bar_of(const Fitness& own) {
   const std::string adopt = "SELECT outbox.adopt(" + (literal.empty() ? "" : '\'' + literal + '\'') + ");";
   if (own.is_of_copy)
     return Shortfall{Code::copy,
-                     "the source may be a copy, since it has started anew and does not know this address. If it is to "
-                     "publish, run there: " +
-                         adopt +
-                         " A copy for tests first drops the waiting and scheduled messages of its original: SELECT "
-                         "outbox.allow_data_loss(true), outbox.reset_for_tests();"};
+                     "the source may be a copy, since it has started anew and does not know this address. If it is for "
+                     "staging or tests, first drop all its waiting and scheduled messages there: SELECT "
+                     "outbox.allow_data_loss(true), "
+                     "outbox.reset_for_tests(), outbox.allow_data_loss(false); To let it publish, run there: " +
+                         adopt};
   return Shortfall{Code::other_cluster,
-                   "this relay reaches another Kafka cluster than that of the source: correct its Kafka. To move the "
-                   "source to this cluster, run there: " +
+                   "this relay reaches another Kafka cluster than that of the source: correct its Kafka. If you have "
+                   "recreated Kafka "
+                   "or are moving to this cluster, run in the source: " +
                        adopt};
 }
 

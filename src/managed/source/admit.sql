@@ -86,6 +86,7 @@ BEGIN
   DELETE FROM outbox._last_cluster WHERE one_row;
   -- This is key_of() in src/base/shared/sources.cpp.
   INSERT INTO outbox._last_cluster SELECT true, (hashtext(id) & 4294967295) % 2147483647 + 1 WHERE id IS NOT NULL;
+  DELETE FROM outbox._last_standby WHERE EXISTS (SELECT FROM outbox._fetch_visit WHERE life <> present);
   UPDATE outbox._fetch_visit SET life = present, addresses = '{}' WHERE life <> present;
   UPDATE outbox._inbox_visit SET addresses = '{}', clusters = '{}' WHERE life <> present;
   PERFORM outbox._begin_life();

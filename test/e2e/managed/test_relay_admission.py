@@ -5,9 +5,10 @@ import re
 
 import psycopg
 import pytest
+from harness import wait_until
 from harness.relay import wrong_address
 from harness.source import taking
-from harness.standbys import catch_up
+from harness.standbys import catch_up, standby_on_slot
 from harness.subscriber import produce
 from harness.wire import Wire
 
@@ -153,18 +154,21 @@ def test_a_kafka_that_is_recreated_under_a_running_relay_gets_nothing(source, ne
 @pytest.mark.versions
 def test_a_clone_publishes_nothing_until_it_is_adopted(source, working, new_relay, closing, kafka, orders):
     reminder = source.value("SELECT outbox.enqueue(%s, '1', publish_at => now() + '1 hour')", [orders])
+    closing(standby_on_slot(source.cluster, "replica"))
+    wait_until(lambda: source.sql("TABLE outbox._last_standby"), 60)
     clone = on(closing(source.cluster.base_backup()), source)
     source.sql("SELECT outbox.cancel(%s)", [reminder])
     clone.sql("SELECT outbox.reschedule(%s, now())", [reminder])
     enqueue(clone, orders, 2)
     relay = new_relay().add(clone, rules=AT_ONCE)
-    adopt, drop = wait_barred(relay, clone, "copy")
+    drop, adopt = wait_barred(relay, clone, "copy")
     relay.wait_beyond_patience("code = 'copy'")
     assert numbers(kafka, orders) == [0]
     clone.sql(drop + adopt)
     enqueue(clone, orders, 3)
     clone.wait_empty()
     assert numbers(kafka, orders) == [0, 3]
+    assert "standby" not in relay.cluster.log and clone.sql("TABLE outbox._test_database") == []
 
 
 def test_a_failover_behind_the_same_address_goes_on(source, new_relay, closing, kafka, orders):

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 from harness import processes, wait_until
 from harness.cluster import bindir
+from harness.console import Console
 from harness.source import WITHOUT_LIBRARY, Source
 from harness.standbys import Stall, standby_on_slot, wait_streaming
 
@@ -103,10 +104,13 @@ def test_a_synchronous_standby_is_awaited_although_its_cluster_manager_has_clear
     wait_until(lambda: "is awaited for 30 seconds" in relay.cluster.log)
 
 
-def test_the_statement_in_the_reason_ends_a_wait(source, relay, closing, kafka, orders):
+@pytest.mark.xdist_group("console")
+def test_a_relay_that_waits_is_ready_and_the_statement_in_the_reason_ends_the_wait(source, relay, closing, kafka, orders):
     stall = Stall(attach(source, closing, "slot"))
     enqueue(source, orders, 1)
-    source.sql(re.search(r"SET synchronous_commit.*;", relay.wait_source(WAITS).value("SELECT reason FROM outbox.sources"))[0])
+    reason = relay.wait_source(WAITS).value("SELECT reason FROM outbox.sources")
+    assert closing(Console(relay.cluster)).request("GET", "/readyz").status == 200
+    source.sql(re.search(r"SET synchronous_commit.*;", reason)[0])
     source.wait_empty()
     relay.wait_source("state = 'running' AND code IS NULL")
     assert numbers(kafka, orders) == [1]

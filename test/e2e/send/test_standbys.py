@@ -264,6 +264,19 @@ def test_a_synchronous_standby_is_awaited_although_its_cluster_manager_has_clear
     wait_until(lambda: "the last one has gone" in primary.log or "the last standby has gone" in primary.log)
 
 
+def test_an_adopted_clone_does_not_await_the_standby_of_its_original(make_primary, closing, topic):
+    primary = make_primary({})
+    closing(primary.standby())
+    wait_streaming(primary, 1)
+    write(primary, topic)
+    drain(primary)
+    clone = closing(primary.base_backup())
+    clone.sql("SELECT outbox.adopt()")
+    write(clone, topic)
+    drain(clone)
+    assert "wait for a standby" not in clone.log and "standby has gone" not in clone.log
+
+
 def test_a_promoted_standby_does_not_wait_for_the_standby_that_its_primary_had(make_primary, closing, kafka, topic):
     primary = make_primary({})
     closing(primary.standby())

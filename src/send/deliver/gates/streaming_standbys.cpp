@@ -1,9 +1,11 @@
 #include "send/deliver/gates/streaming_standbys.hpp"
 
 #include <fcntl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <chrono>
 #include <utility>
 
@@ -42,20 +44,26 @@ XLogRecPtr flushed_by_any_standby() {
   });
 }
 
+// What the file has if this server has written it on this timeline. A standby and a clone get a copy, which has another inode.
+std::array<std::uint64_t, 2> note_for(int file) {
+  struct stat status {};
+  return {pg::insertion_timeline(), fstat(file, &status) == 0 ? status.st_ino : 0};
+}
+
 bool had_standby_before_start() {
-  TimeLineID timeline = 0;
   const int file = open(standby_file, O_RDONLY | O_CLOEXEC);
   if (file < 0) return false;
-  const bool is_read = read(file, &timeline, sizeof timeline) == sizeof timeline;
+  std::array<std::uint64_t, 2> note{};
+  const bool is_ours = read(file, note.data(), sizeof note) == sizeof note && note == note_for(file);
   close(file);
-  return is_read && timeline == pg::insertion_timeline();
+  return is_ours;
 }
 
 // A failure only shortens the wait after the next restart, and must not stop publishing.
 void note_standby_for_next_start() {
-  const TimeLineID timeline = pg::insertion_timeline();
   const int file = open(standby_file, O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR | S_IRGRP);
-  if (file < 0 || write(file, &timeline, sizeof timeline) != sizeof timeline || fsync(file) != 0)
+  const auto note = file < 0 ? std::array<std::uint64_t, 2>{} : note_for(file);
+  if (file < 0 || write(file, note.data(), sizeof note) != sizeof note || fsync(file) != 0)
     pg::call(
         [] { ereport(LOG, (errcode_for_file_access(), errmsg("could not write file \"%s\": %m", standby_file))); });
   if (file >= 0) close(file);

@@ -2,7 +2,7 @@
 //
 // A primary that is cut off from the network loses its standbys just as one of them is promoted. So the end of the last one is no
 // permission to publish: that comes only after a grace period, in which a cluster manager has stopped such a primary. A restart must
-// not shorten it, so a file says that the server had a standby. The file has the timeline, since a standby gets a copy of it.
+// not shorten it, so a file says that the server had a standby.
 #pragma once
 
 #include <cstdint>
