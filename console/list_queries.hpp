@@ -79,32 +79,36 @@ inline const std::string consumer_fields = R"(
 // The text of a reason has sizes and times in it, so Kafka's error code makes the groups. Withdrawals differ only in their text.
 inline const std::string cause = "concat_ws(' ', error_code, CASE error_code WHEN -1000 THEN hashtext(reason) END)";
 
-// The view of the last release lacks this column, which a subquery then finds here.
-inline const std::string lacking_held_back = "FROM (SELECT NULL::bigint AS held_back) AS lacking";
+// The view of the last release lacks these columns, which a subquery then finds here.
+inline const std::string lacking_columns =
+    "FROM (SELECT NULL::bigint AS held_back, NULL::bigint AS log_position) AS lacking";
 
 inline const std::string reasons = "SELECT to_json(ARRAY(SELECT r FROM (SELECT topic, error_code, " + cause +
                                    R"( AS cause,
   count(*) AS dead, max(reason COLLATE "C") AS reason, max(last_failed_at) AS last_failed_at, sum(behind) AS held_back
   FROM (SELECT *, held_back AS behind FROM outbox.dead_letters) AS letter
   GROUP BY 1, 2, 3 ORDER BY dead DESC, 1, 2, 3 LIMIT 5000) r)) )" +
-                                   lacking_held_back;
+                                   lacking_columns;
 
 // Counting reads all parked messages, so it is done once for the page.
-inline const std::string messages_behind = "(SELECT counts " + lacking_held_back + R"(, LATERAL (
+inline const std::string messages_behind = "(SELECT counts " + lacking_columns + R"(, LATERAL (
   SELECT jsonb_object_agg(message_id, behind) AS counts
   FROM (SELECT message_id, held_back AS behind FROM outbox.dead_letters WHERE message_id = ANY (ARRAY(SELECT id FROM page))) AS letter
   WHERE behind > 0) AS counted) -> page.id::text)";
 
 // "topic" may have a cause after a space. Replayed copies share an id, by which an action reaches only the oldest.
-// So a copy is left out of the ids while an older one is dead in another way.
+// So a copy is left out of the ids while an older one is dead in another way. An action goes through the list in parts, so the list
+// has the order of the log.
 inline const std::string dead_letter_page = list(
-    "SELECT message_id AS id, enqueued_at FROM outbox.dead_letters letter WHERE true" +
+    "SELECT letter.* " + lacking_columns +
+        ", LATERAL (SELECT message_id AS id, log_position, enqueued_at FROM outbox.dead_letters letter WHERE true" +
         if_given("topic", "@ = topic OR @ = topic || ' ' || " + cause) + has_text("topic || ' ' || reason") +
         if_given("dead_again_since", "resends > 0 AND last_failed_at >= to_timestamp(@::float8)") + if_given("ids", R"(
     (headers ? 'outbox-replayed') IS NOT TRUE OR (topic, )" + cause + ") = (SELECT topic, " + cause + R"(
       FROM outbox.dead_letters WHERE message_id = letter.message_id
-      ORDER BY headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1))"),
-    "enqueued_at, id",
+      ORDER BY headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1))") +
+        ") AS letter",
+    "log_position, enqueued_at, id",
     "SELECT message_id, topic, left(reason, 10000) AS reason, last_failed_at, " + messages_behind + " AS held_back, " +
         previews(48) +
         " FROM outbox.dead_letters WHERE message_id = page.id ORDER BY headers ->> 'outbox-replayed' NULLS FIRST");
@@ -121,7 +125,7 @@ SELECT to_json(told) FROM (
             WHERE letter.held_back > 0 AND parked.topic = letter.topic AND parked.key_bytes = letter.key_bytes
               AND waits_for IS NOT NULL AND parked.message_id <> $1::uuid
             ORDER BY enqueued_at, message_id LIMIT 20) p))) AS behind, original.*
-  FROM (SELECT current.* )" + lacking_held_back +
+  FROM (SELECT current.* )" + lacking_columns +
                                              R"(, LATERAL (
           SELECT topic, original_topic, reason, error_code, enqueued_at, last_failed_at, resends, corrected, headers, key_bytes, payload_bytes,
                  original_key_bytes, original_payload_bytes, NULL AS outcome, NULL::timestamptz AS settled_at, NULL AS settled_by,
@@ -175,8 +179,9 @@ WHERE error_code = -1000 AND reason NOT LIKE '%(Kafka may have it)' AND last_fai
 
 // $1 has "topic". An id reaches the oldest replayed copy first, so a copy counts only if all older ones do.
 inline const std::string failed_letters = R"(
-  SELECT message_id, enqueued_at FROM (
-    SELECT message_id, enqueued_at,
+  SELECT message_id, letter.log_position, enqueued_at )" +
+                                          lacking_columns + R"(, LATERAL (
+    SELECT message_id, log_position, enqueued_at,
            bool_and(topic = $1::jsonb ->> 'topic' AND error_code <> -1000)
              OVER (PARTITION BY message_id ORDER BY headers ->> 'outbox-replayed' NULLS FIRST) AS is_meant
     FROM outbox.dead_letters) AS letter
@@ -203,7 +208,6 @@ FROM (SELECT * FROM stuck ORDER BY waits, enqueued_at, message_id LIMIT 200000) 
 //
 // All is one transaction: without its letter, the rest of a key would go to the old topic. Withdrawals take turns until they commit, so
 // after an empty one, all that is withdrawn from then on is ours. The first call of resend_all takes no message, and checks "to".
-// A key's order is that of the log, which `enqueued_at` does not always show.
 inline const std::string give_up = R"(
 WITH request AS MATERIALIZED (
   SELECT *, ids[letters + 1:] AS waiting, coalesce(reason, 'to be sent to topic ' || "to") AS why
@@ -218,7 +222,7 @@ dead AS MATERIALIZED (
   FROM turn, LATERAL (SELECT ARRAY(SELECT message_id FROM ()" +
                                    failed_letters + R"() AS failed
     WHERE (message_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE
-    ORDER BY CASE WHEN "to" IS NOT NULL THEN (outbox._find_id(message_id)).found_id END NULLS FIRST, enqueued_at, message_id)
+    ORDER BY log_position, enqueued_at, message_id)
     OFFSET 0) AS meant (listed)),
 taken AS MATERIALIZED (
   SELECT *, CASE WHEN waiting = '{}' THEN 0 ELSE outbox.withdraw_messages(topic, why, waiting) END AS withdrawn FROM dead)

@@ -126,7 +126,7 @@ function draw({topics}, loaded) {
   const names = new Set(["", parameter("topic"), ...topics.filter((row) => row.dead).map((row) => row.topic)]);
   const choices = [...names].sort().map((name) => [name, name.split(" ", 2).join(", error ") || "all topics"]);
   // Replayed copies share an id, and an action reaches only the oldest of them. The next copy appears after it.
-  const rows = letters.rows.filter((letter, index) => letter.message_id !== letters.rows[index - 1]?.message_id);
+  const rows = [...new Map(letters.rows.map((letter) => [letter.message_id, letter])).values()];
   const empty = reasons.length ? "There are none of this kind." : "There are no dead letters. What a subscription could not take is under Dead records.";
   showList("dead-letters", {title: "Oldest first", rows, total: letters.total, key: (letter) => letter.message_id, columns: COLUMNS, empty,
     fields: reasons.length ? [filterField("dead-letters", "Topic", "topic", {choices})] : [], actions: actionsFor(groups), source: sourceOf});

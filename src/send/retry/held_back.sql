@@ -59,7 +59,8 @@ SELECT d.message_id, d.topic, outbox._text(d.key) AS key, outbox._text(d.payload
        d.reason, d.error_code, d.attempts, d.first_failed_at, d.last_failed_at, d.resends, d.blocks AS blocks_key,
        d.corrected, d.original_topic, d.original_key AS original_key_bytes,
        d.original_payload AS original_payload_bytes,
-       CASE WHEN d.blocks THEN coalesce(parked.messages, 0) + coalesce(at_source.messages, 0) ELSE 0 END AS held_back
+       CASE WHEN d.blocks THEN coalesce(parked.messages, 0) + coalesce(at_source.messages, 0) ELSE 0 END AS held_back,
+       d.first_id AS log_position
 FROM outbox._dead_letter d
 LEFT JOIN (SELECT letter.message_id, letter.replayed, count(*) AS messages
            FROM outbox._blocking_letter AS letter
@@ -95,3 +96,5 @@ COMMENT ON COLUMN outbox.dead_letters.original_payload_bytes IS 'the message bef
 COMMENT ON COLUMN outbox.dead_letters.blocks_key IS 'whether later messages of its key wait for it';
 COMMENT ON COLUMN outbox.dead_letters.held_back IS
   'how many messages wait for it, including those that a relay has last counted at their source';
+COMMENT ON COLUMN outbox.dead_letters.log_position IS
+  'its place in the log when it first failed; this, and not enqueued_at, is the order of a key''s messages';

@@ -33,7 +33,7 @@ BEGIN
     MESSAGE = format('there is no dead letter with message_id "%s"', $1),
     DETAIL = concat(only_dead, ' This one, of topic "' || letter.topic || '", was ' || CASE WHEN letter.discarded THEN 'discarded.' ELSE 'resent.' END),
     HINT = CASE WHEN letter.discarded THEN 'What is in outbox.settled_dead_letters can be enqueued anew, in the order '
-                                           'of enqueued_at.'
+                                           'of log_position.'
                 ELSE format('See outbox.explain(%L) and outbox.dead_letters.', $1) END;
 END
 $$;

@@ -111,11 +111,29 @@ def test_a_discard_that_fails_publishes_nothing_that_waited_behind_a_dead_letter
     assert stage.sql("SELECT message_id::text FROM outbox.parked_messages") == [(behind,)]
 
 
+def enqueue_the_last_first(stage, topic):
+    """Returns the ids in the order of the commits. They are more than the first part of an action takes."""
+    with stage.cluster.connect(stage.database) as slow:
+        (last,) = slow.execute("SELECT outbox.enqueue(%s, '{}', 'k')::text", [topic]).fetchone()
+        return [stage.enqueue(b"{}", b"k", topic=topic) for _ in range(25)] + [last]
+
+
+def test_resending_all_keeps_the_order_of_the_commits(browser, stage, unique):
+    topic = stage.kafka.create_topic(unique, partitions=1)
+    stage.sql("SELECT outbox.pause_topic(%s)", topic)
+    ids = enqueue_the_last_first(stage, topic)
+    stage.sql("SELECT outbox.withdraw_all(%s, 'a test')", topic)
+    stage.sql("SELECT outbox.resume_topic(%s)", topic)
+    browser.open(f"{stage.console.link}#dead/{topic}")
+    browser.click("#reasons", "Resend all")
+    browser.click("#confirm[open]", "Resend")
+    browser.wait_text("#outcome", "Resent 26 dead letters.")
+    assert published_ids(stage, topic) == ids
+
+
 def test_a_redirect_keeps_the_order_of_the_commits(browser, stage, unique):
     right, wrong = stage.kafka.create_topic(unique, partitions=1), f"{unique}.wrong"
-    with stage.cluster.connect(stage.database) as slow:
-        (last,) = slow.execute("SELECT outbox.enqueue(%s, '{}', 'k')::text", [wrong]).fetchone()
-        ids = [stage.enqueue(b"{}", b"k", topic=wrong) for _ in range(25)] + [last]
+    ids = enqueue_the_last_first(stage, wrong)
     wait_until(lambda: len(stage.sql("TABLE outbox.parked_messages")) == len(ids))
     browser.open(f"{stage.console.link}#topic/{wrong}")
     browser.click("#detail", "Redirect or discard")

@@ -17,6 +17,7 @@ TOO_MUCH = "x" * 5000
 COLUMNS = (
     "message_id topic key payload key_bytes payload_bytes headers enqueued_at reason error_code attempts"
     " first_failed_at last_failed_at resends blocks_key corrected original_topic original_key_bytes original_payload_bytes held_back"
+    " log_position"
 ).split()
 
 
