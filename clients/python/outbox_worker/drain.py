@@ -13,7 +13,10 @@ from .runtime import Runtime
 from .transaction import Execute, begin, handle, isolation_of_job
 
 GIVE_BACK = "SELECT outbox.snooze(lease, '0') FROM unnest(%s::text[]) AS lease"
-NOT_BOUND = "the handler does not see its record. Let it use the connection of the test, in SQLAlchemy with sessions.configure(bind=…)"
+NOT_BOUND = (
+    "the handler does not see its record. Let it use the connection of the test, in SQLAlchemy with sessions.configure(bind=…), "
+    "and let it call none of complete, fail and snooze for that record"
+)
 
 
 async def drain(options: Options, runtime: Runtime, db: Any) -> list[Any]:
