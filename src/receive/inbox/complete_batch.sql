@@ -144,6 +144,7 @@ BEGIN
     PERFORM FROM outbox._inbox
     WHERE record_id = ANY (ids) AND state = 'leased' AND due_at > clock_timestamp()
       AND (lease IN (SELECT unnest(_fail_batch.leases))) IS TRUE
+    ORDER BY record_id  -- as outbox._delete_batch() locks them
     FOR UPDATE;
     RETURN outbox._split_batch(leases, ids, reason);
   END IF;
