@@ -13,19 +13,21 @@ namespace outbox::console {
 
 // A connection for each kind of work, so that a slow search or a locked dead letter delays neither /metrics nor the curves.
 struct Sessions {
-  static constexpr int count = 5;
+  static constexpr int count = 6;
 
   Sessions(const std::string& conninfo, const Credentials* person)
       : metrics(conninfo, person),
         page(conninfo, person),
         search(conninfo, person),
         changes(conninfo, person),
+        redirects(conninfo, person, Session::Transactions::untimed_block),
         repairs(conninfo, person, Session::Transactions::autocommit) {}
 
   Session metrics;
   Session page;
   Session search;
   Session changes;
+  Session redirects;
   Session repairs;
 };
 

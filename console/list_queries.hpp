@@ -187,6 +187,17 @@ inline const std::string failed_letters = R"(
     FROM outbox.dead_letters) AS letter
   WHERE is_meant)";
 
+// $1 has "topic". Of the messages that a letter holds back, those that are not parked are at a source of the relay.
+inline const std::string behind_at_sources =
+    "(SELECT coalesce(sum(behind - here), 0) " + lacking_columns + R"(, LATERAL (
+  SELECT coalesce(max(behind), 0) AS behind, count(*) FILTER (WHERE behind IS NULL) AS here
+  FROM (SELECT key_bytes, held_back AS behind FROM outbox.dead_letters
+        WHERE topic = $1::jsonb ->> 'topic' AND error_code <> -1000 AND held_back > 0
+        UNION ALL
+        SELECT key_bytes, NULL FROM outbox.parked_messages WHERE topic = $1::jsonb ->> 'topic' AND waits_for IS NOT NULL) AS blocked
+  GROUP BY key_bytes) AS of_key
+  WHERE behind > here))";
+
 // $1: {"topic": ..., "pending": ...}. The letters come first, and no more ids come than fit into one request.
 inline const std::string stuck_messages = R"(
 WITH stuck AS MATERIALIZED (
@@ -199,7 +210,8 @@ WITH stuck AS MATERIALIZED (
   SELECT true, message_id, enqueued_at FROM outbox.messages
   WHERE topic = $1::jsonb ->> 'topic' AND ($1::jsonb -> 'pending')::boolean AND state IN ('pending', 'parked'))
 SELECT json_build_object('ids', coalesce(array_agg(message_id ORDER BY waits), '{}'), 'letters', count(*) FILTER (WHERE NOT waits),
-  'total', (SELECT count(*) FROM stuck),
+  'total', (SELECT count(*) FROM stuck), 'at_sources', )" +
+                                          behind_at_sources + R"(,
   'withdrawn', (SELECT count(*) FROM outbox.dead_letters WHERE topic = $1::jsonb ->> 'topic' AND error_code = -1000))
 FROM (SELECT * FROM stuck ORDER BY waits, enqueued_at, message_id LIMIT 200000) AS oldest)";
 

@@ -58,7 +58,7 @@ void Account::forget_refusals() {
 void Account::close_unused() {
   for (Access& access : access_) {
     Sessions& all = access.sessions;
-    for (Session* session : {&all.metrics, &all.page, &all.search, &all.changes, &all.repairs})
+    for (Session* session : {&all.metrics, &all.page, &all.search, &all.changes, &all.redirects, &all.repairs})
       session->close_if_unused_for(unused_connection);
   }
 }

@@ -150,10 +150,10 @@ WITH moved AS (
 SELECT count(*) FROM moved)";
 
 // Each kind of work has its own connection, so that a slow search delays neither the page nor a change. Verifying and repairing
-// a table can take hours, and a repair commits as it goes. Redirecting a whole topic needs that freedom from the time limit too.
-enum class Work { page, search, changes, repairs };
+// a table can take hours, and a repair commits as it goes. Redirecting a whole topic is one transaction, and can take minutes.
+enum class Work { page, search, changes, redirects, repairs };
 
-// A change or a repair is a POST whose body is $1. Any other route is a GET, and the URL's `parameter`, unless it is nullptr, is $1.
+// A page or a search is a GET, and the URL's `parameter`, unless it is nullptr, is $1. Any other route is a POST whose body is $1.
 struct Route {
   const char* path;
   Work work;
@@ -219,7 +219,7 @@ inline const Route routes[] = {
     {"/api/discard-listed-letters", Work::changes, discard_listed_letters, nullptr},
     {"/api/waive", Work::changes, waive, nullptr},
     {"/api/try-now", Work::changes, try_now, nullptr},
-    {"/api/give-up", Work::repairs, give_up.c_str(), nullptr},
+    {"/api/give-up", Work::redirects, give_up.c_str(), nullptr},
     {"/api/verify-table", Work::repairs, verify_table.c_str(), nullptr},
     {"/api/verify-mirror", Work::repairs, verify_mirror.c_str(), nullptr},
     {"/api/verify-source-table", Work::repairs, verify_source_table.c_str(), nullptr},

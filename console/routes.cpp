@@ -88,12 +88,13 @@ Visitor visitor_of(const Request& request, const Console& console) {
 
 Session& session_for(queries::Work work, Sessions& sessions) {
   if (work == queries::Work::changes) return sessions.changes;
+  if (work == queries::Work::redirects) return sessions.redirects;
   if (work == queries::Work::repairs) return sessions.repairs;
   return work == queries::Work::search ? sessions.search : sessions.page;
 }
 
 bool is_post(const queries::Route& route) {
-  return route.work == queries::Work::changes || route.work == queries::Work::repairs;
+  return route.work != queries::Work::page && route.work != queries::Work::search;
 }
 
 // A repair commits as it goes, so its beginning is logged too. The text of an error may quote a payload.

@@ -158,7 +158,7 @@ Rows Session::run(const char* sql, const std::vector<std::string>& parameters, s
   warnings_.clear();
   const Result result = checked(PQexecParams(connection_.get(), sql, static_cast<int>(values.size()), nullptr,
                                              values.data(), nullptr, nullptr, 0));
-  if (transactions_ == Transactions::block) checked(PQexec(connection_.get(), "COMMIT"));
+  if (transactions_ != Transactions::autocommit) checked(PQexec(connection_.get(), "COMMIT"));
   if (warnings != nullptr) *warnings += warnings_;
   return rows_of(result.get());
 }
@@ -209,13 +209,14 @@ void Session::check_person() {
 
 // libpq notices a restart of the server only when the connection is used, and these statements are safe to repeat.
 void Session::begin() {
-  const char* sql = transactions_ == Transactions::block ? begin_sql : "SELECT";
+  std::string sql = transactions_ == Transactions::autocommit ? "SELECT" : begin_sql;
+  if (transactions_ == Transactions::untimed_block) sql += "; SET LOCAL statement_timeout = 0";
   if (connection_) {
-    const Result begun(PQexec(connection_.get(), sql), PQclear);
+    const Result begun(PQexec(connection_.get(), sql.c_str()), PQclear);
     if (succeeded(begun.get())) return;
   }
   connect();
-  checked(PQexec(connection_.get(), sql));
+  checked(PQexec(connection_.get(), sql.c_str()));
 }
 
 Session::Result Session::checked(PGresult* answer) {

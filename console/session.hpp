@@ -53,7 +53,7 @@ std::string label_of(const std::string& conninfo);
 class Session {
  public:
   // A procedure can commit only outside a transaction block. A statement then has the role's own settings, and no time limit of ours.
-  enum class Transactions { block, autocommit };
+  enum class Transactions { block, untimed_block, autocommit };
 
   // `person` replaces the role and password of the connection string, and must outlive the session.
   Session(std::string conninfo, const Credentials* person, Transactions transactions = Transactions::block)

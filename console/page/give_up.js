@@ -60,11 +60,21 @@ function wayOf({ids, letters, total, withdrawn}) {
   ].filter(Boolean).join(" ");
 }
 
+// Without its dead letter, the rest of a key would be published to the old topic.
+function refuseToSplitKeys({ids, letters, total, at_sources}) {
+  const left = at_sources + total - ids.length;
+  if (!letters || !left) return;
+  throw new Error(`This cannot reach ${count(left, "message")} ${at_sources ? "that the relay has left at a source" : "beyond its limit"}, and ` +
+    "those behind a dead letter would then be published. To act on the dead letters alone, go to Dead letters. To take all messages, " +
+    "pause the topic and repeat outbox.withdraw_all() until it gives no warning. Then call outbox.discard_all(), or outbox.resend_all() with target_topic.");
+}
+
 async function ask(topic, similar, takesPending) {
   const page = location.hash;
   const found = {topic, ...(await get("stuck-messages", {of: JSON.stringify({topic, pending: takesPending})}))};
   if (page !== location.hash || document.querySelector("dialog[open]")) return "";
   if (!found.total) return `Topic "${topic}" has no such message any more.`;
+  refuseToSplitKeys(found);
   shown = found;
   part("heading").textContent = `Redirect or discard ${count(found.ids.length, "message")} of topic "${topic}"?`;
   part("way").textContent = wayOf(found);

@@ -8,6 +8,7 @@ import threading
 import pytest
 from harness import wait_until
 from harness.browser import DOWN, ENTER, SELECT_ALL
+from harness.console import Console
 from harness.console_stage import TOO_LARGE
 
 
@@ -109,6 +110,30 @@ def test_a_discard_that_fails_publishes_nothing_that_waited_behind_a_dead_letter
         browser.wait_text("#give-up-outcome", "Discarded 0 messages.", "Stopped with 2 left.")
     assert stage.dead_ids() == {letter} and not is_paused(stage, stage.topic)
     assert stage.sql("SELECT message_id::text FROM outbox.parked_messages") == [(behind,)]
+
+
+def test_a_redirect_is_refused_while_the_rest_of_a_key_waits_at_its_source(browser, stage):
+    letter = stage.dead_letter(key=b"k")
+    stage.enqueue(b"{}", b"k")
+    wait_until(lambda: stage.sql("TABLE outbox.parked_messages"))
+    stage.sql("INSERT INTO outbox._left_behind VALUES (%s, 'east', 3)", letter)
+    browser.open(f"{stage.console.link}#topic/{stage.topic}")
+    browser.click("#detail", "Redirect or discard")
+    browser.wait_text("#outcome", "cannot reach 3 messages")
+    stage.sql("DELETE FROM outbox._left_behind")
+    browser.click("#detail", "Redirect or discard")
+    browser.wait_text("#give-up[open]", "1 waiting message and 1 dead letter")
+
+
+def test_a_redirect_does_not_depend_on_the_defaults_of_its_role(stage, unique, closing):
+    right, wrong = stage.kafka.create_topic(unique, partitions=1), f"{unique}.wrong"
+    ids = park(stage, wrong, 2)
+    stage.sql(f"CREATE ROLE {unique} LOGIN IN ROLE {stage.role}; ALTER ROLE {unique} SET default_transaction_isolation = serializable")
+    stage.sql("SELECT outbox.pause_topic(%s)", wrong)
+    console = closing(Console(stage.cluster, stage.database, unique))
+    assert console.post("give-up", topic=wrong, to=right, ids=ids, letters=0).text == "2"
+    stage.sql("SELECT outbox.resume_topic(%s)", wrong)
+    assert published_ids(stage, right) == ids
 
 
 def enqueue_the_last_first(stage, topic):

@@ -24,7 +24,7 @@ from base.test_clock_steps import Clock
 PASSWORD = "pä ss:'w=rd"
 ORIGIN = "https://ops.example.com"
 ROUTES = [
-    ("POST" if work in ("changes", "repairs") else "GET", path)
+    ("GET" if work in ("page", "search") else "POST", path)
     for path, work in re.findall(r'\{"(/api/[a-z-]+)", Work::(\w+)', (ROOT / "console/queries.hpp").read_text())
 ]
 ROUTES += [("GET", "/api/history"), ("GET", "/api/databases")]
