@@ -139,13 +139,25 @@ SELECT to_json(told) FROM (
                 FROM (SELECT original_key_bytes AS key_bytes, original_payload_bytes AS payload_bytes) AS bytes) AS original
   WHERE (headers ? 'outbox-replayed') IS NOT TRUE LIMIT 1) told)";
 
-// $1: {"ids": [...]}
-constexpr const char* resend_listed_letters = R"(
-SELECT outbox._resend_listed(ids) FROM jsonb_to_record($1::jsonb) AS (ids uuid[]))";
+// $1 has "ids" or one "id", and "asked", the time of the question. A letter that has failed since then may have another topic, or be
+// withdrawn.
+inline const std::string unchanged_letters = R"(ARRAY(
+  SELECT id::uuid
+  FROM jsonb_array_elements_text(coalesce($1::jsonb -> 'ids', jsonb_build_array($1::jsonb -> 'id'))) WITH ORDINALITY AS given (id, place)
+  WHERE NOT EXISTS (SELECT FROM outbox.dead_letters WHERE message_id = id::uuid
+                      AND last_failed_at BETWEEN to_timestamp(($1::jsonb ->> 'asked')::float8) AND clock_timestamp() OFFSET 0)
+  ORDER BY place))";
 
-// $1: {"ids": [...], "reason": ...}
-constexpr const char* discard_listed_letters = R"(
-SELECT outbox._discard_listed(ids, reason) FROM jsonb_to_record($1::jsonb) AS (ids uuid[], reason text))";
+// $1 may have "corrections".
+inline const std::string resend =
+    "SELECT count(outbox.resend(id, $1::jsonb -> 'corrections')) FROM unnest(" + unchanged_letters + ") AS id";
+inline const std::string resend_listed_letters = "SELECT outbox._resend_listed(" + unchanged_letters + ")";
+
+// $1 has "reason".
+inline const std::string discard =
+    "SELECT count(outbox.discard(id, $1::jsonb ->> 'reason')) FROM unnest(" + unchanged_letters + ") AS id";
+inline const std::string discard_listed_letters =
+    "SELECT outbox._discard_listed(" + unchanged_letters + ", $1::jsonb ->> 'reason')";
 
 // ---- The messages that wait for a topic
 
@@ -352,12 +364,13 @@ SELECT count(outbox.recover_subscription($1::jsonb ->> 'name')))";
 
 // ---- Missing answers. The id of one is that of its message, a space, and its consumer.
 
-// Without "state" the list has the late and the failed ones, for which the log is not read.
+// Without "state" the list has the late and the failed ones, for which the log is not read. A short text, such as a numeric key,
+// would be found in ids by chance.
 inline const std::string answers_page = list(
     R"(SELECT message_id || ' ' || consumer AS id, topic, key_bytes, state, due_at, error_code, called_at, last_error, enqueued_at
        FROM outbox.missing_acks WHERE (state <> 'waiting' OR $1::jsonb ->> 'state' = 'waiting'))" +
         if_given("state", "state = @") + if_given("topic", "topic = @") + if_given("consumer", "consumer = @") +
-        has_text("concat_ws(' ', message_id, error_code)"),
+        has_text("concat_ws(' ', topic, consumer, error_code, CASE WHEN length(@) >= 8 THEN message_id END)"),
     "enqueued_at, id",
     "SELECT id, topic, state, due_at, error_code, called_at, left(last_error, 10000) AS last_error, " + key_preview);
 

@@ -107,19 +107,6 @@ SELECT json_build_object(
 // A dead letter outlives its segment, and is then missing from outbox.messages.
 inline const std::string search = search_in("outbox.messages", "outbox.dead_letters");
 
-// $1: {"ids": [...]}, resent in this order.
-constexpr const char* resend = R"(
-SELECT count(outbox.resend(id::uuid)) FROM jsonb_array_elements_text(coalesce($1::jsonb -> 'ids', 'null')) id)";
-
-// $1: {"id": ..., "corrections": {...}}
-constexpr const char* correct = R"(
-SELECT count(outbox.resend(id, corrections)) FROM jsonb_to_record($1::jsonb) AS (id uuid, corrections jsonb))";
-
-// $1: {"ids": [...], "reason": ...}
-constexpr const char* discard = R"(
-SELECT count(outbox.discard(id::uuid, $1::jsonb ->> 'reason'))
-FROM jsonb_array_elements_text(coalesce($1::jsonb -> 'ids', 'null')) id)";
-
 // $1: {"paused": ...}
 constexpr const char* pause = R"(
 SELECT count(CASE WHEN paused THEN outbox.pause() ELSE outbox.resume() END)
@@ -201,9 +188,9 @@ inline const Route routes[] = {
     {"/api/managed-explain", Work::search, managed_explain, "id"},
     {"/api/managed-message", Work::search, managed_message.c_str(), "id"},
     {"/api/managed-search", Work::search, managed_search.c_str(), "key"},
-    {"/api/resend", Work::changes, resend, nullptr},
-    {"/api/correct", Work::changes, correct, nullptr},
-    {"/api/discard", Work::changes, discard, nullptr},
+    {"/api/resend", Work::changes, resend.c_str(), nullptr},
+    {"/api/correct", Work::changes, resend.c_str(), nullptr},
+    {"/api/discard", Work::changes, discard.c_str(), nullptr},
     {"/api/pause", Work::changes, pause, nullptr},
     {"/api/pause-topic", Work::changes, pause_topic, nullptr},
     {"/api/withdraw", Work::changes, withdraw, nullptr},
@@ -215,8 +202,8 @@ inline const Route routes[] = {
     {"/api/recover-subscription", Work::changes, recover_subscription, nullptr},
     {"/api/withdraw-messages", Work::changes, withdraw_messages, nullptr},
     {"/api/discard-listed-withdrawn", Work::changes, discard_listed_withdrawn, nullptr},
-    {"/api/resend-listed-letters", Work::changes, resend_listed_letters, nullptr},
-    {"/api/discard-listed-letters", Work::changes, discard_listed_letters, nullptr},
+    {"/api/resend-listed-letters", Work::changes, resend_listed_letters.c_str(), nullptr},
+    {"/api/discard-listed-letters", Work::changes, discard_listed_letters.c_str(), nullptr},
     {"/api/waive", Work::changes, waive, nullptr},
     {"/api/try-now", Work::changes, try_now, nullptr},
     {"/api/give-up", Work::redirects, give_up.c_str(), nullptr},

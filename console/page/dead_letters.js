@@ -55,7 +55,7 @@ const routeOf = (verb, ids) => (ids.length > 1 ? `${verb}-listed-letters` : verb
 const RESEND = {
   verb: "Resend", past: "Resent", noun: "dead letter", unchanged: "had changed meanwhile, or could not be resent",
   text: "They arrive before the messages that they hold back, and cannot be taken out of Kafka again. For a captured table, the row is sent as it is now.",
-  apply: (ids, {subject}) => post(routeOf("resend", ids), {...subject, ids}),
+  apply: (ids, {subject, asked}) => post(routeOf("resend", ids), {...subject, ids, asked}),
   after: (ids, {began}) => void follow(ids, began),
 };
 
@@ -63,7 +63,7 @@ const DISCARD = {
   verb: "Discard", past: "Discarded", noun: "dead letter", needsReason: true,
   text: "What is discarded is never tried again, and the messages that it holds back are published. The database keeps who did it, when and why. "
     + "If an answer is still expected and not yet late or failed, subscriptions to the topic's outcomes get 'discarded'.",
-  apply: (ids, {reason, subject}) => post(routeOf("discard", ids), {...subject, ids, reason}),
+  apply: (ids, {reason, subject, asked}) => post(routeOf("discard", ids), {...subject, ids, reason, asked}),
 };
 
 // Whoever has withdrawn messages seldom wants them published.

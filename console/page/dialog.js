@@ -98,6 +98,7 @@ export async function carryOut(action, listed, choice) {
   let hasFailed = false;
   try {
     choice.began = (await get("setup")).time;
+    choice.asked = (await choice.setupAtQuestion)?.time;
     await action.before?.(choice);
     await applyInParts(action, ids, choice, done);
     more = (await action.after?.(ids.slice(0, done.tried), choice)) ?? [];
@@ -116,6 +117,8 @@ export async function carryOut(action, listed, choice) {
 export function act(action, ids, scope, subject) {
   const question = {...action, heading: `${action.verb} ${count(ids.length, action.noun)}?`, verb: action.yes ?? action.verb,
     text: [scope, action.text].filter(Boolean).join("\n")};
+  const setupAtQuestion = get("setup");
+  setupAtQuestion.catch(() => {}); // carryOut() reports it.
   const goesOn = () => asked === question && byId("confirm").open;
   function report(text, tried) {
     if (!goesOn()) return;
@@ -129,7 +132,7 @@ export function act(action, ids, scope, subject) {
   }
   ask(question, (choice) => {
     part("close").textContent = "Stop";
-    attempt(byId("outcome"), () => carryOut(action, ids, {...choice, subject, goesOn, report}).finally(close));
+    attempt(byId("outcome"), () => carryOut(action, ids, {...choice, subject, setupAtQuestion, goesOn, report}).finally(close));
   });
 }
 

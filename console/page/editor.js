@@ -16,6 +16,8 @@ class BytesField {
 
     this.area = element("textarea", {id: `editor-${name}`, rows});
     Object.assign(this.area, {value: text ?? this.original, readOnly: this.shortened, hidden: size == null, selectionEnd: 0});
+    // A line break at the end of a key would hardly be seen, and makes it another key.
+    if (rows === 1) this.area.onkeydown = (event) => event.key !== "Enter" || event.shiftKey;
     this.format = element("select",
       {id: `editor-${name}-format`, "aria-label": `Format of the ${name}`, change: () => this.convert()},
       new Option("text"), new Option("base64"), new Option(nullLabel, "null"));
@@ -74,6 +76,7 @@ function factsOf(letter) {
 }
 
 export async function openEditor(id, onResent) {
+  const asked = (await get("setup")).time;
   const letter = await get("dead-letter", {id});
   if (!letter) throw new Error(`Message ${id} was resent or discarded already.`);
   const fields = [
@@ -90,7 +93,7 @@ export async function openEditor(id, onResent) {
   onSubmit(byId("editor-form"), byId("editor-outcome"), async () => {
     const corrections = Object.assign({}, ...fields.map((field) => field.correction()));
     if (topic.value !== letter.topic) corrections.topic = topic.value;
-    await post("correct", {id, corrections});
+    if (!(await post("correct", {id, corrections, asked}))) throw new Error("This dead letter has changed meanwhile. Open it again.");
     byId("editor").close();
     onResent();
   });

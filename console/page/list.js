@@ -50,13 +50,18 @@ export const actionButtons = (actions, run, suffix = "") =>
   element("div", {class: "actions"}, ...actions.map((action) => button(`${action.verb}${suffix}…`, () => run(action), {class: kindOf(action)})));
 
 // A further filter of the list `id`, which is the parameter `name` of the address. With `choices`, it is a menu.
-export function filterField(id, label, name, {choices, placeholder}) {
+// `complete` rewrites a text when the reader leaves its field.
+export function filterField(id, label, name, {choices, placeholder, complete}) {
   const value = parameter(name);
   const input = (event) => setParameters({[name]: event.target.value, [`${id}-page`]: ""});
+  function change(event) {
+    event.target.value = complete(event.target.value);
+    input(event);
+  }
   const option = ([choice, text]) => element("option", {"value": choice, "data-key": choice}, text);
   const offered = choices && (choices.some(([choice]) => choice === value) ? choices : [...choices, [value, value]]);
   const field = choices ? element("select", {name, change: input}, ...offered.map(option))
-    : element("input", {name, input, value, placeholder, autocapitalize: "off", spellcheck: false});
+    : element("input", {name, input, ...(complete && {change}), value, placeholder, autocapitalize: "off", spellcheck: false});
   return element("label", {"data-key": name}, label, field);
 }
 

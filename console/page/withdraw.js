@@ -91,14 +91,25 @@ const withdrawalOf = (topic, rest) => ({
   ],
 });
 
+const TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-][\d:]+)?)?$/i;
+
 // A time without a zone is the browser's, like those that the page shows. Date would read a bare day as UTC, and 02-30 as March.
 function timeOf(name) {
   const text = parameter(name).trim();
   if (!text) return "";
-  const [, day, clock = "00:00", zone] = text.match(/^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-][\d:]+)?)?$/i) ?? [];
+  const [, day, clock = "00:00", zone] = text.match(TIME) ?? [];
   const local = new Date(`${day}T${clock}`);
   if (local.toLocaleDateString("sv") !== day) throw new Error(`"${text}" is not a time. Write it like 2027-01-31 14:05.`);
   return zone ? text : local.toISOString();
+}
+
+// Whoever gets the address of the page may be in another time zone.
+function withZone(given) {
+  const [, day, clock = "00:00", zone] = given.trim().match(TIME) ?? [];
+  const local = new Date(`${day}T${clock}`);
+  if (zone || isNaN(local)) return given;
+  const offset = new Intl.DateTimeFormat("en", {timeZoneName: "longOffset"}).format(local).split("GMT")[1];
+  return `${day} ${clock} ${offset || "UTC"}`;
 }
 
 function sourceOf(topic) {
@@ -130,9 +141,9 @@ export async function getWaiting(topic) {
 
 export function showWaiting(topic, page) {
   if (!page) return byId("waiting").replaceChildren();
-  const field = (label, name, placeholder) => filterField("waiting", label, name, {placeholder});
-  const fields = [field("From", "since", "YYYY-MM-DD hh:mm:ss"), field("Before", "until", "YYYY-MM-DD hh:mm:ss"), field("Key", "key"),
-    field("Header", "header", "name=value")];
+  const field = (label, name, options = {}) => filterField("waiting", label, name, options);
+  const ofTime = {placeholder: "YYYY-MM-DD hh:mm:ss", complete: withZone};
+  const fields = [field("From", "since", ofTime), field("Before", "until", ofTime), field("Key", "key"), field("Header", "header", {placeholder: "name=value"})];
   showList("waiting", {title: "Messages that wait for the pause to end", empty: "No such message waits.", ...page, key: (message) => message.id, columns: COLUMNS, fields,
     hasTextFilter: false, actions: [withdrawalOf(topic, page.rest)], source: () => sourceOf(topic)});
 }

@@ -1,13 +1,14 @@
 """A control does what it shows, does it once, and says afterwards what has happened."""
 
 import contextlib
+import json
 import socket
 import socketserver
 import threading
 
 import pytest
 from harness import wait_until
-from harness.browser import DOWN, ENTER, SELECT_ALL
+from harness.browser import DOWN, ENTER, SELECT_ALL, TAB
 from harness.console import Console
 from harness.console_stage import TOO_LARGE
 
@@ -193,6 +194,61 @@ def test_a_record_that_a_colleague_has_resent_is_not_discarded(browser, stage, u
     browser.wait_text("#records tbody", "leased")
     assert "selected" not in browser.text("#records")
     stage.sql("SELECT outbox.complete(%s)", lease)
+
+
+def withdraw_after_a_resend(browser, stage, message_id):
+    browser.wait_refreshed()
+    stage.sql("SELECT outbox.pause_topic(%s)", stage.topic)
+    stage.sql("SELECT outbox.resend(%s)", message_id)
+    stage.withdraw(stage.topic, message_id)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_dead_letter_that_a_colleague_has_withdrawn_since_the_question_is_not_resent(browser, stage, count):
+    ids = [stage.dead_letter() for _ in range(count)]
+    browser.open(f"{stage.console.link}#dead")
+    browser.click("#dead-letters", f"Resend all {count}")
+    browser.find("#confirm[open]")
+    withdraw_after_a_resend(browser, stage, ids[0])
+    browser.confirm()
+    browser.wait_text("#outcome", "Resent")
+    assert "1 had changed meanwhile" in browser.text("#outcome")
+    assert stage.sql("SELECT error_code FROM outbox.dead_letters WHERE message_id = %s", ids[0]) == [(-1000,)]
+
+
+@pytest.mark.soak
+def test_the_editor_sends_only_the_letter_that_it_shows_and_enter_adds_nothing_to_a_key(browser, stage):
+    letter = stage.dead_letter(key=b"k")
+    browser.open(f"{stage.console.link}#dead")
+    browser.click("#dead-letters", "Correct")
+    browser.find("#editor[open] #editor-key").send_keys(SELECT_ALL, "k2", ENTER)
+    assert browser.find("#editor-key").get_property("value") == "k2"
+    withdraw_after_a_resend(browser, stage, letter)
+    browser.find("#editor-resend").click()
+    browser.wait_text("#editor-outcome", "has changed")
+    assert stage.sql("SELECT key, error_code FROM outbox.dead_letters") == [("k", -1000)]
+
+
+@pytest.mark.soak
+def test_a_short_filter_of_answers_matches_what_is_shown_and_no_part_of_an_id(stage, unique):
+    message_id = stage.late_answers(stage.kafka.create_topic(unique, partitions=1), ["bank", "mail"])
+    totals = [stage.console.get("answers-page", page=json.dumps({"text": text}))["total"] for text in (message_id[6:11], message_id, "bank")]
+    assert totals == [0, 2, 1]
+
+
+@pytest.mark.soak
+def test_the_address_of_a_period_has_its_time_zone(browser, stage):
+    stage.sql("SELECT outbox.pause_topic(%s)", stage.topic)
+    stage.enqueue(b"{}")
+    browser.open(f"{stage.console.link}#topic/{stage.topic}")
+    browser.driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "America/St_Johns"})
+    try:
+        browser.find("#waiting [name=since]").send_keys("2020-01-31 14:05", TAB)
+        assert browser.evaluate("new URLSearchParams(location.hash.split('?')[1]).get('since')") == "2020-01-31 14:05 -03:30"
+        browser.wait_refreshed()
+        browser.wait_text("#waiting", "Withdraw all 1")
+    finally:
+        browser.driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": ""})
 
 
 @pytest.mark.soak
