@@ -53,20 +53,25 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._held_back_text IS 'how many messages wait behind the dead letters of a topic, or NULL';
 
+-- The counts are a map, which is made once. Before the first ANALYZE the planner expects one letter, and would count
+-- anew for each row of a join.
 CREATE VIEW outbox.dead_letters AS
 SELECT d.message_id, d.topic, outbox._text(d.key) AS key, outbox._text(d.payload) AS payload,
        d.key AS key_bytes, d.payload AS payload_bytes, d.headers, d.enqueued_at,
        d.reason, d.error_code, d.attempts, d.first_failed_at, d.last_failed_at, d.resends, d.blocks AS blocks_key,
        d.corrected, d.original_topic, d.original_key AS original_key_bytes,
        d.original_payload AS original_payload_bytes,
-       CASE WHEN d.blocks THEN coalesce(parked.messages, 0) + coalesce(at_source.messages, 0) ELSE 0 END AS held_back,
+       CASE WHEN d.blocks
+            THEN coalesce(((SELECT jsonb_object_agg(first_id, messages)
+                            FROM (SELECT letter.first_id, count(*) AS messages
+                                  FROM outbox._blocking_letter AS letter
+                                  JOIN outbox._parked AS behind USING (topic, key)
+                                  WHERE behind.id > letter.first_id
+                                  GROUP BY letter.first_id) AS parked) ->> d.first_id::text)::bigint, 0)
+                 + coalesce(at_source.messages, 0)
+            ELSE 0 END AS held_back,
        d.first_id AS log_position
 FROM outbox._dead_letter d
-LEFT JOIN (SELECT letter.message_id, letter.replayed, count(*) AS messages
-           FROM outbox._blocking_letter AS letter
-           JOIN outbox._parked AS behind USING (topic, key)
-           WHERE behind.id > letter.first_id
-           GROUP BY letter.message_id, letter.replayed) AS parked USING (message_id, replayed)
 LEFT JOIN outbox._left_behind AS at_source ON at_source.message_id = d.message_id AND d.replayed = ''
 WHERE d.resent_at IS NULL AND d.discarded_at IS NULL;
 COMMENT ON VIEW outbox.dead_letters IS
