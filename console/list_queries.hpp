@@ -191,9 +191,8 @@ WHERE error_code = -1000 AND reason NOT LIKE '%(Kafka may have it)' AND last_fai
 
 // $1 has "topic". An id reaches the oldest replayed copy first, so a copy counts only if all older ones do.
 inline const std::string failed_letters = R"(
-  SELECT message_id, letter.log_position, enqueued_at )" +
-                                          lacking_columns + R"(, LATERAL (
-    SELECT message_id, log_position, enqueued_at,
+  SELECT message_id, enqueued_at FROM (
+    SELECT message_id, enqueued_at,
            bool_and(topic = $1::jsonb ->> 'topic' AND error_code <> -1000)
              OVER (PARTITION BY message_id ORDER BY headers ->> 'outbox-replayed' NULLS FIRST) AS is_meant
     FROM outbox.dead_letters) AS letter
@@ -231,7 +230,7 @@ FROM (SELECT * FROM stuck ORDER BY waits, enqueued_at, message_id LIMIT 200000) 
 // paused topic, and one of those may have become a letter meanwhile.
 //
 // All is one transaction: without its letter, the rest of a key would go to the old topic. Withdrawals take turns until they commit, so
-// after an empty one, all that is withdrawn from then on is ours. The first call of resend_all takes no message, and checks "to".
+// after an empty one, all that is withdrawn from then on is ours.
 inline const std::string give_up = R"(
 WITH request AS MATERIALIZED (
   SELECT *, ids[letters + 1:] AS waiting, coalesce(reason, 'to be sent to topic ' || "to") AS why
@@ -241,12 +240,10 @@ turn AS MATERIALIZED (
   WHERE CASE WHEN waiting = '{}' THEN true ELSE outbox.withdraw_messages(topic, why, '{}') = 0 END),
 dead AS MATERIALIZED (
   SELECT turn.*, CASE WHEN "to" IS NULL THEN outbox._discard_listed(listed, reason)
-                      ELSE outbox.resend_all(topic, max_messages => 0, target_topic => "to")
-                           + (SELECT count(outbox.resend(id, jsonb_build_object('topic', "to"))) FROM unnest(listed) AS id) END AS settled
+                      ELSE outbox._redirect_listed(listed, topic, "to") END AS settled
   FROM turn, LATERAL (SELECT ARRAY(SELECT message_id FROM ()" +
                                    failed_letters + R"() AS failed
-    WHERE (message_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE
-    ORDER BY log_position, enqueued_at, message_id)
+    WHERE (message_id IN (SELECT jsonb_array_elements_text($1::jsonb -> 'ids')::uuid)) IS TRUE)
     OFFSET 0) AS meant (listed)),
 taken AS MATERIALIZED (
   SELECT *, CASE WHEN waiting = '{}' THEN 0 ELSE outbox.withdraw_messages(topic, why, waiting) END AS withdrawn FROM dead)

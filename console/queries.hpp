@@ -206,6 +206,8 @@ inline const Route routes[] = {
     {"/api/discard-listed-letters", Work::changes, discard_listed_letters.c_str(), nullptr},
     {"/api/waive", Work::changes, waive, nullptr},
     {"/api/try-now", Work::changes, try_now, nullptr},
+    // It waits for the redirect, which holds the pause, even after its page was left.
+    {"/api/resume-after-give-up", Work::redirects, pause_topic, nullptr},
     {"/api/give-up", Work::redirects, give_up.c_str(), nullptr},
     {"/api/verify-table", Work::repairs, verify_table.c_str(), nullptr},
     {"/api/verify-mirror", Work::repairs, verify_mirror.c_str(), nullptr},

@@ -16,7 +16,7 @@ async function whilePaused(topic, work) {
   if (!(await needingPause([topic])).length) return work();
   // With keepalive, the request is sent even if the page is being left.
   let resumed = null;
-  const resume = () => (resumed ??= post("pause-topic", {topic, paused: false}, {keepalive: true}));
+  const resume = () => (resumed ??= post("resume-after-give-up", {topic, paused: false}, {...WITHOUT_TIMEOUT, keepalive: true}));
   addEventListener("pagehide", resume);
   try {
     await post("pause-topic", {topic, paused: true});

@@ -25,5 +25,16 @@ SELECT is(outbox._resend_listed(NULL), 0::bigint, 'an empty list resends nothing
 SELECT is(outbox._resend_listed((TABLE listed)), 1::bigint, 'a resend takes only the copy that is left');
 SELECT results_eq('SELECT message_id FROM outbox._message', 'SELECT message_id FROM letters WHERE first_id = 5', 'the log has it');
 
+-- More than one batch, in a list whose order is not that of the log.
+INSERT INTO outbox._dead_letter (message_id, id, first_id, lane, topic, key, payload, enqueued_at, reason, error_code, attempts,
+                                 first_failed_at, last_failed_at, blocks)
+SELECT gen_random_uuid(), -n, -n, 0, 'typo', n::text::bytea, n::text::bytea, now(), 'refused', 10, 1, now(), now(), true
+FROM generate_series(1, 5002) AS n;
+SELECT throws_ok($$ SELECT outbox._redirect_listed('{}', 'typo', 'no topic') $$, '22023', NULL, 'a redirect checks its target');
+SELECT is(outbox._redirect_listed(ARRAY(SELECT message_id FROM outbox._dead_letter WHERE first_id <> -1 ORDER BY message_id), 'typo', 'right'),
+          5001::bigint, 'it takes the listed letters of its topic');
+SELECT is(ARRAY(SELECT encode(payload, 'escape')::integer FROM outbox._message WHERE topic = 'right' ORDER BY id),
+          ARRAY(SELECT generate_series(5002, 2, -1)), 'they keep their order');
+
 SELECT * FROM finish();
 ROLLBACK;

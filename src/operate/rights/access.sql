@@ -73,7 +73,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       receive_batch, complete_batch, fail_batch,
       _find_id, _logged_topics, _newest_held_pause, _rule, _read_topic, _try_decode, _latest_messages,
       _belated_acks, _resend_listed, _discard_listed, _rest_at_sources, _published_at, _ack_record,
-      _format_of, _require_read_answers}') || ARRAY[
+      _redirect_listed, _format_of, _require_read_answers}') || ARRAY[
     'SELECT ON TABLE outbox.messages', 'SELECT ON TABLE outbox.dead_letters', 'SELECT ON TABLE outbox.topics',
     'SELECT ON TABLE outbox.settled_dead_letters', 'DELETE ON TABLE outbox.settled_dead_letters',
     'SELECT ON TABLE outbox.parked_messages', 'UPDATE (next_attempt_at) ON TABLE outbox.parked_messages',

@@ -116,7 +116,8 @@ def test_every_page_works_with_the_sql_of_the_last_release(browser, make_cluster
     assert console.post("pause-topic", topic="stock", paused=True).status == 200
     cluster.sql("INSERT INTO stock VALUES (8)")
     ids = console.get("stuck-messages", of=json.dumps({"topic": "stock", "pending": True}))["ids"]
-    assert console.post("give-up", topic="stock", to="other", ids=ids, letters=0).text == "1"
+    cluster.sql("SELECT outbox.withdraw(%s, 'why')", ids)
+    assert console.post("correct", id=ids[0], corrections={"topic": "other"}).text == "1"
     assert console.get("letter-of-message", id=ids[0])["original_topic"] == "stock"
 
 
