@@ -80,8 +80,8 @@ SELECT d.message_id, d.topic, outbox._text(d.key) AS key, outbox._text(d.payload
        CASE WHEN d.discarded_at IS NULL THEN 'resent' ELSE 'discarded' END AS outcome,
        coalesce(d.discarded_at, d.resent_at) AS settled_at,
        CASE WHEN d.discarded_at IS NULL THEN d.resent_by ELSE d.discarded_by END AS settled_by, d.discard_reason,
-       d.corrected, d.original_topic, d.original_key AS original_key_bytes, d.original_payload AS original_payload_bytes,
-       d.first_id AS log_position
+       d.corrected, d.original_topic, d.original_key AS original_key_bytes,
+       d.original_payload AS original_payload_bytes, d.first_id AS log_position
 FROM outbox._dead_letter d
 WHERE d.resent_at IS NOT NULL OR d.discarded_at IS NOT NULL;
 COMMENT ON VIEW outbox.settled_dead_letters IS

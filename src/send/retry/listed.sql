@@ -1,5 +1,5 @@
 -- Resends and discards the dead letters of a list, for the console. A call of outbox.resend() or outbox.discard() for
--- each would take ten to twenty times as long. Like the calls of bulk.sql, a resend and a discard leave out locked ones.
+-- each would take ten to twenty times as long. As in bulk.sql, a resend and a discard leave out locked ones.
 
 -- As in outbox.resend(), each mention of an id takes its oldest copy.
 CREATE FUNCTION outbox._listed_letters(message_ids uuid[]) RETURNS TABLE (topic text, first_id bigint)

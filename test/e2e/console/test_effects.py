@@ -232,8 +232,8 @@ def test_the_editor_sends_only_the_letter_that_it_shows_and_enter_adds_nothing_t
 @pytest.mark.soak
 def test_a_short_filter_of_answers_matches_what_is_shown_and_no_part_of_an_id(stage, unique):
     message_id = stage.late_answers(stage.kafka.create_topic(unique, partitions=1), ["bank", "mail"])
-    totals = [stage.console.get("answers-page", page=json.dumps({"text": text}))["total"] for text in (message_id[6:11], message_id, "bank")]
-    assert totals == [0, 2, 1]
+    for text, total in {message_id[6:11]: 0, message_id: 2, "bank": 1}.items():
+        assert stage.console.get("answers-page", page=json.dumps({"text": text}))["total"] == total
 
 
 @pytest.mark.soak
