@@ -369,6 +369,7 @@ def test_without_the_right_to_read_limits_a_topic_is_not_forbidden(shared_cluste
     secure_kafka.grant("alice", "Write", "Describe", topic=topic)
     install_as_alice(shared_cluster, secure_kafka, database)
     with shared_cluster.connect(database) as c:
+        c.execute("SELECT outbox.set_topic(%s, order_on_failure => 'until_dead')", [topic])
         sent = enqueue_twenty(c, topic, large=[4])
         sent.append(enqueue(c, topic, "without key, on a compacted topic"))
         sent.append(enqueue(c, topic, "last", "k"))
