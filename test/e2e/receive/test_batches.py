@@ -141,8 +141,10 @@ def test_a_split_shows_its_reason_and_a_batch_behind_a_locked_record_is_split_an
     inbox.call("extend_lease(%s, '0')", first["a1"])
     with inbox.connect() as session:
         session.execute("SELECT outbox.complete(%s)", [first["a1"]])
-        inbox.call("extend_lease(%s, '0')", take(inbox)["c1"])
-        assert [*take(inbox)] == ["c1"]
+        lease = take(inbox)["c1"]
+        with inbox.connect() as other:  # One transaction, or outbox's upkeep might lock the batch to split it too.
+            other.execute("SELECT outbox.extend_lease(%s, '0')", [lease])
+            assert other.execute("SELECT payload FROM outbox.receive_batch('s')").fetchall() == [("c1",)]
 
 
 def test_a_busy_key_waits_behind_the_others_after_its_turn(inbox):
