@@ -11,7 +11,7 @@ import pytest
 from harness.snippets import ROOT
 
 ONLY_PRESENT = ["CMakeLists.txt", "debian/changelog", "docs/packages.md", "outbox.control", "rpm/outbox.spec"]
-ONLY_PRESENT += ["relay/kubernetes.yaml", "docs/cloudnativepg.md", "docs/workers.md"]
+ONLY_PRESENT += ["relay/kubernetes.yaml", "docs/cloudnativepg.md", "docs/workers.md", "clients/README.md"]
 ONLY_PRESENT += ["clients/python/pyproject.toml", "clients/node/package.json", "clients/go/inbox/worker.go"]
 AMONG_OTHERS = ["examples/workers/go/go.mod", "bench/services/go/go.mod", "examples/workers/java/pom.xml", "clients/java/pom.xml"]
 LISTS = ["Makefile", "bench/main.py", "src/version.hpp", "test/e2e/harness/released.py"]
