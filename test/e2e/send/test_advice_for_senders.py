@@ -52,7 +52,7 @@ def test_messages_that_were_too_large_are_resent(incident, kafka):
     incident.sql("""ALTER SERVER kafka OPTIONS (ADD "compression.type" 'none')""")
     with incident.traffic():
         incident.order(note="x" * 1000)
-        incident.wait(f"SELECT dead = {MANY} FROM outbox.failures")
+        incident.wait(f"SELECT dead > 0 AND dead + parked >= {MANY} FROM outbox.failures")  # The first of each key holds back the rest.
         kafka.alter_topic(incident.topic, {"max.message.bytes": 1_000_000})
         incident.wait("SELECT max(last_failed_at) < now() - interval '2 s' FROM outbox.dead_letters")
         incident.run(*recipe("codes.md#dead_letters"))
