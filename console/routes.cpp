@@ -97,13 +97,13 @@ bool is_post(const queries::Route& route) {
   return route.work != queries::Work::page && route.work != queries::Work::search;
 }
 
-// A repair commits as it goes, so its beginning is logged too. The text of an error may quote a payload.
+// A repair or a redirect may outlast the console, so its beginning is logged too. The text of an error may quote a payload.
 Rows run_change(const queries::Route& route, const std::string& body, const Visitor& visitor, std::string& warnings) {
   Session& session = session_for(route.work, visitor.sessions);
   if (!visitor.account) return session.run(route.sql, {body}, &warnings);
   const Deed deed{visitor.account->person.role, visitor.database, strrchr(route.path, '/') + 1,
                   subject_of(body, visitor.sessions.changes)};
-  if (route.work == queries::Work::repairs) deed.log("begun");
+  if (route.work != queries::Work::changes) deed.log("begun");
   try {
     Rows rows = session.run(route.sql, {body}, &warnings);
     deed.log("done", json_of(rows));

@@ -61,11 +61,12 @@ function wayOf({ids, letters, total, withdrawn}) {
 }
 
 // Without its dead letter, the rest of a key would be published to the old topic.
-function refuseToSplitKeys({ids, letters, total, at_sources}) {
+function refuseToSplitKeys({ids, letters, total, at_sources, withdrawn}) {
   const left = at_sources + total - ids.length;
   if (!letters || !left) return;
   throw new Error(`This cannot reach ${count(left, "message")} ${at_sources ? "that the relay has left at a source" : "beyond its limit"}, and ` +
     "those behind a dead letter would then be published. To act on the dead letters alone, go to Dead letters. To take all messages, " +
+    (withdrawn ? `first resend or discard the ${count(withdrawn, "withdrawn message")}, which these calls would take too. After that, ` : "") +
     "pause the topic and repeat outbox.withdraw_all() until it gives no warning. Then call outbox.discard_all(), or outbox.resend_all() with target_topic.");
 }
 
