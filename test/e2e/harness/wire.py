@@ -14,6 +14,7 @@ class Wire:
         self.port = self._sockets[0].getsockname()[1]
         self._sizes = []
         self._forgotten = set()
+        self.forgets_next = False  # The next client gets no answer to its login.
         self.lead_to(cluster)
         _start(self._accept)
 
@@ -55,6 +56,9 @@ class Wire:
                     client.close()
                     continue
                 self._sockets += ends
+                if self.forgets_next:
+                    self._forgotten.update(ends)
+                    self.forgets_next = False
                 _start(self._forward, *ends)
                 _start(self._forward, *reversed(ends))
 

@@ -87,7 +87,8 @@ def test_sessions_that_have_become_read_only_are_ended_and_cost_no_attempt(progr
 def test_a_worker_goes_on_and_can_be_stopped_after_a_proxy_has_forgotten_its_sessions(program, make_billing, variant):
     billing = make_billing(attempts=2)
     with Wire(billing.server) as proxy:
-        billing.start(program, through=proxy, concurrency=2)
+        # Otherwise the pool of a Spring application hangs for good if a connection of it is just being opened.
+        billing.start(program, through=proxy, concurrency=2, JDBC_OPTION="loginTimeout=20")
         if variant in NODE_ORMS:
             billing.wait("SELECT true FROM pg_stat_activity WHERE usename = 'billing' AND query ~ 'outbox.receive'")
             proxy.forget()

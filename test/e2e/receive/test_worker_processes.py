@@ -55,6 +55,18 @@ def test_an_application_starts_and_stops_its_worker_and_knows_its_health(program
     assert billing.process.wait(limit(30)) in (-signal.SIGTERM, 128 + signal.SIGTERM), "the worker handles no signal"
 
 
+@with_workers("python", "python-async", "node", "go", "spring-jdbc")
+@pytest.mark.soak
+def test_a_worker_connects_again_if_a_proxy_never_answers_its_login(program, make_billing):
+    billing = make_billing()
+    with Wire(billing.server) as proxy:
+        proxy.forgets_next = True
+        billing.start(program, through=proxy, JDBC_OPTION="sslmode=disable")  # The request for TLS has a timeout of its own.
+        n = billing.send("a")
+        billing.wait_effects(1)
+        assert billing.attempts() == [(n, 1)] and not proxy.forgets_next
+
+
 @with_workers(*ONE_OF_EACH_LOOP)
 @pytest.mark.soak
 def test_a_worker_whose_places_all_hang_is_healthy_only_until_a_lease_runs_out(program, make_billing):

@@ -13,10 +13,8 @@ WITHOUT_JPA = (
     "spring.autoconfigure.exclude=org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration",
     "spring.data.jpa.repositories.enabled=false",
 )
-# Otherwise the service's pool hangs for good if a proxy forgets a connection that is just being opened.
-LOGIN_TIMEOUT = "spring.datasource.hikari.data-source-properties.loginTimeout=20"
 SPRING_SETTINGS = """
-export SPRING_DATASOURCE_URL="jdbc:$DATABASE_URL"
+export SPRING_DATASOURCE_URL="jdbc:$DATABASE_URL${JDBC_OPTION:+&$JDBC_OPTION}"
 export OUTBOX_CONCURRENCY="${CONCURRENCY:-8}" OUTBOX_LEASETIME="${LEASE_SECONDS:-30}s" OUTBOX_LONGESTWORK="${LONGEST_WORK_SECONDS:-900}s"
 export OUTBOX_ISOLATION="${ISOLATION:-default}" ${MAX_RECORDS:+OUTBOX_MAXRECORDS=$MAX_RECORDS}
 exec "$@"
@@ -32,7 +30,7 @@ def build(folder, main, sources, *properties, release=None, pom=EXAMPLE / "pom.x
 
 
 def effects(folder, *properties):
-    return build(folder, "effects.Effects", [SERVICES / "Effects.java"], LOGIN_TIMEOUT, *properties)
+    return build(folder, "effects.Effects", [SERVICES / "Effects.java"], *properties)
 
 
 VARIANTS = {

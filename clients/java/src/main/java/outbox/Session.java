@@ -5,6 +5,7 @@ import com.zaxxer.hikari.util.Credentials;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
+import java.util.Properties;
 import org.springframework.jdbc.core.ArgumentPreparedStatementSetter;
 import org.springframework.jdbc.core.RowMapper;
 import org.springframework.jdbc.core.RowMapperResultSetExtractor;
@@ -50,6 +51,7 @@ final class Session implements AutoCloseable {
       @Override public String getUsername() { return ofService.getUsername(); }
       @Override public String getPassword() { return ofService.getPassword(); }
       @Override public Credentials getCredentials() { return ofService.getCredentials(); } // HikariCP calls this from version 6 on.
+      @Override public Properties getDataSourceProperties() { return propertiesWithDeadline(); }
     };
     ofService.copyStateTo(pool);
     pool.setPoolName(name);
@@ -59,6 +61,15 @@ final class Session implements AutoCloseable {
     pool.setLeakDetectionThreshold(0); // The connection is kept.
     connection = pool.getConnection();
     connection.setNetworkTimeout(Runnable::run, DEADLINE_MILLIS);
+  }
+
+  /** The driver ignores HikariCP's timeout, and would wait for ever for a proxy that has lost the connection during the login. */
+  private Properties propertiesWithDeadline() {
+    var properties = new Properties();
+    // A class of DataSource fails on a property that it does not know, where a driver ignores it.
+    if (ofService.getDataSourceClassName() == null) properties.setProperty("socketTimeout", String.valueOf(DEADLINE_MILLIS / 1000));
+    properties.putAll(ofService.getDataSourceProperties());
+    return properties;
   }
 
   boolean isLost() throws SQLException {
