@@ -79,5 +79,5 @@ chmod 755 %{buildroot}%{pginstdir}/lib/%{sname}.so
 %{pginstdir}/share/%{sname}-relay
 
 %changelog
-* Tue Jan 05 2027 the outbox authors - 1.1.0-1
+* Sat Jan 09 2027 the outbox authors - 1.1.0-1
 - New upstream version. CHANGELOG.md lists the changes.
