@@ -42,12 +42,14 @@ $$;
 -- This comes after the last CREATE, since default privileges may have opened each new function.
 SELECT outbox._set_first_rights(relations, functions) FROM outbox._before_update;
 
--- A view of pg_monitor may call an older private function by now. In a new database, that right is an initial one.
-SELECT outbox._change_rights(ARRAY(
-  SELECT given FROM unnest(outbox._monitor_rights()) AS given
-  WHERE CASE WHEN outbox._is_private(given)
-             THEN NOT outbox._has_direct_grant(substring(given FROM ' ON ROUTINE (.*)')::regprocedure, 'pg_monitor') END),
-  'pg_monitor', true);
+-- A view of pg_monitor may call an older private function by now. In a new database, that right is an initial one. A
+-- GRANT here would make the rights of all other roles initial ones too, which a dump leaves out. So it is only recorded
+-- here, and granted below.
+UPDATE pg_init_privs SET initprivs = initprivs || makeaclitem('pg_monitor'::regrole, proowner, 'EXECUTE', false)
+FROM unnest(outbox._monitor_rights()) AS given
+JOIN pg_proc ON pg_proc.oid = substring(given FROM ' ON ROUTINE (.*)')::regprocedure
+WHERE outbox._is_private(given) AND (classoid, objoid) = (pg_proc.tableoid, pg_proc.oid)
+  AND 'pg_monitor'::regrole NOT IN (SELECT grantee FROM aclexplode(initprivs));
 
 SELECT outbox._run_outside_script('SELECT outbox._grant_new_rights()');
 
