@@ -27,6 +27,7 @@ SAMPLES = {
     "regnamespace": "public", "regclass[]": "{}", "outbox._captured_schema": "(public,{},p,row,f,{})",
     "uuid": "01890000-0000-7000-8000-000000000000", "oid": "1259", "text[]": "{s}", "uuid[]": "{}", "jsonb[]": "{}",
     "outbox._topic_name": "s", "outbox._headers": "{}",
+    "outbox._bytes": "s", "outbox._cast_key": "s",  # test_upgrade.py also calls the functions of 0.2.
 }  # fmt: skip
 ANY_TYPE = ("anyelement", "anycompatible", '"any"')
 OF_ANY_TYPE = [

@@ -12,11 +12,10 @@ def test_a_role_with_all_functions_of_0_3_keeps_no_private_one_that_no_kind_of_r
     old = make_cluster(pg_config=install("0.3"))
     for server in (old, cluster):
         server.psql("CREATE ROLE app; CREATE ROLE every_kind")
-    old.psql("""
-        CREATE EXTENSION outbox; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO app;
-        SELECT outbox.grant_producer('every_kind'), outbox.grant_subscriber('every_kind'), outbox.grant_operator('every_kind')""")
+    old.psql("CREATE EXTENSION outbox; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO app")
 
     def too_many(server):
+        server.sql("SELECT outbox.grant_producer(r), outbox.grant_subscriber(r), outbox.grant_operator(r) FROM to_regrole('every_kind') r")
         return set(server.sql(CALLABLE, ["^_", "app"])) - set(server.sql(CALLABLE, ["^_", "every_kind"]))
 
     assert len(too_many(old)) > 50

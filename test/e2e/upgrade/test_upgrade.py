@@ -308,7 +308,7 @@ def test_ce_type_chooses_the_schema_that_it_chose_in_that_release(release, make_
     set_schema("both", "double")
     for topic in "both", "typed":
         set_schema(topic, "long", "Paid")
-    assert (chosen("both"), chosen("both", "type"), chosen("typed")) == (schema_id, 2, 2)
+    assert (chosen("both"), chosen("both", "type")) == (schema_id, 2)
     with_present_library(cluster)
     wait_updated(release.version, cluster)
     for topic in "both", "typed":

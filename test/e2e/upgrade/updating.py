@@ -26,7 +26,8 @@ def is_the_same_as_a_new_one(cluster):
 
 
 def with_present_library(cluster, **settings):
-    cluster.stop()
+    if cluster.running:
+        cluster.stop()
     cluster.pg_config = None
     cluster.configure(**settings)
     cluster.start()
