@@ -86,7 +86,7 @@ def test_a_pause_warns_of_the_other_relay_and_only_the_one_that_fetches_withdraw
         first.sql("SELECT outbox.withdraw_all(%s, 'why')", [topic])
     assert second.value("SELECT outbox.withdraw_all(%s, 'why')", [topic]) == 9
     for relay in (first, second):
-        relay.sql("SELECT outbox.resume_topic(%s), outbox.resend_failed()", [topic])
+        relay.sql("SELECT outbox.resume_topic(%s, publish_rest => true), outbox.resend_failed()", [topic])
         assert relay.value("SELECT outbox.drain('5 min')")
     assert kafka.read_all(topic) == []
 

@@ -309,6 +309,8 @@ def test_ce_type_chooses_the_schema_that_it_chose_in_that_release(release, make_
     for topic in "both", "typed":
         set_schema(topic, "long", "Paid")
     assert (chosen("both"), chosen("both", "type")) == (schema_id, 2)
+    if release.version == "0.7":  # 0.6 does not know ce_type.
+        assert chosen("typed") == 2
     with_present_library(cluster)
     wait_updated(release.version, cluster)
     for topic in "both", "typed":
