@@ -66,7 +66,11 @@ def is_down(cluster, away):
 def is_elsewhere(cluster, away, address):
     """For the extension; a producer that never sees a broker."""
     to = """ALTER SERVER second OPTIONS (SET "bootstrap.servers" '%s')"""
+    # Without the pause, a busy worker may read the next messages before the new address.
+    cluster.sql("SELECT outbox.pause()")
+    wait_until(lambda: cluster.value("SELECT every(state = 'paused') FROM outbox.workers WHERE worker IS NOT NULL"))
     cluster.sql(to % address)
+    cluster.sql("SELECT outbox.resume()")
     yield
     cluster.sql(to % away.bootstrap)
 
