@@ -13,6 +13,16 @@ def wrong_address():
     return f"127.0.0.1:{processes.free_port()}"
 
 
+def confirm_withdrawal(relay, topic, key=None):
+    """Repeats a withdrawal that has taken all, until the relay knows that. It suspects a rest while it reads its first window."""
+
+    def is_confirmed():
+        assert relay.value("SELECT outbox.withdraw_all(%s, 'again', key => %s)", [topic, key]) == 0
+        return relay.value("SELECT NOT EXISTS (TABLE outbox._partial_withdrawal)")
+
+    wait_until(is_confirmed)
+
+
 class Relay:
     def __init__(self, cluster, kafka, options=None):
         self.cluster = cluster

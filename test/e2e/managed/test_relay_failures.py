@@ -9,6 +9,7 @@ import psycopg
 import pytest
 from harness import install_outbox, measured, seeded, size, wait_until
 from harness.load import Load, check
+from harness.relay import confirm_withdrawal
 from harness.source import WITHOUT_LIBRARY, Source, wait_source
 
 ENQUEUE = "SELECT count(outbox.enqueue(%s, n, 'key')) FROM generate_series(%s::integer, %s) n"
@@ -85,8 +86,9 @@ def test_a_pause_warns_of_the_other_relay_and_only_the_one_that_fetches_withdraw
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="another relay has this source"):
         first.sql("SELECT outbox.withdraw_all(%s, 'why')", [topic])
     assert second.value("SELECT outbox.withdraw_all(%s, 'why')", [topic]) == 9
+    confirm_withdrawal(second, topic)
     for relay in (first, second):
-        relay.sql("SELECT outbox.resume_topic(%s, publish_rest => true), outbox.resend_failed()", [topic])
+        relay.sql("SELECT outbox.resume_topic(%s), outbox.resend_failed()", [topic])
         assert relay.value("SELECT outbox.drain('5 min')")
     assert kafka.read_all(topic) == []
 

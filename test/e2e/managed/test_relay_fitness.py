@@ -4,7 +4,7 @@ import signal
 
 import pytest
 from harness import processes, released, snippets, wait_until
-from harness.relay import Relay, wrong_address
+from harness.relay import Relay, confirm_withdrawal, wrong_address
 from harness.relay_command import Machine
 from harness.source import Source
 
@@ -89,7 +89,8 @@ def test_a_relay_without_kafka_yields_also_with_a_withdrawal_and_a_backlog_that_
     first = start(rules=f"SELECT outbox.pause_topic('{orders}')")
     enqueue(source, orders, 0)
     first.wait_parked(1).call("withdraw_all(%s, 'why')", orders)
-    first.call("resume_topic(%s, publish_rest => true)", orders)
+    confirm_withdrawal(first, orders)
+    first.call("resume_topic(%s)", orders)
     first.wait_saved().cluster.stop()
     enqueue(source, orders, 1, 5000)
     wrong = start(wrong_address(), **{"outbox.source_parked_limit": "100kB"}).wait_source("pending > 0")

@@ -5,6 +5,7 @@ import json
 import pytest
 from harness import wait_until
 from harness.fixed_registry import remembering_registry
+from harness.relay import confirm_withdrawal
 from harness.source import Source
 from psycopg import errors
 
@@ -293,7 +294,8 @@ def test_a_resume_is_saved_only_when_every_source_has_noted_the_withdrawals(sour
     with other.connect("owner") as blocker:
         blocker.execute("SELECT FROM outbox._outgoing FOR UPDATE")
         assert relay.call("withdraw_all(%s, 'bad deploy')", orders) == 5
-        relay.call("resume_topic(%s, publish_rest => true), outbox.pause_topic('another')", orders)
+        confirm_withdrawal(relay, orders)
+        relay.call("resume_topic(%s), outbox.pause_topic('another')", orders)
         wait_until(lambda: "another" in saved_rules(source)["pause"])
         assert orders in saved_rules(source)["pause"]
         assert relay.value("SELECT bool_and(rules_saved) FROM outbox.sources") is False

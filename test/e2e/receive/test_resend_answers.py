@@ -158,7 +158,7 @@ def test_an_answer_that_was_withdrawn_is_not_sent_again(service):
     assert sent == 1 and "1 answer could not be sent again" in warning
     assert ("an answer that was withdrawn" if service.is_at_source else "They are dead letters") in warning
 
-    service.at_reader("SELECT outbox.discard_all(%s, 'wrong'), outbox.resume_topic(%s, publish_rest => true)", [service.answers] * 2)
+    service.at_reader("SELECT outbox.discard_all(%(topic)s, 'wrong'), outbox.resume_topic(%(topic)s)", {"topic": service.answers})
     if service.is_at_source:
         service.source.wait_empty()
     assert resend(service, None)[0] == 1

@@ -6,6 +6,7 @@ import re
 import psycopg
 import pytest
 from harness import segments, size, snippets, wait_until
+from harness.relay import confirm_withdrawal
 from harness.source import Source
 
 from .stopping import Operated
@@ -243,8 +244,8 @@ def test_a_relay_withdraws_what_it_has_fetched_and_the_source_learns_of_it(db, c
     source.sql("SELECT outbox.enqueue(%s, n::text, (n %% 2)::text) FROM generate_series(0, 9) n", [topic], user="app")
     db.wait_parked(10)
     assert db.call("withdraw_all(%s, 'why', key => '1')", topic) == 5
-    # All are parked, but the relay may not have reached the end of its first window, and then suspects a rest.
-    db.call("resume_topic(%s, publish_rest => true)", topic)
+    confirm_withdrawal(db, topic, key="1")
+    db.call("resume_topic(%s)", topic)
     source.wait_backlog("(waiting, dead) = (0, 5)")
     db.call("discard_all(%s, 'wrong', max_messages => 3)", topic)
     db.call("resend_all(%s)", topic)
