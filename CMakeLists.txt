@@ -1,7 +1,7 @@
 # For development: compile_commands.json, the sanitizer preset, the unit tests. The sources are those of the Makefile, which
 # is what installs.
 cmake_minimum_required(VERSION 3.25)
-project(outbox VERSION 1.1 LANGUAGES CXX)
+project(outbox VERSION 1.2 LANGUAGES CXX)
 
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)

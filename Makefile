@@ -7,9 +7,9 @@
 
 EXTENSION = outbox
 MODULE_big = outbox
-VERSION = 1.1
+VERSION = 1.2
 # Oldest first. Each has a file in upgrade/.
-RELEASED = 0.1 0.2 0.3 0.4 0.5 0.6 0.7 0.8 0.9 1.0
+RELEASED = 0.1 0.2 0.3 0.4 0.5 0.6 0.7 0.8 0.9 1.0 1.1
 # Of the packages, as in META.json: PGXN wants three numbers.
 RELEASE := $(VERSION).0
 

@@ -25,7 +25,7 @@ MEASURES += ["inbox", "old_snapshot", "source_inbox", "spring_worker", "answers"
 MEASURES += ["workers", "batches"]
 ONLY_BY_NAME = ["parking", "order", "consuming", "neighbours", "acks", "standby", "change_capture", "citus"]
 ONLY_BY_NAME += ["follow", "large_log", "timed_tests", "instructions"]
-RELEASES = ["0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "0.9", "1.0"]
+RELEASES = ["0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "0.9", "1.0", "1.1"]
 COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "mirror", "source_writes", "latency", "idle", "inbox"]
 COMPARED += ["answers", "commit_order", "failover"]
 

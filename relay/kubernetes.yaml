@@ -23,7 +23,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: relay
-          image: registry.example.org/outbox:1.1.0-18-trixie
+          image: registry.example.org/outbox:1.2.0-18-trixie
           args: [outbox-relay]
           env:
             - {name: OUTBOX_LISTEN, value: "0.0.0.0:8432"}

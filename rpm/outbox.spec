@@ -14,7 +14,7 @@
 %global settings PG_CONFIG=%{pginstdir}/bin/pg_config OPTIMIZE="%{optflags}" LDFLAGS_SL="%{?build_ldflags}" PROTOBUF=yes RDKAFKA=%{?rdkafka}
 
 Name:           %{sname}_%{pgmajorversion}
-Version:        1.1.0
+Version:        1.2.0
 Release:        1%{?dist}
 Summary:        Transactional outbox from PostgreSQL to Kafka
 # nlohmann/json is only headers, so it is part of outbox.so. LICENSES.txt of librdkafka has the licenses of its parts.
@@ -79,5 +79,5 @@ chmod 755 %{buildroot}%{pginstdir}/lib/%{sname}.so
 %{pginstdir}/share/%{sname}-relay
 
 %changelog
-* Sat Jan 09 2027 the outbox authors - 1.1.0-1
+* Sat Jan 09 2027 the outbox authors - 1.2.0-1
 - New upstream version. CHANGELOG.md lists the changes.

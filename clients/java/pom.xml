@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>outbox</groupId>
   <artifactId>outbox-worker</artifactId>
-  <version>1.1.0</version>
+  <version>1.2.0</version>
   <description>Runs a handler for each record of an outbox inbox, in the transaction that completes the record</description>
   <licenses>
     <license>

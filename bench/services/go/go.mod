@@ -7,7 +7,7 @@ require (
 	github.com/riverqueue/river v0.51.3
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.3
 	github.com/twmb/franz-go v1.22.6
-	outbox-worker v1.1.0
+	outbox-worker v1.2.0
 )
 
 require (

@@ -15,7 +15,7 @@ import (
 )
 
 // Version is that of outbox.
-const Version = "1.1.0"
+const Version = "1.2.0"
 
 const defaultMaxRecords = 500
 

@@ -28,6 +28,7 @@ COMMITS = {
     "0.8": "f6788edd",
     "0.9": "c3ad10c9",
     "1.0": "9f9cc1ac",
+    "1.1": "e9fb6e4c",
 }
 # Arguments of make. PGXS names the compiler that PostgreSQL was built with, and options of it, which this machine may not have.
 OUR_COMPILER = ["CC=gcc", "CXX=g++", "CFLAGS="]

@@ -1,0 +1,1 @@
+-- What has changed since 1.1, other than functions and views.
