@@ -7,8 +7,7 @@ import os
 import shutil
 
 import pytest
-from harness import SEED, Cluster, EmbeddedKafka, RealKafka, cache, current_librdkafka, figures, processes, resources
-from harness.browser import Browser
+from harness import SEED, Cluster, EmbeddedKafka, RealKafka, cache, cpu_time, current_librdkafka, figures, processes, resources
 from harness.captured_at_source import CapturedAtSource
 from harness.followed import QUICK, Followed, T
 from harness.followed_at_source import FollowedAtSource
@@ -20,6 +19,7 @@ from harness.subscriber import Subscriber
 from harness.topics import Topics
 
 pytest.register_assert_rewrite("upgrade")
+cache.while_filling = cpu_time.shared_work
 
 _numbers = itertools.count(1)
 
@@ -47,9 +47,25 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.xdist_group(item.module.__name__))
             item.add_marker("long")
         markers = {marker.name for marker in item.iter_markers()}
-        if markers & {"basic", "soak"} == {"basic"} and {"kafka", "make_real_kafka"} & set(item.fixturenames):
+        if markers & {"basic", "release", "soak"} == {"basic"} and {"kafka", "make_real_kafka"} & set(item.fixturenames):
             item.add_marker("kafka_versions")
     items.sort(key=lambda item: not item.get_closest_marker("long"))
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item):
+    """For test/budget, if test/run has named a file."""
+    before = cpu_time.of_tests()
+    yield
+    if "OUTBOX_DURATIONS" in os.environ:
+        with open(os.environ["OUTBOX_DURATIONS"], "a") as file:
+            print(f"{max(cpu_time.of_tests() - before, 0):.2f}\t{item.nodeid.partition('::')[0]}::{item.name}", file=file)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef):
+    with cpu_time.shared_work() if fixturedef.scope in ("session", "package") else contextlib.nullcontext():
+        yield
 
 
 @pytest.fixture(autouse=True)
@@ -103,7 +119,8 @@ def cluster(closing):
 @pytest.fixture(scope="session")
 def shared_cluster():
     """One cluster for all tests that only need a database. Do not restart, kill or reconfigure it."""
-    with Cluster() as cluster:
+    with LateCluster() as cluster:
+        cluster.dropdb(cluster.createdb_with_extension("first"))
         yield cluster
 
 
@@ -121,6 +138,30 @@ def empty_database(shared_cluster, unique):
     name = shared_cluster.createdb(unique)
     yield name
     shared_cluster.dropdb(name)
+
+
+@pytest.fixture(scope="session")
+def session_with_extension():
+    with LateCluster({"max_worker_processes": 0}) as cluster:
+        cluster.create_extension()
+        yield cluster.connect(autocommit=True)
+
+
+@pytest.fixture(scope="session")
+def session_with_script():
+    with LateCluster(WITHOUT_LIBRARY) as cluster:
+        yield TableSource(cluster).connect("postgres", autocommit=True)
+
+
+@pytest.fixture
+def warm(request):
+    """A superuser's session that has served earlier tests, in a transaction that is rolled back. No process of outbox runs beside it.
+
+    Its database has the extension, or the script if the test parametrizes this fixture with "source".
+    """
+    session = request.getfixturevalue("session_with_script" if getattr(request, "param", None) == "source" else "session_with_extension")
+    with session.transaction(force_rollback=True):
+        yield session
 
 
 @pytest.fixture(scope="session")
@@ -205,12 +246,6 @@ def service(request, shared_cluster, database, kafka, unique):
     source = Source(request.getfixturevalue("cluster_of_sources"), unique)
     yield ServiceAtSource(source, shared_cluster, kafka, unique, database)
     source.cluster.dropdb(unique)
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    with Browser() as browser:
-        yield browser
 
 
 @pytest.fixture

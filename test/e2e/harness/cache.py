@@ -14,6 +14,7 @@ class Unavailable(Exception):
     """It cannot be had on this machine; the text says why. The tests that need it are skipped."""
 
 
+while_filling = contextlib.nullcontext  # conftest.py sets it, since site/build.py imports this module without its package.
 _why_not = {}
 
 
@@ -46,7 +47,7 @@ def from_pypi(*packages):
 
 
 def _fill(folder, fill):
-    with scratch(folder.parent) as partial:
+    with while_filling(), scratch(folder.parent) as partial:
         fill(partial)
         partial.chmod(0o755)
         partial.rename(folder)

@@ -1,5 +1,6 @@
 """A throwaway PostgreSQL cluster: its own folder, socket and port, started and stopped in every way there is."""
 
+import contextlib
 import fcntl
 import functools
 import os
@@ -11,7 +12,7 @@ import subprocess
 import psycopg
 from psycopg import sql as pgsql
 
-from . import processes
+from . import cpu_time, processes
 from .resources import Resource
 from .sessions import Sessions
 from .sizes import size
@@ -31,6 +32,8 @@ DEFAULTS = {
     "wal_level": "replica",
 }
 
+SHUTDOWN_SIGNALS = {"smart": signal.SIGTERM, "fast": signal.SIGINT, "immediate": signal.SIGQUIT}
+
 # PostgreSQL 19 has only standard strings.
 NONSTANDARD_STRINGS = """SELECT set_config('standard_conforming_strings', 'off', false), set_config('escape_string_warning', 'off', false)
                          WHERE current_setting('server_version_num')::integer < 190000"""
@@ -47,6 +50,11 @@ def bindir(of=None):
 @functools.cache
 def _bindir(of):
     return pathlib.Path(subprocess.check_output([of, "--bindir"], text=True).strip())
+
+
+@functools.cache
+def _major(programs):
+    return int(re.search(r"\d+", subprocess.check_output([programs / "postgres", "--version"], text=True))[0])
 
 
 def _execute(connection, query, params):
@@ -83,6 +91,7 @@ class Cluster(Resource):
         self.log_path = self.folder / "log"
         self.port = processes.free_port()
         self.options = DEFAULTS | (options or {})
+        self._postmaster = None
         self._connections = []
         self._sessions = Sessions()
         self.register()
@@ -100,7 +109,7 @@ class Cluster(Resource):
     @property
     def major(self):
         """Version of the programs: 15, 18, …"""
-        return int(re.search(r"\d+", self.run("postgres", "--version").stdout)[0])
+        return _major(bindir(self.pg_config))
 
     @property
     def host(self):
@@ -167,7 +176,8 @@ class Cluster(Resource):
         with open(f"{made}.lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not made.exists():
-                fill(path)
+                with cpu_time.shared_work():
+                    fill(path)
                 return self._copy(path, made)
         return self._copy(made, path)
 
@@ -183,20 +193,40 @@ class Cluster(Resource):
                     escaped = str(value).replace("'", "''")
                     conf.write(f"{name} = '{escaped}'\n")
 
-    def _pg_ctl(self, *args, check=True, env=None):
-        # the log goes to a file: a server that inherits our pipe would keep subprocess waiting
-        return self.run("pg_ctl", "-D", self.data, "-s", *args, check=check, env=env)
-
     def start(self, timeout=60):
-        """Start and wait until it accepts connections (a standby: read-only ones)."""
-        server = f"-p {self.port} -k {self.host}"
-        self._pg_ctl("start", "-w", "-t", limit(timeout), "-l", self.log_path, "-o", server, env=self.server_environment)
+        """Start and wait until it accepts connections (a standby: read-only ones).
+
+        Not by pg_ctl: as our child, the server counts for the CPU time of its test.
+        """
+        self._sessions.end()
+        command = [bindir(self.pg_config) / "postgres", "-D", self.data, "-p", str(self.port), "-k", self.host]
+        with open(self.log_path, "ab") as log:
+            self._postmaster = subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self.folder,
+                env=self.environment() | (self.server_environment or {}),
+                start_new_session=True,
+                **processes.server_user(),
+            )
+        wait_until(self._has_started, timeout, "the server starts", interval=0.01)
         return self
 
+    def _has_started(self):
+        """As pg_ctl finds it: the first line of postmaster.pid has the pid, and the eighth the status."""
+        assert self._postmaster.poll() is None, f"the server has ended:\n{processes.tail(self.log_path, 30)}"
+        with contextlib.suppress(FileNotFoundError, IndexError):
+            lines = (self.data / "postmaster.pid").read_text().splitlines()
+            return lines[0] == str(self._postmaster.pid) and lines[7].strip() in ("ready", "standby")
+
     def stop(self, mode="fast", timeout=60):
-        """pg_ctl stop -m smart|fast|immediate; AssertionError if it takes longer than limit(timeout)."""
-        self._pg_ctl("stop", "-w", "-t", limit(timeout), "-m", mode)
-        wait_until(lambda: not self.running, timeout, "the postmaster, which has removed its file, has ended")
+        """`mode` is smart, fast or immediate; AssertionError if it takes longer than limit(timeout)."""
+        self._sessions.end()
+        assert self._postmaster.poll() is None, "the server does not run"
+        self._postmaster.send_signal(SHUTDOWN_SIGNALS[mode])
+        wait_until(lambda: self._postmaster.poll() is not None and not self.running, timeout, "the server stops", interval=0.01)
 
     def restart(self, mode="fast"):
         self.stop(mode)
@@ -216,13 +246,11 @@ class Cluster(Resource):
         if pid is not None:
             processes.send(pid, signal.SIGKILL)
             return
-        postmaster = self.postmaster_pid
-        processes.end_processes([postmaster])
+        self._postmaster.kill()
+        self._postmaster.wait()
         # the orphans notice by themselves; what does not is ended, as an operator would
         if not poll(lambda: not processes.processes_in(self.data), 10):
             processes.end_processes(processes.processes_in(self.data))
-        # a dead process that nobody has waited for yet would count as "another postmaster" at the next start
-        wait_until(lambda: not pathlib.Path(f"/proc/{postmaster}").exists(), 20, "the postmaster is reaped")
 
     def wait_ready(self, timeout=60):
         """Wait until a session can be opened, as after kill9(pid)."""
@@ -237,14 +265,15 @@ class Cluster(Resource):
         wait_until(try_it, timeout, "the server accepts sessions")
 
     def reload(self):
-        self._pg_ctl("reload")
+        self._sessions.end()
+        self._postmaster.send_signal(signal.SIGHUP)
 
     def promote(self):
-        self._pg_ctl("promote", "-w")
+        self.run("pg_ctl", "-D", self.data, "promote", "-w")
 
     @property
     def postmaster_pid(self):
-        return int((self.data / "postmaster.pid").read_text().splitlines()[0])
+        return self._postmaster.pid
 
     @property
     def running(self):
@@ -255,8 +284,9 @@ class Cluster(Resource):
             connection.close()
         self._connections.clear()
         self._sessions.end()
-        if self.running:
-            self._pg_ctl("stop", "-w", "-t", 15, "-m", "immediate", check=False)
+        if self._postmaster:
+            self._postmaster.send_signal(SHUTDOWN_SIGNALS["immediate"])
+            poll(lambda: self._postmaster.poll() is not None, 15, interval=0.01)
         processes.end_processes(processes.processes_in(self.data))
         bugs = [line for line in self.log.splitlines() if any(words in line for words in BUGS)]
         processes.remove_folder(self.folder)
@@ -288,6 +318,7 @@ class Cluster(Resource):
     def createdb(self, name, encoding="UTF8", template="template0"):
         """A new database; encodings other than UTF8 get locale C. Returns its name."""
         statement = "CREATE DATABASE {} TEMPLATE {} ENCODING {}" + ("" if encoding == "UTF8" else " LOCALE 'C'")
+        statement += " STRATEGY FILE_COPY" if self.major >= 15 else ""  # It does not write the whole database into the WAL.
         self.sql(pgsql.SQL(statement).format(pgsql.Identifier(name), pgsql.Identifier(template), pgsql.Literal(encoding)))
         return name
 
@@ -295,6 +326,9 @@ class Cluster(Resource):
         """Unless the database has it."""
         # With the setting of make memcheck, the script alone takes many minutes.
         self.sql("SET debug_discard_caches = 0; CREATE EXTENSION IF NOT EXISTS outbox", dbname=dbname)
+
+    def begin_with(self, name, prepare, preloaded="outbox"):
+        """Says what a test is about to do first, which a LateCluster can have done already."""
 
     def createdb_from(self, name, template, fill):
         """A new database as fill(dbname) leaves it. That runs once in a cluster, since a copy is quicker than a script."""

@@ -9,6 +9,7 @@ import os
 import subprocess
 import urllib.parse
 
+from . import cpu_time
 from .embedded_kafka import ROOT
 from .resources import Resource
 from .sizes import size
@@ -19,7 +20,7 @@ from .waiting import limit
 def program():
     """Builds the console of this checkout; tests that run at once take turns."""
     (ROOT / "build").mkdir(exist_ok=True)
-    with open(ROOT / "build" / "console.lock", "w") as lock:
+    with open(ROOT / "build" / "console.lock", "w") as lock, cpu_time.shared_work():
         fcntl.flock(lock, fcntl.LOCK_EX)
         subprocess.run(["make", "-s", "-C", ROOT, "console", *size(["CONSOLE_OPTIMIZE=-O0"], [])], check=True)
     return ROOT / "build" / "outbox-console"

@@ -1,4 +1,4 @@
-"""A real broker that is some milliseconds away. Requests pass through the kernel alone, so that it keeps up with a benchmark."""
+"""A real broker that is some milliseconds away. Requests pass through the kernel alone, and only answers are delayed."""
 
 import contextlib
 import os

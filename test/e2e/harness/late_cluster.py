@@ -26,19 +26,19 @@ class LateCluster(Cluster):
 
     def create_extension(self, dbname="postgres"):
         if dbname == "postgres":
-            self._begin_with("extension", Cluster.create_extension)
+            self.begin_with("extension", Cluster.create_extension)
         super().create_extension(dbname)
 
     def createdb_with_extension(self, name):
-        self._begin_with("template", lambda first: first.dropdb(first.createdb_with_extension("first")))
+        self.begin_with("template", lambda first: first.dropdb(first.createdb_with_extension("first")))
         return super().createdb_with_extension(name)
 
-    def _begin_with(self, name, prepare):
+    def begin_with(self, name, prepare, preloaded="outbox"):
         """Unless it is made already, it becomes a copy of a cluster for which prepare() was called once in this run."""
 
         def fill(path):
             # No process of outbox runs, so the copies share nothing that one would have stored.
-            with Cluster({"max_worker_processes": 0}) as first:
+            with Cluster({"max_worker_processes": 0, "shared_preload_libraries": preloaded}) as first:
                 prepare(first)
                 first.stop()
                 self._copy(first.data, path)

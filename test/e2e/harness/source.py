@@ -39,13 +39,18 @@ class Source:
 
     def __init__(self, cluster, dbname="shop", encoding="UTF8", script=None):
         self.cluster, self.dbname = cluster, dbname
+        if not script and encoding == "UTF8":
+            cluster.begin_with(self.SCRIPT, self._make_template, preloaded="")
         for role in {"owner", "app", "relay"} - {name for (name,) in cluster.sql("SELECT rolname FROM pg_roles")}:
             cluster.sql(f"CREATE ROLE {role} LOGIN")
         if script or encoding != "UTF8":
             self._install(cluster.createdb(dbname, encoding), script)
         else:
-            cluster.createdb_from(dbname, f"template_of_{type(self).__name__.lower()}", self._install)
+            cluster.createdb_from(dbname, f"template_of_{self.SCRIPT.removeprefix('outbox-').removesuffix('.sql')}", self._install)
             cluster.sql(f"ALTER DATABASE {dbname} OWNER TO owner")
+
+    def _make_template(self, cluster):
+        cluster.dropdb(type(self)(cluster).dbname)
 
     def _install(self, dbname, script=None):
         self.cluster.sql(f"ALTER DATABASE {dbname} OWNER TO owner")
