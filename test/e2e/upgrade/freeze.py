@@ -23,22 +23,22 @@ def write_scripts(version: str, folder: pathlib.Path) -> None:
 def write_dumps(version: str, folder: pathlib.Path) -> None:
     with released.installed(version) as pg_config:
         with EmbeddedKafka() as kafka, Cluster(pg_config=pg_config) as cluster:
-            prepare(cluster, kafka)
+            prepare(version, cluster, kafka)
             cluster.sql(sample.ROLES)
             sample.ExtensionSample(version, cluster, cluster, kafka).store()
             (folder / "extension.sql").write_text(portable(cluster.dump(), kafka))
         if version not in released.since("0.3"):
             return
         with EmbeddedKafka() as kafka, Cluster(pg_config=pg_config) as relay, Cluster(WITHOUT_LIBRARY) as managed:
-            prepare(relay, kafka)
+            prepare(version, relay, kafka)
             managed.sql(sample.ROLES)
             source = Source(managed, script=(released.scripts(version) / "outbox-source.sql").read_text())
             sample.SourceSample(version, source, relay, kafka).store()
             (folder / "source.sql").write_text(portable(managed.dump(dbname=source.dbname), kafka))
 
 
-def prepare(cluster: Cluster, kafka: EmbeddedKafka) -> None:
-    sample.fill_topics(kafka)
+def prepare(version: str, cluster: Cluster, kafka: EmbeddedKafka) -> None:
+    sample.fill_topics(kafka, version)
     install_outbox(cluster, kafka)
 
 

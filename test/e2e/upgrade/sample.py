@@ -14,6 +14,7 @@ SCHEMA = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": 
 SCHEMA_ID = 7
 # A subscription knows its topic by the records that it has read, so the test of a dump produces the very same ones.
 RECORDS = {"paid": "a1 x1 b1", "work": "a1 a2 b1 c1", "prices": '{"id":1,"cents":10}'}
+BUSY = [("a1", "1", "paid"), ("a2", "2", "paid"), ("x1", "3", "placed"), ("b1", "1", "paid")]  # payload, id and type
 TIMESTAMP_MS = 1_700_000_000_000
 TOPICS = [*RECORDS, "orders", "missing", "dead", "paused", "encoded", "customers", "shop.users"]
 
@@ -48,17 +49,25 @@ SELECT FROM outbox.capture_schema('shop', '{users.password}');
 SCHEDULE = "SELECT outbox.enqueue('orders', 'scheduled', 'k', '{\"h\": \"v\"}', publish_at => '2999-01-01', dedup_key => 'once')"
 
 
-def fill_topics(kafka):
+def fill_topics(kafka, version):
     for topic in TOPICS:
         kafka.create_topic(topic, partitions=1)
     for topic, words in RECORDS.items():
         add_records(kafka, topic, words)
+    if version in released.since("1.1"):
+        kafka.create_topic("busy", partitions=1)
+        add_typed_records(kafka, BUSY)
 
 
 def add_records(kafka, topic, words):
     """The key of a word is its first letter, and that of a row its id."""
     for word in words.split():
         produce(kafka, topic, [word], key=word[6] if topic == "prices" else word[0], timestamp=TIMESTAMP_MS)
+
+
+def add_typed_records(kafka, records):
+    for word, id_, type_ in records:
+        produce(kafka, "busy", [word], key=word[0], timestamp=TIMESTAMP_MS, headers={"id": id_, "type": type_})
 
 
 def set_schema(cluster, topic):
@@ -104,6 +113,12 @@ class Sample:
         self.enqueue("dead", "dead")
         self.wait("SELECT (SELECT count(*) FROM outbox.parked_messages) = 1 AND count(*) = 1 FROM outbox.dead_letters", self.publisher)
 
+    def store_blocked_key(self):
+        """The dead letter holds back the next message of its key. A rule has no limit of attempts."""
+        self.publisher.sql("SELECT outbox.set_topic('patient', backoff => '2 s')")
+        self.enqueue("dead", "parked")
+        self.wait("SELECT held_back = 1 FROM outbox.dead_letters", self.publisher)
+
     def store_topic_options(self):
         self.publisher.sql("""SELECT outbox.pause_topic('paused'), outbox.set_record_format('paused', headers => '{"team": "é"}')""")
 
@@ -115,6 +130,13 @@ class Sample:
         leases = dict(self.sql("SELECT payload, lease FROM outbox.receive('work', 2)", user="billing"))
         self.sql("SELECT outbox.fail(%s, 'a bug', retry => false)", [leases["a1"]], user="billing")
         self.sql(f"CREATE TABLE worker AS SELECT '{leases['b1']}' AS lease; GRANT SELECT ON worker TO billing")
+
+    def store_batch(self):
+        """A worker has a1 and a2 as one batch. x1 has not passed the filter, and b1 is dead, since it has the id of a1."""
+        self.sql("""SELECT outbox.subscribe_inbox('busy', 'busy', timeout => '1 day', headers => '{"type": "paid"}')""", user="billing")
+        self.sql("SELECT outbox.set_subscription('busy', attempts => 7)", user="billing")
+        self.wait("SELECT (waiting, dead, filtered) = (2, 1, 1) FROM outbox.subscriptions WHERE name = 'busy'")
+        assert self.sql("SELECT payload FROM outbox.receive_batch('busy')", user="billing") == [("a1",), ("a2",)]
 
     def store_captures(self):
         self.sql("CREATE SCHEMA shop AUTHORIZATION app", user="postgres")
@@ -146,6 +168,9 @@ class ExtensionSample(Sample):
             self.store_inbox()
         self.store_published()
         self.store_failures()
+        if self.has("1.1"):
+            self.store_batch()
+            self.store_blocked_key()
         self.wait("SELECT kafka_offset = 0 FROM outbox.messages WHERE payload = 'published'")
         self.sql("SELECT outbox.roll(), outbox.pause()", user="ops")
         self.wait("SELECT state = 'paused' FROM outbox.workers WHERE worker = 1")
@@ -177,12 +202,16 @@ class SourceSample(Sample):
         if self.has("0.9"):
             self.sql("SELECT outbox.grant_subscriber('billing'), outbox.grant_operator('ops')")
             self.sql("SELECT outbox.expect_ack('orders', 'payment', '10 years')", user="ops")
-            relay.sql("SELECT outbox.keep_rules_in(%(name)s), outbox.allow_reading(%(name)s, '{work}')", {"name": source.dbname})
+            relay.sql("SELECT outbox.keep_rules_in(%(name)s), outbox.allow_reading(%(name)s, '{work, busy}')", {"name": source.dbname})
             self.store_topic_options()
             self.store_inbox()
         self.store_published()
         self.store_failures()
         source.wait_backlog("waiting = 1 AND dead = 1")
+        if self.has("1.1"):
+            self.sql("UPDATE outbox.settings SET wait_for_standbys = 'off'")
+            self.store_batch()
+            self.store_blocked_key()
         if self.has("0.9"):
             self.wait("SELECT rules_saved FROM outbox.sources", relay)
         relay.stop()

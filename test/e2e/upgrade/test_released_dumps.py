@@ -36,12 +36,12 @@ WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'p', 'v') AND h
 READABLE_VIEWS = """
 SELECT oid::regclass::text FROM pg_class
 WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'v' AND relname !~ '^_' AND has_table_privilege(%s, oid, 'SELECT')"""
-RULES = "SELECT rule, attempts FROM outbox.topics WHERE topic = rule AND rule IN ('dead', 'miss*') ORDER BY rule"
+RULES = "SELECT rule, attempts FROM outbox.topics WHERE topic = rule AND rule IN ('dead', 'miss*', 'patient') ORDER BY rule"
 
 
 def dump_of(version, name, kafka):
     """Its times are moved back by four years, so that its leases and back-offs have ended on whichever day the test runs."""
-    sample.fill_topics(kafka)
+    sample.fill_topics(kafka, version)
     dump = (released.dumps(version) / name).read_text().replace(sample.BROKER, kafka.bootstrap)
     return re.sub(r"\b\d{4}(?=-\d\d-\d\d [\d:]{8}\.\d+\+00)", lambda year: str(int(year[0]) - 4), dump)
 
@@ -103,6 +103,9 @@ class Opened(sample.Sample):
         """Waits for so many records. Then the caller's comparison also shows one that should not have come before them."""
         return [record.value.decode() for record in self.kafka.consume(topic, until=count)]
 
+    def rules(self):
+        return [("dead", 1), ("miss*", 1000), *[("patient", None)] * self.has("1.1")]
+
     def rights_of(self, role):
         return {right for (right,) in self.sql(RIGHTS, {"role": role})}
 
@@ -116,6 +119,11 @@ class Opened(sample.Sample):
         """The message that was published before the dump is not sent again."""
         self.enqueue("orders", "new")
         assert self.values("orders", 2) == ["pending", "new"]
+
+    def the_failed_messages_arrive(self):
+        """One that the dead letter has held back comes after it."""
+        dead = ["dead", *["parked"] * self.has("1.1")]
+        assert (self.values("missing", 1), self.values("dead", len(dead))) == (["parked"], dead)
 
     def keys_are_remembered(self):
         assert not self.value("SELECT outbox.consume_once('mail', 'seen')", user="app")
@@ -141,6 +149,28 @@ class Opened(sample.Sample):
         self.wait("SELECT count(*) FROM outbox.parked_messages WHERE topic = 'paused'", self.publisher)
         self.publisher.sql("SELECT outbox.resume_topic('paused')", user=operator)
         assert self.kafka.consume("paused", until=1)[0].header("team") == "é".encode()
+
+    def the_batch_the_filter_and_the_ids_go_on(self):
+        """The lease of the batch has run out. Only a hash of its content tells the repeat of a1 from c1, which has the id of a2."""
+
+        def call(query, *params):
+            return self.sql(query, params or None, user="billing")
+
+        def work():
+            if batch := dict(call("SELECT payload, lease FROM outbox.receive_batch('busy')")):
+                call("SELECT outbox.complete_batch(%s::text[])", [*batch.values()])
+            done.extend(batch)
+            return len(done) >= 3
+
+        call("SELECT outbox.subscribe_inbox('busy', 'busy')")  # This must keep the filter, and what set_subscription() has set.
+        sample.add_typed_records(self.kafka, [sample.BUSY[0], ("c1", "2", "paid"), ("x2", "4", "placed"), ("a3", "5", "paid")])
+        done = []
+        wait_until(work, 60, lambda: self.sql("TABLE outbox.subscriptions"))
+        assert done == ["a1", "a2", "a3"]
+        assert call("SELECT attempts, filtered, deduplicated FROM outbox.subscriptions WHERE name = 'busy'") == [(7, 2, 1)]
+        dead = "SELECT payload, error_code FROM outbox.dead_records WHERE subscription = 'busy' ORDER BY payload"
+        assert call(dead) == [("b1", "OX008"), ("c1", "OX008")]
+        assert call("SELECT outbox.discard_records('busy', 'seen')") == [(2,)]
 
     def the_inbox_goes_on(self):
         def call(query, *params):
@@ -185,20 +215,23 @@ class OpenedExtension(Opened):
             self.wait("SELECT array_agg(cents ORDER BY id) = '{10, 20}' FROM prices")
         if self.has("0.7"):
             self.the_topic_is_still_paused_and_keeps_its_format("ops")
+        if self.has("1.1"):
+            self.the_batch_the_filter_and_the_ids_go_on()
         if self.has("0.8"):
             self.the_inbox_goes_on()
 
     def all_is_there(self):
         """The payload of each message is its state."""
-        states = ["dead", "parked", "pending", "published", *["scheduled"] * self.has("0.2")]
+        states = ["dead", "parked", *["parked"] * self.has("1.1"), "pending", "published", *["scheduled"] * self.has("0.2")]
         assert self.sql("SELECT payload, state FROM outbox.messages ORDER BY payload", user="ops") == [(state, state) for state in states]
-        assert self.sql(RULES, user="ops") == [("dead", 1), ("miss*", 1000)]
+        assert self.sql(RULES, user="ops") == self.rules()
         assert self.sql("SELECT segment FROM outbox.segments ORDER BY segment", user="monitor") == [(1,), (2,)]
 
     def failures_go_on(self):
-        self.sql("UPDATE outbox.parked_messages SET next_attempt_at = now()", user="ops")
+        self.sql("UPDATE outbox.parked_messages SET next_attempt_at = now() WHERE topic = 'missing'", user="ops")
+        assert self.value("SELECT held_back FROM outbox.dead_letters", user="ops") == self.has("1.1")
         assert self.value("SELECT outbox.resend_all('dead')", user="ops") == 1
-        assert (self.values("missing", 1), self.values("dead", 1)) == (["parked"], ["dead"])
+        self.the_failed_messages_arrive()
 
     def the_subscription_goes_on(self):
         sample.add_records(self.kafka, "paid", "c1")
@@ -231,12 +264,13 @@ class OpenedSource(Opened):
 
     def goes_on(self):
         source, relay = self.database, self.publisher
-        assert self.sql("SELECT waiting, dead, scheduled FROM outbox.backlog", user="monitor") == [(2, 1, 1)]
+        assert self.sql("SELECT waiting, dead, scheduled FROM outbox.backlog", user="monitor") == [(2 + self.has("1.1"), 1, 1)]
+        assert self.value("SELECT wait_for_standbys FROM outbox.settings") != self.has("1.1")
         self.sql("SELECT outbox.adopt()")
         source.add_to(relay)
         if self.has("0.9"):
-            relay.sql("SELECT outbox.keep_rules_in('shop'), outbox.allow_reading('shop', '{work}')")
-            wait_until(lambda: relay.sql(RULES) == [("dead", 1), ("miss*", 1000)], 60, "the saved rules are loaded")
+            relay.sql("SELECT outbox.keep_rules_in('shop'), outbox.allow_reading('shop', '{work, busy}')")
+            wait_until(lambda: relay.sql(RULES) == self.rules(), 60, "the saved rules are loaded")
         self.orders_go_on()
         self.failures_go_on()
         self.keys_are_remembered()
@@ -244,6 +278,8 @@ class OpenedSource(Opened):
         assert any(right.startswith("outbox.cancel(") for right in self.rights_of("by_hand"))
         if self.has("0.4"):
             self.captures_go_on()
+        if self.has("1.1"):
+            self.the_batch_the_filter_and_the_ids_go_on()
         if self.has("0.9"):
             self.an_answer_is_still_expected()
             self.the_topic_is_still_paused_and_keeps_its_format("postgres")
@@ -251,5 +287,7 @@ class OpenedSource(Opened):
         source.wait_empty()
 
     def failures_go_on(self):
+        if self.has("1.1"):
+            self.wait("SELECT held_back = 1 FROM outbox.dead_letters", self.publisher)
         self.wait("SELECT outbox.resend_all('dead')", self.publisher)
-        assert (self.values("missing", 1), self.values("dead", 1)) == (["parked"], ["dead"])
+        self.the_failed_messages_arrive()

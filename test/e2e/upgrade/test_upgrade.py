@@ -25,6 +25,7 @@ from upgrade.stored_by_0_7 import StoredBy07
 from upgrade.stored_by_0_8 import StoredBy08
 from upgrade.stored_by_0_9 import StoredBy09
 from upgrade.stored_by_1_0 import StoredBy10
+from upgrade.stored_by_1_1 import StoredBy11
 from upgrade.updating import (
     BY_HAND,
     ROLES,
@@ -41,6 +42,7 @@ from upgrade.updating import (
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.long]
 
 FOLLOWED = {"0.5": StoredBy05} | dict.fromkeys(released.since("0.6"), StoredBy06)
+WITH_SOURCE = {"0.9": StoredBy09, "1.0": StoredBy10} | dict.fromkeys(released.since("1.1"), StoredBy11)
 STATES = "SELECT state, count(*) FROM outbox.messages WHERE topic NOT LIKE 'new.%' GROUP BY state"
 BEFORE = {"published": 14, "parked": 5, "dead": 2, "pending": 7}
 REASON = "SELECT reason FROM outbox.workers WHERE worker = 1"
@@ -272,7 +274,7 @@ def test_an_inbox_its_leases_missing_answers_and_waivers_go_on(release, make_clu
 def test_saved_rules_outcomes_consumers_and_the_inbox_of_a_source_go_on(release, make_cluster, kafka, unique, way):
     cluster = make_cluster(SHORT_LEASE, pg_config=release.pg_config)
     source = Source(make_cluster(WITHOUT_LIBRARY), script=released_script(release.version))
-    stored = (StoredBy09 if release.version == "0.9" else StoredBy10)(cluster, kafka, unique, source)
+    stored = WITH_SOURCE[release.version](cluster, kafka, unique, source)
     update_source(source)
     stored.a_new_relay_loads_the_rules(make_cluster())
     stored.goes_on(to_present_version(cluster, release.version, way, make_cluster, stored.roles))
