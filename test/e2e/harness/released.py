@@ -32,7 +32,7 @@ COMMITS = {
 }
 # Arguments of make. PGXS names the compiler that PostgreSQL was built with, and options of it, which this machine may not have.
 OUR_COMPILER = ["CC=gcc", "CXX=g++", "CFLAGS="]
-LAST = [*COMMITS][-1]
+*_, BEFORE_LAST, LAST = COMMITS
 _ROOT = pathlib.Path(__file__).resolve().parents[3]
 ARCHIVES = _ROOT / "test/e2e/upgrade/releases"
 

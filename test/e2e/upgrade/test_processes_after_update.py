@@ -98,17 +98,14 @@ def test_a_function_that_an_update_interrupts_loses_no_attempt(server, make_clus
     assert wait_until(lambda: cluster.sql("TABLE handled"), 60) == [("payload",)]
 
 
-def test_the_update_from_the_last_release_ends_our_processes_unless_a_view_blocks_it(cluster_with_script, embedded):
+def test_the_update_of_a_release_ends_our_worker_unless_a_view_blocks_it(cluster_with_script):
     cluster = cluster_with_script("1.0")
     cluster.sql("CREATE EXTENSION outbox VERSION '1.0'; CREATE VIEW reminders AS SELECT outbox.cancel(gen_random_uuid())")
-    install_outbox(cluster, embedded)
-    wait_until(lambda: {"outbox worker", "outbox maintenance"} <= dict(cluster.sql(OURS)).keys())
-    ours = {row for row in cluster.sql(OURS) if row[0] in ("outbox worker", "outbox maintenance")}
+    worker = cluster.wait_worker()
     cluster.configure(**{"outbox.auto_update": "on"})
     cluster.reload()
-    wait_until(lambda: cluster.value("SELECT reason ~ 'view public.reminders' FROM outbox.workers WHERE worker = 1"))
-    assert 'in database "postgres": cannot update outbox' in cluster.log
-    assert ours <= set(cluster.sql(OURS))
+    wait_until(lambda: 'in database "postgres": cannot update outbox while it is used by view public.reminders' in cluster.log)
+    assert cluster.worker_pids() == [worker]
     cluster.sql("DROP VIEW reminders")
     update_by_hand(cluster)
-    wait_until(lambda: not ours & set(cluster.sql(OURS)))
+    cluster.wait_worker(other_than=[worker])

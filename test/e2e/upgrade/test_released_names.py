@@ -17,7 +17,7 @@ SELECT proname, pg_get_function_result(oid),
              FROM unnest(proargtypes) WITH ORDINALITY AS argument (type, position) ORDER BY position)
 FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND NOT proname ^@ '_'
 """
-FORMER_DEFAULTS = {("outbox.inbox_retention 604800 s 1 2000000000",)}  # The changelog has a step for each.
+FORMER_DEFAULTS = set()  # The rows of settings whose default has changed. The changelog has a step for each.
 COLUMNS_AND_SETTINGS = """
 SELECT format('%s.%s %s', c.relname, a.attname, format_type(a.atttypid, a.atttypmod))
 FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
@@ -65,7 +65,7 @@ def functions_of(database):
 
 def is_same(old, new):
     """A required argument may become optional. A default may become NULL, with which the function itself chooses the value."""
-    return new is not None and old[:2] == new[:2] and (old.default is None or new.default in (old.default, "NULL"))
+    return old[:2] == new[:2] and (old.default is None or new.default in (old.default, "NULL"))
 
 
 def is_extended(old, new):
@@ -74,25 +74,9 @@ def is_extended(old, new):
     return kept and all(argument.default for argument in further)
 
 
-def is_merged(old, new):
-    """Twins differed in the order of their arguments, or took a `name` where the other took `text`."""
-    by_name = {argument.name: argument for argument in new.arguments}
-    as_text = [one._replace(type="text") if one.type == "name" else one for one in old.arguments]
-    kept = all(is_same(a, by_name.get(a.name)) or is_same(b, by_name.get(b.name)) for a, b in zip(old.arguments, as_text, strict=True))
-    return kept and all(one.default for one in new.arguments if one.name not in {argument.name for argument in old.arguments})
-
-
 def lost_functions(before, now):
     """Those of `before` whose calls no function of `now` takes."""
-    counts_before, counts_now = (collections.Counter(function.name for function in functions) for functions in (before, now))
-
-    def is_kept(old):
-        successors = [new for new in now if (new.name, new.result) == (old.name, old.result)]
-        has_lost_twins = counts_now[old.name] < counts_before[old.name]
-        return any(is_extended(old, new) or (has_lost_twins and is_merged(old, new)) for new in successors)
-
-    # No caller names the private type of a payload, so the variant for text takes its calls.
-    return [old for old in before if not is_kept(old) and all(argument.type != "outbox._bytes" for argument in old.arguments)]
+    return [old for old in before if not any((new.name, new.result) == (old.name, old.result) and is_extended(old, new) for new in now)]
 
 
 def assert_all_is_kept(old, new):

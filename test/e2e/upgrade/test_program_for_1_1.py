@@ -1,4 +1,4 @@
-"""A program that follows the manual of 1.0 runs as it is: with the present SQL, before the update to that, and with the script.
+"""A program that follows the manual of 1.1 runs as it is: with the present SQL, before the update to that, and with the script.
 
 What it relies on is released, so it is not adapted when outbox changes.
 """
@@ -81,9 +81,9 @@ def create_extension(cluster, kafka, dbname, version):
 
 @pytest.fixture
 def with_extension(request, make_cluster, cluster_with_script, kafka, unique):
-    if request.param == "sql_of_1_0":
-        cluster = cluster_with_script("1.0", QUICK)
-        create_extension(cluster, kafka, "postgres", "1.0")
+    if request.param == "sql_of_1_1":
+        cluster = cluster_with_script("1.1", QUICK)
+        create_extension(cluster, kafka, "postgres", "1.1")
     else:
         cluster = make_cluster(QUICK)
         install_outbox(cluster, kafka)
@@ -180,18 +180,54 @@ def work_and_answer(program):
     billing.is_refused("42704", "pause_subscription('charge')")
 
 
+def work_in_batches(program):
+    app, billing, events = program.app, program.billing, program.topic("events")
+
+    def take_batch():
+        return dict(billing.wait("SELECT payload, lease FROM outbox.receive_batch('invoice', wait => '5 s')"))
+
+    def shown(columns):
+        return billing(f"SELECT {columns} FROM outbox.subscriptions WHERE name = 'invoice'")[0]
+
+    billing.call("subscribe_inbox('invoice', %s, headers => %s)", events, '[{"type": "paid"}, {"type": "refunded", "region": "eu"}]')
+    billing.call("set_subscription('invoice', attempts => 20, timeout => '1 day')")
+    billing.call("subscribe_inbox('invoice', %s)", events)
+    for payload, kind in enumerate(["paid", "refunded", "paid"]):
+        app.call("enqueue(%s, %s::text, '42', %s::jsonb)", events, payload, json.dumps({"type": kind}))
+    wait_until(lambda: shown("waiting, filtered, attempts") == (2, 1, 20), 60, lambda: shown("*"))
+    billing.is_refused("42704", "receive('invoice', subscriptions => '{other}')")
+    assert billing("SELECT lease FROM outbox.receive('invoice', subscriptions => '{other}', missing_ok => true)") == []
+
+    batch = take_batch()
+    assert [*batch] == ["0", "2"]
+    assert billing.call("fail_batch(%s, 'busy')", [*batch.values()])
+    billing.is_refused("OX003", "complete_batch(%s)", [*batch.values()])
+    for payload in batch:  # They come again in smaller batches.
+        smaller = take_batch()
+        assert [*smaller] == [payload]
+        billing.call("complete_batch(%s, ARRAY['true'::jsonb])", [*smaller.values()])
+    billing.call("set_subscription('invoice', headers => '{}')")
+    assert shown("waiting, consumed, headers") == (0, 2, None)
+    billing.call("unsubscribe('invoice')")
+
+
 # ---- what only the extension has
 
 
 def operate(program):
     app, ops = program.app, program.ops
     small, other = program.topic("small", **{"max.message.bytes": 1000}), program.topic("other")
-    ops.call("set_topic(%s, attempts => 1, order_on_failure => 'lax')", small)
+    ops.call("set_topic(%s, backoff => '1 ms')", small)
+    assert ops("SELECT attempts, order_on_failure FROM outbox.topics WHERE topic = %s", small) == [(None, "block_key")]
+    ops.call("set_topic(%s, attempts => 1)", small)
     large = app.call("enqueue(%s, string_agg(md5(n::text), ''), 'a') FROM generate_series(1, 200) n", small)
     assert ops.wait("SELECT message_id FROM outbox.dead_letters") == [(large,)]
+    app.call("enqueue(%s, 'behind', 'a')", small)
+    assert ops.wait("SELECT message_id FROM outbox.dead_letters WHERE held_back = 1 ORDER BY log_position") == [(large,)]
     assert ops("SELECT state FROM outbox.explain(%s)", large) == [("dead",)]
     ops.call("""resend(%s, '{"payload": "corrected"}')""", large)
     assert ops.call("wait_published(%s, '2 min')", large)
+    assert program.values(small, 2) == [b"corrected", b"behind"]
 
     ops.call("pause_topic(%s)", small)
     good, bad = (app.call("enqueue(%s, %s::text, %s::text)", small, word, word) for word in ("good", "bad"))
@@ -204,7 +240,7 @@ def operate(program):
     assert ops.call("wait_published(%s, '2 min')", bad)
     assert ops.call("replay(%s, NULL, NULL, %s, key => 'good')", small, other) == 1
     assert ops.call("replay(%s)", good) == 1
-    assert (program.values(small, 3), program.values(other, 2)) == ([b"corrected", b"good", b"good"], [b"bad", b"good"])
+    assert (program.values(small, 4)[2:], program.values(other, 2)) == ([b"good", b"good"], [b"bad", b"good"])
     assert ops("SELECT state, payload FROM outbox.get_message(%s)", good) == [("published", "good")]
     assert ops("SELECT missing, changed FROM outbox.verify(%s)", other) == [(0, 0)]
     assert ops("SELECT count(*) FROM outbox.read_topic(%s, 'earliest')", other) == [(2,)]
@@ -242,18 +278,18 @@ def copy_tables(program):
     assert app("TABLE outbox.captures") == []
 
 
-@pytest.mark.parametrize("with_extension", [pytest.param("present_sql", marks=pytest.mark.basic), "sql_of_1_0"], indirect=True)
-def test_a_program_written_for_1_0_runs(with_extension):
-    for part in (send, schedule, work_and_answer, operate, call_a_function, copy_tables):
+@pytest.mark.parametrize("with_extension", [pytest.param("present_sql", marks=pytest.mark.basic), "sql_of_1_1"], indirect=True)
+def test_a_program_written_for_1_1_runs(with_extension):
+    for part in (send, schedule, work_and_answer, work_in_batches, operate, call_a_function, copy_tables):
         part(with_extension)
 
 
 def test_its_sender_and_its_worker_run_with_the_script(with_script):
-    for part in (send, schedule, work_and_answer):
+    for part in (send, schedule, work_and_answer, work_in_batches):
         part(with_script)
 
 
-# ---- each form of the calls that had several signatures in 1.0, or have got further arguments
+# ---- each form of the calls that had several signatures, or have got further arguments
 
 
 @dataclasses.dataclass
@@ -281,9 +317,12 @@ INTERVALS = {"backoff interval": "2 s", "backoff_cap interval": "2 min"}
 TOPIC = {"attempts integer": "3", **INTERVALS, "order_on_failure text": "block_key", "strict boolean": "true"}
 TOPIC |= {"max_message_bytes integer": "5000", "server name": "kafka", "old_timestamps text": "now", "dead_letter_topic text": "dead"}
 TOPIC |= {"create_with jsonb": '{"partitions": 2}', "keep_payload boolean": "false"}
-SUBSCRIPTION = {"start text": "latest", "attempts integer": "3", **INTERVALS, "batch_size integer": "7", "timeout interval": "3 min"}
-SUBSCRIPTION |= {"deduplicate boolean": "false"}
-CHANGES = {"ordering text": "none", "inbox_limit integer": "500", "ack_topic text": "acks", "report_offsets boolean": "true"}
+READING = {"attempts integer": "3", **INTERVALS, "batch_size integer": "7", "timeout interval": "3 min", "deduplicate boolean": "false"}
+LASTING = {"ordering text": "none", "inbox_limit integer": "500", "ack_topic text": "acks", "report_offsets boolean": "true"}
+FILTER = {"headers jsonb": '{"type": "paid"}'}
+SUBSCRIPTION, CHANGES = {"start text": "latest"} | READING | LASTING | FILTER, LASTING | READING | FILTER
+RECEIVE = {"max_records integer": "5", "wait interval": "0", "subscriptions text[]": "{s}", "missing_ok boolean": "true"}
+SUBSCRIBE = "SELECT outbox.subscribe_inbox('s', 'orders')"
 CAPTURE = {"topic text": "items", "key text[]": "{id}", "columns text[]": "{id,name}", "condition text": "(id > 0)"}
 CAPTURE |= {"format text": "debezium", "exclude text[]": None, "keyless boolean": "false"}
 CAPTURE_SCHEMA = {"exclude text[]": "{items.secret}", "topic_prefix text": "eu.", "format text": "debezium", "keyless boolean": "true"}
@@ -304,14 +343,17 @@ ON_BOTH = [
     Call("app", "cancel", {"message_id uuid": ANY_ID}, {"keep_dedup_key boolean": "true"}),
     Call("ops", "expect_ack", ORDERS | {"consumer text": "pay"}, EXPECT, "expected_acks"),
     Call("billing", "subscribe_inbox", NAMED, SUBSCRIPTION, "subscriptions"),
-    Call("billing", "set_subscription", {"name text": "s"}, CHANGES, "subscriptions", "SELECT outbox.subscribe_inbox('s', 'orders')"),
+    Call("billing", "set_subscription", {"name text": "s"}, CHANGES, "subscriptions", SUBSCRIBE),
+    Call("billing", "receive", {"subscription text": "s"}, RECEIVE, before=SUBSCRIBE),
     Call("app", "capture", {"source regclass": "shop.items"}, CAPTURE, "captures"),
     Call("app", "capture", {"source regclass": "shop.items"}, dict.fromkeys(CAPTURE) | {"exclude text[]": "{secret}"}, "captures"),
     Call("app", "capture_schema", {"schema regnamespace": "shop"}, CAPTURE_SCHEMA, "captured_schemas"),
     Call("app", "capture_schema", {"schema text": "shop"}, CAPTURE_SCHEMA | FOLLOW | CHOOSE, "captured_schemas"),
     Call("app", "capture_schema", {"schema name": "shop"}, CAPTURE_SCHEMA | FOLLOW | CHOOSE, "captured_schemas"),
 ]
+WITH_SCRIPT = [Call("ops", "adopt", {}, {"cluster text": "MkU3OEVBNTcwNTJENDM2Qk"})]
 WITH_EXTENSION = [
+    Call("ops", "resume_topic", {"name_or_prefix text": "t"}, {"publish_rest boolean": "true"}, before="SELECT outbox.pause_topic('t')"),
     Call("ops", "set_topic", {"name_or_prefix text": "orders"}, TOPIC, "topics"),
     Call("ops", "set_schema", ORDERS, {"schema text": SCHEMA, **REGISTER}),
     Call("ops", "reset_schema", ORDERS, {"part text": "value", "type text": "Order"}, before=SET_SCHEMAS),
@@ -337,7 +379,7 @@ def try_form(role, call, positional, named, parameter):
     arguments = [f"{name} => " * (n >= len(positional)) + parameter(type_) for n, (name, type_, _) in enumerate(given)]
     with role.session.transaction(force_rollback=True):
         role(call.before or "SELECT")
-        role.call(f"{call.function}({', '.join(arguments)})", *(value for *_, value in given))
+        role(f"SELECT outbox.{call.function}({', '.join(arguments)})", *(value for *_, value in given))
         if not call.view:
             return
         columns = [column.name for column in role.session.execute(f"TABLE outbox.{call.view} LIMIT 0").description]
@@ -346,7 +388,7 @@ def try_form(role, call, positional, named, parameter):
         assert role(f"SELECT 1 FROM outbox.{call.view} WHERE true {is_shown}", *(value for *_, value in shown)), "not in its view"
 
 
-def try_all_forms(program, calls, except_for=()):
+def try_all_forms(program, calls):
     failures = []
     for call in calls:
         for positional, named in call.forms():
@@ -355,21 +397,18 @@ def try_all_forms(program, calls, except_for=()):
                     try_form(getattr(program, call.role), call, positional, named, parameter)
                 except (psycopg.Error, AssertionError) as error:
                     failures.append(f"{call.function}, {driver}, {len(positional)} positional, named {[*dict(named)]}: {error}")
-    failures = [failure for failure in failures if not failure.startswith(except_for)]
     assert not failures, "\n".join(failures)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("with_extension", ["present_sql", pytest.param("sql_of_1_0", marks=pytest.mark.soak)], indirect=True)
+@pytest.mark.parametrize("with_extension", ["present_sql", pytest.param("sql_of_1_1", marks=pytest.mark.soak)], indirect=True)
 def test_each_form_of_a_call_works_with_each_driver(with_extension, closing):
     registry = closing(fixed_registry(7, SCHEMA))
     with_extension.owner(f"""ALTER SERVER kafka OPTIONS (ADD "schema.registry.url" '{registry}')""")
     with_extension.app(SHIP)
-    # The reference has this form, but the SQL of 1.0 has two functions that fit it.
-    ambiguous = ("capture, untyped, 7 positional",) if with_extension.cluster.value(VERSION) == "1.0" else ()
-    try_all_forms(with_extension, ON_BOTH + WITH_EXTENSION, except_for=ambiguous)
+    try_all_forms(with_extension, ON_BOTH + WITH_EXTENSION)
 
 
 @pytest.mark.long
 def test_each_form_of_a_call_works_with_the_script(with_script):
-    try_all_forms(with_script, ON_BOTH)
+    try_all_forms(with_script, ON_BOTH + WITH_SCRIPT)
