@@ -31,6 +31,8 @@ bool names_our_functions(Node* statement) {
   return false;
 }
 
+bool has_usable_sql() { return OidIsValid(pg::extension_oid()) && !pg::is_in_own_script() && !pg::is_sql_too_old(); }
+
 ObjectWithArgs* with_arguments(const ObjectWithArgs* function, const oidvector* types) {
   ObjectWithArgs* made = makeNode(ObjectWithArgs);
   made->objname = function->objname;
@@ -94,7 +96,7 @@ void grant_hook(PlannedStmt* pstmt, const char* text, bool read_only_tree, Proce
     (next_hook ? next_hook : standard_ProcessUtility)(statement, text, read_only_tree, context, params, environment,
                                                       destination, completion);
   };
-  if (!names_our_functions(pstmt->utilityStmt) || !pg::is_sql_current()) return run(pstmt);
+  if (!names_our_functions(pstmt->utilityStmt) || !has_usable_sql()) return run(pstmt);
   const bool is_restoring = is_from_dump(context);
   // The jobs of pg_restore count on each having a function to itself, and would fail with "tuple concurrently updated".
   if (is_restoring) LockDatabaseObject(ExtensionRelationId, pg::extension_oid(), 0, ShareUpdateExclusiveLock);

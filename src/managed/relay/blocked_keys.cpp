@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <vector>
 
-#include "base/pg/sql_version.hpp"
 #include "base/process/transaction.hpp"
 #include "managed/relay/known.hpp"
 
@@ -48,7 +47,6 @@ void BlockedKeys::store(const std::string& source) {
     if (entry.second.rows > 0) blocks.push_back(entry.second);
   const process::Transaction transaction(true);
   pg::call([&] {
-    if (!pg::is_sql_current()) return;
     const auto message_id = [](const Block& block) { return uuid_value(block.letter.message_id); };
     if (blocks.empty())
       pg::sql("SELECT outbox._note_left_behind($1, '{}', '{}')", source.c_str());

@@ -197,9 +197,7 @@ void Batch::store() {
 }
 
 void Batch::move_positions() {
-  static pg::Statement move{"SELECT outbox._end_batch($1, $2, $3, $4, $5, $6, $7, $8)"};
-  // The SQL of the last release has no filters, and lacks the last argument.
-  static pg::Statement move_and_count{"SELECT outbox._end_batch($1, $2, $3, $4, $5, $6, $7, $8, $9)"};
+  static pg::Statement move{"SELECT outbox._end_batch($1, $2, $3, $4, $5, $6, $7, $8, $9)"};
   const auto stays = [](const auto& position) { return !position.second.has_moved; };
   if (!std::ranges::all_of(positions_, stays)) std::erase_if(positions_, stays);  // An empty pg::array has no type.
   pg::call([this] {
@@ -211,11 +209,8 @@ void Batch::move_positions() {
         return position.second.last ? std::invoke(part, position.second.last) : -1;
       });
     };
-    const auto end = [&](pg::Statement& statement, auto... more) {
-      statement(name, partitions, nexts, called_, ids_.repeats(), of_last(&Record::offset),
-                of_last(&Record::fingerprint), of_last(&Record::timestamp_ms), more...);
-    };
-    filtered_ > 0 ? end(move_and_count, filtered_) : end(move);
+    move(name, partitions, nexts, called_, ids_.repeats(), of_last(&Record::offset), of_last(&Record::fingerprint),
+         of_last(&Record::timestamp_ms), filtered_);
   });
 }
 

@@ -2,7 +2,6 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
-#include "base/pg/sql_version.hpp"
 #include "receive/call/batch.hpp"
 #include "receive/fetch/arguments.hpp"
 #include "receive/inbox/front.hpp"
@@ -127,8 +126,7 @@ void Batch::call_or_store() {
   const std::vector<const kafka::Record*> fresh = take_new();
   if (fresh.empty()) return;
   const bool has_rewound = pg::call([this] { return is_rewinding(subscription_.name.c_str())[0].boolean(1); });
-  // The SQL of the last release lacks the function.
-  if (has_rewound && pg::call([] { return pg::is_sql_current(); })) {
+  if (has_rewound) {
     std::vector<const kafka::Record*> to_store = ids_.doubtful();
     to_store.insert(to_store.end(), fresh.begin(), fresh.end());
     tell_rewound("_release_passed", subscription_, to_store);

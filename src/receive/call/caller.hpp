@@ -12,11 +12,6 @@ inline pg::Value argument(FunctionCallInfo fcinfo, int i) {
   return {get_fn_expr_argtype(fcinfo->flinfo, i), PG_GETARG_DATUM(i), PG_ARGISNULL(i)};
 }
 
-// NULL also if the function lacks that argument, as it may in the SQL of the last release.
-inline pg::Value optional_argument(FunctionCallInfo fcinfo, Oid type, int i) {
-  return i < PG_NARGS() ? pg::argument(fcinfo, type, i) : pg::Value(type, 0, true);
-}
-
 // An argument of any type becomes text while the caller's rights hold: to_json() runs the casts and the output function of that type,
 // which the caller may have written. It is JSON's text, because that of a time does not depend on DateStyle.
 inline pg::Value as_text(const pg::Value& value) {

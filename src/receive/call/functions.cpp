@@ -34,9 +34,9 @@ void set_lasting_options(FunctionCallInfo fcinfo, int first) {
              at(3));
 }
 
-// `headers` is the last argument of all calls that have it. They set the lasting options first.
+// The calls set the lasting options first.
 void set_filter(FunctionCallInfo fcinfo, int headers) {
-  if (!has_arguments_from(fcinfo, headers)) return;
+  if (PG_ARGISNULL(headers)) return;
   pg::as_owner([&] { pg::sql("SELECT outbox._set_filter($1, $2)", argument(fcinfo, 0), argument(fcinfo, headers)); });
 }
 

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/pg/error.hpp"
-#include "base/pg/sql_version.hpp"
 #include "receive/fetch/arguments.hpp"
 
 namespace outbox::consume {
@@ -22,11 +21,9 @@ void Ids::look_up(const std::deque<kafka::Record>& records, std::size_t most) {
   for (std::size_t i = 0; i < most; i++)
     if (!records[i].is_filtered && !id_of(records[i]).empty()) with_id.push_back(&records[i]);
   if (with_id.empty()) return;
-  knows_doubt_ = pg::call([] { return pg::is_sql_current(); });
   for (const pg::Row& row : pg::call([&] { return select(subscription_.name.c_str(), pg::array(with_id, id_value)); }))
     stored_[id_of(*with_id.at(static_cast<std::size_t>(row.int8(place) - 1)))] = {
-        row.int4(partition), row.int8(offset),
-        knows_doubt_ && !row.is_null(content) ? std::optional(row.int4(content)) : std::nullopt};
+        row.int4(partition), row.int8(offset), row.is_null(content) ? std::nullopt : std::optional(row.int4(content))};
 }
 
 bool Ids::take(const kafka::Record& record) {
@@ -48,7 +45,7 @@ bool Ids::take(const kafka::Record& record) {
 }
 
 void Ids::leave_out(const kafka::Record& record, std::optional<std::int32_t> content_of_first) {
-  if (knows_doubt_ && content_of_first && *content_of_first != content_of(record))
+  if (content_of_first && *content_of_first != content_of(record))
     doubt(record, "OX008");
   else
     taken_.repeats++;
@@ -63,8 +60,7 @@ void Ids::doubt(const kafka::Record& record, const char* sqlstate) {
 // A replay has the timestamp of its original, which was consumed after that time if at all.
 bool Ids::is_forgotten_replay(const kafka::Record& record) {
   static pg::Statement select{"SELECT outbox._remembers_since($1)"};
-  if (!knows_doubt_ || std::ranges::count(record.headers, kafka::replayed_header, &kafka::Record::Header::name) == 0)
-    return false;
+  if (std::ranges::count(record.headers, kafka::replayed_header, &kafka::Record::Header::name) == 0) return false;
   if (!remembers_since_) remembers_since_ = pg::call([this] { return select(subscription_.name.c_str())[0].int8(1); });
   const pg::Value time = time_of(record.timestamp_ms);
   return !time.null && DatumGetTimestampTz(time.datum) < *remembers_since_;
@@ -74,21 +70,14 @@ void Ids::store() const {
   static pg::Statement remember{
       "INSERT INTO outbox._consumed_id (consumed_at, subscription, id, partition, \"offset\", content) "
       "SELECT now(), $1, unnest($2), unnest($3), unnest($4), unnest($5)"};
-  // For the SQL of the last release.
-  static pg::Statement remember_without_content{
-      "INSERT INTO outbox._consumed_id (consumed_at, subscription, id, partition, \"offset\") "
-      "SELECT now(), $1, unnest($2), unnest($3), unnest($4)"};
   static pg::Statement store_doubtful{"SELECT outbox._store_doubtful($1, $2, $3, $4, $5, $6, $7, $8, $9)"};
   const char* name = subscription_.name.c_str();
   const std::vector<const kafka::Record*>& records = taken_.with_new_id;
   if (!records.empty())
     pg::call([&] {
-      const auto insert = [&](pg::Statement& statement, auto... more) {
-        statement(name, pg::array(records, id_value), pg::array(records, &kafka::Record::partition),
-                  pg::array(records, &kafka::Record::offset), more...);
-      };
-      knows_doubt_ ? insert(remember, pg::array(records, [](const kafka::Record* one) { return content_of(*one); }))
-                   : insert(remember_without_content);
+      remember(name, pg::array(records, id_value), pg::array(records, &kafka::Record::partition),
+               pg::array(records, &kafka::Record::offset),
+               pg::array(records, [](const kafka::Record* one) { return content_of(*one); }));
     });
   for (std::size_t i = 0; i < taken_.doubtful.size(); i++) {
     const kafka::Record& record = *taken_.doubtful[i];

@@ -49,7 +49,6 @@ class Ids {
   bool is_forgotten_replay(const kafka::Record& record);
 
   const Definition& subscription_;
-  bool knows_doubt_ = false;  // The SQL of the last release does not.
   std::unordered_map<std::string_view, Stored> stored_;
   std::optional<std::int64_t> remembers_since_;  // a TimestampTz
   Taken taken_;

@@ -2,7 +2,6 @@
 
 #include "base/pg/error.hpp"
 #include "base/pg/sql.hpp"
-#include "base/pg/sql_version.hpp"
 
 namespace outbox::consume {
 
@@ -47,10 +46,8 @@ std::vector<Definition> read_definitions(StoredStates& states, KafkaServers& ser
       definition.ordering = ordering_named(text(8));
       definition.sends_answers = row.boolean(10);
       if (!row.is_null(11)) definition.consumer_group = text(11);
-      const bool is_current = pg::call([] { return pg::is_sql_current(); });
-      if (is_current && !row.is_null(12))
-        definition.filter = Filter::parse(pg::call([&] { return row.bytes(12); })).value();
-      if (is_current && !row.is_null(13)) definition.partitions_added_ms = row.int8(13);
+      if (!row.is_null(12)) definition.filter = Filter::parse(pg::call([&] { return row.bytes(12); })).value();
+      if (!row.is_null(13)) definition.partitions_added_ms = row.int8(13);
     }
     servers.complete(definition, text(5));
     all.push_back(std::move(definition));

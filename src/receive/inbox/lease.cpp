@@ -5,7 +5,6 @@
 #include "base/pg/error.hpp"
 #include "base/pg/role.hpp"
 #include "base/pg/sql.hpp"
-#include "base/pg/sql_version.hpp"
 #include "base/pg/text.hpp"
 #include "receive/inbox/latest_row.hpp"
 #include "receive/inbox/waiters.hpp"
@@ -101,10 +100,9 @@ class LeasedRecord {
 bool was_given_back(const pg::Row& row, const char* given) {
   using namespace inbox_column;
   if (row.bytes(state) == "leased" && row.bytes(lease) == given) return false;
-  // The SQL of the last release lacks the function.
-  return pg::is_sql_current() && pg::sql("SELECT outbox._was_given_back($1, $2, $3, $4, $5)", given, row.value(lease),
-                                         row.value(leases), row.value(state), row.value(error_code))[0]
-                                     .boolean(1);
+  return pg::sql("SELECT outbox._was_given_back($1, $2, $3, $4, $5)", given, row.value(lease), row.value(leases),
+                 row.value(state), row.value(error_code))[0]
+      .boolean(1);
 }
 
 void check_state(const pg::Row& row, const char* given) {

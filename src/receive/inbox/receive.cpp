@@ -46,16 +46,13 @@ Request read_request(FunctionCallInfo fcinfo, Taking taking) {
                     errdetail("It must see what other workers have taken and finished."),
                     errhint("Call it in a transaction of its own, with default_transaction_isolation = 'read "
                             "committed'. The work and outbox.complete() can have any level.")));
-  // In the SQL of the last release, the function has three arguments.
-  const pg::Value subscriptions =
-      PG_NARGS() > 3 ? pg::argument(fcinfo, TEXTARRAYOID, 3) : pg::Value(TEXTARRAYOID, 0, true);
   return {taking,
           text_to_cstring(PG_GETARG_TEXT_PP(0)),
           most,
           std::chrono::steady_clock::now() + std::chrono::microseconds(wait->time),
           GetUserNameFromId(GetUserId(), false),
-          subscriptions,
-          PG_NARGS() > 4 && !PG_ARGISNULL(4) && PG_GETARG_BOOL(4)};
+          pg::argument(fcinfo, TEXTARRAYOID, 3),
+          !PG_ARGISNULL(4) && PG_GETARG_BOOL(4)};
 }
 
 struct Try {
@@ -64,14 +61,10 @@ struct Try {
 };
 
 Try lease_records(const Request& request, bool will_wait) {
-  static pg::Statement of_all{"SELECT * FROM outbox._lease_records($1, $2, $3, $4)"};
-  static pg::Statement of_some{"SELECT * FROM outbox._lease_records($1, $2, $3, $4, $5, $6, $7)"};
+  static pg::Statement lease{"SELECT * FROM outbox._lease_records($1, $2, $3, $4, $5, $6, $7)"};
   const TimestampTz began = GetCurrentTimestamp();
-  const bool is_batch = request.taking == Taking::as_batch;
-  const pg::Result rows = request.subscriptions.null && !is_batch
-                              ? of_all(request.name, request.max_records, will_wait, request.caller)
-                              : of_some(request.name, request.max_records, will_wait, request.caller,
-                                        request.subscriptions, request.missing_ok, is_batch);
+  const pg::Result rows = lease(request.name, request.max_records, will_wait, request.caller, request.subscriptions,
+                                request.missing_ok, request.taking == Taking::as_batch);
   return rows.count == 0 && will_wait ? Try{rows, until_next_due_for(request.name, began)} : Try{rows};
 }
 

@@ -30,8 +30,7 @@ Misfit encode_parts(Message* message, Forms forms) {
 
 // outbox._encode(), for a resend. The constant headers that the message will get in the log must choose its schema too.
 Datum encode_sql(PG_FUNCTION_ARGS) {
-  // The SQL of the last release also has this function without headers.
-  const Message message{PG_GETARG_DATUM(0), {}, {}, PG_NARGS() > 3 ? argument(fcinfo, 3) : Field{}};
+  const Message message{PG_GETARG_DATUM(0), {}, {}, argument(fcinfo, 3)};
   const schema::Part part = pg::view_of(PG_GETARG_DATUM(1)) == "key" ? schema::Part::key : schema::Part::value;
   const Field all = with_constant_headers(message);
   const schema::Encoded encoded =

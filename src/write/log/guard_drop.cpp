@@ -88,7 +88,7 @@ void refuse_loss_of_messages() {
                             "outbox.allow_data_loss = on.")));
 }
 
-// The query stands here, so that it also holds with the SQL of the last release. The lock waits for an outbox.ack() that is under way.
+// The lock waits for an outbox.ack() that is under way.
 void refuse_loss_of_records() {
   if (settings::allow_data_loss) return;
   (void)pg::sql("LOCK TABLE outbox._outcome IN ACCESS EXCLUSIVE MODE");

@@ -136,7 +136,6 @@ std::string to_utf8(const char* text) {
 }
 
 Datum ask_registry(PG_FUNCTION_ARGS) {
-  if (PG_NARGS() <= is_migration_arg) pg::raise_bug("outbox._ask_registry() takes eight arguments");
   const auto argument = [fcinfo](int n) {
     return pg::call([=]() -> const char* { return PG_ARGISNULL(n) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(n)); });
   };

@@ -7,7 +7,6 @@
 
 #include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
-#include "base/pg/sql_version.hpp"
 #include "base/process/transaction.hpp"
 #include "settings.hpp"
 #include "write/enqueue/message.hpp"
@@ -45,13 +44,12 @@ void announce() {
 }  // namespace
 
 void HeartbeatGate::reload(bool holds) {
-  const bool has_table = holds && pg::call([] { return pg::is_sql_current(); });
   const std::optional<Place> before = std::exchange(stored_, std::nullopt);
-  if (has_table && pg::call([] { return pg::has_row("_heartbeat"); }))
+  if (holds && pg::call([] { return pg::has_row("_heartbeat"); }))
     for (const pg::Row& row : pg::call([] { return pg::sql(R"(SELECT "group", topic FROM outbox._heartbeat)"); }))
       stored_ = {text_in(row, 1), text_in(row, 2)};
   // A relay that can be thrown away has a new identity each time, and its lease keeps others away.
-  is_wanted_ = has_table && place_.process == 0 && !settings::throwaway;
+  is_wanted_ = holds && place_.process == 0 && !settings::throwaway;
   is_outdated_ |= before && !stored_;
   topics_seen_.reset();
   if (holds && !stored_ && place_.process == 0) log::show_other_server(OtherServer::none);

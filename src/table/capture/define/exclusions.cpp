@@ -84,15 +84,13 @@ void inherit_exclusions(Definition& definition, bool has_list) {
 }
 
 List* kept_exclusions(const Definition& definition, List* named) {
-  // The SQL of the last release keeps only what the schema lists.
-  if (!definition.exclude || !named || !pg::is_sql_current()) return list_copy(definition.exclude);
+  if (!definition.exclude || !named) return list_copy(definition.exclude);
   const pg::Result kept = call_state("SELECT outbox._kept_exclusions($1, $2, $3)", pg::oid_value(definition.table),
                                      list_value(definition.exclude), list_value(named));
   return strings_in(kept[0].datum(1, TEXTARRAYOID));
 }
 
 List* listed_patterns(Oid table) {
-  if (!pg::is_sql_current()) return NIL;
   return strings_in(call_state("SELECT outbox._listed_patterns($1)", pg::oid_value(table))[0].datum(1, TEXTARRAYOID));
 }
 
@@ -123,8 +121,7 @@ void allow_columns(const Definition& definition, const std::optional<Definition>
 }
 
 void allow_table(const Definition& definition) {
-  if (pg::is_sql_current())
-    call_state("SELECT outbox._allow_table($1, $2)", pg::oid_value(definition.table), definition.topic);
+  call_state("SELECT outbox._allow_table($1, $2)", pg::oid_value(definition.table), definition.topic);
 }
 
 void keep_exclusions(Oid table, const char* schema, const char* name) {

@@ -143,7 +143,7 @@ void refuse_conversion(Relation relation) {
 // Events have no key that a delete could take from another table.
 bool is_held_back(Relation relation, Oid function) {
   const std::optional<Definition> definition = definition_of(relation, function);
-  if (!definition || !definition->key || !pg::is_sql_current()) return false;
+  if (!definition || !definition->key) return false;
   constexpr const char* sql = "SELECT outbox._holds_back_truncate($1, $2)";
   return call_state(sql, pg::oid_value(definition->table), definition->topic)[0].boolean(1);
 }

@@ -39,7 +39,7 @@ Datum verify_mirror(PG_FUNCTION_ARGS) {
   int64 rows = 0;
   Counts counts;
   enter_as_owner([&] { rows = count_differences(mirror, tally, counts); });
-  if (!tally.is_empty() && !XactReadOnly && pg::is_sql_current())
+  if (!tally.is_empty() && !XactReadOnly)
     capture::call_state("SELECT outbox._note_verification($1, $2, $3, $4)", pg::oid_value(PG_GETARG_OID(0)),
                         counts.wrong, counts.deleted, counts.unknown);
   return tally.result(fcinfo, rows);

@@ -30,7 +30,7 @@ Datum mirror_schema(PG_FUNCTION_ARGS) {
       "SELECT outbox._mirror_or_follow($1, $2, outbox._schema_for_copy($1, $3::pg_catalog.text, $6 AND $8 IS NOT "
       "NULL), "
       "$4, $5, $6, $7, outbox._schema_named('from_schema', $8), $9)";
-  const auto at = [fcinfo](Oid type, int i) { return consume::optional_argument(fcinfo, type, i); };
+  const auto at = [fcinfo](Oid type, int i) { return argument(fcinfo, type, i); };
   return consume::register_for_caller(select, consume::argument(fcinfo, 0), at(TEXTARRAYOID, 1), at(TEXTOID, 2),
                                       at(BOOLOID, 3), at(TEXTOID, 4), at(TEXTOID, 5), at(TEXTARRAYOID, 6))
       .datum(1, INT4OID);
@@ -53,6 +53,3 @@ Datum run_as(PG_FUNCTION_ARGS) {
 OUTBOX_SERVER_FUNCTION(outbox_follow_schema, outbox::follow::follow_schema);
 OUTBOX_SERVER_FUNCTION(outbox_mirror_schema, outbox::follow::mirror_schema);
 OUTBOX_SERVER_FUNCTION(outbox_run_as, outbox::follow::run_as);
-// Only the SQL of the last release names these two.
-OUTBOX_SERVER_FUNCTION(outbox_mirror_or_follow, outbox::follow::mirror_schema);
-OUTBOX_SERVER_FUNCTION(outbox_mirror_from_schema, outbox::follow::mirror_schema);
