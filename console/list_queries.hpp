@@ -79,35 +79,26 @@ inline const std::string consumer_fields = R"(
 // The text of a reason has sizes and times in it, so Kafka's error code makes the groups. Withdrawals differ only in their text.
 inline const std::string cause = "concat_ws(' ', error_code, CASE error_code WHEN -1000 THEN hashtext(reason) END)";
 
-// The view of the last release lacks these columns, which a subquery then finds here.
-inline const std::string lacking_columns =
-    "FROM (SELECT NULL::bigint AS held_back, NULL::bigint AS log_position) AS lacking";
-
 inline const std::string reasons = "SELECT to_json(ARRAY(SELECT r FROM (SELECT topic, error_code, " + cause +
                                    R"( AS cause,
-  count(*) AS dead, max(reason COLLATE "C") AS reason, max(last_failed_at) AS last_failed_at, sum(behind) AS held_back
-  FROM (SELECT *, held_back AS behind FROM outbox.dead_letters) AS letter
-  GROUP BY 1, 2, 3 ORDER BY dead DESC, 1, 2, 3 LIMIT 5000) r)) )" +
-                                   lacking_columns;
+  count(*) AS dead, max(reason COLLATE "C") AS reason, max(last_failed_at) AS last_failed_at, sum(held_back) AS held_back
+  FROM outbox.dead_letters GROUP BY 1, 2, 3 ORDER BY dead DESC, 1, 2, 3 LIMIT 5000) r)))";
 
 // Counting reads all parked messages, so it is done once for the page.
-inline const std::string messages_behind = "(SELECT counts " + lacking_columns + R"(, LATERAL (
-  SELECT jsonb_object_agg(message_id, behind) AS counts
-  FROM (SELECT message_id, held_back AS behind FROM outbox.dead_letters WHERE message_id = ANY (ARRAY(SELECT id FROM page))) AS letter
-  WHERE behind > 0) AS counted) -> page.id::text)";
+inline const std::string messages_behind = R"((
+  SELECT jsonb_object_agg(message_id, held_back) FROM outbox.dead_letters
+  WHERE message_id = ANY (ARRAY(SELECT id FROM page)) AND held_back > 0) -> page.id::text)";
 
 // "topic" may have a cause after a space. Replayed copies share an id, by which an action reaches only the oldest.
 // So a copy is left out of the ids while an older one is dead in another way. An action goes through the list in parts, so the list
 // has the order of the log.
 inline const std::string dead_letter_page = list(
-    "SELECT letter.* " + lacking_columns +
-        ", LATERAL (SELECT message_id AS id, log_position, enqueued_at FROM outbox.dead_letters letter WHERE true" +
+    "SELECT message_id AS id, log_position, enqueued_at FROM outbox.dead_letters letter WHERE true" +
         if_given("topic", "@ = topic OR @ = topic || ' ' || " + cause) + has_text("topic || ' ' || reason") +
         if_given("dead_again_since", "resends > 0 AND last_failed_at >= to_timestamp(@::float8)") + if_given("ids", R"(
     (headers ? 'outbox-replayed') IS NOT TRUE OR (topic, )" + cause + ") = (SELECT topic, " + cause + R"(
       FROM outbox.dead_letters WHERE message_id = letter.message_id
-      ORDER BY headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1))") +
-        ") AS letter",
+      ORDER BY headers ->> 'outbox-replayed' NULLS FIRST LIMIT 1))"),
     "log_position, enqueued_at, id",
     "SELECT message_id, topic, left(reason, 10000) AS reason, last_failed_at, " + messages_behind + " AS held_back, " +
         previews(48) +
@@ -125,12 +116,10 @@ SELECT to_json(told) FROM (
             WHERE letter.held_back > 0 AND parked.topic = letter.topic AND parked.key_bytes = letter.key_bytes
               AND waits_for IS NOT NULL AND parked.message_id <> $1::uuid
             ORDER BY enqueued_at, message_id LIMIT 20) p))) AS behind, original.*
-  FROM (SELECT current.* )" + lacking_columns +
-                                             R"(, LATERAL (
-          SELECT topic, original_topic, reason, error_code, enqueued_at, last_failed_at, resends, corrected, headers, key_bytes, payload_bytes,
-                 original_key_bytes, original_payload_bytes, NULL AS outcome, NULL::timestamptz AS settled_at, NULL AS settled_by,
-                 NULL AS discard_reason, held_back
-          FROM outbox.dead_letters WHERE message_id = $1::uuid) AS current
+  FROM (SELECT topic, original_topic, reason, error_code, enqueued_at, last_failed_at, resends, corrected, headers, key_bytes, payload_bytes,
+               original_key_bytes, original_payload_bytes, NULL AS outcome, NULL::timestamptz AS settled_at, NULL AS settled_by,
+               NULL AS discard_reason, held_back
+        FROM outbox.dead_letters WHERE message_id = $1::uuid
         UNION ALL
         SELECT topic, original_topic, reason, error_code, enqueued_at, last_failed_at, resends, corrected, headers, key_bytes, payload_bytes,
                original_key_bytes, original_payload_bytes, outcome, settled_at, settled_by, discard_reason, 0
@@ -199,8 +188,7 @@ inline const std::string failed_letters = R"(
   WHERE is_meant)";
 
 // $1 has "topic". Of the messages that a letter holds back, those that are not parked are at a source of the relay.
-inline const std::string behind_at_sources =
-    "(SELECT coalesce(sum(behind - here), 0) " + lacking_columns + R"(, LATERAL (
+inline const std::string behind_at_sources = R"((SELECT coalesce(sum(behind - here), 0) FROM (
   SELECT coalesce(max(behind), 0) AS behind, count(*) FILTER (WHERE behind IS NULL) AS here
   FROM (SELECT key_bytes, held_back AS behind FROM outbox.dead_letters
         WHERE topic = $1::jsonb ->> 'topic' AND error_code <> -1000 AND held_back > 0
