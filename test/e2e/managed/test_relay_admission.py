@@ -7,7 +7,6 @@ import psycopg
 import pytest
 from harness import wait_until
 from harness.relay import wrong_address
-from harness.source import taking
 from harness.standbys import catch_up, standby_on_slot
 from harness.subscriber import produce
 from harness.wire import Wire
@@ -87,16 +86,6 @@ def test_without_an_argument_adopt_trusts_the_next_relay_and_no_later_one(source
     assert numbers(staging, orders) == [1, 2, 3]
     working.cluster.start()
     working.wait_source("code = 'other_cluster'")
-
-
-def test_a_relay_of_the_last_release_cannot_give_the_source_another_cluster(source):
-    with source.connect("relay", autocommit=True) as session:
-        session.execute(taking("old"))
-        session.execute("SELECT outbox._note_cluster('old', 1)")
-        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="another Kafka cluster"):
-            session.execute("SELECT outbox._note_cluster('old', 2)")
-        source.sql("SELECT outbox.adopt()")
-        assert session.execute("SELECT outbox._note_cluster('old', 2)").fetchone() == (2,)
 
 
 @pytest.mark.parametrize("cluster_id", ["", " ", "broker:9092", "a:9092,b:9092"])

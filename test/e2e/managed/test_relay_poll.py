@@ -1,4 +1,4 @@
-"""While messages come, a relay gets each small window with one call. bench/router.py measures what that gains."""
+"""While messages come, a relay gets each small window with one call."""
 
 import time
 

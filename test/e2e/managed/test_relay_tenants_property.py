@@ -23,8 +23,8 @@ OF_TABLES = "_serve_follower _table_to_compare _last_unpublished _serve_relay".s
 # The relay reads nothing of the first three answers. The next two are asked only of the source that is trusted with all rules,
 # and _answer_follower only by _serve_follower.
 LEFT_OUT = "_hold_topics _note_discarded _give_up _swap_rules _swap_alerts _answer_follower".split()
-LEFT_OUT += "_note_cluster _look_at_standbys _commit_on_standbys".split()
-LEFT_OUT += ["_list_subscriptions"]  # Only a relay of 1.0 calls it directly.
+LEFT_OUT += "_look_at_standbys _commit_on_standbys".split()
+LEFT_OUT += ["_list_subscriptions"]  # A relay calls it only through _list_with_filters.
 
 
 def extremes(random):
@@ -153,7 +153,7 @@ def test_each_call_of_a_relay_is_drawn_or_left_out_on_purpose(source):
     assert {call for (call,) in calls} - {*OF_RELAY, *OF_CONSUMER, *OF_TABLES, *LEFT_OUT} == set()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_a_source_with_altered_functions_harms_only_itself(make_cluster, kafka, unique):
     random = seeded("tenants")

@@ -49,18 +49,3 @@ def test_a_source_of_0_8_gets_the_inbox_and_is_updated_again_beside_waiting_work
     for worker in workers:
         worker.close()
     cluster_of_sources.dropdb(unique)
-
-
-def test_a_filter_is_refused_while_a_relay_of_1_0_reads_and_such_a_relay_stores_nothing_for_one(cluster_of_sources, unique):
-    source = Source(cluster_of_sources, unique)
-    source.sql("SELECT outbox.subscribe_inbox('s', 't'), outbox.subscribe_inbox('filtered', 't', headers => '{\"a\": \"b\"}')")
-    with source.cluster.connect(unique, "relay", autocommit=True) as relay:
-        relay.execute("SELECT outbox._take('old', 60000)")
-        versions = dict(relay.execute("SELECT convert_from(name, 'UTF8'), version FROM outbox._list_subscriptions('old', 60000)"))
-        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs a newer relay"):
-            source.sql("SELECT outbox.set_subscription('s', headers => '{\"a\": \"b\"}')")
-        store = "SELECT outbox._store_batch(%s" + ", '{}'" * 14 + ")"
-        assert relay.execute(store, [versions["s"]]).fetchone() == (True,)
-        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs a newer relay"):
-            relay.execute(store, [versions["filtered"]])
-    cluster_of_sources.dropdb(unique)
