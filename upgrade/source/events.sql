@@ -65,3 +65,9 @@ IF installed < '{1,1}' THEN
     'one row while this server has standbys, and for an hour after; pids: of their WAL senders; history: the cluster, '
     'database and timeline for which that holds';
 END IF;
+
+IF installed < '{1,2}' THEN
+  -- The last two arguments of outbox._store_batch() lose their defaults, and the view loses a column.
+  DROP FUNCTION IF EXISTS outbox._require_filtering, outbox._refuse_filter, outbox._note_cluster, outbox._store_batch;
+  ALTER VIEW IF EXISTS outbox._relay_locks RENAME TO _relay_locks_1_1;
+END IF;

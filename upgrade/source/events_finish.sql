@@ -30,3 +30,7 @@ IF installed < '{1,1}' THEN
   ON CONFLICT (kind, scope, key) DO UPDATE SET seen_at = excluded.seen_at
   WHERE seen.message_id = excluded.message_id;
 END IF;
+
+IF installed < '{1,2}' THEN
+  DROP VIEW IF EXISTS outbox._relay_locks_1_1;
+END IF;

@@ -65,7 +65,7 @@ AS $$
   SELECT 'pause', '', to_jsonb(pause) - 'paused' FROM outbox._pause AS pause  -- of the database
   UNION ALL
   SELECT 'alert rule', code, to_jsonb(rule) - 'code' FROM outbox._alert_rule AS rule
-  WHERE code <> 'spare_unfit'  -- A relay of 1.0 would remove it from the saved rules, and so reset it on all relays.
+  WHERE code <> 'spare_unfit'  -- A relay of 1.1 would remove it from the saved rules, and so reset it on all relays.
   UNION ALL
   SELECT 'watched group', (topic || ' ' || name) COLLATE "default", '{}' FROM outbox._watched_group
 $$;

@@ -95,7 +95,7 @@ DECLARE
       || '{adopt, cancel, reschedule, expect_ack, unexpect_ack, set_ack_topic, ack, nack, waive_ack, waive_acks,
            _try_decode}'
     ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
-           _poll, _hold_topics, _swap_rules, _guard_topics, _give_up, _note_cluster, _swap_alerts,
+           _poll, _hold_topics, _swap_rules, _guard_topics, _give_up, _swap_alerts,
            _admit, _look_at_standbys, _commit_on_standbys,
            _list_subscriptions, _list_with_filters, _tend_subscription, _store_batch, _inbox_figures, _tend_answers,
            _note_discarded}' END;

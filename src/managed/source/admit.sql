@@ -20,27 +20,6 @@ IF installed IS NULL THEN
     'addresses: by which relays have reached it';
 END IF;
 
--- Returns the cluster of this database. If it has none, that of the relay which has the source is stored.
-CREATE FUNCTION outbox._note_cluster(relay text, used integer) RETURNS integer
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s'
-AS $$
-BEGIN
-  PERFORM outbox._require_role('relay');
-  IF used IS NOT NULL THEN
-    PERFORM outbox._begin_call(relay);
-    INSERT INTO outbox._last_cluster VALUES (true, used) ON CONFLICT DO NOTHING;
-  END IF;
-  IF used <> (SELECT cluster FROM outbox._last_cluster) THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'this relay reaches another Kafka cluster than that of the source',
-      DETAIL = 'The source would delete the messages that it has published there.',
-      HINT = 'Correct the relay''s Kafka. '
-             'To move the source, stop other relays and run there: SELECT outbox.adopt();';
-  END IF;
-  RETURN (SELECT cluster FROM outbox._last_cluster);
-END
-$$;
-
 -- `reached` is NULL while the relay's Kafka has not answered. The first relay that fetches is trusted with its address
 -- and its cluster. Spare relays visit too, so that their addresses are known after the next restart.
 CREATE FUNCTION outbox._admit(relay text, address text, reached integer, fetches boolean,
@@ -53,12 +32,13 @@ DECLARE
   is_visited constant boolean := known.life = (TABLE outbox._present_life);
   is_known constant boolean := address = ANY (known.addresses);
 BEGIN
-  PERFORM set_config('synchronous_commit', 'local', true);
+  PERFORM outbox._require_role('relay'), set_config('synchronous_commit', 'local', true);
   is_copy := (NOT is_visited AND NOT is_known) IS TRUE;
-  cluster := outbox._note_cluster(relay, NULL);
-  IF fetches AND NOT is_copy AND cluster IS NULL THEN
-    cluster := outbox._note_cluster(relay, reached);
+  IF fetches AND NOT is_copy AND reached IS NOT NULL AND NOT EXISTS (TABLE outbox._last_cluster) THEN
+    PERFORM outbox._begin_call(relay);
+    INSERT INTO outbox._last_cluster VALUES (true, reached) ON CONFLICT DO NOTHING;
   END IF;
+  cluster := (SELECT stored.cluster FROM outbox._last_cluster AS stored);
   IF is_copy OR is_visited AND is_known THEN
     RETURN;
   ELSIF known.life IS NULL AND fetches OR known.life IS NOT NULL AND (cluster IS NULL OR cluster = reached) THEN

@@ -29,17 +29,17 @@ BEGIN
 END
 $$;
 
--- An older relay would make dead letters of messages with headers that it does not know.
+-- An older relay would ignore filters and standbys, and would publish from a copy of this database.
 CREATE FUNCTION outbox._require_supported_relay() RETURNS void
 LANGUAGE plpgsql STABLE
 AS $$
 DECLARE
   version constant text := coalesce(current_setting('outbox_source.relay_version', true), '');
 BEGIN
-  IF string_to_array(version, '.')::integer[] < '{1,0}' THEN
+  IF string_to_array(version, '.')::integer[] < '{1,1}' THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = 'this relay is too old for version @VERSION@ of the script',
-      DETAIL = 'The script needs a relay of 1.0 or later, and the messages wait until one has come.',
+      DETAIL = 'The script needs a relay of 1.1 or later, and the messages wait until one has come.',
       HINT = 'Update the relay to version @VERSION@.';
   END IF;
 END

@@ -36,7 +36,6 @@ DECLARE
   wrong constant text := outbox._fault_of_filter(outbox._subscription_named(wanted), given);
 BEGIN
   PERFORM outbox._refuse_option(wanted, wrong) WHERE wrong IS NOT NULL;
-  PERFORM outbox._require_filtering(wanted) WHERE given <> '{}';
   UPDATE outbox._subscription
   SET headers = CASE WHEN jsonb_typeof(given) = 'object' THEN nullif(outbox._headers_as_texts(given), '{}')
                      ELSE (SELECT jsonb_agg(outbox._headers_as_texts(one)) FROM jsonb_array_elements(given) AS one) END

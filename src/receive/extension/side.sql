@@ -22,10 +22,6 @@ AS $$
 $$;
 COMMENT ON FUNCTION outbox._inbox_retention IS 'for how long the id of a consumed record is kept';
 
-CREATE FUNCTION outbox._require_filtering(name text) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS '';
-COMMENT ON FUNCTION outbox._require_filtering IS 'does nothing, since the consumer process knows filters';
-
 CREATE FUNCTION outbox._require_test_database() RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$

@@ -12,7 +12,7 @@ from harness.followed import QUICK
 from harness.inbox import ServiceAtSource
 from harness.load import Load, check
 from harness.relay import Relay
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, installed_script, released_script, source_script, taking, wait_source
+from harness.source import WITHOUT_LIBRARY, Source, TableSource, installed_script, released_script, source_script, wait_source
 from psycopg import errors
 
 from upgrade.test_upgrade import FOLLOWED
@@ -209,7 +209,7 @@ def test_the_update_from_the_last_release_and_writers_do_not_wait_for_each_other
 
 
 def test_the_update_gives_way_to_writers_while_it_waits_to_change_the_settings(managed, unique):
-    source = Source(managed, unique, script=released_script(VERSIONS[-1]))
+    source = Source(managed, unique, script=released_script("1.0"))
     with concurrent.futures.ThreadPoolExecutor() as pool, source.connect("owner") as earlier:
         earlier.execute(READS_SETTINGS)
         update = pool.submit(source.connect("owner", autocommit=True).execute, source_script())
@@ -248,20 +248,20 @@ def test_the_relay_says_that_a_source_is_newer_and_fetches_from_it(managed, shar
 
 # How relays have taken a source. Those before 0.5 name no version.
 TAKE_OF_0_4 = "SELECT holder, pid, wait_ms FROM outbox._take('old', 600000)"
-TAKE_OF_0_9 = f"{TAKE_OF_0_4}, set_config('outbox_source.relay_version', '0.9', false) AS version"
+TAKE_BEFORE_LAST = f"{TAKE_OF_0_4}, set_config('outbox_source.relay_version', '{released.BEFORE_LAST}', false) AS version"
 SETTLE = "SELECT outbox._settle('old', %s::bigint[], %s::uuid[], '{}', '{}', '{}')"
 
 
 @pytest.mark.versions
-@pytest.mark.parametrize("take", [TAKE_OF_0_4, TAKE_OF_0_9], ids=["0.4", "0.9"])
-def test_the_script_refuses_a_relay_before_1_0_also_in_a_session_from_before_the_update(managed, unique, take):
+@pytest.mark.parametrize("take", [TAKE_OF_0_4, TAKE_BEFORE_LAST], ids=["0.4", released.BEFORE_LAST])
+def test_the_script_refuses_a_relay_before_the_last_release_also_in_a_session_from_before_the_update(managed, unique, take):
     def assert_is_refused(session):
         calls = [(SETTLE, ids), ("SELECT outbox._open_window('old', NULL)", None), ("SELECT outbox._tidy('old', true)", None), (take, None)]
         for call, params in calls:
             with pytest.raises(errors.ObjectNotInPrerequisiteState, match="this relay is too old"):
                 session.execute(call, params)
 
-    source = Source(managed, unique, script=released_script("0.9"))
+    source = Source(managed, unique, script=released_script(released.BEFORE_LAST))
     source.sql("SELECT outbox.enqueue('t', 'x')")
     (ids,) = source.sql("SELECT array_agg(id), array_agg(message_id) FROM outbox._outgoing")
     with source.connect("relay", autocommit=True) as earlier:
@@ -275,23 +275,11 @@ def test_the_script_refuses_a_relay_before_1_0_also_in_a_session_from_before_the
     assert source.value("SELECT waiting FROM outbox.backlog") == 1
 
 
-def test_the_update_of_a_following_source_of_0_8_waits_until_a_relay_that_it_would_serve_is_gone(managed, unique):
-    source = Source(managed, unique, script=released_script("0.8"))
-    source.sql("CREATE TABLE t (id integer PRIMARY KEY); SELECT outbox.capture_schema('public', follow => true)")
-    with source.connect("relay", autocommit=True) as relay:
-        relay.execute(f"{taking('r')}; SELECT outbox._captured_tables('r', NULL, 0, NULL)")
-        with pytest.raises(errors.ObjectInUse, match="the relay must not be connected"):
-            source.sql(source_script())
-    source.wait_backlog("relay IS NULL")
-    source.sql(source_script())
-    assert source.value("SELECT version FROM outbox.backlog") == present_version()
-
-
 @pytest.mark.soak
 @pytest.mark.timeout(1800)  # the release may have to be compiled
-def test_a_relay_of_0_9_stops_at_the_update_and_says_why(managed, kafka, unique):
-    source, topic = Source(managed, unique, script=released_script("0.9")), kafka.create_topic(unique)
-    with released.installed("0.9") as pg_config, Cluster(pg_config=pg_config) as cluster:
+def test_a_relay_before_the_last_release_stops_at_the_update_and_says_why(managed, kafka, unique):
+    source, topic = Source(managed, unique, script=released_script(released.BEFORE_LAST)), kafka.create_topic(unique)
+    with released.installed(released.BEFORE_LAST) as pg_config, Cluster(pg_config=pg_config) as cluster:
         relay = Relay(cluster, kafka).add(source).wait_source("state = 'running'")
         update(source)
         source.sql("SELECT outbox.enqueue(%s, 'x')", [topic])
@@ -326,21 +314,21 @@ def working(service, receipts):
         worker.result()
 
 
-# This test guards the promise to users of 1.0, so it uses only what the manual of 1.0 shows.
+# This test guards the promise to users of the last release, so it uses only what that one's manual shows.
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("script", [Source.SCRIPT, TableSource.SCRIPT])
-def test_a_source_of_1_0_is_updated_under_traffic_and_a_relay_that_comes_too_early_waits(managed, make_cluster, kafka, unique, script):
+def test_a_source_of_the_last_release_is_updated_under_traffic_and_an_early_relay_waits(managed, make_cluster, kafka, unique, script):
     def assert_all_goes_on():
         sent = len(load.events())
         load.wait_for_more(20)
         wait_for_records(sent + 1)
 
-    source = Source(managed, unique, script=released_script("1.0", script))
+    source = Source(managed, unique, script=released_script(released.LAST, script))
     receipts = kafka.create_topic(f"{unique}.receipts")
-    with released.installed("1.0") as pg_config, Cluster(pg_config=pg_config) as of_1_0:
-        old = Relay(of_1_0, kafka)
-        service = ServiceAtSource(source, of_1_0, kafka, unique, partitions=3)
+    with released.installed(released.LAST) as pg_config, Cluster(pg_config=pg_config) as of_release:
+        old = Relay(of_release, kafka)
+        service = ServiceAtSource(source, of_release, kafka, unique, partitions=3)
         old.sql("SELECT outbox.set_topic(%s, attempts => 77), outbox.keep_rules_in(%s)", [receipts, unique])
         source.sql("SELECT outbox.grant_producer(%s)", [service.role])
         service.subscribe()
@@ -352,7 +340,7 @@ def test_a_source_of_1_0_is_updated_under_traffic_and_a_relay_that_comes_too_ear
 
                 new = Relay(make_cluster(), kafka).add(source, keeps_rules=True, may_read=[service.topic])
                 new.wait_source(IS_TOO_EARLY).sql("SELECT outbox.set_alert('source_away', after => '0')")
-                assert "version 1.0, is older than this relay" in new.alert("source_away")
+                assert f"version {released.LAST}, is older than this relay" in new.alert("source_away")
                 assert_all_goes_on()
                 new.wait_source(f"{IS_TOO_EARLY} AND fetched = 0 AND NOT rules_saved")
                 source.wait_backlog(f"relay = '{holder}' AND code IS NULL")
@@ -362,7 +350,7 @@ def test_a_source_of_1_0_is_updated_under_traffic_and_a_relay_that_comes_too_ear
                 assert_all_goes_on()
                 source.wait_backlog(f"relay = '{holder}'")
 
-                of_1_0.stop()
+                of_release.stop()
                 new.wait_source("state = 'running'")
                 assert_all_goes_on()
             events = load.events().values()
@@ -426,7 +414,7 @@ def test_a_following_source_goes_on_after_the_update_of_its_script_and_of_its_re
     with released.installed(version) as pg_config, Cluster(QUICK, pg_config=pg_config) as relay:
         # While a backfill is held, the relay plans only a tenth of the time, and each step takes that much longer.
         stored = FOLLOWED[version](relay, kafka, unique, source, held_rows=size((), (10, 20)))
-        if version in released.since("1.0"):
+        if version == released.LAST:
             update(source)
             stored.goes_on()
         else:

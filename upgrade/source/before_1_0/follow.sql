@@ -230,15 +230,3 @@ IF installed_tables < '{0,6}' THEN
   CREATE TABLE outbox._relay_version (one_row boolean PRIMARY KEY DEFAULT true CHECK (one_row), version text NOT NULL);
   COMMENT ON TABLE outbox._relay_version IS 'the version of the relay that has looked last; empty before 0.5';
 END IF;
-
--- Up to 0.8, the session of a relay has the withheld topics in settings that later scripts do not read. It would skip
--- their messages. A relay before 1.0 is in no danger, since it fetches nothing after this update.
-IF installed_tables < '{0,9}' THEN
-  IF EXISTS (TABLE outbox._followed_schema) AND (SELECT relay FROM outbox.backlog) IS NOT NULL
-     AND NOT EXISTS (SELECT FROM outbox._relay_version WHERE starts_with(version, '0.')) THEN
-    RAISE object_in_use USING
-      MESSAGE = 'the relay must not be connected during this update',
-      DETAIL = 'This database has a followed schema, and a script that is older than 0.9.',
-      HINT = 'Stop the relay, and run @SCRIPT@ again. The messages wait meanwhile.';
-  END IF;
-END IF;

@@ -34,11 +34,8 @@ RETURNS TABLE (version uuid, name bytea, topic bytea, is_paused boolean, batch_s
                filter bytea, partitions_added_ms bigint)
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
 AS $$
-DECLARE
-  is_first constant boolean := current_setting('outbox_source.reader', true) IS DISTINCT FROM relay;
 BEGIN
   PERFORM outbox._require_role('relay');
-  PERFORM pg_try_advisory_lock_shared(1869968482, 3) FROM outbox._relay AS holder WHERE is_first AND holder.relay = $1;
   -- A subscription that has changed meanwhile has another version, so no batch is stored under this one.
   RETURN QUERY
   SELECT listed.*, textsend(its.headers::text), outbox._partitions_added_ms(its)
@@ -207,13 +204,12 @@ BEGIN
 END
 $$;
 
--- The first six arrays have an element for each partition that moves, and the others one for each record. A relay of
--- 1.0 passes no count of filtered records, and no hashes of contents.
+-- The first six arrays have an element for each partition that moves, and the others one for each record.
 CREATE FUNCTION outbox._store_batch(version uuid, moved integer[], froms bigint[], nexts bigint[],
                                     last_offsets bigint[], last_fingerprints bigint[], last_times bigint[],
                                     partitions integer[], offsets bigint[], keys bytea[], payloads bytea[],
                                     all_headers bytea[], times timestamptz[], fingerprints bigint[], ids bytea[],
-                                    filtered bigint DEFAULT NULL, contents integer[] DEFAULT NULL)
+                                    filtered bigint, contents integer[])
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
 SET plan_cache_mode = force_generic_plan
@@ -230,8 +226,6 @@ BEGIN
      OR EXISTS (SELECT * FROM unnest(moved, froms)
                 EXCEPT SELECT partition, next FROM outbox._positions_of(its.name)) THEN
     RETURN false;
-  ELSIF its.headers IS NOT NULL AND filtered IS NULL THEN
-    PERFORM outbox._refuse_filter(its.name);
   ELSIF its.deduplicate THEN
     SELECT * INTO left_out, codes
     FROM outbox._consume_ids(its.name, partitions, offsets, ids, contents,
@@ -259,7 +253,7 @@ BEGIN
   PERFORM outbox._take_records(its, kept.partitions, kept.offsets, kept.keys, kept.payloads, kept.headers, kept.times,
                                kept.fingerprints);
   PERFORM outbox._end_batch(its.name, moved, nexts, kept.records, coalesce(num_nulls(VARIADIC codes), 0), last_offsets,
-                            last_fingerprints, last_times, coalesce(filtered, 0));
+                            last_fingerprints, last_times, filtered);
   RETURN true;
 END
 $$;

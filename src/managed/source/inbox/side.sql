@@ -75,26 +75,12 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$ SELECT outbox.
 -- ---- the relay
 
 -- The sessions of a relay hold advisory locks, so an idle subscription writes nothing to show that it is read. The
--- session that fetches messages holds lock 1. The session that reads Kafka holds lock 2, and 3 if it knows filters.
+-- session that fetches messages holds lock 1. The session that reads Kafka holds lock 2.
 CREATE VIEW outbox._relay_locks AS
-SELECT bool_or(objid = 1) AS fetches, bool_or(objid = 2) AS reads, bool_or(objid = 3) AS filters
+SELECT bool_or(objid = 1) AS fetches, bool_or(objid = 2) AS reads
 FROM pg_locks
 WHERE locktype = 'advisory' AND granted AND classid = 1869968482::oid AND objsubid = 2
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database());
-
-CREATE FUNCTION outbox._refuse_filter(name text) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  RAISE object_not_in_prerequisite_state USING
-    MESSAGE = format('subscription "%s" needs a newer relay for its filter', name),
-    DETAIL = 'A relay of 1.0 would bring all records.', HINT = 'Update the relay to version @VERSION@.';
-END
-$$;
-
-CREATE FUNCTION outbox._require_filtering(name text) RETURNS void
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT outbox._refuse_filter(name) FROM outbox._relay_locks WHERE reads AND NOT filters $$;
 
 CREATE VIEW outbox._missing_reader AS
 SELECT cause.state, cause.code, cause.reason

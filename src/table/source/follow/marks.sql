@@ -32,7 +32,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
   SELECT coalesce((SELECT pulse FROM outbox._unchecked_pulse), (TABLE raised))
 $$;
 
--- A relay of the last release does not tell the pulse of the marks.
+-- `marked_pulse` is NULL until the relay has read a mark.
 CREATE OR REPLACE FUNCTION outbox._is_behind_marks(news jsonb, OUT is_behind boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp
 AS $$
