@@ -21,7 +21,7 @@ BUILD ?= build
 PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
-DEVELOPMENT := setup demo saga docs test test-more test-assertions unit soak release-check memcheck bench bench-peers format lint lint-changes \
+DEVELOPMENT := setup demo saga docs test test-more test-assertions unit soak release-check memcheck bench format lint lint-changes \
   lint-format lint-includes lint-tidy compile-commands deb deb-source dist test-packages source-sql clients
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
@@ -106,9 +106,6 @@ memcheck:
 
 bench:
 	@bench/run $(MEASURES)
-
-bench-peers:
-	@bench/run peers
 
 CXX_FILES = $(sort $(shell find src console demo test/unit test/fuzz test/e2e/harness bench -name '*.cpp' -o -name '*.hpp'))
 

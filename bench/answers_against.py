@@ -2,16 +2,16 @@
 
 import time
 
-import acks
+import confluent_kafka
 import consuming
 import inbox
-import outcomes
 import source_inbox
 from harness import wait_until
 from harness.source import Source
-from stage import Stage
+from stage import PAYLOAD, Stage
 
-ANSWERS = outcomes.ANSWERS
+ANSWERS = inbox.RECORDS // 2
+SEND = f"SELECT outbox.enqueue(%s, {PAYLOAD}, 'key-' || i)::text FROM generate_series(1, %s) AS i"
 WAYS = {
     "without a function": "SELECT outbox.on_ack(%(topic)s, NULL)",
     "that become outcomes": "SELECT outbox.expect_ack(%(topic)s, 'bench', '1 day'), outbox.subscribe_outcomes('bench', %(topic)s)",
@@ -21,12 +21,22 @@ IS_DONE = f"""SELECT sum(next) > {ANSWERS} AND NOT EXISTS (TABLE outbox._outcome
               FROM outbox._position WHERE subscription = 'outbox.acks'"""
 
 
+def answered(stage: Stage, ids: list[tuple[str]]) -> str:
+    """A new topic with an acknowledgement of each message."""
+    acks: str = stage.topic()
+    producer = confluent_kafka.Producer({"bootstrap.servers": stage.kafka.bootstrap, "queue.buffering.max.messages": len(ids)})
+    for (message_id,) in ids:
+        producer.produce(acks, '{"paid": true}', message_id, headers={"consumer": "bench"})
+    producer.flush()
+    return acks
+
+
 def reading_rate(stage: Stage, way: str) -> float:
     """Answers a second, from the first one until the last is recorded, or its outcome is in the inbox."""
     consuming.make_tables(stage)
     topic = stage.topic()
     stage.sql(WAYS[way], {"topic": topic})
-    answers = outcomes.answered(stage, stage.sql(outcomes.SEND, [topic, ANSWERS]))
+    answers = answered(stage, stage.sql(SEND, [topic, ANSWERS]))
     stage.drain()
     with stage.session() as session:
         session.execute("CHECKPOINT")
@@ -38,7 +48,7 @@ def reading_rate(stage: Stage, way: str) -> float:
     if "outcomes" in way:
         stage.sql("SELECT outbox.unexpect_ack(%s, 'bench')", [topic])
         inbox.unsubscribe(stage)
-    stage.cluster.psql(acks.FORGET_ACKS)
+    stage.cluster.psql("SET outbox.allow_data_loss = on; TRUNCATE outbox._ack")
     return float(ANSWERS / (ended - began))
 
 

@@ -1,5 +1,5 @@
 // What librdkafka alone does with the messages that the benchmark enqueues: the yardstick of `make bench`.
-//   [BATCH_SIZE=BYTES] bare-producer BOOTSTRAP TOPIC COUNT [MESSAGES_A_SECOND]
+//   bare-producer BOOTSTRAP TOPIC COUNT [MESSAGES_A_SECOND]
 // The configuration is made by outbox's own src/send/publish/config.cpp, so it is the same; payload, key and header
 // `id` have the sizes of the benchmark's. Payloads are prepared before the clock starts, and like outbox's they are not
 // copied by librdkafka. Prints: seconds from the first produce to the last report, CPU seconds of the process in
@@ -88,7 +88,6 @@ class BareProducer {
     outbox::publish::Settings settings;
     // Only its queue bounds what this producer has on its way; the worker fills a larger one only behind a slow broker.
     settings.properties = {{"bootstrap.servers", bootstrap}, {"queue.buffering.max.messages", "100000"}};
-    if (const char* bytes = std::getenv("BATCH_SIZE")) settings.properties.emplace_back("batch.size", bytes);
     auto config = outbox::publish::make_config(settings, outbox::publish::Route::batches);
     if (!config.handle) fail(config.error.c_str());
     std::array<char, 512> text{};

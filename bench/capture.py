@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import mirror
 from report import Line, compared, ratio_of
 from stage import Stage, median, number
-from transactions import SECONDS, tps
+from transactions import tps
 
 RUNS = 5
 ROWS = number("BENCH_ROWS", 100_000)
@@ -35,8 +35,8 @@ CREATE TRIGGER announce AFTER INSERT OR UPDATE ON bench_row_triggered FOR EACH R
 UPDATE = "\\set i random(1, {rows})\nUPDATE bench_row_{kind} SET amount = amount + 1, changed_at = now() WHERE id = :i;\n"
 
 
-def updates(stage: Stage, kind: str, seconds: int = SECONDS) -> float:
-    rate = tps(stage, UPDATE.format(kind=kind, rows=ROWS), seconds)
+def updates(stage: Stage, kind: str) -> float:
+    rate = tps(stage, UPDATE.format(kind=kind, rows=ROWS))
     stage.drain()
     return rate
 

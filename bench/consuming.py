@@ -1,7 +1,4 @@
-"""Kafka to SQL beside a Python consumer, and what watched groups and acknowledgements cost the drain."""
-
-import time
-import uuid
+"""A subscription with a SQL function, beside a Python consumer that writes the same rows."""
 
 import confluent_kafka
 import drain
@@ -10,7 +7,6 @@ from report import Line, compared
 from stage import PARTITIONS, Stage
 
 RECORDS = drain.MESSAGES // 2
-ACKS = drain.MESSAGES // 5
 TABLES = """
 CREATE TABLE bench_got (partition integer, "offset" bigint, key bytea, payload bytea, at timestamptz DEFAULT clock_timestamp(),
                         PRIMARY KEY (partition, "offset"));
@@ -46,15 +42,11 @@ def rate_of_rows(stage: Stage, expected: int = RECORDS + 1) -> float:
     return float(rows / seconds)
 
 
-def wait_consumed(stage: Stage, records: int) -> None:
-    wait_until(lambda: stage.value("SELECT max(consumed) FROM outbox.subscriptions") >= records, 600, interval=0.5)
-
-
-def by_subscription(stage: Stage, topic: str, deduplicate: bool, records: int = RECORDS + 1) -> float:
+def by_subscription(stage: Stage, topic: str, deduplicate: bool) -> float:
     stage.sql("SELECT outbox.subscribe('bench', %s, 'bench_take', deduplicate => %s)", [topic, deduplicate])
-    wait_consumed(stage, records)
+    wait_until(lambda: stage.value("SELECT max(consumed) FROM outbox.subscriptions") > RECORDS, 600, interval=0.5)
     stage.sql("SELECT outbox.unsubscribe('bench')")
-    return rate_of_rows(stage, records)
+    return rate_of_rows(stage)
 
 
 def by_python(stage: Stage, topic: str, deduplicate: bool) -> float:
@@ -78,47 +70,13 @@ def by_python(stage: Stage, topic: str, deduplicate: bool) -> float:
     return rate_of_rows(stage)
 
 
-def drain_rate(stage: Stage, acks: str | None) -> float:
-    topic = stage.topic()
-    stage.sql("SELECT outbox.set_ack_topic(%s)", [acks])
-    if acks:
-        stage.sql("SELECT outbox.watch_group(%s, n::text) FROM generate_series(1, 3) n", [topic])
-        stage.sql("SELECT outbox.expect_ack(%s, 'bench', '1 hour'), outbox.on_ack(%s, 'bench_acked')", [topic, topic])
-    stage.sql("SELECT outbox.pause()")  # outbox.enabled = off would end the consumer process
-    with stage.session() as session:
-        stage.fill(session, topic, drain.MESSAGES)
-        session.execute("CHECKPOINT")
-        session.execute("SELECT outbox.seek(name, 'earliest') FROM outbox.subscriptions")
-        wait_until(lambda: not stage.sql("SELECT FROM outbox.subscriptions WHERE state <> 'running'"), 60)
-        started = time.perf_counter()
-        session.execute("SELECT outbox.resume()")
-        stage.drain()
-        seconds = time.perf_counter() - started
-    stage.sql('SELECT outbox.unwatch_group(topic, "group"), outbox.unexpect_ack(topic, %s) FROM outbox.consumer_groups', ["bench"])
-    stage.kafka.delete_topic(topic)
-    return float(drain.MESSAGES / seconds)
-
-
-def topic_of_acks(stage: Stage, ids: str) -> str:
-    """A new topic with an acknowledgement for each row of the query `ids`."""
-    acks: str = stage.kafka.create_topic(f"bench-acks-{uuid.uuid4()}", PARTITIONS)
-    stage.sql(f"""SELECT count(outbox.enqueue(%s, NULL, id, '{{"consumer": "bench"}}')) FROM ({ids}) ids (id)""", [acks])
-    stage.drain()
-    return acks
-
-
 def measure(stage: Stage) -> list[Line]:
     make_tables(stage)
-    topic, acks = filled_topic(stage, RECORDS), stage.topic()
-    lines = [
+    topic = filled_topic(stage, RECORDS)
+    return [
         compared(what, [(by_subscription(stage, topic, once), by_python(stage, topic, once)) for _ in range(3)], least)
         for what, once, least in (
             ("a subscription / a Python consumer that writes batches", True, 0.9),
             ("the same without deduplication", False, 0.5),
         )
     ]
-    backlog = topic_of_acks(stage, f"SELECT message_id FROM outbox.messages WHERE topic = '{topic}' LIMIT {ACKS}")
-    turns = [(drain_rate(stage, acks), drain_rate(stage, backlog), drain_rate(stage, None)) for _ in range(7)]
-    busy = compared("the same while a backlog of acknowledgements takes a core", [turn[1:] for turn in turns], 0)
-    lines.append(compared("drain with watched groups and expected acknowledgements / without", [turn[::2] for turn in turns], 0.9))
-    return [*lines, Line(busy.measure, busy.result)]

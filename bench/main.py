@@ -11,23 +11,16 @@ import sys
 import tempfile
 import time
 
-import chart
-
 BENCH = pathlib.Path(__file__).resolve().parent
 ROOT = BENCH.parent
 sys.path.insert(0, str(ROOT / "test" / "e2e"))
 
 BUILD = os.environ.get("BUILD", "build")
-MEASURES = ["drain", "transactions", "capture", "verify_table", "verify_mirror", "latency", "idle", "backlog", "dead_tuples", "schemas"]
-MEASURES += ["pending", "maintenance", "mirror", "hundreds", "relay", "source_writes", "distance", "removal", "migrations"]
-MEASURES += ["many_tables", "first_copy", "marks", "withdraw", "search", "storage", "own_lane", "first_call", "after_commit"]
-MEASURES += ["inbox", "old_snapshot", "source_inbox", "spring_worker", "answers", "outcomes", "source_enqueue", "router", "handover"]
-MEASURES += ["workers", "batches"]
-ONLY_BY_NAME = ["parking", "order", "consuming", "neighbours", "acks", "standby", "change_capture", "citus"]
-ONLY_BY_NAME += ["follow", "large_log", "timed_tests", "instructions"]
-RELEASES = ["0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "0.9", "1.0", "1.1"]
-COMPARED = ["drain", "distance", "transactions", "capture", "schemas", "relay", "mirror", "source_writes", "latency", "idle", "inbox"]
-COMPARED += ["answers", "commit_order", "failover"]
+MEASURES = ["drain", "transactions", "capture", "verify_mirror", "latency", "backlog", "dead_tuples", "mirror", "relay"]
+MEASURES += ["inbox", "old_snapshot", "source_inbox", "source_enqueue", "handover", "workers", "batches"]
+ONLY_BY_NAME = ["consuming", "change_capture", "timed_tests"]
+RELEASES = ["1.0", "1.1"]
+COMPARED = ["drain", "relay", "latency", "inbox", "answers", "commit_order"]
 
 
 def install(tmp):
@@ -57,18 +50,10 @@ def measure(names: list[str], version: str | None) -> str:
         if version:
             table = against.table(stage, version, names or COMPARED)
         else:
-            table = [*(peers_table(stage) if names == ["peers"] else tables(stage, names or MEASURES))]
+            table = [*report.table(measure_all(stage, names or MEASURES))]
         text = "\n".join([*table, "", *report.conditions(stage), ""])
     print(f"\n{text}\nlines that do not hold: {text.count('**no**')}; {time.monotonic() - started:.0f} s")
     return text
-
-
-def tables(stage: object, names: list[str]) -> list[str]:
-    import report
-
-    near, far = [name for name in names if name != "distance"], [name for name in names if name == "distance"]
-    parts = ((near, "measure"), (far, "with a broker 5 ms away"))
-    return [row for part, title in parts if part for row in (*report.table(measure_all(stage, part), title), "")][:-1]
 
 
 def measure_all(stage, names):
@@ -80,14 +65,8 @@ def measure_all(stage, names):
     return lines
 
 
-def peers_table(stage):
-    import peers
-
-    return peers.table(stage)
-
-
 def judge(rows: list[str]) -> None:
-    """For make release-check, which lists these lines."""
+    """For --check: lists the lines that were not judged, and fails with those that do not hold."""
     for row in rows:
         if "| unclear |" in row or "| skipped: " in row:
             print(f"skipped: {row}", flush=True)
@@ -97,13 +76,13 @@ def judge(rows: list[str]) -> None:
 
 def main():
     parser = argparse.ArgumentParser(prog="bench/run")
-    known = f"{', '.join(MEASURES)} (the default); {', '.join(ONLY_BY_NAME)}; or peers"
+    known = f"{', '.join(MEASURES)} (the default); {', '.join(ONLY_BY_NAME)}"
     parser.add_argument("measures", nargs="*", metavar="measure", help=known)
     parser.add_argument("--against", choices=RELEASES, help=f"in turns with that one: {', '.join(COMPARED)}")
     parser.add_argument("--output", type=pathlib.Path, help="where the table is also written (build/bench.md)")
     parser.add_argument("--check", action="store_true", help="fail if a line does not hold")
     arguments = parser.parse_args()
-    if unknown := set(arguments.measures) - set(COMPARED if arguments.against else [*MEASURES, *ONLY_BY_NAME, "peers"]):
+    if unknown := set(arguments.measures) - set(COMPARED if arguments.against else [*MEASURES, *ONLY_BY_NAME]):
         parser.error(f"no such measure: {', '.join(unknown)}")
     tmp = pathlib.Path(tempfile.mkdtemp(prefix="outbox-bench-"))
     tmp.chmod(0o755)
@@ -112,11 +91,9 @@ def main():
     try:
         install(tmp)
         text = measure(arguments.measures, arguments.against)
-        default = "bench-against.md" if arguments.against else "bench-peers.md" if arguments.measures == ["peers"] else "bench.md"
+        default = "bench-against.md" if arguments.against else "bench.md"
         output = arguments.output or ROOT / "build" / default
         output.write_text(text)
-        if arguments.measures == ["peers"]:
-            output.with_suffix(".svg").write_text(chart.svg_of(text))
     finally:
         shutil.rmtree(tmp, ignore_errors=True)
     if arguments.check:

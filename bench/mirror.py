@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import psycopg
 import transactions
-import usage
 from harness import Cluster, install_outbox, wait_until
 from report import Line, compared
 from stage import PARTITIONS, SETTINGS, Stage, median, number
@@ -43,31 +42,29 @@ def wait_for(session: psycopg.Connection, query: str) -> None:
     wait_until(lambda: session.execute(query).fetchone() == (True,), 600, query, interval=0.01)
 
 
-def by_upserts(copy: Cluster, batches: list[str], has_rows: bool = False) -> tuple[float, float]:
-    """Rows a second, and a second of CPU time."""
+def by_upserts(copy: Cluster, batches: list[str], has_rows: bool = False) -> float:
+    """Rows a second."""
     make_table(copy, has_rows=has_rows)
     with copy.connect(autocommit=True) as session:
-        pids = [session.info.backend_pid]
         started = time.perf_counter()
         for batch in batches:
             session.execute(UPSERT, [batch])
-        return ROWS / (time.perf_counter() - started), ROWS / usage.cpu_seconds(pids)
+        return ROWS / (time.perf_counter() - started)
 
 
-def by_mirror(copy: Cluster, topic: str, has_rows: bool = False) -> tuple[float, float]:
+def by_mirror(copy: Cluster, topic: str, has_rows: bool = False) -> float:
     """The same for a topic that has all rows. The clock starts with the first batch, since a new mirror first asks for its offsets."""
     make_table(copy, has_rows=has_rows)
     with copy.connect(autocommit=True) as session:
         session.execute("SELECT outbox.mirror('people', %s)", [topic])
         wait_for(session, "SELECT consumed > 0 FROM outbox._subscription")
-        pids = [backend["pid"] for backend in copy.backends("outbox consumer")]
-        started, cpu = time.perf_counter(), usage.cpu_seconds(pids)
+        started = time.perf_counter()
         ((before,),) = session.execute("SELECT consumed FROM outbox._subscription").fetchall()
         wait_for(session, f"SELECT consumed > {ROWS} FROM outbox._subscription")
-        rates = (ROWS - before) / (time.perf_counter() - started), (ROWS - before) / (usage.cpu_seconds(pids) - cpu)
+        rate: float = (ROWS - before) / (time.perf_counter() - started)
         session.execute("SELECT outbox.unmirror('people')")
     assert copy.value("SELECT count(*) FROM people WHERE status = 'active'") == ROWS + 1
-    return rates
+    return rate
 
 
 def table_to_table(original: Cluster, copy: Cluster, has_arrived: str) -> float:
@@ -139,8 +136,8 @@ def measure(stage: Stage) -> list[Line]:
         topics = [stage.kafka.create_topic(f"bench-mirror-{turn}", PARTITIONS) for turn in range(TURNS)]
         rates = [both_rates(original, copy, topic) for topic in topics]
         batches = [batch for (batch,) in original.sql(BATCHES)]
-        new = [(by_mirror(copy, topic)[0], by_upserts(copy, batches)[0]) for topic in topics]
-        changed = [(by_mirror(copy, topic, has_rows=True)[0], by_upserts(copy, batches, has_rows=True)[0]) for topic in topics]
+        new = [(by_mirror(copy, topic), by_upserts(copy, batches)) for topic in topics]
+        changed = [(by_mirror(copy, topic, has_rows=True), by_upserts(copy, batches, has_rows=True)) for topic in topics]
         delays = [both_delays(original, copy, stage.kafka.create_topic(f"{topic}-paced", PARTITIONS)) for topic in topics]
     shown = "{:.1f} ms; {:.1f} ms (logical replication: {:.1f} ms; {:.1f} ms)".format(*map(median, zip(*delays, strict=True)))
     return [

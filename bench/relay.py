@@ -40,6 +40,14 @@ def new_source(script: str | None = None, **settings: str) -> Iterator[Source]:
         yield source
 
 
+@contextlib.contextmanager
+def fetched(stage: Stage, source: Source) -> Iterator[None]:
+    source.add_to(stage.cluster)
+    wait_source(stage.cluster, "state = 'running'")
+    yield
+    stage.sql("SELECT outbox.drop_source(%s)", [source.dbname])
+
+
 def backlog_rate(stage: Stage, source: Source, messages: int = MESSAGES) -> float:
     topic = stage.topic()
     source.sql("CALL bench_fill(%s, %s, 1000)", [topic, messages])

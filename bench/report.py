@@ -42,8 +42,8 @@ def at_most(what: str, ratio: float, figures: str, most: float | None) -> Line:
     return Line(what, result) if most is None else Line(what, result, f"≤ {most}", ratio <= most)
 
 
-def table(lines: list[Line], title: str = "measure") -> Iterator[str]:
-    yield f"| {title} | result | target | held |"
+def table(lines: list[Line]) -> Iterator[str]:
+    yield "| measure | result | target | held |"
     yield "|---|---|---|---|"
     for line in lines:
         held = {True: "yes", False: "**no**", None: ""}[line.held]

@@ -19,12 +19,12 @@ def orders(source: Source, statement: str) -> float:
     return transactions.orders_a_second(source.cluster, statement, max(transactions.SECONDS // 2, 1), source.dbname)
 
 
-def bulk(source: Source, statement: str, rows: int = ROWS) -> float:
+def bulk(source: Source, statement: str) -> float:
     """Messages a second of one statement, with its commit."""
     with source.connect("owner", autocommit=True) as session:
         began = time.perf_counter()
-        session.execute(f"{statement} FROM generate_series(1, {rows}) AS i")
-        return rows / (time.perf_counter() - began)
+        session.execute(f"{statement} FROM generate_series(1, {ROWS}) AS i")
+        return ROWS / (time.perf_counter() - began)
 
 
 def lines(source: Source, message: Message, what: str) -> Iterator[Line]:

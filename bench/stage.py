@@ -140,10 +140,10 @@ class Stage:
         """The broker's code is compiled while it runs."""
         self.bare(self.topic(), WARM_UP)
 
-    def bare(self, topic: str, messages: int, rate: float | None = None, batch_size: int | None = None) -> "Bare":
+    def bare(self, topic: str, messages: int, rate: float | None = None) -> "Bare":
         """librdkafka alone."""
         paced = [] if rate is None else [rate]
-        return Bare(*map(float, bare_producer(self.bootstrap, topic, messages, *paced, batch_size=batch_size).split()))
+        return Bare(*map(float, bare_producer(self.bootstrap, topic, messages, *paced).split()))
 
 
 @dataclasses.dataclass
@@ -156,9 +156,8 @@ class Bare:
     p99_ms: float
 
 
-def bare_producer(*args: object, batch_size: int | None = None) -> str:
-    env = os.environ | {"BATCH_SIZE": str(batch_size)} if batch_size else None
-    return subprocess.run([str(BARE_PRODUCER), *map(str, args)], env=env, stdout=subprocess.PIPE, text=True, check=True).stdout
+def bare_producer(*args: object) -> str:
+    return subprocess.run([str(BARE_PRODUCER), *map(str, args)], stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
 def median(values):

@@ -68,8 +68,8 @@ def orders_a_second(cluster: Cluster, statement: str, seconds: int = SECONDS, db
     return rate_in(pgbench(cluster, ORDER.format(message=statement), "-c", CLIENTS, "-j", CLIENTS, "-T", seconds, dbname=dbname))
 
 
-def tps(stage: Stage, script: str, seconds: int) -> float:
-    return rate_in(pgbench(stage.cluster, script, "-c", CLIENTS, "-j", CLIENTS, "-T", seconds))
+def tps(stage: Stage, script: str) -> float:
+    return rate_in(pgbench(stage.cluster, script, "-c", CLIENTS, "-j", CLIENTS, "-T", SECONDS))
 
 
 def prepare(stage: Stage) -> str:
@@ -82,10 +82,10 @@ def prepare(stage: Stage) -> str:
     return topic
 
 
-def once(stage: Stage, topic: str, message: Message, seconds: int = SECONDS) -> tuple[float, float]:
+def once(stage: Stage, topic: str, message: Message) -> tuple[float, float]:
     """Transactions a second with enqueue, and with the INSERT."""
-    inserted = orders_a_second(stage.cluster, message.insert(topic), seconds)
-    enqueued = orders_a_second(stage.cluster, message.enqueue(topic), seconds)
+    inserted = orders_a_second(stage.cluster, message.insert(topic))
+    enqueued = orders_a_second(stage.cluster, message.enqueue(topic))
     stage.drain()
     print(f"transactions: INSERT {inserted:.0f}/s, enqueue {enqueued:.0f}/s", flush=True)
     return enqueued, inserted

@@ -33,11 +33,6 @@ def cpu_nanoseconds(pid):
     return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
 
 
-def wakeups(pid):
-    """How often the main thread has gone to sleep."""
-    return _status(pid, "voluntary_ctxt_switches")
-
-
 def rss_anon_kb(pid):
     return _status(pid, "RssAnon")
 
