@@ -18,11 +18,11 @@ ROLES = "SELECT outbox.grant_subscriber('app'), outbox.grant_operator('relay')"
 
 @pytest.fixture
 def make_source(cluster_of_sources, unique):
-    """make_source(script, …) runs these in a new database, and grants each kind of role after the first."""
+    """make_source(kind, script, …) makes a database of that kind, grants each kind of role, and then runs the scripts."""
     made = []
 
-    def make(first, *later):
-        made.append(Source(cluster_of_sources, f"{unique}_{len(made)}", script=first))
+    def make(kind, *later, script=None):
+        made.append(kind(cluster_of_sources, f"{unique}_{len(made)}", script=script))
         for statements in (ROLES, *later):
             made[-1].sql(statements)
         return made[-1]
@@ -44,12 +44,11 @@ def test_the_small_script_keeps_to_its_size():
     assert len(events_script().encode()) <= 490_000
 
 
-@pytest.mark.basic
 def test_each_object_of_the_small_script_is_the_same_in_the_whole_one_and_none_is_for_tables(make_source):
-    small = make_source(events_script())
+    small = make_source(Source)
     objects = objects_of(small)
     assert len(objects) > 500
-    assert objects - objects_of(make_source(source_script())) == set()
+    assert objects - objects_of(make_source(TableSource)) == set()
     names = """SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
                UNION SELECT relname FROM pg_class WHERE relnamespace = 'outbox'::regnamespace"""
     of_tables = [name for (name,) in small.sql(names) if re.search("captur|backfill|follow|mirror|repair|difference|mark$", name)]
@@ -58,11 +57,12 @@ def test_each_object_of_the_small_script_is_the_same_in_the_whole_one_and_none_i
 
 @pytest.mark.versions
 def test_the_small_script_and_then_the_whole_one_give_the_whole_one(make_source):
-    assert schema_of(make_source(events_script(), source_script())) == schema_of(make_source(source_script()))
+    assert schema_of(make_source(Source, source_script())) == schema_of(make_source(TableSource))
 
 
+@pytest.mark.release
 def test_they_also_do_if_two_deploys_add_the_tables_at_once(make_source):
-    source = make_source(events_script())
+    source = make_source(Source)
     waits = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'"
     with concurrent.futures.ThreadPoolExecutor() as threads, source.connect("owner") as second, source.connect("owner") as first:
         first.execute(source_script())
@@ -70,19 +70,20 @@ def test_they_also_do_if_two_deploys_add_the_tables_at_once(make_source):
         wait_until(lambda: run.done() or source.sql(waits), message="the second run waits", interval=0.01)
         first.commit()
         run.result()
-    assert schema_of(source) == schema_of(make_source(source_script()))
+    assert schema_of(source) == schema_of(make_source(TableSource))
 
 
+@pytest.mark.release
 def test_they_also_do_with_an_update_in_between(make_source):
     later_table = "IF installed_tables IS NULL OR installed_tables < '{10,100}' THEN CREATE TABLE outbox._later (); END IF;\n"
     later_whole = future_script().replace("-- The last steps for tables.", later_table + "-- The last steps for tables.")
-    expected = schema_of(make_source(later_whole))
+    expected = schema_of(make_source(Source, script=later_whole))
     assert "CREATE TABLE outbox._later (" in expected
-    assert schema_of(make_source(events_script(), future_script(events_script), later_whole)) == expected
-    assert schema_of(make_source(events_script(), later_whole)) == expected
+    assert schema_of(make_source(Source, future_script(events_script), later_whole)) == expected
+    assert schema_of(make_source(Source, later_whole)) == expected
 
 
-@pytest.mark.parametrize("version", [None, "0.9", pytest.param("0.3", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("version", [None, *(pytest.param(old, marks=pytest.mark.soak("version", of="None")) for old in ("0.9", "0.3"))])
 def test_the_small_script_refuses_a_database_with_the_whole_one_and_names_that(cluster_of_sources, unique, version):
     source = TableSource(cluster_of_sources, unique, script=version and released_script(version))
     before = schema_of(source)
@@ -110,7 +111,6 @@ def test_a_relay_binds_a_restored_database_anew_with_the_prefix_that_it_has_had_
     assert (was_bound, source.sql(binding)) == (False, [(True, prefix)])
 
 
-@pytest.mark.basic
 def test_tables_are_added_beside_writers_a_worker_and_the_relay(cluster_of_sources, make_cluster, kafka, unique):
     source, relay = Source(cluster_of_sources, unique), make_cluster(QUICK)
     service = ServiceAtSource(source, relay, kafka, unique)
@@ -142,6 +142,7 @@ def test_tables_are_added_beside_writers_a_worker_and_the_relay(cluster_of_sourc
     assert relay.sql("SELECT rows > 0, missing + stale + extra FROM outbox.verify_source_table(%s, 't')", [unique]) == [(True, 0)]
 
 
+@pytest.mark.release
 def test_the_relay_forgets_the_tables_of_a_source_that_is_restored_from_a_time_without_them(new_relay, source, unique):
     source.sql(source_script())
     source.sql(f"{T}; SELECT outbox.capture_schema('public', topic_prefix => '{unique}.', follow => true)")

@@ -38,9 +38,11 @@ class Story:
     def sql(self, cluster, query, params=None):
         return cluster.sql(query, params, self.dbname)
 
-    def order(self, cluster):
-        with psycopg.connect(host=cluster.host, port=cluster.port, dbname=self.dbname, user="postgres") as session:
-            session.execute("INSERT INTO orders SELECT outbox.enqueue(%s, 'order', 'key')", [self.topic])
+    def connect(self, cluster):
+        return psycopg.connect(host=cluster.host, port=cluster.port, dbname=self.dbname, user="postgres", autocommit=True)
+
+    def order(self, session):
+        session.execute("INSERT INTO orders SELECT outbox.enqueue(%s, 'order', 'key')", [self.topic])
 
     @contextlib.contextmanager
     def traffic(self):
@@ -48,9 +50,10 @@ class Story:
 
         def write():
             while not stopping.wait(0.05):
-                with contextlib.suppress(psycopg.OperationalError):
-                    self.order(self.primary)
-                    self.commits += 1
+                with contextlib.suppress(psycopg.OperationalError), self.connect(self.primary) as session:
+                    while not stopping.wait(0.05):
+                        self.order(session)
+                        self.commits += 1
 
         thread = threading.Thread(target=write)
         thread.start()
@@ -128,7 +131,8 @@ class Story:
     def start_clone(self):
         with self.primary.standby({"primary_slot_name": ""}) as clone:
             clone.promote()
-            self.order(clone)
+            with self.connect(clone) as session:
+                self.order(session)
             self.try_clone(clone)
             self.wait_published()
         self.settle()

@@ -52,7 +52,7 @@ def kubectl(programs, tmp_path):
             process.wait()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_an_api_server_accepts_the_manifest_under_the_policy_restricted(kubectl):
     def apply(manifest):
         return kubectl("apply", "--namespace=shop", "--dry-run=server", "--warnings-as-errors", "--filename=-", text=manifest)

@@ -11,7 +11,7 @@ from harness.relay_command import Machine
 from harness.source import WITHOUT_LIBRARY, events_script
 
 # As in test_relay_command.py, only one process waits for the compiler of the console.
-pytestmark = [pytest.mark.xdist_group("console"), pytest.mark.long]
+pytestmark = [pytest.mark.xdist_group("console"), pytest.mark.long, pytest.mark.manual]
 
 
 def test_the_first_screen_goes_from_an_empty_database_to_an_outcome(kafka, unique, closing):
@@ -33,6 +33,7 @@ def test_the_first_screen_goes_from_an_empty_database_to_an_outcome(kafka, uniqu
     assert done.stderr == ""
 
 
+@pytest.mark.basic
 def test_the_first_command_for_a_relay_publishes(kafka, unique, closing):
     server = closing(Cluster(WITHOUT_LIBRARY))
     server.psql("CREATE ROLE relay LOGIN; CREATE DATABASE shop")
@@ -78,7 +79,7 @@ def test_the_commands_of_the_compose_file_give_a_database_that_sends_and_receive
     assert server.sql("SELECT payload FROM outbox.receive('billing', wait => '1 min')") == [("placed",)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_docker_compose_accepts_both_files():
     """That needs no engine."""
 

@@ -42,8 +42,11 @@ def test_loading_reads_each_topic_rule_only_a_few_times(source, new_relay):
 
 
 @pytest.mark.timed
-@pytest.mark.soak
-@pytest.mark.parametrize(("rules", "schemas"), [(0, 150), (0, 1500), (2000, 300)])
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("rules", "schemas"),
+    [(2000, 300), *(pytest.param(0, schemas, marks=pytest.mark.soak("size", of="2000-300")) for schemas in (150, 1500))],
+)
 def test_a_relay_loads_many_rules_and_the_pause_of_another_within_seconds(source, new_relay, rules, schemas):
     save(source, rules, schemas)
     first, second = (new_relay({"outbox.source_timeout": "60s"}, **{"schema.registry.url": REGISTRY}) for _ in range(2))
@@ -58,7 +61,7 @@ def test_a_relay_loads_many_rules_and_the_pause_of_another_within_seconds(source
     measured(f"seconds until a saved pause is loaded beside {schemas} schemas", time.monotonic() - began, below=2)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_derived_schemas_of_a_source_leave_room_for_a_pause_and_an_operators_schema(source, new_relay, kafka, orders, healthy):
     other, slow = Source(source.cluster, "other"), {"outbox.source_timeout": "10s"}
     with remembering_registry(1) as registry:

@@ -100,7 +100,7 @@ def story(request, kafka, unique):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("crashes", [pytest.param(False, marks=pytest.mark.soak), True], ids=["without_crashes", "with_crashes"])
+@pytest.mark.parametrize("crashes", [pytest.param(False, marks=pytest.mark.release), True], ids=["without_crashes", "with_crashes"])
 def test_each_key_first_arrives_in_commit_order_whatever_fails(story, crashes):
     rng = seeded("order story")
     steps = [story.settle_letters] * 5 + [story.resend_unchanged] * 2

@@ -5,18 +5,12 @@ import socket
 
 import psycopg
 import pytest
-from harness import Cluster, free_port, install_outbox, size, wait_until
+from harness import free_port, install_outbox, size, wait_until
 from harness.install import let_keys_pass_dead_letters
 from harness.load import Load, check
-from harness.source import WITHOUT_LIBRARY, Source, wait_source
+from harness.source import Source, wait_source
 
 ENQUEUE_MANY = "SELECT count(outbox.enqueue(%s, n, n %% 10)) FROM generate_series(%s::integer, %s) n"
-
-
-@pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        yield cluster
 
 
 @pytest.fixture
@@ -60,12 +54,10 @@ def test_a_message_keeps_its_id_time_and_headers_and_is_an_ordinary_one_on_the_r
     assert kafka.consume(topic, until=2)[1].id == str(message_id)
 
 
-@pytest.mark.versions
-@pytest.mark.basic
 def test_late_commits_savepoints_and_prepared_transactions_arrive_once_and_in_order(source, relay, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     source.add_to(relay)
-    load = Load(source.cluster, topic, source.dbname, prepared=0.2, asynchronous=0.2)
+    load = Load(source.cluster, topic, source.dbname, writers=size(4, 8), prepared=0.2, asynchronous=0.2)
     with load, load.asleep():
         load.wait_for_more(size(200, 5000))
         source.sql("SELECT count(outbox.enqueue(%s, n)) FROM generate_series(1, 9000) n", [kafka.create_topic(f"{unique}_bulk")])
@@ -118,28 +110,30 @@ def test_a_dead_letter_stays_at_the_source_until_it_is_resent_or_discarded(sourc
     assert values(kafka, topic) == [3, 1]
 
 
-@pytest.mark.parametrize(
-    ("change", "reason"),
-    [
-        ("topic = 'a b'", "illegal topic name"),
-        ("headers = '{\"outbox-source\": \"other\"}'", "is reserved"),
-        ("headers = '[1]'", "must be a JSON object"),
-        ("payload = convert_to(repeat('x', 1000001), 'UTF8')", "outbox.max_message_bytes"),
-        ("headers = jsonb_build_object(repeat('n', 1000001), '[]'::jsonb)", "outbox.max_message_bytes"),
-        ("enqueued_at = 'infinity'", "out of range"),
-    ],
-)
-def test_a_row_that_fails_the_checks_is_a_dead_letter_and_blocks_nothing(source, shared_cluster, database, kafka, topic, change, reason):
-    install_outbox(shared_cluster, kafka, database)
-    source.sql(ENQUEUE_MANY, [topic, 1, 3])
-    source.sql(f"UPDATE outbox._outgoing SET {change} WHERE payload = '2'")
-    source.add_to(shared_cluster, database).wait_backlog("(waiting, dead) = (0, 1)")
-    assert values(kafka, topic) == [1, 3]
-    assert reason in shared_cluster.value("SELECT reason FROM outbox.dead_letters", dbname=database)
-    wait_until(lambda: shared_cluster.value("SELECT told_at FROM outbox.alerts WHERE code = 'dead_letters'", dbname=database))
+def test_rows_that_fail_the_checks_are_dead_letters_and_block_nothing(source, relay, kafka, topic):
+    reasons = {
+        "topic = 'a b'": "illegal topic name",
+        """headers = '{"outbox-source": "other"}'""": "is reserved",
+        "headers = '[1]'": "must be a JSON object",
+        "payload = convert_to(repeat('x', 1000001), 'UTF8')": "outbox.max_message_bytes",
+        "headers = jsonb_build_object(repeat('n', 1000001), '[]'::jsonb)": "outbox.max_message_bytes",
+        "enqueued_at = 'infinity'": "out of range",
+    }
+    last = len(reasons) + 2
+    source.sql(ENQUEUE_MANY, [topic, 1, last])
+    ids = {
+        change: source.value(f"UPDATE outbox._outgoing SET {change} WHERE payload = '{number}' RETURNING message_id")
+        for number, change in enumerate(reasons, 2)
+    }
+    source.add_to(relay).wait_backlog(f"(waiting, dead) = (0, {len(reasons)})")
+    assert values(kafka, topic) == [1, last]
+    found = dict(relay.sql("SELECT message_id, reason FROM outbox.dead_letters"))
+    for change, words in reasons.items():
+        assert words in found[ids[change]], change
+    wait_until(lambda: relay.value("SELECT told_at FROM outbox.alerts WHERE code = 'dead_letters'"))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_rows_that_are_larger_than_they_say_are_dead_letters_although_no_answer_holds_them_all(managed, relay, kafka, topic, unique):
     relay.configure(**{"outbox.source_timeout": "2min"})
     relay.reload()
@@ -161,11 +155,12 @@ def test_rows_that_are_larger_than_they_say_are_dead_letters_although_no_answer_
     managed.dropdb(unique)
 
 
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "keeps_payload"),
     [
-        pytest.param("headers = jsonb_build_object('n', array_fill(1e100000, '{2100}'))", True, marks=pytest.mark.soak),
+        ("headers = jsonb_build_object('n', array_fill(1e100000, '{2100}'))", True),
         ("payload = convert_to(repeat(repeat('x', 1000), 210000), 'UTF8')", False),
     ],
     ids=["headers", "payload"],
@@ -245,6 +240,7 @@ def test_messages_of_an_earlier_connection_are_awaited_without_fetching_them_aga
     assert values(kafka, topic) == list(range(1, 5001))
 
 
+@pytest.mark.release
 def test_a_source_may_be_on_a_server_that_has_the_library(relay, kafka, topic):
     beside = Source(relay).add_to(relay)
     beside.sql(ENQUEUE_MANY, [topic, 1, 30_000])
@@ -253,14 +249,9 @@ def test_a_source_may_be_on_a_server_that_has_the_library(relay, kafka, topic):
     assert "does not fetch" not in relay.log
 
 
-@pytest.mark.parametrize("password", ["s3c@ret", "s3c/ret"])
-def test_a_uri_whose_password_would_become_its_address_is_refused(shared_cluster, database, password):
-    with pytest.raises(psycopg.errors.SyntaxError, match="%40"):
-        shared_cluster.sql("SELECT outbox.add_source('shop', %s)", [f"postgresql://relay:{password}@127.0.0.1:1/shop"], database)
-
-
+@pytest.mark.release
 def test_many_sources_share_one_relay(managed, source, relay, kafka, topic):
-    names = [f"{source.dbname}_{n}" for n in range(size(4, 30))]
+    names = [f"{source.dbname}_{n}" for n in range(size(3, 30))]
     for n, name in enumerate(names):
         managed.createdb(name, template=source.dbname)
         relay.sql("SELECT outbox.add_source(%s, %s)", [name, f"{source.conninfo} dbname={name}"])

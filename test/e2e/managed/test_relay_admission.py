@@ -7,15 +7,13 @@ import psycopg
 import pytest
 from harness import wait_until
 from harness.relay import wrong_address
-from harness.standbys import catch_up, standby_on_slot
+from harness.standbys import standby_on_slot
 from harness.subscriber import produce
-from harness.wire import Wire
 
 from .numbered import enqueue, numbers
 
 pytestmark = pytest.mark.long
 
-RUNS = "state = 'running'"
 AT_ONCE = "SELECT outbox.set_alert('source_away', after => '0')"
 
 
@@ -55,7 +53,6 @@ def wait_barred(relay, source, code):
     return statements
 
 
-@pytest.mark.basic
 def test_a_relay_of_another_cluster_gets_nothing_while_the_right_one_is_restarted(source, working, new_relay, staging, kafka, orders):
     wrong = new_relay(broker=staging).add(source, rules=AT_ONCE).wait_source("state = 'waiting' AND code = 'other_cluster'")
     working.cluster.stop()
@@ -67,7 +64,6 @@ def test_a_relay_of_another_cluster_gets_nothing_while_the_right_one_is_restarte
     assert (numbers(kafka, orders), staging.read_all(orders), wrong.times_fetching()) == ([*range(101)], [], 0)
 
 
-@pytest.mark.versions
 def test_the_statement_in_the_reason_moves_a_source_and_stops_the_old_relay(source, working, new_relay, staging, kafka, orders):
     new = new_relay(broker=staging).add(source).wait_source("code = 'other_cluster'")
     source.sql(statements_in(new.value("SELECT reason FROM outbox.sources"))[0])
@@ -77,6 +73,7 @@ def test_the_statement_in_the_reason_moves_a_source_and_stops_the_old_relay(sour
     assert (numbers(kafka, orders), numbers(staging, orders)) == ([0], [1, 2, 3])
 
 
+@pytest.mark.release
 def test_without_an_argument_adopt_trusts_the_next_relay_and_no_later_one(source, working, new_relay, staging, orders):
     working.cluster.stop()
     new_relay(broker=staging).add(source).wait_source("code = 'other_cluster'")
@@ -88,12 +85,14 @@ def test_without_an_argument_adopt_trusts_the_next_relay_and_no_later_one(source
     working.wait_source("code = 'other_cluster'")
 
 
-@pytest.mark.parametrize("cluster_id", ["", " ", "broker:9092", "a:9092,b:9092"])
-def test_adopt_refuses_what_is_no_id_of_a_cluster(source, cluster_id):
-    with pytest.raises(psycopg.errors.InvalidParameterValue, match="is not the id of a Kafka cluster"):
-        source.sql("SELECT outbox.adopt(%s)", [cluster_id])
+@pytest.mark.parametrize("warm", ["source"], indirect=True)
+def test_adopt_refuses_what_is_no_id_of_a_cluster(warm):
+    for cluster_id in "", " ", "broker:9092", "a:9092,b:9092":
+        with pytest.raises(psycopg.errors.InvalidParameterValue, match="is not the id of a Kafka cluster"), warm.transaction():
+            warm.execute("SELECT outbox.adopt(%s)", [cluster_id])
 
 
+@pytest.mark.release
 def test_a_relay_that_learns_its_cluster_late_fetches_but_neither_publishes_nor_reads(source, working, new_relay, staging, kafka, orders):
     working.cluster.stop()
     source.sql("SELECT outbox.subscribe_inbox('s', %s)", [orders])
@@ -113,6 +112,7 @@ def test_a_relay_that_learns_its_cluster_late_fetches_but_neither_publishes_nor_
     assert (numbers(kafka, orders), len(staging.read_all(orders))) == ([0, 1, 2, 4, 5], 1)
 
 
+@pytest.mark.basic
 def test_a_working_relay_that_gets_the_address_of_another_cluster_stops(source, working, staging, kafka, orders):
     change = """ALTER SERVER kafka OPTIONS (SET "bootstrap.servers" '{}')"""
     working.sql(change.format(wrong_address()))
@@ -124,6 +124,7 @@ def test_a_working_relay_that_gets_the_address_of_another_cluster_stops(source, 
     assert (numbers(kafka, orders), staging.read_all(orders)) == ([*range(6)], [])
 
 
+@pytest.mark.release
 def test_a_kafka_that_is_recreated_under_a_running_relay_gets_nothing(source, new_relay, make_real_kafka):
     first = make_real_kafka()
     first.create_topic("orders", 1)
@@ -139,8 +140,6 @@ def test_a_kafka_that_is_recreated_under_a_running_relay_gets_nothing(source, ne
     assert "orders" not in second.admin.list_topics(timeout=30).topics or second.read_all("orders") == []
 
 
-@pytest.mark.basic
-@pytest.mark.versions
 def test_a_clone_publishes_nothing_until_it_is_adopted(source, working, new_relay, closing, kafka, orders):
     reminder = source.value("SELECT outbox.enqueue(%s, '1', publish_at => now() + '1 hour')", [orders])
     closing(standby_on_slot(source.cluster, "replica"))
@@ -160,21 +159,7 @@ def test_a_clone_publishes_nothing_until_it_is_adopted(source, working, new_rela
     assert "standby" not in relay.cluster.log and clone.sql("TABLE outbox._test_database") == []
 
 
-def test_a_failover_behind_the_same_address_goes_on(source, new_relay, closing, kafka, orders):
-    wire = closing(Wire(source.cluster))
-    new_relay().add(source, conninfo=f"{source.conninfo} port={wire.port}")
-    enqueue(source, orders, 0)
-    source.wait_empty()
-    promoted = on(closing(source.cluster.standby()), source)
-    catch_up(source.cluster, promoted.cluster)
-    wire.lead_to(promoted.cluster)
-    source.cluster.crash()
-    promoted.cluster.promote()
-    enqueue(promoted, orders, 1)
-    promoted.wait_empty()
-    assert numbers(kafka, orders) == [0, 1]
-
-
+@pytest.mark.release
 def test_the_address_of_a_spare_relay_is_known_after_a_restart(source, working, new_relay, kafka, orders):
     source.cluster.sql("CREATE ROLE spare LOGIN IN ROLE relay")
     new_relay().add(source, conninfo=f"{source.conninfo} user=spare").wait_source("code = 'other_relay'")

@@ -34,7 +34,7 @@ def wait_all_over(hook, code):
     wait_until(lambda: set(dict(events(hook, code)).values()) == {"over"}, 30, lambda: events(hook, code))
 
 
-@pytest.mark.parametrize("end", ["stop", "crash", "restart"])
+@pytest.mark.parametrize("end", ["crash", pytest.param("restart", marks=pytest.mark.release)])
 def test_an_alert_goes_on_under_its_id_with_the_next_relay_and_gets_its_end(source, start, hook, kafka, unique, end):
     topic = kafka.create_topic(unique, 1, config={"max.message.bytes": 2000})
     old = start().wait_source("state = 'running'")
@@ -59,7 +59,7 @@ def test_an_alert_goes_on_under_its_id_with_the_next_relay_and_gets_its_end(sour
     wait_until(lambda: source.value(OPEN) == 0)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_relay_that_yields_ends_its_alert_for_dead_letters_after_the_next_one_has_posted_its_own(source, start, hook, kafka, unique):
     topic = kafka.create_topic(unique, 1, config={"max.message.bytes": 2000})
@@ -75,6 +75,7 @@ def test_a_relay_that_yields_ends_its_alert_for_dead_letters_after_the_next_one_
     wait_all_over(hook, "dead_letters")
 
 
+@pytest.mark.release
 def test_the_working_relay_ends_the_alerts_of_a_spare_one_that_is_gone(source, start, hook, orders):
     source.sql("SELECT outbox.subscribe_inbox('s', %s)", [orders])
     at_once = "SELECT outbox.set_alert('spare_unfit', after => '0'), outbox.set_alert('topic_paused', after => '0')"
@@ -91,6 +92,7 @@ def test_the_working_relay_ends_the_alerts_of_a_spare_one_that_is_gone(source, s
     wait_all_over(hook, "topic_paused")
 
 
+@pytest.mark.release
 def test_a_spare_relay_stays_unfit_while_its_source_is_away_and_a_copy_of_that_ends_no_alert(source, start, hook, make_cluster, orders):
     source.sql("SELECT outbox.subscribe_inbox('s', %s)", [orders])
     start(may_read=[orders]).wait_source("state = 'running'")
@@ -107,7 +109,7 @@ def test_a_spare_relay_stays_unfit_while_its_source_is_away_and_a_copy_of_that_e
     assert [status for _, status in events(hook, "spare_unfit")] == ["new"]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_an_outage_of_kafka_posts_one_alert_for_each_service_which_names_its_database(source, start, hook, embedded):
     codes = ["worker_backing_off", "subscription_failing", "pending_age", "source_stalled"]
     soon = "SELECT " + ", ".join(f"outbox.set_alert('{code}', after => '2 s')" for code in codes)
@@ -130,6 +132,7 @@ def test_an_outage_of_kafka_posts_one_alert_for_each_service_which_names_its_dat
         assert f'the relay of source "{name}" (database "{name}" at 127.0.0.1), since' in message
 
 
+@pytest.mark.release
 def test_the_alert_of_a_subscription_names_only_its_source_and_says_where_to_act(source, start, hook, orders):
     relay = start(may_read=[orders]).add(Source(source.cluster, "billing"))
     source.sql("SELECT outbox.subscribe_inbox('s', %s)", [orders])

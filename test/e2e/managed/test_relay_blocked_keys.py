@@ -17,15 +17,15 @@ def wait_held_back(relay, count):
     relay.wait("SELECT array_agg(held_back) = ARRAY[%s::bigint] FROM outbox.dead_letters WHERE blocks_key", [count])
 
 
-@pytest.fixture(params=["refused_by_kafka", "refused_by_the_relay"])
+@pytest.fixture
 def limited(request, kafka, unique):
-    """A topic that takes no large message, and the rules of its relay."""
+    """A topic that takes no large message, and the rules of its relay. Its parameter says who refuses."""
     if request.param == "refused_by_kafka":
         return kafka.create_topic(unique, 1, {"max.message.bytes": 2000}), ""
     return kafka.create_topic(unique, 1), f"SELECT outbox.set_topic('{unique}', max_message_bytes => 2000)"
 
 
-@pytest.mark.basic
+@pytest.mark.parametrize("limited", ["refused_by_kafka"], indirect=True)
 def test_a_blocked_key_fills_no_relay_and_its_resend_goes_first_on_the_next_one(source, new_relay, kafka, limited):
     topic, rules = limited
     relay = new_relay({"outbox.source_parked_limit": "1MB"}).add(source, rules=rules)
@@ -48,6 +48,7 @@ def test_a_blocked_key_fills_no_relay_and_its_resend_goes_first_on_the_next_one(
     assert values(kafka, topic) == ["mended", *map(str, range(1, 2001)), "last"]
 
 
+@pytest.mark.parametrize("limited", ["refused_by_the_relay"], indirect=True)
 def test_a_discard_lets_the_key_go_up_to_its_next_dead_letter_and_frees_the_dedup_key(source, new_relay, kafka, limited):
     topic, rules = limited
     once = "SELECT outbox.enqueue(%s, %s::text, 'k', dedup_key => 'order 7')"
@@ -66,6 +67,8 @@ def test_a_discard_lets_the_key_go_up_to_its_next_dead_letter_and_frees_the_dedu
     assert values(kafka, topic) == ["a", "b", "right"]
 
 
+@pytest.mark.release
+@pytest.mark.parametrize("limited", ["refused_by_kafka"], indirect=True)
 def test_a_withdrawal_reaches_the_messages_behind_a_dead_letter_and_the_others_stay_behind_it(source, new_relay, kafka, limited):
     topic, rules = limited
     relay = new_relay().add(source, rules=rules)

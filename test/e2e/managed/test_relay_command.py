@@ -20,9 +20,8 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can choose 
 
 
 @pytest.fixture
-def source(cluster_of_sources, unique):
-    yield Source(cluster_of_sources, unique)
-    cluster_of_sources.dropdb(unique)
+def source(shared_source):
+    return shared_source
 
 
 @pytest.fixture
@@ -43,7 +42,6 @@ def basic(role, password):
     return {"Authorization": "Basic " + base64.b64encode(f"{role}:{password}".encode()).decode()}
 
 
-@pytest.mark.basic
 def test_the_command_publishes_and_a_pause_outlasts_its_kill(machine, source, kafka, topic, unique):
     other = kafka.create_topic(f"{unique}_other", partitions=1)
     first = machine.start(source, PGPORT=1, PGHOST="/nowhere", PGUSER="nobody", PGDATA="/nowhere")
@@ -70,6 +68,7 @@ def test_the_command_publishes_and_a_pause_outlasts_its_kill(machine, source, ka
     assert list(machine.tmp.iterdir()) == [] and not any(map(processes.is_alive, pids))
 
 
+@pytest.mark.release
 def test_a_relay_that_waits_is_ready_and_takes_over_after_sigint(machine, source, kafka, topic):
     first = machine.start(source).wait_ready()
     first.wait_log("outbox fetches from source")
@@ -90,6 +89,7 @@ def test_a_relay_that_waits_is_ready_and_takes_over_after_sigint(machine, source
     assert "no relay of this user runs" in machine.psql().stderr
 
 
+@pytest.mark.release
 def test_files_run_in_order_before_anything_is_fetched_and_can_add_a_source(machine, source, kafka, topic, closing):
     second = Source(closing(Cluster(WITHOUT_LIBRARY)))
     for number, each in enumerate([source, second]):
@@ -124,25 +124,24 @@ def test_a_mistake_in_the_arguments_or_variables_ends_it_before_a_server_starts(
     assert "set TMPDIR" in refusal(machine, source, TMPDIR=machine.folder / "missing")
 
 
-def soak(*values):
-    return pytest.param(*values, marks=pytest.mark.soak)
-
-
 @pytest.mark.parametrize(
     ("variables", "sql", "words"),
     [
-        soak({"OUTBOX_SOURCE": "postgres://relay:s3cret@x@127.0.0.1/shop"}, "", "%40"),
-        ({}, "SELECT outbox.add_source('b', 'host=127.0.0.1 port={port}')", "no file says where the rules are kept"),
         ({}, "\nSELECT outbox.add_source('b' 'port={port}\n password=s3cret');", ".sql:3: ERROR:  syntax error"),
-        soak({}, 'SELECT outbox.add_source(\'b\', "port={port} password=s3cret");', "ERROR:  column"),
-        soak({}, "SELECT outbox.add_sorce('b', 'port={port} password=s3cret');", "outbox.add_sorce"),
-        soak({}, "BEGIN; SELECT outbox.pause_topic('orders');", "BEGIN lacks its COMMIT"),
-        soak({"OUTBOX_SOURCE": "host=127.0.0.1 password=s3cret sslmode=required"}, "", "default has an invalid sslmode"),
-        soak({"OUTBOX_KAFKA": "127.0.0.1:99999"}, "", "invalid bootstrap.servers"),
-        soak({"OUTBOX_SOURCE": None}, "", "Set OUTBOX_SOURCE"),
-        soak({"OUTBOX_KAFKA": None}, "", "Set OUTBOX_KAFKA"),
-        soak({"OUTBOX_KAFKA_PROPERTIES": "sasl.password=s3cret\nlinger.ms=soon"}, "", "linger.ms"),
-        soak({"OUTBOX_LISTEN": "taken"}, "", "Address already in use"),
+        *(
+            pytest.param(*mistake, marks=pytest.mark.release)
+            for mistake in [
+                ({}, "SELECT outbox.add_source('b', 'host=127.0.0.1 port={port}')", "no file says where the rules are kept"),
+                ({}, "BEGIN; SELECT outbox.pause_topic('orders');", "BEGIN lacks its COMMIT"),
+                ({"OUTBOX_SOURCE": "postgres://relay:s3cret@x@127.0.0.1/shop"}, "", "%40"),
+                ({"OUTBOX_SOURCE": "host=127.0.0.1 password=s3cret sslmode=required"}, "", "default has an invalid sslmode"),
+                ({"OUTBOX_KAFKA": "127.0.0.1:99999"}, "", "invalid bootstrap.servers"),
+                ({"OUTBOX_SOURCE": None}, "", "Set OUTBOX_SOURCE"),
+                ({"OUTBOX_KAFKA": None}, "", "Set OUTBOX_KAFKA"),
+                ({"OUTBOX_KAFKA_PROPERTIES": "sasl.password=s3cret\nlinger.ms=soon"}, "", "linger.ms"),
+                ({"OUTBOX_LISTEN": "taken"}, "", "Address already in use"),
+            ]
+        ),
     ],
 )
 def test_a_mistake_in_the_set_up_ends_it_with_a_message_that_has_no_password(machine, source, variables, sql, words):
@@ -150,7 +149,7 @@ def test_a_mistake_in_the_set_up_ends_it_with_a_message_that_has_no_password(mac
     assert words in refusal(machine, source, machine.file(sql.format(port=source.cluster.port)), **variables)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_it_waits_and_says_so_while_the_source_its_script_or_kafka_is_missing(make_cluster, embedded, closing):
     cluster = make_cluster(WITHOUT_LIBRARY)
     source = Source(cluster, script=released_script(released.LAST))
@@ -182,8 +181,7 @@ def test_it_waits_and_says_so_while_the_source_its_script_or_kafka_is_missing(ma
     assert "s3cret" not in relay.log
 
 
-def test_without_a_password_only_the_logged_link_opens_the_console(machine, source, topic):
-    relay = machine.start(source).wait_ready()
+def assert_only_the_logged_link_opens_the_console(relay, topic):
     pause = ("/api/pause-topic", "POST", f'{{"topic": "{topic}", "paused": true}}')
     for guess in ({}, {"Outbox-Console": "0" * 32}):
         assert [relay.request("/api/overview", headers=guess).status, relay.request(*pause, guess).status] == [403, 403]
@@ -194,6 +192,24 @@ def test_without_a_password_only_the_logged_link_opens_the_console(machine, sour
     assert relay.request(*pause, {"Outbox-Console": secret}).status == 200
     assert "outbox_topic_paused{" in relay.request("/metrics").text
     assert not any(secret.encode() in line for line in relay.command_lines())
+
+
+def assert_refuses_messages_and_subscriptions(machine, source):
+    for statement in (
+        "SELECT outbox.enqueue('orders', 'placed')",
+        "INSERT INTO outbox.messages (topic) VALUES ('orders')",
+        "SELECT outbox.subscribe_inbox('billing', 'orders')",
+        "SELECT outbox.subscribe_outcomes('shop', 'orders')",
+        "SELECT outbox.set_ack_topic('acks')",
+    ):
+        said = machine.psql("-c", statement).stderr
+        assert "in the database of outbox-relay" in said and f'such as "{source.dbname}" on 127.0.0.1' in said, statement
+
+
+def test_by_default_its_console_needs_the_logged_link_and_its_database_refers_applications_to_the_source(machine, source, topic):
+    relay = machine.start(source).wait_ready()
+    assert_refuses_messages_and_subscriptions(machine, source)
+    assert_only_the_logged_link_opens_the_console(relay, topic)
 
 
 def test_beyond_loopback_all_but_the_probes_need_a_login(source, kafka, topic, closing):
@@ -217,7 +233,7 @@ def test_beyond_loopback_all_but_the_probes_need_a_login(source, kafka, topic, c
     assert relay.stop() == 0 and list(machine.tmp.iterdir()) == []
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_beyond_loopback_and_without_passwords_only_the_probes_answer(machine, source):
     relay = machine.start(source, OUTBOX_LISTEN="127.0.0.2:0").wait_ready()
     assert relay.request("/api/login").text == '["postgres"]'
@@ -225,8 +241,9 @@ def test_beyond_loopback_and_without_passwords_only_the_probes_answer(machine, s
     assert [relay.request("/metrics", headers=basic("monitor", password)).status for password in ("", "x")] == [401, 401]
 
 
+@pytest.mark.release
 @pytest.mark.timed
-@pytest.mark.parametrize("hangs", ["Kafka", soak("a process of the server"), soak("a file")])
+@pytest.mark.parametrize("hangs", ["Kafka", "a process of the server", "a file"])
 def test_it_ends_within_ten_seconds_whatever_hangs(source, embedded, closing, request, hangs):
     embedded.create_topic("orders", 1)
     machine = closing(Machine(embedded))
@@ -251,7 +268,7 @@ def test_it_ends_within_ten_seconds_whatever_hangs(source, embedded, closing, re
     assert source.value("SELECT waiting FROM outbox.backlog") == (hangs != "a file")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_command_fails_when_its_server_has_ended(machine, source):
     relay = machine.start(source).wait_ready()
     (pid_file,) = machine.tmp.glob("*/server/data/postmaster.pid")
@@ -259,7 +276,7 @@ def test_the_command_fails_when_its_server_has_ended(machine, source):
     assert relay.wait_exit() == 1 and "the server has ended" in relay.log
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @needs_root
 def test_it_runs_as_process_1_under_a_user_id_without_a_name_and_with_a_read_only_root(source, kafka, topic, closing):
     machine = closing(Machine(kafka, user="root"))
@@ -281,16 +298,3 @@ def test_it_runs_as_process_1_under_a_user_id_without_a_name_and_with_a_read_onl
     os.kill(process_1, signal.SIGTERM)
     assert relay.wait_exit() == 0 and "exit code 2" not in relay.log
     assert values(kafka, topic) == [1, 2, 3] and list(machine.tmp.iterdir()) == []
-
-
-def test_its_own_database_refuses_messages_and_subscriptions_and_names_the_right_one(machine, source):
-    machine.start(source).wait_ready()
-    for statement in (
-        "SELECT outbox.enqueue('orders', 'placed')",
-        "INSERT INTO outbox.messages (topic) VALUES ('orders')",
-        "SELECT outbox.subscribe_inbox('billing', 'orders')",
-        "SELECT outbox.subscribe_outcomes('shop', 'orders')",
-        "SELECT outbox.set_ack_topic('acks')",
-    ):
-        refusal = machine.psql("-c", statement).stderr
-        assert "in the database of outbox-relay" in refusal and f'such as "{source.dbname}" on 127.0.0.1' in refusal

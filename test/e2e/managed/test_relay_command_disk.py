@@ -12,7 +12,7 @@ from harness import FULL, Cluster, size
 from harness.relay_command import Machine
 from harness.source import WITHOUT_LIBRARY, Source
 
-pytestmark = [pytest.mark.xdist_group("console"), pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.xdist_group("console"), pytest.mark.long, *size([], [pytest.mark.alone])]
 
 MB = 1_000_000
 DISK_MB, MEMORY_MB = 1000, 512
@@ -90,12 +90,12 @@ def assert_all_in_order(kafka, topic, total):
     ("source_count", "messages", "message_bytes"),
     [
         pytest.param(1, size(20_000, 2_000_000), 1500, id="3GB"),
-        pytest.param(1, size(20_000, 1_000_000), 20, id="tiny", marks=pytest.mark.soak),
-        pytest.param(1, size(60, 1200), 900_000, id="large", marks=pytest.mark.soak),
-        pytest.param(3, size(20_000, 200_000), 1500, id="three_sources", marks=pytest.mark.soak),
+        pytest.param(1, size(20_000, 1_000_000), 20, id="tiny", marks=pytest.mark.soak("size", of="3GB")),
+        pytest.param(1, size(60, 1200), 900_000, id="large", marks=pytest.mark.soak("size", of="3GB")),
+        pytest.param(3, size(20_000, 200_000), 1500, id="three_sources", marks=pytest.mark.soak("size", of="3GB")),
     ],
 )
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_paused_topic_that_is_larger_than_the_disk_stops_no_other(kafka, unique, closing, source_count, messages, message_bytes):
     cluster = closing(Cluster(WITHOUT_LIBRARY | {"fsync": "off"}))
     sources = [Source(cluster, f"shop{number}") for number in range(source_count)]

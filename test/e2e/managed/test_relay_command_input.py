@@ -105,45 +105,35 @@ def test_a_variable_that_is_not_used_gets_a_warning_unless_kubernetes_has_set_it
     assert read("OUTBOX_SOURCE", **services) == ("", "")
 
 
-@pytest.mark.parametrize(
-    "conninfo",
-    [
-        "postgresql://relay:1/s3cret@127.0.0.1/shop",
-        "postgres://relay:/s3cret@127.0.0.1",
-        "postgres://relay:x@127.0.0.1/s3cret@127.0.0.1",
-        "jdbc:postgresql://relay:x@127.0.0.1/s3cret@127.0.0.1:1/shop",
-        "postgres://relay:1/x?s3cret=x@127.0.0.1/shop",
-        "host=127.0.0.1;user=relay;Password=s3cret",
-        "postgres://127.0.0.1:1/shop?user=relay;password%3Ds3cret",
-        "postgres://127.0.0.1:1/shop&password=s3cret",
-    ],
-)
-def test_add_source_refuses_a_password_that_would_become_a_public_option(shared_cluster, sources_database, conninfo):
-    with shared_cluster.connect(sources_database) as session, pytest.raises(psycopg.errors.SyntaxError) as refused:
-        session.execute("SELECT outbox.add_source('shop', %s)", [conninfo])
-        session.rollback()
-    assert "s3cret" not in str(refused.value) and "percent-encoded" in str(refused.value)
+def test_add_source_refuses_a_password_that_would_become_a_public_option(warm):
+    for conninfo, advice in [
+        ("postgresql://relay:s3cret@x@127.0.0.1:1/shop", "%40"),
+        ("postgresql://relay:s3cret/x@127.0.0.1:1/shop", "%40"),
+        ("postgresql://relay:1/s3cret@127.0.0.1/shop", "percent-encoded"),
+        ("postgres://relay:/s3cret@127.0.0.1", "percent-encoded"),
+        ("postgres://relay:x@127.0.0.1/s3cret@127.0.0.1", "percent-encoded"),
+        ("jdbc:postgresql://relay:x@127.0.0.1/s3cret@127.0.0.1:1/shop", "percent-encoded"),
+        ("postgres://relay:1/x?s3cret=x@127.0.0.1/shop", "percent-encoded"),
+        ("host=127.0.0.1;user=relay;Password=s3cret", "percent-encoded"),
+        ("postgres://127.0.0.1:1/shop?user=relay;password%3Ds3cret", "percent-encoded"),
+        ("postgres://127.0.0.1:1/shop&password=s3cret", "percent-encoded"),
+    ]:
+        with pytest.raises(psycopg.errors.SyntaxError) as refused, warm.transaction():
+            warm.execute("SELECT outbox.add_source('shop', %s)", [conninfo])
+        assert "s3cret" not in str(refused.value) and advice in str(refused.value), conninfo
 
 
-def test_add_source_still_takes_an_at_sign_in_other_places(shared_cluster, sources_database):
+def test_add_source_still_takes_an_at_sign_in_other_places(warm):
     dbname = "SELECT option_value FROM pg_foreign_server, pg_options_to_table(srvoptions) WHERE option_name = 'dbname'"
-    with shared_cluster.connect(sources_database) as session:
-        for conninfo in [
-            "postgres://relay:password=1%2Fx@127.0.0.1:1/a%40b",
-            "postgres://127.0.0.1:1/a%40b?user=relay@server&password=x@y/z",
-            "postgres://127.0.0.1:1/a%40b",
-            "postgres://127.0.0.1/a@b",
-            f"{BOM}host=127.0.0.1 port=1 dbname=a@b\r\n",
-        ]:
-            session.execute("SELECT outbox.add_source('shop', %s)", [conninfo])
-            assert session.execute(dbname).fetchall() == [("a@b",)]
-        session.rollback()
-
-
-@pytest.fixture(scope="module")
-def sources_database(shared_cluster):
-    yield shared_cluster.createdb_with_extension("of_conninfos")
-    shared_cluster.dropdb("of_conninfos")
+    for conninfo in [
+        "postgres://relay:password=1%2Fx@127.0.0.1:1/a%40b",
+        "postgres://127.0.0.1:1/a%40b?user=relay@server&password=x@y/z",
+        "postgres://127.0.0.1:1/a%40b",
+        "postgres://127.0.0.1/a@b",
+        f"{BOM}host=127.0.0.1 port=1 dbname=a@b\r\n",
+    ]:
+        warm.execute("SELECT outbox.add_source('shop', %s)", [conninfo])
+        assert warm.execute(dbname).fetchall() == [("a@b",)], conninfo
 
 
 def config_map(machine, files):
@@ -157,6 +147,7 @@ def config_map(machine, files):
     return folder
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_relay_that_was_set_up_on_windows_has_all_its_rules_and_names_the_files_that_it_skips(machine, source, kafka, topic):
     rule = f"""-- für Zürich\r\nSELECT outbox.set_record_format('{topic}', headers => '{{"team": "é"}}');\r\n"""
@@ -200,6 +191,7 @@ def test_a_file_of_sql_that_is_not_utf_8_is_refused_by_name(machine):
         assert f"the file {file} is not text in UTF-8: save it as UTF-8" in refusal(machine, None, file), content
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_pipe_is_run_and_checked_like_a_file(machine):
     contents = {"first": b"DO 'BEGIN RAISE WARNING ''it has run''; END';", "second": "SELECT 1;".encode("utf-16-be")}

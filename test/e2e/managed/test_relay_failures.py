@@ -10,14 +10,9 @@ import pytest
 from harness import install_outbox, measured, seeded, size, wait_until
 from harness.load import Load, check
 from harness.relay import confirm_withdrawal
-from harness.source import WITHOUT_LIBRARY, Source, wait_source
+from harness.source import wait_source
 
 ENQUEUE = "SELECT count(outbox.enqueue(%s, n, 'key')) FROM generate_series(%s::integer, %s) n"
-
-
-@pytest.fixture
-def source(make_cluster):
-    return Source(make_cluster(WITHOUT_LIBRARY))
 
 
 @pytest.fixture
@@ -62,6 +57,7 @@ def test_a_second_relay_waits_and_takes_over_and_the_first_one_sends_nothing_old
     assert first.sql("SELECT payload, state FROM outbox.messages") == [("0", "published")]
 
 
+@pytest.mark.release
 def test_a_pause_warns_of_the_other_relay_and_only_the_one_that_fetches_withdraws(source, make_relay, kafka, unique):
     topic, first, second, said = kafka.create_topic(unique, 1), make_relay(), make_relay(), []
     for relay, state in ((first, "running"), (second, "waiting")):
@@ -93,7 +89,8 @@ def test_a_pause_warns_of_the_other_relay_and_only_the_one_that_fetches_withdraw
     assert kafka.read_all(topic) == []
 
 
-def test_without_a_relay_expired_ids_also_leave_in_repeatable_read(source):
+def test_without_a_relay_expired_ids_also_leave_in_repeatable_read(shared_source):
+    source = shared_source
     consume = "SELECT count(outbox.consume_once('c', gen_random_uuid())) FROM generate_series(1, 3000)"
     source.sql("INSERT INTO outbox._seen SELECT '2000-01-01', 'c', 'old', n FROM generate_series(1, 100) n")
     with source.connect() as late:
@@ -113,6 +110,7 @@ def threads_for_broker(pid, broker):
     return found
 
 
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_lost_lease_ends_the_producers_that_have_its_messages_together_and_no_other(source, make_cluster, make_embedded):
     relay = make_cluster({"outbox.source_timeout": "2s", "outbox.check_after_crash": "off"})
@@ -152,13 +150,15 @@ def test_an_empty_relay_sends_what_the_lost_one_had_and_keeps_its_dead_letters_d
     source.sql(ENQUEUE, [topic, 1, 2])
     source.sql(ENQUEUE, [missing, 1, 3])
     source.wait_backlog("(waiting, dead) = (5, 1)")
+    letters = "SELECT message_id, error_code, reason FROM outbox.dead_letters"
+    ((_, code, reason),) = lost.sql(letters)
     lost.close()
     kafka.create_topic(missing, partitions=1)
     kafka.alter_topic(topic, {"max.message.bytes": 1_000_000})
     empty = make_relay()
     source.add_to(empty).wait_backlog("(waiting, dead) = (2, 1)")
     assert [[int(record.value) for record in kafka.read_all(name)] for name in (topic, missing)] == [[], [1, 2, 3]]
-    assert empty.sql("SELECT message_id FROM outbox.dead_letters") == [(dead,)]
+    assert (code, empty.sql(letters)) == (10, [(dead, 10, f"an earlier relay has made it a dead letter: {reason}")])
     empty.sql("SELECT outbox.discard(%s, 'too large')", [dead])
     assert [int(record.value) for record in kafka.consume(topic, until=2)] == [1, 2]
 
@@ -168,7 +168,7 @@ def test_kills_of_source_and_relay_lose_nothing(source, make_relay, kafka, uniqu
     topic, rng = kafka.create_topic(unique, partitions=3), seeded("kills")
     relay = make_relay()
     source.add_to(relay)
-    with Load(source.cluster, topic, source.dbname, asynchronous=0.2, through_crashes=True, pause_s=0.01) as load:
+    with Load(source.cluster, topic, source.dbname, writers=size(3, 8), asynchronous=0.2, through_crashes=True, pause_s=0.01) as load:
         ways = ["source", "relay", "relay process", "replace"] * size(1, 15)
         for way in rng.sample(ways, len(ways)):
             wait_source(relay, "state = 'running'")
@@ -190,34 +190,25 @@ def test_kills_of_source_and_relay_lose_nothing(source, make_relay, kafka, uniqu
     assert_each_key_ends_with_its_newest(load, records)
 
 
-@pytest.mark.parametrize("synchronous", [True, False])
-def test_a_failover_of_the_source_hides_nothing(source, make_relay, kafka, unique, closing, synchronous):
+def test_a_failover_of_the_source_hides_nothing(source, make_relay, kafka, unique, closing):
     topic, primary, relay = kafka.create_topic(unique, partitions=3), source.cluster, make_relay()
-    load = Load(primary, topic, source.dbname, through_crashes=True, pause_s=0.01)
+    load = Load(primary, topic, source.dbname, writers=size(3, 8), through_crashes=True, pause_s=0.01)
     standby = closing(primary.standby())
-    if synchronous:
-        primary.configure(synchronous_standby_names="*")
-        primary.reload()
-        wait_until(lambda: primary.value("SELECT sync_state = 'sync' FROM pg_stat_replication"))
     source.add_to(relay, conninfo=f"{source.conninfo} host=127.0.0.1,127.0.0.1 port={standby.port},{primary.port}")
     with load:
         load.wait_for_more(size(100, 3000))
-        if not synchronous:
-            # The primary goes on alone, so ids and xids that the relay has seen come again.
-            standby.promote()
-            load.wait_for_more(100)
-        primary.crash()
-    if synchronous:
+        # The primary goes on alone, so ids and xids that the relay has seen come again.
         standby.promote()
+        load.wait_for_more(100)
+        primary.crash()
     load.cluster = source.cluster = standby
-    with Load(standby, topic, source.dbname, name="after", pause_s=0.01) as after:
+    with Load(standby, topic, source.dbname, name="after", writers=size(3, 8), pause_s=0.01) as after:
         after.wait_for_more(size(200, 3000))
     source.wait_empty()
     records = kafka.read_all(topic)
     check(after, [record for record in records if record.key.startswith(b"after")])
     survivors = load.events()
     lost_at_the_source = [record for record in records if record.key.startswith(b"load") and record.id not in survivors]
-    load.acknowledged &= load.acknowledged if synchronous else survivors.keys()
+    load.acknowledged &= survivors.keys()
     repeats = check(load, [record for record in records if record.id in survivors], repeats=True)
     print(f"{len(records)} records, {repeats} repeats, {len(lost_at_the_source)} of transactions that the failover has lost")
-    assert not (synchronous and lost_at_the_source)

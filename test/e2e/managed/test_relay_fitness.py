@@ -50,7 +50,6 @@ def trouble_on(relay):
         return {row[0] for row in session.execute(snippets.blocks("monitoring.md#a-managed-database")[1])}
 
 
-@pytest.mark.basic
 def test_after_a_restart_of_the_source_the_relay_that_reaches_kafka_has_it(source, start, orders):
     right = start().wait_source(RUNS)
     pass_a_record(source, orders)
@@ -65,7 +64,7 @@ def test_after_a_restart_of_the_source_the_relay_that_reaches_kafka_has_it(sourc
     assert (right.value("SELECT state FROM outbox.sources"), wrong.times_fetching()) == ("running", 0)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_relay_without_kafka_yields_the_source_and_suggests_no_adoption(source, start, orders):
     right = start().wait_source(RUNS)
     pass_a_record(source, orders)
@@ -84,7 +83,7 @@ def test_a_relay_without_kafka_yields_the_source_and_suggests_no_adoption(source
     assert wrong.times_fetching() == 1
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_relay_without_kafka_yields_also_with_a_withdrawal_and_a_backlog_that_it_has_not_seen_whole(source, start, orders):
     first = start(rules=f"SELECT outbox.pause_topic('{orders}')")
     enqueue(source, orders, 0)
@@ -99,7 +98,7 @@ def test_a_relay_without_kafka_yields_also_with_a_withdrawal_and_a_backlog_that_
     source.wait_backlog("waiting = 0 AND dead = 1")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_relay_without_a_topic_says_so_and_yields_the_source_but_a_mistyped_topic_harms_none(source, start, orders):
     source.sql("SELECT outbox.subscribe_inbox('mistyped', 'odrers')")
     wrong = start(may_read=()).wait_source(RUNS)
@@ -113,6 +112,7 @@ def test_a_relay_without_a_topic_says_so_and_yields_the_source_but_a_mistyped_to
     assert (wrong.times_fetching(), right.times_fetching()) == (1, 1)
 
 
+@pytest.mark.release
 def test_a_relay_that_can_use_a_saved_rule_gets_the_source_from_one_that_cannot(source, start, kafka, healthy):
     old = start().wait_source(RUNS)
     server = f"CREATE SERVER second FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" '{kafka.bootstrap}')"
@@ -123,7 +123,7 @@ def test_a_relay_that_can_use_a_saved_rule_gets_the_source_from_one_that_cannot(
     assert numbers(kafka, healthy) == [1, 2, 3]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_spare_relay_of_another_cluster_gets_nothing_during_an_outage(source, start, make_embedded, orders):
     production, staging = make_embedded(), make_embedded()
     for cluster in (production, staging):
@@ -146,6 +146,7 @@ def test_a_spare_relay_of_another_cluster_gets_nothing_during_an_outage(source, 
     assert [record.value for record in production.read_all(orders)][1:] == [b"1", b"2", b"3", b"4", b"5"]
 
 
+@pytest.mark.release
 def test_relays_that_all_lack_kafka_keep_their_places_and_an_operator_can_withdraw(source, start, embedded, orders):
     embedded.create_topic(orders, 1)
     working = start(embedded).wait_source(RUNS)
@@ -159,6 +160,7 @@ def test_relays_that_all_lack_kafka_keep_their_places_and_an_operator_can_withdr
     assert (working.call("withdraw_all(%s, 'why')", orders), working.times_fetching(), spare.times_fetching()) == (5, 1, 0)
 
 
+@pytest.mark.release
 def test_a_spare_relay_notices_by_itself_that_its_kafka_hangs(source, start, embedded, orders):
     embedded.create_topic(orders, 1)
     start(embedded).wait_source(RUNS)
@@ -172,6 +174,7 @@ def test_a_spare_relay_notices_by_itself_that_its_kafka_hangs(source, start, emb
     spare.wait_source("code = 'other_relay'")
 
 
+@pytest.mark.release
 def test_the_locks_of_an_application_do_not_pass_for_a_fitter_relay(source, start, orders):
     source.sql("SELECT outbox.subscribe_inbox('mistyped', 'odrers')")
     with source.connect(autocommit=True) as application:
@@ -180,6 +183,7 @@ def test_the_locks_of_an_application_do_not_pass_for_a_fitter_relay(source, star
         pass_a_record(source, orders)
 
 
+@pytest.mark.release
 def test_relays_work_where_their_role_may_not_read_the_locks(source, start, orders):
     source.sql("REVOKE SELECT ON pg_locks FROM PUBLIC; GRANT SELECT ON pg_locks TO owner", user="postgres")
     first = start().wait_source(RUNS)
@@ -203,7 +207,7 @@ def test_the_query_for_a_managed_database_finds_a_dead_relay_and_an_inbox_that_a
     wait_trouble(source)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_relays_of_the_last_release_and_of_today_hand_over_to_each_other(source, start, make_cluster, kafka, orders, healthy):
     long_lease = {"outbox.source_timeout": "10min"}  # So a relay that takes over has been handed the source.
     source.sql("SELECT outbox.subscribe_inbox('mistyped', 'odrers')")
@@ -228,7 +232,7 @@ def test_relays_of_the_last_release_and_of_today_hand_over_to_each_other(source,
     assert numbers(kafka, healthy) == [1, 2]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.xdist_group("console")
 def test_a_new_relay_is_ready_only_if_it_may_read_what_the_working_one_reads(source, kafka, orders, healthy, closing):
     tenant = Source(source.cluster, "tenant")

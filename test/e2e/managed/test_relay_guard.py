@@ -14,7 +14,6 @@ def wait_needs(source, topic, needs):
     source.wait_backlog(f"(SELECT needs = '{{{needs}}}' FROM outbox._guarded_topic WHERE topic = '{topic}')")
 
 
-@pytest.mark.basic
 def test_a_pause_that_nobody_has_saved_holds_until_resume_topic(source, new_relay, kafka, orders, healthy):
     old = new_relay().add(source)
     pass_a_message(source, kafka, orders)
@@ -39,6 +38,7 @@ def test_a_pause_that_nobody_has_saved_holds_until_resume_topic(source, new_rela
         new.call("resume_topic(%s)", orders)
 
 
+@pytest.mark.release
 def test_each_missing_rule_keeps_its_topic_waiting_until_it_is_set(source, new_relay, kafka, healthy, unique):
     rules = {
         "value schema": "set_schema(%s, '\"int\"')",
@@ -78,6 +78,7 @@ def test_each_missing_rule_keeps_its_topic_waiting_until_it_is_set(source, new_r
     assert [record.value for record in kafka.read_all(topics["value schema"])] == [b"\0\0\0\0\2\2", b"\0\0\0\0\2\4"]
 
 
+@pytest.mark.release
 def test_the_end_of_a_real_pause_is_no_consent_to_a_missing_format(source, new_relay, kafka, orders, healthy):
     old = new_relay().add(source, rules=f"SELECT outbox.pause(), outbox.set_record_format('{orders}', id_header => 'ce_id')")
     enqueue(source, orders, 1)
@@ -96,6 +97,7 @@ def test_the_end_of_a_real_pause_is_no_consent_to_a_missing_format(source, new_r
     wait_needs(source, orders, "")
 
 
+@pytest.mark.release
 def test_a_relay_that_has_ended_a_pause_itself_or_shares_its_rules_does_not_wait(source, new_relay, kafka, orders):
     pause = f"SELECT outbox.pause_topic('{orders}')"
     first = new_relay().add(source, rules=pause)

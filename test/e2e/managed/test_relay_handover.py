@@ -1,7 +1,6 @@
 """A relay that stops cleanly hands its sources over, and one whose address leads elsewhere follows it."""
 
 import pytest
-from harness import wait_until
 from harness.load import Load, check
 from harness.source import WITHOUT_LIBRARY, Source
 from harness.wire import Wire
@@ -13,7 +12,6 @@ LONG_LEASE = {"outbox.source_timeout": "10min"}
 IS_HANDED_OVER = "SELECT count(*) = 1 FROM outbox._handover"
 
 
-@pytest.mark.basic
 def test_the_next_relay_goes_on_at_once_after_a_clean_stop_and_repeats_nothing(source, new_relay, kafka, unique):
     topic = kafka.create_topic(unique, 3)
     first = new_relay(LONG_LEASE).add(source, keeps_rules=True).wait_source("state = 'running'")
@@ -36,19 +34,15 @@ def test_the_next_relay_goes_on_at_once_after_a_clean_stop_and_repeats_nothing(s
     assert source.value(IS_HANDED_OVER) is False
 
 
-def test_a_stop_settles_what_kafka_has(source, new_relay, kafka, orders):
+def test_a_stop_settles_what_kafka_has_and_a_relay_without_saved_rules_goes_on_at_once(source, new_relay, kafka, orders, healthy):
     relay = new_relay(LONG_LEASE).add(source, rules=f"SELECT outbox.pause_topic('{orders}')")
     enqueue(source, orders, 1, 100)
     relay.wait_parked(100).call("resume_topic(%s)", orders)
     kafka.consume(orders, until=100)
     relay.cluster.stop()
     assert (source.value("SELECT waiting FROM outbox.backlog"), source.value(IS_HANDED_OVER)) == (0, True)
-
-
-def test_a_new_relay_without_saved_rules_also_goes_on_at_once(source, new_relay, orders):
-    new_relay(LONG_LEASE).add(source).wait_source("state = 'running'").cluster.stop()
     new_relay(LONG_LEASE).add(source)
-    enqueue(source, orders, 1)
+    enqueue(source, healthy, 1)
     source.wait_empty()
 
 
@@ -65,17 +59,7 @@ def test_a_relay_keeps_its_lease_if_kafka_has_not_answered(source, new_relay, em
     assert (source.value("SELECT waiting FROM outbox.backlog"), source.value(IS_HANDED_OVER)) == (1, False)
 
 
-def test_a_new_relay_knows_the_error_code_of_a_dead_letter(source, new_relay, kafka, unique):
-    topic, letters = kafka.create_topic(unique, 1, config={"max.message.bytes": 2000}), "SELECT error_code, reason FROM outbox.dead_letters"
-    old = new_relay().add(source)
-    enqueue(source, topic, 1, width=3000)
-    source.wait_backlog("dead = 1")
-    ((code, reason),) = old.sql(letters)
-    old.cluster.stop()
-    new = new_relay().add(source, keeps_rules=True)
-    assert (code, wait_until(lambda: new.sql(letters))) == (10, [(10, f"an earlier relay has made it a dead letter: {reason}")])
-
-
+@pytest.mark.release
 def test_an_idle_relay_follows_a_proxy_to_a_restored_database(source, make_cluster, new_relay, kafka, orders, healthy):
     restored = Source(make_cluster(WITHOUT_LIBRARY))
     with Wire(source.cluster) as proxy:

@@ -36,6 +36,7 @@ def test_a_poll_has_what_was_committed_since_or_says_that_it_is_not_the_whole_wi
         assert poll() is None
 
 
+@pytest.mark.release
 def test_frequent_polls_keep_the_order_and_give_way_to_an_interval_that_is_set(source, new_relay, kafka, unique):
     def send(count=1):
         numbers = [*range(len(sent), len(sent) + count)]

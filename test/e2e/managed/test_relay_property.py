@@ -1,7 +1,8 @@
 """Random stories of two relays with saved rules on a real Kafka. OUTBOX_SEED repeats one.
 
 Operators set rules, pause, withdraw and resume on either relay. Relays are stopped, killed and replaced by empty ones, and
-the source is restarted and restored. Wrong deploys come and are rolled back, and Kafka is away beside a relay of another cluster.
+the source is restarted and restored. Wrong deploys come and are rolled back. In full size, Kafka is also away beside a relay
+of another cluster.
 
 No message is lost, none is published against a rule or a pause that was shown as saved, and no key changes its partition.
 After each step, publishing and consuming go on within LONGEST_STANDSTILL_S, and the source does not pass to and fro.
@@ -10,7 +11,7 @@ After each step, publishing and consuming go on within LONGEST_STANDSTILL_S, and
 import time
 
 import pytest
-from harness import measured, seeded, size, wait_until
+from harness import FULL, measured, seeded, size, wait_until
 from harness.relay import Relay, wrong_address
 
 from .numbered import pass_a_record
@@ -23,28 +24,30 @@ STATE = "SELECT (headers ->> 'rule')::integer, pause IS NOT NULL FROM outbox.top
 
 
 class Story:
-    def __init__(self, source, make_cluster, kafka, staging, dice):
+    def __init__(self, source, make_cluster, kafka, staging, dice, prefix):
         self.source, self.make_cluster, self.kafka, self.staging, self.dice = source, make_cluster, kafka, staging, dice
-        self.topics = topics = [kafka.create_topic(name, 4) for name in "ab"]
-        source.sql("SELECT outbox.subscribe_inbox('s', %s)", [kafka.create_topic("pulse", 1)])
+        self.topics = topics = [kafka.create_topic(f"{prefix}.{name}", 4) for name in "ab"]
+        self.pulses = kafka.create_topic(f"{prefix}.pulse", 1)
+        source.sql("SELECT outbox.subscribe_inbox('s', %s)", [self.pulses])
         self.relays, self.wrong = [self.new_relay(), self.new_relay()], []
-        self.fetching().call("set_topic('pulse', server => 'second'), outbox.set_record_format('a', partitioner => 'fnv1a_random')")
+        rules = f"set_topic('{self.pulses}', server => 'second'), outbox.set_record_format('{topics[0]}', partitioner => 'fnv1a_random')"
+        self.fetching().call(rules)
         self.fetching().wait_saved()
         self.rule, self.paused = dict.fromkeys(topics, 0), set()  # as shown as saved; a rule is a constant header
         self.messages = {}  # by number: its topic, and the topic's rule when it was enqueued
         self.forbidden = {topic: set() for topic in topics}  # enqueued during the present pause
         self.withdrawn, self.dead, self.has_backup = set(), set(), False
 
-    def new_relay(self, broker=None, may_read=("pulse",), servers=("second",), rules=""):
+    def new_relay(self, broker=None, may_read=True, servers=("second",), rules=""):
         """A right one, unless the arguments say otherwise."""
         relay = Relay(self.make_cluster(SETTINGS), broker or self.kafka)
         for server in servers:
             relay.sql(f"CREATE SERVER {server} FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" '{self.kafka.bootstrap}')")
-        return relay.add(self.source, keeps_rules=True, rules=rules, may_read=may_read)
+        return relay.add(self.source, keeps_rules=True, rules=rules, may_read=[self.pulses] * may_read)
 
     def pulse(self):
         began = time.monotonic()
-        pass_a_record(self.source, "pulse")
+        pass_a_record(self.source, self.pulses)
         measured("seconds until a record has gone round", time.monotonic() - began, below=LONGEST_STANDSTILL_S)
 
     def fetching(self):
@@ -162,7 +165,7 @@ class Story:
         self.deploy_wrongly(broker=wrong_address())
 
     def deploy_without_topic(self):
-        self.deploy_wrongly(may_read=())
+        self.deploy_wrongly(may_read=False)
 
     def deploy_without_server(self):
         self.deploy_wrongly(servers=())
@@ -237,12 +240,13 @@ class Story:
 @pytest.mark.timed
 @pytest.mark.timeout(size(900, 3600))
 @pytest.mark.parametrize("story", range(size(1, 6)))
-def test_no_message_is_lost_or_published_against_what_was_shown_as_saved(source, make_cluster, own_kafka, embedded, story):
-    told = Story(source, make_cluster, own_kafka, embedded, seeded(f"relays {story}"))
+def test_no_message_is_lost_or_published_against_what_was_shown_as_saved(source, make_cluster, embedded, unique, request, story):
+    kafka = request.getfixturevalue("own_kafka" if FULL else "kafka")
+    told = Story(source, make_cluster, kafka, embedded, seeded(f"relays {story}"), unique)
     steps = [told.enqueue, told.set_rule, told.pause, told.resume, told.withdraw_and_resume, told.lose_relay, told.back_up_or_restore]
-    mishaps = [told.deploy_with_wrong_kafka, told.deploy_without_topic, told.deploy_without_server, told.add_server_and_roll_back]
-    mishaps += [told.lose_kafka_beside_staging, told.restart_source, told.keeps_the_source]
-    steps = steps * size(2, 6) + mishaps * size(1, 2)
+    mishaps = [told.deploy_without_topic, told.deploy_without_server, told.add_server_and_roll_back]
+    mishaps += [told.restart_source, told.keeps_the_source] + [told.deploy_with_wrong_kafka, told.lose_kafka_beside_staging] * FULL
+    steps = size([*steps, told.back_up_or_restore], steps * 6) + mishaps * size(1, 2)  # Each restore follows a backup.
     for step in told.dice.sample(steps, len(steps)):
         print(step.__name__)
         step()

@@ -1,7 +1,7 @@
 """What does not fit on the relay stays at the source, the other topics go on, and each key keeps its order."""
 
 import pytest
-from harness import segments, size, wait_until
+from harness import segments, wait_until
 
 from .numbered import enqueue, numbers, pass_a_message
 
@@ -28,7 +28,6 @@ def assert_all_in_order(kafka, topic, last):
     assert all(of_key == sorted(of_key) for of_key in ([n for n in found if n % 7 == key] for key in range(7)))
 
 
-@pytest.mark.basic
 def test_a_paused_topic_stays_at_the_source_and_all_of_it_arrives_after_the_resume(source, new_relay, kafka, orders, healthy):
     relay = new_relay(LIMIT).add(source, rules=f"SELECT outbox.pause_topic('{orders}')")
     with source.connect() as late:
@@ -45,6 +44,7 @@ def test_a_paused_topic_stays_at_the_source_and_all_of_it_arrives_after_the_resu
     relay.wait_no_alert("relay_full").wait_source("code IS NULL")
 
 
+@pytest.mark.release
 def test_parked_messages_that_were_published_while_their_source_was_away_are_not_fetched_again(source, new_relay, kafka, orders):
     settings = {"outbox.retention": 0, "outbox.check_after_crash": "off"}  # The check would find them in Kafka.
     relay = new_relay(settings).add(source, rules=f"SELECT outbox.pause_topic('{orders}')")
@@ -72,6 +72,7 @@ def test_a_topic_that_kafka_lacks_waits_and_one_with_a_dead_letter_goes_on(sourc
     assert_all_in_order(kafka, unique, 3 * PORTION)
 
 
+@pytest.mark.release
 def test_a_withdrawal_warns_until_nothing_is_left_and_discarded_letters_leave_the_disk(source, new_relay, kafka, orders, healthy):
     settings = LIMIT | {"outbox.retention": 0, "outbox.segment_max_age": "1s"}
     relay = new_relay(settings).add(source, rules=f"SELECT outbox.pause_topic('{orders}')")
@@ -92,6 +93,7 @@ def test_a_withdrawal_warns_until_nothing_is_left_and_discarded_letters_leave_th
     relay.wait("SELECT count(*) = 0 FROM outbox.settled_dead_letters")
 
 
+@pytest.mark.release
 def test_a_higher_limit_brings_the_rest_and_counts_no_message_twice(source, new_relay, kafka, orders, healthy):
     relay = new_relay(LIMIT).add(source, rules=f"SELECT outbox.pause_topic('{orders}')")
     with source.connect() as late:  # Its id is below those that are parked, so the release brings them again.
@@ -103,13 +105,10 @@ def test_a_higher_limit_brings_the_rest_and_counts_no_message_twice(source, new_
     relay.wait_parked(3 * PORTION + 1).wait_no_alert("relay_full").wait_source(f"pending = {3 * PORTION + 1}")
 
 
-@pytest.mark.soak
+@pytest.mark.soak("size", of="test_a_paused_topic_stays_at_the_source_and_all_of_it_arrives_after_the_resume")
 @pytest.mark.long
 def test_a_million_parked_messages_hold_up_only_their_topic(source, new_relay, kafka, orders, healthy):
-    relay, total = (
-        new_relay({"outbox.source_timeout": "60s"}).add(source, rules=f"SELECT outbox.pause_topic('{orders}')"),
-        size(0, 1_200_000),
-    )
+    relay, total = new_relay({"outbox.source_timeout": "60s"}).add(source, rules=f"SELECT outbox.pause_topic('{orders}')"), 1_200_000
     enqueue(source, orders, 1, total)
     wait_until(lambda: relay.value("SELECT code = 'topics_held' FROM outbox.sources"), 600)
     pass_a_message(source, kafka, healthy)

@@ -57,8 +57,7 @@ def cancel_commit(source, topic, number):
     source.wait_backlog("waiting > 0")
 
 
-@pytest.mark.versions
-@pytest.mark.parametrize("seen_by", [pytest.param("slot", marks=pytest.mark.basic), "right"])
+@pytest.mark.parametrize("seen_by", [pytest.param("slot", marks=pytest.mark.basic), pytest.param("right", marks=pytest.mark.release)])
 def test_messages_wait_for_an_asynchronous_standby_that_stalls(source, relay, closing, kafka, orders, seen_by):
     standby = attach(source, closing, seen_by)
     publish(source, orders, 0)
@@ -93,6 +92,7 @@ def test_a_commit_that_the_synchronous_standby_lacks_is_not_published(source, re
     assert numbers(kafka, orders) == [0, 1]
 
 
+@pytest.mark.release
 def test_a_synchronous_standby_is_awaited_although_its_cluster_manager_has_cleared_the_setting(source, relay, closing, orders):
     standby = closing(source.cluster.standby())
     make_synchronous(source)
@@ -104,6 +104,7 @@ def test_a_synchronous_standby_is_awaited_although_its_cluster_manager_has_clear
     wait_until(lambda: "is awaited for 30 seconds" in relay.cluster.log)
 
 
+@pytest.mark.release
 @pytest.mark.xdist_group("console")
 def test_a_relay_that_waits_is_ready_and_the_statement_in_the_reason_ends_the_wait(source, relay, closing, kafka, orders):
     stall = Stall(attach(source, closing, "slot"))
@@ -131,6 +132,7 @@ def test_a_source_that_has_lost_its_standby_waits_also_after_a_crash_and_then_go
     assert numbers(kafka, orders) == [1]
 
 
+@pytest.mark.versions
 def test_a_standby_whose_position_is_hidden_raises_an_alert_that_names_the_right(source, relay, closing, kafka, orders):
     closing(source.cluster.standby())
     wait_streaming(source.cluster)
@@ -143,10 +145,7 @@ def test_a_standby_whose_position_is_hidden_raises_an_alert_that_names_the_right
 
 
 @pytest.mark.versions
-@pytest.mark.parametrize("has_right", [False, True])
-def test_readers_of_the_wal_that_are_no_standbys_are_not_waited_for(source, relay, orders, has_right):
-    if has_right:
-        source.cluster.sql("GRANT pg_read_all_stats TO owner")
+def test_readers_of_the_wal_that_are_no_standbys_are_not_waited_for(source, relay, orders):
     source.cluster.sql("SELECT pg_create_logical_replication_slot('changes', 'test_decoding')")
     source.cluster.sql("SELECT pg_create_physical_replication_slot(name) FROM unnest('{archive, other}'::text[]) AS name")
     folders = [processes.make_folder("wal-") for _ in range(2)]
@@ -160,11 +159,13 @@ def test_readers_of_the_wal_that_are_no_standbys_are_not_waited_for(source, rela
     try:
         wait_until(lambda: source.cluster.value("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") == 3)
         source.cluster.sql("SELECT pg_switch_wal()")
-        publish(source, orders, 1)
-        for reader in readers:
-            reader.send_signal(signal.SIGSTOP)
-        publish(source, orders, 2)
-        assert source.sql("TABLE outbox._last_standby") == []
+        for right in "REVOKE pg_read_all_stats FROM owner", "GRANT pg_read_all_stats TO owner":
+            source.cluster.sql(right)
+            for number in signal.SIGCONT, signal.SIGSTOP:
+                for reader in readers:
+                    reader.send_signal(number)
+                publish(source, orders, 1)
+            assert source.sql("TABLE outbox._last_standby") == [], right
     finally:
         for reader in readers:
             reader.kill()

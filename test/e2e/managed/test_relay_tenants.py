@@ -29,6 +29,7 @@ def sessions_of_relay(source):
     return source.sql("SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND usename = 'relay' ORDER BY 1")
 
 
+@pytest.mark.release
 def test_an_answer_that_is_nested_too_deeply_fails_no_batch(shop):
     sender = Sender(shop)
     ids = sender.send("ab")
@@ -50,22 +51,25 @@ def test_an_answer_that_cannot_be_applied_is_dead_and_holds_up_no_other(shop):
     wait_until(lambda: shop.as_dba("SELECT key, error_code FROM outbox.dead_records") == [(str(ids["a"]), "23514")])
 
 
-def test_a_batch_that_fails_holds_up_only_its_subscription(shop):
+def test_a_batch_that_fails_holds_up_only_its_subscription_and_raises_an_alert_without_the_record(shop):
+    shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
     shop.subscribe()
     shop.call("subscribe_inbox('failing', %s)", shop.topic)
     shop.as_dba("ALTER TABLE outbox._inbox ADD CONSTRAINT refuses CHECK (subscription <> 'failing')")
     shop.wait("lag = 0")
     sessions = sessions_of_relay(shop.source)
-    shop.produce([("a", "a1")])
+    shop.produce([("a", "secret")])
     reason = "SELECT reason FROM outbox.subscriptions WHERE name = 'failing'"
     wait_until(lambda: "SQLSTATE 23514" in str(shop.sql(reason)), message=lambda: shop.sql(reason))
     shop.send("a2")
     assert set(sessions) <= set(sessions_of_relay(shop.source))
+    (text,) = wait_until(lambda: shop.at_reader("SELECT text FROM outbox.alerts WHERE subject = 'shop/failing' AND text ~ 'batch'"))[0]
+    assert "23514" in text and "secret" not in text
     shop.as_dba("ALTER TABLE outbox._inbox DROP CONSTRAINT refuses")
     wait_until(lambda: shop.sql("SELECT waiting, reason FROM outbox.subscriptions WHERE name = 'failing'") == [(2, None)])
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("function", "column", "json"),
     [
@@ -89,7 +93,7 @@ def test_json_that_grows_when_it_is_parsed_is_refused(shop, function, column, js
     assert peak.megabytes <= 200
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_headers_that_grow_when_they_are_parsed_make_dead_letters_in_bounded_memory(source, new_relay, orders):
     relay = new_relay({"outbox.source_timeout": "1min"})
     source.sql("SELECT outbox.enqueue(%s, n::text) FROM generate_series(1, 41) AS n", [orders])
@@ -102,7 +106,7 @@ def test_headers_that_grow_when_they_are_parsed_make_dead_letters_in_bounded_mem
     assert peak.megabytes <= 400
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_a_source_that_lists_very_many_tables_on_the_topic_of_a_neighbour_does_not_stop_the_alerts(source, new_relay, unique):
     relay = new_relay({"outbox.source_timeout": "1min"}).add(source)
@@ -116,7 +120,7 @@ def test_a_source_that_lists_very_many_tables_on_the_topic_of_a_neighbour_does_n
         assert relay.alert("capture_broken")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_largest_message_of_a_source_is_fetched_whole(source, new_relay, orders):
     relay = new_relay({"outbox.source_timeout": "2min"})
     source.sql("UPDATE outbox.settings SET max_message_bytes = 64000000")
@@ -147,7 +151,7 @@ def test_a_source_gives_no_schema_to_a_topic_to_which_a_neighbour_sends(source, 
         relay.call("_register_for_source('shop', %s, 'value', %s)", orders, derived)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_relay_compares_no_topic_of_a_neighbour_for_a_source(make_cluster, kafka, unique):
     managed = make_cluster(WITHOUT_LIBRARY)
     pair = FollowedAtSource(managed, make_cluster(QUICK), kafka, unique, T)
@@ -229,7 +233,7 @@ def test_a_login_that_takes_an_hour_delays_neither_the_neighbour_nor_a_shutdown(
     assert_stops_cleanly(shop.relay)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_a_login_that_takes_an_hour_holds_up_neither_the_follower_nor_a_session(source, new_relay, unique):
     source.sql(source_script())

@@ -24,7 +24,7 @@ OF_TABLES = "_serve_follower _table_to_compare _last_unpublished _serve_relay".s
 # and _answer_follower only by _serve_follower.
 LEFT_OUT = "_hold_topics _note_discarded _give_up _swap_rules _swap_alerts _answer_follower".split()
 LEFT_OUT += "_look_at_standbys _commit_on_standbys".split()
-LEFT_OUT += ["_list_subscriptions"]  # A relay calls it only through _list_with_filters.
+LEFT_OUT += ["_list_subscriptions"]  # The bad answers are given to _list_with_filters, which calls it.
 
 
 def extremes(random):
@@ -147,9 +147,9 @@ class Tenants:
         return set(self.relay.sql(f"SELECT backend_type, pid FROM pg_stat_activity WHERE {kinds}"))
 
 
-def test_each_call_of_a_relay_is_drawn_or_left_out_on_purpose(source):
+def test_each_call_of_a_relay_is_drawn_or_left_out_on_purpose(shared_source):
     granted = "pronamespace = 'outbox'::regnamespace AND has_function_privilege('relay', oid, 'EXECUTE')"
-    calls = source.sql(f"SELECT proname FROM pg_proc WHERE {granted} AND NOT has_function_privilege('public', oid, 'EXECUTE')")
+    calls = shared_source.sql(f"SELECT proname FROM pg_proc WHERE {granted} AND NOT has_function_privilege('public', oid, 'EXECUTE')")
     assert {call for (call,) in calls} - {*OF_RELAY, *OF_CONSUMER, *OF_TABLES, *LEFT_OUT} == set()
 
 

@@ -10,7 +10,7 @@ from harness.wire import Wire
 
 from .numbered import pass_a_record
 
-pytestmark = [pytest.mark.soak, pytest.mark.long, pytest.mark.xdist_group("console")]
+pytestmark = [pytest.mark.release, pytest.mark.long, pytest.mark.xdist_group("console")]
 
 SECONDS = 60  # All that a relay does by itself recurs within that time. A slow machine makes only fewer requests.
 MOST_BYTES_A_SECOND = 1e9 / (30 * 86_400)

@@ -7,7 +7,7 @@ import subprocess
 import harness
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, processes, wait_until
+from harness import install_outbox, processes, wait_until
 from harness.pgbouncer import PgBouncer
 from harness.source import WITHOUT_LIBRARY, Source, taking, wait_source
 from harness.wire import Wire
@@ -17,12 +17,6 @@ SHORT_TIMEOUT = {"outbox.source_timeout": "1s"}
 TAKE_LOCK = "SELECT pg_advisory_lock(1869968482, 1)"
 
 
-@pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        yield cluster
-
-
 @pytest.fixture
 def source(managed, unique):
     yield Source(managed, unique)
@@ -30,11 +24,11 @@ def source(managed, unique):
 
 
 @pytest.fixture
-def make_relay(embedded, closing):
+def make_relay(embedded, make_cluster):
     embedded.create_topic("orders", 1)
 
     def make(options=None, **more):
-        relay = closing(Cluster(options, **more))
+        relay = make_cluster(options, **more)
         install_outbox(relay, embedded)
         relay.sql("SELECT outbox.set_alert('source_stalled', after => '0')")
         return relay
@@ -132,8 +126,9 @@ def test_a_count_reads_a_limited_number_of_rows_and_includes_overdue_messages(so
 # ---- the connection
 
 
-def test_a_name_that_leads_elsewhere_is_followed_while_the_old_server_stays_up(source, make_relay, closing):
-    restored = Source(closing(Cluster(WITHOUT_LIBRARY)), source.dbname)
+@pytest.mark.release
+def test_a_name_that_leads_elsewhere_is_followed_while_the_old_server_stays_up(source, make_relay, make_cluster, closing):
+    restored = Source(make_cluster(WITHOUT_LIBRARY), source.dbname)
     port = closing(Wire(source.cluster)).port
     closing(Wire(restored.cluster, "127.0.0.2", port))
     library, address = restored.cluster.folder / "moved_name.so", restored.cluster.folder / "address"
@@ -172,8 +167,8 @@ def test_a_pooler_in_session_mode_works(source, make_relay, closing, pool_size):
     source.wait_empty()
 
 
-def test_a_source_is_not_offered_the_password_in_the_environment_of_the_server(make_relay, closing):
-    source = Source(closing(Cluster(WITHOUT_LIBRARY)))
+def test_a_source_is_not_offered_the_password_in_the_environment_of_the_server(make_relay, make_cluster):
+    source = Source(make_cluster(WITHOUT_LIBRARY))
     source.cluster.sql("ALTER ROLE relay PASSWORD 'of the relay'")
     (source.cluster.data / "pg_hba.conf").write_text("local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n")
     source.cluster.restart()
@@ -182,20 +177,17 @@ def test_a_source_is_not_offered_the_password_in_the_environment_of_the_server(m
     wait_source(relay, "reason ~ 'no password supplied'")
 
 
-def test_the_source_beyond_the_limit_is_refused(shared_cluster, database):
+def test_the_source_beyond_the_limit_is_refused(warm):
     add = "SELECT outbox.add_source('s' || n, 'host=127.0.0.1 port=1') FROM generate_series(%s::integer, %s) n"
-    with shared_cluster.connect(database) as session, session.transaction(force_rollback=True):
-        session.execute(add, [1, 256])
-        session.execute(add, [1, 1])
-        with pytest.raises(psycopg.errors.ProgramLimitExceeded, match="at most 256"):
-            session.execute(add, [257, 257])
+    warm.execute(add, [1, 256])
+    warm.execute(add, [1, 1])
+    with pytest.raises(psycopg.errors.ProgramLimitExceeded, match="at most 256"):
+        warm.execute(add, [257, 257])
 
 
 # ---- an idle source
 
 
-@pytest.mark.versions
-@pytest.mark.basic
 def test_the_relay_waits_at_an_idle_source_until_a_message_is_there(source, make_relay):
     # One wait lasts for longer than the test, so only a message can end it.
     relay = make_relay({"outbox.source_timeout": "10min"})

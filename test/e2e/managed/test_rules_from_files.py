@@ -28,7 +28,7 @@ def options(source, kind, name="t"):
     return rule and {option: value for option, value in rule.items() if value is not None}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.xdist_group("console")
 @pytest.mark.long
 def test_no_key_moves_when_the_command_restarts_after_an_operator_has_set_the_partitioner(source, kafka, unique, closing):
@@ -45,7 +45,7 @@ def test_no_key_moves_when_the_command_restarts_after_an_operator_has_set_the_pa
     assert len({(record.key, record.partition) for record in kafka.read_all(topic)}) == 100
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("mistake", ["kafka", "topics"])
 def test_a_wrong_deploy_changes_no_rule_until_it_is_right(source, new_relay, kafka, orders, mistake):
     source.sql("SELECT outbox.subscribe_inbox('s', %s)", [orders])
@@ -63,6 +63,7 @@ def test_a_wrong_deploy_changes_no_rule_until_it_is_right(source, new_relay, kaf
     assert options(source, "topic rule") == {"server": "east", "attempts": 5}
 
 
+@pytest.mark.release
 def test_a_pause_is_saved_although_the_relay_is_not_ready(source, new_relay):
     new_relay().add(source, keeps_rules=True).wait_source("state = 'running'").wait_saved()
     wrong = new_relay(broker=wrong_address())
@@ -71,6 +72,7 @@ def test_a_pause_is_saved_although_the_relay_is_not_ready(source, new_relay):
     assert wrong.wait_saved() and "p" in saved_rules(source)["pause"]
 
 
+@pytest.mark.release
 def test_a_schema_of_a_file_that_could_not_be_saved_is_there_again_at_the_next_start(source, start, new_relay):
     file = """SELECT outbox.set_schema('own', '"long"'), outbox.pause_topic('t'), outbox.keep_rules_in('shop')"""
     with remembering_registry(1) as first, remembering_registry(2) as second:
@@ -99,6 +101,7 @@ def test_what_an_operator_has_set_or_reset_outlasts_the_same_file_for_each_kind_
     assert "replaces the saved one" not in second.cluster.log
 
 
+@pytest.mark.release
 def test_a_changed_file_and_its_rollback_change_only_their_own_options(source, start):
     old_file = f"{HEADERS}, outbox.set_topic('t', 3, '2 s', strict => true)"
     new_file = f"{HEADERS}, outbox.set_record_format('t', 'fnv1a_random', 'ce_id'), outbox.set_topic('t', 5), outbox.set_topic('new', 1)"

@@ -41,7 +41,6 @@ def cut_off(relay, source):
 
 
 @pytest.mark.basic
-@pytest.mark.versions
 def test_a_new_relay_has_the_rules_of_the_lost_one_and_asks_no_registry(source, new_relay, kafka, orders, unique):
     encoded = kafka.create_topic(f"{unique}.encoded", 12)
     keys = "SELECT count(outbox.enqueue(%s, '{\"n\": 1}', n)) FROM generate_series(1, 20) n"
@@ -115,6 +114,7 @@ def test_the_loser_of_a_race_warns_and_keeps_its_pauses_and_other_changes(source
     assert 'another relay has changed the topic rule "both" first' in loser.cluster.log
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_written_to", [False, True])
 def test_after_a_restore_the_rules_of_a_living_relay_win(source, new_relay, is_written_to):
     living = new_relay().add(source, keeps_rules=True, rules="SELECT outbox.set_topic('t', 1), outbox.set_topic('gone', 1)").wait_saved()
@@ -129,6 +129,7 @@ def test_after_a_restore_the_rules_of_a_living_relay_win(source, new_relay, is_w
     assert living.value(ATTEMPTS) == ({"t": 2, "gone": 1, "new": 3} if is_written_to else {"t": 2})
 
 
+@pytest.mark.release
 def test_a_relay_takes_up_each_saved_rule_when_it_gets_what_the_rule_needs(source, new_relay, kafka, orders, healthy, unique):
     other, eastern = Source(source.cluster, "other"), kafka.create_topic(f"{unique}.east", 1)
     with remembering_registry(1) as registry:
@@ -178,6 +179,7 @@ def test_after_a_rollback_only_the_topics_of_an_unusable_rule_wait_until_it_is_r
     assert running.wait_saved().wait_no_alert("rules_missing") and list(saved_rules(source)["topic rule"]) == [healthy]
 
 
+@pytest.mark.release
 def test_a_topic_whose_server_the_relay_lacks_is_neither_read_nor_sent_again_on_another_one(source, new_relay, kafka, orders):
     relay = new_relay().add(source, keeps_rules=True, rules=f"SELECT outbox.pause_topic('{orders}')", may_read=[orders])
     source.sql("SELECT outbox.subscribe_inbox('s', %s)", [orders])
@@ -193,6 +195,7 @@ def test_a_topic_whose_server_the_relay_lacks_is_neither_read_nor_sent_again_on_
     source.wait_backlog("code IS NULL")
 
 
+@pytest.mark.release
 def test_each_kind_of_rule_is_checked_as_its_call_would_and_the_advised_call_removes_it(source, new_relay):
     relay = new_relay().add(source, keeps_rules=True).wait_saved()
     rules = {
@@ -211,6 +214,7 @@ def test_each_kind_of_rule_is_checked_as_its_call_would_and_the_advised_call_rem
     assert relay.wait_saved() and saved_rules(source) == {"topic rule": {"moved": {"attempts": 2}}}
 
 
+@pytest.mark.release
 def test_a_restored_relay_fetches_from_no_source_before_it_has_the_one_with_the_rules(source, new_relay, kafka, orders, healthy):
     other = Source(source.cluster, "other")
     lost = new_relay().add(source, keeps_rules=True).add(other).wait_saved()
@@ -227,6 +231,7 @@ def test_a_restored_relay_fetches_from_no_source_before_it_has_the_one_with_the_
     assert numbers(kafka, orders) == []
 
 
+@pytest.mark.release
 def test_a_relay_fetches_nothing_while_it_cannot_tell_which_topics_the_saved_rules_are_for(source, new_relay):
     relay = new_relay().add(source, keeps_rules=True).wait_saved()
     for more, reason in [
@@ -245,6 +250,7 @@ def test_a_relay_fetches_nothing_while_it_cannot_tell_which_topics_the_saved_rul
     wait_until(lambda: saved_rules(source) == {})
 
 
+@pytest.mark.release
 def test_one_schema_confirms_the_new_address_of_the_registry_for_all_later_relays(source, new_relay):
     with remembering_registry(1) as registry:
         moved = registry.replace("127.0.0.1", "localhost")
@@ -258,6 +264,7 @@ def test_one_schema_confirms_the_new_address_of_the_registry_for_all_later_relay
     assert later.sql("SELECT topic, id FROM outbox.schemas ORDER BY 1") == [("a", 1), ("b", 2)]
 
 
+@pytest.mark.release
 def test_a_relay_with_another_registry_saves_none_of_its_ids(source, new_relay):
     with remembering_registry(1) as right, remembering_registry(2) as staging:
         old = new_relay(**{"schema.registry.url": right}).add(source, keeps_rules=True)
@@ -271,6 +278,7 @@ def test_a_relay_with_another_registry_saves_none_of_its_ids(source, new_relay):
     assert new.value("SELECT rules_saved FROM outbox.sources") is False
 
 
+@pytest.mark.release
 def test_messages_go_on_while_the_source_cannot_store_the_rules(source, new_relay, kafka, healthy):
     relay = new_relay().add(source, keeps_rules=True, rules="SELECT outbox.set_alert('rules_unsaved', after => '0')").wait_saved()
     source.sql("ALTER TABLE outbox._saved_rules ADD CONSTRAINT is_full CHECK (false) NOT VALID")

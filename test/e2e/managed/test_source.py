@@ -5,19 +5,18 @@ import itertools
 
 import psycopg
 import pytest
-from harness import Cluster, seeded, size, wait_until
-from harness.source import WITHOUT_LIBRARY, Source, events_script
+from harness import seeded, size, wait_until
+from harness.source import Source, events_script
 from psycopg import errors
 
-ROLES = """CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE relay LOGIN; CREATE ROLE stranger LOGIN;
-           CREATE ROLE monitor LOGIN IN ROLE pg_monitor"""
+ROLES = "CREATE ROLE stranger LOGIN; CREATE ROLE monitor LOGIN IN ROLE pg_monitor"
 
 
 @pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        cluster.psql(ROLES)
-        yield cluster
+def managed(managed):
+    managed.dropdb(Source(managed).dbname)  # That leaves the roles of a source.
+    managed.sql(ROLES)
+    return managed
 
 
 @pytest.fixture
@@ -190,21 +189,24 @@ def outcome(session, statements):
     return said
 
 
-@pytest.mark.versions
 @pytest.mark.parametrize(
     ("encoding", "calls"),
     [
-        *(("UTF8", calls) for calls in (some_calls_with_types, calls_with_checks, calls_for_once_and_later, inserts)),
+        *(pytest.param("UTF8", calls, marks=pytest.mark.versions) for calls in (some_calls_with_types, calls_with_checks)),
+        *(("UTF8", calls) for calls in (calls_for_once_and_later, inserts)),
         ("LATIN1", calls_with_encodings),
-        ("SQL_ASCII", calls_with_encodings),
+        pytest.param("SQL_ASCII", calls_with_encodings, marks=pytest.mark.release),
     ],
 )
 def test_a_call_has_the_same_outcome_as_in_the_extension(encoding, calls, managed, shared_cluster, unique):
     Source(managed, unique, encoding)
-    shared_cluster.createdb(unique, encoding)
+    if encoding == "UTF8":
+        shared_cluster.createdb_with_extension(unique)
+    else:
+        shared_cluster.create_extension(shared_cluster.createdb(unique, encoding))
     if not shared_cluster.value("SELECT to_regrole('app')"):
         shared_cluster.sql("CREATE ROLE app LOGIN")
-    shared_cluster.psql("CREATE EXTENSION outbox; SELECT outbox.grant_producer('app')", unique)
+    shared_cluster.sql("SELECT outbox.grant_producer('app')", dbname=unique)
     outcomes = []
     for cluster in (shared_cluster, managed):
         with cluster.connect(unique, autocommit=True, prepare_threshold=None, client_encoding="UTF8") as session:
@@ -242,8 +244,11 @@ UNION ALL SELECT relname, relacl::text FROM pg_class WHERE relnamespace = 'outbo
 UNION ALL SELECT nspname, nspacl::text FROM pg_namespace WHERE nspname = 'outbox' ORDER BY 1"""
 
 
-@pytest.mark.parametrize("options", [[], ["--single-transaction"]], ids=["statement by statement", "in one transaction"])
-@pytest.mark.basic
+@pytest.mark.parametrize(
+    "options",
+    [pytest.param([], marks=pytest.mark.basic), ["--single-transaction"]],
+    ids=["statement by statement", "in one transaction"],
+)
 def test_the_owner_of_the_database_runs_the_script_in_psql_without_a_word(options, managed, empty):
     done = managed.run("psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-U", "owner", "-d", empty, *options, "-f", "-", input=events_script() * 2)
     assert (done.stdout, done.stderr or "") == ("", "")
@@ -272,18 +277,19 @@ def test_a_second_run_keeps_rights_and_data_and_waits_for_no_producer(source):
     assert source.sql("SELECT waiting, scheduled, max_message_bytes FROM outbox.backlog, outbox.settings") == [(3, 1, 2000)]
 
 
-def test_the_script_refuses_a_database_with_the_extension(shared_cluster, database):
+def test_the_script_refuses_a_database_with_the_extension(warm):
     with pytest.raises(errors.DuplicateObject, match="has the extension outbox"):
-        shared_cluster.sql(events_script(), dbname=database)
+        warm.execute(events_script())
 
 
-@pytest.mark.parametrize("content", ["TABLE outbox.events ()", "FUNCTION outbox.f() RETURNS integer RETURN 1", "TYPE outbox.t AS ()"])
-def test_the_script_takes_a_schema_outbox_only_if_it_is_empty(content, managed, empty):
+def test_the_script_takes_a_schema_outbox_only_if_it_is_empty(managed, empty):
     with managed.connect(empty, "owner", autocommit=True) as session:
-        session.execute(f"CREATE SCHEMA outbox; CREATE {content}")
-        with pytest.raises(errors.DuplicateSchema):
-            session.execute(events_script())
-        session.execute("DROP SCHEMA outbox CASCADE; CREATE SCHEMA outbox")
+        session.execute("CREATE SCHEMA outbox")
+        for content in "TABLE outbox.events ()", "FUNCTION outbox.f() RETURNS integer RETURN 1", "TYPE outbox.t AS ()":
+            session.execute(f"CREATE {content}")
+            with pytest.raises(errors.DuplicateSchema):
+                session.execute(events_script())
+            session.execute("DROP SCHEMA outbox CASCADE; CREATE SCHEMA outbox")
         session.execute(events_script())
 
 

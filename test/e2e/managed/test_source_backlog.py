@@ -1,18 +1,11 @@
 """What waits at a source is counted and is fetched in order, also after a move to another server. The tests call what a relay calls."""
 
 import pytest
-from harness import Cluster
-from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script, taking
+from harness.source import Source, released_script, source_script, taking
 from psycopg import errors
 
 ENQUEUE = "SELECT outbox.enqueue('t', n, 'key') FROM generate_series(%s::integer, %s) n"
 SEQUENCE_OF_ID = "SELECT pg_get_serial_sequence('outbox._outgoing', 'id')"
-
-
-@pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        yield cluster
 
 
 @pytest.fixture
@@ -73,6 +66,7 @@ def test_the_sequence_of_ids_belongs_to_its_column(source):
     assert source.value(SEQUENCE_OF_ID) == "outbox._message_id"
 
 
+@pytest.mark.release
 def test_an_update_that_cannot_lock_the_sequence_warns_and_leaves_it_to_the_next_run(managed, unique):
     source = Source(managed, unique, script=released_script("0.3"))
     warnings = []

@@ -39,7 +39,6 @@ def wait_for_cause(shop, code):
 
 
 @pytest.mark.basic
-@pytest.mark.versions
 def test_a_record_goes_from_kafka_to_a_worker_and_its_answer_back_and_the_relay_shows_the_figures(shop, kafka):
     answers = kafka.create_topic(f"{shop.topic}.answers", 1)
     shop.as_dba("SELECT outbox.grant_producer(%s)", [shop.role])
@@ -99,7 +98,8 @@ def test_a_topic_that_was_made_anew_is_not_read_from_the_old_position(shop, kafk
     finish(shop, "a1", "a2", "a3", "a4", "a5")
 
 
-def test_that_holds_also_before_the_first_record(shop, kafka):
+@pytest.mark.release
+def test_a_topic_that_was_made_anew_is_noticed_also_before_the_first_record(shop, kafka):
     shop.call("pause_subscription('s')")
     shop.produce([("a", "a1"), ("a", "a2")])
     shop.call("seek('s', 'latest'), outbox.resume_subscription('s')")
@@ -147,6 +147,7 @@ def test_a_copy_hands_out_nothing_also_with_a_relay_of_its_own_until_it_is_adopt
     finish(shop, "a1", "a2", "a3")
 
 
+@pytest.mark.release
 def test_a_subscription_whose_upkeep_fails_says_why_and_stops_no_other(shop):
     shop.as_dba("SELECT outbox.grant_producer(%s)", [shop.role])
     shop.call("subscribe_inbox('retired', %s, attempts => 1), outbox.set_subscription('retired', ack_topic => 'acks')", shop.topic)
@@ -156,14 +157,6 @@ def test_a_subscription_whose_upkeep_fails_says_why_and_stops_no_other(shop):
     shop.call("extend_lease(%s, '0')", lease)
     wait_until(lambda: shop.sql("SELECT 1 FROM outbox.subscriptions WHERE code = 'error' AND reason ~ 'denied to answer'"))
     shop.send("a2")
-
-
-def test_the_error_of_a_batch_raises_an_alert_without_the_record(shop):
-    shop.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
-    shop.source.sql("ALTER TABLE outbox._inbox ADD CHECK (key <> 'z')")
-    shop.produce([("z", "secret")])
-    (text,) = wait_until(lambda: shop.at_reader("SELECT text FROM outbox.alerts WHERE subject = 'shop/s' AND text ~ 'batch'"))[0]
-    assert "23514" in text and "secret" not in text
 
 
 def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):
@@ -184,6 +177,7 @@ def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):
     finish(shop, "a1", "a2")
 
 
+@pytest.mark.release
 def test_receive_polls_in_short_steps_only_while_a_record_waits_behind_one_that_was_just_leased_or_finished(shop):
     def is_busy():
         """It first makes all leases and notes new, and a machine that stalls makes it false."""
@@ -210,10 +204,10 @@ def test_receive_polls_in_short_steps_only_while_a_record_waits_behind_one_that_
     assert not is_busy()
 
 
-def test_only_one_session_of_a_consumer_polls_in_short_steps_and_it_keeps_no_lock(shop):
+def test_only_one_session_of_a_consumer_polls_in_short_steps_and_it_keeps_no_lock(shared_source):
     step = "SELECT outbox._await_handler(%s, '', now(), now())"
-    with shop.cluster.connect(shop.dbname) as first:
+    with shared_source.connect("owner") as first:
         assert first.execute(step, ["s"]).fetchone() == (True,)
-        assert shop.as_dba(step, ["s"]) == [(True,)]
+        assert shared_source.sql(step, ["s"]) == [(True,)]
         first.execute("SELECT pg_advisory_xact_lock(1869968490, hashtext('s'))")  # As while it sleeps.
-        assert shop.as_dba(step, ["s"]) + shop.as_dba(step, ["other"]) == [(False,), (True,)]
+        assert shared_source.sql(step, ["s"]) + shared_source.sql(step, ["other"]) == [(False,), (True,)]

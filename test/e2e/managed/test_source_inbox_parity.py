@@ -4,7 +4,6 @@ import pathlib
 import re
 
 import pytest
-from harness.source import Source
 
 REGRESS = pathlib.Path(__file__).resolve().parents[3] / "sql"
 # Subscriptions with a function, metrics, and the warning for which receive() looks at the plan of its statement.
@@ -37,15 +36,9 @@ DIFFERENCES = {
 }
 
 
-@pytest.fixture
-def source(cluster_of_sources, unique):
-    yield Source(cluster_of_sources, unique)
-    cluster_of_sources.dropdb(unique)
-
-
 @pytest.mark.parametrize(("query", "names"), [(FUNCTIONS, SHARED_FUNCTIONS), (COLUMNS, SHARED_VIEWS)], ids=["functions", "views"])
-def test_what_both_have_is_declared_alike(shared_cluster, database, source, query, names):
-    in_extension, at_source = shared_cluster.sql(query, dbname=database), source.sql(query)
+def test_what_both_have_is_declared_alike(session_with_extension, session_with_script, query, names):
+    in_extension, at_source = (session.execute(query).fetchall() for session in (session_with_extension, session_with_script))
     expected = []
     for name, declaration in in_extension:
         if name in DIFFERENCES:
@@ -71,9 +64,9 @@ def transcript(cluster, dbname, script):
 
 
 @pytest.mark.parametrize("file", ["inbox.sql", "consumer.sql", "outcome.sql", "subscription_options.sql"])
-def test_the_statements_of_pg_regress_have_the_same_results_errors_and_warnings(shared_cluster, database, source, file):
+def test_the_statements_of_pg_regress_have_the_same_results_errors_and_warnings(shared_cluster, database, shared_source, file):
     script = shared_statements(file)
     expected = transcript(shared_cluster, database, script)
     assert "42501" in expected, "the statements have run"
-    found = transcript(source.cluster, source.dbname, script.replace(*ALLOW_DATA_LOSS))
+    found = transcript(shared_source.cluster, shared_source.dbname, script.replace(*ALLOW_DATA_LOSS))
     assert found == [line.replace(*ALLOW_DATA_LOSS) for line in expected]

@@ -17,7 +17,7 @@ WHERE relnamespace = 'outbox'::regnamespace AND relname !~ '^_' AND relkind IN (
 """
 
 
-@pytest.mark.versions
+@pytest.mark.release
 def test_a_source_of_0_8_gets_the_inbox_and_is_updated_again_beside_waiting_workers(cluster_of_sources, unique, closing):
     source = Source(cluster_of_sources, unique, script=(released.scripts("0.8") / "outbox-source.sql").read_text())
     source.sql("SELECT outbox.enqueue('t', 'before')", user="app")

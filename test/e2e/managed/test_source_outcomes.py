@@ -49,19 +49,19 @@ def test_answers_that_may_not_be_read_raise_an_alert_and_outcomes_need_no_topic(
 
 
 @at_source
-@pytest.mark.parametrize(("prefix", "outcome"), [("", "acked"), ("failed:", "failed")])
-def test_an_answer_whose_row_is_locked_waits_and_counts_afterwards(service, prefix, outcome):
+def test_answers_whose_rows_are_locked_wait_and_count_afterwards(service):
     shop = Sender(service)
-    ids = shop.send("ab")
+    ids = shop.send("abc")
     shop.wait_published()
     with service.connect() as session:
-        session.execute("SELECT outbox.nack(%s, 'pay')", [ids["a"]])
-        shop.answer(f"{prefix}{ids['a']}")
+        for key, prefix in ("a", ""), ("c", "failed:"):
+            session.execute("SELECT outbox.nack(%s, 'pay')", [ids[key]])
+            shop.answer(f"{prefix}{ids[key]}")
         shop.set_timeout("1 ms")
         shop.wait_outcomes(b="late")
-        assert service.as_dba("SELECT id FROM outbox._unapplied_answers") == [(str(ids["a"]),)]
+        assert sorted(service.as_dba("SELECT id FROM outbox._unapplied_answers")) == sorted((str(ids[key]),) for key in "ac")
         session.rollback()
-    shop.wait_outcomes(a=outcome, b="late")
+    shop.wait_outcomes(a="acked", b="late", c="failed")
 
 
 @at_source
@@ -81,6 +81,7 @@ def test_a_message_that_is_published_while_its_row_is_locked_is_noted_once_and_b
     shop.wait_outcomes(a="late")
 
 
+@pytest.mark.release
 @at_source
 def test_a_redirect_warns_a_captured_row_is_awaited_and_a_wait_without_a_timeout_ends(service):
     shop = Sender(service)

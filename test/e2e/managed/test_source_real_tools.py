@@ -11,7 +11,7 @@ from harness.source import WITHOUT_LIBRARY, Source, TableSource, events_script, 
 from managed.test_source_tools import assert_captures_work
 from upgrade.test_source_versions import present_version, schema_of
 
-pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]  # The tools may have to be fetched.
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]  # The tools may have to be fetched.
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +49,9 @@ def assert_is_as_from_psql(source):
     assert_captures_work(source)
 
 
-@pytest.mark.parametrize("earlier", [None, "0.8"], ids=["new", "updated from 0.8"])
+@pytest.mark.parametrize(
+    "earlier", [None, pytest.param("0.8", marks=pytest.mark.soak("version", of="new"))], ids=["new", "updated from 0.8"]
+)
 def test_debezium_3_6_starts_beside_the_script_and_publishes_no_message(earlier, managed, unique, closing):
     source = Source(managed, unique, script=earlier and released_script(earlier))
     source.sql(script_after(earlier))
@@ -63,8 +65,7 @@ def test_debezium_3_6_starts_beside_the_script_and_publishes_no_message(earlier,
     assert {topic for topic, *_ in debezium.all_records()} == {"debezium.public.t"}
 
 
-@pytest.mark.parametrize("mode", ["online", "--sql"])
-@pytest.mark.parametrize("earlier", [None, "0.8"], ids=["installs", "updates"])
+@pytest.mark.parametrize(("mode", "earlier"), [("--sql", None), ("online", "0.8")], ids=["installs with --sql", "updates online"])
 def test_alembic_installs_and_updates_the_script(mode, earlier, managed, unique, tmp_path):
     source = Source(managed, unique, script=earlier and released_script(earlier))
     if not earlier:

@@ -2,8 +2,8 @@
 
 import psycopg
 import pytest
-from harness import Cluster, released
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, events_script, released_script, source_script
+from harness import released
+from harness.source import Source, TableSource, events_script, released_script, source_script
 from psycopg import errors
 
 from managed.test_source import LATER, ROLES
@@ -11,10 +11,10 @@ from operate.test_rights_of_callers_code import traps_that_run
 
 
 @pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        cluster.psql(ROLES)
-        yield cluster
+def managed(managed):
+    managed.dropdb(TableSource(managed).dbname)  # That leaves the roles of a source.
+    managed.sql(ROLES)
+    return managed
 
 
 @pytest.fixture
@@ -114,9 +114,9 @@ def test_the_small_script_gives_no_right_for_tables(managed, unique):
     assert calls_that_go_through(source, "stranger") == set()
 
 
-@pytest.mark.parametrize("grantee", ["stranger", "PUBLIC"])
-def test_default_privileges_give_no_right(grantee, managed, unique):
-    defaults = [f"ALTER DEFAULT PRIVILEGES GRANT ALL ON {what} TO {grantee};" for what in ("TABLES", "SEQUENCES", "FUNCTIONS", "SCHEMAS")]
+def test_default_privileges_give_no_right(managed, unique):
+    kinds = "TABLES", "SEQUENCES", "FUNCTIONS", "SCHEMAS"
+    defaults = [f"ALTER DEFAULT PRIVILEGES GRANT ALL ON {kind} TO stranger, PUBLIC;" for kind in kinds]
     source = Source(managed, unique, script="".join(defaults) + events_script())
     assert rights(managed, unique, "stranger") == set()
     source.sql(source_script())  # as an update, it brings new tables, and private and public functions
@@ -139,20 +139,22 @@ def test_a_producer_sees_no_message_and_cannot_fetch_and_a_relay_cannot_enqueue(
             source.sql(statement, user=user)
 
 
-@pytest.mark.parametrize(
-    ("first", "second", "left"),
-    [
+def test_revoke_takes_back_one_kind_of_rights(source, managed):
+    cases = [
         ("producer", "relay", OF_RELAYS),
         ("relay", "producer", OF_PRODUCERS),
         ("operator", "subscriber", OF_SUBSCRIBERS),
         ("subscriber", "operator", OF_OPERATORS),
-    ],
-)
-def test_revoke_takes_back_one_kind_of_rights(first, second, left, source, managed):
-    source.sql(f"SELECT outbox.grant_{first}('stranger'), outbox.grant_{second}('stranger'), outbox.revoke_{first}('stranger')")
-    assert rights(managed, source.dbname, "stranger") == left
-    source.sql(f"SELECT outbox.revoke_{second}('stranger');" + source_script())
-    assert rights(managed, source.dbname, "stranger") == set()
+    ]
+    for first, second, left in cases:
+        role = f"former_{first}"
+        managed.sql(f"CREATE ROLE {role}")
+        source.sql(f"SELECT outbox.grant_{first}('{role}'), outbox.grant_{second}('{role}'), outbox.revoke_{first}('{role}')")
+        assert rights(managed, source.dbname, role) == left, role
+        source.sql(f"SELECT outbox.revoke_{second}('{role}')")
+    source.sql(source_script())
+    for first, *_ in cases:
+        assert rights(managed, source.dbname, f"former_{first}") == set(), first
 
 
 def test_revoke_leaves_the_owner_its_rights(source, managed):
@@ -200,20 +202,15 @@ def restore_without_privileges(source):
     source.cluster.restore(dump, source.dbname)
 
 
-def test_after_a_restore_without_privileges_functions_refuse_although_everybody_may_call_them(source):
-    restore_without_privileges(source)
-    source.sql("GRANT USAGE ON SCHEMA outbox TO PUBLIC")
-    assert calls_that_go_through(source, "stranger") == set()
-    assert calls_that_go_through(source, "owner") >= CALLS_OF_PRODUCERS | CALLS_OF_RELAYS
-
-
-def test_after_a_restore_without_privileges_nobody_else_sees_or_changes_a_subscription(source):
+def test_after_a_restore_without_privileges_functions_refuse_and_nobody_else_sees_or_changes_a_subscription(source):
     source.sql("SELECT outbox.allow_data_loss(true), outbox.subscribe_inbox('s', 't')")
     source.sql("SELECT outbox.add_record_for_tests('s', 'secret', key) FROM unnest('{a, b}'::text[]) key")
     (lease, leased), (failed, dead) = source.sql("SELECT lease, record_id FROM outbox.receive('s', 2)")
     source.sql("SELECT outbox.fail(%s, 'declined', false)", [failed])
     restore_without_privileges(source)
     source.sql("GRANT USAGE ON SCHEMA outbox TO PUBLIC")
+    assert calls_that_go_through(source, "stranger") == set()
+    assert calls_that_go_through(source, "owner") >= CALLS_OF_PRODUCERS | CALLS_OF_RELAYS
     arguments = {name: "'s'" for name in CALLS_OF_SUBSCRIBERS} | {
         "_subscribe_inbox": "'new', 't', 'earliest', 1, '1 s', '1 s', 1, '1 s', true",
         "subscribe_outcomes": "'new', 't'",
@@ -259,10 +256,9 @@ def test_a_grant_on_all_functions_makes_no_relay(source):
     assert calls_that_go_through(source, "relay") == CALLS_OF_RELAYS
 
 
-@pytest.mark.parametrize("grantee", ["app", "PUBLIC"])
-def test_an_update_closes_what_was_open_at_a_source_of_0_3(grantee, managed, unique):
+def test_an_update_closes_what_was_open_at_a_source_of_0_3(managed, unique):
     source = Source(managed, unique, script=released_script("0.3"))
-    source.sql(f"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO {grantee}")
+    source.sql("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO app, PUBLIC")
     assert calls_that_go_through(source, "app") >= CALLS_OF_RELAYS_IN_0_3
     source.sql(source_script())
     assert [calls_that_go_through(source, role) for role in ("app", "relay")] == [CALLS_OF_PRODUCERS, CALLS_OF_RELAYS]

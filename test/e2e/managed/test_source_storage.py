@@ -71,7 +71,7 @@ def test_a_session_that_has_planned_for_an_empty_table_does_not_scan_a_backlog_f
         assert pages_read(session, is_passed) < 20
 
 
-@pytest.mark.parametrize("version", [None, pytest.param("0.6", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("version", [None, pytest.param("0.6", marks=pytest.mark.soak("version", of="None"))])
 def test_the_toast_tables_have_the_options_of_their_tables(cluster_of_sources, unique, version):
     source = Source(cluster_of_sources, unique, script=version and released_script(version))
     if version:

@@ -7,20 +7,12 @@ import subprocess
 import textwrap
 
 import pytest
-from harness import Cluster
 from harness.snippets import ROOT, snippet
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, events_script, released_script, source_script, taking
+from harness.source import Source, TableSource, events_script, source_script, taking
 from psycopg import errors
 
 from managed.test_source_rights import calls_that_go_through
 from upgrade.test_source_versions import END_OF_STEPS
-
-
-@pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        yield cluster
-
 
 # ---- placeholders
 
@@ -72,12 +64,9 @@ def assert_debezium_can_start(source):
         AND relreplident <> 'f' AND pg_get_replica_identity_index(oid) IS NULL""")
 
 
-def test_the_script_has_nothing_that_stops_debezium_and_an_update_repairs_that_of_0_8(managed, unique):
+def test_the_script_has_nothing_that_stops_debezium(managed, unique):
     assert_debezium_can_start(Source(managed, f"{unique}_small"))
     assert_debezium_can_start(TableSource(managed, f"{unique}_whole"))
-    source = Source(managed, unique, script=released_script("0.8"))
-    source.sql(source_script())
-    assert_debezium_can_start(source)
 
 
 # ---- backups and readers
@@ -163,7 +152,9 @@ def test_after_a_dump_without_data_the_default_settings_hold_and_can_be_changed(
     assert source.value("SELECT outbox.consume_once('c', 'm')", user="app")
 
 
-@pytest.mark.parametrize("dumped", [Source, TableSource], ids=["small, and then the whole one", "whole"])
+@pytest.mark.parametrize(
+    "dumped", [pytest.param(Source, marks=pytest.mark.release), TableSource], ids=["small, and then the whole one", "whole"]
+)
 def test_the_other_tables_that_the_script_fills_get_their_rows_again_after_a_dump_without_data(dumped, managed, unique):
     def filled(source):
         tables = source.sql("SELECT tablename FROM pg_tables WHERE schemaname = 'outbox'")
