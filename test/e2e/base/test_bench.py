@@ -10,7 +10,7 @@ from harness import cache, released
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_comparison_with_the_newest_release_works_with_an_empty_cache(tmp_path):
     try:
         cache.run("git", "-c", "safe.directory=*", "-C", ROOT, "cat-file", "-e", released.COMMITS[released.LAST])

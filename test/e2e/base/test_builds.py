@@ -112,7 +112,7 @@ def test_make_install_keeps_the_static_librdkafka_of_the_build(tmp_path):
     assert "librdkafka.a" not in run(*make, "--dry-run", "all").stdout
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_build_without_protobuf_refuses_it_and_its_mirror_waits_for_a_build_with_it(without_protobuf, make_cluster, kafka, unique):
     assert "protobuf" not in run("ldd", f"{folder_of(without_protobuf, 'pkglibdir')}/outbox.so").stdout.replace("pg-no-protobuf", "")
     topic = kafka.create_topic(unique, partitions=1)
@@ -166,7 +166,7 @@ def newest_compilers():
 
 
 # Only g++ has warnings that need the optimiser.
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(("compiler", "optimize"), [("g++", "-O2"), ("clang++", "-O0")])
 def test_the_newest_compilers_have_no_warning(newest_compilers, tmp_path, compiler, optimize):
     for folder in ("src", "console", "upgrade"):

@@ -17,6 +17,8 @@ from harness.load import drain
 from harness.source import WITHOUT_LIBRARY, Source, wait_source
 from harness.waiting import poll
 
+pytestmark = pytest.mark.interrupts
+
 ROLES = ("launcher", "probe", "worker", "maintenance", "archive", "webhook", "relay", "consumer", "check", "verify")
 CANCEL, TERMINATE = signal.SIGINT, signal.SIGTERM  # pg_cancel_backend() and pg_terminate_backend() send these.
 SETTINGS = {
@@ -106,7 +108,6 @@ def unexpected_lines(log):
 
 
 @pytest.mark.long
-@pytest.mark.versions
 def test_everything_goes_on_after_interruptions_at_random(make_cluster, kafka, unique, closing):
     cluster = make_cluster(SETTINGS)
     everything = Everything(cluster, make_cluster(WITHOUT_LIBRARY), kafka, unique, closing)

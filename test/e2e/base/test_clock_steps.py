@@ -7,7 +7,7 @@ import subprocess
 
 import harness
 import pytest
-from harness import Cluster, install_outbox, processes, seeded, segments, wait_until
+from harness import Cluster, install_outbox, processes, seeded, segments, size, wait_until
 from harness.load import Load, check, drain
 
 CAP_S = 2
@@ -62,7 +62,7 @@ def assert_tried_at_its_pace(cluster, topic):
     assert tried <= seconds * 8, f"{tried} attempts in {seconds} s"
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_clock_that_is_set_neither_stops_retries_nor_makes_them_storm(stepped, clock, kafka, unique):
     missing, topic = f"{unique}.missing", kafka.create_topic(unique, partitions=2, config=ANY_TIME)
     install_outbox(stepped, kafka)
@@ -72,7 +72,7 @@ def test_a_clock_that_is_set_neither_stops_retries_nor_makes_them_storm(stepped,
     stepped.sql("SELECT count(outbox.enqueue(%s, n::text, 'k')) FROM generate_series(1, 50) n", [missing])
     wait_until(lambda: attempts(stepped, missing) > 0, 30, "parked")
     rng, stepped_by = seeded("clock"), 0
-    steps = [-600, 1200, -3600, 7200, -86_400, 172_800, *(rng.randrange(-90_000, 90_000) for _ in range(20))]
+    steps = [-600, 1200, -3600, 7200, -86_400, 172_800, *(rng.randrange(-90_000, 90_000) for _ in range(size(0, 20)))]
     with Load(stepped, topic, writers=2) as load:
         for step in steps:
             clock.step(step)
@@ -95,6 +95,7 @@ def drain_topic(cluster, kafka, topic):
     wait_until(lambda: cluster.value(left) == 0, 30, lambda: f"{cluster.value(left)} parked, {cluster.sql(state)}")
 
 
+@pytest.mark.release
 def test_a_clock_that_is_set_back_does_not_put_off_the_start_of_a_worker(stepped, clock):
     stepped.sql("CREATE EXTENSION outbox", dbname=stepped.createdb("shop"))
     worker = stepped.wait_worker("shop")
@@ -110,6 +111,7 @@ def test_a_clock_that_is_set_back_does_not_put_off_the_start_of_a_worker(stepped
     stepped.wait_worker("store")
 
 
+@pytest.mark.release
 def test_segments_from_a_clock_that_was_ahead_are_rolled_archived_and_dropped(stepped, clock, embedded):
     take = "CREATE OR REPLACE FUNCTION take(segment regclass) RETURNS void LANGUAGE plpgsql AS $$ BEGIN {}; END $$"
     install_outbox(stepped, embedded)

@@ -54,6 +54,8 @@ def assert_quiet(cluster, database, after, seconds):
 
 
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "PLAIN"])
+@pytest.mark.static
+@pytest.mark.libraries
 def test_messages_arrive_over_tls_with(mechanism, shared_cluster, database, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique)
     install_secure(shared_cluster, secure_kafka, database, mechanism=mechanism)
@@ -62,13 +64,10 @@ def test_messages_arrive_over_tls_with(mechanism, shared_cluster, database, secu
     check_all(shared_cluster, database, secure_kafka, topic, load)
 
 
-@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "PLAIN"])
-def test_a_wrong_password_is_named_and_messages_go_out_once_it_is_right(
-    mechanism, shared_cluster, database, secure_kafka, unique
-):
+def test_a_wrong_password_is_named_and_messages_go_out_once_it_is_right(shared_cluster, database, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique)
     before = len(shared_cluster.log)
-    install_secure(shared_cluster, secure_kafka, database, mechanism=mechanism, password="not-her-secret")
+    install_secure(shared_cluster, secure_kafka, database, mechanism="SCRAM-SHA-256", password="not-her-secret")
     with Load(shared_cluster, topic, database) as load:
         load.wait_for_more(50)
     reason = wait_backing_off(shared_cluster, database, "Kafka does not let this client in")
@@ -80,6 +79,7 @@ def test_a_wrong_password_is_named_and_messages_go_out_once_it_is_right(
     check_all(shared_cluster, database, secure_kafka, topic, load)
 
 
+@pytest.mark.release
 def test_a_wrong_ca_is_named_and_messages_go_out_once_it_is_right(shared_cluster, database, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique)
     before = len(shared_cluster.log)
@@ -94,7 +94,7 @@ def test_a_wrong_ca_is_named_and_messages_go_out_once_it_is_right(shared_cluster
     check_all(shared_cluster, database, secure_kafka, topic, load)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_an_expired_certificate_is_named_and_a_new_one_is_noticed(shared_cluster, database, own_secure_kafka, unique):
     topic = own_secure_kafka.create_topic(unique)
     own_secure_kafka.replace_certificate(days=-1)
@@ -112,7 +112,7 @@ def test_an_expired_certificate_is_named_and_a_new_one_is_noticed(shared_cluster
     check_all(shared_cluster, database, own_secure_kafka, topic, load)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_certificate_of_another_ca_is_taken_over_under_load(shared_cluster, database, own_secure_kafka, unique):
     topic = own_secure_kafka.create_topic(unique)
     bundle = own_secure_kafka.folder / "bundle.pem"

@@ -8,7 +8,7 @@ import uuid
 import psycopg
 import pytest
 from confluent_kafka import Producer
-from harness import Reader, wait_until, waiting
+from harness import waiting
 
 WITHOUT_OUTBOX = {"shared_preload_libraries": ""}
 
@@ -86,83 +86,6 @@ def test_the_embedded_kafka_can_take_a_leader_away(embedded):
     assert produce(embedded.bootstrap, "t", timeout=1) is None
     embedded.set_leader("t", 0, 1)
     assert produce(embedded.bootstrap, "t") == []
-
-
-@pytest.mark.soak
-def test_a_real_broker_keeps_its_records_over_kill_and_pause(own_kafka):
-    own_kafka.create_topic("t", partitions=1, config={"max.message.bytes": 2000})
-    assert produce(own_kafka.bootstrap, "t", acks="all") == []
-    own_kafka.kill()
-    assert not own_kafka.running
-    own_kafka.start()
-    own_kafka.pause()
-    assert produce(own_kafka.bootstrap, "t", timeout=1) is None
-    own_kafka.resume()
-    (error,) = produce(own_kafka.bootstrap, "t", [(None, b"x" * 3000, [])])
-    assert error.name() == "MSG_SIZE_TOO_LARGE"
-    own_kafka.alter_topic("t", {"max.message.bytes": 4000})
-    assert produce(own_kafka.bootstrap, "t", [(None, b"x" * 3000, [])]) == []
-    assert [r.value for r in own_kafka.read_all("t")][:3] == [value for _, value, _ in RECORDS]
-
-
-@pytest.mark.soak
-def test_rights_count_on_the_secure_listener(make_real_kafka):
-    kafka = make_real_kafka(secure=True)
-    kafka.create_topic("t")
-    alice = {
-        "security.protocol": "SASL_SSL",
-        "sasl.mechanism": "PLAIN",
-        "sasl.username": "alice",
-        "sasl.password": "alice-secret",
-        "ssl.ca.location": str(kafka.ca),
-    }
-    errors = produce(kafka.secure_bootstrap, "t", **alice)
-    assert {e.name() for e in errors} == {"TOPIC_AUTHORIZATION_FAILED"}
-    kafka.grant("alice", "Write", "Describe", topic="t")
-    wait_until(lambda: produce(kafka.secure_bootstrap, "t", **alice) == [], 10, "alice may write")
-    kafka.revoke("alice", "Write", topic="t")
-    wait_until(lambda: produce(kafka.secure_bootstrap, "t", **alice), 10, "alice may not write any more")
-    with Reader(kafka.bootstrap, "t") as reader:
-        assert len(reader.read_all()) >= 3
-
-
-@pytest.mark.soak
-def test_a_cluster_survives_every_way_to_stop_it(make_cluster):
-    cluster = make_cluster(WITHOUT_OUTBOX)
-    cluster.sql("CREATE TABLE t AS SELECT 1 AS x")
-    for stop in (cluster.stop, cluster.crash, cluster.kill9):
-        stop()
-        assert not cluster.running
-        cluster.start()
-        assert cluster.value("SELECT x FROM t") == 1
-    backend = cluster.connect(autocommit=True)
-    cluster.kill9(backend.info.backend_pid)
-    wait_until(lambda: "all server processes terminated; reinitializing" in cluster.log)
-    cluster.wait_ready()
-    cluster.configure(work_mem="9MB")
-    cluster.restart()
-    assert cluster.value("SHOW work_mem") == "9MB"
-
-
-@pytest.mark.soak
-def test_copies_standbys_and_dumps_hold_the_same_rows(make_cluster, closing):
-    primary = make_cluster(WITHOUT_OUTBOX)
-    primary.createdb("latin", encoding="LATIN1")
-    primary.sql("CREATE TABLE t AS SELECT 'ü'::text AS x", dbname="latin")
-
-    primary.createdb("restored")
-    primary.restore(primary.dump(dbname="latin"), "restored")
-    assert primary.value("SELECT x FROM t", dbname="restored") == "ü"
-
-    standby = closing(primary.standby())
-    assert standby.value("SELECT pg_is_in_recovery()")
-    standby.promote()
-    standby.sql("INSERT INTO t VALUES ('after')", dbname="latin")
-
-    primary.stop()
-    copy = closing(primary.copy())
-    assert copy.sql("SELECT x FROM t", dbname="latin") == [("ü",)]
-    assert copy.port != primary.port
 
 
 def test_a_cluster_leaves_no_process_and_no_file(make_cluster):

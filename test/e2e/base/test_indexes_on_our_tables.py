@@ -4,7 +4,7 @@ import pytest
 from harness import install_outbox, wait_until
 from harness.source import WITHOUT_LIBRARY, Source
 
-pytestmark = pytest.mark.versions
+pytestmark = [pytest.mark.versions, pytest.mark.interrupts]
 
 TABLES = ("_message", "_scheduled", "_released", "_parked")
 # A query in a function needs a snapshot.

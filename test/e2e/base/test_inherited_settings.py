@@ -132,9 +132,8 @@ def install(connection, kafka):
 
 
 @pytest.mark.parametrize(
-    "give", [by_database, *(pytest.param(its, marks=pytest.mark.soak) for its in (by_role, by_database_to_another_role))]
+    "give", [by_database, *(pytest.param(its, marks=pytest.mark.release) for its in (by_role, by_database_to_another_role))]
 )
-@pytest.mark.basic
 def test_settings_inherited_from_database_and_role_do_not_touch_the_worker(cluster, embedded, give):
     topic = embedded.create_topic("t")
     database = cluster.createdb("strange")
@@ -156,7 +155,7 @@ def serializable_writer(cluster, database):
         yield
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_settings_of_the_whole_server_do_not_touch_launcher_and_worker(cluster, embedded):
     topic = embedded.create_topic("t")
     settings = known(cluster, SETTINGS)
@@ -175,6 +174,7 @@ def test_settings_of_the_whole_server_do_not_touch_launcher_and_worker(cluster, 
             assert_publishes(cluster, c, topic, new_worker(cluster, database))
 
 
+@pytest.mark.release
 def test_session_preload_libraries_are_not_loaded_into_the_worker(cluster, embedded):
     topic = embedded.create_topic("t")
     database = cluster.createdb("strange")

@@ -23,7 +23,6 @@ def warnings_of(cluster, database, *statements):
     return notices
 
 
-@pytest.mark.basic
 def test_each_statement_that_chooses_scram_warns(shared_cluster, database, old_library):
     create = "CREATE SERVER {} FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" 'x:1'{})"
     warning = ("WARNING", f"librdkafka {old_library} cannot authenticate with SCRAM-SHA-512 to Kafka 4 brokers;")
@@ -42,7 +41,7 @@ def test_each_statement_that_chooses_scram_warns(shared_cluster, database, old_l
         assert (severity, text[: len(warning[1])]) == warning
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_library_that_cannot_do_scram_says_so_until_the_mechanism_is_changed(
     shared_cluster, database, old_library, unique
 ):

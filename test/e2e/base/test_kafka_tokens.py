@@ -53,7 +53,6 @@ def wait_shown(cluster, code, words):
     wait_until(is_shown, 30, lambda: cluster.sql(WORKER))
 
 
-@pytest.mark.versions
 @pytest.mark.long
 def test_publishing_and_subscribing_go_on_through_short_lived_tokens(cluster, broker, closing, unique):
     endpoint, topic = closing(Endpoint(good)), broker.create_topic(unique)
@@ -62,7 +61,7 @@ def test_publishing_and_subscribing_go_on_through_short_lived_tokens(cluster, br
     cluster.sql(f"CREATE FUNCTION take({ARGUMENTS}) RETURNS void LANGUAGE sql AS $$ INSERT INTO got VALUES (headers ->> 'id') $$")
     cluster.sql("SELECT outbox.subscribe('s', %s, 'take', start => 'earliest', deduplicate => false)", [topic])
     began = time.monotonic()
-    with Load(cluster, topic, writers=2) as load:
+    with Load(cluster, topic, writers=2, pause_s=size(0.3, 0.05)) as load:
         load.run_for(size(1.5 * LIFE, 300))
     drain(cluster)
     check(load, broker.read_all(topic))
@@ -79,7 +78,6 @@ def test_publishing_and_subscribing_go_on_through_short_lived_tokens(cluster, br
     assert len(endpoint.requests) <= 2 * (time.monotonic() - began) / (LIFE / 2 - 2) + 10
 
 
-@pytest.mark.versions
 @pytest.mark.long
 def test_an_endpoint_that_hangs_fails_or_answers_nonsense_is_shown_and_costs_nothing(cluster, broker, closing, unique):
     endpoint, topic = closing(Endpoint(lambda _: None)), broker.create_topic(unique)
@@ -114,6 +112,7 @@ def test_a_token_that_kafka_refuses_is_replaced_long_before_it_ends(cluster, bro
     drain(cluster)
 
 
+@pytest.mark.release
 def test_a_token_that_librdkafka_rejects_is_fetched_with_growing_pauses_and_the_reason_is_shown(cluster, closing, embedded):
     asked_at = []
 

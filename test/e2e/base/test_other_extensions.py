@@ -49,7 +49,7 @@ def library():
 
 
 @pytest.mark.parametrize("outbox_is", size(["first"], ["first", "last"]))
-@pytest.mark.soak
+@pytest.mark.release
 def test_everything_works_beside_other_extensions(make_cluster, kafka, unique, closing, library, outbox_is):
     installed = [name for name in NEIGHBOURS if (folder_of(pg_config(), "pkglibdir") / f"{name}.so").exists()]
     print("beside", *installed)

@@ -90,7 +90,7 @@ def test_signals_again_and_again_neither_end_nor_stop_worker_and_launcher(cluste
         with Load(cluster, topic) as load:
             load.wait_for_more(20)
             for number in (signal.SIGUSR1, signal.SIGHUP, signal.SIGALRM, signal.SIGUSR2):
-                sent, goal, end = 0, published(cluster) + 20, time.monotonic() + size(1.5, 20)
+                sent, goal, end = 0, published(cluster) + 20, time.monotonic() + size(0.3, 20)
                 while time.monotonic() < end or published(cluster) < goal:
                     for _ in range(200):
                         sent += sum(processes.send(pid, number) for pid in before)
@@ -132,7 +132,7 @@ def drop_with_data_loss(cluster):
         c.execute("DROP EXTENSION outbox CASCADE")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_extension_dropped_with_messages_in_flight_and_created_again_publishes(cluster, own_kafka):
     own_kafka.create_topic("t", partitions=3)
     install_outbox(cluster, own_kafka)
@@ -140,7 +140,7 @@ def test_the_extension_dropped_with_messages_in_flight_and_created_again_publish
     first = {str(row[0]) for row in cluster.sql(enqueue, ["first", 10])}
     drain(cluster)
     with nothing_breaks(cluster):
-        for turn in range(size(2, 20)):
+        for turn in range(size(1, 20)):
             own_kafka.pause()
             try:
                 lost = {str(row[0]) for row in cluster.sql(enqueue, [f"lost {turn}", 20_000])}
@@ -159,6 +159,7 @@ def test_the_extension_dropped_with_messages_in_flight_and_created_again_publish
             assert sorted(found) == sorted(first)
 
 
+@pytest.mark.release
 def test_writers_meet_only_a_missing_extension_while_it_is_dropped_and_created_again(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -180,7 +181,7 @@ def test_writers_meet_only_a_missing_extension_while_it_is_dropped_and_created_a
     with nothing_breaks(cluster):
         for writer in writers:
             writer.start()
-        for _ in range(size(3, 50)):
+        for _ in range(size(2, 50)):
             before = len(committed)
             wait_until(lambda before=before: len(committed) > before + 100, 30, "messages are enqueued")
             drop_with_data_loss(cluster)

@@ -8,7 +8,7 @@ import subprocess
 
 import confluent_kafka
 import pytest
-from harness import install_outbox, segments
+from harness import install_outbox, segments, size
 from harness.cluster import pg_config
 from harness.released import folder_of
 
@@ -55,6 +55,8 @@ def test_no_process_but_the_worker_has_threads(cluster, kafka, unique):
 
 
 @pytest.mark.basic
+@pytest.mark.static
+@pytest.mark.libraries
 def test_the_library_exports_nothing_but_what_postgresql_looks_up():
     library = pathlib.Path(subprocess.check_output([pg_config(), "--pkglibdir"], text=True).strip()) / "outbox.so"
     listed = subprocess.check_output(["nm", "-D", "--defined-only", library], text=True)
@@ -68,7 +70,8 @@ def test_the_library_has_a_stack_protector():
     assert b"__stack_chk_fail" in subprocess.check_output(["nm", "-D", "-u", folder_of(pg_config(), "pkglibdir") / "outbox.so"])
 
 
-@pytest.mark.soak
+@pytest.mark.release
+@pytest.mark.static
 def test_only_a_static_librdkafka_is_used_beside_that_of_another_extension(make_cluster, kafka, unique):
     """test/run static runs it with such a build. A library that is loaded first stands in for each symbol that outbox has left open."""
     is_static = "librdkafka.so" not in subprocess.check_output(["ldd", folder_of(pg_config(), "pkglibdir") / "outbox.so"], text=True)
@@ -109,7 +112,7 @@ def test_it_is_loaded_from_a_folder_of_its_own(make_cluster, kafka, unique):
 COMPANIONS = "pg_stat_statements,auto_explain"
 
 
-@pytest.mark.parametrize("preload", [f"outbox,{COMPANIONS}", f"{COMPANIONS},outbox"])
+@pytest.mark.parametrize("preload", [f"{COMPANIONS},outbox", *size([], [f"outbox,{COMPANIONS}"])])
 def test_it_works_beside_other_extensions(make_cluster, kafka, unique, preload):
     options = {"shared_preload_libraries": preload, "auto_explain.log_min_duration": 0, "auto_explain.log_analyze": "on"}
     cluster = make_cluster(options | {"auto_explain.log_nested_statements": "on", "pg_stat_statements.track": "all"})
@@ -157,6 +160,7 @@ def test_python_in_a_backend_and_librdkafka_in_the_worker_do_not_meet(shared_clu
     assert [r.value for r in kafka.read_all(topic)] == [b"from python"]
 
 
+@pytest.mark.release
 def test_pgaudit_logs_sessions_and_the_archive_function_but_not_worker_and_maintenance(cluster, embedded):
     if not cluster.sql("SELECT 1 FROM pg_available_extensions WHERE name = 'pgaudit'"):
         pytest.skip("this PostgreSQL has no pgaudit")

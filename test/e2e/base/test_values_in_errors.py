@@ -2,7 +2,8 @@
 
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, wait_until
+from harness import install_outbox, wait_until
+from harness.late_cluster import LateCluster
 from harness.source import TableSource
 from harness.subscriber import ARGUMENTS, produce
 
@@ -52,14 +53,15 @@ def resend(offset):
 
 @pytest.fixture(scope="module")
 def server():
-    with Cluster(OPTIONS) as cluster:
+    with LateCluster(OPTIONS) as cluster:
+        cluster.dropdb(cluster.createdb_with_extension("first"))
         cluster.sql("CREATE ROLE owner LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE writer LOGIN")
         yield cluster
 
 
 @pytest.fixture
 def stage(server, kafka, unique):
-    server.createdb(unique)
+    server.createdb_with_extension(unique)
     install_outbox(server, kafka, unique)
     made = Stage(server, unique)
     grants = """GRANT CREATE ON SCHEMA public TO owner;

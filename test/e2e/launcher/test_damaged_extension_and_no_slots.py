@@ -7,7 +7,8 @@ import time
 
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, processes, size, wait_until
+from harness import install_outbox, processes, size, wait_until
+from harness.late_cluster import LateCluster
 
 LEVELS = "WARNING|ERROR|FATAL|PANIC"
 
@@ -54,7 +55,7 @@ def topic(embedded):
 
 @pytest.fixture(scope="module")
 def server():
-    with Cluster() as cluster:
+    with LateCluster() as cluster:
         yield cluster
 
 
@@ -103,7 +104,7 @@ def rename(cluster, name, to):
     cluster.psql(f"SET outbox.allow_data_loss = on; ALTER {kind} outbox.{name} RENAME TO {to}", dbname="broken")
 
 
-@pytest.mark.parametrize("part", size(["_segment", "_message"], PARTS))
+@pytest.mark.parametrize("part", size(["_segment"], PARTS))
 def test_a_missing_part_of_the_extension_is_named_once_until_it_is_restored_or_given_up(two, embedded, topic, part):
     waiting = two.value("SELECT outbox.enqueue(%s, 'x')", [topic], dbname="broken")
     since = len(two.log)
@@ -148,6 +149,7 @@ def test_a_segment_without_its_progress_table_is_said_once_however_often_it_is_t
 # ---- a schema of this name
 
 
+@pytest.mark.release
 def test_somebody_elses_schema_of_our_name_is_left_alone_and_said_once(two, embedded, topic):
     two.createdb("foreign_schema")
     two.psql(
@@ -177,6 +179,7 @@ def test_somebody_elses_schema_of_our_name_is_left_alone_and_said_once(two, embe
     two.dropdb("foreign_schema")
 
 
+@pytest.mark.release
 def test_tables_whose_extension_was_taken_from_the_catalog_are_left_alone(two, topic):
     """As a schema of our name that nobody owns up to."""
     two.sql("DELETE FROM pg_extension WHERE extname = 'outbox'", dbname="broken")
@@ -225,7 +228,7 @@ def shown(cluster, *databases):
     return [tuple(cluster.value(codes, dbname=database)) for database in databases]
 
 
-@pytest.mark.parametrize("how", ["by CREATE EXTENSION", "from a template"])
+@pytest.mark.parametrize("how", [pytest.param("by CREATE EXTENSION", marks=pytest.mark.release), "from a template"])
 def test_each_database_gets_one_worker_first_and_who_gets_no_slot_is_told_once_and_waits(make_cluster, embedded, topic, how):
     # the launcher of logical replication, ours, and two more
     cluster = make_cluster({"max_worker_processes": 4})

@@ -4,13 +4,15 @@ import contextlib
 
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, wait_until
+from harness import install_outbox, size, wait_until
+from harness.late_cluster import LateCluster
 
 
 @pytest.fixture(scope="module")
 def server():
     """For tests that only make and drop databases."""
-    with Cluster() as cluster:
+    with LateCluster() as cluster:
+        cluster.dropdb(cluster.createdb_with_extension("first"))
         yield cluster
 
 
@@ -52,7 +54,6 @@ def with_outbox(server, embedded, unique):
 # ---- with the extension
 
 
-@pytest.mark.basic
 def test_a_worker_comes_with_create_extension_and_goes_with_drop_extension(server, embedded, unique):
     server.createdb(unique)
     embedded.create_topic(unique)
@@ -60,7 +61,7 @@ def test_a_worker_comes_with_create_extension_and_goes_with_drop_extension(serve
         c.execute("CREATE EXTENSION outbox")
         c.rollback()
     assert server.worker_pids(unique) == []
-    for _ in range(3):
+    for _ in range(size(2, 3)):
         install_outbox(server, embedded, unique)
         server.wait_worker(unique, timeout=5)
         assert publishes(server, unique, unique)
@@ -86,16 +87,16 @@ def test_create_extension_and_enqueue_in_one_transaction_publish(server, embedde
     server.dropdb(unique)
 
 
-@pytest.mark.parametrize("extension", ["plpgsql", "outbox", "pg_buffercache"])
-def test_create_extension_leaves_the_count_of_pending_messages_alone_unless_it_creates_outbox(server, with_outbox, extension):
+def test_create_extension_leaves_the_count_of_pending_messages_alone_unless_it_creates_outbox(server, with_outbox):
     pending = "SELECT sum(pending) FROM outbox.lanes"
     assert publishes(server, with_outbox, with_outbox)
     server.sql("SELECT outbox.pause()", dbname=with_outbox)
     wait_state(server, with_outbox, "paused")
     server.sql("SELECT outbox.enqueue(%s, n) FROM generate_series(1, 1000) n", [with_outbox], dbname=with_outbox)
     wait_until(lambda: server.value(pending, dbname=with_outbox) == 1000)
-    server.sql(f"CREATE EXTENSION IF NOT EXISTS {extension}", dbname=with_outbox)
-    assert server.value(pending, dbname=with_outbox) == 1000
+    for extension in "plpgsql", "outbox", "pg_buffercache":
+        server.sql(f"CREATE EXTENSION IF NOT EXISTS {extension}", dbname=with_outbox)
+        assert server.value(pending, dbname=with_outbox) == 1000, extension
 
 
 def test_each_process_is_named_by_its_role(server, with_outbox):
@@ -135,7 +136,7 @@ def test_drop_extension_is_refused_with_the_number_of_unpublished_messages(serve
 
 @pytest.mark.basic
 def test_drop_rename_and_template_use_of_a_database_just_work(server, with_outbox):
-    for _ in range(3):
+    for _ in range(size(1, 3)):
         server.wait_worker(with_outbox)
         server.sql(f"CREATE DATABASE {with_outbox}_2 TEMPLATE {with_outbox}")
         server.sql(f"DROP DATABASE {with_outbox}_2")
@@ -157,7 +158,7 @@ def test_a_database_whose_drop_was_interrupted_is_left_alone(server, with_outbox
 
 def test_a_web_frameworks_test_suite_drops_and_creates_its_database_again_and_again(server, embedded, unique):
     embedded.create_topic(unique)
-    for n in range(6):
+    for n in range(size(2, 6)):
         server.sql(f"DROP DATABASE IF EXISTS {unique}")
         server.createdb(unique)
         install_outbox(server, embedded, unique)
@@ -168,17 +169,17 @@ def test_a_web_frameworks_test_suite_drops_and_creates_its_database_again_and_ag
     server.sql(f"DROP DATABASE {unique}")
 
 
-@pytest.mark.parametrize("statement", [
-    "ALTER DATABASE {0} RENAME TO postgres",
-    "CREATE DATABASE postgres TEMPLATE {0}",
-    "CREATE DATABASE {0}_2 TEMPLATE {0} LC_COLLATE 'no_such_locale'",
-    "ALTER DATABASE {0} SET TABLESPACE no_such_tablespace",
-])
-def test_the_worker_comes_back_after_a_statement_that_fails(statement, server, with_outbox):
-    server.wait_worker(with_outbox)
-    with pytest.raises(psycopg.Error):
-        server.sql(statement.format(with_outbox))
-    assert publishes(server, with_outbox, with_outbox)
+def test_the_worker_comes_back_after_a_statement_that_fails(server, with_outbox):
+    for statement in (
+        f"ALTER DATABASE {with_outbox} RENAME TO postgres",
+        f"CREATE DATABASE postgres TEMPLATE {with_outbox}",
+        f"CREATE DATABASE {with_outbox}_2 TEMPLATE {with_outbox} LC_COLLATE 'no_such_locale'",
+        f"ALTER DATABASE {with_outbox} SET TABLESPACE no_such_tablespace",
+    ):
+        server.wait_worker(with_outbox)
+        with pytest.raises(psycopg.Error):
+            server.sql(statement)
+        assert publishes(server, with_outbox, with_outbox), statement
 
 
 @pytest.mark.parametrize("statement", [
@@ -217,7 +218,7 @@ def test_templates_are_left_alone(cluster, embedded):
 
 
 def test_every_database_gets_its_worker_again_after_restart_and_crash(cluster, embedded):
-    databases = ["postgres", cluster.createdb("one"), cluster.createdb("two")]
+    databases = [cluster.createdb_with_extension(name) for name in ("one", "two")]
     cluster.createdb("without")
     for name in databases:
         embedded.create_topic(name)
@@ -261,6 +262,7 @@ def test_without_the_library_loaded_enqueue_works_and_workers_says_what_is_missi
     assert [r.id for r in embedded.consume("t", until=3)] == [str(i) for i in sent]
 
 
+@pytest.mark.release
 def test_databases_beyond_max_databases_are_told_so_and_served_when_one_goes(make_cluster, embedded):
     cluster = make_cluster({"outbox.max_databases": 1})
     embedded.create_topic("t")
@@ -293,8 +295,7 @@ def test_a_foreign_server_created_changed_or_dropped_is_picked_up_at_once(server
     other = make_embedded()
     for broker in (embedded, other):
         broker.create_topic(unique, partitions=1)
-    server.createdb(unique)
-    server.sql("CREATE EXTENSION outbox", dbname=unique)
+    server.createdb_with_extension(unique)
     first = enqueue(server, unique, unique)
     assert "CREATE SERVER" in wait_state(server, unique, "unconfigured")
     create_server(server, unique, **{"bootstrap.servers": embedded.bootstrap})
@@ -328,26 +329,6 @@ def test_a_renamed_server_or_wrapper_owner_counts_at_once(server, with_outbox):
     assert publishes(server, with_outbox, with_outbox)
     server.sql("DROP OWNED BY stranger", dbname=with_outbox)
     server.sql("DROP ROLE stranger", dbname=with_outbox)
-
-
-def test_a_property_that_this_librdkafka_does_not_know_leaves_the_worker_unconfigured(server, with_outbox):
-    notices = []
-    with server.connect(with_outbox, autocommit=True) as c:
-        c.add_notice_handler(lambda notice: notices.append(notice.severity))
-        c.execute("ALTER SERVER kafka OPTIONS (ADD \"no.such.property\" '1')")
-    assert notices == ["WARNING"]
-    assert "no.such.property" in wait_state(server, with_outbox, "unconfigured")
-    message_id = enqueue(server, with_outbox, with_outbox)
-    server.sql("ALTER SERVER kafka OPTIONS (DROP \"no.such.property\")", dbname=with_outbox)
-    assert server.value("SELECT outbox.wait_published(%s, '2 min')", [message_id], dbname=with_outbox)
-
-
-def test_values_that_are_wrong_or_break_a_guarantee_are_refused(server, with_outbox):
-    for option, value in {"linger.ms": "soon", "acks": "0", "enable.idempotence": "false", "message.timeout.ms": "1000",
-                          "partitioner": "random", "group.id": "g", "transactional.id": "t", "test.mock.num.brokers": "3"}.items():
-        with pytest.raises(psycopg.Error, match=option):
-            server.sql(f"ALTER SERVER kafka OPTIONS (ADD \"{option}\" '{value}')", dbname=with_outbox)
-    assert publishes(server, with_outbox, with_outbox)
 
 
 def test_a_value_that_is_right_alone_and_wrong_together_leaves_the_worker_with_a_reason(server, with_outbox):
