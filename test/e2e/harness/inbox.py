@@ -21,9 +21,13 @@ END $$
 """
 
 
-def on_both_kinds(*marks):
-    """Runs a test that has the fixture `service` with the extension, and with the script and a relay. `marks` are for the latter."""
-    return pytest.mark.parametrize("service", ["extension", pytest.param("source", marks=marks)], indirect=True)
+def on_both_kinds(*marks, extension=()):
+    """Runs a test that has the fixture `service` with the extension, and with the script and a relay.
+
+    `marks` are for the latter, and `extension` has those for the former.
+    """
+    kinds = [pytest.param("extension", marks=extension), pytest.param("source", marks=marks)]
+    return pytest.mark.parametrize("service", kinds, indirect=True)
 
 
 class Service:
@@ -36,6 +40,10 @@ class Service:
         self._producer.list_topics(self.topic, timeout=60)
         self.produced = 0
         self._install()
+        self._create_role()
+
+    def _create_role(self):
+        name = self.role
         self.as_dba(f"CREATE ROLE {name} LOGIN; GRANT CREATE ON SCHEMA public TO {name}; SELECT outbox.grant_subscriber('{name}')")
         self.sql(SCHEMA)
 

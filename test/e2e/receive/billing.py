@@ -17,7 +17,7 @@ import uuid
 
 import confluent_kafka
 import pytest
-from harness import cache, install_outbox, limit, wait_until
+from harness import cache, cpu_time, install_outbox, limit, wait_until
 from harness.pgbouncer import PgBouncer
 from harness.source import WITHOUT_LIBRARY, Source
 
@@ -25,6 +25,8 @@ from receive import workers
 
 DEATH = "CASE WHEN state = 'dead' THEN ARRAY[attempts::text, error_code, last_error] END"
 SUBSCRIPTIONS = ("deposits", "refunds", "closures", "surprises")  # No service has a handler for the last one.
+SUBSCRIBE = "SELECT outbox.subscribe_inbox(%s, %s, attempts => %s, backoff => '10 ms', backoff_cap => '10 ms', timeout => %s)"
+EMPTY_TOPIC = "billing_idle"  # for the subscriptions that get no record in a test
 IN_WORK, IN_COMMIT = 1, 2  # The first key of an advisory lock. The second is the record's n.
 TABLES = f"""
 CREATE TABLE balances (account text PRIMARY KEY, balance bigint NOT NULL);
@@ -43,44 +45,62 @@ CREATE CONSTRAINT TRIGGER in_commit AFTER INSERT ON effects INITIALLY DEFERRED F
 """
 
 
-def programs(*kinds):
-    """The VARIANTS, EXAMPLES, UNIT_TESTS or OTHERS of all languages, as parameters. Only plain Python runs in CI."""
+# ---- Which worker runs a test, on which kind of database, and in which run.
+
+LOOPS = ("python", "python-async", "node", "go", "spring")
+LOOP_OF_ORM = {  # Second drivers count as ORMs.
+    **dict.fromkeys(["django", "sqlalchemy"], "python"),
+    **dict.fromkeys(["sqlalchemy-async", "sqlalchemy-asyncpg"], "python-async"),
+    **dict.fromkeys(["drizzle", "drizzle-on-client", "kysely", "prisma", "prisma8"], "node"),
+    **dict.fromkeys(["database-sql", "gorm"], "go"),
+    **dict.fromkeys(["spring-jdbc", "spring-without-autocommit"], "spring"),
+}
+
+
+def case(name, kind="extension", marks=None, table="SERVICES"):
+    """Unless `marks` say otherwise, only plain Python runs in CI. The kind "source-pooled" has PgBouncer before the source."""
+    marks = marks or ([] if name == "python" else pytest.mark.release)
+    return pytest.param((table, name), kind, id=f"{name}-{kind}", marks=marks)
+
+
+def with_cases(cases, database="make_billing"):
+    return pytest.mark.parametrize(("program", database), cases, indirect=True)
+
+
+def with_workers(*names, source=None, repeated_by=()):
+    """These run on the extension. Python also runs on the kind `source`, which is for a test of SQL that differs in the script."""
+    at_source = [case("python", source, pytest.mark.release)] if source else []
+    repeats = [case(orm, marks=pytest.mark.soak("orm", of=LOOP_OF_ORM[orm])) for orm in repeated_by]
+    return with_cases([*map(case, names), *at_source, *repeats])
+
+
+def each_loop(source=None):
+    """For a rule of the worker's loop, which an ORM only repeats."""
+    return with_workers(*LOOPS, source=source, repeated_by=LOOP_OF_ORM)
+
+
+def each_loop_and_orm(source=None):
+    """For the transaction of a handler, which each ORM opens and ends in its own way."""
+    return with_workers(*LOOPS, *LOOP_OF_ORM, source=source)
+
+
+def main_story(source):
+    """The same, with each loop on the source too."""
+    return with_cases([*map(case, [*LOOPS, *LOOP_OF_ORM]), *(case(loop, source) for loop in LOOPS)])
+
+
+def each_program_of(table, database="make_billing"):
+    """For the EXAMPLES or UNIT_TESTS."""
+    at_source = case("python", "source", pytest.mark.release, table)
+    return with_cases([*(case(name, table=table) for name in builds(table)), at_source], database)
+
+
+# ---- The fixtures.
+
+
+def builds(table):
     modules = [importlib.import_module(f"{workers.__name__}.{language}") for language in workers.LANGUAGES]
-    builds = {name: build for module in modules for kind in kinds for name, build in getattr(module, kind, {}).items()}
-    return [pytest.param(build, id=name, marks=[] if name == "python" else [pytest.mark.soak]) for name, build in builds.items()]
-
-
-each_worker = pytest.mark.parametrize("program", programs("VARIANTS"), indirect=True)
-
-
-def with_workers(*names):
-    """For a test of some VARIANTS or OTHERS."""
-    known = {each.id: each for each in programs("VARIANTS", "OTHERS")}
-    return pytest.mark.parametrize("program", [known[name] for name in names], indirect=True)
-
-
-@pytest.fixture
-def variant(request, make_billing):
-    return request.node.callspec.id.replace(request.node.callspec.params["make_billing"], "").strip("-")
-
-
-def on_each(in_ci, in_soak):
-    """A kind of database begins with "extension" or "source". "-pooled" puts PgBouncer before it."""
-    kinds = [*in_ci, *(pytest.param(kind, marks=pytest.mark.soak) for kind in in_soak)]
-    return pytest.mark.parametrize("make_billing", kinds, indirect=True)
-
-
-def on_both_kinds():
-    return on_each(["extension"], ["source"])
-
-
-class SourceInPostgres(Source):
-    """The script in the database `postgres`, where the tests also have the extension."""
-
-    def __init__(self, cluster, script=None):
-        self.cluster, self.dbname = cluster, "postgres"
-        cluster.sql("CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE relay LOGIN")
-        self._install(self.dbname, script)
+    return {name: build for module in modules for name, build in getattr(module, table).items()}
 
 
 @pytest.fixture(scope="session")
@@ -93,8 +113,8 @@ def built(tmp_path_factory, worker_id):
 @pytest.fixture
 def program(request, built):
     """The command of a service, and the folder to run it in. Each is built once."""
-    known = [each.values[0] for kind in ("VARIANTS", "EXAMPLES", "UNIT_TESTS", "OTHERS") for each in programs(kind)]
-    home = built / f"worker-{known.index(request.param) if request.param in known else request.param.__name__}"
+    table, name = request.param
+    home = built / f"worker-{table.lower()}-{name}"
     home.mkdir(exist_ok=True)
     folder = home / "service"
     with open(home / "command.json", "a+") as noted:
@@ -105,7 +125,8 @@ def program(request, built):
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir()
         try:
-            command = [str(part) for part in request.param(folder)]
+            with cpu_time.shared_work():
+                command = [str(part) for part in builds(table)[name](folder)]
         except cache.Unavailable as reason:
             pytest.skip(str(reason))
         json.dump(command, noted)
@@ -113,29 +134,68 @@ def program(request, built):
 
 
 @pytest.fixture
-def make_billing(request, make_cluster, kafka, unique, closing):
-    """make_billing(…) sets up the database of the consumer `billing`. Nothing else here depends on the kind of database."""
+def variant(request):
+    """The name of the program."""
+    return request.node.callspec.params["program"][1]
 
-    def make(timeout="1 hour", attempts=100, topic_config=None):
+
+class SourceInPostgres(Source):
+    """The script in the database `postgres`, where the tests also have the extension."""
+
+    def __init__(self, cluster):
+        self.cluster, self.dbname = cluster, "postgres"
+
+    def install(self):
+        self.cluster.sql("CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE relay LOGIN")
+        self._install(self.dbname)
+
+
+def with_tables(cluster, is_source):
+    """Gives a new cluster outbox, and the role and the tables of `billing`. Where it can, it copies a cluster that has them."""
+
+    def prepare(first):
+        SourceInPostgres(first).install() if is_source else first.create_extension()
+        first.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
+
+    cluster.begin_with("billing-at-source" if is_source else "billing", prepare, preloaded="" if is_source else "outbox")
+    if not cluster.value("SELECT to_regclass('effects')"):
+        prepare(cluster)
+    return cluster
+
+
+@pytest.fixture(scope="session")
+def shared_topics(kafka):
+    """Other processes of pytest may have created them. In `receipts` the keys of the tests differ."""
+    for topic in "receipts", EMPTY_TOPIC:
+        with contextlib.suppress(confluent_kafka.KafkaException):
+            kafka.create_topic(topic, partitions=1)
+
+
+@pytest.fixture
+def make_billing(request, make_cluster, kafka, unique, closing, shared_topics):
+    """make_billing(…) sets up the database of the consumer `billing`. Nothing else here depends on the kind of database.
+
+    A test can send records to `deposits`, and to the subscriptions that it names in `also`.
+    """
+
+    def make(timeout="1 hour", attempts=100, topic_config=None, also=()):
         kind = getattr(request, "param", "extension")
-        cluster = make_cluster()
-        install_outbox(cluster, kafka)
-        if kind.startswith("source"):
-            source = SourceInPostgres(make_cluster(WITHOUT_LIBRARY))
-            source.add_to(cluster)
-            cluster.sql("SELECT outbox.allow_reading(%s, '{*}')", [source.dbname])
-            billing = Billing(source.cluster, kafka, unique, closing, topic_config)
+        is_source = kind.startswith("source")
+        cluster = with_tables(make_cluster(WITHOUT_LIBRARY if is_source else None), is_source)
+        topics = {name: kafka.create_topic(f"{unique}_{name}", 1, topic_config) for name in ("deposits", *also, "answers")}
+        billing = Billing(cluster, kafka, unique, closing, topics)
+        reader = make_cluster() if is_source else cluster
+        install_outbox(reader, kafka)
+        if is_source:
+            SourceInPostgres(cluster).add_to(reader)
+            reader.sql("SELECT outbox.allow_reading('postgres', '{*}')")
             billing.isolation_for_long_work = "read committed"  # Above it, complete raises 40001 after an extended lease.
-        else:
-            billing = Billing(cluster, kafka, unique, closing, topic_config)
-        billing.cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
-        subscribe = "SELECT outbox.subscribe_inbox(%s, %s, attempts => %s, backoff => '10 ms', backoff_cap => '10 ms', timeout => %s)"
-        with billing.cluster.connect(user="billing") as db:
+        with cluster.connect(user="billing") as db:
             for name in SUBSCRIPTIONS:
-                db.execute(subscribe, [name, billing.topics[name], attempts, timeout])
+                db.execute(SUBSCRIBE, [name, topics.get(name, EMPTY_TOPIC), attempts, timeout])
                 db.execute("SELECT outbox.set_consumer(%s, 'billing')", [name])
-                db.execute("SELECT outbox.set_subscription(%s, ack_topic => %s)", [name, billing.topics["answers"]])
-        billing.server = billing.pgbouncer() if kind.endswith("pooled") else billing.cluster
+                db.execute("SELECT outbox.set_subscription(%s, ack_topic => %s)", [name, topics["answers"]])
+        billing.server = billing.pgbouncer() if kind.endswith("pooled") else cluster
         return billing
 
     return make
@@ -157,11 +217,8 @@ class Billing:
 
     isolation_for_long_work = "repeatable read"
 
-    def __init__(self, cluster, kafka, unique, closing, topic_config=None):
-        self.cluster, self.kafka, self._unique, self._closing = cluster, kafka, unique, closing
-        self.topics = {name: kafka.create_topic(f"{unique}_{name}", 1, topic_config) for name in (*SUBSCRIPTIONS, "answers")}
-        with contextlib.suppress(confluent_kafka.KafkaException):  # All tests share this topic. Their keys differ.
-            kafka.create_topic("receipts", partitions=1)
+    def __init__(self, cluster, kafka, unique, closing, topics):
+        self.cluster, self.kafka, self._unique, self._closing, self.topics = cluster, kafka, unique, closing, topics
         self._producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
         self._gathers = False
         self.sent = {}  # The subscription, key and message id of each n.
@@ -290,12 +347,10 @@ class Billing:
 @pytest.fixture
 def without_kafka(request, make_cluster):
     if getattr(request, "param", None) == "source":
-        cluster = make_cluster(WITHOUT_LIBRARY)
+        cluster = with_tables(make_cluster(WITHOUT_LIBRARY), is_source=True)
         SourceInPostgres(cluster).sql("SELECT outbox.allow_data_loss(true)")
     else:
-        cluster = make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"})
-        cluster.create_extension()
-    cluster.psql(TABLES + "SELECT outbox.grant_subscriber('billing'), outbox.grant_producer('billing');")
+        cluster = with_tables(make_cluster(WITHOUT_LIBRARY | {"outbox.allow_data_loss": "on"}), is_source=False)
     for name in ("deposits", "refunds"):
         cluster.sql("SELECT outbox.subscribe_inbox(%s, %s)", [name, name], user="billing")
         cluster.sql("SELECT outbox.set_consumer(%s, 'billing')", [name], user="billing")

@@ -6,19 +6,18 @@ import subprocess
 import pytest
 from harness import cache, clients, limit, snippets
 
-from receive.billing import built, make_billing, program, url_of, without_kafka  # noqa: F401
-from receive.workers import go, java
+from receive.billing import url_of, with_workers
+from receive.workers import java
 
-# ruff: noqa: F811
-pytestmark = [pytest.mark.soak, pytest.mark.long]
+pytestmark = [pytest.mark.release, pytest.mark.long]
 
-SPRING, GO = java.VARIANTS["spring-without-autocommit"], go.VARIANTS["go"]
+SPRING_AND_GO = with_workers("spring-without-autocommit", "go")
 DEAD = "SELECT ARRAY[attempts::text, last_error] FROM outbox.inbox WHERE state = 'dead' AND key ~ %s"
 
 
-@pytest.mark.parametrize(("program", "way"), [(SPRING, "rollback_only"), (GO, "panic")], indirect=["program"], ids=["spring", "go"])
-def test_a_handler_fails_in_the_way_of_its_language_or_gives_up_with_any_message(program, way, make_billing):
-    billing = make_billing(attempts=2)
+@SPRING_AND_GO
+def test_a_handler_fails_in_the_way_of_its_language_or_gives_up_with_any_message(program, make_billing, variant):
+    billing, way = make_billing(attempts=2), "panic" if variant == "go" else "rollback_only"
     billing.send("fails", **{way: True})
     billing.send("gives up", give_up="nul\0byte")
     billing.start(program)
@@ -29,7 +28,7 @@ def test_a_handler_fails_in_the_way_of_its_language_or_gives_up_with_any_message
     assert billing.attempts() == []
 
 
-@pytest.mark.parametrize("program", [SPRING, GO], indirect=True, ids=["spring", "go"])
+@SPRING_AND_GO
 def test_only_the_handlers_have_the_isolation_level_of_the_role_also_behind_pgbouncer(program, make_billing):
     billing = make_billing()
     cluster = billing.cluster
@@ -42,11 +41,7 @@ def test_only_the_handlers_have_the_isolation_level_of_the_role_also_behind_pgbo
     assert cluster.sql("SELECT DISTINCT isolation FROM effects") == [("repeatable read",)]
 
 
-def spring_with_one_connection(folder):
-    return java.effects(folder, "spring.datasource.hikari.maximum-pool-size=1")
-
-
-@pytest.mark.parametrize("program", [spring_with_one_connection], indirect=True)
+@with_workers("spring-with-one-connection")
 def test_spring_extends_a_lease_and_takes_no_more_records_while_its_pool_is_exhausted(program, make_billing):
     billing = make_billing(timeout="3 s")
     billing.start(program, concurrency=4)

@@ -4,10 +4,9 @@ import json
 
 import pytest
 
-from receive.billing import DEATH, built, make_billing, program, with_workers  # noqa: F401
+from receive.billing import DEATH, with_workers
 
-# ruff: noqa: F811
-pytestmark = [pytest.mark.soak, pytest.mark.long]
+pytestmark = [pytest.mark.release, pytest.mark.long]
 TRACED = {"logging.level.org.postgresql.core.v3": "trace", "spring.datasource.hikari.data-source-properties.prepareThreshold": 5}
 
 

@@ -8,22 +8,10 @@ import threading
 import pytest
 from harness import seeded, size
 
-from receive.billing import (  # noqa: F401
-    DEATH,
-    IN_WORK,
-    built,
-    each_worker,
-    make_billing,
-    on_both_kinds,
-    on_each,
-    program,
-    with_workers,
-)
+from receive.billing import DEATH, IN_WORK, LOOPS, main_story, with_workers
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.long
 SIZES = "SELECT max(records) FROM (SELECT count(*) AS records FROM effects WHERE subscription = %s GROUP BY xid) AS batch"
-ONE_OF_EACH_LANGUAGE = with_workers("python", "node", "go", "spring")
 
 
 def check_effects(billing, without=()):
@@ -55,10 +43,9 @@ def busy_once():
         server.shutdown()
 
 
-@each_worker
-@on_each(["extension"], ["source-pooled"])
+@main_story("source-pooled")
 def test_a_batch_handler_answers_each_record_and_only_a_bad_one_loses_attempts(program, make_billing, busy_once):
-    billing = make_billing()
+    billing = make_billing(also=["refunds", "closures"])
     for number in range(40):
         billing.send(number % 4, "refunds" if number % 10 == 0 else "deposits")
     flaky, _ = billing.send(1, fail_until=2), billing.send(2, call=busy_once)
@@ -82,9 +69,8 @@ def test_a_batch_handler_answers_each_record_and_only_a_bad_one_loses_attempts(p
     assert billing.results(len(expected), of_failures=False) == expected
 
 
-@ONE_OF_EACH_LANGUAGE
-@pytest.mark.soak
-@on_each([], ["extension"])
+@pytest.mark.release
+@with_workers(*LOOPS)
 def test_a_long_batch_keeps_its_leases_and_one_that_ends_its_transaction_is_not_repeated(program, make_billing):
     billing = make_billing(timeout="3 s")
     holder = billing.cluster.connect(autocommit=True)
@@ -103,9 +89,8 @@ def test_a_long_batch_keeps_its_leases_and_one_that_ends_its_transaction_is_not_
     assert billing.cluster.value("SELECT count(DISTINCT xid) FROM effects WHERE n <= 4") == 1
 
 
-@ONE_OF_EACH_LANGUAGE
-@pytest.mark.soak
-@on_each([], ["extension"])
+@pytest.mark.release
+@with_workers(*LOOPS)
 def test_serializable_batches_that_conflict_lose_no_attempt(program, make_billing):
     billing = make_billing()
     billing.cluster.sql("INSERT INTO balances VALUES ('all', 0)")
@@ -117,8 +102,7 @@ def test_serializable_batches_that_conflict_lose_no_attempt(program, make_billin
     assert (billing.cluster.value("SELECT balance FROM balances"), later_attempts(billing)) == (80, {})
 
 
-@ONE_OF_EACH_LANGUAGE
-@on_each(["extension"], [])
+@with_workers(*LOOPS)
 def test_batches_that_share_rows_soon_stop_to_deadlock_and_a_missing_subscription_of_the_other_kind_does_no_harm(program, make_billing):
     billing, random = make_billing(), seeded("deadlocks")
     billing.cluster.sql("ALTER ROLE billing SET deadlock_timeout = '50 ms'; INSERT INTO balances SELECT generate_series(0, 9), 0")
@@ -132,8 +116,7 @@ def test_batches_that_share_rows_soon_stop_to_deadlock_and_a_missing_subscriptio
     assert billing.cluster.log.count("ERROR:  deadlock detected") <= 8
 
 
-@ONE_OF_EACH_LANGUAGE
-@on_both_kinds()
+@with_workers(*LOOPS)
 def test_a_record_that_fails_and_one_that_kills_its_process_are_found_among_many(program, make_billing):
     billing, records = make_billing(attempts=3), size(200, 10_000)
     failing, killing = records // 3, records * 2 // 3

@@ -6,15 +6,15 @@ import pytest
 from harness import measured, wait_until
 from harness.wire import Wire
 
-from receive.billing import DEATH, built, each_worker, make_billing, on_each, program, variant  # noqa: F401
+from receive.billing import DEATH, each_loop, each_loop_and_orm
 
-# ruff: noqa: F811
-pytestmark = [pytest.mark.long, each_worker, on_each(["extension", "source-pooled"], [])]
+pytestmark = pytest.mark.long
 
 NODE_ORMS = ("drizzle", "kysely", "prisma", "prisma8")  # The worker cannot reach the connections of their pools.
 
 
-def test_a_handler_that_opens_a_transaction_and_then_fails_or_is_killed_leaves_one_effect(program, make_billing, variant):
+@each_loop_and_orm()
+def test_an_inner_transaction_leaves_one_effect_after_a_failure_or_a_kill_and_cannot_choose_its_level(program, make_billing, variant):
     billing = make_billing(timeout="3 s", attempts=3)
     billing.start(program)
     if variant == "kysely":  # It refuses a transaction within another one.
@@ -22,6 +22,7 @@ def test_a_handler_that_opens_a_transaction_and_then_fails_or_is_killed_leaves_o
         assert billing.attempts() == []
         return
     fails_twice, tries_twice = billing.send("a", inner="commit", fail_until=2), billing.send("b", inner="rollback")
+    assert "the worker's option" in billing.wait_record(billing.send("refused", inner="commit", level="serializable"), DEATH)[2]
     billing.wait_effects(2)
     holder = billing.cluster.connect(autocommit=True)
     holder.execute("SELECT pg_advisory_lock(0, 0)")
@@ -30,10 +31,11 @@ def test_a_handler_that_opens_a_transaction_and_then_fails_or_is_killed_leaves_o
     billing.process.kill()
     holder.close()
     billing.start(program)
-    billing.wait("SELECT NOT EXISTS (TABLE outbox.inbox)")
+    billing.wait("SELECT NOT EXISTS (SELECT FROM outbox.inbox WHERE state <> 'dead')")
     assert billing.attempts() == [(fails_twice, 3), (tries_twice, 1), (killed, 2)]
 
 
+@each_loop_and_orm(source="source-pooled")
 def test_a_handler_that_ends_the_transaction_of_its_record_makes_a_dead_record_that_says_why(program, make_billing):
     billing = make_billing(attempts=3)
     commits = [
@@ -54,6 +56,7 @@ def test_a_handler_that_ends_the_transaction_of_its_record_makes_a_dead_record_t
 
 
 @pytest.mark.timed
+@each_loop(source="source-pooled")
 def test_a_busy_key_does_not_wait_for_a_poll(program, make_billing):
     billing = make_billing()
     billing.cluster.sql("ALTER TABLE effects ADD at timestamptz DEFAULT clock_timestamp()")
@@ -67,6 +70,7 @@ def test_a_busy_key_does_not_wait_for_a_poll(program, make_billing):
     measured("milliseconds between two records of a key", median, below=20)
 
 
+@each_loop(source="source-pooled")
 def test_sessions_that_have_become_read_only_are_ended_and_cost_no_attempt(program, make_billing):
     billing = make_billing(attempts=1)
     billing.start(program, concurrency=2, lease=3600)
@@ -84,6 +88,7 @@ def test_sessions_that_have_become_read_only_are_ended_and_cost_no_attempt(progr
     assert billing.attempts() == [(n, 1) for n in billing.sent]
 
 
+@each_loop()
 def test_a_worker_goes_on_and_can_be_stopped_after_a_proxy_has_forgotten_its_sessions(program, make_billing, variant):
     billing = make_billing(attempts=2)
     with Wire(billing.server) as proxy:
@@ -109,6 +114,7 @@ def test_a_worker_goes_on_and_can_be_stopped_after_a_proxy_has_forgotten_its_ses
         billing.wait_exit()
 
 
+@each_loop()
 def test_a_record_that_gets_no_connection_keeps_its_attempt(program, make_billing):
     billing = make_billing(attempts=1)
     billing.start(program, concurrency=8, lease=3600)
@@ -123,8 +129,9 @@ def test_a_record_that_gets_no_connection_keeps_its_attempt(program, make_billin
     assert billing.attempts() == [(n, 1) for n in billing.sent]
 
 
-def test_no_setting_of_a_session_changes_what_a_worker_reads_or_writes(program, make_billing):
-    billing = make_billing(attempts=1)
+@each_loop(source="source-pooled")
+def test_no_setting_of_a_session_and_no_far_timestamp_changes_what_a_worker_reads_or_writes(program, make_billing):
+    billing = make_billing(attempts=1, topic_config={"message.timestamp.after.max.ms": 2**62})
     settings = {"DateStyle": "SQL, DMY", "IntervalStyle": "sql_standard", "TimeZone": "Asia/Kathmandu", "bytea_output": "escape"}
     if billing.cluster.major < 19:
         settings["standard_conforming_strings"] = "off"
@@ -132,12 +139,16 @@ def test_no_setting_of_a_session_changes_what_a_worker_reads_or_writes(program, 
         billing.cluster.sql(f"ALTER ROLE billing SET {name} = '{value}'")
     timestamp, text = 1_764_633_600_123, "Zoë's \\ €"  # On 2 December, which another order of day and month would also accept.
     n = billing.send("a", timestamp=timestamp, text=text)
+    far = billing.send("a", timestamp=1_800_000_000_000_000, text=text)  # A producer has written microseconds.
+    wait_until(lambda: billing.cluster.value("SELECT max(timestamp) > '10000-01-01' FROM outbox.inbox"), 60)
     billing.start(program)
-    billing.wait_effects(1)
-    assert [json.loads(receipt.value)["text"] for receipt in billing.receipts(1)] == [text]
-    assert [*billing.results(1).values()] == [{"n": n}]
+    billing.wait_effects(2)
+    assert billing.attempts() == [(n, 1), (far, 1)]
+    assert [json.loads(receipt.value)["text"] for receipt in billing.receipts(2)] == [text] * 2
+    assert billing.results(2) == {billing.sent[each][2]: {"n": each} for each in (n, far)}
 
 
+@each_loop()
 def test_a_record_has_the_first_error_when_the_server_ends_the_session_of_its_handler(program, make_billing, variant):
     billing = make_billing(attempts=1)
     n = billing.send("a", after=["SET LOCAL idle_in_transaction_session_timeout = '100ms'"], sleep_ms=2000)
@@ -150,6 +161,7 @@ def test_a_record_has_the_first_error_when_the_server_ends_the_session_of_its_ha
     assert billing.attempts() == [(other, 1)]
 
 
+@each_loop(source="source-pooled")
 def test_a_handler_can_change_its_role_and_the_next_one_has_the_workers(program, make_billing):
     billing = make_billing(attempts=1)
     billing.cluster.psql("""CREATE ROLE tenant ROLE billing; GRANT ALL ON effects TO tenant; SELECT outbox.grant_producer('tenant');

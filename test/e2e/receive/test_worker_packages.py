@@ -31,7 +31,7 @@ def test_each_package_and_each_example_names_the_version_of_outbox():
         assert re.search(pattern, (snippets.ROOT / manifest).read_text())[1] == VERSION, manifest
 
 
-@pytest.mark.parametrize("language", [pytest.param(name, marks=[pytest.mark.soak] * (name != "python")) for name in LANGUAGES])
+@pytest.mark.parametrize("language", [pytest.param(name, marks=[pytest.mark.release] * (name != "python")) for name in LANGUAGES])
 def test_a_package_is_one_file_with_its_licence_and_its_types(language):
     file = package(language)
     assert file.name in snippets.snippet("workers.md#install") and VERSION in file.name
@@ -62,7 +62,7 @@ def commands_for(tool):
     return "\n".join(line for line in lines if line.startswith(tool))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_pip_installs_the_package_from_git(git_url, tmp_path):
     package("python")
     script = f"pip() {{ {sys.executable} -m pip \"$@\" -q --no-deps --target .; }}\n{commands_for('pip')}"
@@ -70,7 +70,7 @@ def test_pip_installs_the_package_from_git(git_url, tmp_path):
     subprocess.run([sys.executable, "-c", "from outbox_worker import Worker"], cwd=tmp_path, check=True)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_go_takes_the_module_from_git(git_url, tmp_path, monkeypatch):
     service = tmp_path / "service"
     service.mkdir()
@@ -86,7 +86,7 @@ def test_go_takes_the_module_from_git(git_url, tmp_path, monkeypatch):
     subprocess.run(["bash", "-ec", f"go mod init service\n{commands_for('go').replace('COMMIT', commit)}\ngo vet"], cwd=service, check=True)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_node_package_loads_where_require_cannot_load_a_module_as_in_jest(tmp_path):
     package("node")
     clients.node(tmp_path, node.EXAMPLE / "package.json")

@@ -11,12 +11,10 @@ import pytest
 from harness import clients, free_port, limit, snippets, wait_until
 from harness.wire import Wire
 
-from receive.billing import IN_WORK, built, make_billing, on_both_kinds, program, url_of, variant, with_workers  # noqa: F401
+from receive.billing import IN_WORK, LOOPS, each_loop, url_of, with_workers
 
-# ruff: noqa: F811
-pytestmark = [pytest.mark.long, on_both_kinds()]
+pytestmark = pytest.mark.long
 
-ONE_OF_EACH_LOOP = ("python", "python-async", "node", "go", "spring")
 END_SESSIONS = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = 'billing'"
 # The first statement of a handler's transaction calls this function. It fails once, and then waits for the test.
 SLOW_BEGIN = """
@@ -31,7 +29,7 @@ ALTER ROLE billing SET search_path = public, pg_catalog;
 """
 
 
-@with_workers(*ONE_OF_EACH_LOOP, "python-in-a-thread", "django", "sqlalchemy-asyncpg", "prisma", "gorm")
+@with_workers(*LOOPS, "python-in-a-thread", repeated_by=["django", "sqlalchemy-asyncpg", "prisma", "gorm"])
 def test_an_application_starts_and_stops_its_worker_and_knows_its_health(program, make_billing):
     billing = make_billing()
     ask = billing.start_application(program)
@@ -56,7 +54,7 @@ def test_an_application_starts_and_stops_its_worker_and_knows_its_health(program
 
 
 @with_workers("python", "python-async", "node", "go", "spring-jdbc")
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_worker_connects_again_if_a_proxy_never_answers_its_login(program, make_billing):
     billing = make_billing()
     with Wire(billing.server) as proxy:
@@ -67,14 +65,15 @@ def test_a_worker_connects_again_if_a_proxy_never_answers_its_login(program, mak
         assert billing.attempts() == [(n, 1)] and not proxy.forgets_next
 
 
-@with_workers(*ONE_OF_EACH_LOOP)
-@pytest.mark.soak
+@pytest.mark.release
+@each_loop()
 def test_a_worker_whose_places_all_hang_is_healthy_only_until_a_lease_runs_out(program, make_billing):
     billing = make_billing(timeout="2 h")
     is_healthy = billing.start_application(program, concurrency=1, lease=3, longest_work=1)
     n, holder = billing.send_and_hold("a")
     has_asked = "SELECT query_start FROM pg_stat_activity WHERE usename = 'billing' AND query ~ 'AND lease = '"
     billing.wait(f"{has_asked} AND query_start > %s", [billing.wait(has_asked)])  # So it has dealt with the first answer.
+    billing.wait_record(n, "now() > read_at + '3 s' AND next_attempt_at > now() + '1 h'")
     assert is_healthy(), "the subscription's timeout counts"
     billing.cluster.sql("SELECT outbox.extend_lease(lease, '0') FROM outbox.inbox", user="billing")
     wait_until(lambda: not is_healthy())
@@ -84,10 +83,10 @@ def test_a_worker_whose_places_all_hang_is_healthy_only_until_a_lease_runs_out(p
     assert billing.attempts() == [(n, 1)]
 
 
-@with_workers(*ONE_OF_EACH_LOOP)
-@pytest.mark.soak
-def test_a_begin_that_fails_leaves_a_worker_unhealthy_until_one_succeeds_or_none_is_needed(program, make_billing):
-    billing = make_billing()
+@pytest.mark.release
+@each_loop()
+def test_a_begin_that_fails_costs_no_attempt_and_leaves_a_worker_unhealthy_until_one_succeeds_or_none_is_needed(program, make_billing):
+    billing = make_billing(attempts=1, also=["refunds"])
     billing.cluster.psql(SLOW_BEGIN)
     waits = "SELECT true FROM pg_locks WHERE locktype = 'advisory' AND classid = %s AND NOT granted"
     is_healthy = billing.start_application(program)
@@ -105,12 +104,14 @@ def test_a_begin_that_fails_leaves_a_worker_unhealthy_until_one_succeeds_or_none
         wait_until(lambda: not is_healthy())
         billing.cluster.sql("SELECT outbox.set_consumer('refunds', NULL)", user="billing")
         wait_until(is_healthy)
+    billing.wait_effects(1)
+    assert billing.attempts() == [(1, 1)]
 
 
 def test_the_first_example_of_the_manual_starts_a_healthy_worker_and_stops_it(make_billing):
     billing = make_billing()
     billing.cluster.sql("SELECT outbox.set_consumer(name, NULL) FROM outbox.subscriptions", user="billing")
-    billing.cluster.sql("SELECT outbox.subscribe_inbox('billing', %s)", [billing.topics["closures"]], user="billing")
+    billing.cluster.sql("SELECT outbox.subscribe_inbox('billing', %s)", [billing.topics["deposits"]], user="billing")
     environment = os.environ | {"PYTHONPATH": str(clients.python_path()), "DATABASE_URL": url_of(billing.server)}
     command = [sys.executable, "-c", snippets.snippet("workers-in-applications.md#a-worker-in-an-application")]
     assert subprocess.check_output(command, env=environment, timeout=limit(30)) == b"True\n"
@@ -184,7 +185,7 @@ def test_a_child_that_is_forked_after_the_start_has_no_worker_until_it_starts_on
 
 
 @with_workers("python")
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_worker_goes_on_after_a_thread_could_not_be_started(program, make_billing):
     billing = make_billing(timeout="3 s")
     n = billing.send("a")
@@ -206,7 +207,7 @@ def test_spring_waits_for_a_handler_no_longer_than_its_shutdown_phase(program, m
     assert billing.attempts() == []
 
 
-@with_workers(*ONE_OF_EACH_LOOP)
+@with_workers(*LOOPS)
 def test_a_mistake_in_the_configuration_ends_a_worker_without_its_password(program, make_billing, variant):
     billing = make_billing()
     billing.require_password()
@@ -236,8 +237,8 @@ def test_a_worker_takes_the_url_that_its_application_has(program, make_billing, 
     assert billing.attempts() == [(n, 1) for n in billing.sent]
 
 
-@with_workers(*ONE_OF_EACH_LOOP)
-@pytest.mark.soak
+@with_workers(*LOOPS)
+@pytest.mark.release
 def test_a_worker_connects_with_a_password_that_has_changed(program, make_billing, tmp_path):
     billing, file = make_billing(), tmp_path / "password"
     billing.require_password()
@@ -262,8 +263,8 @@ def test_a_worker_follows_the_settings_of_its_framework(program, make_billing):
     assert billing.attempts() == [(n, 2) for n in sent]
 
 
-@with_workers(*ONE_OF_EACH_LOOP)
-@pytest.mark.soak
+@with_workers(*LOOPS)
+@pytest.mark.release
 def test_no_session_that_a_worker_has_given_up_leases_records_after_a_long_lock(program, make_billing):
     billing = make_billing(attempts=1)
     for key in range(4):
@@ -279,7 +280,7 @@ def test_no_session_that_a_worker_has_given_up_leases_records_after_a_long_lock(
     assert billing.attempts() == [(n, 1) for n in billing.sent]
 
 
-@with_workers(*ONE_OF_EACH_LOOP)
+@with_workers(*LOOPS)
 def test_a_payload_travels_once_whether_it_is_text_or_not(program, make_billing):
     billing, large = make_billing(attempts=1), 900_000
     with Wire(billing.server) as wire:

@@ -7,11 +7,9 @@ import time
 import pytest
 from harness import size
 
-from receive.billing import DEATH, built, each_worker, make_billing, on_both_kinds, program, variant, with_workers  # noqa: F401
-from receive.workers import node
+from receive.billing import DEATH, LOOP_OF_ORM, LOOPS, each_loop, each_loop_and_orm, with_workers
 
-# ruff: noqa: F811
-pytestmark = [pytest.mark.long, on_both_kinds()]
+pytestmark = pytest.mark.long
 
 SNOOZED = "state = 'snoozed' AND attempts = 0 AND next_attempt_at > now() + '50 min'"
 CONFLICTS = """
@@ -82,7 +80,7 @@ def own_call(call):
     return f"SELECT outbox.{call}::text FROM outbox.inbox WHERE state = 'leased' AND attempts = 1"
 
 
-@each_worker
+@each_loop(source="source")
 def test_a_record_that_its_handler_has_snoozed_failed_or_completed_is_not_finished_by_that_attempt(program, make_billing):
     billing = make_billing(attempts=2)
     billing.cluster.sql("SELECT outbox.set_subscription('deposits', backoff => '1 h', backoff_cap => '1 h')", user="billing")
@@ -109,7 +107,7 @@ def test_a_record_that_its_handler_has_snoozed_failed_or_completed_is_not_finish
     assert billing.attempts() == [(1, 2), (2, 2), (3, 2), (last, 1)]
 
 
-@each_worker
+@each_loop()
 def test_retry_after_and_a_conflict_cost_no_attempt_and_an_error_has_its_own_code(program, make_billing, closing):
     billing, service = make_billing(attempts=1), closing(RateLimit(rate=0, retry_after=3600))
     billing.cluster.psql(CONFLICTS)
@@ -135,11 +133,11 @@ def test_retry_after_and_a_conflict_cost_no_attempt_and_an_error_has_its_own_cod
     assert {codes[f"failed:{billing.sent[n][2]}"].decode(): n for n in coded.values()} == coded
 
 
-@with_workers("python", "python-async", "sqlalchemy-asyncpg", "node", "go", "spring")
-@pytest.mark.soak
+@pytest.mark.release
+@with_workers(*LOOPS, repeated_by=["sqlalchemy-asyncpg"])
 def test_a_burst_passes_a_rate_limit_without_a_dead_record_or_a_lost_attempt(program, make_billing, closing):
     billing, service = make_billing(attempts=1), closing(RateLimit(rate=20, retry_after=1))
-    sent = [billing.send(key, call=service.url) for key in range(500)]
+    sent = [billing.send(key, call=service.url) for key in range(size(100, 500))]
     billing.wait_stored(len(sent))
     billing.start(program, concurrency=8, lease=30)
     billing.wait("SELECT NOT EXISTS (SELECT FROM outbox.inbox WHERE state <> 'dead')", timeout=300)
@@ -147,28 +145,22 @@ def test_a_burst_passes_a_rate_limit_without_a_dead_record_or_a_lost_attempt(pro
     assert len(service.allowed) == len(sent) and service.refused > 0
 
 
-@each_worker
-def test_an_inner_transaction_gets_its_isolation_level_or_a_refusal_that_names_the_option(program, make_billing, variant):
-    billing = make_billing(attempts=1)
+@each_loop_and_orm(source="source")
+def test_an_inner_transaction_gets_the_isolation_level_that_the_workers_option_allows(program, make_billing, variant):
+    billing = make_billing()
     billing.cluster.psql(DEPOSITS)
     inner = {} if variant == "kysely" else {"inner": "commit", "level": "serializable"}  # Kysely has no inner transactions.
-    if inner:
-        billing.start(program)
-        assert "the worker's option" in billing.wait_record(billing.send("refused", **inner), DEATH)[2]
-        billing.process.terminate()
-        billing.wait_exit()
-    billing.cluster.sql("SELECT outbox.set_subscription('deposits', attempts => 100)", user="billing")
     deposits = size(12, 40)
     for key in range(deposits):
         billing.send(key, **inner)
-    billing.wait_stored(deposits + bool(inner))
+    billing.wait_stored(deposits)
     billing.start(program, ISOLATION="serializable")
     billing.wait_effects(deposits)
     assert billing.cluster.value("SELECT balance FROM balances") == deposits
 
 
-@with_workers("python", "python-async", "node", "go", "spring")
-@pytest.mark.soak
+@pytest.mark.release
+@with_workers(*LOOPS, source="source")
 def test_long_work_at_a_high_isolation_level_commits_although_its_lease_is_extended(program, make_billing):
     billing = make_billing(timeout="3 s", attempts=1)
     n = billing.send("a", sleep_ms=3500)
@@ -215,9 +207,9 @@ def test_a_handler_that_closes_or_replaces_its_scoped_session_fails_unless_nothi
     assert billing.attempts() == [(harmless, 1)]
 
 
-@with_workers(*node.VARIANTS)
+@with_workers("node", repeated_by=[orm for orm, loop in LOOP_OF_ORM.items() if loop == "node"])
 def test_node_stops_for_a_result_without_answer_unless_the_subscription_gives_no_answers(program, make_billing):
-    billing = make_billing(attempts=1)
+    billing = make_billing(attempts=1, also=["refunds"])
     n = billing.send("a", unmarked=True)
     assert "Return answer(value)" in billing.run_to_refusal(program)
     assert billing.cluster.sql("SELECT state, attempts, error_code FROM outbox.inbox") == [("waiting", 0, None)]

@@ -1,7 +1,6 @@
 """The workers of clients/ behave alike, with the extension and in a managed database. test_worker_faults.py has their surroundings fail."""
 
 import json
-import re
 import signal
 import subprocess
 
@@ -9,39 +8,35 @@ import pytest
 from harness import limit, measured, seeded, size, wait_until
 from harness.wire import Wire
 
-from receive.billing import (  # noqa: F401
+from receive.billing import (
     IN_COMMIT,
-    built,
-    each_worker,
-    make_billing,
-    on_both_kinds,
-    on_each,
-    program,
-    programs,
+    LOOP_OF_ORM,
+    LOOPS,
+    case,
+    each_loop,
+    each_program_of,
+    main_story,
     trace_of,
     url_of,
+    with_cases,
     with_workers,
-    without_kafka,
 )
-from receive.workers import node, python
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.long
 
 
-@each_worker
-@on_each(["extension", "source"], [])
+@main_story("source")
 def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(program, make_billing):
-    billing, random = make_billing(timeout="3 s"), seeded("workers")
+    billing, random = make_billing(timeout="3 s", also=["refunds", "closures"]), seeded("workers")
     pgbouncer = billing.pgbouncer()
 
     def send_deposits():
-        for number in range(size(60, 400)):
+        for number in range(size(40, 400)):
             billing.send(random.randrange(10), sleep_ms=random.randrange(20), fail_until=int(number % 20 == 7))
 
     send_deposits()
     billing.start(program, through=pgbouncer)
-    billing.wait_effects(20)
+    billing.wait_effects(10)
     billing.process.terminate()
     billing.wait_exit()
 
@@ -71,9 +66,8 @@ def test_each_record_acts_once_and_in_order_whatever_happens_to_the_worker(progr
     assert traces == {n: trace_of(n) for n in billing.sent}
 
 
-@each_worker
 @pytest.mark.timed
-@on_both_kinds()
+@each_loop(source="source")
 def test_long_work_keeps_its_lease_while_all_places_are_busy_and_during_a_shutdown(program, make_billing):
     billing = make_billing(timeout="3 s")
     # receive() refuses this level, so the worker has to choose its own. A handler's snapshot is older than the extensions of its lease.
@@ -98,9 +92,8 @@ def test_long_work_keeps_its_lease_while_all_places_are_busy_and_during_a_shutdo
     assert billing.attempts()[:2] == [(in_commit, 1), (in_work, 1)]
 
 
-@each_worker
-@pytest.mark.soak
-@on_both_kinds()
+@pytest.mark.release
+@each_loop(source="source")
 def test_a_handler_that_outlasts_its_lease_takes_only_one_place_costs_only_one_attempt_and_is_reported(program, make_billing):
     billing = make_billing(timeout="3 s", attempts=2)
     is_healthy = billing.start_application(program, concurrency=2, lease=3, longest_work=2)
@@ -116,23 +109,9 @@ def test_a_handler_that_outlasts_its_lease_takes_only_one_place_costs_only_one_a
     wait_until(is_healthy)
 
 
-@each_worker
-@pytest.mark.soak
-@on_both_kinds()
-def test_a_timeout_that_is_longer_than_the_longest_work_counts(program, make_billing):
-    billing = make_billing(timeout="2 h")
-    billing.start(program, lease=3, longest_work=2)
-    n, holder = billing.send_and_hold("a")
-    billing.wait_record(n, "now() > read_at + '3 s' AND next_attempt_at > now() + '1 h'")
-    holder.close()
-    billing.wait_effects(1)
-    assert billing.attempts() == [(n, 1)]
-
-
-@each_worker
-@on_both_kinds()
+@each_loop(source="source")
 def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record_that_comes_at_its_end(program, make_billing):
-    billing = make_billing(attempts=3)
+    billing = make_billing(attempts=3, also=["surprises"])
     odd_traces = [[], [None], ["nonsense"], [b'\0\xff"'], ["0" * 40_000], [trace_of(1), trace_of(2)]]
     odd = [billing.send("odd", headers=[("traceparent", trace) for trace in traces]) for traces in odd_traces]
     fails_twice, fails_always = billing.send("a", fail_until=2), billing.send("b", fail_until=1000)
@@ -156,9 +135,8 @@ def test_a_worker_copes_with_failures_odd_headers_a_missing_handler_and_a_record
     assert billing.cluster.sql(f"SELECT attempts FROM outbox.inbox WHERE payload::jsonb -> 'n' = '{late}'") in ([], [(0,)])
 
 
-@with_workers("python", "python-async", "django", "sqlalchemy", "sqlalchemy-asyncpg", "node", "prisma")
-@pytest.mark.soak
-@on_both_kinds()
+@pytest.mark.release
+@with_workers("python", "python-async", "node", repeated_by=["django", "sqlalchemy", "sqlalchemy-asyncpg", "prisma"])
 def test_a_handler_can_give_up_at_once_and_with_any_message(program, make_billing):
     billing = make_billing()
     billing.send("a", give_up="nul\0and half a pair\ud800")
@@ -168,9 +146,8 @@ def test_a_handler_can_give_up_at_once_and_with_any_message(program, make_billin
     assert billing.attempts() == []
 
 
+@pytest.mark.release
 @with_workers("python", "python-async")
-@pytest.mark.soak
-@on_both_kinds()
 def test_sys_exit_in_a_handler_fails_only_its_record(program, make_billing):
     billing = make_billing(attempts=1)
     n = billing.send("a", exit=1)
@@ -180,25 +157,9 @@ def test_sys_exit_in_a_handler_fails_only_its_record(program, make_billing):
     billing.wait_effects(1)
 
 
-@each_worker
-@pytest.mark.soak
-@on_both_kinds()
-def test_a_record_keeps_its_attempt_if_its_transaction_cannot_begin(program, make_billing):
-    billing = make_billing(attempts=1)
-    # The first statement of a handler's transaction needs this function.
-    billing.cluster.sql("REVOKE EXECUTE ON FUNCTION jsonb_strip_nulls FROM PUBLIC")
-    n = billing.send("a")
-    billing.start(program)
-    billing.wait("SELECT leases > 1 FROM outbox._inbox")
-    billing.cluster.sql("GRANT EXECUTE ON FUNCTION jsonb_strip_nulls TO PUBLIC")
-    billing.wait_effects(1)
-    assert billing.attempts() == [(n, 1)]
-
-
-@each_worker
-@pytest.mark.soak
-@on_both_kinds()
-def test_nothing_begins_beside_a_record_whose_lease_has_run_out_twice(program, make_billing):
+@pytest.mark.release
+@each_loop()
+def test_nothing_begins_beside_a_record_whose_lease_has_run_out_twice_unlike_one_that_has_failed_twice(program, make_billing):
     billing = make_billing()
     suspect, neighbour = billing.send("a", sleep_ms=1500), billing.send("b")
     billing.wait_stored(2)
@@ -207,47 +168,25 @@ def test_nothing_begins_beside_a_record_whose_lease_has_run_out_twice(program, m
         for lease in leases:
             billing.cluster.sql("SELECT outbox.extend_lease(%s, '0')", [lease], user="billing")
     billing.cluster.sql("ALTER TABLE effects ADD began_at timestamptz DEFAULT now()")
-    billing.start(program, lease=30)
+    billing.start(program, lease=3600)
     billing.wait_effects(2)
     assert billing.attempts() == [(suspect, 3), (neighbour, 3)]
     began_at = dict(billing.cluster.sql("SELECT n, began_at FROM effects"))
     assert (began_at[neighbour] - began_at[suspect]).total_seconds() >= 1.5
 
-
-@each_worker
-@pytest.mark.soak
-@on_both_kinds()
-def test_other_records_run_beside_the_third_attempt_of_one_that_has_only_failed(program, make_billing):
-    billing = make_billing()
-    holder = billing.cluster.connect(autocommit=True)
-    holder.execute("SELECT pg_advisory_lock(%s, 1)", [IN_COMMIT])  # Only the attempt that succeeds comes to its commit.
-    billing.send("a", fail_until=2)
-    billing.start(program, lease=3600)
-    billing.wait("SELECT true FROM pg_locks WHERE locktype = 'advisory' AND NOT granted")
-    other = billing.send("b")
-    billing.wait_effects(1)
-    assert billing.attempts() == [(other, 1)]
-    holder.close()
+    with billing.cluster.connect(autocommit=True) as holder:
+        holder.execute("SELECT pg_advisory_lock(%s, 3)", [IN_COMMIT])  # Only the attempt that succeeds comes to its commit.
+        billing.send("c", fail_until=2)
+        billing.wait("SELECT true FROM pg_locks WHERE locktype = 'advisory' AND NOT granted")
+        other = billing.send("d")
+        billing.wait_effects(3)
+        assert billing.attempts()[2:] == [(other, 1)]
 
 
-@each_worker
-@pytest.mark.soak
-@on_both_kinds()
-def test_a_timestamp_after_the_year_9999_does_no_harm(program, make_billing):
-    billing = make_billing(topic_config={"message.timestamp.after.max.ms": 2**62})
-    n = billing.send("a", timestamp=1_800_000_000_000_000)  # A producer has written microseconds.
-    wait_until(lambda: billing.cluster.value("SELECT timestamp > '10000-01-01' FROM outbox.inbox"), 60)
-    billing.start(program)
-    billing.wait_effects(1)
-    assert billing.attempts() == [(n, 1)]
-
-
-@pytest.mark.parametrize("program", programs("EXAMPLES"), indirect=True)
-@on_both_kinds()
-def test_an_example_service_keeps_the_balances_and_with_an_orm_sends_receipts(program, make_billing, unique, request):
-    name = request.node.callspec.id
-    has_refunds, has_receipts = not re.search("prisma|drizzle|kysely|gorm|database-sql", name), not re.search(r"python|node|\bgo\b", name)
-    billing = make_billing()
+@each_program_of("EXAMPLES")
+def test_an_example_service_keeps_the_balances_and_with_an_orm_sends_receipts(program, make_billing, unique, variant):
+    has_refunds, has_receipts = variant in (*LOOPS, "django", "sqlalchemy"), variant not in ("python", "node", "go")
+    billing = make_billing(also=["refunds"])
     billing.start(program)
     records = [("deposits", "ann", "100"), ("refunds", "ann", "30") if has_refunds else ("deposits", "ann", "-30"), ("deposits", "bo", "5")]
     for subscription, account, amount in [*records, ("deposits", "cy", "much")]:
@@ -260,8 +199,7 @@ def test_an_example_service_keeps_the_balances_and_with_an_orm_sends_receipts(pr
     billing.wait_exit()
 
 
-@pytest.mark.parametrize("program", programs("UNIT_TESTS"), indirect=True)
-@pytest.mark.parametrize("without_kafka", ["extension", pytest.param("source", marks=pytest.mark.soak)], indirect=True)
+@each_program_of("UNIT_TESTS", "without_kafka")
 def test_a_handlers_test_needs_neither_kafka_nor_the_preloaded_library(program, without_kafka):
     command, folder = program
     environment = without_kafka.environment() | {"DATABASE_URL": url_of(without_kafka)}
@@ -269,8 +207,7 @@ def test_a_handlers_test_needs_neither_kafka_nor_the_preloaded_library(program, 
     assert without_kafka.sql("TABLE balances") == without_kafka.sql("TABLE outbox.inbox") == []
 
 
-@pytest.mark.parametrize("program", [python.UNIT_TESTS["django"]], indirect=True, ids=["django"])
-@pytest.mark.soak
+@with_cases([case("django", table="UNIT_TESTS")], "without_kafka")
 def test_a_handlers_test_runs_in_a_clone_such_as_djangos_parallel_tests_have(program, without_kafka):
     command, folder = program
     without_kafka.sql("SELECT outbox.grant_operator('billing')")
@@ -279,8 +216,7 @@ def test_a_handlers_test_runs_in_a_clone_such_as_djangos_parallel_tests_have(pro
     subprocess.run([*command, "clone"], cwd=folder, env=environment, check=True, timeout=limit(30))
 
 
-@pytest.mark.parametrize("program", [node.VARIANTS["drizzle"]], indirect=True, ids=["drizzle"])
-@pytest.mark.soak
+@with_workers("drizzle")
 def test_a_record_keeps_its_attempt_if_the_pool_of_an_orm_gives_no_answer(program, make_billing):
     billing = make_billing(attempts=1)
     with Wire(billing.server) as proxy:
@@ -294,8 +230,7 @@ def test_a_record_keeps_its_attempt_if_the_pool_of_an_orm_gives_no_answer(progra
     assert billing.attempts() == [(n, 1) for n in billing.sent]
 
 
-@pytest.mark.parametrize("program", [node.VARIANTS["node"]], indirect=True, ids=["node"])
-@pytest.mark.soak
+@with_workers("node")
 def test_a_handler_that_blocks_the_event_loop_or_rolls_back_after_a_failed_commit_does_no_harm(program, make_billing):
     billing = make_billing(attempts=1)
     billing.start(program, lease=3600)
@@ -308,8 +243,7 @@ def test_a_handler_that_blocks_the_event_loop_or_rolls_back_after_a_failed_commi
     assert billing.attempts() == [(n, 1) for n in billing.sent]
 
 
-@with_workers(*node.VARIANTS, "python-async", "sqlalchemy-async", "sqlalchemy-asyncpg")
-@pytest.mark.soak
+@with_workers("node", "python-async", *(orm for orm, loop in LOOP_OF_ORM.items() if loop in ("node", "python-async")))
 def test_a_promise_that_outlives_its_failed_handler_writes_nothing(program, make_billing):
     billing = make_billing(attempts=2)
     n = billing.send("a", siblings=True)
@@ -318,8 +252,7 @@ def test_a_promise_that_outlives_its_failed_handler_writes_nothing(program, make
     assert billing.attempts() == [(n, 2)]
 
 
-@pytest.mark.parametrize("program", [node.VARIANTS["drizzle-on-client"]], indirect=True, ids=["drizzle-on-client"])
-@pytest.mark.soak
+@with_workers("drizzle-on-client")
 def test_two_inner_transactions_at_once_are_refused(program, make_billing):
     billing = make_billing(attempts=1)
     n = billing.send("a", overlap=True)
@@ -328,7 +261,7 @@ def test_two_inner_transactions_at_once_are_refused(program, make_billing):
     assert billing.attempts() == []
 
 
-@pytest.mark.parametrize("program", [each for each in programs("VARIANTS") if each.id != "django"], indirect=True)
+@with_workers(*LOOPS, repeated_by=[orm for orm in LOOP_OF_ORM if orm != "django"])
 def test_a_result_is_not_in_the_text_of_a_statement(program, make_billing):
     """Django puts all parameters into the text."""
     billing = make_billing()

@@ -1,14 +1,13 @@
 """How test_workers.py builds programs on the packages of clients/. Each module that LANGUAGES names is for one language.
 
-A module has VARIANTS, EXAMPLES, UNIT_TESTS and OTHERS. Each maps a name to a function that builds a program in an empty folder, and returns
+A module has SERVICES, EXAMPLES and UNIT_TESTS. Each maps a name to a function that builds a program in an empty folder, and returns
 the command to run there. The function raises cache.Unavailable if it cannot get its tools or packages.
 
 EXAMPLES are the services of examples/workers. UNIT_TESTS test handlers in a transaction that rolls back. Both read DATABASE_URL.
 
-OTHERS are for single tests.
-
-VARIANTS are test services, one for each driver and ORM. They read DATABASE_URL, CONCURRENCY, LEASE_SECONDS and LONGEST_WORK_SECONDS,
-and have one handler for the subscriptions deposits, refunds and closures of the consumer billing. Its payload is a JSON object:
+SERVICES are test services, one for each driver and ORM, and some more for single tests. billing.py says which tests each one runs.
+Those of the drivers and ORMs read DATABASE_URL, CONCURRENCY, LEASE_SECONDS and LONGEST_WORK_SECONDS. They have one handler for the
+subscriptions deposits, refunds and closures of the consumer billing. Its payload is a JSON object:
 
     n           It inserts a row with n into `effects`, enqueues the payload to `receipts` under the record's key, and returns {"n": n}.
     inner       It writes in a transaction that it opens as its ORM's manual says. With "rollback", a first one is rolled back.

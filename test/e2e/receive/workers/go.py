@@ -27,9 +27,9 @@ def build_with_resolver(folder):
 
 
 DRIVERS = {"go": "pgx", "database-sql": "sql", "gorm": "gorm"}
-VARIANTS = {name: functools.partial(build, EFFECTS, [driver]) for name, driver in DRIVERS.items()}
+SERVICES = {name: functools.partial(build, EFFECTS, [driver]) for name, driver in DRIVERS.items()}
+SERVICES["gorm-resolver"] = build_with_resolver
 EXAMPLES = {name: functools.partial(build, EXAMPLE / driver.replace("pgx", "") / "main.go", []) for name, driver in DRIVERS.items()}
-OTHERS = {"gorm-resolver": build_with_resolver}
 UNIT_TESTS = {
     "go": functools.partial(build, EXAMPLE / "main.go", [], verb=("test", "-c", "-vet=off")),
     "gorm": functools.partial(build, EFFECTS, ["gorm", "in a test"]),

@@ -7,7 +7,7 @@ import subprocess
 from harness import clients, snippets
 
 EXAMPLE = snippets.ROOT / "examples/workers/java"
-SERVICES = pathlib.Path(__file__).parent / "services"
+SOURCES = pathlib.Path(__file__).parent / "services"
 QUICK_START = "-XX:TieredStopAtLevel=1"
 WITHOUT_JPA = (
     "spring.autoconfigure.exclude=org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration",
@@ -30,13 +30,14 @@ def build(folder, main, sources, *properties, release=None, pom=EXAMPLE / "pom.x
 
 
 def effects(folder, *properties):
-    return build(folder, "effects.Effects", [SERVICES / "Effects.java"], *properties)
+    return build(folder, "effects.Effects", [SOURCES / "Effects.java"], *properties)
 
 
-VARIANTS = {
+SERVICES = {
     "spring": effects,
     "spring-without-autocommit": lambda folder: effects(folder, "spring.datasource.hikari.auto-commit=false"),
     "spring-jdbc": lambda folder: effects(folder, *WITHOUT_JPA),
+    "spring-with-one-connection": lambda folder: effects(folder, "spring.datasource.hikari.maximum-pool-size=1"),
 }
-UNIT_TESTS = {"spring": lambda folder: build(folder, "drained.Drained", [SERVICES / "Drained.java"], *WITHOUT_JPA)}
+UNIT_TESTS = {"spring": lambda folder: build(folder, "drained.Drained", [SOURCES / "Drained.java"], *WITHOUT_JPA)}
 EXAMPLES = {"spring": lambda folder: build(folder, "billing.Billing", EXAMPLE.glob("src/main/java/billing/*.java"))}

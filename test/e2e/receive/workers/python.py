@@ -21,15 +21,13 @@ def build_with_frameworks(folder, *arguments):
     return [*with_packages, *build(folder, *arguments)]
 
 
-VARIANTS = {
+SERVICES = {
     "python": lambda folder: build(folder, "effects.py", "psycopg"),
     "django": lambda folder: build_with_frameworks(folder, "effects.py", "django"),
     "sqlalchemy": lambda folder: build_with_frameworks(folder, "effects.py", "sqlalchemy"),
     "python-async": lambda folder: build(folder, "async_effects.py", "psycopg"),
     "sqlalchemy-async": lambda folder: build_with_frameworks(folder, "async_effects.py", "postgresql+psycopg"),
     "sqlalchemy-asyncpg": lambda folder: build_with_frameworks(folder, "async_effects.py", "postgresql+asyncpg"),
-}
-OTHERS = {
     "django-pool": lambda folder: build_with_frameworks(folder, "effects.py", "django-pool"),
     "django-role": lambda folder: build_with_frameworks(folder, "effects.py", "django-role"),
     "flask": lambda folder: build_with_frameworks(folder, "effects.py", "flask"),

@@ -114,7 +114,6 @@ public class Effects {
   }
 
   String handle(Worker.InboxRecord record) throws IOException, InterruptedException, SQLException {
-    long beganAt = System.nanoTime();
     Map<String, Object> order = JsonPath.read(new String(record.payloadBytes(), StandardCharsets.UTF_8), "$");
     int n = (int) order.get("n");
     execute(order.get("before"), false);
@@ -125,8 +124,7 @@ public class Effects {
     if (order.containsKey("before_commit")) executeBeforeCommit(order.get("before_commit"));
     if (order.containsKey("commit")) DataSourceUtils.getConnection(db.getDataSource()).commit();
     if (order.get("call") instanceof String url) callService(url);
-    // The whole handler takes sleep_ms, since bench/spring_worker.py derives the possible rate from that.
-    TimeUnit.NANOSECONDS.sleep(beganAt + TimeUnit.MILLISECONDS.toNanos((int) order.get("sleep_ms")) - System.nanoTime());
+    TimeUnit.MILLISECONDS.sleep((int) order.get("sleep_ms"));
     if (order.containsKey("rollback_only")) transaction.executeWithoutResult(inner -> inner.setRollbackOnly());
     if (order.get("give_up") instanceof String reason) throw new Worker.DoNotRetry(reason, (String) order.get("code"));
     if (order.get("code") instanceof String code) throw new Worker.Failure("as ordered", code);
