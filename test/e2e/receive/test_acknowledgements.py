@@ -22,7 +22,6 @@ def value(connection, query, *params):
     return connection.execute(query, params or None).fetchone()[0]
 
 
-@pytest.mark.versions
 def test_the_function_of_the_last_acknowledgement_sees_them_all(db, shared_cluster, database):
     db.execute("""
         CREATE TABLE seen (acks bigint);
@@ -40,7 +39,6 @@ def test_the_function_of_the_last_acknowledgement_sees_them_all(db, shared_clust
     assert value(db, "SELECT array_agg(acks ORDER BY acks) FROM seen") == [1, 1, 2]
 
 
-@pytest.mark.basic
 def test_only_messages_with_the_headers_are_acked_or_late(db):
     db.execute("""SELECT outbox.expect_ack('orders', 'payment', '1 ms', headers => '{"type": "Placed"}')""")
     enqueue = "SELECT outbox.enqueue('orders', %(t)s::text, headers => jsonb_build_object('type', %(t)s::text))"
@@ -61,14 +59,12 @@ def many_acked(db):
     return last
 
 
-def test_a_look_at_some_messages_reads_only_these_and_their_acknowledgements(db, many_acked):
+def test_among_many_a_look_reads_only_its_own_messages_and_a_walk_goes_on_in_long_steps(db, many_acked):
     with db.transaction():
         before = value(db, ROWS_READ, "^_(ack|message)")
         assert db.execute("SELECT * FROM outbox.messages LIMIT 10").fetchone()[9] == "acked"
         assert value(db, ROWS_READ, "^_(ack|message)") - before < 100
 
-
-def test_a_walk_that_runs_out_of_time_goes_on_in_long_steps_and_keeps_what_it_has_found(db, many_acked):
     # Some writer is older than all messages, so no id is left behind; each call has time for one step.
     walks = """
         WITH RECURSIVE walk (n, its) AS (
@@ -102,20 +98,20 @@ def acked_by(db, consumer):
 
 
 @pytest.mark.versions
-@pytest.mark.parametrize("known", [True, False], ids=["known", "of another database"])
-def test_an_acknowledgement_reads_a_page_or_two_of_the_log(db, known):
+def test_an_acknowledgement_reads_a_page_or_two_of_the_log(db):
     for segment in (1, 2, 3):
         db.execute(FILL, [500, 10_000])
         db.execute(f"SELECT brin_summarize_new_values('outbox._message_{segment}_id'), outbox.roll()")
     # Those of another database have ids below, among and above ours.
     others = "SELECT (left(md5(n::text), 24) || lpad(to_hex(n * 40), 8, '0'))::uuid FROM generate_series(0, 999) n"
     ours = "SELECT message_id FROM outbox._message ORDER BY md5(id::text) LIMIT 1000"
-    db.execute(f"CREATE TABLE ids (id) AS {ours if known else others}")
-    with db.transaction():
-        before = value(db, PAGES_READ)
-        db.execute(f"SELECT {ACK_RECORD} FROM ids", ["payment"])
-        assert value(db, PAGES_READ) - before < 3 * 1000
-    assert acked_by(db, "payment") == (1000 if known else 0)
+    for table, ids, found in ("others", others, 0), ("ours", ours, 1000):
+        db.execute(f"CREATE TABLE {table} (id) AS {ids}")
+        with db.transaction():
+            before = value(db, PAGES_READ)
+            db.execute(f"SELECT {ACK_RECORD} FROM {table}", ["payment"])
+            assert value(db, PAGES_READ) - before < 3 * 1000, table
+        assert acked_by(db, "payment") == found, table
 
 
 @pytest.mark.versions
@@ -158,21 +154,20 @@ def test_a_session_finds_every_message_however_the_log_has_changed_since_its_las
     assert_all_are_found()
 
 
-def test_a_message_is_found_in_the_statement_that_enqueues_it_also_after_an_unknown_id(db):
+def test_a_message_is_found_in_the_statement_that_enqueues_it_also_after_an_unknown_id(warm):
     both = "SELECT outbox.ack(gen_random_uuid(), 'c'), outbox.ack(outbox.enqueue('orders', n), 'c') FROM generate_series(1, 3) n"
-    assert db.execute(both).fetchall() == [(False, True)] * 3
+    assert warm.execute(both).fetchall() == [(False, True)] * 3
 
 
-def test_a_parked_message_whose_segment_is_gone_is_found(db):
+def test_a_parked_message_whose_segment_is_gone_is_found(warm):
     ids = [f"00000000-0000-7000-8000-{n:012x}" for n in (7, 8, 9)]
-    with db.transaction(force_rollback=True):
-        for message_id, number in zip(ids[:2], (7, (2 << 32) + 8), strict=True):
-            db.execute("INSERT INTO outbox._parked_message VALUES (%s, '1', now(), %s, 0, 0, 'orders')", [number, message_id])
-        assert [value(db, ACK, message_id, "payment") for message_id in ids] == [True, True, False]
+    for message_id, number in zip(ids[:2], (7, (2 << 32) + 8), strict=True):
+        warm.execute("INSERT INTO outbox._parked_message VALUES (%s, '1', now(), %s, 0, 0, 'orders')", [number, message_id])
+    assert [value(warm, ACK, message_id, "payment") for message_id in ids] == [True, True, False]
 
 
-def test_the_key_of_an_acknowledgement_is_a_message_id_in_any_letter_case_and_nothing_else(db):
-    key = str(value(db, "SELECT outbox.enqueue('orders', 'x')"))
+def test_the_key_of_an_acknowledgement_is_a_message_id_in_any_letter_case_and_nothing_else(warm):
+    key = str(value(warm, "SELECT outbox.enqueue('orders', 'x')"))
     keys = [key.upper(), key + "\n", key[:-1], key.replace("-", "_"), "+" + key[1:], key[:-1] + "g", ""]
-    db.execute(f"SELECT {ACK_RECORD.replace('%s', 'id')} FROM unnest(%s::text[] || NULL::text) id", [keys])
-    assert db.execute("SELECT consumer FROM outbox._ack").fetchall() == [(key.upper(),)]
+    warm.execute(f"SELECT {ACK_RECORD.replace('%s', 'id')} FROM unnest(%s::text[] || NULL::text) id", [keys])
+    assert warm.execute("SELECT consumer FROM outbox._ack").fetchall() == [(key.upper(),)]

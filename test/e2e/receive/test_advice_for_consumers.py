@@ -22,8 +22,7 @@ def fall_behind(incident):
     incident.drain()
 
 
-@pytest.mark.basic
-@pytest.mark.parametrize("ordering", ["partition", "key"])
+@pytest.mark.parametrize("ordering", [pytest.param("partition", marks=pytest.mark.release), "key"])
 def test_in_a_copy_with_other_offsets_each_partition_goes_on_where_it_was(incident, kafka, ordering):
     incident.order(100)
     incident.catch_up()
@@ -42,7 +41,9 @@ def test_in_a_copy_with_other_offsets_each_partition_goes_on_where_it_was(incide
     incident.assert_each_order_is_paid_once()
 
 
-@pytest.mark.parametrize("call", ["recover_subscription('shipping')", "seek('shipping', 'earliest')"])
+@pytest.mark.parametrize(
+    "call", ["recover_subscription('shipping')", pytest.param("seek('shipping', 'earliest')", marks=pytest.mark.release)]
+)
 def test_a_replay_to_a_recreated_topic_pays_nothing_twice_and_a_later_rewind_still_repeats(incident, call):
     fall_behind(incident)
     incident.recreate_topic()
@@ -80,6 +81,7 @@ def test_after_retention_one_call_skips_only_what_is_lost_and_a_replay_brings_th
     assert "skip or repeat" in incident.said
 
 
+@pytest.mark.release
 def test_records_that_a_seek_has_skipped_stay_skipped(incident, kafka):
     incident.order(100)
     incident.catch_up()
@@ -94,6 +96,7 @@ def test_records_that_a_seek_has_skipped_stay_skipped(incident, kafka):
     incident.assert_each_order_is_paid_once()
 
 
+@pytest.mark.release
 def test_a_place_that_has_expired_in_the_new_topic_is_reported(incident, kafka):
     fall_behind(incident)
     records = kafka.read_all(incident.topic)
@@ -105,7 +108,7 @@ def test_a_place_that_has_expired_in_the_new_topic_is_reported(incident, kafka):
     incident.wait("SELECT last_error ~ 'may be lost.* 1 partition' FROM outbox.subscriptions")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_move_to_another_cluster_that_has_the_same_offsets(incident, kafka, own_kafka):
     fall_behind(incident)
     incident.sql(AS_IF_OLD_IDS_HAD_EXPIRED)
@@ -153,7 +156,10 @@ def test_dead_records_are_resent_or_discarded_and_replayed(incident):
     incident.assert_each_order_is_paid_once()
 
 
-def test_subscribing_again_without_its_options_warns_of_deduplication(incident):
-    incident.run("SELECT outbox.subscribe_inbox('other', 'orders', deduplicate => false)")
-    incident.run("SELECT outbox.subscribe_inbox('other', 'orders', timeout => '5 s')")
-    assert "now skips records" in incident.said
+def test_subscribing_again_without_its_options_warns_of_deduplication(quiet_cluster, quiet_database):
+    said = []
+    with quiet_cluster.connect(quiet_database, autocommit=True) as session:
+        session.execute("SELECT outbox.subscribe_inbox('other', 'orders', deduplicate => false)")
+        session.add_notice_handler(lambda notice: said.append(notice.message_primary))
+        session.execute("SELECT outbox.subscribe_inbox('other', 'orders', timeout => '5 s')")
+    assert "now skips records" in str(said)

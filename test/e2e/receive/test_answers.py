@@ -14,7 +14,7 @@ def answer_on(service, topic):
     service.call("set_subscription('s', ack_topic => %s)", topic)
 
 
-@pytest.mark.parametrize("ordering", ["key", "partition"])
+@pytest.mark.parametrize("ordering", ["key", pytest.param("partition", marks=pytest.mark.release)])
 def test_a_function_answers_with_its_result_or_its_failure_and_never_an_answer(service, ordering):
     service.sql("""INSERT INTO bad VALUES ('b1'); CREATE FUNCTION reply(payload text, key text) RETURNS jsonb LANGUAGE sql
                    AS 'SELECT to_jsonb(upper(payload)) FROM take(payload, key)'""")
@@ -30,7 +30,6 @@ def test_a_function_answers_with_its_result_or_its_failure_and_never_an_answer(s
 
 
 @pytest.mark.basic
-@pytest.mark.versions
 def test_a_program_answers_in_the_transaction_that_ends_its_record(service):
     service.subscribe(options="attempts => 1, timeout => '1 day'")
     answer_on(service, service.kafka.create_topic(f"{service.topic}.acks", 1))
@@ -72,6 +71,7 @@ def test_the_reported_offset_stays_before_a_record_that_waits_for_its_first_atte
     assert other != group
 
 
+@pytest.mark.release
 def test_a_refused_commit_stops_nothing_and_neither_does_an_outage(cluster, embedded, unique):
     service = Service(cluster, embedded, unique)
     offset_commit = 8
@@ -85,7 +85,7 @@ def test_a_refused_commit_stops_nothing_and_neither_does_an_outage(cluster, embe
     cluster.stop()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_kafkas_own_tool_shows_the_lag(cluster, own_kafka, unique):
     group = report_three_of_five(Service(cluster, own_kafka, unique))
     tool = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"

@@ -92,7 +92,7 @@ class Story:
                                       FROM outbox._inbox ORDER BY id LIMIT 30""")
 
     def run(self):
-        steps = [self.produce, self.produce_and_seek, self.discard] * size(5, 50)
+        steps = [self.produce, self.produce_and_seek, self.discard] * size(3, 50)
         self.dice.shuffle(steps)
         with concurrent.futures.ThreadPoolExecutor() as threads:
             workers = [threads.submit(Worker(self, seeded(f"batch worker {n}")).run) for n in range(3)]

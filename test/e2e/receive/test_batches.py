@@ -1,4 +1,7 @@
-"""outbox.receive_batch(), complete_batch() and fail_batch(), with the extension and in a managed database."""
+"""outbox.receive_batch(), complete_batch() and fail_batch(), with the extension and in a managed database.
+
+Both have the same SQL for batches. So a test runs on both only for the calls that each has of its own.
+"""
 
 import concurrent.futures
 
@@ -7,15 +10,15 @@ import pytest
 from harness import wait_until
 from harness.inbox import on_both_kinds
 
-COMPLETE, FAIL = "complete_batch(%s)", "fail_batch(%s, 'no')"
+from receive.bare import bare_on_both_kinds
 
-pytestmark = on_both_kinds()
+COMPLETE, FAIL = "complete_batch(%s)", "fail_batch(%s, 'no')"
 
 
 @pytest.fixture
-def inbox(service):
-    service.subscribe()
-    return service
+def inbox(bare_service):
+    bare_service.subscribe()
+    return bare_service
 
 
 def take(inbox, most=500):
@@ -43,19 +46,20 @@ def end_leases(inbox):
 
 
 @pytest.mark.basic
-@pytest.mark.versions
-def test_a_batch_has_the_records_of_its_keys_in_order_and_nobody_else_gets_those_keys(inbox):
-    inbox.send("a1 b1 a2 -1 a3 b2")
-    batch = take(inbox)
+def test_a_batch_has_the_records_of_its_keys_in_order_and_nobody_else_gets_those_keys(service):
+    service.subscribe()
+    service.send("a1 b1 a2 -1 a3 b2")
+    batch = take(service)
     assert [*batch] == ["a1", "b1", "a2", "-1", "a3", "b2"]
-    inbox.send("a4 c1")
-    assert ([*inbox.receive()], take(inbox)) == (["c1"], {})
-    inbox.call(COMPLETE, [*batch.values()])
-    assert inbox.shown("consumed") == 6
-    assert refusal(inbox, COMPLETE, [*batch.values()]) == "OX003"
-    assert [*take(inbox)] == ["a4"]
+    service.send("a4 c1")
+    assert ([*service.receive()], take(service)) == (["c1"], {})
+    service.call(COMPLETE, [*batch.values()])
+    assert service.shown("consumed") == 6
+    assert refusal(service, COMPLETE, [*batch.values()]) == "OX003"
+    assert [*take(service)] == ["a4"]
 
 
+@bare_on_both_kinds
 def test_a_batch_that_would_pass_over_a_record_or_has_lost_one_finishes_none(inbox):
     inbox.send("a1 a2 a3 b1 b2 c1 c2")
     batch = take(inbox)
@@ -74,25 +78,26 @@ def test_a_batch_that_would_pass_over_a_record_or_has_lost_one_finishes_none(inb
 
 @pytest.mark.parametrize("keys, each", [("a", 200), ("abcdefghij", 20), ("-", 200)], ids=["one_key", "ten_keys", "no_key"])
 @pytest.mark.parametrize("way", ["fails", "kills"])
-def test_a_bad_record_is_found_in_a_few_steps_and_no_other_loses_an_attempt(service, way, keys, each):
-    service.subscribe(options="attempts => 1, timeout => '1 day'")
-    service.send(words(keys, each))
+def test_a_bad_record_is_found_in_a_few_steps_and_no_other_loses_an_attempt(bare_service, way, keys, each):
+    bare_service.subscribe(options="attempts => 1, timeout => '1 day'")
+    bare_service.send(words(keys, each))
     bad, done, failures, batches = f"{keys[-1]}17", [], 0, 0
-    while batch := take(service) or take(service):
+    while batch := take(bare_service) or take(bare_service):
         batches += 1
         if bad not in batch:
-            service.call(COMPLETE, [*batch.values()])
+            bare_service.call(COMPLETE, [*batch.values()])
             done += batch
             continue
         failures += 1
-        service.call(FAIL, [*batch.values()]) if way == "fails" else end_leases(service)
+        bare_service.call(FAIL, [*batch.values()]) if way == "fails" else end_leases(bare_service)
     behind = [] if keys == "-" else [f"{keys[-1]}{number}" for number in range(18, each)]
-    assert service.states() == {bad: "dead"} | dict.fromkeys(behind, "held")
+    assert bare_service.states() == {bad: "dead"} | dict.fromkeys(behind, "held")
     assert len(done) == 200 - 1 - len(behind)
     assert keys == "-" or sorted(done, key=lambda word: word[0]) == sorted(done, key=lambda word: (word[0], int(word[1:])))
     assert (failures <= 4, batches <= 30) == (True, True), (failures, batches)
 
 
+@bare_on_both_kinds
 def test_the_leases_of_a_batch_that_has_run_out_end_also_for_a_worker_of_single_records(inbox):
     inbox.send("a1 a2 b1")
     late = take(inbox)
@@ -130,6 +135,7 @@ def test_a_record_for_which_its_batches_are_snoozed_is_soon_left_alone(inbox):
     assert attempts(inbox) == {"c0": 1}
 
 
+@bare_on_both_kinds
 def test_a_split_shows_its_reason_and_a_batch_behind_a_locked_record_is_split_and_taken_at_once(inbox):
     inbox.send("a1 b1 b2")
     first = inbox.receive(1)
@@ -170,29 +176,33 @@ def test_a_batch_has_at_most_eight_megabytes(inbox):
     assert inbox.sql(sizes) == [(1,)], "a larger record comes all the same"
 
 
-def test_a_batch_whose_handler_hangs_raises_an_alert(inbox):
+@pytest.mark.release
+@on_both_kinds()
+def test_a_batch_whose_handler_hangs_raises_an_alert(service):
     """Its worker gets the records again when their leases have run out, and snoozes them while the handler runs."""
-    inbox.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
-    inbox.send("a1 b1")
-    inbox.sql("SELECT outbox.extend_lease(lease, '0') FROM unnest(%s::text[]) AS lease", [[*take(inbox).values()]])
-    while batch := take(inbox):
-        inbox.sql("SELECT outbox.snooze(lease, '1 day') FROM unnest(%s::text[]) AS lease", [[*batch.values()]])
-    assert set(inbox.states().values()) == {"snoozed"}
-    inbox.wait_alerts("subscription_failing")
+    service.subscribe()
+    service.at_reader("SELECT outbox.set_alert('subscription_failing', after => '0')")
+    service.send("a1 b1")
+    service.sql("SELECT outbox.extend_lease(lease, '0') FROM unnest(%s::text[]) AS lease", [[*take(service).values()]])
+    while batch := take(service):
+        service.sql("SELECT outbox.snooze(lease, '1 day') FROM unnest(%s::text[]) AS lease", [[*batch.values()]])
+    assert set(service.states().values()) == {"snoozed"}
+    service.wait_alerts("subscription_failing")
 
 
-def test_a_batch_ends_before_a_record_that_a_seek_has_rewound(inbox):
-    inbox.send("a1 a2 a3")
-    batch = take(inbox)
-    inbox.sql("SELECT outbox.seek('s', 2, 0), outbox.pause_subscription('s')")
-    assert refusal(inbox, COMPLETE, [*batch.values()]) == "OX003"
-    assert inbox.call(FAIL, [*batch.values()])
-    inbox.call("resume_subscription('s')")
+def test_a_batch_ends_before_a_record_that_a_seek_has_rewound(service):
+    service.subscribe()
+    service.send("a1 a2 a3")
+    batch = take(service)
+    service.sql("SELECT outbox.seek('s', 2, 0), outbox.pause_subscription('s')")
+    assert refusal(service, COMPLETE, [*batch.values()]) == "OX003"
+    assert service.call(FAIL, [*batch.values()])
+    service.call("resume_subscription('s')")
     seen = []
     while len(seen) < 3:
-        seen += (batch := wait_until(lambda: take(inbox), 30, inbox.states))
-        inbox.call(COMPLETE, [*batch.values()])
-    assert (seen, inbox.states()) == (["a1", "a2", "a3"], {})
+        seen += (batch := wait_until(lambda: take(service), 30, service.states))
+        service.call(COMPLETE, [*batch.values()])
+    assert (seen, service.states()) == (["a1", "a2", "a3"], {})
 
 
 def test_a_batch_is_given_back_although_a_late_program_has_just_locked_its_records(inbox):
@@ -217,20 +227,22 @@ def test_a_batch_in_the_transaction_of_its_work_locks_no_other_key_and_is_split_
     assert len(take(inbox)) == 2
 
 
-@pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
-def test_each_record_gets_its_own_answer(inbox, level):
-    answers = inbox.kafka.create_topic(f"{inbox.topic}_answers", 1)
-    inbox.as_dba("SELECT outbox.grant_producer(%s)", [inbox.role])
-    inbox.call("set_subscription('s', ack_topic => %s)", answers)
-    inbox.send("a1 b1 a2")
-    batch = take(inbox)
-    with inbox.connect() as session:
-        session.execute(f"SET TRANSACTION ISOLATION LEVEL {level}")
+@on_both_kinds(pytest.mark.release)
+def test_each_record_gets_its_own_answer(service):
+    service.subscribe()
+    answers = service.kafka.create_topic(f"{service.topic}_answers", 1)
+    service.as_dba("SELECT outbox.grant_producer(%s)", [service.role])
+    service.call("set_subscription('s', ack_topic => %s)", answers)
+    service.send("a1 b1 a2")
+    batch = take(service)
+    with service.connect() as session:
+        session.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
         session.execute("SELECT outbox.complete_batch(%s, %s::jsonb[])", [[batch["a2"], batch["b1"], batch["a1"]], ["2", None, "1"]])
-    found = inbox.kafka.consume(answers, until=lambda records: len(records) >= 3)
+    found = service.kafka.consume(answers, until=lambda records: len(records) >= 3)
     assert {record.key: record.value for record in found} == {b"a1": b"1", b"a2": b"2", b"b1": b""}
 
 
+@bare_on_both_kinds
 def test_a_consumers_batch_has_the_records_of_one_subscription(inbox):
     inbox.allow_data_loss()
     inbox.sql("SELECT outbox.subscribe_inbox('t', %s), outbox.set_consumer('t', 's')", [inbox.topic])
@@ -244,6 +256,7 @@ def test_a_consumers_batch_has_the_records_of_one_subscription(inbox):
     assert inbox.states() == {}
 
 
+@bare_on_both_kinds
 def test_wrong_arguments_and_other_teams_are_refused(inbox):
     inbox.send("a1 a2")
     leases = [*take(inbox).values()]

@@ -5,6 +5,8 @@ import pytest
 from harness import wait_until
 from harness.inbox import on_both_kinds
 
+from receive.bare import bare_on_both_kinds
+
 IS_HARMLESS = "SELECT 1 FROM pg_stat_activity WHERE pid = %s AND wait_event = 'Extension' AND num_nonnulls(backend_xmin, backend_xid) = 0"
 # A function in SQL cannot give up its snapshot.
 POLLS = "SELECT 1 FROM pg_stat_activity WHERE pid = %s AND wait_event = 'PgSleep' AND backend_xid IS NULL"
@@ -37,9 +39,7 @@ def billing(service):
     return service
 
 
-@pytest.mark.basic
-@pytest.mark.versions
-@on_both_kinds(pytest.mark.soak)
+@on_both_kinds(pytest.mark.release, extension=pytest.mark.basic)
 def test_a_waiting_consumer_holds_no_snapshot_and_gets_what_arrives_and_what_becomes_due(billing):
     with billing.connect(autocommit=True) as worker:
         worker.pgconn.send_query(b"SELECT subscription, lease FROM outbox.receive('billing', 10, '10 min')")
@@ -52,24 +52,25 @@ def test_a_waiting_consumer_holds_no_snapshot_and_gets_what_arrives_and_what_bec
 
 
 @pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
-@on_both_kinds(pytest.mark.soak)
-def test_work_at_any_level_is_completed_after_its_lease_was_extended(billing, level):
-    billing.send("a1")
-    lease = billing.receive()["a1"]
+@bare_on_both_kinds
+def test_work_at_any_level_is_completed_after_its_lease_was_extended(bare_service, level):
+    bare_service.subscribe()
+    bare_service.send("a1")
+    lease = bare_service.receive()["a1"]
     begin = f"SET TRANSACTION ISOLATION LEVEL {level}; INSERT INTO got (payload) VALUES ('a1')"
-    with billing.connect() as work:
+    with bare_service.connect() as work:
         work.execute(begin)
-        assert billing.call("extend_lease(%s, '1 hour')", lease)
-        if billing.is_at_source:  # SQL cannot delete a newer version of a row, so the program repeats its transaction.
+        assert bare_service.call("extend_lease(%s, '1 hour')", lease)
+        if bare_service.is_at_source:  # SQL cannot delete a newer version of a row, so the program repeats its transaction.
             with pytest.raises(psycopg.errors.SerializationFailure):
                 work.execute("SELECT outbox.complete(%s)", [lease])
             work.rollback()
             work.execute(begin)
         work.execute("SELECT outbox.complete(%s)", [lease])
-    assert (billing.got(), billing.states()) == (["a1"], {})
+    assert (bare_service.got(), bare_service.states()) == (["a1"], {})
 
 
-@on_both_kinds(pytest.mark.soak)
+@on_both_kinds(pytest.mark.release)
 def test_tests_that_roll_back_hold_up_neither_each_other_nor_kafka(billing):
     with billing.connect() as first, billing.connect() as second:
         for name, test in ("first", first), ("second", second):
@@ -82,7 +83,8 @@ def test_tests_that_roll_back_hold_up_neither_each_other_nor_kafka(billing):
     billing.wait("consumed = 0 AND lag = 0")
 
 
-@on_both_kinds(pytest.mark.soak)
+@pytest.mark.release
+@on_both_kinds()
 def test_a_worker_that_never_commits_raises_an_alert_that_names_the_cause(billing):
     billing.at_reader("SELECT outbox.set_alert('inbox_unattended', after => '0')")
     billing.send("a1")
@@ -93,7 +95,7 @@ def test_a_worker_that_never_commits_raises_an_alert_that_names_the_cause(billin
     assert "does not commit" in str(billing.at_reader("TABLE outbox.alerts"))
 
 
-@on_both_kinds()
+@pytest.mark.release
 def test_a_worker_reads_no_dead_versions_of_its_subscription_beside_an_old_snapshot(billing):
     billing.as_dba("SELECT outbox.grant_producer(%s)", [billing.role])
     billing.call("set_subscription('s', ack_topic => %s)", billing.topic + "-idle")

@@ -74,7 +74,7 @@ def test_a_late_acknowledgement_is_an_alert_also_for_a_message_that_was_committe
     wait_until(lambda: cluster.value("SELECT from_id FROM outbox._expected_ack") == 3, 10, "the walk leaves both behind")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_lag_is_what_kafkas_own_tool_says(cluster, own_kafka):
     topic = own_kafka.create_topic("t", partitions=2)
     install_outbox(cluster, own_kafka)

@@ -18,8 +18,7 @@ def wait_read(service):
     service.wait(f"(position ->> '0')::bigint = {service.produced}")
 
 
-@on_both_kinds()
-@pytest.mark.basic
+@on_both_kinds(extension=pytest.mark.basic)
 def test_records_that_share_an_id_and_differ_are_dead_hold_up_no_key_and_are_resent_in_order(service):
     service.as_dba("SELECT outbox.grant_producer(%s)", [service.role])
     service.subscribe(options=f"ack_topic => '{service.kafka.create_topic(f'{service.topic}_answers', 1)}'")
@@ -45,7 +44,7 @@ def test_records_that_share_an_id_and_differ_are_dead_hold_up_no_key_and_are_res
     assert [answer.key for answer in answers] == [b"order", b"later", b"order", b"order"]
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_they_fill_the_inbox_and_a_seek_without_deduplication_replaces_them(service):
     service.subscribe(options="inbox_limit => 5")
     service.produce([("a", str(n)) for n in range(9)], {"id": "order"})
@@ -56,7 +55,7 @@ def test_they_fill_the_inbox_and_a_seek_without_deduplication_replaces_them(serv
     service.wait("consumed = 9 AND waiting + dead = 0")
 
 
-@pytest.mark.parametrize("ordering", ["key", "partition"])
+@pytest.mark.parametrize("ordering", ["key", pytest.param("partition", marks=pytest.mark.release)])
 def test_a_function_is_called_for_one_only_when_it_is_resent(service, ordering):
     service.subscribe("take", f"ordering => '{ordering}'")
     service.produce([("a", "line1"), ("a", "line2")], {"id": "order"})
@@ -67,7 +66,7 @@ def test_a_function_is_called_for_one_only_when_it_is_resent(service, ordering):
     assert (service.got(), service.shown("waiting + dead")) == (["line1", "later", "line2"], 0)
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_an_id_from_before_the_update_skips_any_record(service):
     service.subscribe()
     service.send("a1")
@@ -76,7 +75,7 @@ def test_an_id_from_before_the_update_skips_any_record(service):
     service.wait("deduplicated = 1 AND dead = 0")
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_a_replay_is_skipped_for_as_long_as_the_log_keeps_it_and_is_dead_once_its_id_may_be_forgotten(service):
     service.subscribe()
     service.produce([("a", "first")], REPLAYED, timestamp=days_ago(30))
@@ -94,6 +93,7 @@ def test_a_replay_is_skipped_for_as_long_as_the_log_keeps_it_and_is_dead_once_it
     wait_until(lambda: service.states() == {"old": "dead"})
 
 
+@pytest.mark.release
 @on_both_kinds()
 def test_a_rebuild_keeps_one_dead_record_for_each_and_takes_an_old_replay_that_is_the_only_copy(service):
     service.subscribe()

@@ -26,7 +26,6 @@ MESSAGES_PER_KILL = 60
 IN_COMMIT, BEFORE_COMMIT, ANYWHERE = MOMENTS = (1, 2, 3)  # the first key of the advisory lock; the second is the account
 
 SCHEMA = f"""
-CREATE EXTENSION outbox;
 CREATE TABLE balances (account text PRIMARY KEY, balance bigint NOT NULL);
 
 CREATE ROLE billing LOGIN;
@@ -141,6 +140,7 @@ def example(build, tmp_path, make_cluster, kafka, topic):
     except cache.Unavailable as reason:
         pytest.skip(f"the consumer in {language}: {reason}")
     cluster = make_cluster({"shared_preload_libraries": "", "track_functions": "all", "fsync": "off"})
+    cluster.create_extension()
     cluster.psql(SCHEMA)
     return Example(command, folder, cluster, kafka, topic)
 
@@ -155,7 +155,7 @@ def committed_records(group, topic):
     ("build", "kills"),
     [
         (python, size(len(MOMENTS), 200)),
-        *(pytest.param(build, 3, marks=pytest.mark.soak) for build in (go, java, node)),
+        *(pytest.param(build, 3, marks=pytest.mark.release) for build in (go, java, node)),
     ],
 )
 def test_a_consumer_that_is_killed_acts_once_for_each_message(example, kills, shared_cluster, database, kafka, topic, closing):

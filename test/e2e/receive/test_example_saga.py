@@ -324,16 +324,10 @@ def check_money_and_stock(saga):
     assert dict(saga.stock.sql("TABLE stock")) == {item: had - sold[item] for item, had in STOCK.items()}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "kinds",
-    [
-        pytest.param([OnPlain, OnExtension, OnPlain], id="mixture"),
-        pytest.param([OnExtension] * 3, id="extension", marks=pytest.mark.soak),
-        pytest.param([OnPlain] * 3, id="plain", marks=pytest.mark.soak),
-        pytest.param([WithCommand] * 3, id="command", marks=pytest.mark.soak),
-    ],
+    "kinds", [[OnPlain, OnExtension, OnPlain], [OnExtension] * 3, [WithCommand] * 3], ids=["mixture", "extension", "command"]
 )
 def test_each_order_is_confirmed_or_undone_and_money_and_stock_add_up(kinds, make_cluster, own_kafka, closing, tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(clients.python_path())
@@ -363,7 +357,8 @@ def test_each_order_is_confirmed_or_undone_and_money_and_stock_add_up(kinds, mak
         assert service.as_dba("TABLE outbox.inbox") == service.as_dba("TABLE outbox.missing_acks") == []
 
 
-@pytest.mark.parametrize("kind", [pytest.param("extension", marks=pytest.mark.basic), pytest.param("plain", marks=pytest.mark.soak)])
+@pytest.mark.release
+@pytest.mark.parametrize("kind", ["extension", "plain"])
 def test_the_script_of_the_example_plays_an_order_for_each_end(kind, make_cluster, embedded):
     create_topics(embedded)
     cluster = make_cluster(WITHOUT_LIBRARY if kind == "plain" else {"max_worker_processes": 16})

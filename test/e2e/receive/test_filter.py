@@ -4,7 +4,6 @@ import json
 
 import psycopg
 import pytest
-from harness import wait_until
 from harness.inbox import on_both_kinds
 
 PAID_OR_5 = json.dumps([{"type": "paid", "region": "eu"}, {"version": 5}])
@@ -18,8 +17,7 @@ def send(service, **records):
     service.wait(f"{read} = {before + len(records)} AND lag = 0")
 
 
-@on_both_kinds()
-@pytest.mark.basic
+@on_both_kinds(extension=pytest.mark.basic)
 def test_other_records_move_the_position_are_counted_and_leave_nothing(service):
     service.call("subscribe_inbox('s', %s, headers => %s)", service.topic, PAID_OR_5)
     paid = {"type": "paid", "region": "eu"}
@@ -34,7 +32,7 @@ def test_other_records_move_the_position_are_counted_and_leave_nothing(service):
     assert (sorted(service.states()), service.shown("headers")) == (["a", "b", "c"], None), "it is no duplicate"
 
 
-@pytest.mark.parametrize("ordering", ["key", "partition"])
+@pytest.mark.parametrize("ordering", ["key", pytest.param("partition", marks=pytest.mark.release)])
 def test_a_function_is_called_only_for_what_passes_and_only_its_record_fails(service, ordering):
     service.sql("INSERT INTO bad VALUES ('d')")
     service.subscribe("take", f"""headers => '{{"type": "paid"}}', attempts => 1, ordering => '{ordering}'""")
@@ -43,21 +41,19 @@ def test_a_function_is_called_only_for_what_passes_and_only_its_record_fails(ser
     assert service.sql("SELECT payload FROM outbox.dead_records") == [("d",)]
 
 
-@on_both_kinds()
-def test_a_record_for_tests_is_filtered_too(service):
-    service.allow_data_loss()
-    service.call("subscribe_inbox('s', %s, headers => %s)", service.topic, PAID_OR_5)
+def test_a_record_for_tests_is_filtered_too(bare_service):
+    bare_service.allow_data_loss()
+    bare_service.call("subscribe_inbox('s', %s, headers => %s)", bare_service.topic, PAID_OR_5)
     for payload, headers in ("a", {"type": ["new", "paid"], "region": "eu"}), ("b", {"type": "paid"}), ("c", {"version": 5}):
-        service.call("add_record_for_tests('s', %s::text, headers => %s)", payload, json.dumps(headers))
-    wait_until(lambda: sorted(service.states()) == ["a", "c"])
+        bare_service.call("add_record_for_tests('s', %s::text, headers => %s)", payload, json.dumps(headers))
+    assert sorted(bare_service.states()) == ["a", "c"]
 
 
-@on_both_kinds()
-def test_a_filter_that_is_ambiguous_or_would_lose_answers_is_refused(service):
-    service.subscribe()
-    service.as_dba("SELECT outbox.subscribe_outcomes('outcomes', %s), outbox.set_ack_topic(%s)", [service.topic, f"{service.topic}_acks"])
+def test_a_filter_that_is_ambiguous_or_would_lose_answers_is_refused(bare_service):
+    bare_service.subscribe()
+    bare_service.as_dba("SELECT outbox.subscribe_outcomes('outcomes', %s), outbox.set_ack_topic('acks')", [bare_service.topic])
     wrong = ["[]", '"type"', "null", "[[{}]]", '{"type": ["a", "b"]}', '{"a": {"b": 1}}', json.dumps({"a": "x" * 16000})]
     for name, headers in [*(("s", one) for one in wrong), ("outcomes", '{"a": "b"}'), ("outbox.acks", '{"a": "b"}')]:
         with pytest.raises(psycopg.errors.InvalidParameterValue):
-            service.as_dba("SELECT outbox.set_subscription(%s, headers => %s)", [name, headers])
-    assert service.as_dba("SELECT count(headers) FROM outbox.subscriptions") == [(0,)]
+            bare_service.as_dba("SELECT outbox.set_subscription(%s, headers => %s)", [name, headers])
+    assert bare_service.as_dba("SELECT count(headers) FROM outbox.subscriptions") == [(0,)]

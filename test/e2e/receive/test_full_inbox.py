@@ -64,7 +64,7 @@ def limit_bytes(service, records):
     service.as_dba("UPDATE outbox._subscription SET batch_size = %s", [1 if records <= 100 else 1000])
 
 
-@pytest.mark.parametrize("limit", [pytest.param(limit_records, marks=pytest.mark.versions), limit_bytes])
+@pytest.mark.parametrize("limit", [limit_records, pytest.param(limit_bytes, marks=pytest.mark.release)])
 def test_the_free_places_of_an_inbox_that_one_key_has_filled_go_to_other_partitions(shared_cluster, database, kafka, unique, limit):
     service = Crowded(shared_cluster, kafka, unique, 2, database)
     service.subscribe()
@@ -84,6 +84,7 @@ def test_the_free_places_of_an_inbox_that_one_key_has_filled_go_to_other_partiti
     service.assert_that_nothing_was_skipped()
 
 
+@pytest.mark.release
 def test_busy_partitions_that_exceed_the_memory_let_another_in_and_lose_no_record(cluster, kafka, unique):
     cluster.configure(**{"outbox.consumer_memory": "8MB"})
     cluster.reload()

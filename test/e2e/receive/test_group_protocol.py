@@ -8,7 +8,7 @@ from harness import install_outbox, kafka_jars, wait_until
 PREVIEW = {"group.coordinator.new.enable": "true", "group.coordinator.rebalance.protocols": "classic,consumer"}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.kafka_versions
 def test_a_group_of_the_new_consumer_protocol_is_watched(make_real_kafka, cluster):
     kafka = make_real_kafka(PREVIEW if kafka_jars.VERSION.startswith("3.") else {})

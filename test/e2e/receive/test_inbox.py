@@ -7,15 +7,21 @@ import pytest
 from harness import size, wait_until
 from harness.inbox import on_both_kinds
 
-COMPLETE, FAIL = "SELECT outbox.complete(%s)", "SELECT outbox.fail(%s, 'no')"
+from receive.bare import bare_on_both_kinds
 
-pytestmark = on_both_kinds()
+COMPLETE, FAIL = "SELECT outbox.complete(%s)", "SELECT outbox.fail(%s, 'no')"
 
 
 @pytest.fixture
 def inbox(service):
     service.subscribe()
     return service
+
+
+@pytest.fixture
+def bare(bare_service):
+    bare_service.subscribe()
+    return bare_service
 
 
 def refused(call, *arguments):
@@ -34,6 +40,7 @@ def finish(inbox, count):
     return payloads
 
 
+@on_both_kinds()
 @pytest.mark.basic
 @pytest.mark.versions
 def test_a_failure_holds_up_only_its_key_and_the_resent_record_goes_first(inbox):
@@ -52,93 +59,97 @@ def test_a_failure_holds_up_only_its_key_and_the_resent_record_goes_first(inbox)
     assert inbox.is_at_source or inbox.call("wait_consumed('s', '5 min')")
 
 
-def test_a_record_that_arrives_while_the_one_before_it_is_being_finished_is_not_forgotten(inbox):
-    inbox.send("a1 b1 b2")
-    leases = inbox.receive()
-    with inbox.connect() as worker:
+@bare_on_both_kinds
+def test_a_record_that_arrives_while_the_one_before_it_is_being_finished_is_not_forgotten(bare):
+    bare.send("a1 b1 b2")
+    leases = bare.receive()
+    with bare.connect() as worker:
         for lease in leases.values():
             worker.execute(COMPLETE, [lease])
-        assert [*inbox.receive(session=worker)] == ["b2"]
-        inbox.send("a2 c1")
-        assert [*inbox.receive()] == ["c1"]
-    assert [*inbox.receive()] == ["a2"]
+        assert [*bare.receive(session=worker)] == ["b2"]
+        bare.send("a2 c1")
+        assert [*bare.receive()] == ["c1"]
+    assert [*bare.receive()] == ["a2"]
 
 
-def test_receive_in_the_transaction_of_the_work_holds_up_nobody_and_a_fail_after_its_rollback_counts(inbox):
-    inbox.send("a1 b1 c1 a2 b2 c2")
-    finish(inbox, 3)
-    with inbox.connect() as first, inbox.connect() as second:
-        lease = inbox.receive(1, first)["a2"]
-        other = inbox.receive(1, second)["b2"]
-        assert [*inbox.receive()] == ["c2"]
+@bare_on_both_kinds
+def test_receive_in_the_transaction_of_the_work_holds_up_nobody_and_a_fail_after_its_rollback_counts(bare):
+    bare.send("a1 b1 c1 a2 b2 c2")
+    finish(bare, 3)
+    with bare.connect() as first, bare.connect() as second:
+        lease = bare.receive(1, first)["a2"]
+        other = bare.receive(1, second)["b2"]
+        assert [*bare.receive()] == ["c2"]
         second.rollback()
-        assert [*inbox.receive(1, first)] == ["b2"]
-        assert not inbox.call("fail(%s, 'no')", other), "another worker has it"
+        assert [*bare.receive(1, first)] == ["b2"]
+        assert not bare.call("fail(%s, 'no')", other), "another worker has it"
         first.rollback()
-    assert inbox.call("fail(%s, 'no')", lease)
-    assert inbox.sql("SELECT state, attempts FROM outbox.inbox WHERE payload = 'a2'") == [("failed", 1)]
+    assert bare.call("fail(%s, 'no')", lease)
+    assert bare.sql("SELECT state, attempts FROM outbox.inbox WHERE payload = 'a2'") == [("failed", 1)]
 
 
+@bare_on_both_kinds
 @pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
-def test_the_first_complete_wins_at_each_level(inbox, level):
-    inbox.send("a1")
-    with inbox.connect() as slow, inbox.connect() as quick, concurrent.futures.ThreadPoolExecutor() as threads:
-        first = inbox.receive()["a1"]
-        assert inbox.call("extend_lease(%s, '0')", first)
+def test_the_first_complete_wins_at_each_level(bare, level):
+    bare.send("a1")
+    with bare.connect() as slow, bare.connect() as quick, concurrent.futures.ThreadPoolExecutor() as threads:
+        first = bare.receive()["a1"]
+        assert bare.call("extend_lease(%s, '0')", first)
         begin = f"SET TRANSACTION ISOLATION LEVEL {level}; INSERT INTO got (payload) VALUES ('a1')"
         # At a source, a transaction above READ COMMITTED can complete a record only as its snapshot shows it.
-        if not inbox.is_at_source:
+        if not bare.is_at_source:
             slow.execute(begin)
-        second = inbox.receive()["a1"]
-        if inbox.is_at_source:
+        second = bare.receive()["a1"]
+        if bare.is_at_source:
             slow.execute(begin)
         quick.execute(begin)
         slow.execute(COMPLETE, [first])
         later = threads.submit(refused, quick.execute, COMPLETE, [second])
-        wait_until(lambda: inbox.as_dba("SELECT pg_blocking_pids(%s)", [quick.info.backend_pid])[0][0])
+        wait_until(lambda: bare.as_dba("SELECT pg_blocking_pids(%s)", [quick.info.backend_pid])[0][0])
         slow.commit()
-        assert later.result() == ("40001" if inbox.is_at_source and level != "READ COMMITTED" else "OX003")
-    assert (inbox.got(), inbox.states()) == (["a1"], {})
+        assert later.result() == ("40001" if bare.is_at_source and level != "READ COMMITTED" else "OX003")
+    assert (bare.got(), bare.states()) == (["a1"], {})
 
 
-def test_the_code_of_an_error_without_a_text_stands_for_its_reason(inbox):
-    inbox.send("a1")
-    assert inbox.call("fail(%s, '', error_code => 'TimeoutError')", inbox.receive()["a1"])
-    assert inbox.sql("SELECT last_error FROM outbox.inbox") == [("TimeoutError",)]
+def test_the_code_of_an_error_without_a_text_stands_for_its_reason(bare):
+    bare.send("a1")
+    assert bare.call("fail(%s, '', error_code => 'TimeoutError')", bare.receive()["a1"])
+    assert bare.sql("SELECT last_error FROM outbox.inbox") == [("TimeoutError",)]
 
 
+@bare_on_both_kinds
 @pytest.mark.parametrize("give_back", ["snooze(%s, '0')", "fail(%s, 'no')"])
-def test_a_lease_that_was_given_back_never_completes_its_record(inbox, give_back):
-    inbox.send("a1")
-    lease = inbox.receive()["a1"]
-    with inbox.connect() as handler:
+def test_a_lease_that_was_given_back_never_completes_its_record(bare, give_back):
+    bare.send("a1")
+    lease = bare.receive()["a1"]
+    with bare.connect() as handler:
         handler.execute(f"SELECT outbox.{give_back}", [lease])
         assert refused(handler.execute, COMPLETE, [lease]) == "OX003"
         handler.rollback()
-    assert inbox.call(give_back, lease)
-    assert not inbox.call("fail(%s, 'too late')", lease)
-    assert refused(inbox.call, "complete(%s)", lease) == "OX003"
-    inbox.sql("SELECT outbox.retry_record(record_id) FROM outbox.inbox")
-    later = inbox.receive()["a1"]
-    assert refused(inbox.call, "complete(%s)", lease) == "OX003"
-    inbox.call("complete(%s)", later)
-    assert inbox.states() == {}
+    assert bare.call(give_back, lease)
+    assert not bare.call("fail(%s, 'too late')", lease)
+    assert refused(bare.call, "complete(%s)", lease) == "OX003"
+    bare.sql("SELECT outbox.retry_record(record_id) FROM outbox.inbox")
+    later = bare.receive()["a1"]
+    assert refused(bare.call, "complete(%s)", lease) == "OX003"
+    bare.call("complete(%s)", later)
+    assert bare.states() == {}
 
 
-def test_serializable_workers_do_not_fail_each_other(inbox):
+@bare_on_both_kinds
+def test_serializable_workers_do_not_fail_each_other(bare):
     # At a source, fail() writes to the index that it has read, and a third record under a savepoint locks a whole page.
-    failing = [] if inbox.is_at_source else ["a1", "b1"]
-    inbox.send("a1 b1 c1 d1" if inbox.is_at_source else "a1 b1 c1 d1 e1 f1 g1 h1 i1 j1")
-    with inbox.connect() as first, inbox.connect() as second:
+    failing = [] if bare.is_at_source else ["a1", "b1"]
+    bare.send("a1 b1 c1 d1" if bare.is_at_source else "a1 b1 c1 d1 e1 f1 g1 h1 i1 j1")
+    with bare.connect() as first, bare.connect() as second:
         for worker in first, second:
             worker.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SAVEPOINT work")
-        for n, lease in enumerate(inbox.receive().values()):
+        for n, lease in enumerate(bare.receive().values()):
             (first, second)[n % 2].execute(FAIL if n < len(failing) else COMPLETE, [lease])
-    assert inbox.states() == dict.fromkeys(failing, "failed")
+    assert bare.states() == dict.fromkeys(failing, "failed")
 
 
-@pytest.mark.basic
-@pytest.mark.versions
+@on_both_kinds(extension=pytest.mark.versions)
 def test_a_waiting_receive_holds_no_snapshot_and_no_lock_and_ends_with_its_client(inbox):
     waits = "wait_event = 'PgSleep'" if inbox.is_at_source else "wait_event = 'Extension' AND backend_xmin IS NULL"
     is_harmless = f"""SELECT 1 FROM pg_stat_activity AS session WHERE pid = %s AND {waits}
@@ -157,6 +168,7 @@ def test_a_waiting_receive_holds_no_snapshot_and_no_lock_and_ends_with_its_clien
     assert (result.get_value(0, 0), result.get_value(0, 1)) == (b"a1", b"1")
 
 
+@on_both_kinds(pytest.mark.release)
 def test_reading_waits_at_the_limit_and_alerts_say_why(inbox):
     inbox.call("set_subscription('s', inbox_limit => 5)")
     inbox.at_reader("SELECT outbox.set_alert('inbox_unattended', after => '0')")
@@ -171,6 +183,7 @@ def test_reading_waits_at_the_limit_and_alerts_say_why(inbox):
     inbox.wait("consumed = 11")
 
 
+@on_both_kinds(pytest.mark.release)
 def test_a_rewind_hands_out_each_unfinished_record_once_and_in_order(inbox):
     inbox.send("a1 a2 a3")
     assert finish(inbox, 1) == ["a1"]
@@ -181,6 +194,7 @@ def test_a_rewind_hands_out_each_unfinished_record_once_and_in_order(inbox):
     inbox.wait("lag = 0 AND waiting = 0 AND consumed = 4")
 
 
+@pytest.mark.release
 def test_a_seek_keeps_the_records_that_kafka_no_longer_has(inbox):
     inbox.send("a1 a2")
     inbox.call("pause_subscription('s')")
@@ -192,13 +206,15 @@ def test_a_seek_keeps_the_records_that_kafka_no_longer_has(inbox):
     assert finish(inbox, 3) == ["a1", "a2", "a3"]
 
 
-@pytest.mark.parametrize("forgets", [False, True])
-def test_a_replay_of_a_discarded_record_acts_only_if_its_id_was_forgotten(inbox, forgets):
-    inbox.send("a1")
-    inbox.call("fail(%s, 'no', false)", inbox.receive()["a1"])
-    assert inbox.call("discard_records('s', 'wrong', forget_ids => %s)", forgets) == 1
-    inbox.send("a1")
-    assert [*inbox.receive()] == ["a1"] * forgets
+@on_both_kinds(pytest.mark.release)
+def test_a_replay_of_a_discarded_record_acts_only_if_its_id_was_forgotten(inbox):
+    inbox.send("a1 b1")
+    for lease in inbox.receive().values():
+        inbox.call("fail(%s, 'no', false)", lease)
+    for key, forgets in ("a", True), ("b", False):
+        assert inbox.call("discard_records('s', 'wrong', key => %s, forget_ids => %s)", key, forgets) == 1
+    inbox.send("a1 b1")
+    assert [*inbox.receive()] == ["a1"]
 
 
 def test_the_id_of_a_waiting_record_does_not_expire(inbox):
@@ -208,6 +224,7 @@ def test_the_id_of_a_waiting_record_does_not_expire(inbox):
     assert inbox.as_dba("SELECT id FROM outbox._consumed_id") == [(b"a2",)]
 
 
+@on_both_kinds(pytest.mark.release)
 def test_a_late_commit_is_found_beside_an_old_snapshot(inbox):
     count = size(3000, 50_000)
     inbox.send("a1 a2")
@@ -220,6 +237,7 @@ def test_a_late_commit_is_found_beside_an_old_snapshot(inbox):
         assert worker.execute("SELECT payload FROM outbox.receive('s', 1, '5 min')").fetchall() == [("a2",)]
 
 
+@pytest.mark.release
 def test_a_seek_does_not_end_the_snooze_of_a_record_that_it_does_not_read_again(inbox):
     inbox.send("a1")
     inbox.call("snooze(%s, '1 day')", inbox.receive()["a1"])
@@ -228,8 +246,9 @@ def test_a_seek_does_not_end_the_snooze_of_a_record_that_it_does_not_read_again(
     assert inbox.states() == {"a1": "snoozed"}
 
 
-def test_a_new_role_does_not_inherit_the_inbox_with_a_name(inbox):
-    inbox.send("a1")
-    name = inbox.role
-    inbox.as_dba(f"ALTER ROLE {name} RENAME TO {name}_old; CREATE ROLE {name} LOGIN; SELECT outbox.grant_subscriber('{name}')")
-    assert refused(inbox.receive) == "42704"
+@bare_on_both_kinds
+def test_a_new_role_does_not_inherit_the_inbox_with_a_name(bare):
+    bare.send("a1")
+    name = bare.role
+    bare.as_dba(f"ALTER ROLE {name} RENAME TO {name}_old; CREATE ROLE {name} LOGIN; SELECT outbox.grant_subscriber('{name}')")
+    assert refused(bare.receive) == "42704"

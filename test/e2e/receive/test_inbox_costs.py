@@ -4,9 +4,8 @@ import statistics
 
 import pytest
 from harness import wait_until
-from harness.inbox import on_both_kinds
 
-pytestmark = on_both_kinds()
+from receive.bare import bare_on_both_kinds
 
 STORE = """
 SELECT outbox._store_in_inbox('s', array_agg(-1), array_agg(n), array_agg(int8send(n %% %(keys)s)),
@@ -16,13 +15,12 @@ TAKE_ALL = "SELECT outbox.complete_batch(array_agg(lease)) FROM outbox.receive_b
 
 
 @pytest.fixture
-def session(service):
-    """It is a superuser's. Nothing else writes to the inbox, since no process reads for a stopped subscription."""
-    service.subscribe()
-    service.wait("lag = 0")
-    service.as_dba("UPDATE outbox._subscription SET stopped = true, version = DEFAULT")
-    service.as_dba("ALTER TABLE outbox._inbox SET (autovacuum_enabled = off); ALTER TABLE outbox._key_note SET (autovacuum_enabled = off)")
-    with service.cluster.connect(service.dbname, autocommit=True) as connection:
+def session(bare_service):
+    """It is a superuser's. Nothing else writes to the inbox."""
+    bare_service.subscribe()
+    for table in "_inbox", "_key_note":
+        bare_service.as_dba(f"ALTER TABLE outbox.{table} SET (autovacuum_enabled = off)")
+    with bare_service.cluster.connect(bare_service.dbname, autocommit=True) as connection:
         yield connection
 
 
@@ -43,7 +41,8 @@ def pass_through(session, records, keys):
         pass
 
 
-def test_storing_a_record_of_a_busy_key_beside_an_old_snapshot(service, session):
+@pytest.mark.release
+def test_storing_a_record_of_a_busy_key_beside_an_old_snapshot(bare_service, session):
     def cost():
         costs = []
         for _ in range(50):
@@ -52,7 +51,7 @@ def test_storing_a_record_of_a_busy_key_beside_an_old_snapshot(service, session)
         return statistics.median(costs)
 
     at_first = cost()
-    with service.connect() as dump:
+    with bare_service.connect() as dump:
         dump.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         pass_through(session, 20_000, 2)
         assert cost() <= 3 * at_first
@@ -61,8 +60,10 @@ def test_storing_a_record_of_a_busy_key_beside_an_old_snapshot(service, session)
         assert len(session.execute("SELECT * FROM outbox.receive('s', 10)").fetchall()) == 1, "the key keeps its order"
 
 
-def test_looking_at_an_inbox_that_was_full_once(service, session):
-    figures = "SELECT outbox._inbox_figures()" if service.is_at_source else "SELECT count(value) FROM outbox.metrics"
+@pytest.mark.release
+@bare_on_both_kinds
+def test_looking_at_an_inbox_that_was_full_once(bare_service, session):
+    figures = "SELECT outbox._inbox_figures()" if bare_service.is_at_source else "SELECT count(value) FROM outbox.metrics"
     look = "SELECT outbox._look_at_inbox(version, '-infinity', '-infinity') FROM outbox._subscription"
     queries = [figures, look, "TABLE outbox.subscriptions", "TABLE outbox.dead_records"]
 
@@ -92,6 +93,8 @@ def test_a_worker_that_finds_only_a_busy_key_reads_no_spent_notes(session):
     assert min(buffers(session, receive) for _ in range(3)) <= 2 * at_first
 
 
+@pytest.mark.release
+@bare_on_both_kinds
 def test_receiving_between_two_vacuums(session):
     def cost():
         """A hint of the front lasts for a multiple of the scan that has found it, so all calls are in one statement."""

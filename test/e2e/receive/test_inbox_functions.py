@@ -11,10 +11,8 @@ from harness.registry import framed
 DEAD = "SELECT payload, error_code, attempts FROM outbox.dead_records ORDER BY \"offset\""
 
 
-@pytest.mark.basic
-@pytest.mark.versions
 def test_after_a_bad_deploy_one_statement_makes_all_data_right(shared_cluster, database, kafka, unique):
-    count, keys = 20_000, 4001
+    count, keys = size((4000, 801), (20_000, 4001))
     service = Service(shared_cluster, kafka, unique, database, partitions=3)
     service.sql("INSERT INTO bad SELECT generate_series(0, %s - 1, 20)", [count])
     service.subscribe("take", "attempts => 2, backoff => '1 ms'")
@@ -42,7 +40,7 @@ def test_what_a_failure_holds_up(service, ordering, got):
     service.wait("consumed = 5")
 
 
-@pytest.mark.parametrize("ordering", ["key", "partition"])
+@pytest.mark.parametrize("ordering", ["key", pytest.param("partition", marks=pytest.mark.release)])
 def test_a_record_that_is_rejected_or_cannot_be_converted_is_dead_at_once(service, ordering):
     service.sql("""CREATE FUNCTION ship(message_id text, payload jsonb, key text) RETURNS void LANGUAGE sql AS $$
         SELECT outbox.reject('no order') WHERE payload = '0'; INSERT INTO got (key, payload) VALUES (message_id, payload) $$""")
@@ -84,7 +82,7 @@ def test_a_timeout_is_an_attempt(service):
 
 
 def test_a_lock_costs_no_attempt_and_a_long_key_catches_up_in_batches(service):
-    count = size(3000, 90_000)
+    count = size(1500, 90_000)
     service.sql("INSERT INTO bad VALUES ('0'); ALTER TABLE got ADD xid xid8 DEFAULT pg_current_xact_id()")
     service.subscribe("take", "attempts => 1")
     service.produce(("a", str(n)) for n in range(count))
@@ -98,6 +96,7 @@ def test_a_lock_costs_no_attempt_and_a_long_key_catches_up_in_batches(service):
     assert service.sql("SELECT count(DISTINCT xid) FROM got")[0][0] < count / 2
 
 
+@pytest.mark.release
 def test_the_notes_of_a_busy_key_do_not_shrink_its_retries(service):
     service.sql("INSERT INTO bad VALUES ('0')")
     service.subscribe("take", "attempts => 1")

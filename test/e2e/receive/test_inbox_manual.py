@@ -7,6 +7,8 @@ import pytest
 from harness import Cluster, cache, clients, install_outbox, snippets, wait_until
 from harness.source import WITHOUT_LIBRARY, events_script
 
+pytestmark = pytest.mark.manual
+
 ORDERS = 200
 SENDER, CONSUMER = snippets.snippet("migrations.md#migrations"), snippets.snippet("migrations.md#a-consumer")
 IS_DONE = f"SELECT consumed = {ORDERS} AND last_error ~ 'much' FROM outbox.subscriptions WHERE name = 'billing'"

@@ -25,7 +25,7 @@ KEYS = [None, "hot", "hot", "hot", *map(str, range(30))]
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 WAYS = ["complete"] * 20 + ["roll back", "fail", "give up", "snooze", "keep for later"]
 FAILURES = ("P0001", "23514", "OX003")
-LIMIT = 150
+LIMIT = size(60, 150)
 AGE = "UPDATE outbox._subscription SET began_at = now() - interval '1 year'"
 # Beside the payloads in `bad`, one call in thirty fails, also in the repetition of a group.
 FLAKY = "ALTER TABLE got ADD CHECK (n % 30 <> 0)"
@@ -123,7 +123,8 @@ class Story:
         return self.service.cluster
 
     def steps(self):
-        usual = [self.produce] * 10 + [self.repeat, self.fix, self.fix, self.settle_one, self.settle_one, self.discard] * 3
+        usual = [self.produce] * size(6, 10)
+        usual += [self.repeat, self.fix, self.fix, self.settle_one, self.settle_one, self.discard] * size(2, 3)
         return [*usual, *self.steps_about_effects(), self.kill, self.kill, self.crash, self.move_to_a_dump]
 
     def steps_about_effects(self):
@@ -132,7 +133,7 @@ class Story:
 
     def produce(self, count=None, key=None):
         first = len(self.records)
-        new = [(key or self.dice.choice(KEYS), str(first + n)) for n in range(count or self.dice.choice([1, 10, 150]))]
+        new = [(key or self.dice.choice(KEYS), str(first + n)) for n in range(count or self.dice.choice([1, 10, LIMIT]))]
         bad = [new[0][1]] if key else [payload for _, payload in new if self.dice.random() < 0.02]
         self.service.sql("INSERT INTO bad SELECT unnest(%s::text[])", [bad])
         self.records += new
@@ -403,7 +404,7 @@ class StoryAtSource(Story):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("function", ["take", None], ids=["function", "programs"])
+@pytest.mark.parametrize("function", [pytest.param("take", id="function", marks=pytest.mark.release), pytest.param(None, id="programs")])
 @pytest.mark.parametrize("number", range(size(1, 3)))
 def test_each_record_acts_once_or_is_discarded_and_each_key_keeps_its_order(cluster, kafka, unique, function, number):
     service = Service(cluster, kafka, unique, cluster.createdb_with_extension("shop"), partitions=3)

@@ -55,7 +55,6 @@ class Many(Subscriber):
 
 
 @pytest.mark.timed
-@pytest.mark.basic
 def test_subscriptions_that_keep_up_share_a_client_and_rest(cluster, kafka, unique):
     cluster.configure(track_functions="pl")
     cluster.reload()
@@ -71,7 +70,7 @@ def test_subscriptions_that_keep_up_share_a_client_and_rest(cluster, kafka, uniq
         assert many.of_process("VmHWM") < 200_000
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_200_subscriptions_with_a_backlog_keep_to_the_budget_and_come_back_to_the_shared_client(cluster, kafka, unique):
     many = Many(cluster, kafka, unique, 200)
     with cluster.connect() as migration:
@@ -87,7 +86,7 @@ def test_200_subscriptions_with_a_backlog_keep_to_the_budget_and_come_back_to_th
     assert many.of_process("VmHWM") < 200_000
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_subscriptions_in_trouble_hold_up_no_other_and_keep_no_records(cluster, kafka, unique):
     many = Many(cluster, kafka, unique, 8)
     paused, failing, locked, deleted, *healthy = many.topics
@@ -128,7 +127,7 @@ def test_a_broker_that_is_down_hides_only_the_lag_of_its_own_topics(cluster, mak
     subscriber.wait("state = 'running' AND lag = 0")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_idle_subscriptions_run_no_transaction_and_miss_nothing_when_they_get_busy(cluster, kafka, unique):
     cluster.configure(track_functions="pl")
     cluster.reload()
@@ -144,7 +143,7 @@ def test_idle_subscriptions_run_no_transaction_and_miss_nothing_when_they_get_bu
     wait_until(lambda: cluster.sql(states) == [("topic_deleted", None, 1), (None, 0, 109)], 120, lambda: cluster.sql(states), interval=1)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_slow_broker_takes_few_threads(cluster, make_embedded):
     kafka = make_embedded(brokers=3)
     for number in range(150):

@@ -70,7 +70,6 @@ def sender(cluster, embedded):
 
 
 @pytest.mark.basic
-@pytest.mark.versions
 def test_a_late_or_failed_answer_is_compensated_once_and_the_real_one_says_so(sender):
     sender.call("set_ack_topic('acks')")
     a, b, _ = ids = sender.send("abc")
@@ -124,7 +123,7 @@ def test_a_missing_answer_outlasts_retention_and_a_dump_whichever_way_its_messag
     assert sender.sql("SELECT DISTINCT key FROM calls WHERE payload IS NOT NULL") == [("pending",)]
 
 
-@pytest.mark.parametrize("why", ["outage", "pause"])
+@pytest.mark.parametrize("why", [pytest.param("outage", marks=pytest.mark.release), "pause"])
 def test_a_message_that_has_not_reached_kafka_is_not_due(sender, why):
     sender.make_due()
     sender.call("pause_topic('orders')")
@@ -147,7 +146,7 @@ def test_a_message_that_has_not_reached_kafka_is_not_due(sender, why):
     sender.wait(CALLS, ("a", "late"), ("b", "late"))
 
 
-@pytest.mark.parametrize("ordering", ["partition", "none"])
+@pytest.mark.parametrize("ordering", ["partition", pytest.param("none", marks=pytest.mark.release)])
 def test_nobody_is_late_because_the_answer_is_unread_or_dead(sender, ordering):
     sender.call("set_ack_topic('acks', 1), outbox.set_subscription('outbox.acks', %s), outbox.pause_subscription('outbox.acks')", ordering)
     sender.sql("ALTER TABLE calls ADD CONSTRAINT bug CHECK ((key, what) <> ('b', 'acked'))")
@@ -199,6 +198,7 @@ def test_an_answer_and_a_compensation_take_turns(sender, cluster):
     assert ("b", "acked late") in sender.sql(CALLS)
 
 
+@pytest.mark.release
 def test_the_alert_lasts_while_one_answer_of_many_is_overdue_and_is_counted_without_the_log(sender, cluster):
     count = size(5000, 60_000)
     sender.call("on_missing_ack('orders', NULL), outbox.on_ack('orders', NULL)")
@@ -214,6 +214,7 @@ def test_the_alert_lasts_while_one_answer_of_many_is_overdue_and_is_counted_with
     assert cluster.value("SELECT count(*) FROM outbox._alert WHERE code = 'ack_late'") == 1
 
 
+@pytest.mark.release
 def test_a_malformed_answer_is_dead_at_once_and_a_key_that_is_no_id_is_told(sender):
     sender.call("set_ack_topic('acks', 1000)")
     a, b = sender.send("ab")
@@ -228,6 +229,7 @@ def test_a_malformed_answer_is_dead_at_once_and_a_key_that_is_no_id_is_told(send
     sender.wait(CALLS, ("a", "late"), ("b", "acked"))
 
 
+@pytest.mark.release
 def test_a_shorter_timeout_counts_from_now_and_other_headers_end_the_wait(sender):
     sender.call("on_missing_ack('orders', NULL)")
     sender.send("a")
@@ -241,6 +243,7 @@ def test_a_shorter_timeout_counts_from_now_and_other_headers_end_the_wait(sender
     assert sender.sql(MISSING) == [("a", "late")]
 
 
+@pytest.mark.release
 def test_an_open_acknowledgement_is_waited_for_without_on_ack_too(sender, cluster):
     sender.call("on_ack('orders', NULL)")
     with cluster.connect() as slow:
@@ -251,6 +254,7 @@ def test_an_open_acknowledgement_is_waited_for_without_on_ack_too(sender, cluste
     assert sender.sql(CALLS) == []
 
 
+@pytest.mark.release
 def test_serializable_consumers_do_not_fail_each_other(sender, cluster):
     with cluster.connect() as first, cluster.connect() as second:
         for session in first, second:
@@ -260,6 +264,7 @@ def test_serializable_consumers_do_not_fail_each_other(sender, cluster):
     assert len(sender.sql(CALLS)) == 4
 
 
+@pytest.mark.release
 def test_a_function_that_crashes_twice_waits_until_it_is_registered_again(sender, cluster):
     cluster.sql("""CREATE FUNCTION crash(key text) RETURNS void LANGUAGE plpgsql
                    AS $$ BEGIN EXECUTE format('COPY (SELECT) TO PROGRAM %L', 'kill -9 ' || pg_backend_pid()); END $$;

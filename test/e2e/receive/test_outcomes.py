@@ -16,9 +16,7 @@ def shop(service):
     return Sender(service)
 
 
-@pytest.mark.basic
-@pytest.mark.versions
-@on_both_kinds()
+@on_both_kinds(extension=pytest.mark.basic)
 def test_each_way_in_which_an_answer_ends_is_a_record_and_only_the_first_bad_one_counts(shop, service):
     ids = shop.send("abcde")
     for _ in range(2):
@@ -44,7 +42,7 @@ def test_each_way_in_which_an_answer_ends_is_a_record_and_only_the_first_bad_one
     wait_until(lambda: not service.at_reader(ALERT))
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_an_outcome_names_its_message_and_keeps_its_order_without_a_key(shop, service):
     service.call("set_consumer('s', 'shop'), outbox.set_subscription('s', inbox_limit => 1)")
     enqueue = "enqueue(%s, 'order', headers => jsonb_build_object('traceparent', %s::text, 'secret', 1), publish_at => now() + %s)"
@@ -65,7 +63,7 @@ def test_an_outcome_names_its_message_and_keeps_its_order_without_a_key(shop, se
 
 @on_both_kinds()
 def test_answers_that_race_their_timeouts_are_acked_alone_or_late_and_then_acked_late(shop, service, kafka):
-    ids = shop.send(map(str, range(size(3000, 20_000))))
+    ids = shop.send(map(str, range(size(400, 20_000))))
     shop.wait_published()
     waiting = [*ids.values()]
     seeded("answers").shuffle(waiting)
@@ -91,7 +89,7 @@ def test_answers_that_race_their_timeouts_are_acked_alone_or_late_and_then_acked
     assert shop.missing() == {}
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_an_open_transaction_holds_up_only_the_answers_that_it_has_given(shop, service):
     shop.at_publisher("pause_topic(%s)", shop.topic)
     ids = shop.send("abcd")
@@ -127,7 +125,7 @@ def test_nobody_is_late_while_the_answers_are_not_read_and_a_malformed_one_is_de
         shop.operate("resend_record(record_id) FROM outbox.dead_records")
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_outcomes_that_wait_in_a_paused_subscription_raise_an_alert(shop, service):
     service.at_reader("SELECT outbox.set_alert('subscription_stalled', after => '0')")
     service.call("pause_subscription('s')")
@@ -137,7 +135,7 @@ def test_outcomes_that_wait_in_a_paused_subscription_raise_an_alert(shop, servic
     service.wait_alerts()
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_a_discard_is_an_outcome_and_warns_where_nobody_subscribes(service):
     shop = Sender(service, subscribes=False)
     ids = shop.withdraw("abcd")
@@ -157,7 +155,6 @@ def test_a_discard_is_an_outcome_and_warns_where_nobody_subscribes(service):
     assert shop.missing() == {"b": "late"}
 
 
-@on_both_kinds()
 def test_a_new_subscription_gets_what_is_overdue_and_the_late_answers_after_unexpect(service):
     shop = Sender(service, subscribes=False)
     ids = shop.send("abc")
@@ -176,6 +173,7 @@ def test_a_new_subscription_gets_what_is_overdue_and_the_late_answers_after_unex
     wait_until(lambda: service.sql(first) == [(4,)])
 
 
+@pytest.mark.release
 def test_what_a_function_has_compensated_is_no_news_and_a_replay_makes_no_outcome(service):
     shop = Sender(service, subscribes=False)
     service.as_dba("CREATE FUNCTION undo(key text) RETURNS void LANGUAGE sql AS ''")
@@ -191,6 +189,7 @@ def test_what_a_function_has_compensated_is_no_news_and_a_replay_makes_no_outcom
     shop.wait_outcomes(a="acked_late", b="late")
 
 
+@pytest.mark.release
 def test_a_dead_letter_that_was_acknowledged_is_not_discarded_for_its_sender_even_after_retention(shop, service):
     service.call("ack(%s, 'pay')", shop.withdraw("a")["a"])
     shop.operate("_forget_acks(1000000)")

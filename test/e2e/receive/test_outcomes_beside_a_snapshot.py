@@ -16,7 +16,7 @@ class Shop:
         if is_source:
             Source(cluster, "shop")
         else:
-            cluster.create_extension(cluster.createdb("shop"))
+            cluster.createdb_with_extension("shop")
         self.session = cluster.connect("shop", autocommit=True)
         self.sql("SELECT outbox.expect_ack('orders', 'pay', '1 ms'), outbox.subscribe_outcomes('s', 'orders')")
 
@@ -50,13 +50,15 @@ class Shop:
             yield session
 
 
-@pytest.fixture(params=["extension", "source"])
+@pytest.fixture
 def shop(request, make_cluster):
-    shop = Shop(make_cluster(WITHOUT_LIBRARY | {"autovacuum": "off"}), request.param == "source")
+    shop = Shop(make_cluster(WITHOUT_LIBRARY | {"autovacuum": "off"}), getattr(request, "param", None) == "source")
     yield shop
     shop.session.close()
 
 
+@pytest.mark.release
+@pytest.mark.parametrize("shop", ["extension", "source"], indirect=True)
 def test_an_outcome_costs_no_more_after_thousands_beside_an_open_snapshot(shop):
     with shop.transaction(psycopg.IsolationLevel.REPEATABLE_READ):
         first = shop.cost_of_an_outcome()
@@ -75,6 +77,7 @@ def test_an_outcome_costs_no_more_after_thousands_beside_an_open_snapshot(shop):
             assert shop.sql(read)[0][0] - before < 10
 
 
+@pytest.mark.release
 def test_an_outcome_costs_no_more_although_some_transaction_always_has_an_open_one(shop):
     with shop.transaction(psycopg.IsolationLevel.REPEATABLE_READ), shop.transaction() as older, shop.transaction() as newer:
         first = shop.cost_of_an_outcome()

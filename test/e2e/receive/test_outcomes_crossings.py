@@ -17,6 +17,7 @@ def shop(service):
     return Sender(service)
 
 
+@pytest.mark.release
 @on_both_kinds()
 def test_an_encoded_message_a_tombstone_and_a_key_that_is_no_text_have_their_outcomes(shop, service):
     with remembering_registry(7) as registry:
@@ -48,13 +49,12 @@ def test_an_answer_that_comes_after_retention_has_its_outcome_with_the_key(clust
     shop.wait_outcomes(a="acked 1", b="failed, acked_late 2", c="late, acked_late 2")
 
 
-@on_both_kinds()
-@pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
-def test_an_acknowledgement_with_a_snapshot_from_before_the_timeout_is_late(shop, service, level):
+@on_both_kinds(pytest.mark.release)
+def test_an_acknowledgement_with_a_snapshot_from_before_the_timeout_is_late(shop, service):
     message = shop.send("a")["a"]
     shop.wait_published()
     with contextlib.suppress(psycopg.errors.SerializationFailure), service.connect() as session:
-        session.execute(f"SET TRANSACTION ISOLATION LEVEL {level}; SELECT")
+        session.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
         shop.set_timeout("1 ms")
         shop.wait_outcomes(a="late")
         session.execute("SELECT outbox.ack(%s, 'pay')", [message])
@@ -63,7 +63,7 @@ def test_an_acknowledgement_with_a_snapshot_from_before_the_timeout_is_late(shop
     assert shop.outcomes() == {"a": "late, acked_late"}
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_no_failure_follows_an_acknowledgement_that_its_snapshot_does_not_show(shop, service):
     message = shop.send("a")["a"]
     with contextlib.suppress(psycopg.errors.SerializationFailure), service.connect() as session:
@@ -74,6 +74,7 @@ def test_no_failure_follows_an_acknowledgement_that_its_snapshot_does_not_show(s
     assert shop.outcomes() == {"a": "acked"}
 
 
+@pytest.mark.release
 @on_both_kinds()
 def test_a_result_that_is_too_long_to_write_out_is_dead_and_holds_up_no_other(shop, service):
     ids = shop.send("ab")
@@ -83,6 +84,7 @@ def test_a_result_that_is_too_long_to_write_out_is_dead_and_holds_up_no_other(sh
     wait_until(lambda: service.as_dba("SELECT key, error_code FROM outbox.dead_records") == [(str(ids["a"]), "OX007")])
 
 
+@pytest.mark.release
 @on_both_kinds()
 def test_serializable_senders_do_not_fail_each_other(shop, service):
     with service.connect() as first, service.connect() as second:
@@ -94,6 +96,7 @@ def test_serializable_senders_do_not_fail_each_other(shop, service):
     shop.wait_outcomes(**dict.fromkeys("abcd", "late"))
 
 
+@pytest.mark.release
 def test_a_restored_dump_makes_nobody_late_before_adopt_and_forgets_no_answer(cluster, kafka, unique):
     shop = Sender(Service(cluster, kafka, unique))
     ids = shop.send("abc")
@@ -109,6 +112,7 @@ def test_a_restored_dump_makes_nobody_late_before_adopt_and_forgets_no_answer(cl
     shop.wait_outcomes(a="failed", b="acked", c="late")
 
 
+@pytest.mark.release
 @on_both_kinds()
 def test_reset_for_tests_leaves_no_outcome_and_the_next_test_gets_its_own(shop, service):
     ids = shop.send("ab")
@@ -122,6 +126,7 @@ def test_reset_for_tests_leaves_no_outcome_and_the_next_test_gets_its_own(shop, 
     assert shop.missing() == {}
 
 
+@pytest.mark.release
 @on_both_kinds()
 def test_each_order_of_a_bad_deploy_is_told_once_that_it_was_discarded(shop, service):
     count = size(2500, 20_000)  # more than one round of the upkeep

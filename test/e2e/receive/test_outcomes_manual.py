@@ -8,6 +8,8 @@ from harness import clients, snippets, wait_until
 from harness.inbox import on_both_kinds
 from harness.sender import Sender
 
+pytestmark = pytest.mark.manual
+
 SET_UP = snippets.snippet("migrations.md#migrations").partition("outbox.grant_subscriber('app');")[2]
 FIRST_HANDLER = snippets.snippet("answers.md#answers-and-outcomes")
 HANDLER = snippets.snippet("answers.md#undo-an-order")
@@ -69,7 +71,6 @@ def end_orders_in_each_way(shop, work):
     assert shop.missing() == {}
 
 
-@on_both_kinds()
 def test_the_first_handler_marks_just_the_acknowledged_orders_as_paid(service):
     shop = Shop(service)
     service.as_dba(shop.adapt(SET_UP))
@@ -81,7 +82,7 @@ def test_the_first_handler_marks_just_the_acknowledged_orders_as_paid(service):
     assert shop.statuses() == ["placed", "paid", "paid"]
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_after_a_restore_the_outcomes_of_the_backup_come_again_and_the_recipe_finds_the_rest(service):
     shop = Sender(service)
     service.sql("CREATE TABLE orders AS SELECT 'kept' AS id")
@@ -139,7 +140,7 @@ AS $$ INSERT INTO calls SELECT key || ' acked' WHERE late $$
 """
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("service", ["source"], indirect=True)
 def test_a_move_from_the_relay_loses_no_answer_and_compensates_once(service):
     """The steps of upgrade/steps.md#move-expected-answers-from-a-relay."""

@@ -54,11 +54,14 @@ def apply(sender, records):
     wait_until(lambda: sender.service.as_dba(is_read)[0][0] and not sender.service.as_dba("TABLE outbox._outcome"), 120)
 
 
-@pytest.mark.parametrize(("ordering", "with_bad_json"), [("partition", False), ("partition", True), ("key", False)])
+@pytest.mark.parametrize(
+    ("ordering", "with_bad_json"),
+    [("partition", False), *(pytest.param(*rare, marks=pytest.mark.release) for rare in [("partition", True), ("key", False)])],
+)
 def test_a_batch_of_mixed_answers_gives_the_same_result_as_one_at_a_time(cluster, kafka, unique, ordering, with_bad_json):
     results = []
     for most in 1, 1000:
-        sender = Sender(Service(cluster, kafka, f"{unique}_{most}", cluster.createdb(f"of_{most}")))
+        sender = Sender(Service(cluster, kafka, f"{unique}_{most}", cluster.createdb_with_extension(f"of_{most}")))
         sender.operate("subscribe('outbox.acks', %s, 'outbox._ack_record', batch_size => %s, deduplicate => false)", sender.acks, most)
         sender.operate("set_subscription('outbox.acks', %s)", ordering)
         ids = [str(id) for id in sender.send(map(str, range(MESSAGES))).values()]
@@ -71,6 +74,7 @@ def test_a_batch_of_mixed_answers_gives_the_same_result_as_one_at_a_time(cluster
     assert {kind for kind, _, _ in results[0][0]} >= {"ack", "missing", "dead"} and "acked_late" in str(results[0][1])
 
 
+@pytest.mark.release
 def test_plain_acknowledgements_call_no_function_and_those_before_a_locked_one_do_not_wait(cluster, kafka, unique):
     cluster.configure(track_functions="pl")
     cluster.reload()
@@ -99,7 +103,7 @@ def test_acked_late_follows_late_although_its_transaction_is_older_than_the_firs
     assert service.as_dba("TABLE outbox._missing_ack") == []
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_answers_to_unknown_messages_are_counted_for_their_database_without_an_alert(service):
     sender = Sender(service)
     apply(sender, [(str(id), "1", {"consumer": "pay"}) for id in (*sender.send("a").values(), uuid.uuid4(), uuid.uuid4())])

@@ -19,10 +19,18 @@ def at(second):
     return datetime.datetime.fromtimestamp(BEGIN_MS / 1000 + second, datetime.UTC)
 
 
+@pytest.fixture(scope="module")
+def common_database(shared_cluster, kafka):
+    """The tests differ in their topics."""
+    name = shared_cluster.createdb_with_extension("reads_topics")
+    install_outbox(shared_cluster, kafka, name)
+    yield name
+    shared_cluster.dropdb(name)
+
+
 @pytest.fixture
-def session(shared_cluster, database, kafka, closing):
-    install_outbox(shared_cluster, kafka, database)
-    return closing(shared_cluster.connect(database, autocommit=True))
+def session(shared_cluster, common_database, closing):
+    return closing(shared_cluster.connect(common_database, autocommit=True))
 
 
 def read(session, topic, arguments=""):
@@ -46,7 +54,6 @@ def warnings_of(session):
     return said
 
 
-@pytest.mark.versions
 @pytest.mark.basic
 def test_it_starts_at_the_newest_records_the_oldest_a_time_or_an_offset(session, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
@@ -77,7 +84,6 @@ def test_timestamps_that_fall_do_not_change_the_order_of_a_partition_and_leave_n
         assert found == [list(range(len(one)) if start == "earliest" else range(20 - len(one), 20)) for one in found]
 
 
-@pytest.mark.basic
 def test_rows_have_the_columns_of_a_subscription_also_without_key_or_payload(session, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     produce(kafka, topic, [b""], timestamp=BEGIN_MS, headers=[("a", b"1"), ("b", b"\xff"), ("a", None), ("c", b"")])
@@ -90,7 +96,6 @@ def test_rows_have_the_columns_of_a_subscription_also_without_key_or_payload(ses
     ]
 
 
-@pytest.mark.versions
 def test_markers_and_aborted_records_do_not_count_and_an_open_transaction_is_not_waited_for(session, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": topic})
@@ -108,6 +113,7 @@ def test_markers_and_aborted_records_do_not_count_and_an_open_transaction_is_not
     wait_until(lambda: read(session, topic, "max_records => 1") == "d")
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_it_stops_at_64_mb_with_a_warning_and_keeps_the_records_next_to_its_start(session, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
@@ -187,6 +193,7 @@ def test_a_forbidden_topic_and_a_standby_are_errors_and_a_wait_can_be_cancelled(
     wait_until(lambda: not readers(cluster))
 
 
+@pytest.mark.release
 def test_a_change_of_the_leader_is_waited_for(shared_cluster, database, embedded):
     embedded.create_topic("t", partitions=1)
     produce(embedded, "t", "a")

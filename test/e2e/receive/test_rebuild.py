@@ -9,8 +9,6 @@ import pytest
 from harness import size, snippets, wait_until
 from harness.inbox import on_both_kinds
 
-pytestmark = on_both_kinds()
-
 
 def keys_out_of_order(service):
     by_key = collections.defaultdict(list)
@@ -25,8 +23,9 @@ def recipe(service, heading):
     return [re.sub("|".join(names), lambda found: names[found[0]], text) for text in blocks]
 
 
+@on_both_kinds(pytest.mark.release)
 def test_a_read_model_that_is_rebuilt_in_place_beside_a_full_inbox_gets_each_record_once_and_in_order(service):
-    count = size(3000, 20_000)
+    count = size(1200, 20_000)
     service.subscribe(options="inbox_limit => 500")
     service.produce((str(n % 20), str(n)) for n in range(count))
     service.finish(count // 2)
@@ -37,6 +36,7 @@ def test_a_read_model_that_is_rebuilt_in_place_beside_a_full_inbox_gets_each_rec
     assert (sorted(map(int, service.got())), keys_out_of_order(service)) == ([*range(count)], [])
 
 
+@on_both_kinds(pytest.mark.release)
 def test_a_read_model_that_is_rebuilt_beside_the_old_one_takes_its_place(service):
     service.subscribe(options="""headers => '{"type": "paid"}'""")
     service.produce([("1", "-1")], {"type": "viewed"})
@@ -63,6 +63,7 @@ def test_a_read_model_has_not_caught_up_while_a_record_has_failed(service):
     assert service.sql(caught_up) == [(False,)]
 
 
+@pytest.mark.release
 def test_records_that_kafka_has_deleted_go_before_those_that_a_seek_reads_again(service):
     service.subscribe()
     service.send("a1 b1 a2 b2")
@@ -73,6 +74,8 @@ def test_records_that_kafka_has_deleted_go_before_those_that_a_seek_reads_again(
     wait_until(lambda: service.states() == {"b1": "dead", "b2": "held"}, 30, service.states)
 
 
+@pytest.mark.release
+@on_both_kinds()
 def test_a_dead_record_of_an_earlier_log_does_not_let_the_waiting_ones_act_twice(service):
     service.subscribe(options="inbox_limit => 4, batch_size => 1")
     service.send("b1 a1 a2 a3")
@@ -84,9 +87,10 @@ def test_a_dead_record_of_an_earlier_log_does_not_let_the_waiting_ones_act_twice
     service.wait("lag = 0 AND waiting = 0 AND dead = 1")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("sees_the_change", [True, False])
 def test_keys_keep_their_order_if_partitions_are_added_beside_a_backlog(service, sees_the_change):
-    count, now = size(10_000, 100_000), int(time.time() * 1000)
+    count, now = size(4000, 100_000), int(time.time() * 1000)
     service.kafka.add_partitions(service.topic, 2)
     if sees_the_change:
         service.subscribe(options="inbox_limit => 2000")

@@ -39,8 +39,7 @@ def now(service):
     return service.sql("SELECT clock_timestamp()")[0][0]
 
 
-@pytest.mark.basic
-@on_both_kinds()
+@on_both_kinds(extension=pytest.mark.basic)
 def test_the_last_answer_of_each_record_is_sent_again_with_its_result(service):
     answer_on_a_topic(service)
     finish(service, {"old": "1"})
@@ -83,6 +82,7 @@ def test_only_its_role_or_an_operator_resends_and_only_the_answers_of_that_subsc
     assert service.cluster.value(call, dbname=service.dbname, user=stranger) == 1
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("service", ["source"], indirect=True)
 def test_a_source_says_what_it_has_not_kept_and_forgets_the_rest_in_time(service):
     answer_on_a_topic(service)
@@ -103,6 +103,7 @@ def test_a_source_says_what_it_has_not_kept_and_forgets_the_rest_in_time(service
     assert service.as_dba("TABLE outbox._given_answer") == []
 
 
+@pytest.mark.release
 def test_a_source_says_that_it_has_no_answers_from_before_its_update(cluster_of_sources, shared_cluster, database, kafka, unique):
     source = Source(cluster_of_sources, unique, script=released_script("0.9"))
     source.sql("SELECT outbox.subscribe_inbox('earlier', 't'), outbox.set_subscription('earlier', ack_topic => 'acks')")
@@ -118,6 +119,7 @@ def test_a_source_says_that_it_has_no_answers_from_before_its_update(cluster_of_
     assert resend(service, updated) == (1, [])
 
 
+@pytest.mark.release
 def test_resend_answers_and_replay_say_what_has_left_the_log(cluster, kafka, unique):
     service = Service(cluster, kafka, unique)
     answer_on_a_topic(service)
@@ -145,7 +147,7 @@ def test_resend_answers_and_replay_say_what_has_left_the_log(cluster, kafka, uni
     assert sent == 1 and "outbox.retention" in too_old and "1 answer could not be sent again" in removed and "keep_payload" in removed
 
 
-@on_both_kinds()
+@on_both_kinds(pytest.mark.release)
 def test_an_answer_that_was_withdrawn_is_not_sent_again(service):
     answer_on_a_topic(service)
     service.at_reader("SELECT outbox.pause_topic(%s)", [service.answers])
@@ -165,6 +167,7 @@ def test_an_answer_that_was_withdrawn_is_not_sent_again(service):
     assert [key for key, *_ in answers(service, 3)] == ["b1"] * 3
 
 
+@pytest.mark.release
 @on_both_kinds()
 def test_withdrawing_its_copy_leaves_a_published_answer_to_be_sent_again(service):
     answer_on_a_topic(service)
@@ -179,6 +182,7 @@ def test_withdrawing_its_copy_leaves_a_published_answer_to_be_sent_again(service
     assert resend(service, None) == (1, [])
 
 
+@pytest.mark.release
 def test_an_answer_that_was_withdrawn_before_the_update_of_the_script_is_not_sent_again(cluster_of_sources, unique):
     source = Source(cluster_of_sources, unique, script=released_script("1.0"))
     source.sql("""SELECT outbox.allow_data_loss(true), outbox.subscribe_inbox('s', 't'), outbox.set_subscription('s', ack_topic => 'acks');

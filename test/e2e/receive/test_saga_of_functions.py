@@ -26,7 +26,7 @@ PLACE = """WITH placed AS (INSERT INTO orders SELECT FROM generate_series(1, 50)
            SELECT min(id), count(outbox.enqueue('pay', 'charge', id::text)) FROM placed"""
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_functions_confirm_or_undo_each_order_once_through_kills(make_cluster, own_kafka):
     cluster, dice = make_cluster({"outbox.consumers_per_database": 2}), seeded("functions")
     for topic in ("pay", "acks", "releases"):

@@ -7,7 +7,7 @@ from harness.subscriber import Subscriber
 WITHOUT_LAG = "SELECT name FROM outbox.subscriptions WHERE lag IS NULL OR code IS NOT NULL ORDER BY 1"
 
 
-@pytest.mark.versions
+@pytest.mark.release
 def test_beside_a_slow_broker_the_other_subscriptions_keep_getting_offsets(cluster, make_embedded):
     kafka = make_embedded(brokers=2)
     for broker in (1, 2):

@@ -7,13 +7,10 @@ import concurrent.futures
 
 import psycopg
 import pytest
-from harness import install_outbox, wait_until
+from harness import wait_until
 from harness.subscriber import ARGUMENTS
 
-pytestmark = pytest.mark.versions
 
-
-@pytest.mark.basic
 def test_a_subscriber_consumes_and_resends_as_long_as_it_is_one(subscriber, cluster):
     cluster.psql("CREATE ROLE shop LOGIN; SELECT outbox.grant_subscriber('shop'); GRANT ALL ON got, got_n_seq TO shop")
     subscriber.define("ASSERT payload <> 'x';")
@@ -34,10 +31,9 @@ def test_a_subscriber_consumes_and_resends_as_long_as_it_is_one(subscriber, clus
 
 
 @pytest.fixture
-def shop(shared_cluster, database, embedded, unique):
+def shop(quiet_cluster, quiet_database, unique):
     """A subscriber and member of pg_monitor. The subscription `secret` is not its own, and has a dead record and a settled one."""
     role = f"shop_{unique}"
-    install_outbox(shared_cluster, embedded, database)
     script = f"""
         CREATE FUNCTION take({ARGUMENTS}) RETURNS void LANGUAGE sql AS 'SELECT';
         CREATE ROLE {role} LOGIN IN ROLE pg_monitor;
@@ -46,20 +42,20 @@ def shop(shared_cluster, database, embedded, unique):
         SELECT 'secret', 't', 0, n, '{{}}', 'P0001', 'no', 1, now() FROM generate_series(1, 2) n;
         SELECT outbox.discard_record(record_id, 'no use') FROM outbox.dead_records WHERE "offset" = 1;
         ANALYZE outbox._dead_record, outbox._subscription"""
-    shared_cluster.psql(script, database)
+    quiet_cluster.psql(script, quiet_database)
     return role
 
 
-def test_the_function_of_on_ack_needs_an_operator(shared_cluster, database, shop):
-    shared_cluster.psql(
+def test_the_function_of_on_ack_needs_an_operator(quiet_cluster, quiet_database, shop):
+    quiet_cluster.psql(
         f"""CREATE FUNCTION note_ack(uuid, text, jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
         SELECT outbox.grant_operator('{shop}'); SET ROLE {shop}; SELECT outbox.on_ack('t', 'note_ack');
         RESET ROLE; SELECT outbox.revoke_operator('{shop}')""",
-        database,
+        quiet_database,
     )
-    message_id = shared_cluster.value("SELECT outbox.enqueue('t', 'x')", dbname=database)
+    message_id = quiet_cluster.value("SELECT outbox.enqueue('t', 'x')", dbname=quiet_database)
     with pytest.raises(psycopg.errors.InsufficientPrivilege, match="is not an operator"):
-        shared_cluster.sql("SELECT outbox.ack(%s, 'c')", [message_id], dbname=database)
+        quiet_cluster.sql("SELECT outbox.ack(%s, 'c')", [message_id], dbname=quiet_database)
 
 
 # The planner hands the values of its statistics to the function of an operator.
@@ -95,30 +91,31 @@ def shown_by(session, statements):
     return repr(seen)
 
 
-def test_neither_a_function_in_a_condition_nor_a_change_of_role_shows_the_rows_of_others(shared_cluster, database, shop):
+@pytest.mark.versions
+def test_neither_a_function_in_a_condition_nor_a_change_of_role_shows_the_rows_of_others(quiet_cluster, quiet_database, shop):
     for statement in STATEMENTS:
-        with shared_cluster.connect(database) as superuser:
+        with quiet_cluster.connect(quiet_database) as superuser:
             assert "secret" in shown_by(superuser, [statement])
         for way in ways_to_run(statement):
-            with shared_cluster.connect(database, user=shop) as session:
+            with quiet_cluster.connect(quiet_database, user=shop) as session:
                 assert "secret" not in shown_by(session, way), way
 
 
-def test_a_call_that_began_as_a_subscriber_gains_nothing_by_a_change_of_role(shared_cluster, database, shop):
+def test_a_call_that_began_as_a_subscriber_gains_nothing_by_a_change_of_role(quiet_cluster, quiet_database, shop):
     call = "SELECT outbox.pause_subscription('secret' || left(set_config('role', 'pg_monitor', true), 0))"
     with pytest.raises(psycopg.errors.InsufficientPrivilege, match='for subscription "secret"') as refusal:
-        shared_cluster.sql(call, dbname=database, user=shop)
+        quiet_cluster.sql(call, dbname=quiet_database, user=shop)
     assert refusal.value.diag.message_detail == '"pg_monitor" is not a subscriber.'
     assert "ask an operator" in refusal.value.diag.message_hint
 
 
 @pytest.mark.parametrize(("name", "call"), [("new", "subscribe('new', 't', 'take')"), ("mine", "unsubscribe('mine')")])
-def test_a_subscription_that_becomes_another_s_while_a_call_waits_is_left_alone(shared_cluster, database, shop, name, call):
-    shared_cluster.sql("SELECT outbox.subscribe('mine', 't', 'take')", dbname=database, user=shop)
+def test_a_subscription_that_becomes_another_s_while_a_call_waits_is_left_alone(quiet_cluster, quiet_database, shop, name, call):
+    quiet_cluster.sql("SELECT outbox.subscribe('mine', 't', 'take')", dbname=quiet_database, user=shop)
     waits = "SELECT pid FROM pg_stat_activity WHERE usename = %s AND wait_event_type = 'Lock'"
-    with concurrent.futures.ThreadPoolExecutor() as threads, shared_cluster.connect(database) as superuser:
+    with concurrent.futures.ThreadPoolExecutor() as threads, quiet_cluster.connect(quiet_database) as superuser:
         superuser.execute("SELECT outbox.subscribe(%s, 't', 'take')", [name])
-        called = threads.submit(shared_cluster.sql, f"SELECT outbox.{call}", dbname=database, user=shop)
-        wait_until(lambda: shared_cluster.sql(waits, [shop]), 10, "the subscriber waits")
+        called = threads.submit(quiet_cluster.sql, f"SELECT outbox.{call}", dbname=quiet_database, user=shop)
+        wait_until(lambda: quiet_cluster.sql(waits, [shop]), 10, "the subscriber waits")
     assert isinstance(called.exception(), psycopg.errors.InsufficientPrivilege)
-    assert shared_cluster.value("SELECT role FROM outbox.subscriptions WHERE name = %s", [name], dbname=database) == "postgres"
+    assert quiet_cluster.value("SELECT role FROM outbox.subscriptions WHERE name = %s", [name], dbname=quiet_database) == "postgres"

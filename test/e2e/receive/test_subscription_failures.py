@@ -1,16 +1,14 @@
 """A function that fails, and positions that Kafka does not have any more."""
 
-import json
-
 import psycopg
 import pytest
-from harness import wait_until
+from harness import size, wait_until
+from harness.incident import delete_records
 from harness.subscriber import Subscriber
 
 FAILS_FOR_X = "IF payload = 'x' THEN RAISE 'no x please'; END IF;"
 
 
-@pytest.mark.basic
 def test_a_record_that_fails_holds_up_its_partition_only(subscriber, cluster):
     cluster.sql("SELECT outbox.set_alert('subscription_failing', after => '0')")
     subscriber.define(FAILS_FOR_X)
@@ -27,7 +25,6 @@ def test_a_record_that_fails_holds_up_its_partition_only(subscriber, cluster):
     subscriber.wait_alerts()
 
 
-@pytest.mark.basic
 def test_after_its_attempts_it_is_dead_and_can_be_resent_or_discarded(subscriber, cluster):
     subscriber.define(FAILS_FOR_X)
     subscriber.produce("xx", headers={"id": "1"})
@@ -67,7 +64,7 @@ def test_a_call_that_hangs_is_ended(subscriber, cluster):
     assert cluster.value("SELECT error_code FROM outbox.dead_records") == "57014"
 
 
-@pytest.mark.parametrize("records", ["1", "12345"], ids=["shorter", "longer"])
+@pytest.mark.parametrize("records", [pytest.param("1", id="shorter", marks=pytest.mark.release), pytest.param("12345", id="longer")])
 def test_a_topic_that_was_made_anew_stops_it(subscriber, cluster, kafka, records):
     subscriber.produce("abc")
     subscriber.subscribe()
@@ -85,6 +82,7 @@ def test_a_topic_that_was_made_anew_stops_it(subscriber, cluster, kafka, records
     subscriber.wait("lag = 0")
 
 
+@pytest.mark.release
 def test_a_topic_that_stays_deleted_stops_it(subscriber, cluster, kafka):
     subscriber.produce("a")
     subscriber.subscribe()
@@ -95,8 +93,8 @@ def test_a_topic_that_stays_deleted_stops_it(subscriber, cluster, kafka):
     subscriber.wait("state = 'stopped' AND code = 'topic_deleted'")
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("_turn", range(4))
+@pytest.mark.release
+@pytest.mark.parametrize("_turn", range(size(2, 4)))
 def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_position(
     make_cluster, with_librdkafka, kafka, unique, _turn
 ):
@@ -113,24 +111,29 @@ def test_a_topic_that_is_made_anew_between_two_fetches_is_not_read_from_the_old_
     assert "changed id" not in cluster.log
 
 
-@pytest.mark.long
-def test_it_waits_for_a_topic_and_a_broker_and_is_stopped_by_offsets_that_expired(cluster, own_kafka):
-    subscriber = Subscriber(cluster, own_kafka, "t")
+def test_it_waits_for_a_topic_and_is_stopped_by_offsets_that_expired(cluster, kafka, unique):
+    subscriber = Subscriber(cluster, kafka, unique)
     subscriber.subscribe("start => 'latest'")
     subscriber.wait("code = 'topic_missing'")
-    own_kafka.create_topic("t")
+    kafka.create_topic(unique)
     subscriber.produce("a")
     subscriber.wait_got("a")
     cluster.sql("SELECT outbox.pause_subscription('s')")
     subscriber.produce("bcd")
-    order = own_kafka.folder / "delete.json"
-    order.write_text(json.dumps({"version": 1, "partitions": [{"topic": "t", "partition": 0, "offset": 3}]}))
-    own_kafka.tool("org.apache.kafka.tools.DeleteRecordsCommand", "--bootstrap-server", own_kafka.bootstrap, "--offset-json-file", order)
+    delete_records(kafka, unique, 0, 3)
     cluster.sql("SELECT outbox.resume_subscription('s')")
     subscriber.wait("code = 'offsets_expired' AND reason ~ 'offsets 1 to 2 of partition 0'")
     cluster.sql("SELECT outbox.seek('s', 'earliest', 0)")
     subscriber.wait_got("ad")
-    own_kafka.kill()
+
+
+def test_it_waits_for_a_broker_without_a_transaction_or_a_snapshot(cluster, embedded):
+    embedded.create_topic("t", 1)
+    subscriber = Subscriber(cluster, embedded, "t")
+    subscriber.subscribe()
+    subscriber.produce("a")
+    subscriber.wait_got("a")
+    embedded.down()
     subscriber.wait("code = 'brokers_down'")
     no_snapshot = "SELECT xact_start IS NULL AND backend_xmin IS NULL FROM pg_stat_activity WHERE backend_type = 'outbox consumer'"
     wait_until(lambda: cluster.value(no_snapshot), 10)

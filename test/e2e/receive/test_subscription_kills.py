@@ -81,6 +81,7 @@ def test_a_record_that_kills_its_process_stops_the_subscription_after_two_restar
     subscriber.wait_got("abc")
 
 
+@pytest.mark.release
 def test_after_a_crash_only_the_records_of_its_partition_go_one_by_one(subscriber, cluster):
     subscriber.subscribe()
     subscriber.produce("a", 1)
@@ -91,6 +92,7 @@ def test_after_a_crash_only_the_records_of_its_partition_go_one_by_one(subscribe
     assert cluster.value("SELECT count(DISTINCT xid) FROM got") < 50
 
 
+@pytest.mark.release
 def test_a_crash_of_another_process_is_not_blamed_on_the_record(subscriber, cluster):
     subscriber.define("PERFORM pg_sleep(3600);")
     subscriber.produce("a")
@@ -106,6 +108,7 @@ def test_a_crash_of_another_process_is_not_blamed_on_the_record(subscriber, clus
     assert subscriber.shown("last_error") is None
 
 
+@pytest.mark.release
 def test_a_standby_that_was_behind_goes_on_from_its_own_position(subscriber, cluster, closing):
     subscriber.subscribe()
     subscriber.produce("ab")
@@ -123,7 +126,7 @@ def test_a_standby_that_was_behind_goes_on_from_its_own_position(subscriber, clu
     subscriber.wait_got("abcde")
 
 
-@pytest.mark.parametrize("way", ["dump", "base_backup"])
+@pytest.mark.parametrize("way", [pytest.param("dump", marks=pytest.mark.release), "base_backup"])
 def test_a_copy_consumes_only_after_adopt(subscriber, cluster, make_cluster, closing, way):
     subscriber.subscribe()
     subscriber.produce("a", headers={"id": "1"})

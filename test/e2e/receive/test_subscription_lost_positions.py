@@ -35,7 +35,6 @@ def replace_topic(subscriber, *partitions):
     subscriber.cluster.start()
 
 
-@pytest.mark.versions
 def test_a_partition_that_has_lost_its_end_stops_it_and_records_without_an_id_rather_repeat(subscriber, kafka):
     write(kafka, subscriber.topic, "12", partition=1)
     subscriber.subscribe()
@@ -48,6 +47,7 @@ def test_a_partition_that_has_lost_its_end_stops_it_and_records_without_an_id_ra
     assert "".join(sorted(subscriber.got())) == "122abcdef"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("copy", [["1a3bc"], ["1", "a3b", "c"]])
 def test_with_another_number_of_partitions_all_go_on_from_the_oldest_time(subscriber, kafka, copy):
     write(kafka, subscriber.topic, "ab")
@@ -60,6 +60,7 @@ def test_with_another_number_of_partitions_all_go_on_from_the_oldest_time(subscr
     assert set(subscriber.got()) == set("123abc")
 
 
+@pytest.mark.release
 def test_a_mirror_with_other_offsets_stops_it(cluster, kafka, unique, closing):
     first = closing(EmbeddedKafka())
     first.create_topic(unique, 1)
@@ -73,7 +74,7 @@ def test_a_mirror_with_other_offsets_stops_it(cluster, kafka, unique, closing):
     subscriber.wait_got("01abbcde")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_log_that_is_replaced_during_an_outage_stops_it_without_a_restart(cluster, own_kafka):
     subscriber = Subscriber(cluster, own_kafka, own_kafka.create_topic("t", partitions=1))
     write(own_kafka, "t", "ab")
@@ -86,7 +87,7 @@ def test_a_log_that_is_replaced_during_an_outage_stops_it_without_a_restart(clus
     subscriber.wait("code = 'topic_recreated'")
 
 
-@pytest.mark.versions
+@pytest.mark.release
 def test_it_goes_on_where_the_last_record_is_unknown_or_gone_and_looks_up_no_time(subscriber, cluster, kafka):
     producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": subscriber.topic})
     producer.init_transactions()
@@ -125,14 +126,8 @@ def test_records_behind_an_open_transaction_are_lag_and_an_alert(subscriber, clu
     subscriber.wait_alerts("subscription_stalled")
 
 
-def test_records_that_are_left_out_for_their_id_are_counted(subscriber, cluster):
-    subscriber.produce("aaa", headers={"id": "1"})
-    subscriber.subscribe()
-    subscriber.wait("consumed = 1 AND deduplicated = 2")
-    wait_until(lambda: cluster.value("SELECT value FROM outbox.metrics WHERE name = 'outbox_records_deduplicated_total'") == 2)
-
-
-@pytest.mark.parametrize("lasts", [False, pytest.param(True, marks=pytest.mark.soak)])
+@pytest.mark.release
+@pytest.mark.parametrize("lasts", [False, True])
 def test_a_replicated_partition_that_seems_too_short_stops_it_only_if_that_lasts(cluster, make_embedded, lasts):
     """A position beyond the end stands for the old answer of a former leader. The trigger ends that once it was noticed."""
     kafka = make_embedded(brokers=3)
@@ -157,6 +152,7 @@ def test_a_replicated_partition_that_seems_too_short_stops_it_only_if_that_lasts
     subscriber.wait("state = 'running'")
 
 
+@pytest.mark.release
 def test_a_topic_that_is_replaced_before_the_first_record_stops_it(subscriber, cluster, kafka):
     write(kafka, subscriber.topic, "ab")
     subscriber.subscribe("start => 'latest'")

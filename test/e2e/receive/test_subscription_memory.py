@@ -7,7 +7,7 @@ import time
 
 import confluent_kafka
 import pytest
-from harness import Cluster, install_outbox, measured, size, wait_until
+from harness import install_outbox, measured, size, wait_until
 from harness.distant_kafka import DistantKafka
 from harness.subscriber import ARGUMENTS, Subscriber, produce
 
@@ -35,7 +35,7 @@ def megabytes_to_consume(cluster, kafka, topic, subscriptions, records, when_up_
     return peak
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_fifty_subscriptions_with_a_backlog_share_one_budget(cluster, kafka, unique):
     topic, records = kafka.create_topic(unique), size(15_000, 150_000)
     for _ in range(3):
@@ -43,7 +43,7 @@ def test_fifty_subscriptions_with_a_backlog_share_one_budget(cluster, kafka, uni
     assert megabytes_to_consume(cluster, kafka, topic, 50, records) < 200
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_large_batch_for_fifty_subscriptions_that_are_up_to_date_keeps_to_the_budget(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     produce(kafka, topic, "a")
@@ -54,7 +54,7 @@ def test_a_large_batch_for_fifty_subscriptions_that_are_up_to_date_keeps_to_the_
     assert megabytes_to_consume(cluster, kafka, topic, 50, 10_001, burst) < 220
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_long_run_of_aborted_records_is_passed_quickly(subscriber, kafka):
     options = {"bootstrap.servers": kafka.bootstrap, "transactional.id": subscriber.topic, "batch.num.messages": 1}
@@ -72,8 +72,7 @@ def test_a_long_run_of_aborted_records_is_passed_quickly(subscriber, kafka):
     measured("seconds to pass them", time.monotonic() - began, below=5)
 
 
-@pytest.mark.soak
-@pytest.mark.versions
+@pytest.mark.release
 def test_records_that_compress_a_thousandfold_in_200_partitions_keep_to_the_budget(cluster, kafka, unique):
     topic, records = kafka.create_topic(unique, partitions=200), 200_000
     producer = confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "compression.type": "zstd", "linger.ms": 100})
@@ -85,7 +84,7 @@ def test_records_that_compress_a_thousandfold_in_200_partitions_keep_to_the_budg
     assert megabytes_to_consume(cluster, kafka, topic, 1, records) < 200
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_it_catches_up_over_a_link_of_20_mbit(cluster, kafka, unique, closing):
     topic = kafka.create_topic(unique, partitions=48)
@@ -98,7 +97,7 @@ def test_it_catches_up_over_a_link_of_20_mbit(cluster, kafka, unique, closing):
     assert states <= {"not_running", "starting", "running"}
 
 
-@pytest.mark.versions
+@pytest.mark.release
 def test_a_partition_does_not_wait_for_the_whole_backlog_of_another(subscriber, cluster):
     # Each record is a batch of Kafka's, and more than a fetch asks for.
     cluster.configure(**{"outbox.consumer_memory": "8MB"})
@@ -111,11 +110,11 @@ def test_a_partition_does_not_wait_for_the_whole_backlog_of_another(subscriber, 
     assert cluster.value("SELECT max(n) FROM (SELECT min(n) AS n FROM got GROUP BY partition) firsts") < 12
 
 
-def test_the_process_may_open_as_many_files_as_the_system_allows(kafka, closing):
+def test_the_process_may_open_as_many_files_as_the_system_allows(cluster, kafka):
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard // 2, hard))
     try:
-        cluster = closing(Cluster())
+        cluster.create_extension()  # The server starts only now.
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     subscriber = Subscriber(cluster, kafka, "missing")

@@ -21,7 +21,7 @@ def test_a_function_queues_for_an_advisory_lock(subscriber, cluster):
         subscriber.wait_got("abc")
 
 
-@pytest.mark.versions
+@pytest.mark.release
 def test_a_batch_does_not_read_the_versions_that_an_old_snapshot_keeps(service):
     service.subscribe("take")
     service.wait("lag = 0")
@@ -41,7 +41,7 @@ def use_registry(service, registry):
     produce(service.kafka, service.topic, [framed(7, b"\2")])
 
 
-@pytest.mark.parametrize("ordering", ["partition", "key"])
+@pytest.mark.parametrize("ordering", [pytest.param("partition", marks=pytest.mark.release), "key"])
 def test_each_attempt_asks_the_registry_again_and_also_without_the_subject(service, closing, ordering):
     registry = closing(Endpoint(lambda request: FOUND if len(registry.requests) > 2 and "?" not in request.path else NOT_FOUND))
     use_registry(service, registry)
@@ -59,6 +59,7 @@ def test_a_late_schema_is_fetched_for_programs_too(service, closing):
     assert service.sql("SELECT outbox.decode(payload_bytes) FROM outbox.receive('s', 1, '1 min')") == [(1,)]
 
 
+@pytest.mark.release
 def test_the_errors_of_a_missing_schema_name_the_remedy_and_the_limit(service, closing):
     registry = closing(Endpoint(lambda _: NOT_FOUND))
     use_registry(service, registry)

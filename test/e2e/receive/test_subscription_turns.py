@@ -29,8 +29,13 @@ def test_a_locked_table_holds_up_only_its_subscription_and_costs_no_attempt(subs
     subscriber.wait("state = 'running' AND dead = 0 AND last_error IS NULL")
 
 
-@pytest.mark.versions
-@pytest.mark.parametrize("catch", ["division_by_zero", "OTHERS", "query_canceled"])
+@pytest.mark.parametrize(
+    "catch",
+    [
+        pytest.param("OTHERS", marks=pytest.mark.versions),
+        *(pytest.param(name, marks=pytest.mark.release) for name in ("division_by_zero", "query_canceled")),
+    ],
+)
 def test_what_came_before_a_locked_row_is_committed_and_the_call_is_repeated(subscriber, cluster, catch):
     cluster.sql("CREATE TABLE account AS SELECT key, 0 AS n FROM unnest('{a,b,c}'::bytea[]) key")
     subscriber.define(f"BEGIN UPDATE account a SET n = n + 1 WHERE a.key = payload; EXCEPTION WHEN {catch} THEN END;")
@@ -44,6 +49,7 @@ def test_what_came_before_a_locked_row_is_committed_and_the_call_is_repeated(sub
     assert cluster.sql("SELECT DISTINCT n FROM account") == [(1,)]
 
 
+@pytest.mark.release
 def test_a_function_that_does_not_wait_for_a_lock_may_catch_that(subscriber, cluster):
     cluster.sql("CREATE TABLE account ()")
     subscriber.define("BEGIN LOCK account NOWAIT; EXCEPTION WHEN lock_not_available THEN END;")
@@ -75,6 +81,7 @@ def test_a_fast_subscription_has_many_batches_for_one_of_a_slow_one(subscriber, 
     assert cluster.value("SELECT count(*) FROM slow_calls WHERE after BETWEEN 1 AND 99") < 50
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_beside_a_call_that_hangs_no_lag_is_shown_until_another_process_takes_over(subscriber, cluster):
     cluster.sql("SELECT outbox.set_alert('subscription_stalled', after => '0')")

@@ -91,6 +91,8 @@ def test_a_repeated_id_is_left_out_also_after_a_seek_until_it_is_forgotten(subsc
     subscriber.produce("bc", headers={"id": ""})
     subscriber.subscribe()
     subscriber.wait_got("abc")
+    subscriber.wait("consumed = 3 AND deduplicated = 1")
+    wait_until(lambda: cluster.value("SELECT value FROM outbox.metrics WHERE name = 'outbox_records_deduplicated_total'") == 1)
     subscriber.produce("a", partition=1, headers={"id": "1"})
     subscriber.wait("position -> '1' = '1'")
     cluster.sql("SELECT outbox.seek('s', 'earliest')")

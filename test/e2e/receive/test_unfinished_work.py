@@ -26,6 +26,7 @@ def test_the_extension_is_not_dropped_with_waiting_or_dead_records(service):
     service.as_dba(DROP)
 
 
+@pytest.mark.release
 def test_a_dead_record_that_its_partition_has_passed_keeps_the_extension_until_its_loss_is_allowed(service):
     service.sql("INSERT INTO bad VALUES ('a1')")
     service.subscribe("take", "attempts => 1")
@@ -36,6 +37,7 @@ def test_a_dead_record_that_its_partition_has_passed_keeps_the_extension_until_i
     service.as_dba(f"SET LOCAL outbox.allow_data_loss = on; {DROP}")
 
 
+@pytest.mark.release
 def test_an_outcome_on_its_way_keeps_the_extension(service):
     shop = Sender(service)
     ids = shop.send("a")
@@ -44,8 +46,8 @@ def test_an_outcome_on_its_way_keeps_the_extension(service):
         service.as_dba(f"SELECT outbox.ack('{ids['a']}', 'pay'); {DROP}")
 
 
-@on_both_kinds()
-def test_the_topic_of_answers_is_not_changed_while_it_may_have_unread_ones(service):
+@on_both_kinds(pytest.mark.release)
+def test_the_topic_of_answers_is_changed_only_as_the_hint_says_while_it_may_have_unread_ones(service):
     shop = Sender(service)
     operator = f"{service.role}_ops"
     service.as_dba(f"CREATE ROLE {operator} LOGIN; SELECT outbox.grant_operator('{operator}')")
@@ -80,13 +82,9 @@ def test_the_topic_of_answers_is_not_changed_while_it_may_have_unread_ones(servi
     shop.answer(ids["b"])
     shop.wait_outcomes(a="acked_late", b="acked")
 
-
-@on_both_kinds()
-def test_the_hint_has_the_statement_that_changes_the_topic_of_answers_all_the_same(service):
-    shop = Sender(service)
-    shop.send("a")
+    shop.send("c")
     shop.wait_published()
     with pytest.raises(Refused) as refused:
-        shop.operate("set_ack_topic('other')")
+        shop.operate("set_ack_topic('third')")
     service.as_dba("SELECT " + refused.value.diag.message_hint.split("SELECT ")[1])
-    assert service.as_dba("SELECT topic FROM outbox.subscriptions WHERE name = 'outbox.acks'") == [("other",)]
+    assert service.as_dba("SELECT topic FROM outbox.subscriptions WHERE name = 'outbox.acks'") == [("third",)]
