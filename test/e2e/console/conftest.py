@@ -1,12 +1,31 @@
 import contextlib
+import uuid
 
 import pytest
-from harness import Cluster
+from harness.browser import Browser
 from harness.console_stage import Stage
+from harness.late_cluster import LateCluster
 
 
-@pytest.fixture(scope="session")
-def shared_stage(kafka, worker_id):
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Starting Chromium costs as much as several tests, so those of CI run in one process. The release check has too many for that."""
+    for item in items:
+        if "chromium" in item.fixturenames:
+            group = item.module.__name__ if item.get_closest_marker("release") else "browser"
+            item.add_marker(pytest.mark.xdist_group(group), append=False)
+            item.add_marker("long")
+
+
+@pytest.fixture(scope="package")
+def chromium():
+    with Browser() as browser:
+        yield browser
+
+
+@pytest.fixture(scope="package")
+def shared_stage(kafka):
     """A test that uses it ends with clear()."""
-    with Cluster() as cluster, contextlib.ExitStack() as stack:
-        yield Stage(cluster, cluster.createdb("shop"), kafka, stack.enter_context, topic=f"console.{worker_id}", role="ops")
+    with LateCluster() as cluster, contextlib.ExitStack() as stack:
+        topic = f"console.{uuid.uuid4().hex[:8]}"
+        yield Stage(cluster, cluster.createdb_with_extension("shop"), kafka, stack.enter_context, topic=topic, role="ops")

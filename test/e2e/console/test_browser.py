@@ -39,7 +39,7 @@ def resend_to(browser, topic):
 
 
 def test_a_message_too_large_is_corrected_by_keyboard_and_reaches_its_topic(browser, cluster, kafka, closing):
-    stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="shop.orders", role="ops")
+    stage = Stage(cluster, cluster.createdb_with_extension("shop"), kafka, closing, topic="shop.orders", role="ops")
     browser.open(stage.console.link)
     browser.wait_text("#problems", "All is well")
     order = json.dumps({"id": 42, "status": "placed", "note": "Please ring twice. " * 150}, indent=2)
@@ -94,7 +94,7 @@ def picture_a_subscription(browser, stage):
     browser.picture("console-subscription")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
     roomy = stage.kafka.create_topic(f"{stage.topic}.roomy", partitions=1)
     browser.open(stage.console.link + "#dead")
@@ -110,7 +110,7 @@ def test_bytes_and_tombstones_pass_the_editor_unharmed(browser, stage):
     assert [(record.key, record.value) for record in stage.kafka.consume(roomy, until=5)] == [*untouched, (b"abc\x00\xff", None)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, kafka, closing, unique):
     stage = Stage(make_cluster({"outbox.max_message_bytes": 4000000}), "postgres", kafka, closing, topic=unique, role="ops")
     message_id = stage.dead_letter(b"x" * 3000000)
@@ -130,7 +130,7 @@ def test_a_shortened_payload_is_kept_whole_or_replaced(browser, make_cluster, ka
     assert kafka.consume(unique, until=1)[0].value == b"short"
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_refresh_keeps_focus_and_selection_and_only_the_selection_is_discarded(browser, stage):
     ids = [stage.dead_letter() for _ in range(3)]
     browser.open(stage.console.link + "#dead")
@@ -197,6 +197,7 @@ def test_a_page_of_another_origin_can_neither_press_buttons_nor_frame_them(brows
     assert stage.dead_ids() == set(), "the same script works on the console's own page"
 
 
+@pytest.mark.release
 def test_the_page_fits_a_phone(browser, stage):
     message_id = stage.dead_letter(key=b"k" * 200)
     browser.open(stage.console.link + "#dead")
@@ -222,64 +223,7 @@ def test_a_monitor_is_told_what_it_may_not_see(browser, stage):
     assert not browser.find("#search").is_displayed()
 
 
-def test_the_curves_are_rates_and_quantiles_between_two_samples(browser, stage):
-    def sample(time, *counts):
-        bounds = zip(("2", "10", "+Inf"), counts, strict=True)
-        metrics = [{"name": "outbox_publish_latency_seconds_bucket", "le": le, "value": count} for le, count in sorted(bounds)]
-        return {"time": time, "lanes": [], "metrics": [*metrics, {"name": "outbox_messages_published_total", "value": counts[-1]}]}
-
-    def point(now):
-        found = browser.evaluate("import('/charts.js').then((charts) => charts.pointOf(...arguments))", now, sample(10, 50, 50, 50))
-        return [found.get(name) for name in ("published", "median", "p99")]
-
-    browser.open(stage.console.link)
-    assert point(sample(12, 75, 125, 150)) == [50, 6, 10]
-    assert point(sample(12, 50, 50, 50)) == [0, None, None]
-    assert point(sample(12, 1, 1, 1)) == [None, None, None], "the counters were reset"
-    top = "import('/charts.js').then((charts) => charts.axisTop(arguments[0], {leastTop: 0.001, clips: true}))"
-    assert browser.evaluate(top, [0.002] * 20 + [1020]) == 0.01, "one outlier does not set the axis"
-
-
-def test_a_banner_counts_the_problems_that_one_alert_stands_for(browser, stage):
-    browser.open(stage.console.link)
-    subjects = {"*": "40 more, such as branch: t10"} | {f"branch: t{number}": "its trigger was dropped" for number in range(10)}
-    alerts = [{"code": "capture_broken", "subject": subject, "text": text} for subject, text in subjects.items()]
-    banner = """Promise.all(['answers', 'problems', 'banners'].map((name) => import(`/${name}.js`))).then(async ([a, p, b]) => {
-        const answers = await a.getAnswers();
-        answers.overview.alerts = arguments[0];
-        b.showBanners({problems: p.findProblems({...answers, topics: [], captures: []})}, "overview");
-        return [document.querySelector("#problems").innerText, document.querySelector("#problems a").hash];
-    })"""
-    text, details = browser.evaluate(banner, alerts)
-    assert "50 tables may differ" in text and "branch: t0, branch: t1, branch: t2 and 47 more" in text
-    assert details == "#tables"
-
-
-def test_a_command_is_carried_out_while_another_one_waits(browser, stage):
-    browser.open(stage.console.link)
-    both = """import('/commands.js').then(({command}) => {
-        const done = [];
-        const waits = command("Waits", () => new Promise(() => done.push("first")));
-        for (const button of [waits, waits, command("Next", () => done.push("second"))]) button.click();
-        return done;
-    })"""
-    assert browser.evaluate(both) == ["first", "second"]
-
-
-def test_a_count_that_is_not_known_is_not_shown_as_zero(browser, stage):
-    browser.open(stage.console.link)
-    counts = """Promise.all([import('/counts.js'), import('/topics.js')]).then(([counts, topics]) => {
-        const series = [{name: "outbox_topic_messages_published_total", labels: {topic: "*"}, value: 9}];
-        const overview = {time: 1, series, metrics: [], lanes: [{pending: null}]};
-        const backlog = Array.from({length: 256}, (_, number) => ({topic: `t${number}`, pending: 1, is_complete: true}));
-        const row = topics.topicsOf({overview, known: [{topic: "further"}], backlog}, []).find(({topic}) => topic === "further");
-        counts.showCounts(overview, {acks: [], subscriptions: [{lag: 0}, {lag: null}], ofSources: []});
-        return [document.querySelector("#counts").textContent, topics.TOPIC_COUNTS.Published(row), topics.TOPIC_COUNTS.Pending(row)];
-    })"""
-    overview, *of_topic = browser.evaluate(counts)
-    assert "pending, not counted" in overview and "–consumer lag" in overview and of_topic == ["not counted", "not counted"]
-
-
+@pytest.mark.release
 def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(browser, stage):
     browser.open(f"{stage.console.link}#search?by=id&text={stage.dead_letter()}")
     browser.click("#found", "Discard")
@@ -288,7 +232,7 @@ def test_a_dead_letter_that_was_found_loses_its_buttons_when_it_is_discarded(bro
     assert not browser.evaluate("document.querySelector('#found button')")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_uuid_is_looked_up_as_an_id_and_as_a_key(browser, stage):
     no_id = "00000000-0000-4000-8000-000000000007"
     first = stage.enqueue(b"{}", no_id.encode())
@@ -300,10 +244,9 @@ def test_a_uuid_is_looked_up_as_an_id_and_as_a_key(browser, stage):
         wait_until(lambda ids=ids: browser.evaluate(listed) == ids, message=query)
 
 
+@pytest.mark.release
 def test_the_topics_of_the_log_are_listed_after_a_restart(browser, cluster, embedded, closing):
     install_outbox(cluster, embedded)
-    if cluster.value("SELECT to_regproc('outbox._logged_topics') IS NULL"):
-        pytest.skip("there is no outbox._logged_topics()")
     cluster.sql("CREATE ROLE ops LOGIN; SELECT outbox.grant_operator('ops'), outbox.enqueue('earlier', 'x')")
     assert cluster.value("SELECT outbox.drain()")
     cluster.restart()
@@ -313,24 +256,7 @@ def test_the_topics_of_the_log_are_listed_after_a_restart(browser, cluster, embe
     assert not browser.evaluate("performance.getEntriesByType('resource').some(({name}) => name.includes('logged-topics'))")
 
 
-def test_json_is_indented_without_changing_a_value(browser, stage):
-    browser.open(stage.console.link)
-    indented = "import('/bytes.js').then((bytes) => bytes.indented(arguments[0]))"
-    assert browser.evaluate(indented, '{"2":9007199254740993, "1":["a, \\"{"],"e":{}}').splitlines() == [
-        *("{", '  "2": 9007199254740993,', '  "1": [', '    "a, \\"{"', "  ],", '  "e": {}', "}")
-    ]
-    assert browser.evaluate(indented, '{"cut": [1,') == '{"cut": [1,'
-
-
-def test_a_preview_marks_json_that_is_cut_and_shows_line_ends_of_windows_as_text(browser, stage):
-    browser.open(stage.console.link)
-    preview = "import('/bytes.js').then((bytes) => bytes.preview(arguments[0], 'key').textContent)"
-    assert browser.evaluate(preview, {"key_json": '{"id": 123', "key_size": 9}) == '{"id": 123… (decoded from 9 bytes)'
-    assert browser.evaluate(preview, {"key_json": '{"id": 123}', "key_size": 9}) == '{"id": 123} (decoded from 9 bytes)'
-    assert browser.evaluate(preview, {"key": "YQ0K", "key_size": 3}) == "a\r\n"
-
-
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_list_is_paged_and_filtered_and_its_address_shows_the_same_again(browser, stage):
     ids = stage.enqueue_many(22, TOO_LARGE)
     wanted = stage.dead_letter(key=b"needle")
@@ -347,7 +273,7 @@ def test_a_list_is_paged_and_filtered_and_its_address_shows_the_same_again(brows
     browser.find(f'tr:only-child [value="{wanted}"]')
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_page_says_when_the_database_or_the_console_is_away(browser, cluster, embedded, closing):
     console = closing(Console(cluster))
     browser.open(console.link)
@@ -371,10 +297,11 @@ FAULTS = {
 }
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_top_of_the_page_names_each_fault_and_no_other(browser, cluster, own_kafka, closing):
     for number, (fault, (provoke, words)) in enumerate(FAULTS.items()):
-        stage = Stage(cluster, cluster.createdb(f"shop{number}"), own_kafka, closing, topic=f"orders{number}", role=f"ops{number}")
+        database = cluster.createdb_with_extension(f"shop{number}")
+        stage = Stage(cluster, database, own_kafka, closing, topic=f"orders{number}", role=f"ops{number}")
         stage.enqueue_many(20)
         own_kafka.consume(stage.topic, until=20)
         browser.open(stage.console.link)

@@ -3,10 +3,11 @@
 import contextlib
 
 import pytest
-from harness import Cluster, install_outbox, wait_until
+from harness import install_outbox, wait_until
 from harness.browser import ENTER
 from harness.console import Console
 from harness.console_stage import Stage
+from harness.late_cluster import LateCluster
 from harness.registry import Registry, framed
 from harness.source import Source
 from harness.subscriber import ARGUMENTS, produce
@@ -17,8 +18,8 @@ from receive.test_delivered_and_acked import commit
 @pytest.fixture(scope="module")
 def stage(kafka):
     """The tests share it, so each fixes what it has broken."""
-    with Cluster() as cluster, contextlib.ExitStack() as stack:
-        stage = Stage(cluster, cluster.createdb("sales"), kafka, stack.enter_context, topic="sales.orders", role="ops")
+    with LateCluster() as cluster, contextlib.ExitStack() as stack:
+        stage = Stage(cluster, cluster.createdb_with_extension("sales"), kafka, stack.enter_context, topic="sales.orders", role="ops")
         stage.monitor = stage.console_of_monitor()
         stage.enqueue_many(20)
         stage.sql("SELECT outbox.drain()")
@@ -32,7 +33,7 @@ def browser(chromium, stage):
     chromium.open("about:blank")
 
 
-@pytest.mark.soak  # the page watches a consumer for 15 s before it calls it stalled
+@pytest.mark.release  # the page watches a consumer for 15 s before it calls it stalled
 def test_a_frozen_consumer_is_never_all_is_well(browser, stage):
     topic = stage.kafka.create_topic("sales.invoices", partitions=1)
     produce(stage.kafka, topic, range(30))
@@ -50,7 +51,7 @@ def test_a_frozen_consumer_is_never_all_is_well(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, stage):
     def define(body):
         stage.sql(f"CREATE OR REPLACE FUNCTION book({ARGUMENTS}) RETURNS void LANGUAGE plpgsql AS $$ BEGIN {body} END $$")
@@ -89,7 +90,7 @@ def test_a_failing_function_is_named_and_its_dead_records_are_settled(browser, s
     assert stage.sql("SELECT outcome FROM outbox.settled_dead_records ORDER BY settled_at") == [("resent",), ("discarded",), ("resent",)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     stage.sql("SELECT outbox.expect_ack(%s, c, '0.1 s') FROM unnest('{shipping,mail}'::text[]) c", stage.topic)
     message_id = stage.enqueue(b'{"order": 42}', b"42", '{"type": "OrderPlaced"}')
@@ -111,7 +112,7 @@ def test_a_late_acknowledgement_leads_to_the_way_of_its_message(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded(browser, stage):
     ids = stage.enqueue_many(3, b'{"order": 43}', topic="sales.ordres")
     browser.wait_text("#problems", '"sales.ordres" is held up', "unknown to Kafka", 'Did you mean "sales.orders"?')
@@ -146,7 +147,7 @@ def test_the_messages_of_a_mistyped_topic_are_sent_to_the_right_one_or_discarded
     assert stage.sql("SELECT topic FROM outbox.topics WHERE pause IS NOT NULL") == []
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
     stage.sql("SELECT outbox.set_topic('busy', attempts => 1000)")
     first = stage.enqueue(b"{}", topic="busy")
@@ -162,7 +163,6 @@ def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
-@pytest.mark.basic
 def test_a_topic_is_paused_and_what_a_search_finds_is_withdrawn_before_it_is_resumed(browser, stage):
     topic = stage.kafka.create_topic("sales.prices", partitions=1)
     stage.enqueue(b"early", b"wrong", topic=topic)
@@ -192,7 +192,7 @@ def test_a_topic_is_paused_and_what_a_search_finds_is_withdrawn_before_it_is_res
     assert stage.sql("SELECT outbox.discard_all(%s, 'a test')", topic) == [(2,)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_withdrawal_pauses_first_and_says_what_it_left_and_what_kafka_may_have(browser, stage):
     stage.sql("SELECT outbox.set_topic('lost', attempts => 1000)")
     oldest, *_ = [stage.enqueue(b"{}", b"many", topic="lost") for _ in range(21)]
@@ -216,7 +216,7 @@ def test_a_withdrawal_pauses_first_and_says_what_it_left_and_what_kafka_may_have
     stage.sql("SELECT outbox.discard_all('lost', 'a test'), outbox.resume_topic('lost'), outbox.reset_topic('lost')")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_topic_shows_its_backlog_and_its_messages_and_is_verified(browser, stage):
     browser.go("Topics")
     browser.click("#tools", "Pause publishing")
@@ -235,7 +235,7 @@ def test_a_topic_shows_its_backlog_and_its_messages_and_is_verified(browser, sta
     browser.check_widths("topic")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_dead_letters_are_grouped_by_reason_beside_scheduled_messages_and_captured_tables(browser, stage):
     stage.sql("CREATE TABLE stock (id int PRIMARY KEY); SELECT outbox.capture('stock', 'sales.orders')")
     stage.sql("SELECT outbox.enqueue(%s, 'later', publish_at => now() + interval '1 day')", stage.topic)
@@ -262,6 +262,7 @@ def test_dead_letters_are_grouped_by_reason_beside_scheduled_messages_and_captur
     stage.sql("SELECT outbox.uncapture('stock')")  # the resend has made it a problem
 
 
+@pytest.mark.release
 def test_topics_that_are_missing_share_one_banner(browser, stage):
     for number in range(5):
         stage.enqueue(b"{}", topic=f"absent{number}")
@@ -273,7 +274,7 @@ def test_topics_that_are_missing_share_one_banner(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser, stage):
     stage.sql("CREATE TABLE people (id int PRIMARY KEY, name text, secret text); INSERT INTO people VALUES (1), (2)")
     stage.sql("CREATE TABLE copies (id int PRIMARY KEY)")
@@ -311,7 +312,7 @@ def test_a_table_shows_its_columns_and_its_owner_verifies_and_repairs_it(browser
     stage.sql("SELECT outbox.unmirror('copies'), outbox.uncapture('people')")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_table_shows_how_far_its_backfill_is_and_that_its_topic_forgets_rows(browser, stage):
     stage.kafka.create_topic("sales.items", partitions=1, config={"cleanup.policy": "delete"})
     stage.sql("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items SELECT generate_series(1, 400); ANALYZE items")
@@ -327,7 +328,7 @@ def test_a_table_shows_how_far_its_backfill_is_and_that_its_topic_forgets_rows(b
     stage.sql("SELECT outbox.uncapture('items')")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closing):
     stage.sql(f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{closing(Registry()).url}')")
     avro = '{"type": "record", "name": "Parcel", "fields": [{"name": "weight", "type": "int"}]}'
@@ -350,6 +351,7 @@ def test_a_topic_shows_its_schemas_and_its_records_decoded(browser, stage, closi
     stage.sql('ALTER SERVER kafka OPTIONS (DROP "schema.registry.url")')
 
 
+@pytest.mark.release
 def test_a_locked_table_does_not_stop_the_page(browser, stage):
     stage.sql("CREATE TABLE migrated (id int PRIMARY KEY); SELECT outbox.capture('migrated', 'sales.orders', condition => 'id > 0')")
     with stage.cluster.connect(stage.database) as migration:
@@ -361,7 +363,7 @@ def test_a_locked_table_does_not_stop_the_page(browser, stage):
     stage.sql("SELECT outbox.uncapture('migrated')")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_source_that_is_away_is_named(browser, stage):
     source = Source(stage.cluster, "branch").add_to(stage.cluster, stage.database)
     browser.go("Sources")
@@ -373,7 +375,7 @@ def test_a_source_that_is_away_is_named(browser, stage):
     stage.sql("SELECT outbox.drop_source('branch')")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_standby_that_is_away_is_named(browser, stage):
     stage.sql("SELECT pg_create_physical_replication_slot('standby1', true)")
     stage.sql("ALTER SYSTEM SET outbox.standby_slots = 'standby1'")
@@ -388,7 +390,7 @@ def test_a_standby_that_is_away_is_named(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_menu_counts_mirrors_for_a_monitor_too(browser, stage, unique):
     stage.kafka.create_topic(unique)
     for table in ("whole", "broken"):
@@ -400,9 +402,9 @@ def test_the_menu_counts_mirrors_for_a_monitor_too(browser, stage, unique):
     stage.sql("SELECT outbox.unmirror('whole'), outbox.unmirror('broken')")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_menu_leads_to_another_database_and_a_change_goes_to_that_one(browser, stage, closing):
-    other = stage.cluster.createdb("other")
+    other = stage.cluster.createdb_with_extension("other")
     install_outbox(stage.cluster, stage.kafka, other)
     conninfo = f"host={stage.cluster.host} port={stage.cluster.port} dbname={other} user=postgres"
     console = closing(Console(stage.cluster, stage.database, more=[conninfo]))

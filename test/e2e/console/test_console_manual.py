@@ -6,7 +6,7 @@ import pytest
 from harness import snippets
 from harness.console import Console
 
-pytestmark = pytest.mark.xdist_group("console")
+pytestmark = [pytest.mark.xdist_group("console"), pytest.mark.manual]
 
 
 def test_the_first_command_serves_an_operator(cluster, closing):

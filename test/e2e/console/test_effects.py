@@ -59,7 +59,7 @@ def test_a_redirect_takes_what_it_has_counted_and_nothing_that_was_withdrawn(bro
     assert stage.sql("SELECT message_id::text FROM outbox.parked_messages") == [tuple(later)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_redirect_takes_a_dead_letter_before_the_messages_behind_it(browser, stage, unique):
     roomy = stage.kafka.create_topic(unique, partitions=1)
     ids = [stage.dead_letter(key=b"k"), stage.enqueue(b"{}", b"k")]
@@ -85,7 +85,7 @@ def held_up_withdrawal(stage):
         yield lambda: wait_until(lambda: stage.sql(waiting))[0][0]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_reload_during_a_redirect_ends_its_pause_and_leaves_nothing_half_done(browser, stage, unique):
     right, wrong = stage.kafka.create_topic(unique, partitions=1), f"{unique}.wrong"
     ids = park(stage, wrong, 25)
@@ -113,6 +113,7 @@ def test_a_discard_that_fails_publishes_nothing_that_waited_behind_a_dead_letter
     assert stage.sql("SELECT message_id::text FROM outbox.parked_messages") == [(behind,)]
 
 
+@pytest.mark.release
 def test_a_redirect_is_refused_while_the_rest_of_a_key_waits_at_its_source(browser, stage):
     letter = stage.dead_letter(key=b"k")
     stage.enqueue(b"{}", b"k")
@@ -157,6 +158,7 @@ def test_resending_all_keeps_the_order_of_the_commits(browser, stage, unique):
     assert published_ids(stage, topic) == ids
 
 
+@pytest.mark.release
 def test_a_redirect_keeps_the_order_of_the_commits(browser, stage, unique):
     right, wrong = stage.kafka.create_topic(unique, partitions=1), f"{unique}.wrong"
     ids = enqueue_the_last_first(stage, wrong)
@@ -168,6 +170,7 @@ def test_a_redirect_keeps_the_order_of_the_commits(browser, stage, unique):
     assert published_ids(stage, right) == ids
 
 
+@pytest.mark.release
 def test_discarding_all_records_takes_those_that_are_held_behind_a_dead_one(browser, stage, unique):
     topic = stage.dead_records(unique, [("E1", "no stock")])
     stage.sql("SELECT outbox.enqueue(%s, '{}', '0') FROM generate_series(1, 24)", topic)
@@ -179,7 +182,7 @@ def test_discarding_all_records_takes_those_that_are_held_behind_a_dead_one(brow
     assert browser.text("#outcome") == "Discarded 25 records." and not stage.sql("TABLE outbox.inbox")
 
 
-@pytest.mark.parametrize("button", ["Discard 2 selected", "Discard all 2"])
+@pytest.mark.parametrize("button", [pytest.param("Discard 2 selected", marks=pytest.mark.release), "Discard all 2"])
 def test_a_record_that_a_colleague_has_resent_is_not_discarded(browser, stage, unique, button):
     stage.dead_records(unique, [("E1", "no stock")] * 2)
     browser.open(f"{stage.console.link}#subscription/{unique}?state=all")
@@ -203,7 +206,7 @@ def withdraw_after_a_resend(browser, stage, message_id):
     stage.withdraw(stage.topic, message_id)
 
 
-@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("count", [pytest.param(1, marks=pytest.mark.release), 2])
 def test_a_dead_letter_that_a_colleague_has_withdrawn_since_the_question_is_not_resent(browser, stage, count):
     ids = [stage.dead_letter() for _ in range(count)]
     browser.open(f"{stage.console.link}#dead")
@@ -216,7 +219,7 @@ def test_a_dead_letter_that_a_colleague_has_withdrawn_since_the_question_is_not_
     assert stage.sql("SELECT error_code FROM outbox.dead_letters WHERE message_id = %s", ids[0]) == [(-1000,)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_editor_sends_only_the_letter_that_it_shows_and_enter_adds_nothing_to_a_key(browser, stage):
     letter = stage.dead_letter(key=b"k")
     browser.open(f"{stage.console.link}#dead")
@@ -229,14 +232,14 @@ def test_the_editor_sends_only_the_letter_that_it_shows_and_enter_adds_nothing_t
     assert stage.sql("SELECT key, error_code FROM outbox.dead_letters") == [("k", -1000)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_short_filter_of_answers_matches_what_is_shown_and_no_part_of_an_id(stage, unique):
     message_id = stage.late_answers(stage.kafka.create_topic(unique, partitions=1), ["bank", "mail"])
     for text, total in {message_id[6:11]: 0, message_id: 2, "bank": 1}.items():
         assert stage.console.get("answers-page", page=json.dumps({"text": text}))["total"] == total
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_address_of_a_period_has_its_time_zone(browser, stage):
     stage.sql("SELECT outbox.pause_topic(%s)", stage.topic)
     stage.enqueue(b"{}")
@@ -251,7 +254,7 @@ def test_the_address_of_a_period_has_its_time_zone(browser, stage):
         browser.driver.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": ""})
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_each_menu_shows_what_was_chosen(browser, stage, unique):
     topic = stage.dead_records(unique, [("E1", "no stock"), ("E2", "no stock")])
     stage.late_answers(topic, ["bank", "mail", "post"])
@@ -280,7 +283,7 @@ def test_each_menu_shows_what_was_chosen(browser, stage, unique):
     assert browser.chosen(menu) == "mail" and stage.sql("SELECT consumer FROM outbox.waived_acks WHERE topic = %s", topic) == [("mail",)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_second_click_of_a_double_click_does_not_undo_the_first(browser, stage, unique):
     stage.dead_records(unique, [])
     for page in ("topics", f"topic/{stage.topic}", f"subscription/{unique}"):
@@ -328,7 +331,7 @@ def bad_tunnel(console, repeats):
             server.shutdown()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("repeats", [False, True])
 def test_a_change_whose_answer_is_lost_has_an_unknown_result(browser, stage, unique, repeats):
     stage.late_answers(stage.kafka.create_topic(unique, partitions=1), ["bank", "mail"])
@@ -350,7 +353,7 @@ def test_a_change_whose_answer_is_lost_has_an_unknown_result(browser, stage, uni
         browser.wait_text("#tools", "Resume publishing")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_search_follows_its_messages_and_pauses_no_topic_for_one_that_has_gone(browser, stage, unique):
     topic = stage.kafka.create_topic(unique, partitions=1)
     stage.sql("SELECT outbox.expect_ack(%s, 'bank')", topic)
@@ -373,7 +376,7 @@ def test_a_search_follows_its_messages_and_pauses_no_topic_for_one_that_has_gone
     browser.wait_text("#found", 'consumer "bank": acked')
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_correction_that_fails_again_says_so_in_view_on_each_page(browser, stage):
     message_id = stage.dead_letter(key=b"k")
     for page, rows in ("dead", "#dead-letters"), (f"message/{message_id}", "#detail"), (f"search?text={message_id}", "#found"):

@@ -117,7 +117,7 @@ class Stage:
         return self.cluster.sql(query, params or None, dbname=self.database)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_postgres_exporter_gives_prometheus_what_the_console_does(follow, kafka, unique, make_cluster, closing):
     yaml = pytest.importorskip("yaml", reason="there is no PyYAML (Debian: python3-yaml)")

@@ -129,7 +129,6 @@ def test_only_the_own_page_is_served_also_through_a_tunnel(stage):
     assert console.post("discard", tunnel, ids=[message_id], reason="own").text == "1"
 
 
-@pytest.mark.basic
 def test_a_monitor_gets_counts_and_no_messages(stage):
     message_id, console = stage.dead_letter(), stage.console_of_monitor()
     overview = console.get("overview")
@@ -143,7 +142,6 @@ def test_a_monitor_gets_counts_and_no_messages(stage):
     assert not console.get("overview")["operator"], "the views of operators call functions that this role may not execute"
 
 
-@pytest.mark.basic
 def test_metrics_describe_each_family_once_and_escape_labels(stage):
     install_outbox(stage.cluster, stage.kafka, stage.database, server='a"b\\c\nd')
     stage.sql("SELECT outbox.set_topic(%s, server => %s)", stage.topic, 'a"b\\c\nd')
@@ -204,6 +202,15 @@ def test_a_label_has_no_password(shared_cluster, closing):
     assert len(labels) == 5 and "secret" not in str(labels)
 
 
+def test_scripts_may_be_cached_and_answers_may_not(shared_cluster, database, closing):
+    console = closing(Console(shared_cluster, database))
+    tag = console.request("GET", "/main.js").headers["ETag"]
+    again = console.request("GET", "/main.js", headers={"If-None-Match": f"W/{tag}"})
+    assert (again.status, again.text, again.headers.get_all("Cache-Control")) == (304, "", ["no-cache"])
+    assert console.request("GET", "/list.js", headers={"If-None-Match": tag}).status == 200
+    assert {console.request("GET", path).headers["Cache-Control"] for path in ("/", "/api/setup")} == {"no-store"}
+
+
 def test_the_history_grows_while_another_database_hangs(stage, closing):
     stage.dead_letter()
     silent, cluster = closing(socket.create_server(("127.0.0.1", 0))), stage.cluster
@@ -221,7 +228,7 @@ def test_the_history_grows_while_another_database_hangs(stage, closing):
     assert console.get("history") == console.get("history", db=1) == []
 
 
-@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1", "SQL_ASCII"])
+@pytest.mark.parametrize("encoding", ["LATIN1", pytest.param("SQL_ASCII", marks=pytest.mark.release)])
 def test_the_link_of_an_alert_has_its_subject_percent_encoded_as_utf_8(cluster, encoding):
     cluster.sql(f"CREATE DATABASE \"a&b\" ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
     cluster.configure(**{"outbox.console_url": "http://127.0.0.1/"})

@@ -7,6 +7,8 @@ from harness.browser import ENTER, SELECT_ALL
 from harness.console import Console
 from harness.incident import MANY
 
+pytestmark = pytest.mark.release
+
 ORDER_BY_NUMBER = """
 WITH new AS (INSERT INTO orders SELECT FROM generate_series(1, %s) RETURNING id)
 SELECT count(outbox.enqueue(%s, jsonb_build_object('total', id), 'order ' || id)) FROM new
@@ -40,7 +42,6 @@ def let_die(incident, count):
     incident.catch_up()
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("ordering", ["key", "partition"])
 def test_all_dead_records_are_resent_although_ten_fail_again_and_a_later_one_is_left(incident, browser, ordering):
     incident.sql("SELECT outbox.set_subscription('shipping', %s)", [ordering])
@@ -60,7 +61,6 @@ def test_all_dead_records_are_resent_although_ten_fail_again_and_a_later_one_is_
     assert incident.sql("SELECT count(*), count(DISTINCT id) FROM paid") == [(count - 10, count - 10)]
 
 
-@pytest.mark.soak
 def test_long_work_shows_its_progress_and_can_be_stopped(incident, browser):
     let_die(incident, 100)
     incident.sql(SHIP.format("false"))
@@ -94,7 +94,6 @@ def test_a_discard_spares_what_the_filter_hides_and_what_is_alive_again(incident
     assert incident.sql("SELECT key FROM outbox.inbox ORDER BY key") == [("order 1",), ("order 2",)]
 
 
-@pytest.mark.soak
 def test_the_page_of_an_inbox_shows_each_state_and_a_search_finds_its_records(incident, browser, console):
     long = "backoff => '1 day', backoff_cap => '1 day', timeout => '1 day'"
     incident.sql(f"SELECT outbox.subscribe_inbox('shipping', %s, {long})", [incident.topic])
@@ -127,7 +126,6 @@ def test_the_page_of_an_inbox_shows_each_state_and_a_search_finds_its_records(in
         browser.wait_text("#outcome", "Resent 1 dead record.", "1 failed again.")
 
 
-@pytest.mark.soak
 def test_an_operator_frees_the_records_of_a_killed_worker_and_of_a_wrong_snooze(incident, browser):
     incident.sql("SELECT outbox.subscribe_inbox('shipping', %s, timeout => '1 day')", [incident.topic])
     incident.sql(ORDER_BY_NUMBER, [3, incident.topic])
@@ -142,7 +140,6 @@ def test_an_operator_frees_the_records_of_a_killed_worker_and_of_a_wrong_snooze(
         assert incident.sql("SELECT attempt, outbox.complete(lease) FROM outbox.receive('shipping', 3)") == [(attempt, "")]
 
 
-@pytest.mark.soak
 def test_the_messages_of_a_bad_deploy_are_withdrawn_and_discarded_and_the_good_ones_stay(incident, browser):
     incident.cluster.wait_worker(incident.dbname)
     incident.run("SELECT outbox.pause_topic('orders')")
@@ -170,7 +167,6 @@ def test_the_messages_of_a_bad_deploy_are_withdrawn_and_discarded_and_the_good_o
     assert incident.sql("TABLE outbox.failures") == []
 
 
-@pytest.mark.soak
 def test_withdrawn_messages_are_discarded_as_a_group_and_a_resend_tells_what_fails_again(incident, browser):
     incident.order(30, headers={"outbox-partition": "7"})
     incident.drain()
@@ -193,7 +189,6 @@ def test_withdrawn_messages_are_discarded_as_a_group_and_a_resend_tells_what_fai
     browser.wait_text("#fates", "30 failed again")
 
 
-@pytest.mark.soak
 def test_overdue_orders_are_listed_and_waived_and_a_failed_one_is_told_from_them(incident, browser):
     incident.sql("SELECT outbox.expect_ack(%s, 'the <i>bank', '1 ms')", [incident.topic])
     incident.sql(ORDER_BY_NUMBER, [MANY, incident.topic])
@@ -233,7 +228,6 @@ def test_overdue_orders_are_listed_and_waived_and_a_failed_one_is_told_from_them
     browser.wait_text("#answer-counts", "east", "771", "west", "772")
 
 
-@pytest.mark.soak
 def test_an_answer_that_follows_a_failure_or_its_time_is_no_green_step(incident, browser, console):
     incident.sql("SELECT outbox.expect_ack(%s, 'bank', '1 day'), outbox.expect_ack(%s, 'post', '1 day')", [incident.topic] * 2)
     incident.sql("SELECT outbox.expect_ack(%s, 'stock', '1 ms')", [incident.topic])
@@ -250,7 +244,6 @@ def test_an_answer_that_follows_a_failure_or_its_time_is_no_green_step(incident,
     browser.check_widths("acked-late")
 
 
-@pytest.mark.soak
 def test_the_dialog_for_withdrawing_says_that_more_messages_wait_in_a_source(incident, browser, console):
     incident.cluster.wait_worker(incident.dbname)
     incident.run("SELECT outbox.pause_topic('orders')")
@@ -264,7 +257,6 @@ def test_the_dialog_for_withdrawing_says_that_more_messages_wait_in_a_source(inc
     wait_until(lambda: "east" not in browser.text("#detail"))
 
 
-@pytest.mark.soak
 def test_a_stopped_subscription_is_recovered(incident, browser):
     incident.order(100)
     incident.catch_up()
@@ -275,11 +267,3 @@ def test_a_stopped_subscription_is_recovered(incident, browser):
     browser.wait_text("#outcome", "goes on")
     incident.order(100)
     incident.assert_each_order_is_paid_once()
-
-
-def test_scripts_may_be_cached_and_answers_may_not(console):
-    tag = console.request("GET", "/main.js").headers["ETag"]
-    again = console.request("GET", "/main.js", headers={"If-None-Match": f"W/{tag}"})
-    assert (again.status, again.text, again.headers.get_all("Cache-Control")) == (304, "", ["no-cache"])
-    assert console.request("GET", "/list.js", headers={"If-None-Match": tag}).status == 200
-    assert {console.request("GET", path).headers["Cache-Control"] for path in ("/", "/api/setup")} == {"no-store"}

@@ -6,6 +6,7 @@ import re
 import subprocess
 import time
 import types
+import uuid
 
 import psycopg
 import pytest
@@ -13,6 +14,7 @@ from harness import processes, wait_until
 from harness.browser import ENTER, Browser
 from harness.console import Console, program
 from harness.console_stage import Stage
+from harness.late_cluster import LateCluster
 from harness.nginx import Nginx
 from harness.pgbouncer import PgBouncer
 from harness.receiver import Receiver
@@ -30,10 +32,9 @@ ROUTES = [
 ROUTES += [("GET", "/api/history"), ("GET", "/api/databases")]
 
 
-@pytest.fixture
-def stage(cluster, kafka, closing, unique):
+def stage_with_passwords(cluster, kafka, closing):
     """All roles but `trusted` and `postgres` need their password."""
-    stage = Stage(cluster, cluster.createdb_with_extension("shop"), kafka, closing, topic=unique, role="ops")
+    stage = Stage(cluster, cluster.createdb_with_extension("shop"), kafka, closing, topic=f"login.{uuid.uuid4().hex[:8]}", role="ops")
     stage.console.close()
     stage.sql("CREATE ROLE watcher IN ROLE pg_monitor; CREATE ROLE stranger; CREATE ROLE boss SUPERUSER; CREATE ROLE trusted IN ROLE ops")
     stage.sql(";".join(f"ALTER ROLE {role} LOGIN PASSWORD $${PASSWORD}$$" for role in ("ops", "watcher", "stranger", "boss", "trusted")))
@@ -43,10 +44,26 @@ def stage(cluster, kafka, closing, unique):
     return stage
 
 
+@pytest.fixture(scope="module")
+def stage(kafka):
+    """For the tests that change neither a role nor the server."""
+    with LateCluster() as cluster, contextlib.ExitStack() as stack:
+        yield stage_with_passwords(cluster, kafka, stack.enter_context)
+
+
+@pytest.fixture
+def own_stage(cluster, kafka, closing):
+    return stage_with_passwords(cluster, kafka, closing)
+
+
+def console_of(stage):
+    flags = ["--login", "--public-url", "HTTPS://Ops.example.com:443/outbox/"]
+    return Console(stage.cluster, "shop", "watcher", flags=flags, environment={"PGPASSWORD": PASSWORD})
+
+
 @pytest.fixture
 def console(stage, closing):
-    flags = ["--login", "--public-url", "HTTPS://Ops.example.com:443/outbox/"]
-    return closing(Console(stage.cluster, "shop", "watcher", flags=flags, environment={"PGPASSWORD": PASSWORD}))
+    return closing(console_of(stage))
 
 
 def try_login(console, role, password=PASSWORD):
@@ -82,16 +99,17 @@ def test_only_a_password_that_the_server_has_checked_counts(console):
     assert console.end_and_read_log() == []
 
 
-def test_a_full_server_is_no_wrong_password(console, stage):
-    stage.sql("ALTER ROLE ops CONNECTION LIMIT 0")
+def test_a_full_server_is_no_wrong_password(own_stage, closing):
+    console = closing(console_of(own_stage))
+    own_stage.sql("ALTER ROLE ops CONNECTION LIMIT 0")
     assert try_login(console, "ops").status == 503
-    stage.sql("ALTER ROLE ops NOLOGIN")
+    own_stage.sql("ALTER ROLE ops NOLOGIN")
     assert try_login(console, "ops").status == 401
 
 
-@pytest.mark.soak
-def test_a_full_pooler_is_no_wrong_password_and_its_sessions_keep_no_login(stage, closing):
-    pooler = closing(PgBouncer(stage.cluster, "transaction", passwords=dict.fromkeys(("ops", "stranger"), PASSWORD)))
+@pytest.mark.release
+def test_a_full_pooler_is_no_wrong_password_and_its_sessions_keep_no_login(own_stage, closing):
+    pooler = closing(PgBouncer(own_stage.cluster, "transaction", passwords=dict.fromkeys(("ops", "stranger"), PASSWORD)))
     address = types.SimpleNamespace(host="127.0.0.1", port=pooler.port)
     flags = ["--login", "--public-url", f"{ORIGIN}/outbox"]
     console = closing(Console(address, "shop", "ops", flags=flags, environment={"PGPASSWORD": PASSWORD}))
@@ -101,7 +119,7 @@ def test_a_full_pooler_is_no_wrong_password_and_its_sessions_keep_no_login(stage
                 clients.enter_context(psycopg.connect(**vars(address), dbname="shop", user="stranger", password=PASSWORD))
         assert try_login(console, "ops").status == 503
     wait_until(lambda: try_login(console, "ops").status == 200)
-    stage.sql("ALTER ROLE stranger NOLOGIN")
+    own_stage.sql("ALTER ROLE stranger NOLOGIN")
     assert [try_login(console, *given).status for given in (["ops", "wrong"], ["nobody"], ["stranger"])] == [401] * 3
 
 
@@ -113,23 +131,23 @@ def test_a_restarted_console_replaces_its_cookie(console, stage, closing):
     assert signed_in(again, "ops")["Cookie"].rpartition("=")[0] == before["Cookie"].rpartition("=")[0]
 
 
-@pytest.mark.soak
-def test_an_open_page_outlasts_its_database_and_asks_for_a_login_after_a_restart_of_the_console(stage, closing, chromium):
+@pytest.mark.release
+def test_an_open_page_outlasts_its_database_and_asks_for_a_login_after_a_restart_of_the_console(own_stage, closing, chromium):
     def start(*flags):
-        return closing(Console(stage.cluster, "shop", "watcher", flags=["--login", *flags], environment={"PGPASSWORD": PASSWORD}))
+        return closing(Console(own_stage.cluster, "shop", "watcher", flags=["--login", *flags], environment={"PGPASSWORD": PASSWORD}))
 
     def sign_in():
         browser.find(".signed-out #login-role").send_keys("ops")
         browser.find("#login-password").send_keys(PASSWORD, ENTER)
         browser.wait_text("#connection", "role ops")
 
-    browser, console, ids = chromium, start(), [stage.dead_letter() for _ in range(2)]
-    browser.open(f"{console.url}#dead?topic={stage.topic}")
+    browser, console, ids = chromium, start(), [own_stage.dead_letter() for _ in range(2)]
+    browser.open(f"{console.url}#dead?topic={own_stage.topic}")
     sign_in()
     browser.click(f'#dead-letters [data-key="{ids[0]}"]', "Discard")
-    stage.cluster.stop()
+    own_stage.cluster.stop()
     browser.wait_text("#problems", "The database cannot be reached")
-    stage.cluster.start()
+    own_stage.cluster.start()
     browser.wait_text("#problems", "2 dead letters")
     browser.find("#confirm[open] #confirm-reason").send_keys("a test", ENTER)
     browser.wait_text("#outcome", "Discarded 1 dead letter.")
@@ -138,7 +156,7 @@ def test_an_open_page_outlasts_its_database_and_asks_for_a_login_after_a_restart
     start("--port", str(console.port))
     sign_in()
     browser.wait_text("#dead-letters", "1–1 of 1")
-    assert browser.chosen("#dead-letters select") == stage.topic and stage.dead_ids() == {ids[1]}
+    assert browser.chosen("#dead-letters select") == own_stage.topic and own_stage.dead_ids() == {ids[1]}
     browser.open("about:blank")
 
 
@@ -206,18 +224,19 @@ def test_a_login_ends_after_half_an_idle_hour_or_after_twelve_hours(stage, closi
         assert minutes < 30 or status_of(console, idle, "/api/databases") == 401
 
 
-@pytest.mark.soak
-def test_a_login_ends_when_its_role_gets_another_password_or_loses_its_login(console, stage):
+@pytest.mark.release
+def test_a_login_ends_when_its_role_gets_another_password_or_loses_its_login(own_stage, closing):
+    console = closing(console_of(own_stage))
     people = [signed_in(console, role) for role in ("ops", "watcher")]
     assert [status_of(console, headers) for headers in people] == [200, 200]
-    stage.sql("ALTER ROLE ops PASSWORD 'other'; ALTER ROLE watcher NOLOGIN")
+    own_stage.sql("ALTER ROLE ops PASSWORD 'other'; ALTER ROLE watcher NOLOGIN")
     wait_until(lambda: [status_of(console, headers) for headers in people] == [401, 401], 60, interval=1)
-    wait_until(lambda: stage.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'ops'") == [(0,)], 60, interval=1)
+    wait_until(lambda: own_stage.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'ops'") == [(0,)], 60, interval=1)
 
 
-@pytest.mark.soak
-def test_behind_nginx_an_operator_follows_the_link_of_an_alert_and_resends(stage, closing):
-    port, cluster, browser = processes.free_port(), stage.cluster, closing(Browser())
+@pytest.mark.release
+def test_behind_nginx_an_operator_follows_the_link_of_an_alert_and_resends(own_stage, closing):
+    port, cluster, browser = processes.free_port(), own_stage.cluster, closing(Browser())
     url = f"https://127.0.0.1:{port}/outbox"
     shop = f"host={cluster.host} port={cluster.port} dbname=shop user=trusted"
     console = closing(Console(cluster, cluster.createdb_with_extension("billing"), more=[shop], flags=["--login", "--public-url", url]))
@@ -226,8 +245,8 @@ def test_behind_nginx_an_operator_follows_the_link_of_an_alert_and_resends(stage
     cluster.configure(**{"outbox.console_url": url})
     cluster.reload()
     with Receiver() as chat:
-        stage.sql("SELECT outbox.set_webhook('chat', %s)", chat.url)
-        stage.dead_letter(b"hush" * 1000)
+        own_stage.sql("SELECT outbox.set_webhook('chat', %s)", chat.url)
+        own_stage.dead_letter(b"hush" * 1000)
         event = wait_until(lambda: chat.posts, 120)[0].json
     assert event["message"].endswith(" " + event["url"])
 

@@ -61,7 +61,7 @@ def test_an_operator_resends_the_dead_records_of_a_managed_database(service, con
     browser.wait_text("#detail", "It waits for the relay", "an <i>order")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @at_source
 def test_an_operator_finds_and_waives_a_missing_answer_of_a_managed_database(service, console, browser):
     sender = Sender(service)
@@ -106,7 +106,7 @@ def guarded_source(closing):
     return source
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_console_of_outbox_relay_leads_from_its_alert_to_the_dead_record_in_the_source(guarded_source, kafka, unique, closing, browser):
     source, topic = guarded_source, kafka.create_topic(unique, 1)
     conninfo = f"{source.conninfo} password=s3cret options='-c my.word=it\\'s'"

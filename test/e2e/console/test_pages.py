@@ -6,10 +6,11 @@ import statistics
 
 import pytest
 from harness import install_outbox, measured, processes, released, wait_until
-from harness.browser import ENTER, Browser
+from harness.browser import ENTER
 from harness.console import Console
 from harness.console_stage import Stage
 from harness.subscriber import ARGUMENTS
+from harness.waiting import TIMED
 
 LISTS = ["overview", "topics", "tables", "consumers", "dead", "records", "answers", "sources", "alerts", "processes", "search"]
 
@@ -36,8 +37,10 @@ FROM outbox._dead_letter, generate_series(1, 99999) i, concat('warehouse.custome
 
 
 @pytest.fixture
-def browser(closing):
-    return closing(Browser())
+def browser(chromium):
+    yield chromium
+    chromium.set_colour_scheme("light")
+    chromium.open("about:blank")
 
 
 def load(browser, url):
@@ -52,10 +55,21 @@ def load(browser, url):
     return seconds
 
 
-@pytest.mark.soak
+def turn_to(browser, page):
+    """Goes to another page as a link does, and waits until it has shown what it has loaded."""
+    change = """new Promise((done) => {
+        addEventListener("hashchange", () => done(0), {once: true});
+        location.hash = arguments[0];
+    })"""
+    browser.evaluate(change, page)
+    browser.find("#state[aria-busy=false]")
+    assert browser.text("#note") == "", page
+
+
+@pytest.mark.release
 @pytest.mark.timed
 def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topics(browser, cluster, kafka, closing):
-    stage = Stage(cluster, cluster.createdb("shop"), kafka, closing, topic="warehouse.orders", role="ops")
+    stage = Stage(cluster, cluster.createdb_with_extension("shop"), kafka, closing, topic="warehouse.orders", role="ops")
     message_id = stage.dead_letter()
     for script in (TABLES, COPIES, "VACUUM ANALYZE outbox._dead_letter"):  # as autovacuum does within a minute
         stage.sql(script)
@@ -67,7 +81,7 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
 
     name, seconds = "warehouse.customer_order_line_items_1", {}
     for page in [*LISTS, "dead?dead-letters-page=5000", f"table/{name}", f"topic/{name}", f"message/{message_id}"]:
-        seconds[page] = round(statistics.median(load(browser, f"{stage.console.link}#{page}") for _ in range(3)), 2)
+        seconds[page] = round(statistics.median(load(browser, f"{stage.console.link}#{page}") for _ in range(3 if TIMED else 1)), 2)
         wait_until(lambda: "Loading" not in browser.text("main"))
         for scheme in ("light", "dark"):
             browser.set_colour_scheme(scheme)
@@ -106,8 +120,9 @@ def test_every_page_works_with_the_sql_of_the_last_release(browser, make_cluster
     words = {"tables": "id, amount", "table/public.stock": "id, amount", "topic/stock": '"id"', "dead": "There are no dead letters"}
     words |= {"records": "no room", "subscription/s": "no room"}
     words[f"message/{cluster.value('SELECT message_id FROM outbox.messages')}"] = '"id": 7'
+    load(browser, console.link)
     for page in dict.fromkeys([*words, *LISTS]):
-        load(browser, f"{console.link}#{page}")
+        turn_to(browser, page)
         browser.wait_text("main", words.get(page, ""))
     browser.go("Dead records")
     browser.click("#errors", "Discard all")
@@ -121,7 +136,7 @@ def test_every_page_works_with_the_sql_of_the_last_release(browser, make_cluster
     assert console.get("letter-of-message", id=ids[0])["original_topic"] == "stock"
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("make_followed", ["source"], indirect=True)
 def test_a_relay_that_is_a_copy_shows_verifies_and_repairs_both_kinds_of_tables(browser, follow, closing):
     pair = follow()

@@ -49,7 +49,7 @@ def check_dashboard(prometheus, instance, source, topic):
     assert len(empty_panels(prometheus, instance, "billing")) == DASHBOARD.read_text().count('"expr"')
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_prometheus_shows_the_counts_of_a_known_workload_and_fills_the_dashboard(
     shared_cluster, database, kafka, closing, make_cluster, unique
 ):

@@ -33,7 +33,6 @@ def wait_asked_for_link(browser):
     assert not browser.find("#login").is_displayed() and not browser.find("main").is_displayed()
 
 
-@pytest.mark.basic
 def test_without_the_right_secret_no_call_reads_or_changes_anything(stage):
     message_id, console = stage.dead_letter(), stage.console
     body = json.dumps({"id": message_id, "ids": [message_id], "reason": "by a stranger"})
@@ -75,6 +74,7 @@ def test_a_console_with_a_login_prints_no_link(shared_cluster, closing):
 
 def test_the_link_opens_the_page_leaves_the_address_bar_and_is_remembered(browser, stage):
     message_id, console = stage.dead_letter(), stage.console
+    browser.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})  # Other tests have signed in to consoles on this host.
     browser.open(f"{console.link}&db=0#dead")
     browser.find(f'#dead-letters [data-key="{message_id}"]')
     assert browser.driver.current_url == f"{console.url}?db=0#dead"
@@ -87,7 +87,7 @@ def test_the_link_opens_the_page_leaves_the_address_bar_and_is_remembered(browse
         browser.find(f'#dead-letters [data-key="{message_id}"]')
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_page_without_the_secret_says_what_to_do_and_goes_on_when_another_tab_has_it(browser, stage):
     message_id, console = stage.dead_letter(), stage.console
     browser.open(f"{console.url}#dead")
@@ -103,7 +103,7 @@ def test_a_page_without_the_secret_says_what_to_do_and_goes_on_when_another_tab_
     browser.find(f'#dead-letters [data-key="{message_id}"]')
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_an_open_page_asks_for_the_new_link_after_a_restart_of_the_console(browser, stage, closing):
     browser.open(stage.console.link)
     browser.wait_text("#problems", "All is well")

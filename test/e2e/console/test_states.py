@@ -37,7 +37,7 @@ def state_of(rows, key):
     return f'{rows} [data-key="{key}"] [data-label=State]'
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_dead_records_show_their_code_and_their_whole_error_and_one_code_is_resent(browser, stage, unique):
     traceback = "Traceback (most recent call last):\n" + '  File "shop.py", in ship\n' * 30 + "the middle\n" * 70 + "KeyError: zip"
     stage.dead_records(unique, [("E_CARD", traceback), ("E_STOCK", traceback), ("E_STOCK", traceback)])
@@ -56,7 +56,7 @@ def test_dead_records_show_their_code_and_their_whole_error_and_one_code_is_rese
     browser.wait_text("#outcome", "Resent 2 dead records.")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(("code", "words"), [("OX008", "had the same id"), ("OX009", "may have taken effect before")])
 def test_the_dead_records_that_outbox_makes_are_explained(browser, stage, unique, code, words):
     stage.dead_records(unique, [(code, "a reason")])
@@ -66,7 +66,7 @@ def test_the_dead_records_that_outbox_makes_are_explained(browser, stage, unique
     browser.wait_text("#problems", code, words)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_subscription_shows_its_filter_its_waiting_records_its_alerts_and_its_pause(browser, stage, unique):
     topic = stage.kafka.create_topic(unique, partitions=1)
     stage.sql("""SELECT outbox.subscribe_inbox(%s, %s, headers => '{"type": "Paid"}')""", unique, topic)
@@ -109,6 +109,7 @@ def test_a_topic_is_ok_only_while_it_is_published_to(browser, stage, unique):
     browser.wait_text("#detail .badge", "ok")
 
 
+@pytest.mark.release
 def test_a_topic_without_messages_is_reached_by_its_name(browser, stage, unique):
     stage.kafka.create_topic(unique, partitions=3)
     browser.open(f"{stage.console.link}#topics")
@@ -117,7 +118,7 @@ def test_a_topic_without_messages_is_reached_by_its_name(browser, stage, unique)
     browser.wait_text("#detail", "nothing published", "3 partitions")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_withdrawn_messages_are_no_failures_to_resend(browser, stage):
     stage.sql("SELECT outbox.pause_topic(%s)", stage.topic)
     wait_until(lambda: stage.sql("SELECT 1 FROM outbox.topics WHERE paused_since IS NOT NULL"))
@@ -153,6 +154,7 @@ def test_a_message_shows_each_step_in_its_order(browser, stage, unique):
     browser.check_widths("corrected")
 
 
+@pytest.mark.release
 def test_an_answer_is_never_due_for_a_message_that_is_older_than_its_expectation(browser, stage, unique):
     topic = stage.kafka.create_topic(unique, partitions=1)
     old = stage.enqueue(b"{}", topic=topic)
@@ -165,6 +167,7 @@ def test_an_answer_is_never_due_for_a_message_that_is_older_than_its_expectation
     browser.wait_text("#detail", 'Acked by "bank"')
 
 
+@pytest.mark.release
 def test_the_times_in_a_text_of_the_database_are_in_the_zone_of_the_browser(browser, stage):
     message_id = stage.dead_letter()
     ((failed_at,),) = stage.sql("SELECT last_failed_at::timestamptz(0) FROM outbox.dead_letters")
@@ -177,7 +180,7 @@ def test_the_times_in_a_text_of_the_database_are_in_the_zone_of_the_browser(brow
     assert f"since {local:%Y-%m-%d %H:%M:%S} after" in shown and not re.search(r":\d\d[+-]\d\d", shown)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_search_finds_a_message_among_many_of_its_key(browser, stage, unique):
     busy = stage.kafka.create_topic(unique, partitions=1)
     wanted = stage.enqueue(b"{}", unique.encode())
@@ -193,7 +196,7 @@ def test_a_search_finds_a_message_among_many_of_its_key(browser, stage, unique):
     assert oldest in browser.text("#found")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_on_a_phone_a_link_to_a_list_brings_that_into_view(browser, stage, unique):
     stage.late_answers(stage.dead_records(unique, [("E1", "no stock")]), ["bank", "mail", "post"])
     for page, links, text, rows in [
@@ -208,7 +211,7 @@ def test_on_a_phone_a_link_to_a_list_brings_that_into_view(browser, stage, uniqu
         wait_until(lambda rows=rows: browser.is_in_view(f"{rows} h2"), message=f"{text} on {page}")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_each_wait_of_a_publisher_or_a_source_has_its_banner(browser, stage):
     def worker(state, code):
         return {"workers": [{"process": "outbox worker", "worker": 0, "state": state, "code": code, "reason": f"why {code}"}]}

@@ -54,7 +54,8 @@ class Browser(Resource):
 
     def open(self, url):
         self.resize(1200, 860)
-        self.driver.get("about:blank")  # or an address that differs only after the "#" would not load the page anew
+        if url.partition("#")[0] == self.driver.current_url.partition("#")[0]:
+            self.driver.get("about:blank")  # or the page would not be loaded anew
         self.driver.get(url)
 
     def go(self, entry):
