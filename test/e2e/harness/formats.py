@@ -27,20 +27,15 @@ class Format:
         return json.dumps({name: value for name, value in given.items() if value is not None})
 
 
-_CONSTANT = """headers => '{"__TypeId__": "order"}'"""
-ALL_AT_ONCE = Format(f"'fnv1a_random', 'ce_id', {_CONSTANT}", age_ms=DAY_MS)
-_SINGLE = {
-    "consistent": Format("'consistent_random'"),
-    "fnv1a": Format("'fnv1a_random'"),
-    "id_header": Format("id_header => 'ce_id'"),
-    "constant": Format(_CONSTANT),
+ALL_AT_ONCE = Format("""'fnv1a_random', 'ce_id', headers => '{"__TypeId__": "order"}'""", age_ms=DAY_MS)
+_FORMATS = {
+    "default": Format(),
+    "all": ALL_AT_ONCE,
+    "consistent_and_ahead": Format("'consistent_random'", age_ms=-600_000),
     "partition": Format(partition=1),
-    "day_old": Format(age_ms=DAY_MS),
-    "ahead": Format(age_ms=-600_000),
 }
 
 
 def formats(*in_ci):
-    """Parameters for a test. CI has those that are named; `all` has the options at once, but for the partition."""
-    every = {"default": Format(), "all": ALL_AT_ONCE, **_SINGLE}
-    return [pytest.param(one, id=name, marks=() if name in in_ci else pytest.mark.soak) for name, one in every.items()]
+    """Parameters for a test. CI has those that are named. `all` has the options at once, and the last two have what it cannot have."""
+    return [pytest.param(one, id=name, marks=() if name in in_ci else pytest.mark.release) for name, one in _FORMATS.items()]
