@@ -113,7 +113,7 @@ class Patroni(Resource):
 
     def __init__(self, **settings):
         if missing := [program for program in ("patroni", "etcd") if not shutil.which(program)]:
-            pytest.skip(f"{' and '.join(missing)} not found: make soak installs Debian's patroni and etcd-server")
+            pytest.skip(f"{' and '.join(missing)} not found: make release-check and make soak install patroni and etcd-server")
         self.folder = processes.make_folder("etcd-", for_server=True)
         self.nodes, self._etcd = [], None
         self._is_synchronous = settings.get("synchronous_mode", False)
