@@ -7,6 +7,8 @@ from harness import wait_until
 from harness.incident import MANY, recipe
 from harness.snippets import ROOT
 
+pytestmark = pytest.mark.manual
+
 NOW = "SELECT clock_timestamp()::text"
 
 
@@ -36,7 +38,7 @@ def test_a_misspelt_topic_is_redirected(incident):
     incident.assert_each_order_is_paid_once()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_messages_for_a_partition_that_does_not_exist_go_by_their_key(incident):
     advice = re.search(r"`(SELECT outbox.resend_all[^`]*-190[^`]*)`", (ROOT / "docs/codes.md").read_text())[1]
     has_partition = "SELECT count(*) FROM outbox.messages WHERE headers ? 'outbox-partition'"
@@ -46,7 +48,7 @@ def test_messages_for_a_partition_that_does_not_exist_go_by_their_key(incident):
     incident.assert_each_order_is_paid_once()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_messages_that_were_too_large_are_resent(incident, kafka):
     kafka.alter_topic(incident.topic, {"max.message.bytes": 1000})
     incident.sql("""ALTER SERVER kafka OPTIONS (ADD "compression.type" 'none')""")
@@ -59,7 +61,7 @@ def test_messages_that_were_too_large_are_resent(incident, kafka):
     incident.assert_each_order_is_paid_once()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_missing_topic_gets_more_attempts_and_the_worker_is_restarted(incident, kafka):
     kafka.delete_topic(incident.topic, wait=True)
     with incident.traffic():

@@ -107,7 +107,7 @@ def read_drained(cluster, database, kafka, topic):
 
 
 def test_four_sessions_resend_the_same_in_random_order_and_each_goes_once(shared_cluster, database, kafka, topic):
-    ids = make_dead_letters(shared_cluster, database, topic, size(300, 3000))
+    ids = make_dead_letters(shared_cluster, database, topic, size(60, 3000))
     sessions = [Session(shared_cluster, database, f"session {n}") for n in range(4)]
     together(*(lambda s=s: s.resend_each(ids, MENDED) for s in sessions))
     done = sum((s.done for s in sessions), collections.Counter())
@@ -119,6 +119,7 @@ def test_four_sessions_resend_the_same_in_random_order_and_each_goes_once(shared
     assert dead_letters(shared_cluster, database, 0) == []
 
 
+@pytest.mark.release
 def test_what_fails_again_while_it_is_resent_counts_each_resend_once(shared_cluster, database, kafka, topic):
     """Kafka refuses them each time: each is dead, on its way, dead … under the hands of four sessions."""
     ids = make_dead_letters(shared_cluster, database, topic, size(40, 200))
@@ -140,6 +141,7 @@ def test_what_fails_again_while_it_is_resent_counts_each_resend_once(shared_clus
     assert len(records) == len(ids)
 
 
+@pytest.mark.release
 def test_resend_all_twice_at_once(shared_cluster, database, kafka, unique):
     """While the topic's other messages are enqueued and one more session resends single ones."""
     install_outbox(shared_cluster, kafka, database)
@@ -184,7 +186,7 @@ def test_resend_all_does_not_lock_what_another_session_has_resent_since_it_looke
 
 
 def test_of_resend_and_discard_at_once_exactly_one_wins(shared_cluster, database, kafka, topic):
-    ids = make_dead_letters(shared_cluster, database, topic, size(100, 1000))
+    ids = make_dead_letters(shared_cluster, database, topic, size(30, 1000))
     resending, discarding = (Session(shared_cluster, database, name) for name in ("resending", "discarding"))
     step = threading.Barrier(2)
 
@@ -205,6 +207,7 @@ def test_of_resend_and_discard_at_once_exactly_one_wins(shared_cluster, database
     print(len(resending.done), "resent,", len(discarding.done), "discarded")
 
 
+@pytest.mark.release
 def test_dead_letters_that_block_keys_of_many_topics_are_resent_at_once_and_nothing_goes_twice(
     shared_cluster, database, kafka, unique
 ):

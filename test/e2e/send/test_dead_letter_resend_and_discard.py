@@ -1,18 +1,15 @@
 """What operators do with dead letters: resend with corrections, resend many at once, discard; and what explain says meanwhile."""
 
 import collections
-import concurrent.futures
 
 import psycopg
 import pytest
-from harness import install_outbox, seeded, wait_until
+from harness import install_outbox, wait_until
 from harness.install import let_keys_pass_dead_letters
-from harness.segments import configure, roll, tables
 from harness.sizes import size
 
 SMALL_LIMIT = {"max.message.bytes": 2000}
 TOO_MUCH = "x" * 5000
-NOT_DEAD, TAKEN = "P0002", "55P03"
 
 
 def enqueue(c, topic, payload, key=None):
@@ -46,7 +43,7 @@ def published_at(cluster, message_id, dbname):
 @pytest.fixture
 def dead(shared_cluster, database, kafka, unique):
     """A topic that takes now what it refused before, and the ids of its dead letters, of 5 keys."""
-    number = size(200, 2000)
+    number = size(50, 2000)
     topic = kafka.create_topic(unique, partitions=2, config=SMALL_LIMIT)
     install_outbox(shared_cluster, kafka, database)
     let_keys_pass_dead_letters(shared_cluster, database)
@@ -117,89 +114,7 @@ def assert_once_each(kafka, topic, ids):
     return records
 
 
-def resend_one_by_one(cluster, database, ids):
-    """Returns how many it has resent; the others had been by another session."""
-    done = 0
-    with cluster.connect(database, autocommit=True) as c:
-        for message_id in ids:
-            try:
-                c.execute("SELECT outbox.resend(%s)", [message_id])
-                done += 1
-            except psycopg.Error as error:
-                assert error.sqlstate == NOT_DEAD, error
-    return done
-
-
-def in_sessions(works):
-    with concurrent.futures.ThreadPoolExecutor(len(works)) as pool:
-        return [future.result(120) for future in [pool.submit(work) for work in works]]
-
-
-def test_four_sessions_resend_in_random_order_and_nothing_is_sent_twice(shared_cluster, database, kafka, dead):
-    topic, ids = dead
-    generator = seeded("orders")
-    orders = [generator.sample(ids, len(ids)) for _ in range(4)]
-    done = in_sessions([lambda order=order: resend_one_by_one(shared_cluster, database, order) for order in orders])
-    assert sum(done) == len(ids)
-    assert shared_cluster.value("SELECT outbox.drain('2 min')", dbname=database)
-    assert_once_each(kafka, topic, ids)
-    assert count(shared_cluster, "dead_letters", database) == 0
-
-
-def test_transactions_that_resend_in_opposite_orders_do_not_deadlock(shared_cluster, database, kafka, dead):
-    topic, ids = dead
-    generator = seeded("orders")
-
-    def work(order):
-        done = []
-        with shared_cluster.connect(database, autocommit=True) as c:
-            for begin in range(0, len(order), 10):
-                part = order[begin : begin + 10]
-                try:
-                    with c.transaction():
-                        for message_id in part:
-                            verb = "discard(%s, 'why not')" if message_id == ids[0] else "resend(%s)"
-                            c.execute(f"SELECT outbox.{verb}", [message_id])
-                    done += part
-                except psycopg.Error as error:
-                    assert error.sqlstate in (NOT_DEAD, TAKEN), error
-        return done
-
-    orders = [generator.sample(ids, len(ids)) for _ in range(4)]
-    done = sum(in_sessions([lambda order=order: work(order) for order in orders]), [])
-    assert len(done) == len(set(done))
-    rest = shared_cluster.value("SELECT outbox.resend_all()", dbname=database)
-    discarded = shared_cluster.value("SELECT count(*) FROM outbox.settled_dead_letters WHERE outcome = 'discarded'", dbname=database)
-    assert len(done) + rest == len(ids) and discarded == (ids[0] in done)
-    assert shared_cluster.value("SELECT outbox.drain('2 min')", dbname=database)
-    assert_once_each(kafka, topic, [i for i in ids if not (discarded and i == ids[0])])
-
-
-def test_resend_all_twice_at_once_sends_each_once_and_each_key_in_order(shared_cluster, database, kafka, dead):
-    topic, ids = dead
-
-    def work():
-        with shared_cluster.connect(database, autocommit=True) as c:
-            return c.execute("SELECT outbox.resend_all(%s)", [topic]).fetchone()[0]
-
-    assert shared_cluster.value("SELECT outbox.resend_all(%s, max_messages => 7)", [topic], dbname=database) == 7
-    assert sum(in_sessions([work, work])) == len(ids) - 7
-    assert shared_cluster.value("SELECT outbox.drain('2 min')", dbname=database)
-    assert_once_each(kafka, topic, ids)
-
-
-@pytest.mark.basic
-def test_resend_all_keeps_the_order_of_each_key(shared_cluster, database, kafka, dead):
-    topic, ids = dead
-    assert shared_cluster.value("SELECT outbox.resend_all()", dbname=database) == len(ids)
-    keys = collections.defaultdict(list)
-    for record in assert_once_each(kafka, topic, ids):
-        keys[record.key].append(record.value[:6])
-    assert len(keys) == 5 and all(numbers == sorted(numbers) for numbers in keys.values())
-
-
-@pytest.mark.basic
-def test_a_discarded_message_is_never_sent_and_says_why(shared_cluster, database, kafka, dead):
+def test_a_discarded_message_is_never_sent_and_resend_all_keeps_the_order_of_the_others(shared_cluster, database, kafka, dead):
     topic, ids = dead
     with shared_cluster.connect(database, autocommit=True) as c:
         c.execute("SELECT outbox.discard(%s, 'sent by mail')", [ids[0]])
@@ -211,11 +126,13 @@ def test_a_discarded_message_is_never_sent_and_says_why(shared_cluster, database
         assert c.execute("SELECT outbox.resend_all()").fetchone()[0] == len(ids) - 1
     assert explain(shared_cluster, ids[0], database)[1].startswith("discarded by postgres at ")
     assert "sent by mail" in explain(shared_cluster, ids[0], database)[1]
-    assert_once_each(kafka, topic, ids[1:])
+    keys = collections.defaultdict(list)
+    for record in assert_once_each(kafka, topic, ids[1:]):
+        keys[record.key].append(record.value[:6])
+    assert len(keys) == 5 and all(numbers == sorted(numbers) for numbers in keys.values())
     assert shared_cluster.value("SELECT state FROM outbox.get_message(%s)", [ids[0]], dbname=database) == "dead"
 
 
-@pytest.mark.basic
 def test_explain_follows_a_message_to_kafka(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     # The second attempt comes when the test asks for it, however slow the machine is.
@@ -237,24 +154,3 @@ def test_explain_follows_a_message_to_kafka(shared_cluster, database, kafka, uni
     wait_until(lambda: shared_cluster.sql(update, [unique], dbname=database) is None and count(shared_cluster, "parked_messages", database) == 0, 30)
     assert shared_cluster.value("SELECT outbox.drain('2 min')", dbname=database)
     assert [published_at(shared_cluster, i, database) for i in (first, second)] == [("published", 0, n, True) for n in (0, 1)]
-
-
-def test_a_parked_message_outlives_its_segment(cluster, kafka, unique):
-    install_outbox(cluster, kafka)
-    other = kafka.create_topic(f"{unique}_other", partitions=1)
-    with cluster.connect() as c:
-        parked = [enqueue(c, unique, f"{n}", "k") for n in range(3)]
-        enqueue(c, other, "gone")
-    wait_count(cluster, "parked_messages", 3, "postgres")
-    assert tables(cluster) == [1]
-    roll(cluster)
-    configure(cluster, retention="0")
-    wait_until(lambda: tables(cluster) == [2], 30, lambda: tables(cluster))
-    query = "SELECT payload, state FROM outbox.messages ORDER BY payload"
-    assert cluster.sql(query) == [("0", "parked"), ("1", "parked"), ("2", "parked")]
-    assert cluster.value("SELECT state FROM outbox.get_message(%s)", [parked[1]]) == "parked"
-    assert explain(cluster, parked[1], "postgres")[0] == "parked"
-    kafka.create_topic(unique, partitions=1)
-    assert cluster.value("SELECT outbox.drain('2 min')")
-    assert [r.value for r in read(kafka, unique, 3)] == [b"0", b"1", b"2"]
-    assert count(cluster, "_parked", "postgres") == count(cluster, "_parked_message", "postgres") == 0

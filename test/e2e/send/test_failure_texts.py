@@ -69,24 +69,24 @@ def rows(shared_cluster, database):
     return parked
 
 
-@pytest.mark.parametrize("call", ["outbox.resend(%s)", "outbox.discard(%s, 'why')"])
-def test_a_dead_letter_that_another_session_has_is_named(call, shared_cluster, database, rows):
+def test_a_dead_letter_that_another_session_has_is_named(shared_cluster, database, rows):
     with shared_cluster.connect(database) as first, shared_cluster.connect(database) as second:
         first.execute("SELECT outbox.resend(%s)", [DEAD + "1"])
         second.execute("SET lock_timeout = '50 ms'")
         second.commit()
-        with pytest.raises(psycopg.errors.LockNotAvailable) as waited:
-            second.execute(f"SELECT {call}", [DEAD + "1"])
-        assert waited.value.diag.message_primary == f'the dead letter "{DEAD}1" of topic "orders" is locked'
-        assert "lock_timeout is 50ms" in waited.value.diag.message_detail
-        assert "raise lock_timeout" in waited.value.diag.message_hint
-        second.rollback()
-        second.execute("SELECT outbox.resend(%s)", [DEAD + "2"])
-        with pytest.raises(psycopg.errors.LockNotAvailable) as refused:
-            second.execute(f"SELECT {call}", [DEAD + "1"])
-        told = f'another session is about to resend or discard the dead letter "{DEAD}1" of topic "orders"'
-        assert refused.value.diag.message_primary == told
-        second.rollback()
+        for call in ("outbox.resend(%s)", "outbox.discard(%s, 'why')"):
+            with pytest.raises(psycopg.errors.LockNotAvailable) as waited:
+                second.execute(f"SELECT {call}", [DEAD + "1"])
+            assert waited.value.diag.message_primary == f'the dead letter "{DEAD}1" of topic "orders" is locked', call
+            assert "lock_timeout is 50ms" in waited.value.diag.message_detail, call
+            assert "raise lock_timeout" in waited.value.diag.message_hint, call
+            second.rollback()
+            second.execute("SELECT outbox.resend(%s)", [DEAD + "2"])
+            with pytest.raises(psycopg.errors.LockNotAvailable) as refused:
+                second.execute(f"SELECT {call}", [DEAD + "1"])
+            told = f'another session is about to resend or discard the dead letter "{DEAD}1" of topic "orders"'
+            assert refused.value.diag.message_primary == told, call
+            second.rollback()
 
 
 def test_a_time_that_another_session_is_changing_is_named(shared_cluster, database, rows):
@@ -101,28 +101,26 @@ def test_a_time_that_another_session_is_changing_is_named(shared_cluster, databa
         second.rollback()
 
 
-@pytest.mark.parametrize("call", ["outbox.set_topic('orders', attempts => 3)", "outbox.reset_topic('orders')"])
-def test_a_rule_that_another_session_is_changing_is_named(call, shared_cluster, database):
+def test_a_rule_that_another_session_is_changing_is_named(shared_cluster, database):
     shared_cluster.sql("SELECT outbox.set_topic('orders', attempts => 1)", dbname=database)
-    with shared_cluster.connect(database) as first, shared_cluster.connect(database) as second:
+    with shared_cluster.connect(database) as first, shared_cluster.connect(database, autocommit=True) as second:
         first.execute("SELECT outbox.set_topic('orders', attempts => 2)")
         second.execute("SET lock_timeout = '50 ms'")
-        with pytest.raises(psycopg.errors.LockNotAvailable) as refused:
-            second.execute(f"SELECT {call}")
-        assert refused.value.diag.message_primary == 'the rule for "orders" is locked'
-        assert "lock_timeout is 50ms" in refused.value.diag.message_detail
-        assert "raise lock_timeout" in refused.value.diag.message_hint
-        second.rollback()
+        for call in ("outbox.set_topic('orders', attempts => 3)", "outbox.reset_topic('orders')"):
+            with pytest.raises(psycopg.errors.LockNotAvailable) as refused:
+                second.execute(f"SELECT {call}")
+            assert refused.value.diag.message_primary == 'the rule for "orders" is locked', call
+            assert "lock_timeout is 50ms" in refused.value.diag.message_detail, call
+            assert "raise lock_timeout" in refused.value.diag.message_hint, call
 
 
-@pytest.mark.parametrize("call", ["outbox.roll()", "outbox.set_lanes(2)", "outbox.set_topic('orders', server => 'second')"])
-def test_a_log_that_another_session_has_locked_is_named(call, shared_cluster, database):
+def test_a_log_that_another_session_has_locked_is_named(shared_cluster, database):
     shared_cluster.sql("CREATE SERVER second FOREIGN DATA WRAPPER outbox_kafka", dbname=database)
-    with shared_cluster.connect(database) as first, shared_cluster.connect(database) as second:
+    with shared_cluster.connect(database) as first, shared_cluster.connect(database, autocommit=True) as second:
         first.execute("SELECT outbox.roll()")
-        with pytest.raises(psycopg.errors.LockNotAvailable) as refused:
-            second.execute(f"SELECT {call}")
-        assert refused.value.diag.message_primary == "the log is locked"
-        assert "waited for 1s" in refused.value.diag.message_detail
-        assert "pg_locks" in refused.value.diag.message_hint
-        second.rollback()
+        for call in ("outbox.roll()", "outbox.set_lanes(2)", "outbox.set_topic('orders', server => 'second')"):
+            with pytest.raises(psycopg.errors.LockNotAvailable) as refused:
+                second.execute(f"SELECT {call}")
+            assert refused.value.diag.message_primary == "the log is locked", call
+            assert "waited for 1s" in refused.value.diag.message_detail, call
+            assert "pg_locks" in refused.value.diag.message_hint, call

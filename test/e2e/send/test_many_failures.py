@@ -1,9 +1,9 @@
 """Failures by the ten thousands: what one costs does not grow with how many there are."""
 
 import pytest
-from harness import install_outbox, measured, wait_until
+from harness import install_outbox, measured, size, wait_until
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.release
 
 
 def count(cluster, relation):
@@ -53,7 +53,7 @@ def test_what_is_parked_of_an_archived_segment_goes_out_in_seconds(cluster, embe
 
 
 # As much of it as is read ahead. A new topic may wait for the lookups of the missing ones.
-@pytest.mark.parametrize("topics", [1, 100, 3000, 10_000])
+@pytest.mark.parametrize("topics", size([1, 3000], [1, 100, 3000, 10_000]))
 @pytest.mark.timed
 def test_a_good_message_behind_nothing_but_poison_arrives_in_seconds(topics, cluster, kafka, unique):
     install_outbox(cluster, kafka)

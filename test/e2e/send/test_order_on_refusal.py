@@ -1,14 +1,11 @@
 """What becomes of later messages of a key when one is refused: until_dead, block_key, lax, and strict topics."""
 
 import pytest
-from harness import install_outbox, size, wait_until
-
-pytestmark = size([], pytest.mark.versions)
+from harness import install_outbox, wait_until
 
 SMALL_LIMIT = {"max.message.bytes": 2000}
 TOO_MUCH = "x" * 5000
 ONE_BATCH = {"linger.ms": 200}  # else some of the key may be on their way already, which only strict forbids
-PRE_CHECKS = pytest.mark.parametrize("pre_checks", ["on", "off"])
 
 
 def enqueue(c, topic, payload, key=None):
@@ -56,8 +53,7 @@ def own_cluster(make_cluster, pre_checks):
     return make_cluster({"outbox.check_topic_limits": pre_checks})
 
 
-@PRE_CHECKS
-@pytest.mark.parametrize("order", ["until_dead", "lax"])
+@pytest.mark.parametrize(("order", "pre_checks"), [("until_dead", "off"), ("lax", "on")])
 def test_a_refused_message_is_dead_and_later_ones_of_its_key_go_on(order, own_cluster, kafka, unique):
     install_outbox(own_cluster, kafka, options=ONE_BATCH)
     topic = topic_with(own_cluster, "postgres", kafka, unique, order_on_failure=order)
@@ -71,8 +67,7 @@ def test_a_refused_message_is_dead_and_later_ones_of_its_key_go_on(order, own_cl
     assert dead(own_cluster, "postgres") == [sent["k"][1]] and not parked(own_cluster, "postgres")
 
 
-@PRE_CHECKS
-@pytest.mark.basic
+@pytest.mark.parametrize("pre_checks", [pytest.param("on", marks=pytest.mark.basic), "off"])
 def test_by_default_a_dead_letter_holds_back_its_key_and_its_resend_goes_first(own_cluster, kafka, unique):
     install_outbox(own_cluster, kafka, options=ONE_BATCH)
     topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
@@ -96,46 +91,31 @@ def test_by_default_a_dead_letter_holds_back_its_key_and_its_resend_goes_first(o
     wait_until(lambda: not parked(own_cluster, "postgres"), 30)
 
 
-@PRE_CHECKS
-def test_block_key_goes_on_when_an_operator_has_discarded_it(own_cluster, kafka, unique):
-    install_outbox(own_cluster, kafka, options=ONE_BATCH)
-    topic = topic_with(own_cluster, "postgres", kafka, unique, order_on_failure="block_key")
-    sent = enqueue_mixed(own_cluster, "postgres", topic, others=4)
-    wait_until(lambda: parked(own_cluster, "postgres") == set(sent["k"][2:]), 30)
-    own_cluster.sql("SELECT outbox.discard(%s, 'nobody wants it')", [sent["k"][1]])
-    own_cluster.sql("SELECT outbox.enqueue(%s, 'k4'::text, 'k')", [topic])
-    with kafka.reader(topic) as reader:
-        records = reader.read(until=8)
-    assert values(records, b"k") == ["k0", "k2", "k3", "k4"]
-
-
-@PRE_CHECKS
-def test_a_blocked_key_stays_blocked_over_a_restart(own_cluster, kafka, unique):
-    install_outbox(own_cluster, kafka, options=ONE_BATCH)
-    topic = topic_with(own_cluster, "postgres", kafka, unique, order_on_failure="block_key")
-    sent = enqueue_mixed(own_cluster, "postgres", topic, others=4)
-    wait_until(lambda: parked(own_cluster, "postgres") == set(sent["k"][2:]), 30)
-    own_cluster.restart()
-    with own_cluster.connect("postgres") as c:
+def test_a_blocked_key_stays_blocked_over_a_restart(cluster, kafka, unique):
+    install_outbox(cluster, kafka, options=ONE_BATCH)
+    topic = topic_with(cluster, "postgres", kafka, unique, order_on_failure="block_key")
+    sent = enqueue_mixed(cluster, "postgres", topic, others=4)
+    wait_until(lambda: parked(cluster, "postgres") == set(sent["k"][2:]), 30)
+    cluster.restart()
+    with cluster.connect("postgres") as c:
         late = enqueue(c, topic, "k4", "k")
         free = enqueue(c, topic, "free", "free")
-    assert own_cluster.value("SELECT outbox.wait_published(%s, '2 min')", [free])
-    wait_until(lambda: parked(own_cluster, "postgres") == {*sent["k"][2:], late}, 30)
-    own_cluster.sql("SELECT outbox.resend_all(%s)", [topic])
-    wait_until(lambda: own_cluster.sql("SELECT resends, held_back FROM outbox.dead_letters") == [(1, 3)], 30)
-    own_cluster.sql("SELECT outbox.resend_all(%s, target_topic => %s)", [topic, kafka.create_topic(f"{unique}.large")])
-    wait_until(lambda: len(parked(own_cluster, "postgres")) == 0, 30)
+    assert cluster.value("SELECT outbox.wait_published(%s, '2 min')", [free])
+    wait_until(lambda: parked(cluster, "postgres") == {*sent["k"][2:], late}, 30)
+    cluster.sql("SELECT outbox.resend_all(%s)", [topic])
+    wait_until(lambda: cluster.sql("SELECT resends, held_back FROM outbox.dead_letters") == [(1, 3)], 30)
+    cluster.sql("SELECT outbox.resend_all(%s, target_topic => %s)", [topic, kafka.create_topic(f"{unique}.large")])
+    wait_until(lambda: len(parked(cluster, "postgres")) == 0, 30)
     with kafka.reader(topic) as reader:
         assert values(reader.read(until=9), b"k") == ["k0", "k2", "k3", "k4"]
 
 
-@pytest.mark.parametrize("attempts", [1, 2])
-def test_block_key_keeps_later_ones_behind_one_that_has_used_up_its_attempts(attempts, cluster, embedded, unique):
+def test_block_key_keeps_later_ones_behind_one_that_has_used_up_its_attempts(cluster, embedded, unique):
     topic = embedded.create_topic(unique, partitions=1)
     embedded.topic_error(topic, "UNKNOWN_TOPIC_OR_PART")
     install_outbox(cluster, embedded)
-    rule = "SELECT outbox.set_topic(%s, order_on_failure => 'block_key', attempts => %s, backoff => '10 ms', backoff_cap => '10 ms')"
-    cluster.sql(rule, [topic, attempts])
+    rule = "SELECT outbox.set_topic(%s, order_on_failure => 'block_key', attempts => 1, backoff => '10 ms', backoff_cap => '10 ms')"
+    cluster.sql(rule, [topic])
     with cluster.connect("postgres", autocommit=True) as c:
         first = enqueue(c, topic, "1", "k")
         wait_until(lambda: dead(cluster, "postgres") == [first], 30)
@@ -207,8 +187,7 @@ def test_what_waits_for_a_dead_letter_of_its_key_uses_up_no_attempts(cluster, em
     assert values(records, b"k") == ["1", "2"] and values(records, b"together") == ["a", "b"]
 
 
-@PRE_CHECKS
-@pytest.mark.parametrize("first", [True, False], ids=["refused_first", "refused_later"])
+@pytest.mark.parametrize(("first", "pre_checks"), [(True, "off"), (False, "on")], ids=["refused_first", "refused_later"])
 def test_in_a_strict_topic_nothing_overtakes(first, own_cluster, kafka, unique):
     """Also with the refused record as the producer's first to its partition, and with small batches under way."""
     install_outbox(own_cluster, kafka, options={"batch.num.messages": 3})
@@ -242,11 +221,14 @@ def overtakings(numbers):
     return sum(later > n for i, n in enumerate(numbers) for later in numbers[:i])
 
 
-@pytest.mark.versions
 @pytest.mark.parametrize(
     ("strict", "order", "pre_checks"),
-    [(True, "until_dead", "on"), (True, "block_key", "off"), (True, "lax", "off"),
-     (False, "until_dead", "off"), (False, "block_key", "on"), (False, "lax", "on")],
+    [
+        (True, "until_dead", "on"),
+        (False, "block_key", "on"),
+        pytest.param(True, "block_key", "off", marks=pytest.mark.release),
+        pytest.param(False, "lax", "off", marks=pytest.mark.release),
+    ],
 )
 def test_a_limit_lowered_under_way(strict, order, pre_checks, own_cluster, kafka, unique):
     """What is on its way may pass the refused one, and that is counted; in a strict topic nothing does; without loss."""

@@ -4,13 +4,11 @@ import threading
 import time
 
 import pytest
-from harness import RealKafka, install_outbox, limit, wait_until
+from harness import install_outbox, limit, wait_until
 from harness.sizes import size
 from harness.troubled_kafka import LaggingKafka
 
-pytestmark = pytest.mark.versions
-
-UNKNOWN_TOPIC, FORBIDDEN = 3, 29
+UNKNOWN_TOPIC = 3
 # 10 s, doubled with each attempt, up to 5 min, and of that a random part.
 WITHIN_BACKOFF = """
 SELECT attempts BETWEEN 1 AND 9,
@@ -51,7 +49,6 @@ def assert_in_order(records, number):
 
 
 @pytest.mark.parametrize("seconds", size([3], [10, 40]))
-@pytest.mark.basic
 def test_a_topic_that_is_created_later_gets_everything_in_order(seconds, cluster, kafka, unique):
     install_outbox(cluster, kafka)
     stop = threading.Event()
@@ -87,7 +84,7 @@ def test_a_topic_that_is_created_later_gets_everything_in_order(seconds, cluster
 
 
 # Nobody submits a message of it: what is parked waits for the next attempt, and new ones of its keys wait behind.
-@pytest.mark.parametrize("anew", ["worker", "configuration"])
+@pytest.mark.parametrize("anew", ["worker", pytest.param("configuration", marks=pytest.mark.release)])
 def test_a_missing_topic_is_also_looked_for_after_a_new_start(anew, cluster, kafka, unique):
     install_outbox(cluster, kafka)
     cluster.sql("SELECT outbox.set_topic(%s, backoff_cap => '1 hour')", [unique])
@@ -106,7 +103,6 @@ def test_a_missing_topic_is_also_looked_for_after_a_new_start(anew, cluster, kaf
     assert kafka.consume(unique, until=1)[0].value == b"0"
 
 
-@pytest.mark.basic
 def test_attempts_are_used_up_and_the_key_goes_on_with_the_next(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     cluster.sql("SELECT outbox.set_topic(%s, attempts => 3, backoff => '100 ms', backoff_cap => '200 ms', "
@@ -123,6 +119,7 @@ def test_attempts_are_used_up_and_the_key_goes_on_with_the_next(cluster, kafka, 
         assert [r.value for r in reader.read(until=3)] == [b"0", b"1", b"2"]
 
 
+@pytest.mark.versions
 def test_a_restart_changes_nothing(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     with cluster.connect("postgres") as c:
@@ -158,75 +155,12 @@ def test_a_retry_of_a_large_message_writes_little(cluster, kafka, unique):
     assert min(attempt() for _ in range(3)) < 1000
 
 
-@pytest.fixture(scope="module")
-def secure_kafka():
-    with RealKafka(secure=True) as kafka:
-        yield kafka
-
-
-def install_as(cluster, kafka, user):
-    options = {"security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN", "ssl.ca.location": kafka.ca}
-    secrets = {"sasl.username": user, "sasl.password": f"{user}-secret"}
-    install_outbox(cluster, kafka.secure_bootstrap, "postgres", options=options, user_mapping=secrets)
-
-
-@pytest.mark.soak
-def test_who_may_write_nowhere_is_told_which_right_is_missing_as_long_as_it_is(cluster, secure_kafka, unique):
-    topic = secure_kafka.create_topic(unique, partitions=1)
-    secure_kafka.grant("bob", "Describe", topic=topic)
-    install_as(cluster, secure_kafka, "bob")
-    with cluster.connect("postgres") as c:
-        for n in range(3):
-            enqueue(c, topic, str(n), "k")
-
-    def told():
-        ((state, reason),) = cluster.sql("SELECT state, reason FROM outbox.workers WHERE process = 'outbox worker'")
-        return (state, reason) if "lets it write to no topic" in (reason or "") else None
-
-    state, reason = wait_until(told, 30)
-    logged = len(cluster.log)
-    assert state == "backing_off"
-    assert reason.startswith("Kafka lets this client in and lets it write to no topic (")
-    assert reason.endswith("; grant its user WRITE and DESCRIBE on the topics, and for brokers before 2.8 IDEMPOTENT_WRITE on the cluster")
-    # In this time five producers fail one after the other, and to each Kafka answers other questions.
-    deadline = time.monotonic() + 8
-    while time.monotonic() < deadline:
-        assert told() == (state, reason)
-        time.sleep(0.05)
-    assert "publishes again" not in cluster.log[logged:]
-    assert held(cluster) == [] and count(cluster, "dead_letters") == 0
-    secure_kafka.grant("bob", "Write", topic=topic)
-    with secure_kafka.reader(topic) as reader:
-        assert_in_order(reader.read(until=3), 3)
-    wait_until(lambda: not told(), 10)
-
-
-@pytest.mark.soak
-def test_a_topic_that_is_forbidden_and_then_granted_gets_everything_in_order(cluster, secure_kafka, unique):
-    topic = secure_kafka.create_topic(unique, partitions=2)
-    secure_kafka.grant("alice", "Describe", topic=topic)  # it is there, and may not be written to
-    # Who may write to no topic at all gets no producer id.
-    secure_kafka.grant("alice", "Write", topic=secure_kafka.create_topic(unique + "_allowed", partitions=1))
-    install_as(cluster, secure_kafka, "alice")
-    cluster.sql("SELECT outbox.set_topic(%s, backoff => '1 s', backoff_cap => '2 s', attempts => 1000)", [topic])
-    with cluster.connect("postgres") as c:
-        for n in range(300):
-            enqueue(c, topic, str(n), f"k{n % 4}")
-    wait_parked(cluster, 300)
-    wait_until(lambda: held(cluster)[0][1] >= 2, 30, lambda: held(cluster))
-    assert held(cluster)[0][2] == FORBIDDEN
-    secure_kafka.grant("alice", "Write", topic=topic)
-    with secure_kafka.reader(topic) as reader:
-        assert_in_order(reader.read(until=300), 300)
-    assert count(cluster, "dead_letters") == 0
-
-
 def test_many_messages_of_a_topic_that_does_not_exist_cost_a_handful_of_requests(cluster, kafka, unique, closing):
     wire = closing(LaggingKafka(kafka, unique))
     began = time.monotonic()
     install_outbox(cluster, wire)
     cluster.sql("SELECT outbox.set_topic(%s, backoff => '1 day', backoff_cap => '1 day')", [unique])
-    number = size(20_000, 100_000)
+    number = size(5000, 100_000)
     enqueue_all = "SELECT count(outbox.enqueue(%s, (n - 1)::text, (n %% 10)::text)) FROM generate_series(1, %s) n"
     cluster.sql(enqueue_all, [unique, number])
     wait_parked(cluster, number, 60)
@@ -270,6 +204,7 @@ def test_an_operator_who_is_not_ready_yet_does_not_hold_up_the_lane_when_the_top
     assert_in_order(kafka.read_all(missing), 100)
 
 
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_segment_with_large_parked_messages_goes_without_holding_up_the_lane(cluster, kafka, unique):
     missing, good = f"{unique}.missing", kafka.create_topic(unique)

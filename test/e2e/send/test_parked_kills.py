@@ -195,7 +195,7 @@ def check_order(cluster, events, records):
         assert at is None, f"{topic}, {key}: {found[max(at - 5, 0) : at + 10]}"
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_every_message_is_in_one_place_after_kills_while_they_fail(cluster, kafka, unique):
     kills = size(5, 50)
     topics = Topics(kafka, unique, late=kills // 2)

@@ -1,14 +1,13 @@
-"""What is parked when lanes change, workers come and go, and segments are dropped."""
+"""What is parked when lanes change and segments are dropped."""
 
 import concurrent.futures
 import json
-import threading
 
 import psycopg
 import pytest
 from harness import install_outbox, troubled_kafka, wait_until
 
-MISSING, GOOD = "missing", "good"
+MISSING = "missing"
 
 
 def count(cluster, relation):
@@ -56,9 +55,11 @@ def test_parked_messages_outlive_their_segments(make_cluster, kafka, unique):
     cluster.sql("SELECT outbox.roll()")
     wait_until(lambda: cluster.value("SELECT min(segment) FROM outbox.segments") > first, 60)
     assert count(cluster, "_parked_message") == 100
+    assert cluster.sql("SELECT payload::int, state FROM outbox.messages ORDER BY 1") == [(n, "parked") for n in range(100)]
     enqueue_many(cluster, unique, 100, 50)
     message = cluster.value("SELECT message_id FROM outbox.parked_messages LIMIT 1")
     assert cluster.value("SELECT state FROM outbox.explain(%s)", [message]) == "parked"
+    assert cluster.value("SELECT state FROM outbox.get_message(%s)", [message]) == "parked"
     explanation = "SELECT explanation FROM outbox.explain(%s)"
     assert "worker" not in cluster.value(explanation, [message])
     cluster.sql("SELECT outbox.pause()")
@@ -71,6 +72,7 @@ def test_parked_messages_outlive_their_segments(make_cluster, kafka, unique):
     assert count(cluster, "_parked_message") == 0
 
 
+@pytest.mark.release
 def test_who_waits_for_a_parked_message_hears_of_it_although_its_segment_is_gone_and_its_lane_is_another(make_cluster, kafka, unique):
     cluster = make_cluster({"outbox.retention": "0"})
     install_outbox(cluster, kafka)
@@ -110,39 +112,7 @@ def test_who_waits_for_a_parked_message_hears_of_it_although_its_segment_is_gone
     assert wait(dead)
 
 
-def test_workers_that_come_and_go_keep_the_order_of_what_is_parked(make_cluster, kafka, unique):
-    cluster = make_cluster({"outbox.workers_per_database": 2})
-    install_outbox(cluster, kafka)
-    cluster.sql("SELECT outbox.set_lanes(4)")
-    stop = threading.Event()
-    number = [0]
-
-    def write():
-        with cluster.connect("postgres", autocommit=True) as c:
-            while not stop.wait(0.003):
-                n = number[0]
-                c.execute("SELECT outbox.enqueue(%s, %s::text, %s)", [unique, str(n), f"k{n % 17}"])
-                number[0] += 1
-
-    writer = threading.Thread(target=write)
-    writer.start()
-    try:
-        for turn in range(4):
-            wait_until(lambda turn=turn: number[0] > (turn + 1) * 150, 30)
-            cluster.sql("SELECT pg_terminate_backend(pid) FROM outbox.workers WHERE process = 'outbox worker' AND worker = %s", [1 + turn % 2])
-            if turn == 1:
-                kafka.create_topic(unique, partitions=3)
-        wait_until(lambda: count(cluster, "parked_messages") == 0, 60, lambda: cluster.sql("SELECT * FROM outbox._held_topic"))
-    finally:
-        stop.set()
-        writer.join()
-    assert cluster.value("SELECT outbox.drain('2 min')")
-    with kafka.reader(unique) as reader:
-        records = reader.read(until=number[0])
-    # A worker that is ended repeats nothing: it writes down what Kafka has acknowledged.
-    assert_in_order(records, number[0])
-
-
+@pytest.mark.release
 def test_new_messages_do_not_pass_those_that_were_parked_in_another_lane(cluster, embedded):
     number = 3000  # keys with one parked message each, so that feeding them takes several rounds
     embedded.create_topic("t", 3)
@@ -242,6 +212,7 @@ def test_an_operator_who_is_not_ready_yet_does_not_hold_up_a_change_of_lanes(clu
     assert count(cluster, "parked_messages") == 20
 
 
+@pytest.mark.release
 def test_what_another_worker_buries_while_lanes_change_blocks_its_key(make_cluster, kafka, unique, monkeypatch):
     monkeypatch.setattr(troubled_kafka, "LATENCY", 0.3)  # so that it is on its way when lanes change
     topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": 2000})

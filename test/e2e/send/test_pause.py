@@ -17,16 +17,16 @@ def set_enabled(db, value):
 
 
 @pytest.mark.long
-def test_nothing_is_sent_when_kafka_returns_during_a_pause(make_cluster, own_kafka):
+def test_nothing_is_sent_when_kafka_returns_during_a_pause(make_cluster, embedded):
     """Each kind of pause has a server, and they share the outage."""
-    count = size(3000, 80_000)
+    count = size(300, 80_000)
     options = {"reconnect.backoff.max.ms": 200}
-    dbs = {topic: Operated(make_cluster(), own_kafka, options=options) for topic in ("all", "setting", "one", "none")}
-    own_kafka.create_topic("other")
+    dbs = {topic: Operated(make_cluster(), embedded, options=options) for topic in ("all", "setting", "one", "none")}
+    embedded.create_topic("other")
     for topic, db in dbs.items():
-        db.enqueue(own_kafka.create_topic(topic), [0])
+        db.enqueue(embedded.create_topic(topic), [0])
         db.drain()
-    own_kafka.kill()
+    embedded.down()
     for topic, db in dbs.items():
         db.enqueue(topic, range(1, count))
         db.wait_state("backing_off")
@@ -36,7 +36,7 @@ def test_nothing_is_sent_when_kafka_returns_during_a_pause(make_cluster, own_kaf
     dbs["all"].wait_state("paused")
     dbs["setting"].wait_state("paused")
 
-    own_kafka.start()
+    embedded.up()
     dbs["none"].drain()
     dbs["one"].call("wait_published(%s, '2 min')", *dbs["one"].enqueue("other", [0]))
     dbs["one"].wait_parked(count - 1)
@@ -71,17 +71,17 @@ def test_a_paused_topic_waits_in_order_without_attempts_while_others_go_on(db, k
     assert db.numbers(paused) == list(range(3200))
 
 
-@pytest.mark.parametrize("call", ["pause()", "pause_topic('{}')"])
-def test_a_message_that_is_committed_with_the_pause_is_not_sent(db, kafka, unique, call):
+def test_a_message_that_is_committed_with_the_pause_is_not_sent(db, kafka, unique):
     topic = kafka.create_topic(unique)
-    for number in range(0, 20, 2):
-        db.enqueue(topic, [number])
+    calls = ["pause()", f"pause_topic('{topic}')"] * size(3, 10)
+    for turn, call in enumerate(calls):
+        db.enqueue(topic, [2 * turn])
         db.drain()
-        db.sql(f"SELECT outbox.{call.format(topic)}; SELECT outbox.enqueue('{topic}', '{number + 1}', 'withdrawn')")
-        assert db.call("withdraw_all(%s, 'why')", topic) == 1 and not db.warnings
-        db.call(call.replace("pause", "resume").format(topic))
+        db.sql(f"SELECT outbox.{call}; SELECT outbox.enqueue('{topic}', '{2 * turn + 1}', 'withdrawn')")
+        assert db.call("withdraw_all(%s, 'why')", topic) == 1 and not db.warnings, call
+        db.call(call.replace("pause", "resume", 1))
     db.drain()
-    assert db.numbers(topic) == list(range(0, 20, 2))
+    assert db.numbers(topic) == list(range(0, 2 * len(calls), 2))
 
 
 def test_pauses_in_the_middle_of_sending_lose_and_repeat_nothing(cluster, kafka, unique):
@@ -90,15 +90,17 @@ def test_pauses_in_the_middle_of_sending_lose_and_repeat_nothing(cluster, kafka,
     cluster.reload()
     db.call("set_lanes(2)")
     topic = kafka.create_topic(unique)
-    for turn, call in enumerate(["pause_topic('{}')", "pause()"] * 3):
+    calls = ["pause_topic('{}')", "pause()"] * size(1, 3)
+    for turn, call in enumerate(calls):
         db.enqueue(topic, range(turn * count, (turn + 1) * count))
         db.call(call.format(topic))
         db.call("withdraw_all(%s, 'only waits for the pause', key => 'none')", topic)
         db.call(call.replace("pause", "resume").format(topic))
     db.drain()
-    assert db.numbers(topic) == list(range(6 * count))
+    assert db.numbers(topic) == list(range(len(calls) * count))
 
 
+@pytest.mark.release
 def test_the_pause_of_a_topic_outlasts_a_restart_and_a_dump_and_raises_an_alert(cluster, kafka, unique):
     db = Operated(cluster, kafka)
     topic = kafka.create_topic(unique)

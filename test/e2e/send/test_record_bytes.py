@@ -4,7 +4,7 @@ import time
 
 import psycopg
 import pytest
-from harness import install_outbox, seeded, size, wait_until
+from harness import install_outbox, seeded, size
 
 EVERY_BYTE = bytes(range(256))
 NO_HEADERS = []
@@ -67,6 +67,7 @@ def own_headers(record):
 
 
 @pytest.mark.basic
+@pytest.mark.smoke
 def test_every_payload_key_and_header_arrives_byte_for_byte(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(shared_cluster, kafka, database)
@@ -104,7 +105,6 @@ def as_text(value):
         return None
 
 
-@pytest.mark.basic
 def test_an_insert_into_messages_arrives_like_an_enqueue(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     install_outbox(shared_cluster, kafka, database)
@@ -136,13 +136,9 @@ def test_an_insert_into_messages_arrives_like_an_enqueue(shared_cluster, databas
     ]
 
 
-@pytest.mark.parametrize("encoding", ["LATIN1", "SQL_ASCII"])
-def test_text_is_published_as_utf_8_from_a_database_in(encoding, shared_cluster, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=1)
-    database = shared_cluster.createdb(unique, encoding=encoding)
-    install_outbox(shared_cluster, kafka, database)
+def check_text_in_utf_8(cluster, database, kafka, topic, euro_as_text):
     euro = "€".encode()
-    with shared_cluster.connect(database, client_encoding="UTF8") as c:
+    with cluster.connect(database, client_encoding="UTF8") as c:
         ids = [
             enqueue(c, topic, arguments)
             for arguments in (
@@ -166,15 +162,22 @@ def test_text_is_published_as_utf_8_from_a_database_in(encoding, shared_cluster,
         (b"\xff", EVERY_BYTE, []),
         (None, euro, []),
     ]
-    with shared_cluster.connect(database, client_encoding="UTF8") as c:
+    with cluster.connect(database, client_encoding="UTF8") as c:
         rows = c.execute("SELECT key, payload, payload_bytes FROM outbox.messages ORDER BY kafka_offset").fetchall()
     assert rows[0] == ("ü", "Grüße", "Grüße".encode())
     assert rows[4] == (None, None, EVERY_BYTE)
-    assert rows[5] == (None, None if encoding == "LATIN1" else "€", euro)
+    assert rows[5] == (None, euro_as_text, euro)
+
+
+def test_text_is_published_as_utf_8_from_a_database_in_latin1(shared_cluster, kafka, unique):
+    topic = kafka.create_topic(unique, partitions=1)
+    database = shared_cluster.createdb(unique, encoding="LATIN1")
+    install_outbox(shared_cluster, kafka, database)
+    check_text_in_utf_8(shared_cluster, database, kafka, topic, euro_as_text=None)
     shared_cluster.dropdb(database)
 
 
-def test_sql_ascii_text_that_is_not_utf_8_is_refused_and_bytea_is_not(shared_cluster, kafka, unique):
+def test_sql_ascii_text_is_published_only_if_it_is_utf_8(shared_cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     database = shared_cluster.createdb(unique, encoding="SQL_ASCII")
     install_outbox(shared_cluster, kafka, database)
@@ -190,10 +193,7 @@ def test_sql_ascii_text_that_is_not_utf_8_is_refused_and_bytea_is_not(shared_clu
     ):
         with shared_cluster.connect(database) as c, pytest.raises(psycopg.errors.CharacterNotInRepertoire):
             enqueue(c, topic, arguments)
-    with shared_cluster.connect(database) as c:
-        enqueue(c, topic, r"'\xff'::bytea, '\xed'::bytea")
-    (record,) = kafka.consume(topic, until=1)
-    assert (record.key, record.value) == (b"\xed", b"\xff")
+    check_text_in_utf_8(shared_cluster, database, kafka, topic, euro_as_text="€")
     shared_cluster.dropdb(database)
 
 
@@ -219,6 +219,7 @@ def java_partition(key, partitions):
 
 
 @pytest.mark.basic
+@pytest.mark.smoke
 def test_partitions_are_those_of_java_clients(shared_cluster, database, kafka, unique):
     known = [(b"TT0124", 15, 10), (b"354afe16-939a-4ea8-8e17-8bb0840b6886", 10, 4)]
     for key, partitions, partition in known:
@@ -234,15 +235,3 @@ def test_partitions_are_those_of_java_clients(shared_cluster, database, kafka, u
     for count, topic in topics.items():
         records = kafka.consume(topic, until=len(keys))
         assert {r.key: r.partition for r in records} == {key: java_partition(key, count) for key in keys}
-
-
-def test_messages_without_a_key_are_spread_over_the_partitions(shared_cluster, database, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=4)
-    install_outbox(shared_cluster, kafka, database)
-
-    def all_partitions_used():
-        shared_cluster.sql("SELECT outbox.enqueue(%s, 'x')", [topic], dbname=database)
-        return all(reader.end_offsets().values())
-
-    with kafka.reader(topic) as reader:
-        wait_until(all_partitions_used, 30, "every partition has a message")

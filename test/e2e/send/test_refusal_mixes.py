@@ -5,7 +5,7 @@ import collections
 import pytest
 from harness import install_outbox, seeded, size, wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.versions]
+pytestmark = pytest.mark.long
 
 ENQUEUE = """SELECT count(outbox.enqueue(%s, rpad((n - 1)::text, bytes), key))
              FROM unnest(%s::text[], %s::int[]) WITH ORDINALITY m (key, bytes, n)"""
@@ -23,7 +23,7 @@ def mix(chance, limit, compacted):
     return messages
 
 
-@pytest.mark.parametrize("check_limits", ["on", "off"])
+@pytest.mark.parametrize("check_limits", ["on", pytest.param("off", marks=pytest.mark.release)])
 def test_nothing_is_lost_or_repeated_and_only_bad_records_are_dead(make_cluster, kafka, unique, check_limits):
     cluster = make_cluster({"outbox.check_topic_limits": check_limits})
     install_outbox(cluster, kafka)

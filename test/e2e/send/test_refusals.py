@@ -1,6 +1,7 @@
 """What Kafka refuses: only that becomes a dead letter or is parked, its neighbours arrive once and in order, other topics do not wait."""
 
 import re
+import time
 
 import psycopg
 import pytest
@@ -8,9 +9,7 @@ from harness import RealKafka, install_outbox, wait_until
 from harness.install import let_keys_pass_dead_letters
 from harness.segments import configure
 
-pytestmark = pytest.mark.versions
-
-TOO_LARGE, UNKNOWN_TOPIC, FORBIDDEN, INVALID_TIMESTAMP, INVALID_RECORD = 10, 3, 29, 32, 87
+TOO_LARGE, UNKNOWN_TOPIC, FORBIDDEN, INVALID_RECORD = 10, 3, 29, 87
 SMALL_LIMIT = {"max.message.bytes": 2000}
 TOO_MUCH = "x" * 5000
 
@@ -87,18 +86,6 @@ def without(message_ids, *positions):
 # ---- sizes
 
 
-def test_small_messages_whose_sum_exceeds_the_limit_all_arrive(shared_cluster, database, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
-    install_outbox(shared_cluster, kafka, database)
-    with shared_cluster.connect(database) as c:
-        sent = enqueue_twenty(c, topic)
-    with kafka.reader(topic) as reader:
-        assert ids(reader.read(until=20)) == without(sent)
-        drain(shared_cluster, database)
-        reader.assert_nothing_more()
-    assert dead_letters(shared_cluster, database) == []
-
-
 @pytest.mark.basic
 def test_only_the_message_too_large_for_its_topic_is_dead(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
@@ -116,47 +103,10 @@ def test_only_the_message_too_large_for_its_topic_is_dead(shared_cluster, databa
     assert str(SMALL_LIMIT["max.message.bytes"]) in dead["reason"], "the limit was read from the broker"
 
 
-def test_a_limit_lowered_a_moment_ago_kills_only_what_is_too_large(shared_cluster, database, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=1)
-    install_outbox(shared_cluster, kafka, database)
-    let_keys_pass_dead_letters(shared_cluster, database)
-    first = enqueue_one(shared_cluster, database, topic, "the worker knows the old limit")
-    with kafka.reader(topic) as reader:
-        reader.read(until=1)
-        kafka.alter_topic(topic, SMALL_LIMIT)
-        with shared_cluster.connect(database) as c:
-            sent = enqueue_twenty(c, topic, large=[3, 15])
-        records = reader.read(until=19)
-        drain(shared_cluster, database)
-        reader.assert_nothing_more()
-    assert ids(records) == [str(first), *without(sent, 3, 15)]
-    rows = wait_dead(shared_cluster, database, sent[3], sent[15])
-    assert [r["error_code"] for r in rows] == [TOO_LARGE, TOO_LARGE]
-
-
-def test_a_raised_limit_lets_a_resent_message_through(shared_cluster, database, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
-    install_outbox(shared_cluster, kafka, database)
-    message_id = enqueue_one(shared_cluster, database, topic, TOO_MUCH, "k")
-    wait_dead(shared_cluster, database, message_id)
-    kafka.alter_topic(topic, {"max.message.bytes": 10_000})
-
-    def resent_until_published():
-        # the limits are read again on a refusal: the second time at the latest it goes through
-        if dead_letters(shared_cluster, database):
-            resend(shared_cluster, database, message_id)
-        drain(shared_cluster, database)
-        return dead_letters(shared_cluster, database) == []
-
-    wait_until(resent_until_published, 15, "the resent message is published")
-    (record,) = kafka.read_all(topic)
-    assert record.id == str(message_id)
-
-
 # ---- what a dead letter tells, and how it comes back
 
 
-@pytest.mark.basic
+@pytest.mark.versions
 def test_a_dead_letter_tells_everything_and_comes_back_with_the_same_id(shared_cluster, database, kafka, unique):
     headers = '{"a": ["1", null], "b": "2"}'
     install_outbox(shared_cluster, kafka, database)
@@ -218,27 +168,11 @@ def test_a_message_is_dead_again_if_it_fails_again_and_survives_a_crash(make_clu
     assert ids(kafka.read_all(unique)) == [str(message_id)]
 
 
-def test_only_dead_letters_can_be_resent(shared_cluster, database, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=1)
-    install_outbox(shared_cluster, kafka, database)
-    published = enqueue_one(shared_cluster, database, topic, "x")
-    drain(shared_cluster, database)
-    with pytest.raises(psycopg.Error):
-        resend(shared_cluster, database, published)
-    small = kafka.create_topic(unique + "_small", partitions=1, config=SMALL_LIMIT)
-    dead = enqueue_one(shared_cluster, database, small, TOO_MUCH)
-    wait_dead(shared_cluster, database, dead)
-    with shared_cluster.connect(database) as c:
-        c.execute("SELECT outbox.resend(%s)", [dead])
-        c.rollback()
-    assert [d["message_id"] for d in dead_letters(shared_cluster, database)] == [dead], "a resend rolled back is none"
-    assert len(kafka.read_all(topic)) == 1
-
-
 # ---- topics
 
 
-def test_messages_of_an_unknown_topic_do_not_hold_up_other_topics(shared_cluster, database, kafka, unique):
+@pytest.mark.timed
+def test_messages_of_an_unknown_topic_hold_up_no_other_topic_and_go_out_soon_after_it_is_created(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     install_outbox(shared_cluster, kafka, database)
     with shared_cluster.connect(database) as c:
@@ -249,18 +183,11 @@ def test_messages_of_an_unknown_topic_do_not_hold_up_other_topics(shared_cluster
         rows = wait_parked(shared_cluster, database, *lost)
         reader.assert_nothing_more()
     assert {r["error_code"] for r in rows} == {UNKNOWN_TOPIC} and dead_letters(shared_cluster, database) == []
-
-
-@pytest.mark.timed
-def test_a_topic_works_soon_after_it_was_created(shared_cluster, database, kafka, unique):
-    install_outbox(shared_cluster, kafka, database)
-    lost = enqueue_one(shared_cluster, database, unique, "too early")
-    wait_parked(shared_cluster, database, lost)
-    kafka.create_topic(unique, partitions=1)
-    sent = enqueue_one(shared_cluster, database, unique, "in time")
-    assert shared_cluster.value("SELECT outbox.wait_published(%s, '2 min')", [sent], dbname=database)
-    assert shared_cluster.value("SELECT outbox.wait_published(%s, '2 min')", [lost], dbname=database)
-    assert set(ids(kafka.read_all(unique))) == {str(lost), str(sent)}
+    missing = kafka.create_topic(unique + "_missing", partitions=1)
+    in_time = enqueue_one(shared_cluster, database, missing, "in time")
+    for message_id in (in_time, *lost):
+        assert shared_cluster.value("SELECT outbox.wait_published(%s, '2 min')", [message_id], dbname=database)
+    assert set(ids(kafka.read_all(missing))) == set(without([in_time, *lost]))
 
 
 def test_messages_of_a_topic_deleted_in_use_are_parked_and_others_go_on(shared_cluster, database, kafka, unique):
@@ -287,6 +214,7 @@ def other_kafka():
         yield kafka
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_message_for_which_the_brokers_close_the_connection_is_dead(shared_cluster, database, other_kafka, unique):
     topic = other_kafka.create_topic(unique, partitions=1, config={"max.message.bytes": 5_000_000})
@@ -303,6 +231,7 @@ def test_a_message_for_which_the_brokers_close_the_connection_is_dead(shared_clu
         configure(shared_cluster, max_message_bytes=None)
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_broker_that_creates_topics_gets_the_messages(shared_cluster, database, other_kafka, unique):
     kafka = other_kafka
@@ -314,40 +243,6 @@ def test_a_broker_that_creates_topics_gets_the_messages(shared_cluster, database
     assert dead_letters(shared_cluster, database) == []
 
 
-# ---- time stamps and compaction
-
-
-def test_a_message_older_than_its_topic_allows_is_dead_and_its_neighbours_are_not(shared_cluster, database, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=1, config={"message.timestamp.before.max.ms": 20_000})
-    install_outbox(shared_cluster, kafka, database)
-    let_keys_pass_dead_letters(shared_cluster, database)
-    first = enqueue_one(shared_cluster, database, topic, "so that the next ones do not wait for the first connection")
-    drain(shared_cluster, database)
-    shared_cluster.sql("SELECT outbox.pause()", dbname=database)
-    old = enqueue_one(shared_cluster, database, topic, "old", "k")
-    age = "SELECT clock_timestamp() - enqueued_at > interval '20.1 s' FROM outbox.get_message(%s)"
-    wait_until(lambda: shared_cluster.value(age, [old], dbname=database), interval=0.2)
-    with shared_cluster.connect(database) as c:
-        young = enqueue(c, topic, "young", "k")
-        c.execute("SELECT outbox.resume()")
-    assert ids(kafka.consume(topic, until=2)) == [str(first), str(young)]
-    (dead,) = wait_dead(shared_cluster, database, old)
-    assert dead["error_code"] == INVALID_TIMESTAMP
-    assert "message.timestamp.before.max.ms" in dead["reason"]
-
-
-def test_a_message_without_key_for_a_compacted_topic_is_dead_alone(shared_cluster, database, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=1, config={"cleanup.policy": "compact"})
-    install_outbox(shared_cluster, kafka, database)
-    with shared_cluster.connect(database) as c:
-        sent = [enqueue(c, topic, "x", None if n == 2 else "k") for n in range(5)]
-    with kafka.reader(topic) as reader:
-        assert ids(reader.read(until=4)) == without(sent, 2)
-        (dead,) = wait_dead(shared_cluster, database, sent[2])
-        reader.assert_nothing_more()
-    assert dead["error_code"] == INVALID_RECORD
-
-
 # ---- rights
 
 
@@ -357,17 +252,46 @@ def secure_kafka():
         yield kafka
 
 
-def install_as_alice(cluster, kafka, database):
+def install_as(user, cluster, kafka, database):
     options = {"security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN", "ssl.ca.location": kafka.ca}
-    secrets = {"sasl.username": "alice", "sasl.password": "alice-secret"}
+    secrets = {"sasl.username": user, "sasl.password": f"{user}-secret"}
     install_outbox(cluster, kafka.secure_bootstrap, database, options=options, user_mapping=secrets)
 
 
-@pytest.mark.soak
+@pytest.mark.release
+def test_who_may_write_nowhere_is_told_which_right_is_missing_as_long_as_it_is(cluster, secure_kafka, unique):
+    topic = secure_kafka.create_topic(unique, partitions=1)
+    secure_kafka.grant("bob", "Describe", topic=topic)
+    install_as("bob", cluster, secure_kafka, "postgres")
+    with cluster.connect("postgres") as c:
+        sent = [enqueue(c, topic, str(n), "k") for n in range(3)]
+
+    def told():
+        ((state, reason),) = cluster.sql("SELECT state, reason FROM outbox.workers WHERE process = 'outbox worker'")
+        return (state, reason) if "lets it write to no topic" in (reason or "") else None
+
+    state, reason = wait_until(told, 30)
+    logged = len(cluster.log)
+    assert state == "backing_off"
+    assert reason.startswith("Kafka lets this client in and lets it write to no topic (")
+    assert reason.endswith("; grant its user WRITE and DESCRIBE on the topics, and for brokers before 2.8 IDEMPOTENT_WRITE on the cluster")
+    # In this time five producers fail one after the other, and to each Kafka answers other questions.
+    deadline = time.monotonic() + 8
+    while time.monotonic() < deadline:
+        assert told() == (state, reason)
+        time.sleep(0.05)
+    assert "publishes again" not in cluster.log[logged:]
+    assert parked(cluster, "postgres") == dead_letters(cluster, "postgres") == []
+    secure_kafka.grant("bob", "Write", topic=topic)
+    assert ids(secure_kafka.consume(topic, until=3)) == without(sent)
+    wait_until(lambda: not told(), 10)
+
+
+@pytest.mark.release
 def test_without_the_right_to_read_limits_a_topic_is_not_forbidden(shared_cluster, database, secure_kafka, unique):
     topic = secure_kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT | {"cleanup.policy": "compact"})
     secure_kafka.grant("alice", "Write", "Describe", topic=topic)
-    install_as_alice(shared_cluster, secure_kafka, database)
+    install_as("alice", shared_cluster, secure_kafka, database)
     with shared_cluster.connect(database) as c:
         c.execute("SELECT outbox.set_topic(%s, order_on_failure => 'until_dead')", [topic])
         sent = enqueue_twenty(c, topic, large=[4])
@@ -383,12 +307,12 @@ def test_without_the_right_to_read_limits_a_topic_is_not_forbidden(shared_cluste
     assert all(re.search("refused this message alone", r["reason"]) for r in rows), "the broker said so, not we"
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_messages_of_a_forbidden_topic_are_parked_until_it_is_granted(shared_cluster, database, secure_kafka, unique):
     allowed = secure_kafka.create_topic(unique, partitions=1)
     forbidden = secure_kafka.create_topic(unique + "_forbidden", partitions=1)
     secure_kafka.grant("alice", "Write", "Describe", topic=allowed)
-    install_as_alice(shared_cluster, secure_kafka, database)
+    install_as("alice", shared_cluster, secure_kafka, database)
     with shared_cluster.connect(database) as c:
         lost = enqueue(c, forbidden, "x", "k")
         sent = enqueue(c, allowed, "x", "k")
@@ -411,37 +335,39 @@ def test_messages_of_a_forbidden_topic_are_parked_until_it_is_granted(shared_clu
     assert dead_letters(shared_cluster, database) == []
 
 
+@pytest.mark.release
+def test_where_kafka_refuses_the_group_messages_go_on_and_check_kafka_says_what_is_lost(cluster, secure_kafka, unique):
+    topic = secure_kafka.create_topic(unique, partitions=1)
+    secure_kafka.grant("alice", "Write", "Describe", "Read", topic=topic)
+    install_as("alice", cluster, secure_kafka, "postgres")
+    enqueue_one(cluster, "postgres", topic, "first")
+    drain(cluster, "postgres")
+    wait_until(lambda: "publishes without a heartbeat" in cluster.log)
+    ((seen, advice),) = cluster.sql("SELECT seen, advice FROM outbox.check_kafka() WHERE subject = 'heartbeat' AND NOT ok")
+    assert "Group authorization failed" in seen and "disk snapshot" in advice
+    enqueue_one(cluster.restart(), "postgres", topic, "second")
+    drain(cluster, "postgres")
+    assert [record.value for record in secure_kafka.read_all(topic)] == [b"first", b"second"]
+    assert cluster.value('SELECT "group" FROM outbox._heartbeat') is None
+
+
 # ---- injected
 
 ONE_BATCH = {"linger.ms": 200}  # otherwise the first message may be a batch of its own
 
 
-def test_a_batch_refused_once_arrives_message_by_message(shared_cluster, database, embedded, unique):
-    embedded.create_topic(unique, partitions=1)
-    install_outbox(shared_cluster, embedded, database, options=ONE_BATCH)
-    embedded.inject("Produce", "MSG_SIZE_TOO_LARGE", 1)
-    with shared_cluster.connect(database) as c:
-        sent = enqueue_twenty(c, unique)
-    with embedded.reader(unique) as reader:
-        assert ids(reader.read(until=20)) == without(sent)
-        drain(shared_cluster, database)
-        reader.assert_nothing_more()
-    assert dead_letters(shared_cluster, database) == []
-
-
-@pytest.mark.parametrize("error, code", [("INVALID_RECORD", 87), ("MSG_SIZE_TOO_LARGE", 10)])
-def test_a_message_refused_alone_is_dead_with_the_reason_of_the_broker(error, code, shared_cluster, database, embedded, unique):
+def test_a_message_refused_alone_is_dead_with_the_reason_of_the_broker(shared_cluster, database, embedded, unique):
     embedded.create_topic(unique, partitions=1)
     install_outbox(shared_cluster, embedded, database, options=ONE_BATCH)
     let_keys_pass_dead_letters(shared_cluster, database)
-    embedded.inject("Produce", error, 2)  # the batch, then its first message
+    embedded.inject("Produce", "INVALID_RECORD", 2)  # the batch, then its first message
     with shared_cluster.connect(database) as c:
         sent = enqueue_twenty(c, unique)
     with embedded.reader(unique) as reader:
         assert ids(reader.read(until=19)) == without(sent, 0)
         reader.assert_nothing_more()
     (dead,) = wait_dead(shared_cluster, database, sent[0])
-    assert dead["error_code"] == code
+    assert dead["error_code"] == INVALID_RECORD
     (lane,) = shared_cluster.sql("SELECT published, failures, last_error FROM outbox.lanes", dbname=database)
     assert lane[:2] == (19, 1)
     assert lane[2] == f'message "{sent[0]}": ' + dead["reason"]

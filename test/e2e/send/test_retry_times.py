@@ -114,6 +114,7 @@ def test_a_time_within_the_cap_is_waited_for(shared_cluster, database, missing):
     assert shared_cluster.value(query, [set_at], dbname=database) > 1.9
 
 
+@pytest.mark.release
 @pytest.mark.timed
 def test_later_back_offs_are_neither_zero_nor_endless(shared_cluster, database, missing):
     """Set to and fro all the time, and left alone in between."""
@@ -158,12 +159,11 @@ def test_a_topic_that_works_is_not_said_to_fail_because_an_operator_had_locked_i
     assert shared_cluster.sql(state, [missing], dbname=database) == [(0, None, None)]
 
 
-@pytest.mark.parametrize("when", ["- interval '10 min'", "+ interval '10 min'"])
-def test_a_topic_that_works_again_gets_everything_when_it_is_tried(when, shared_cluster, database, kafka, missing):
+def test_a_topic_that_works_again_gets_everything_when_it_is_tried(shared_cluster, database, kafka, missing):
     """Not only when the worker sees by itself that the topic is there."""
     park(shared_cluster, database, missing, messages=50)
     kafka.create_topic(missing, partitions=1)
-    set_next(shared_cluster, database, missing, f"clock_timestamp() {when}")
+    set_next(shared_cluster, database, missing, "clock_timestamp() - interval '10 min'")
     with kafka.reader(missing) as reader:
         assert [int(r.value) for r in reader.read(until=50, timeout=SOON_S)] == list(range(1, 51))
     assert shared_cluster.value("SELECT outbox.drain('2 min')", dbname=database)

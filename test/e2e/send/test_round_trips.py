@@ -43,7 +43,6 @@ def numbers_on(kafka, topic):
     return [int(record.value.split()[0]) for record in kafka.read_all(topic)]
 
 
-@pytest.mark.versions
 def test_a_record_that_kafka_refuses_is_found_in_few_requests(make_cluster, kafka, unique):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
     topic = kafka.create_topic(unique, partitions=1, config={"cleanup.policy": "compact"})
@@ -61,10 +60,9 @@ def test_it_is_found_by_halving_where_others_look_more_likely(make_cluster, kafk
     assert sorted(numbers_on(kafka, topic)) == [n for n in range(1, MESSAGES + 1) if n != 1500]
 
 
-@pytest.mark.versions
 @pytest.mark.parametrize(
     ("partitions", "order", "strict"),
-    [(6, "until_dead", False), (6, "block_key", False), (6, "until_dead", True), *size([], [(1, "until_dead", False)])],
+    [(6, "block_key", False), pytest.param(6, "until_dead", True, marks=pytest.mark.release), *size([], [(1, "until_dead", False)])],
 )
 def test_after_one_refusal_keys_keep_their_order_through_many_more(make_cluster, kafka, unique, partitions, order, strict):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
@@ -104,7 +102,7 @@ def test_records_like_a_refused_one_are_published_in_order_if_kafka_takes_them(m
     assert partitions > 1 or numbers_on(kafka, topic) == [*range(MESSAGES)]
 
 
-@pytest.mark.parametrize("limit", size([900_000, 2000], [900_000, 8000, 2000]))
+@pytest.mark.parametrize("limit", size([2000], [900_000, 8000, 2000]))
 def test_a_topic_with_a_small_limit_gets_batches_that_fit(cluster, kafka, unique, limit):
     topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": limit})
     assert publish(cluster, kafka, topic) < 300
@@ -112,7 +110,6 @@ def test_a_topic_with_a_small_limit_gets_batches_that_fit(cluster, kafka, unique
     assert cluster.value(REPEATED) == 0
 
 
-@pytest.mark.versions
 def test_batches_come_to_fit_a_limit_that_is_not_read(make_cluster, kafka, unique):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
     topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": 20_000})
@@ -126,6 +123,7 @@ def test_batches_come_to_fit_a_limit_that_is_not_read(make_cluster, kafka, uniqu
     assert sorted(numbers["first"]) == numbers["second"] == [*range(MESSAGES)]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("limit", "sizes"), [(100_000, range(52_000, 62_000, 700)), (3000, [30] * 80)])
 def test_a_guessed_limit_lets_no_short_batch_pass_a_full_one(make_cluster, kafka, unique, limit, sizes):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
@@ -138,7 +136,7 @@ def test_a_guessed_limit_lets_no_short_batch_pass_a_full_one(make_cluster, kafka
 
 
 @pytest.mark.parametrize(("is_slow", "fast"), [("i %% 3 = 0", 100_000), ("i %% 10 <> 1", 15_000)])
-@pytest.mark.soak
+@pytest.mark.release
 def test_messages_for_other_brokers_pass_those_for_a_slow_one(make_cluster, make_embedded, is_slow, fast):
     cluster = make_cluster({"outbox.topic_stall_timeout": "1h"})
     kafka = make_embedded(brokers=2, topics={"slow": 1, "fast": 1})

@@ -23,13 +23,13 @@ def fill(db, first, last):
     return recent
 
 
-def pages_read(db, query, params, rows, plan):
+def pages_read(session, query, params, rows, plan):
     """`plan`: whether the values are part of the text, or are parameters of a plan that does not know them."""
-    with db.cluster.connect(db.dbname, db.operator) as session:
-        session.execute("SET plan_cache_mode = force_generic_plan")
+    with session.transaction():
+        session.execute("SET LOCAL plan_cache_mode = force_generic_plan")
         before = session.execute(READ).fetchone()[0]
         cursor = psycopg.ClientCursor(session) if plan == "literals" else session.cursor()
-        assert len(cursor.execute(query, params, prepare=plan == "generic" or None).fetchall()) == rows, query
+        assert len(cursor.execute(query, params, prepare=plan == "generic").fetchall()) == rows, query
         return session.execute(READ).fetchone()[0] - before
 
 
@@ -49,14 +49,14 @@ def measure(db, recent):
     queries.append(("SELECT * FROM outbox.latest_messages(%s)", ["orders"], 20))
     queries.append(("SELECT * FROM outbox.latest_messages(max_messages => %s::int)", [30], 30))
     queries.append(("SELECT outbox.replay('orders', %s, NULL)", [recent], 1))
-    return {
-        (number, query, plan): pages_read(db, query, params, rows, plan)
-        for number, (query, params, rows) in enumerate(queries)
-        for plan in ("literals", "generic")
-    }
+    with db.cluster.connect(db.dbname, db.operator, autocommit=True) as session:
+        return {
+            (number, query, plan): pages_read(session, query, params, rows, plan)
+            for number, (query, params, rows) in enumerate(queries)
+            for plan in ("literals", "generic")
+        }
 
 
-@pytest.mark.basic
 @pytest.mark.versions
 def test_searches_read_no_more_pages_of_a_larger_log(cluster, embedded):
     db = Operated(cluster, embedded)
@@ -83,6 +83,7 @@ def test_the_first_messages_of_a_segment_write_no_summaries(shared_cluster, data
     assert explained["Plan"]["WAL Bytes"] < 1000 * 400
 
 
+@pytest.mark.release
 def test_the_newest_messages_are_found_behind_many_that_were_resent(shared_cluster, database, kafka):
     """Those have new ids and their old times."""
     db = Operated(shared_cluster, kafka, database)
@@ -93,4 +94,5 @@ def test_the_newest_messages_are_found_behind_many_that_were_resent(shared_clust
     db.sql("SELECT outbox.roll()")
     db.sql("SELECT brin_summarize_new_values('outbox._message_1_id')")
     db.call("resend_all('wrong')")
-    assert pages_read(db, "SELECT * FROM outbox.latest_messages(%s)", [None], 20, "literals") < 2500
+    with shared_cluster.connect(database, db.operator, autocommit=True) as session:
+        assert pages_read(session, "SELECT * FROM outbox.latest_messages(%s)", [None], 20, "literals") < 2500

@@ -117,7 +117,7 @@ def compare(db, dice, rounds):
 
 
 @pytest.mark.versions
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_view_answers_as_that_of_0_6(cluster, embedded):
     dice = seeded("searches")
     db = Operated(cluster, embedded)
@@ -145,22 +145,20 @@ def test_a_search_is_run_again_for_each_outer_row(shared_cluster, database, kafk
     assert db.value(f"SELECT array_agg(({dead})) FROM generate_series(0, 6) n") == [1, 1, 1, 1, 1, 1, 0]
 
 
-def test_the_messages_of_a_segment_that_the_log_does_not_know_are_found_as_pending(shared_cluster, database):
+def test_the_messages_of_a_segment_that_the_log_does_not_know_are_found_as_pending(warm):
     """As after a restore without the extension's own tables."""
-    with shared_cluster.connect(database) as session:
-        session.execute("SELECT outbox.enqueue('orders', 'stranded')")
-        session.execute("SET outbox.allow_data_loss = on; DELETE FROM outbox._segment")
-        assert session.execute("SELECT payload FROM outbox.messages WHERE state = 'pending'").fetchall() == [("stranded",)]
-        session.rollback()
+    warm.execute("SELECT outbox.enqueue('orders', 'stranded')")
+    warm.execute("SET LOCAL outbox.allow_data_loss = on; DELETE FROM outbox._segment")
+    assert warm.execute("SELECT payload FROM outbox.messages WHERE state = 'pending'").fetchall() == [("stranded",)]
 
 
-@pytest.mark.parametrize("state", ["pending", "dead"])
-def test_a_search_runs_no_operator_of_the_caller_as_the_owner(shared_cluster, database, kafka, state):
+def test_a_search_runs_no_operator_of_the_caller_as_the_owner(shared_cluster, database, kafka):
     db = Operated(shared_cluster, kafka, database)
     db.sql(f"SELECT outbox.pause(), outbox.enqueue('orders', 'p'); CREATE SCHEMA mine AUTHORIZATION {db.operator}")
     with shared_cluster.connect(database, db.operator) as session:
         session.execute("""CREATE FUNCTION mine.trap(text, text) RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RAISE ''ran''; END';
                            CREATE OPERATOR mine.= (function = mine.trap, leftarg = text, rightarg = text);
                            SET search_path = mine, pg_catalog""")
-        found = session.execute("SELECT payload FROM outbox.messages WHERE state OPERATOR(pg_catalog.=) %s", [state]).fetchall()
-        assert found == [("p",)] * (state == "pending")
+        for state in ("pending", "dead"):
+            found = session.execute("SELECT payload FROM outbox.messages WHERE state OPERATOR(pg_catalog.=) %s", [state]).fetchall()
+            assert found == [("p",)] * (state == "pending"), state

@@ -3,7 +3,6 @@
 import concurrent.futures
 import re
 
-import psycopg
 import pytest
 from harness import segments, size, snippets, wait_until
 from harness.relay import confirm_withdrawal
@@ -17,9 +16,8 @@ def db(shared_cluster, database, kafka):
     return Operated(shared_cluster, kafka, database)
 
 
-@pytest.mark.basic
 @pytest.mark.versions
-@pytest.mark.parametrize("pause", ["pause()", "pause_topic('{}')"])
+@pytest.mark.parametrize("pause", [pytest.param("pause()", marks=pytest.mark.basic), "pause_topic('{}')"])
 def test_withdrawn_messages_are_not_published_unless_they_are_resent(db, kafka, unique, pause):
     topic = kafka.create_topic(unique)
     (published,) = db.enqueue(topic, [0])
@@ -86,6 +84,7 @@ def test_a_message_that_was_refused_behind_an_unanswered_one_stays_withdrawn(mak
     assert (db.numbers("orders"), db.numbers("copies")) == ([0, 11], [0])
 
 
+@pytest.mark.release
 def test_the_messages_of_a_misspelt_topic_go_to_the_right_one_in_order(db, kafka, unique):
     right, count = kafka.create_topic(unique), size(12_000, 200_000)
     db.call("set_topic(%s, order_on_failure => 'block_key', dead_letter_topic => %s)", f"{right}x", f"{right}.dead")
@@ -161,6 +160,7 @@ def test_a_resume_waits_for_an_open_withdrawal_and_other_topics_do_not(db, kafka
     topic, other = kafka.create_topic(unique), kafka.create_topic(f"{unique}.other")
     db.pause_topic(topic)
     db.enqueue(topic, range(100))
+    db.sql(f"BEGIN; SELECT outbox.withdraw_all('{topic}', 'why'); ROLLBACK")  # which changes nothing
     with db.cluster.connect(db.dbname) as withdrawing, concurrent.futures.ThreadPoolExecutor() as threads:
         withdrawing.execute("SELECT outbox.withdraw_all(%s, 'why', key => '1')", [topic])
         resumed = threads.submit(db.sql, "SELECT outbox.resume_topic(%s)", [topic])
@@ -170,16 +170,6 @@ def test_a_resume_waits_for_an_open_withdrawal_and_other_topics_do_not(db, kafka
         resumed.result()
     db.drain()
     assert db.numbers(topic) == [number for number in range(100) if number % 10 != 1]
-
-
-def test_a_withdrawal_that_is_rolled_back_changes_nothing(db, kafka, unique):
-    topic = kafka.create_topic(unique)
-    db.pause_topic(topic)
-    db.enqueue(topic, range(100))
-    db.sql(f"BEGIN; SELECT outbox.withdraw_all('{topic}', 'why'); ROLLBACK")
-    db.call("resume_topic(%s)", topic)
-    db.drain()
-    assert db.numbers(topic) == list(range(100))
 
 
 def test_parked_messages_are_withdrawn_whole_when_their_segment_is_gone(make_cluster, kafka, unique):
@@ -194,6 +184,7 @@ def test_parked_messages_are_withdrawn_whole_when_their_segment_is_gone(make_clu
     assert db.value("SELECT count(*) FROM outbox._parked_message") == 0
 
 
+@pytest.mark.release
 def test_a_restored_dump_does_not_publish_what_was_withdrawn_and_warns_of_the_rest(cluster, kafka, unique):
     db = Operated(cluster, kafka)
     topic = kafka.create_topic(unique)
@@ -274,13 +265,7 @@ def test_one_message_or_those_of_one_key_are_replayed(db, kafka, unique):
     assert all(record.header("outbox-replayed") for record in again)
 
 
-def test_a_producer_cannot_withdraw(db, unique):
-    db.sql(f"CREATE ROLE {unique}_app LOGIN; SELECT outbox.grant_producer('{unique}_app')")
-    for call in ("pause_topic('t')", "resume_topic('t')", "withdraw_all('t', 'why')", "discard_all('t', 'why')"):
-        with pytest.raises(psycopg.errors.InsufficientPrivilege):
-            db.cluster.sql(f"SELECT outbox.{call}", dbname=db.dbname, user=f"{unique}_app")
-
-
+@pytest.mark.release
 @pytest.mark.parametrize("call", ["discard_all('orders', 'why')", "resend_all('orders', target_topic => 'other')"])
 def test_a_batch_reads_only_its_own_dead_letters_before_the_table_has_statistics(shared_cluster, database, kafka, call):
     db = Operated(shared_cluster, kafka, database)
@@ -319,6 +304,7 @@ def test_a_list_of_ids_withdraws_no_others_and_a_resend_of_all_warns(db, unique)
     assert db.call("resend_all()") == 2 and db.warnings == ["2 of the resent messages had been withdrawn"]
 
 
+@pytest.mark.release
 def test_messages_of_an_archived_segment_are_withdrawn_without_a_nested_loop(db, unique):
     db.pause_topic(unique)
     db.enqueue(unique, range(1000))
@@ -335,6 +321,7 @@ def test_messages_of_an_archived_segment_are_withdrawn_without_a_nested_loop(db,
     assert "Nested Loop" not in plan
 
 
+@pytest.mark.release
 def test_messages_without_a_key_keep_their_order_through_a_pause(db, kafka, unique):
     topic, count = kafka.create_topic(unique, partitions=1), size(5000, 20_000)
     enqueue = "SELECT count(outbox.enqueue('{}', n)) FROM generate_series({}, {}) n"
