@@ -3,19 +3,18 @@
 import time
 
 import pytest
-from harness import install_outbox, measured, wait_until
+from harness import install_outbox, measured, size, wait_until
 from harness.background import InBackground
 from harness.load import assert_nothing_is_left, drain
 from harness.processes import rss_anon_kb
 from harness.segments import configure, wait_only_open
 
 MEASURES_MEMORY = True
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.release
 
-MESSAGES = 5_000_000
+MESSAGES = size(1_000_000, 5_000_000)
 SEGMENTS = 20
 PARTITIONS = 6
-A_TRANSACTION = 5_000
 # What librdkafka's queue and a window's list take is the worker's; how much there is in segments must not count.
 MEMORY_MB = 250
 
@@ -61,19 +60,6 @@ def run(cluster, kafka, topic, segments):
             drain(cluster, seconds=600)
             rate = MESSAGES / (time.monotonic() - began)
     return rate, peak.mb
-
-
-def check(kafka, topic, rounds):
-    """Each key's messages came in their order, once a round."""
-    last, count = {}, 0
-    for record in sorted(kafka.read_all(topic, timeout=600), key=lambda r: (r.partition, r.offset)):
-        number = int(record.value.lstrip(b"x"))
-        before = last.get(record.key)
-        assert number % 10_000 == int(record.key.removeprefix(b"key-"))
-        assert before is None or number in (before + 10_000, number % 10_000), (record, before)
-        last[record.key] = number
-        count += 1
-    assert count == MESSAGES * rounds
 
 
 @pytest.mark.timed

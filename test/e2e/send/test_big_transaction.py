@@ -101,7 +101,7 @@ def memory_after(cluster, topic, count):
     return rss_anon_kb(pid), memory_contexts(cluster, pid) // 1024
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_a_big_transaction_leaves_no_more_memory_in_use_than_a_smaller_one(cluster, kafka, topic):
     install_outbox(cluster, kafka)
@@ -116,7 +116,7 @@ def test_a_big_transaction_leaves_no_more_memory_in_use_than_a_smaller_one(clust
 # ---- others
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_message_of_another_topic_committed_meanwhile_arrives_right_after_a_big_transaction(cluster, kafka, topic):
     other = kafka.create_topic(topic + "_other", partitions=1, config={"message.timestamp.type": "LogAppendTime"})

@@ -34,7 +34,7 @@ def write_small(cluster, topic, session):
             c.execute("SELECT outbox.enqueue(%s, %s, %s)", [topic, str(number), f"small {session}"])
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_a_window_of_interleaved_big_and_small_transactions_over_two_segments_is_complete_and_in_order(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)

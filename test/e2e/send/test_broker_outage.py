@@ -101,31 +101,32 @@ def topic(own_kafka):
     return own_kafka.create_topic("t", partitions=3)
 
 
-@pytest.mark.soak
 @pytest.mark.timed
-def test_a_broker_that_is_down_at_the_start_holds_back_messages_and_no_transaction(cluster, own_kafka, topic):
-    own_kafka.stop()
-    install_outbox(cluster, own_kafka)
-    with Load(cluster, topic, name="first") as first:
-        first.wait_for_more(50)
+def test_a_broker_that_is_down_costs_no_attempt_and_holds_no_transaction(make_cluster, embedded):
+    cluster = make_cluster({"outbox.topic_stall_timeout": "1s"})  # A cluster that is silent as a whole has no stuck topic.
+    for topic in ("one", "two"):
+        embedded.create_topic(topic, partitions=1)
+    install_outbox(cluster, embedded)
+    cluster.sql("SELECT outbox.enqueue('one', '0'), outbox.enqueue('two', '0')")
+    drain(cluster)
+    embedded.down()
+    cluster.sql("SELECT count(outbox.enqueue(topic, n::text, 'k')) FROM generate_series(1, 50) n, unnest('{one, two}'::text[]) topic")
     wait_backing_off(cluster, "down")
     with Samples(cluster) as samples:
         samples.wait_without_transaction(150)
     samples.assert_no_transaction_waited(busy=0.05)
-    committed = len(first.events())
-    assert set(samples.pending) == {committed}
-    # a server that starts while the broker is away
-    cluster.restart()
-    with Load(cluster, topic, name="second") as second:
-        second.wait_for_more(50)
-    wait_backing_off(cluster)
-    own_kafka.start()
+    assert set(samples.pending) == {100}
+    assert cluster.sql(EVER_PARKED) == [(False, 0)]
+    embedded.up()
     wait_recovered(cluster, 10)
-    check_topic(own_kafka, topic, first, second)
+    assert cluster.value("SELECT count(*) FROM outbox._overtaken") == 0
+    for topic in ("one", "two"):
+        numbers = [int(record.value) for record in embedded.read_all(topic)]
+        assert numbers == sorted(numbers) and set(numbers) == set(range(51)), topic
     assert_nothing_is_left(cluster)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_broker_that_is_killed_under_load_loses_nothing_and_keeps_the_order(cluster, own_kafka, topic):
     install_outbox(cluster, own_kafka)
@@ -147,30 +148,12 @@ def test_a_broker_that_is_killed_under_load_loses_nothing_and_keeps_the_order(cl
     assert_nothing_is_left(cluster)
 
 
-@pytest.mark.timed
-def test_a_broker_that_hangs_holds_back_messages_and_no_transaction(cluster, own_kafka, topic):
-    install_outbox(cluster, own_kafka)
-    with Load(cluster, topic) as load:
-        load.wait_for_more(50)
-        own_kafka.pause()
-        load.wait_for_more(50)
-    wait_backing_off(cluster)
-    with Samples(cluster) as samples:
-        samples.wait_without_transaction(size(150, 2000))
-    samples.assert_no_transaction_waited(busy=0.05)
-    assert 0 not in samples.pending and None not in samples.pending
-    own_kafka.resume()
-    wait_recovered(cluster, 15)
-    check_topic(own_kafka, topic, load)
-    assert_nothing_is_left(cluster)
-
-
 # With a long one the answers come late on the connection that asked, and nothing is sent twice; else it is given up, and the requests
 # are repeated, which the broker does not always see.
 LONG_SOCKET_TIMEOUT = {"socket.timeout.ms": 200_000}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_reports_that_come_late_count(cluster, own_kafka):
     topics = {"postgres": {}, cluster.createdb("patient"): LONG_SOCKET_TIMEOUT}
     with contextlib.ExitStack() as stack:
@@ -214,9 +197,9 @@ def assert_every_message_is_counted_once(cluster, kafka, load):
     assert load.name != "patient" or unknown == 0
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
-def test_a_fast_shutdown_takes_less_than_5_s_while_the_broker_is_away(cluster, own_kafka, topic):
+def test_a_broker_that_is_down_or_hangs_holds_up_no_transaction_and_no_fast_shutdown(cluster, own_kafka, topic):
     install_outbox(cluster, own_kafka)
     loads = []
     for go_away, come_back in [(own_kafka.stop, own_kafka.start), (own_kafka.pause, own_kafka.resume)]:
@@ -224,6 +207,11 @@ def test_a_fast_shutdown_takes_less_than_5_s_while_the_broker_is_away(cluster, o
             load.wait_for_more(30)
             go_away()
             load.wait_for_more(60)
+        wait_backing_off(cluster)
+        with Samples(cluster) as samples:
+            samples.wait_without_transaction(size(150, 2000))
+        samples.assert_no_transaction_waited(busy=0.05)
+        assert 0 not in samples.pending and None not in samples.pending
         for _ in range(2):  # with messages on their way, and just after the start
             cluster.stop("fast", timeout=5)
             cluster.start()

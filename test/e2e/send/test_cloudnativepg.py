@@ -6,7 +6,7 @@ import pytest
 from harness import snippets, wait_until
 from harness.secure import SUPER_ALICE
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.release
 PODS = ("shop-1", "shop-2", "shop-3")
 
 

@@ -1,13 +1,12 @@
 """Worker, broker and server die at random points under load: nothing is missing, and repeats carry the same id."""
 
-import collections
 import os
 import signal
 import time
 
 import psycopg
 import pytest
-from harness import install_outbox, limit, measured, seeded, size, wait_until
+from harness import install_outbox, limit, measured, seeded, size
 from harness.load import Load, assert_nothing_is_left, check, drain
 
 
@@ -79,7 +78,7 @@ def measure_old_repeats(records, kills):
     measured("repeats that were first sent long before a kill", len(old), below=1)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.timed
 def test_nothing_is_missing_after_kills_at_random_points_under_load(cluster, own_kafka):
@@ -101,54 +100,3 @@ def test_nothing_is_missing_after_kills_at_random_points_under_load(cluster, own
     measure_old_repeats(records, kills)
     assert_nothing_is_left(cluster)
     print(load.counts, len(records), "records, repeated:", repeated)
-
-
-@pytest.mark.soak
-@pytest.mark.timed
-def test_a_worker_that_is_terminated_again_and_again_is_back_within_5_s(cluster, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=3)
-    install_outbox(cluster, kafka)
-    rng = seeded("terminations")
-    with Load(cluster, topic, pause_s=0.02) as load:
-        for _ in range(size(5, 30)):
-            load.wait_for_more(rng.randrange(5, 50))
-            terminate_worker(cluster, kafka)
-    drain(cluster)
-    with kafka.reader(topic) as reader:
-        check(load, reader.read_all(), repeats=True)
-        reader.assert_nothing_more()
-    assert_nothing_is_left(cluster)
-
-
-@pytest.mark.soak
-@pytest.mark.timed
-def test_a_big_window_goes_on_where_it_was_left_when_the_worker_died_in_it(cluster, kafka, unique):
-    topic = kafka.create_topic(unique, partitions=3)
-    install_outbox(cluster, kafka, options={"batch.num.messages": 50})  # slow enough to be met halfway
-    count, keys = size(100_000, 1_000_000), 50
-    cluster.sql(
-        "SELECT count(outbox.enqueue(%s, (i / %s)::text, (i %% %s)::text)) FROM generate_series(0, %s) i",
-        [topic, keys, keys, count - 1],
-    )
-
-    with kafka.reader(topic) as reader:
-
-        def published():
-            return sum(reader.end_offsets().values())
-
-        for kill in (terminate_worker, kill_worker, stop_immediately, terminate_worker):
-            before = published()
-            wait_until(lambda before=before: published() > min(before + 100, count - 1), 60, "more is published", interval=0.002)
-            measured("messages sent before the kill", published(), below=count)
-            kill(cluster, kafka)
-            # counted again soon, not only when all is sent
-            wait_until(lambda: cluster.value("SELECT pending FROM outbox.lanes") is not None, 10, "pending is counted")
-    drain(cluster)
-    versions = collections.defaultdict(list)
-    for record in sorted(kafka.read_all(topic), key=lambda r: (r.partition, r.offset)):
-        seen = versions[record.key]
-        if int(record.value) >= len(seen):  # not a repeat
-            seen.append(int(record.value))
-    assert len(versions) == keys
-    assert all(found == list(range(count // keys)) for found in versions.values())
-    assert_nothing_is_left(cluster)

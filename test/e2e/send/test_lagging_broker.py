@@ -5,7 +5,7 @@ from harness import install_outbox, wait_until
 from harness.load import drain
 from harness.troubled_kafka import LaggingKafka
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture

@@ -67,8 +67,8 @@ def wait_for_publishing(kafka, topic, more, timeout=20):
     wait_until(lambda: published(kafka, topic) >= goal, timeout, "more is published", interval=0.1)
 
 
+@pytest.mark.release
 @pytest.mark.long
-@pytest.mark.basic
 def test_1_to_4_to_2_lanes_under_load_with_two_workers_one_of_them_stopped_keep_every_keys_order(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     configure(cluster, workers_per_database=2)
@@ -155,7 +155,7 @@ def latencies(connection, topic, lane, key, going_on):
     return found
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("workers", size([1], [1, 2]))
 @pytest.mark.timed
 def test_a_rush_in_one_lane_does_not_slow_another(cluster, kafka, unique, workers):
@@ -200,6 +200,7 @@ def assert_all_lanes_publish(cluster, topic, keys, within_s):
             assert c.execute("SELECT outbox.wait_published(%s, %s)", [message_id, left]).fetchone()[0], describe_lanes(cluster)
 
 
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_worker_that_dies_hands_its_lanes_on_within_five_seconds(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
@@ -234,11 +235,12 @@ def test_each_lanes_pending_is_what_waits_in_it_through_changes_of_their_number(
     configure(cluster, workers_per_database=2)
     install_outbox(cluster, kafka)
     counted = "SELECT lane, count(*) FROM outbox.messages WHERE state = 'pending' GROUP BY lane"
+    changes = size((4, 2), (4, 2, 3))
     said = "SELECT lane, pending FROM outbox.lanes WHERE pending IS DISTINCT FROM 0"
     with cluster.connect(autocommit=True) as c:
         enqueue(c, topic, "first", "first")
         drain(cluster)
-        for lanes in (4, 2, 3):
+        for lanes in changes:
             c.execute("SELECT outbox.pause()")
             c.execute("SELECT outbox.enqueue(%s, 'before', i::text) FROM generate_series(1, 30) i", [topic])
             set_lanes(cluster, lanes)
@@ -254,10 +256,10 @@ def test_each_lanes_pending_is_what_waits_in_it_through_changes_of_their_number(
     with kafka.reader(topic) as reader:
         records = reader.read_all()
         reader.assert_nothing_more()
-    assert len(records) == 1 + 3 * 80
+    assert len(records) == 1 + len(changes) * 80
     for key in map(str, range(1, 31)):
         its = [r.value for r in sorted(records, key=lambda r: r.offset) if r.key.decode() == key]
-        assert its == [b"before", b"after"] * 3
+        assert its == [b"before", b"after"] * len(changes)
 
 
 def test_drain_waits_for_the_messages_of_lanes_that_wait_for_an_older_number_of_lanes(cluster, kafka, unique):
@@ -280,6 +282,7 @@ def test_drain_waits_for_the_messages_of_lanes_that_wait_for_an_older_number_of_
     assert_nothing_is_left(cluster)
 
 
+@pytest.mark.release
 def test_lanes_beyond_a_lowered_max_lanes_are_named_and_the_others_are_published(make_cluster, embedded, unique):
     cluster = make_cluster()
     embedded.create_topic(unique)

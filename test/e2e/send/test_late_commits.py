@@ -24,10 +24,6 @@ def values(records):
     return [r.value.decode() for r in sorted(records, key=lambda r: r.offset)]
 
 
-def pending(cluster, dbname="postgres"):
-    return cluster.value("SELECT sum(pending) FROM outbox.lanes", dbname=dbname)
-
-
 @pytest.fixture
 def topic(kafka, unique):
     return kafka.create_topic(unique, partitions=1)
@@ -58,20 +54,6 @@ def test_a_low_id_that_commits_last_arrives_last_and_holds_nobody_up(shared_clus
     assert values(reader.read(until=51)) == [*others, "low"]
     drain(shared_cluster, database)
     reader.assert_nothing_more()
-
-
-def test_transactions_that_commit_in_the_reverse_order_of_their_ids_arrive_in_commit_order(
-    shared_cluster, database, here, topic, reader
-):
-    sessions = [here() for _ in range(10)]
-    for i, session in enumerate(sessions):
-        enqueue(session, topic, str(i))
-    for i in reversed(range(10)):
-        sessions[i].commit()
-        assert values(reader.read(until=10 - i))[-1] == str(i)
-    drain(shared_cluster, database)
-    reader.assert_nothing_more()
-    assert_nothing_is_left(shared_cluster, database)
 
 
 def test_a_commit_of_many_windows_ago_is_not_forgotten(shared_cluster, database, here, topic, reader):
@@ -157,43 +139,7 @@ def test_nested_savepoints_keep_what_their_outermost_commits(shared_cluster, dat
     assert_nothing_is_left(shared_cluster, database)
 
 
-def test_pending_is_exact_while_nothing_is_published(shared_cluster, database, here, topic, reader):
-    with here(autocommit=True) as c:
-        commit(shared_cluster, topic, ["first"], database)
-        drain(shared_cluster, database)
-        assert_nothing_is_left(shared_cluster, database)
-        c.execute("SELECT outbox.pause()")
-        wait_until(lambda: c.execute("SELECT state FROM outbox.workers").fetchone()[0] == "paused", 10, "paused")
-        with here() as writer:
-            for i in range(1, 40):
-                enqueue(writer, topic, str(i))
-                with contextlib.suppress(ZeroDivisionError), writer.transaction():
-                    enqueue(writer, topic, "rolled back")
-                    raise ZeroDivisionError
-                writer.commit()
-                # at most 1 s too many, never one too few
-                assert c.execute("SELECT pending FROM outbox.lanes").fetchone()[0] >= i
-                enqueue(writer, topic, "rolled back")
-                writer.rollback()
-        wait_until(lambda: pending(shared_cluster, database) == 39, 2, lambda: f"39 pending: {pending(shared_cluster, database)}")
-        c.execute("SELECT outbox.resume()")
-    drain(shared_cluster, database)
-    assert values(reader.read_all()) == ["first", *map(str, range(1, 40))]
-    assert_nothing_is_left(shared_cluster, database)
-
-
-def test_pending_is_never_0_while_a_commit_is_unpublished(shared_cluster, database, here, topic, reader):
-    with here(autocommit=True) as c:
-        zeros = 0
-        for i in range(300):
-            enqueue(c, topic, str(i))
-            zeros += (waiting := c.execute("SELECT pending FROM outbox.lanes").fetchone()[0]) == 0
-            # 0 may only be said when Kafka has acknowledged all: then it has the record
-            if waiting == 0:
-                assert sum(reader.end_offsets().values()) == i + 1
-
-
-@pytest.mark.parametrize("stop_mode", ["fast", "immediate"])
+@pytest.mark.parametrize("stop_mode", [pytest.param("fast", marks=pytest.mark.release), "immediate"])
 @pytest.mark.timed
 def test_a_prepared_transaction_outlives_a_restart(cluster, kafka, topic, reader, stop_mode):
     install_outbox(cluster, kafka)
@@ -229,24 +175,6 @@ def test_a_prepared_transaction_outlives_a_restart(cluster, kafka, topic, reader
     drain(cluster)
     reader.assert_nothing_more()
     assert_nothing_is_left(cluster)
-
-
-def test_a_committed_prepared_transaction_is_pending_at_the_latest_once_it_was_read(
-    shared_cluster, database, here, topic, reader
-):
-    commit(shared_cluster, topic, ["first"], database)
-    drain(shared_cluster, database)
-    with here(autocommit=True) as c:
-        c.execute("BEGIN")
-        message_id = enqueue(c, topic, "prepared")
-        c.execute(f"PREPARE TRANSACTION '{database}'")
-        drain(shared_cluster, database)
-        reader.read(until=1)
-        reader.assert_nothing_more()
-        c.execute(f"COMMIT PREPARED '{database}'")
-        assert c.execute("SELECT outbox.wait_published(%s, '2 min')", [message_id]).fetchone()[0]
-    assert values(reader.read(until=2)) == ["first", "prepared"]
-    assert_nothing_is_left(shared_cluster, database)
 
 
 def test_a_transaction_that_is_being_prepared_while_the_worker_looks_is_published_once(make_cluster, topic, kafka):

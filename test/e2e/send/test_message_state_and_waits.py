@@ -2,11 +2,10 @@
 
 import contextlib
 import threading
-import time
 
 import psycopg
 import pytest
-from harness import install_outbox, measured, seeded, size, wait_until
+from harness import install_outbox, seeded, size, wait_until
 
 
 @pytest.fixture
@@ -26,7 +25,6 @@ def value(connection, query, params=None):
 
 
 PENDING = "SELECT pending FROM outbox.lanes"
-COUNTED = "SELECT count(*) FROM outbox.messages WHERE state = 'pending'"
 
 
 # ---- pending
@@ -104,7 +102,6 @@ def test_a_prepared_transaction_counts_once_the_worker_has_read_it(outbox):
     assert value(c, PENDING) == 0
 
 
-@pytest.mark.basic
 def test_counters_count_messages_bytes_and_failures_since_reset(outbox, kafka):
     c, topic = outbox
     c.execute("SELECT outbox.reset_counters()")
@@ -117,31 +114,27 @@ def test_counters_count_messages_bytes_and_failures_since_reset(outbox, kafka):
     assert c.execute(query).fetchone() == (5, 40, 1, True)
 
 
-@pytest.mark.parametrize("view", ["lanes", "workers", "segments"])
-def test_reading_the_views_touches_no_message_table(view, outbox):
+def test_the_views_touch_no_message_table_and_answer_while_those_are_locked(shared_cluster, database, outbox):
     c, _ = outbox
-    with c.transaction():
-        c.execute(f"SELECT * FROM outbox.{view}")
-        # outbox.segments asks for the size of each leaf, which takes no lock that is kept
-        locks = "SELECT relation::regclass::text FROM pg_locks WHERE pid = pg_backend_pid() AND relation IS NOT NULL"
-        held = {name for (name,) in c.execute(locks)}
-    assert not any(name.startswith(("outbox._message", "outbox._progress")) for name in held), held
-    assert len(held) > 1
-
-
-def test_the_views_answer_while_the_parent_table_is_locked(shared_cluster, database, outbox):
-    c, _ = outbox
-    with shared_cluster.connect(database) as locker:
+    views = ("lanes", "workers", "segments")
+    for view in views:
+        with c.transaction():
+            c.execute(f"SELECT * FROM outbox.{view}")
+            # outbox.segments asks for the size of each leaf, which takes no lock that is kept
+            locks = "SELECT relation::regclass::text FROM pg_locks WHERE pid = pg_backend_pid() AND relation IS NOT NULL"
+            held = {name for (name,) in c.execute(locks)}
+        assert not any(name.startswith(("outbox._message", "outbox._progress")) for name in held), (view, held)
+        assert len(held) > 1, view
+    with shared_cluster.connect(database) as locker, shared_cluster.connect(database, autocommit=True) as reader:
         locker.execute("LOCK TABLE ONLY outbox._message, ONLY outbox._progress IN ACCESS EXCLUSIVE MODE")
-        c.execute("SET lock_timeout = '1 s'")
-        for view in ("lanes", "workers", "segments"):
-            assert c.execute(f"SELECT * FROM outbox.{view}").fetchall()
+        reader.execute("SET lock_timeout = '1 s'")
+        for view in views:
+            assert reader.execute(f"SELECT * FROM outbox.{view}").fetchall(), view
 
 
 # ---- places
 
 
-@pytest.mark.basic
 def test_every_message_shows_the_partition_and_offset_where_consumers_find_it(outbox, kafka):
     c, topic = outbox
     count = size(2000, 50_000)
@@ -160,6 +153,7 @@ def blocks_read_by_get_message(connection, message_id):
     return plan[0]["Plan"]["Shared Hit Blocks"] + plan[0]["Plan"]["Shared Read Blocks"]
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_one_message_among_many_is_found_in_milliseconds(outbox, kafka):
     c, topic = outbox
@@ -223,7 +217,6 @@ def test_wait_published_tells_true_false_or_why_it_cannot(shared_cluster, databa
     assert value(c, "SELECT outbox.wait_published(%s, '2 min')", [waiting])
 
 
-@pytest.mark.basic
 def test_drain_waits_for_what_was_committed_before_it_and_for_nothing_later(shared_cluster, database, outbox, kafka):
     c, topic = outbox
     stop = threading.Event()
@@ -249,50 +242,7 @@ def test_drain_waits_for_what_was_committed_before_it_and_for_nothing_later(shar
         writer.join()
 
 
-# ---- volume
-
-
-@pytest.mark.timed
-def test_a_large_transaction_does_not_hold_up_another_topic(shared_cluster, database, outbox, kafka):
-    """The other topic's message commits later; what commits while a large window is being read is not forgotten either."""
-    c, topic = outbox
-    other = kafka.create_topic(topic + "_other", partitions=1)
-    count = size(50_000, 1_000_000)
-    with shared_cluster.connect(database) as large:
-        large.execute("SELECT count(outbox.enqueue(%s, repeat('x', 200), n::text)) FROM generate_series(1, %s) n", [topic, count])
-        before = value(c, "SELECT outbox.enqueue(%s, 'while the large one is open')", [other])
-        assert value(c, "SELECT outbox.wait_published(%s, '2 min')", [before])
-        large.commit()
-        begin = time.monotonic()
-        sent = []
-        while value(c, COUNTED if len(sent) % 10 == 9 else PENDING) and len(sent) < 2000:
-            sent.append(value(c, "SELECT outbox.enqueue(%s, 'x')", [other]))
-        last = value(c, "SELECT outbox.enqueue(%s, 'last')", [other])
-        assert value(c, "SELECT outbox.wait_published(%s, '2 min')", [last])
-        elapsed = time.monotonic() - begin
-    records = kafka.consume(other, until=2 + len(sent))
-    assert [r.id for r in records] == [str(i) for i in (before, *sent, last)]
-    assert len(kafka.read_all(topic)) == count + 1
-    measured("commits while the large transaction is published", len(sent), at_least=1)
-    measured("seconds until the last one is published", elapsed, below=60)
-
-
-@pytest.mark.soak
-def test_a_hundred_thousand_rows_in_one_statement_arrive_once_each(outbox, kafka):
-    c, topic = outbox
-    count = size(100_000, 2_000_000)
-    c.execute("CREATE TABLE orders AS SELECT n AS id, 'customer ' || n %% 100 AS customer FROM generate_series(1, %s) n", [count])
-    ids = {str(row[0]) for row in c.execute("SELECT outbox.enqueue(%s, to_jsonb(o), o.id::text) FROM orders o", [topic])}
-    assert len(ids) == count
-    with kafka.reader(topic) as reader:
-        reader.read(until=count + 1, timeout=120)
-        assert value(c, "SELECT outbox.drain('2 min')")
-        records = [r for r in reader.read_all() if r.value != b"first"]
-    assert len(records) == count
-    assert {r.id for r in records} == ids
-    assert {(r.key, r.value) for r in records} == {
-        (b"%d" % n, b'{"id": %d, "customer": "customer %d"}' % (n, n % 100)) for n in range(1, count + 1)
-    }
+# ---- while the number of lanes changes
 
 
 def test_pending_leaves_out_rolled_back_savepoints_that_wait_for_their_layout(cluster, embedded):

@@ -46,10 +46,10 @@ def numbered(count, key="(i %% 3)::text"):
 
 
 @pytest.mark.versions
-@pytest.mark.parametrize(("timestamps", "key"), [("CreateTime", "(i %% 3)::text"), ("LogAppendTime", "NULL::text")])
-def test_a_promoted_standby_takes_its_receipts_from_the_topic(forgetful, kafka, unique, timestamps, key):
-    topic = kafka.create_topic(unique, partitions=3, config={"message.timestamp.type": timestamps})
-    standby = forgetful(kafka, topic, numbered(5000, key))
+def test_a_promoted_standby_takes_its_receipts_from_the_topic(forgetful, kafka, unique):
+    """Without keys, and with the broker's times. The next test has keys and the times of the messages."""
+    topic = kafka.create_topic(unique, partitions=3, config={"message.timestamp.type": "LogAppendTime"})
+    standby = forgetful(kafka, topic, numbered(5000, "NULL::text"))
     standby.promote()
     drain(standby)
     records = kafka.read_all(topic)
@@ -74,6 +74,7 @@ def test_records_are_recognised_in_each_format_also_after_it_has_changed(forgetf
     assert_receipts_are_true(standby, records)
 
 
+@pytest.mark.release
 def test_a_message_that_was_sent_with_the_present_time_is_recognised(forgetful, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config={"message.timestamp.before.max.ms": DAY_MS // 2})
     enqueue = f"""SELECT outbox.enqueue(topic, i::text, 'k', '{Format(age_ms=DAY_MS).headers}')
@@ -114,7 +115,7 @@ def test_only_an_equal_record_counts_and_a_key_is_sent_from_its_first_missing_me
     assert sent == {key: [f"{key}2", f"{key}3"] for key in "bcdef"}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_beyond_its_limit_the_check_says_so_and_reads_a_small_topic_whole(forgetful, kafka, unique):
     busy, quiet = (kafka.create_topic(f"{unique}-{name}", partitions=1) for name in ("busy", "quiet"))
     standby = forgetful(kafka, [busy, quiet], "SELECT outbox.enqueue(t, i::text, 'k') FROM unnest(%s::text[]) t, generate_series(1, 100) i")
@@ -130,7 +131,7 @@ def test_beyond_its_limit_the_check_says_so_and_reads_a_small_topic_whole(forget
     kafka.delete_topic(busy)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_day_old_times_are_found_behind_more_records_than_the_check_reads(forgetful, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     producer = Producer({"bootstrap.servers": kafka.bootstrap, "queue.buffering.max.messages": 1_000_000})
@@ -146,6 +147,7 @@ def test_day_old_times_are_found_behind_more_records_than_the_check_reads(forget
     kafka.delete_topic(topic)
 
 
+@pytest.mark.release
 def test_the_check_can_be_turned_off(forgetful, kafka, unique):
     topic = kafka.create_topic(unique)
     standby = forgetful(kafka, topic, numbered(10), settings={"outbox.check_after_crash": "off"})
@@ -154,7 +156,7 @@ def test_the_check_can_be_turned_off(forgetful, kafka, unique):
     assert len(kafka.read_all(topic)) == 20
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_it_waits_for_a_kafka_that_is_back_later_and_without_the_right_to_read_says_so_once(forgetful, make_real_kafka):
     kafka = make_real_kafka(secure=True)
     for topic in ("read", "hidden-1", "hidden-2"):
@@ -223,7 +225,7 @@ def test_kills_under_steady_load_repeat_nothing(cluster, kafka, unique, record_f
     assert_nothing_is_left(cluster)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_kills_in_a_drain_repeat_nothing(cluster, kafka, unique):
     install_outbox(cluster, kafka)

@@ -9,8 +9,6 @@ from confluent_kafka.admin import NewPartitions
 from harness import install_outbox, seeded, size, wait_until
 from harness.troubled_kafka import CUT, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, TroubledKafka
 
-pytestmark = pytest.mark.versions
-
 KINDS = [NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, CUT]
 KEYS = 97
 TOGETHER = 10
@@ -18,7 +16,7 @@ MANY_BATCHES = {"batch.num.messages": 20, "retry.backoff.ms": 10, "reconnect.bac
 
 
 def test_the_order_of_each_key_stays_while_requests_fail_for_the_moment(cluster, kafka, unique):
-    count = size(10_000, 100_000)
+    count = size(5000, 100_000)  # at least 250 requests, of which the fixed seed lets nine fail
     topic = kafka.create_topic(unique, partitions=3)
     random = seeded("trouble")
     kinds = itertools.cycle(KINDS)
@@ -46,7 +44,7 @@ def test_the_order_of_each_key_stays_while_requests_fail_for_the_moment(cluster,
 
 
 @pytest.mark.parametrize("what", ["the topic is created again", "partitions are added"])
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_order_stays_when_the_leader_of_a_partition_that_is_new_comes_late(what, cluster, kafka, unique):
     topics = [kafka.create_topic(f"{unique}_{n}", partitions=1) for n in range(15)]
     failed = set()

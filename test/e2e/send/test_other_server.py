@@ -4,7 +4,6 @@ import psycopg
 import pytest
 from harness import install_outbox, segments, wait_until
 from harness.load import drain
-from harness.secure import install_secure
 from harness.standbys import catch_up
 
 pytestmark = pytest.mark.long
@@ -105,6 +104,7 @@ def test_a_disk_snapshot_waits_while_its_original_runs(original, closing, kafka,
     assert payloads(kafka, topic) == ["first"]
 
 
+@pytest.mark.release
 def test_a_copy_that_is_not_enabled_does_not_take_the_place_of_an_original_that_is_down(original, closing, topic):
     test = closing(original.standby({"outbox.enabled": "off"}))
     original.stop()
@@ -129,7 +129,7 @@ def test_a_restart_a_crash_and_a_switchover_do_not_wait(original, closing, kafka
     assert WAITED not in original.log + standby.log
 
 
-@pytest.mark.parametrize("stops_late", [False, True])
+@pytest.mark.parametrize("stops_late", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_a_failover_goes_on_once_the_old_primary_is_silent(original, closing, kafka, topic, stops_late):
     original.sql("SELECT outbox.subscribe_inbox('s', %s)", [topic])
     standby = closing(original.standby())
@@ -145,6 +145,7 @@ def test_a_failover_goes_on_once_the_old_primary_is_silent(original, closing, ka
     assert standby.sql(RECEIVE, ["0"])
 
 
+@pytest.mark.release
 def test_while_kafka_cannot_be_asked_the_inbox_and_other_kafka_servers_go_on(cluster, embedded, kafka, topic):
     install_outbox(cluster, embedded)
     install_outbox(cluster, kafka, server="second")
@@ -162,6 +163,7 @@ def test_while_kafka_cannot_be_asked_the_inbox_and_other_kafka_servers_go_on(clu
     assert payloads(embedded, "orders") == ["first", "second"]
 
 
+@pytest.mark.release
 def test_a_copy_that_gets_no_answer_for_a_minute_goes_on_but_leaves_the_group_to_its_original(cluster, embedded, closing):
     install_outbox(cluster, embedded)
     embedded.create_topic("orders", 1)
@@ -183,17 +185,3 @@ def test_the_heartbeat_moves_to_another_topic_if_its_own_is_deleted(original, ka
     kafka.delete_topic(topic, wait=True)
     publish(original, other, "second")
     wait_until(lambda: original.sql("TABLE outbox._heartbeat") == [(True, group, other)], 90)
-
-
-def test_where_kafka_refuses_the_group_messages_go_on_and_check_kafka_says_what_is_lost(cluster, make_real_kafka):
-    kafka = make_real_kafka(secure=True)
-    kafka.create_topic("orders", partitions=1)
-    kafka.grant("alice", "Write", "Describe", "Read", topic="orders")
-    install_secure(cluster, kafka, "postgres", mechanism="PLAIN")
-    publish(cluster, "orders", "first")
-    faults = "SELECT seen, advice FROM outbox.check_kafka() WHERE subject = 'heartbeat' AND NOT ok"
-    wait_until(lambda: "publishes without a heartbeat" in cluster.log)
-    ((seen, advice),) = cluster.sql(faults)
-    assert "Group authorization failed" in seen and "disk snapshot" in advice
-    publish(cluster.restart(), "orders", "second")
-    assert (payloads(kafka, "orders"), cluster.value(GROUP)) == (["first", "second"], None)

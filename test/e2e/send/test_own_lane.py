@@ -6,7 +6,6 @@ import pytest
 from .stopping import Operated
 
 
-@pytest.mark.basic
 def test_each_key_keeps_its_order_when_its_topic_gets_and_loses_a_lane(shared_cluster, database, kafka, unique):
     db = Operated(shared_cluster, kafka, database)
     pending, parked = kafka.create_topic(f"{unique}.pending", partitions=3), f"{unique}.parked"
@@ -43,6 +42,7 @@ def test_a_change_warns_of_an_open_writer(shared_cluster, database, kafka, uniqu
     assert db.numbers(unique) == list(range(30))
 
 
+@pytest.mark.release
 def test_a_live_event_overtakes_a_bulk_that_kafka_does_not_take(cluster, make_embedded):
     """The leader of the bulk is slow to answer, which fills all that a lane and a producer may have on its way."""
     brokers = make_embedded(brokers=2)
@@ -61,6 +61,7 @@ def test_a_live_event_overtakes_a_bulk_that_kafka_does_not_take(cluster, make_em
     assert db.value("SELECT count(*) FROM outbox.messages WHERE state = 'pending'") == 120000
 
 
+@pytest.mark.release
 def test_adopt_keeps_the_own_lanes(cluster):
     cluster.create_extension()
     cluster.sql("SELECT outbox.set_own_lane('bulk*'), outbox.set_lanes(2)")
@@ -73,18 +74,21 @@ def test_adopt_keeps_the_own_lanes(cluster):
     assert cluster.sql(lanes, dbname="copy") == [("bulk.mail", [1], 100), ("live", [0, 2], 100)]
 
 
-@pytest.mark.parametrize("change", ["set_own_lane('other')", "set_lanes(2)"])
-def test_the_lanes_are_not_changed_during_a_withdrawal(shared_cluster, database, kafka, change):
+def test_the_lanes_are_not_changed_during_a_withdrawal(shared_cluster, database, kafka):
     """All topics would wait for it, since the worker has to move the parked messages that it has locked."""
     db = Operated(shared_cluster, kafka, database)
+    changes = ("set_own_lane('other')", "set_lanes(2)")
     db.call("pause()")
     with shared_cluster.connect(database) as withdrawal:
         withdrawal.execute("SELECT outbox.withdraw_all('orders', 'why')")
-        with pytest.raises(psycopg.errors.LockNotAvailable, match="withdraw"):
-            db.call(change)
-    db.call(change)
+        for change in changes:
+            with pytest.raises(psycopg.errors.LockNotAvailable, match="withdraw"):
+                db.call(change)
+    for change in changes:
+        db.call(change)
 
 
+@pytest.mark.release
 def test_a_change_warns_of_many_parked_messages(shared_cluster, database, kafka):
     db = Operated(shared_cluster, kafka, database)
     db.pause_topic("bulk")

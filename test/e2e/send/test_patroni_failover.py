@@ -10,7 +10,7 @@ from harness import install_outbox, measured, processes, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
 from harness.patroni import Patroni
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.release, pytest.mark.alone]
 
 
 def switchover(patroni, _):

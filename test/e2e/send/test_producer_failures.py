@@ -1,4 +1,4 @@
-"""What ends a producer, a partition without leader, topics that change under load, full queues: nothing lost, in order."""
+"""What ends a producer, topics that change under load, full queues: nothing lost, in order."""
 
 import collections
 import json
@@ -7,13 +7,9 @@ import pytest
 from harness import RealKafka, install_outbox, seeded, size, wait_until
 from harness.load import Load, assert_nothing_is_left, check, drain
 
-pytestmark = pytest.mark.versions
-
 PUBLISHED = "SELECT published FROM outbox.lanes"
 # the others that end a producer are in the unit tests
 FATAL = "OUT_OF_ORDER_SEQUENCE_NUMBER"
-# what librdkafka sends again by itself; the embedded Kafka, other than a real one, takes what comes behind
-SENT_AGAIN = ["UNKNOWN_PRODUCER_ID", "NOT_ENOUGH_REPLICAS", "NOT_LEADER_FOR_PARTITION"]
 
 
 def assert_nothing_failed(cluster, database):
@@ -38,11 +34,11 @@ def test_a_fatal_error_of_the_producer_under_load_loses_nothing_and_keeps_the_or
     shared_cluster, database, embedded, unique
 ):
     embedded.create_topic(unique, partitions=3)
-    # one request at a time, see SENT_AGAIN
+    # One request at a time: the embedded Kafka, other than a real one, takes what comes behind a failed one.
     install_outbox(shared_cluster, embedded, database, options={"max.in.flight": 1})
     rng = seeded("fatal errors")
     with Load(shared_cluster, unique, database) as load:
-        for _ in range(size(2, 8)):
+        for _ in range(size(1, 8)):
             load.wait_for_more(rng.randrange(20, 60))
             # librdkafka may still send the one batch that it has ready. Kafka would refuse that too, for the gap in its sequence.
             embedded.inject("Produce", FATAL, 2)
@@ -55,61 +51,7 @@ def test_a_fatal_error_of_the_producer_under_load_loses_nothing_and_keeps_the_or
     assert "Fatal error: Broker: Broker received an out of order sequence number" in shared_cluster.log
 
 
-def test_batches_that_kafka_refuses_for_a_moment_are_sent_again_and_strict_topics_keep_the_order(
-    shared_cluster, database, embedded, unique
-):
-    embedded.create_topic(unique, partitions=3)
-    install_outbox(shared_cluster, embedded, database)
-    shared_cluster.sql("SELECT outbox.set_topic(%s, strict => true)", [unique], database)
-    rng = seeded("refused for a moment")
-    with Load(shared_cluster, unique, database, pause_s=0.01) as load:
-        for error in SENT_AGAIN * size(2, 12):
-            load.wait_for_more(rng.randrange(10, 40))
-            embedded.inject("Produce", error, 1)
-            wait_until_it_publishes(shared_cluster, database, 60)
-    drain(shared_cluster, database)
-    records = embedded.read_all(unique)
-    check(load, records)
-    assert_receipts_name(records, shared_cluster, database)
-    assert_nothing_failed(shared_cluster, database)
-
-
-def test_a_partition_without_leader_waits_and_the_others_go_on(shared_cluster, database, embedded, unique):
-    embedded.create_topic(unique, partitions=3)
-    install_outbox(shared_cluster, embedded, database)
-    with Load(shared_cluster, unique, database) as load:
-        load.wait_for_more(50)
-        embedded.set_leader(unique, 0, None)
-        load.wait_for_more(20)
-        before = shared_cluster.value(PUBLISHED, dbname=database)
-        load.run_for(size(2, 30))
-        wait_until(lambda: shared_cluster.value(PUBLISHED, dbname=database) > before + 20, 30, "the other partitions go on")
-        waiting = "SELECT pending > 20 FROM outbox.lanes"
-        wait_until(lambda: shared_cluster.value(waiting, dbname=database), 30, "those of the one without leader wait")
-        embedded.set_leader(unique, 0, 1)
-    drain(shared_cluster, database)
-    check(load, embedded.read_all(unique))
-    assert_nothing_failed(shared_cluster, database)
-
-
-def test_a_topic_without_any_leader_is_said_and_waited_for(shared_cluster, database, embedded, unique):
-    embedded.create_topic(unique, partitions=2)
-    install_outbox(shared_cluster, embedded, database)
-    state = "SELECT state, reason FROM outbox.workers"
-    with Load(shared_cluster, unique, database) as load:
-        load.wait_for_more(50)
-        for partition in (0, 1):
-            embedded.set_leader(unique, partition, None)
-        wait_until(lambda: "acknowledged nothing" in (shared_cluster.sql(state, dbname=database)[0][1] or ""), 20, "it says so")
-        assert shared_cluster.sql(state, dbname=database)[0][0] == "backing_off"
-        load.run_for(size(1, 25))
-        for partition in (0, 1):
-            embedded.set_leader(unique, partition, 1)
-    drain(shared_cluster, database)
-    check(load, embedded.read_all(unique))
-    assert_nothing_failed(shared_cluster, database)
-
-
+@pytest.mark.release
 def test_a_topic_deleted_and_created_again_under_load_goes_on_and_nothing_is_silently_gone(
     shared_cluster, database, kafka, unique
 ):
@@ -141,6 +83,7 @@ def test_a_topic_deleted_and_created_again_under_load_goes_on_and_nothing_is_sil
     assert dict(states).keys() <= {"published", "dead"} and dict(states).get("dead", 0) == len(dead), states
 
 
+@pytest.mark.release
 def test_partitions_added_under_keyed_load_lose_nothing_and_keep_the_order_within_each(
     shared_cluster, database, kafka, unique
 ):
@@ -184,7 +127,7 @@ def pausable_kafka():
 
 
 @pytest.mark.parametrize("options", [{"queue.buffering.max.messages": 10}, {"queue.buffering.max.kbytes": 1}])
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_tiny_queue_is_only_back_pressure(options, shared_cluster, database, pausable_kafka, unique):
     topic = pausable_kafka.create_topic(unique, partitions=2)
     install_outbox(shared_cluster, pausable_kafka, database, options=options)

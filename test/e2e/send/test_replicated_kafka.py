@@ -175,8 +175,11 @@ def empty_disk(kafka, traffic, rng):
 TROUBLES = [rolling_restart, kill, hang, two_brokers_away, reassignment, empty_disk]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.alone
+@pytest.mark.parametrize(
+    "with_librdkafka", ["installed", pytest.param("current", marks=pytest.mark.soak("version", of="installed"))], indirect=True
+)
 def test_three_brokers_in_trouble_lose_nothing_and_leave_nothing_to_do(closing, make_cluster, with_librdkafka):
     kafka = closing(ReplicatedKafka())
     traffic = Traffic(make_cluster(QUICK, environment=with_librdkafka), make_cluster(WITHOUT_LIBRARY), kafka)

@@ -88,11 +88,7 @@ def is_not_there(cluster, away):
         yield
 
 
-OUTAGES = [is_down, is_not_there, says_nothing]
-
-
-@pytest.mark.parametrize("outage", OUTAGES)
-@pytest.mark.basic
+@pytest.mark.parametrize("outage", [is_down, *(pytest.param(one, marks=pytest.mark.release) for one in (is_not_there, says_nothing))])
 def test_messages_go_out_while_another_cluster_is_away(cluster, make_embedded, outage):
     _, away = two_servers(cluster, make_embedded, "here", "away", partitions=4)
     for topic in ("here", "away"):
@@ -108,8 +104,8 @@ def test_messages_go_out_while_another_cluster_is_away(cluster, make_embedded, o
         assert order_is_kept(reader.read(until=200))
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("outage", OUTAGES)
+@pytest.mark.soak("size", of="test_messages_go_out_while_another_cluster_is_away")
+@pytest.mark.parametrize("outage", [is_down, is_not_there, says_nothing])
 @pytest.mark.timed
 def test_one_cluster_that_is_away_does_not_delay_the_other(cluster, make_embedded, outage):
     _, away = two_servers(cluster, make_embedded, "here", "away", partitions=4)

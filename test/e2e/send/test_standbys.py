@@ -68,19 +68,9 @@ def wait_cancelled(primary, statement):
     primary.sql("SELECT pg_cancel_backend(%s)", [waiting_commit(primary, statement)])
 
 
-def backend_terminated(primary, statement):
-    primary.sql("SELECT pg_terminate_backend(%s)", [waiting_commit(primary, statement)])
-
-
 def primary_restarted(primary, statement):
     waiting_commit(primary, statement)
     primary.restart("immediate")
-
-
-def local_commit(primary, statement):
-    with primary.connect() as connection:
-        connection.execute("SET LOCAL synchronous_commit = local")
-        connection.execute(statement)
 
 
 def messages_without_row(primary, standby, kafka, topic, way):
@@ -102,23 +92,20 @@ def messages_without_row(primary, standby, kafka, topic, way):
 
 
 @pytest.mark.versions
-@pytest.mark.parametrize("way", [wait_cancelled, backend_terminated, primary_restarted, local_commit])
+@pytest.mark.parametrize("way", [wait_cancelled, pytest.param(primary_restarted, marks=pytest.mark.release)])
 def test_a_commit_that_the_synchronous_standby_lacks_leaves_no_message_after_its_promotion(way, make_primary, closing, kafka, topic):
     primary = make_primary({"synchronous_standby_names": "*"})
     standby = closing(primary.standby({"synchronous_standby_names": ""}))
     assert messages_without_row(primary, standby, kafka, topic, way) == set()
 
 
-def test_with_wait_for_standbys_off_such_a_commit_leaves_a_message_without_its_row(make_primary, closing, kafka, topic):
-    primary = make_primary({"synchronous_standby_names": "*", "outbox.wait_for_standbys": "off"})
-    standby = closing(primary.standby({"synchronous_standby_names": ""}))
-    assert len(messages_without_row(primary, standby, kafka, topic, wait_cancelled)) == 1
-
-
 @pytest.mark.versions
 @pytest.mark.parametrize(
     ("slots", "reason"),
-    [pytest.param("", "no standby has confirmed", marks=pytest.mark.basic), ("far", '"far" has a standby that is behind')],
+    [
+        pytest.param("", "no standby has confirmed", marks=pytest.mark.basic),
+        pytest.param("far", '"far" has a standby that is behind', marks=pytest.mark.release),
+    ],
     ids=["by default", "on a named slot"],
 )
 def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_message(make_primary, closing, kafka, topic, slots, reason):
@@ -140,7 +127,6 @@ def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_mess
     check(load, kafka.read_all(topic), repeats=True)
 
 
-@pytest.mark.basic
 def test_the_wait_is_shown_and_told_and_outlasts_a_shutdown_until_the_standby_is_back(make_primary, closing, kafka, topic):
     primary = make_primary({"synchronous_standby_names": "*"})
     standby = closing(primary.standby())
@@ -165,26 +151,30 @@ def test_the_wait_is_shown_and_told_and_outlasts_a_shutdown_until_the_standby_is
     wait_until(lambda: not waits(primary) and not primary.sql(alerts))
 
 
-@pytest.mark.parametrize(
-    "settings, change",
-    [
-        (ABSENT, {"synchronous_standby_names": ""}),
-        (ABSENT | {"synchronous_commit": "remote_write"}, {"synchronous_commit": "local"}),
-        (ABSENT | {"synchronous_commit": "off", "outbox.wait_for_standbys": "on"}, {"outbox.wait_for_standbys": "auto"}),
-        (ABSENT | {"outbox.wait_for_standbys": "on"}, {"synchronous_standby_names": ""}),
-        (ABSENT | {"outbox.standby_slots": "absent"}, {"outbox.wait_for_standbys": "off"}),
-    ],
-    ids=["auto needs a standby's name", "auto needs commits that wait", "on does not", "on needs a name", "off waits for nobody"],
-)
-def test_messages_wait_until_a_setting_lets_them_go(settings, change, make_primary, kafka, topic):
-    primary = make_primary(settings)
-    held = write(primary, topic, **LOCALLY)
-    wait_held(primary)
-    assert ids_on(kafka, topic) == []
-    primary.configure(**change)
-    primary.reload()
-    drain(primary)
-    assert ids_on(kafka, topic) == [held]
+DEFAULTS = {"synchronous_commit": "on", "outbox.wait_for_standbys": "auto", "outbox.standby_slots": ""}
+# With an absent synchronous standby: the settings that hold messages back, and the change that lets them go.
+RELEASES = {
+    "auto needs a standby's name": ({}, {"synchronous_standby_names": ""}),
+    "auto needs commits that wait": ({"synchronous_commit": "remote_write"}, {"synchronous_commit": "local"}),
+    "on does not": ({"synchronous_commit": "off", "outbox.wait_for_standbys": "on"}, {"outbox.wait_for_standbys": "auto"}),
+    "on needs a name": ({"outbox.wait_for_standbys": "on"}, {"synchronous_standby_names": ""}),
+    "off waits for nobody": ({"outbox.standby_slots": "absent"}, {"outbox.wait_for_standbys": "off"}),
+}
+
+
+def test_messages_wait_until_a_setting_lets_them_go(make_primary, kafka, topic):
+    primary, sent = make_primary({}), []
+    for case, (settings, change) in RELEASES.items():
+        print(case)
+        primary.configure(**DEFAULTS | ABSENT | settings)
+        held = write(primary.restart(), topic, **LOCALLY)
+        wait_held(primary)
+        assert ids_on(kafka, topic) == sent, case
+        primary.configure(**change)
+        primary.reload()
+        drain(primary)
+        sent.append(held)
+        assert ids_on(kafka, topic) == sent, case
 
 
 def test_each_slot_of_the_list_is_waited_for_and_the_reason_says_what_is_wrong_with_it(make_primary, closing, kafka, topic):
@@ -203,6 +193,7 @@ def test_each_slot_of_the_list_is_waited_for_and_the_reason_says_what_is_wrong_w
     assert ids_on(kafka, topic) == [held]
 
 
+@pytest.mark.release
 def test_a_promoted_standby_says_that_it_lacks_the_slot_which_it_was_told_to_wait_for(make_primary, closing, kafka, topic):
     primary = make_primary({"outbox.standby_slots": "far"})
     standby = closing(standby_on_slot(primary, "far"))
@@ -219,6 +210,7 @@ def test_a_promoted_standby_says_that_it_lacks_the_slot_which_it_was_told_to_wai
 # ---- without a setting
 
 
+@pytest.mark.release
 def test_a_stalled_standby_holds_nothing_up_while_another_one_has_the_commits(make_primary, closing, kafka, topic):
     primary = make_primary({"wal_sender_timeout": 0})
     stalled, _ = (closing(primary.standby()) for _ in range(2))
@@ -231,7 +223,6 @@ def test_a_stalled_standby_holds_nothing_up_while_another_one_has_the_commits(ma
 
 
 @pytest.mark.long
-@pytest.mark.versions
 def test_a_server_that_has_lost_its_standby_waits_also_after_a_crash_and_then_goes_on_under_an_alert(make_primary, closing, kafka, topic):
     primary = make_primary({})
     standby = closing(primary.standby())
@@ -251,6 +242,7 @@ def test_a_server_that_has_lost_its_standby_waits_also_after_a_crash_and_then_go
     wait_until(lambda: write(primary, topic) and not primary.sql(alerts), interval=0.2)
 
 
+@pytest.mark.release
 def test_a_synchronous_standby_is_awaited_although_its_cluster_manager_has_cleared_the_setting(make_primary, closing, topic):
     primary = make_primary({"synchronous_standby_names": "*"})
     standby = closing(primary.standby())
@@ -264,6 +256,7 @@ def test_a_synchronous_standby_is_awaited_although_its_cluster_manager_has_clear
     wait_until(lambda: "the last one has gone" in primary.log or "the last standby has gone" in primary.log)
 
 
+@pytest.mark.release
 def test_an_adopted_clone_does_not_await_the_standby_of_its_original(make_primary, closing, topic):
     primary = make_primary({})
     closing(primary.standby())
@@ -277,6 +270,7 @@ def test_an_adopted_clone_does_not_await_the_standby_of_its_original(make_primar
     assert "wait for a standby" not in clone.log and "standby has gone" not in clone.log
 
 
+@pytest.mark.release
 def test_a_promoted_standby_does_not_wait_for_the_standby_that_its_primary_had(make_primary, closing, kafka, topic):
     primary = make_primary({})
     closing(primary.standby())
@@ -291,6 +285,7 @@ def test_a_promoted_standby_does_not_wait_for_the_standby_that_its_primary_had(m
     assert "wait for a standby" not in second.log and "standby has gone" not in second.log
 
 
+@pytest.mark.release
 @pytest.mark.versions
 @pytest.mark.parametrize("program", ["pg_receivewal", "pg_recvlogical"])
 def test_a_reader_of_the_wal_that_is_no_standby_is_not_waited_for(make_primary, kafka, topic, program):

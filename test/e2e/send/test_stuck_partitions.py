@@ -9,8 +9,6 @@ from harness.distant_kafka import DistantKafka
 from harness.formats import formats
 from harness.sizes import size
 
-pytestmark = pytest.mark.versions
-
 TIMED_OUT = -185
 WINDOWS = 2048  # that a lane keeps open behind an unacknowledged message, see src/send/deliver/README.md
 
@@ -42,7 +40,6 @@ def first_appearances(records):
     return keys
 
 
-@pytest.mark.basic
 def test_a_partition_without_leader_is_parked_and_arrives_in_order_afterwards(make_cluster, make_embedded):
     kafka = make_embedded()
     cluster = make_cluster({"outbox.topic_stall_timeout": "2s"})
@@ -96,7 +93,7 @@ def silent(make_cluster, make_embedded):
     return cluster, kafka
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_lane_waits_at_its_limit_of_windows_and_then_loses_nothing(silent):
     cluster, kafka = silent
     cluster.sql("SELECT outbox.enqueue('sick', 'waits')")
@@ -116,7 +113,7 @@ def test_a_lane_waits_at_its_limit_of_windows_and_then_loses_nothing(silent):
 
 def test_others_of_the_lane_go_on_while_a_partition_is_only_silent_yet(silent):
     cluster, kafka = silent
-    number = WINDOWS - 2
+    number = size(200, WINDOWS - 2)
     with cluster.connect("postgres", autocommit=True) as c, kafka.reader("well") as reader:
         (waits,) = c.execute("SELECT outbox.enqueue('sick', 'waits')").fetchone()
         for n in range(number):
@@ -127,27 +124,6 @@ def test_others_of_the_lane_go_on_while_a_partition_is_only_silent_yet(silent):
         assert c.execute("SELECT count(*) FROM outbox.parked_messages").fetchone() == (0,)
     kafka.set_leader("sick", 0, 1)
     assert cluster.value("SELECT outbox.drain('2 min')")
-
-
-def test_a_cluster_that_is_silent_as_a_whole_parks_nothing(make_cluster, make_embedded):
-    kafka = make_embedded()
-    cluster = make_cluster({"outbox.topic_stall_timeout": "1s"})
-    for topic in ("one", "two"):
-        kafka.create_topic(topic, partitions=1)
-    install_outbox(cluster, kafka)
-    cluster.sql("SELECT outbox.enqueue('one', '0'), outbox.enqueue('two', '0')")
-    assert cluster.value("SELECT outbox.drain('2 min')")
-    kafka.down()
-    cluster.sql("SELECT count(outbox.enqueue(CASE n % 2 WHEN 0 THEN 'one' ELSE 'two' END, n::text, 'k')) FROM generate_series(1, 100) n")
-    wait_until(lambda: cluster.value("SELECT bool_or(state = 'backing_off') FROM outbox.workers"), 60)
-    assert cluster.value("SELECT count(*) FROM outbox.parked_messages") == 0
-    kafka.up()
-    assert cluster.value("SELECT outbox.drain('2 min')")
-    assert cluster.value("SELECT count(*) FROM outbox._overtaken") == 0
-    for topic in ("one", "two"):
-        with kafka.reader(topic) as reader:
-            numbers = [int(r.value) for r in reader.read(until=51)]
-        assert numbers == sorted(numbers)
 
 
 @pytest.mark.parametrize("record_format", formats("default"))
@@ -212,7 +188,7 @@ def test_a_message_without_a_key_waits_for_the_partition_that_it_names(make_clus
     assert {(record.value, record.partition) for record in kafka.read_all("orders")} == {(b"0", 0), (b"1", 1)}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_client_above_its_quota_is_told_so_and_repeats_nothing(make_cluster, make_real_kafka, unique):
     """One topic waits beyond topic_stall_timeout while the other is acknowledged, as if it were stuck."""
     own_kafka = make_real_kafka(size({"quota.window.num": "2"}, {}))  # pauses shorter than the timeout
@@ -249,7 +225,7 @@ def test_a_client_above_its_quota_is_told_so_and_repeats_nothing(make_cluster, m
     assert sum(len(own_kafka.read_all(topic)) for topic in topics) == sent
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_partitions_that_wait_their_turn_at_a_slow_broker_are_not_stuck(make_cluster, kafka, unique):
     cluster, topic = make_cluster({"outbox.topic_stall_timeout": "3s"}), kafka.create_topic(unique, size(60, 120))

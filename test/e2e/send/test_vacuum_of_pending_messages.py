@@ -14,27 +14,21 @@ ROLLED_BACK = 20_000
 
 
 @pytest.fixture(scope="module")
-def kafka():
-    """One that these tests may pause."""
+def pausable_kafka():
     with RealKafka() as kafka:
         yield kafka
 
 
-@pytest.fixture
-def topic(kafka, unique):
-    return kafka.create_topic(unique, partitions=3)
-
-
-@pytest.fixture
-def setup(cluster, kafka, topic):
-    """A connection; a first message is published. Table `sent`: what was enqueued, by id."""
+def begin(cluster, kafka, name):
+    """Returns a connection and a topic, to which a first message is published. Table `sent`: what was enqueued, by id."""
+    topic = kafka.create_topic(name, partitions=3)
     install_outbox(cluster, kafka, options={"batch.num.messages": 500})  # slow enough to be met halfway
     connection = cluster.connect(autocommit=True)
     connection.execute("CREATE TABLE sent (id uuid, payload text)")
     enqueue(connection, topic, "first", 1)
     drain(cluster)
     connection.execute("SELECT outbox.reset_counters()")
-    return connection
+    return connection, topic
 
 
 def enqueue(connection, topic, name, count):
@@ -75,8 +69,8 @@ def blocks(connection, name):
 
 
 @pytest.mark.parametrize("paused", size([True], [True, False]), ids=lambda paused: "paused" if paused else "publishing")
-def test_places_of_an_aborted_transaction_are_reused_and_only_committed_messages_arrive(cluster, setup, kafka, topic, paused):
-    c = setup
+def test_places_of_an_aborted_transaction_are_reused_and_only_committed_messages_arrive(cluster, kafka, unique, paused):
+    c, topic = begin(cluster, kafka, unique)
     if paused:  # the worker has listed what waits before its places change
         c.execute("SELECT outbox.pause()")
         wait_until(lambda: c.execute("SELECT state FROM outbox.workers").fetchone()[0] == "paused", 10, "paused")
@@ -146,14 +140,15 @@ def change_places(connection, topic, statement):
     return connection.execute(file).fetchone() != before
 
 
-STATEMENTS = ["VACUUM outbox._message_1", "VACUUM FULL outbox._message_1", "CLUSTER outbox._message_1 USING _message_1_window"]
+STATEMENTS = ["VACUUM outbox._message_1", "CLUSTER outbox._message_1 USING _message_1_window", *size([], ["VACUUM FULL outbox._message_1"])]
 
 
 @pytest.mark.parametrize("statement", STATEMENTS)
 @pytest.mark.timed
-@pytest.mark.soak
-def test_a_segment_vacuumed_in_the_middle_of_its_window_loses_and_repeats_nothing(cluster, setup, kafka, topic, statement):
-    c = setup
+@pytest.mark.release
+def test_a_segment_vacuumed_in_the_middle_of_its_window_loses_and_repeats_nothing(cluster, pausable_kafka, unique, statement):
+    kafka = pausable_kafka
+    c, topic = begin(cluster, kafka, unique)
     with c.transaction():
         enqueue_and_roll_back(c, topic, "rolled back at first", FEW)  # a rewrite moves all that is behind
         enqueue(c, topic, "kept", COUNT - ROLLED_BACK)

@@ -27,7 +27,7 @@ def wait_for_lock(cluster):
     wait_until(lambda: cluster.value(waits), 10, "the worker waits for a lock", interval=0.005)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_commit_during_a_lock_wait_of_the_worker_is_read_when_the_wait_is_over(cluster, embedded):
     topic = started(cluster, embedded)
@@ -79,17 +79,20 @@ def sleeps_of(pid: int) -> int:
     return int(re.findall(r"^voluntary_ctxt_switches:\s*(\d+)", status, re.MULTILINE)[0])
 
 
-@pytest.mark.parametrize("process", ["outbox worker", "outbox maintenance"])
-def test_not_each_commit_wakes_a_paused_worker_or_maintenance(cluster, embedded, process):
+def test_not_each_commit_wakes_a_paused_worker_or_maintenance(cluster, embedded):
     topic = started(cluster, embedded)
     cluster.sql("SELECT outbox.pause()")
     wait_until(lambda: cluster.value("SELECT state FROM outbox.workers") == "paused", 30, "the worker is paused")
-    pid = wait_until(lambda: cluster.value("SELECT max(pid) FROM pg_stat_activity WHERE backend_type = %s", [process]), 30, "it runs")
-    began, before = time.monotonic(), sleeps_of(pid)
+    pids = {
+        process: wait_until(lambda process=process: cluster.backends(process), 30, f"{process} runs")[-1]["pid"]
+        for process in ("outbox worker", "outbox maintenance")
+    }
+    began, before = time.monotonic(), {process: sleeps_of(pid) for process, pid in pids.items()}
     # The pauses let a process that was woken go to sleep again.
     cluster.psql(f"DO $$ BEGIN FOR i IN 1..500 LOOP PERFORM outbox.enqueue('{topic}', 'x'), pg_sleep(0.001); COMMIT; END LOOP; END $$")
-    sleeps, seconds = sleeps_of(pid) - before, time.monotonic() - began
-    assert sleeps < 100 + 100 * seconds  # Timers wake it too, and the more often the longer this takes.
+    for process, pid in pids.items():
+        sleeps, seconds = sleeps_of(pid) - before[process], time.monotonic() - began
+        assert sleeps < 100 + 100 * seconds, process  # Timers wake it too, and the more often the longer this takes.
     wait_until(lambda: cluster.value("SELECT pending FROM outbox.lanes") == 500, 30, "all is counted")
     cluster.sql("SELECT outbox.resume()")
     assert cluster.value("SELECT outbox.drain('2 min')")

@@ -20,6 +20,8 @@ def parked(cluster):
 
 
 @pytest.mark.basic
+@pytest.mark.smoke
+@pytest.mark.memcheck
 def test_each_step_of_a_message(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3, config={"max.message.bytes": 3000})
     install_outbox(cluster, kafka)

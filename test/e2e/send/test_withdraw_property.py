@@ -33,7 +33,7 @@ class Story:
         self.paused.add(CERTAIN)
 
     def enqueue(self):
-        numbers = range(len(self.numbers), len(self.numbers) + self.dice.choice([1, 20, 2500]))
+        numbers = range(len(self.numbers), len(self.numbers) + self.dice.choice([1, 20, size(1200, 2500)]))
         self.numbers |= zip(self.db.enqueue(self.dice.choice(TOPICS), numbers, keys=5), numbers, strict=True)
 
     def pause_or_resume(self):
@@ -77,7 +77,7 @@ class Story:
 
     def break_or_mend_kafka(self):
         if self.broker == "up":
-            self.broker = self.dice.choice(["hangs", "hangs", "away"])
+            self.broker = self.dice.choice(["hangs", "hangs", size("hangs", "away")])  # To start a broker takes seconds.
             (self.kafka.pause if self.broker == "hangs" else self.kafka.stop)()
         else:
             (self.kafka.resume if self.broker == "hangs" else self.kafka.start)()

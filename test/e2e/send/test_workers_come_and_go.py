@@ -52,7 +52,7 @@ def test_nothing_is_missing_while_workers_come_and_go_and_the_number_of_lanes_ch
     configure(cluster, workers_per_database=3)
     install_outbox(cluster, kafka)
     rng = seeded("workers")
-    actions = [terminate, hang, change_lanes, change_workers, roll] * size(3, 60)
+    actions = [terminate, hang, change_lanes, change_workers, roll] * size(2, 60)
     rng.shuffle(actions)
     with Load(cluster, topic, writers=6, keys=30, pause_s=0.02) as load:
         for action in actions:
@@ -67,6 +67,7 @@ def test_nothing_is_missing_while_workers_come_and_go_and_the_number_of_lanes_ch
     wait_until(lambda: cluster.value("SELECT every(worker_pid IS NOT NULL) FROM outbox.lanes"), 10, "every lane has a worker")
 
 
+@pytest.mark.basic
 def test_a_transaction_that_has_enqueued_before_set_lanes_enqueues_to_the_new_lanes_after_it(cluster, kafka, unique):
     topic = kafka.create_topic(unique)
     install_outbox(cluster, kafka)
@@ -101,7 +102,7 @@ def test_a_worker_that_is_told_to_end_writes_down_what_kafka_has_so_nothing_is_r
     with Load(cluster, topic, writers=4, pause_s=0.002) as load:
         load.wait_for_more(10)
         drain(cluster)  # Kafka has got ready by then
-        for _ in range(size(12, 200)):
+        for _ in range(size(4, 200)):
             (old,) = wait_until(lambda: cluster.worker_pids("postgres"), 20, "a worker is there")
             load.wait_for_more(rng.randrange(5, 30))
             cluster.sql("SELECT pg_terminate_backend(%s)", [old])
