@@ -86,7 +86,6 @@ def without(message_ids, *positions):
 # ---- sizes
 
 
-@pytest.mark.basic
 def test_only_the_message_too_large_for_its_topic_is_dead(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)
     install_outbox(shared_cluster, kafka, database)

@@ -272,7 +272,6 @@ def test_a_server_does_not_lose_its_lanes_while_a_rule_comes_to_name_it(cluster,
     assert cluster.value("SELECT count(*) FROM outbox.lanes WHERE server = 'second'") == 1
 
 
-@pytest.mark.basic
 def test_a_topic_moves_to_another_server_and_back(cluster, make_embedded):
     first, second = make_embedded(), make_embedded()
     for kafka in (first, second):
