@@ -13,6 +13,11 @@ QUICK = {"outbox.follow_delay": "300ms"}
 T = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t SELECT n, n FROM generate_series(1, 20) n"
 
 
+def like_t(*names):
+    """The statements for tables with the columns and the rows of T."""
+    return ";".join(T.replace(" t ", f" {name} ") for name in names)
+
+
 class Side:
     """One database. It has no lasting session, so its server may be restarted."""
 
@@ -49,6 +54,10 @@ class Side:
         return self.value("SELECT outbox.origin()")
 
     def content(self, table, without=()):
+        """`table` can also be a query in parentheses."""
+        # An error would end the shared session, and the next one would have to plan our views again.
+        if not table.startswith("(") and not self.value(f"SELECT to_regclass('{table}')"):
+            return None
         try:
             rows = self.rows(f"SELECT to_jsonb(r) - '{{{','.join(without)}}}'::text[] FROM {table} r")
         except psycopg.errors.UndefinedTable:
@@ -74,6 +83,10 @@ class Side:
     def problems(self):
         views = " UNION ALL ".join(f"SELECT problem FROM outbox.{view}" for view in self.VIEWS_OF_PROBLEMS)
         return [problem for (problem,) in self.rows(views) if problem]
+
+    def problem_of(self, table):
+        """That of a table in a copy, or an empty text."""
+        return self.value(f"SELECT problem FROM outbox.mirrors WHERE target = to_regclass('{table}')") or ""
 
     def left_out(self):
         return dict(self.rows("SELECT name, reason FROM outbox.left_out_tables"))
@@ -103,25 +116,29 @@ class Side:
             pprint.pprint(self.state(), width=200)
             raise
 
-    def wait_problem(self, words):
-        return self.wait(lambda: next((problem for problem in self.problems() if words in problem), None))
+    def wait_problem(self, words, of=None):
+        """`of` is a table in a copy."""
+        return self.wait(lambda: next((its for its in ([self.problem_of(of)] if of else self.problems()) if words in its), None))
 
     def wait_alert(self, code):
         return self.wait(lambda: next((text for its, _, text in self.alerts() if its == code), None))
 
 
 class Followed:
-    """`original` has run `before` and follows; `copy` is a following copy. Both are in `cluster`."""
+    """`original` has run `before` and follows; `copy` is a following copy. Both are in `cluster`.
+
+    With `in_copy`, the copy runs these statements instead of `mirror`, and so does not follow yet.
+    """
 
     is_source = False
 
-    def __init__(self, cluster, kafka, prefix, before="", arguments="", options=None, copy_cluster=None):
+    def __init__(self, cluster, kafka, prefix, before="", arguments="", options=None, copy_cluster=None, in_copy=None):
         self.cluster, self.kafka, self.prefix, self.options = cluster, kafka, f"{prefix}.", options
         self.topic = f"{self.prefix}public._tables"
         self.follow = f"SELECT outbox.capture_schema('public', topic_prefix => '{self.prefix}', follow => true{arguments})"
         self.mirror = f"SELECT outbox.mirror_schema('public', topic_prefix => '{self.prefix}', follow => true)"
         self.original = self.make_original("original", f"{before}; {self.follow}")
-        self.copy = self.database("copy", self.mirror, copy_cluster)
+        self.copy = self.database("copy", in_copy or self.mirror, copy_cluster)
 
     def database(self, name, statements, cluster=None):
         cluster = cluster or self.cluster
@@ -138,21 +155,32 @@ class Followed:
         self.cluster.reload()
 
     def is_at_rest(self, copy):
-        """The copy has applied the newest descriptions, and no side has a problem or a task."""
+        """The copy has applied the newest descriptions, and no side has a problem or a task.
+
+        The views take far longer to ask than the tasks, so these are also asked first. Only the last answer counts.
+        """
+        sides = self.original, copy
+        if any(side.tasks() for side in sides):
+            return False
         rests = "description -> 'sending' <> 'true' OR is_ended"
         sent = self.original.rows(f"SELECT topic, revision::text FROM outbox._originals WHERE {rests}")
-        read = copy.rows("SELECT topic, description ->> 'revision' FROM outbox._wanted_tables")
-        is_described = len(sent) == self.original.value("SELECT count(*) FROM outbox._originals") and set(sent) <= set(read)
-        is_applied = not copy.rows("SELECT 1 FROM outbox._copy_states WHERE refusal IS NULL AND is_outdated")
-        return is_described and is_applied and not any(side.tasks() or side.problems() for side in (self.original, copy))
+        return (
+            len(sent) == self.original.value("SELECT count(*) FROM outbox._originals")
+            and set(sent) <= set(copy.rows("SELECT topic, description ->> 'revision' FROM outbox._wanted_tables"))
+            and not copy.rows("SELECT 1 FROM outbox._copy_states WHERE refusal IS NULL AND is_outdated")
+            and not any(side.tasks() or side.problems() for side in sides)
+        )
 
     def wait_equal(self, *tables, copy=None, without=(), meanwhile=lambda: None):
         copy = copy or self.copy
 
         def odd():
             meanwhile()
-            both = {table: [side.content(table, without) for side in (self.original, copy)] for table in tables}
-            return {table: sides for table, sides in both.items() if sides[0] != sides[1]}
+            for table in tables:
+                wanted, found = (side.content(table, without) for side in (self.original, copy))
+                if wanted != found:
+                    return table, wanted, found
+            return None
 
         try:
             copy.wait(lambda: not odd() and self.is_at_rest(copy))

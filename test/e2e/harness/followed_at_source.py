@@ -13,7 +13,7 @@ ON_RELAY = re.compile(
 
 
 def also_at_a_source():
-    return pytest.mark.parametrize("make_followed", ["extension", pytest.param("source", marks=pytest.mark.soak)], indirect=True)
+    return pytest.mark.parametrize("make_followed", ["extension", pytest.param("source", marks=pytest.mark.release)], indirect=True)
 
 
 class SourceSide(Side):
