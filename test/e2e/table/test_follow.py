@@ -5,14 +5,14 @@ import contextlib
 import psycopg
 import pytest
 from harness import wait_until
-from harness.followed import QUICK, Followed, T
+from harness.followed import QUICK, Followed, T, like_t
 from harness.followed_at_source import also_at_a_source
 
 
 @pytest.mark.long
-@pytest.mark.versions
-@pytest.mark.parametrize("make_followed", ["extension", "source"], indirect=True)
-@pytest.mark.basic
+@pytest.mark.parametrize(
+    "make_followed", [pytest.param("extension", marks=pytest.mark.versions), pytest.param("source", marks=pytest.mark.basic)], indirect=True
+)
 def test_deploys_need_no_step_and_raise_no_alert(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -41,17 +41,19 @@ def test_deploys_need_no_step_and_raise_no_alert(follow):
         "t",
         "u",
     )
-    late = pair.database("late", pair.mirror)
-    pair.wait_equal("s", "t", "u", copy=late)
+    sides = [pair.original, pair.copy]
+    if not pair.is_source:  # A new copy reads the topics of both kinds of originals alike.
+        sides.append(pair.database("late", pair.mirror))
+        pair.wait_equal("s", "t", "u", copy=sides[-1])
 
     pair.original.run("DROP TABLE t")
     pair.copy.wait("SELECT count(*) = 2 FROM outbox.mirrors")
     assert pair.copy.content("t") == ['{"name": "new"}']
     assert "has dropped it" in pair.copy.left_out()["t"]
-    assert [side.alerts() for side in (pair.original, pair.copy, late)] == [[], [], []]
+    assert [alert for side in sides for alert in side.alerts()] == []
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_ten_migrations_cost_one_backfill(follow):
     pair = follow()
@@ -68,7 +70,6 @@ def test_ten_migrations_cost_one_backfill(follow):
 
 
 @also_at_a_source()
-@pytest.mark.basic
 def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     users = "CREATE TABLE users (id int PRIMARY KEY, hush_word text); INSERT INTO users VALUES (1, 'hush')"
     future = "{hush_*, cards.hush_pin, *.hush_key, pans.hush_a, people.hush_b}"
@@ -106,10 +107,10 @@ def test_secrets_and_tables_that_nobody_has_agreed_to_are_left_out(follow):
     assert [code for code, _, _ in pair.original.alerts()].count("possible_secret") == 1
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_what_a_person_has_done_is_not_undone(follow):
-    pair = follow(";".join(T.replace(" t ", f" {name} ") for name in ("disabled", "ended", "accepted", "replayed")))
+    pair = follow(like_t("disabled", "ended", "accepted", "replayed"))
     pair.wait_equal("disabled", "ended", "accepted", "replayed")
     pair.configure(verify_interval="1s")
     pair.original.run("""
@@ -140,20 +141,6 @@ def test_what_a_person_has_done_is_not_undone(follow):
     pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
 
 
-@pytest.mark.soak
-@also_at_a_source()
-def test_a_large_table_is_left_to_a_person_after_its_first_backfill(follow):
-    pair = follow("")
-    pair.configure(follow_max_size="8kB")
-    pair.deploy(T, "t")
-    pair.original.run("ALTER TABLE t ADD w int DEFAULT 1")
-    assert pair.original.wait_alert("capture_broken").endswith("Run: CALL outbox.backfill('public.t');")
-    pair.pass_a_turn()
-    assert len(pair.records("t")) == 20
-    pair.deploy("CALL outbox.backfill('t')", "t")
-
-
-@pytest.mark.versions
 @also_at_a_source()
 def test_a_comparison_repairs_rows_deletes_none_and_raises_an_alert(follow):
     pair = follow()
@@ -174,21 +161,27 @@ def test_a_comparison_repairs_rows_deletes_none_and_raises_an_alert(follow):
     assert pair.original.value("SELECT verified_at FROM outbox.captures") and pair.copy.value("SELECT verified_at FROM outbox.mirrors")
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("deletes", [True, False])
+@pytest.mark.release
 @also_at_a_source()
-def test_the_answer_for_a_dropped_partition_is_remembered(follow, deletes):
-    partitions = "".join(f"CREATE TABLE p{n} PARTITION OF t FOR VALUES IN ({n});" for n in range(3))
-    pair = follow(f"CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); {partitions} INSERT INTO t VALUES (0), (1), (2)")
-    pair.wait_equal("t")
-    pair.original.run("DROP TABLE p0; CREATE TABLE p3 (LIKE t INCLUDING ALL)")
+def test_the_answer_for_a_dropped_partition_is_remembered(follow):
+    def partitioned(name):
+        partitions = "".join(f"CREATE TABLE {name}{n} PARTITION OF {name} FOR VALUES IN ({n});" for n in range(3))
+        return f"CREATE TABLE {name} (id int PRIMARY KEY) PARTITION BY LIST (id); {partitions} INSERT INTO {name} VALUES (0), (1), (2)"
+
+    def has_alert(words):
+        return any(code == "capture_broken" and words in text for code, _, text in pair.original.alerts())
+
+    pair = follow(f"{partitioned('gone')}; {partitioned('kept')}")
+    pair.wait_equal("gone", "kept")
+    pair.original.run("DROP TABLE gone0, kept0; CREATE TABLE gone3 (LIKE gone INCLUDING ALL)")
     pair.pass_a_turn()
-    pair.original.run("ALTER TABLE t ATTACH PARTITION p3 FOR VALUES IN (3)")
-    assert "p0 was dropped" in pair.original.wait_alert("capture_broken")
-    assert pair.live_keys("t") == {0, 1, 2}
-    pair.original.run("CALL outbox.repair('t', deletes => true)" if deletes else "SELECT outbox.accept_differences('t')")
-    pair.deploy("ALTER TABLE t DETACH PARTITION p1; DROP TABLE p1")
-    assert pair.live_keys("t") == ({2} if deletes else {0, 1, 2})
+    pair.original.run("ALTER TABLE gone ATTACH PARTITION gone3 FOR VALUES IN (3)")
+    pair.original.wait(lambda: has_alert("gone0 was dropped") and has_alert("kept0 was dropped"))
+    assert pair.live_keys("gone") == pair.live_keys("kept") == {0, 1, 2}
+    pair.original.run("CALL outbox.repair('gone', deletes => true)")
+    pair.original.run("SELECT outbox.accept_differences('kept')")
+    pair.deploy("ALTER TABLE gone DETACH PARTITION gone1; ALTER TABLE kept DETACH PARTITION kept1; DROP TABLE gone1, kept1")
+    assert (pair.live_keys("gone"), pair.live_keys("kept")) == ({2}, {0, 1, 2})
 
 
 @also_at_a_source()
@@ -206,7 +199,7 @@ def test_a_key_without_our_origin_is_not_deleted(follow):
     pair.copy.wait("SELECT count(*) = 0 FROM t")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_comparison_gives_way_to_a_migration_and_waits_for_kafka_outside_of_a_transaction(make_cluster, own_kafka):
     pair = Followed(make_cluster(QUICK), own_kafka, "x", T.replace("20", "500000"))
     pair.copy.wait("SELECT sum(consumed) >= 500000 FROM outbox.mirrors", 120)
@@ -226,13 +219,16 @@ def test_a_comparison_gives_way_to_a_migration_and_waits_for_kafka_outside_of_a_
 
 
 def test_roles_without_superuser_follow_with_their_own_rights(follow):
-    pair = follow("CREATE ROLE app; SELECT outbox.grant_producer('app'); GRANT ALL ON SCHEMA public TO app; SET ROLE app;" + T)
-    copy = pair.database("own", "SELECT outbox.grant_subscriber('app'); REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+    pair = follow(
+        "CREATE ROLE app; SELECT outbox.grant_producer('app'); GRANT ALL ON SCHEMA public TO app; SET ROLE app;" + T,
+        in_copy="SELECT outbox.grant_subscriber('app'); REVOKE CREATE ON SCHEMA public FROM PUBLIC",
+    )
+    copy = pair.copy
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
         copy.run(f"SET ROLE app; {pair.mirror}")
     copy.run(f"GRANT CREATE ON SCHEMA public TO app; SET ROLE app; {pair.mirror}")
-    pair.wait_equal("t", copy=copy)
-    pair.deploy("SET ROLE app; DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, w int); INSERT INTO t VALUES (1)", "t", copy=copy)
+    pair.wait_equal("t")
+    pair.deploy("SET ROLE app; DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, w int); INSERT INTO t VALUES (1)", "t")
     assert copy.value("SELECT tableowner FROM pg_tables WHERE tablename = 't'") == "app"
     for side, view in ((pair.original, "captures"), (copy, "mirrors")):
         side.run(f"SET ROLE app; TABLE outbox.{view}; TABLE outbox.followed_schemas; TABLE outbox.left_out_tables")
@@ -240,10 +236,10 @@ def test_roles_without_superuser_follow_with_their_own_rights(follow):
     assert pair.original.wait_alert("follow_stopped") == 'role "app" is no longer a producer'
     pair.original.run(f"ALTER ROLE app RENAME TO renamed; SELECT outbox.grant_producer('renamed'); {pair.follow}")
     copy.run(f"SET ROLE renamed; {pair.mirror}")
-    pair.deploy("INSERT INTO t VALUES (2)", "t", copy=copy)
+    pair.deploy("INSERT INTO t VALUES (2)", "t")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_a_table_that_is_restored_with_its_triggers_is_followed_again(follow):
     pair = follow()
@@ -254,7 +250,7 @@ def test_a_table_that_is_restored_with_its_triggers_is_followed_again(follow):
     pair.wait_equal("t")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_a_task_that_fails_is_shown_and_tried_again(follow):
     pair = follow(T.replace("20", "20000"))
@@ -269,7 +265,7 @@ def test_a_task_that_fails_is_shown_and_tried_again(follow):
     assert "FATAL:  temporary" not in pair.cluster.log
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_first_copy_takes_small_steps_only_while_others_work_and_is_not_compared(follow):
     def largest_step(table):
         pair.kafka.create_topic(f"{pair.prefix}public.{table}", 1)

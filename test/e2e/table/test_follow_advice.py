@@ -1,16 +1,17 @@
 """What the original of a followed schema says is true: its promises come true, and its advice runs."""
 
 import pytest
-from harness.followed import T
+from harness.followed import T, like_t
 from harness.followed_at_source import also_at_a_source
+
+pytestmark = pytest.mark.release
 
 at_a_source = pytest.mark.parametrize("make_followed", ["source"], indirect=True)
 
 
-@pytest.mark.soak
 @also_at_a_source()
 def test_a_lost_key_is_replaced_beside_other_causes_or_is_said_to_be_missing(follow):
-    pair = follow(T + ";" + T.replace(" t ", " u "))
+    pair = follow(like_t("t", "u"))
     pair.wait_equal("t", "u")
     pair.original.run("""ALTER TABLE t DROP id, ADD PRIMARY KEY (v); ALTER TABLE t DISABLE TRIGGER USER; ALTER TABLE t ENABLE TRIGGER USER;
                          ALTER TABLE u DROP id""")
@@ -19,9 +20,8 @@ def test_a_lost_key_is_replaced_beside_other_causes_or_is_said_to_be_missing(fol
     pair.deploy("ALTER TABLE u ADD PRIMARY KEY (v); INSERT INTO t VALUES ('new')", "t", "u")
 
 
-@pytest.mark.soak
 def test_no_promise_is_made_that_something_else_hinders(follow):
-    pair = follow(T + ";" + T.replace(" t ", " u "))
+    pair = follow(like_t("t", "u"))
     pair.wait_equal("t", "u")
     hints = []
     with pair.cluster.connect("original") as session:
@@ -32,12 +32,11 @@ def test_no_promise_is_made_that_something_else_hinders(follow):
     assert hints[-1].startswith("Table public.u needs a primary key first.")
 
 
-@pytest.mark.soak
 @also_at_a_source()
 def test_a_large_table_asks_for_a_comparison_after_a_failover(follow, closing):
     pair = follow("")
     pair.configure(follow_max_size="8kB")
-    pair.deploy(T + ";" + T.replace(" t ", " u "), "t", "u")
+    pair.deploy(like_t("t", "u"), "t", "u")
     primary = pair.original.cluster
     standby = closing(primary.standby())
     standby.wait_ready()
@@ -64,8 +63,6 @@ def test_an_unlogged_table_has_a_problem_after_a_crash(follow):
     assert len(pair.copy.content("t")) == 20
 
 
-@pytest.mark.soak
-@also_at_a_source()
 def test_a_comparison_sends_the_rows_again_that_copies_skip_for_their_time(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -77,7 +74,6 @@ def test_a_comparison_sends_the_rows_again_that_copies_skip_for_their_time(follo
     pair.original.wait(lambda: [record for record in pair.records("t") if record.key == b"1"][-1].id != early)
 
 
-@pytest.mark.soak
 @at_a_source
 def test_a_source_asks_about_a_rewritten_partition_only_if_rows_are_gone(follow):
     pair = follow("""CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p0 PARTITION OF t FOR VALUES IN (0);
@@ -92,7 +88,6 @@ def test_a_source_asks_about_a_rewritten_partition_only_if_rows_are_gone(follow)
     pair.deploy(advice, "t")
 
 
-@pytest.mark.soak
 def test_a_new_key_with_a_withheld_column_waits_for_a_person(follow):
     pair = follow()
     pair.deploy("CREATE TABLE u (id int PRIMARY KEY, n int, mail text); SELECT outbox.capture('u', columns => '{id, n}')")
@@ -102,7 +97,6 @@ def test_a_new_key_with_a_withheld_column_waits_for_a_person(follow):
     pair.deploy(advice.partition("run: ")[2], "u")
 
 
-@pytest.mark.soak
 def test_the_advice_for_a_new_key_warns_of_the_copies_after_following_has_ended(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -110,7 +104,6 @@ def test_the_advice_for_a_new_key_warns_of_the_copies_after_following_has_ended(
     assert "columns that were added there" in pair.original.wait_problem("a column of its key was dropped")
 
 
-@pytest.mark.soak
 @also_at_a_source()
 def test_the_advice_for_a_table_that_comes_back_without_its_secret_excludes_the_new_columns(follow):
     pair = follow(f"{T}; ALTER TABLE t ADD pin text", ", exclude => '{*.pin}'")

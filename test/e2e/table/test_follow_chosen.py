@@ -2,23 +2,19 @@
 
 import psycopg
 import pytest
-from harness.followed import T
+from harness.followed import like_t
 from harness.followed_at_source import also_at_a_source
-
-
-def tables(*names):
-    return ";".join(T.replace(" t ", f" {name} ") for name in names)
 
 
 def mirrors(side, schema):
     return {name.partition(".")[2] for (name,) in side.rows(f"SELECT name FROM outbox.subscriptions WHERE name ~ '^{schema}[.]'")}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_two_schemas_of_one_name_go_into_one_database_and_include_chooses_their_tables(follow):
-    pair = follow(tables("orders", "order_secrets", "users"))
+    pair = follow(like_t("orders", "order_secrets", "users"))
     copy, prefix = pair.copy, f"{pair.prefix}billing."
-    billing = pair.make_original("billing", f"{tables('orders')}; DELETE FROM orders WHERE id > 1")
+    billing = pair.make_original("billing", f"{like_t('orders')}; DELETE FROM orders WHERE id > 1")
     billing.run(pair.follow.replace(pair.prefix, prefix))
     copy.wait(lambda: mirrors(copy, "public"))
     with pytest.raises(psycopg.errors.DuplicateObject, match="has a copy in schema public"):
@@ -28,7 +24,7 @@ def test_two_schemas_of_one_name_go_into_one_database_and_include_chooses_their_
                  SELECT outbox.mirror_schema('billing', from_schema => 'public', topic_prefix => '{prefix}', follow => true);
                  SELECT outbox.mirror_schema('shop', '{{public.order_secrets}}', '{pair.prefix}', from_schema => 'public',
                                              include => '{{public.orders, order_*, typo}}', follow => true)""")
-    pair.original.run(tables("order_lines", "sessions"))
+    pair.original.run(like_t("order_lines", "sessions"))
     assert copy.has_copied(billing) and copy.has_copied(pair.original)
     assert mirrors(copy, "shop") == {"orders", "order_lines"}
     assert [len(copy.content(name)) for name in ("shop.orders", "shop.order_lines", "billing.orders")] == [20, 20, 1]
@@ -55,11 +51,11 @@ def test_two_schemas_of_one_name_go_into_one_database_and_include_chooses_their_
     copy.wait_problem("from_schema and topic_prefix are its schema and its prefix")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_an_original_publishes_only_the_included_tables_now_and_later(follow):
-    pair = follow(tables("a1", "b1"), ", include => '{a*}'")
-    pair.deploy(tables("a2", "b2"), "a1", "a2")
+    pair = follow(like_t("a1", "b1"), ", include => '{a*}'")
+    pair.deploy(like_t("a2", "b2"), "a1", "a2")
     assert "public.b" not in pair.all_bytes()
     assert "a1 has left include" in pair.original.notices("SELECT outbox.capture_schema('public', include => '{a2}')")
     pair.original.run("DELETE FROM a1 WHERE id > 3")

@@ -2,7 +2,8 @@
 
 import psycopg
 import pytest
-from harness.followed import T
+from harness import install_outbox
+from harness.followed import Side, T, like_t
 
 TYPES = {  # at the original: a value, and the type in the copy
     "varchar(5)": ("'a'", "character varying(5)"),
@@ -21,6 +22,7 @@ TYPES = {  # at the original: a value, and the type in the copy
 }
 
 
+@pytest.mark.release
 @pytest.mark.versions
 def test_a_table_has_its_columns_and_its_key_and_nothing_else(follow):
     pair = follow("""CREATE EXTENSION citext; CREATE EXTENSION hstore; CREATE DOMAIN price AS numeric(6, 2) CHECK (VALUE > 0);
@@ -36,7 +38,6 @@ def test_a_table_has_its_columns_and_its_key_and_nothing_else(follow):
     pair.deploy("""ALTER TABLE t ALTER "varchar(5)" TYPE text; UPDATE t SET "varchar(5)" = 'abcde   '""", "t")
 
 
-@pytest.mark.versions
 @pytest.mark.long
 def test_what_the_user_has_added_stays_and_is_named_when_it_is_in_the_way(follow):
     pair = follow()
@@ -59,7 +60,7 @@ def test_what_the_user_has_added_stays_and_is_named_when_it_is_in_the_way(follow
     assert pair.copy.columns("reports") == {"id": "integer"}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_tables_and_columns_swap_their_names(follow):
     pair = follow(f"{T}; CREATE TABLE u (id int PRIMARY KEY, a int, b text); INSERT INTO u VALUES (1, 2, 'x')")
     pair.wait_equal("t", "u")
@@ -95,37 +96,29 @@ def test_a_description_is_data(follow):
     assert pair.copy.value("SELECT count(*) FROM outbox.dead_records WHERE reason ~ '63 bytes|1600 columns'") == 2
 
 
-@pytest.mark.soak
-def test_no_row_is_deleted_if_the_topic_may_forget_rows(follow):
-    pair = follow()
-    pair.wait_equal("t")
-    pair.kafka.alter_topic(f"{pair.prefix}public.t", {"cleanup.policy": "compact,delete"})
-    pair.copy.run("INSERT INTO t VALUES (99)")
-    pair.original.run("ALTER TABLE t ALTER v TYPE int USING v::int")
-    pair.copy.wait_problem("rows of which the topic knows nothing")
-    assert len(pair.copy.content("t")) == 21
+@pytest.mark.release
+def test_rows_without_a_key_wait_for_their_columns_and_have_a_problem_when_they_are_outdated(follow):
+    def for_both(statements):
+        return ";".join(statements.format(k=table) for table in tables)
 
-
-@pytest.mark.soak
-@pytest.mark.parametrize("outdating", ["ALTER TABLE k DROP w, ADD w int", "DROP TABLE k; CREATE TABLE k (id int)"])
-def test_rows_without_a_key_wait_for_their_columns_and_have_a_problem_when_they_are_outdated(follow, outdating):
-    pair = follow("CREATE TABLE k (id int, v text)", ", keyless => true")
-    pair.deploy("INSERT INTO k VALUES (1, 'a')", "k")
-    pair.deploy("ALTER TABLE k ADD w int; ALTER TABLE k RENAME v TO x; INSERT INTO k VALUES (2, 'b', 2)", "k")
-    pair.original.run(outdating)
-    pair.copy.wait_problem("set aside")
-    pair.copy.run("SELECT outbox.accept_differences('k')")
-    pair.copy.wait_problem("Its earlier rows are not sent again")
+    tables = "altered", "recreated"
+    pair = follow(for_both("CREATE TABLE {k} (id int, v text)"), ", keyless => true")
+    pair.deploy(for_both("INSERT INTO {k} VALUES (1, 'a')"), *tables)
+    pair.deploy(for_both("ALTER TABLE {k} ADD w int; ALTER TABLE {k} RENAME v TO x; INSERT INTO {k} VALUES (2, 'b', 2)"), *tables)
+    pair.original.run("ALTER TABLE altered DROP w, ADD w int; DROP TABLE recreated; CREATE TABLE recreated (id int)")
+    for table in tables:
+        pair.copy.wait_problem("set aside", of=table)
+        pair.copy.run(f"SELECT outbox.accept_differences('{table}')")
+        pair.copy.wait_problem("Its earlier rows are not sent again", of=table)
 
 
 def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
-    secrets = ";".join(T.replace(" t ", f" {name} ") for name in ("cards", '"Token"', "users"))
-    pair = follow(f"{T}; {secrets}")
-    copy = pair.database("picky", "CREATE TABLE mine (id int PRIMARY KEY)")
+    pair = follow(like_t("t", "cards", '"Token"', "users"), in_copy="CREATE TABLE mine (id int PRIMARY KEY)")
+    copy = pair.copy
     copy.run("SELECT outbox.mirror('mine'), outbox.pause_subscription('public.mine')")
 
     def warnings_for(entries):
-        with pair.cluster.connect("picky") as session:
+        with copy.connect() as session:
             session.add_notice_handler(lambda notice: found.append(notice.message_primary))
             found = []
             session.execute(pair.mirror.replace("follow =>", "exclude => %s::text[], follow =>"), [entries])
@@ -133,12 +126,12 @@ def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
 
     entries = ["public.cards", '"Token"', "users.v", "mine", "x"]
     assert "'mine' of exclude does not apply" in warnings_for(entries)
-    pair.wait_equal("t", copy=copy)
+    pair.wait_equal("t")
     pair.original.run("ALTER TABLE cards RENAME TO pans; ALTER TABLE users RENAME v TO w; ALTER TABLE users ADD x int DEFAULT 1")
-    pair.wait_equal("users", copy=copy, without=["w"])
+    pair.wait_equal("users", without=["w"])
     copy.run("SELECT outbox.mirror_schema('public', follow => false)")
     copy.run(pair.mirror)
-    pair.wait_equal("users", copy=copy, without=["w"])
+    pair.wait_equal("users", without=["w"])
     assert copy.wait(copy.left_out) == dict.fromkeys(["pans", "Token"], "It is excluded.")
     assert copy.columns("users") == {"id": "integer", "x": "integer"}
 
@@ -147,11 +140,11 @@ def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
     advice = copy.wait_problem("column v is excluded now")
     assert copy.content("t") == pair.original.content("t")
     copy.run(advice.partition("run: ")[2])
-    pair.deploy("INSERT INTO t VALUES (21, 'new')", "t", copy=copy, without=["v"])
+    pair.deploy("INSERT INTO t VALUES (21, 'new')", "t", without=["v"])
     assert copy.columns("t") == {"id": "integer"}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_copy_that_was_away_keeps_no_values_of_an_earlier_table(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -163,7 +156,7 @@ def test_a_copy_that_was_away_keeps_no_values_of_an_earlier_table(follow):
     pair.wait_equal("t")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_column_stays_excluded_that_is_renamed_between_two_captures(follow):
     pair = follow("")
     pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{t.v}')")
@@ -195,7 +188,7 @@ def test_a_follower_that_ends_between_two_transactions_of_a_repair_releases_the_
     pair.copy.wait(f"SELECT count(*) = 0 {holders}")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_what_a_copy_excludes_stays_out_when_a_renamed_table_comes_on_another_topic(follow):
     pair = follow("")
     pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{t.pin, cards}')")
@@ -211,7 +204,7 @@ def test_what_a_copy_excludes_stays_out_when_a_renamed_table_comes_on_another_to
     assert pair.copy.rows("SELECT *, to_regclass('harmless') FROM u") == [(1, None)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_table_that_has_ended_while_the_original_did_not_follow_leaves_no_problem(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -222,7 +215,27 @@ def test_a_table_that_has_ended_while_the_original_did_not_follow_leaves_no_prob
     assert not pair.copy.problems()
 
 
-def test_a_list_of_a_copy_adds_to_the_earlier_one_until_it_is_emptied(follow):
+def test_a_list_of_a_copy_adds_to_the_earlier_one_and_passes_to_ordinary_mirrors(shared_cluster, database, kafka, unique):
+    install_outbox(shared_cluster, kafka, database)
+    copy, follows = Side(shared_cluster, database), f"topic_prefix => '{unique}.', follow => true"
+    copy.run(f"SELECT outbox.mirror_schema('public', {follows})")
+    copy.run("SELECT outbox.mirror_schema('public', exclude => '{t_cards}', include => '{t*}')")
+    copy.run("SELECT outbox.mirror_schema('public', exclude => '{t_pins}'); SELECT outbox.unmirror_schema('public')")
+    copy.run(f"SELECT outbox.mirror_schema('public', exclude => '{{t_keys}}', {follows})")
+    assert copy.rows("SELECT exclude, include FROM outbox.followed_schemas") == [(["t_cards", "t_pins", "t_keys"], ["t*"])]
+
+    copy.run("SELECT outbox.unmirror_schema('public')")
+    copy.run("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE t_cards (LIKE t INCLUDING ALL); CREATE TABLE u (LIKE t INCLUDING ALL)")
+    mirrored = "SELECT target::text FROM outbox.mirrors ORDER BY 1"
+    copy.run("SELECT outbox.mirror_schema('public')")
+    assert copy.rows(mirrored) == [("t",)]
+    copy.run("SELECT outbox.mirror_schema('public', exclude => '{}'); SELECT outbox.unmirror_schema('public')")
+    copy.run("SELECT outbox.mirror_schema('public')")
+    assert copy.rows(mirrored) == [("t",), ("t_cards",)]
+
+
+@pytest.mark.release
+def test_the_columns_of_each_list_stay_out_of_a_copy_until_it_is_emptied(follow):
     pair = follow("")
     lists = "SELECT exclude, include FROM outbox.followed_schemas"
     pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{t.hash}', include => '{t*}')")
@@ -238,19 +251,7 @@ def test_a_list_of_a_copy_adds_to_the_earlier_one_until_it_is_emptied(follow):
     assert set(pair.copy.columns("t")) == {"id", "ssn", "n"}
 
 
-def test_ordinary_mirrors_get_the_lists_that_a_following_copy_has_left(follow):
-    pair = follow("")
-    pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{t_cards}', include => '{t*}')")
-    pair.copy.run("SELECT outbox.unmirror_schema('public')")
-    pair.copy.run("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE t_cards (LIKE t INCLUDING ALL); CREATE TABLE u (LIKE t INCLUDING ALL)")
-    mirrored = "SELECT target::text FROM outbox.mirrors ORDER BY 1"
-    pair.copy.run("SELECT outbox.mirror_schema('public')")
-    assert pair.copy.rows(mirrored) == [("t",)]
-    pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{}'); SELECT outbox.unmirror_schema('public')")
-    pair.copy.run("SELECT outbox.mirror_schema('public')")
-    assert pair.copy.rows(mirrored) == [("t",), ("t_cards",)]
-
-
+@pytest.mark.release
 def test_a_comparison_asks_about_a_row_of_a_copy_whose_last_record_is_a_delete(follow):
     pair = follow()
     pair.wait_equal("t")

@@ -7,7 +7,8 @@ import psycopg
 import pytest
 from harness.followed import T
 
-soak = pytest.mark.soak
+pytestmark = pytest.mark.release
+
 NEW_KEY = "ALTER TABLE t DROP id, ADD k int GENERATED ALWAYS AS IDENTITY (START 101) PRIMARY KEY"
 # A repair cannot write row 20 while the test has the advisory lock.
 BRAKE = """
@@ -17,7 +18,6 @@ AS $$ BEGIN PERFORM nextval('public.tries'), pg_advisory_xact_lock(1) WHERE NEW.
 CREATE TRIGGER brake BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION brake(); ALTER TABLE t ENABLE ALWAYS TRIGGER brake"""
 
 
-@pytest.mark.soak
 def test_a_mirror_goes_on_during_its_repair_which_leaves_newer_rows_alone(follow, closing):
     pair = follow(f"{T}; CREATE TABLE u (id int PRIMARY KEY)")
     pair.wait_equal("t", "u")
@@ -59,7 +59,6 @@ def test_a_new_key_that_the_rows_lack_takes_no_lock_and_deletes_no_row(follow):
     pair.wait_equal("t", without=["mine"])
 
 
-@soak
 def test_a_refill_shows_how_far_it_is_and_waits_while_kafka_is_behind(follow):
     pair = follow(f"{T}; ANALYZE t")
     pair.wait_equal("t")
@@ -82,7 +81,6 @@ def test_a_refill_shows_how_far_it_is_and_waits_while_kafka_is_behind(follow):
     assert pair.copy.value("SELECT work FROM outbox.mirrors") is None
 
 
-@soak
 def test_a_repair_makes_no_dead_record_of_what_the_mirror_has_replaced(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -100,11 +98,15 @@ def test_a_repair_makes_no_dead_record_of_what_the_mirror_has_replaced(follow):
     assert pair.copy.rows("SELECT reason FROM outbox.dead_records") == []
 
 
-@soak
-def test_a_mirror_is_not_ended_by_old_ends_of_its_partitions(follow):
+def test_a_table_that_is_about_to_end_holds_up_a_mark_and_is_not_ended_by_old_ends_of_its_partitions(follow):
     pair = follow()
     pair.wait_equal("t")
-    with pair.cluster.connect("copy") as session:
+    with pair.copy.connect() as session:
+        session.execute("""UPDATE outbox._description SET description = '{"ended": true}' WHERE topic LIKE '%.t'""")
+        session.execute("UPDATE outbox._copies SET description = description - 'name'")  # as when it is moved aside
+        assert "public.t" in session.execute("SELECT outbox._missing_tables(followed) FROM outbox._copies").fetchone()[0]
+        session.rollback()
+
         session.execute("""
             SELECT outbox._store_description(followed, description - 'name' || '{"ended": true}', now()) FROM outbox._description;
             UPDATE outbox._description SET read_at = now() - interval '1 min'""")

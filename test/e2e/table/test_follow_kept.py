@@ -2,20 +2,22 @@
 
 import psycopg
 import pytest
-from harness.followed import QUICK, T
+from harness.followed import QUICK, T, like_t
 from harness.followed_at_source import also_at_a_source
 from harness.registry import Registry
 
-PARTITIONED = """CREATE TABLE t (id int PRIMARY KEY, v int, w int, x numeric, y int) PARTITION BY LIST (id);
-    CREATE TABLE p0 PARTITION OF t FOR VALUES IN (0); CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1);
-    CREATE TABLE p2 PARTITION OF t DEFAULT; INSERT INTO t SELECT n, 7, 8, 9.5, 10 FROM generate_series(0, 2) n"""
+
+def partitioned(name):
+    return f"""CREATE TABLE {name} (id int PRIMARY KEY, v int, w int, x numeric, y int) PARTITION BY LIST (id);
+        CREATE TABLE {name}0 PARTITION OF {name} FOR VALUES IN (0); CREATE TABLE {name}1 PARTITION OF {name} FOR VALUES IN (1);
+        CREATE TABLE {name}2 PARTITION OF {name} DEFAULT; INSERT INTO {name} SELECT n, 7, 8, 9.5, 10 FROM generate_series(0, 2) n"""
 
 
-def archive(follow):
-    """Only the copy has row 0."""
-    pair = follow(PARTITIONED)
-    pair.wait_equal("t")
-    pair.deploy("DROP TABLE p0; SELECT outbox.accept_differences('t')")
+def archive(follow, *tables):
+    """Only the copy has row 0 of each table."""
+    pair = follow(";".join(map(partitioned, tables)))
+    pair.wait_equal(*tables)
+    pair.deploy(";".join(f"DROP TABLE {table}0; SELECT outbox.accept_differences('{table}')" for table in tables))
     return pair
 
 
@@ -43,10 +45,10 @@ def test_a_large_copy_deletes_nothing_until_the_topic_has_all_rows_again(follow)
     pair.wait_equal("t", copy=late)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 def test_a_table_is_the_users_after_unmirror_or_after_a_rename(follow):
-    pair = follow(";".join(T.replace(" t ", f" {name} ") for name in ("t", "stays", "goes")))
+    pair = follow(like_t("t", "stays", "goes"))
     pair.wait_equal("t", "stays", "goes")
     pair.original.run("DROP TABLE t")
     for table in ("stays", "goes"):
@@ -66,15 +68,13 @@ def test_a_table_is_the_users_after_unmirror_or_after_a_rename(follow):
 
 
 @pytest.mark.long
-@also_at_a_source()
-@pytest.mark.basic
 def test_an_archive_outlasts_its_capture_and_keeps_its_values_through_migrations(follow):
-    pair = archive(follow)
+    pair = archive(follow, "t")
     pair.original.run("SELECT outbox.uncapture('t')")
     pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
     pair.original.run("SELECT outbox.capture('t')")
     pair.original.run(pair.original.wait_problem("keys without a row").partition("run: ")[2])
-    pair.original.run("DROP TABLE p1")
+    pair.original.run("DROP TABLE t1")
     pair.original.run("ALTER TABLE t ALTER v TYPE timestamptz USING to_timestamp(v), DROP w, ALTER x TYPE int, ALTER y TYPE text")
     assert "DROP COLUMN" in pair.copy.wait_problem("set aside")
     pair.copy.wait("SELECT v = to_timestamp(7) AND x = 10 FROM t WHERE id = 2")
@@ -88,18 +88,18 @@ def test_an_archive_outlasts_its_capture_and_keeps_its_values_through_migrations
     assert len([name for name in pair.copy.columns("t") if name.endswith("_former")]) == 2
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_an_answer_for_a_partition_does_not_cancel_a_repair_that_is_due(follow):
-    pair = follow(PARTITIONED)
+    pair = follow(partitioned("t"))
     pair.wait_equal("t")
-    pair.original.run("ALTER TABLE t DISABLE TRIGGER USER; UPDATE t SET v = 0 WHERE id = 2; DROP TABLE p0")
+    pair.original.run("ALTER TABLE t DISABLE TRIGGER USER; UPDATE t SET v = 0 WHERE id = 2; DROP TABLE t0")
     pair.original.run("ALTER TABLE t ENABLE TRIGGER USER, DROP w")
     pair.copy.wait_problem("set aside as w_former")
     pair.original.run("SELECT outbox.accept_differences('t')")
     pair.copy.wait("SELECT v = 0 FROM t WHERE id = 2")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_accepted_rows_stay_through_repairs_and_hide_no_further_ones(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -120,25 +120,28 @@ def test_accepted_rows_stay_through_repairs_and_hide_no_further_ones(follow):
     assert pair.copy.value("SELECT count(*) FROM t WHERE id IN (5, 98, 99)") == 3
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("call", ["mirror('public.t')", "mirror_schema('public')"])
-def test_a_table_that_is_restored_in_the_copy_is_repaired_and_followed_again(follow, call):
-    pair = follow()
-    pair.wait_equal("t")
-    dump = pair.cluster.dump("--table=t", "--clean", dbname="copy")
-    pair.deploy("ALTER TABLE t ALTER id TYPE bigint, ADD w int; UPDATE t SET v = 'new', w = 1; DELETE FROM t WHERE id = 1", "t")
-    pair.cluster.restore(dump, "copy")
-    assert "outbox.mirror('public.t')" in pair.copy.problems()[0]
-    with pair.cluster.connect("copy") as session:
-        session.execute(f"SELECT outbox.{call}")
-        assert "may have older rows" in session.execute("SELECT problem FROM outbox.mirrors").fetchone()[0]
-    pair.wait_equal("t")
-    assert pair.copy.columns("t") == pair.original.columns("t")
+@pytest.mark.release
+def test_a_table_that_is_restored_in_the_copy_is_repaired_and_followed_again(follow):
+    calls = {"t": "mirror('public.t')", "u": "mirror_schema('public')"}
+    pair = follow(like_t(*calls))
+    pair.wait_equal(*calls)
+    dumps = {table: pair.cluster.dump(f"--table={table}", "--clean", dbname="copy") for table in calls}
+    changes = "ALTER TABLE {t} ALTER id TYPE bigint, ADD w int; UPDATE {t} SET v = 'new', w = 1; DELETE FROM {t} WHERE id = 1"
+    pair.deploy(";".join(changes.format(t=table) for table in calls), *calls)
+    for table, call in calls.items():
+        pair.cluster.restore(dumps[table], "copy")
+        assert f"outbox.mirror('public.{table}')" in pair.copy.problems()[0], call
+        with pair.cluster.connect("copy") as session:
+            session.execute(f"SELECT outbox.{call}")
+            (problem,) = session.execute(f"SELECT problem FROM outbox.mirrors WHERE target = '{table}'::regclass").fetchone()
+            assert "may have older rows" in problem, call
+        pair.wait_equal(table)
+        assert pair.copy.columns(table) == pair.original.columns(table), call
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_rows_are_neither_lost_nor_doubled_by_other_ways_to_keep_them(follow):
-    tables = ";".join(T.replace(" t ", f" {name} ") for name in ("accepted", "excluded"))
+    tables = like_t("accepted", "excluded")
     pair = follow(f"{tables}; CREATE TABLE events (n int)", ", keyless => true")
     pair.deploy("INSERT INTO events VALUES (1)", "accepted", "excluded", "events")
     pair.copy.run("SELECT outbox.mirror_schema('public', exclude => '{excluded}')")
@@ -155,7 +158,7 @@ def test_rows_are_neither_lost_nor_doubled_by_other_ways_to_keep_them(follow):
     assert pair.copy.value("SELECT count(*) FROM accepted JOIN excluded USING (id)") == 21
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_renamed_table_keeps_its_rows_when_one_deploy_creates_its_original_anew(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -164,7 +167,7 @@ def test_a_renamed_table_keeps_its_rows_when_one_deploy_creates_its_original_ane
     assert pair.copy.rows("SELECT v FROM kept WHERE id = 99") == [("mine",)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_new_key_waits_for_a_decision_on_kept_rows_also_if_their_table_is_renamed(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -176,7 +179,7 @@ def test_a_new_key_waits_for_a_decision_on_kept_rows_also_if_their_table_is_rena
     pair.wait_equal("u")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_advice_for_a_users_table_runs_although_its_records_have_a_new_schema(make_followed, make_cluster, kafka, unique, closing):
     options = {"schema.registry.url": closing(Registry()).url}
     pair = make_followed(make_cluster(QUICK), kafka, unique, T, ", format => 'avro'", options)
@@ -188,6 +191,7 @@ def test_the_advice_for_a_users_table_runs_although_its_records_have_a_new_schem
     pair.wait_equal("t")
 
 
+@pytest.mark.release
 def test_the_advice_for_a_new_key_of_a_large_table_says_what_copies_lose(follow):
     pair = follow("")
     pair.configure(follow_max_size="8kB")
@@ -196,28 +200,22 @@ def test_the_advice_for_a_new_key_of_a_large_table_says_what_copies_lose(follow)
     assert "lose the values of columns that were added there" in pair.original.wait_problem("deletes => true")
 
 
-@pytest.mark.soak
-def test_a_missed_delete_does_not_take_the_place_of_an_accepted_row(follow):
-    pair = follow()
-    pair.wait_equal("t")
+@pytest.mark.release
+def test_a_delete_that_a_new_capture_or_a_heavy_migration_skips_does_not_pass_for_an_accepted_row(follow):
+    pair = follow(like_t("t", "u"))
+    pair.wait_equal("t", "u")
     for statement in ("INSERT INTO t VALUES (21)", "CALL outbox.repair_mirror('t')", "SELECT outbox.accept_differences('t')"):
         pair.copy.run(statement)
+    pair.copy.run("INSERT INTO u VALUES (21); SELECT outbox.accept_differences('u')")
     pair.original.run("SELECT outbox.uncapture('t')")
-    pair.copy.wait("SELECT count(*) = 0 FROM outbox.mirrors")
+    pair.copy.wait("SELECT count(*) = 1 FROM outbox.mirrors")
     pair.original.run("SELECT outbox.capture('t'); UPDATE t SET id = 21 WHERE id = 1")
-    assert pair.copy.wait_problem("knows nothing")
+    pair.original.run("ALTER TABLE u ADD w int, ALTER v TYPE int USING 0; UPDATE u SET w = 0; DELETE FROM u WHERE id = 1")
+    pair.copy.wait_problem("knows nothing", of="t")
+    pair.copy.wait("SELECT count(*) FROM outbox._mirror_findings WHERE mirror = 'public.u' AND cause = 'rows_unknown'")
 
 
-@pytest.mark.soak
-def test_a_delete_that_a_heavy_migration_skips_does_not_pass_for_an_accepted_row(follow):
-    pair = follow()
-    pair.wait_equal("t")
-    pair.copy.run("INSERT INTO t VALUES (21); SELECT outbox.accept_differences('t')")
-    pair.original.run("ALTER TABLE t ADD w int, ALTER v TYPE int USING 0; UPDATE t SET w = 0; DELETE FROM t WHERE id = 1")
-    assert pair.copy.wait("SELECT count(*) FROM outbox._mirror_findings WHERE cause = 'rows_unknown'")
-
-
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_skipped_delete_does_not_pass_for_an_accepted_row_that_is_gone(follow):
     pair = follow()
     pair.wait_equal("t")

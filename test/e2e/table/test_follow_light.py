@@ -1,6 +1,5 @@
 """A light migration costs a following copy no repair, and with rewrite_topics => false it sends no row again."""
 
-import itertools
 import json
 
 import psycopg
@@ -10,7 +9,6 @@ from harness.followed import QUICK, T
 from harness.followed_at_source import also_at_a_source
 from harness.registry import Registry
 
-soak = pytest.mark.soak
 NO_REWRITE = ", rewrite_topics => false"
 WIDE = """CREATE TYPE mood AS ENUM ('calm', 'wild');
           CREATE TABLE t (id int PRIMARY KEY, n int, v varchar(10), price numeric(6, 2), at timestamptz(0), old text);
@@ -72,10 +70,10 @@ def wait_same_rows(pair):
     pair.copy.wait(lambda: pair.copy.content(rest) == pair.original.content(rest))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("make_followed", "form"),
-    [*itertools.product(["extension", "source"], ["row", "debezium", "avro"])],
+    [("extension", "debezium"), ("extension", "avro"), ("source", "row"), ("source", "avro")],
     indirect=["make_followed"],
 )
 def test_light_migrations_send_no_row_again_and_start_no_comparison(follow_as, form):
@@ -106,7 +104,7 @@ def test_light_migrations_send_no_row_again_and_start_no_comparison(follow_as, f
     assert pair.original.rows(f"SELECT missing, stale, extra FROM outbox.{comparison}") == [(0, 0, 0)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_the_copy_of_a_large_table_waits_for_nobody_and_a_skipped_rewrite_comes_back(follow):
     pair = follow()
@@ -115,6 +113,7 @@ def test_the_copy_of_a_large_table_waits_for_nobody_and_a_skipped_rewrite_comes_
     pair.deploy("ALTER TABLE t ADD note text; UPDATE t SET note = 'x' WHERE id = 2", "t")
     pair.original.run("ALTER TABLE t ADD w int DEFAULT 7; UPDATE t SET w = 8 WHERE id = 3")
     assert pair.original.wait_problem("rewrite_topics => false").endswith("Run: CALL outbox.backfill('public.t');")
+    assert pair.original.wait_alert("capture_broken").endswith("Run: CALL outbox.backfill('public.t');")
     wait_same_rows(pair)
     pair.deploy(rewrite("false"), "t")
 
@@ -128,7 +127,7 @@ def test_the_copy_of_a_large_table_waits_for_nobody_and_a_skipped_rewrite_comes_
     assert (rows_sent(pair), description(pair)["version"], was_repaired(pair.copy)) == (40, 1, False)
 
 
-@soak
+@pytest.mark.release
 @also_at_a_source()
 def test_what_a_description_cannot_explain_is_sent_again(follow):
     parted = """CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1);
@@ -153,8 +152,6 @@ def test_what_a_description_cannot_explain_is_sent_again(follow):
     pair.wait_equal("t", "p", copy=pair.database("late", pair.mirror))
 
 
-@pytest.mark.versions
-@pytest.mark.basic
 def test_the_argument_needs_a_followed_schema_and_leaves_the_released_calls_alone(shared_cluster, database):
     hints = []
     with shared_cluster.connect(database) as session:
@@ -170,7 +167,7 @@ def test_the_argument_needs_a_followed_schema_and_leaves_the_released_calls_alon
         session.rollback()
 
 
-@soak
+@pytest.mark.release
 def test_a_table_of_the_user_has_a_problem_while_its_topic_is_not_rewritten(follow):
     pair = follow(T, NO_REWRITE)
     pair.wait_equal("t")
@@ -180,7 +177,7 @@ def test_a_table_of_the_user_has_a_problem_while_its_topic_is_not_rewritten(foll
     pair.deploy("CALL outbox.backfill('t')", "t", copy=own)
 
 
-@soak
+@pytest.mark.release
 def test_a_record_waits_for_its_description_only_for_a_while(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -194,7 +191,7 @@ def test_a_record_waits_for_its_description_only_for_a_while(follow):
     pair.wait_equal("t")
 
 
-@soak
+@pytest.mark.release
 @pytest.mark.parametrize("make_followed", ["source"], indirect=True)
 def test_an_avro_table_at_a_source_may_be_dropped_right_after_its_migrations(follow_as):
     pair = follow_as("avro", T, "")
@@ -207,7 +204,7 @@ def test_an_avro_table_at_a_source_may_be_dropped_right_after_its_migrations(fol
     pair.original.wait("SELECT count(*) = 0 FROM outbox._sent_shape")
 
 
-@soak
+@pytest.mark.release
 def test_a_description_neither_invents_nor_reveals_values(follow):
     pair = follow(f"{T}; ALTER TABLE t ADD span interval(0), ADD codes varchar(3)[]", NO_REWRITE)
     pair.wait_equal("t")
@@ -228,7 +225,7 @@ def test_a_description_neither_invents_nor_reveals_values(follow):
     assert pair.original.rows("SELECT has_other_shape, outbox._is_urgent(its) FROM outbox._original_states its") == [(True, False)]
 
 
-@soak
+@pytest.mark.release
 def test_autovacuum_in_the_copy_gives_way_to_a_migration(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -240,7 +237,7 @@ def test_autovacuum_in_the_copy_gives_way_to_a_migration(follow):
     pair.deploy("ALTER TABLE t ADD w int", "t")
 
 
-@soak
+@pytest.mark.release
 @pytest.mark.parametrize("make_followed", ["source"], indirect=True)
 def test_a_writer_whose_snapshot_is_older_than_a_wider_avro_type_needs_no_step(follow_as):
     pair = follow_as("avro", WIDE, NO_REWRITE)

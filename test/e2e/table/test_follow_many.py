@@ -2,20 +2,21 @@
 
 import psycopg
 import pytest
+from harness.source import TableSource
 
-from table import test_capture_secrets as secrets
-
-either, managed = secrets.either, secrets.managed
 # Each side reads the definition of a capture through one of these.
 READINGS = "SELECT sum(calls) FROM pg_stat_xact_user_functions WHERE funcname IN ('_trigger_arguments', '_follow')"
 
 
 @pytest.fixture
-def session(either):
-    cluster, dbname = either
+def session(request, unique):
+    is_source = getattr(request, "param", None) == "source"
+    cluster = request.getfixturevalue("cluster_of_sources" if is_source else "shared_cluster")
+    dbname = TableSource(cluster, unique).dbname if is_source else cluster.createdb_with_extension(unique)
     with cluster.connect(dbname) as session:
         yield session
         session.rollback()
+    cluster.dropdb(dbname)
 
 
 def value(session, query, *values):
@@ -30,6 +31,7 @@ def follow(session, schema, tables):
     session.execute("UPDATE outbox._followed_schema SET holder = outbox.origin()")
 
 
+@pytest.mark.parametrize("session", ["extension", pytest.param("source", marks=pytest.mark.release)], indirect=True)
 def test_a_migration_has_only_its_own_schema_planned_and_no_other_capture_read(session):
     def readings_for_a_plan():
         before = value(session, READINGS)

@@ -2,11 +2,13 @@
 
 import psycopg
 import pytest
-from harness.followed import T
+from harness.followed import T, like_t
 from harness.followed_at_source import also_at_a_source
 from psycopg import errors
 
-U = T.replace(" t ", " u ")
+pytestmark = pytest.mark.release
+
+U = like_t("u")
 COPIED_UNTIL = "SELECT copied_until FROM outbox.followed_schemas"
 
 
@@ -24,7 +26,6 @@ def wait_missing(pair, token, *words):
     pair.copy.wait(says_so)
 
 
-@pytest.mark.soak
 @also_at_a_source()
 def test_the_wait_covers_rows_new_tables_and_migrations(follow):
     pair = follow(f"{T}; CREATE TABLE empty (nothing int PRIMARY KEY); CREATE TYPE mood AS ENUM ('sad')")
@@ -46,7 +47,6 @@ def test_the_wait_covers_rows_new_tables_and_migrations(follow):
     pair.copy.wait(lambda: pair.original.run("UPDATE t SET v = random() WHERE id = 1") or pair.copy.value(metric) > before.timestamp())
 
 
-@pytest.mark.soak
 def test_a_call_that_could_mislead_is_refused(follow):
     pair = follow(T)
     with pair.original.connect() as session:
@@ -84,7 +84,6 @@ def test_a_call_that_could_mislead_is_refused(follow):
     assert "Their copies will differ" in said
 
 
-@pytest.mark.soak
 @also_at_a_source()
 def test_parked_and_dead_changes_hold_up_only_the_copies_that_take_their_table(follow):
     pair = follow(f"{T}; {U}")
@@ -110,8 +109,6 @@ def test_parked_and_dead_changes_hold_up_only_the_copies_that_take_their_table(f
     assert_equal_at_once(pair, "t", token=token)
 
 
-@pytest.mark.soak
-@pytest.mark.versions
 @also_at_a_source()
 def test_a_token_for_what_a_failover_has_lost_is_an_error(follow, make_cluster, closing):
     pair = follow(T, copy_cluster=make_cluster())
@@ -140,7 +137,6 @@ def test_a_token_for_what_a_failover_has_lost_is_an_error(follow, make_cluster, 
     assert pair.copy.has_copied(reached)
 
 
-@pytest.mark.soak
 @also_at_a_source()
 def test_an_idle_original_sends_a_mark_every_ten_minutes_and_a_silent_one_raises_an_alert(follow):
     pair = follow(T)
@@ -158,7 +154,6 @@ def test_an_idle_original_sends_a_mark_every_ten_minutes_and_a_silent_one_raises
     pair.copy.wait(lambda: pair.copy.value(COPIED_UNTIL) > before and not pair.copy.problems())
 
 
-@pytest.mark.soak
 def test_a_table_that_was_emptied_or_dropped_in_the_copy_does_not_count_as_copied(follow):
     pair = follow(f"{T}; {U}")
     token = pair.original.mark()
@@ -171,7 +166,6 @@ def test_a_table_that_was_emptied_or_dropped_in_the_copy_does_not_count_as_copie
     wait_missing(pair, pair.original.mark(), "Table u has yet to be created")
 
 
-@pytest.mark.soak
 def test_a_wait_warns_of_the_rows_that_a_table_without_a_key_lacks(follow):
     pair = follow("CREATE TABLE events AS SELECT 1 AS n", ", keyless => true")
     token = pair.original.mark()

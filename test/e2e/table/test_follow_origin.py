@@ -5,7 +5,7 @@ import uuid
 
 import psycopg
 import pytest
-from harness.followed import T
+from harness.followed import T, like_t
 from harness.followed_at_source import also_at_a_source
 
 LAST_PULSE = "SELECT max(pulse) FROM outbox._pulse, outbox._message_id WHERE last_id = last_value"
@@ -13,7 +13,6 @@ LAST_PULSE = "SELECT max(pulse) FROM outbox._pulse, outbox._message_id WHERE las
 
 @pytest.mark.long
 @also_at_a_source()
-@pytest.mark.basic
 def test_a_second_database_parks_its_messages_until_it_takes_over(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -49,7 +48,7 @@ def test_a_second_database_parks_its_messages_until_it_takes_over(follow):
     assert pair.live_keys("t") == {1}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_a_capture_that_was_publishing_goes_on_with_a_problem(follow):
     pair = follow()
@@ -62,12 +61,12 @@ def test_a_capture_that_was_publishing_goes_on_with_a_problem(follow):
     older.wait(lambda: 51 in pair.live_keys("t"))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("way", ["dump", "files", "standby"])
 @also_at_a_source()
 def test_a_database_that_has_gone_back_in_time_only_compares(follow, closing, way):
     names = ("t", "same", "migrated")
-    pair = follow(";".join(T.replace(" t ", f" {name} ") for name in names) + "; ALTER TABLE same DROP v, ADD w int DEFAULT 1")
+    pair = follow(like_t(*names) + "; ALTER TABLE same DROP v, ADD w int DEFAULT 1")
     pair.wait_equal(*names)
     cluster = pair.original.cluster
     if way == "dump":
@@ -103,7 +102,7 @@ def test_a_database_that_has_gone_back_in_time_only_compares(follow, closing, wa
     pair.deploy("SELECT outbox.accept_differences('migrated'); ALTER TABLE same RENAME w TO x", *names)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_record_of_our_origin_that_was_never_sent_stops_the_repair(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -115,7 +114,7 @@ def test_a_record_of_our_origin_that_was_never_sent_stops_the_repair(follow):
     assert len(pair.records("t")) == 21
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 def test_the_holder_describes_its_tables_again_when_that_topic_is_lost(follow):
     pair = follow()

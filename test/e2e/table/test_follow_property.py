@@ -12,8 +12,8 @@ After every step:
 A failure prints its seed and its story as SQL. The first command tells 20 new stories, each in the extension and at a source, and
 the second repeats one:
 
-    OUTBOX_SEED=$RANDOM OUTBOX_STORIES=20 test/run e2e -m soak -k long_story
-    OUTBOX_SEED=4711 test/run e2e -m soak -k 'long_story and extension'
+    OUTBOX_SEED=$RANDOM OUTBOX_STORIES=20 test/run e2e -m release -k long_story
+    OUTBOX_SEED=4711 test/run e2e -m release -k 'long_story and extension'
 
 With OUTBOX_RELEASE=0.6 the stories run on that release, which shows whether they find its faults.
 """
@@ -61,7 +61,7 @@ def set_stage(make_followed, make_cluster, closing, unique):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [6636, 6279, 6181])
+@pytest.mark.parametrize("seed", [6636, *(pytest.param(seed, marks=pytest.mark.release) for seed in (6279, 6181))])
 def test_what_is_kept_stays_and_what_is_withheld_stays_out_in_a_short_story(set_stage, kafka, seed):
     """These seeds draw a renamed table and a restore, an archive, and an exclusion with follow off and on. None may draw `compact`."""
     print(f"-- OUTBOX_SEED={seed}")
@@ -69,7 +69,7 @@ def test_what_is_kept_stays_and_what_is_withheld_stays_out_in_a_short_story(set_
     story.tell(set_stage(story, kafka), length=4)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 @pytest.mark.parametrize("number", range(STORIES))
 def test_what_is_kept_stays_and_what_is_withheld_stays_out_in_a_long_story(set_stage, compacting_kafka, number):

@@ -5,7 +5,7 @@ from harness import install_outbox, oauth, wagtail
 from harness.followed import Side
 from harness.source import WITHOUT_LIBRARY
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.release
 
 SECRETS = ("password", "client_secret", "hash_client_secret", "code", "device_code", "token", "token_checksum")
 # The log and the comments come with the second deploy. The third renames wagtailcore_pagerevision to a name that is not listed.

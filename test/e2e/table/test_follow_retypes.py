@@ -3,6 +3,8 @@
 import pytest
 from harness.followed import T
 
+pytestmark = pytest.mark.release
+
 NOCASE = "CREATE COLLATION nocase (provider = icu, locale = 'und-u-ks-level2', deterministic = false)"
 WAITS = "SELECT code = 'awaits_description' FROM outbox.subscriptions WHERE name = 'public.t'"
 
@@ -19,7 +21,6 @@ def test_a_collation_that_changes_equality_is_a_problem_until_the_copy_has_it_an
     assert pair.copy.rows("SELECT id FROM t WHERE email = 'ANN'") == [(1,)]
 
 
-@pytest.mark.soak
 def test_a_missing_collation_can_be_accepted_and_ends_with_that_of_the_original(follow):
     pair = follow(f"{NOCASE}; {T}; ALTER TABLE t ADD w text")
     pair.wait_equal("t")
@@ -33,7 +34,6 @@ def test_a_missing_collation_can_be_accepted_and_ends_with_that_of_the_original(
     pair.deploy("ALTER TABLE t DROP v", "t")  # The answer was not about rows, so no column is set aside for them.
 
 
-@pytest.mark.soak
 def test_the_records_of_a_retyped_key_wait_until_the_table_has_that_type(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -48,7 +48,6 @@ def test_the_records_of_a_retyped_key_wait_until_the_table_has_that_type(follow)
     pair.wait_equal("t")
 
 
-@pytest.mark.soak
 def test_a_row_without_a_key_waits_for_a_new_column_however_long_it_takes_but_not_for_other_misfits(follow):
     pair = follow("CREATE TABLE t (n numeric)", ", keyless => true")
     pair.deploy("INSERT INTO t VALUES (1)", "t")
@@ -62,7 +61,6 @@ def test_a_row_without_a_key_waits_for_a_new_column_however_long_it_takes_but_no
     pair.copy.wait(lambda: pair.copy.rows("SELECT * FROM t ORDER BY n") == [(1, None), (3, 3)])
 
 
-@pytest.mark.soak
 def test_an_object_that_postgresql_cannot_rebuild_for_a_new_type_is_named(follow):
     pair = follow()
     pair.wait_equal("t")

@@ -9,7 +9,6 @@ from harness.followed import QUICK, Side, T
 from harness.registry import Registry
 from harness.source import TableSource, taking
 
-soak = pytest.mark.soak
 at_a_source = pytest.mark.parametrize("make_followed", ["source"], indirect=True)
 END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'relay'"
 FOLLOW = "SELECT outbox.capture_schema('public', follow => true)"
@@ -74,7 +73,7 @@ def test_a_released_topic_is_fetched_whole_and_in_order(source):
         assert next_keys() == ["23"]
 
 
-@soak
+@pytest.mark.release
 @at_a_source
 def test_what_a_look_misses_is_found_by_the_regular_comparison(follow):
     plain, parted = ("disabled", "lent"), ("undone", "filled")
@@ -99,7 +98,7 @@ def test_what_a_look_misses_is_found_by_the_regular_comparison(follow):
     pair.deploy(advice, *plain, *parted)
 
 
-@soak
+@pytest.mark.release
 @at_a_source
 def test_a_new_relay_registers_the_schemas_goes_on_and_is_the_copy(make_followed, make_cluster, kafka, unique, closing):
     options = {"schema.registry.url": closing(Registry()).url}
@@ -120,7 +119,7 @@ def test_a_new_relay_registers_the_schemas_goes_on_and_is_the_copy(make_followed
     relay.wait("SELECT count(*) = 0 FROM outbox.subscriptions")
 
 
-@soak
+@pytest.mark.release
 @at_a_source
 def test_the_follower_leaves_an_idle_source_and_says_when_it_cannot_come_back(follow):
     pair = follow()
@@ -134,7 +133,7 @@ def test_the_follower_leaves_an_idle_source_and_says_when_it_cannot_come_back(fo
     pair.relay.wait("SELECT count(*) = 0 FROM outbox.alerts WHERE ended_at IS NULL", 120)
 
 
-@soak
+@pytest.mark.release
 @at_a_source
 def test_neither_a_failing_look_nor_a_withheld_backlog_holds_up_the_rest(follow):
     pair = follow()
@@ -149,7 +148,7 @@ def test_neither_a_failing_look_nor_a_withheld_backlog_holds_up_the_rest(follow)
     pair.deploy("ALTER TABLE t ADD w int DEFAULT 1", "t")
 
 
-@soak
+@pytest.mark.release
 @at_a_source
 @pytest.mark.parametrize(("options", "blamed"), [((), ["clone", "original"]), (("--schema-only",), ["clone"])])
 def test_a_clone_on_the_same_relay_is_a_problem_until_it_is_dropped(follow, options, blamed):
@@ -175,8 +174,15 @@ def test_a_clone_on_the_same_relay_is_a_problem_until_it_is_dropped(follow, opti
     pair.copy.wait(lambda: pair.copy.rows("TABLE t ORDER BY id") == pair.original.rows("TABLE t ORDER BY id"))
 
 
-@pytest.mark.parametrize("entry", ["people.hush", "public.persons.hush"])
-@pytest.mark.parametrize("follows", [True, False])
+@pytest.mark.parametrize(
+    ("entry", "follows"),
+    [
+        ("people.hush", True),
+        ("public.persons.hush", False),
+        pytest.param("people.hush", False, marks=pytest.mark.release),
+        pytest.param("public.persons.hush", True, marks=pytest.mark.release),
+    ],
+)
 def test_an_exclusion_holds_under_a_name_that_no_look_has_seen(source, entry, follows):
     source.sql("CREATE TABLE u (id int PRIMARY KEY)", user="app")
     entries = [entry, "gone.v", "u.shown", "public.shown"]
@@ -198,7 +204,7 @@ def test_following_names_the_published_columns_that_look_like_secrets(source):
     assert details == ["They are u.apiKey."]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @at_a_source
 def test_a_new_relay_notices_that_its_source_was_restored_from_a_snapshot(make_followed, make_cluster, kafka, unique, closing):
     pair = make_followed(make_cluster(QUICK), kafka, unique, T)

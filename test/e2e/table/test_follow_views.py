@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.release
+
 TABLE = """CREATE TABLE t (id int PRIMARY KEY, n int, host varchar(10), area text, note text);
            INSERT INTO t SELECT n, n, 'host', 'north' FROM generate_series(1, 20) n"""
 VIEWS = """SELECT relname, relowner::regrole::text, reloptions, obj_description(oid, 'pg_class'),
@@ -48,7 +50,6 @@ def test_indexes_and_layers_of_views_survive_new_types_and_a_dropped_column_stay
     assert dead_records(copy) == 0
 
 
-@pytest.mark.soak
 def test_a_view_that_has_stayed_with_an_old_table_is_a_problem(follow):
     pair = follow(TABLE)
     pair.wait_equal("t")
@@ -64,7 +65,6 @@ def test_a_view_that_has_stayed_with_an_old_table_is_a_problem(follow):
     assert pair.copy.problems() == []
 
 
-@pytest.mark.soak
 def test_a_view_is_not_created_anew_with_a_cast_of_postgresql_that_would_round(follow):
     pair = follow(TABLE)
     pair.wait_equal("t")
@@ -78,39 +78,48 @@ def test_a_view_is_not_created_anew_with_a_cast_of_postgresql_that_would_round(f
     assert pair.copy.value("SELECT n FROM v WHERE id = 21") == 1.5
 
 
-def obstacle(statements, words, removal="DROP VIEW v CASCADE", marks=pytest.mark.soak):
-    return pytest.param(statements, words, removal, marks=marks, id=words)
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize(
-    ("statements", "words", "removal"),
-    [
-        obstacle("CREATE VIEW w AS SELECT sum(n) FROM v", "view public.w, which cannot be created anew (function sum(text)", marks=()),
-        obstacle("CREATE MATERIALIZED VIEW m AS TABLE v", "materialized view public.m"),
-        obstacle("CREATE RULE r AS ON DELETE TO v DO INSTEAD NOTHING", "rule r on view public.v would be lost"),
-        obstacle("ALTER VIEW v ALTER n SET DEFAULT 1", "default value for column n"),
-        obstacle("CREATE FUNCTION f() RETURNS SETOF v LANGUAGE sql AS 'TABLE v'", "function public.f() depends on"),
-        obstacle("CREATE INDEX doubled ON t ((n * 2))", "index public.doubled", "DROP INDEX doubled"),
-        obstacle(
-            """CREATE ROLE follows; SELECT outbox.grant_subscriber('follows'); GRANT CREATE ON SCHEMA public TO follows;
-               SELECT outbox.unmirror_schema('public'); DROP TABLE t CASCADE; SET ROLE follows; {mirror}""",
-            "does not have the privileges of role postgres. Drop",
-        ),
-    ],
-)
-def test_what_cannot_be_created_anew_is_named_and_the_mirror_waits(follow, statements, words, removal):
-    pair = follow(TABLE)
+def assert_waits(pair, obstacles):
+    """`obstacles` has for each table the words of its problem. The view of the table t is t_view."""
     copy = pair.copy
-    for step in (statements.format(mirror=pair.mirror), ""):
-        pair.wait_equal("t")
-        copy.run(f"CREATE OR REPLACE VIEW v AS SELECT id, n FROM t; {step}")
-    before = copy.value("SELECT 'v'::regclass::oid"), copy.columns("t")
-    pair.original.run("ALTER TABLE t ALTER n TYPE text; INSERT INTO t VALUES (21, 'no number')")
-    copy.wait_problem(words)
-    copy.wait("SELECT bool_or(attempts > 3) FROM outbox._follow_task")
+
+    def objects():
+        return [(copy.value(f"SELECT '{table}_view'::regclass::oid"), copy.columns(table)) for table in obstacles]
+
+    before = objects()
+    pair.original.run(";".join(f"ALTER TABLE {table} ALTER n TYPE text; INSERT INTO {table} VALUES (21, 'x')" for table in obstacles))
+    for table, words in obstacles.items():
+        copy.wait_problem(words, of=table)
+        copy.wait(f"SELECT bool_or(attempts > 3) FROM outbox._follow_task WHERE relation = '{table}'::regclass")
     assert not copy.has_copied(pair.original, "100 ms")
-    assert (copy.value("SELECT 'v'::regclass::oid"), copy.columns("t")) == before and len(copy.content("v")) == 20
+    assert objects() == before and {len(copy.content(f"{table}_view")) for table in obstacles} == {20}
     assert dead_records(copy) == 0
-    copy.run(removal)
+
+
+def test_what_cannot_be_created_anew_is_named_and_the_mirror_waits(follow):
+    obstacles = {
+        "a": ("CREATE VIEW w AS SELECT sum(n) FROM a_view", "view public.w, which cannot be created anew (function sum(text)"),
+        "b": ("CREATE MATERIALIZED VIEW m AS TABLE b_view", "materialized view public.m"),
+        "c": ("CREATE RULE r AS ON DELETE TO c_view DO INSTEAD NOTHING", "rule r on view public.c_view would be lost"),
+        "d": ("ALTER VIEW d_view ALTER n SET DEFAULT 1", "default value for column n"),
+        "e": ("CREATE FUNCTION f() RETURNS SETOF e_view LANGUAGE sql AS 'TABLE e_view'", "function public.f() depends on"),
+        "g": ("CREATE INDEX doubled ON g ((n * 2))", "index public.doubled"),
+    }
+    pair = follow(";".join(TABLE.replace(" t ", f" {table} ") for table in obstacles))
+    pair.wait_equal(*obstacles)
+    for table, (statement, _) in obstacles.items():
+        pair.copy.run(f"CREATE VIEW {table}_view AS SELECT id, n FROM {table}; {statement}")
+    assert_waits(pair, {table: words for table, (_, words) in obstacles.items()})
+    pair.copy.run("DROP VIEW a_view, b_view, c_view, d_view, e_view CASCADE; DROP INDEX doubled")
+    pair.wait_equal(*obstacles)
+
+
+def test_a_view_of_another_role_is_named_and_the_mirror_waits(follow):
+    pair = follow(TABLE)
+    pair.wait_equal("t")
+    pair.copy.run(f"""CREATE ROLE follows; SELECT outbox.grant_subscriber('follows'); GRANT CREATE ON SCHEMA public TO follows;
+                      SELECT outbox.unmirror_schema('public'); DROP TABLE t; SET ROLE follows; {pair.mirror}""")
+    pair.wait_equal("t")
+    pair.copy.run("CREATE VIEW t_view AS SELECT id, n FROM t")
+    assert_waits(pair, {"t": "does not have the privileges of role postgres. Drop"})
+    pair.copy.run("DROP VIEW t_view")
     pair.wait_equal("t")

@@ -20,6 +20,8 @@ from harness.load import drain
 from harness.registry import Registry
 from harness.source import Source, source_script
 
+pytestmark = pytest.mark.manual
+
 FOR_LOOKING_UP = {"codes.md", "comparison.md", "follow-topic.md", "formats.md", "reference.md", "views.md"}
 CUSTOMERS = "CREATE TABLE customers (id bigint PRIMARY KEY, name text); INSERT INTO customers VALUES (1, 'Ann');"
 FOLLOW = "SELECT outbox.capture_schema('public', follow => true);"
@@ -167,14 +169,14 @@ def test_a_test_database_gets_topics_of_its_own(original):
     assert f"|test_1.{original.schema}.customers|captured" in original.psql(CUSTOMERS + block("testing.md#test-with-captured-tables"))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_role_that_is_not_a_superuser_makes_a_copy_that_another_may_read(original, copy):
     original.psql(CUSTOMERS + FOLLOW)
     copy.psql(block("rights.md#rights-for-copying-tables"))
     copy.wait_printed("SET ROLE app; TABLE customers", "1|Ann")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_report_waits_for_the_chosen_tables_of_two_services(make_database, copy, server):
     tables = """CREATE TABLE orders (id int PRIMARY KEY); CREATE TABLE audit_log (id int PRIMARY KEY); INSERT INTO orders VALUES (1);
                 CREATE TABLE users (id int PRIMARY KEY, email text); INSERT INTO users VALUES (1, 'ann@example.com');"""
@@ -195,7 +197,7 @@ def test_a_report_waits_for_the_chosen_tables_of_two_services(make_database, cop
     assert None not in [until for _, until, _ in copy.rows(block("report.md#how-old-is-the-copy"))]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_managed_database_gets_the_larger_script_and_a_copy(cluster_of_sources, copy, unique):
     source = Source(cluster_of_sources, unique).add_to(copy.cluster, copy.dbname)
     original = Database(cluster_of_sources, unique, unique)
@@ -213,7 +215,7 @@ def test_a_managed_database_gets_the_larger_script_and_a_copy(cluster_of_sources
     cluster_of_sources.dropdb(unique)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_an_avro_table_moves_to_a_new_topic_for_a_new_type(original, closing):
     registry = closing(Registry(compatibility="BACKWARD"))
     original.psql("CREATE TABLE orders (id int PRIMARY KEY, number int); INSERT INTO orders VALUES (1, 7)")
@@ -222,7 +224,7 @@ def test_an_avro_table_moves_to_a_new_topic_for_a_new_type(original, closing):
     assert (topic, row["number"]) == (f"{original.schema}.orders.v2", "7")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.skipif(not harness_citus.is_installed(), reason=harness_citus.MISSING)
 def test_a_distributed_table_is_captured_at_the_coordinator(kafka, unique, closing):
     citus = closing(harness_citus.Citus(kafka))
@@ -234,7 +236,7 @@ def test_a_distributed_table_is_captured_at_the_coordinator(kafka, unique, closi
     assert [record.value for record in kafka.read_all(f"public.{unique}")] == [b'{"id":1}']
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_kafka_forgets_a_deleted_row_after_its_deadline(cluster, make_real_kafka):
     kafka = make_real_kafka(CLEANER)
     install_outbox(cluster, kafka)
@@ -255,7 +257,7 @@ def test_kafka_forgets_a_deleted_row_after_its_deadline(cluster, make_real_kafka
     wait_until(lambda: cluster.psql(backfill) == "" and not has_name(), interval=1)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_tombstone_erases_a_kept_row(follow):
     pair = follow("""CREATE TABLE customers (id int PRIMARY KEY) PARTITION BY RANGE (id);
                      CREATE TABLE old PARTITION OF customers DEFAULT; INSERT INTO customers VALUES (41), (42)""")
