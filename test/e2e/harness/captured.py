@@ -19,13 +19,29 @@ def follow_advice(read_problem, run):
 
 class Captured:
     def __init__(self, cluster, dbname, kafka, topic, definition, arguments=""):
-        self.cluster, self.dbname, self.kafka, self.topic = cluster, dbname, kafka, topic
+        self.cluster, self.dbname, self.kafka = cluster, dbname, kafka
         install_outbox(cluster, kafka, dbname)
         self.session = cluster.connect(dbname, autocommit=True)
         self.warnings, self.notices = [], []
         self.session.add_notice_handler(self._note)
+        self.begin(topic, definition, arguments)
+
+    def begin(self, topic, definition, arguments=""):
+        self.topic = topic
         self.run(definition)
         self.run(f"SELECT outbox.capture('t', '{topic}'{arguments and ', ' + arguments})")
+
+    def clear(self):
+        """Ends all mirrors and captures and drops all tables, so that begin() can be called again with a new topic."""
+        self.run("RESET ROLE; DELETE FROM outbox._dead_record; SELECT outbox.unmirror(target) FROM outbox._mirror")
+        self._drop_tables()
+
+    def _drop_tables(self):
+        self.run("SELECT outbox.uncapture(source) FROM outbox._captures")
+        tables = self.value("""SELECT string_agg(oid::regclass::text, ', ') FROM pg_class
+                               WHERE relnamespace = 'public'::regnamespace AND relkind IN ('r', 'p') AND NOT relispartition""")
+        self.run(f"DROP TABLE {tables}")
+        self.notices.clear()
 
     def _note(self, notice):
         text = notice.message_primary + (f". {notice.message_hint}" if notice.message_hint else "")

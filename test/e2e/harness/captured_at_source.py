@@ -13,15 +13,23 @@ class CapturedAtSource(Captured):
     """Statements run at the source as the table's owner, except those that only a relay has."""
 
     def __init__(self, source, relay, relay_dbname, kafka, topic, definition, arguments=""):
-        self.source, self.cluster, self.dbname, self.kafka, self.topic = source, source.cluster, source.dbname, kafka, topic
+        self.source, self.cluster, self.dbname, self.kafka = source, source.cluster, source.dbname, kafka
         self.warnings, self.notices = [], []
         self.session = self.relay_session = None
         self.reconnect()
-        self.run(definition)
-        self.run(f"SELECT outbox.capture('t', '{topic}'{arguments and ', ' + arguments}), outbox.allow_repair('t')")
+        self.begin(topic, definition, arguments)
         install_outbox(relay, kafka, relay_dbname)
         source.add_to(relay, relay_dbname)
         self.use_relay(relay, relay_dbname)
+
+    def begin(self, topic, definition, arguments=""):
+        super().begin(topic, definition, arguments)
+        self.run("SELECT outbox.allow_repair('t')")
+
+    def clear(self):
+        self.relay_session.execute("RESET ROLE")
+        self.source.wait_empty()
+        self._drop_tables()
 
     def _replace(self, old, new):
         if old:

@@ -19,7 +19,10 @@ class Copied(Captured):
     """`columns` has a column `id`, by which rows are shown."""
 
     def __init__(self, cluster, dbname, kafka, topic, columns, in_copy=None):
-        super().__init__(cluster, dbname, kafka, topic, f"CREATE TABLE t ({columns}); CREATE TABLE copy ({in_copy or columns})")
+        super().__init__(cluster, dbname, kafka, topic, columns, in_copy)
+
+    def begin(self, topic, columns, in_copy=None):
+        super().begin(topic, f"CREATE TABLE t ({columns}); CREATE TABLE copy ({in_copy or columns})")
         self.run(f"SELECT outbox.mirror('copy', '{topic}')")
 
     def pause(self):
