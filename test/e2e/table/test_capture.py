@@ -66,13 +66,10 @@ def random_writer(cluster, number, rows):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "definition", [pytest.param(CUSTOMERS, id="plain", marks=pytest.mark.soak), pytest.param(PARTITIONED, id="partitioned")]
-)
-def test_topic_and_copy_equal_the_table_after_writes_and_kills_during_a_backfill(cluster, kafka, unique, definition):
+def test_topic_and_copy_equal_the_table_after_writes_and_kills_during_a_backfill(cluster, kafka, unique):
     rows, topic = size(10_000, 200_000), kafka.create_topic(unique)
     install_outbox(cluster, kafka)
-    make_customers(cluster, rows, definition)
+    make_customers(cluster, rows, PARTITIONED)
     cluster.sql("SELECT outbox.capture('customers', %s)", [topic])
     install_outbox(cluster, kafka, cluster.createdb("copy"))
     cluster.psql(snippet("tables/mirror.md#fill-a-table-from-a-topic").replace("'customers'", f"'customers', '{topic}'"), "copy")
@@ -93,7 +90,6 @@ def test_topic_and_copy_equal_the_table_after_writes_and_kills_during_a_backfill
     wait_until(lambda: dict(cluster.sql("TABLE customers", dbname="copy")) == table, 300, interval=0.5)
 
 
-@pytest.mark.versions
 def test_a_backfill_waits_for_a_locked_row_without_locks_and_goes_on_after_a_cancel(cluster):
     cluster.create_extension()
     make_customers(cluster, 2500)
@@ -142,8 +138,7 @@ def test_a_backfill_walks_a_key_of_several_columns_in_any_order_and_keeps_to_the
     assert sent == [(n,) for n in range(2, 5001, 2)]
 
 
-@pytest.mark.versions
-@pytest.mark.parametrize("arguments", [(), ("--schema-only",)])
+@pytest.mark.parametrize("arguments", [(), pytest.param(("--schema-only",), marks=pytest.mark.release)], ids=["whole", "schema"])
 def test_a_capture_comes_through_a_dump_and_the_restore_sends_nothing(cluster, arguments):
     cluster.create_extension()
     make_customers(cluster, 10, PARTITIONED)
@@ -175,6 +170,8 @@ def test_in_a_subscription_the_headers_start_anew_with_the_trace_of_each_record(
 
 
 @pytest.mark.basic
+@pytest.mark.smoke
+@pytest.mark.memcheck
 def test_each_step_of_a_message_of_a_captured_table_up_to_verify(cluster, kafka, unique):
     """Small, since make memcheck runs it under valgrind."""
     topic = kafka.create_topic(unique)

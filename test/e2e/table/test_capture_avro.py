@@ -4,24 +4,43 @@ import json
 
 import psycopg
 import pytest
-from harness import install_outbox
+from harness import EmbeddedKafka, install_outbox
 from harness.registry import Registry
 
 pytestmark = pytest.mark.long  # the first run builds the registry and fetches its clients
 
 
 class Orders:
-    """A table with one row that is captured in format avro, and a session that collects its warnings."""
+    """A table with one row that is captured in format avro, and a session that collects its warnings.
 
-    def __init__(self, cluster, dbname, kafka, registry, topic):
-        self.cluster, self.dbname, self.kafka, self.registry, self.topic = cluster, dbname, kafka, registry, topic
+    The tests use the database in turn, each with a schema and a topic of its own name.
+    """
+
+    def __init__(self, cluster, dbname, kafka, registry):
+        self.dbname, self.kafka, self.registry, self.topic = dbname, kafka, registry, None
         install_outbox(cluster, kafka, dbname, options={"schema.registry.url": registry.url})
-        self.session = cluster.connect(dbname, autocommit=True)
+        self.session = cluster.connect(dbname, autocommit=True, prepare_threshold=None)
         self.warnings = []
         self.session.add_notice_handler(self._note)
+
+    def begin(self, topic):
+        self.topic = self.kafka.create_topic(topic, partitions=1)
+        self.warnings.clear()
+        self.run(f"CREATE SCHEMA {topic}; SET search_path = {topic}")
         self.run("CREATE TABLE orders (id integer PRIMARY KEY, count integer, secret text)")
         self.run(f"SELECT outbox.capture('orders', '{topic}', format => 'avro', exclude => '{{secret}}')")
         self.run("INSERT INTO orders VALUES (1, 1, 'x')")
+
+    def end(self):
+        self.registry.resume()
+        self.session.rollback()
+        self.run("SELECT outbox.discard(message_id, 'of an earlier test') FROM outbox.dead_letters")
+        self.run("SELECT outbox.uncapture(source) FROM outbox._captures")
+
+    @property
+    def own_topics(self):
+        """A condition for a view with topics."""
+        return f"split_part(topic, '.', 1) = '{self.topic}'"
 
     def _note(self, notice):
         if notice.severity_nonlocalized == "WARNING":
@@ -50,7 +69,8 @@ class Orders:
     def rows(self):
         """As outbox.decode() reads them."""
         assert self.value("SELECT count(*) FROM outbox.dead_letters") == 0
-        query = "SELECT outbox.decode(payload_bytes) FROM outbox.messages WHERE payload_bytes IS NOT NULL ORDER BY message_id"
+        query = f"""SELECT outbox.decode(payload_bytes) FROM outbox.messages
+                    WHERE payload_bytes IS NOT NULL AND {self.own_topics} ORDER BY message_id"""
         return [row[0] for row in self.run(query)]
 
 
@@ -60,12 +80,21 @@ def registry():
         yield running
 
 
+@pytest.fixture(scope="module")
+def shop(shared_cluster, registry):
+    dbname = shared_cluster.createdb_with_extension("orders_in_avro")
+    with EmbeddedKafka() as embedded:
+        made = Orders(shared_cluster, dbname, embedded, registry)
+        yield made
+        made.session.close()
+        shared_cluster.dropdb(dbname)
+
+
 @pytest.fixture
-def orders(shared_cluster, database, embedded, registry, unique):
-    made = Orders(shared_cluster, database, embedded, registry, embedded.create_topic(unique, partitions=1))
-    yield made
-    registry.resume()
-    made.session.close()
+def orders(shop, unique):
+    shop.begin(unique)
+    yield shop
+    shop.end()
 
 
 def test_a_migration_asks_once_when_a_row_needs_its_version_or_at_its_commit(orders):
@@ -132,8 +161,9 @@ def test_without_an_answer_a_migration_passes_and_says_what_to_run(orders):
     orders.registry.stall()
     orders.run("ALTER TABLE orders ADD note text; UPDATE orders SET note = 'kept'; ALTER TABLE more ADD note text")
     orders.run("UPDATE orders SET count = 2; DROP TABLE more")
-    assert [warning.split(" are not registered")[0].split()[-1] for warning in orders.warnings] == ["public.orders", "public.more"]
-    assert "SELECT outbox.capture('public.orders');" in orders.warnings[0] and "earlier in this transaction" in orders.warnings[1]
+    tables = [warning.split(" are not registered")[0].split()[-1] for warning in orders.warnings]
+    assert tables == [f"{orders.topic}.orders", f"{orders.topic}.more"]
+    assert f"SELECT outbox.capture('{orders.topic}.orders');" in orders.warnings[0] and "earlier in this transaction" in orders.warnings[1]
     assert orders.registered() == 2 and orders.fields() == ["id", "count"]
     assert orders.rows()[-1] == {"id": 1, "count": 2, "note": "kept"}
     orders.registry.resume()
@@ -165,11 +195,11 @@ def test_a_row_never_goes_out_as_json_and_other_schemas_are_left_alone(orders):
     orders.run(f"SELECT outbox.reset_schema('{orders.topic}'); SELECT outbox.capture('orders')")
     assert orders.fields() == ["id", "count"]
     orders.run("SELECT outbox.capture('orders', format => 'row')")
-    assert orders.value("SELECT count(*) FROM outbox.schemas") == 0
+    assert orders.value(f"SELECT count(*) FROM outbox.schemas WHERE {orders.own_topics}") == 0
 
 
 def test_the_schemas_end_with_the_capture_and_a_refused_one_is_told_the_way_out(orders):
-    topics = "SELECT ARRAY(SELECT DISTINCT topic FROM outbox.schemas)"
+    topics = f"SELECT ARRAY(SELECT DISTINCT topic FROM outbox.schemas WHERE {orders.own_topics})"
     orders.run(f"SELECT outbox.capture('orders', '{orders.topic}.moved')")
     assert orders.value(topics) == [f"{orders.topic}.moved"]
     orders.run("DROP TABLE orders; CREATE TABLE orders (id integer PRIMARY KEY, count boolean, secret text)")
@@ -185,7 +215,7 @@ def test_the_schemas_end_with_the_capture_and_a_refused_one_is_told_the_way_out(
 def test_a_column_is_excluded_while_the_registry_is_away_and_a_changed_composite_asks_for_a_capture(orders):
     orders.run("CREATE TYPE pair AS (a integer); ALTER TABLE orders ADD pair pair")
     orders.run("ALTER TYPE pair ADD ATTRIBUTE b integer")
-    assert "SELECT outbox.capture('public.orders');" in orders.problem()
+    assert f"SELECT outbox.capture('{orders.topic}.orders');" in orders.problem()
     orders.registry.down()
     try:
         orders.run("SELECT outbox.capture('orders', exclude => '{secret, count}'); UPDATE orders SET count = 7, pair = (1, 2)")
@@ -194,13 +224,15 @@ def test_a_column_is_excluded_while_the_registry_is_away_and_a_changed_composite
     assert orders.rows()[-1] == {"id": 1, "count": None, "pair": {"a": 1, "b": 2}} and "the schema of its values" in orders.problem()
 
 
+@pytest.mark.release
 def test_a_copy_registers_nothing(orders, shared_cluster, unique):
     copy = shared_cluster.createdb(f"{unique}_copy")
     shared_cluster.restore(shared_cluster.dump(dbname=orders.dbname), copy)
     problem = "SELECT problem FROM outbox.captures"
     assert shared_cluster.value(problem, dbname=copy) is None
-    shared_cluster.sql("ALTER TABLE orders ADD note text; UPDATE orders SET note = 'x'", dbname=copy)
+    shared_cluster.sql(f"SET search_path = {orders.topic}; ALTER TABLE orders ADD note text; UPDATE orders SET note = 'x'", dbname=copy)
     assert orders.registered() == 1 and "the schema of its values" in shared_cluster.value(problem, dbname=copy)
+    shared_cluster.dropdb(copy)
 
 
 def test_a_schema_written_by_hand_is_compared_with_the_columns_at_once(orders):

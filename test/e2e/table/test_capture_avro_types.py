@@ -9,8 +9,9 @@ import uuid
 
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, size, wait_until
+from harness import install_outbox, size, wait_until
 from harness.cluster import NONSTANDARD_STRINGS
+from harness.late_cluster import LateCluster
 from harness.registry import Registry, load_fastavro
 from harness.source import WITHOUT_LIBRARY, TableSource
 
@@ -91,7 +92,7 @@ def registry():
 
 @pytest.fixture(scope="module")
 def server(kafka, registry):
-    with Cluster() as cluster:
+    with LateCluster() as cluster:
         install_outbox(cluster, kafka, options={"schema.registry.url": registry.url})
         cluster.sql(TYPES)
         yield cluster
@@ -225,7 +226,7 @@ def test_a_table_without_a_key_has_no_key_schema_and_bad_arguments_are_refused(s
             schema_of(server, table, part)
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_a_source_derives_the_same_schemas_and_its_relay_encodes_with_them(server, make_cluster, kafka, registry, unique):
     source, warnings = TableSource(make_cluster(WITHOUT_LIBRARY)), []
     relay = make_cluster({"outbox.source_timeout": "2s"})

@@ -7,22 +7,22 @@ import pytest
 from harness.followed import T
 from harness.followed_at_source import also_at_a_source
 
+from table.databases import listening
+
 WHOLE = "CREATE TABLE whole (id int PRIMARY KEY, v text) PARTITION BY RANGE (id)"
 ATTACH = "ALTER TABLE whole ATTACH PARTITION t DEFAULT"
 TOPICS = "SELECT topic FROM outbox.captures ORDER BY topic"
 
 
 @pytest.fixture
-def session(shared_cluster, database):
-    with shared_cluster.connect(database, autocommit=True) as session:
-        session.execute(f"{T}; {WHOLE}")
-        yield session
+def session(warm):
+    warm.execute(f"{T}; {WHOLE}")
+    return warm
 
 
 def notices_of(session, statement):
-    said = []
-    session.add_notice_handler(lambda notice: said.append(f"{notice.message_primary}. {notice.message_hint}"))
-    session.execute(statement)
+    with listening(session, lambda notice: f"{notice.message_primary}. {notice.message_hint}") as said:
+        session.execute(statement)
     return "\n".join(said)
 
 
@@ -56,7 +56,7 @@ def test_a_table_is_attached_only_to_a_parent_that_withholds_as_much(session):
 
 
 def test_the_capture_of_a_parent_in_a_followed_schema_ends_that_of_its_partition(session):
-    session.execute("DROP TABLE whole; BEGIN; SELECT outbox.capture_schema('public', exclude => '{t.v}', follow => true)")
+    session.execute("DROP TABLE whole; SELECT outbox.capture_schema('public', exclude => '{t.v}', follow => true)")
     session.execute(f"{WHOLE}; {ATTACH}")
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState), session.transaction():
         session.execute("SELECT outbox.capture('t', condition => 'id < 9'); SELECT outbox.capture('whole')")
@@ -72,7 +72,7 @@ def test_the_drop_of_a_published_column_names_the_backfill_that_removes_its_valu
     assert session.execute("SELECT count(problem) FROM outbox.captures").fetchone() == (0,)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @also_at_a_source()
 @pytest.mark.parametrize("deploys", [1, 2])
 def test_a_copy_follows_a_table_into_its_parent_and_a_backfill_removes_a_dropped_column(follow, deploys):
@@ -98,7 +98,7 @@ def test_a_copy_follows_a_table_into_its_parent_and_a_backfill_removes_a_dropped
     assert pair.original.left_out() == {}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_copy_follows_a_parent_that_takes_the_name_of_its_partition(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -107,13 +107,13 @@ def test_a_copy_follows_a_parent_that_takes_the_name_of_its_partition(follow):
 
 
 def test_the_warning_of_a_taken_name_says_what_each_answer_does_to_a_followed_schema(session):
-    session.execute("BEGIN; SELECT outbox.capture_schema('public', follow => true)")
+    session.execute("SELECT outbox.capture_schema('public', follow => true)")
     said = notices_of(session, "ALTER TABLE t RENAME TO u; CREATE TABLE t (id int PRIMARY KEY)")
     assert "to a topic of its own" in said and "copies then delete" in said and "accept_differences('public.u')" in said
 
 
 @pytest.mark.parametrize(("side", "argument"), [("capture", "exclude_future"), ("mirror", "exclude")])
 def test_a_schema_that_is_ended_gets_its_list_back_with_the_next_call(session, side, argument):
-    session.execute(f"BEGIN; SELECT outbox.{side}_schema('public', follow => true, {argument} => '{{cards}}')")
+    session.execute(f"SELECT outbox.{side}_schema('public', follow => true, {argument} => '{{cards}}')")
     session.execute(f"SELECT outbox.un{side}_schema('public'); SELECT outbox.{side}_schema('public', follow => true)")
     assert session.execute(f"SELECT {argument} FROM outbox.followed_schemas").fetchall() == [(["cards"],)]

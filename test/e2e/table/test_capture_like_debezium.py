@@ -9,7 +9,7 @@ from harness import Cluster, cache, install_outbox, wait_until
 from harness.debezium import Debezium, router
 from harness.snippets import ROOT, snippet
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.release
 
 
 @dataclasses.dataclass

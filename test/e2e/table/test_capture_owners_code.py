@@ -7,6 +7,7 @@ import pytest
 from harness.source import TableSource
 
 from operate.test_rights_of_callers_code import trap
+from table.databases import listening, warm_on_both_kinds
 
 # A literal of the array is checked when it is parsed, and the function in the index is run when a query is planned.
 OWNERS_TABLE = f"""
@@ -40,9 +41,8 @@ def superuser(request, unique):
 
 
 def roles_in_traps(session, statement):
-    said = []
-    session.add_notice_handler(lambda notice: said.append(notice.message_primary.split()))
-    session.execute(statement)
+    with listening(session, lambda notice: notice.message_primary.split()) as said:
+        session.execute(statement)
     return {words[-1] for words in said if words[0] == "trap"}
 
 
@@ -62,27 +62,31 @@ def test_a_condition_is_parsed_as_the_owner_of_its_table(superuser, unique):
     assert set().union(*found.values()) == {unique}, found
 
 
-def test_the_check_of_a_literal_keeps_neither_a_role_nor_a_setting(superuser):
+@warm_on_both_kinds
+def test_the_check_of_a_literal_keeps_neither_a_role_nor_a_setting(warm, unique):
+    warm.execute(as_new_owner(unique))
     check = """CREATE OR REPLACE FUNCTION evil.domain_check() RETURNS boolean LANGUAGE plpgsql
                AS $$BEGIN RETURN set_config({}, false) IS NOT NULL; END$$"""
     again = "SELECT outbox.capture('t', condition => (SELECT condition FROM outbox.captures))"
-    superuser.execute(check.format("'application_name', 'changed'") + ";" + again)
-    assert superuser.execute("SHOW application_name").fetchone() != ("changed",)
+    warm.execute(check.format("'application_name', 'changed'") + ";" + again)
+    assert warm.execute("SHOW application_name").fetchone() != ("changed",)
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
-        superuser.execute(check.format("'role', 'none'") + ";" + again)
+        warm.execute(check.format("'role', 'none'") + ";" + again)
 
 
-def test_a_condition_is_found_by_the_search_path_of_the_caller(superuser, unique):
-    superuser.execute(f"""
+@warm_on_both_kinds
+def test_a_condition_is_found_by_the_search_path_of_the_caller(warm, unique):
+    warm.execute(as_new_owner(unique))
+    warm.execute(f"""
         CREATE SCHEMA postgres; GRANT USAGE ON SCHEMA postgres TO {unique};
         CREATE FUNCTION is_small(n integer) RETURNS boolean IMMUTABLE RETURN n < 9;
         CREATE TABLE public.whole (id integer PRIMARY KEY) PARTITION BY LIST (id); ALTER TABLE whole OWNER TO {unique};
         CREATE TABLE of_another_owner PARTITION OF whole DEFAULT;
         SELECT outbox.capture('whole', condition => 'is_small(id + 1)')""")
-    assert superuser.execute("SELECT count(*) FROM outbox.captures WHERE condition ~ 'is_small'").fetchone() == (1,)
+    assert warm.execute("SELECT count(*) FROM outbox.captures WHERE condition ~ 'is_small'").fetchone() == (1,)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_following_superuser_runs_no_code_of_an_owner(follow):
     pair = follow(as_new_owner("shop"))
     pair.original.wait("SELECT count(*) FROM outbox._originals WHERE description -> 'complete' = 'true'")

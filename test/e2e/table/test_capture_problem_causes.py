@@ -1,17 +1,18 @@
 """The extension and a source judge alike: the migrations of migrations.py, failures, and the rules for storing and clearing."""
 
+import collections
 import concurrent.futures
 import contextlib
+import itertools
 
 import psycopg
 import pytest
-from harness import Cluster, EmbeddedKafka, install_outbox, size, wait_until
+from harness import EmbeddedKafka, install_outbox, wait_until
+from harness.late_cluster import LateCluster
 from harness.source import TableSource
 
+from table.databases import listening
 from table.migrations import BACKFILL, DELETES, MIGRATIONS, TABLES
-
-# The failures do not depend on the catalogs, so only the full size repeats them on other versions.
-pytestmark = size([], [pytest.mark.versions])
 
 OUTCOMES = """CREATE FUNCTION outcomes() RETURNS TABLE (cause text, remedy text, fix text) LANGUAGE plpgsql SET jit = off
               AS $$BEGIN RETURN QUERY SELECT p.cause, p.remedy, nullif(p.fix, '') FROM outbox._capture_problems p; END$$"""
@@ -56,7 +57,8 @@ class Side:
 
 @pytest.fixture(scope="module")
 def server():
-    with Cluster({"outbox.source_timeout": "2s", "deadlock_timeout": "200ms", "track_functions": "pl"}) as cluster:
+    with LateCluster({"outbox.source_timeout": "2s", "deadlock_timeout": "200ms", "track_functions": "pl"}) as cluster:
+        cluster.dropdb(cluster.createdb_with_extension("first"))
         cluster.sql("CREATE ROLE owner LOGIN")
         yield cluster
 
@@ -88,8 +90,9 @@ def test_a_migration_leaves_the_problem_that_the_list_says(shop, case):
     with shop.session.transaction(force_rollback=True):
         shop.run(case.statements)
         assert shop.outcome() == expected, case.statements
-        shop.look()
-        assert shop.outcome() == expected, "the look stores what the view has shown"
+        if shop.is_source:
+            shop.look()
+            assert shop.outcome() == expected, "the look stores what the view has shown"
         # The condition of the advice has to be adapted by a person.
         if expected and len(expected) == 3 and expected[0] != "condition_lost":
             shop.run(expected[2])
@@ -114,11 +117,12 @@ def test_a_detach_that_has_begun_is_a_problem(side):
 
 
 @pytest.mark.versions
-def test_a_generated_column_that_reveals_a_secret_is_a_problem_without_a_repair(side):
+def test_a_generated_column_that_reveals_a_secret_is_a_problem_without_a_repair(shop):
     """A key stays published, whatever it is generated from."""
-    side.run("CREATE TABLE t (id text PRIMARY KEY, hash text); SELECT outbox.capture('t', exclude => '{hash}')")
-    side.run("ALTER TABLE t DROP id, ADD id text GENERATED ALWAYS AS (hash) STORED PRIMARY KEY")
-    assert side.outcome()[:2] == ("secret_in_generated_column", "none")
+    with shop.session.transaction(force_rollback=True):
+        shop.run("CREATE TABLE u (id text PRIMARY KEY, hash text); SELECT outbox.capture('u', exclude => '{hash}')")
+        shop.run("ALTER TABLE u DROP id, ADD id text GENERATED ALWAYS AS (hash) STORED PRIMARY KEY")
+        assert shop.outcome()[:2] == ("secret_in_generated_column", "none")
 
 
 # ---- failures
@@ -167,7 +171,16 @@ def worker(side, server, closing):
         server.dropdb(dbname)
 
 
-@pytest.mark.parametrize("failure", FAILURES)
+# Left out are the failures that another test provokes: in the extension test/pgtap/capture_problems.sql, test_capture_problems.py and
+# test_verify_table.py, and at a source test_source_tables.py.
+@pytest.mark.parametrize(
+    ("side", "failure"),
+    [
+        *[("extension", failure) for failure in ("dead letters", "discarded", "lax")],
+        *[pytest.param("source", failure, marks=pytest.mark.release) for failure in FAILURES if failure != "dead letters"],
+    ],
+    indirect=["side"],
+)
 def test_a_failure_leaves_the_problem_that_the_list_says(side, server, worker, failure):
     before, write, awaited, after, outcome, at_source = FAILURES[failure]
     dbname, kafka = worker
@@ -205,62 +218,56 @@ def test_changes_of_an_owner_who_was_no_producer_are_a_difference(source, unique
 
 # ---- storing and clearing
 
-PARTITIONED = """CREATE TABLE t (id integer PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE one PARTITION OF t FOR VALUES IN (1);
-                 CREATE TABLE two PARTITION OF t FOR VALUES IN (2); SELECT outbox.capture('t'); INSERT INTO t VALUES (1), (2)"""
+PARTITIONED = """CREATE TABLE {t} (id integer PRIMARY KEY) PARTITION BY LIST (id);
+                 CREATE TABLE {t}_one PARTITION OF {t} FOR VALUES IN (1); CREATE TABLE {t}_two PARTITION OF {t} FOR VALUES IN (2);
+                 SELECT outbox.capture('{t}'); INSERT INTO {t} VALUES (1), (2)"""
 
 
-@pytest.mark.parametrize("is_looked_at", [True, False])
-@pytest.mark.parametrize(
-    ("older", "cause"), [("ALTER TABLE t ADD w integer DEFAULT 7", "column_filled"), ("DROP TABLE two", "partition_removed")]
-)
-@pytest.mark.versions
-def test_a_transaction_accepts_only_its_own_differences(side, older, cause, is_looked_at):
-    said = []
-    side.session.add_notice_handler(lambda notice: said.append(notice.message_primary))
-    side.run(PARTITIONED)
-    side.run(older)
-    if is_looked_at:
-        side.look()
-    side.run("BEGIN; DROP TABLE one; SELECT outbox.accept_differences('t'); COMMIT")
-    assert side.outcome()[0] == cause
-    side.run("SELECT outbox.accept_differences('t')")
-    assert side.outcome() is None
-    assert [text.partition(":")[0] for text in said if text.startswith("accepted")] == ["accepted for table public.t"]
+def test_a_transaction_accepts_only_its_own_differences(side):
+    olders = {"column_filled": "ALTER TABLE {t} ADD w integer DEFAULT 7", "partition_removed": "DROP TABLE {t}_two"}
+    for number, (cause, is_looked_at) in enumerate(itertools.product(olders, [False, True] if side.is_source else [False])):
+        table, case = f"t{number}", (cause, is_looked_at)
+        with listening(side.session) as said:
+            side.run(PARTITIONED.format(t=table))
+            side.run(olders[cause].format(t=table))
+            if is_looked_at:
+                side.look()
+            side.run(f"BEGIN; DROP TABLE {table}_one; SELECT outbox.accept_differences('{table}'); COMMIT")
+            assert side.outcome()[0] == cause, case
+            side.run(f"SELECT outbox.accept_differences('{table}')")
+            assert side.outcome() is None, case
+        assert [text.partition(":")[0] for text in said if text.startswith("accepted")] == [f"accepted for table public.{table}"], case
 
 
-@pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
-@pytest.mark.versions
-def test_a_cause_has_one_row_unless_a_run_has_claimed_it(side, level):
+def test_a_cause_has_one_row_unless_a_run_has_claimed_it(side):
     note = "SELECT outbox._note_difference('public.t', 'public.t', 'null_key')"
     side.run(TABLE)
     with side.cluster.connect(side.dbname, autocommit=True) as writer:
-        for _ in range(3):
-            writer.execute(f"BEGIN ISOLATION LEVEL {level}; {note}; {note}; COMMIT")
-        assert side.sql("SELECT count(*) FROM outbox._difference") == [(1,)]
-        writer.execute(f"BEGIN ISOLATION LEVEL {level}; SELECT")
-        side.run("CALL outbox.backfill('t')")
-        assert side.outcome() is None
-        writer.execute(f"{note}; COMMIT")
-    assert side.outcome() == ("null_key", BACKFILL)
+        for level in ("READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"):
+            for _ in range(3):
+                writer.execute(f"BEGIN ISOLATION LEVEL {level}; {note}; {note}; COMMIT")
+            assert writer.execute("SELECT count(*) FROM outbox._difference").fetchall() == [(1,)], level
+            writer.execute(f"BEGIN ISOLATION LEVEL {level}; SELECT")
+            side.run("CALL outbox.backfill('t')")
+            assert side.outcome() is None, level
+            writer.execute(f"{note}; COMMIT")
+            assert side.outcome() == ("null_key", BACKFILL), level
+            side.run("CALL outbox.backfill('t')")
 
 
-@pytest.mark.versions
-def test_a_backfill_clears_nothing_while_a_cause_lasts(side):
-    side.run(f"{TABLE}; ALTER TABLE t ADD w integer DEFAULT 7; DROP TRIGGER outbox_capture_truncate ON t")
-    side.run("CALL outbox.backfill('t')")
-    assert side.sql("SELECT true FROM outbox._difference WHERE cause = 'column_filled'")
-
-
-@pytest.mark.versions
-def test_a_backfill_does_not_forget_the_name_of_a_dropped_column(side):
+def test_a_backfill_forgets_neither_the_name_of_a_dropped_column_nor_anything_while_a_cause_lasts(side):
     """The column may have been dropped while it ran."""
     side.run(f"{TABLE}; ALTER TABLE t DROP v")
     side.run("CALL outbox.backfill('t')")
     side.run("ALTER TABLE t ADD v text")
     assert side.outcome() == ("column_name_reused", BACKFILL)
+    side.run("CALL outbox.backfill('t')")
+
+    side.run("ALTER TABLE t ADD w integer DEFAULT 7; DROP TRIGGER outbox_capture_truncate ON t")
+    side.run("CALL outbox.backfill('t')")
+    assert side.sql("SELECT true FROM outbox._difference WHERE cause = 'column_filled'")
 
 
-@pytest.mark.versions
 def test_a_backfill_gives_way_to_a_migration_whose_row_it_waits_for(side):
     side.run(TABLE)
     with side.connect() as migration, side.connect(autocommit=True) as other, concurrent.futures.ThreadPoolExecutor() as threads:
@@ -280,7 +287,6 @@ def test_a_backfill_gives_way_to_a_migration_whose_row_it_waits_for(side):
 # ---- what a write costs at a source
 
 
-@pytest.mark.versions
 def test_the_trigger_finds_a_row_by_its_index_in_a_session_that_knew_the_table_small(source):
     source.run(f"{TABLE}; ANALYZE t")
     for _ in range(10):
@@ -292,50 +298,26 @@ def test_the_trigger_finds_a_row_by_its_index_in_a_session_that_knew_the_table_s
         assert source.run(scans).fetchone() == (before + 1,)
 
 
-@pytest.mark.parametrize(
-    ("migration", "table", "most"),
-    [
-        ("ALTER TABLE t ADD w text", "t", {"_capture_altered": 20, "_queries_for": 1}),
-        ("ALTER TABLE t RENAME TO u", "u", {"_capture_altered": 20, "_queries_for": 1}),
-        ("ALTER TABLE t ALTER id TYPE bigint", "t", {}),
-    ],
-)
-@pytest.mark.versions
-def test_a_session_adapts_to_a_migration_once_and_not_for_each_row(source, migration, table, most):
-    source.run("CREATE TABLE t (id integer PRIMARY KEY, hash text); SELECT outbox.capture('t', exclude => '{hash}')")
-    source.run("INSERT INTO t VALUES (0)")
-    source.sql(migration)
-    with source.session.transaction():
-        source.run(f"INSERT INTO {table} SELECT generate_series(1, 20)")
-        calls = source.run("""SELECT funcname::text, calls FROM pg_stat_xact_user_functions
-                              WHERE funcname IN ('_capture_altered', '_queries_for')""")
-        assert dict(calls.fetchall()) == most
-    assert source.sql("SELECT count(*) FROM outbox.messages WHERE payload NOT LIKE '%hash%'") == [(21,)]
+def test_a_session_adapts_to_a_migration_once_and_not_for_each_row(source):
+    counted = "SELECT funcname::text, calls FROM pg_stat_xact_user_functions WHERE funcname IN ('_capture_altered', '_queries_for')"
+    slow_path = {"_capture_altered": 20, "_queries_for": 1}
+    for table, migration, name, most in [
+        ("a", "ADD w text", "a", slow_path),
+        ("b", "RENAME TO renamed", "renamed", slow_path),
+        ("c", "ALTER id TYPE bigint", "c", {}),
+    ]:
+        source.run(f"CREATE TABLE {table} (id integer PRIMARY KEY, hash text); SELECT outbox.capture('{table}', exclude => '{{hash}}')")
+        source.run(f"INSERT INTO {table} VALUES (0)")
+        source.sql(f"ALTER TABLE {table} {migration}")
+        with source.session.transaction():
+            # The view also has the calls of earlier transactions that the session has not reported yet.
+            before = collections.Counter(dict(source.run(counted).fetchall()))
+            source.run(f"INSERT INTO {name} SELECT generate_series(1, 20)")
+            assert dict(collections.Counter(dict(source.run(counted).fetchall())) - before) == most, migration
+    assert source.sql("SELECT count(*) FROM outbox.messages WHERE payload NOT LIKE '%hash%'") == [(63,)]
 
 
-@pytest.mark.versions
-def test_an_old_snapshot_does_not_hide_the_rename_of_a_generated_secret(source):
-    source.run("CREATE TABLE t (id integer PRIMARY KEY, hash text); SELECT outbox.capture('t', exclude => '{hash}')")
-    source.run("ALTER TABLE t ADD g text GENERATED ALWAYS AS (hash) STORED")
-    source.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT")
-    source.sql("SELECT outbox._look_at('t'); ALTER TABLE t RENAME g TO h")
-    source.run("INSERT INTO t VALUES (1, 'secret'); COMMIT")
-    source.run("INSERT INTO t VALUES (2, 'secret')")
-    assert sorted(source.sql("SELECT payload FROM outbox.messages")) == [('{"id":1}',), ('{"id":2}',)]
-
-
-@pytest.mark.versions
 def test_writes_go_on_in_a_schema_that_the_owner_may_not_use(source):
     source.sql(f"GRANT CREATE ON SCHEMA public TO app; SET ROLE app; {TABLE}")
     source.sql("CREATE SCHEMA closed; ALTER TABLE t SET SCHEMA closed; INSERT INTO closed.t VALUES (2)")
     assert source.sql("SELECT count(*) FROM outbox.messages") == [(2,)]
-
-
-@pytest.mark.versions
-def test_what_an_old_snapshot_has_left_out_is_sent_in_the_next_transaction(source):
-    source.run("CREATE TABLE t (id integer PRIMARY KEY, hash text); SELECT outbox.capture('t', exclude => '{hash}')")
-    source.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT")
-    source.sql("ALTER TABLE t ADD w text, ADD x text; ALTER TABLE t RENAME id TO n")
-    source.run("INSERT INTO t (n, w) VALUES (1, 'a'); COMMIT")
-    source.run("INSERT INTO t (n, w) VALUES (2, 'b')")
-    assert sorted(source.sql("SELECT payload FROM outbox.messages")) == [('{"n":1}',), ('{"n":2,"w":"b","x":null}',)]

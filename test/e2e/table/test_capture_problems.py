@@ -10,6 +10,10 @@ from harness.captured import Captured
 from harness.load import drain
 from harness.subscriber import ARGUMENTS
 
+from table.databases import captured_in_turn, databases  # noqa: F401 (fixtures)
+
+# ruff: noqa: F811 (the imported fixtures are arguments)
+
 PLAIN = "CREATE TABLE t (id integer PRIMARY KEY, v text, w text)"
 PARTITIONED = f"{PLAIN} PARTITION BY RANGE (id);" + "".join(
     f"CREATE TABLE p{n} PARTITION OF t FOR VALUES FROM ({n}0) TO ({n + 1}0);" for n in range(3)
@@ -20,6 +24,8 @@ CREATE_NOTHING = "SELECT outbox.set_topic('*', create_with => 'false')"
 
 @pytest.fixture
 def capture(shared_cluster, database, kafka, unique, closing):
+    """In a database of the test's own."""
+
     def make(definition=PLAIN, arguments="", topic=None):
         return closing(Captured(shared_cluster, database, kafka, topic or kafka.create_topic(unique), definition, arguments))
 
@@ -55,8 +61,8 @@ def test_a_key_whose_not_null_is_not_valid_is_a_problem_until_it_is(capture, sha
     assert (table.problem, table.equals_topic()) == (None, True)
 
 
-def test_a_swap_of_tables_warns_twice_and_the_advice_brings_back_what_the_old_table_has_deleted(capture):
-    table = capture()
+def test_a_swap_of_tables_warns_twice_and_the_advice_brings_back_what_the_old_table_has_deleted(captured_in_turn):
+    table = captured_in_turn(PLAIN)
     table.run(f"{FILL}; CREATE TABLE t_new (LIKE t INCLUDING ALL); INSERT INTO t_new SELECT * FROM t WHERE id > 4")
     assert table.run("ALTER TABLE t RENAME TO t_old") == []
     for statement in ("ALTER TABLE t_new RENAME TO t", f"SELECT outbox.capture('t', '{table.topic}')", "CALL outbox.backfill('t')"):
@@ -69,9 +75,8 @@ def test_a_swap_of_tables_warns_twice_and_the_advice_brings_back_what_the_old_ta
     assert table.equals_topic()
 
 
-@pytest.mark.basic
-def test_a_backfill_clears_only_what_it_can_put_right(capture):
-    table = capture(PARTITIONED)
+def test_a_backfill_clears_only_what_it_can_put_right(captured_in_turn):
+    table = captured_in_turn(PARTITIONED)
     table.run(f"{FILL}; ALTER TABLE t ADD x integer DEFAULT 1")
     assert table.run("CALL outbox.backfill('p1')") == [table.problem]
     assert table.run("CALL outbox.backfill('t')") == []
@@ -103,15 +108,6 @@ def test_a_topic_that_was_deleted_is_a_problem_also_when_it_is_back(capture, kaf
     assert table.equals_topic()
 
 
-def test_a_nightly_job_accepts_only_its_own_difference(capture):
-    table = capture(PARTITIONED)
-    table.run(f"{FILL}; ALTER TABLE t ADD x integer DEFAULT 1")
-    table.run("DROP TABLE p0; SELECT outbox.accept_differences('t')")
-    assert "column x was added" in table.problem
-    table.run("SELECT outbox.accept_differences('t')")
-    assert table.problem is None
-
-
 def test_statements_on_partitions_do_not_wait_for_each_other_and_an_analyze_fails_no_write(capture):
     table = capture(PARTITIONED)
     table.run(FILL)
@@ -130,8 +126,8 @@ def test_statements_on_partitions_do_not_wait_for_each_other_and_an_analyze_fail
         insert.result()
 
 
-def test_a_backfill_goes_past_rows_without_a_message_and_warns_once(capture):
-    table = capture(
+def test_a_backfill_goes_past_rows_without_a_message_and_warns_once(captured_in_turn):
+    table = captured_in_turn(
         f"""CREATE TYPE shape AS ENUM ('straight', 'curved');
         CREATE FUNCTION written(shape) RETURNS json LANGUAGE sql AS $$SELECT to_json(1 / ($1 = 'straight')::integer)$$;
         CREATE CAST (shape AS json) WITH FUNCTION written;
@@ -150,8 +146,8 @@ def test_a_backfill_goes_past_rows_without_a_message_and_warns_once(capture):
     assert table.equals_topic()
 
 
-def test_a_resend_skips_a_locked_row_and_a_locked_table(capture):
-    table = capture()
+def test_a_resend_skips_a_locked_row_and_a_locked_table(captured_in_turn):
+    table = captured_in_turn(PLAIN)
     table.run(f"SELECT outbox.set_topic('{table.topic}', max_message_bytes => 1024)")
     assert len(table.run("INSERT INTO t SELECT i, repeat('x', 2000) FROM generate_series(1, 3) i")) == 1
     table.run(f"SELECT outbox.reset_topic('{table.topic}')")
@@ -167,8 +163,8 @@ def test_a_resend_skips_a_locked_row_and_a_locked_table(capture):
     assert table.equals_topic()
 
 
-def test_a_replay_is_a_problem_until_the_repair(capture):
-    table = capture()
+def test_a_replay_is_a_problem_until_the_repair(captured_in_turn):
+    table = captured_in_turn(PLAIN)
     table.run("INSERT INTO t VALUES (1, 'old')")
     until = table.value("SELECT clock_timestamp()::text")
     table.run("UPDATE t SET v = 'new'")
@@ -179,14 +175,6 @@ def test_a_replay_is_a_problem_until_the_repair(capture):
     assert table.equals_topic()
 
 
-def test_parking_on_a_lax_topic_is_a_problem_that_outlasts_it(capture, kafka, unique):
-    table = capture(f"{PLAIN}; {CREATE_NOTHING}", topic=unique)
-    table.run(f"SELECT outbox.set_topic('{unique}', order_on_failure => 'lax', create_with => 'false'); {FILL}")
-    wait_until(lambda: table.problem)
-    kafka.create_topic(unique)
-    wait_until(lambda: "overtaken" in table.problem)
-
-
 # ---- copies
 
 COPY = f"""CREATE FUNCTION copy({ARGUMENTS}) RETURNS void LANGUAGE sql AS $$
@@ -194,6 +182,7 @@ COPY = f"""CREATE FUNCTION copy({ARGUMENTS}) RETURNS void LANGUAGE sql AS $$
   INSERT INTO t SELECT * FROM json_populate_record(NULL::t, convert_from(payload, 'UTF8')::json) WHERE payload IS NOT NULL $$"""
 
 
+@pytest.mark.release
 def test_a_copy_from_a_dump_does_not_feed_the_topic_that_it_reads(capture, kafka, shared_cluster, unique):
     table = capture()
     table.run(FILL)
@@ -226,6 +215,7 @@ def test_a_database_can_react_to_its_own_captured_changes(capture):
     assert table.equals_topic()
 
 
+@pytest.mark.release
 def test_a_copy_that_awaits_adoption_enqueues_neither_replicated_nor_restored_rows(make_cluster, embedded, closing):
     cluster = make_cluster({"wal_level": "logical"})
     original = closing(Captured(cluster, "postgres", embedded, "t", PARTITIONED))
@@ -286,10 +276,9 @@ MIGRATIONS = [
 ]
 
 
-@pytest.mark.versions
 @pytest.mark.parametrize(
     ("definition", "arguments"),
-    [pytest.param(PLAIN, "columns => '{id,v}'", id="plain"), pytest.param(PARTITIONED, "", id="partitioned")],
+    [pytest.param(PLAIN, "columns => '{id,v}'", id="plain", marks=pytest.mark.release), pytest.param(PARTITIONED, "", id="partitioned")],
 )
 def test_after_any_statements_the_topic_equals_the_table_or_the_advice_makes_it_so(capture, definition, arguments):
     table, chance = capture(definition, arguments), seeded("capture problems")

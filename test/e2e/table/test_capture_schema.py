@@ -79,7 +79,7 @@ def test_a_backfill_of_a_schema_goes_on_after_a_cancel(shared_cluster, database,
     assert session.execute("SELECT count(*), (SELECT count(problem) FROM outbox.captures) FROM outbox.messages").fetchone() == (12, 0)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_hundreds_of_tables_are_captured_and_mirrored_beside_traffic(cluster, kafka, unique):
     names = [f"t{n}" for n in range(size(20, 500))]

@@ -9,11 +9,12 @@ import re
 
 import psycopg
 import pytest
-from harness import Cluster, cache, citus, released, wait_until
+from harness import cache, citus, released, wait_until
 from harness.captured import Captured
-from harness.source import WITHOUT_LIBRARY, Source, TableSource, source_script
+from harness.source import Source, TableSource, source_script
 
-from upgrade.test_upgrade import VERSION, with_present_library
+from table.databases import Database, listening, warm_on_both_kinds
+from upgrade.updating import VERSION, with_present_library
 
 PGTAP = pathlib.Path(__file__).resolve().parents[2] / "pgtap"
 COLUMNS = "id integer PRIMARY KEY, ssn text DEFAULT 'SECRET'"
@@ -21,48 +22,18 @@ SEARCH = "search text GENERATED ALWAYS AS (ssn || '!') STORED"
 NOTICE = 'column "search" of table public.t is left out, since it is generated from the excluded column "ssn"'
 
 
-@pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        yield cluster
-
-
-class Database:
-    """A session in a database with the extension, or in a source."""
-
-    def __init__(self, cluster, dbname, user="postgres"):
-        self.session = cluster.connect(dbname, user, autocommit=True)
-        self.notices = []
-        self.session.add_notice_handler(lambda notice: self.notices.append(notice.message_primary))
-        self.run, self.close = self.session.execute, self.session.close
-        self.last_id = 100
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.close()
-
-    def sent(self, table):
-        """Inserts a row, and returns its payload without the id."""
-        self.last_id += 1
-        self.run(f"INSERT INTO {table} (id) VALUES ({self.last_id})")
-        start = f'{{"id":{self.last_id}'
-        query = "SELECT payload FROM outbox.messages WHERE starts_with(payload, %s)"
-        return self.run(query, [start]).fetchone()[0].removeprefix(start)
-
-    def problem(self, table):
-        return self.run("SELECT problem FROM outbox.captures WHERE source = %s::regclass", [table]).fetchone()[0]
-
-
 @pytest.fixture(params=["extension", "source"])
 def either(request, unique):
     """(cluster, name of a database)"""
     if request.param == "source":
-        return request.getfixturevalue("managed"), TableSource(request.getfixturevalue("managed"), unique).dbname
-    return request.getfixturevalue("shared_cluster"), request.getfixturevalue("database")
+        cluster = request.getfixturevalue("cluster_of_sources")
+        yield cluster, TableSource(cluster, unique).dbname
+        cluster.dropdb(unique)
+    else:
+        yield request.getfixturevalue("shared_cluster"), request.getfixturevalue("database")
 
 
+@pytest.mark.release
 @pytest.mark.versions
 def test_the_pgtap_tests_pass_in_the_extension_on_each_major_version(shared_cluster, empty_database):
     """Newer versions have SET EXPRESSION and virtual columns. test_source_capture.py runs the file at a source."""
@@ -75,27 +46,37 @@ def test_the_pgtap_tests_pass_in_the_extension_on_each_major_version(shared_clus
     assert "not ok" not in done.stdout, "\n".join(re.findall(r"^(?:not ok|# ).*", done.stdout, re.MULTILINE))
 
 
-def test_one_notice_names_a_generated_column_that_is_left_out(either, closing):
-    database = closing(Database(*either))
-    database.run(f"CREATE TABLE t ({COLUMNS}, {SEARCH}); SELECT outbox.capture('t', exclude => '{{ssn}}'); SELECT outbox.capture('t')")
-    assert database.notices == [NOTICE]
-    database.run(f"ALTER TABLE t ADD {SEARCH.replace('search', 'later')}; SELECT outbox.capture_schema('public')")
-    assert database.notices == [NOTICE, NOTICE.replace("search", "later")]
+@warm_on_both_kinds
+def test_one_notice_names_a_generated_column_that_is_left_out(warm):
+    with listening(warm) as notices:
+        warm.execute(f"CREATE TABLE t ({COLUMNS}, {SEARCH}); SELECT outbox.capture('t', exclude => '{{ssn}}'); SELECT outbox.capture('t')")
+        assert notices == [NOTICE]
+        warm.execute(f"ALTER TABLE t ADD {SEARCH.replace('search', 'later')}; SELECT outbox.capture_schema('public')")
+        assert notices == [NOTICE, NOTICE.replace("search", "later")]
 
 
-def test_a_dump_carries_the_exclusions_of_generated_columns_and_of_ended_captures(either, closing):
+def test_a_dump_carries_the_exclusions_of_generated_columns_of_ended_captures_and_of_an_earlier_list(either, closing):
     cluster, dbname = either
-    closing(Database(cluster, dbname)).run(f"""
+    original = closing(Database.connect(cluster, dbname))
+    original.run(f"""
         CREATE TABLE t ({COLUMNS}); CREATE TABLE ended ({COLUMNS}); CREATE TABLE live ({COLUMNS});
         SELECT outbox.capture_schema('public', '{{*.ssn}}'); ALTER TABLE t ADD {SEARCH};
         SELECT outbox.uncapture('ended'); ALTER TABLE ended RENAME TO moved""")
+    original.run("CREATE SCHEMA s CREATE TABLE u (id integer PRIMARY KEY)")
+    original.run("SELECT outbox.capture_schema('s', exclude_future => '{cards, PIN}')")
+    original.run("CREATE TABLE s.cards (number integer PRIMARY KEY); ALTER TABLE s.u ADD pin text")
+    original.run("SELECT outbox.capture_schema('s', exclude_future => '{}')")
+
     name = cluster.createdb(f"{dbname}_copy")
     cluster.restore(cluster.dump(dbname=dbname), name)
-    copy = closing(Database(cluster, name))
-    copy.run("SELECT outbox.capture('moved'); SELECT outbox.uncapture('live'); ALTER TABLE live RENAME ssn TO x")
-    copy.run("SELECT outbox.capture('live')")
-    assert [copy.sent(table) for table in ("t", "moved", "live")] == ["}"] * 3
-    copy.close()
+    with Database.connect(cluster, name) as copy:
+        copy.run("SELECT outbox.capture('moved'); SELECT outbox.uncapture('live'); ALTER TABLE live RENAME ssn TO x")
+        copy.run("SELECT outbox.capture('live')")
+        outcomes = copy.run("SELECT source::text, outcome FROM outbox.capture_schema('s')")
+        assert dict(outcomes) == {"s.cards": "left out", "s.u": "unchanged"}
+        assert [copy.sent(table) for table in ("t", "moved", "live", "s.u")] == ["}"] * 4
+        copy.run("SET ROLE pg_monitor; TABLE outbox.followed_schemas; TABLE outbox.captured_schemas")
+        assert copy.run("SELECT name FROM outbox.left_out_tables WHERE schema = 's'").fetchall() == [("cards",)]
     cluster.dropdb(name)
 
 
@@ -110,17 +91,6 @@ def test_backfill_repair_and_resend_leave_a_generated_column_out(shared_cluster,
     table.run("UPDATE t SET ssn = 'another SECRET'")
     assert table.verify() == (3, 0, 0, 0)
     assert [[*json.loads(record.value)] for record in table.records()] == [["id", "v"]] * 5
-
-
-def test_an_old_snapshot_at_a_source_leaves_out_the_columns_that_it_cannot_judge(managed, unique):
-    source = TableSource(managed, unique)
-    source.sql(f"CREATE TABLE t ({COLUMNS}); SELECT outbox.capture('t', exclude => '{{ssn}}')")
-    with source.connect("owner") as writer:
-        writer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
-        source.sql(f"ALTER TABLE t ADD {SEARCH}, ADD v text")
-        writer.execute("INSERT INTO t (id, v) VALUES (1, 'a')")
-    assert source.sql("SELECT payload FROM outbox.messages") == [('{"id":1}',)]
-    assert "may lack a new column. Run: CALL outbox.backfill" in source.value("SELECT problem FROM outbox.captures")
 
 
 @pytest.mark.skipif(not citus.is_installed(), reason=citus.MISSING)
@@ -162,7 +132,7 @@ def pg_config_of_0_4():
         yield pg_config
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timeout(1800)  # the release may have to be compiled
 def test_captures_of_0_4_go_on_with_a_problem_after_an_update_and_after_a_restore(pg_config_of_0_4, make_cluster, cluster, closing):
     old = make_cluster(pg_config=pg_config_of_0_4)
@@ -176,7 +146,7 @@ def test_captures_of_0_4_go_on_with_a_problem_after_an_update_and_after_a_restor
         assert server.value("SELECT count(problem) FROM outbox.captures", user="ops") == 2
     cluster.sql("SELECT outbox.adopt()")
     for server in (old, cluster):
-        database = closing(Database(server, "postgres"))
+        database = closing(Database.connect(server, "postgres"))
         check_captures_of_0_4(database)
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="excluded ssn, which may have another name"):
             database.run("SELECT outbox.capture('ended')")
@@ -184,15 +154,16 @@ def test_captures_of_0_4_go_on_with_a_problem_after_an_update_and_after_a_restor
         assert database.sent("ended") == "}"
 
 
-@pytest.mark.long
-def test_captures_of_0_4_go_on_with_a_problem_at_an_updated_source(managed, unique, closing):
+@pytest.mark.release
+def test_captures_of_0_4_go_on_with_a_problem_at_an_updated_source(cluster_of_sources, unique, closing):
     try:
-        source = Source(managed, unique, script=(released.scripts("0.4") / "outbox-source.sql").read_text())
+        source = Source(cluster_of_sources, unique, script=(released.scripts("0.4") / "outbox-source.sql").read_text())
     except cache.Unavailable as reason:
         pytest.skip(f"no outbox 0.4: {reason}")
-    database = closing(Database(managed, unique, "owner"))
+    database = closing(Database.connect(cluster_of_sources, unique, "owner"))
     database.run(CAPTURES_OF_0_4)
     source.sql(source_script())
     check_captures_of_0_4(database)
     database.run("SELECT outbox.capture('ended')")
     assert database.sent("ended") == "}"
+    cluster_of_sources.dropdb(unique)

@@ -30,15 +30,16 @@ def connect(shared_cluster, database, closing):
 
 @pytest.mark.basic
 @pytest.mark.versions
-@pytest.mark.parametrize("past", ["SELECT", "SELECT outbox.capture('t'); SELECT outbox.uncapture('t')"], ids=["never", "no_longer"])
-def test_ddl_calls_no_function_of_outbox_without_captures_and_mirrors(connect, past):
-    session = connect()
-    session.execute(f"{T}; {past}")
-    session.execute("BEGIN; SET track_functions = 'all'")
-    session.execute(MIGRATIONS)
-    assert session.execute(CALLED).fetchall() == []
-    session.execute("SELECT outbox.enqueue('orders', 'x')")
-    assert ("enqueue",) in session.execute(CALLED).fetchall()
+def test_ddl_calls_no_function_of_outbox_without_captures_and_mirrors(connect):
+    connect().execute(T)
+    for past in ("SELECT", "SELECT outbox.capture('t'); SELECT outbox.uncapture('t')"):
+        session = connect()
+        session.execute(past)
+        with session.transaction(force_rollback=True):
+            session.execute(f"SET LOCAL track_functions = 'all'; {MIGRATIONS}")
+            assert session.execute(CALLED).fetchall() == [], past
+            session.execute("SELECT outbox.enqueue('orders', 'x')")
+            assert ("enqueue",) in session.execute(CALLED).fetchall()
 
 
 def test_an_open_transaction_sees_the_first_capture(connect):

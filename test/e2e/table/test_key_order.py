@@ -8,10 +8,11 @@ from harness.source import TableSource
 TEXT = 'id text COLLATE "und-x-icu" NOT NULL, part integer NOT NULL DEFAULT 1, v integer'
 ROWS = "INSERT INTO t (id, v) SELECT (ARRAY['a', 'B', 'c', 'D'])[n % 4 + 1] || n, n FROM generate_series(1, 1500) n"
 SENT = "SELECT count(*), count(DISTINCT key) FROM outbox.messages"
+# The last one has the operator class of the first, too.
 INDEXES = [
     pytest.param("id text_pattern_ops", "id", id="pattern"),
-    pytest.param('id COLLATE "C"', "id", id="collation", marks=pytest.mark.soak),
-    pytest.param("part DESC, id text_pattern_ops DESC", "id,part", id="descending", marks=pytest.mark.soak),
+    pytest.param('id COLLATE "C"', "id", id="collation", marks=pytest.mark.release),
+    pytest.param("part DESC, id text_pattern_ops DESC", "id,part", id="descending", marks=pytest.mark.release),
 ]
 
 
@@ -50,8 +51,8 @@ def test_a_backfill_at_a_source_begins_anew_when_its_index_gets_another_order(so
     assert source.sql(SENT) == [(2500, 1500)]
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize(("index", "key"), INDEXES)
+@pytest.mark.release
+@pytest.mark.parametrize(("index", "key"), INDEXES[1:])
 def test_a_relay_compares_and_repairs_such_a_table(capture_at_source, index, key):
     table = capture_at_source(f"CREATE TABLE t ({TEXT}); CREATE UNIQUE INDEX ON t ({index}); {ROWS}", f"key => '{{{key}}}'")
     assert table.verify() == (1500, 1500, 0, 0)
@@ -60,8 +61,8 @@ def test_a_relay_compares_and_repairs_such_a_table(capture_at_source, index, key
     assert table.verify() == (1500, 0, 0, 0)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize(("index", "key"), INDEXES)
+@pytest.mark.release
+@pytest.mark.parametrize(("index", "key"), INDEXES[1:])
 def test_the_extension_backfills_compares_and_repairs_such_a_table_and_its_mirror(shared_cluster, database, kafka, unique, index, key):
     topic = kafka.create_topic(unique, config={"cleanup.policy": "compact"})
     with Copied(shared_cluster, database, kafka, topic, f"{TEXT}, PRIMARY KEY ({key})") as table:

@@ -21,6 +21,8 @@ def busy(cluster, make_cluster, kafka, unique):
     return cluster
 
 
+@pytest.mark.release
+@pytest.mark.long
 def test_the_maintenance_process_gives_back_what_its_queries_have_taken(busy):
     (maintenance,) = busy.backends("outbox maintenance")
     busy.sql("SELECT outbox.set_alert('capture_broken', after => '0 s'); ALTER TABLE t ADD w integer DEFAULT 1")

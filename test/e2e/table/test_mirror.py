@@ -5,7 +5,8 @@ import json
 import confluent_kafka
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, wait_until
+from harness import install_outbox, wait_until
+from harness.late_cluster import LateCluster
 from harness.registry import framed
 
 MARK = "DE89370400440532"
@@ -72,7 +73,7 @@ class Copy:
 
 @pytest.fixture(scope="module")
 def server(kafka):
-    with Cluster({"timezone": "Asia/Tokyo"}) as cluster:
+    with LateCluster({"timezone": "Asia/Tokyo"}) as cluster:
         install_outbox(cluster, kafka)
         yield cluster, confluent_kafka.Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True, "linger.ms": 50})
 
@@ -158,6 +159,15 @@ def test_values_are_converted_by_the_column_and_by_the_schema_and_never_guessed(
     assert [cause in reason for cause, reason in zip(causes, copy.dead(), strict=True)] == [True] * len(causes), copy.dead()
 
 
+def test_a_decimal_with_wrong_hexadecimal_digits_is_a_dead_record_and_no_other_number(copy):
+    copy.mirror("id int PRIMARY KEY, price numeric(9, 2)")
+    decimal = {"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}}
+    prices = [r"\xfF06", r"\x0g", r"\x012"]
+    copy.send(*(with_schema({"price": decimal}, {"id": number, "price": price}) for number, price in enumerate(prices)))
+    assert copy.rows("id, price::text") == [(0, "-2.50")]
+    assert ["not in hexadecimal digits" in reason for reason in copy.dead()] == [True, True]
+
+
 def test_a_table_with_the_columns_of_an_envelope_gets_the_envelope(copy):
     copy.mirror("op text, before jsonb, after jsonb")
     copy.send(envelope("d", {"id": 1}))
@@ -209,7 +219,6 @@ def test_an_older_version_overwrites_no_newer_one_and_settles_no_newer_dead_reco
     assert copy.dead() == ['column "a": value too long for type character varying(3)', 'column "v": the record has no version']
 
 
-@pytest.mark.versions
 @pytest.mark.basic
 def test_a_dead_record_is_alone_and_never_overwrites_what_came_later(copy):
     copy.mirror("id smallint PRIMARY KEY, a text, b varchar(3)")
@@ -382,6 +391,7 @@ def test_a_superuser_resends_to_a_table_with_a_deferred_trigger_which_runs_as_th
     assert copy.sql("TABLE seen") == [(copy.name,)]
 
 
+@pytest.mark.release
 def test_a_restored_mirror_goes_on_where_it_was(cluster, make_cluster, server, kafka, unique):
     install_outbox(cluster, kafka)
     copy = Copy(cluster, kafka, server[1], unique)

@@ -132,6 +132,7 @@ def test_the_functions_of_an_index_and_a_foreign_sequence_get_no_rights_of_a_sup
     assert mirrored.cluster.value(f"SELECT nextval('{mirrored.name}.foreign_one')") == 1
 
 
+@pytest.mark.release
 def test_a_dump_right_after_a_rename_has_the_key(cluster, server, kafka, unique):  # noqa: F811
     install_outbox(cluster, kafka)
     renamed = Copy(cluster, kafka, server[1], unique)

@@ -55,11 +55,11 @@ def assert_mirrors_and_takes_over(copy, prefix):
     assert copy.psql(leftovers, "copy") == ""
 
 
-@pytest.mark.parametrize(("user", "keep_owners"), [("owner", False), pytest.param("postgres", True, marks=pytest.mark.soak)])
-@pytest.mark.basic
+@pytest.mark.parametrize(("user", "keep_owners"), [("owner", False), pytest.param("postgres", True, marks=pytest.mark.release)])
 def test_a_copy_is_made_from_the_dump_of_an_original_with_extensions(user, keep_owners, make_cluster, kafka, unique):
     original, copy = make_cluster(), make_cluster()
-    original.psql("CREATE ROLE owner LOGIN; CREATE ROLE app; CREATE DATABASE shop OWNER owner")
+    original.createdb_with_extension("shop")
+    original.psql("CREATE ROLE owner LOGIN; CREATE ROLE app; ALTER DATABASE shop OWNER TO owner")
     install_outbox(original, kafka, "shop")
     original.sql("SELECT outbox.grant_producer('owner')", dbname="shop")
     fill(original, f"{unique}.")
@@ -67,7 +67,7 @@ def test_a_copy_is_made_from_the_dump_of_an_original_with_extensions(user, keep_
     assert_mirrors_and_takes_over(copy, f"{unique}.")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("keep_owners", [False, True])
 def test_a_copy_is_made_from_the_dump_of_a_source_with_extensions(keep_owners, make_cluster, kafka, unique):
     original, copy = make_cluster(WITHOUT_LIBRARY), make_cluster()

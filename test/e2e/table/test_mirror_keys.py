@@ -9,6 +9,11 @@ from harness.captured import Captured
 from harness.load import drain
 from harness.registry import Registry
 
+from table.databases import databases  # noqa: F401 (a fixture)
+
+# ruff: noqa: F811 (the imported fixtures are arguments)
+
+RELEASE = pytest.mark.release
 ROWS = 12
 NOON = "timestamp '2026-01-01 12:00' + n * interval '1 day'"
 DEBEZIUM = "format => 'debezium'"
@@ -40,14 +45,14 @@ def lower(type):
     return f"DO $$ BEGIN IF '{{t}}' = 't' THEN {retype(type, 'lower(k)')}; END IF; END $$"
 
 
-IN_EACH_RUN = {
+COMMON = {
     "scale": Case("numeric(6,1)", retype("numeric(6,2)")),
-    "timestamptz": Case("timestamp", retype("timestamptz"), NOON),
     "citext": Case("citext", lower("citext"), "'Ann' || n"),
-    "citext into text": Case("citext", lower("citext"), "'Ann' || n", type_in_copy="text"),
     "renamed": Case("integer", "ALTER TABLE {t} RENAME k TO renamed", key="k, nr"),
 }
-IN_SOAK = {
+RARE = {
+    "timestamptz": Case("timestamp", retype("timestamptz"), NOON),
+    "citext into text": Case("citext", lower("citext"), "'Ann' || n", type_in_copy="text"),
     "smaller scale": Case("numeric(6,2)", retype("numeric(6,1)"), key="k, nr"),
     "scale in debezium": Case("numeric(6,1)", retype("numeric(6,2)"), arguments=DEBEZIUM),
     "scale of the original": Case("numeric(6,1)", retype("numeric(6,2)"), type_in_copy="numeric(6,1)"),
@@ -76,8 +81,9 @@ WITH_AVRO = {
 }
 
 
-def cases(named, *marks):
-    return [pytest.param(case, id=name, marks=marks) for name, case in named.items()]
+def cases(named, partitions, *marks):
+    """With one partition, the records of the former and of the new key come in a known order."""
+    return [pytest.param(case, partitions, id=f"{name}-{partitions}", marks=marks) for name, case in named.items()]
 
 
 class Pair:
@@ -105,18 +111,20 @@ class Pair:
         assert self.table.value("SELECT array_agg(reason) FROM outbox.dead_records") is None
 
 
+def tables_for(case, more_columns=", v text DEFAULT 'v'"):
+    definition = "SET TimeZone = 'UTC'; CREATE EXTENSION IF NOT EXISTS citext;"
+    if "any_case" in case.type:
+        definition += "CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);"
+    for name, type in (("t", case.type), ("copy", case.type_in_copy or case.type)):
+        definition += f"CREATE TABLE {name} (k {type}, nr integer {more_columns}, PRIMARY KEY ({case.key}));"
+    return definition
+
+
 @pytest.fixture
-def make_pair(shared_cluster, database, kafka, unique, closing):
-    def make(case, partitions, rows=ROWS, registry=None, more_columns=", v text DEFAULT 'v'"):
-        definition = "SET TimeZone = 'UTC'; CREATE EXTENSION citext;"
-        if "any_case" in case.type:
-            definition += "CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);"
-        if registry:
-            definition += f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{registry.url}'); COMMIT;"
-        for name, type in (("t", case.type), ("copy", case.type_in_copy or case.type)):
-            definition += f"CREATE TABLE {name} (k {type}, nr integer {more_columns}, PRIMARY KEY ({case.key}));"
-        topic = kafka.create_topic(unique, partitions)
-        return Pair(closing(Captured(shared_cluster, database, kafka, topic, definition, case.arguments)), case, rows)
+def make_pair(databases, kafka, unique):
+    def make(case, partitions, rows=ROWS, **columns):
+        table = databases.table(Captured, kafka, kafka.create_topic(unique, partitions), tables_for(case, **columns), case.arguments)
+        return Pair(table, case, rows)
 
     return make
 
@@ -131,33 +139,32 @@ def follow_the_advice(pair):
     assert pair.table.verify()[1:] == (0, 0, 0)
 
 
-@pytest.mark.parametrize("partitions", [1, pytest.param(5, marks=pytest.mark.soak)])
-@pytest.mark.parametrize("case", cases(IN_EACH_RUN) + cases(IN_SOAK, pytest.mark.soak))
+@pytest.mark.parametrize(("case", "partitions"), cases(COMMON, 1) + cases(COMMON, 5, RELEASE) + cases(RARE, 1, RELEASE))
 def test_the_copy_is_equal_after_the_advised_repair(make_pair, case, partitions):
     follow_the_advice(make_pair(case, partitions))
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("partitions", [1, 5])
-@pytest.mark.parametrize("case", cases(WITH_AVRO))
-def test_the_copy_is_equal_with_keys_in_avro(make_pair, closing, case, partitions):
-    follow_the_advice(make_pair(case, partitions, registry=closing(Registry())))
+@pytest.mark.release
+@pytest.mark.parametrize(("case", "partitions"), cases(WITH_AVRO, 1) + cases({"scale": WITH_AVRO["scale"]}, 5))
+def test_the_copy_is_equal_with_keys_in_avro(shared_cluster, database, kafka, unique, closing, case, partitions):
+    definition = f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{closing(Registry()).url}'); COMMIT; {tables_for(case)}"
+    table = closing(Captured(shared_cluster, database, kafka, kafka.create_topic(unique, partitions), definition, case.arguments))
+    follow_the_advice(Pair(table, case, ROWS))
 
 
 def test_a_table_of_nothing_but_its_key_gets_the_new_spelling(make_pair):
-    follow_the_advice(make_pair(dataclasses.replace(IN_EACH_RUN["citext"], key="k, nr"), 5, more_columns=""))
+    follow_the_advice(make_pair(dataclasses.replace(COMMON["citext"], key="k, nr"), 5, more_columns=""))
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("partitions", [1, 5])
-def test_the_copy_is_equal_after_a_repair_that_was_cancelled_among_its_deletes(make_pair, partitions):
-    pair = make_pair(IN_EACH_RUN["scale"], partitions, rows=3000)
+@pytest.mark.release
+def test_the_copy_is_equal_after_a_repair_that_was_cancelled_among_its_deletes(make_pair):
+    pair = make_pair(COMMON["scale"], 5, rows=3000)
     pair.migrate()
     # The rows are sent first. Then a locked row stops the deletes at its former key.
     pair.table.run("CALL outbox.repair('t')")
     pair.assert_equal()
     cluster, dbname = pair.table.cluster, pair.table.dbname
-    tombstones = "SELECT count(*) FROM outbox.messages WHERE payload IS NULL"
+    tombstones = f"SELECT count(*) FROM outbox.messages WHERE topic = '{pair.table.topic}' AND payload IS NULL"
     with cluster.connect(dbname) as holder, cluster.connect(dbname, autocommit=True) as repairer:
         holder.execute("SELECT FROM t WHERE nr % 300 = 0 FOR UPDATE")
         repairer.pgconn.send_query(b"CALL outbox.repair('t', deletes => true)")

@@ -1,8 +1,10 @@
 """A mirror through the migrations of its table."""
 
+import pytest
 from harness import install_outbox, wait_until
 
 
+@pytest.mark.release
 def test_a_copy_from_a_dump_misses_no_record_when_its_table_is_swapped(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     cluster.sql(f"CREATE SCHEMA {unique}; CREATE TABLE {unique}.t (id int)")

@@ -6,10 +6,14 @@ import json
 import psycopg
 import pytest
 from confluent_kafka import KafkaException
-from harness import install_outbox, wait_until
+from harness import RealKafka, install_outbox, wait_until
 from harness.copied import CLEANER, FORGETS_SOON, KEEPS_ALL, Copied
 from harness.load import drain
 from harness.source import TableSource
+
+from table.databases import databases  # noqa: F401 (a fixture)
+
+# ruff: noqa: F811 (the imported fixtures are arguments)
 
 PLAIN = "id int PRIMARY KEY, v text"
 FILL = "INSERT INTO t (id, v) SELECT generate_series(1, 40), 'first'"
@@ -22,11 +26,25 @@ ALLOW_DELETES = "CREATE OR REPLACE FUNCTION refuse() RETURNS trigger LANGUAGE pl
 
 
 @pytest.fixture
-def make_pair(shared_cluster, database, kafka, unique, closing):
-    def make(columns=PLAIN, in_copy=None, broker=kafka, config=KEEPS_ALL, partitions=3):
-        return closing(Copied(shared_cluster, database, broker, broker.create_topic(unique, partitions, config), columns, in_copy))
+def make_pair(databases, kafka, unique):
+    return lambda columns=PLAIN: databases.table(Copied, kafka, kafka.create_topic(unique, 3, KEEPS_ALL), columns)
+
+
+@pytest.fixture
+def pair_alone(shared_cluster, database, unique, closing):
+    """In a database of the test's own."""
+
+    def make(broker, config=KEEPS_ALL, partitions=3):
+        return closing(Copied(shared_cluster, database, broker, broker.create_topic(unique, partitions, config), PLAIN))
 
     return make
+
+
+@pytest.fixture(scope="module")
+def cleaner():
+    """A broker that compacts at once."""
+    with RealKafka(CLEANER) as broker:
+        yield broker
 
 
 def test_a_restart_a_pause_and_a_field_that_is_left_out_are_no_problem_and_a_truncate_is_an_alert(cluster, kafka, unique):
@@ -48,8 +66,9 @@ def test_a_restart_a_pause_and_a_field_that_is_left_out_are_no_problem_and_a_tru
         wait_until(lambda: not cluster.sql(told))
 
 
-def test_a_second_database_on_the_topic_is_a_problem_that_names_both_origins(make_pair, shared_cluster, kafka, unique):
-    pair = make_pair()
+@pytest.mark.release
+def test_a_second_database_on_the_topic_is_a_problem_that_names_both_origins(pair_alone, shared_cluster, kafka, unique):
+    pair = pair_alone(kafka)
     pair.write(FILL)
     other = shared_cluster.createdb_with_extension(f"{unique}_test")
     try:
@@ -71,7 +90,7 @@ def test_a_second_database_on_the_topic_is_a_problem_that_names_both_origins(mak
         shared_cluster.dropdb(other)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_origin_outlasts_a_dump_but_not_one_of_the_schema(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     cluster.sql("SELECT outbox.enqueue(%s, 'first')", [kafka.create_topic(unique)])
@@ -107,10 +126,10 @@ def test_a_new_mirror_of_a_topic_that_has_grown(make_pair):
     pair.assert_repaired("has grown to 5 partitions")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
-def test_tombstones_that_kafka_has_removed(make_pair, make_real_kafka):
-    pair = make_pair(broker=make_real_kafka(CLEANER))
+def test_tombstones_that_kafka_has_removed(pair_alone, cleaner):
+    pair = pair_alone(cleaner)
     pair.write(FILL)
     pair.pause()
     pair.run("DELETE FROM t WHERE id = 1")
@@ -131,11 +150,11 @@ def test_tombstones_that_kafka_has_removed(make_pair, make_real_kafka):
     assert (pair.odd_rows(), "after partitions were added" in pair.problem_of_copy) == ([], True)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.parametrize("mirror", ["new", "behind"])
-def test_a_repair_leaves_a_problem_if_deleted_rows_may_live_on_in_former_partitions(make_pair, make_real_kafka, mirror):
-    pair = make_pair(broker=make_real_kafka(CLEANER))
+def test_a_repair_leaves_a_problem_if_deleted_rows_may_live_on_in_former_partitions(pair_alone, cleaner, mirror):
+    pair = pair_alone(cleaner)
     pair.write(FILL)
     pair.pause()
     pair.add_partitions(5)
@@ -149,10 +168,10 @@ def test_a_repair_leaves_a_problem_if_deleted_rows_may_live_on_in_former_partiti
     pair.assert_repaired("after partitions were added")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
-def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_dead_delete_is_gone_from_a_grown_topic(make_pair, make_real_kafka):
-    pair = make_pair(broker=make_real_kafka(CLEANER))
+def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_dead_delete_is_gone_from_a_grown_topic(pair_alone, cleaner):
+    pair = pair_alone(cleaner)
     pair.write(FILL)
     pair.add_partitions(5)
     pair.run(REFUSE_DELETES)
@@ -168,11 +187,11 @@ def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_dead_delete_is_gone_fro
     assert pair.odd_rows() == []
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.parametrize("delete", ["dead", "discarded", "skipped"])
-def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_delete_that_was_not_applied_is_gone(make_pair, make_real_kafka, delete):
-    pair = make_pair(broker=make_real_kafka(CLEANER))
+def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_delete_that_was_not_applied_is_gone(pair_alone, cleaner, delete):
+    pair = pair_alone(cleaner)
     pair.write(FILL)
     pair.run(REFUSE_DELETES)
     if delete == "skipped":
@@ -197,8 +216,8 @@ def test_a_repair_leaves_a_problem_if_the_tombstone_of_a_delete_that_was_not_app
 
 
 @pytest.mark.long
-def test_a_topic_that_is_lost_with_a_delete(make_pair):
-    pair = make_pair()
+def test_a_topic_that_is_lost_with_a_delete(pair_alone, kafka):
+    pair = pair_alone(kafka)
     pair.write(FILL)
     pair.pause()
     pair.run("DELETE FROM t WHERE id = 1")
@@ -219,14 +238,14 @@ def test_a_topic_that_is_lost_with_a_delete(make_pair):
     pair.assert_repaired("the topic was lost")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
-def test_a_new_mirror_of_a_topic_whose_first_records_are_gone(make_pair, own_kafka, tmp_path):
-    pair = make_pair(broker=own_kafka, config={}, partitions=1)
+def test_a_new_mirror_of_a_topic_whose_first_records_are_gone(pair_alone, cleaner, tmp_path):
+    pair = pair_alone(cleaner, config={}, partitions=1)
     pair.write(FILL)
     offsets = tmp_path / "offsets.json"
     offsets.write_text(json.dumps({"version": 1, "partitions": [{"topic": pair.topic, "partition": 0, "offset": 10}]}))
-    own_kafka.tool("org.apache.kafka.tools.DeleteRecordsCommand", "--bootstrap-server", own_kafka.bootstrap, "--offset-json-file", offsets)
+    cleaner.tool("org.apache.kafka.tools.DeleteRecordsCommand", "--bootstrap-server", cleaner.bootstrap, "--offset-json-file", offsets)
     assert pair.problem_of_copy is None
     pair.write(ANEW)
     pair.run("INSERT INTO copy VALUES (99)")
@@ -237,7 +256,6 @@ def test_a_new_mirror_of_a_topic_whose_first_records_are_gone(make_pair, own_kaf
     pair.assert_repaired("rows may be missing")
 
 
-@pytest.mark.basic
 def test_a_column_that_is_added_or_renamed_at_the_original_first(make_pair):
     pair = make_pair()
     pair.write(FILL)
@@ -303,12 +321,13 @@ def test_a_truncate_under_an_old_snapshot_is_a_problem(make_pair):
     pair.assert_repaired("it was truncated")
 
 
-def test_keys_that_a_collation_takes_for_equal_are_one_key(make_pair, shared_cluster, database):
+def test_keys_that_a_collation_takes_for_equal_are_one_key(shared_cluster, database, kafka, unique, closing):
     if not shared_cluster.value("SELECT count(*) FROM pg_collation WHERE collprovider = 'i' AND collname = 'und-x-icu'"):
         pytest.skip("this PostgreSQL was built without ICU")
     any_case = "CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false)"
     shared_cluster.sql(any_case, dbname=database)
-    pair = make_pair("id text COLLATE any_case PRIMARY KEY")
+    topic = kafka.create_topic(unique, 3, KEEPS_ALL)
+    pair = closing(Copied(shared_cluster, database, kafka, topic, "id text COLLATE any_case PRIMARY KEY"))
     pair.write("INSERT INTO t SELECT 'Ann' || generate_series(1, 12)")
     pair.run("CREATE TEMP TABLE before AS TABLE t; DELETE FROM t")
     pair.write("SELECT pg_sleep(0.002); INSERT INTO t SELECT lower(id) FROM before")  # A record's time has milliseconds.
@@ -332,14 +351,14 @@ def test_the_null_of_json_is_not_the_null_of_sql(make_pair):
     assert {dict(record.headers).get("outbox-json-nulls") for record in pair.records()} == {None, b'["a"]', b'["a","b c"]'}
 
 
-@pytest.mark.parametrize("migration", ["SELECT", "ALTER TABLE t ADD hash text"])
-def test_a_source_names_its_origin_and_the_nulls_of_json(cluster, kafka, unique, migration):
-    install_outbox(cluster, kafka)
-    topic, source = kafka.create_topic(unique), TableSource(cluster).add_to(cluster)
-    cluster.sql(f"CREATE TABLE copy ({JSON_COLUMNS}); SELECT outbox.mirror('copy', '{topic}')")
-    source.sql(f"CREATE TABLE t ({JSON_COLUMNS}); SELECT outbox.capture('t', '{topic}', columns => '{{id, a, b c}}')")
-    source.sql(migration)
-    source.sql(JSON_NULLS)
-    source.wait_empty()
-    assert cluster.value("SELECT outbox.wait_consumed()") and cluster.value(JSON_TYPES) == AS_WRITTEN
-    assert {record.header("outbox-origin").decode() for record in kafka.read_all(topic)} == {source.value("SELECT outbox.origin()")}
+def test_a_source_names_its_origin_and_the_nulls_of_json_also_after_a_migration(capture_at_source):
+    table = capture_at_source(f"CREATE TABLE t ({JSON_COLUMNS})", "columns => '{id, a, b c}'")
+    relay = table.relay_session
+    relay.execute(f"CREATE TABLE copy ({JSON_COLUMNS}); SELECT outbox.mirror('copy', '{table.topic}')")
+    for migration in ("SELECT", "ALTER TABLE t ADD hash text"):
+        table.run(f"DELETE FROM t; {migration}")
+        table.run(JSON_NULLS)
+        origins = {record.header("outbox-origin").decode() for record in table.records()}
+        assert origins == {table.value("SELECT outbox.origin()")}, migration
+        assert relay.execute("SELECT outbox.wait_consumed('public.copy', '2 min')").fetchone() == (True,)
+        assert relay.execute(JSON_TYPES).fetchone() == (AS_WRITTEN,), migration

@@ -21,7 +21,7 @@ def assert_equal_in_the_end(original, copy, dbname="postgres", original_dbname="
     wait_until(lambda: copy.value("SELECT outbox.wait_consumed()", dbname=dbname) and not differences(), 30, differences, interval=0.5)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("form", ["row", "debezium"])
 def test_a_shop_is_equal_after_random_traffic_and_kills_of_both_servers(make_cluster, kafka, unique, form):
     original, copy, random = make_cluster(), make_cluster(), seeded(form)
@@ -71,7 +71,7 @@ MIGRATIONS = [
 ]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_shop_in_avro_is_equal_across_migrations_under_traffic(cluster, kafka, unique, closing):
     registry, random, copy = closing(Registry(compatibility="BACKWARD")), seeded("avro"), cluster.createdb("copy")
     for dbname in ("postgres", copy):
@@ -102,7 +102,7 @@ def test_a_shop_in_avro_is_equal_across_migrations_under_traffic(cluster, kafka,
     assert None not in registry.deserialize(None, encoded)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_shop_is_equal_when_debezium_feeds_it_with_schemas(make_cluster, kafka, unique):
     cluster, random = make_cluster({"wal_level": "logical"}), seeded("debezium")
     copy = cluster.createdb("copy")

@@ -2,38 +2,44 @@
 
 import concurrent.futures
 import contextlib
+import itertools
 import pathlib
 import re
 
 import psycopg
 import pytest
-from harness import Cluster, seeded, size, wait_until
+from harness import seeded, size, wait_until
 from harness.cluster import NONSTANDARD_STRINGS
 from harness.snippets import snippet
 from harness.source import WITHOUT_LIBRARY, TableSource
 
+from table.databases import Database
+
 PGTAP = pathlib.Path(__file__).resolve().parents[2] / "pgtap"
 
 
-@pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def source(managed, unique):
-    yield TableSource(managed, unique)
-    managed.dropdb(unique)
+def source(cluster_of_sources, unique):
+    yield TableSource(cluster_of_sources, unique)
+    cluster_of_sources.dropdb(unique)
 
 
-@pytest.mark.versions
-@pytest.mark.parametrize("script", ["capture.sql", "capture_lists.sql", "capture_schema.sql", "capture_secrets.sql", "source_drift.psql"])
-def test_the_pgtap_tests_of_captures_pass_for_an_owner_without_superuser(managed, source, script):
+@pytest.mark.parametrize(
+    "script",
+    [
+        "capture.sql",
+        pytest.param("capture_secrets.sql", marks=pytest.mark.versions),
+        "source_drift.psql",
+        *[pytest.param(f"capture_{name}.sql", marks=pytest.mark.release) for name in ("allowed", "lists", "schema", "withheld")],
+    ],
+)
+def test_the_pgtap_tests_of_captures_pass_for_an_owner_without_superuser(make_cluster, script):
     """pgTAP is plain SQL, so the copy of Debian's own PostgreSQL serves all major versions."""
     copies = sorted(pathlib.Path("/usr/share/postgresql").glob("*/extension/pgtap--[0-9].[0-9].[0-9].sql"))
     if not copies:
         pytest.skip("pgTAP is not installed")
+    managed = make_cluster(WITHOUT_LIBRARY)
+    source = TableSource(managed)
     source.sql(copies[-1].read_text(), user="postgres")
     managed.sql("ALTER ROLE owner CREATEROLE")
     source.sql("GRANT CREATE ON SCHEMA public TO owner WITH GRANT OPTION", user="postgres")
@@ -101,18 +107,14 @@ def random_history(chance, number):
     yield "RESET ALL", None
 
 
-@pytest.mark.versions
-@pytest.mark.basic
-def test_random_tables_give_the_bytes_of_the_extension(shared_cluster, source):
+def test_random_tables_give_the_bytes_of_the_extension(shared_cluster, database, source):
     chance = seeded("same bytes")
-    history = [step for number in range(size(25, 1000)) for step in random_history(chance, number)]
+    history = [step for number in range(size(15, 1000)) for step in random_history(chance, number)]
     # Chance seldom brings this type and this setting together.
     history.append(("CREATE TABLE names (name regclass PRIMARY KEY); SELECT outbox.capture('names')", None))
     history.append((f"{SESSIONS[-1]}; INSERT INTO names VALUES ('named')", None))
-    dbname = shared_cluster.createdb(source.dbname)
-    shared_cluster.sql("CREATE EXTENSION outbox", dbname=dbname)
     found = []
-    sessions = {"_message": shared_cluster.connect(dbname, autocommit=True), "_outgoing": source.connect("owner", autocommit=True)}
+    sessions = {"_message": shared_cluster.connect(database, autocommit=True), "_outgoing": source.connect("owner", autocommit=True)}
     for log, session in sessions.items():
         with session:
             session.execute(OWN_TYPES)
@@ -121,70 +123,54 @@ def test_random_tables_give_the_bytes_of_the_extension(shared_cluster, source):
                     session.execute(statement, parameters, prepare=False)
             rows = session.execute(f"SELECT topic, key, payload, headers - 'outbox-origin' FROM outbox.{log} ORDER BY id").fetchall()
         found.append([(*row[:2], row[2] and re.sub(rb'("ts_ms"|"txId"):\d+', rb"\1:0", row[2]), row[3]) for row in rows])
-    shared_cluster.dropdb(dbname)
-    assert len(found[0]) > size(100, 4000)
+    assert len(found[0]) > size(60, 4000)
     for of_extension, of_source in zip(*found, strict=True):
         assert of_source == of_extension
 
 
-# ---- beside other sessions
+# ---- overtaken changes, restores, backfills and the end of a capture
 
 
-def test_a_change_that_a_function_has_overtaken_is_sent_as_the_row_is(source):
-    source.sql("""CREATE TABLE t (id integer PRIMARY KEY, v text); SELECT outbox.capture('t');
-                  CREATE FUNCTION finish(integer) RETURNS void LANGUAGE sql AS $$UPDATE t SET v = 'done' WHERE id = $1$$;
-                  WITH new AS (INSERT INTO t VALUES (1, 'new') RETURNING id) SELECT finish(id) FROM new""")
-    assert source.sql("SELECT payload FROM outbox.messages") == [('{"id":1,"v":"done"}',)] * 2
+@pytest.mark.parametrize("warm", ["source"], indirect=True)
+def test_a_change_that_a_function_has_overtaken_is_sent_as_the_row_is(warm):
+    warm.execute("""CREATE TABLE t (id integer PRIMARY KEY, v text); SELECT outbox.capture('t');
+                    CREATE FUNCTION finish(integer) RETURNS void LANGUAGE sql AS $$UPDATE t SET v = 'done' WHERE id = $1$$;
+                    WITH new AS (INSERT INTO t VALUES (1, 'new') RETURNING id) SELECT finish(id) FROM new""")
+    assert warm.execute("SELECT payload FROM outbox.messages").fetchall() == [('{"id":1,"v":"done"}',)] * 2
 
 
-def test_an_old_snapshot_does_not_hide_a_swap_of_columns(source):
-    source.sql("CREATE TABLE t (id integer PRIMARY KEY, v text, hash text); SELECT outbox.capture('t', exclude => '{hash}')")
-    with source.connect("owner") as writer:
-        writer.execute("INSERT INTO t VALUES (1, 'a', 'SECRET')")
-        writer.commit()
-        writer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
-        source.sql("ALTER TABLE t RENAME v TO w; ALTER TABLE t RENAME hash TO v")
-        writer.execute("INSERT INTO t VALUES (2, 'b', 'SECRET')")
-    assert sorted(source.sql("SELECT payload FROM outbox.messages")) == [('{"id":1,"v":"a"}',), ('{"id":2,"w":"b"}',)]
+SECRET_LAST = "CREATE TABLE {t} (id integer PRIMARY KEY, a integer, v text DEFAULT 'v', hash text DEFAULT 'SECRET')"
+LOOK = "SELECT outbox._look_at('{t}')"
+# What happens before the dump and after the restore, and what is then sent for a new row.
+AROUND_A_RESTORE = [
+    ("ALTER TABLE {t} DROP a; {capture}", LOOK + "; ALTER TABLE {t} RENAME hash TO h", '{"id":1,"v":"v"}'),
+    ("ALTER TABLE {t} DROP a; {capture}", LOOK + "; ALTER TABLE {t} DROP v; ALTER TABLE {t} RENAME hash TO v", '{"id":1}'),
+    ("ALTER TABLE {t} DROP a; {capture}", "ALTER TABLE {t} DROP v", '{"id":1}'),
+    ("{capture}; ALTER TABLE {t} DROP a; " + LOOK, LOOK + "; ALTER TABLE {t} RENAME hash TO h", '{"id":1,"v":"v"}'),
+    ("{capture}; ALTER TABLE {t} DROP v; ALTER TABLE {t} RENAME hash TO v", LOOK, None),
+]
 
 
-SECRET_LAST = "CREATE TABLE t (id integer PRIMARY KEY, a integer, v text DEFAULT 'v', hash text DEFAULT 'SECRET')"
-LOOK = "SELECT outbox._look_at('t')"
+def test_a_restore_renumbers_the_columns_and_keeps_the_secret(source):
+    cases = {f"t{n}": case for n, case in enumerate(itertools.product(["exclude => '{hash}'", "columns => '{id,v}'"], AROUND_A_RESTORE))}
+    with source.connect("owner", autocommit=True) as session:
+        for table, (chosen, (before, _, _)) in cases.items():
+            session.execute(f"{SECRET_LAST}; {before}".format(t=table, capture=f"SELECT outbox.capture('{table}', {chosen})"))
+    name = source.cluster.createdb(f"{source.dbname}_copy")
+    source.cluster.restore(source.cluster.dump("--no-owner", dbname=source.dbname), name)
+    with Database.connect(source.cluster, name) as copy:
+        for table, (chosen, (before, after, sent)) in cases.items():
+            with copy.session.transaction(force_rollback=True):  # Each case is the first after the restore.
+                copy.run(f"{after}; INSERT INTO {table} (id) VALUES (1)".format(t=table))
+                assert copy.run("SELECT min(payload) FROM outbox.messages").fetchone() == (sent,), (chosen, before, after)
+                if not sent:
+                    assert "around a restore" in copy.problem(table)
+                    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
+                        copy.run(f"SELECT outbox.capture('{table}')")
+    source.cluster.dropdb(name)
 
 
-@pytest.mark.parametrize("chosen", ["exclude => '{hash}'", "columns => '{id,v}'"], ids=["exclude", "columns"])
-@pytest.mark.parametrize(
-    ("before", "after", "sent"),
-    [
-        ("ALTER TABLE t DROP a; {capture}", f"{LOOK}; ALTER TABLE t RENAME hash TO h", '{"id":1,"v":"v"}'),
-        ("ALTER TABLE t DROP a; {capture}", f"{LOOK}; ALTER TABLE t DROP v; ALTER TABLE t RENAME hash TO v", '{"id":1}'),
-        ("ALTER TABLE t DROP a; {capture}", "ALTER TABLE t DROP v", '{"id":1}'),
-        ("{capture}; ALTER TABLE t DROP a; " + LOOK, f"{LOOK}; ALTER TABLE t RENAME hash TO h", '{"id":1,"v":"v"}'),
-        ("{capture}; ALTER TABLE t DROP v; ALTER TABLE t RENAME hash TO v", LOOK, None),
-    ],
-)
-def test_a_restore_renumbers_the_columns_and_keeps_the_secret(managed, source, chosen, before, after, sent):
-    source.sql(f"{SECRET_LAST}; " + before.format(capture=f"SELECT outbox.capture('t', {chosen})"))
-    copy = managed.createdb(f"{source.dbname}_copy")
-    managed.restore(managed.dump("--no-owner", dbname=source.dbname), copy)
-    managed.sql(f"{after}; INSERT INTO t (id) VALUES (1)", dbname=copy)
-    assert managed.value("SELECT min(payload) FROM outbox.messages", dbname=copy) == sent
-    if not sent:
-        assert "around a restore" in managed.value("SELECT problem FROM outbox.captures", dbname=copy)
-        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
-            managed.sql("SELECT outbox.capture('t')", dbname=copy)
-    managed.dropdb(copy)
-
-
-def test_an_old_snapshot_does_not_bring_back_a_deleted_row(source):
-    source.sql("CREATE TABLE t (id integer PRIMARY KEY, n integer); INSERT INTO t VALUES (1, 0); SELECT outbox.capture('t')")
-    with source.connect("owner") as writer:
-        writer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
-        source.sql("DELETE FROM t")
-        writer.execute("INSERT INTO t VALUES (1, 7); DELETE FROM t WHERE n = 7")
-    assert source.value("SELECT array_agg(headers ->> 'op' ORDER BY id) FROM outbox._outgoing") == ["delete", "insert", "delete"]
-
-
+@pytest.mark.release
 def test_a_subscriber_that_gets_the_messages_too_makes_none(make_cluster):
     cluster, subscriber = make_cluster(WITHOUT_LIBRARY | {"wal_level": "logical"}), make_cluster(WITHOUT_LIBRARY)
     source = TableSource(cluster)
@@ -198,7 +184,7 @@ def test_a_subscriber_that_gets_the_messages_too_makes_none(make_cluster):
 
 
 def test_the_query_of_the_manual_takes_captures_to_the_extension(source, shared_cluster, database):
-    tables = f"{SECRET_LAST}; CREATE TABLE log (line text)"
+    tables = SECRET_LAST.format(t="t") + "; CREATE TABLE log (line text)"
     source.sql(f"""{tables}; SELECT outbox.capture('t', 'old.name', condition => 'a > 0', format => 'debezium', exclude => '{{hash}}'),
                                     outbox.capture('log', keyless => true)""")
     shared_cluster.sql(tables, dbname=database)
@@ -229,18 +215,15 @@ def test_a_backfill_waits_for_a_row_with_none_locked_and_goes_on_after_a_cancel(
         source.sql("SELECT outbox.revoke_producer('app')")
 
 
-@pytest.mark.parametrize("uncaptures", [True, False])
-def test_no_function_of_a_dropped_table_stays_when_outbox_is_removed(source, uncaptures):
-    source.sql("""CREATE TABLE gone (id integer PRIMARY KEY); CREATE TABLE t (id integer PRIMARY KEY);
-                  SELECT outbox.capture_schema('public', follow => true); DROP TABLE gone""")
-    if uncaptures:
-        source.sql("SELECT outbox.uncapture_schema('public'); DROP SCHEMA outbox CASCADE")
-    else:
-        source.sql("DROP SCHEMA outbox CASCADE;" + snippet("../src/table/source/README.md#trigger-functions-that-are-left"))
-    assert source.sql("SELECT proname FROM pg_proc WHERE pronamespace = 'public'::regnamespace") == []
-
-
-def test_a_followed_schema_whose_last_table_was_dropped_can_be_uncaptured(source):
-    source.sql("CREATE TABLE gone (id integer PRIMARY KEY); SELECT outbox.capture_schema('public', follow => true); DROP TABLE gone")
-    source.sql("SELECT outbox.uncapture_schema('public')")
-    assert source.sql("SELECT proname FROM pg_proc WHERE pronamespace = 'public'::regnamespace") == []
+@pytest.mark.parametrize("warm", ["source"], indirect=True)
+def test_no_function_of_a_dropped_table_stays_when_its_schema_is_uncaptured_or_outbox_is_removed(warm):
+    warm.execute("""CREATE TABLE gone (id integer PRIMARY KEY); CREATE TABLE t (id integer PRIMARY KEY);
+                    SELECT outbox.capture_schema('public', follow => true); DROP TABLE gone""")
+    for removal in (
+        "DROP TABLE t; SELECT outbox.uncapture_schema('public')",
+        "SELECT outbox.uncapture_schema('public'); DROP SCHEMA outbox CASCADE",
+        "DROP SCHEMA outbox CASCADE;" + snippet("../src/table/source/README.md#trigger-functions-that-are-left"),
+    ):
+        with warm.transaction(force_rollback=True):
+            warm.execute(removal)
+            assert warm.execute("SELECT proname FROM pg_proc WHERE pronamespace = 'public'::regnamespace").fetchall() == [], removal

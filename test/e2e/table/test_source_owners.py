@@ -30,7 +30,7 @@ def test_an_owner_who_may_write_all_data_is_no_producer_by_that(source, unique):
     assert "repair_source_table" in source.value(PROBLEM)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_schema_can_be_dropped_after_its_captured_tables_have_left_as_the_manual_says(source):
     source.sql("CREATE SCHEMA old; CREATE TABLE old.moved (id integer PRIMARY KEY); CREATE TABLE old.dropped (id integer PRIMARY KEY)")
     source.sql("SELECT outbox.capture('old.moved'), outbox.capture('old.dropped')")

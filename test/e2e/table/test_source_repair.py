@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import functools
 import json
 
 import psycopg
@@ -12,7 +13,10 @@ from harness.registry import Registry
 from harness.source import WITHOUT_LIBRARY, TableSource, wait_source
 from psycopg import errors
 
+from table.databases import captured_in_turn, databases  # noqa: F401 (fixtures)
 from table.test_verify_table import FILL, REPAIR, TABLE, finds_and_repairs, unseen
+
+# ruff: noqa: F811 (the imported fixtures are arguments)
 
 MEASURES_MEMORY = True
 RANGED = f"{TABLE} PARTITION BY RANGE (id); CREATE TABLE p0 PARTITION OF t FOR VALUES FROM (0) TO (100)"
@@ -20,19 +24,28 @@ ATTACH = "CREATE TABLE p1 (LIKE t); INSERT INTO p1 VALUES (100); ALTER TABLE t A
 QUICK_RELAY = {"outbox.source_timeout": "2s"}
 
 
-@pytest.fixture
-def capture(capture_at_source):
+def filling(make_table):
     def make(definition=TABLE, arguments="", rows=20):
-        table = capture_at_source(definition, arguments)
+        table = make_table(definition, arguments)
         table.run(FILL.format(rows))
         return table
 
     return make
 
 
-@pytest.mark.basic
-def test_the_relay_needs_consent_and_gets_only_what_is_published(capture):
-    table = capture("CREATE TABLE t (id integer PRIMARY KEY, secret text)", "exclude => '{secret}', condition => 'id <= 2'")
+@pytest.fixture
+def capture(captured_in_turn):
+    return filling(functools.partial(captured_in_turn, kind=CapturedAtSource))
+
+
+@pytest.fixture
+def capture_alone(capture_at_source):
+    """With a source and a relay of the test's own."""
+    return filling(capture_at_source)
+
+
+def test_the_relay_needs_consent_and_gets_only_what_is_published(capture_alone):
+    table = capture_alone("CREATE TABLE t (id integer PRIMARY KEY, secret text)", "exclude => '{secret}', condition => 'id <= 2'")
     [(relation, agent)] = table.source.sql("SELECT relation, agent FROM outbox._table_to_compare('t')", user="relay")
     rows = f"SELECT value FROM {agent}({relation}, 'rows', 'null', NULL) WHERE key IS NOT NULL"
     table.run("ALTER TABLE t RENAME secret TO renamed")
@@ -65,7 +78,8 @@ def test_a_partition_that_is_rewritten_while_a_comparison_waits_for_it_is_not_ta
         assert isinstance(rows.exception(), errors.SerializationFailure)
 
 
-def test_both_are_for_operators_and_refuse_what_they_cannot_compare(capture, unique):
+@pytest.mark.basic
+def test_only_an_operator_finds_and_repairs_what_was_planted_and_what_cannot_be_compared_is_refused(capture, unique):
     table = capture()
     table.run("CREATE TABLE log (v text); SELECT outbox.capture('log', keyless => true)")
     table.relay_session.execute(f"CREATE ROLE {unique}; SELECT outbox.grant_subscriber('{unique}'); SET ROLE {unique}")
@@ -88,7 +102,7 @@ def test_both_are_for_operators_and_refuse_what_they_cannot_compare(capture, uni
         table.run("SELECT outbox.verify_table('log')")
 
 
-@pytest.mark.basic
+@pytest.mark.release
 def test_changes_that_a_source_cannot_notice_are_found_and_repaired(capture):
     table = capture(RANGED)
     for change, found in [
@@ -102,8 +116,9 @@ def test_changes_that_a_source_cannot_notice_are_found_and_repaired(capture):
         assert (table.equals_topic(), table.problem) == (True, None)
 
 
-def test_the_advice_after_a_dropped_partition_names_the_relays_call(capture):
-    table = capture(RANGED)
+@pytest.mark.release
+def test_the_advice_after_a_dropped_partition_names_the_relays_call(capture_alone):
+    table = capture_alone(RANGED)
     table.run("SELECT outbox.allow_repair('t', false); DROP TABLE p0")
     assert f"CALL outbox.repair_source_table('{table.dbname}', 'public.t', deletes => true);" in table.problem
     table.run("SELECT outbox.allow_repair('t')")
@@ -113,7 +128,8 @@ def test_the_advice_after_a_dropped_partition_names_the_relays_call(capture):
     assert table.execute("TABLE outbox.source_captures").fetchall() == [(table.dbname, "public.t", table.topic, True, None)]
 
 
-@pytest.mark.parametrize("order", ["block_key", pytest.param("until_dead", marks=pytest.mark.soak)])
+@pytest.mark.release
+@pytest.mark.parametrize("order", ["block_key", "until_dead"])
 def test_dead_letters_are_settled_by_the_present_row(capture, order):
     table = capture()
     table.run(f"SELECT outbox.set_topic('{table.topic}', order_on_failure => '{order}')")
@@ -124,29 +140,37 @@ def test_dead_letters_are_settled_by_the_present_row(capture, order):
     assert (table.equals_topic(), table.problem) == (True, None)
 
 
-@pytest.mark.soak
+KEYS = {
+    "a text": """'ä"' || i""",
+    "b date": "date '2026-01-01' + i",
+    "c bytea": r"'\xff00'::bytea || int4send(i)",
+    "d timestamptz": "to_timestamp(i + 0.5)",
+    "e numeric(30, 2)": "1e25 + i",
+    "f uuid": "md5(i::text)::uuid",
+    "g char(5)": "i",
+    "h jsonb": "jsonb_build_object('n', i)",
+}
+
+
+@pytest.mark.release
 @pytest.mark.parametrize(
-    ("columns", "values"),
+    ("columns", "form"),
     [
-        ("a text, b date, PRIMARY KEY (a, b)", "'ä\"' || i, date '2026-01-01' + i"),
-        ("a bytea PRIMARY KEY", r"'\xff00'::bytea || int4send(i)"),
-        ("a timestamptz PRIMARY KEY", "to_timestamp(i + 0.5)"),
-        ("a numeric(30, 2) PRIMARY KEY", "1e25 + i"),
-        ("a uuid PRIMARY KEY", "md5(i::text)::uuid"),
-        ("a char(5) PRIMARY KEY", "i"),
-        ("a jsonb PRIMARY KEY", "jsonb_build_object('n', i)"),
+        *[pytest.param([*KEYS], form, id=f"all-{form}") for form in ("row", "debezium")],
+        # Only in the format row is a key of one column not a JSON object.
+        *[pytest.param([column], "row", id=column[2:]) for column in [*KEYS][2:]],
     ],
 )
-@pytest.mark.parametrize("form", ["row", "debezium"])
-def test_keys_of_all_types_find_their_rows(capture_at_source, columns, values, form):
-    table = capture_at_source(f"CREATE TABLE t ({columns})", f"format => '{form}'")
+def test_keys_of_all_types_find_their_rows(captured_in_turn, columns, form):
+    key, values = ", ".join(column[0] for column in columns), ", ".join(KEYS[column] for column in columns)
+    table = captured_in_turn(f"CREATE TABLE t ({', '.join(columns)}, PRIMARY KEY ({key}))", f"format => '{form}'", kind=CapturedAtSource)
     table.run(f"INSERT INTO t SELECT {values} FROM generate_series(1, 3) i")
     unseen(table, f"DELETE FROM t; INSERT INTO t SELECT {values} FROM generate_series(3, 5) i")
     assert table.verify() == (3, 2, 0, 2)
     assert (table.run(REPAIR), table.verify()) == ([], (3, 0, 0, 0))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_row_is_deleted_by_its_present_key_after_a_part_of_that_was_renamed(capture):
     table = capture("CREATE TABLE t (id integer, v text, PRIMARY KEY (id, v))", rows=1)
     unseen(table, "DELETE FROM t; ALTER TABLE t RENAME v TO w")
@@ -154,9 +178,9 @@ def test_a_row_is_deleted_by_its_present_key_after_a_part_of_that_was_renamed(ca
     assert {record.key for record in table.records() if not record.value} == {b'{"id":1,"v":"first"}', b'{"id":1,"w":"first"}'}
 
 
-@pytest.mark.soak
-def test_a_partition_of_another_owner_is_named(capture):
-    table = capture(RANGED)
+@pytest.mark.release
+def test_a_partition_of_another_owner_is_named(capture_alone):
+    table = capture_alone(RANGED)
     table.source.sql("ALTER TABLE p0 OWNER TO app", user="postgres")
     with pytest.raises(errors.InsufficientPrivilege) as refusal:
         table.verify()
@@ -164,9 +188,9 @@ def test_a_partition_of_another_owner_is_named(capture):
     assert table.verify() == (20, 0, 0, 0)
 
 
-@pytest.mark.soak
-def test_the_relay_compares_avro_by_its_own_schemas(capture, closing):
-    table = capture(arguments="format => 'avro'", rows=0)
+@pytest.mark.release
+def test_the_relay_compares_avro_by_its_own_schemas(capture_alone, closing):
+    table = capture_alone(arguments="format => 'avro'", rows=0)
     table.run(f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{closing(Registry()).url}')")
     for part in ("key", "value"):
         schema = table.value(f"SELECT outbox.avro_schema('t', '{part}')::text")
@@ -178,7 +202,7 @@ def test_the_relay_compares_avro_by_its_own_schemas(capture, closing):
     finds_and_repairs(table, 6)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("loss", ["relay", "source", "hand-over"])
 def test_a_loss_in_the_middle_of_a_repair_loses_no_row_and_brings_none_back(make_cluster, kafka, unique, closing, loss):
     source, relay = TableSource(make_cluster(WITHOUT_LIBRARY)), make_cluster(QUICK_RELAY)
@@ -213,7 +237,7 @@ def test_a_loss_in_the_middle_of_a_repair_loses_no_row_and_brings_none_back(make
     assert (table.equals_topic(), table.problem) == (True, None)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_what_a_failover_has_lost_is_found_and_repaired(make_cluster, kafka, unique, closing):
     source, relay = TableSource(make_cluster(WITHOUT_LIBRARY)), make_cluster(QUICK_RELAY)
     table = closing(CapturedAtSource(source, relay, "postgres", kafka, kafka.create_topic(unique), TABLE))
@@ -233,9 +257,9 @@ def test_what_a_failover_has_lost_is_found_and_repaired(make_cluster, kafka, uni
     assert (table.run(REPAIR), table.equals_topic()) == ([], True)
 
 
-@pytest.mark.soak
-def test_a_source_that_is_restored_from_a_dump_keeps_the_consent(capture):
-    table = capture()
+@pytest.mark.release
+def test_a_source_that_is_restored_from_a_dump_keeps_the_consent(capture_alone):
+    table = capture_alone()
     table.records()
     dump, source = table.cluster.dump(dbname=table.dbname), table.source
     table.run("INSERT INTO t VALUES (0); DELETE FROM t WHERE id = 2")
@@ -252,9 +276,9 @@ def test_a_source_that_is_restored_from_a_dump_keeps_the_consent(capture):
     assert (table.equals_topic(), table.problem) == (True, None)
 
 
-@pytest.mark.soak
-def test_four_times_the_rows_take_no_more_memory_on_either_side(capture):
-    table, peaks, filled = capture(rows=0), [], 0
+@pytest.mark.release
+def test_four_times_the_rows_take_no_more_memory_on_either_side(capture_alone):
+    table, peaks, filled = capture_alone(rows=0), [], 0
     at_source = "SELECT max(pid) FROM pg_stat_activity WHERE application_name = 'outbox repair' AND datname = current_database()"
     for rows in (300_000, 1_200_000):
         table.run(f"INSERT INTO t SELECT i, 'first' FROM generate_series({filled + 1}, {rows}) i")
@@ -277,7 +301,7 @@ def test_a_comparison_overrides_the_transaction_timeout_of_the_source(cluster_of
     if not cluster_of_sources.value("SELECT current_setting('transaction_timeout', true)"):
         pytest.skip("transaction_timeout came with PostgreSQL 17")
     has_time = "CREATE FUNCTION has_time(integer) RETURNS boolean IMMUTABLE RETURN current_setting('transaction_timeout') = '0'"
-    table = request.getfixturevalue("capture")(f"{TABLE}; {has_time}", "condition => 'has_time(id)'")
+    table = request.getfixturevalue("capture_alone")(f"{TABLE}; {has_time}", "condition => 'has_time(id)'")
     table.run(f"ALTER DATABASE {table.dbname} SET transaction_timeout = '1h'")
     assert table.verify() == (20, 0, 0, 0)
 
@@ -288,4 +312,5 @@ def test_a_dead_letter_that_a_repair_settles_leaves_no_payload(capture):
     table.source.wait_backlog("dead = 1")
     table.run("DELETE FROM t")
     table.run(REPAIR)
-    assert table.relay_session.execute("SELECT key, length(payload) FROM outbox._dead_letter").fetchall() == [(None, 0)]
+    letters = table.relay_session.execute(f"SELECT key, length(payload) FROM outbox._dead_letter WHERE topic = '{table.topic}'")
+    assert letters.fetchall() == [(None, 0)]

@@ -54,7 +54,7 @@ def look_as_relay(source):
     source.cluster.run("psql", "-X", "-v", "ON_ERROR_STOP=1", "-U", "relay", "-d", source.dbname, "-f", "-", input=AS_RELAY)
 
 
-@pytest.mark.parametrize("before_data", [AS_REPLICA, pytest.param("", marks=pytest.mark.soak)], ids=["replica", "origin"])
+@pytest.mark.parametrize("before_data", [AS_REPLICA, pytest.param("", marks=pytest.mark.release)], ids=["replica", "origin"])
 def test_a_restore_in_two_files_sends_nothing_and_says_so(source, restore, before_data):
     source.sql(f"{PEOPLE}; INSERT INTO t VALUES (1), (2); SELECT outbox.capture('t', columns => '{{id}}')")
     restored = restore(source, dump(source, "--schema-only"), before_data + dump(source, "--data-only"))
@@ -66,7 +66,7 @@ def test_a_restore_in_two_files_sends_nothing_and_says_so(source, restore, befor
     assert sent(restored) == [{"id": 3}, {"id": 4}]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("make_followed", ["source"], indirect=True)
 def test_a_followed_schema_that_is_restored_in_two_files_waits_for_a_decision(follow, restore):
     pair = follow()
@@ -83,7 +83,7 @@ def test_a_followed_schema_that_is_restored_in_two_files_waits_for_a_decision(fo
     pair.deploy("CALL outbox.repair('public.t', deletes => true)", "t", "same")
 
 
-@pytest.mark.parametrize("forbids_identifier", [True, pytest.param(False, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("forbids_identifier", [True, pytest.param(False, marks=pytest.mark.release)])
 def test_equal_oids_after_a_second_restore_publish_no_withheld_column(source, restore, forbids_identifier):
     source.sql(f"{PEOPLE}; SELECT outbox.capture('t', columns => '{{id,name}}')")
     first = restore(source, forbids_identifier=forbids_identifier)
@@ -97,7 +97,7 @@ def test_equal_oids_after_a_second_restore_publish_no_withheld_column(source, re
     assert first.value("SELECT outbox._role_id_prefix()") != second.value("SELECT outbox._role_id_prefix()")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_row_of_a_dropped_table_is_not_taken_for_the_table_that_gets_its_oid(source, restore):
     source.sql("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY); SELECT outbox.capture('a')")
     first = restore(source)
@@ -112,6 +112,7 @@ def test_the_row_of_a_dropped_table_is_not_taken_for_the_table_that_gets_its_oid
     assert "taken the place" in problems(second)["a"]
 
 
+@pytest.mark.release
 def test_a_dump_without_a_captured_table_is_restored_with_all_that_is_known_of_the_others(source, restore):
     for table in ("left_out", "live", "ended", "lost"):
         source.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, hash text); SELECT outbox.capture('{table}', exclude => '{{hash}}')")
@@ -128,7 +129,7 @@ def test_a_dump_without_a_captured_table_is_restored_with_all_that_is_known_of_t
     assert restored.sql("SELECT source::regclass::text FROM outbox._consents") == [("live_2",)]
 
 
-@pytest.mark.parametrize("before", ["", pytest.param(LEAVE_A_GAP, marks=pytest.mark.soak)], ids=["plain", "gap"])
+@pytest.mark.parametrize("before", ["", pytest.param(LEAVE_A_GAP, marks=pytest.mark.release)], ids=["plain", "gap"])
 def test_the_first_write_after_a_restore_keeps_a_new_secret_and_waits_for_nobody(source, restore, before):
     source.sql(FUTURE_SECRET)
     source.sql(f"{before}; {LOOK}")
@@ -152,7 +153,7 @@ def test_a_stranger_cannot_end_a_restore_without_privileges(source, restore):
         restored.sql("SELECT outbox._bind_tables(); ROLLBACK", user=user)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_move_by_logical_replication_goes_on_after_an_update(make_cluster, restore):
     source = Source(make_cluster(WITHOUT_LIBRARY | {"wal_level": "logical"}), script=released_script("0.6"))
     source.sql(FUTURE_SECRET)
@@ -183,8 +184,8 @@ def test_vacuum_full_is_no_restore(source):
     assert sent(source) == [{"id": 1, "name": "a"}]
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("version", ["0.4", "0.5", "0.6"])
+@pytest.mark.release
+@pytest.mark.parametrize("version", ["0.4", pytest.param("0.5", marks=pytest.mark.soak("version", of="0.4")), "0.6"])
 def test_an_update_keeps_the_positions_of_columns_for_old_triggers_until_a_restore(cluster_of_sources, unique, restore, version):
     source = Source(cluster_of_sources, unique, script=released_script(version))
     source.sql(f"""{PEOPLE}; CREATE TABLE u (id int PRIMARY KEY); CREATE TABLE left_out (id int PRIMARY KEY); INSERT INTO u VALUES (1);
@@ -199,7 +200,7 @@ def test_an_update_keeps_the_positions_of_columns_for_old_triggers_until_a_resto
     cluster_of_sources.dropdb(unique)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_snapshot_from_before_an_update_publishes_no_secret_that_only_a_look_has_seen(cluster_of_sources, unique):
     source = Source(cluster_of_sources, unique, script=released_script("0.6"))
     source.sql(FUTURE_SECRET)
@@ -212,11 +213,12 @@ def test_a_snapshot_from_before_an_update_publishes_no_secret_that_only_a_look_h
     cluster_of_sources.dropdb(unique)
 
 
-def test_no_mark_passes_a_partition_that_has_come_and_gone_since_the_plan(cluster_of_sources, unique):
-    source = TableSource(cluster_of_sources, unique)
-    source.sql("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF t DEFAULT")
-    source.sql("SELECT outbox.capture('t')")
-    planned = source.value("SELECT outbox._unseen_changes('public')")
-    source.sql("CREATE TABLE part PARTITION OF t FOR VALUES FROM (1) TO (2); INSERT INTO t VALUES (1); SELECT outbox._look_at('t')")
-    source.sql("DROP TABLE part")
-    assert source.value("SELECT outbox._unseen_changes('public')") != planned
+def test_no_mark_passes_a_partition_that_has_come_and_gone_since_the_plan(source):
+    session = source.connect("owner", autocommit=True)
+    session.execute("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF t DEFAULT")
+    session.execute("SELECT outbox.capture('t')")
+    planned = session.execute("SELECT outbox._unseen_changes('public')").fetchone()
+    session.execute("""CREATE TABLE part PARTITION OF t FOR VALUES FROM (1) TO (2); INSERT INTO t VALUES (1);
+                       SELECT outbox._look_at('t')""")
+    session.execute("DROP TABLE part")
+    assert session.execute("SELECT outbox._unseen_changes('public')").fetchone() != planned

@@ -24,7 +24,7 @@ def relay(make_cluster):
     return make_cluster({"outbox.source_timeout": "2s"})
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_shop_is_equal_in_a_mirror_after_source_and_relay_were_killed_during_the_backfill(source, relay, make_cluster, kafka, unique):
     copy, random = make_cluster(), seeded("shop at a source")
     source.sql(shop.SCHEMA + f"INSERT INTO visits (score) SELECT generate_series(1, {size(4000, 200_000)})")
@@ -64,7 +64,7 @@ def test_a_shop_is_equal_in_a_mirror_after_source_and_relay_were_killed_during_t
     assert source.sql("SELECT problem FROM outbox.captures WHERE problem IS NOT NULL") == []
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_relay_creates_a_topic_before_the_broker_does(source, relay, make_real_kafka, unique):
     kafka = make_real_kafka({"auto.create.topics.enable": "true"})
     install_outbox(relay, kafka)

@@ -33,8 +33,6 @@ def mirrored(copy):  # noqa: F811
     return copy
 
 
-@pytest.mark.versions
-@pytest.mark.basic
 def test_only_the_rows_that_differ_are_written_and_columns_of_the_copy_do_not_count(mirrored):
     mirrored.mirror("id int PRIMARY KEY, a text, n numeric(5, 2), tags text[], own timestamptz DEFAULT now()")
     mirrored.send(*({"id": key, "a": "first", "n": 1.5, "tags": ["x"]} for key in range(1, 8)), {"id": 2, "a": "second"}, (b"7", None))
@@ -50,15 +48,15 @@ def test_only_the_rows_that_differ_are_written_and_columns_of_the_copy_do_not_co
     assert verify(mirrored) == (6, [], [], [])
 
 
-@pytest.mark.parametrize("change", ["DELETE FROM t", "UPDATE t SET a = 'changed'", "INSERT INTO t VALUES (2)"])
-def test_a_difference_that_a_comparison_finds_is_a_problem_until_the_repair(mirrored, change):
+def test_a_difference_that_a_comparison_finds_is_a_problem_until_the_repair(mirrored):
     mirrored.mirror("id int PRIMARY KEY, a text")
     mirrored.send({"id": 1, "a": "first"}, {"id": 2}, (b"2", None))
-    mirrored.sql(change)
-    verify(mirrored)
-    assert "a comparison has found" in mirrored.shown("problem")
-    repair(mirrored)
-    assert (verify(mirrored), mirrored.shown("problem")) == ((1, [], [], []), None)
+    for change in ("DELETE FROM t", "UPDATE t SET a = 'changed'", "INSERT INTO t VALUES (2)"):
+        mirrored.sql(change)
+        verify(mirrored)
+        assert "a comparison has found" in mirrored.shown("problem"), change
+        repair(mirrored)
+        assert (verify(mirrored), mirrored.shown("problem")) == ((1, [], [], []), None), change
 
 
 def test_a_repaired_row_gets_the_columns_that_only_earlier_records_have(mirrored):
@@ -229,6 +227,8 @@ def test_a_repair_holds_only_its_own_mirror_and_a_cancel_lets_that_go_on(mirrore
 
 
 @pytest.mark.basic
+@pytest.mark.smoke
+@pytest.mark.memcheck
 def test_each_step_of_a_message_in_a_mirror_up_to_its_repair(cluster, kafka, unique):
     """Small, since make memcheck runs it under valgrind."""
     columns = "id int, k text, doc jsonb, v real, PRIMARY KEY (id, k)"

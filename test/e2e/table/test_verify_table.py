@@ -9,8 +9,13 @@ import pytest
 from harness import processes, seeded, size, wait_until
 from harness.background import InBackground
 from harness.captured import Captured
+from harness.captured_at_source import CapturedAtSource
 from harness.registry import Registry
 from harness.subscriber import produce
+
+from table.databases import captured_in_turn, databases  # noqa: F401 (fixtures)
+
+# ruff: noqa: F811 (the imported fixtures are arguments)
 
 MEASURES_MEMORY = True
 TABLE = "CREATE TABLE t (id integer PRIMARY KEY, v text)"
@@ -20,23 +25,24 @@ HASHED = f"{TABLE} PARTITION BY HASH (id);" + "".join(
 FILL = "INSERT INTO t SELECT i, 'first' FROM generate_series(1, {}) i"
 PLANT = "INSERT INTO t VALUES (0, 'unseen'); UPDATE t SET v = 'unseen' WHERE id IN (1, 2); DELETE FROM t WHERE id IN (3, 4, 5)"
 REPAIR = "CALL outbox.repair('t', deletes => true)"
-
-
-def also_at_a_source(*marks):
-    return pytest.mark.parametrize("capture", ["extension", pytest.param("source", marks=marks)], indirect=True)
+AT_A_SOURCE = pytest.param("source", marks=pytest.mark.release)
+also_at_a_source = pytest.mark.parametrize("capture", ["extension", AT_A_SOURCE], indirect=True)
 
 
 @pytest.fixture
-def capture(request, shared_cluster, database, kafka, unique, closing):
+def capture(request, captured_in_turn):
     def make(definition=TABLE, arguments="", rows=20):
-        if getattr(request, "param", None) == "source":
-            table = request.getfixturevalue("capture_at_source")(definition, arguments)
-        else:
-            table = closing(Captured(shared_cluster, database, kafka, kafka.create_topic(unique), definition, arguments))
+        table = captured_in_turn(definition, arguments, kind=CapturedAtSource if getattr(request, "param", None) == "source" else Captured)
         table.run(FILL.format(rows))
         return table
 
     return make
+
+
+@pytest.fixture
+def alone(shared_cluster, database, kafka, unique, closing):
+    """An empty captured table in a database of the test's own."""
+    return closing(Captured(shared_cluster, database, kafka, kafka.create_topic(unique), TABLE))
 
 
 def unseen(table, statements):
@@ -52,18 +58,15 @@ def finds_and_repairs(table, sent):
     assert (table.verify(), table.problem, len(table.records()) - before) == ((18, 0, 0, 0), None, sent)
 
 
-@pytest.mark.parametrize(
-    ("definition", "arguments", "sent"), [(TABLE, "", 6), (HASHED, "format => 'debezium'", 9)], ids=["row", "debezium"]
-)
-@also_at_a_source()
-@pytest.mark.basic
-def test_what_was_planted_is_found_and_nothing_else_is_sent(capture, definition, arguments, sent):
-    finds_and_repairs(capture(definition, arguments), sent)
+@also_at_a_source
+def test_what_was_planted_is_found_and_nothing_else_is_sent(capture):
+    """The tests of rights, here and in test_source_repair.py, do the same for a plain table in the format row."""
+    finds_and_repairs(capture(HASHED, "format => 'debezium'"), 9)
 
 
 @pytest.mark.long  # the first run builds the registry
-def test_with_schemas_values_are_compared_and_not_their_ids(capture, closing):
-    table = capture(rows=0)
+def test_with_schemas_values_are_compared_and_not_their_ids(alone, closing):
+    table = alone
     fields = [{"name": "id", "type": "int"}, {"name": "v", "type": "string"}]
     schema = {"type": "record", "name": "T", "fields": fields}
     table.run(f"ALTER SERVER kafka OPTIONS (ADD \"schema.registry.url\" '{closing(Registry()).url}')")
@@ -81,7 +84,7 @@ def test_with_schemas_values_are_compared_and_not_their_ids(capture, closing):
     assert table.verify() == (18, 0, 0, 0)
 
 
-@also_at_a_source(pytest.mark.soak)
+@also_at_a_source
 def test_a_few_keys_are_shown_and_records_of_other_producers_are_differences(capture):
     table = capture(arguments="condition => 'id <> 20'")
     table.records()
@@ -94,7 +97,7 @@ def test_a_few_keys_are_shown_and_records_of_other_producers_are_differences(cap
     assert table.verify() == (70, 0, 0, 0)
 
 
-@also_at_a_source(pytest.mark.soak)
+@also_at_a_source
 def test_a_key_that_ends_differently_in_two_partitions_is_warned_of(capture):
     table = capture(rows=1)
     (record,) = table.records()
@@ -105,15 +108,15 @@ def test_a_key_that_ends_differently_in_two_partitions_is_warned_of(capture):
     assert "different last records in several partitions" in table.warnings[-1]
 
 
-@pytest.mark.parametrize("definition", [TABLE, TABLE.replace("integer", "text")], ids=["integer", "text"])
-@also_at_a_source()
-def test_the_tombstones_of_a_former_form_of_the_key_say_so(capture, definition):
-    table = capture(definition, "format => 'debezium'", rows=2)
+@pytest.mark.parametrize("key", ["integer", "text"])
+@also_at_a_source
+def test_the_tombstones_of_a_former_form_of_the_key_say_so(capture, key):
+    table = capture(TABLE.replace("integer", key), "format => 'debezium'", rows=2)
     table.run("SELECT outbox.capture('t', format => 'row'); INSERT INTO t VALUES (3)")
     unseen(table, "DELETE FROM t WHERE id = '3'")
     table.run(REPAIR)
     marked = {record.key: "outbox-former-key" in dict(record.headers) for record in table.records() if record.value is None}
-    assert marked == {b'{"id":%s}' % (b"%d" if "integer" in definition else b'"%d"') % n: True for n in (1, 2)} | {b"3": False}
+    assert marked == {b'{"id":%s}' % (b"%d" if key == "integer" else b'"%d"') % n: True for n in (1, 2)} | {b"3": False}
 
 
 def test_changes_of_the_own_transaction_are_no_differences(capture):
@@ -143,11 +146,10 @@ def writer(table, number, rows):
     return InBackground(table.cluster, write, 0.005, table.dbname)
 
 
-@pytest.mark.parametrize("definition", [TABLE, HASHED], ids=["plain", "partitioned"])
-@also_at_a_source(pytest.mark.soak)
-def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_removes_them(request, capture, definition):
+@also_at_a_source
+def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_removes_them(request, capture):
     rows = size(2000, 100_000)
-    table = capture(definition, rows=rows)
+    table = capture(HASHED, rows=rows)
     # A source repairs key by key in PL/pgSQL and gives way to the writers, so a round takes minutes there.
     rounds = size(2, 4 if request.node.callspec.params["capture"] == "source" else 20)
     with contextlib.ExitStack() as writers:
@@ -166,7 +168,7 @@ def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_
     assert (table.equals_topic(), table.problem) == (True, None)
 
 
-@also_at_a_source()
+@also_at_a_source
 def test_a_delete_waits_for_an_open_insert_of_its_key_and_a_cancelled_repair_leaves_the_problem(capture):
     table = capture()
     unseen(table, "DELETE FROM t WHERE id IN (1, 2)")
@@ -198,7 +200,8 @@ def test_a_difference_that_comes_up_during_a_repair_stays(capture):
     assert "replayed" in table.problem
 
 
-def test_both_are_for_an_owner_who_may_read_topics(capture, unique):
+@pytest.mark.basic
+def test_only_an_owner_who_may_read_topics_finds_and_repairs_what_was_planted(capture, unique):
     table = capture()
     table.run(f"CREATE ROLE {unique}; SELECT outbox.grant_producer('{unique}'); ALTER TABLE t OWNER TO {unique}")
     steps = [
@@ -214,8 +217,9 @@ def test_both_are_for_an_owner_who_may_read_topics(capture, unique):
     finds_and_repairs(table, 6)
 
 
-def test_a_topic_that_cannot_be_compared_is_an_error(capture):
-    table = capture()
+def test_a_topic_that_cannot_be_compared_is_an_error(alone):
+    table = alone
+    table.run(FILL.format(20))
     table.run("SELECT outbox.pause(); DELETE FROM t")
     wait_until(lambda: table.value("SELECT state FROM outbox.workers WHERE worker = 1") == "paused")
     table.run(FILL.format(1))
@@ -226,9 +230,9 @@ def test_a_topic_that_cannot_be_compared_is_an_error(capture):
         table.verify()
 
 
-@pytest.mark.soak
-def test_ten_times_the_rows_take_no_more_memory(capture):
-    table, peaks, filled = capture(rows=0), [], 0
+@pytest.mark.release
+def test_ten_times_the_rows_take_no_more_memory(alone):
+    table, peaks, filled = alone, [], 0
     for rows in (300_000, 3_000_000):
         table.run(f"INSERT INTO t SELECT i, 'first' FROM generate_series({filled + 1}, {rows}) i")
         filled = rows
