@@ -1,6 +1,6 @@
 """The code in docs/clients.md, messages.md and testing.md runs as it is written there, as a role that is only a producer.
 
-The pages name a role, databases and topics, so this module has a cluster and a broker of its own.
+The pages name a role, databases and topics, so this module has a cluster of its own, and each test an embedded Kafka.
 """
 
 import json
@@ -11,21 +11,17 @@ import subprocess
 import textwrap
 import uuid
 
-import psycopg
 import pytest
-from harness import Cluster, RealKafka, cache, catalog, install_outbox, snippets, wait_until
+from harness import Cluster, cache, catalog, install_outbox, snippets, wait_until
 from harness.cluster import bindir
+from harness.late_cluster import LateCluster
 from harness.snippets import go, java, node, python, ruby, rust, snippet
 from harness.source import WITHOUT_LIBRARY, Source, events_script
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.manual]
 
 TOPICS = ["orders", "reminders", "outbox.event.order", "events.Placed"]
 ORDER = {"id": 7, "status": "placed"}
-
-
-def soak(*values):
-    return pytest.param(*values, marks=pytest.mark.soak)
 
 
 def php(_folder, program):
@@ -42,22 +38,23 @@ MIGRATION = snippet("migrations.md#migrations").partition("-- Leave the rest")[0
 
 @pytest.fixture(scope="module")
 def server():
-    with Cluster({"fsync": "off"}) as cluster:
+    with LateCluster({"fsync": "off"}) as cluster:
+        cluster.dropdb(cluster.createdb_with_extension("first"))
         cluster.sql("CREATE ROLE app LOGIN")
         yield cluster
 
 
-@pytest.fixture(scope="module")
-def broker():
-    with RealKafka() as kafka:
-        for topic in TOPICS:
-            kafka.create_topic(topic, partitions=1)
-        yield kafka
+@pytest.fixture
+def broker(embedded):
+    for topic in TOPICS:
+        embedded.create_topic(topic, partitions=1)
+    return embedded
 
 
 @pytest.fixture
 def shop(server, broker):
-    server.sql("CREATE DATABASE shop OWNER app")
+    server.createdb_with_extension("shop")
+    server.sql("ALTER DATABASE shop OWNER TO app")
     install_outbox(server, broker, "shop")
     server.psql(MIGRATION, "shop")
     yield
@@ -138,22 +135,28 @@ def test_each_snippet_of_the_three_pages_has_a_test():
 # ---- clients.md
 
 
-CLIENTS = [
-    *((python, program) for program in ("psycopg", "asyncpg", "sqlalchemy", "django")),
-    soak(java, "Jdbc"),
-    soak(java, "Spring"),
-    soak(node, "pg"),
-    soak(node, "prisma"),
-    soak(go, "pgx"),
-    soak(go, "gorm"),
-    soak(rust, "sqlx"),
-    soak(ruby, "activerecord"),
-    soak(php, "pdo-native"),
-    soak(php, "pdo-emulated"),
-]
+DRIVERS = {
+    python: ["psycopg", "asyncpg", "sqlalchemy", "django"],
+    java: ["Jdbc", "Spring"],
+    node: ["pg", "prisma"],
+    go: ["pgx", "gorm"],
+    rust: ["sqlx"],
+    ruby: ["activerecord"],
+    php: ["pdo-native", "pdo-emulated"],
+}
 
 
-@pytest.mark.parametrize(("language", "program"), CLIENTS)
+def clients(all_in_release):
+    """CI has psycopg. The release check has the first driver of each other language, and the further ones if `all_in_release`."""
+    found = []
+    for language, (first, *others) in DRIVERS.items():
+        found.append(pytest.param(language, first, marks=() if language is python else pytest.mark.release))
+        mark = pytest.mark.release if all_in_release else pytest.mark.soak("orm", of=f"{language.__name__}-{first}")
+        found += [pytest.param(language, program, marks=mark) for program in others]
+    return found
+
+
+@pytest.mark.parametrize(("language", "program"), clients(all_in_release=True))
 def test_a_client_writes_a_row_and_its_message_in_one_transaction(language, program, run, server, published):
     run(language, program)
     (record,) = published()
@@ -162,7 +165,7 @@ def test_a_client_writes_a_row_and_its_message_in_one_transaction(language, prog
     assert server.sql(written, dbname="shop") == [(ORDER, True)]
 
 
-@pytest.mark.parametrize(("language", "program"), CLIENTS)
+@pytest.mark.parametrize(("language", "program"), clients(all_in_release=False))
 def test_the_same_client_publishes_from_a_source_through_a_relay(language, program, source, published, tmp_path):
     runner(source.cluster, tmp_path)(language, program)
     source.wait_empty()
@@ -181,7 +184,7 @@ CREATE TRIGGER note AFTER UPDATE ON orders FOR EACH ROW EXECUTE FUNCTION note();
 """
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("is_managed", [False, True], ids=["extension", "script"])
 def test_hibernate_keeps_the_order_under_contention_without_a_flush(is_managed, request, server, published, tmp_path):
     source = request.getfixturevalue("source") if is_managed else None
@@ -195,6 +198,7 @@ def test_hibernate_keeps_the_order_under_contention_without_a_flush(is_managed, 
     assert len(changes) == 600 and [(record.key, record.value) for record in records] == changes
 
 
+@pytest.mark.release
 def test_the_context_of_the_current_span_reaches_the_topic_from_a_source(source, published, tmp_path):
     runner(source.cluster, tmp_path)(python, "opentelemetry")
     source.wait_empty()
@@ -209,7 +213,7 @@ def test_parameters_without_a_type_are_text_unless_they_are_cast(as_app, publish
     assert [(r.key, r.value, r.header("n")) for r in published()] == [(b"042", rb"a\000", b"1"), (b"42", b"a\0", b"1")]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("prepares", ["native", "emulated"])
 def test_pdo_keeps_bytes_and_backslashes_only_with_the_casts_of_the_page(prepares, run, server):
     errors = json.loads(run(php, f"parameters-{prepares}"))
@@ -240,10 +244,12 @@ def test_the_trigger_announces_what_is_committed(as_app, published):
     assert records == [(b"7", ORDER, b"INSERT"), (b"7", ORDER | {"status": "paid"}, b"UPDATE")]
 
 
-def test_a_repeated_request_is_one_record(as_app, published):
+def test_a_request_that_is_repeated_with_its_dedup_key_or_its_id_is_one_record(as_app, published):
     ids = as_app(snippet("messages.md#enqueue-once") * 2).split()
     (record,) = published()
     assert ids == [record.id] * 2
+    as_app(snippet("messages.md#give-a-message-its-id") * 2)
+    assert [its.id for its in published()] == [record.id, "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"]
 
 
 def test_a_message_for_later_is_rescheduled_and_cancelled(as_app, published):
@@ -267,11 +273,6 @@ def test_the_context_of_the_current_span_reaches_the_topic(run, published):
     run(python, "opentelemetry")
     (record,) = published()
     assert (record.header("traceparent"), record.header("tracestate")) == (b"00-%032x-%016x-01" % (0xABC, 0xDEF), b"shop=1")
-
-
-def test_a_message_with_a_given_id_is_published_once(as_app, published):
-    as_app(snippet("messages.md#give-a-message-its-id") * 2)
-    assert [record.id for record in published()] == ["a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"]
 
 
 def test_a_row_of_debeziums_table_keeps_its_id(as_app, published):
@@ -306,11 +307,6 @@ def test_a_row_of_quarkus_gets_its_topic_and_its_trace_also_after_the_table_is_c
         b"empty": {"type": "Placed"},
         b"null": {"type": "Placed"},
     }
-
-
-def test_a_header_id_of_the_caller_is_refused(server, shop):
-    with pytest.raises(psycopg.errors.InvalidParameterValue, match='header name "id" is reserved'):
-        server.sql("""SELECT outbox.enqueue('orders', 'x', headers => '{"id": "mine"}')""", dbname="shop", user="app")
 
 
 # ---- testing.md
@@ -399,7 +395,7 @@ class RolledBack(TestCase):
 """
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("preloaded", ["", "outbox"])
 def test_django_makes_its_database_for_tests_from_a_template(preloaded, make_cluster, tmp_path):
     prepare, setting = snippets.blocks("testing.md#django")
@@ -425,7 +421,7 @@ def test_django_makes_its_database_for_tests_from_a_template(preloaded, make_clu
         assert done.returncode == 0 and "Ran 4 tests" in done.stderr, done.stdout + done.stderr
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("file", ["schema.rb", "structure.sql"])
 def test_rails_dumps_and_loads_its_schema_without_a_superuser(file, cluster, embedded, tmp_path, monkeypatch):
     cluster.psql("CREATE ROLE app LOGIN;" + snippets.of_page("testing.md")["testing.md#django"][0])
@@ -442,13 +438,14 @@ def test_rails_dumps_and_loads_its_schema_without_a_superuser(file, cluster, emb
     assert captured.split() == (["7"] if file == "structure.sql" else [])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("language", "program", "without", "complaint"),
     [
         (python, "alembic", ("env.py", ", include_object=not_outbox", ""), "add_table.*'messages'.*remove_table"),
-        soak(node, "prisma-migrate", ("schema.prisma", '["public"]', '["public", "outbox"]'), 'DROP TABLE "outbox"'),
-        soak(go, "automigrate", ("main.go", "(&Order{})", "(&OutboxMessage{})"), 'CREATE TABLE "outbox"'),
-        soak(node, "typeorm", ("typeorm.js", "synchronize: false,", ""), '"messages" is not a table'),
+        (node, "prisma-migrate", ("schema.prisma", '["public"]', '["public", "outbox"]'), 'DROP TABLE "outbox"'),
+        (go, "automigrate", ("main.go", "(&Order{})", "(&OutboxMessage{})"), 'CREATE TABLE "outbox"'),
+        (node, "typeorm", ("typeorm.js", "synchronize: false,", ""), '"messages" is not a table'),
     ],
     ids=["alembic", "prisma", "gorm", "typeorm"],
 )

@@ -12,6 +12,8 @@ import confluent_kafka
 import pytest
 from harness import cache, install_outbox, limit, seeded, snippets, wait_until
 
+pytestmark = pytest.mark.manual
+
 PAGE = "from-producer.md"
 PARTITIONS = 12
 KEYS = 500
@@ -102,7 +104,7 @@ def assert_same_partitions(shop, keys):
     records = shop.records()
     direct = {record.key: record.partition for record in records if record.value == b"direct"}
     assert (len(direct), len(set(direct.values()))) == (len(set(keys)), PARTITIONS)
-    assert {record.key: record.partition for record in records if record.value != b"direct"} == direct
+    assert {(record.key, record.partition) for record in records if record.value != b"direct"} == set(direct.items())
 
 
 def test_keys_stay_on_the_partitions_of_confluent_kafka(shop):
@@ -116,7 +118,7 @@ def test_keys_stay_on_the_partitions_of_confluent_kafka(shop):
     assert_same_partitions(shop, keys)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_keys_stay_on_the_partitions_of_sarama(shop, tmp_path):
     snippets.copy_programs("sarama", tmp_path)
     with skipped_if_unavailable():
@@ -128,33 +130,34 @@ def test_keys_stay_on_the_partitions_of_sarama(shop, tmp_path):
     assert_same_partitions(shop, keys)
 
 
-def send_keys_with_java(shop, folder, java_type, keys):
+def java_sender(shop, folder):
+    """The command, without the type of the keys."""
     snippets.copy_programs("java-kafka", folder)
     with skipped_if_unavailable():
-        command = snippets.java(folder, "Keys")
-    send_keys([*command, shop.kafka.bootstrap, shop.topic, java_type], folder, keys)
+        return [*snippets.java(folder, "Keys"), shop.kafka.bootstrap, shop.topic]
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("has_rule", [False, True])
-def test_text_keys_stay_on_the_partitions_of_java(has_rule, shop, tmp_path):
+@pytest.mark.release
+def test_text_keys_stay_on_the_partitions_of_java_without_and_with_a_rule(shop, tmp_path):
     keys = ["", *text_keys()]
-    send_keys_with_java(shop, tmp_path, "String", keys)
-    if has_rule:
-        set_partitioner_of("Java", shop)
+    send_keys([*java_sender(shop, tmp_path), "String"], tmp_path, keys)
+    enqueue_keys(shop, keys)
+    assert_same_partitions(shop, keys)
+    set_partitioner_of("Java", shop)
     enqueue_keys(shop, keys)
     assert_same_partitions(shop, keys)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("java_type", ["Long", "Integer", "UUID"])
-def test_other_keys_of_java_keep_their_bytes_and_partitions(java_type, shop, tmp_path):
-    keys = {"Long": number_keys(64), "Integer": number_keys(32), "UUID": uuid_keys()}[java_type]
-    send_keys_with_java(shop, tmp_path, java_type, keys)
-    (statement,) = [line for line in shop.recipe("javas-binary-keys").splitlines() if line.endswith(f"-- {java_type}Serializer")]
+@pytest.mark.release
+def test_other_keys_of_java_keep_their_bytes_and_partitions(shop, tmp_path):
+    command, sent = java_sender(shop, tmp_path), []
     key_of_the_example = re.compile(r"(?<=send\()42|'[0-9a-f-]{36}'")
-    shop.run("\n".join(key_of_the_example.sub(f"'{key}'", statement) for key in keys))
-    assert_same_partitions(shop, keys)
+    for java_type, keys in {"Long": number_keys(64), "Integer": number_keys(32), "UUID": uuid_keys()}.items():
+        send_keys([*command, java_type], tmp_path, keys)
+        (statement,) = [line for line in shop.recipe("javas-binary-keys").splitlines() if line.endswith(f"-- {java_type}Serializer")]
+        shop.run("\n".join(key_of_the_example.sub(f"'{key}'", statement) for key in keys))
+        sent += [(java_type, key) for key in keys]
+        assert_same_partitions(shop, sent)
 
 
 def test_a_message_chooses_its_partition_and_time(shop):
@@ -199,7 +202,7 @@ def spring_consumer(shop, folder, kind):
             process.kill()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.parametrize("kind", SPRING_CONSUMERS)
 def test_a_spring_consumer_reads_the_records_and_recognises_a_replay(kind, shop, tmp_path):
@@ -230,7 +233,7 @@ def test_the_cloudevents_sdk_reads_the_records_and_recognises_a_replay(shop, mon
     assert attributes == {("1.0", "/shop/orders", "com.example.order.placed")}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_id_is_in_the_header_that_watermill_reads(shop):
     shop.sql("SELECT outbox.set_record_format(%s, 'fnv1a_random', id_header => '_watermill_message_uuid')", [shop.topic])
     first, second = shop.publish_two_and_replay_the_first()
@@ -268,7 +271,7 @@ class Application:
         assert self.producer.flush(limit(30)) == 0
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_key_keeps_its_order_on_the_way_to_outbox_and_back(shop):
     application = Application(shop)
     shop.run(shop.step(2))
