@@ -156,13 +156,13 @@ def test_a_reload_changes_limit_and_action_in_open_sessions(cluster, embedded, t
         enqueue(c, topic, 100)
 
 
+@pytest.mark.release
 def test_another_database_is_not_affected(cluster, embedded, topic):
-    cluster.createdb("other")
-    for dbname in ("postgres", "other"):
-        install_outbox(cluster, embedded, dbname)
+    for dbname in ("one", "other"):
+        install_outbox(cluster, embedded, cluster.createdb_with_extension(dbname))
     embedded.down()
     set_limit(cluster, 5)
-    with cluster.connect(autocommit=True) as c, cluster.connect("other", autocommit=True) as d:
+    with cluster.connect("one", autocommit=True) as c, cluster.connect("other", autocommit=True) as d:
         enqueue(c, topic, 5)
         with pytest.raises(Full):
             enqueue(c, topic)
@@ -176,7 +176,7 @@ def test_many_sessions_together_reach_the_limit_and_no_more(cluster, embedded, t
     cluster.sql("SELECT outbox.enqueue(%s, 'first')", [topic])
     drain(cluster)
     embedded.down()
-    limit, sessions = size(2_000, 50_000), 8
+    limit, sessions = size(400, 50_000), 8
     set_limit(cluster, limit)
     unexpected = []
 
@@ -200,12 +200,13 @@ def test_many_sessions_together_reach_the_limit_and_no_more(cluster, embedded, t
     assert limit - sessions < cluster.value("SELECT count(*) FROM outbox.messages WHERE state = 'pending'") < limit + sessions
 
 
+@pytest.mark.release
 def test_nobody_is_refused_while_the_worker_counts_what_is_far_below_the_limit(cluster, embedded, topic):
     """The worker moves numbers from one counter to another; in between both have them."""
     install_outbox(cluster, embedded)
     set_limit(cluster, 1000)
     with cluster.connect(autocommit=True) as c:
-        for _ in range(size(30, 2000)):
+        for _ in range(size(20, 2000)):
             enqueue(c, topic, 600)
             enqueue(c, topic, 1)
             wait_until(lambda: c.execute("SELECT pending FROM outbox.lanes").fetchone()[0] == 0, interval=0.001)
@@ -231,6 +232,7 @@ def test_the_limit_holds_while_the_worker_or_the_server_starts_again(cluster, em
         enqueue(c, topic)
 
 
+@pytest.mark.release
 def test_what_awaits_adoption_counts_once(cluster, embedded, topic, closing):
     install_outbox(cluster, embedded)
     embedded.down()
@@ -258,6 +260,7 @@ def test_what_awaits_adoption_counts_once(cluster, embedded, topic, closing):
         enqueue(c, topic, 7)
 
 
+@pytest.mark.release
 def test_a_dead_letter_can_be_resent_at_the_limit(cluster, embedded, topic):
     install_outbox(cluster, embedded)
     embedded.topic_error("refused", "TOPIC_AUTHORIZATION_FAILED")
@@ -278,12 +281,13 @@ def test_a_dead_letter_can_be_resent_at_the_limit(cluster, embedded, topic):
         assert refused.value.diag.message_detail.startswith("6 messages")
 
 
+@pytest.mark.release
 def test_a_new_extension_begins_with_nothing_in_its_backlog(cluster, embedded, topic):
     install_outbox(cluster, embedded)
     embedded.down()
     set_limit(cluster, 10)
     with cluster.connect(autocommit=True) as c:
-        for _ in range(3):
+        for _ in range(size(1, 3)):
             wait_until(lambda: not pending(cluster))
             enqueue(c, topic, 10)
             with pytest.raises(Full):

@@ -14,9 +14,15 @@ MANY = "SELECT count(outbox.enqueue('t', %s::text, 'key-' || i)) FROM generate_s
 
 
 class Database:
+    """It looks only at the messages since start(), so that tests can share it."""
+
     def __init__(self, cluster, name, log):
-        self.cluster, self.name, self.log = cluster, name, log
+        self.cluster, self.name, self.log, self.last_id = cluster, name, log, 0
         self.sql("CREATE TABLE account AS SELECT 0 AS balance")
+
+    def start(self):
+        self.last_id = self.sql(f"SELECT coalesce(max(id), 0) FROM outbox.{self.log}")[0][0]
+        return self
 
     def connect(self, **options):
         return self.cluster.connect(self.name, **options)
@@ -30,11 +36,11 @@ class Database:
             session.execute(LOCK)
 
     def order(self, key="k"):
-        query = f"SELECT left(convert_from(payload, 'UTF8'), 10) FROM outbox.{self.log} WHERE key = %s ORDER BY id"
-        return [payload for (payload,) in self.sql(query, [key.encode()])]
+        query = f"SELECT left(convert_from(payload, 'UTF8'), 10) FROM outbox.{self.log} WHERE key = %s AND id > %s ORDER BY id"
+        return [payload for (payload,) in self.sql(query, [key.encode(), self.last_id])]
 
     def moves(self):
-        return self.sql(f"SELECT max(id) - min(id) + 1 - count(*) FROM outbox.{self.log}")[0][0]
+        return self.sql(f"SELECT max(id) - min(id) + 1 - count(*) FROM outbox.{self.log} WHERE id > %s", [self.last_id])[0][0]
 
 
 def enqueue(session, payload, key="k"):
@@ -53,9 +59,21 @@ def script(cluster_of_sources, unique):
     cluster_of_sources.dropdb(unique)
 
 
+@pytest.fixture(scope="module")
+def shared_extension(shared_cluster):
+    yield Database(shared_cluster, shared_cluster.createdb_with_extension("commit_order"), "_message")
+    shared_cluster.dropdb("commit_order")
+
+
+@pytest.fixture(scope="module")
+def shared_script(cluster_of_sources):
+    yield Database(cluster_of_sources, Source(cluster_of_sources, "commit_order").dbname, "_outgoing")
+    cluster_of_sources.dropdb("commit_order")
+
+
 @pytest.fixture(params=["extension", "script"])
-def db(request):
-    return request.getfixturevalue(request.param)
+def db(request, shared_extension, shared_script):
+    return (shared_extension if request.param == "extension" else shared_script).start()
 
 
 ENQUEUE = "SELECT outbox.enqueue('t', 'second', '{key}')"
@@ -169,7 +187,8 @@ def test_an_expected_answer_moves_with_its_message_at_a_source(script):
 
 
 @pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
-def test_the_extension_keeps_the_order_at_any_level_and_in_a_transaction_that_has_become_read_only(extension, level):
+def test_the_extension_keeps_the_order_at_any_level_and_in_a_transaction_that_has_become_read_only(shared_extension, level):
+    extension = shared_extension.start()
     extension.commit("start")
     with extension.connect() as later:
         later.execute(f"SET TRANSACTION ISOLATION LEVEL {level}")
@@ -179,7 +198,8 @@ def test_the_extension_keeps_the_order_at_any_level_and_in_a_transaction_that_ha
     assert extension.order() == ["start", "first", "second"]
 
 
-def test_a_script_lets_a_conflict_above_read_committed_fail(script):
+def test_a_script_lets_a_conflict_above_read_committed_fail(shared_script):
+    script = shared_script.start()
     with script.connect() as later:
         later.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         enqueue(later, "second")

@@ -188,15 +188,19 @@ SELECT (SELECT coalesce(jsonb_object_agg(option_name, option_value), '{}') FROM 
 
 
 @pytest.mark.basic
-def test_the_file_of_each_provider_gives_the_right_options_however_it_is_saved(shared_cluster, database):
-    with shared_cluster.connect(database) as session:
-        said = []
-        session.add_notice_handler(lambda notice: said.append((notice.message_primary, notice.message_hint, notice.context)))
-        for provider, (text, server, mapping) in FILES.items():
-            for way, save in SAVED.items():
-                said += session.execute("SELECT * FROM outbox.configure_kafka(%s, 'pasted')", [save(text)]).fetchall()
-                assert session.execute(OPTIONS).fetchone() == (server, mapping), (provider, way)
-                session.rollback()
+def test_the_file_of_each_provider_gives_the_right_options_however_it_is_saved(warm, request):
+    said = []
+
+    def note(notice):
+        said.append((notice.message_primary, notice.message_hint, notice.context))
+
+    warm.add_notice_handler(note)
+    request.addfinalizer(lambda: warm.remove_notice_handler(note))
+    for provider, (text, server, mapping) in FILES.items():
+        for way, save in SAVED.items():
+            with warm.transaction(force_rollback=True):
+                said.extend(warm.execute("SELECT * FROM outbox.configure_kafka(%s, 'pasted')", [save(text)]).fetchall())
+                assert warm.execute(OPTIONS).fetchone() == (server, mapping), (provider, way)
     assert "hunter2" not in repr(said)
 
 

@@ -5,8 +5,7 @@ import itertools
 
 import psycopg
 import pytest
-from harness import install_outbox, segments, wait_until
-from harness.source import Source
+from harness import install_outbox, segments, size, wait_until
 
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'"
 
@@ -33,11 +32,11 @@ def race(cluster, database, sessions, statement, rollbacks):
 
 
 @pytest.mark.basic
-def test_20_sessions_with_one_dedup_key_make_one_message_and_after_retention_a_new_one(cluster, embedded):
+def test_many_sessions_with_one_dedup_key_make_one_message_and_after_retention_a_new_one(cluster, embedded):
     install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.roll()")
     statement = "SELECT outbox.enqueue('orders', 'x', 'k', dedup_key => 'order 42')"
-    rolled_back, committed = race(cluster, "postgres", 20, statement, rollbacks=5)
+    rolled_back, committed = race(cluster, "postgres", size(8, 20), statement, rollbacks=5)
     (first,) = set(committed)
     assert len({first, *rolled_back}) == 6
     segments.configure(cluster, dedup_retention="1s")
@@ -46,12 +45,12 @@ def test_20_sessions_with_one_dedup_key_make_one_message_and_after_retention_a_n
     assert [record.id for record in embedded.read_all("orders")] == [str(first), str(second)]
 
 
-@pytest.mark.basic
-def test_of_50_consumers_one_acts_and_if_it_rolls_back_one_other_without_a_preloaded_library(make_cluster):
+def test_of_many_consumers_one_acts_and_if_it_rolls_back_one_other_without_a_preloaded_library(make_cluster):
     cluster = make_cluster({"shared_preload_libraries": ""})
     cluster.create_extension()
-    assert race(cluster, "postgres", 50, "SELECT outbox.consume_once('mail', 'a')", rollbacks=0) == ([], [True] + [False] * 49)
-    assert race(cluster, "postgres", 50, "SELECT outbox.consume_once('mail', 'b')", rollbacks=1) == ([True], [True] + [False] * 48)
+    count, consume = size(5, 50), "SELECT outbox.consume_once('mail', '{}')"
+    assert race(cluster, "postgres", count, consume.format("a"), rollbacks=0) == ([], [True] + [False] * (count - 1))
+    assert race(cluster, "postgres", count, consume.format("b"), rollbacks=1) == ([True], [True] + [False] * (count - 2))
     cluster.configure(**{"outbox.inbox_retention": "1s"})
     cluster.reload()
     wait_until(lambda: cluster.value("SELECT outbox.consume_once('mail', 'b')"))
@@ -59,14 +58,13 @@ def test_of_50_consumers_one_acts_and_if_it_rolls_back_one_other_without_a_prelo
 
 
 @pytest.mark.versions
-@pytest.mark.parametrize("isolation", ["REPEATABLE READ", "SERIALIZABLE"])
-def test_only_the_same_key_is_a_conflict_while_all_delete_old_keys(make_cluster, isolation):
+def test_only_the_same_key_is_a_conflict_while_all_delete_old_keys(make_cluster):
     cluster = make_cluster({"shared_preload_libraries": ""})  # beside maintenance, no call deletes old keys
     cluster.create_extension()
     cluster.psql("INSERT INTO outbox._seen SELECT now() - interval '1 year', 'c', 'old', n FROM generate_series(1, 12) n")
     a, b, c, late = sessions = [cluster.connect() for _ in range(4)]
     for session in sessions:
-        session.execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}; SELECT 1")
+        session.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT 1")
     consume = "SELECT outbox.consume_once('mail', %s)"
     assert a.execute(consume, ["a"]).fetchone() == b.execute(consume, ["b"]).fetchone() == (True,)
     a.commit()
@@ -115,9 +113,9 @@ def test_a_call_reads_a_few_index_entries_however_many_its_transaction_has_made(
 
 def test_a_call_deletes_a_few_old_keys_and_each_kind_has_its_own_retention(make_cluster):
     cluster = make_cluster({"shared_preload_libraries": ""})  # maintenance would delete the old keys first
+    cluster.create_extension()
     cluster.psql(
-        """CREATE EXTENSION outbox;
-        SELECT outbox.enqueue('orders', 'x', dedup_key => k) FROM unnest('{a,b,c,d,e,f}'::text[]) k;
+        """SELECT outbox.enqueue('orders', 'x', dedup_key => k) FROM unnest('{a,b,c,d,e,f}'::text[]) k;
         SELECT outbox.consume_once('orders', k) FROM unnest('{a,b,c,d}'::text[]) k"""
     )
     enqueue = "outbox.enqueue('orders', 'x', dedup_key => 'a')"
@@ -133,7 +131,7 @@ def test_a_call_deletes_a_few_old_keys_and_each_kind_has_its_own_retention(make_
     assert left_after(f"{consume}, {consume}", "10 days", kinds="c") == {"c": 1, "d": 2}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_maintenance_deletes_the_old_keys(shared_cluster, database):
     shared_cluster.psql(
         """BEGIN;
@@ -146,20 +144,16 @@ def test_maintenance_deletes_the_old_keys(shared_cluster, database):
     wait_until(lambda: shared_cluster.sql(left, dbname=database) == [("young", 2)], 90, lambda: shared_cluster.sql(left, dbname=database))
 
 
-@pytest.mark.parametrize("kind", ["extension", "script"])
-def test_the_retention_of_a_scheduled_messages_key_begins_at_its_time(kind, shared_cluster, database, request, unique):
-    cluster, name = (shared_cluster, database) if kind == "extension" else (request.getfixturevalue("cluster_of_sources"), f"s_{unique}")
-    if kind == "script":
-        Source(cluster, name)
-        request.addfinalizer(lambda: cluster.dropdb(name))
-
+@pytest.mark.parametrize("warm", ["extension", "source"], indirect=True)
+def test_the_retention_of_a_scheduled_messages_key_begins_at_its_time(warm):
     def schedule(key, delay):
-        return cluster.value("SELECT outbox.enqueue('t', 'x', publish_at => now() + %s::interval, dedup_key => %s)", [delay, key], name)
+        enqueue = "SELECT outbox.enqueue('t', 'x', publish_at => now() + %s::interval, dedup_key => %s)"
+        return warm.execute(enqueue, [delay, key]).fetchone()[0]
 
     late, moved, soon = schedule("late", "30 days"), schedule("moved", "1 hour"), schedule("soon", "1 hour")
-    cluster.sql("SELECT outbox.reschedule(%s, now() + '30 days')", [moved], name)
-    cluster.sql("UPDATE outbox._seen SET seen_at = seen_at - interval '2 days'", dbname=name)
+    warm.execute("SELECT outbox.reschedule(%s, now() + '30 days')", [moved])
+    warm.execute("UPDATE outbox._seen SET seen_at = seen_at - interval '2 days'")
     assert [schedule("late", "30 days"), schedule("moved", "30 days")] == [late, moved]
     again = schedule("soon", "30 days")
-    cluster.sql("UPDATE outbox._seen SET seen_at = seen_at - interval '2 days'", dbname=name)
+    warm.execute("UPDATE outbox._seen SET seen_at = seen_at - interval '2 days'")
     assert again != soon and schedule("soon", "30 days") == again

@@ -56,7 +56,7 @@ def test_a_function_of_a_producer_gets_nothing_of_the_messages_nor_of_their_stat
                 assert c.execute(query).fetchone() == (count,)
 
 
-def test_a_search_works_out_text_and_offset_only_of_the_messages_that_it_finds(shared_cluster, database, app):
+def test_a_search_works_out_text_and_offset_only_of_the_messages_that_it_finds(shared_cluster, database):
     with shared_cluster.connect(database) as c:
         c.execute("SELECT count(outbox.enqueue('t', 'x', headers => json_build_object('n', n))) FROM generate_series(1, 100) n")
         c.execute("SET track_functions = 'all'")
@@ -64,23 +64,23 @@ def test_a_search_works_out_text_and_offset_only_of_the_messages_that_it_finds(s
         assert c.execute("SELECT pg_stat_get_xact_function_calls('outbox._kafka_offset'::regproc)").fetchone() == (1,)
 
 
-def test_a_trigger_enqueues_for_a_role_that_is_no_producer_where_it_is_security_definer(shared_cluster, database, app):
-    clerk = f"{app}_clerk"
-    shared_cluster.sql(f"CREATE ROLE {clerk} LOGIN")
-    with shared_cluster.connect(database, user=app, autocommit=True) as c:
-        c.execute(f"""
-            CREATE TABLE orders (id bigint);
-            GRANT INSERT ON orders TO {clerk};
-            CREATE FUNCTION announce_order() RETURNS trigger LANGUAGE plpgsql
-            AS $$ BEGIN PERFORM outbox.enqueue('orders', NEW, NEW.id); RETURN NULL; END $$;
-            CREATE TRIGGER announce AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION announce_order()""")
-        with pytest.raises(psycopg.errors.InsufficientPrivilege):
-            shared_cluster.sql("INSERT INTO orders VALUES (1)", dbname=database, user=clerk)
-        c.execute("ALTER FUNCTION announce_order SECURITY DEFINER SET search_path = pg_catalog, pg_temp")
-    shared_cluster.sql("INSERT INTO orders VALUES (2)", dbname=database, user=clerk)
-    assert shared_cluster.sql("SELECT key, payload FROM outbox.messages", dbname=database) == [("2", '{"id":2}')]
+def test_a_trigger_enqueues_for_a_role_that_is_no_producer_where_it_is_security_definer(warm):
+    warm.execute("""
+        CREATE ROLE shop; CREATE ROLE clerk; SELECT outbox.grant_producer('shop');
+        CREATE TABLE orders (id bigint);
+        GRANT INSERT ON orders TO clerk;
+        CREATE FUNCTION announce_order() RETURNS trigger LANGUAGE plpgsql
+        AS $$ BEGIN PERFORM outbox.enqueue('orders', NEW, NEW.id); RETURN NULL; END $$;
+        ALTER FUNCTION announce_order OWNER TO shop;
+        CREATE TRIGGER announce AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION announce_order()""")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege), warm.transaction():
+        warm.execute("SET ROLE clerk; INSERT INTO orders VALUES (1)")
+    warm.execute("ALTER FUNCTION announce_order SECURITY DEFINER SET search_path = pg_catalog, pg_temp")
+    warm.execute("SET ROLE clerk; INSERT INTO orders VALUES (2); RESET ROLE")
+    assert warm.execute("SELECT key, payload FROM outbox.messages").fetchall() == [("2", '{"id":2}')]
 
 
+@pytest.mark.release
 def test_the_owner_of_a_database_dumps_it_with_pg_read_all_data(shared_cluster, database, app):
     shared_cluster.sql("SELECT outbox.enqueue('orders', 'in the dump')", dbname=database, user=app)
     assert "permission denied" in shared_cluster.run("pg_dump", "-U", app, database, check=False).stderr
@@ -89,6 +89,7 @@ def test_the_owner_of_a_database_dumps_it_with_pg_read_all_data(shared_cluster, 
     assert b"in the dump".hex() in shared_cluster.dump("-U", app, dbname=database)
 
 
+@pytest.mark.release
 def test_pg_repack_works_on_the_schema_of_the_application(shared_cluster, database, app):
     if not shared_cluster.sql("SELECT 1 FROM pg_available_extensions WHERE name = 'pg_repack'"):
         pytest.skip("this PostgreSQL has no pg_repack")
@@ -138,13 +139,12 @@ def test_after_a_reset_nothing_of_before_is_published_and_what_comes_is(shared_c
     assert [r.value for r in embedded.read_all("missing")] == [b"next test"]
 
 
-@pytest.mark.basic
 def test_a_suite_needs_neither_kafka_nor_a_preloaded_library_and_may_use_a_template(make_cluster):
     cluster = make_cluster({"shared_preload_libraries": ""})
     cluster.psql(
-        "CREATE EXTENSION outbox; CREATE ROLE app LOGIN; SELECT outbox.grant_producer('app'), outbox.grant_operator('app');"
+        "CREATE ROLE app LOGIN; SELECT outbox.grant_producer('app'), outbox.grant_operator('app');"
         " SELECT outbox.enqueue('orders', 'of the template')",
-        cluster.createdb("template"),
+        cluster.createdb_with_extension("template"),
     )
     cluster.createdb("test", template="template")
     cluster.sql("ALTER DATABASE test SET outbox.allow_data_loss = on")

@@ -46,7 +46,7 @@ def run_clients(cluster, topic, seconds):
 CHANGES_OF_THE_LOG = {("relation", "outbox worker", ""), ("relation", "client backend", "SELECT outbox.roll()")}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_64_clients_worker_and_maintenance_wait_for_no_lock_but_that_of_extending_a_table(make_cluster, kafka, unique):
     cluster = make_cluster({"autovacuum_naptime": "1s", "max_connections": CLIENTS + 20, "deadlock_timeout": "100ms"})

@@ -7,9 +7,9 @@ import uuid
 
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, segments, wait_until
+from harness import install_outbox, segments, wait_until
 from harness.install import let_keys_pass_dead_letters
-from harness.source import WITHOUT_LIBRARY, Source, released_script, source_script, wait_source
+from harness.source import Source, released_script, source_script, wait_source
 
 INSERT = "INSERT INTO outbox.messages (message_id, topic, key, payload) VALUES (%s, %s, 'k', %s) RETURNING message_id"
 # As if dedup_retention were over.
@@ -23,23 +23,17 @@ IDS = [
 ]
 
 
-@pytest.fixture(scope="module")
-def managed():
-    with Cluster(WITHOUT_LIBRARY) as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def make_source(managed, unique):
+def make_source(cluster_of_sources, unique):
     names = []
 
     def make(**options):
         names.append(f"{unique}_{len(names)}")
-        return Source(managed, names[-1], **options)
+        return Source(cluster_of_sources, names[-1], **options)
 
     yield make
     for name in names:
-        managed.dropdb(name)
+        cluster_of_sources.dropdb(name)
 
 
 @pytest.fixture
@@ -55,11 +49,12 @@ def session(shared_cluster, database, kafka):
 
 
 @pytest.fixture(params=["extension", "source"])
-def connect(request, shared_cluster, database, make_source, unique):
+def connect(request, shared_cluster, make_source, unique):
     """connect(): a session of a producer; connect(owner=True). Nothing is published."""
     if request.param == "source":
         source = make_source()
         return lambda owner=False: source.connect("owner" if owner else "app", autocommit=True)
+    database = request.getfixturevalue("database")
     shared_cluster.sql(f"CREATE ROLE {unique} LOGIN; SELECT outbox.grant_producer('{unique}')", dbname=database)
     return lambda owner=False: shared_cluster.connect(database, "postgres" if owner else unique, autocommit=True)
 
@@ -99,17 +94,17 @@ def test_a_repeat_is_skipped_but_counts_as_a_row_and_another_topic_is_refused(co
     assert payloads(connect) == ["first", "generated", "keyed"]
 
 
-@pytest.mark.parametrize(("end", "kept"), [("COMMIT", "first"), ("ROLLBACK", "second")])
-def test_an_insert_waits_for_the_transaction_that_has_its_id(connect, end, kept):
+def test_an_insert_waits_for_the_transaction_that_has_its_id(connect):
     with connect() as first, connect() as second, concurrent.futures.ThreadPoolExecutor() as pool:
         first.execute("SELECT outbox.enqueue('orders', 'before')")
-        first.execute("BEGIN")
-        first.execute(INSERT, [IDS[0], "orders", "first"])
-        waiting = pool.submit(second.execute, INSERT, [IDS[0], "orders", "second"])
-        wait_until(lambda: first.execute("SELECT pg_blocking_pids(%s)", [second.info.backend_pid]).fetchone()[0])
-        first.execute(end)
-        waiting.result()
-    assert payloads(connect) == ["before", kept]
+        for end, given in [("COMMIT", IDS[0]), ("ROLLBACK", IDS[2])]:
+            first.execute("BEGIN")
+            first.execute(INSERT, [given, "orders", f"first, {end}"])
+            waiting = pool.submit(second.execute, INSERT, [given, "orders", f"second, {end}"])
+            wait_until(lambda: first.execute("SELECT pg_blocking_pids(%s)", [second.info.backend_pid]).fetchone()[0], message=end)
+            first.execute(end)
+            waiting.result()
+    assert payloads(connect) == ["before", "first, COMMIT", "second, ROLLBACK"]
 
 
 def test_serializable_transactions_with_different_ids_do_not_fail_each_other_in_an_old_database(connect):
@@ -146,6 +141,7 @@ def test_a_given_id_waits_for_no_other_segment_in_an_old_database(shared_cluster
     assert found == [("generated",), ("given",), ("locked",), ("new",)]
 
 
+@pytest.mark.release
 def test_a_generated_id_is_found_in_a_segment_that_was_opened_under_a_clock_that_was_ahead(shared_cluster, database):
     with shared_cluster.connect(database, autocommit=True) as app:
         app.execute("SELECT outbox.enqueue('orders', 'older'), outbox.roll()")
@@ -171,7 +167,6 @@ def test_a_given_id_reads_only_the_segment_of_its_time(shared_cluster, database)
     assert shared_cluster.sql("SELECT message_id FROM outbox.messages WHERE payload = 'given'", dbname=database) == [(IDS[2],)]
 
 
-@pytest.mark.basic
 def test_every_look_up_finds_a_given_id(session, kafka, topic, unique):
     def value(query, *params):
         return session.execute(query, params).fetchone()[0]
@@ -225,6 +220,7 @@ def test_an_id_is_free_when_both_retentions_are_over(relay, kafka, topic):
     assert sent(kafka, topic) == [(IDS[0], "first"), (IDS[0], "second")]
 
 
+@pytest.mark.release
 def test_a_producer_of_an_updated_source_can_give_an_id_and_nobody_can_borrow_the_trigger(make_source):
     source = make_source(script=released_script("0.3"))
     source.sql(source_script())
@@ -276,6 +272,7 @@ def test_a_relay_makes_a_dead_letter_of_an_id_of_another_source_or_topic(relay, 
     assert relay.value("SELECT count(*) FROM outbox.settled_dead_letters") == 5
 
 
+@pytest.mark.release
 def test_a_source_under_a_new_name_keeps_its_messages(relay, make_source, kafka, unique):
     source = make_source()
     source.sql(INSERT, [IDS[0], unique, "parked"])
@@ -288,6 +285,7 @@ def test_a_source_under_a_new_name_keeps_its_messages(relay, make_source, kafka,
     assert sent(kafka, unique) == [(IDS[0], "parked")]
 
 
+@pytest.mark.release
 def test_a_key_that_a_relay_will_delete_is_not_deleted_in_passing(relay, make_source):
     source = make_source()
     source.add_to(relay)

@@ -14,6 +14,7 @@ def wait_unconfigured(cluster, database, words):
     wait_until(lambda: words in (cluster.value(query, dbname=database) or ""), 10, lambda: cluster.value(query, dbname=database))
 
 
+@pytest.mark.release
 def test_a_server_with_the_mistakes_that_version_0_2_took_is_restored_and_publishes(shared_cluster, database, embedded, unique):
     embedded.create_topic(unique, 1)
     shared_cluster.psql(
@@ -56,7 +57,7 @@ def test_a_file_that_cannot_be_a_secret_is_named_with_the_cause(cluster):
         wait_unconfigured(cluster, "postgres", f'cannot use the file "{name}" of "sasl.password.file": {cause}')
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_publishing_and_subscriptions_log_in_with_the_new_content_of_a_file(cluster, make_real_kafka, unique):
     kafka = make_real_kafka(SUPER_ALICE, secure=True)
     topic = kafka.create_topic(unique, partitions=1)

@@ -6,6 +6,7 @@ import pytest
 from harness import install_outbox, wait_until
 
 
+@pytest.mark.release
 def test_a_keystore_with_rc2_names_the_option_with_which_it_is_read(cluster, embedded):
     store = cluster.data / "client.p12"
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop -keyout -"

@@ -2,7 +2,7 @@
 
 import psycopg
 import pytest
-from harness import install_outbox, size, wait_until
+from harness import install_outbox, wait_until
 
 Refused = psycopg.errors.ObjectNotInPrerequisiteState  # 55000
 
@@ -55,106 +55,104 @@ def first_column(outbox, table):
 # ---- refused
 
 
-@pytest.mark.parametrize("table", size(["_segment", "_lane", "_message", "_progress_1"], CONFIGURATION + LOGS))
 @pytest.mark.basic
-def test_rows_are_not_changed_or_removed(outbox, table):
-    column = first_column(outbox, table)
-    for statement in (
-        f"UPDATE outbox.{table} SET {column} = {column}",
-        f"DELETE FROM outbox.{table}",
-        f"TRUNCATE outbox.{table}",
-        f"TRUNCATE outbox.{table} CASCADE",
-        f"SET LOCAL session_replication_role = replica; DELETE FROM outbox.{table}",
-    ):
-        with pytest.raises(Refused, match="is not possible on table") as refused, outbox.connection.transaction():
-            outbox(statement)
-        way_out = "outbox.withdraw" if table.startswith("_message") else "outbox.allow_data_loss"
-        assert way_out in refused.value.diag.message_hint, statement
+def test_rows_are_not_changed_or_removed(outbox):
+    for table in CONFIGURATION + LOGS:
+        column = first_column(outbox, table)
+        for statement in (
+            f"UPDATE outbox.{table} SET {column} = {column}",
+            f"DELETE FROM outbox.{table}",
+            f"TRUNCATE outbox.{table}",
+            f"TRUNCATE outbox.{table} CASCADE",
+            f"SET LOCAL session_replication_role = replica; DELETE FROM outbox.{table}",
+        ):
+            with pytest.raises(Refused, match="is not possible on table") as refused, outbox.connection.transaction():
+                outbox(statement)
+            way_out = "outbox.withdraw" if table.startswith("_message") else "outbox.allow_data_loss"
+            assert way_out in refused.value.diag.message_hint, statement
     outbox.still_works()
 
 
-@pytest.mark.parametrize("table", size(["_segment", "_lane", "_message", "_progress_1"], CONFIGURATION + LOGS))
-def test_triggers_that_would_not_fire_are_refused(outbox, table):
+def test_triggers_that_would_not_fire_are_refused(outbox):
     """As those of pg_repack: it would lose what is written meanwhile."""
     outbox("CREATE FUNCTION public.f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
-    for what in ("BEFORE INSERT", "AFTER INSERT OR DELETE OR UPDATE"):
-        for each in ("ROW", "STATEMENT"):
-            with pytest.raises(Refused, match=f'CREATE TRIGGER is not possible on table "outbox.{table}"') as refused:
-                outbox(f"CREATE TRIGGER t {what} ON outbox.{table} FOR EACH {each} EXECUTE FUNCTION public.f()")
-            assert refused.value.diag.message_detail
-            assert "outbox.allow_data_loss" in refused.value.diag.message_hint
+    for table in CONFIGURATION + LOGS:
+        for what in ("BEFORE INSERT", "AFTER INSERT OR DELETE OR UPDATE"):
+            for each in ("ROW", "STATEMENT"):
+                with pytest.raises(Refused, match=f'CREATE TRIGGER is not possible on table "outbox.{table}"') as refused:
+                    outbox(f"CREATE TRIGGER t {what} ON outbox.{table} FOR EACH {each} EXECUTE FUNCTION public.f()")
+                assert refused.value.diag.message_detail
+                assert "outbox.allow_data_loss" in refused.value.diag.message_hint
     outbox.still_works()
 
 
-def test_who_may_not_make_a_trigger_learns_that_and_no_more(outbox, unique):
-    outbox(f'CREATE ROLE "{unique}"')
-    try:
-        with pytest.raises(psycopg.errors.InsufficientPrivilege), outbox.connection.transaction():
-            outbox(f'GRANT USAGE ON SCHEMA outbox TO "{unique}"')
-            outbox(f'SET LOCAL ROLE "{unique}"')
-            outbox("CREATE TRIGGER t BEFORE INSERT ON outbox._message FOR EACH ROW EXECUTE FUNCTION outbox._guard_change()")
-    finally:
-        outbox(f'DROP ROLE "{unique}"')
+def test_who_may_not_make_a_trigger_learns_that_and_no_more(warm):
+    warm.execute("CREATE ROLE stranger; GRANT USAGE ON SCHEMA outbox TO stranger; SET LOCAL ROLE stranger")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        warm.execute("CREATE TRIGGER t BEFORE INSERT ON outbox._message FOR EACH ROW EXECUTE FUNCTION outbox._guard_change()")
 
 
 # ---- survived
 
-HARMLESS = {
-    "row level security": "ALTER TABLE outbox.{0} ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON outbox.{0} USING (false)",
-    "triggers disabled": "ALTER TABLE outbox.{0} DISABLE TRIGGER ALL",
-    "replica identity": "ALTER TABLE outbox.{0} REPLICA IDENTITY FULL",
-}
+HARMLESS = [
+    "ALTER TABLE outbox.{0} ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON outbox.{0} USING (false)",
+    "ALTER TABLE outbox.{0} DISABLE TRIGGER ALL",
+    "ALTER TABLE outbox.{0} REPLICA IDENTITY FULL",
+]
 
 
-@pytest.mark.parametrize("what", HARMLESS)
-def test_harmless_changes_are_let_through(outbox, what):
-    for table in CONFIGURATION + LOGS:
-        outbox(HARMLESS[what].format(table))
+def test_harmless_changes_are_let_through(outbox):
+    for statement in HARMLESS:
+        for table in CONFIGURATION + LOGS:
+            outbox(statement.format(table))
         outbox.still_works()
 
 
-@pytest.mark.parametrize(
-    "statement",
-    [
-        "ALTER TABLE outbox._message_1 SET (fillfactor = 50)",
-        "ALTER TABLE outbox._message ALTER payload SET STATISTICS 0",
-        "ALTER TABLE outbox._message_2 SET TABLESPACE {space}",
-        "ALTER TABLE outbox._message_1 SET TABLESPACE {space}",
-        "ALTER TABLE outbox._progress_2 SET TABLESPACE {space}",
-        "ALTER TABLE outbox._segment SET TABLESPACE {space}",
-        "CREATE INDEX ON outbox._message (topic)",
-        "CREATE UNIQUE INDEX ON outbox._message_2 (id)",
-        "CREATE UNIQUE INDEX ON outbox._message (segment, id)",
-        "VACUUM FULL outbox._message",
-        "VACUUM FULL outbox._progress",
-        "VACUUM (FULL, ANALYZE) outbox._segment",
-        "CLUSTER outbox._message_2 USING _message_2_window",
-        "CLUSTER outbox._segment USING _segment_pkey",
-        "REINDEX SCHEMA outbox",
-        "CREATE PUBLICATION everything FOR ALL TABLES",
-        "COMMENT ON TABLE outbox._message IS 'ours'",
-    ],
-)
-def test_maintenance_by_hand_changes_nothing_for_messages(outbox, unique, statement):
-    outbox("SET allow_in_place_tablespaces = on")
-    space = f'"{unique}_space"'
+def run_while_messages_wait(outbox, *statements):
+    """{open} stands for the number of the open segment."""
+    ((segment,),) = outbox("SELECT max(segment) FROM outbox._segment")
     outbox("SELECT outbox.pause()")
     outbox.enqueue()
-    if "{space}" in statement:
-        outbox(f"CREATE TABLESPACE {space} LOCATION ''")
-    outbox(statement.format(space=space))
-    outbox.enqueue()
+    for statement in statements:
+        outbox(statement.format(open=segment))
+        outbox.enqueue()
     outbox("SELECT outbox.resume()")
     outbox.still_works()
-    if "{space}" in statement:
-        for (table,) in outbox(
-            "SELECT oid::regclass::text FROM pg_class WHERE relkind = 'r'"
-            " AND reltablespace = (SELECT oid FROM pg_tablespace WHERE spcname = %s)",
-            [space.strip('"')],
-        ):
-            outbox(f"ALTER TABLE {table} SET TABLESPACE pg_default")
-        outbox.still_works()
-        outbox(f"DROP TABLESPACE {space}")
+
+
+def test_maintenance_by_hand_changes_nothing_for_messages(outbox):
+    run_while_messages_wait(outbox, "VACUUM FULL outbox._message", "VACUUM FULL outbox._progress", "VACUUM (FULL, ANALYZE) outbox._segment")
+    run_while_messages_wait(
+        outbox,
+        "CLUSTER outbox._message_{open} USING _message_{open}_window",
+        "CLUSTER outbox._segment USING _segment_pkey",
+        "REINDEX SCHEMA outbox",
+    )
+    run_while_messages_wait(
+        outbox,
+        "ALTER TABLE outbox._message_1 SET (fillfactor = 50)",
+        "ALTER TABLE outbox._message ALTER payload SET STATISTICS 0",
+        "CREATE INDEX ON outbox._message (topic)",
+        "CREATE UNIQUE INDEX ON outbox._message_{open} (id)",
+        "CREATE UNIQUE INDEX ON outbox._message (segment, id)",
+        "CREATE PUBLICATION everything FOR ALL TABLES",
+        "COMMENT ON TABLE outbox._message IS 'ours'",
+    )
+
+
+def test_our_tables_can_move_to_another_tablespace_and_back(outbox, unique):
+    outbox("SET allow_in_place_tablespaces = on")
+    outbox(f"CREATE TABLESPACE {unique} LOCATION ''")
+    tables = "_message_1", "_message_{open}", "_progress_{open}", "_segment"
+    run_while_messages_wait(outbox, *(f"ALTER TABLE outbox.{table} SET TABLESPACE {unique}" for table in tables))
+    for (table,) in outbox(
+        "SELECT oid::regclass::text FROM pg_class WHERE relkind = 'r'"
+        " AND reltablespace = (SELECT oid FROM pg_tablespace WHERE spcname = %s)",
+        [unique],
+    ):
+        outbox(f"ALTER TABLE {table} SET TABLESPACE pg_default")
+    outbox.still_works()
+    outbox(f"DROP TABLESPACE {unique}")
 
 
 # ---- what changes the shape of the log
@@ -201,7 +199,7 @@ SPOILT = {
 }
 
 
-@pytest.mark.parametrize("what", SPOILT)
+@pytest.mark.parametrize("what", [pytest.param(its, marks=() if its == "another type" else pytest.mark.release) for its in SPOILT])
 def test_a_spoilt_table_is_said_and_nothing_wrong_is_published(outbox, what):
     table, change = SPOILT[what]
     outbox("SELECT outbox.pause()")
@@ -231,6 +229,7 @@ def test_a_spoilt_table_is_said_and_nothing_wrong_is_published(outbox, what):
 # ---- dump and restore, subscriptions
 
 
+@pytest.mark.release
 def test_a_restored_log_is_guarded_too(outbox, shared_cluster, unique):
     script = shared_cluster.dump(dbname=outbox.dbname)
     copy = shared_cluster.createdb(f"{unique}_copy")
@@ -248,6 +247,7 @@ def test_a_restored_log_is_guarded_too(outbox, shared_cluster, unique):
         shared_cluster.dropdb(copy)
 
 
+@pytest.mark.release
 def test_a_subscriber_with_the_extension_publishes_its_own_messages_only(make_cluster, kafka, unique):
     here, there = make_cluster({"wal_level": "logical"}), make_cluster({"wal_level": "logical"})
     topics = [kafka.create_topic(f"{unique}-{n}", partitions=1) for n in ("here", "there")]

@@ -88,6 +88,7 @@ def test_a_missing_partition_makes_a_dead_letter_that_can_be_resent_or_redirecte
     assert run("SELECT count(*) FROM outbox.dead_letters") == [(0,)]
 
 
+@pytest.mark.release
 def test_a_time_too_far_ahead_makes_a_dead_letter_that_keeps_it(run, kafka, unique):
     topic = kafka.create_topic(unique, 1, {"message.timestamp.after.max.ms": 60_000})
     other = kafka.create_topic(f"{unique}-other", 1, {"message.timestamp.after.max.ms": 2**62})
@@ -97,6 +98,7 @@ def test_a_time_too_far_ahead_makes_a_dead_letter_that_keeps_it(run, kafka, uniq
     assert [record.timestamp for record in kafka.read_all(other)] == [4102444800000]
 
 
+@pytest.mark.release
 def test_messages_for_a_missing_partition_hold_no_other_partition(make_cluster, make_embedded):
     kafka, cluster = make_embedded(), make_cluster({"outbox.topic_stall_timeout": "1h"})
     kafka.create_topic("orders", partitions=2)

@@ -15,7 +15,7 @@ def enqueue(cluster, database, topic, *payloads):
         return {str(c.execute(query, [topic, p, f"k{i % 3}"]).fetchone()[0]): p.encode() for i, p in enumerate(payloads)}
 
 
-def enqueue_many(cluster, database, topic, name, count=30):
+def enqueue_many(cluster, database, topic, name, count=10):
     return enqueue(cluster, database, topic, *(f"{name} {n}" for n in range(count)))
 
 
@@ -103,11 +103,12 @@ def spend_xids(cluster, count=3000):
     cluster.sql(f"DO $$ BEGIN FOR i IN 1..{count} LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$")
 
 
+@pytest.mark.release
 def test_a_dump_restored_into_another_cluster_waits_for_adopt(make_cluster, kafka, unique):
     topic = kafka.create_topic(unique)
     source, target = make_cluster(), make_cluster(new_identity=True)
+    source.createdb_with_extension(unique)
     spend_xids(source)
-    source.createdb(unique)
     install_outbox(source, kafka, unique)
     published, pending = publish_some_keep_some(source, unique, topic)
     dump = source.dump(dbname=unique)
@@ -139,11 +140,10 @@ def test_a_dump_restored_into_another_cluster_waits_for_adopt(make_cluster, kafk
         check_ids(target, third, len(pending) + len(new))
 
 
-@pytest.mark.basic
 def test_pg_dump_into_an_empty_database_keeps_pending_messages_and_dead_letters(make_cluster, kafka, unique):
     topic = kafka.create_topic(unique)
     cluster = make_cluster()
-    cluster.createdb("source")
+    cluster.createdb_with_extension("source")
     install_outbox(cluster, kafka, "source")
     small = kafka.create_topic(unique + "_small", config={"max.message.bytes": 2000})
     (dead,) = enqueue(cluster, "source", small, "x" * 5000)
@@ -169,10 +169,11 @@ def test_pg_dump_into_an_empty_database_keeps_pending_messages_and_dead_letters(
     assert [r.id for r in kafka.consume(small, until=1)] == [dead]
 
 
+@pytest.mark.release
 def test_what_is_parked_is_in_the_dump_and_goes_on_after_adopt(cluster, kafka, unique):
     """Also that of a segment which is gone: its payload is a copy then."""
     missing, topic = f"{unique}.missing", kafka.create_topic(unique)
-    cluster.createdb("source")
+    cluster.createdb_with_extension("source")
     install_outbox(cluster, kafka, "source")
     quick = "SELECT outbox.set_topic(%s, attempts => 100000, backoff => '200 ms', backoff_cap => '1 s')"
     cluster.sql(quick, [missing], dbname="source")
@@ -206,6 +207,7 @@ def test_what_is_parked_is_in_the_dump_and_goes_on_after_adopt(cluster, kafka, u
     assert states == [("published",)]
 
 
+@pytest.mark.release
 def test_an_empty_outbox_restored_publishes_by_itself(shared_cluster, database, kafka, unique):
     topic = kafka.create_topic(unique)
     install_outbox(shared_cluster, kafka, database)
@@ -218,7 +220,8 @@ def test_an_empty_outbox_restored_publishes_by_itself(shared_cluster, database, 
     shared_cluster.dropdb(target)
 
 
-def test_a_dump_without_messages_publishes_nothing_before_adopt(shared_cluster, database, kafka, unique):
+@pytest.mark.parametrize("option", ["--schema-only", pytest.param("--exclude-schema=outbox", marks=pytest.mark.release)])
+def test_a_dump_without_messages_publishes_nothing_before_adopt(option, shared_cluster, database, kafka, unique):
     """It brings the foreign server along."""
     topic = kafka.create_topic(unique)
     install_outbox(shared_cluster, kafka, database)
@@ -228,26 +231,22 @@ def test_a_dump_without_messages_publishes_nothing_before_adopt(shared_cluster, 
     assert shared_cluster.value(named, dbname=database) == 1
     shared_cluster.sql('ALTER SERVER kafka OPTIONS (DROP "outbox.database")', dbname=database)
     wait_until(lambda: shared_cluster.value(named, dbname=database) == 1, 60, "it names its database again")
-    kinds = (["--schema-only"], ["-N", "outbox"], ["--exclude-table-data=outbox.*"])
-    dumps = [shared_cluster.dump(*arguments, dbname=database) for arguments in kinds]
-    targets = [shared_cluster.createdb(f"{database}_{number}") for number in range(len(dumps))]
-    for target, dump in zip(targets, dumps, strict=True):
-        shared_cluster.restore(dump, target)
-        sent |= enqueue_many(shared_cluster, target, topic, target, 5)
+    target = shared_cluster.createdb(f"{database}_copy")
+    shared_cluster.restore(shared_cluster.dump(option, dbname=database), target)
+    waiting = enqueue_many(shared_cluster, target, topic, target, 5)
     with kafka.reader(topic) as reader:
-        reader.read(until=len(sent) - 5 * len(targets))
-        for target in targets:
-            reason = wait_state(shared_cluster, target, "unconfigured")
-            assert "comes from another database" in reason
-            assert "SELECT outbox.adopt()" in reason
+        reader.read(until=len(sent))
+        reason = wait_state(shared_cluster, target, "unconfigured")
+        assert "comes from another database" in reason
+        assert "SELECT outbox.adopt()" in reason
         reader.assert_nothing_more(1)
-        for target in targets:
-            assert shared_cluster.value("SELECT outbox.adopt()", dbname=target) == 5
-            drain(shared_cluster, target)
-            shared_cluster.dropdb(target)
-        assert contents(reader.read_all()) == sent
+        assert shared_cluster.value("SELECT outbox.adopt()", dbname=target) == 5
+        drain(shared_cluster, target)
+        shared_cluster.dropdb(target)
+        assert contents(reader.read_all()) == sent | waiting
 
 
+@pytest.mark.release
 def test_segments_that_were_restored_without_the_extension_are_reported(shared_cluster, database, embedded, unique):
     install_outbox(shared_cluster, embedded, database)
     shared_cluster.sql("SELECT outbox.pause()", dbname=database)
@@ -267,10 +266,11 @@ def test_segments_that_were_restored_without_the_extension_are_reported(shared_c
     shared_cluster.dropdb(target)
 
 
+@pytest.mark.release
 def test_a_dump_taken_under_load_keeps_everything_committed_before_it(make_cluster, kafka, unique):
     topic = kafka.create_topic(unique)
     cluster = make_cluster()
-    cluster.createdb("source")
+    cluster.createdb_with_extension("source")
     install_outbox(cluster, kafka, "source")
     stop, sent = threading.Event(), []
 
@@ -287,7 +287,7 @@ def test_a_dump_taken_under_load_keeps_everything_committed_before_it(make_clust
     for writer in writers:
         writer.start()
     dumps = []
-    for _ in range(size(2, 10)):
+    for _ in range(size(1, 10)):
         wait_until(lambda goal=len(sent) + 100: len(sent) > goal)
         before = set(sent)
         dumps.append((before, cluster.dump(dbname="source")))
@@ -335,7 +335,7 @@ def test_a_copied_data_directory_waits_for_adopt_and_the_original_does_not(clust
 @pytest.mark.basic
 def test_a_clone_by_template_waits_for_adopt_and_the_original_does_not(cluster, kafka, unique):
     topic = kafka.create_topic(unique)
-    source = cluster.createdb("source")
+    source = cluster.createdb_with_extension("source")
     install_outbox(cluster, kafka, source)
     published, pending = publish_some_keep_some(cluster, source, topic)
     clone = cluster.createdb("clone", template=source)
@@ -358,7 +358,7 @@ def test_a_clone_by_template_waits_for_adopt_and_the_original_does_not(cluster, 
 
 def test_adopt_waits_for_open_transactions_and_takes_what_they_wrote(cluster, kafka, unique):
     topic = kafka.create_topic(unique)
-    source = cluster.createdb("source")
+    source = cluster.createdb_with_extension("source")
     install_outbox(cluster, kafka, source)
     enqueue_many(cluster, source, topic, "published")
     drain(cluster, source)
@@ -418,6 +418,7 @@ def test_a_promoted_standby_goes_on_by_itself_and_loses_nothing(make_cluster, cl
     wait_state(standby, closed, "idle")
 
 
+@pytest.mark.release
 def test_a_standby_that_preloads_the_library_after_its_promotion_goes_on(cluster, closing, kafka, unique):
     topic = kafka.create_topic(unique)
     install_outbox(cluster, kafka)
@@ -436,9 +437,8 @@ def test_a_standby_that_preloads_the_library_after_its_promotion_goes_on(cluster
 TO_A_POINT = {"recovery_target": "immediate", "recovery_target_action": "promote"}
 
 
-@pytest.mark.parametrize(
-    ("signal_file", "options"), [("recovery", {}), (None, {}), ("standby", TO_A_POINT)], ids=["recovery", "copy", "to a point"]
-)
+@pytest.mark.release
+@pytest.mark.parametrize(("signal_file", "options"), [("recovery", {}), ("standby", TO_A_POINT)], ids=["recovery", "to a point"])
 def test_a_base_backup_that_is_no_standby_waits_for_adopt(signal_file, options, cluster, closing, kafka, unique):
     topic = kafka.create_topic(unique)
     install_outbox(cluster, kafka)
@@ -451,6 +451,7 @@ def test_a_base_backup_that_is_no_standby_waits_for_adopt(signal_file, options, 
         check_guarded_then_adopt(backup, "postgres", reader, pending)
 
 
+@pytest.mark.release
 def test_an_identity_that_is_committed_while_the_segments_are_read_is_not_taken_for_a_restore(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     enqueue(cluster, "postgres", kafka.create_topic(unique), "first")

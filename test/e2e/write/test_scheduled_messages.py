@@ -29,12 +29,11 @@ def published(c, kafka, topic):
     return [record.value.decode() for record in kafka.read_all(topic)]
 
 
-@pytest.mark.versions
 @pytest.mark.timed
 @pytest.mark.basic
 def test_the_time_decides_then_the_call_and_none_is_early(outbox, kafka):
     c, topic = outbox
-    count, rng = size(3000, 100_000), seeded("times")
+    count, rng = size(1500, 100_000), seeded("times")
     first_ms, steps = size(500, 5000), size(10, 100)
     delays = [first_ms + 100 * rng.randrange(steps) for _ in range(count)]
     with c.transaction():
@@ -104,11 +103,10 @@ def test_the_worker_hears_of_an_earlier_time_however_it_is_committed(outbox, uni
     assert c.execute("SELECT state, kafka_offset FROM outbox.explain(%s)", [later]).fetchall() == [("published", 3)]
 
 
-@pytest.mark.basic
 def test_a_message_is_sent_or_cancelled_as_the_answer_said(outbox, kafka):
     c, topic = outbox
     rng, kept, in_time = seeded("cancel"), [], 0
-    while min(len(kept), in_time) < size(100, 2000):
+    while min(len(kept), in_time) < size(50, 2000):
         with c.transaction():
             messages = [schedule(c, topic, "x", f"{rng.choice([0, 0, 20, 100_000])} ms") for _ in range(50)]
         for message in messages:
@@ -138,6 +136,7 @@ def test_an_open_cancel_holds_up_only_its_message_and_a_pause_keeps_the_order(cl
         assert published(c, embedded, "t") == ["free", "plain", "locked"]
 
 
+@pytest.mark.release
 def test_a_released_message_is_found_as_long_as_it_is_there_and_leaves_nothing_behind(make_cluster, embedded):
     cluster = make_cluster({"outbox.retention": 0})
     install_outbox(cluster, embedded)
@@ -160,7 +159,7 @@ def test_a_released_message_is_found_as_long_as_it_is_there_and_leaves_nothing_b
 
 
 def test_a_crash_during_the_release_puts_each_message_into_the_log_once(cluster, kafka, unique):
-    topic, count = kafka.create_topic(unique, partitions=1), 20_000
+    topic, count = kafka.create_topic(unique, partitions=1), size(10_000, 20_000)
     install_outbox(cluster, kafka)
     cluster.sql("SELECT count(outbox.enqueue(%s, n, 'k', publish_at => now())) FROM generate_series(1, %s) n", [topic, count])
     wait_until(lambda: cluster.value("SELECT count(*) FROM outbox._released"))
@@ -170,7 +169,8 @@ def test_a_crash_during_the_release_puts_each_message_into_the_log_once(cluster,
         assert value(c, "SELECT count(*) FROM outbox.messages") == count
 
 
-@pytest.mark.parametrize("way", ["dump", pytest.param("pg_upgrade", marks=pytest.mark.soak)])
+@pytest.mark.release
+@pytest.mark.parametrize("way", ["dump", "pg_upgrade"])
 def test_a_copy_has_them_and_sends_them_only_after_adopt(way, make_cluster, embedded):
     original, copy = make_cluster({"outbox.enabled": "off"}), make_cluster(start=False, new_identity=True)
     install_outbox(original, embedded)

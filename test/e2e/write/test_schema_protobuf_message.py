@@ -5,9 +5,9 @@
 
 import pytest
 
-from write.test_schemas import empty, refused, registry, shop  # noqa: F401
+from write.test_schemas import refused, shared_shop, shop  # noqa: F401
 
-pytestmark = pytest.mark.long  # the first run builds the registry
+pytestmark = [pytest.mark.long, pytest.mark.libraries]  # the first run builds the registry
 
 
 def bind(shop, messages, type_=None, message=None):
@@ -23,7 +23,7 @@ def bind(shop, messages, type_=None, message=None):
 
 def test_a_type_takes_the_message_of_its_name_or_else_the_first_with_a_warning(shop):
     assert bind(shop, "Meta Paid", "Paid") == ("shop.Paid", 0)
-    assert shop.sql("SELECT subject, message FROM outbox.schemas") == [(f"{shop.topic}-shop.Paid", "shop.Paid")]
+    assert shop.schemas("subject, message") == [(f"{shop.topic}-shop.Paid", "shop.Paid")]
     assert bind(shop, "Meta Sent", "shop.Sent") == ("shop.Sent", 0)
     assert bind(shop, "Meta Placed", "order placed") == ("shop.Meta", 1)
     assert bind(shop, "Lost", "lost") == ("shop.Lost", 0)

@@ -32,19 +32,30 @@ def token_of_client(request):
     return 200, {"access_token": "-".join([client, *request.form.values()]), "expires_in": 3600}
 
 
+@pytest.fixture(scope="module")
+def shared_database(shared_cluster):
+    yield shared_cluster.createdb_with_extension("registry_client")
+    shared_cluster.dropdb("registry_client")
+
+
 @pytest.fixture
-def connect(shared_cluster, database, embedded, closing):
-    """A session of a database whose Kafka server has these options."""
+def connect(shared_cluster, shared_database, embedded):
+    """A new session of a database whose Kafka server has these options. All that it does is rolled back."""
+    with shared_cluster.connect(shared_database) as session:
 
-    def connect(options, mapping=None):
-        install_outbox(shared_cluster, embedded, database, options=options, user_mapping=mapping)
-        return closing(shared_cluster.connect(database, autocommit=True))
+        def connect(options, mapping=None):
+            install_outbox(shared_cluster, embedded, shared_database, options=options, user_mapping=mapping)
+            session.execute("SELECT")  # begins its transaction
+            return session
 
-    return connect
+        yield connect
+        session.rollback()
+        session.execute("DROP SERVER IF EXISTS kafka CASCADE")
 
 
 def set_schema(session, schema='"int"', subject="t-value"):
-    return session.execute("SELECT outbox.set_schema('t', %s, subject => %s)", [schema, subject]).fetchone()[0]
+    with session.transaction():
+        return session.execute("SELECT outbox.set_schema('t', %s, subject => %s)", [schema, subject]).fetchone()[0]
 
 
 def decode(session, payload):
@@ -87,7 +98,6 @@ def test_the_next_address_is_asked_after_a_passing_failure_and_not_after_a_refus
     assert second.requests == []
 
 
-@pytest.mark.basic
 def test_a_registry_that_is_busy_or_lags_behind_is_asked_again_and_one_that_lacks_a_subject_is_not(connect, closing):
     registry = closing(Endpoint(in_turn((429, "slow down"), FOUND, NOT_FOUND, FOUND)))
     session = connect({URL: registry.url})
@@ -105,7 +115,7 @@ def test_an_id_is_asked_for_alone_where_its_subject_is_forbidden_unless_that_nam
         set_schema(session, subject=":.stage:t-value")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timed
 def test_tries_end_with_the_registrys_words_and_at_once_when_they_are_cancelled(connect, closing):
     registry = closing(Endpoint(in_turn((503, "no leader"))))

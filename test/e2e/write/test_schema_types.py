@@ -10,7 +10,7 @@ from harness import wait_until
 from harness.registry import framed
 from harness.source import Source
 
-from write.test_schemas import COUNT, URL, Shop, decoding, empty, record, refused, registry, shop  # noqa: F401
+from write.test_schemas import COUNT, URL, Shop, decoding, empty, own_shop, record, refused, registry, shared_shop, shop  # noqa: F401
 
 pytestmark = pytest.mark.long  # the first run builds the registry
 
@@ -49,7 +49,7 @@ def test_the_header_type_chooses_the_schema_on_each_way_into_the_log(shop):
     shop.sql(later, [shop.topic, ONE])
     assert wait_until(lambda: shop.values()[6:]) == [paid]
     assert [shop.value("SELECT outbox.schema_name(%s)", [one]) for one in (placed, paid, None)] == ["shop.Placed", "shop.Paid", None]
-    assert shop.sql("SELECT type_header, subject FROM outbox.schemas ORDER BY 1") == [
+    assert shop.schemas("type_header, subject") == [
         (type_, f"{shop.topic}-{name}") for type_, name in [("7", "Count"), ("paid", "shop.Paid"), ("placed", "shop.Placed")]
     ]
 
@@ -94,9 +94,10 @@ def test_an_unknown_type_is_a_misfit_unless_a_schema_has_no_type(shop):
     assert shop.values() == [None, placed, other, other, placed]
     assert '"paid"' in refused("42704", shop.sql, "SELECT outbox.reset_schema(%s, type => 'paid')", [shop.topic]).message_primary
     shop.sql("SELECT outbox.reset_schema(%s)", [shop.topic])
-    assert shop.sql("SELECT type_header FROM outbox.schemas") == [("placed",)]
+    assert shop.schemas("type_header") == [("placed",)]
 
 
+@pytest.mark.release
 def test_the_type_counts_at_a_relay_and_for_a_corrected_resend(cluster, kafka, unique, registry):
     relay = Shop(cluster, "postgres", kafka, kafka.create_topic(unique, partitions=1)).install(registry.url)
     placed, paid = set_types(relay)
@@ -120,40 +121,40 @@ def test_each_type_can_have_its_message_of_one_protobuf_file(shop):
     enqueue(shop, {"type": "paid"}, r"'\x1001'::bytea")
     assert shop.values() == [placed, paid]
     assert shop.sql("SELECT outbox.schema_name(%s), outbox.schema_name(%s)", [placed, paid]) == [("shop.Placed", "shop.Paid")]
-    assert shop.sql("SELECT subject, message FROM outbox.schemas ORDER BY 1") == [
+    assert shop.schemas("subject, message") == [
         (f"{shop.topic}-shop.Paid", "shop.Paid"),
         (f"{shop.topic}-shop.Placed", None),
     ]
     refused("22023", set_schema, shop, PROTO, message="shop.Refunded")
 
 
-def test_the_kind_is_told_by_parsing_or_named_and_wrong_arguments_register_nothing(shop, registry):
+def test_the_kind_is_told_by_parsing_or_named_and_wrong_arguments_register_nothing(own_shop, registry):
     for arguments in {"kind": "xml"}, {"kind": "protobuf"}, {"message": "Count"}, {"type": "a", "part": "key"}:
-        refused("22023", set_schema, shop, COUNT, **arguments)
+        refused("22023", set_schema, own_shop, COUNT, **arguments)
     assert not registry.request("/subjects")
-    avro = shop.set_schema(COUNT | {"properties": {"owner": "shop"}})
-    shop.enqueue({"n": 1})
-    text = set_schema(shop, {"type": "string"}, kind="Json", subject="text")
-    shop.enqueue("a")
-    assert shop.values() == [framed(avro, b"\2"), framed(text, b'"a"')]
-    assert shop.value("SELECT outbox.schema_name(%s)", [framed(text, b'"a"')]) is None
-    refused("22023", set_schema, shop, None, kind="avro", subject="text")
-    refused("22P03", shop.value, "SELECT outbox.schema_name('plain')")
+    avro = own_shop.set_schema(COUNT | {"properties": {"owner": "shop"}})
+    own_shop.enqueue({"n": 1})
+    text = set_schema(own_shop, {"type": "string"}, kind="Json", subject="text")
+    own_shop.enqueue("a")
+    assert own_shop.values() == [framed(avro, b"\2"), framed(text, b'"a"')]
+    assert own_shop.value("SELECT outbox.schema_name(%s)", [framed(text, b'"a"')]) is None
+    refused("22023", set_schema, own_shop, None, kind="avro", subject="text")
+    refused("22P03", own_shop.value, "SELECT outbox.schema_name('plain')")
 
 
-def test_a_schema_with_a_rule_that_encrypts_is_refused(shop, registry):
+def test_a_schema_with_a_rule_that_encrypts_is_refused(own_shop, registry):
     rule = {"name": "pii", "kind": "TRANSFORM", "type": "ENCRYPT", "mode": "WRITEREAD", "tags": ["PII"]}
-    registry.add(f"{shop.topic}-value", COUNT, ruleSet={"domainRules": [rule]})
-    assert "in clear" in refused("0A000", shop.set_schema, None).message_detail
-    assert shop.sql("TABLE outbox.schemas") == []
+    registry.add(f"{own_shop.topic}-value", COUNT, ruleSet={"domainRules": [rule]})
+    assert "in clear" in refused("0A000", own_shop.set_schema, None).message_detail
+    assert own_shop.sql("TABLE outbox.schemas") == []
 
 
-def test_the_schema_of_one_type_does_not_replace_another_one_with_its_id(shop, closing, registry):
-    set_schema(shop, PLACED, type="placed")
-    shop.sql(f"""ALTER SERVER kafka OPTIONS (SET "{URL}" '{closing(type(registry)()).url}')""")
-    refused("42710", set_schema, shop, PAID, type="paid")
-    refused("42710", shop.set_schema, PAID)
-    assert set_schema(shop, PAID, type="placed") == 1
+def test_the_schema_of_one_type_does_not_replace_another_one_with_its_id(own_shop, closing, registry):
+    set_schema(own_shop, PLACED, type="placed")
+    own_shop.sql(f"""ALTER SERVER kafka OPTIONS (SET "{URL}" '{closing(type(registry)()).url}')""")
+    refused("42710", set_schema, own_shop, PAID, type="paid")
+    refused("42710", own_shop.set_schema, PAID)
+    assert set_schema(own_shop, PAID, type="placed") == 1
 
 
 def store_without_references(cluster, dbname, registry):
@@ -167,13 +168,15 @@ def store_without_references(cluster, dbname, registry):
     return framed(schema_id, b"\0")
 
 
-def test_set_schema_completes_a_schema_that_lacks_its_references_although_another_topic_has_it(shop, registry):
-    box = store_without_references(shop.cluster, shop.dbname, registry)
-    shop.sql("INSERT INTO outbox._topic_schema VALUES ('other', 'value', 'box', %s, now())", [box[4]])
-    assert set_schema(shop, None, subject="box") == box[4]
-    assert shop.value("SELECT outbox.schema_name(%s)", [box]) == "Box"
+@pytest.mark.release
+def test_set_schema_completes_a_schema_that_lacks_its_references_although_another_topic_has_it(own_shop, registry):
+    box = store_without_references(own_shop.cluster, own_shop.dbname, registry)
+    own_shop.sql("INSERT INTO outbox._topic_schema VALUES ('other', 'value', 'box', %s, now())", [box[4]])
+    assert set_schema(own_shop, None, subject="box") == box[4]
+    assert own_shop.value("SELECT outbox.schema_name(%s)", [box]) == "Box"
 
 
+@pytest.mark.release
 def test_a_subscription_completes_a_schema_that_lacks_its_references(decoding, registry):
     decoding.define("INSERT INTO decoded (value) VALUES (to_jsonb(outbox.schema_name($5)));")
     decoding.produce([store_without_references(decoding.cluster, "postgres", registry)])

@@ -50,8 +50,8 @@ COUNT = record("Count", n="int")  # {"n": 1} is the byte 2
 class Shop:
     """A database with a registry, and a topic of one partition."""
 
-    def __init__(self, cluster, dbname, kafka, topic):
-        self.cluster, self.dbname, self.kafka, self.topic = cluster, dbname, kafka, topic
+    def __init__(self, cluster, dbname, kafka, topic, registry=None):
+        self.cluster, self.dbname, self.kafka, self.topic, self.registry = cluster, dbname, kafka, topic, registry
 
     def install(self, url, **secrets):
         install_outbox(self.cluster, self.kafka, self.dbname, options=url and {URL: url}, **secrets)
@@ -72,6 +72,10 @@ class Shop:
 
     def decode(self, payload, **connection):
         return self.value("SELECT outbox.decode(%s)", [payload], **connection)
+
+    def schemas(self, columns, **connection):
+        """Those of its topic."""
+        return self.sql(f"SELECT {columns} FROM outbox.schemas WHERE topic = %s ORDER BY 1", [self.topic], **connection)
 
     def records(self):
         assert self.value("SELECT outbox.drain('2 min')")
@@ -106,8 +110,25 @@ def empty(shared_cluster, database, kafka, unique):
 
 
 @pytest.fixture
-def shop(empty, registry):
+def own_shop(empty, registry):
+    """For a test that stops its registry, or needs all of the database or of the registry to be its own."""
     return empty.install(registry.url)
+
+
+@pytest.fixture(scope="module")
+def shared_shop(request, shared_cluster, kafka):
+    dbname = request.module.__name__.rpartition(".")[2]
+    with Registry() as registry:
+        install_outbox(shared_cluster, kafka, shared_cluster.createdb_with_extension(dbname), options={URL: registry.url})
+        yield dbname, registry
+        shared_cluster.dropdb(dbname)
+
+
+@pytest.fixture
+def shop(shared_shop, shared_cluster, kafka, unique):
+    """A new topic, in the database and with the registry that the tests of a module share."""
+    dbname, registry = shared_shop
+    return Shop(shared_cluster, dbname, kafka, kafka.create_topic(unique, partitions=1), registry)
 
 
 @pytest.fixture
@@ -122,12 +143,12 @@ def decoded(subscriber):
     return [value for (value,) in subscriber.cluster.sql("SELECT value FROM decoded ORDER BY n")]
 
 
-def test_confluents_deserializer_reads_what_was_enqueued_before_and_after_a_compatible_change(shop, registry):
+def test_confluents_deserializer_reads_what_was_enqueued_before_and_after_a_compatible_change(shop):
     with shop.cluster.connect(shop.dbname, autocommit=True) as session:  # it must notice each change
         for schema in ORDER, NEWER_ORDER:
             shop.set_schema(schema)
             session.execute("SELECT outbox.enqueue(%s, %s::jsonb)", [shop.topic, json.dumps(AN_ORDER)])
-    assert registry.deserialize(shop.topic, shop.values()) == [THE_SAME_IN_PYTHON, THE_SAME_IN_PYTHON | {"channel": "web"}]
+    assert shop.registry.deserialize(shop.topic, shop.values()) == [THE_SAME_IN_PYTHON, THE_SAME_IN_PYTHON | {"channel": "web"}]
 
 
 def test_a_subscription_decodes_what_confluents_serializer_wrote_before_and_after_a_compatible_change(decoding, registry):
@@ -151,34 +172,35 @@ def test_a_subscription_spends_no_attempts_while_the_registry_is_away_and_hands_
     decoding.wait("code IS NULL")
 
 
-def test_enqueue_publishing_and_decode_go_on_while_the_registry_is_down(shop, registry):
-    schema_id = shop.set_schema(COUNT)
+def test_enqueue_publishing_and_decode_go_on_while_the_registry_is_down(own_shop, registry):
+    schema_id = own_shop.set_schema(COUNT)
     registry.down()
-    shop.enqueue({"n": 1})
-    assert shop.values() == [framed(schema_id, b"\2")]
-    assert shop.decode(framed(schema_id, b"\2")) == {"n": 1}
-    refused("08001", shop.set_schema, ORDER)
+    own_shop.enqueue({"n": 1})
+    assert own_shop.values() == [framed(schema_id, b"\2")]
+    assert own_shop.decode(framed(schema_id, b"\2")) == {"n": 1}
+    refused("08001", own_shop.set_schema, ORDER)
 
 
-def test_a_dump_restores_with_its_schemas_and_without_the_registry(shop, registry, cluster):
-    older, newer = shop.set_schema(record("Count", m="int")), shop.set_schema(COUNT)
+@pytest.mark.release
+def test_a_dump_restores_with_its_schemas_and_without_the_registry(own_shop, registry, cluster):
+    older, newer = own_shop.set_schema(record("Count", m="int")), own_shop.set_schema(COUNT)
     registry.down()
-    copy = Shop(cluster, "postgres", shop.kafka, shop.topic)
-    cluster.restore(shop.cluster.dump(dbname=shop.dbname), "postgres")
-    assert copy.sql("TABLE outbox.schemas") == shop.sql("TABLE outbox.schemas")
+    copy = Shop(cluster, "postgres", own_shop.kafka, own_shop.topic)
+    cluster.restore(own_shop.cluster.dump(dbname=own_shop.dbname), "postgres")
+    assert copy.sql("TABLE outbox.schemas") == own_shop.sql("TABLE outbox.schemas")
     assert copy.decode(framed(older, b"\2")) == {"m": 1}
     copy.sql("SELECT outbox.adopt()")
     copy.enqueue({"n": 1})
     assert copy.values() == [framed(newer, b"\2")]
 
 
-def test_the_view_shows_a_schema_until_it_is_reset(shop, registry):
+def test_the_view_shows_a_schema_until_it_is_reset(shop):
     schema_id = shop.set_schema(COUNT)
-    shown = "SELECT topic, part, subject, id, type, schema::jsonb, set_at <= now() FROM outbox.schemas"
-    assert shop.sql(shown) == [(shop.topic, "value", f"{shop.topic}-value", schema_id, "AVRO", COUNT, True)]
-    assert registry.request(f"/subjects/{shop.topic}-value/versions/latest")["id"] == schema_id
+    shown = "topic, part, subject, id, type, schema::jsonb, set_at <= now()"
+    assert shop.schemas(shown) == [(shop.topic, "value", f"{shop.topic}-value", schema_id, "AVRO", COUNT, True)]
+    assert shop.registry.request(f"/subjects/{shop.topic}-value/versions/latest")["id"] == schema_id
     shop.sql("SELECT outbox.reset_schema(%s)", [shop.topic])
-    assert shop.sql(shown) == []
+    assert shop.schemas(shown) == []
     refused("42704", shop.sql, "SELECT outbox.reset_schema(%s)", [shop.topic])
     shop.enqueue({"n": 1})
     assert shop.values() == [b'{"n": 1}']
@@ -213,7 +235,7 @@ def test_a_key_is_read_as_json_or_as_the_string_that_its_schema_wants(shop, sche
     schema_id = shop.set_schema(schema, "key")
     shop.sql(f"SELECT outbox.enqueue(%s, 'plain', {key}) FROM (SELECT 1 AS n) t", [shop.topic])
     assert [(record.key, record.value) for record in shop.records()] == [(framed(schema_id, body), b"plain")]
-    assert shop.sql("SELECT part, subject FROM outbox.schemas") == [("key", f"{shop.topic}-key")]
+    assert shop.schemas("part, subject") == [("key", f"{shop.topic}-key")]
 
 
 def test_a_replay_keeps_its_bytes_and_is_refused_if_the_target_wants_them_encoded(shop, kafka):
@@ -233,16 +255,16 @@ def test_a_replay_keeps_its_bytes_and_is_refused_if_the_target_wants_them_encode
     assert shop.values() == payloads
 
 
-def test_a_captured_row_is_encoded_and_its_misfit_is_a_dead_letter_that_a_resend_encodes(shop):
-    schema_id = shop.set_schema(COUNT)
-    shop.sql("CREATE TABLE counts (n bigint PRIMARY KEY)")
-    shop.sql("SELECT outbox.capture('counts', %s)", [shop.topic])
-    shop.sql("INSERT INTO counts VALUES (1), (5000000000)")
-    message_id, payload, reason = shop.dead_letter()
+def test_a_captured_row_is_encoded_and_its_misfit_is_a_dead_letter_that_a_resend_encodes(own_shop):
+    schema_id = own_shop.set_schema(COUNT)
+    own_shop.sql("CREATE TABLE counts (n bigint PRIMARY KEY)")
+    own_shop.sql("SELECT outbox.capture('counts', %s)", [own_shop.topic])
+    own_shop.sql("INSERT INTO counts VALUES (1), (5000000000)")
+    message_id, payload, reason = own_shop.dead_letter()
     assert json.loads(payload) == {"n": 5000000000} and "$.n: expected " in reason
-    shop.resend(message_id, {"n": 2})
-    shop.sql("DELETE FROM counts WHERE n = 1")
-    assert shop.values() == [framed(schema_id, b"\2"), framed(schema_id, b"\4"), None]
+    own_shop.resend(message_id, {"n": 2})
+    own_shop.sql("DELETE FROM counts WHERE n = 1")
+    assert own_shop.values() == [framed(schema_id, b"\2"), framed(schema_id, b"\4"), None]
 
 
 def test_a_message_of_a_source_is_encoded_and_its_misfit_is_a_dead_letter_that_a_resend_encodes(cluster, kafka, unique, registry):
@@ -265,7 +287,7 @@ def test_a_json_schema_gets_the_framing_only(shop):
     schema_id = shop.set_schema({"$schema": "http://json-schema.org/draft-07/schema#", "type": "object", "required": ["m"]})
     shop.enqueue({"n": 1})
     assert shop.values() == [framed(schema_id, b'{"n": 1}')]
-    assert shop.value("SELECT type FROM outbox.schemas") == "JSON"
+    assert shop.schemas("type") == [("JSON",)]
     assert shop.decode(framed(schema_id, b'{"n": 1}')) == {"n": 1}
 
 
@@ -273,20 +295,20 @@ def test_protobuf_gets_the_framing_with_the_index_of_the_first_message(shop):
     schema_id = shop.set_schema('syntax = "proto3"; message Count { int32 n = 1; }')
     shop.sql("SELECT outbox.enqueue(%s, %s::bytea)", [shop.topic, b"\x08\1"])
     assert shop.values() == [framed(schema_id, b"\0\x08\1")]
-    assert shop.value("SELECT type FROM outbox.schemas") == "PROTOBUF"
+    assert shop.schemas("type") == [("PROTOBUF",)]
     assert shop.decode(framed(schema_id, b"\0\x08\1")) == {"n": 1}
 
 
-def test_the_latest_schema_of_a_subject_is_taken_with_its_references(shop, registry):
+def test_the_latest_schema_of_a_subject_is_taken_with_its_references(own_shop, registry):
     registry.add("count", COUNT)
     registry.add("box", record("Box", count="Count"), references=[{"name": "Count", "subject": "count", "version": 1}])
     registry.add("crate", record("Crate"))
     latest = registry.add("crate", record("Crate", box="Box"), references=[{"name": "Box", "subject": "box", "version": 1}])
-    assert shop.value("SELECT outbox.set_schema(%s, subject => 'crate')", [shop.topic]) == latest
+    assert own_shop.value("SELECT outbox.set_schema(%s, subject => 'crate')", [own_shop.topic]) == latest
     registry.down()
-    shop.enqueue({"box": {"count": {"n": 1}}})
-    assert shop.values() == [framed(latest, b"\2")]
-    assert shop.decode(framed(latest, b"\2")) == {"box": {"count": {"n": 1}}}
+    own_shop.enqueue({"box": {"count": {"n": 1}}})
+    assert own_shop.values() == [framed(latest, b"\2")]
+    assert own_shop.decode(framed(latest, b"\2")) == {"box": {"count": {"n": 1}}}
 
 
 def test_bad_schemas_unknown_subjects_and_bad_bytes_have_their_codes(shop):
@@ -294,7 +316,7 @@ def test_bad_schemas_unknown_subjects_and_bad_bytes_have_their_codes(shop):
     refused("22023", shop.set_schema, COUNT, "header")
     refused("42704", shop.set_schema, None)
     schema_id = shop.set_schema(COUNT)
-    refused("42704", shop.decode, framed(schema_id + 1, b"\2"))
+    refused("42704", shop.decode, framed(schema_id + 1000, b"\2"))
     for payload in b"", b'{"n": 1}', framed(schema_id, b""), framed(schema_id, b"\2\2"), framed(schema_id, b"\xff" * 11):
         refused("22P03", shop.decode, payload)
     assert shop.decode(None) is None
@@ -304,15 +326,15 @@ def test_without_a_registry_no_schema_can_be_set(empty):
     refused("55000", empty.install(None).set_schema, COUNT)
 
 
-def test_the_refusal_of_an_incompatible_change_has_the_registrys_words_and_changes_nothing(shop, closing):
-    schema_id = shop.set_schema(COUNT)
+def test_the_refusal_of_an_incompatible_change_has_the_registrys_words_and_changes_nothing(own_shop, closing):
+    schema_id = own_shop.set_schema(COUNT)
     words = "Schema being registered is incompatible with an earlier schema"
     strict = closing(Receiver(json.dumps({"error_code": 409, "message": words})))  # srfake does not check
     strict.status = 409
-    shop.sql(f"""ALTER SERVER kafka OPTIONS (SET "{URL}" '{strict.url}')""")
-    error = refused("22023", shop.set_schema, ORDER)
+    own_shop.sql(f"""ALTER SERVER kafka OPTIONS (SET "{URL}" '{strict.url}')""")
+    error = refused("22023", own_shop.set_schema, ORDER)
     assert words in f"{error.message_primary} {error.message_detail}"
-    assert shop.value("SELECT id FROM outbox.schemas") == schema_id
+    assert own_shop.value("SELECT id FROM outbox.schemas") == schema_id
 
 
 @pytest.mark.parametrize(
@@ -339,6 +361,7 @@ def certificate(file):
     return file
 
 
+@pytest.mark.libraries
 def test_a_registry_with_tls_is_trusted_only_with_the_text_of_its_own_ca(empty, tmp_path):
     own, other = certificate(tmp_path / "own.pem"), certificate(tmp_path / "other.pem")
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -386,5 +409,5 @@ def test_operators_set_schemas_and_producers_and_subscribers_decode(shop, unique
     assert shop.values() == [one]
     assert [shop.decode(one, user=role) for role in (producer, subscriber, operator)] == [{"n": 1}] * 3
     refused("42501", shop.decode, one, user=nobody)
-    assert shop.value("SELECT count(*) FROM outbox.schemas", user=operator) == 1
+    assert len(shop.schemas("id", user=operator)) == 1
     shop.sql("SELECT outbox.reset_schema(%s)", [shop.topic], user=operator)

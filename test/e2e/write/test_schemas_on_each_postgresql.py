@@ -4,6 +4,8 @@ import pytest
 from harness import install_outbox
 from harness.fixed_registry import fixed_registry
 
+pytestmark = pytest.mark.libraries
+
 
 @pytest.mark.versions
 @pytest.mark.basic

@@ -7,7 +7,7 @@ import time
 import pytest
 from harness import install_outbox, wait_until
 from harness.load import drain
-from harness.segments import configure, describe, states, wait_opened
+from harness.segments import configure, describe, states, wait_opened, wait_states
 
 
 def start(cluster, embedded, **settings):
@@ -60,6 +60,7 @@ def test_a_segment_is_closed_when_it_is_large_enough_with_what_is_in_its_toast_t
     wait_opened(cluster, 3, 10)
 
 
+@pytest.mark.release
 @pytest.mark.timed
 def test_a_change_of_the_settings_counts_at_once(cluster, embedded):
     start(cluster, embedded)
@@ -74,6 +75,7 @@ def test_a_change_of_the_settings_counts_at_once(cluster, embedded):
     wait_opened(cluster, 3, 5)
 
 
+@pytest.mark.release
 def test_it_goes_on_after_a_restart_and_while_nothing_is_published(cluster, embedded):
     start(cluster, embedded)
     enqueue(cluster)
@@ -123,9 +125,8 @@ def test_maintenance_sleeps_before_the_first_message_and_after_the_last(cluster,
     wait_until_it_sleeps(cluster)
 
 
-def test_an_idle_database_has_no_transactions(cluster, embedded):
-    cluster.configure(autovacuum="off")
-    cluster.restart()
+def test_an_idle_database_has_no_transactions(make_cluster, embedded):
+    cluster = make_cluster({"autovacuum": "off"})
     start(cluster, embedded, retention="1h")
     for n in range(3):
         enqueue(cluster)
@@ -142,27 +143,18 @@ def test_an_idle_database_has_no_transactions(cluster, embedded):
     wait_until(at_rest, 40, lambda: seen, interval=1)  # the worker looks once in 30 s
 
 
-def test_a_roll_waits_for_nobody_who_has_locked_the_log_and_says_so(cluster, embedded):
+def test_a_roll_waits_for_nobody_who_has_locked_the_log_and_says_so_until_somebody_has_closed_the_segment(cluster, embedded):
     start(cluster, embedded, segment_max_age="1s")
-    with cluster.connect() as other:
-        enqueue(cluster)
-        other.execute("LOCK TABLE outbox._progress IN SHARE UPDATE EXCLUSIVE MODE")
-        reason = "SELECT reason FROM outbox.workers WHERE process = 'outbox maintenance'"
-        wait_until(lambda: "cannot be closed" in (cluster.value(reason) or ""), 10, lambda: cluster.value(reason))
-        enqueue(cluster)
-        drain(cluster)
-        assert opened(cluster) == 1
-        other.rollback()
-    wait_opened(cluster, 2, 10)
-    wait_until(lambda: cluster.value(reason) is None, 10, lambda: cluster.value(reason))
-
-
-def test_a_segment_that_could_not_be_closed_is_forgotten_when_somebody_else_has_closed_it(cluster, embedded):
-    start(cluster, embedded, segment_max_age="1s")
-    with cluster.connect() as other:
-        enqueue(cluster)
-        other.execute("LOCK TABLE outbox._progress IN SHARE UPDATE EXCLUSIVE MODE")
-        reason = "SELECT reason FROM outbox.workers WHERE process = 'outbox maintenance'"
-        wait_until(lambda: "cannot be closed" in (cluster.value(reason) or ""), 10, lambda: cluster.value(reason))
-        other.execute("SELECT outbox.roll()")
-    wait_until(lambda: cluster.value(reason) is None, 10, lambda: cluster.value(reason))
+    cluster.sql("SELECT outbox.roll()")
+    reason = "SELECT reason FROM outbox.workers WHERE process = 'outbox maintenance'"
+    for segment, end in enumerate(["ROLLBACK", "SELECT outbox.roll(); COMMIT"], 1):
+        with cluster.connect(autocommit=True) as other:
+            other.execute("BEGIN; LOCK TABLE outbox._progress IN SHARE UPDATE EXCLUSIVE MODE")
+            enqueue(cluster)
+            wait_until(lambda: "cannot be closed" in (cluster.value(reason) or ""), 10, lambda: cluster.value(reason))
+            enqueue(cluster)
+            drain(cluster)
+            assert opened(cluster) == segment, end
+            other.execute(end)
+        wait_states(cluster, lambda found, closed=segment: found[closed] == "archived")
+        wait_until(lambda: cluster.value(reason) is None, 10, lambda: cluster.value(reason))

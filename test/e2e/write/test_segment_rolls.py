@@ -33,7 +33,7 @@ def values(records):
     return [r.value.decode() for r in sorted(records, key=lambda r: r.offset)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_rolls_under_the_load_of_eight_writers_lose_nothing_and_disturb_nobody(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)

@@ -66,7 +66,6 @@ def test_the_topics_of_empty_tables_are_created_compacted(shared_cluster, databa
     assert shared_cluster.sql("SELECT DISTINCT problem, topic_warning FROM outbox.captures", dbname=database) == [(None, None)]
 
 
-@pytest.mark.versions
 def test_a_first_backfill_is_no_problem_and_a_lost_topic_is_one(capture, kafka):
     table = capture(kafka, "SELECT outbox.pause()")
     table.run("CALL outbox.backfill('t')")
@@ -83,6 +82,7 @@ def test_a_first_backfill_is_no_problem_and_a_lost_topic_is_one(capture, kafka):
     assert table.equals_topic()
 
 
+@pytest.mark.release
 def test_a_topic_that_is_lost_while_the_server_is_down_is_a_problem_without_a_write(cluster, kafka, unique):
     with Captured(cluster, "postgres", kafka, unique, FILLED) as table:
         table.run("CALL outbox.backfill('t')")
@@ -103,7 +103,7 @@ def test_our_compaction_gives_way_to_events_and_to_a_rule(shared_cluster, databa
     assert shape_of(kafka, f"{unique}.public.log")[1] == {"max.compaction.lag.ms": "1000"}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_null_removes_a_default_of_ours(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     for name, setting in (("lag", "min.compaction.lag.ms"), ("policy", "cleanup.policy")):
@@ -116,7 +116,7 @@ def test_null_removes_a_default_of_ours(shared_cluster, database, kafka, unique)
     assert wait_until(lambda: shared_cluster.sql(warned, dbname=database), 150) == [(f"{unique}.policy",)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_brokers_that_compact_within_a_day_refuse_only_a_lag_that_was_asked_for(cluster, make_real_kafka, unique):
     kafka = make_real_kafka({"log.cleaner.max.compaction.lag.ms": "86400000"})
     keep_deadline = """SELECT outbox.set_topic('*', create_with => '{"max.compaction.lag.ms": null}')"""
@@ -132,7 +132,6 @@ def test_brokers_that_compact_within_a_day_refuse_only_a_lag_that_was_asked_for(
         assert f"{unique}.asked" not in topics_of(kafka)
 
 
-@pytest.mark.basic
 def test_one_rule_applies_as_a_whole(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     with shared_cluster.connect(database) as c:
@@ -163,40 +162,38 @@ def test_a_refusal_parks_the_messages_until_the_rule_is_changed(shared_cluster, 
     assert table.equals_topic()
 
 
-@pytest.mark.parametrize(
-    ("config", "setting"),
-    [
+def test_an_existing_topic_is_not_changed_but_named_as_long_as_it_forgets_rows(shared_cluster, database, kafka, unique):
+    cases = [
         ({}, "retention.ms"),
         ({"cleanup.policy": "compact,delete"}, "retention.ms"),
         ({"retention.ms": -1, "retention.bytes": 10**9}, "retention.bytes"),
         ({"retention.ms": -1}, None),
-    ],
-)
-def test_an_existing_topic_is_not_changed_but_named_if_it_forgets_rows(capture, kafka, unique, config, setting):
-    shape = shape_of(kafka, kafka.create_topic(unique, 2, config))
-    table = capture(kafka)
-    wait_found(table)
-    warning = table.value("SELECT topic_warning FROM outbox.captures")
-    assert f"old records by {setting}. Set its cleanup.policy to compact" in warning if setting else warning is None
-    assert (table.problem, shape_of(kafka, unique)) == (None, shape)
+    ]
+    topics = [kafka.create_topic(f"{unique}.{n}", 2, config) for n, (config, _) in enumerate(cases)]
+    shapes = [shape_of(kafka, topic) for topic in topics]
+    install_outbox(shared_cluster, kafka, database)
+    with shared_cluster.connect(database) as c:
+        for n, topic in enumerate(topics):
+            c.execute(f"CREATE TABLE t{n} (id integer PRIMARY KEY); SELECT outbox.capture('t{n}', '{topic}')")
+    wait_until(lambda: shared_cluster.value("SELECT count(*) FROM outbox._found_topic", dbname=database) == len(topics))
+    shown = "SELECT topic_warning, problem FROM outbox.captures ORDER BY topic"
+    for (config, setting), (warning, problem) in zip(cases, shared_cluster.sql(shown, dbname=database), strict=True):
+        assert f"old records by {setting}. Set its cleanup.policy to compact" in warning if setting else warning is None, config
+        assert problem is None, config
+    assert [shape_of(kafka, topic) for topic in topics] == shapes
+
+    kafka.alter_topic(topics[0], {"cleanup.policy": "compact"})
+    shared_cluster.sql("""ALTER SERVER kafka OPTIONS ("linger.ms" '1')""", dbname=database)  # a new publisher does not wait for a minute
+    wait_until(lambda: shared_cluster.sql(shown, dbname=database)[0] == (None, None))
 
 
-def test_the_warning_ends_when_the_topic_is_compacted(shared_cluster, database, capture, kafka, unique):
-    kafka.create_topic(unique)
-    table = capture(kafka)
-    wait_until(lambda: table.value("SELECT topic_warning FROM outbox.captures"))
-    kafka.alter_topic(unique, {"cleanup.policy": "compact"})
-    table.run("""ALTER SERVER kafka OPTIONS ("linger.ms" '1')""")  # a new publisher does not wait for a minute
-    wait_until(lambda: not table.value("SELECT topic_warning FROM outbox.captures"))
-
-
-@pytest.mark.versions
 def test_brokers_that_take_no_request_to_create_a_topic_still_create_it_by_themselves(capture, embedded):
     table = capture(embedded)
     table.run("CALL outbox.backfill('t')")
     assert (table.equals_topic(), table.problem) == (True, None)
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_the_worker_comes_before_a_broker_that_creates_topics(shared_cluster, database, eager_kafka, unique):
     install_outbox(shared_cluster, eager_kafka, database)
@@ -215,6 +212,7 @@ def test_the_worker_comes_before_a_broker_that_creates_topics(shared_cluster, da
     assert (shape_of(eager_kafka, f"{unique}.0")[1], shape_of(eager_kafka, f"{unique}.0.plain")[1]) == (COMPACTED, {})
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_user_who_may_only_write_publishes_to_what_exists_and_is_told_what_is_missing(cluster, eager_kafka, unique):
     old, new = eager_kafka.create_topic(f"{unique}.old"), f"{unique}.new"
@@ -235,13 +233,13 @@ def test_a_user_who_may_only_write_publishes_to_what_exists_and_is_told_what_is_
     eager_kafka.consume(new, until=30)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_refusal_is_logged_when_no_message_could_show_it(shared_cluster, capture, kafka, unique):
     capture(kafka, f"""SELECT outbox.set_topic('{unique}', create_with => '{{"replicas": 3}}')""")
     wait_until(lambda: f'topic "{unique}" is missing, and Kafka refuses to create it' in shared_cluster.log)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_broker_that_takes_seconds_for_each_answer_creates_a_topic(make_cluster, with_librdkafka, kafka, unique, closing):
     cluster = make_cluster(environment=with_librdkafka)
     install_outbox(cluster, closing(DistantKafka(kafka, 4)))
@@ -251,7 +249,7 @@ def test_a_broker_that_takes_seconds_for_each_answer_creates_a_topic(make_cluste
     assert shape_of(kafka, unique)[1] == COMPACTED
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_topic_is_created_when_the_controller_is_back(shared_cluster, database, capture, kafka, unique, closing):
     fenced = closing(FencedKafka(kafka))
     table = capture(fenced)

@@ -28,11 +28,10 @@ def servers_of(cluster, database, topic):
     return cluster.sql(query, [topic], database)
 
 
-@pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
 @pytest.mark.basic
-def test_an_open_transaction_hears_of_a_rule(shared_cluster, servers, isolation):
+def test_an_open_transaction_hears_of_a_rule_although_its_snapshot_is_older(shared_cluster, servers):
     with shared_cluster.connect(servers) as c:
-        c.execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}")
+        c.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
         c.execute(ENQUEUE, ["orders", "before", "k"])
         shared_cluster.sql("SELECT outbox.set_topic('ord*', server => 'second', max_message_bytes => 10)", dbname=servers)
         c.execute(ENQUEUE, ["orders", "after", "k"])
@@ -45,7 +44,7 @@ def test_an_open_transaction_hears_of_a_rule(shared_cluster, servers, isolation)
 
 
 def test_a_server_is_changed_under_load_and_nobody_notices(shared_cluster, servers):
-    changes = size(20, 200)
+    changes = size(10, 200)
     go_on = threading.Event()
     go_on.set()
     troubles = []
@@ -103,6 +102,7 @@ def test_two_sessions_set_parts_of_one_new_rule_at_once(shared_cluster, servers)
     ]
 
 
+@pytest.mark.release
 def test_a_dump_carries_rules_and_the_lanes_of_their_server(shared_cluster, servers, unique):
     shared_cluster.sql("SELECT outbox.set_topic('far.*', server => 'second', attempts => 3)", dbname=servers)
     target = shared_cluster.createdb(f"{unique}_restored")

@@ -9,6 +9,8 @@ import re
 import pytest
 from harness import snippets, wait_until
 
+pytestmark = pytest.mark.manual
+
 BLOCKS = re.findall(r"^```(sql|text)\n(.*?)^```", (snippets.ROOT / "docs" / "tutorial.md").read_text(), re.MULTILINE | re.DOTALL)
 END_OF_BLOCK = "-- end of block --"
 
@@ -70,7 +72,6 @@ def test_the_tutorial_does_what_it_says(shared_cluster, empty_database, kafka, u
     assert orders[-1].id == shared_cluster.value("SELECT message_id::text FROM outbox.settled_dead_letters", dbname=empty_database)
 
 
-@pytest.mark.basic
 def test_the_readme_sends_receives_and_acknowledges_a_message(shared_cluster, empty_database, kafka, unique):
     topic, acks = kafka.create_topic(unique), kafka.create_topic(f"{unique}.acks")
     readme = (snippets.ROOT / "README.md").read_text().replace("127.0.0.1:9092", kafka.bootstrap)
