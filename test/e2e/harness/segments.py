@@ -59,7 +59,7 @@ def wait_states(cluster, condition, timeout=30, message="", dbname="postgres"):
         found.update(states(cluster, dbname))
         return condition(found)
 
-    wait_until(holds, timeout, lambda: f"{message}\n{describe(cluster, dbname)}", interval=0.1)
+    wait_until(holds, timeout, lambda: f"{message}\n{describe(cluster, dbname)}", interval=0.25)
     return found
 
 

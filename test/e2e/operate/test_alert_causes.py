@@ -69,7 +69,6 @@ def test_the_same_answer_of_kafka_writes_nothing_and_the_lag_is_unknown_without_
         assert cluster.sql(METRIC) == []
 
 
-@pytest.mark.basic
 def test_kafka_away_is_one_alert_and_one_all_clear(make_cluster, embedded):
     cluster = make_cluster({"jit": "off"})  # as in the functions that read outbox._problems
     for topic in ("orders", "in"):
@@ -108,7 +107,7 @@ def test_kafka_away_is_one_alert_and_one_all_clear(make_cluster, embedded):
     assert would_begin(cluster, left_over, long_ago) == ["subscription_failing"]
 
 
-@pytest.mark.parametrize("state", ["pending", "parked"])
+@pytest.mark.parametrize("state", ["pending", pytest.param("parked", marks=pytest.mark.release)])
 def test_an_acknowledgement_is_late_only_for_a_message_that_has_left(state, cluster, embedded):
     embedded.create_topic("orders", 1)
     install_outbox(cluster, embedded)
@@ -141,6 +140,7 @@ def test_a_parked_message_does_not_hide_a_later_one_that_is_late(cluster, embedd
     assert cluster.value("SELECT oldest_unacked FROM outbox.expected_acks") == parked
 
 
+@pytest.mark.release
 def test_a_webhook_without_a_process_slot_says_so(make_cluster):
     # the launcher of logical replication, ours, a worker and maintenance
     cluster = make_cluster({"max_worker_processes": 4})

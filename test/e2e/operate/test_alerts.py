@@ -113,6 +113,8 @@ def webhook_failing(cluster, _):
 
 PROBLEMS = [dead_letters, topic_refusing, pending_age, backlog_limit, log_not_cleaned, webhook_failing]
 PROBLEMS += [worker_missing, worker_unconfigured, awaiting_adoption, worker_backing_off, failed_messages]
+# All alerts are told by the same code, and other tests of CI provoke most of the other problems.
+IN_CI = [dead_letters, pending_age, log_not_cleaned]
 
 
 def listen(cluster):
@@ -124,7 +126,7 @@ def listen(cluster):
     return lambda: listener.execute("SELECT") and events
 
 
-@pytest.mark.parametrize("problem", PROBLEMS)
+@pytest.mark.parametrize("problem", [pytest.param(its, marks=() if its in IN_CI else pytest.mark.release) for its in PROBLEMS])
 def test_a_problem_is_told_once_and_again_and_when_it_is_over(problem, make_cluster, embedded):
     cluster, code = make_cluster({"max_worker_processes": 6, "log_line_prefix": "%e "}), problem.__name__
     install_outbox(cluster, embedded)
@@ -155,7 +157,7 @@ def test_a_problem_is_told_once_and_again_and_when_it_is_over(problem, make_clus
     assert "secret" not in cluster.log
 
 
-@pytest.mark.parametrize("restart", ["server", "worker"])
+@pytest.mark.parametrize("restart", ["server", pytest.param("worker", marks=pytest.mark.release)])
 def test_a_problem_is_no_alert_before_its_time_and_a_restart_does_not_tell_it_anew(restart, cluster):
     cluster.create_extension()
     cluster.psql("SELECT outbox.set_alert('worker_unconfigured', after => '2 s')")

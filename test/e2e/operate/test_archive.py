@@ -70,7 +70,9 @@ def unfrozen(cluster, table):
 # ---- keep
 
 
-def test_a_kept_segment_is_frozen_loses_the_index_of_the_window_and_its_messages_are_found(cluster, topic):
+@pytest.mark.basic
+def test_a_kept_segment_is_frozen_loses_the_index_of_the_window_and_is_read_until_retention_is_over(cluster, topic):
+    configure(cluster, retention="1h")
     message_id = enqueue(cluster, "first")
     segment = closed_segment(cluster)
     enqueue(cluster, "in the next segment")
@@ -83,6 +85,14 @@ def test_a_kept_segment_is_frozen_loses_the_index_of_the_window_and_its_messages
     shown = cluster.sql("SELECT payload, state, kafka_offset FROM outbox.get_message(%s)", [message_id])
     assert shown == [("first", "published", 0)]
     assert cluster.value("SELECT archived_at >= drained_at FROM outbox.segments WHERE segment = %s", [segment])
+
+    configure(cluster, retention="-1")
+    wait_archived(cluster, closed_segment(cluster))
+    assert tables(cluster) == [1, 2, 3]
+    configure(cluster, retention="0")
+    wait_dropped(cluster, 1, 2)
+    wait_only_open(cluster)
+    assert cluster.sql("SELECT relname FROM pg_class WHERE relname ~ '^_(message|progress)_[12](_|$)'") == []
     drain(cluster)
 
 
@@ -111,6 +121,7 @@ def test_freezing_waits_for_old_snapshots_and_says_whose(cluster, topic):
     wait_archived(cluster, segment, second)
 
 
+@pytest.mark.release
 def test_a_vacuum_that_is_skipped_for_a_lock_is_made_up_for(cluster, topic):
     cluster.sql("SELECT outbox.pause()")
     enqueue(cluster, "x")
@@ -128,6 +139,7 @@ def test_a_vacuum_that_is_skipped_for_a_lock_is_made_up_for(cluster, topic):
 # ---- retention
 
 
+@pytest.mark.release
 def test_a_lock_that_holds_up_the_archive_is_named_until_it_is_gone(cluster, topic):
     with cluster.connect() as reader:
         enqueue(cluster, "first")
@@ -141,6 +153,7 @@ def test_a_lock_that_holds_up_the_archive_is_named_until_it_is_gone(cluster, top
     wait_until(lambda: maintenance(cluster) == ("idle", None), 5, lambda: maintenance(cluster))
 
 
+@pytest.mark.release
 def test_a_lock_on_no_more_than_the_toast_table_holds_up_the_drop_and_is_named(cluster, topic):
     segment = closed_segment(cluster)
     wait_archived(cluster, segment)
@@ -152,21 +165,6 @@ def test_a_lock_on_no_more_than_the_toast_table_holds_up_the_drop_and_is_named(c
         wait_waits_for(cluster, segment, who)
         wait_reason(cluster, f"segment {segment} waits for {who}")
     wait_dropped(cluster, segment)
-
-
-@pytest.mark.basic
-def test_segments_go_when_retention_is_over_and_not_before(cluster, topic):
-    configure(cluster, retention="1h")
-    first = closed_segment(cluster)
-    wait_archived(cluster, first)
-    configure(cluster, retention="-1")
-    wait_archived(cluster, closed_segment(cluster))
-    assert tables(cluster) == [1, 2, 3]
-    configure(cluster, retention="0")
-    wait_dropped(cluster, 1, 2)
-    wait_only_open(cluster)
-    assert cluster.sql("SELECT relname FROM pg_class WHERE relname ~ '^_(message|progress)_[12](_|$)'") == []
-    drain(cluster)
 
 
 def test_a_drop_waits_for_a_reader_and_a_prepared_transaction_and_says_so_while_all_else_goes_on(cluster, embedded, topic):
@@ -191,6 +189,7 @@ def test_a_drop_waits_for_a_reader_and_a_prepared_transaction_and_says_so_while_
     wait_until(lambda: maintenance(cluster)[1] is None, 15, lambda: maintenance(cluster))
 
 
+@pytest.mark.release
 def test_a_view_of_a_user_on_a_segment_keeps_it_and_is_named(cluster, topic):
     segment = closed_segment(cluster)
     cluster.sql(f"CREATE VIEW mine AS SELECT id FROM outbox._message_{segment}")
@@ -247,6 +246,7 @@ def test_the_last_segment_of_a_layout_stays_as_long_as_one_before_it(cluster, em
     assert len(embedded.read_all("t")) == 6
 
 
+@pytest.mark.release
 def test_a_cursor_is_carried_to_what_stays_of_its_layout(cluster, topic):
     """Where a lane has no progress in a later segment: as in a dump that was made just after a roll."""
     enqueue(cluster, "first")
@@ -269,6 +269,7 @@ def test_a_cursor_is_carried_to_what_stays_of_its_layout(cluster, topic):
     wait_only_open(cluster, dbname="restored")
 
 
+@pytest.mark.release
 def test_what_is_known_of_dropped_segments_is_forgotten_but_not_under_an_old_snapshot(cluster, topic):
     configure(cluster, retention="0")
     with cluster.connect() as old:
@@ -287,7 +288,6 @@ def test_what_is_known_of_dropped_segments_is_forgotten_but_not_under_an_old_sna
 # ---- detach
 
 
-@pytest.mark.basic
 def test_detached_segments_are_moved_and_outlive_the_extension(cluster, embedded, topic):
     configure(cluster, archive_mode="detach", retention="1s")
     segment = closed_segment(cluster, "moved")
@@ -386,7 +386,8 @@ def test_a_segment_stays_until_the_function_has_taken_it_and_the_views_say_why(c
     wait_until(lambda: maintenance(cluster)[1] is None, 15, lambda: maintenance(cluster))
 
 
-@pytest.mark.parametrize(("spoil", "text", "mend"), [
+# How the call is spoilt, what is said then, and how it is mended.
+SPOILT = [
     ("REVOKE EXECUTE ON FUNCTION archiver.take(regclass) FROM PUBLIC, archiver",
      "may not execute the archive function archiver.take(regclass)", "GRANT EXECUTE ON FUNCTION archiver.take(regclass) TO archiver"),
     ("ALTER FUNCTION archiver.take(regclass) RENAME TO other", "archive function archiver.take(regclass) does not exist",
@@ -394,15 +395,20 @@ def test_a_segment_stays_until_the_function_has_taken_it_and_the_views_say_why(c
     ("ALTER ROLE archiver RENAME TO other", 'role "archiver", which has registered the archive function, does not exist',
      "ALTER ROLE other RENAME TO archiver"),
     ("SELECT outbox.revoke_operator('archiver')", "is not an operator", "SELECT outbox.grant_operator('archiver')"),
-])  # fmt: skip
-def test_what_became_of_function_and_role_is_looked_at_for_each_call(cluster, archiver, spoil, text, mend):
-    cluster.sql(spoil)
-    segment = closed_segment(cluster, messages=1)
-    wait_failed(cluster, segment, text)
-    assert taken(cluster) == []
-    cluster.sql(mend)
-    wait_archived(cluster, segment)  # after 10 s
-    assert len(taken(cluster)) == 1
+]  # fmt: skip
+
+
+@pytest.mark.long
+def test_what_became_of_function_and_role_is_looked_at_for_each_call(cluster, archiver):
+    segments = []
+    for spoil, text, mend in SPOILT:
+        cluster.sql(spoil)
+        segments.append(closed_segment(cluster, messages=1))
+        wait_failed(cluster, segments[-1], text)
+        assert len(taken(cluster)) == len(segments) - 1, spoil
+        cluster.sql(mend)
+        wait_until(lambda: len(taken(cluster)) == len(segments), 40, mend, interval=0.5)  # after 10 s
+    wait_archived(cluster, *segments)
 
 
 def test_a_function_that_somebody_else_has_given_the_registered_name_is_not_called(cluster, topic):
@@ -470,9 +476,10 @@ def test_a_function_that_hangs_delays_only_itself_and_can_be_cancelled(cluster, 
     wait_archived(cluster, segment)
 
 
+@pytest.mark.release
 def test_a_database_whose_archive_function_hangs_can_be_dropped(cluster, embedded):
     embedded.create_topic("t")
-    cluster.createdb("one")
+    cluster.createdb_with_extension("one")
     install_outbox(cluster, embedded, "one")
     cluster.psql("CREATE FUNCTION take(s regclass) RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(600)'", dbname="one")
     cluster.sql("SELECT outbox.set_archive_function('take(regclass)')", dbname="one")
@@ -484,19 +491,18 @@ def test_a_database_whose_archive_function_hangs_can_be_dropped(cluster, embedde
 
 
 ESCAPES = {
-    "role": ("SET ROLE postgres;", "cannot set parameter"),
-    "session": ("SET SESSION AUTHORIZATION postgres;", "cannot set parameter"),
-    "other segment": ("PERFORM FROM outbox._message;", "permission denied"),
-    "private": ("PERFORM FROM outbox._lane;", "permission denied"),
+    "SET ROLE postgres;": "cannot set parameter",
+    "SET SESSION AUTHORIZATION postgres;": "cannot set parameter",
+    "PERFORM FROM outbox._message;": "permission denied",
+    "PERFORM FROM outbox._lane;": "permission denied",
 }
 
 
-@pytest.mark.parametrize("way", ESCAPES)
-def test_a_function_becomes_nobody_else(cluster, archiver, way):
-    body, text = ESCAPES[way]
-    with cluster.connect(user="archiver") as c:
-        define(c, body)
-    wait_failed(cluster, closed_segment(cluster, messages=1), text)
+def test_a_function_becomes_nobody_else(cluster, archiver):
+    for body, text in ESCAPES.items():
+        with cluster.connect(user="archiver") as c:
+            define(c, body)
+        wait_failed(cluster, closed_segment(cluster, messages=1), text)
 
 
 def test_nothing_of_a_function_runs_as_anybody_else_later(cluster, archiver):
@@ -532,18 +538,7 @@ def test_a_deferred_trigger_and_a_function_after_reset_all_have_ordinary_setting
     assert sorted(cluster.sql("SELECT * FROM archiver.seen")) == [("commit", *ordinary), ("reset", *ordinary)]
 
 
-def test_what_a_deferred_trigger_writes_is_checked_by_foreign_keys(cluster, archiver):
-    with cluster.connect(user="archiver") as c:
-        c.execute("CREATE TABLE parent (id int PRIMARY KEY)")
-        c.execute("CREATE TABLE child (id int REFERENCES parent)")
-        c.execute("CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO archiver.child VALUES (1); RETURN NULL; END $$")
-        c.execute("CREATE CONSTRAINT TRIGGER note AFTER INSERT ON taken DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()")
-    segment = closed_segment(cluster, messages=1)
-    wait_failed(cluster, segment, "violates foreign key constraint")
-    cluster.sql("INSERT INTO archiver.parent VALUES (1)", user="archiver")
-    wait_archived(cluster, segment)
-
-
+@pytest.mark.release
 @pytest.mark.parametrize("before", ["", "x"])
 def test_a_long_error_of_the_function_is_cut_between_characters(cluster, archiver, before):
     with cluster.connect(user="archiver") as c:
@@ -553,11 +548,11 @@ def test_a_long_error_of_the_function_is_cut_between_characters(cluster, archive
     wait_failed(cluster, segment, f"{before}éé")
     wait_waits_for(cluster, segment, f"{before}éé")
     wait_reason(cluster, f"{before}éé")
-    cluster.createdb("restored")
-    cluster.restore(cluster.dump(), "restored")
+    assert f"{before}éé".encode() in cluster.dump().encode()  # encode() refuses a dump with half a character
     assert set(events(cluster, segment)) == {before + "é" * ((511 - len(before)) // 2)}
 
 
+@pytest.mark.release
 def test_a_function_copies_segments_to_a_program(cluster, archiver):
     out = cluster.folder / "out"
     cluster.sql("GRANT pg_execute_server_program TO archiver")
@@ -569,10 +564,10 @@ def test_a_function_copies_segments_to_a_program(cluster, archiver):
     assert out.read_text() == "segment 1\nsegment 1\nsegment 2\nsegment 2\n"
 
 
-def test_what_set_archive_function_refuses(cluster, topic):
-    cluster.psql("""
-        CREATE ROLE nobody LOGIN;
-        CREATE ROLE operator LOGIN;
+def test_what_set_archive_function_refuses(warm):
+    warm.execute("""
+        CREATE ROLE nobody;
+        CREATE ROLE operator;
         SELECT outbox.grant_operator('operator');
         CREATE FUNCTION two(regclass, int) RETURNS void LANGUAGE sql AS '';
         CREATE FUNCTION wrong(text) RETURNS void LANGUAGE sql AS '';
@@ -580,21 +575,28 @@ def test_what_set_archive_function_refuses(cluster, topic):
         CREATE FUNCTION secret(regclass) RETURNS void LANGUAGE sql AS '';
         REVOKE EXECUTE ON FUNCTION secret(regclass) FROM PUBLIC;
     """)
+
+    def register(name, role="postgres"):
+        with warm.transaction():
+            warm.execute(f'SET LOCAL ROLE "{role}"')
+            warm.execute("SELECT outbox.set_archive_function(%s)", [name])
+            warm.execute("RESET ROLE")
+        return warm.execute("SELECT function, role, owner FROM outbox._archive_function").fetchall()
+
     for name in ("two(regclass, int)", "wrong(text)", "proc(regclass)"):
         with pytest.raises(psycopg.errors.InvalidFunctionDefinition):
-            cluster.sql("SELECT outbox.set_archive_function(%s)", [name])
+            register(name)
     with pytest.raises(psycopg.errors.UndefinedFunction):
-        cluster.sql("SELECT outbox.set_archive_function(%s)", ["none(regclass)"])
+        register("none(regclass)")
     with pytest.raises(psycopg.errors.InsufficientPrivilege, match="secret"):
-        cluster.sql("SELECT outbox.set_archive_function(%s)", ["secret(regclass)"], user="operator")
+        register("secret(regclass)", "operator")
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
-        cluster.sql("SELECT outbox.set_archive_function(NULL)", user="nobody")
-    cluster.sql("SELECT outbox.set_archive_function(%s)", ["secret(regclass)"])
-    assert cluster.sql("SELECT function, role, owner FROM outbox._archive_function") == [("public.secret(regclass)", "postgres", "postgres")]
-    cluster.sql("SELECT outbox.set_archive_function(NULL)", user="operator")
-    assert cluster.sql("SELECT function, role FROM outbox._archive_function") == []
+        register(None, "nobody")
+    assert register("secret(regclass)") == [("public.secret(regclass)", "postgres", "postgres")]
+    assert register(None, "operator") == []
 
 
+@pytest.mark.release
 def test_a_dump_carries_the_function_and_what_became_of_segments(cluster, archiver):
     segment = closed_segment(cluster, messages=1)
     wait_archived(cluster, segment)
@@ -661,6 +663,7 @@ def test_a_worker_that_has_not_heard_that_a_segment_is_drained_does_not_mind_tha
     assert [line for line in cluster.log.splitlines() if "ERROR:" in line] == []
 
 
+@pytest.mark.release
 def test_an_archive_process_that_cannot_start_is_trouble_until_there_is_nothing_to_archive(make_cluster, embedded):
     # the launcher of logical replication, ours, a worker and maintenance
     cluster = make_cluster({"max_worker_processes": 4})

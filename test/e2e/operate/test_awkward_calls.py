@@ -70,30 +70,31 @@ def ends_the_session(session, call):
     return session.closed
 
 
-@pytest.mark.parametrize(
-    "call",
-    [
-        "_call_on_ack(ROW(NULL, NULL, NULL, NULL), NULL, NULL, NULL, NULL, NULL, NULL, NULL)",
-        f"_call_handler({HANDLER}, 1, 1, 1, 1, 1, 1, 1)",
-        f"_call_handler({HANDLER}, gen_random_uuid(), 'a'::text, NULL::jsonb)",
-        f"_call_handler({HANDLER}, {EMPTY_RECORD})",
-        f"_call_handler({HANDLER}, {EMPTY_RECORD.replace('NULL::jsonb', 'to_jsonb(1)')})",
-        f"_call_handler({OF_MIRROR}, {EMPTY_RECORD})",
-        f"_call_on_ack({OF_MIRROR}, NULL, NULL, NULL, NULL, NULL, NULL, NULL)",
-        "_bytes('outbox.messages')",
-        "_lane_of('t', 'k', 1, 0)",
-    ],
-)
+HAVE_CRASHED = [
+    "_call_on_ack(ROW(NULL, NULL, NULL, NULL), NULL, NULL, NULL, NULL, NULL, NULL, NULL)",
+    f"_call_handler({HANDLER}, 1, 1, 1, 1, 1, 1, 1)",
+    f"_call_handler({HANDLER}, gen_random_uuid(), 'a'::text, NULL::jsonb)",
+    f"_call_handler({HANDLER}, {EMPTY_RECORD})",
+    f"_call_handler({HANDLER}, {EMPTY_RECORD.replace('NULL::jsonb', 'to_jsonb(1)')})",
+    f"_call_handler({OF_MIRROR}, {EMPTY_RECORD})",
+    f"_call_on_ack({OF_MIRROR}, NULL, NULL, NULL, NULL, NULL, NULL, NULL)",
+    "_bytes('outbox.messages')",
+    "_lane_of('t', 'k', 1, 0)",
+]
+
+
 @pytest.mark.basic
-def test_a_call_that_has_once_crashed_a_server_does_not(shared_cluster, database, call):
+def test_a_call_that_has_once_crashed_a_server_does_not(shared_cluster, database):
     with shared_cluster.connect(database, autocommit=True) as session:
         session.execute("CREATE FUNCTION take_id(message_id text) RETURNS void LANGUAGE sql AS 'SELECT'")
-        assert not ends_the_session(session, f"SELECT outbox.{call}")
+        for call in HAVE_CRASHED:
+            assert not ends_the_session(session, f"SELECT outbox.{call}"), call
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize(("kind", "share"), SHARES)
+@pytest.mark.sanitized
 def test_no_awkward_call_ends_its_session(stage, kind, share):
     stage.sql(f"CREATE ROLE caller LOGIN {({'superuser': 'SUPERUSER', 'monitor': 'IN ROLE pg_monitor'}).get(kind, '')}")
     if kind == "superuser":  # A private function may take a wrong argument for a bug in outbox, and say so in an error.

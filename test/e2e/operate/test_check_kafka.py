@@ -16,6 +16,13 @@ from psycopg.rows import namedtuple_row
 NO_NAME = "kafka..invalid"
 
 
+@pytest.fixture(scope="module")
+def database(shared_cluster):
+    """One for all tests, since a check stores nothing."""
+    yield shared_cluster.createdb_with_extension("check_kafka")
+    shared_cluster.dropdb("check_kafka")
+
+
 @pytest.fixture
 def check(shared_cluster, database):
     """check(bootstrap, topic, options, secrets) makes a foreign server that no worker uses, and returns its rows."""
@@ -30,7 +37,8 @@ def check(shared_cluster, database):
         assert all(row.seen and (row.advice is not None) == (row.ok is False) for row in rows if row.step != "records")
         return rows
 
-    return run
+    yield run
+    shared_cluster.sql("".join(f"DROP SERVER IF EXISTS {server} CASCADE;" for server in servers), dbname=database)
 
 
 @pytest.fixture
@@ -75,7 +83,6 @@ def test_a_healthy_server_passes_each_step_and_gets_no_record(check, kafka, uniq
     assert kafka.read_all(topic) == []
 
 
-@pytest.mark.basic
 def test_a_missing_topic_is_named(check, kafka, unique):
     assert faults(check(kafka.bootstrap, unique)) == [("topic", unique)]
 
@@ -187,8 +194,8 @@ def has_process(cluster, session_pid):
 
 @pytest.mark.parametrize("protocol", ["PLAINTEXT", "SSL"])
 def test_it_can_be_cancelled_while_a_port_does_not_answer_and_leaves_no_process_and_no_thread(shared_cluster, database, closing, protocol):
-    server = closing(socket.create_server(("127.0.0.1", 0)))
-    install_outbox(shared_cluster, f"127.0.0.1:{server.getsockname()[1]}", database, "mute", {"security.protocol": protocol})
+    server, name = closing(socket.create_server(("127.0.0.1", 0))), f"mute_{protocol.lower()}"
+    install_outbox(shared_cluster, f"127.0.0.1:{server.getsockname()[1]}", database, name, {"security.protocol": protocol})
     with shared_cluster.connect(database, autocommit=True) as c:
         pid = c.info.backend_pid
 
@@ -199,7 +206,7 @@ def test_it_can_be_cancelled_while_a_port_does_not_answer_and_leaves_no_process_
 
         threading.Thread(target=cancel_at_the_second_connection, daemon=True).start()
         with pytest.raises(psycopg.errors.QueryCanceled):
-            c.execute("SELECT outbox.check_kafka('mute')")
+            c.execute("SELECT outbox.check_kafka(%s)", [name])
         assert len(list(pathlib.Path(f"/proc/{pid}/task").iterdir())) == 1
         wait_until(lambda: not has_process(shared_cluster, pid))
 
@@ -225,6 +232,7 @@ def check_secure(check, secure):
     return run
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_missing_topic_is_not_created_by_a_broker_that_would(check_secure, secure, unique):
     rows = check_secure(unique)
@@ -234,18 +242,21 @@ def test_a_missing_topic_is_not_created_by_a_broker_that_would(check_secure, sec
     assert unique not in secure.admin.list_topics(timeout=60).topics
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_wrong_ca_fails_at_tls(check_secure, secure):
     fault = last_fault(check_secure(ca=secure.other_ca("other")), "tls")
     assert "certificate verify failed" in fault.seen and "ssl.ca.pem" in fault.advice
 
 
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["PLAINTEXT", "SASL_PLAINTEXT"])
 def test_plain_text_against_a_tls_port_has_its_own_words(check_secure, protocol):
     assert "the port expects TLS" in last_fault(check_secure(protocol=protocol), "tls").seen
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_a_wrong_password_fails_at_the_login(check_secure):
     rows = check_secure(password="not-the-password")
@@ -253,11 +264,13 @@ def test_a_wrong_password_fails_at_the_login(check_secure):
     assert (rows[-2].step, rows[-2].ok) == ("tls", True)
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_no_login_where_one_is_wanted_fails_at_the_login(check_secure):
     assert "SASL_SSL" in last_fault(check_secure(protocol="SSL"), "login").advice
 
 
+@pytest.mark.release
 @pytest.mark.long
 def test_each_missing_right_is_named(check_secure, secure, unique):
     topic = secure.create_topic(unique, partitions=1)

@@ -33,8 +33,8 @@ def without_entry(codes):
     return codes - set(re.findall(r"\w+", " ".join(headings)))
 
 
-def test_each_alert_has_an_entry_and_those_of_events_give_their_default_time(shared_cluster, database):
-    rules = dict(shared_cluster.sql("SELECT code, extract(epoch FROM after)::integer FROM outbox.alert_rules", dbname=database))
+def test_each_alert_has_an_entry_and_those_of_events_give_their_default_time(warm):
+    rules = dict(warm.execute("SELECT code, extract(epoch FROM after)::integer FROM outbox.alert_rules").fetchall())
     assert rules and without_entry(set(rules)) == set()
     for code, entry in found(r"^### `(\w+)`\n\n([^\n]+(?:\n[^\n]+)*)", "docs", "codes.md"):
         if rules.get(code):

@@ -50,8 +50,6 @@ def test_the_database_answers_for_scheduled_parked_and_dead_messages_also_after_
         assert refusal(cluster, unknown).startswith("42704 there is no message")
 
 
-@pytest.mark.versions
-@pytest.mark.basic
 def test_a_removed_payload_comes_from_kafka_and_no_other_record_is_taken_for_it(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     topic = kafka.create_topic(unique, partitions=1)
@@ -70,7 +68,7 @@ def test_a_removed_payload_comes_from_kafka_and_no_other_record_is_taken_for_it(
         assert said.startswith("22000") and detail in said
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_it_tells_retention_from_compaction_and_reading_creates_no_topic_and_no_group(cluster, make_real_kafka, tmp_path):
     kafka = make_real_kafka({"log.cleaner.enable": "true", "log.cleaner.backoff.ms": "100", "auto.create.topics.enable": "true"})
     install_outbox(cluster, kafka)
@@ -92,6 +90,7 @@ def test_it_tells_retention_from_compaction_and_reading_creates_no_topic_and_no_
     assert "missing" not in kafka.admin.list_topics(timeout=30).topics and kafka.admin.list_groups(timeout=30) == []
 
 
+@pytest.mark.release
 def test_a_receipt_without_an_offset_is_an_error(cluster, embedded):
     embedded.create_topic("t", partitions=1)
     install_outbox(cluster, embedded)

@@ -4,7 +4,7 @@ import contextlib
 import subprocess
 
 import pytest
-from harness import install_outbox, measured, wait_until
+from harness import install_outbox, measured, size, wait_until
 from harness.cluster import bindir
 from harness.load import assert_nothing_is_left, drain
 from harness.processes import server_user
@@ -12,7 +12,7 @@ from harness.samples import Samples, grown, thirds_of_latency
 from harness.segments import configure, states, transaction, wait_opened
 
 MEASURES_MEMORY = True
-SECONDS = 600
+SECONDS = size(150, 600)
 RATE = 300
 CLIENTS = 4
 
@@ -65,7 +65,7 @@ def text(thirds):
     return "\n".join(f"  {name}: {first:,.1f} / {middle:,.1f} / {last:,.1f}" for name, (first, middle, last) in something.items())
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.alone
 @pytest.mark.timed
 def test_disk_memory_latency_and_dead_tuples_do_not_grow_although_a_snapshot_is_old(cluster, kafka, unique):

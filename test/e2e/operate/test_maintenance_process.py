@@ -64,9 +64,9 @@ def test_workers_come_and_go_with_the_setting_the_highest_number_first(cluster, 
 
 def test_all_processes_leave_a_database_that_is_dropped_renamed_or_copied(cluster, embedded, unique):
     embedded.create_topic(unique)
+    cluster.createdb_with_extension("one")
     cluster.configure(**{"outbox.workers_per_database": 2})
     cluster.reload()
-    cluster.createdb("one")
     install_outbox(cluster, embedded, "one")
     wait_maintenance(cluster, "one")
     cluster.sql("ALTER DATABASE one RENAME TO two")
@@ -107,21 +107,19 @@ def test_maintenance_that_hangs_holds_up_no_message(cluster, embedded, unique):
         processes.send(pid, signal.SIGCONT)
 
 
-@pytest.mark.parametrize("paused_by", ["pause", "enabled"])
-def test_a_pause_is_for_publishing_and_enabled_off_for_maintenance_too(cluster, embedded, paused_by):
+def test_a_pause_is_for_publishing_and_enabled_off_for_maintenance_too(cluster, embedded):
     install_outbox(cluster, embedded)
     wait_maintenance(cluster)
-    if paused_by == "pause":
-        cluster.sql("SELECT outbox.pause()")
-    else:
-        cluster.configure(**{"outbox.enabled": "off"})
-        cluster.reload()
+    cluster.sql("SELECT outbox.pause()")
     wait_until(lambda: processes_of(cluster)[0][3] == "paused", 10, "the worker is paused")
-    if paused_by == "pause":
-        wait_maintenance(cluster)
-    else:
-        off = "outbox.enabled is off: set it on and reload the configuration to publish"
-        wait_until(lambda: maintenance(cluster)[1:] == ("paused", off), 10, "so is maintenance")
+    wait_maintenance(cluster)
+    cluster.sql("SELECT outbox.resume()")
+    wait_until(lambda: processes_of(cluster)[0][3] != "paused", 10, "the worker goes on")
+    cluster.configure(**{"outbox.enabled": "off"})
+    cluster.reload()
+    wait_until(lambda: processes_of(cluster)[0][3] == "paused", 10, "the worker is paused")
+    off = "outbox.enabled is off: set it on and reload the configuration to publish"
+    wait_until(lambda: maintenance(cluster)[1:] == ("paused", off), 10, "so is maintenance")
 
 
 def test_worker_and_maintenance_rest_while_kafka_is_away_and_closed_segments_wait_for_it(cluster, embedded):
@@ -143,12 +141,13 @@ def test_worker_and_maintenance_rest_while_kafka_is_away_and_closed_segments_wai
     assert after - before < 100
 
 
+@pytest.mark.release
 def test_where_max_worker_processes_is_short_each_database_has_one_worker_before_any_has_more_processes(make_cluster, embedded, unique):
     cluster = make_cluster({"outbox.workers_per_database": 2})
     embedded.create_topic(unique)
     databases = ("one", "two", "three")
     for name in databases:
-        cluster.createdb(name)
+        cluster.createdb_with_extension(name)
         install_outbox(cluster, embedded, name)
     cluster.configure(max_worker_processes=5)  # the launcher of logical replication, ours and three more
     cluster.restart()

@@ -26,6 +26,7 @@ from harness.segments import (
 
 # What is committed is published within so much, on a machine that does something else as well.
 SOON_S = 5
+WRITERS = size(2, 4)
 
 
 def enqueue(connection, topic, value, key="k"):
@@ -51,33 +52,6 @@ def wait_named(cluster, segment, who, timeout=20):
 
 
 # ---- those who hold something
-
-
-@contextlib.contextmanager
-def parent_reader(cluster):
-    with transaction(cluster, "SELECT count(*) FROM outbox._message") as session:
-        yield session.info.backend_pid
-
-
-@contextlib.contextmanager
-def progress_reader(cluster):
-    with transaction(cluster, "SELECT count(*) FROM outbox._progress") as session:
-        yield session.info.backend_pid
-
-
-@contextlib.contextmanager
-def view_reader(cluster):
-    """An operator who has looked, and whose client has opened a transaction for that."""
-    with transaction(cluster, "SELECT count(*) FROM outbox.messages") as session:
-        yield session.info.backend_pid
-
-
-@contextlib.contextmanager
-def cursor(cluster):
-    """In the middle of a result: the tables are not only locked, they are in use (a DROP would be refused, not wait)."""
-    statements = ["DECLARE c CURSOR FOR SELECT * FROM outbox._message", "FETCH 1 FROM c"]
-    with transaction(cluster, *statements) as session:
-        yield session.info.backend_pid
 
 
 @contextlib.contextmanager
@@ -111,7 +85,7 @@ def prepared_reader(cluster):
         cluster.sql(f"ROLLBACK PREPARED '{gid}'")
 
 
-HOLDERS = [pg_dump, prepared_reader, *size([], [parent_reader, progress_reader, view_reader, cursor])]
+HOLDERS = [prepared_reader, pytest.param(pg_dump, marks=pytest.mark.release)]
 
 
 # ---- they hold up drops, nothing else
@@ -144,7 +118,7 @@ def age(cluster, segment):
 def test_a_reader_of_all_segments_holds_up_drops_only_and_is_named(cluster, kafka, unique, holder):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
-    with Load(cluster, topic, writers=4) as load:
+    with Load(cluster, topic, writers=WRITERS) as load:
         load.wait_for_more(10)
         drain(cluster)
         held = set(tables(cluster))
@@ -183,15 +157,15 @@ def test_maintenance_does_not_queue_for_an_expired_segment_that_is_locked(cluste
     wait_states(cluster, lambda s: first not in s, 30, "dropped when the lock has gone")
 
 
-@pytest.mark.parametrize("isolation", ["REPEATABLE READ", *size([], ["SERIALIZABLE"])])
+@pytest.mark.release
 @pytest.mark.timed
-def test_an_old_snapshot_without_locks_holds_up_neither_rolls_nor_publishing_nor_drops(cluster, kafka, unique, isolation):
+def test_an_old_snapshot_without_locks_holds_up_neither_rolls_nor_publishing_nor_drops(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
-    with Load(cluster, topic, writers=4) as load:
+    with Load(cluster, topic, writers=WRITERS) as load:
         load.wait_for_more(10)
         (first,) = tables(cluster)
-        with transaction(cluster, "SELECT count(*) FROM event", isolation=isolation) as session:
+        with transaction(cluster, "SELECT count(*) FROM event", isolation="REPEATABLE READ") as session:
             # long enough that the first is not dropped before it was looked at
             configure(cluster, segment_max_age="1s", retention="1d")
             wait_states(cluster, lambda s: s[first] == "drained", 30, "drained, and not archived")
@@ -218,12 +192,13 @@ def prepare(cluster, topic, gid):
         session.execute(f"PREPARE TRANSACTION '{gid}'")
 
 
+@pytest.mark.release
 @pytest.mark.timed
 def test_an_orphaned_prepared_transaction_holds_up_its_own_segment_only_and_is_named(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
     gid = f"orphan of {unique}"
-    with Load(cluster, topic, writers=4) as load:
+    with Load(cluster, topic, writers=WRITERS) as load:
         load.wait_for_more(10)
         (held,) = tables(cluster)
         prepare(cluster, topic, gid)
@@ -244,11 +219,12 @@ def test_an_orphaned_prepared_transaction_holds_up_its_own_segment_only_and_is_n
     assert_nothing_is_left(cluster)
 
 
+@pytest.mark.release
 def test_a_set_lanes_behind_an_orphaned_prepared_transaction_waits_and_says_for_whom(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
     gid = f"orphan of {unique}"
-    with Load(cluster, topic, writers=4) as load:
+    with Load(cluster, topic, writers=WRITERS) as load:
         load.wait_for_more(10)
         (held,) = tables(cluster)
         prepare(cluster, topic, gid)

@@ -11,8 +11,10 @@ from harness.followed import Side
 from harness.receiver import Receiver
 from harness.source import WITHOUT_LIBRARY, Source
 
+pytestmark = pytest.mark.manual
 
-@pytest.mark.soak
+
+@pytest.mark.release
 def test_the_pages_for_senders_lead_to_a_record_and_to_a_post(cluster, kafka, unique, closing):
     chat, topic = closing(Receiver()), kafka.create_topic(unique)
     (connect, check), (send,), (look,) = (
@@ -55,7 +57,7 @@ def test_a_dump_is_restored_on_a_server_without_outbox(cluster, make_cluster, em
     assert developer.sql("INSERT INTO orders SELECT id + 1 FROM orders RETURNING id") == [(2,)]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_deadlines_leave_no_personal_data_in_the_database(cluster, kafka, unique):
     install_outbox(cluster, kafka)
     side = Side(cluster, "postgres")
@@ -82,7 +84,8 @@ def test_the_deadlines_leave_no_personal_data_in_the_database(cluster, kafka, un
     assert re.findall(f".*(?:{name}).*", cluster.dump()) == []
 
 
-def test_the_statistics_of_a_managed_database_get_no_payloads(make_cluster):
-    source = Source(make_cluster(WITHOUT_LIBRARY))
+def test_the_statistics_of_a_managed_database_get_no_payloads(cluster_of_sources, unique):
+    source = Source(cluster_of_sources, unique)
     source.sql("SELECT outbox.enqueue('t', 'Annabel'), outbox.enqueue('t', 'Annabel', publish_at => now() + '1 day'); ANALYZE")
     assert source.sql("SELECT attname FROM pg_stats WHERE attname IN ('is_text', 'payload')") == [("is_text",)] * 2
+    cluster_of_sources.dropdb(unique)

@@ -19,7 +19,6 @@ def wait_for(c, **expected):
     wait_until(lambda: expected.items() <= metrics(c).items(), message=lambda: metrics(c))
 
 
-@pytest.mark.versions
 @pytest.mark.basic
 def test_a_known_workload_is_counted_and_the_counts_outlast_the_worker(c, shared_cluster, database, embedded):
     for topic in ("missing", "dead"):
@@ -60,6 +59,7 @@ def test_times_count_from_the_commit_and_not_from_the_call(c):
     assert 0.5 < metrics(c)["publish_latency_seconds_sum"] < 3600
 
 
+@pytest.mark.release
 def test_a_message_from_a_clock_that_is_ahead_ages_from_its_commit(c):
     c.execute("SELECT outbox.roll(), outbox.pause()")
     wait_for(c, pending_messages=0)

@@ -2,12 +2,14 @@
 
 import re
 
+import pytest
 from harness import install_outbox
 from harness.snippets import ROOT
 
 ROWS_READ = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_all_tables WHERE relname = '_dead_letter'"
 
 
+@pytest.mark.release
 def test_a_scrape_of_an_exporter_reads_the_dead_letters_at_most_four_times(cluster, embedded):
     install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.pause(); ALTER TABLE outbox._dead_letter SET (autovacuum_enabled = off)")

@@ -3,7 +3,8 @@
 import re
 
 import pytest
-from harness import Cluster, install_outbox, snippets
+from harness import install_outbox, snippets
+from harness.late_cluster import LateCluster
 from harness.receiver import Receiver
 from harness.registry import Registry
 from harness.source import Source
@@ -44,6 +45,8 @@ BEFORE = {
     "inbox.md": "SELECT outbox.enqueue('orders', 'placed', key => 42);",
 }
 WITH_A_DATABASE = [page for page in GUIDES if "/" not in page and page not in {*ELSEWHERE, "providers.md"}]
+# Such an example gets a database of its own. The others share one.
+CHANGES_ITS_DATABASE = re.compile("CREATE|ALTER SERVER|configure_kafka|subscribe_|webhook")
 
 
 def words(text):
@@ -68,8 +71,9 @@ def test_each_guide_begins_with_an_example():
 
 
 @pytest.fixture(scope="module")
-def server():
-    with Cluster() as cluster:
+def server(kafka):
+    with LateCluster() as cluster:
+        install_outbox(cluster, kafka, cluster.createdb_with_extension("shared"))
         cluster.psql("CREATE ROLE app; CREATE ROLE billing; CREATE ROLE ops")
         yield cluster
 
@@ -82,14 +86,18 @@ def test_the_first_example_runs(page, server, kafka, unique, closing):
     script = re.sub(r"'(orders|acks)'", rf"'{unique}.\1'", script)
     script = re.sub(r"https://hooks[^']+", lambda _: closing(Receiver()).url, script)
     script = re.sub(r"http://registry[^']+", lambda _: closing(Registry()).url, script)
-    kafka.create_topic(f"{unique}.orders")
-    database = server.createdb_with_extension(unique)
-    install_outbox(server, kafka, database)
+    if f"{unique}.orders" in script:
+        kafka.create_topic(f"{unique}.orders")
+    database = unique if CHANGES_ITS_DATABASE.search(script) else "shared"
+    if database == unique:
+        install_outbox(server, kafka, server.createdb_with_extension(database))
     try:
         server.psql(script, database)
     finally:
-        server.psql("ALTER SYSTEM RESET outbox.standby_slots; ALTER SYSTEM RESET outbox.retention; SELECT pg_reload_conf()")
-        server.dropdb(database)
+        if "ALTER SYSTEM" in script:
+            server.psql("ALTER SYSTEM RESET ALL; SELECT pg_reload_conf()")
+        if database == unique:
+            server.dropdb(database)
 
 
 def test_the_first_example_for_providers_shows_that_no_relay_is_connected(cluster_of_sources, unique):

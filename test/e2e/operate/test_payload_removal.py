@@ -43,7 +43,6 @@ def wait_for(cluster, text):
 
 
 @pytest.mark.versions
-@pytest.mark.basic
 def test_a_segment_shrinks_and_no_file_has_the_payloads_while_all_else_stays(db):
     for length, count in ((2048, 500), (100, 20), (20_000, 2)):
         enqueue(db, "gone", count, length)
@@ -114,6 +113,7 @@ def test_parked_messages_and_dead_letters_keep_their_payload(db, embedded):
     wait_removed(db, 2)
 
 
+@pytest.mark.release
 def test_a_snapshot_that_shows_a_message_as_parked_keeps_its_payload(db, embedded):
     embedded.topic_error(embedded.create_topic("late", partitions=1), "TOPIC_AUTHORIZATION_FAILED")
     db.sql("SELECT outbox.set_topic('late', 1000, '50 ms', '200 ms', keep_payload => true), outbox.enqueue('late', 'real')")
@@ -131,6 +131,7 @@ def test_a_snapshot_that_shows_a_message_as_parked_keeps_its_payload(db, embedde
     wait_removed(db, 1)
 
 
+@pytest.mark.release
 def test_a_row_that_is_deleted_while_the_removal_waits_stays_deleted(db):
     enqueue(db, "gone", 3)
     drain(db)
@@ -175,6 +176,7 @@ def test_the_removal_waits_for_a_snapshot_a_lock_and_the_archive_function_and_sa
     assert db.value("SELECT count(payload) FROM archive") == 3
 
 
+@pytest.mark.release
 def test_the_removal_names_the_writers_of_another_database_and_a_standby_that_it_waits_for(db, closing):
     other, standby = db.createdb("other"), closing(db.standby())
     standby.configure(hot_standby_feedback="on", wal_receiver_status_interval="1s")
@@ -197,7 +199,7 @@ def test_the_removal_names_the_writers_of_another_database_and_a_standby_that_it
         wait_removed(db, 3)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_kills_lose_no_state_and_a_standby_and_a_dump_have_the_marks(db, closing):
     random, standby, total = seeded("removal"), closing(db.standby()), 0
     is_removing = "SELECT pid FROM outbox.workers WHERE process = 'outbox archive' AND reason LIKE 'removing%'"

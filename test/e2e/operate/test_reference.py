@@ -9,8 +9,6 @@ import pytest
 from harness import snippets
 from harness.source import TableSource
 
-pytestmark = pytest.mark.basic
-
 DOCS = snippets.ROOT / "docs"
 PAGES = "\n".join((DOCS / page).read_text() for page in ("reference.md", "settings.md", "tables/reference.md"))
 # Leaves out the examples, and the sections on functions that only the scripts for managed databases create.
@@ -81,9 +79,10 @@ def amount(text, unit):
     return int(number[1]) * UNITS[number[2] or unit] if number else text
 
 
-def test_the_reference_has_the_signatures_of_the_catalog(shared_cluster, database):
+@pytest.mark.basic
+def test_the_reference_has_the_signatures_of_the_catalog(warm):
     """Each "outbox.name(…)" counts as a signature, so a sentence that only mentions a call omits the schema."""
-    functions = shared_cluster.sql(FUNCTIONS, dbname=database)
+    functions = warm.execute(FUNCTIONS).fetchall()
     actual = {template(name, arguments, result).format(argument_list(inputs(name, arguments))) for name, arguments, result in functions}
     documented = re.findall(r"(?:CALL )?outbox\.\w+\(.*?\)(?: → (?:setof )?(?:\(.*?\)|[\w.]+))?", " ".join(REFERENCE.split()))
     assert set(documented) == actual
@@ -108,13 +107,15 @@ def test_the_pages_of_views_are_made_from_the_catalog(shared_cluster, database, 
         assert (DOCS / page).read_text() == text, "run OUTBOX_WRITE_DOCS=1 test/run e2e -k pages_of_views"
 
 
-def test_the_page_of_metrics_has_those_of_the_catalog(shared_cluster, database):
+@pytest.mark.basic
+def test_the_page_of_metrics_has_those_of_the_catalog(warm):
     """It reads their names from the code, since outbox.metrics lacks a metric that has no sample."""
-    code = " ".join(text for (text,) in shared_cluster.sql(METRICS, dbname=database))
+    code = " ".join(text for (text,) in warm.execute(METRICS))
     documented = " ".join(row[0] for row in rows((DOCS / "metrics.md").read_text(), "| `outbox_…` |"))
     assert set(re.findall(r"`(\w+)`", documented)) == set(re.findall(r"'outbox_(\w+?)_?'", code))
 
 
+@pytest.mark.basic
 def test_the_reference_has_the_settings_of_the_catalog(shared_cluster):
     documented = {name.strip("`"): values for name, values, _ in rows(REFERENCE, "| setting | default (range) |")}
     settings = shared_cluster.sql(SETTINGS)

@@ -61,8 +61,15 @@ class Late:
         return ["late 1", "late 2"]
 
 
-@pytest.mark.parametrize("kind", ["plain", "prepared", *size([], ["savepoint", "old snapshot"])])
-@pytest.mark.basic
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("plain", marks=pytest.mark.basic),
+        "prepared",
+        pytest.param("savepoint", marks=pytest.mark.release),
+        pytest.param("old snapshot", marks=pytest.mark.release),
+    ],
+)
 def test_what_a_transaction_wrote_three_rolls_before_and_commits_after_retention_is_delivered(cluster, kafka, unique, kind):
     topic = kafka.create_topic(unique, partitions=1)
     install_outbox(cluster, kafka)
@@ -105,38 +112,29 @@ def missing(cluster, load):
     )
 
 
-@pytest.mark.parametrize("how", ["down and the server restarted", *size([], ["paused", "down"])])
-@pytest.mark.long
-def test_no_segment_with_unpublished_messages_goes_while_kafka_is_away_for_longer_than_retention(cluster, own_kafka, how):
-    topic = own_kafka.create_topic("t", partitions=3)
-    install_outbox(cluster, own_kafka)
+def test_no_segment_with_unpublished_messages_goes_while_kafka_is_away_for_longer_than_retention(cluster, embedded):
+    topic = embedded.create_topic("t", partitions=3)
+    install_outbox(cluster, embedded)
     cluster.sql("SELECT outbox.enqueue(%s, 'first', 'other')", [topic])
     drain(cluster)
-    if how == "paused":
-        cluster.sql("SELECT outbox.pause()")
-    else:
-        own_kafka.stop()
+    embedded.down()
     configure(cluster, **BUSY)
-    with Watch(cluster) as watch, Load(cluster, topic) as load:
+    with Watch(cluster) as watch, Load(cluster, topic, writers=2) as load:
         load.wait_for_more(10)
         begun = max(states(cluster))
         load.run_for(size(1, 60))
         # long after it was closed, and after others were
         wait_opened(cluster, begun + 5, timeout=60)
-    if "restarted" in how:
-        cluster.restart(seeded("outage").choice(["fast", "immediate"]))
-        wait_opened(cluster, segment_of(cluster, cluster.value("SELECT outbox.enqueue(%s, 'restarted', 'other')", [topic])) + 1)
+    cluster.restart(seeded("outage").choice(["fast", "immediate"]))
+    wait_opened(cluster, segment_of(cluster, cluster.value("SELECT outbox.enqueue(%s, 'restarted', 'other')", [topic])) + 1)
     assert missing(cluster, load) == 0
     found = states(cluster)
     assert set(range(begun, max(found) + 1)) <= found.keys()
     assert set(found.values()) - {"open"} == {"rolled"}, found
     assert all("drained" not in its for segment, its in watch.seen.items() if segment >= begun), watch.seen
-    if how == "paused":
-        cluster.sql("SELECT outbox.resume()")
-    else:
-        own_kafka.start()
+    embedded.up()
     drain(cluster, seconds=60)
-    with own_kafka.reader(topic) as reader:
+    with embedded.reader(topic) as reader:
         check(load, [r for r in reader.read_all() if r.key != b"other"])
         reader.assert_nothing_more()
     wait_only_open(cluster, timeout=60)

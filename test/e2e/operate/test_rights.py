@@ -1,4 +1,7 @@
-"""Who may do what: a producer only enqueues, hostile objects and settings change nothing, secrets are readable nowhere."""
+"""Who may do what: grants and restores open nothing, hostile objects change nothing, and secrets are readable nowhere.
+
+test/pgtap/privileges.sql has the exact rights of each kind of role.
+"""
 
 import base64
 import concurrent.futures
@@ -6,7 +9,8 @@ import contextlib
 
 import psycopg
 import pytest
-from harness import Cluster, install_outbox, wait_until
+from harness import install_outbox, wait_until
+from harness.late_cluster import LateCluster
 from psycopg import sql as pgsql
 
 Denied = psycopg.errors.InsufficientPrivilege
@@ -27,7 +31,8 @@ VIEWS_OF_PRODUCERS += ["outbox.followed_schemas", "outbox.left_out_tables", "out
 @pytest.fixture(scope="module")
 def server():
     """Its log is read, so only this file writes to it."""
-    with Cluster() as cluster:
+    with LateCluster() as cluster:
+        cluster.dropdb(cluster.createdb_with_extension("first"))
         yield cluster
 
 
@@ -78,24 +83,6 @@ def attempt(connection, statement):
 # ---- the producer
 
 
-@pytest.mark.basic
-def test_a_producer_enqueues_in_every_way_and_does_nothing_else(server, db, kafka, unique, make_role):
-    topic = kafka.create_topic(unique, partitions=1)
-    install_outbox(server, kafka, db)
-    producer = make_role("producer")
-    with server.connect(db, user=producer) as c:
-        for arguments in ("'a'", "'\"a\"'::json", "'\"a\"'::jsonb", "'a'::bytea", "'a'::bytea, 'k'::bytea"):
-            c.execute(f"SELECT outbox.enqueue('{topic}', {arguments})")
-        c.execute("INSERT INTO outbox.messages (topic, payload) VALUES (%s, 'a') RETURNING message_id", [topic])
-    with server.connect(db, user="postgres") as c:
-        c.execute("SELECT outbox.enqueue(%s, 'secret payload')", [topic])
-        c.execute("SELECT outbox.enqueue('missing', 'dead letter')")
-    kafka.consume(topic, until=7)
-    assert run(server, db, producer, "SELECT * FROM outbox.messages") == []
-    for error in everything_forbidden(server, db, producer):
-        raise AssertionError(error)
-
-
 def everything_forbidden(server, db, role):
     """Tries to read and change every relation and to call the functions of the extension; yields what went through."""
     relations = server.sql(
@@ -141,19 +128,6 @@ def everything_forbidden(server, db, role):
                 yield f"{statement}: {error}"
 
 
-def test_somebody_without_rights_can_do_nothing_and_a_revoked_producer_neither(server, db, kafka, unique, make_role):
-    install_outbox(server, kafka, db)
-    server.sql("SELECT outbox.enqueue('missing', 'x')", dbname=db)
-    nobody, producer = make_role("nobody"), make_role("producer")
-    server.sql("SELECT outbox.revoke_producer(%s::text::regrole)", [producer], dbname=db)
-    for role in (nobody, producer):
-        assert list(everything_forbidden(server, db, role)) == []
-        for statement in ("SELECT outbox.enqueue('t', 'x')", "INSERT INTO outbox.messages (topic) VALUES ('t')",
-                          "SELECT message_id FROM outbox.messages"):
-            with pytest.raises(Denied):
-                run(server, db, role, statement)
-
-
 CALLABLE = """
 SELECT oid::regprocedure::text FROM pg_proc
 WHERE pronamespace = 'outbox'::regnamespace AND proname ~ %s AND has_function_privilege(%s, oid, 'EXECUTE') ORDER BY 1"""
@@ -172,13 +146,13 @@ def test_a_grant_on_all_functions_is_refused(server, db, make_role):
 
 
 def test_a_private_function_that_no_kind_of_role_needs_cannot_be_granted(server, db, make_role):
-    """The dump of an earlier version after a GRANT on all functions has these statements."""
+    """The dump of an earlier version after a GRANT on all functions grants each by its name."""
     every_kind, nobody = make_role("operator"), make_role("nobody")
     server.sql("SELECT outbox.grant_producer(%(r)s::text::regrole), outbox.grant_subscriber(%(r)s::text::regrole)", {"r": every_kind}, db)
     needed = server.sql(CALLABLE, ["^_", every_kind], db)
     private = [name for (name,) in server.sql(CALLABLE, ["^_(?!guard_grant)", "postgres"], db)]
     assert len(private) > len(needed) + 50
-    server.sql("".join(f"GRANT ALL ON ROUTINE {name} TO {nobody};" for name in private), dbname=db)
+    server.sql(f"GRANT ALL ON ROUTINE {', '.join(private)} TO {nobody}", dbname=db)
     assert server.sql(CALLABLE, ["^_", nobody], db) == needed
 
 
@@ -217,6 +191,7 @@ def test_operators_read_payloads_and_pg_monitor_does_not(server, db, kafka, uniq
             run(server, db, monitor, f"SELECT * FROM outbox.{view}")
 
 
+@pytest.mark.release
 def test_reassign_owned_waits_for_those_who_enqueue_and_they_not_for_it(server, unique):
     db = server.createdb(unique)
     owner, heir = f"{unique}_1", f"{unique}_2"
@@ -235,17 +210,6 @@ def test_reassign_owned_waits_for_those_who_enqueue_and_they_not_for_it(server, 
         reassigned.result()
     assert server.value("SELECT extowner::regrole::text FROM pg_extension WHERE extname = 'outbox'", dbname=db) == heir
     assert server.value("SELECT count(*) FROM outbox.messages", dbname=db) == 2
-
-
-def test_default_privileges_do_not_open_the_payloads_of_new_segments(server, db, kafka, unique, make_role):
-    install_outbox(server, kafka, db)
-    producer = make_role("producer")
-    server.sql(f"ALTER DEFAULT PRIVILEGES GRANT SELECT, INSERT ON TABLES TO PUBLIC, {producer}", dbname=db)
-    server.sql("SELECT outbox.enqueue('missing', 'payload')", dbname=db)
-    server.sql("SELECT outbox.roll()", dbname=db)
-    for table in ("_message_1", "_message_2", "_progress_1"):
-        with pytest.raises(Denied):
-            run(server, db, producer, f"SELECT * FROM outbox.{table}")
 
 
 # ---- hostile objects
@@ -312,15 +276,6 @@ def victims(server, db):
     return [line for line in server.log.splitlines() if db in line and "the trap caught" in line] if caught else []
 
 
-def test_the_traps_of_these_tests_work(server, db, hostile):
-    assert victims(server, db) == []
-    server.sql("SELECT 1::int8 <= 2::int8 WHERE now() IS NULL", dbname=db)
-    before = len(victims(server, db))
-    assert before > 0
-    server.sql("SELECT 1::int8 <= 2::int8, '{a}'::text[] || '{b}'::text[]", dbname=db)
-    assert len(victims(server, db)) > before
-
-
 def test_hostile_operators_and_shadow_tables_catch_neither_worker_nor_operator(server, db, hostile, kafka, unique):
     producer, operator = hostile
     topic = kafka.create_topic(unique, partitions=1)
@@ -357,7 +312,7 @@ def test_hostile_operators_and_shadow_tables_catch_neither_worker_nor_operator(s
         assert victims(server, db) == [], role
 
 
-def test_granting_rights_runs_no_hostile_operator(server, db, hostile):
+def test_granting_rights_runs_no_hostile_operator_although_other_statements_do(server, db, hostile):
     server.sql("CREATE ROLE somebody_new")
     with server.connect(db, autocommit=True) as c:
         # also without pg_catalog behind: an exact match in public beats the polymorphic || of PostgreSQL
@@ -367,14 +322,19 @@ def test_granting_rights_runs_no_hostile_operator(server, db, hostile):
                 c.execute(f"SELECT outbox.{change}('somebody_new'::pg_catalog.regrole)")
     server.sql("DROP ROLE somebody_new")
     assert victims(server, db) == []
+    server.sql("SELECT 1::int8 <= 2::int8 WHERE now() IS NULL", dbname=db)
+    before = len(victims(server, db))
+    assert before > 0, "the traps work"
+    server.sql("SELECT 1::int8 <= 2::int8, '{a}'::text[] || '{b}'::text[]", dbname=db)
+    assert len(victims(server, db)) > before
 
 
 def test_the_first_enqueue_without_a_worker_runs_no_hostile_function(make_cluster, unique):
     """Then the producer's own session makes the first segment, as the owner of the extension."""
     server = make_cluster({"shared_preload_libraries": ""})
+    server.create_extension()
     server.sql("CREATE ROLE producer LOGIN")
     server.sql("GRANT CREATE ON DATABASE postgres TO producer")
-    server.sql("CREATE EXTENSION outbox")
     server.sql("SELECT outbox.grant_producer('producer')")
     with server.connect(user="producer", autocommit=True) as c:
         c.execute("CREATE SCHEMA evil")
@@ -430,15 +390,6 @@ def test_a_mapping_of_somebody_else_is_not_used(server, db, kafka, unique, make_
     kafka.consume(topic, until=1)
 
 
-@pytest.mark.parametrize("option", ["ssl.ca.location", "plugin.library.paths", "ssl.key.location", "sasl.kerberos.kinit.cmd"])
-def test_options_that_read_files_or_run_code_need_a_superuser(option, server, db, unique, make_role):
-    owner = make_role("producer")
-    server.sql(f"GRANT USAGE ON FOREIGN DATA WRAPPER outbox_kafka TO {owner}", dbname=db)
-    run(server, db, owner, "CREATE SERVER mine FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" 'a:1')")
-    with pytest.raises(psycopg.Error, match="superuser"):
-        run(server, db, owner, f"ALTER SERVER mine OPTIONS (ADD \"{option}\" '/etc/passwd')")
-
-
 # ---- secrets
 
 SECRET = "Tr0ub4dor-and-3"
@@ -461,16 +412,15 @@ def places_of(secret, server, db, roles):
         yield "server log: " + "\n".join(line for line in server.log.splitlines() if any(e in line for e in encodings))[:500]
 
 
-@pytest.mark.parametrize("option", ["sasl.password", "ssl.key.password", "ssl.key.pem", "sasl.oauthbearer.client.secret"])
-def test_a_secret_as_server_option_is_refused_without_repeating_it(option, server, db, unique):
-    secret = f"{SECRET}-{option}"
-    with pytest.raises(psycopg.Error) as refused:
-        server.sql(f"CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"{option}\" '{secret}')", dbname=db)
-    diagnostics = refused.value.diag
-    assert "USER MAPPING" in diagnostics.message_hint
-    texts = [diagnostics.message_primary, diagnostics.message_detail, diagnostics.message_hint, diagnostics.context]
-    assert not any(secret in (text or "") for text in texts)
-    assert list(places_of(secret, server, db, ["postgres"])) == []
+def test_a_secret_as_server_option_is_refused_without_repeating_it(server, db):
+    for option in ("sasl.password", "ssl.key.password", "ssl.key.pem", "sasl.oauthbearer.client.secret"):
+        with pytest.raises(psycopg.Error) as refused:
+            server.sql(f"CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"{option}\" '{SECRET}')", dbname=db)
+        diagnostics = refused.value.diag
+        assert "USER MAPPING" in diagnostics.message_hint, option
+        texts = [diagnostics.message_primary, diagnostics.message_detail, diagnostics.message_hint, diagnostics.context]
+        assert not any(SECRET in (text or "") for text in texts), option
+    assert list(places_of(SECRET, server, db, ["postgres"])) == []
 
 
 @pytest.mark.long

@@ -9,8 +9,6 @@ from harness.subscriber import ARGUMENTS
 
 from operate.test_rights import SHADOWS, evil
 
-pytestmark = pytest.mark.versions
-
 # What gets a call past the checks of its arguments: by the name of the argument, else by its type.
 SAMPLES = {
     "start": "earliest", "url": "http://127.0.0.1:9/", "format": "json", "code": "pending_age", "server": "kafka", "role": "pg_monitor",
@@ -124,31 +122,35 @@ def traps_that_run(cluster, dbname, role):
 def make_role(shared_cluster, database, unique):
     shared_cluster.psql(SETUP, database)
 
-    def make(kind):
-        role = f"{kind}_{unique}"
-        shared_cluster.sql(f"CREATE ROLE {role} LOGIN {'IN ROLE pg_monitor' if kind == 'monitor' else ''}")
-        if kind in ("producer", "subscriber", "operator"):
-            shared_cluster.sql(f"SELECT outbox.grant_{kind}('{role}')", dbname=database)
+    def make(*kinds):
+        role = f"{kinds[0]}_{unique}"
+        shared_cluster.sql(f"CREATE ROLE {role} LOGIN {'IN ROLE pg_monitor' if 'monitor' in kinds else ''}")
+        for kind in kinds:
+            if kind in ("producer", "subscriber", "operator"):
+                shared_cluster.sql(f"SELECT outbox.grant_{kind}('{role}')", dbname=database)
         return role
 
     return make
 
 
+SPRUNG_BY = {
+    "producer": {("enqueue", "cast_text"), ("enqueue", "cast_json"), ("enqueue", "output"), ("ack", "domain_check")},
+    "subscriber": {("seek", "cast_json"), ("subscribe", "cast_json"), ("discard_record", "domain_check")},
+    "operator": {("seek", "cast_json"), ("subscribe", "cast_json"), ("read_topic", "cast_json"), ("set_topic", "domain_check")},
+    "monitor": {("_bytes", "domain_check")},
+}
+
+
+# Some functions treat a subscriber differently if it is an operator too.
 @pytest.mark.parametrize(
-    ("kind", "expected"),
-    [
-        ("producer", {("enqueue", "cast_text"), ("enqueue", "cast_json"), ("enqueue", "output"), ("ack", "domain_check")}),
-        ("subscriber", {("seek", "cast_json"), ("subscribe", "cast_json"), ("discard_record", "domain_check")}),
-        ("operator", {("seek", "cast_json"), ("subscribe", "cast_json"), ("read_topic", "cast_json"), ("set_topic", "domain_check")}),
-        ("monitor", {("_bytes", "domain_check")}),
-        ("stranger", set()),
-    ],
+    "kinds", [pytest.param(["operator", "producer", "monitor"], marks=pytest.mark.versions), ["subscriber"]], ids="-".join
 )
-def test_casts_output_functions_checks_and_operators_run_as_the_caller(shared_cluster, database, make_role, kind, expected):
-    role = make_role(kind)
+def test_casts_output_functions_checks_and_operators_run_as_the_caller(shared_cluster, database, make_role, kinds):
+    role = make_role(*kinds)
     found = traps_that_run(shared_cluster, database, role)
     assert {its for its in found if its[2] != role} == set()
-    assert {its[:2] for its in found} >= expected, "the traps work"
+    for kind in kinds:
+        assert {its[:2] for its in found} >= SPRUNG_BY[kind], "the traps work"
 
 
 # ---- outbox.messages
@@ -191,10 +193,13 @@ def ways_that_show_a_message(cluster, dbname, producer, other):
     return found
 
 
-@pytest.mark.parametrize("kind", ["stranger", "monitor", "subscriber", "operator"])
-def test_a_producer_sees_a_message_only_as_an_operator(shared_cluster, database, make_role, kind):
-    producer, other = make_role("producer"), make_role(kind)
-    shared_cluster.psql(f"ALTER ROLE {producer} NOINHERIT; GRANT {other} TO {producer}")
+@pytest.mark.versions
+def test_a_producer_sees_a_message_only_as_an_operator(shared_cluster, database, make_role):
+    producer = make_role("producer")
+    shared_cluster.sql(f"ALTER ROLE {producer} NOINHERIT")
     shared_cluster.sql("SELECT outbox.enqueue('s', 'secret'), outbox.enqueue('s', 'secret', publish_at => '2100-01-01')", dbname=database)
-    expected = set(WAYS) - {"as it is"} if kind == "operator" else set()
-    assert ways_that_show_a_message(shared_cluster, database, producer, other) == expected
+    for kind in ("stranger", "monitor", "subscriber", "operator"):
+        other = make_role(kind)
+        shared_cluster.sql(f"GRANT {other} TO {producer}")
+        expected = set(WAYS) - {"as it is"} if kind == "operator" else set()
+        assert ways_that_show_a_message(shared_cluster, database, producer, other) == expected, kind

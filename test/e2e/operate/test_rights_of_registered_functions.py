@@ -58,6 +58,7 @@ def test_a_new_role_with_the_name_of_a_dropped_one_must_register_again(cluster, 
     all_are_called(cluster, message_id)
 
 
+@pytest.mark.release
 def test_a_copy_knows_the_role_by_its_name_until_it_is_adopted(cluster, topic, make_cluster):
     cluster.sql(REGISTER, {"t": topic}, user="shop")
     copy = make_cluster({"outbox.archive_mode": "function"}, new_identity=True)

@@ -5,14 +5,14 @@ import itertools
 import re
 
 import pytest
-from harness import install_outbox, measured, wait_until
+from harness import install_outbox, measured, size, wait_until
 from harness.background import InBackground
 from harness.load import Load, assert_nothing_is_left, check, drain
 from harness.segments import BUSY, configure, roll, states, tables, wait_dropped, wait_only_open
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.release, pytest.mark.long]
 
-SECONDS = 300
+SECONDS = size(90, 300)
 SEGMENTS = 400
 SESSIONS = 100
 READERS = 25

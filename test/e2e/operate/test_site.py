@@ -10,7 +10,7 @@ from harness import wait_until
 from harness.browser import SELECT_ALL, Browser
 from harness.snippets import ROOT
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.release
 
 NO_GENERATOR = 77
 SEARCH = "[...document.querySelectorAll('body > *')].find((node) => node.shadowRoot)?.shadowRoot"
@@ -23,14 +23,14 @@ def build(root, site):
     return done
 
 
-def test_a_search_for_an_alert_or_a_sqlstate_finds_its_entry_and_the_pages_fit_a_phone(tmp_path, closing, shared_cluster, database):
+def test_a_search_for_an_alert_or_a_sqlstate_finds_its_entry_and_the_pages_fit_a_phone(tmp_path, closing, warm):
     site, browser = tmp_path / "site", closing(Browser())
     build(ROOT, site).check_returncode()
     entries = {}
     for page in ("codes", "tables/codes"):
         for code in re.findall(r"^### `(\w+)`", (ROOT / f"docs/{page}.md").read_text(), re.MULTILINE):
             entries.setdefault(code, []).append(f"{site.as_uri()}/{page}.html#{code.lower()}")
-    alerts = [code for (code,) in shared_cluster.sql("SELECT code FROM outbox.alert_rules", dbname=database)]
+    alerts = [code for (code,) in warm.execute("SELECT code FROM outbox.alert_rules")]
     sqlstates = [code for code in entries if re.fullmatch("[0-9A-Z]{5}", code)]
     assert alerts and sqlstates
     browser.open((site / "index.html").as_uri())

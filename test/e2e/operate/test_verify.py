@@ -49,9 +49,7 @@ def topic(shared_cluster, database, kafka, unique):
     return kafka.create_topic(unique, partitions=1)
 
 
-@pytest.mark.versions
 @pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
-@pytest.mark.basic
 def test_a_clean_topic_is_clean_over_segments_lanes_and_replays(shared_cluster, database, kafka, unique, timestamps):
     topic = kafka.create_topic(unique, partitions=3, config={"message.timestamp.type": timestamps})
     install_outbox(shared_cluster, kafka, database)
@@ -125,7 +123,8 @@ def test_a_topic_that_was_written_anew_shows_what_is_missing_changed_and_out_of_
 
 def test_a_late_commit_and_parked_messages_are_in_order(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
-    with Load(shared_cluster, unique, database, keys=3, pause_s=0.005) as load, shared_cluster.connect(database) as late:
+    load = Load(shared_cluster, unique, database, writers=size(3, 8), keys=3, pause_s=0.005)
+    with load, shared_cluster.connect(database) as late:
         late.execute("SELECT outbox.enqueue(%s, 'enqueued first', 'k')", [unique])
         shared_cluster.sql("SELECT outbox.enqueue(%s, 'committed first', 'k')", [unique], database)
         wait_until(lambda: shared_cluster.value("SELECT count(*) > 20 FROM outbox.parked_messages", dbname=database))
@@ -146,7 +145,7 @@ def cut_batch(path, number):
     path.write_bytes(data[:start] + data[begin:])
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_record_that_was_cut_from_the_file_is_missing_and_those_that_kafka_removed_have_expired(cluster, make_real_kafka, tmp_path):
     kafka = make_real_kafka({"log.cleaner.enable": "true", "log.cleaner.backoff.ms": "100"})
     install_outbox(cluster, kafka)
@@ -182,7 +181,7 @@ def test_a_record_that_was_cut_from_the_file_is_missing_and_those_that_kafka_rem
     assert verify(cluster, "cut") == {"published": 3, "found": 2, "missing": 1, "missing_ids": [ids[1]]}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_more_messages_than_fit_into_memory_are_compared_through_files(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -225,11 +224,9 @@ def test_operators_may_call_it_and_hear_of_its_progress(shared_cluster, database
     assert "read 7 messages of the log" in notices and notices[-1] == "read 7 records of the topic"
 
 
-@pytest.mark.parametrize(
-    ("arguments", "sqlstate"),
-    [("NULL", "22004"), ("'a b'", "22023"), ("'t', now(), now() - interval '1 s'", "22023"), ("'missing'", "42704")],
-)
-def test_bad_arguments_get_a_clear_error(shared_cluster, database, topic, arguments, sqlstate):
-    with pytest.raises(psycopg.Error) as raised:
-        shared_cluster.sql(f"SELECT outbox.verify({arguments})", dbname=database)
-    assert (raised.value.sqlstate, bool(raised.value.diag.message_hint)) == (sqlstate, True)
+def test_bad_arguments_get_a_clear_error(shared_cluster, database, topic):
+    sqlstates = {"NULL": "22004", "'a b'": "22023", "'t', now(), now() - interval '1 s'": "22023", "'missing'": "42704"}
+    for arguments, sqlstate in sqlstates.items():
+        with pytest.raises(psycopg.Error) as raised:
+            shared_cluster.sql(f"SELECT outbox.verify({arguments})", dbname=database)
+        assert (raised.value.sqlstate, bool(raised.value.diag.message_hint)) == (sqlstate, True), arguments

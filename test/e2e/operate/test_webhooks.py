@@ -20,7 +20,6 @@ def signed(key, text):
     return base64.b64encode(hmac.digest(key.encode(), text.encode(), "sha256")).decode()
 
 
-@pytest.mark.versions
 @pytest.mark.basic
 def test_each_format_is_as_its_receiver_wants_it(shared_cluster, database, closing):
     template = '{"key": "{{secret}}", "alert": {"title": "{{code}} {{status}} – größer", "body": "{{message}}"}}'
@@ -52,22 +51,21 @@ def test_each_format_is_as_its_receiver_wants_it(shared_cluster, database, closi
     wait_until(lambda: not shared_cluster.backends("outbox webhook", database), message="the process ends")
 
 
-def test_the_template_for_pagerduty_opens_and_resolves_one_incident(shared_cluster, database, closing):
+def test_the_template_for_pagerduty_opens_and_resolves_one_incident(warm, closing):
     request = """
         SELECT convert_from(request.body, 'UTF8')::jsonb
         FROM outbox.webhooks,
              gen_random_uuid() AS id,
              unnest(ARRAY['new', 'repeated', 'over']) AS status,
              outbox._webhook_request(format, '', 'key', outbox._event(id, status, 'c', 's', now(), repeat('x', 2000)), now()) AS request"""
-    with shared_cluster.connect(database) as c:
-        c.execute(re.sub("https://[^']+", closing(Receiver()).url, snippets.snippet("monitoring.md#webhooks")))
-        bodies = [body for (body,) in c.execute(request)]
+    warm.execute(re.sub("https://[^']+", closing(Receiver()).url, snippets.snippet("monitoring.md#webhooks")))
+    bodies = [body for (body,) in warm.execute(request)]
     assert [body["event_action"] for body in bodies] == ["trigger", "trigger", "resolve"]
     assert {(body["routing_key"], body["dedup_key"]) for body in bodies} == {("key", bodies[0]["dedup_key"])}
     assert bodies[0]["payload"].keys() >= {"summary", "source", "severity"} and len(bodies[0]["payload"]["summary"]) <= 1024
 
 
-def test_a_robot_that_refuses_a_template_with_status_200_has_not_taken_the_event(shared_cluster, database):
+def test_a_robot_that_refuses_a_template_with_status_200_has_not_taken_the_event(warm):
     wecom, feishu, other = '{"msgtype": "text"}', '{"msg_type": "text"}', '{"text": ""}'
     for template, answer, refusal in [
         (wecom, '{"errcode": 93000, "errmsg": "invalid webhook url /secret"}', "the robot answers 93000"),
@@ -77,7 +75,7 @@ def test_a_robot_that_refuses_a_template_with_status_200_has_not_taken_the_event
         (feishu, '{"code": 0}', None),
         *((other, answer, None) for answer in ('{"code": 1}', '{"errcode": 200}', '{"errcode": "ok"}', "[]", "ok", "")),
     ]:
-        assert shared_cluster.value("SELECT outbox._webhook_refusal(%s, 200, %s)", [template, answer], dbname=database) == refusal
+        assert warm.execute("SELECT outbox._webhook_refusal(%s, 200, %s)", [template, answer]).fetchone() == (refusal,)
 
 
 @pytest.mark.long
@@ -103,7 +101,7 @@ def test_a_receiver_that_hangs_delays_nothing_and_gets_all_in_order_later(cluste
     assert "secret-path" not in cluster.log
 
 
-@pytest.mark.parametrize("way", ["dump", "dump without data", "base backup", "template"])
+@pytest.mark.parametrize("way", ["template", *(pytest.param(way, marks=pytest.mark.release) for way in ("dump", "base backup"))])
 def test_a_copy_is_silent_before_adopt_and_says_why(way, cluster, closing):
     receiver = closing(Receiver())
     cluster.create_extension()
@@ -117,7 +115,7 @@ def test_a_copy_is_silent_before_adopt_and_says_why(way, cluster, closing):
         cluster.sql("CREATE DATABASE copy TEMPLATE postgres", dbname="template1")
         copy = cluster.connect("copy", autocommit=True)
     else:
-        cluster.restore(cluster.dump(*([] if way == "dump" else ["--schema-only"])), cluster.createdb("copy"))
+        cluster.restore(cluster.dump("--schema-only"), cluster.createdb("copy"))
         copy = cluster.connect("copy", autocommit=True)
     copy.execute("SELECT outbox.test_webhook('ops')")
     copy.execute("SELECT outbox.set_alert(c, true, '0', NULL, '1 s') FROM unnest(ARRAY['awaiting_adoption', 'worker_unconfigured']) c")

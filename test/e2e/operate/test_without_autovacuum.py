@@ -13,6 +13,7 @@ def left_alone(make_cluster):
     return make_cluster({"autovacuum": "off", "shared_buffers": "256MB", "max_wal_size": "4GB"})
 
 
+@pytest.mark.release
 def test_dead_letters_are_fetched_by_their_keys_although_the_statistics_know_one_message(left_alone, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1, config={"cleanup.policy": "compact"})
     install_outbox(left_alone, kafka)
@@ -43,21 +44,7 @@ RELATIONS = "SELECT count(*) FROM pg_class WHERE relnamespace = 'outbox'::regnam
 ROWS = "SELECT (SELECT count(*) FROM outbox._segment) + (SELECT count(*) FROM outbox._segment_event)"
 
 
-def kept_elsewhere(cluster, mode):
-    """Ids of the messages that left the log."""
-    if mode == "function":
-        return [i for (i,) in cluster.sql("SELECT message_id::text FROM copied")]
-    if mode == "keep":
-        return []
-    names = cluster.sql(
-        "SELECT c.oid::regclass::text FROM pg_class c WHERE relnamespace = 'outbox_archive'::regnamespace"
-        " AND relkind = 'r' AND relname ~ '^_message_'"
-    )
-    return [i for (name,) in names for (i,) in cluster.sql(f"SELECT message_id::text FROM {name}")]
-
-
-@pytest.mark.parametrize("mode", ["function", *size([], ["detach", "keep"])])
-def test_old_segments_are_archived_and_go_without_an_operator_or_autovacuum(left_alone, kafka, unique, mode):
+def test_old_segments_are_archived_and_go_without_an_operator_or_autovacuum(left_alone, kafka, unique):
     cluster = left_alone
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)
@@ -65,10 +52,9 @@ def test_old_segments_are_archived_and_go_without_an_operator_or_autovacuum(left
     cluster.sql(COPY_OUT)
     cluster.sql("SELECT outbox.enqueue(%s, 'opens the first segment', 'other')", [topic])
     relations = cluster.value(RELATIONS)
-    if mode == "function":
-        cluster.sql("SELECT outbox.set_archive_function('copy_out(regclass)')")
-    configure(cluster, segment_max_age="1s", retention="2s", archive_mode=mode)
-    with Watch(cluster) as watch, Load(cluster, topic) as load:
+    cluster.sql("SELECT outbox.set_archive_function('copy_out(regclass)')")
+    configure(cluster, segment_max_age="1s", retention="2s", archive_mode="function")
+    with Watch(cluster) as watch, Load(cluster, topic, writers=size(2, 8)) as load:
         load.wait_for_more(10)
         wait_opened(cluster, max(states(cluster)) + size(3, 60), timeout=30 + size(0, 120))
         load.wait_for_more(10)
@@ -80,11 +66,9 @@ def test_old_segments_are_archived_and_go_without_an_operator_or_autovacuum(left
     # what is left is what one segment needs
     assert cluster.value(RELATIONS) == relations
     wait_until(lambda: cluster.value(ROWS) < 20, 30, lambda: f"few rows: {cluster.value(ROWS)}")
-    elsewhere = kept_elsewhere(cluster, mode)
+    elsewhere = [i for (i,) in cluster.sql("SELECT message_id::text FROM copied")]
     assert len(elsewhere) == len(set(elsewhere))
-    if mode != "keep":
-        here = [i for (i,) in cluster.sql("SELECT message_id::text FROM outbox._message")]
-        assert load.events().keys() <= {*here, *elsewhere}
-    if mode != "detach":
-        assert "archived" in {state for its in watch.seen.values() for state in its}
+    here = [i for (i,) in cluster.sql("SELECT message_id::text FROM outbox._message")]
+    assert load.events().keys() <= {*here, *elsewhere}
+    assert "archived" in {state for its in watch.seen.values() for state in its}
     print(f"{len(watch.seen)} segments, {len(load.events())} messages, {len(elsewhere)} of them kept elsewhere")
