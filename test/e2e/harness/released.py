@@ -43,14 +43,27 @@ def since(first):
     return versions[versions.index(first) :]
 
 
+def _repeating(version):
+    return pytest.mark.soak("version", of=version)
+
+
+def to_open(versions):
+    """Parameters for a test of what a release has stored. CI has the last release, and the release check each earlier one."""
+    return [pytest.param(version, marks=[pytest.mark.release] * (version != LAST)) for version in versions]
+
+
 def to_update(versions):
     """Parameters for a test of the update scripts. The oldest release takes every step, so only `make soak` has those between."""
-    return [pytest.param(version, marks=[pytest.mark.soak] * (version in [*versions][1:-1])) for version in versions]
+    return [pytest.param(version, marks=[_repeating([*versions][0])] * (version in [*versions][1:-1])) for version in versions]
 
 
 def to_compile(versions):
-    """Parameters for a test that calls installed(). A build takes minutes, so only `make soak` has those before the newest."""
-    return [pytest.param(version, marks=[pytest.mark.soak] * (version != LAST)) for version in versions]
+    """Parameters for a test that calls installed(). A build takes minutes, so only `make soak` has more than one release.
+
+    That one is the last release. A test that is only about earlier ones runs with its first, in the release check.
+    """
+    one, marks = (LAST, ()) if LAST in versions else ([*versions][0], pytest.mark.release)
+    return [pytest.param(version, marks=marks if version == one else _repeating(one)) for version in versions]
 
 
 @contextlib.contextmanager

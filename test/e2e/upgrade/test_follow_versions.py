@@ -37,6 +37,7 @@ def mix(version, install, make_cluster, kafka, unique):
 
 @with_releases(*released.since("0.6"))
 @pytest.mark.parametrize("older", ["original", "copy"])  # test_source_versions.py has a source and its relay.
+@pytest.mark.release
 def test_migrations_and_marks_reach_the_copy_with_a_release_on_one_side(mix, older):
     pair = mix(older, T, ", rewrite_topics => false")
     for migration in ("", LIGHT, HEAVY):
@@ -46,7 +47,7 @@ def test_migrations_and_marks_reach_the_copy_with_a_release_on_one_side(mix, old
     assert pair.copy.rows("TABLE outbox.dead_records") == pair.copy.alerts() == []
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @with_releases(*released.since("0.5"))
 @pytest.mark.parametrize("older", ["original", "copy"])
 @pytest.mark.parametrize("number", range(size(1, 3)))

@@ -72,7 +72,7 @@ def asks_for_update():
     assert "ALTER EXTENSION outbox UPDATE" in hint and "outbox.auto_update" in hint
 
 
-@pytest.mark.parametrize("version", ["0.1", "0.4", released.BEFORE_LAST])
+@pytest.mark.parametrize("version", released.to_update(["0.1", "0.4", released.BEFORE_LAST]))
 def test_only_what_needs_outbox_fails_until_the_update(cluster_with, kafka, unique, version):
     cluster = cluster_with(version, BY_HAND)
     cluster.sql(f"""CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_kafka OPTIONS ("bootstrap.servers" '{kafka.bootstrap}')""")
@@ -99,6 +99,7 @@ def test_only_what_needs_outbox_fails_until_the_update(cluster_with, kafka, uniq
     assert "nothing is published" in line
 
 
+@pytest.mark.release
 def test_after_the_rollback_of_an_update_calls_fail_again_and_a_drop_must_be_allowed(cluster_with):
     cluster = cluster_with(released.BEFORE_LAST, BY_HAND)
     with cluster.connect() as session:
@@ -113,6 +114,7 @@ def test_after_the_rollback_of_an_update_calls_fail_again_and_a_drop_must_be_all
     assert cluster.value(VERSION) is None
 
 
+@pytest.mark.release
 def test_an_update_that_gets_no_lock_says_what_waits_for_it_and_is_tried_again(cluster_with):
     cluster = cluster_with("0.1", BY_HAND)
     worker = cluster.wait_worker()
@@ -126,7 +128,7 @@ def test_an_update_that_gets_no_lock_says_what_waits_for_it_and_is_tried_again(c
     cluster.wait_worker(other_than=[worker])
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_pg_upgrade_takes_it_to_a_server_that_updates_it(cluster_with, server, make_cluster):
     old = cluster_with("0.4", BY_HAND)  # pg_upgrade looks for each C symbol, and the library lacks some of 0.5 to 1.0.
     old.psql(CAPTURE + OTHER_WORK)

@@ -401,7 +401,10 @@ def try_all_forms(program, calls):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("with_extension", ["present_sql", pytest.param("sql_of_1_1", marks=pytest.mark.soak)], indirect=True)
+@pytest.mark.parametrize(
+    "with_extension", ["present_sql", pytest.param("sql_of_1_1", marks=pytest.mark.soak("version", of="present_sql"))], indirect=True
+)
+@pytest.mark.release
 def test_each_form_of_a_call_works_with_each_driver(with_extension, closing):
     registry = closing(fixed_registry(7, SCHEMA))
     with_extension.owner(f"""ALTER SERVER kafka OPTIONS (ADD "schema.registry.url" '{registry}')""")
@@ -410,5 +413,6 @@ def test_each_form_of_a_call_works_with_each_driver(with_extension, closing):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_each_form_of_a_call_works_with_the_script(with_script):
     try_all_forms(with_script, ON_BOTH + WITH_SCRIPT)

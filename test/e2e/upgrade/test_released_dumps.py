@@ -50,7 +50,7 @@ def private_functions(rights):
     return {right for right in rights if right.startswith("outbox._")}
 
 
-@pytest.mark.parametrize("version", released.to_update(released.COMMITS))
+@pytest.mark.parametrize("version", released.to_open(released.COMMITS))
 def test_the_dump_of_a_release_is_restored_into_the_present_version(version, make_cluster, embedded):
     cluster = make_cluster(KEEP_ALL)
     cluster.sql(sample.ROLES)
@@ -65,7 +65,7 @@ def test_the_dump_of_a_release_is_restored_into_the_present_version(version, mak
         assert its - private_functions(its) - present == set()
 
 
-@pytest.mark.parametrize("version", released.COMMITS)
+@pytest.mark.parametrize("version", released.to_open(released.COMMITS))
 def test_the_database_of_a_release_is_updated(version, cluster_with_script, embedded):
     cluster = cluster_with_script(version, KEEP_ALL | WITHOUT_LIBRARY)
     cluster.sql(f"{sample.ROLES} CREATE EXTENSION outbox VERSION '{version}'")
@@ -78,7 +78,7 @@ def test_the_database_of_a_release_is_updated(version, cluster_with_script, embe
         assert its == present
 
 
-@pytest.mark.parametrize("version", released.to_update(released.since("0.3")))
+@pytest.mark.parametrize("version", released.to_open(released.since("0.3")))
 def test_the_dump_of_a_source_is_restored_and_gets_the_present_script(version, make_cluster, cluster, embedded):
     source = RestoredSource(make_cluster(WITHOUT_LIBRARY), dump_of(version, "source.sql", embedded))
     update_source(source)

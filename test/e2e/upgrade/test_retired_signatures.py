@@ -69,7 +69,7 @@ def test_calls_that_fitted_several_signatures_or_none_work(shared_cluster, datab
     assert shared_cluster.sql("SELECT exclude FROM outbox.captures", dbname=database) == [(["s"],)]
 
 
-@pytest.mark.versions
+@pytest.mark.release
 def test_an_update_passes_rights_on_and_brings_back_none_that_was_revoked(server, old, unique):
     old("SELECT outbox.grant_producer('app'), outbox.grant_subscriber('app'), outbox.grant_operator('ops')")
     old(BY_HAND.format(role="odd"))
@@ -95,6 +95,7 @@ def test_an_update_passes_rights_on_and_brings_back_none_that_was_revoked(server
     server.dropdb(f"{unique}_new")
 
 
+@pytest.mark.release
 def test_the_jobs_of_pg_restore_pass_on_the_rights_of_all_twins(server, old, unique):
     old("SELECT outbox.grant_producer('app'), outbox.grant_subscriber('app'), outbox.grant_operator('ops')")
     old("GRANT USAGE ON SCHEMA outbox TO odd; GRANT SELECT ON outbox.topics TO odd; GRANT EXECUTE ON FUNCTION outbox._rule TO odd")
@@ -112,6 +113,7 @@ def test_the_jobs_of_pg_restore_pass_on_the_rights_of_all_twins(server, old, uni
     server.dropdb(copy)
 
 
+@pytest.mark.release
 def test_an_update_names_the_view_and_the_function_that_are_in_its_way(old):
     old("CREATE VIEW reminders AS SELECT outbox.cancel(gen_random_uuid())")
     old("CREATE FUNCTION forget(id uuid) RETURNS boolean RETURN outbox.cancel(id)")
@@ -122,6 +124,7 @@ def test_an_update_names_the_view_and_the_function_that_are_in_its_way(old):
     update(old)
 
 
+@pytest.mark.release
 def test_the_owners_default_privileges_cause_no_warning(server, old):
     old("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO odd", user="owner")
     old("SELECT outbox.grant_operator('ops')")

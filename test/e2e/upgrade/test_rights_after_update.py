@@ -5,7 +5,7 @@ import pytest
 from operate.test_rights import CALLABLE
 from upgrade.updating import wait_updated, with_present_library
 
-pytestmark = [pytest.mark.timeout(1800), pytest.mark.soak]
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.release]
 
 
 def test_a_role_with_all_functions_of_0_3_keeps_no_private_one_that_no_kind_of_role_needs(install, make_cluster, cluster):

@@ -19,7 +19,7 @@ UNSEEN = """ALTER TABLE people DROP old; ALTER TABLE people RENAME ssn TO number
             INSERT INTO people VALUES (2, 'b', 'SECRET'); UPDATE t SET v = 'waiting' WHERE id = 1"""
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("forbids_identifier", [False, True])
 def test_a_followed_source_goes_on_after_pg_upgrade(make_cluster, kafka, unique, forbids_identifier):
     other = os.environ.get("OUTBOX_OTHER_PG_CONFIG")

@@ -70,8 +70,7 @@ def test_the_script_has_the_version_of_the_extension(shared_cluster):
     assert present_version() == shared_cluster.value("SELECT default_version FROM pg_available_extensions WHERE name = 'outbox'")
 
 
-@pytest.mark.versions
-@pytest.mark.parametrize("user", ["owner", "postgres"])
+@pytest.mark.parametrize("user", [pytest.param("owner", marks=pytest.mark.versions), pytest.param("postgres", marks=pytest.mark.release)])
 def test_an_updated_source_is_the_same_as_a_new_one_whoever_updates_it(managed, old_script, unique, user):
     old = Source(managed, unique, script=old_script)
     with old.connect(user) as session:
@@ -81,6 +80,7 @@ def test_an_updated_source_is_the_same_as_a_new_one_whoever_updates_it(managed, 
     assert schema_of(old) == schema_of(TableSource(managed, f"{unique}_new"))
 
 
+@pytest.mark.release
 def test_an_updated_script_for_events_is_the_same_as_a_new_one_and_can_get_the_tables(managed, unique):
     old = Source(managed, unique, script=released_script("1.0", Source.SCRIPT))
     old.sql(installed_script(Source.SCRIPT))
@@ -90,7 +90,6 @@ def test_an_updated_script_for_events_is_the_same_as_a_new_one_and_can_get_the_t
     assert schema_of(other) == schema_of(TableSource(managed, f"{unique}_whole"))
 
 
-@pytest.mark.basic
 def test_a_relay_takes_an_old_source_only_after_its_update_and_then_publishes_what_waits(managed, old_script, cluster, kafka, unique):
     relay, source = Relay(cluster, kafka), Source(managed, unique, script=old_script)
     topic = kafka.create_topic(unique, partitions=3)
@@ -123,7 +122,7 @@ ALTER TABLE half ADD w integer DEFAULT 7; SELECT outbox.capture('half'), outbox.
 """
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_problems_and_the_interrupted_backfill_of_a_source_of_0_4_go_on(managed, unique):
     source = Source(managed, unique, script=released_script("0.4"))
     source.sql(STORED_BY_0_4)
@@ -152,6 +151,7 @@ def test_the_problems_and_the_interrupted_backfill_of_a_source_of_0_4_go_on(mana
     assert "column w was added" in source.value("SELECT problem FROM outbox.captures WHERE source = 'plain'::regclass")
 
 
+@pytest.mark.release
 def test_an_update_that_alters_a_table_gives_way_to_a_producer_before_its_timeout_and_changes_nothing(managed, unique):
     source = TableSource(managed, unique)
     before = schema_of(source)
@@ -179,6 +179,7 @@ def test_an_update_tries_again_and_holds_no_lock_in_between(managed, unique):
     assert source.value("SELECT version FROM outbox.backlog") == "10.100"
 
 
+@pytest.mark.release
 def test_two_runs_of_the_script_at_once_take_turns(managed, unique):
     source = TableSource(managed, unique)
     waits = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event IN ('object', 'transactionid', 'PgSleep')"
@@ -196,7 +197,6 @@ INSERT INTO outbox.messages (topic) VALUES ('t'); INSERT INTO plain VALUES (1); 
 READS_SETTINGS = "SELECT outbox.enqueue('t', repeat('x', 2000), dedup_key => random()::text), outbox.consume_once('c', random()::text)"
 
 
-@pytest.mark.basic
 def test_the_update_from_the_last_release_and_writers_do_not_wait_for_each_other(managed, unique):
     source = Source(managed, unique, script=released_script(VERSIONS[-1]))
     source.sql("""CREATE TABLE plain (id integer PRIMARY KEY); CREATE SCHEMA followed; CREATE TABLE followed.t (LIKE plain INCLUDING ALL);
@@ -208,6 +208,7 @@ def test_the_update_from_the_last_release_and_writers_do_not_wait_for_each_other
         later.execute(f"SET lock_timeout = '1 s'; {WRITES}")
 
 
+@pytest.mark.release
 def test_the_update_gives_way_to_writers_while_it_waits_to_change_the_settings(managed, unique):
     source = Source(managed, unique, script=released_script("1.0"))
     with concurrent.futures.ThreadPoolExecutor() as pool, source.connect("owner") as earlier:
@@ -221,6 +222,7 @@ def test_the_update_gives_way_to_writers_while_it_waits_to_change_the_settings(m
     assert source.sql("SELECT wait_for_standbys, waiting FROM outbox.settings, outbox.backlog") == [(True, 2)]
 
 
+@pytest.mark.release
 def test_an_older_script_changes_nothing_even_in_a_psql_that_goes_on_after_errors(managed, unique):
     source = TableSource(managed, unique, script=future_script())
     before = schema_of(source)
@@ -236,6 +238,7 @@ def test_a_released_script_fails_over_the_present_one(managed, old_script, uniqu
         source.sql(old_script)
 
 
+@pytest.mark.release
 def test_the_relay_says_that_a_source_is_newer_and_fetches_from_it(managed, shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     topic = kafka.create_topic(unique)
@@ -252,8 +255,9 @@ TAKE_BEFORE_LAST = f"{TAKE_OF_0_4}, set_config('outbox_source.relay_version', '{
 SETTLE = "SELECT outbox._settle('old', %s::bigint[], %s::uuid[], '{}', '{}', '{}')"
 
 
-@pytest.mark.versions
-@pytest.mark.parametrize("take", [TAKE_OF_0_4, TAKE_BEFORE_LAST], ids=["0.4", released.BEFORE_LAST])
+@pytest.mark.parametrize(
+    "take", [pytest.param(TAKE_OF_0_4, marks=pytest.mark.release), TAKE_BEFORE_LAST], ids=["0.4", released.BEFORE_LAST]
+)
 def test_the_script_refuses_a_relay_before_the_last_release_also_in_a_session_from_before_the_update(managed, unique, take):
     def assert_is_refused(session):
         calls = [(SETTLE, ids), ("SELECT outbox._open_window('old', NULL)", None), ("SELECT outbox._tidy('old', true)", None), (take, None)]
@@ -273,18 +277,6 @@ def test_the_script_refuses_a_relay_before_the_last_release_also_in_a_session_fr
         later.execute(take)  # This call cannot know the version yet.
         assert_is_refused(later)
     assert source.value("SELECT waiting FROM outbox.backlog") == 1
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(1800)  # the release may have to be compiled
-def test_a_relay_before_the_last_release_stops_at_the_update_and_says_why(managed, kafka, unique):
-    source, topic = Source(managed, unique, script=released_script(released.BEFORE_LAST)), kafka.create_topic(unique)
-    with released.installed(released.BEFORE_LAST) as pg_config, Cluster(pg_config=pg_config) as cluster:
-        relay = Relay(cluster, kafka).add(source).wait_source("state = 'running'")
-        update(source)
-        source.sql("SELECT outbox.enqueue(%s, 'x')", [topic])
-        relay.wait_source("code = 'source_refuses' AND reason ~ 'this relay is too old'")
-    assert (source.value("SELECT waiting FROM outbox.backlog"), kafka.read_all(topic)) == (1, [])
 
 
 @contextlib.contextmanager
@@ -317,7 +309,7 @@ def working(service, receipts):
 # This test guards the promise to users of the last release, so it uses only what that one's manual shows.
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("script", [Source.SCRIPT, TableSource.SCRIPT])
+@pytest.mark.parametrize("script", [Source.SCRIPT, pytest.param(TableSource.SCRIPT, marks=pytest.mark.release)])
 def test_a_source_of_the_last_release_is_updated_under_traffic_and_an_early_relay_waits(managed, make_cluster, kafka, unique, script):
     def assert_all_goes_on():
         sent = len(load.events())
@@ -405,7 +397,7 @@ def test_a_relay_whose_own_database_is_not_updated_yet_fetches_and_reads(managed
     assert (list(service.receive()), {record.value for record in kafka.read_all(topic)}) == (["a1"], {b"before", b"after"})
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("version", released.to_compile(released.since("0.5")))

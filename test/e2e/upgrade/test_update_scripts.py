@@ -8,7 +8,6 @@ from harness import released, wait_until
 from upgrade.updating import ROLES, VERSION, create, is_the_same_as_a_new_one, update_by_hand, wait_updated
 
 
-@pytest.mark.basic
 @pytest.mark.versions
 @pytest.mark.parametrize("version", released.to_update(released.COMMITS))
 def test_the_update_makes_a_released_script_the_same_as_a_new_one(version, cluster_with_script):
@@ -21,6 +20,7 @@ def test_the_update_makes_a_released_script_the_same_as_a_new_one(version, clust
     is_the_same_as_a_new_one(cluster)
 
 
+@pytest.mark.release
 def test_who_uses_a_view_that_changes_delays_the_update(cluster_with_script):
     cluster = cluster_with_script("0.3")  # outbox.messages has not changed since 0.4.
     cluster.sql("CREATE EXTENSION outbox VERSION '0.3'")
@@ -35,7 +35,7 @@ def test_who_uses_a_view_that_changes_delays_the_update(cluster_with_script):
     assert cluster.log.count(why) == 1
 
 
-@pytest.mark.versions
+@pytest.mark.release
 def test_each_kind_of_role_is_granted_what_a_new_version_brings(cluster_with_script):
     cluster = cluster_with_script("0.9")
     cluster.psql(f"{ROLES}; CREATE ROLE shop")

@@ -153,6 +153,7 @@ def test_the_last_release_is_updated_under_traffic_by_itself(shop):
     shop.nothing_is_lost()
 
 
+@pytest.mark.release
 def test_the_last_release_is_updated_under_traffic_by_hand(shop):
     with shop.traffic():
         shop.goes_on()

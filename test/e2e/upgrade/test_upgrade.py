@@ -1,6 +1,6 @@
 """A database that a compiled release has filled goes on with the present version, by each way that leads there.
 
-Compiling the releases costs most. So CI takes each way from the last release, and `make soak` from all of them. For CI,
+Compiling the releases costs most. So CI and the release check take each way from the last release, and `make soak` from all of them.
 test_released_dumps.py has a smaller database of each release.
 """
 
@@ -160,7 +160,7 @@ def test_the_worker_updates_the_extension_by_itself(release, old, brokers):
     is_the_same_as_a_new_one(old)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @from_releases(released.LAST)
 def test_without_auto_update_the_last_release_goes_on_until_it_is_updated_by_hand(release, old, brokers):
     update_sources(old)
@@ -189,7 +189,7 @@ def test_a_topic_that_was_lost_before_the_update_is_a_problem_after_it(release, 
     assert "the topic was lost" in wait_until(lambda: cluster.value("SELECT problem FROM outbox.captures"))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_dump_of_the_released_extension_is_restored_into_the_present_one(release, old, brokers, cluster):
     if release.version in released.since("0.9"):
         # A source remembers the pause. If it learnt of it only after the dump, the restored relay would take it for another relay's.
@@ -219,7 +219,7 @@ def test_captured_tables_from_a_dump_of_their_schema_publish_their_changes(relea
     change_captured_tables(cluster, embedded)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @from_releases(released.LAST)  # pg_upgrade looks for each C symbol, and the library lacks some of earlier releases.
 def test_pg_upgrade_takes_the_last_release_to_a_server_with_the_present_version(release, old, brokers, make_cluster):
     old.stop()
@@ -252,7 +252,7 @@ def test_the_update_closes_the_holes_in_the_rights_of_0_2(release, make_cluster)
 
 
 @from_releases(*released.since("0.7"))
-@pytest.mark.soak  # CI takes these ways with what the newest release has brought.
+@pytest.mark.release
 @pytest.mark.parametrize("way", ["update", "dump"])
 def test_pauses_withdrawals_lanes_and_record_formats_go_on_with_a_real_kafka(release, make_cluster, kafka, unique, way):
     cluster = make_cluster(pg_config=release.pg_config)
@@ -261,7 +261,7 @@ def test_pauses_withdrawals_lanes_and_record_formats_go_on_with_a_real_kafka(rel
 
 
 @from_releases(*released.since("0.8"))
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("way", ["update", "dump"])
 def test_an_inbox_its_leases_missing_answers_and_waivers_go_on(release, make_cluster, kafka, unique, way):
     cluster = make_cluster(pg_config=release.pg_config)
@@ -270,7 +270,7 @@ def test_an_inbox_its_leases_missing_answers_and_waivers_go_on(release, make_clu
 
 
 @from_releases(*released.since("0.9"))
-@pytest.mark.parametrize("way", ["update", "dump"])
+@pytest.mark.parametrize("way", ["update", pytest.param("dump", marks=pytest.mark.release)])
 def test_saved_rules_outcomes_consumers_and_the_inbox_of_a_source_go_on(release, make_cluster, kafka, unique, way):
     cluster = make_cluster(SHORT_LEASE, pg_config=release.pg_config)
     source = Source(make_cluster(WITHOUT_LIBRARY), script=released_script(release.version))
@@ -327,7 +327,7 @@ def test_ce_type_chooses_the_schema_that_it_chose_in_that_release(release, make_
 # ---- followed schemas
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @from_releases(released.LAST)
 @pytest.mark.parametrize("first, second", [("original", "copy"), ("copy", "original")])
 def test_a_followed_schema_goes_on_before_between_and_after_the_updates_of_its_sides(release, make_cluster, kafka, unique, first, second):
@@ -353,7 +353,7 @@ def test_a_followed_schema_of_an_earlier_release_goes_on_after_the_update(releas
 
 
 @from_releases(*released.since("0.5"))
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_followed_schema_and_its_copy_go_on_from_their_dumps(release, make_cluster, kafka, unique):
     stored = FOLLOWED[release.version](make_cluster(QUICK, pg_config=release.pg_config), kafka, unique)
     stored.move_by_dump(make_cluster(QUICK))
