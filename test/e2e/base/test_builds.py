@@ -78,6 +78,7 @@ def test_make_refuses_a_static_librdkafka_that_would_leave_symbols_undefined(tmp
     assert "its rdkafka.pc does not lead to them" in refusal_of(tmp_path, f"RDKAFKA={tmp_path}")
 
 
+@pytest.mark.release
 def test_a_library_from_another_prefix_is_linked_and_loaded_before_that_of_the_system(tmp_path):
     (tmp_path / "rdkafka.pc").write_text(f"Name: librdkafka\nDescription: another\nVersion: 2.12.0\nLibs: -L{tmp_path} -lrdkafka\n")
     done = run("make", "-C", ROOT, f"PG_CONFIG={WITH_HEADERS}", f"BUILD={tmp_path}", "CXX=g++", "--dry-run", PKG_CONFIG_PATH=str(tmp_path))
@@ -95,6 +96,7 @@ def test_make_takes_the_flags_of_the_server_that_the_compiler_knows_before_its_o
     assert f"{expected} -fPIE" in run(*make, f"PG_CONFIG={server}", "console").stdout
 
 
+@pytest.mark.release
 def test_make_links_without_the_warnings_of_the_server(tmp_path):
     make = ["make", "-C", ROOT, "--dry-run", "--always-make", f"PG_CONFIG={WITH_HEADERS}", f"BUILD={tmp_path}", "CXX=g++"]
     (link,) = (line for line in run(*make, "CFLAGS=-Wof-next-year -pthread").stdout.splitlines() if "-o outbox.so" in line)
@@ -102,6 +104,7 @@ def test_make_links_without_the_warnings_of_the_server(tmp_path):
     assert "-pthread" in link
 
 
+@pytest.mark.release
 def test_make_install_keeps_the_static_librdkafka_of_the_build(tmp_path):
     (tmp_path / "lib64/pkgconfig").mkdir(parents=True)
     (tmp_path / "lib64/librdkafka.a").touch()

@@ -108,6 +108,7 @@ def unexpected_lines(log):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_everything_goes_on_after_interruptions_at_random(make_cluster, kafka, unique, closing):
     cluster = make_cluster(SETTINGS)
     everything = Everything(cluster, make_cluster(WITHOUT_LIBRARY), kafka, unique, closing)

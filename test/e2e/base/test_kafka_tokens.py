@@ -54,6 +54,7 @@ def wait_shown(cluster, code, words):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_publishing_and_subscribing_go_on_through_short_lived_tokens(cluster, broker, closing, unique):
     endpoint, topic = closing(Endpoint(good)), broker.create_topic(unique)
     install_oauth(cluster, broker, endpoint)
@@ -79,6 +80,7 @@ def test_publishing_and_subscribing_go_on_through_short_lived_tokens(cluster, br
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_an_endpoint_that_hangs_fails_or_answers_nonsense_is_shown_and_costs_nothing(cluster, broker, closing, unique):
     endpoint, topic = closing(Endpoint(lambda _: None)), broker.create_topic(unique)
     install_oauth(cluster, broker, endpoint)
@@ -172,6 +174,7 @@ def aws(request):
     return 200, "the-role\n" if request.path.endswith("/security-credentials/") else keys("instance")
 
 
+@pytest.mark.release
 def test_each_source_of_aws_keys_gives_tokens_that_reach_the_broker(closing, broker, unique):
     """Apache Kafka knows nothing of IAM. That it refuses the token shows that one was made and sent."""
 

@@ -80,6 +80,7 @@ def test_storms_of_terminations_at_random_moments_lose_nothing_and_restart_nobod
     print(f"{terminated} terminated, {load.counts}, {repeated} repeated")
 
 
+@pytest.mark.release
 def test_signals_again_and_again_neither_end_nor_stop_worker_and_launcher(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     install(cluster, kafka, topic)

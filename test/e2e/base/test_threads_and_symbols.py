@@ -113,6 +113,7 @@ COMPANIONS = "pg_stat_statements,auto_explain"
 
 
 @pytest.mark.parametrize("preload", [f"{COMPANIONS},outbox", *size([], [f"outbox,{COMPANIONS}"])])
+@pytest.mark.release
 def test_it_works_beside_other_extensions(make_cluster, kafka, unique, preload):
     options = {"shared_preload_libraries": preload, "auto_explain.log_min_duration": 0, "auto_explain.log_analyze": "on"}
     cluster = make_cluster(options | {"auto_explain.log_nested_statements": "on", "pg_stat_statements.track": "all"})

@@ -209,6 +209,7 @@ def test_the_page_fits_a_phone(browser, stage):
     assert browser.evaluate("arguments[0].scrollWidth <= arguments[0].clientWidth", browser.find("#editor"))
 
 
+@pytest.mark.release
 def test_a_monitor_is_told_what_it_may_not_see(browser, stage):
     stage.dead_letter()
     browser.open(stage.console_of_monitor().link)

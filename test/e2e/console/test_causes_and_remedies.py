@@ -163,6 +163,7 @@ def test_a_redirect_ends_although_the_producer_goes_on_writing(browser, stage):
     browser.wait_text("#problems", "All is well")
 
 
+@pytest.mark.release
 def test_a_topic_is_paused_and_what_a_search_finds_is_withdrawn_before_it_is_resumed(browser, stage):
     topic = stage.kafka.create_topic("sales.prices", partitions=1)
     stage.enqueue(b"early", b"wrong", topic=topic)

@@ -43,6 +43,7 @@ def published_ids(stage, topic):
     return [record.id for record in stage.kafka.read_all(topic)]
 
 
+@pytest.mark.release
 def test_a_redirect_takes_what_it_has_counted_and_nothing_that_was_withdrawn(browser, stage, unique):
     right, wrong = stage.kafka.create_topic(unique, partitions=1), f"{unique}.wrong"
     withdrawn, withdrawn_meanwhile, *ids = park(stage, wrong, 4)
@@ -100,6 +101,7 @@ def test_a_reload_during_a_redirect_ends_its_pause_and_leaves_nothing_half_done(
     assert stage.dead_ids() == set() and published_ids(stage, right) in ([], ids)
 
 
+@pytest.mark.release
 def test_a_discard_that_fails_publishes_nothing_that_waited_behind_a_dead_letter(browser, stage):
     letter, behind = stage.dead_letter(key=b"k"), stage.enqueue(b"{}", b"k")
     wait_until(lambda: stage.sql("TABLE outbox.parked_messages"))
@@ -145,6 +147,7 @@ def enqueue_the_last_first(stage, topic):
         return [stage.enqueue(b"{}", b"k", topic=topic) for _ in range(25)] + [last]
 
 
+@pytest.mark.release
 def test_resending_all_keeps_the_order_of_the_commits(browser, stage, unique):
     topic = stage.kafka.create_topic(unique, partitions=1)
     stage.sql("SELECT outbox.pause_topic(%s)", topic)
@@ -182,7 +185,8 @@ def test_discarding_all_records_takes_those_that_are_held_behind_a_dead_one(brow
     assert browser.text("#outcome") == "Discarded 25 records." and not stage.sql("TABLE outbox.inbox")
 
 
-@pytest.mark.parametrize("button", [pytest.param("Discard 2 selected", marks=pytest.mark.release), "Discard all 2"])
+@pytest.mark.parametrize("button", ["Discard 2 selected", "Discard all 2"])
+@pytest.mark.release
 def test_a_record_that_a_colleague_has_resent_is_not_discarded(browser, stage, unique, button):
     stage.dead_records(unique, [("E1", "no stock")] * 2)
     browser.open(f"{stage.console.link}#subscription/{unique}?state=all")
@@ -206,7 +210,8 @@ def withdraw_after_a_resend(browser, stage, message_id):
     stage.withdraw(stage.topic, message_id)
 
 
-@pytest.mark.parametrize("count", [pytest.param(1, marks=pytest.mark.release), 2])
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.release
 def test_a_dead_letter_that_a_colleague_has_withdrawn_since_the_question_is_not_resent(browser, stage, count):
     ids = [stage.dead_letter() for _ in range(count)]
     browser.open(f"{stage.console.link}#dead")

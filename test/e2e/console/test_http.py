@@ -162,6 +162,7 @@ def test_searches_that_wait_hold_up_neither_metrics_nor_the_page(stage):
         locker.rollback()
 
 
+@pytest.mark.release
 def test_the_console_outlives_its_database(cluster, closing):
     cluster.create_extension()
     cluster.stop()
@@ -211,6 +212,7 @@ def test_scripts_may_be_cached_and_answers_may_not(shared_cluster, database, clo
     assert {console.request("GET", path).headers["Cache-Control"] for path in ("/", "/api/setup")} == {"no-store"}
 
 
+@pytest.mark.release
 def test_the_history_grows_while_another_database_hangs(stage, closing):
     stage.dead_letter()
     silent, cluster = closing(socket.create_server(("127.0.0.1", 0))), stage.cluster
@@ -228,7 +230,8 @@ def test_the_history_grows_while_another_database_hangs(stage, closing):
     assert console.get("history") == console.get("history", db=1) == []
 
 
-@pytest.mark.parametrize("encoding", ["LATIN1", pytest.param("SQL_ASCII", marks=pytest.mark.release)])
+@pytest.mark.parametrize("encoding", ["LATIN1", "SQL_ASCII"])
+@pytest.mark.release
 def test_the_link_of_an_alert_has_its_subject_percent_encoded_as_utf_8(cluster, encoding):
     cluster.sql(f"CREATE DATABASE \"a&b\" ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
     cluster.configure(**{"outbox.console_url": "http://127.0.0.1/"})

@@ -213,6 +213,7 @@ def test_flags_that_do_not_fit_are_refused(arguments, words):
     assert done.returncode == 2 and words in done.stderr
 
 
+@pytest.mark.release
 def test_a_login_ends_after_half_an_idle_hour_or_after_twelve_hours(stage, closing, tmp_path):
     clock = Clock(tmp_path)
     flags, environment = ["--login", "--public-url", f"{ORIGIN}/outbox"], clock.environment | {"PGPASSWORD": PASSWORD}

@@ -26,6 +26,7 @@ def console(service, closing):
 
 
 @at_source
+@pytest.mark.release
 def test_an_operator_resends_the_dead_records_of_a_managed_database(service, console, browser):
     service.subscribe()
     service.send("a1 a2 b1")
@@ -160,6 +161,7 @@ def test_a_source_and_its_relay_do_not_get_each_others_passwords(guarded_source,
 
 
 @at_source
+@pytest.mark.release
 def test_the_overview_loads_with_very_many_late_answers(service, console):
     late, sender = size(1000, 200_000), Sender(service)
     sender.set_timeout("1 ms")

@@ -18,6 +18,7 @@ def page(chromium, shared_cluster, kafka):
     shared_cluster.dropdb(name)
 
 
+@pytest.mark.release
 def test_the_curves_are_rates_and_quantiles_between_two_samples(page):
     def sample(time, *counts):
         bounds = zip(("2", "10", "+Inf"), counts, strict=True)

@@ -104,6 +104,7 @@ def test_every_page_fits_with_200_tables_100000_dead_letters_and_50_missing_topi
     measured("seconds to load the slowest page", max(seconds.values()), below=1)
 
 
+@pytest.mark.release
 def test_every_page_works_with_the_sql_of_the_last_release(browser, make_cluster, embedded, closing):
     pg_config, folder = released.copy_server()
     closing(contextlib.ExitStack()).callback(processes.remove_folder, folder)

@@ -72,6 +72,7 @@ def test_a_console_with_a_login_prints_no_link(shared_cluster, closing):
     assert console.end_and_read_log() == []
 
 
+@pytest.mark.release
 def test_the_link_opens_the_page_leaves_the_address_bar_and_is_remembered(browser, stage):
     message_id, console = stage.dead_letter(), stage.console
     browser.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})  # Other tests have signed in to consoles on this host.

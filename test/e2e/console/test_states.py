@@ -92,6 +92,7 @@ def test_a_subscription_shows_its_filter_its_waiting_records_its_alerts_and_its_
     stage.sql("SELECT outbox.set_alert('inbox_unattended', after => '1 day')")
 
 
+@pytest.mark.release
 def test_a_topic_is_ok_only_while_it_is_published_to(browser, stage, unique):
     stage.sql("SELECT outbox.set_topic(%s, attempts => 5)", unique)
     stage.enqueue(b"{}")

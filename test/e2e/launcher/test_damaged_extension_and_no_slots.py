@@ -74,6 +74,7 @@ def two(server, embedded, topic):
 # ---- versions
 
 
+@pytest.mark.release
 def test_sql_of_a_later_version_is_said_once_and_served_when_it_fits_again(two, topic):
     version = "9.9"
     (fits,) = two.sql("SELECT extversion FROM pg_extension WHERE extname = 'outbox'", dbname="broken")[0]
@@ -105,6 +106,7 @@ def rename(cluster, name, to):
 
 
 @pytest.mark.parametrize("part", size(["_segment"], PARTS))
+@pytest.mark.release
 def test_a_missing_part_of_the_extension_is_named_once_until_it_is_restored_or_given_up(two, embedded, topic, part):
     waiting = two.value("SELECT outbox.enqueue(%s, 'x')", [topic], dbname="broken")
     since = len(two.log)
@@ -134,6 +136,7 @@ def test_without_the_message_log_a_drop_needs_the_consent_to_lose_messages(two):
         two.sql("DROP EXTENSION outbox CASCADE", dbname="broken")
 
 
+@pytest.mark.release
 def test_a_segment_without_its_progress_table_is_said_once_however_often_it_is_tried(two, topic):
     since = len(two.log)
     rename(two, "_progress_1", "gone")

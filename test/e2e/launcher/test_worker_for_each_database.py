@@ -205,6 +205,7 @@ def test_somebody_without_the_right_to_drop_does_not_send_the_worker_away(server
     server.sql("DROP ROLE visitor")
 
 
+@pytest.mark.release
 def test_templates_are_left_alone(cluster, embedded):
     embedded.create_topic("t")
     install_outbox(cluster, embedded, "template1")

@@ -84,6 +84,7 @@ def test_they_also_do_with_an_update_in_between(make_source):
 
 
 @pytest.mark.parametrize("version", [None, *(pytest.param(old, marks=pytest.mark.soak("version", of="None")) for old in ("0.9", "0.3"))])
+@pytest.mark.release
 def test_the_small_script_refuses_a_database_with_the_whole_one_and_names_that(cluster_of_sources, unique, version):
     source = TableSource(cluster_of_sources, unique, script=version and released_script(version))
     before = schema_of(source)
@@ -93,6 +94,7 @@ def test_the_small_script_refuses_a_database_with_the_whole_one_and_names_that(c
     assert schema_of(source) == before
 
 
+@pytest.mark.release
 def test_a_subscription_stays_bound_to_its_role_when_tables_are_added(cluster_of_sources, unique):
     source = Source(cluster_of_sources, unique)
     source.sql("SELECT outbox.subscribe_inbox('s', 't')")
@@ -100,6 +102,7 @@ def test_a_subscription_stays_bound_to_its_role_when_tables_are_added(cluster_of
     assert source.value("SELECT starts_with(role_id, outbox._role_id_prefix() || '/') FROM outbox._subscription")
 
 
+@pytest.mark.release
 def test_a_relay_binds_a_restored_database_anew_with_the_prefix_that_it_has_had_since(cluster_of_sources, unique):
     source = Source(cluster_of_sources, unique)
     dump = cluster_of_sources.dump(dbname=unique)
@@ -111,6 +114,7 @@ def test_a_relay_binds_a_restored_database_anew_with_the_prefix_that_it_has_had_
     assert (was_bound, source.sql(binding)) == (False, [(True, prefix)])
 
 
+@pytest.mark.release
 def test_tables_are_added_beside_writers_a_worker_and_the_relay(cluster_of_sources, make_cluster, kafka, unique):
     source, relay = Source(cluster_of_sources, unique), make_cluster(QUICK)
     service = ServiceAtSource(source, relay, kafka, unique)

@@ -31,6 +31,7 @@ def save(source, rules, schemas):
     source.sql("INSERT INTO outbox._saved_rules VALUES (true, 'first', 'a relay', now(), %s)", [json.dumps(document).encode()])
 
 
+@pytest.mark.release
 def test_loading_reads_each_topic_rule_only_a_few_times(source, new_relay):
     save(source, rules=300, schemas=30)
     relay = new_relay().add(source, keeps_rules=True).wait_saved()

@@ -184,6 +184,7 @@ def test_a_dump_of_a_source_hides_nothing_where_its_xids_are_not_reached_yet(sou
     assert values(kafka, topic) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.release
 def test_a_copy_of_a_relay_neither_sends_nor_fetches_until_the_source_is_added_again(source, relay, kafka, topic):
     relay.sql("SELECT outbox.pause()")
     source.add_to(relay).sql(ENQUEUE_MANY, [topic, 1, 5])
@@ -229,6 +230,7 @@ def test_sources_that_fail_say_why_and_delay_no_other(source, relay, kafka, topi
     assert relay.value("SELECT umoptions FROM pg_user_mappings WHERE srvname = 'closed'") == ["password=s3cret"]
 
 
+@pytest.mark.release
 def test_messages_of_an_earlier_connection_are_awaited_without_fetching_them_again(source, relay, kafka, topic):
     relay.sql("SELECT outbox.pause()")
     source.add_to(relay).sql(ENQUEUE_MANY, [topic, 1, 5000])

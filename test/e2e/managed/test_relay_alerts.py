@@ -34,7 +34,8 @@ def wait_all_over(hook, code):
     wait_until(lambda: set(dict(events(hook, code)).values()) == {"over"}, 30, lambda: events(hook, code))
 
 
-@pytest.mark.parametrize("end", ["crash", pytest.param("restart", marks=pytest.mark.release)])
+@pytest.mark.parametrize("end", ["crash", "restart"])
+@pytest.mark.release
 def test_an_alert_goes_on_under_its_id_with_the_next_relay_and_gets_its_end(source, start, hook, kafka, unique, end):
     topic = kafka.create_topic(unique, 1, config={"max.message.bytes": 2000})
     old = start().wait_source("state = 'running'")

@@ -206,6 +206,7 @@ def assert_refuses_messages_and_subscriptions(machine, source):
         assert "in the database of outbox-relay" in said and f'such as "{source.dbname}" on 127.0.0.1' in said, statement
 
 
+@pytest.mark.release
 def test_by_default_its_console_needs_the_logged_link_and_its_database_refers_applications_to_the_source(machine, source, topic):
     relay = machine.start(source).wait_ready()
     assert_refuses_messages_and_subscriptions(machine, source)

@@ -190,6 +190,7 @@ def test_kills_of_source_and_relay_lose_nothing(source, make_relay, kafka, uniqu
     assert_each_key_ends_with_its_newest(load, records)
 
 
+@pytest.mark.release
 def test_a_failover_of_the_source_hides_nothing(source, make_relay, kafka, unique, closing):
     topic, primary, relay = kafka.create_topic(unique, partitions=3), source.cluster, make_relay()
     load = Load(primary, topic, source.dbname, writers=size(3, 8), through_crashes=True, pause_s=0.01)

@@ -14,6 +14,7 @@ def wait_needs(source, topic, needs):
     source.wait_backlog(f"(SELECT needs = '{{{needs}}}' FROM outbox._guarded_topic WHERE topic = '{topic}')")
 
 
+@pytest.mark.release
 def test_a_pause_that_nobody_has_saved_holds_until_resume_topic(source, new_relay, kafka, orders, healthy):
     old = new_relay().add(source)
     pass_a_message(source, kafka, orders)

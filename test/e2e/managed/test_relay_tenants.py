@@ -41,6 +41,7 @@ def test_an_answer_that_is_nested_too_deeply_fails_no_batch(shop):
     wait_until(lambda: shop.as_dba("SELECT key, error_code FROM outbox.dead_records") == [(str(ids["a"]), "OX007")])
 
 
+@pytest.mark.release
 def test_an_answer_that_cannot_be_applied_is_dead_and_holds_up_no_other(shop):
     sender = Sender(shop)
     ids = sender.send("ab")

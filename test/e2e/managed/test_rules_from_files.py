@@ -84,6 +84,7 @@ def test_a_schema_of_a_file_that_could_not_be_saved_is_there_again_at_the_next_s
             relay.cluster.stop()
 
 
+@pytest.mark.release
 def test_what_an_operator_has_set_or_reset_outlasts_the_same_file_for_each_kind_of_rule(source, start):
     file = f"""{HEADERS}, outbox.set_topic('t', 3, strict => true), outbox.set_topic('gone', 1), outbox.set_alert('pending_age', true),
                outbox.set_schema('t', '"int"'), outbox.watch_group('t', 'g'), outbox.pause_topic('p')"""

@@ -85,6 +85,7 @@ def test_a_pause_that_the_waiting_relay_shows_as_saved_holds_for_the_one_that_fe
     wait_until(lambda: waiting.value(PAUSES) == [])
 
 
+@pytest.mark.release
 def test_at_its_first_look_a_relay_keeps_its_rules_warns_and_adds_the_rest(source, new_relay):
     saved = "SELECT outbox.set_topic('a', 1), outbox.set_topic('b', 2), outbox.pause_topic('incident'), outbox.pause()"
     new_relay().add(source, keeps_rules=True, rules=saved).wait_saved().throw_away()
@@ -95,6 +96,7 @@ def test_at_its_first_look_a_relay_keeps_its_rules_warns_and_adds_the_rest(sourc
     assert new.cluster.log.count("replaces the saved one") == new.cluster.log.count('topic rule "a" of this relay replaces') == 1
 
 
+@pytest.mark.release
 def test_the_loser_of_a_race_warns_and_keeps_its_pauses_and_other_changes(source, new_relay):
     before = "SELECT outbox.set_topic('both', 1), outbox.set_topic('gone', 1), outbox.pause_topic('again'), outbox.pause_topic('over')"
     winner = new_relay().add(source, keeps_rules=True, rules=before).wait_saved()
@@ -160,6 +162,7 @@ def test_a_relay_takes_up_each_saved_rule_when_it_gets_what_the_rule_needs(sourc
     other.wait_empty()
 
 
+@pytest.mark.release
 def test_after_a_rollback_only_the_topics_of_an_unusable_rule_wait_until_it_is_reset(source, new_relay, kafka, orders, healthy, unique):
     running = new_relay().add(source, keeps_rules=True, rules=f"SELECT outbox.set_topic('{healthy}', 3)").wait_source("state = 'running'")
     rules = f"{add_east(kafka)}; SELECT outbox.set_topic('{unique}.*', server => 'east')"
@@ -292,6 +295,7 @@ def test_messages_go_on_while_the_source_cannot_store_the_rules(source, new_rela
     relay.wait_saved().wait_no_alert("rules_unsaved")
 
 
+@pytest.mark.release
 def test_a_resume_is_saved_only_when_every_source_has_noted_the_withdrawals(source, new_relay, kafka, orders):
     other = Source(source.cluster, "other")
     relay = (

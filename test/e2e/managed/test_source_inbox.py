@@ -114,6 +114,7 @@ def test_a_topic_that_was_made_anew_is_noticed_also_before_the_first_record(shop
     finish(shop, "a3", "a4", "a5")
 
 
+@pytest.mark.release
 def test_an_empty_relay_goes_on_and_a_restart_waits_only_for_its_visit(shop, make_cluster):
     shop.send("a1 a2")
     shop.relay.crash()
@@ -159,6 +160,7 @@ def test_a_subscription_whose_upkeep_fails_says_why_and_stops_no_other(shop):
     shop.send("a2")
 
 
+@pytest.mark.release
 def test_a_source_that_hangs_delays_no_other(shop, kafka, unique):
     shop.relay.sql("ALTER SYSTEM SET outbox.source_timeout = '10min'")
     shop.relay.sql("SELECT pg_reload_conf()")

@@ -29,6 +29,7 @@ def test_an_empty_relay_takes_over_the_open_answers_and_nobody_was_late_meanwhil
 
 
 @at_source
+@pytest.mark.release
 def test_answers_that_may_not_be_read_raise_an_alert_and_outcomes_need_no_topic(service):
     service.at_reader("SELECT outbox.allow_reading(%s, '{}'), outbox.set_alert('subscription_failing', after => '0')", [service.dbname])
     shop = Sender(service)

@@ -202,6 +202,7 @@ def restore_without_privileges(source):
     source.cluster.restore(dump, source.dbname)
 
 
+@pytest.mark.release
 def test_after_a_restore_without_privileges_functions_refuse_and_nobody_else_sees_or_changes_a_subscription(source):
     source.sql("SELECT outbox.allow_data_loss(true), outbox.subscribe_inbox('s', 't')")
     source.sql("SELECT outbox.add_record_for_tests('s', 'secret', key) FROM unnest('{a, b}'::text[]) key")
@@ -238,6 +239,7 @@ def test_after_a_restore_without_privileges_functions_refuse_and_nobody_else_see
                 session.execute(statement)
 
 
+@pytest.mark.release
 def test_after_a_restore_without_privileges_a_grant_gives_what_it_gives_at_a_new_source(source, managed):
     restore_without_privileges(source)
     source.sql("GRANT ALL ON outbox._outgoing TO app")  # as default privileges do
@@ -256,6 +258,7 @@ def test_a_grant_on_all_functions_makes_no_relay(source):
     assert calls_that_go_through(source, "relay") == CALLS_OF_RELAYS
 
 
+@pytest.mark.release
 def test_an_update_closes_what_was_open_at_a_source_of_0_3(managed, unique):
     source = Source(managed, unique, script=released_script("0.3"))
     source.sql("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO app, PUBLIC")

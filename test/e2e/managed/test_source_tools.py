@@ -48,6 +48,7 @@ def test_the_script_refuses_to_run_after_a_tool_has_replaced_placeholders(manage
             source.sql(re.sub(pattern, replacement, events_script()))
 
 
+@pytest.mark.release
 def test_the_script_works_with_crlf_with_indentation_and_without_its_comments(managed, unique):
     script = re.sub(r"(?m)^ *--.*\n|  -- .*", "", source_script())
     assert_captures_work(Source(managed, unique, script=textwrap.indent(script, "\t").replace("\n", "\r\n")))
@@ -87,6 +88,7 @@ def with_a_later_table():
     return source_script().replace(END_OF_STEPS, f"CREATE TABLE outbox._later (id serial PRIMARY KEY);\n{END_OF_STEPS}")
 
 
+@pytest.mark.release
 def test_the_first_load_warns_a_backup_role_and_its_remedy_outlasts_an_update(managed, unique):
     source = Source(managed, unique)
     backup, writer, partial = (f"{unique}_{name}" for name in ("backup", "writer", "partial"))

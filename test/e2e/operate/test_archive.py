@@ -288,6 +288,7 @@ def test_what_is_known_of_dropped_segments_is_forgotten_but_not_under_an_old_sna
 # ---- detach
 
 
+@pytest.mark.release
 def test_detached_segments_are_moved_and_outlive_the_extension(cluster, embedded, topic):
     configure(cluster, archive_mode="detach", retention="1s")
     segment = closed_segment(cluster, "moved")
@@ -374,7 +375,7 @@ def test_a_segment_stays_until_the_function_has_taken_it_and_the_views_say_why(c
     wait_failed(cluster, bad, "check constraint")
     wait_waits_for(cluster, bad, "check constraint")
     wait_reason(cluster, "check constraint")
-    assert maintenance(cluster)[0] == "backing_off"
+    wait_until(lambda: maintenance(cluster)[0] == "backing_off")  # It is running while it tries again.
     later = closed_segment(cluster, "later", messages=1)
     wait_dropped(cluster, good, later)
     assert bad in tables(cluster)
@@ -399,6 +400,7 @@ SPOILT = [
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_what_became_of_function_and_role_is_looked_at_for_each_call(cluster, archiver):
     segments = []
     for spoil, text, mend in SPOILT:
@@ -456,6 +458,7 @@ def test_without_a_function_segments_stay_and_the_views_say_what_to_do(cluster, 
     wait_dropped(cluster, segment)
 
 
+@pytest.mark.release
 def test_a_function_that_hangs_delays_only_itself_and_can_be_cancelled(cluster, archiver):
     with cluster.connect(user="archiver") as c:
         define(c, "PERFORM pg_sleep(600);")

@@ -42,6 +42,7 @@ def wait_workers(cluster, numbers):
     return workers(cluster)
 
 
+@pytest.mark.release
 def test_workers_come_and_go_with_the_setting_the_highest_number_first(cluster, embedded, unique):
     embedded.create_topic(unique)
     install_outbox(cluster, embedded)

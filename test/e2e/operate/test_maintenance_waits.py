@@ -115,6 +115,7 @@ def age(cluster, segment):
 
 @pytest.mark.parametrize("holder", HOLDERS, ids=lambda holder: holder.__name__)
 @pytest.mark.timed
+@pytest.mark.release
 def test_a_reader_of_all_segments_holds_up_drops_only_and_is_named(cluster, kafka, unique, holder):
     topic = kafka.create_topic(unique, partitions=3)
     install_outbox(cluster, kafka)

@@ -149,6 +149,7 @@ def test_a_row_that_is_deleted_while_the_removal_waits_stays_deleted(db):
     assert db.sql("SELECT key FROM outbox.messages ORDER BY 1") == [("1",), ("3",)]
 
 
+@pytest.mark.release
 def test_the_removal_waits_for_a_snapshot_a_lock_and_the_archive_function_and_says_so(db):
     db.sql("""CREATE TABLE archive (payload bytea);
               CREATE FUNCTION take(segment regclass) RETURNS void LANGUAGE plpgsql

@@ -156,6 +156,7 @@ def test_a_private_function_that_no_kind_of_role_needs_cannot_be_granted(server,
     assert server.sql(CALLABLE, ["^_", nobody], db) == needed
 
 
+@pytest.mark.release
 def test_a_restore_without_privileges_opens_nothing(server, db, embedded, make_role):
     install_outbox(server, embedded, db)
     server.sql("SELECT outbox.enqueue('t', 'secret')", dbname=db)

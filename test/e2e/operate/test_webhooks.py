@@ -101,7 +101,8 @@ def test_a_receiver_that_hangs_delays_nothing_and_gets_all_in_order_later(cluste
     assert "secret-path" not in cluster.log
 
 
-@pytest.mark.parametrize("way", ["template", *(pytest.param(way, marks=pytest.mark.release) for way in ("dump", "base backup"))])
+@pytest.mark.parametrize("way", ["template", *(way for way in ("dump", "base backup"))])
+@pytest.mark.release
 def test_a_copy_is_silent_before_adopt_and_says_why(way, cluster, closing):
     receiver = closing(Receiver())
     cluster.create_extension()

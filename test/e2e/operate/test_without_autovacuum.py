@@ -44,6 +44,7 @@ RELATIONS = "SELECT count(*) FROM pg_class WHERE relnamespace = 'outbox'::regnam
 ROWS = "SELECT (SELECT count(*) FROM outbox._segment) + (SELECT count(*) FROM outbox._segment_event)"
 
 
+@pytest.mark.release
 def test_old_segments_are_archived_and_go_without_an_operator_or_autovacuum(left_alone, kafka, unique):
     cluster = left_alone
     topic = kafka.create_topic(unique, partitions=3)

@@ -115,6 +115,7 @@ def test_an_acknowledgement_reads_a_page_or_two_of_the_log(db):
 
 
 @pytest.mark.versions
+@pytest.mark.release
 def test_a_session_finds_every_message_however_the_log_has_changed_since_its_last_acknowledgement(db, shared_cluster, database):
     consumers = itertools.count()
 

@@ -122,6 +122,7 @@ def test_the_move_to_another_cluster_that_has_the_same_offsets(incident, kafka, 
     incident.assert_each_order_is_paid_once()
 
 
+@pytest.mark.release
 def test_the_move_by_logical_replication_carries_the_positions_over(incident, kafka, cluster):
     stop, subscribe, seek = recipe("../src/receive/README.md#moving-a-subscription-to-another-server")
     install_outbox(cluster, kafka)

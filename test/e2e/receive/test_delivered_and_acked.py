@@ -58,6 +58,7 @@ def test_a_message_is_delivered_to_all_groups_and_then_acked_by_all_consumers(cl
     wait_until(lambda: not cluster.sql("TABLE outbox._ack"), 30, "acknowledgements go with their segment")
 
 
+@pytest.mark.release
 def test_a_late_acknowledgement_is_an_alert_also_for_a_message_that_was_committed_late(subscriber, cluster):
     cluster.sql("SELECT outbox.expect_ack(%s, 'payment', '1 ms')", [subscriber.topic])
     enqueue, ack = f"SELECT outbox.enqueue('{subscriber.topic}', 'p')", "SELECT outbox.ack(%s, 'payment')"

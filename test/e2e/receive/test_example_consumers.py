@@ -155,9 +155,10 @@ def committed_records(group, topic):
     ("build", "kills"),
     [
         (python, size(len(MOMENTS), 200)),
-        *(pytest.param(build, 3, marks=pytest.mark.release) for build in (go, java, node)),
+        *((build, 3) for build in (go, java, node)),
     ],
 )
+@pytest.mark.release
 def test_a_consumer_that_is_killed_acts_once_for_each_message(example, kills, shared_cluster, database, kafka, topic, closing):
     producer = closing(shared_cluster.connect(database, autocommit=True))
     moments = list(itertools.islice(itertools.cycle(MOMENTS), kills))

@@ -55,6 +55,7 @@ class Many(Subscriber):
 
 
 @pytest.mark.timed
+@pytest.mark.release
 def test_subscriptions_that_keep_up_share_a_client_and_rest(cluster, kafka, unique):
     cluster.configure(track_functions="pl")
     cluster.reload()

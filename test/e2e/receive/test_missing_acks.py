@@ -90,6 +90,7 @@ def test_a_late_or_failed_answer_is_compensated_once_and_the_real_one_says_so(se
     sender.wait(ALERT)
 
 
+@pytest.mark.release
 def test_a_missing_answer_outlasts_retention_and_a_dump_whichever_way_its_message_took(sender, cluster):
     sender.call("pause_topic('orders')")
     (resent,) = sender.send(["resent"])

@@ -106,6 +106,7 @@ def test_it_goes_on_where_the_last_record_is_unknown_or_gone_and_looks_up_no_tim
     subscriber.wait("consumed = 4 AND state = 'running'")
 
 
+@pytest.mark.release
 def test_records_behind_an_open_transaction_are_lag_and_an_alert(subscriber, cluster, kafka):
     cluster.sql("SELECT outbox.set_alert('subscription_stalled', after => '0')")
     options = {"bootstrap.servers": kafka.bootstrap, "transactional.id": subscriber.topic, "transaction.timeout.ms": 600_000}

@@ -103,6 +103,7 @@ def test_serializable_batches_that_conflict_lose_no_attempt(program, make_billin
 
 
 @with_workers(*LOOPS)
+@pytest.mark.release
 def test_batches_that_share_rows_soon_stop_to_deadlock_and_a_missing_subscription_of_the_other_kind_does_no_harm(program, make_billing):
     billing, random = make_billing(), seeded("deadlocks")
     billing.cluster.sql("ALTER ROLE billing SET deadlock_timeout = '50 ms'; INSERT INTO balances SELECT generate_series(0, 9), 0")
@@ -117,6 +118,7 @@ def test_batches_that_share_rows_soon_stop_to_deadlock_and_a_missing_subscriptio
 
 
 @with_workers(*LOOPS)
+@pytest.mark.release
 def test_a_record_that_fails_and_one_that_kills_its_process_are_found_among_many(program, make_billing):
     billing, records = make_billing(attempts=3), size(200, 10_000)
     failing, killing = records // 3, records * 2 // 3

@@ -57,6 +57,7 @@ def test_a_handler_that_ends_the_transaction_of_its_record_makes_a_dead_record_t
 
 @pytest.mark.timed
 @each_loop(source="source-pooled")
+@pytest.mark.release
 def test_a_busy_key_does_not_wait_for_a_poll(program, make_billing):
     billing = make_billing()
     billing.cluster.sql("ALTER TABLE effects ADD at timestamptz DEFAULT clock_timestamp()")
@@ -71,6 +72,7 @@ def test_a_busy_key_does_not_wait_for_a_poll(program, make_billing):
 
 
 @each_loop(source="source-pooled")
+@pytest.mark.release
 def test_sessions_that_have_become_read_only_are_ended_and_cost_no_attempt(program, make_billing):
     billing = make_billing(attempts=1)
     billing.start(program, concurrency=2, lease=3600)
@@ -89,6 +91,7 @@ def test_sessions_that_have_become_read_only_are_ended_and_cost_no_attempt(progr
 
 
 @each_loop()
+@pytest.mark.release
 def test_a_worker_goes_on_and_can_be_stopped_after_a_proxy_has_forgotten_its_sessions(program, make_billing, variant):
     billing = make_billing(attempts=2)
     with Wire(billing.server) as proxy:
@@ -115,6 +118,7 @@ def test_a_worker_goes_on_and_can_be_stopped_after_a_proxy_has_forgotten_its_ses
 
 
 @each_loop()
+@pytest.mark.release
 def test_a_record_that_gets_no_connection_keeps_its_attempt(program, make_billing):
     billing = make_billing(attempts=1)
     billing.start(program, concurrency=8, lease=3600)
@@ -162,6 +166,7 @@ def test_a_record_has_the_first_error_when_the_server_ends_the_session_of_its_ha
 
 
 @each_loop(source="source-pooled")
+@pytest.mark.release
 def test_a_handler_can_change_its_role_and_the_next_one_has_the_workers(program, make_billing):
     billing = make_billing(attempts=1)
     billing.cluster.psql("""CREATE ROLE tenant ROLE billing; GRANT ALL ON effects TO tenant; SELECT outbox.grant_producer('tenant');

@@ -169,6 +169,7 @@ def test_a_node_program_without_a_server_can_take_its_time_to_clean_up(program, 
 
 
 @with_workers("python")
+@pytest.mark.release
 def test_a_handler_can_end_a_child_that_it_has_forked(program, make_billing):
     billing = make_billing(attempts=1)
     n = billing.send("a", fork=True)
@@ -208,6 +209,7 @@ def test_spring_waits_for_a_handler_no_longer_than_its_shutdown_phase(program, m
 
 
 @with_workers(*LOOPS)
+@pytest.mark.release
 def test_a_mistake_in_the_configuration_ends_a_worker_without_its_password(program, make_billing, variant):
     billing = make_billing()
     billing.require_password()
@@ -225,6 +227,7 @@ def test_a_mistake_in_the_configuration_ends_a_worker_without_its_password(progr
 
 
 @with_workers("python", "python-async", "go")
+@pytest.mark.release
 def test_a_worker_takes_the_url_that_its_application_has(program, make_billing, variant):
     billing = make_billing(attempts=1)
     url = url_of(billing.server)

@@ -230,6 +230,7 @@ def test_a_worker_that_dies_hands_its_lanes_on_within_five_seconds(cluster, kafk
 # ---- what is said about them
 
 
+@pytest.mark.release
 def test_each_lanes_pending_is_what_waits_in_it_through_changes_of_their_number(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     configure(cluster, workers_per_database=2)
@@ -262,6 +263,7 @@ def test_each_lanes_pending_is_what_waits_in_it_through_changes_of_their_number(
         assert its == [b"before", b"after"] * len(changes)
 
 
+@pytest.mark.release
 def test_drain_waits_for_the_messages_of_lanes_that_wait_for_an_older_number_of_lanes(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     configure(cluster, workers_per_database=2)

@@ -155,6 +155,7 @@ def test_a_retry_of_a_large_message_writes_little(cluster, kafka, unique):
     assert min(attempt() for _ in range(3)) < 1000
 
 
+@pytest.mark.release
 def test_many_messages_of_a_topic_that_does_not_exist_cost_a_handful_of_requests(cluster, kafka, unique, closing):
     wire = closing(LaggingKafka(kafka, unique))
     began = time.monotonic()

@@ -177,6 +177,7 @@ def test_text_is_published_as_utf_8_from_a_database_in_latin1(shared_cluster, ka
     shared_cluster.dropdb(database)
 
 
+@pytest.mark.release
 def test_sql_ascii_text_is_published_only_if_it_is_utf_8(shared_cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     database = shared_cluster.createdb(unique, encoding="SQL_ASCII")

@@ -92,6 +92,7 @@ NO_BACK_OFF = [
 ]
 
 
+@pytest.mark.release
 def test_a_time_that_no_back_off_gives_is_due(shared_cluster, database, missing, good):
     park(shared_cluster, database, missing)
     for when in NO_BACK_OFF:

@@ -110,6 +110,7 @@ def test_a_topic_with_a_small_limit_gets_batches_that_fit(cluster, kafka, unique
     assert cluster.value(REPEATED) == 0
 
 
+@pytest.mark.release
 def test_batches_come_to_fit_a_limit_that_is_not_read(make_cluster, kafka, unique):
     cluster = make_cluster({"outbox.check_topic_limits": "off"})
     topic = kafka.create_topic(unique, partitions=1, config={"max.message.bytes": 20_000})

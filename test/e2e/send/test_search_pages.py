@@ -58,6 +58,7 @@ def measure(db, recent):
 
 
 @pytest.mark.versions
+@pytest.mark.release
 def test_searches_read_no_more_pages_of_a_larger_log(cluster, embedded):
     db = Operated(cluster, embedded)
     embedded.create_topic("orders")

@@ -127,6 +127,7 @@ def test_an_asynchronous_standby_that_stalls_under_load_has_the_row_of_each_mess
     check(load, kafka.read_all(topic), repeats=True)
 
 
+@pytest.mark.release
 def test_the_wait_is_shown_and_told_and_outlasts_a_shutdown_until_the_standby_is_back(make_primary, closing, kafka, topic):
     primary = make_primary({"synchronous_standby_names": "*"})
     standby = closing(primary.standby())
@@ -177,6 +178,7 @@ def test_messages_wait_until_a_setting_lets_them_go(make_primary, kafka, topic):
         assert ids_on(kafka, topic) == sent, case
 
 
+@pytest.mark.release
 def test_each_slot_of_the_list_is_waited_for_and_the_reason_says_what_is_wrong_with_it(make_primary, closing, kafka, topic):
     primary = make_primary({"outbox.standby_slots": 'Near, "far"', "wal_level": "logical"})
     closing(standby_on_slot(primary, "near"))

@@ -58,6 +58,7 @@ def test_an_error_is_tried_again_when_its_pause_is_over(cluster, embedded):
     measured("seconds until it is published", took, below=3)
 
 
+@pytest.mark.release
 def test_looks_that_find_nothing_do_not_hold_up_a_message_while_a_missing_topic_is_looked_up(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=1)
     install_outbox(cluster, kafka)

@@ -47,6 +47,7 @@ def roll(cluster, rng):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_nothing_is_missing_while_workers_come_and_go_and_the_number_of_lanes_changes(cluster, kafka, unique):
     topic = kafka.create_topic(unique, partitions=3)
     configure(cluster, workers_per_database=3)

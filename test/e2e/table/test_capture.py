@@ -138,7 +138,8 @@ def test_a_backfill_walks_a_key_of_several_columns_in_any_order_and_keeps_to_the
     assert sent == [(n,) for n in range(2, 5001, 2)]
 
 
-@pytest.mark.parametrize("arguments", [(), pytest.param(("--schema-only",), marks=pytest.mark.release)], ids=["whole", "schema"])
+@pytest.mark.parametrize("arguments", [(), ("--schema-only",)], ids=["whole", "schema"])
+@pytest.mark.release
 def test_a_capture_comes_through_a_dump_and_the_restore_sends_nothing(cluster, arguments):
     cluster.create_extension()
     make_customers(cluster, 10, PARTITIONED)

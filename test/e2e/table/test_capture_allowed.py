@@ -22,6 +22,7 @@ def assert_stays_allowed(database):
 
 
 @pytest.mark.parametrize("warm", ["source"], indirect=True)
+@pytest.mark.release
 def test_swapped_schemas_keep_their_lists_at_a_source_and_only_an_owner_passes_them_on(warm, unique):
     database = Database(warm)
     for schema, included in ("live", "a"), ("staging", "b"):

@@ -169,6 +169,7 @@ def test_a_key_of_each_type_comes_back(server, kafka, unique, is_composite):
         assert len({repr(fastavro.schemaless_reader(io.BytesIO(key[5:]), schema)) for key in keys}) == len(values)
 
 
+@pytest.mark.release
 def test_names_that_avro_forbids_are_mapped_for_good(server, kafka, registry, unique):
     columns = '"order id" integer PRIMARY KEY, "1st" text, "größe" text, "grüße" text, __overflow text, "a""\\" text'
     table = Table(server, kafka, unique, columns)
@@ -263,6 +264,7 @@ def test_a_source_derives_the_same_schemas_and_its_relay_encodes_with_them(serve
     assert problem() == ""
 
 
+@pytest.mark.release
 def test_a_relay_without_the_schemas_sends_no_json_and_the_advice_fills_the_gap(make_cluster, kafka, registry, unique):
     relay = make_cluster()
     install_outbox(relay, kafka, options={"schema.registry.url": registry.url})

@@ -223,6 +223,7 @@ PARTITIONED = """CREATE TABLE {t} (id integer PRIMARY KEY) PARTITION BY LIST (id
                  SELECT outbox.capture('{t}'); INSERT INTO {t} VALUES (1), (2)"""
 
 
+@pytest.mark.release
 def test_a_transaction_accepts_only_its_own_differences(side):
     olders = {"column_filled": "ALTER TABLE {t} ADD w integer DEFAULT 7", "partition_removed": "DROP TABLE {t}_two"}
     for number, (cause, is_looked_at) in enumerate(itertools.product(olders, [False, True] if side.is_source else [False])):
@@ -239,6 +240,7 @@ def test_a_transaction_accepts_only_its_own_differences(side):
         assert [text.partition(":")[0] for text in said if text.startswith("accepted")] == [f"accepted for table public.{table}"], case
 
 
+@pytest.mark.release
 def test_a_cause_has_one_row_unless_a_run_has_claimed_it(side):
     note = "SELECT outbox._note_difference('public.t', 'public.t', 'null_key')"
     side.run(TABLE)

@@ -61,6 +61,7 @@ def test_a_key_whose_not_null_is_not_valid_is_a_problem_until_it_is(capture, sha
     assert (table.problem, table.equals_topic()) == (None, True)
 
 
+@pytest.mark.release
 def test_a_swap_of_tables_warns_twice_and_the_advice_brings_back_what_the_old_table_has_deleted(captured_in_turn):
     table = captured_in_turn(PLAIN)
     table.run(f"{FILL}; CREATE TABLE t_new (LIKE t INCLUDING ALL); INSERT INTO t_new SELECT * FROM t WHERE id > 4")
@@ -236,6 +237,7 @@ def test_a_copy_that_awaits_adoption_enqueues_neither_replicated_nor_restored_ro
         assert cluster.sql("SELECT outbox.adopt(), problem FROM outbox.captures", dbname=copy) == [(1, None)]
 
 
+@pytest.mark.release
 def test_a_restored_backup_is_a_problem_once_it_is_adopted(cluster, embedded, closing):
     original = closing(Captured(cluster, "postgres", embedded, "t", PLAIN))
     original.run(FILL)

@@ -55,6 +55,7 @@ def test_one_notice_names_a_generated_column_that_is_left_out(warm):
         assert notices == [NOTICE, NOTICE.replace("search", "later")]
 
 
+@pytest.mark.release
 def test_a_dump_carries_the_exclusions_of_generated_columns_of_ended_captures_and_of_an_earlier_list(either, closing):
     cluster, dbname = either
     original = closing(Database.connect(cluster, dbname))

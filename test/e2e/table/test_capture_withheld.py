@@ -23,6 +23,7 @@ def test_a_doubtful_entry_gets_a_warning_with_the_right_form(warm):
 
 
 @warm_on_both_kinds
+@pytest.mark.release
 def test_a_busy_table_withholds_later_columns_and_fails_the_call_for_a_present_one(warm):
     database = Database(warm)
     database.run(f"{T}; ALTER TABLE t ADD pin text; SELECT outbox.capture_schema('public')")
@@ -40,6 +41,7 @@ def test_a_busy_table_withholds_later_columns_and_fails_the_call_for_a_present_o
     assert database.sent("t") == "}"
 
 
+@pytest.mark.release
 def test_a_source_sends_no_row_of_a_withheld_partition_until_its_advice_is_followed(cluster_of_sources, unique, closing):
     managed = cluster_of_sources
     database = closing(Database.connect(managed, TableSource(managed, unique).dbname))
@@ -110,6 +112,7 @@ def test_a_column_that_was_filled_under_an_excluded_name_stays_out_through_quick
 
 @pytest.mark.parametrize("is_judged", [False, True])
 @schema_on_both_kinds
+@pytest.mark.release
 def test_a_table_inherits_from_one_that_was_renamed_and_dropped_in_the_same_deploy(schema, is_judged):
     schema.run(f"{T}; ALTER TABLE t ADD pin text; SELECT outbox.capture_schema('{schema.name}', exclude_future => '{{t.pin}}')")
     schema.run("ALTER TABLE t RENAME TO u; DROP TABLE u; CREATE TABLE u (id integer PRIMARY KEY, pin text)")

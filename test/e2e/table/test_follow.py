@@ -11,7 +11,7 @@ from harness.followed_at_source import also_at_a_source
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "make_followed", [pytest.param("extension", marks=pytest.mark.versions), pytest.param("source", marks=pytest.mark.basic)], indirect=True
+    "make_followed", [pytest.param("extension", marks=[pytest.mark.release, pytest.mark.versions]), "source"], indirect=True
 )
 def test_deploys_need_no_step_and_raise_no_alert(follow):
     pair = follow()
@@ -218,6 +218,7 @@ def test_a_comparison_gives_way_to_a_migration_and_waits_for_kafka_outside_of_a_
         assert side.alerts() == []
 
 
+@pytest.mark.release
 def test_roles_without_superuser_follow_with_their_own_rights(follow):
     pair = follow(
         "CREATE ROLE app; SELECT outbox.grant_producer('app'); GRANT ALL ON SCHEMA public TO app; SET ROLE app;" + T,

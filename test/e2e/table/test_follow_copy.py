@@ -71,6 +71,7 @@ def test_tables_and_columns_swap_their_names(follow):
     assert pair.original.alerts() == pair.copy.alerts() == []
 
 
+@pytest.mark.release
 def test_a_description_is_data(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -112,6 +113,7 @@ def test_rows_without_a_key_wait_for_their_columns_and_have_a_problem_when_they_
         pair.copy.wait_problem("Its earlier rows are not sent again", of=table)
 
 
+@pytest.mark.release
 def test_a_copy_excludes_tables_and_columns_as_an_original_does(follow):
     pair = follow(like_t("t", "cards", '"Token"', "users"), in_copy="CREATE TABLE mine (id int PRIMARY KEY)")
     copy = pair.copy
@@ -215,6 +217,7 @@ def test_a_table_that_has_ended_while_the_original_did_not_follow_leaves_no_prob
     assert not pair.copy.problems()
 
 
+@pytest.mark.release
 def test_a_list_of_a_copy_adds_to_the_earlier_one_and_passes_to_ordinary_mirrors(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     copy, follows = Side(shared_cluster, database), f"topic_prefix => '{unique}.', follow => true"

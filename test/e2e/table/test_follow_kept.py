@@ -27,6 +27,7 @@ def wait_repaired(pair):
 
 
 @also_at_a_source()
+@pytest.mark.release
 def test_a_large_copy_deletes_nothing_until_the_topic_has_all_rows_again(follow):
     pair = follow("")
     pair.configure(follow_max_size="8kB")

@@ -13,6 +13,7 @@ LAST_PULSE = "SELECT max(pulse) FROM outbox._pulse, outbox._message_id WHERE las
 
 @pytest.mark.long
 @also_at_a_source()
+@pytest.mark.release
 def test_a_second_database_parks_its_messages_until_it_takes_over(follow):
     pair = follow()
     pair.wait_equal("t")

@@ -179,10 +179,11 @@ def test_a_clone_on_the_same_relay_is_a_problem_until_it_is_dropped(follow, opti
     [
         ("people.hush", True),
         ("public.persons.hush", False),
-        pytest.param("people.hush", False, marks=pytest.mark.release),
-        pytest.param("public.persons.hush", True, marks=pytest.mark.release),
+        ("people.hush", False),
+        ("public.persons.hush", True),
     ],
 )
+@pytest.mark.release
 def test_an_exclusion_holds_under_a_name_that_no_look_has_seen(source, entry, follows):
     source.sql("CREATE TABLE u (id int PRIMARY KEY)", user="app")
     entries = [entry, "gone.v", "u.shown", "public.shown"]

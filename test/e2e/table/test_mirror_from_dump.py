@@ -55,7 +55,8 @@ def assert_mirrors_and_takes_over(copy, prefix):
     assert copy.psql(leftovers, "copy") == ""
 
 
-@pytest.mark.parametrize(("user", "keep_owners"), [("owner", False), pytest.param("postgres", True, marks=pytest.mark.release)])
+@pytest.mark.parametrize(("user", "keep_owners"), [("owner", False), ("postgres", True)])
+@pytest.mark.release
 def test_a_copy_is_made_from_the_dump_of_an_original_with_extensions(user, keep_owners, make_cluster, kafka, unique):
     original, copy = make_cluster(), make_cluster()
     original.createdb_with_extension("shop")

@@ -47,6 +47,7 @@ def cleaner():
         yield broker
 
 
+@pytest.mark.release
 def test_a_restart_a_pause_and_a_field_that_is_left_out_are_no_problem_and_a_truncate_is_an_alert(cluster, kafka, unique):
     with Copied(cluster, "postgres", kafka, kafka.create_topic(unique), PLAIN + ", more text", PLAIN) as pair:
         pair.run("TRUNCATE copy")
@@ -103,6 +104,7 @@ def test_the_origin_outlasts_a_dump_but_not_one_of_the_schema(cluster, kafka, un
         assert own == whole != empty
 
 
+@pytest.mark.release
 def test_rows_that_a_renamed_key_has_moved_while_the_mirror_was_behind(make_pair):
     pair = make_pair("hall int, id int, v text, PRIMARY KEY (hall, id)")
     pair.write("INSERT INTO t SELECT n % 4, n, 'first' FROM generate_series(1, 40) n")
@@ -321,6 +323,7 @@ def test_a_truncate_under_an_old_snapshot_is_a_problem(make_pair):
     pair.assert_repaired("it was truncated")
 
 
+@pytest.mark.release
 def test_keys_that_a_collation_takes_for_equal_are_one_key(shared_cluster, database, kafka, unique, closing):
     if not shared_cluster.value("SELECT count(*) FROM pg_collation WHERE collprovider = 'i' AND collname = 'und-x-icu'"):
         pytest.skip("this PostgreSQL was built without ICU")
@@ -351,6 +354,7 @@ def test_the_null_of_json_is_not_the_null_of_sql(make_pair):
     assert {dict(record.headers).get("outbox-json-nulls") for record in pair.records()} == {None, b'["a"]', b'["a","b c"]'}
 
 
+@pytest.mark.release
 def test_a_source_names_its_origin_and_the_nulls_of_json_also_after_a_migration(capture_at_source):
     table = capture_at_source(f"CREATE TABLE t ({JSON_COLUMNS})", "columns => '{id, a, b c}'")
     relay = table.relay_session

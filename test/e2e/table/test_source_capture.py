@@ -27,9 +27,9 @@ def source(cluster_of_sources, unique):
 @pytest.mark.parametrize(
     "script",
     [
-        "capture.sql",
-        pytest.param("capture_secrets.sql", marks=pytest.mark.versions),
-        "source_drift.psql",
+        pytest.param("capture.sql", marks=pytest.mark.versions),
+        pytest.param("capture_secrets.sql", marks=pytest.mark.release),
+        pytest.param("source_drift.psql", marks=pytest.mark.release),
         *[pytest.param(f"capture_{name}.sql", marks=pytest.mark.release) for name in ("allowed", "lists", "schema", "withheld")],
     ],
 )
@@ -151,6 +151,7 @@ AROUND_A_RESTORE = [
 ]
 
 
+@pytest.mark.release
 def test_a_restore_renumbers_the_columns_and_keeps_the_secret(source):
     cases = {f"t{n}": case for n, case in enumerate(itertools.product(["exclude => '{hash}'", "columns => '{id,v}'"], AROUND_A_RESTORE))}
     with source.connect("owner", autocommit=True) as session:
@@ -194,6 +195,7 @@ def test_the_query_of_the_manual_takes_captures_to_the_extension(source, shared_
     assert shared_cluster.sql(captures, dbname=database) == source.sql(captures)
 
 
+@pytest.mark.release
 def test_a_backfill_waits_for_a_row_with_none_locked_and_goes_on_after_a_cancel(source):
     source.sql("CREATE EXTENSION citext; GRANT CREATE ON SCHEMA public TO app")
     source.sql("""CREATE TABLE t (a integer, b citext, PRIMARY KEY (a, b));

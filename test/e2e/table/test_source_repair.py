@@ -66,6 +66,7 @@ def test_the_relay_needs_consent_and_gets_only_what_is_published(capture_alone):
         assert table.value(f"SELECT to_regproc('{agent}')") is None
 
 
+@pytest.mark.release
 def test_a_partition_that_is_rewritten_while_a_comparison_waits_for_it_is_not_taken_for_empty(capture):
     table = capture(RANGED)
     [(relation, agent)] = table.source.sql("SELECT relation, agent FROM outbox._table_to_compare('t')", user="relay")

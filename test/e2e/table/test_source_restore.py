@@ -54,7 +54,8 @@ def look_as_relay(source):
     source.cluster.run("psql", "-X", "-v", "ON_ERROR_STOP=1", "-U", "relay", "-d", source.dbname, "-f", "-", input=AS_RELAY)
 
 
-@pytest.mark.parametrize("before_data", [AS_REPLICA, pytest.param("", marks=pytest.mark.release)], ids=["replica", "origin"])
+@pytest.mark.parametrize("before_data", [AS_REPLICA, ""], ids=["replica", "origin"])
+@pytest.mark.release
 def test_a_restore_in_two_files_sends_nothing_and_says_so(source, restore, before_data):
     source.sql(f"{PEOPLE}; INSERT INTO t VALUES (1), (2); SELECT outbox.capture('t', columns => '{{id}}')")
     restored = restore(source, dump(source, "--schema-only"), before_data + dump(source, "--data-only"))
@@ -83,7 +84,8 @@ def test_a_followed_schema_that_is_restored_in_two_files_waits_for_a_decision(fo
     pair.deploy("CALL outbox.repair('public.t', deletes => true)", "t", "same")
 
 
-@pytest.mark.parametrize("forbids_identifier", [True, pytest.param(False, marks=pytest.mark.release)])
+@pytest.mark.parametrize("forbids_identifier", [True, False])
+@pytest.mark.release
 def test_equal_oids_after_a_second_restore_publish_no_withheld_column(source, restore, forbids_identifier):
     source.sql(f"{PEOPLE}; SELECT outbox.capture('t', columns => '{{id,name}}')")
     first = restore(source, forbids_identifier=forbids_identifier)
@@ -129,7 +131,8 @@ def test_a_dump_without_a_captured_table_is_restored_with_all_that_is_known_of_t
     assert restored.sql("SELECT source::regclass::text FROM outbox._consents") == [("live_2",)]
 
 
-@pytest.mark.parametrize("before", ["", pytest.param(LEAVE_A_GAP, marks=pytest.mark.release)], ids=["plain", "gap"])
+@pytest.mark.parametrize("before", ["", LEAVE_A_GAP], ids=["plain", "gap"])
+@pytest.mark.release
 def test_the_first_write_after_a_restore_keeps_a_new_secret_and_waits_for_nobody(source, restore, before):
     source.sql(FUTURE_SECRET)
     source.sql(f"{before}; {LOOK}")
@@ -143,6 +146,7 @@ def test_the_first_write_after_a_restore_keeps_a_new_secret_and_waits_for_nobody
     assert sent(restored) == [{"id": 1}, {"id": 2}]
 
 
+@pytest.mark.release
 def test_a_stranger_cannot_end_a_restore_without_privileges(source, restore):
     restored = restore(source, dump(source, "--schema-only", "--no-acl"))
     restored.sql("GRANT USAGE ON SCHEMA outbox TO PUBLIC")

@@ -11,6 +11,7 @@ WITH_SECRET = "CREATE TABLE t (id integer PRIMARY KEY, hash text); SELECT outbox
 BEGIN = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT"
 
 
+@pytest.mark.release
 def test_an_old_snapshot_leaves_out_the_columns_that_it_cannot_judge(schema):
     schema.other.execute(WITH_SECRET)
     schema.run(BEGIN)

@@ -76,6 +76,7 @@ def test_the_relay_creates_a_topic_before_the_broker_does(source, relay, make_re
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_the_relay_raises_an_alert_for_drift_and_tells_the_source_what_kafka_does(source, relay, kafka, unique):
     install_outbox(relay, kafka)
     kafka.create_topic(f"{unique}.public.brief", config={"retention.ms": 60_000})

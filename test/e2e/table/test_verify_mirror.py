@@ -144,6 +144,7 @@ def test_a_dead_record_whose_key_was_refused_is_not_written_over_a_later_one(mir
     assert (mirrored.rows("a"), mirrored.dead()) == ([("new",)], [])
 
 
+@pytest.mark.release
 def test_a_late_column_is_filled_from_an_earlier_record_and_a_truncate_of_debezium_is_not_undone(mirrored):
     mirrored.mirror("id int PRIMARY KEY")
     mirrored.send(envelope("c", {"id": 1}), envelope("c", {"id": 2}), timestamp=1000)
@@ -201,6 +202,7 @@ def test_only_who_may_mirror_a_table_compares_it_and_not_one_that_only_appends(m
             mirrored.sql(call.format("pg_class"))
 
 
+@pytest.mark.release
 def test_a_repair_holds_only_its_own_mirror_and_a_cancel_lets_that_go_on(mirrored):
     mirrored.mirror("id int PRIMARY KEY, a text")
     mirrored.sql(f"CREATE TABLE other (LIKE t INCLUDING ALL); SELECT outbox.mirror('other', '{mirrored.topic}')")
@@ -241,6 +243,7 @@ def test_each_step_of_a_message_in_a_mirror_up_to_its_repair(cluster, kafka, uni
         assert pair.odd_rows() == []
 
 
+@pytest.mark.release
 def test_changes_by_hand_are_found_exactly_and_repaired_while_four_sessions_write(shared_cluster, database, kafka, unique, closing):
     rows = size(400, 50_000)
     pair = closing(Copied(shared_cluster, database, kafka, kafka.create_topic(unique, 3), "id int PRIMARY KEY, n int"))

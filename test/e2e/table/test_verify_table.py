@@ -65,6 +65,7 @@ def test_what_was_planted_is_found_and_nothing_else_is_sent(capture):
 
 
 @pytest.mark.long  # the first run builds the registry
+@pytest.mark.release
 def test_with_schemas_values_are_compared_and_not_their_ids(alone, closing):
     table = alone
     fields = [{"name": "id", "type": "int"}, {"name": "v", "type": "string"}]
@@ -147,6 +148,7 @@ def writer(table, number, rows):
 
 
 @also_at_a_source
+@pytest.mark.release
 def test_beside_four_writers_only_planted_differences_are_reported_and_a_repair_removes_them(request, capture):
     rows = size(2000, 100_000)
     table = capture(HASHED, rows=rows)

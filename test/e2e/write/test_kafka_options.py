@@ -37,6 +37,7 @@ def test_a_server_with_the_mistakes_that_version_0_2_took_is_restored_and_publis
     wait_unconfigured(shared_cluster, database, 'ALTER SERVER kafka OPTIONS (DROP "Lingr.ms")')
 
 
+@pytest.mark.release
 def test_a_file_that_cannot_be_a_secret_is_named_with_the_cause(cluster):
     folder = cluster.data
     os.mkfifo(folder / "pipe")

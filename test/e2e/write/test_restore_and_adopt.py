@@ -220,7 +220,8 @@ def test_an_empty_outbox_restored_publishes_by_itself(shared_cluster, database, 
     shared_cluster.dropdb(target)
 
 
-@pytest.mark.parametrize("option", ["--schema-only", pytest.param("--exclude-schema=outbox", marks=pytest.mark.release)])
+@pytest.mark.parametrize("option", ["--schema-only", "--exclude-schema=outbox"])
+@pytest.mark.release
 def test_a_dump_without_messages_publishes_nothing_before_adopt(option, shared_cluster, database, kafka, unique):
     """It brings the foreign server along."""
     topic = kafka.create_topic(unique)
@@ -378,6 +379,7 @@ def test_adopt_waits_for_open_transactions_and_takes_what_they_wrote(cluster, ka
     assert [r.value for r in kafka.read_all(topic) if r.id == str(late)] == [b"late"]
 
 
+@pytest.mark.release
 def test_a_promoted_standby_goes_on_by_itself_and_loses_nothing(make_cluster, closing, kafka, unique):
     topic = kafka.create_topic(unique)
     primary = make_cluster()

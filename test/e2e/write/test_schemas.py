@@ -151,6 +151,7 @@ def test_confluents_deserializer_reads_what_was_enqueued_before_and_after_a_comp
     assert shop.registry.deserialize(shop.topic, shop.values()) == [THE_SAME_IN_PYTHON, THE_SAME_IN_PYTHON | {"channel": "web"}]
 
 
+@pytest.mark.release
 def test_a_subscription_decodes_what_confluents_serializer_wrote_before_and_after_a_compatible_change(decoding, registry):
     decoding.subscribe("start => 'earliest'")
     decoding.produce(registry.serialize(decoding.topic, ORDER, [THE_SAME_IN_PYTHON]))

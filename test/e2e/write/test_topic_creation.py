@@ -162,6 +162,7 @@ def test_a_refusal_parks_the_messages_until_the_rule_is_changed(shared_cluster, 
     assert table.equals_topic()
 
 
+@pytest.mark.release
 def test_an_existing_topic_is_not_changed_but_named_as_long_as_it_forgets_rows(shared_cluster, database, kafka, unique):
     cases = [
         ({}, "retention.ms"),
