@@ -112,7 +112,6 @@ def test_a_relay_without_a_topic_says_so_and_yields_the_source_but_a_mistyped_to
     assert (wrong.times_fetching(), right.times_fetching()) == (1, 1)
 
 
-@pytest.mark.release
 def test_a_relay_that_can_use_a_saved_rule_gets_the_source_from_one_that_cannot(source, start, kafka, healthy):
     old = start().wait_source(RUNS)
     server = f"CREATE SERVER second FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" '{kafka.bootstrap}')"

@@ -9,6 +9,8 @@ import time
 import psycopg
 import pytest
 from harness import free_port, install_outbox, measured, wait_until
+from harness.load import drain
+from harness.segments import configure, roll, states
 
 
 def add_server(cluster, kafka, name="second"):
@@ -104,7 +106,7 @@ def test_messages_go_out_while_another_cluster_is_away(cluster, make_embedded, o
         assert order_is_kept(reader.read(until=200))
 
 
-@pytest.mark.soak("size", of="test_messages_go_out_while_another_cluster_is_away")
+@pytest.mark.release
 @pytest.mark.parametrize("outage", [is_down, is_not_there, says_nothing])
 @pytest.mark.timed
 def test_one_cluster_that_is_away_does_not_delay_the_other(cluster, make_embedded, outage):
@@ -314,3 +316,16 @@ def test_a_server_that_is_dropped_is_said_and_the_other_goes_on(cluster, make_em
     add_server(cluster, second)
     with second.reader("there") as reader:
         assert len(reader.read(until=3)) == 3
+
+
+def test_a_segment_stays_while_one_of_its_lanes_is_behind(cluster, make_embedded):
+    _, away = two_servers(cluster, make_embedded, "here", "away", partitions=1)
+    configure(cluster, retention="0")
+    with is_down(cluster, away):
+        for topic in ("here", "away"):
+            enqueue_many(cluster, topic, 10)
+        segment = roll(cluster) - 1
+        is_drained = cluster.value("SELECT outbox.drain('2 s')")
+        assert (states(cluster).get(segment), is_drained) == ("rolled", False)
+    drain(cluster)
+    assert len(away.read_all("away")) == 10

@@ -112,3 +112,18 @@ def test_the_statistics_of_a_segment_count_each_message_once(shared_cluster, dat
     inserted = "SELECT n_tup_ins FROM pg_stat_all_tables WHERE relid = 'outbox._message_1'::regclass"
     wait_until(lambda: shared_cluster.value(inserted, dbname=database), 20, "the statistics know of the messages")
     assert shared_cluster.value(inserted, dbname=database) == 100
+
+
+def test_a_message_that_succeeds_updates_and_deletes_no_row(shared_cluster, database, kafka, unique):
+    topic = kafka.create_topic(unique)
+    install_outbox(shared_cluster, kafka, database)
+    tables = "SELECT relname FROM pg_stat_all_tables WHERE schemaname = 'outbox' AND "
+
+    def is_progress_counted():
+        """The worker reports its statistics only at the end of a turn, and at most once a second."""
+        shared_cluster.sql("SELECT outbox.enqueue(%s, 'x', 'k')", [topic], dbname=database)
+        assert shared_cluster.value("SELECT outbox.drain('2 min')", dbname=database)
+        return shared_cluster.sql(tables + "relname = '_progress_1' AND n_tup_ins > 0", dbname=database)
+
+    wait_until(is_progress_counted, interval=0.2)
+    assert shared_cluster.sql(tables + "n_tup_upd + n_tup_del > 0", dbname=database) == []

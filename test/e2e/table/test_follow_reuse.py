@@ -5,8 +5,6 @@ from harness.followed import like_t
 
 from .test_follow_kept import archive, wait_repaired
 
-pytestmark = pytest.mark.release
-
 NEW_T = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'new')"
 NOTES = "CREATE TABLE notes (id int PRIMARY KEY, v text)"
 MINE, THEIRS = "INSERT INTO notes VALUES (1, 'mine')", "INSERT INTO notes VALUES (1, 'theirs')"
@@ -18,6 +16,7 @@ def wait_asked(copy, table):
     assert "has that name" in copy.left_out().get(table, "it was taken")
 
 
+@pytest.mark.release
 def test_a_table_that_was_renamed_and_dropped_is_not_reused_for_a_new_one_on_its_topic(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -31,6 +30,7 @@ def test_a_table_that_was_renamed_and_dropped_is_not_reused_for_a_new_one_on_its
     assert pair.copy.content("t_2025_former") == rows, "it is still outbox's table, which may be moved aside"
 
 
+@pytest.mark.release
 def test_a_renamed_table_stays_although_the_copy_never_hears_of_its_drop(follow):
     pair = follow(like_t("t", "u"))
     pair.wait_equal("t", "u")
@@ -43,6 +43,7 @@ def test_a_renamed_table_stays_although_the_copy_never_hears_of_its_drop(follow)
         assert pair.copy.content(f"{table}_2025") == rows, table
 
 
+@pytest.mark.release
 def test_a_table_with_rows_is_not_handed_over_for_one_that_the_original_creates_later(follow):
     """`early` has its rows at the first call of mirror_schema, `later` at a later one, and `never` at none."""
 
@@ -65,6 +66,7 @@ def test_a_table_with_rows_is_not_handed_over_for_one_that_the_original_creates_
         pair.wait_equal(*tables, copy=copy)
 
 
+@pytest.mark.release
 def test_the_offer_also_ends_if_no_table_of_the_original_is_complete(follow):
     pair = archive(follow, "t")
     pair.copy.wait("SELECT bool_and(description -> 'kept' = 'true') FROM outbox._description")
@@ -73,6 +75,7 @@ def test_the_offer_also_ends_if_no_table_of_the_original_is_complete(follow):
     wait_asked(pair.copy, "notes")
 
 
+@pytest.mark.release
 def test_a_table_is_handed_over_for_one_table_of_the_original_only(follow):
     pair = follow(f"{NOTES}; {THEIRS}", in_copy=f"{NOTES}; {MINE}; CREATE TABLE t (id int PRIMARY KEY, v text)")
     copy = pair.copy
@@ -89,6 +92,7 @@ def test_a_table_is_handed_over_for_one_table_of_the_original_only(follow):
     assert copy.rows("TABLE notes") == [(1, "again")]
 
 
+@pytest.mark.release
 def test_tables_with_rows_are_handed_over_before_the_original_follows(follow):
     tables = [f"t{number}" for number in range(8)]
     pair, create = follow(""), like_t(*(f"later.{name}" for name in tables))
@@ -110,6 +114,7 @@ def test_only_deletes_end_the_answer_that_rows_are_to_stay(follow):
     pair.deploy("ALTER TABLE t DROP v", "t")
 
 
+@pytest.mark.release
 def test_the_answer_counts_after_a_comparison_has_repaired_a_row(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -124,6 +129,7 @@ def test_the_answer_counts_after_a_comparison_has_repaired_a_row(follow):
     assert len(pair.copy.content("t")) == 21
 
 
+@pytest.mark.release
 def test_the_answer_stops_a_repair_that_is_about_to_delete(follow):
     pair = follow()
     pair.wait_equal("t")
@@ -140,6 +146,7 @@ def test_the_answer_stops_a_repair_that_is_about_to_delete(follow):
     assert len(pair.copy.content("t")) == 21
 
 
+@pytest.mark.release
 def test_a_dropped_column_is_set_aside_for_each_kind_of_row_that_is_not_sent_again(follow):
     tables, row = ("keyless", "repaired", "skipped"), "VALUES (99, 'only here')"
     pair = follow(f"CREATE TABLE keyless (id int, v text); {like_t('repaired', 'skipped')}; INSERT INTO skipped {row}", ", keyless => true")
@@ -157,6 +164,7 @@ def test_a_dropped_column_is_set_aside_for_each_kind_of_row_that_is_not_sent_aga
         assert pair.copy.rows(f"SELECT v_former FROM {table} WHERE id = 99") == [("only here",)], table
 
 
+@pytest.mark.release
 def test_a_migration_deletes_no_row_that_a_repair_has_left_and_none_if_the_topic_may_forget_rows(follow):
     tables = "repaired", "forgetful"
     pair = follow(like_t(*tables))
@@ -170,6 +178,7 @@ def test_a_migration_deletes_no_row_that_a_repair_has_left_and_none_if_the_topic
         assert len(pair.copy.content(table)) == 21, table
 
 
+@pytest.mark.release
 def test_a_problem_says_that_kept_rows_have_missed_a_conversion(follow):
     types = {"widened": "bigint", "same": "int"}
     pair = archive(follow, *types)
