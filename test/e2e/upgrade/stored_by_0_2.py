@@ -93,7 +93,7 @@ class StoredBy02:
         (record,) = self.kafka.consume("new.later", until=1)
         assert (record.id, record.key, record.value, record.header("h")) == (str(self.scheduled), b"k", b"later", b"v")
 
-        produce(self.kafka, "new.paid", "A", headers={"id": "1"})
+        produce(self.kafka, "new.paid", "a", headers={"id": "1"})
         produce(self.kafka, "new.paid", "c")
         wait_until(lambda: cluster.value(DONE) == "1abc", message=lambda: (cluster.value(DONE), cluster.sql("TABLE outbox.subscriptions")))
         cluster.sql("TRUNCATE refused")

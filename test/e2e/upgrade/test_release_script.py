@@ -54,7 +54,7 @@ def test_a_release_is_dated_and_the_next_version_begins_on_its_commit(dated):
     assert dated.release("next") == ""
     (new, state), (old, day), *_ = dated.headings()
     assert state == "unreleased" and re.fullmatch(r"\d{4}-\d\d-\d\d", day)
-    is_old = re.compile(rf"(?<![\d.]){re.escape(old)}")
+    is_old = re.compile(rf"(?<![\d.]){re.escape(old)}(?!\d)")
     assert [file for file in ONLY_PRESENT if is_old.search(dated.read(file)) or new not in dated.read(file)] == []
     for file in AMONG_OTHERS:
         ours = rf"(outbox-worker(?: v|</artifactId>\s*<version>)){old}"

@@ -70,7 +70,7 @@ def old(release, make_cluster, brokers, closing):
     create(cluster)
     install_outbox(cluster, brokers[0])
     log = LogOf06(cluster, brokers[0]) if release.version in released.since("0.6") else None
-    fill(cluster, brokers[1])
+    fill(cluster, brokers[1], release.version)
     cluster.more = [] if release.version == "0.1" else [StoredBy02(cluster, brokers[0], closing(Receiver()))]
     managed = make_cluster(WITHOUT_LIBRARY) if release.version in released.since("0.3") else None
     if release.version in released.since("0.4"):
@@ -95,13 +95,15 @@ def enqueue(cluster, topic, numbers):
     return cluster.sql("SELECT outbox.enqueue(%s, i::text, 'k') FROM unnest(%s::integer[]) i", [topic, [*numbers]])
 
 
-def fill(cluster, second):
+def fill(cluster, second, version):
     cluster.psql(f"CREATE SERVER second FOREIGN DATA WRAPPER outbox_kafka OPTIONS (\"bootstrap.servers\" '{second.bootstrap}')")
     enqueue(cluster, "good", range(10))
     cluster.sql("SELECT outbox.set_lanes(2)")
     cluster.sql("SELECT outbox.set_topic('second.*', server => 'second')")
     enqueue(cluster, "second.one", range(3))
     cluster.sql("SELECT outbox.set_topic('dead', attempts => 1, backoff => '1 ms', backoff_cap => '1 ms')")
+    if version in released.since("1.1"):  # By default the first dead letter would hold back the other two.
+        cluster.sql("SELECT outbox.set_topic('dead', order_on_failure => 'until_dead')")
     ids = [message for (message,) in enqueue(cluster, "dead", range(3))]
     cluster.sql("SELECT outbox.roll()")
     enqueue(cluster, "missing", range(5))

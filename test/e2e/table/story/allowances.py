@@ -39,7 +39,7 @@ def allow_column(story, table):
     """The manual says to pass the empty list, and in the same transaction the columns that are to stay out."""
     tokens = tokens_of(table)
     excluded = f"SELECT outbox._excluded_columns(source, exclude) FROM outbox.captures WHERE source = '{table.name}'::regclass"
-    staying = [name for name in story.original.value(excluded) if name not in tokens]
+    staying = [name for name in story.original.rows(excluded)[0][0] if name not in tokens]
     call = f"SELECT outbox.capture('{table.name}', key => '{{}}', exclude => "
     story.original.run(f"{call}'{{}}'); {call}{array(staying)})")
     table.secrets = {name: reason for name, reason in table.secrets.items() if name not in tokens}
