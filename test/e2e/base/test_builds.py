@@ -169,7 +169,7 @@ def newest_compilers():
 
 
 # Only g++ has warnings that need the optimiser.
-@pytest.mark.release
+@pytest.mark.soak("version", of="the build")
 @pytest.mark.parametrize(("compiler", "optimize"), [("g++", "-O2"), ("clang++", "-O0")])
 def test_the_newest_compilers_have_no_warning(newest_compilers, tmp_path, compiler, optimize):
     for folder in ("src", "console", "upgrade"):

@@ -7,7 +7,7 @@ import subprocess
 import harness
 import psycopg
 import pytest
-from harness import processes, size, wait_until
+from harness import processes, wait_until
 from harness.cluster import pg_config
 from harness.everything import Everything
 from harness.released import folder_of
@@ -48,7 +48,7 @@ def library():
     processes.remove_folder(folder)
 
 
-@pytest.mark.parametrize("outbox_is", size(["first"], ["first", "last"]))
+@pytest.mark.parametrize("outbox_is", ["first", pytest.param("last", marks=pytest.mark.release)])
 @pytest.mark.release
 def test_everything_works_beside_other_extensions(make_cluster, kafka, unique, closing, library, outbox_is):
     installed = [name for name in NEIGHBOURS if (folder_of(pg_config(), "pkglibdir") / f"{name}.so").exists()]

@@ -8,7 +8,7 @@ import subprocess
 
 import confluent_kafka
 import pytest
-from harness import install_outbox, segments, size
+from harness import install_outbox, segments
 from harness.cluster import pg_config
 from harness.released import folder_of
 
@@ -112,7 +112,7 @@ def test_it_is_loaded_from_a_folder_of_its_own(make_cluster, kafka, unique):
 COMPANIONS = "pg_stat_statements,auto_explain"
 
 
-@pytest.mark.parametrize("preload", [f"{COMPANIONS},outbox", *size([], [f"outbox,{COMPANIONS}"])])
+@pytest.mark.parametrize("preload", [f"{COMPANIONS},outbox", f"outbox,{COMPANIONS}"])
 @pytest.mark.release
 def test_it_works_beside_other_extensions(make_cluster, kafka, unique, preload):
     options = {"shared_preload_libraries": preload, "auto_explain.log_min_duration": 0, "auto_explain.log_analyze": "on"}

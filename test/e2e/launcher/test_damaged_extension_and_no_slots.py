@@ -7,7 +7,7 @@ import time
 
 import psycopg
 import pytest
-from harness import install_outbox, processes, size, wait_until
+from harness import install_outbox, processes, wait_until
 from harness.late_cluster import LateCluster
 
 LEVELS = "WARNING|ERROR|FATAL|PANIC"
@@ -105,7 +105,7 @@ def rename(cluster, name, to):
     cluster.psql(f"SET outbox.allow_data_loss = on; ALTER {kind} outbox.{name} RENAME TO {to}", dbname="broken")
 
 
-@pytest.mark.parametrize("part", size(["_segment"], PARTS))
+@pytest.mark.parametrize("part", PARTS)
 @pytest.mark.release
 def test_a_missing_part_of_the_extension_is_named_once_until_it_is_restored_or_given_up(two, embedded, topic, part):
     waiting = two.value("SELECT outbox.enqueue(%s, 'x')", [topic], dbname="broken")

@@ -92,7 +92,7 @@ def assert_all_in_order(kafka, topic, total):
         pytest.param(1, size(20_000, 2_000_000), 1500, id="3GB"),
         pytest.param(1, size(20_000, 1_000_000), 20, id="tiny", marks=pytest.mark.soak("size", of="3GB")),
         pytest.param(1, size(60, 1200), 900_000, id="large", marks=pytest.mark.soak("size", of="3GB")),
-        pytest.param(3, size(20_000, 200_000), 1500, id="three_sources", marks=pytest.mark.soak("size", of="3GB")),
+        pytest.param(3, size(20_000, 200_000), 1500, id="three_sources"),
     ],
 )
 @pytest.mark.release

@@ -80,6 +80,7 @@ def server(kafka):
 
 @pytest.mark.xdist_group("pages")
 @pytest.mark.parametrize("page", WITH_A_DATABASE)
+@pytest.mark.manual
 def test_the_first_example_runs(page, server, kafka, unique, closing):
     script = BEFORE.get(page, "") + first_example(page)
     script = re.sub(r"127.0.0.1:9092|broker-1:9093,broker-2:9093", kafka.bootstrap, script)

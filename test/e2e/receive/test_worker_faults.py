@@ -6,11 +6,12 @@ import pytest
 from harness import measured, wait_until
 from harness.wire import Wire
 
-from receive.billing import DEATH, each_loop, each_loop_and_orm
+from receive.billing import DEATH, LOOP_OF_ORM, LOOPS, each_loop, each_loop_and_orm, with_workers
 
 pytestmark = pytest.mark.long
 
 NODE_ORMS = ("drizzle", "kysely", "prisma", "prisma8")  # The worker cannot reach the connections of their pools.
+also_with_a_pool_of_an_orm = with_workers(*LOOPS, "kysely", repeated_by=[orm for orm in LOOP_OF_ORM if orm != "kysely"])
 
 
 @each_loop_and_orm()
@@ -90,7 +91,7 @@ def test_sessions_that_have_become_read_only_are_ended_and_cost_no_attempt(progr
     assert billing.attempts() == [(n, 1) for n in billing.sent]
 
 
-@each_loop()
+@also_with_a_pool_of_an_orm
 @pytest.mark.release
 def test_a_worker_goes_on_and_can_be_stopped_after_a_proxy_has_forgotten_its_sessions(program, make_billing, variant):
     billing = make_billing(attempts=2)
@@ -152,7 +153,7 @@ def test_no_setting_of_a_session_and_no_far_timestamp_changes_what_a_worker_read
     assert billing.results(2) == {billing.sent[each][2]: {"n": each} for each in (n, far)}
 
 
-@each_loop()
+@also_with_a_pool_of_an_orm
 def test_a_record_has_the_first_error_when_the_server_ends_the_session_of_its_handler(program, make_billing, variant):
     billing = make_billing(attempts=1)
     n = billing.send("a", after=["SET LOCAL idle_in_transaction_session_timeout = '100ms'"], sleep_ms=2000)

@@ -261,7 +261,7 @@ def test_two_inner_transactions_at_once_are_refused(program, make_billing):
     assert billing.attempts() == []
 
 
-@with_workers(*LOOPS, repeated_by=[orm for orm in LOOP_OF_ORM if orm != "django"])
+@with_workers(*LOOPS, *(orm for orm in LOOP_OF_ORM if orm != "django"))
 def test_a_result_is_not_in_the_text_of_a_statement(program, make_billing):
     """Django puts all parameters into the text."""
     billing = make_billing()

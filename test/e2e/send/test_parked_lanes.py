@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import threading
 
 import psycopg
 import pytest
@@ -237,3 +238,38 @@ def test_what_another_worker_buries_while_lanes_change_blocks_its_key(make_clust
             wait("EXISTS (SELECT FROM outbox.dead_letters WHERE blocks_key AND message_id = %s)", second)
             wait("state <> 'pending' FROM outbox.get_message(%s)", later)
             assert c.execute("SELECT waits_for FROM outbox.explain(%s)", [later]).fetchone()[0] == second, f"try {n}"
+
+
+@pytest.mark.release
+def test_workers_that_come_and_go_keep_the_order_of_what_is_parked(make_cluster, kafka, unique):
+    cluster = make_cluster({"outbox.workers_per_database": 2})
+    install_outbox(cluster, kafka)
+    cluster.sql("SELECT outbox.set_lanes(4)")
+    stop = threading.Event()
+    number = [0]
+
+    def write():
+        with cluster.connect("postgres", autocommit=True) as c:
+            while not stop.wait(0.003):
+                n = number[0]
+                c.execute("SELECT outbox.enqueue(%s, %s::text, %s)", [unique, str(n), f"k{n % 17}"])
+                number[0] += 1
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        for turn in range(4):
+            wait_until(lambda turn=turn: number[0] > (turn + 1) * 150, 30)
+            terminate = "SELECT pg_terminate_backend(pid) FROM outbox.workers WHERE process = 'outbox worker' AND worker = %s"
+            cluster.sql(terminate, [1 + turn % 2])
+            if turn == 1:
+                kafka.create_topic(unique, partitions=3)
+        wait_until(lambda: count(cluster, "parked_messages") == 0, 60, lambda: cluster.sql("SELECT * FROM outbox._held_topic"))
+    finally:
+        stop.set()
+        writer.join()
+    assert cluster.value("SELECT outbox.drain('2 min')")
+    with kafka.reader(unique) as reader:
+        records = reader.read(until=number[0])
+    # A worker that is ended repeats nothing: it writes down what Kafka has acknowledged.
+    assert_in_order(records, number[0])

@@ -149,3 +149,21 @@ def test_a_tiny_queue_is_only_back_pressure(options, shared_cluster, database, p
     numbers = [int(r.value[-10:]) for r in sorted(records, key=lambda r: r.offset) if r.key == b"large"]
     assert numbers == list(range(1, rows + 1))
     assert_nothing_failed(shared_cluster, database)
+
+
+def test_a_topic_without_any_leader_is_said_and_waited_for(shared_cluster, database, embedded, unique):
+    embedded.create_topic(unique, partitions=2)
+    install_outbox(shared_cluster, embedded, database)
+    state = "SELECT state, reason FROM outbox.workers"
+    with Load(shared_cluster, unique, database) as load:
+        load.wait_for_more(50)
+        for partition in (0, 1):
+            embedded.set_leader(unique, partition, None)
+        wait_until(lambda: "acknowledged nothing" in (shared_cluster.sql(state, dbname=database)[0][1] or ""), 20, "it says so")
+        assert shared_cluster.sql(state, dbname=database)[0][0] == "backing_off"
+        load.run_for(size(1, 25))
+        for partition in (0, 1):
+            embedded.set_leader(unique, partition, 1)
+    drain(shared_cluster, database)
+    check(load, embedded.read_all(unique))
+    assert_nothing_failed(shared_cluster, database)

@@ -312,3 +312,10 @@ def test_a_list_with_what_cannot_be_the_name_of_a_slot_is_refused(cluster):
     for names in ["node-1", "a; b", "*", "ANY 1 (a, b)", "zürich"]:
         with pytest.raises(psycopg.errors.InvalidParameterValue, match="only letters, digits and underscores"):
             segments.configure(cluster, standby_slots=names)
+
+
+@pytest.mark.release
+def test_with_wait_for_standbys_off_such_a_commit_leaves_a_message_without_its_row(make_primary, closing, kafka, topic):
+    primary = make_primary({"synchronous_standby_names": "*", "outbox.wait_for_standbys": "off"})
+    standby = closing(primary.standby({"synchronous_standby_names": ""}))
+    assert len(messages_without_row(primary, standby, kafka, topic, wait_cancelled)) == 1

@@ -68,7 +68,7 @@ def blocks(connection, name):
 # ---- an aborted transaction
 
 
-@pytest.mark.parametrize("paused", size([True], [True, False]), ids=lambda paused: "paused" if paused else "publishing")
+@pytest.mark.parametrize("paused", [True, pytest.param(False, marks=pytest.mark.release)], ids=["paused", "publishing"])
 def test_places_of_an_aborted_transaction_are_reused_and_only_committed_messages_arrive(cluster, kafka, unique, paused):
     c, topic = begin(cluster, kafka, unique)
     if paused:  # the worker has listed what waits before its places change

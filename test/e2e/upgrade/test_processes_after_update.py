@@ -109,3 +109,17 @@ def test_the_update_of_a_release_ends_our_worker_unless_a_view_blocks_it(cluster
     cluster.sql("DROP VIEW reminders")
     update_by_hand(cluster)
     cluster.wait_worker(other_than=[worker])
+
+
+def test_the_worker_says_why_the_last_release_is_not_updated_and_the_update_ends_our_processes(cluster_with_script, embedded):
+    cluster = cluster_with_script(released.LAST)
+    cluster.sql(f"CREATE EXTENSION outbox VERSION '{released.LAST}'")
+    install_outbox(cluster, embedded)
+    with cluster.connect() as in_the_way:
+        in_the_way.execute("COMMENT ON FUNCTION outbox.roll IS 'locked'")
+        cluster.configure(**{"outbox.auto_update": "on"})
+        cluster.reload()
+        wait_until(lambda: cluster.value("SELECT reason ~ '^the update of the extension fails: ' FROM outbox.workers WHERE worker = 1"))
+        ours = wait_until(lambda: {"outbox worker", "outbox maintenance"} <= dict(found := cluster.sql(OURS)).keys() and set(found))
+    update_by_hand(cluster)
+    wait_until(lambda: not ours & set(cluster.sql(OURS)))
