@@ -27,9 +27,12 @@ list(REMOVE_ITEM sources ${publish_sources})
 
 # ---- without a server: the folders above, their tests, the embedded Kafka
 
+set(PUBLISH_ARCHIVE "" CACHE FILEPATH "Those folders as the Makefile has compiled them, so that make test does not do it twice")
+add_library(publish-headers INTERFACE)
+target_include_directories(publish-headers INTERFACE src)
+target_link_libraries(publish-headers INTERFACE PkgConfig::RDKAFKA PkgConfig::LOGIN PkgConfig::PROTOBUF)
 add_library(publish OBJECT ${publish_sources})
-target_include_directories(publish PUBLIC src)
-target_link_libraries(publish PUBLIC PkgConfig::RDKAFKA PkgConfig::LOGIN PkgConfig::PROTOBUF)
+target_link_libraries(publish PUBLIC publish-headers)
 
 # For make PROTOBUF=no; here it is for clang-tidy.
 add_library(protobuf-absent OBJECT EXCLUDE_FROM_ALL src/format/protobuf/absent/schema.cpp)
@@ -50,25 +53,31 @@ add_executable(bare-producer bench/bare_producer.cpp)
 target_link_libraries(bare-producer PRIVATE publish)
 
 find_package(GTest REQUIRED)
-file(GLOB_RECURSE unit_sources CONFIGURE_DEPENDS test/unit/*.cpp)
+file(GLOB_RECURSE unit_sources CONFIGURE_DEPENDS RELATIVE ${PROJECT_SOURCE_DIR} test/unit/*.cpp)
 # These files need no server, though their folders do. clang-tidy checks a folder as one unit, so it must not find this command for them.
 add_library(without-server OBJECT src/send/claim/ranges.cpp src/send/message/receipts.cpp src/send/deliver/parking/dead_keys.cpp
                                   src/send/deliver/parking/parking.cpp src/table/compare/digest.cpp src/table/compare/mirror/history.cpp
                                   src/table/mirror/description.cpp src/operate/check/fit.cpp src/operate/check/placement.cpp
                                   src/operate/check/shape.cpp src/receive/fetch/filter.cpp)
-target_link_libraries(without-server PRIVATE publish)
+target_link_libraries(without-server PRIVATE publish-headers)
 set_target_properties(without-server PROPERTIES EXPORT_COMPILE_COMMANDS OFF)
 add_executable(unit ${unit_sources})
 target_include_directories(unit PRIVATE test/unit)
-target_link_libraries(unit PRIVATE publish without-server GTest::gtest_main)
+if(PUBLISH_ARCHIVE)
+  target_link_libraries(unit PRIVATE ${PUBLISH_ARCHIVE} publish-headers)
+else()
+  target_link_libraries(unit PRIVATE publish)
+endif()
+target_link_libraries(unit PRIVATE without-server GTest::gtest_main)
 # Half of the time to compile. The preset dev does without, so that each file still includes what it uses.
 set(std_headers <algorithm> <array> <chrono> <functional> <memory> <optional> <string> <unordered_map> <vector>)
 target_precompile_headers(publish PRIVATE ${std_headers})
 target_precompile_headers(unit PRIVATE ${std_headers} <gtest/gtest.h>)
 # For the same reason each folder is one unit, as in the Makefile.
 if(NOT CMAKE_DISABLE_PRECOMPILE_HEADERS)
-  set_target_properties(publish PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
-  foreach(source ${publish_sources})
+  set_target_properties(publish unit PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
+  set_target_properties(without-server PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
+  foreach(source ${publish_sources} ${unit_sources})
     get_filename_component(folder ${source} DIRECTORY)
     string(MAKE_C_IDENTIFIER ${folder} group)
     set_source_files_properties(${source} PROPERTIES UNITY_GROUP ${group})

@@ -21,7 +21,7 @@ BUILD ?= build
 PUBLISH_BUILD ?= $(BUILD)
 
 .DEFAULT_GOAL := all
-DEVELOPMENT := setup demo saga docs test test-more test-assertions unit soak release-check memcheck bench format lint lint-changes \
+DEVELOPMENT := setup demo saga docs test test-more test-assertions unit budget durations soak release-check memcheck bench format lint lint-changes \
   lint-format lint-includes lint-tidy compile-commands deb deb-source dist test-packages source-sql clients
 .PHONY: $(DEVELOPMENT) regress-output FORCE
 
@@ -90,7 +90,15 @@ test-packages:
 unit:
 	@test/run unit
 
-CHECK = test/setup test && test/setup more && PYTHONPATH=test exec /usr/bin/python3 -B -m release --minutes='$(MINUTES)' --only="$$ONLY_AS_TYPED" \
+BUDGET = test/setup test && PYTHONPATH=test /usr/bin/python3 -B -m budget --named=20
+
+budget:
+	@$(BUDGET)
+
+durations:
+	@$(BUDGET) --record
+
+CHECK = test/setup test && test/setup release && PYTHONPATH=test exec /usr/bin/python3 -B -m release --minutes='$(MINUTES)' --only="$$ONLY_AS_TYPED" \
   --results='$(RESULTS)'
 
 soak:
@@ -188,6 +196,7 @@ OUTBOX_CXXFLAGS = $(INHERITED_FLAGS) -std=c++20 $(OPTIMIZE) -fPIC -fvisibility=h
 # For the demo and the tests: make QUICK=yes compiles without optimisation, and precompiles the headers that most units have.
 ifeq ($(QUICK),yes)
 OPTIMIZE = -O0 -g0
+PUBLISH_FLAGS = -D_GLIBCXX_ASSERTIONS
 SERVER_HEADER = $(BUILD)/precompiled/server.hpp
 PUBLISH_HEADER = $(PUBLISH_BUILD)/precompiled/publish.hpp
 endif
@@ -214,7 +223,7 @@ $(SERVER_OBJS): %.o: %.cpp $(BUILD)/flags $(SERVER_HEADER:=.gch)
 # Without the server's headers, so that it stays testable without a server.
 $(PUBLISH_OBJS): %.o: %.cpp $(PUBLISH_BUILD)/publish-flags $(PUBLISH_HEADER:=.gch)
 	$(PROGRESS_LINE)
-	$(CXX) $(OUTBOX_CXXFLAGS) $(PUBLISH_HEADER:%=-include %) -MMD -MP $(CLIENT_CFLAGS) $(UNIT_CFLAGS) -c -o $@ $<
+	$(CXX) $(OUTBOX_CXXFLAGS) $(PUBLISH_FLAGS) $(PUBLISH_HEADER:%=-include %) -MMD -MP $(CLIENT_CFLAGS) $(UNIT_CFLAGS) -c -o $@ $<
 
 $(PUBLISH_BUILD)/units/protobuf.o: UNIT_CFLAGS = $(PROTOBUF_CFLAGS)
 $(PUBLISH_BUILD)/units/protobuf.o: $(PUBLISH_BUILD)/protobuf-flags
@@ -225,7 +234,7 @@ ifeq ($(QUICK),yes)
 $(SERVER_HEADER).gch: $(SERVER_HEADER) $(BUILD)/flags src/base/pg/postgres.hpp
 	$(CXX) $(OUTBOX_CXXFLAGS) $(SERVER_FLAGS) -x c++-header -o $@ $<
 $(PUBLISH_HEADER).gch: $(PUBLISH_HEADER) $(PUBLISH_BUILD)/publish-flags
-	$(CXX) $(OUTBOX_CXXFLAGS) -x c++-header -o $@ $<
+	$(CXX) $(OUTBOX_CXXFLAGS) $(PUBLISH_FLAGS) -x c++-header -o $@ $<
 $(SERVER_HEADER): FORCE
 	$(call write_if_changed,$(STD_HEADERS:%='#include <%>') '#include "base/pg/postgres.hpp"')
 $(PUBLISH_HEADER): FORCE
@@ -241,7 +250,7 @@ $(BUILD)/flags: FORCE | check-libraries
 	$(call write_if_changed,'$(SERVER_CHECKSUM)' '$(CXX) $(OUTBOX_CXXFLAGS)' $(KAFKA_SYSTEM))
 
 $(PUBLISH_BUILD)/publish-flags: FORCE | check-libraries
-	$(call write_if_changed,'$(CXX) $(OUTBOX_CXXFLAGS) $(KAFKA_SYSTEM)')
+	$(call write_if_changed,'$(CXX) $(OUTBOX_CXXFLAGS) $(PUBLISH_FLAGS) $(KAFKA_SYSTEM)')
 
 # PGXS links into this folder, whatever BUILD is.
 $(shlib): build/linked src/exports.map src/sources.list $(KAFKA_ARCHIVE) | $(BUILD)/rdkafka-prefix
@@ -284,6 +293,10 @@ uninstall-relay:
 
 regress-output:
 	@$(MKDIR_P) $(REGRESS_OUTPUT)
+
+# For the unit tests.
+$(PUBLISH_BUILD)/publish.a: $(PUBLISH_OBJS)
+	rm -f $@ && $(AR) rcs $@ $^
 
 # With the publisher's own configuration, so that it is the same.
 $(BUILD)/bare-producer: bench/bare_producer.cpp $(PUBLISH_OBJS)

@@ -1,4 +1,4 @@
-# Runs the release check and the soak tests each week, in Debian 12. Both are described in test/README.md.
+# Runs the release check and the soak tests each week, in Debian 12. Both are described in test/release/README.md.
 name: Weekly
 
 on:

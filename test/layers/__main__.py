@@ -15,8 +15,8 @@ import traceback
 from collections.abc import Iterator
 
 import assertions
+import budget_check
 import context
-import durations
 import e2e
 import last_release
 import memcheck
@@ -27,7 +27,8 @@ import systems
 import unit
 import versions
 from beside import Layer, run_beside, run_layer
-from context import ROOT, TEST, Context
+from budget.durations import MEASURED
+from context import TEST, Context
 from counts import Counts
 from installation import install
 from left_behind import end_left_behind
@@ -36,6 +37,7 @@ LAYERS: dict[str, Layer] = {
     "sql": regress.run,
     **{f"sql-{major}": functools.partial(versions.run_regress, major) for major in versions.MAJORS},
     "pgtap": pgtap.run,
+    "budget": budget_check.run,
     "unit": unit.run,
     "asan": unit.run_sanitized,
     "tsan": unit.run_with_threads,
@@ -52,9 +54,11 @@ ON_OTHER_VERSIONS = {"newest": versions.run_newest} | {major: functools.partial(
 ON_OTHER_VERSIONS |= {"all-on-newest": versions.run_all_on_newest, "later-minor": versions.run_later_minor}
 ON_OTHER_VERSIONS |= {"assertions": assertions.run, "sanitized": assertions.run_under_asan}
 NAMES = [*LAYERS, *ON_OTHER_VERSIONS, "e2e"]
-ALL = ["sql", "pgtap", "unit", "e2e"]
+ALL = ["budget", "sql", "pgtap", "unit", "e2e"]
 ALL_SKIPPED = 77  # an exit status, as in Automake: a run that has tested nothing is no success
-WITHOUT_OWN_SERVER = {"unit", "asan", "tsan", "protobuf", "assertions", "sanitized", "memcheck", "static", "old-toolchain", "arm64"}
+WITHOUT_OWN_SERVER = {"budget", "unit", "asan", "tsan", "protobuf"}
+WITHOUT_OWN_SERVER |= {"assertions", "sanitized", "memcheck", "static", "old-toolchain", "arm64"}  # They bring another one.
+AS_IN_CI = {*ALL, "more", "newest"}  # In the other layers a test takes another time than the budget means.
 # The tests start thousands of short-lived processes, which would spend a fifth of their time on growing and trimming their heaps.
 FEWER_PAGE_FAULTS = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304:glibc.malloc.trim_threshold=33554432"
 
@@ -84,6 +88,9 @@ def main() -> int:
     os.environ.setdefault("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1")
     if not e2e.FULL and "memcheck" not in names:
         os.environ.setdefault("GLIBC_TUNABLES", FEWER_PAGE_FAULTS)
+    if not e2e.FULL and set(names) <= AS_IN_CI:
+        MEASURED.parent.mkdir(exist_ok=True)
+        os.environ["OUTBOX_DURATIONS"] = str(MEASURED)
     sys.path.insert(0, str(TEST / "e2e"))
     share_the_seed()
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -97,8 +104,6 @@ def main() -> int:
     finally:
         counts.failed += [f"left behind: {command}" for command in end_left_behind(folder)]
         shutil.rmtree(folder, ignore_errors=True)
-    kept = durations.keep("-".join(names or ["test"]))
-    print(f"---- seconds by build and group; {kept.relative_to(ROOT)} has each test", *durations.totals(), sep="\n")
     for title, lines in (("skipped", counts.skipped), ("failed", counts.failed)):
         for line in lines:
             print(f"{title}: {' '.join(line.split())}")
@@ -129,8 +134,12 @@ def run(start: Context, names: list[str], arguments: list[str]) -> Counts:
     with concurrent.futures.ThreadPoolExecutor() as threads:
         installed = threads.submit(install, start, start.folder / "postgresql") if set(names) - WITHOUT_OWN_SERVER else None
         with broker(names) as environment:
+            # Beside the servers of the end-to-end tests, these would get so little time that they ended last.
+            if "budget" in names:
+                counts.add(run_layer("budget", budget_check.run, start), "budget.")
+                names = [name for name in names if name != "budget"]
             if "unit" in names:
-                unit.build_early(start)
+                unit.build_quickly(start)
             start = (installed.result() if installed else start).having(start.folder, **environment)
             layers = LAYERS | {name: functools.partial(layer, arguments=arguments) for name, layer in ON_OTHER_VERSIONS.items()}
             if "e2e" not in names:
@@ -158,7 +167,7 @@ def broker(names: list[str]) -> Iterator[dict[str, str]]:
     import pytest
     from harness import RealKafka
 
-    if set(names) <= {"sql", "pgtap", "protobuf"}:
+    if set(names) <= {"budget", "sql", "pgtap", "protobuf"}:
         yield {}
         return
     try:

@@ -11,6 +11,7 @@ import pathlib
 import e2e
 import pgtap
 import regress
+import selection
 from context import TEST, Context
 from counts import Counts
 from installation import copy_pgtap, install, provide
@@ -21,7 +22,7 @@ ASAN_OPTIONS = "detect_leaks=0:detect_stack_use_after_return=0:abort_on_error=1"
 
 
 def run(context: Context, arguments: list[str]) -> Counts:
-    return _test(_install(context, "assertions", UBSAN, quick="no"), arguments)
+    return _test(_install(context, "assertions", UBSAN, quick="no"), selection.BASIC, arguments)
 
 
 def run_under_asan(context: Context, arguments: list[str]) -> Counts:
@@ -32,16 +33,17 @@ def run_under_asan(context: Context, arguments: list[str]) -> Counts:
     program.rename(f"{program}.real")
     program.write_text(f'#!/bin/sh\nLD_PRELOAD="{runtime} $LD_PRELOAD" ASAN_OPTIONS={ASAN_OPTIONS} exec "$0.real" "$@"\n')
     program.chmod(0o755)
-    return _test(server.having(OUTBOX_SLOWNESS="4", OUTBOX_TEST_ASAN="yes"), arguments)
+    return _test(server.having(OUTBOX_SLOWNESS="4", OUTBOX_TEST_ASAN="yes"), selection.SANITIZED, arguments)
 
 
-def _test(server: Context, arguments: list[str]) -> Counts:
-    """Arguments are pytest's, and leave pg_regress and pgTAP out."""
+def _test(server: Context, marked: str, arguments: list[str]) -> Counts:
+    """Arguments are pytest's. They choose among all tests, and leave pg_regress and pgTAP out."""
+    if arguments:
+        return e2e.run(server, arguments)
     counts = Counts()
-    if not arguments:
-        counts.add(regress.run(server), "sql.")
-        counts.add(pgtap.run(server), "pgtap.")
-    counts.add(e2e.run(server, arguments), "e2e.")
+    counts.add(regress.run(server), "sql.")
+    counts.add(pgtap.run(server), "pgtap.")
+    counts.add(e2e.run_several(server, "-m", marked), "e2e.")
     return counts
 
 
@@ -50,7 +52,7 @@ def _install(context: Context, name: str, sanitizers: str, quick: str) -> Contex
     folder = context.folder / name
     pg_config = provide(context, TEST / "postgresql", "assert", folder / "server")
     copy_pgtap(context, pg_config)
-    server = context.having(folder, PG_CONFIG=pg_config, OUTBOX_BUILD_PG_CONFIG=pg_config, OUTBOX_BUILD_NAME=name)
+    server = context.having(folder, PG_CONFIG=pg_config, OUTBOX_BUILD_PG_CONFIG=pg_config)
     # GCC's manual advises against -Werror with sanitizers, which cause false warnings.
     compilers = {"CC": f"gcc {sanitizers}", "CXX": f"g++ {sanitizers} -D_GLIBCXX_ASSERTIONS", "WERROR": ""}
     install(server.having(BUILD=f"build/{name}", PUBLISH_BUILD=f"build/{name}", OUTBOX_QUICK=quick, **compilers))

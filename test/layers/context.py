@@ -50,11 +50,6 @@ class Context:
         """The folder of test/unit and test/e2e to which this run keeps; empty for all."""
         return self.environment.get("OUTBOX_GROUP", "")
 
-    @property
-    def build(self) -> str:
-        """The name of the installation under test, for the durations."""
-        return self.environment.get("OUTBOX_BUILD_NAME", "this machine's PostgreSQL")
-
     def say(self, text: str) -> None:
         print(text, file=self.output, flush=True)
 

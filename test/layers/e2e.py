@@ -7,30 +7,27 @@ import pathlib
 import subprocess
 import sys
 
-import durations
-from context import ROOT, TEST, Context
+import selection
+from budget.cases import COMPILED, KEEP_COMPILED
+from context import TEST, Context
 from counts import Counts, of_junit
 
 FULL = os.environ.get("OUTBOX_FULL", "") not in ("", "0")
 AT_ONCE = (os.cpu_count() or 1) + (1 if FULL else 5)  # in the size of CI most of their time is waiting
-COMPILED = ROOT / "build" / "pycache"
 NO_TESTS = 5  # an exit status of pytest
 GROUPS = sorted({file.parent.name for file in TEST.glob("e2e/*/test_*.py")})
 
 
-def in_this_size(marked: str) -> str:
-    """Only a run in full size has the tests that are marked `soak`."""
-    return marked if FULL else f"({marked}) and not soak"
-
-
-ON_OWN_SERVER = in_this_size("not newest")
+def in_this_size(marked: str, in_ci_size: str = selection.IN_CI) -> str:
+    """A run in full size has the tests of all markers."""
+    return marked if FULL else f"({marked}) and {in_ci_size}"
 
 
 def run(context: Context, arguments: list[str]) -> Counts:
-    """Without arguments: all of `make test` or of a group."""
+    """Without arguments: all of `make test`, or what CI has of a group."""
     if arguments:
-        return run_pytest(context, "-rP", "-m", ON_OWN_SERVER, *arguments)
-    return run_several(context, "-m", ON_OWN_SERVER if context.group else f"basic and {ON_OWN_SERVER}")
+        return run_pytest(context, "-rP", "-m", in_this_size("not newest", "not soak"), *arguments)
+    return run_several(context, "-m", in_this_size("not newest") if context.group else selection.BASIC)
 
 
 def run_several(context: Context, *arguments: object, at_once: int = AT_ONCE, tests: pathlib.Path = TEST) -> Counts:
@@ -45,7 +42,6 @@ def run_pytest(context: Context, *arguments: object, tests: pathlib.Path = TEST)
     report.unlink(missing_ok=True)
     limit = 3600 if FULL else 900  # of one test: it ends with a stack trace instead of hanging
     status = _pytest(context, f"--timeout={limit}", f"--junitxml={report}", "-rs", *arguments, tests=tests)
-    durations.note_junit(context.build, report)
     return of_junit(report).with_status(status, "pytest")
 
 
@@ -54,6 +50,4 @@ def has_tests(context: Context, *arguments: object) -> bool:
 
 
 def _pytest(context: Context, *arguments: object, tests: pathlib.Path = TEST, **streams: int) -> int:
-    # Without the compiled tests of an earlier run, each process of pytest spends seconds on compiling them again.
-    context = context.having(PYTHONPYCACHEPREFIX=str(COMPILED), PYTHONDONTWRITEBYTECODE="")
-    return context.run(sys.executable, "-m", "pytest", tests / "e2e" / context.group, *arguments, **streams)
+    return context.having(**KEEP_COMPILED).run(sys.executable, "-m", "pytest", tests / "e2e" / context.group, *arguments, **streams)

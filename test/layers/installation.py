@@ -5,14 +5,12 @@ from __future__ import annotations
 import pathlib
 import shutil
 
-import durations
 from context import TEST, Context, Failed, Unavailable
 
 
 def install(context: Context, *folder: pathlib.Path) -> Context:
     """The same context with the copy as its PostgreSQL; without a folder there is none."""
-    with durations.of(context.build, "build"):
-        status, pg_config, _ = context.read(TEST / "installation", *folder)
+    status, pg_config, _ = context.read(TEST / "installation", *folder)
     if status:
         raise Failed(f"outbox is not built and installed for {context.pg_config}")
     # a copy runs and is no place to build for: it has no headers
@@ -44,7 +42,6 @@ def install_other(context: Context, version: str, librdkafka: str = "") -> Conte
     settings = {
         "PG_CONFIG": provide(context, TEST / "postgresql", version, folder / "server", *packages),
         "BUILD": f"build/postgresql-{version}",
-        "OUTBOX_BUILD_NAME": f"PostgreSQL {version}",
         "OUTBOX_LIBRDKAFKA": str(folder / "server") if librdkafka else "",
     }
     if version == "assert":

@@ -10,20 +10,23 @@ import tomllib
 
 import e2e
 import pgtap
+import selection
+from budget import cases
 from context import ROOT, TEST, Context, Unavailable
 from counts import Counts
 
 AS_RELEASED = ("test", "docs", "examples", "README.md")  # The tests run the statements of the manual.
-# These words select by the names of tests, files and markers.
-CHOSEN = "basic or manual or test_client_snippets or test_from_producer or test_advice_for_senders"
 
 
 def run(context: Context) -> Counts:
     tests = _check_out(context) / "test"
     counts = Counts()
     counts.add(pgtap.run(context, tests), "pgtap.")
-    of_earlier_releases = f"--ignore={tests / 'e2e/upgrade'}"
-    counts.add(e2e.run_several(context, "-m", e2e.ON_OWN_SERVER, "-k", CHOSEN, of_earlier_releases, tests=tests), "e2e.")
+    counts.add(e2e.run_several(context, "-m", selection.BASIC, f"--ignore={tests / 'e2e/upgrade'}", tests=tests), "e2e.")
+    # Today's markers say which files run the manual.
+    of_manual = {case.file for case in cases.selected(cases.collect(), "manual")}
+    others = [f"--ignore={file}" for file in tests.glob("e2e/*/test_*.py") if f"{file.parent.name}/{file.name}" not in of_manual]
+    counts.add(e2e.run_several(context, "-m", selection.MORE, *others, tests=tests), "e2e.")
     for name, reason in tomllib.loads((TEST / "release/exceptions.toml").read_text())["last_release"].items():
         others = [failure for failure in counts.failed if name not in failure]
         context.say(f"expected to fail: {name}: {reason}")

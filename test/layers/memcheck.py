@@ -13,8 +13,8 @@ from context import Context
 from counts import Counts
 from installation import install_other
 
-BASICS = ("-k", "test_each_step_of_a_message", "--timeout=5400")
-ERROR_PATHS = ("-k", "test_cancelled_processes or test_indexes_on_our_tables")
+BASICS = ("-m", "memcheck", "--timeout=5400")
+ERROR_PATHS = ("-m", "interrupts and not soak")
 
 
 def run(context: Context) -> Counts:

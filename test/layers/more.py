@@ -5,8 +5,8 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 
-import durations
 import e2e
+import selection
 import versions
 from beside import run_beside
 from context import Context
@@ -17,7 +17,7 @@ def run(context: Context) -> Counts:
     with concurrent.futures.ThreadPoolExecutor() as threads:
         newest = threads.submit(run_beside, "newest", versions.run_newest, context)
         build_newest_release()
-        counts = e2e.run_several(context, "-m", f"not basic and {e2e.ON_OWN_SERVER}")
+        counts = e2e.run_several(context, "-m", selection.MORE)
         counts.add(newest.result())
     return counts
 
@@ -27,5 +27,5 @@ def build_newest_release() -> None:
     import pytest
     from harness import released
 
-    with durations.of(f"outbox {released.LAST}", "build"), contextlib.suppress(pytest.skip.Exception), released.installed(released.LAST):
+    with contextlib.suppress(pytest.skip.Exception), released.installed(released.LAST):
         pass

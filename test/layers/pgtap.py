@@ -5,7 +5,6 @@ from __future__ import annotations
 import pathlib
 import re
 
-import durations
 from context import TEST, Context
 from counts import Counts
 
@@ -15,7 +14,7 @@ RESULT = re.compile(r"(not ok|ok) \d+(?: - )?([^#]*)(?:# *SKIP *(.*))?", re.IGNO
 def run(context: Context, tests: pathlib.Path = TEST) -> Counts:
     from harness import Cluster
 
-    with durations.of(context.build, "pgTAP"), Cluster(pg_config=context.pg_config) as cluster:
+    with Cluster(pg_config=context.pg_config) as cluster:
         if not cluster.sql("SELECT name FROM pg_available_extensions WHERE name = 'pgtap'"):
             return Counts(skipped=["all: this PostgreSQL has no extension pgtap"])
         cluster.createdb("pgtap")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 
-import durations
 from context import ROOT, Context
 from counts import Counts
 
@@ -21,7 +20,7 @@ def run(context: Context) -> Counts:
         f"BUILD={context.environment.get('BUILD', 'build')}",
         f"REGRESS_OUTPUT={output}",
     ]
-    with durations.of(context.build, "pg_regress"), Cluster(pg_config=context.pg_config) as cluster:
+    with Cluster(pg_config=context.pg_config) as cluster:
         command = ["make", "-s", "--no-print-directory", "-C", ROOT, *settings, "installcheck"]
         status, text, _ = context.read(*command, env=cluster.environment())
     context.say(text)

@@ -14,17 +14,11 @@ from installation import install, provide
 # The oldest versions that src/libraries.mk accepts.
 OLDEST = ("libcurl=7.76", "openssl=1.1.1", "nlohmann_json=3.10", "libprotobuf=3.12", "zlib")
 
-# Parts of the names of end-to-end tests.
-ONE_MESSAGE = ("test_each_step_of_a_message", "arrives_byte_for_byte", "test_partitions_are_those_of_java_clients")
-STATIC = ("test_messages_arrive_over_tls_with", "test_the_library_exports_nothing")
-BESIDE_ANOTHER_LIBRDKAFKA = "test_only_a_static_librdkafka_is_used"
-CURL_AND_PROTOBUF = ("test_a_registry_with_tls", "test_schemas_on_each_postgresql", "test_schema_protobuf_message")
-
 
 def run_static(context: Context) -> Counts:
     """make RDKAFKA=DIR on this system, with a SCRAM login to Kafka 4."""
-    context = context.having(RDKAFKA=provide(context, TEST / "librdkafka"), OUTBOX_BUILD_NAME="static")
-    return _run_named(install(context, context.folder / "static"), *STATIC, BESIDE_ANOTHER_LIBRDKAFKA)
+    context = context.having(RDKAFKA=provide(context, TEST / "librdkafka"))
+    return e2e.run_pytest(install(context, context.folder / "static"), "-m", "static")
 
 
 def run_old_toolchain(context: Context) -> Counts:
@@ -39,7 +33,7 @@ def run_old_toolchain(context: Context) -> Counts:
     toolchain = context.having(CC="gcc-11", CXX=compiler, PKG_CONFIG_LIBDIR=f"{prefix}/lib/pkgconfig:{prefix}/share/pkgconfig")
     with_libraries = toolchain.having(CPPFLAGS=f"-I{prefix}/include", LDFLAGS=f"-L{prefix}/lib -Wl,-rpath,{prefix}/lib")
     librdkafka = provide(with_libraries, TEST / "librdkafka", folder / "librdkafka", "--disable-gssapi", "--disable-optimization")
-    return _install_and_test("old-toolchain", toolchain.having(RDKAFKA=librdkafka), context, *ONE_MESSAGE, *STATIC, *CURL_AND_PROTOBUF)
+    return _install_and_test("old-toolchain", toolchain.having(RDKAFKA=librdkafka), context, "smoke or libraries")
 
 
 def run_arm64(context: Context) -> Counts:
@@ -53,26 +47,17 @@ def run_arm64(context: Context) -> Counts:
         PKG_CONFIG_LIBDIR=f"{root}/usr/lib/aarch64-linux-gnu/pkgconfig:{root}/usr/share/pkgconfig",
         PKG_CONFIG_SYSROOT_DIR=str(root),
     )
-    counts = _install_and_test("arm64", toolchain, context, *ONE_MESSAGE)
+    counts = _install_and_test("arm64", toolchain, context, "smoke")
     unit.build(toolchain, "arm64", "--fresh")  # CMake's cache names the folder of the last run.
     counts.add(unit.run_parts(context, "arm64", "qemu-aarch64", "-cpu", "cortex-a72", "-L", root), "unit.")
     return counts
 
 
-def _install_and_test(name: str, toolchain: Context, context: Context, *tests: str) -> Counts:
+def _install_and_test(name: str, toolchain: Context, context: Context, marked: str) -> Counts:
     """The tests do not get the toolchain, since they compile their own helpers for this system."""
     build = f"build/{name}/extension"
-    install(toolchain.having(BUILD=build, PUBLISH_BUILD=build, OUTBOX_BUILD_NAME=name))
-    context = context.having(OUTBOX_BUILD_NAME=name)
+    install(toolchain.having(BUILD=build, PUBLISH_BUILD=build))
     counts = Counts()
     counts.add(regress.run(context), "sql.")
-    counts.add(_run_named(context, *tests), "e2e.")
-    return counts
-
-
-def _run_named(context: Context, *names: str) -> Counts:
-    """A test that was renamed must not drop out unnoticed."""
-    counts = e2e.run_pytest(context, "-m", "", "-k", " or ".join(names))
-    report = (context.folder / "e2e.xml").read_text()
-    counts.failed += [f"no test has {name} in its name" for name in names if name not in report]
+    counts.add(e2e.run_pytest(context, "-m", marked), "e2e.")
     return counts

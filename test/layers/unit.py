@@ -9,9 +9,9 @@ import pathlib
 import shlex
 import subprocess
 
-import durations
 from context import ROOT, TEST, Context, Failed
 from counts import Counts, of_junit
+from installation import provide
 
 PARTS = 4  # at a time: most of their time is waiting
 
@@ -19,16 +19,17 @@ PARTS = 4  # at a time: most of their time is waiting
 def run(context: Context) -> Counts:
     if not (TEST / "unit" / context.group).is_dir():
         return Counts()
-    build(context, "unit")
+    build_quickly(context)
     if context.group:
         context = context.having(GTEST_FILTER=filter_of_group(context))
     return run_parts(context, "unit")
 
 
-def build_early(context: Context) -> None:
-    """Beside the servers of the end-to-end tests the compiler would get so little time that the unit tests ended last."""
+def build_quickly(context: Context) -> None:
+    """With the objects that the quick build of the library has."""
     if (TEST / "unit" / context.group).is_dir():
-        build(context, "unit")
+        archive = provide(context.having(PG_CONFIG=context.build_pg_config, OUTBOX_QUICK="yes"), TEST / "installation", "--archive")
+        build(context, "unit", f"-DPUBLISH_ARCHIVE={archive}")
 
 
 def filter_of_group(context: Context) -> str:
@@ -96,7 +97,7 @@ def run_current_protobuf(context: Context) -> Counts:
 
 def build(context: Context, preset: str, *options: str) -> None:
     (ROOT / "build").mkdir(exist_ok=True)
-    with durations.of(preset, "build"), open(ROOT / "build" / f"{preset}.lock", "w") as lock:
+    with open(ROOT / "build" / f"{preset}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # two runs in one checkout share the folder
         configure = ["cmake", "--preset", preset, "-Wno-dev", "--log-level=WARNING", f"-DPG_CONFIG={context.build_pg_config}"]
         if context.run(*configure, *options, cwd=ROOT, stdout=subprocess.DEVNULL) or context.run(
@@ -112,5 +113,4 @@ def run_part(context: Context, preset: str, part: int, *emulator: object) -> Cou
     with open(log, "w") as output:
         status = context.run(*program, cwd=context.folder, env=environment, stdout=output)
     context.say(f"---- {preset}, part {part + 1} of {PARTS}\n{log.read_text(errors='replace')}")
-    durations.note_junit(preset, report)
     return of_junit(report).with_status(status, f"part {part + 1}")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import shutil
 from collections.abc import Sequence
 
 import e2e
 import pgtap
 import regress
+import selection
+from beside import run_beside
 from context import TEST, Context
 from counts import Counts
 from installation import copy_pgtap, install_other, provide
@@ -20,20 +23,17 @@ LIBRDKAFKA = {"17": "2.8.0", NEWEST: "2.14.1"}
 
 
 def run_repeats(major: str, context: Context, arguments: Sequence[str] = ()) -> Counts:
-    """What CI has run on another version. Arguments are pytest's, and leave pg_regress out."""
-    marked = "basic or versions or newest" if major in LIBRDKAFKA else "basic and not newest or versions"
-    return _run(major, context, marked, arguments, e2e.AT_ONCE)
+    """What depends on the version. Arguments are pytest's. They choose among all tests, and leave pg_regress and pgTAP out."""
+    if arguments:
+        return _run(major, context, "not soak", arguments)
+    is_newest = major == NEWEST  # Only here does the release check have the optimised library.
+    context = context.having(OUTBOX_QUICK="no") if is_newest else context
+    return _run(major, context, selection.OTHER_POSTGRESQL[major], (), has_pgtap=is_newest)
 
 
 def run_all_on_newest(context: Context, arguments: Sequence[str] = ()) -> Counts:
-    """All tests of CI that need a server, on the optimised library. Arguments are pytest's, and leave pg_regress and pgTAP out."""
-    server, counts = _install(NEWEST, context.having(OUTBOX_QUICK="no")), Counts()
-    if not arguments:
-        copy_pgtap(context, server.pg_config)
-        counts.add(regress.run(server), "sql.")
-        counts.add(pgtap.run(server), "pgtap.")
-    counts.add(e2e.run_several(server, "-m", "not soak", *arguments), "e2e.")
-    return counts
+    """All tests of CI that need a server, on the optimised library."""
+    return _run(NEWEST, context.having(OUTBOX_QUICK="no"), selection.IN_CI, arguments, has_pgtap=True)
 
 
 def run_later_minor(context: Context, arguments: Sequence[str] = ()) -> Counts:
@@ -46,7 +46,7 @@ def run_later_minor(context: Context, arguments: Sequence[str] = ()) -> Counts:
         ours = folder_of(built.pg_config, kind)
         for file in ours.glob(pattern):
             (shutil.copytree if file.is_dir() else shutil.copy)(file, folder_of(later, kind) / file.relative_to(ours))
-    return e2e.run_several(built.having(PG_CONFIG=later), "-m", f"basic and {e2e.ON_OWN_SERVER}", *arguments)
+    return e2e.run_several(built.having(PG_CONFIG=later), "-m", selection.BASIC, *arguments)
 
 
 def run_regress(major: str, context: Context) -> Counts:
@@ -55,7 +55,7 @@ def run_regress(major: str, context: Context) -> Counts:
 
 def run_newest(context: Context, arguments: Sequence[str] = ()) -> Counts:
     """What CI runs on the newest version. These tests are few, and each process of pytest takes seconds to start."""
-    return _run(NEWEST, context, "newest", arguments, at_once=0)
+    return _run(NEWEST, context, e2e.in_this_size("newest", "not soak") if arguments else selection.NEWEST, arguments, at_once=0)
 
 
 def run_newest_of_group(context: Context) -> Counts:
@@ -70,10 +70,17 @@ def _install(major: str, context: Context) -> Context:
     return install_other(context, major, LIBRDKAFKA.get(major, "")).having(OUTBOX_OTHER_PG_CONFIG=other.pg_config)
 
 
-def _run(major: str, context: Context, marked: str, arguments: Sequence[str], at_once: int) -> Counts:
+def _run(
+    major: str, context: Context, marked: str, arguments: Sequence[str], at_once: int = e2e.AT_ONCE, has_pgtap: bool = False
+) -> Counts:
     other = _install(major, context)
     counts = Counts()
-    if not arguments:
-        counts.add(regress.run(other), "sql.")
-    counts.add(e2e.run_several(other, "-m", e2e.in_this_size(marked), *arguments, at_once=at_once), "e2e.")
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        tests = threads.submit(e2e.run_several, other, "-m", marked, *arguments, at_once=at_once)
+        if not arguments:
+            counts.add(run_beside("sql", regress.run, other))
+        if not arguments and has_pgtap:
+            copy_pgtap(context, other.pg_config)
+            counts.add(run_beside("pgtap", pgtap.run, other))
+        counts.add(tests.result(), "e2e.")
     return counts

@@ -5,6 +5,8 @@ from __future__ import annotations
 import dataclasses
 import os
 
+import selection
+
 
 @dataclasses.dataclass(frozen=True)
 class Step:
@@ -18,6 +20,9 @@ class Step:
     in_full_size: bool = False
     # If it has one, the command takes arguments of pytest, and each test that this expression of markers selects has its own result.
     marked: str = ""
+    # For test/budget: the end-to-end cases that the command selects, and how many times longer than in CI they take there.
+    cases: str = ""
+    slowness: float = 1
 
 
 # Tests in full size wait less than those of CI, so fewer of them run at once.
@@ -28,35 +33,30 @@ SOAK = [
     Step("soak", f"test/run e2e {IN_PARALLEL}", in_full_size=True, marked="not alone and not newest"),
     Step("soak-alone", "test/run e2e", in_full_size=True, marked="alone"),
     Step("soak-newest", f"test/run newest {IN_PARALLEL}", in_full_size=True, marked="newest"),
+    Step("soak-postgresql-18", "test/run all-on-newest"),
 ]
 
-# Each release, compiled from its commit, is updated in place and restored from its dump.
-UPDATES = "test_upgrade or test_update_scripts or test_rights_after_update or test_source_versions or test_released_dumps"
-
-WORKERS = (
-    "whatever_happens_to_the_worker or test_worker_faults or test_worker_packages or example_service or handlers_test or outlives_its"
-    " or test_worker_results or test_worker_processes or outlasts_its_lease or longer_than_the_longest"
-)
-
+OTHER_POSTGRESQL = ("18", "14", "16", "17", "19")
 # The last release of Kafka 3, and the newest one.
 OTHER_KAFKA = ("3.9.2", "4.4.0")
-WITH_OTHER_KAFKA = f"{IN_PARALLEL} -m 'kafka_versions and not newest'"
 
-# The first step has all tests of CI, so those that run on this machine's PostgreSQL leave them out.
-BEYOND_CI = f"{IN_PARALLEL} -m 'soak and not newest'"
+
+def _side_by_side(cases: str) -> str:
+    return f"test/run e2e -n {(os.cpu_count() or 1) + 5} --dist loadgroup -m '{cases}'"
+
 
 RELEASE = [
-    Step("postgresql-18", "test/run all-on-newest"),
-    *(Step(f"postgresql-{major}", f"test/run {major}") for major in (14, 16, 17, 19)),
-    Step("later-minor", "test/run later-minor"),
-    *(Step(f"kafka-{version}", f"env OUTBOX_TEST_KAFKA={version} test/run e2e {WITH_OTHER_KAFKA}") for version in OTHER_KAFKA),
-    Step("three-brokers", "test/run e2e -m soak -k test_replicated_kafka"),
-    Step("asan", "test/run sanitized"),
+    Step("beyond-ci", _side_by_side(selection.SIDE_BY_SIDE), cases=selection.SIDE_BY_SIDE),
+    Step("alone", f"test/run e2e -m '{selection.ALONE}'", cases=selection.ALONE, slowness=4),  # The cores are mostly idle.
+    *(Step(f"postgresql-{major}", f"test/run {major}", cases=selection.OTHER_POSTGRESQL[major]) for major in OTHER_POSTGRESQL),
+    Step("later-minor", "test/run later-minor", cases=selection.BASIC),
+    *(
+        Step(f"kafka-{version}", f"env OUTBOX_TEST_KAFKA={version} {_side_by_side(selection.OTHER_KAFKA)}", cases=selection.OTHER_KAFKA)
+        for version in OTHER_KAFKA
+    ),
+    Step("asan", "test/run sanitized", cases=selection.SANITIZED, slowness=3),
     Step("tsan", "test/run tsan"),
-    Step("awkward-calls", f"test/run sanitized {IN_PARALLEL} -m soak -k test_awkward_calls"),
     *(Step(f"fuzz-{name}", f"test/fuzz/run {name} 120") for name in ("avro_decode", "protobuf")),
-    Step("updates", f"test/run e2e {BEYOND_CI} -k '{UPDATES}'"),
-    Step("workers", f"test/run e2e {BEYOND_CI} -k '{WORKERS}'"),
     Step("last-release", "test/run last-release"),
     Step("package", "test/packages deb"),
 ]

@@ -37,7 +37,7 @@ ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"
 class Checkout:
     def __init__(self, root):
         self.root = root
-        for file in ("Makefile", "console/console.mk", "src/managed/source/parts.list", ".gitignore"):
+        for file in ("Makefile", "console/console.mk", "src/managed/source/parts.list", "test/selection.py", ".gitignore"):
             self.write(file, (ROOT / file).read_text())
         shutil.copytree(ROOT / "test/release", root / "test/release")
         for command in ("test/run", "test/setup", "test/packages", "test/fuzz/run"):
@@ -82,7 +82,7 @@ def test_a_failure_in_an_early_part_fails_the_whole_check_until_it_has_passed(ch
     failure = checkout.write("build/test-run-14", "echo 'failed: says a test'; echo; echo 'failed: a test on 14'; exit 1")
     end = checkout.write("build/test-run-16", END_OF_PART)
     assert not checkout.make("release-check")
-    assert checkout.lines("passed: ") == ["postgresql-18"]
+    assert checkout.lines("passed: ") == ["beyond-ci", "alone", "postgresql-18"]
     first, *_, last = checkout.lines("not run: ")
     assert (first, last) == ("postgresql-16", "package")
 
@@ -96,6 +96,7 @@ def test_a_failure_in_an_early_part_fails_the_whole_check_until_it_has_passed(ch
     assert checkout.ran == ["test-run-14"]
 
 
+@pytest.mark.release
 def test_results_outside_the_checkout_outlast_its_ignored_files(checkout, tmp_path_factory):
     checkout.commit()
     results = f"RESULTS={tmp_path_factory.mktemp('results')}"
@@ -105,6 +106,7 @@ def test_results_outside_the_checkout_outlast_its_ignored_files(checkout, tmp_pa
     assert "test-run-tsan" not in checkout.ran and "tsan" in checkout.lines("passed: ")
 
 
+@pytest.mark.release
 def test_only_results_of_one_clean_commit_count(checkout):
     checkout.commit()
     assert checkout.make("release-check")
@@ -121,21 +123,21 @@ def test_only_results_of_one_clean_commit_count(checkout):
 
 def test_the_browser_is_installed_before_a_step_would_skip_its_tests(checkout):
     checkout.commit()
-    checkout.write("build/test-setup-more", "touch build/browser")
-    checkout.write("build/test-run-all-on-newest", "[[ -e build/browser ]] || echo 'skipped: a test: there is no Selenium'")
+    checkout.write("build/test-setup-release", "touch build/browser")
+    checkout.write("build/test-run-18", "[[ -e build/browser ]] || echo 'skipped: a test: there is no Selenium'")
     assert checkout.make("release-check")
 
 
 def test_a_skip_that_is_not_listed_fails_the_check(checkout):
     checkout.commit()
-    checkout.write("build/test-run-all-on-newest", "echo 'skipped: a test: there is no Citus'")
+    checkout.write("build/test-run-18", "echo 'skipped: a test: there is no Citus'")
     checkout.write("build/test-run-16", WITHOUT_MICROMAMBA)
     checkout.write("build/test-run-tsan", "echo 'skipped: a test: no Java'")
     assert not checkout.make("release-check")
     assert checkout.lines("failed: ") == ["postgresql-16: skipped no micromamba", "tsan: skipped a test: no Java"]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_soak_test_that_has_failed_is_repeated_with_its_seed_and_no_other_is(checkout):
     checkout.commit()
     bug = checkout.write("build/bug")
@@ -143,7 +145,8 @@ def test_a_soak_test_that_has_failed_is_repeated_with_its_seed_and_no_other_is(c
     (failure,) = checkout.lines("failed: ")
     assert failure.startswith("soak: test_four.py::test_bad: AssertionError: the bug, with seed ")
     assert "def test_bad(): assert" in (checkout.root / "build/soak/failures.log").read_text()
-    assert checkout.lines("passed: ") == ["soak-unit", "soak: test_four.py::test_good", "soak-alone: test_four.py::test_alone"]
+    tests = ["soak: test_four.py::test_good", "soak-alone: test_four.py::test_alone"]
+    assert checkout.lines("passed: ") == ["soak-unit", *tests, "soak-postgresql-18"]
     assert checkout.lines("cannot run here: ") == ["soak: test_four.py::test_elsewhere: there is no Citus"]
 
     assert not checkout.make("soak", "MINUTES=0")
@@ -156,12 +159,12 @@ def test_a_soak_test_that_has_failed_is_repeated_with_its_seed_and_no_other_is(c
     assert (checkout.root / "build/soak/results.jsonl").read_text().count("test_good") == 1
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_tests_do_not_count_as_passed_if_their_run_has_failed(checkout):
     checkout.commit()
     checkout.write("build/afterwards", "echo 'failed: left behind: postgres'; exit 1")
     assert not checkout.make("soak")
-    assert checkout.lines("passed: ") == ["soak-unit"]
+    assert checkout.lines("passed: ") == ["soak-unit", "soak-postgresql-18"]
     assert checkout.lines("failed: ") == ["soak: left behind: postgres", "soak-alone: left behind: postgres"]
     assert len(checkout.lines("not run: ")) == 4
 

@@ -15,7 +15,7 @@ namespace {
 using NewTopicHandle = std::unique_ptr<rd_kafka_NewTopic_t, Deleter<rd_kafka_NewTopic_destroy>>;
 using Configs = std::vector<std::pair<std::string, std::string>>;
 
-std::int64_t now_ms() {
+std::int64_t clock_ms() {
   return std::chrono::duration_cast<std::chrono::milliseconds>(std::chrono::system_clock::now().time_since_epoch())
       .count();
 }
@@ -159,9 +159,9 @@ TEST_F(PublisherKafka, ALimitLoweredJustNowCostsOnlyWhatIsTooLarge) {
 TEST_F(PublisherKafka, TimesOutOfRangeAreRefusedAndSayWhich) {
   create({{"message.timestamp.before.max.ms", "60000"}, {"message.timestamp.after.max.ms", "60000"}});
   Driver driver({{"bootstrap.servers", bootstrap}});
-  const auto old = driver.submit({topic, "k", "x", {}, now_ms() - 120'000});
-  const auto good = driver.submit({topic, "k", "x", {}, now_ms() - 30'000});
-  const auto early = driver.submit({topic, "k", "x", {}, now_ms() + 120'000});
+  const auto old = driver.submit({topic, "k", "x", {}, clock_ms() - 120'000});
+  const auto good = driver.submit({topic, "k", "x", {}, clock_ms() - 30'000});
+  const auto early = driver.submit({topic, "k", "x", {}, clock_ms() + 120'000});
   ASSERT_TRUE(driver.poll_until_all_done());
   EXPECT_EQ(driver.outcome(good)->kind, Outcome::Kind::published);
   EXPECT_NE(driver.outcome(old)->reason.find("message.timestamp.before.max.ms"), std::string::npos);
@@ -176,14 +176,14 @@ TEST_F(PublisherKafka, WhatIsTooOldGoesWithThePresentTimeWhereThePolicySaysSo) {
     settings.policy = [](std::string_view) { return TopicPolicy{.retime = true}; };
     settings.check_limits = check;
     Driver driver(std::move(settings));
-    const auto old = driver.submit({topic, "k", "old", {}, now_ms() - 120'000});
-    const auto early = driver.submit({topic, "k", "x", {}, now_ms() + 120'000});
+    const auto old = driver.submit({topic, "k", "old", {}, clock_ms() - 120'000});
+    const auto early = driver.submit({topic, "k", "x", {}, clock_ms() + 120'000});
     ASSERT_TRUE(driver.poll_until_all_done());
     EXPECT_EQ(driver.outcome(old)->kind, Outcome::Kind::published) << driver.outcome(old)->reason;
     EXPECT_EQ(driver.outcome(early)->kind, Outcome::Kind::refused);
   }
   for (const auto& record : consume_all(bootstrap, topic)) {
-    EXPECT_GT(record.timestamp_ms, now_ms() - 60'000);
+    EXPECT_GT(record.timestamp_ms, clock_ms() - 60'000);
     EXPECT_EQ(record.headers.at(0).first, "outbox-original-timestamp");
   }
 }

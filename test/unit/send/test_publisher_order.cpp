@@ -20,7 +20,7 @@ Settings with_policy(const MockKafka& kafka, TopicPolicy policy, std::vector<Pro
   return settings;
 }
 
-void open_topic(Driver& driver, const std::string& topic) {
+void open_topic_without_key(Driver& driver, const std::string& topic) {
   driver.submit({topic, std::nullopt, "0"});
   ASSERT_TRUE(driver.poll_until_all_done());
 }
@@ -52,7 +52,7 @@ TEST(PublisherOrder, WhatOvertookAFailedRecordIsCounted) {
   MockKafka kafka;
   kafka.create_topic("t", 1);
   Driver driver({{"bootstrap.servers", kafka.bootstrap()}, {"batch.num.messages", "10"}, {"linger.ms", "20"}});
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   kafka.delay(50ms);
   kafka.fail_next(produce_api, {RD_KAFKA_RESP_ERR_INVALID_RECORD});
   for (int i = 0; i < 40; ++i) driver.submit({"t", std::to_string(i % 2), next_ticket(driver)});
@@ -117,7 +117,7 @@ class BlockKey : public testing::Test {
  protected:
   void SetUp() override {
     kafka.create_topic("t", 1);
-    open_topic(driver, "t");
+    open_topic_without_key(driver, "t");
   }
   // The first of a batch is refused alone.
   void refuse_first() {
@@ -179,7 +179,7 @@ TEST(BlockedKeys, OnlyThoseAreForgottenThatNoRecordCanBeBehind) {
 
 TEST_F(BlockKey, OtherTopicsWithTheKeyGoOn) {
   kafka.create_topic("other", 1);
-  open_topic(driver, "other");
+  open_topic_without_key(driver, "other");
   refuse_first();
   driver.submit({"t", "a", "bad"});
   driver.submit({"t", "a", "x"});
@@ -194,7 +194,7 @@ TEST(PublisherOrder, ByDefaultLaterRecordsGoOnWhenOneIsRefused) {
   MockKafka kafka;
   kafka.create_topic("t", 1);
   Driver driver({{"bootstrap.servers", kafka.bootstrap()}, {"linger.ms", "50"}});
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   kafka.fail_next(produce_api, {RD_KAFKA_RESP_ERR_INVALID_RECORD, RD_KAFKA_RESP_ERR_INVALID_RECORD});
   for (int i = 0; i < 10; ++i) driver.submit({"t", "a", "x"});
   ASSERT_TRUE(driver.poll_until_all_done());
@@ -258,7 +258,7 @@ TEST_P(InjectedErrors, LoseNothingAndKeepTheOrderOfEachKey) {
                              {"max.in.flight", chaos.in_flight},
                              {"reconnect.backoff.ms", "10"},
                              {"retry.backoff.ms", "10"}}));
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   auto planned = scattered(chaos.errors, chaos.one_of, answers, outbox::test::seed());
   if (refuses) std::fill_n(planned.begin() + 50, 60, refusals.front());
   if (chaos.errors == out_of_order) repeat_each_error(planned);
@@ -300,7 +300,7 @@ TEST(PublisherOrder, AStrictTopicHasOneRecordOfAKeyOnItsWayAndOthersDoNotWaitFor
   MockKafka kafka;
   kafka.create_topic("t", 1);
   Driver driver(with_policy(kafka, {.strict = true}));
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   kafka.delay(100ms);
   for (int i = 0; i < 3; ++i) driver.submit({"t", "a", "x"});
   const auto first = driver.last_ticket() - 2;
@@ -318,7 +318,7 @@ TEST(PublisherOrder, AMessageThatIsTooOldGoesWithThePresentTimeWhereThePolicySay
   MockKafka kafka;
   kafka.create_topic("t", 1);
   Driver driver(with_policy(kafka, {.retime = true}, {{"linger.ms", "50"}}));
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   // The batch, then the first record alone; with the present time it is taken.
   kafka.fail_next(produce_api, {RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP, RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP});
   driver.submit({"t", "k", "old", {{"id", "x"}}, long_ago});
@@ -340,7 +340,7 @@ TEST(PublisherOrder, AMessageOfTheFutureIsRefusedWhateverThePolicySays) {
   MockKafka kafka;
   kafka.create_topic("t", 1);
   Driver driver(with_policy(kafka, {.retime = true}));
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   kafka.fail_next(produce_api, {RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP, RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP});
   const auto ticket = driver.submit({"t", "k", "x", {}, far_away});
   ASSERT_TRUE(driver.poll_until_all_done());
@@ -354,7 +354,7 @@ TEST(PublisherOrder, APolicyMayChangeWhileRecordsAreOnTheirWay) {
   Settings settings = with_policy(kafka, {});
   settings.policy = [&policy](std::string_view) { return policy; };
   Driver driver(std::move(settings));
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   kafka.delay(2ms);
   for (int i = 0; i < 2000; ++i) {
     driver.submit({"t", std::to_string(i % 7), next_ticket(driver)});
@@ -373,7 +373,7 @@ TEST(PublisherOrder, AStrictTopicThatIsRefusingGivesBackAllInOrder) {
   MockKafka kafka;
   kafka.create_topic("t", 1);
   Driver driver(with_policy(kafka, {.strict = true}));
-  open_topic(driver, "t");
+  open_topic_without_key(driver, "t");
   kafka.fail_next(produce_api, std::vector(1000, RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED));
   for (int i = 0; i < 100; ++i) driver.submit({"t", std::to_string(i % 3), next_ticket(driver)});
   ASSERT_TRUE(driver.poll_until_all_done());

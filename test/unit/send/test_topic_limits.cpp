@@ -9,10 +9,10 @@
 namespace outbox::publish::test {
 namespace {
 
-constexpr std::int64_t now_ms = 1'800'000'000'000;
+constexpr std::int64_t judged_at_ms = 1'800'000'000'000;
 
 Record record(std::optional<std::string_view> key, std::optional<std::string_view> payload) {
-  return {1, "orders", key, payload, {}, now_ms};
+  return {1, "orders", key, payload, {}, judged_at_ms};
 }
 
 TEST(Limits, ABatchOfOneRecordIsCountedByteForByte) {
@@ -41,15 +41,15 @@ TEST(Limits, WithoutLimitsNothingIsRefused) {
 TEST(Limits, ASizeIsRefusedBeyondTheLimitAndTheReasonNamesWhatToDo) {
   Limits limits;
   limits.max_message_bytes = 70;
-  EXPECT_FALSE(refuse_beforehand(record("k", "v"), limits, now_ms, false));
+  EXPECT_FALSE(refuse_beforehand(record("k", "v"), limits, judged_at_ms, false));
   limits.max_message_bytes = 69;
-  const auto refused = refuse_beforehand(record("k", "v"), limits, now_ms, false);
+  const auto refused = refuse_beforehand(record("k", "v"), limits, judged_at_ms, false);
   ASSERT_TRUE(refused);
   EXPECT_EQ(refused->error_code, RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE);
   for (const auto* part : {"\"orders\"", "70", "69", "max.message.bytes"}) {
     EXPECT_NE(refused->reason.find(part), std::string::npos) << refused->reason;
   }
-  EXPECT_FALSE(refuse_beforehand(record("k", "v"), limits, now_ms, true)) << "compressed, its size is not known";
+  EXPECT_FALSE(refuse_beforehand(record("k", "v"), limits, judged_at_ms, true)) << "compressed, its size is not known";
 }
 
 TEST(Limits, TimesAreRefusedOutsideTheRangeInBothDirections) {
@@ -59,12 +59,12 @@ TEST(Limits, TimesAreRefusedOutsideTheRangeInBothDirections) {
   Record one = record("k", "v");
   const auto refused_at = [&](std::int64_t time) {
     one.timestamp_ms = time;
-    return refuse_beforehand(one, limits, now_ms, false).has_value();
+    return refuse_beforehand(one, limits, judged_at_ms, false).has_value();
   };
-  EXPECT_FALSE(refused_at(now_ms - 1000));
-  EXPECT_TRUE(refused_at(now_ms - 1001));
-  EXPECT_FALSE(refused_at(now_ms + 500));
-  EXPECT_TRUE(refused_at(now_ms + 501));
+  EXPECT_FALSE(refused_at(judged_at_ms - 1000));
+  EXPECT_TRUE(refused_at(judged_at_ms - 1001));
+  EXPECT_FALSE(refused_at(judged_at_ms + 500));
+  EXPECT_TRUE(refused_at(judged_at_ms + 501));
 }
 
 // Kafka 3.6 to 3.9 have the old name beside the new ones.
@@ -88,28 +88,28 @@ TEST(Limits, WithThePresentTimeOnlyTheSizeIsJudgedAndItCountsTheHeader) {
   limits.before_max_ms = 1000;
   Record old = record("k", "v");
   old.timestamp_ms = 1'000'000'000'123;
-  const auto refused = refuse_beforehand(old, limits, now_ms, false);
+  const auto refused = refuse_beforehand(old, limits, judged_at_ms, false);
   ASSERT_TRUE(refused);
   EXPECT_NE(refused->reason.find("old_timestamps = 'now' of outbox.set_topic()"), std::string::npos) << refused->reason;
-  EXPECT_FALSE(refuse_beforehand(old, limits, now_ms, false, true));
+  EXPECT_FALSE(refuse_beforehand(old, limits, judged_at_ms, false, true));
   const std::array<Header, 1> header{Header{"outbox-original-timestamp", "1000000000123"}};
   Record with_header = old;
   with_header.headers = header;
   EXPECT_EQ(batch_bytes(old, true), batch_bytes(with_header));
   limits.max_message_bytes = static_cast<std::int64_t>(batch_bytes(old));
-  EXPECT_TRUE(refuse_beforehand(old, limits, now_ms, false, true));
+  EXPECT_TRUE(refuse_beforehand(old, limits, judged_at_ms, false, true));
 }
 
 TEST(Limits, OnlyACompactedTopicRefusesARecordWithoutAKey) {
   Limits limits;
-  EXPECT_FALSE(refuse_beforehand(record(std::nullopt, "v"), limits, now_ms, false));
+  EXPECT_FALSE(refuse_beforehand(record(std::nullopt, "v"), limits, judged_at_ms, false));
   limits.compacted = true;
-  const auto refused = refuse_beforehand(record(std::nullopt, "v"), limits, now_ms, false);
+  const auto refused = refuse_beforehand(record(std::nullopt, "v"), limits, judged_at_ms, false);
   ASSERT_TRUE(refused);
   for (const auto* part : {"\"orders\"", "no key", "cleanup.policy of the topic is compact", "outbox.resend("}) {
     EXPECT_NE(refused->reason.find(part), std::string::npos) << refused->reason;
   }
-  EXPECT_FALSE(refuse_beforehand(record("", "v"), limits, now_ms, false)) << "an empty key is a key";
+  EXPECT_FALSE(refuse_beforehand(record("", "v"), limits, judged_at_ms, false)) << "an empty key is a key";
 }
 
 }  // namespace
