@@ -90,7 +90,7 @@ test-packages:
 unit:
 	@test/run unit
 
-BUDGET = test/setup test && PYTHONPATH=test /usr/bin/python3 -B -m budget --named=20
+BUDGET = test/setup test && PYTHONPATH=test /usr/bin/python3 -B -m budget
 
 budget:
 	@$(BUDGET)

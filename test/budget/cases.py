@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import dataclasses
+import functools
 import json
 import os
 import pathlib
@@ -39,6 +40,7 @@ def selected(cases: Iterable[Case], expression: str) -> list[Case]:
     return [case for case in cases if eval(code, {}, collections.defaultdict(bool, dict.fromkeys(case.markers, True)))]
 
 
+@functools.cache
 def collect(folder: pathlib.Path = TEST / "e2e") -> list[Case]:
     """In the size of CI, since the markers of some tests depend on it."""
     with tempfile.NamedTemporaryFile("r") as listed:
@@ -46,8 +48,12 @@ def collect(folder: pathlib.Path = TEST / "e2e") -> list[Case]:
         command = [sys.executable, "-m", "pytest", "-p", __name__, "--collect-only", "-qq", "-m", "", str(folder)]
         done = subprocess.run(command, env=os.environ | settings, capture_output=True, text=True, check=False)
         if done.returncode:
-            raise SystemExit(f"{done.stdout}{done.stderr}the end-to-end tests cannot be listed")
+            raise RuntimeError(f"{done.stdout}{done.stderr}the end-to-end tests cannot be listed")
         return [Case(**fields) for fields in json.load(listed)]
+
+
+def files_with(expression: str) -> set[str]:
+    return {case.file for case in selected(collect(), expression)}
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:

@@ -131,15 +131,17 @@ def memory_if_large() -> str | None:
 def run(start: Context, names: list[str], arguments: list[str]) -> Counts:
     """The end-to-end tests mostly wait, so the other layers run beside them."""
     counts = Counts()
-    with concurrent.futures.ThreadPoolExecutor() as threads:
-        installed = threads.submit(install, start, start.folder / "postgresql") if set(names) - WITHOUT_OWN_SERVER else None
+    with concurrent.futures.ThreadPoolExecutor() as threads, concurrent.futures.ThreadPoolExecutor(1) as in_turn:
+        # The archive comes first, so that the unit tests are compiled beside the rest of the library.
+        archive = in_turn.submit(unit.build_archive, start) if "unit" in names else None
+        installed = in_turn.submit(install, start, start.folder / "postgresql") if set(names) - WITHOUT_OWN_SERVER else None
         with broker(names) as environment:
             # Beside the servers of the end-to-end tests, these would get so little time that they ended last.
             if "budget" in names:
                 counts.add(run_layer("budget", budget_check.run, start), "budget.")
                 names = [name for name in names if name != "budget"]
-            if "unit" in names:
-                unit.build_quickly(start)
+            if archive:
+                unit.build_quickly(start, archive.result())
             start = (installed.result() if installed else start).having(start.folder, **environment)
             layers = LAYERS | {name: functools.partial(layer, arguments=arguments) for name, layer in ON_OTHER_VERSIONS.items()}
             if "e2e" not in names:
@@ -172,7 +174,8 @@ def broker(names: list[str]) -> Iterator[dict[str, str]]:
         return
     try:
         # On a starved machine the broker misses its heartbeats. It is then fenced, and refuses to create topics.
-        kafka = RealKafka({"broker.session.timeout.ms": 300_000})
+        # Recording Java's classes pays only where more brokers follow.
+        kafka = RealKafka({"broker.session.timeout.ms": 300_000}, classes="-Xshare:auto" if names == ALL else None)
     except pytest.skip.Exception as reason:
         print(reason)
         yield {}

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import sys
-
+from budget import check
 from context import Context
 from counts import Counts
 
 
 def run(context: Context) -> Counts:
-    status, text, _ = context.read(sys.executable, "-B", "-m", "budget")
-    context.say(text)
-    failed = [line.removeprefix("failed: ") for line in text.splitlines() if line.startswith("failed: ")]
-    return Counts(passed=int(not status), failed=failed).with_status(status, "budget")
+    failures = check.failures(context.say, named=3)
+    return Counts(passed=int(not failures), failed=failures)

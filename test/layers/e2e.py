@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import selection
-from budget.cases import COMPILED, KEEP_COMPILED
+from budget.cases import COMPILED, KEEP_COMPILED, files_with
 from context import TEST, Context
 from counts import Counts, of_junit
 
@@ -27,7 +27,15 @@ def run(context: Context, arguments: list[str]) -> Counts:
     """Without arguments: all of `make test`, or what CI has of a group."""
     if arguments:
         return run_pytest(context, "-rP", "-m", in_this_size("not newest", "not soak"), *arguments)
-    return run_several(context, "-m", in_this_size("not newest") if context.group else selection.BASIC)
+    if context.group:
+        return run_several(context, "-m", in_this_size("not newest"))
+    # Each process of pytest would spend seconds on the files without such a test.
+    return run_several(context, "-m", selection.BASIC, *only(files_with(selection.BASIC)))
+
+
+def only(files: set[str], tests: pathlib.Path = TEST) -> list[str]:
+    """Arguments of pytest that leave the other files out."""
+    return [f"--ignore={file}" for file in tests.glob("e2e/*/test_*.py") if f"{file.parent.name}/{file.name}" not in files]
 
 
 def run_several(context: Context, *arguments: object, at_once: int = AT_ONCE, tests: pathlib.Path = TEST) -> Counts:

@@ -24,9 +24,7 @@ def run(context: Context) -> Counts:
     counts.add(pgtap.run(context, tests), "pgtap.")
     counts.add(e2e.run_several(context, "-m", selection.BASIC, f"--ignore={tests / 'e2e/upgrade'}", tests=tests), "e2e.")
     # Today's markers say which files run the manual.
-    of_manual = {case.file for case in cases.selected(cases.collect(), "manual")}
-    others = [f"--ignore={file}" for file in tests.glob("e2e/*/test_*.py") if f"{file.parent.name}/{file.name}" not in of_manual]
-    counts.add(e2e.run_several(context, "-m", selection.MORE, *others, tests=tests), "e2e.")
+    counts.add(e2e.run_several(context, "-m", selection.MORE, *e2e.only(cases.files_with("manual"), tests), tests=tests), "e2e.")
     for name, reason in tomllib.loads((TEST / "release/exceptions.toml").read_text())["last_release"].items():
         others = [failure for failure in counts.failed if name not in failure]
         context.say(f"expected to fail: {name}: {reason}")

@@ -25,11 +25,14 @@ def run(context: Context) -> Counts:
     return run_parts(context, "unit")
 
 
-def build_quickly(context: Context) -> None:
-    """With the objects that the quick build of the library has."""
+def build_quickly(context: Context, archive: str = "") -> None:
     if (TEST / "unit" / context.group).is_dir():
-        archive = provide(context.having(PG_CONFIG=context.build_pg_config, OUTBOX_QUICK="yes"), TEST / "installation", "--archive")
-        build(context, "unit", f"-DPUBLISH_ARCHIVE={archive}")
+        build(context, "unit", f"-DPUBLISH_ARCHIVE={archive or build_archive(context)}")
+
+
+def build_archive(context: Context) -> str:
+    """Of those objects of the quick build that know no server."""
+    return provide(context.having(PG_CONFIG=context.build_pg_config, OUTBOX_QUICK="yes"), TEST / "installation", "--archive")
 
 
 def filter_of_group(context: Context) -> str:

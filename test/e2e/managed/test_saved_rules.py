@@ -40,7 +40,6 @@ def cut_off(relay, source):
     relay.add(source, conninfo=f"{source.conninfo} user=nobody").wait_source("code = 'source_unreachable'", source)
 
 
-@pytest.mark.basic
 def test_a_new_relay_has_the_rules_of_the_lost_one_and_asks_no_registry(source, new_relay, kafka, orders, unique):
     encoded = kafka.create_topic(f"{unique}.encoded", 12)
     keys = "SELECT count(outbox.enqueue(%s, '{\"n\": 1}', n)) FROM generate_series(1, 20) n"
