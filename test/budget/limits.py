@@ -1,6 +1,6 @@
 """How many CPU seconds the end-to-end cases of each run may take.
 
-Each limit is what two cores do in the time that test/README.md gives the run, less what its builds, brokers and other layers take.
+Builds, the shared broker and the other layers come on top. In CI they take about 1,500 CPU seconds.
 """
 
 from __future__ import annotations
