@@ -318,7 +318,8 @@ class Cluster(Resource):
     def createdb(self, name, encoding="UTF8", template="template0"):
         """A new database; encodings other than UTF8 get locale C. Returns its name."""
         statement = "CREATE DATABASE {} TEMPLATE {} ENCODING {}" + ("" if encoding == "UTF8" else " LOCALE 'C'")
-        statement += " STRATEGY FILE_COPY" if self.major >= 15 else ""  # It does not write the whole database into the WAL.
+        # This does not write the whole database into the WAL. A test that clones its own database does so as a user would.
+        statement += " STRATEGY FILE_COPY" if self.major >= 15 and template.startswith("template") else ""
         self.sql(pgsql.SQL(statement).format(pgsql.Identifier(name), pgsql.Identifier(template), pgsql.Literal(encoding)))
         return name
 
