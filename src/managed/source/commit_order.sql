@@ -7,7 +7,8 @@
 -- The row is deleted together with that message.
 --
 -- Above READ COMMITTED the trigger would see no other commit, and take predicate locks. There, a transaction that
--- changes a row after a concurrent commit has changed it fails anyway.
+-- changes a row after a concurrent commit has changed it fails anyway. A security-restricted operation cannot queue the
+-- trigger, so its messages keep the order of their calls (enqueue.sql).
 
 -- `deferred_at` keeps the trigger from deferring itself again and again within one statement.
 CREATE FUNCTION outbox._check_again_at_commit(first_id bigint) RETURNS void
@@ -20,6 +21,48 @@ BEGIN
 END
 $$;
 
+CREATE FUNCTION outbox._renumber(old_id bigint) RETURNS void
+LANGUAGE plpgsql VOLATILE
+AS $$
+DECLARE
+  message record;
+BEGIN
+  UPDATE outbox._outgoing SET id = nextval('outbox._message_id') WHERE id = old_id
+  RETURNING id, message_id INTO message;
+  UPDATE outbox._missing_ack SET id = message.id WHERE message_id = message.message_id;
+  DELETE FROM outbox._commit_check WHERE first_id = old_id;
+END
+$$;
+
+-- New ids are right for a message that was not overtaken, too. So a transaction with few messages, among many of
+-- others, takes them without a look at those. False if that look is cheaper: it costs a twentieth for each message.
+--
+-- The topics of captured tables are left out. The locks of their rows order them, and a migration goes by their ids.
+CREATE FUNCTION outbox._renumber_if_few(first_id bigint, drawn bigint) RETURNS boolean
+LANGUAGE plpgsql VOLATILE
+AS $$
+DECLARE
+  own constant xid8 := pg_current_xact_id();
+  old_id bigint;
+BEGIN
+  PERFORM FROM outbox._outgoing WHERE xid = own OFFSET drawn / 20 LIMIT 1;
+  IF FOUND THEN
+    RETURN false;
+  END IF;
+  FOR old_id IN
+    SELECT id
+    FROM (SELECT id, bool_or((headers ? 'outbox-origin') IS NOT TRUE) OVER (PARTITION BY topic) AS is_enqueued
+          FROM outbox._outgoing
+          WHERE xid = own) AS message
+    WHERE is_enqueued AND id >= first_id
+    ORDER BY id
+  LOOP
+    PERFORM outbox._renumber(old_id);
+  END LOOP;
+  RETURN true;
+END
+$$;
+
 -- The sort spills to disk, so a bulk transaction takes bounded memory.
 CREATE FUNCTION outbox._renumber_overtaken(first_id bigint) RETURNS void
 LANGUAGE plpgsql VOLATILE
@@ -27,7 +70,6 @@ AS $$
 DECLARE
   own constant xid8 := pg_current_xact_id();
   old_id bigint;
-  message record;
 BEGIN
   FOR old_id IN
     SELECT id
@@ -39,10 +81,7 @@ BEGIN
     WHERE xid = own AND is_late
     ORDER BY id
   LOOP
-    UPDATE outbox._outgoing SET id = nextval('outbox._message_id') WHERE id = old_id
-    RETURNING id, message_id INTO message;
-    UPDATE outbox._missing_ack SET id = message.id WHERE message_id = message.message_id;
-    DELETE FROM outbox._commit_check AS armed WHERE armed.first_id = old_id;
+    PERFORM outbox._renumber(old_id);
   END LOOP;
 END
 $$;
@@ -69,6 +108,10 @@ BEGIN
   checks_order := set_config('outbox_source.checks_order', 'off', true);
   IF drawn = 0 THEN
     RETURN NULL;
+  ELSIF drawn > 1000 THEN
+    IF outbox._renumber_if_few(NEW.first_id, drawn) THEN
+      RETURN NULL;
+    END IF;
   END IF;
   PERFORM FROM outbox._outgoing
   WHERE id BETWEEN NEW.first_id + 1 AND NEW.first_id + drawn

@@ -74,8 +74,23 @@ BEGIN
     INSERT INTO outbox._outgoing VALUES (nextval('outbox._message_id'), pg_current_xact_id(), moment, made, size, $3, $1, $4, $2, $5);
     IF key IS NOT NULL AND current_setting('outbox_source.checks_order', true) IS DISTINCT FROM 'on'
        AND current_setting('transaction_isolation') IN ('read committed', 'read uncommitted') THEN
-      INSERT INTO outbox._commit_check VALUES (currval('outbox._message_id'));
-      checks_order := set_config('outbox_source.checks_order', 'on', true);
+      -- No deferred trigger can be queued in a security-restricted operation, as in logical replication or the refresh
+      -- of a materialized view. Only the failure of a command tells of one. This one writes nothing, so unlike the
+      -- INSERT it costs no transaction id in a subtransaction.
+      BEGIN
+        UNLISTEN outbox_no_such_channel;
+        -- A session that listens could not prepare the transaction.
+        IF current_setting('max_prepared_transactions') <> '0' THEN
+          RAISE no_data_found;
+        END IF;
+      EXCEPTION
+        WHEN insufficient_privilege THEN checks_order := 'never';
+        WHEN no_data_found THEN NULL;
+      END;
+      IF checks_order IS NULL THEN
+        INSERT INTO outbox._commit_check VALUES (currval('outbox._message_id'));
+        checks_order := set_config('outbox_source.checks_order', 'on', true);
+      END IF;
     END IF;
     PERFORM FROM outbox._expected_ack AS expected WHERE expected.topic = $1;
     IF FOUND THEN

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 from harness import install_outbox, wait_until
 from harness.load import assert_nothing_is_left, drain
-from harness.source import Source
+from harness.source import WITHOUT_LIBRARY, Source
 
 LOCK = "UPDATE account SET balance = balance + 1"
 MANY = "SELECT count(outbox.enqueue('t', %s::text, 'key-' || i)) FROM generate_series(%s::integer, %s::integer) AS i"
@@ -153,6 +153,59 @@ def test_a_bulk_transaction_moves_only_the_keys_that_others_have_committed(db):
         running.rollback()
     assert [db.order(f"key-{i}") for i in (6, 7, 2998)] == [["bulk"], ["single", "bulk"], ["other bulk", "bulk"]]
     assert db.moves() == 4 + 10, "the ids of the rollback are missing too"
+
+
+def test_a_small_transaction_beside_a_large_job_reads_none_of_its_messages_and_follows_an_earlier_commit(shared_script):
+    db = shared_script.start()
+    read = "SELECT pg_stat_get_xact_tuples_returned(indexrelid) FROM pg_index WHERE indrelid = 'outbox._outgoing'::regclass"
+    with db.connect() as session:
+        enqueue(session, "second")
+        db.sql(MANY, ["job", 1, 3000])
+        db.commit("first")
+        enqueue(session, "third")
+        session.execute(LOCK)
+        before = sum(rows for (rows,) in session.execute(read))
+        # The trigger of the commit fires here, since it cannot see this statement in a function.
+        session.execute("CREATE FUNCTION pg_temp.fire() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET CONSTRAINTS ALL IMMEDIATE; END'")
+        session.execute("SELECT pg_temp.fire()")
+        assert 0 < sum(rows for (rows,) in session.execute(read)) - before < 20
+    assert db.order() == ["first", "second", "third"]
+
+
+@pytest.mark.versions
+def test_a_materialized_view_can_enqueue_although_its_query_is_a_security_restricted_operation(db):
+    with db.connect() as session:
+        session.execute("CREATE MATERIALIZED VIEW sent AS SELECT outbox.enqueue('t', 'refreshed'::text, 'k'::text)")
+        session.execute("REFRESH MATERIALIZED VIEW sent; DROP MATERIALIZED VIEW sent")
+    assert db.order() == ["refreshed"] * 2
+
+
+def test_a_session_that_listens_can_prepare_a_transaction_that_enqueues(db):
+    with db.connect(autocommit=True) as session:
+        session.execute("LISTEN news")
+        session.execute("BEGIN; SELECT outbox.enqueue('t', 'prepared'::text, 'k'::text); PREPARE TRANSACTION 'of a listener'")
+        session.execute("COMMIT PREPARED 'of a listener'")
+    assert db.order() == ["prepared"]
+
+
+@pytest.mark.newest
+def test_a_trigger_on_a_logical_subscriber_can_enqueue(make_cluster):
+    """From PostgreSQL 16 on, rows are applied as the table's owner, in a security-restricted operation."""
+    cluster = make_cluster(WITHOUT_LIBRARY | {"wal_level": "logical"})
+    source = Source(cluster)
+    cluster.sql("CREATE TABLE orders (id integer PRIMARY KEY); INSERT INTO orders VALUES (1); CREATE PUBLICATION shop FOR TABLE orders")
+    cluster.sql("SELECT pg_create_logical_replication_slot('shop', 'pgoutput')")
+    source.sql("""
+        CREATE TABLE orders (id integer PRIMARY KEY);
+        CREATE FUNCTION announce() RETURNS trigger LANGUAGE plpgsql
+        AS $$ BEGIN PERFORM outbox.enqueue('orders', NEW.id::text, 'k'); RETURN NULL; END $$;
+        CREATE TRIGGER announce AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION announce();
+        ALTER TABLE orders ENABLE ALWAYS TRIGGER announce""")
+    publisher = f"host=127.0.0.1 port={cluster.port} dbname=postgres user=postgres"
+    source.sql(f"CREATE SUBSCRIPTION shop CONNECTION '{publisher}' PUBLICATION shop WITH (create_slot = false)", user="postgres")
+    source.wait_backlog("waiting = 1")  # by the first copy
+    cluster.sql("INSERT INTO orders VALUES (2)")
+    source.wait_backlog("waiting = 2")
 
 
 def test_captured_changes_stay_where_they_are_if_all_messages_move(extension):
