@@ -40,7 +40,7 @@ void Feed::start(const kafka::PartitionOffsets& log, const Start& start) {
   stop(partition);
   if (!fetcher_->is_fetching() && records_.empty()) reconnects_ = fetcher_->client().reconnects();
   starts_[partition] = start;
-  merge_.add(partition, start.next == 0 && log.end > 0);
+  merge_.add(partition, start.next, log.end);
   fetched_[partition] = {start.next, start.last_ms};
   served_at_ = Clock::now();
   fetcher_->start(partition, seeks_anchor ? std::max(log.first, start.next - offsets_for_anchor)

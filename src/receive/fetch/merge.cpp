@@ -17,12 +17,14 @@ void sort_by_ranks(std::deque<kafka::Record>& records, Ranks ranks) {
 Merge::Merge(std::optional<std::int64_t> added_ms)
     : keeps_order_(added_ms.has_value()), until_ms_(added_ms.value_or(0) > 0 ? *added_ms + 10 * 60'000L : 0) {}
 
-void Merge::add(std::int32_t partition, bool begins) {
-  if (keeps_order_ && has_passed_.try_emplace(partition, false).second && begins) beginning_.insert(partition);
+void Merge::add(std::int32_t partition, std::int64_t next, std::int64_t end) {
+  if (!keeps_order_ || !has_passed_.try_emplace(partition, false).second || end <= 0 || partition < highest_) return;
+  highest_ = partition;
+  awaits_first_ = next == 0;
 }
 
 bool Merge::is_on() const {
-  return (until_ms_ > 0 || !beginning_.empty()) && has_passed_.size() > 1 &&
+  return (until_ms_ > 0 || awaits_first_) && has_passed_.size() > 1 &&
          std::ranges::any_of(has_passed_, [](const auto& entry) { return !entry.second; });
 }
 
@@ -37,17 +39,14 @@ std::size_t Merge::sort(std::deque<kafka::Record>& records, const IsBehind& is_b
     first_ms.try_emplace(record.partition, time);
     order.emplace_back(time, order.size());
   }
-  std::erase_if(beginning_, [&](std::int32_t partition) {
-    if (!first_ms.contains(partition)) return !is_behind(partition);
-    until_ms_ = std::max(until_ms_, std::min(first_ms[partition], now_ms));
-    return true;
-  });
+  if (awaits_first_ && first_ms.contains(highest_))
+    until_ms_ = std::max(until_ms_, std::min(first_ms[highest_], now_ms));
+  awaits_first_ = awaits_first_ && !first_ms.contains(highest_) && is_behind(highest_);
   std::int64_t horizon = std::numeric_limits<std::int64_t>::max();
   for (auto& [partition, has_passed] : has_passed_) {
     const bool has_records = first_ms.contains(partition);
     const bool has_more = is_behind(partition);
-    has_passed |=
-        beginning_.empty() && (has_records ? first_ms[partition] >= until_ms_ : !has_more && now_ms >= until_ms_);
+    has_passed |= !awaits_first_ && (has_records ? first_ms[partition] >= until_ms_ : !has_more && now_ms >= until_ms_);
     if (has_more) horizon = std::min(horizon, has_records ? last_ms[partition] : has_passed ? horizon : -1);
   }
   sort_by_ranks(records, order);

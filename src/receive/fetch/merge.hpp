@@ -4,14 +4,15 @@
 // all producers have learnt of the change, the partitions are merged by their timestamps, and each must show its next record before any
 // goes on. That is slower, and ends when all partitions have passed that time.
 //
-// A subscription that reads the history of a topic has not seen its partitions being added. But it finds their first records, and merges
-// up to the latest of those. In a topic that has never changed, that ends with the first fetch of each partition.
+// A subscription that reads the history of a topic has not seen its partitions being added. But they have the highest numbers, so it
+// merges up to the first record of the highest partition that has any. In a topic that has never changed, that mostly ends with the first
+// fetch of each partition.
 #pragma once
 
 #include <deque>
 #include <functional>
 #include <map>
-#include <set>
+#include <optional>
 #include <vector>
 
 #include "base/kafka/fetcher.hpp"
@@ -32,8 +33,8 @@ class Merge {
   // `added_ms`: when the last partitions were added, in Unix time; 0: that is not known. None: the keys need no order.
   explicit Merge(std::optional<std::int64_t> added_ms);
 
-  // `begins`: its next record is the first that it has ever had.
-  void add(std::int32_t partition, bool begins);
+  // With the offset of its next record, and that of its end.
+  void add(std::int32_t partition, std::int64_t next, std::int64_t end);
   [[nodiscard]] bool is_on() const;
   // Sorts the records, and returns how many of them no record that is still in Kafka can precede.
   std::size_t sort(std::deque<kafka::Record>& records, const IsBehind& is_behind, std::int64_t now_ms);
@@ -41,7 +42,8 @@ class Merge {
  private:
   bool keeps_order_;
   std::int64_t until_ms_;
-  std::set<std::int32_t> beginning_;  // Their first records have not come yet.
+  std::int32_t highest_ = -1;  // that has any record
+  bool awaits_first_ = false;  // Its first record has not come yet.
   std::map<std::int32_t, bool> has_passed_;
 };
 
