@@ -64,7 +64,7 @@ class TopicRun {
 
 void Worker::hand_over() {
   room_made_ = false;
-  const bool is_alone = !heartbeat_.sees_other_server();
+  const bool is_alone = !heartbeat_.stops_all();
   standbys_.begin_turn(situation_.may_publish() && is_alone);
   clusters_.begin_turn();
   for (const auto& connection : servers_) {

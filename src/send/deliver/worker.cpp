@@ -90,7 +90,7 @@ bool Worker::turn(bool woken) {
     // The first reload may only have let go of the old lanes.
     if (process::control_changed && !situation_.extension_gone) reload();
     if (situation_.extension_gone) return false;
-    heartbeat_.watch(servers_.find({}));
+    heartbeat_.turn(servers_.find({}));
     schedule_.release_if_due();
     withdrawals_.forget_if_due();
     read();

@@ -5,29 +5,34 @@
 #pragma once
 
 #include "base/pg/postgres.hpp"
+#include "write/log/other_server_state.hpp"
 
 namespace outbox::log {
-
-enum class OtherServer : uint8 {
-  unknown,
-  cannot_ask,  // Only the messages for the default Kafka server wait, which could not leave anyway.
-  seen,
-  none,  // This is final, since a server that publishes never stops for another one.
-};
 
 // For so long after the end of recovery, all work waits for Kafka's answer.
 constexpr int heartbeat_answer_ms = 5000;
 
 constexpr const char* other_server_reason =
-    "another server has just published for this database, so this one waits until that has been silent for 7 seconds. "
-    "If it goes on for a minute, this database is a copy. To publish from here all the same, SELECT outbox.adopt()";
+    "this server may be a copy, and waits until Kafka shows that no other one publishes for this database: see the "
+    "first worker in outbox.workers. To go on all the same, SELECT outbox.adopt()";
+
+// The row of outbox._heartbeat. Its texts are palloc'd.
+struct HeartbeatRow {
+  const char* group = nullptr;  // null: there is no row
+  const char* topic = nullptr;
+  const char* cluster = "";
+  kafka::Doubt doubt = kafka::Doubt::none;
+  bool is_on_this_timeline = false;
+};
+// In a transaction. It needs no rights.
+HeartbeatRow read_heartbeat();
 
 // The launcher calls this at its start.
 TimestampTz note_end_of_recovery();
 
 OtherServer other_server();
 void show_other_server(OtherServer found);
-// In a transaction. It waits while that is unknown.
+// In a transaction: whether this database must wait, see stops_all(). It waits while that is unknown.
 bool has_other_server();
 
 }  // namespace outbox::log

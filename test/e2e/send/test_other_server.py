@@ -1,8 +1,12 @@
 """A copy that looks like a restart or a failover from inside learns from Kafka that its original lives."""
 
+import contextlib
+
+import confluent_kafka
 import psycopg
 import pytest
 from harness import install_outbox, segments, wait_until
+from harness.distant_kafka import DistantKafka
 from harness.load import drain
 from harness.standbys import catch_up
 
@@ -93,6 +97,18 @@ def test_adopt_ends_the_wait_and_the_adopted_copy_does_not_stop_its_original(ori
     assert WAITED not in original.log
 
 
+@pytest.mark.release
+def test_a_copy_that_cannot_read_its_row_of_the_heartbeat_goes_on_waiting(original, closing, kafka, topic):
+    test = promoted_beside(original, closing)
+    enqueue(test, topic, "test")
+    wait_code(test, "other_server")
+    with segments.transaction(test, "LOCK outbox._heartbeat"):
+        test.reload()
+        wait_until(lambda: "lock timeout" in test.log)
+    wait_code(test, "other_server")
+    assert payloads(kafka, topic) == ["first"]
+
+
 def test_a_disk_snapshot_waits_while_its_original_runs(original, closing, kafka, topic):
     snapshot = closing(original.base_backup())
     wait_code(snapshot, "copy")
@@ -179,9 +195,46 @@ def test_a_copy_that_gets_no_answer_for_a_minute_goes_on_but_leaves_the_group_to
     assert wait_until(lambda: test.value(GROUP), 60) != group
 
 
-def test_the_heartbeat_moves_to_another_topic_if_its_own_is_deleted(original, kafka, topic):
+def test_a_standby_that_knows_only_the_deleted_topic_of_the_heartbeat_finds_it_on_another(original, closing, kafka, topic):
+    test = closing(original.standby())
+    catch_up(original, test)
+    test.stop()
     other = kafka.create_topic(f"{topic}.other", partitions=1)
     group = original.value(GROUP)
     kafka.delete_topic(topic, wait=True)
     publish(original, other, "second")
-    wait_until(lambda: original.sql("TABLE outbox._heartbeat") == [(True, group, other)], 90)
+    wait_until(lambda: original.sql('SELECT "group", topic FROM outbox._heartbeat') == [(group, other)], 90)
+    test.configure(primary_conninfo="")
+    test.start().promote()
+    enqueue(test, other, "test")
+    wait_until(lambda: WAITED in test.log)
+    publish(original.restart(), other, "third")
+    assert payloads(kafka, other) == ["second", "third"] and WAITED not in original.log
+
+
+def test_a_promoted_standby_without_the_kafka_of_its_heartbeat_waits_under_an_alert_until_it_is_adopted(original, closing, embedded, topic):
+    original.sql("SELECT outbox.subscribe_inbox('s', %s), outbox.set_alert('worker_backing_off', after => '0')", [topic])
+    wait_until(lambda: original.value("SELECT count(*) FROM outbox.inbox"))
+    test = promoted_beside(original, closing)
+    test.sql("DROP SERVER kafka CASCADE")
+    assert test.restart().sql(RECEIVE, ["0"]) == []
+    embedded.create_topic(topic, 1)
+    install_outbox(test, embedded)
+    enqueue(test, topic, "test")
+    alert = "SELECT text FROM outbox.alerts WHERE subject = 'outbox worker 1' AND ended_at IS NULL AND text ~ 'this is another one'"
+    assert wait_until(lambda: test.value(alert)).endswith("SELECT outbox.adopt()")
+    assert test.sql(RECEIVE, ["0"]) == [] and payloads(embedded, topic) == []
+    test.sql("SELECT outbox.adopt()")
+    drain(test)
+    assert payloads(embedded, topic) == ["test"] and test.sql(RECEIVE, ["0"]) == [("first",)]
+
+
+def test_a_distant_kafka_takes_the_heartbeat_at_the_end_of_its_topic_and_answers_after_a_restart(cluster, kafka, topic):
+    with DistantKafka(kafka, 0.6) as far:
+        install_outbox(cluster, far)
+        publish(cluster, topic, "first")
+        group = wait_until(lambda: cluster.value(GROUP), 60)
+        with contextlib.closing(confluent_kafka.Consumer({"bootstrap.servers": kafka.bootstrap, "group.id": group})) as monitor:
+            assert monitor.committed([confluent_kafka.TopicPartition(topic, 0)], 60)[0].offset == 1
+        publish(cluster.restart(), topic, "second")
+        assert cluster.value(GROUP) == group and "without a heartbeat" not in cluster.log

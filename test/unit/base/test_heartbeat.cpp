@@ -70,6 +70,43 @@ TEST_F(Heartbeats, AnOutageOfKafkaDoesNotMakeADeadServerSeemAlive) {
   EXPECT_TRUE(reaches(second, State::other_beats));
 }
 
+TEST_F(Heartbeats, ABeatIsFoundOnAnyTopicAndTakenOverThere) {
+  broker_.create_topic("moved", 1);
+  Heartbeat::Settings settings = of("original");
+  settings.topic = "moved";
+  {
+    const Heartbeat original(settings);
+    ASSERT_TRUE(reaches(original, State::beating));
+    EXPECT_TRUE(reaches(Heartbeat(of("test")), State::other_beats));
+  }
+  const Heartbeat next(of("next", 200ms));
+  ASSERT_TRUE(reaches(next, State::beating));
+  EXPECT_EQ(next.topic(), "moved");
+}
+
+TEST_F(Heartbeats, ABeatMovesToTheMostSimilarTopicIfItsOwnIsDeleted) {
+  for (const char* topic : {"a", "t.v2", "z"}) broker_.create_topic(topic, 1);
+  const Heartbeat heartbeat(of("first"));
+  ASSERT_TRUE(reaches(heartbeat, State::beating));
+  constexpr std::size_t tries_of_a_commit = 3;  // by librdkafka
+  broker_.fail_next(offset_commit_api, std::vector(tries_of_a_commit, RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART));
+  const auto deadline = Clock::now() + at_the_latest;
+  while (heartbeat.topic() == "t" && Clock::now() < deadline) std::this_thread::sleep_for(1ms);
+  EXPECT_EQ(heartbeat.topic(), "t.v2");
+  EXPECT_EQ(heartbeat.state(), State::beating);
+}
+
+TEST_F(Heartbeats, APromotedServerThatFindsNoBeatWaitsForOneThatIsJustMoving) {
+  Heartbeat::Settings settings = of("promoted");
+  settings.doubt = Doubt::promoted;
+  const Heartbeat promoted(settings);
+  settings = of("original");
+  settings.watches = false;
+  std::this_thread::sleep_for(200ms);  // Only a fault needs this time to show.
+  const Heartbeat original(settings);
+  EXPECT_TRUE(reaches(promoted, State::other_beats));
+}
+
 // A shutdown of the server waits for that.
 TEST_F(Heartbeats, ItEndsAlthoughKafkaHangs) {
   for (const auto later : {0ms, 100ms, 700ms}) {

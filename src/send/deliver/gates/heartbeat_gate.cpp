@@ -5,8 +5,8 @@
 #include <algorithm>
 #include <fstream>
 
-#include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
+#include "base/pg/sql_version.hpp"
 #include "base/process/transaction.hpp"
 #include "settings.hpp"
 #include "write/enqueue/message.hpp"
@@ -15,6 +15,7 @@
 namespace outbox::deliver {
 
 using namespace std::chrono_literals;
+using kafka::Doubt;
 using log::OtherServer;
 using State = kafka::Heartbeat::State;
 
@@ -33,6 +34,10 @@ std::string text_in(const pg::Row& row, int column) {
   return std::string(pg::call([&] { return row.bytes(column); }));
 }
 
+std::string cluster_of(const Connection* connection) {
+  return connection && connection->publisher ? connection->publisher->cluster() : "";
+}
+
 // In a transaction. All processes of the database read the catalogs again.
 void announce() {
   pg::call([] {
@@ -44,10 +49,10 @@ void announce() {
 }  // namespace
 
 void HeartbeatGate::reload(bool holds) {
-  const std::optional<Place> before = std::exchange(stored_, std::nullopt);
-  if (holds && pg::call([] { return pg::has_row("_heartbeat"); }))
-    for (const pg::Row& row : pg::call([] { return pg::sql(R"(SELECT "group", topic FROM outbox._heartbeat)"); }))
-      stored_ = {text_in(row, 1), text_in(row, 2)};
+  // The gate must stay as it is if this fails.
+  const log::HeartbeatRow row = holds ? pg::call([] { return log::read_heartbeat(); }) : log::HeartbeatRow{};
+  const std::optional<Row> before = std::exchange(stored_, std::nullopt);
+  if (row.group) stored_ = {row.group, row.topic, row.cluster, row.doubt, row.is_on_this_timeline};
   // A relay that can be thrown away has a new identity each time, and its lease keeps others away.
   is_wanted_ = holds && place_.process == 0 && !settings::throwaway;
   is_outdated_ |= before && !stored_;
@@ -58,26 +63,86 @@ void HeartbeatGate::reload(bool holds) {
 bool HeartbeatGate::passes(const message::Route& route) const {
   if (!stored_) return true;
   const OtherServer found = log::other_server();
-  return found == OtherServer::none || (found == OtherServer::cannot_ask && !route.server.empty());
+  return found == OtherServer::none || (found == OtherServer::cannot_ask && !stops_all() && !route.server.empty());
+}
+
+void HeartbeatGate::turn(const Connection* connection) {
+  const auto has_other_options = [&] {
+    return connection && connection->configured &&
+           (connection->files != files_ || connection->configured->properties != heartbeat_->settings().properties);
+  };
+  if (heartbeat_ && (is_outdated_ || !is_wanted_ || has_other_options())) act(heartbeat::Act::end, connection);
+  is_outdated_ = false;
+  if (!is_wanted_) return;
+  gather_facts(connection);
+  const heartbeat::Decision decision = heartbeat::decide(facts_);
+  act(decision.act, connection);
+  if (decision.shown != facts_.shown) show(decision.shown);
+  facts_.shown = decision.shown;
 }
 
 // A server with outbox.enabled = off must not begin to beat, or it could stop its original at that one's next restart.
-void HeartbeatGate::begin_if_due(const Connection* connection) {
-  if (!is_wanted_ || heartbeat_) return;
-  const bool watches = log::other_server() != OtherServer::none;
+void HeartbeatGate::gather_facts(const Connection* connection) {
+  using heartbeat::Cluster;
+  using heartbeat::Kafka;
+  facts_ = {log::other_server(), stored_ ? stored_->doubt : Doubt::none};
+  if (heartbeat_) facts_.thread = heartbeat_->state();
+  const bool watches = facts_.shown != OtherServer::none;
+  const bool awaits_answer = facts_.thread == State::asking || facts_.thread == State::alone;
+  const std::string cluster = watches || awaits_answer ? cluster_of(connection) : "";
   if (!connection || !connection->configured || (watches && !settings::enabled))
-    return watches ? show(OtherServer::cannot_ask) : void();
-  const std::optional<Place> place = watches ? stored_ : choose_place();
-  if (!place) return;
-  heartbeat_.emplace(kafka::Heartbeat::Settings{connection->configured->properties, place->group, place->topic,
-                                                name_of_this_server(), watches});
-  files_ = connection->files;
-  began_at_ = Clock::now();
-  let_in_since_.reset();
+    facts_.kafka = Kafka::not_configured;
+  else if (watches || awaits_answer)
+    facts_.kafka = connection->health().state != kafka::Health::State::ok ? Kafka::away
+                   : cluster.empty()                                      ? Kafka::connecting
+                                                                          : Kafka::lets_in;
+  if (stored_ && !stored_->cluster.empty() && cluster != stored_->cluster)
+    facts_.cluster = cluster.empty() ? Cluster::unknown : Cluster::other;
+  if (!awaits_answer || facts_.kafka != Kafka::lets_in) return unanswered_since_.reset();
+  if (!unanswered_since_) unanswered_since_ = Clock::now();
+  facts_.unanswered_for = Clock::now() - *unanswered_since_;
 }
 
-std::optional<HeartbeatGate::Place> HeartbeatGate::choose_place() {
-  if (!after_refusal_.due()) return std::nullopt;
+void HeartbeatGate::act(heartbeat::Act act, const Connection* connection) {
+  using heartbeat::Act;
+  switch (act) {
+    case Act::nothing:
+      return;
+    case Act::begin:
+      return begin(*connection);
+    case Act::end:
+      heartbeat_.reset();
+      return after_refusal_.at_once();
+    case Act::note_other:
+      return store({stored_->group, stored_->topic, stored_->cluster, Doubt::has_seen_other});
+    case Act::store:
+      return store_as_alone(*connection);
+    case Act::ask_later:
+      heartbeat_.reset();
+      return after_refusal_.later();
+    case Act::give_up:
+      return give_up();
+    case Act::become_copy:
+      return become_copy();
+  }
+}
+
+void HeartbeatGate::begin(const Connection& connection) {
+  if (!after_refusal_.due()) return;
+  const bool watches = facts_.shown != OtherServer::none;
+  const std::optional<Row> place = watches ? stored_ : choose_place();
+  if (!place) return;
+  heartbeat_.emplace(kafka::Heartbeat::Settings{.properties = connection.configured->properties,
+                                                .group = place->group,
+                                                .topic = place->topic,
+                                                .server = name_of_this_server(),
+                                                .watches = watches,
+                                                .doubt = facts_.doubt});
+  files_ = connection.files;
+  began_at_ = Clock::now();
+}
+
+std::optional<HeartbeatGate::Row> HeartbeatGate::choose_place() {
   if (stored_ && refused_topic_.empty()) return stored_;
   const std::uint32_t topics = pg_atomic_read_u32(&place_.database->topics.used);
   if (std::exchange(topics_seen_, topics) == topics) return std::nullopt;
@@ -87,70 +152,56 @@ std::optional<HeartbeatGate::Place> HeartbeatGate::choose_place() {
     return pg::sql("SELECT 'outbox.heartbeat.' || gen_random_uuid(), outbox._topic_for_heartbeat($1)",
                    refused_topic_.c_str())[0];
   });
-  Place chosen{stored_ ? stored_->group : text_in(row, 1), text_in(row, 2)};
+  Row chosen{stored_ ? stored_->group : text_in(row, 1), text_in(row, 2)};
   transaction.commit();
   return chosen.topic.empty() ? stored_ : std::move(chosen);
 }
 
-void HeartbeatGate::watch(const Connection* connection) {
-  const bool is_configured = is_wanted_ && connection && connection->configured;
-  if (heartbeat_ && (is_outdated_ || !is_configured || connection->files != files_ ||
-                     connection->configured->properties != heartbeat_->settings().properties)) {
-    heartbeat_.reset();
+// This comes in each turn of the worker, and mostly changes nothing.
+void HeartbeatGate::store_as_alone(const Connection& connection) {
+  if (facts_.thread == State::beating) {
+    pg_atomic_write_u32(&place_.database->heartbeat_error, 0);
     after_refusal_.at_once();
+    refused_topic_.clear();
   }
-  is_outdated_ = false;
-  if (!heartbeat_) return begin_if_due(connection);
-  const State state = heartbeat_->state();
-  if (state == State::other_goes_on) return become_copy();
-  if (state == State::refused) return give_up(heartbeat_->refusal());
-  if (state != State::asking) show(state == State::other_beats ? OtherServer::seen : OtherServer::none);
-  if (state == State::beating) store({heartbeat_->settings().group, heartbeat_->settings().topic});
-  if (state == State::asking || state == State::alone)
-    await_answer(*connection, state);
-  else
-    let_in_since_.reset();
+  std::string cluster = cluster_of(&connection);
+  if (cluster.empty() && stored_) cluster = stored_->cluster;
+  store({heartbeat_->settings().group, heartbeat_->topic(), std::move(cluster), Doubt::none, true});
 }
 
-// A Kafka that takes messages may have no coordinator: for some seconds after the loss of a broker, or for good if it has too few
-// brokers for the topic of offsets.
-void HeartbeatGate::await_answer(const Connection& connection, State state) {
-  const auto now = Clock::now();
-  const bool is_well = connection.health().state == kafka::Health::State::ok;
-  const bool is_let_in = is_well && !connection.publisher->cluster().empty();
-  let_in_since_ = is_let_in ? std::optional(let_in_since_.value_or(now)) : std::nullopt;
-  if (now - let_in_since_.value_or(now) > 1min) return give_up(RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE);
-  if (state == State::asking && (!is_well || now - began_at_ > 1ms * log::heartbeat_answer_ms))
-    show(OtherServer::cannot_ask);
-}
-
-void HeartbeatGate::store(Place place) {
-  pg_atomic_write_u32(&place_.database->heartbeat_error, 0);
-  after_refusal_.at_once();
-  refused_topic_.clear();
-  if (place == stored_) return;
+void HeartbeatGate::store(Row row) {
+  if (row == stored_) return;
   const process::Transaction transaction(true);
-  pg::call([&place] {
-    pg::sql(R"(INSERT INTO outbox._heartbeat VALUES (true, $1, $2)
-               ON CONFLICT (one_row) DO UPDATE SET "group" = $1, topic = $2)",
-            place.group.c_str(), place.topic.c_str());
+  pg::call([&row] {
+    const bool has_all_columns = pg::is_sql_current();  // The last release has only the first three.
+    if (row.doubt == Doubt::has_seen_other && has_all_columns)
+      pg::sql("UPDATE outbox._heartbeat SET has_seen_other = true WHERE one_row");
+    else if (has_all_columns)
+      pg::sql(R"(INSERT INTO outbox._heartbeat VALUES (true, $1, $2, $3, (outbox._this_identity()).timeline)
+                 ON CONFLICT (one_row) DO UPDATE
+                 SET "group" = $1, topic = $2, cluster = $3, timeline = excluded.timeline, has_seen_other = false)",
+              row.group.c_str(), row.topic.c_str(), std::string_view(row.cluster));
+    else if (row.doubt == Doubt::none)
+      pg::sql(R"(INSERT INTO outbox._heartbeat VALUES (true, $1, $2)
+                 ON CONFLICT (one_row) DO UPDATE SET "group" = $1, topic = $2)",
+              row.group.c_str(), row.topic.c_str());
   });
   transaction.commit();
-  stored_ = std::move(place);
+  stored_ = std::move(row);
 }
 
 // A group that was not seen to be silent may be that of an original, which beats from here would stop at its next restart.
-void HeartbeatGate::give_up(rd_kafka_resp_err_t error) {
-  if (log::other_server() != OtherServer::none) {
+void HeartbeatGate::give_up() {
+  const rd_kafka_resp_err_t error =
+      facts_.thread == State::refused ? heartbeat_->refusal() : RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE;
+  if (facts_.shown != OtherServer::none) {
     const process::Transaction transaction(true);
     pg::call([] { pg::sql("DELETE FROM outbox._heartbeat WHERE one_row"); });
     transaction.commit();
     stored_.reset();
   }
-  show(OtherServer::none);
-  refused_topic_ = heartbeat_->settings().topic;
+  refused_topic_ = heartbeat_->topic();
   heartbeat_.reset();
-  let_in_since_.reset();
   topics_seen_.reset();
   after_refusal_.later();
   // Another topic will do.
@@ -177,9 +228,7 @@ void HeartbeatGate::become_copy() {
 }
 
 void HeartbeatGate::show(OtherServer found) const {
-  const OtherServer before = log::other_server();
-  if (found == before) return;
-  const bool concerns_all = before == OtherServer::seen || found == OtherServer::seen;
+  const bool concerns_all = log::stops_all(facts_.shown, facts_.doubt) || found == OtherServer::seen;
   log::show_other_server(found);
   if (!concerns_all) return shared::wake_worker(place_.database);
   const process::Transaction transaction(true);
@@ -187,25 +236,23 @@ void HeartbeatGate::show(OtherServer found) const {
   transaction.commit();
 }
 
+// The other workers know only what the first one shows.
 const char* HeartbeatGate::reason() const {
-  const OtherServer found = stored_ ? log::other_server() : OtherServer::none;
-  if (found == OtherServer::seen) return log::other_server_reason;
-  if (found != OtherServer::cannot_ask || !let_in_since_ || Clock::now() < *let_in_since_ + 5s) return nullptr;
-  return "Kafka does not say whether another server publishes for this database, since the group of its heartbeat has "
-         "no coordinator. This one goes on within a minute";
+  if (!stored_) return nullptr;
+  return heartbeat::reason_for(is_wanted_ ? facts_ : heartbeat::Facts{log::other_server(), stored_->doubt});
 }
 
 void HeartbeatGate::finish() {
   if (heartbeat_) heartbeat_->end_cleanly();
 }
 
-// The thread wakes nobody. Once it beats, a refusal can wait for the next reload.
+// Neither the thread nor a producer that learns its cluster wakes anybody. Once the thread beats, a refusal can wait for
+// the next reload.
 std::optional<HeartbeatGate::Clock::time_point> HeartbeatGate::next() const {
+  if (!is_wanted_ || facts_.kafka == heartbeat::Kafka::not_configured) return std::nullopt;
   const auto now = Clock::now();
-  if (!heartbeat_) return is_wanted_ && !after_refusal_.due(now) ? std::optional(after_refusal_.at()) : std::nullopt;
-  const bool is_settled = heartbeat_->state() == State::beating && log::other_server() == OtherServer::none &&
-                          stored_ && stored_->topic == heartbeat_->settings().topic;
-  if (is_settled) return std::nullopt;
+  if (!heartbeat_ && !after_refusal_.due(now)) return after_refusal_.at();
+  if (facts_.shown == OtherServer::none && (!heartbeat_ || facts_.thread == State::beating)) return std::nullopt;
   return now + std::clamp<Clock::duration>((now - began_at_) / 8, 2ms, 250ms);
 }
 
