@@ -210,7 +210,7 @@ std::string liveness(const Request& /*request*/, Response& /*response*/, const C
 std::string readiness(const Request& request, Response& response, const Console& console) {
   constexpr const char* unready_sources = R"(
     SELECT FROM outbox.sources
-    WHERE state NOT IN ('running', 'waiting') AND code IS DISTINCT FROM 'waiting_for_standby'
+    WHERE state NOT IN ('running', 'waiting') AND (code IN ('waiting_for_standby', 'standby_unseen')) IS NOT TRUE
        OR state = 'waiting' AND code IN ('lacks_kafka', 'other_cluster', 'copy')
        OR state = 'waiting' AND code IN ('lacks_rules', 'lacks_topics') AND rules_saved IS NOT NULL
        OR EXISTS (SELECT FROM outbox.workers

@@ -33,4 +33,8 @@ END IF;
 
 IF installed < '{1,2}' THEN
   DROP VIEW IF EXISTS outbox._relay_locks_1_1;
+
+  -- An archiver may have been taken for a standby.
+  DELETE FROM outbox._last_standby
+  WHERE pids <> '{}' AND pids <@ ARRAY(SELECT pid FROM outbox._streaming_standbys() WHERE NOT is_caught_up);
 END IF;

@@ -133,7 +133,6 @@ void start_up() {
     pg_atomic_init_u64(&instance->replayed_at, 0);
     pg_atomic_init_u64(&instance->first_xid, 0);
     pg_atomic_init_u64(&instance->writable_at, 0);
-    pg_atomic_init_u64(&instance->last_standby, 0);
     for (pg_atomic_uint64& receiver : instance->receivers) pg_atomic_init_u64(&receiver, 0);
     pg_atomic_init_u32(&instance->commits_are_local, 0);
     instance->keys.initialize();

@@ -9,6 +9,7 @@
 #include "base/pg/postgres.hpp"
 #include "base/shared/committed_keys.hpp"
 #include "base/shared/roles.hpp"
+#include "base/shared/standby_memory.hpp"
 #include "base/shared/topic_counts.hpp"
 #include "code.hpp"
 
@@ -165,7 +166,7 @@ struct Shared {
   pg_atomic_uint64 replayed_at;        // the newest time that a call of outbox.replay() has; see replay.cpp
   pg_atomic_uint64 first_xid;          // the next one when recovery had ended
   pg_atomic_uint64 writable_at;        // when recovery had ended; see write/log/other_server.cpp
-  pg_atomic_uint64 last_standby;       // see send/deliver/gates/streaming_standbys.cpp
+  StandbyMemory standbys;              // under the lock
   pg_atomic_uint32
       commits_are_local;             // the server's synchronous_commit is off or local; a worker has a value of its own
   TimestampTz initialized_at;        // later than the start of the postmaster: after a crash

@@ -42,11 +42,11 @@ void Standbys::take(const Answer& answer) {
   verdict_ = static_cast<Verdict>(word - words.begin());
   owner_ = text.substr(end);
   has_looked_ = true;
-  const bool is_alone = verdict_ == Verdict::gone || verdict_ == Verdict::unseen;
-  if (verdict_ == Verdict::safe || is_alone) since_.reset();
+  if (verdict_ == Verdict::safe || verdict_ == Verdict::gone) since_.reset();
+  const bool is_lasting = verdict_ == Verdict::gone || verdict_ == Verdict::unseen || verdict_ == Verdict::awaited;
   const auto now = Clock::now();
   if (!since_)
-    look_at_ = is_alone || verdict_ == Verdict::awaited ? now + timeout_ : Clock::time_point::max();
+    look_at_ = is_lasting ? now + timeout_ : Clock::time_point::max();
   else if (verdict_ == Verdict::synchronous)
     look_at_ = now + 500ms;  // for a change of the settings
   else
@@ -90,22 +90,24 @@ Clock::time_point Standbys::next_step() const {
 }
 
 std::optional<Standbys::Shown> Standbys::shown() const {
+  const bool waits = since_ && Clock::now() >= *since_ + 1s;
   if (verdict_ == Verdict::gone)
-    return Shown{
-        Code::standby_gone,
-        "its last standby has gone, so messages are published without one, and a failover can lose their rows"};
+    return Shown{Code::standby_gone,
+                 "its last standby has gone or is too far behind, so messages are published without one, and a "
+                 "failover can lose their rows"};
   if (verdict_ == Verdict::unseen)
     return Shown{Code::standby_unseen,
-                 "it has a standby whose position its owner cannot see, so a failover can lose the rows of published "
-                 "messages. Run there: GRANT pg_read_all_stats TO" +
-                     owner_ + ';' + way_out};
-  if (!since_ || Clock::now() < *since_ + 1s) return std::nullopt;
-  std::string why = "no standby of the source has confirmed their commits";
+                 "messages wait, since it has a standby whose position its owner cannot see, and a failover could lose "
+                 "their rows. Run there: GRANT pg_monitor TO" +
+                     owner_ + ';' + way_out,
+                 waits};
+  if (!waits) return std::nullopt;
+  std::string why = "no standby of the source has confirmed their commits, which is awaited for 30 seconds";
   if (verdict_ == Verdict::awaited) why = "the last one of the source has gone, and is awaited for 30 seconds";
   if (verdict_ == Verdict::synchronous)
     why = trouble_.empty() ? "the synchronous standby of the source has not confirmed their commits"
                            : "that needs a further connection to the source, which fails: " + trouble_.substr(0, 200);
-  return Shown{Code::waiting_for_standby, "messages wait for a standby: " + why + '.' + way_out};
+  return Shown{Code::waiting_for_standby, "messages wait for a standby: " + why + '.' + way_out, true};
 }
 
 }  // namespace outbox::relay

@@ -17,6 +17,7 @@ class Standbys {
   struct Shown {
     Code code;
     std::string reason;
+    bool waits = false;
   };
 
   // The first two outlive it.
@@ -39,7 +40,7 @@ class Standbys {
   void step(const std::string& server);
   [[nodiscard]] Clock::time_point next_step() const;
 
-  // For operators: a wait of more than a second, or that messages are published without one.
+  // For operators: a wait of more than a second, an unseen standby, or that messages are published without one.
   [[nodiscard]] std::optional<Shown> shown() const;
 
  private:

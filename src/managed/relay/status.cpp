@@ -49,7 +49,7 @@ void Source::note_subscriptions(bool has_any) {
 
 void Source::set_running(const Session& session) {
   const std::optional<Standbys::Shown> standbys = session.standbys.shown();
-  if (standbys && standbys->code == Code::waiting_for_standby)
+  if (standbys && standbys->waits)
     set_state(SourceState::backing_off, standbys->code, standbys->reason);
   else if (session.outstanding.room().is_exhausted(limits_))
     set_state(SourceState::backing_off, Code::too_many_failed,
@@ -77,7 +77,7 @@ void Source::set_state(SourceState state, Code code, const std::string& reason) 
   if (state != SourceState::connecting &&
       (state != status_.state || code != status_.code || state == SourceState::backing_off))
     pg::call([=] {
-      if (code == Code::topics_held || is_without_standby)
+      if (state == SourceState::running && (code == Code::topics_held || is_without_standby))
         ereport(LOG, (errmsg("outbox fetches from source \"%s\", but %s", name, why)));
       else if (state == SourceState::running)
         ereport(LOG, (errmsg("outbox fetches from source \"%s\"", name)));

@@ -8,7 +8,7 @@ SELECT 2, coalesce(min(code COLLATE "C") COLLATE "default", 'no_relay') FROM out
 HAVING bool_or(has_source) IS NOT TRUE
 UNION ALL
 SELECT 3, CASE WHEN lacks_kafka THEN 'lacks_kafka' ELSE code END FROM outbox._relay_ranks
-WHERE has_source AND (lacks_kafka OR code = 'waiting_for_standby')
+WHERE has_source AND (lacks_kafka OR code IN ('waiting_for_standby', 'standby_unseen'))
 UNION ALL
 SELECT 4, code FROM outbox._missing_reader WHERE EXISTS (TABLE outbox._subscription)
 UNION ALL

@@ -108,7 +108,8 @@ FROM outbox._workers()
 WHERE code = 'standby_gone'
 HAVING count(*) > 0
 UNION ALL
-SELECT code, name, since, reason, NULL, NULL, NULL FROM outbox._source_states()
+SELECT code, name, since, reason, NULL, CASE code WHEN 'standby_unseen' THEN 'source ' || name END, NULL
+FROM outbox._source_states()
 WHERE code IN ('standby_gone', 'standby_unseen')
 UNION ALL
 SELECT 'log_not_cleaned', 'log', s.since,
@@ -141,7 +142,8 @@ SELECT 'webhook_failing', e.webhook, CASE WHEN e.told_at < now() - interval '5 m
 FROM outbox._next_webhook_event e WHERE e.error IS NOT NULL OR e.told_at < now() - interval '5 min'
 UNION ALL
 SELECT 'source_away', s.name, s.since, s.reason, NULL, 'source ' || s.name, ARRAY['database', 'outbox relay']
-FROM outbox.sources s WHERE s.state NOT IN ('running', 'waiting', 'paused') AND s.code IS DISTINCT FROM 'standby'
+FROM outbox.sources s WHERE s.state NOT IN ('running', 'waiting', 'paused')
+  AND (s.code IN ('standby', 'standby_unseen')) IS NOT TRUE
 UNION ALL
 SELECT 'spare_unfit', s.name, s.since,
        'this spare relay could not take over: ' || s.reason || coalesce('. Its worker says: ' || w.reason, ''), NULL,

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <array>
+#include <chrono>
 #include <cstdint>
 #include <memory>
 #include <vector>
@@ -42,8 +43,9 @@ struct Batch {
   std::int32_t lane = 0;
   bool again = false;              // of parked messages, not of a window
   std::uint64_t wal_position = 0;  // the commits of its messages are on disk, before this position; 0: not known yet
-  bool cleared = false;            // the standbys have these commits, and what Kafka has already is left out
-  bool is_checked = false;         // for withdrawn messages, since the pauses were read
+  std::chrono::steady_clock::time_point wal_position_noted_at{};
+  bool cleared = false;     // the standbys have these commits, and what Kafka has already is left out
+  bool is_checked = false;  // for withdrawn messages, since the pauses were read
   bool any_acknowledged = false;
   std::size_t submitted = 0;
   std::size_t passed = 0;  // records taken into progress

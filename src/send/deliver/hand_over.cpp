@@ -71,13 +71,17 @@ void Worker::hand_over() {
     connection->waits_for_tails = false;
     if (!connection->publisher || !may_send() || !is_alone || !heartbeat_.passes(connection->route)) continue;
     // All new batches note their position now, so that they wait for a distant standby together.
-    for (claim::Batch* batch : connection->waiting)
-      if (batch->wal_position == 0) batch->wal_position = flush_commits_of(*batch);
+    for (claim::Batch* batch : connection->waiting) {
+      if (batch->wal_position != 0) continue;
+      batch->wal_position = flush_commits_of(*batch);
+      batch->wal_position_noted_at = Clock::now();
+    }
     while (!connection->waiting.empty()) {
       claim::Batch& batch = *connection->waiting.front();
       if (!withdrawals_.lets_pass(batch)) break;
       if (!batch.cleared) {
-        if (!standbys_.passes(batch.wal_position) || !leave_out_published(*connection, batch)) break;
+        if (!standbys_.passes(batch.wal_position, batch.wal_position_noted_at)) break;
+        if (!leave_out_published(*connection, batch)) break;
         if (Lane* lane = lanes_.find(batch.lane)) outcomes_without_kafka_ |= leases_.leave_out_lapsed(*lane, batch);
         group_by_partition(batch, *connection->publisher);
         batch.cleared = true;

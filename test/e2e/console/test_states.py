@@ -226,7 +226,7 @@ def test_each_wait_of_a_publisher_or_a_source_has_its_banner(browser, stage):
         (worker("awaiting_adoption", "copy"), "until it is adopted", "why copy"),
         ({"alerts": [{"code": "standby_gone", "subject": "standby", "text": "why"}]}, "The standby has gone"),
         (source("running", "standby_gone"), 'The standby of source "shop" has gone', "why standby_gone"),
-        (source("running", "standby_unseen"), "cannot wait for", "pg_read_all_stats"),
+        (source("running", "standby_unseen"), "whose position the relay cannot see", "pg_monitor"),
         (source("backing_off", "other_cluster"), "belongs to another Kafka cluster", "why other_cluster"),
         (source("awaiting_adoption", "copy"), "until a copy is adopted", "why copy"),
         (source("waiting", "other_cluster"), "spare relay could not take over", "why other_cluster"),

@@ -1,15 +1,17 @@
 """A relay publishes only what a failover of its source keeps."""
 
+import os
 import re
 import signal
 import subprocess
 
+import psycopg
 import pytest
-from harness import processes, wait_until
+from harness import processes, released, wait_until
 from harness.cluster import bindir
 from harness.console import Console
-from harness.source import WITHOUT_LIBRARY, Source
-from harness.standbys import Stall, standby_on_slot, wait_streaming
+from harness.source import WITHOUT_LIBRARY, Source, events_script, released_script
+from harness.standbys import Archiver, Stall, standby_on_slot, wait_streaming
 
 from .numbered import enqueue, numbers
 
@@ -33,7 +35,7 @@ def relay(source, new_relay):
 def attach(source, closing, seen_by):
     """A standby whose position the owner sees in this way, once the relay has seen it."""
     if seen_by == "right":
-        source.cluster.sql("GRANT pg_read_all_stats TO owner")
+        source.cluster.sql("GRANT pg_monitor TO owner")
     standby = closing(standby_on_slot(source.cluster, "far") if seen_by == "slot" else source.cluster.standby())
     wait_until(lambda: source.value("SELECT pids <> '{}' FROM outbox._last_standby"), 60)
     return standby
@@ -132,34 +134,94 @@ def test_a_source_that_has_lost_its_standby_waits_also_after_a_crash_and_then_go
     assert numbers(kafka, orders) == [1]
 
 
+def test_a_standby_that_hangs_holds_messages_up_for_a_while_and_counts_again_when_it_has_caught_up(source, relay, closing, kafka, orders):
+    standby = attach(source, closing, "slot")
+    stall = Stall(standby)
+    publish(source, orders, 1)
+    gone = source.sql("TABLE outbox._last_standby")
+    publish(source, orders, 2)
+    assert source.sql("TABLE outbox._last_standby") == gone, "it is not waited for again"
+    assert "too far behind" in relay.alert("standby_gone")
+    stall.end()
+    relay.wait_no_alert("standby_gone")
+    stall = Stall(standby)
+    enqueue(source, orders, 3)
+    relay.wait_source(WAITS)
+    assert numbers(kafka, orders) == [1, 2]
+    stall.end()
+
+
 @pytest.mark.versions
-def test_a_standby_whose_position_is_hidden_raises_an_alert_that_names_the_right(source, relay, closing, kafka, orders):
+def test_messages_wait_for_a_hidden_standby_under_an_alert_that_names_a_right_which_providers_grant(source, relay, closing, kafka, orders):
+    source.cluster.sql("CREATE ROLE administrator LOGIN; GRANT pg_monitor TO administrator WITH ADMIN OPTION")
     closing(source.cluster.standby())
     wait_streaming(source.cluster)
-    publish(source, orders, 1)
+    enqueue(source, orders, 1)
+    relay.wait_source("state = 'backing_off' AND code = 'standby_unseen'")
+    source.wait_backlog("code = 'standby_unseen'")
     text = relay.alert("standby_unseen")
-    assert "wait_for_standbys = 'off'" in text
-    source.cluster.sql(re.search(r"GRANT pg_read_all_stats [^;]*;", text)[0])
+    assert "wait_for_standbys = 'off'" in text and numbers(kafka, orders) == []
+    assert relay.sql("SELECT code FROM outbox.alerts WHERE ended_at IS NULL") == [("standby_unseen",)]
+    source.sql(re.search(r"GRANT [^;]*;", text)[0], user="administrator")
+    source.wait_empty()
     relay.wait_no_alert("standby_unseen")
     assert numbers(kafka, orders) == [1]
 
 
+def test_beside_a_hidden_standby_an_update_is_refused_until_somebody_consents_and_an_installation_warns(source, closing):
+    old = Source(source.cluster, "old", script=released_script(released.LAST, "outbox-events.sql"))
+    closing(source.cluster.standby())
+    wait_streaming(source.cluster)
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="cannot see") as refusal:
+        old.sql(events_script())
+    assert old.value("SELECT version FROM outbox.backlog") == released.LAST
+    consent = re.search(r"SET [^;]*;", refusal.value.diag.message_hint)[0]
+    with old.connect("owner") as session:
+        session.execute(consent)
+        session.execute(events_script())
+    assert old.value("SELECT wait_for_standbys FROM outbox.settings") is False
+
+    with source.connect("owner") as session:
+        warnings = []
+        session.add_notice_handler(lambda said: said.severity_nonlocalized == "WARNING" and warnings.append(said.message_hint))
+        session.execute(events_script())  # It has this version, so nothing changes for it.
+        assert warnings == []
+        session.execute("DROP SCHEMA outbox CASCADE")
+        session.execute(events_script())
+    assert len(warnings) == 1 and "GRANT pg_monitor TO owner;" in warnings[0]
+
+
+def test_a_source_that_has_had_a_standby_goes_on_where_the_wal_functions_are_refused(source, relay, closing, kafka, orders):
+    standby = attach(source, closing, "slot")
+    functions = "pg_current_wal_lsn, pg_current_wal_insert_lsn, pg_current_wal_flush_lsn, pg_walfile_name"
+    source.sql(f"REVOKE EXECUTE ON FUNCTION {functions} FROM PUBLIC", user="postgres")
+    standby.stop()
+    publish(source, orders, 1)
+    relay.wait_source("state = 'running' AND code IS NULL")
+    assert numbers(kafka, orders) == [1] and source.sql("TABLE outbox._last_standby") == []
+
+
 @pytest.mark.versions
-def test_readers_of_the_wal_that_are_no_standbys_are_not_waited_for(source, relay, orders):
+def test_readers_of_the_wal_that_are_no_standbys_are_not_waited_for(source, relay, closing, orders):
     source.cluster.sql("SELECT pg_create_logical_replication_slot('changes', 'test_decoding')")
     source.cluster.sql("SELECT pg_create_physical_replication_slot(name) FROM unnest('{archive, other}'::text[]) AS name")
-    folders = [processes.make_folder("wal-") for _ in range(2)]
+    folders = [processes.make_folder("wal-") for _ in range(3)]
     connection = ["-h", source.cluster.host, "-p", str(source.cluster.port), "-U", "postgres", "-s", "1"]
     commands = [
         ["pg_recvlogical", "-d", "postgres", "-S", "changes", "--start", "-f", "-"],
         ["pg_receivewal", "--synchronous", "-S", "archive", "-D", folders[0]],
         ["pg_receivewal", "-d", "application_name=archiver", "-S", "other", "-D", folders[1]],
+        ["pg_basebackup", "-d", "application_name=new_member", "--no-slot", "-c", "fast", "--max-rate=32k", "-D", folders[2]],
     ]
-    readers = [subprocess.Popen([bindir() / program, *connection, *rest], stdout=subprocess.DEVNULL) for program, *rest in commands]
+    for slot in None, "walg":
+        closing(Archiver(source.cluster, slot))
+    # The backup has two processes.
+    in_group = {"stdout": subprocess.DEVNULL, "start_new_session": True}
+    readers = [subprocess.Popen([bindir() / program, *connection, *rest], **in_group) for program, *rest in commands]
     try:
-        wait_until(lambda: source.cluster.value("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") == 3)
+        wait_until(lambda: source.cluster.value("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") == 6)
         source.cluster.sql("SELECT pg_switch_wal()")
-        for right in "REVOKE pg_read_all_stats FROM owner", "GRANT pg_read_all_stats TO owner":
+        for right in "REVOKE pg_monitor FROM owner", "GRANT pg_monitor TO owner":
             source.cluster.sql(right)
             for number in signal.SIGCONT, signal.SIGSTOP:
                 for reader in readers:
@@ -168,7 +230,7 @@ def test_readers_of_the_wal_that_are_no_standbys_are_not_waited_for(source, rela
             assert source.sql("TABLE outbox._last_standby") == [], right
     finally:
         for reader in readers:
-            reader.kill()
+            os.killpg(reader.pid, signal.SIGKILL)
             reader.wait()
     for folder in folders:
         processes.remove_folder(folder)

@@ -8,7 +8,7 @@ import pytest
 from harness import install_outbox, processes, segments, wait_until
 from harness.cluster import bindir
 from harness.load import Load, check, drain
-from harness.standbys import Stall, standby_on_slot, wait_streaming
+from harness.standbys import Archiver, Stall, standby_on_slot, wait_streaming
 
 WORKER = "SELECT code, reason FROM outbox.workers WHERE worker = 1"
 PUBLISHED = "SELECT coalesce(sum(published), 0) FROM outbox.lanes"
@@ -242,6 +242,35 @@ def test_a_server_that_has_lost_its_standby_waits_also_after_a_crash_and_then_go
     assert "the last standby has gone" in primary.log
     standby.start()
     wait_until(lambda: write(primary, topic) and not primary.sql(alerts), interval=0.2)
+
+
+@pytest.mark.long
+def test_a_standby_that_hangs_holds_messages_up_for_a_while_and_counts_again_when_it_has_caught_up(make_primary, closing, kafka, topic):
+    primary = make_primary({"wal_sender_timeout": 0})
+    standby = closing(primary.standby())
+    wait_streaming(primary, 1)
+    stall = Stall(standby)
+    sent = [write(primary, topic)]
+    drain(primary)
+    sent.append(write(primary, topic))
+    drain(primary)
+    assert ids_on(kafka, topic) == sent and primary.log.count("WARNING:  outbox worker: the last standby has gone") == 1
+    alerts = "SELECT code FROM outbox.alerts WHERE ended_at IS NULL"
+    wait_until(lambda: primary.sql(alerts) == [("standby_gone",)], message=lambda: primary.sql(alerts))
+    stall.end()
+    wait_until(lambda: not primary.sql(alerts))
+    stall = Stall(standby)
+    write(primary, topic)
+    wait_held(primary, "no standby has confirmed")
+    stall.end()
+
+
+def test_an_archiver_that_reports_the_start_of_its_segment_is_not_waited_for(make_primary, closing, topic):
+    primary = make_primary({"wal_sender_timeout": 0})
+    closing(Archiver(primary))
+    write(primary, topic)
+    drain(primary)
+    assert "a standby" not in primary.log and "last standby" not in primary.log
 
 
 @pytest.mark.release

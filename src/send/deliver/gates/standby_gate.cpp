@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <thread>
+#include <utility>
 
 #include "base/pg/error.hpp"
 #include "base/shared/shared.hpp"
@@ -50,7 +51,7 @@ bool does_setting_decide() {
 
 // Empty if all standbys have the position.
 std::string standby_behind(XLogRecPtr position, const StreamingStandbys& streaming) {
-  using State = StreamingStandbys::State;
+  using standby::State;
   if (settings::wait_for_standbys == settings::standbys_off) return {};
   const auto with_way_out = [](const std::string& reason) {
     return reason +
@@ -58,7 +59,8 @@ std::string standby_behind(XLogRecPtr position, const StreamingStandbys& streami
            "SELECT pg_reload_conf();";
   };
   if (streaming.state == State::present && streaming.flushed < position)
-    return with_way_out("no standby has confirmed their commits; see pg_stat_replication");
+    return with_way_out(
+        "no standby has confirmed their commits, which is awaited for 30 seconds; see pg_stat_replication");
   if (streaming.state == State::awaited) return with_way_out("the last one has gone, and is awaited for 30 seconds");
   if (waits_for_synchronous_standbys() && pg::call([] { return confirmed_by_synchronous_standbys(); }) < position)
     return "the synchronous standby has not confirmed their commits; see pg_stat_replication, or change "
@@ -75,34 +77,45 @@ std::string standby_behind(XLogRecPtr position, const StreamingStandbys& streami
 }  // namespace
 
 void StandbyGate::begin_turn(bool may_publish) {
-  closed_ = false;
-  const bool was_alone = warning() != nullptr;
+  if (!std::exchange(closed_, false)) closed_since_ = Clock::now();
   // We look also while a setting decides, since a cluster manager clears that when it loses the standby.
-  streaming_ = look_for_standbys();
-  if (!may_publish || does_setting_decide()) streaming_ = {};
+  const StreamingStandbys found = look_for_standbys();
+  take(may_publish && !does_setting_decide() ? found : StreamingStandbys{});
+  if (streaming_.state == standby::State::none) closed_since_ = Clock::now();
+}
+
+void StandbyGate::take(const StreamingStandbys& found) {
+  const bool was_alone = warning() != nullptr;
+  streaming_ = found;
   if (const char* text = warning(); text && !was_alone)
     pg::call([text] { ereport(WARNING, (errmsg("outbox worker: %s", text))); });
 }
 
 const char* StandbyGate::warning() const {
-  if (streaming_.state != StreamingStandbys::State::gone) return nullptr;
-  return "the last standby has gone, so messages are published without one, and a failover can lose their rows";
+  if (streaming_.state != standby::State::gone) return nullptr;
+  return "the last standby has gone or is too far behind, so messages are published without one, and a failover can "
+         "lose their rows";
 }
 
 // The worker sleeps for whole milliseconds, and a standby nearby answers in a fraction of one.
 void StandbyGate::await_briefly(std::uint64_t wal_position) {
   using namespace std::chrono_literals;
   const auto until = Clock::now() + 1ms;
-  for (auto pause = 0us; streaming_.state == StreamingStandbys::State::present && streaming_.flushed < wal_position &&
-                         Clock::now() < until;
+  for (auto pause = 0us;
+       streaming_.state == standby::State::present && streaming_.flushed < wal_position && Clock::now() < until;
        pause = 40us) {
     std::this_thread::sleep_for(pause);
-    streaming_ = look_for_standbys();
+    take(look_for_standbys());
   }
 }
 
-bool StandbyGate::passes(std::uint64_t wal_position) {
+// Only the time at this gate counts. A message that has long waited for Kafka says nothing about a standby that has just gone.
+bool StandbyGate::passes(std::uint64_t wal_position, Clock::time_point noted_at) {
   if (is_nearby_ && wal_position != awaited_) await_briefly(wal_position);
+  const bool is_awaited = streaming_.state == standby::State::present || streaming_.state == standby::State::awaited;
+  if (is_awaited && streaming_.flushed < wal_position &&
+      Clock::now() - std::max(noted_at, closed_since_) >= standby::grace)
+    take(look_for_standbys(wal_position));
   std::string reason = standby_behind(wal_position, streaming_);
   if (wal_position == awaited_) is_nearby_ = Clock::now() - since_ < std::chrono::microseconds(1500);
   if (reason.empty()) return true;
@@ -116,8 +129,9 @@ bool StandbyGate::passes(std::uint64_t wal_position) {
 
 std::optional<StandbyGate::Clock::time_point> StandbyGate::next() const {
   using std::chrono::milliseconds;
-  if (!closed_) return std::nullopt;
   const auto now = Clock::now();
+  const bool may_catch_up = streaming_.state == standby::State::gone && streaming_.flushed != 0;
+  if (!closed_) return may_catch_up ? std::optional(now + std::chrono::seconds(2)) : std::nullopt;
   return now + std::clamp<Clock::duration>((now - since_) / 16, std::chrono::microseconds(500), milliseconds(100));
 }
 

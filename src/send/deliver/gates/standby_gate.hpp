@@ -21,7 +21,7 @@ class StandbyGate {
   // Each turn of the worker begins with this. A worker that may not publish does not ask passes(), and is not warned.
   void begin_turn(bool may_publish);
   // Whether those standbys have flushed the WAL up to this position. For one that a setting names, there is no timeout.
-  bool passes(std::uint64_t wal_position);
+  bool passes(std::uint64_t wal_position, Clock::time_point noted_at);
 
   // When the gate is to be asked again; nullopt: nothing waits.
   [[nodiscard]] std::optional<Clock::time_point> next() const;
@@ -31,11 +31,13 @@ class StandbyGate {
   [[nodiscard]] const char* warning() const;
 
  private:
+  void take(const StreamingStandbys& found);
   void await_briefly(std::uint64_t wal_position);
 
   StreamingStandbys streaming_;  // none where a setting decides
   bool is_nearby_ = true;        // by the last wait that took more than one turn
   bool closed_ = false;
+  Clock::time_point closed_since_{};  // in each turn, for a standby that no setting names
   std::uint64_t awaited_ = 0;
   Clock::time_point since_{};
   std::string reason_;

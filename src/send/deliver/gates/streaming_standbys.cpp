@@ -4,10 +4,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <algorithm>
 #include <array>
-#include <chrono>
-#include <utility>
+#include <vector>
 
 #include "base/pg/error.hpp"
 #include "base/shared/shared.hpp"
@@ -16,32 +14,43 @@ namespace outbox::deliver {
 
 namespace {
 
-constexpr std::chrono::seconds standby_grace{30};
-constexpr std::chrono::hours standby_remembered{1};
 constexpr const char* standby_file = PGSTAT_STAT_PERMANENT_DIRECTORY "/outbox.standby";
 
-// The values of Shared::last_standby. Any other is the time of the steady clock at which the last one was found gone.
-enum LastStandby : std::uint64_t { not_looked_for = 0, never_seen, still_there };
-
-// Server code. InvalidXLogRecPtr unless this walsender serves a standby that has caught up. pg_receivewal and the WAL stream of
+// Server code. Without a position unless this walsender streams, and its client replays. pg_receivewal and the WAL stream of
 // a base backup replay nothing, and a logical walsender is connected to a database.
-XLogRecPtr flushed_by_standby(WalSnd* sender) {
-  if (sender->pid == 0) return InvalidXLogRecPtr;
+standby::Sender as_streaming(WalSnd* sender) {
   SpinLockAcquire(&sender->mutex);
-  const pid_t pid = sender->pid;
+  const standby::Sender found{sender->pid, sender->flush};
   const bool is_streaming = sender->state == WALSNDSTATE_STREAMING && sender->apply != InvalidXLogRecPtr;
-  const XLogRecPtr flushed = sender->flush;
   SpinLockRelease(&sender->mutex);
-  const PGPROC* process = is_streaming ? BackendPidGetProc(pid) : nullptr;
-  return process && !OidIsValid(process->databaseId) ? flushed : InvalidXLogRecPtr;
+  const PGPROC* process = is_streaming ? BackendPidGetProc(found.pid) : nullptr;
+  return process && !OidIsValid(process->databaseId) ? found : standby::Sender{};
 }
 
-XLogRecPtr flushed_by_any_standby() {
-  return pg::call([] {
-    XLogRecPtr most = InvalidXLogRecPtr;
-    for (int i = 0; i < max_wal_senders; i++) most = std::max(most, flushed_by_standby(&WalSndCtl->walsnds[i]));
-    return most;
-  });
+std::vector<standby::Sender> streaming_senders() {
+  std::vector<standby::Sender> senders;
+  for (int i = 0; i < max_wal_senders; i++) {
+    if (WalSndCtl->walsnds[i].pid == 0) continue;
+    const standby::Sender sender = pg::call([i] { return as_streaming(&WalSndCtl->walsnds[i]); });
+    if (sender.flushed != InvalidXLogRecPtr) senders.push_back(sender);
+  }
+  return senders;
+}
+
+standby::Memory read_memory() {
+  LWLockAcquire(shared::get()->lock, LW_SHARED);
+  const standby::Memory memory = shared::get()->standbys;
+  LWLockRelease(shared::get()->lock);
+  return memory;
+}
+
+// False if another worker was faster.
+bool replace_memory(const standby::Memory& before, const standby::Memory& after) {
+  LWLockAcquire(shared::get()->lock, LW_EXCLUSIVE);
+  const bool is_unchanged = shared::get()->standbys == before;
+  if (is_unchanged) shared::get()->standbys = after;
+  LWLockRelease(shared::get()->lock);
+  return is_unchanged;
 }
 
 // The note that this server writes into the file on this timeline. A standby and a clone get a copy, which has another inode.
@@ -71,34 +80,23 @@ void note_standby_for_next_start() {
 
 }  // namespace
 
-StreamingStandbys look_for_standbys() {
-  using Clock = std::chrono::steady_clock;
-  using State = StreamingStandbys::State;
-  pg_atomic_uint64* shared_state = &shared::get()->last_standby;
-  uint64 last = pg_atomic_read_u64(shared_state);
-  if (const XLogRecPtr flushed = flushed_by_any_standby(); flushed != InvalidXLogRecPtr) {
-    if (last != still_there && pg_atomic_exchange_u64(shared_state, still_there) != still_there)
-      note_standby_for_next_start();
-    return {State::present, flushed};
+StreamingStandbys look_for_standbys(std::uint64_t overdue) {
+  using standby::State;
+  for (;;) {
+    const standby::Memory stored = read_memory();
+    const std::vector<standby::Sender> senders = streaming_senders();
+    if (senders.empty() && stored.state == State::none) return {};
+    standby::Memory before = stored;
+    if (stored.state == State::not_looked_for) before.state = had_standby_before_start() ? State::present : State::none;
+    const auto [memory, flushed] =
+        standby::judge(before, {standby::Memory::Clock::now(), senders, static_cast<std::uint64_t>(wal_segment_size),
+                                pg::call([] { return pg::flushed_up_to(); }), overdue});
+    if (memory != stored && !replace_memory(stored, memory)) continue;
+    if (memory.state != stored.state && memory.state == State::present) note_standby_for_next_start();
+    // The standby is not awaited again after a restart.
+    if (memory.state != stored.state && memory.state == State::gone) unlink(standby_file);
+    return {memory.state, flushed};
   }
-  if (last == never_seen) return {};
-  const Clock::duration now = Clock::now().time_since_epoch();
-  if (last == not_looked_for || last == still_there) {
-    const bool had_one = last == still_there || had_standby_before_start();
-    const uint64 next = had_one ? static_cast<uint64>(now.count()) : never_seen;
-    // If another worker was faster, we take what it has found.
-    if (pg_atomic_compare_exchange_u64(shared_state, &last, next)) last = next;
-    if (last == never_seen) return {};
-    if (last == still_there) return {State::awaited};
-  }
-  const Clock::duration since = now - Clock::duration(last);
-  if (since < standby_grace) return {State::awaited};
-  // The standby is not awaited again after a restart.
-  static uint64 unlinked_for = not_looked_for;
-  if (std::exchange(unlinked_for, last) != last) unlink(standby_file);
-  if (since < standby_remembered) return {State::gone};
-  (void)pg_atomic_compare_exchange_u64(shared_state, &last, never_seen);
-  return {};
 }
 
 }  // namespace outbox::deliver
