@@ -21,7 +21,8 @@ struct Origin {
   std::int32_t segment = 0;
   std::uint32_t bytes = 0;  // key and payload
   std::uint32_t window = 0;
-  const char* source = nullptr;  // from which a relay has fetched it; in the batch's arena
+  const char* source = nullptr;            // from which a relay has fetched it; in the batch's arena
+  const char* source_of_letter = nullptr;  // the same for a resent dead letter, once its batch is cleared
 
   enum class Fate : std::uint8_t { open, published, dead, parked, lapsed, withdrawn };
   Fate fate = Fate::open;

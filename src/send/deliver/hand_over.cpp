@@ -82,6 +82,7 @@ void Worker::hand_over() {
       if (!batch.cleared) {
         if (!standbys_.passes(batch.wal_position, batch.wal_position_noted_at)) break;
         if (!leave_out_published(*connection, batch)) break;
+        find_sources_of_letters(batch);
         if (Lane* lane = lanes_.find(batch.lane)) outcomes_without_kafka_ |= leases_.leave_out_lapsed(*lane, batch);
         group_by_partition(batch, *connection->publisher);
         batch.cleared = true;
@@ -91,6 +92,11 @@ void Worker::hand_over() {
     }
     forget_unused_tails(*connection);
   }
+}
+
+const std::string* Worker::reason_to_withhold(std::string_view topic, const claim::Origin& origin) {
+  const std::string* reason = withheld_.reason_for(topic);
+  return reason || !origin.source_of_letter ? reason : clusters_.reason_to_withhold(origin.source_of_letter);
 }
 
 // False: the publisher takes no more just now.
@@ -113,10 +119,10 @@ bool Worker::hand_over(Connection& connection, claim::Batch& batch) {
       behind.kind = publish::Outcome::Kind::behind;
       lane->take(batch, behind);
       outcomes_without_kafka_ = true;
-    } else if (const std::string* reason = withheld_.reason_for(record.topic)) {
+    } else if (const std::string* reason = reason_to_withhold(record.topic, batch.origins[index])) {
       if (lane) lane->take(batch, withheld_outcome(record, *reason));
       outcomes_without_kafka_ = true;
-    } else if (!clusters_.passes(batch.origins[index].source) || !connection.publisher->submit(record)) {
+    } else if (!clusters_.passes(batch.origins[index]) || !connection.publisher->submit(record)) {
       return false;
     } else if (lane) {
       lane->note_handed_over(id);

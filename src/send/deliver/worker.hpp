@@ -60,6 +60,7 @@ class Worker final : public process::Job {
   // hand_over.cpp
   void hand_over();
   bool hand_over(Connection& connection, claim::Batch& batch);
+  const std::string* reason_to_withhold(std::string_view topic, const claim::Origin& origin);
   void hand_over_again(Connection& connection);
   void replace_publishers(const std::vector<Connection*>& connections);
   void stop_without_lease();

@@ -135,11 +135,11 @@ COMMENT ON COLUMN outbox.parked_messages.next_attempt_at IS
   'when the topic is tried next in this lane, which an UPDATE can change; NULL while the message is paused, being '
   'sent or behind a dead letter';
 COMMENT ON COLUMN outbox.parked_messages.error_code IS
-  'the topic''s last error, or what the message waits for; -173 means that this database does not hold the topic''s '
-  'followed schema';
+  'the topic''s last error, or what the message waits for; -173 means that outbox withholds it, as when this database '
+  'does not hold the topic''s followed schema';
 COMMENT ON COLUMN outbox.parked_messages.reason IS
-  'the topic''s last error, or what the message waits for; -173 means that this database does not hold the topic''s '
-  'followed schema';
+  'the topic''s last error, or what the message waits for; -173 means that outbox withholds it, as when this database '
+  'does not hold the topic''s followed schema';
 COMMENT ON COLUMN outbox.parked_messages.first_failed_at IS 'since when it cannot be sent';
 COMMENT ON COLUMN outbox.parked_messages.last_failed_at IS 'when the topic was last tried';
 COMMENT ON COLUMN outbox.parked_messages.parked_at IS 'when it was parked';

@@ -2,16 +2,20 @@
 //
 // The relay process takes no source of another cluster. But it fetches while Kafka has not answered, so that an operator can
 // withdraw, and the address of Kafka can change at any time. So each worker asks its own producer of the default server. If that
-// reaches the wrong cluster, the relay ends its lease, and the messages lapse (leases.hpp). Owner: Worker. C++ code.
+// reaches the wrong cluster, the relay ends its lease, and the messages lapse (leases.hpp). A resent dead letter has no lease,
+// and is parked instead. Owner: Worker. C++ code.
 #pragma once
 
 #include <optional>
 #include <utility>
 
-#include "base/shared/sources.hpp"
+#include "send/claim/batch.hpp"
 #include "send/deliver/kafka_servers.hpp"
 
 namespace outbox::deliver {
+
+// Outside a transaction. Sets Origin::source_of_letter.
+void find_sources_of_letters(claim::Batch& batch);
 
 class ClusterGate {
  public:
@@ -24,16 +28,13 @@ class ClusterGate {
     is_closed_ = false;
   }
 
-  // `source` is null for a message of this database. Neighbours mostly have one source, whose name then has one address.
-  bool passes(const char* source) {
-    if (!source || source == source_) return true;
-    const Connection* connection = servers_.find({});
-    const std::string cluster = connection && connection->publisher ? connection->publisher->cluster() : "";
-    const bool is_open = shared::may_use_kafka(source, {cluster});
-    source_ = is_open ? source : nullptr;
-    is_closed_ |= !is_open;
-    return is_open;
+  bool passes(const claim::Origin& origin) {
+    const char* source = origin.source ? origin.source : origin.source_of_letter;
+    // Neighbours mostly have one source, whose name then has one address.
+    return !source || source == source_ || passes(source);
   }
+  // Null unless the producer knows its cluster, and that is not known to be the source's. Valid until the next call.
+  const std::string* reason_to_withhold(const char* source_of_letter);
 
   // True once for each outage of the default server. Another cluster may come back at its address, and a producer would send what
   // it has before it learns that. So a relay replaces its producers, and the new ones get nothing until they know their cluster.
@@ -52,7 +53,11 @@ class ClusterGate {
   }
 
  private:
+  bool passes(const char* source);
+  [[nodiscard]] std::string cluster() const;
+
   const KafkaServers& servers_;
+  std::string reason_;
   const char* source_ = nullptr;  // the last one that has passed
   bool is_closed_ = false;
   bool had_cluster_ = false;
