@@ -6,7 +6,7 @@ SELECT format('--source=%s=target_session_attrs=read-write %s %s', name, :'defau
 FROM outbox.sources
 JOIN pg_foreign_server ON srvname = name
 CROSS JOIN pg_options_to_table(srvoptions)
-WHERE option_name !~ '^user$|^application_name$|pass|secret|^scram_'
+WHERE option_name !~ '^user$|^application_name$|pass|secret|^scram_|^outbox[.]'
   AND host IS NOT NULL AND dbname IS NOT NULL  -- The console's own defaults lead to the relay.
 GROUP BY name
 ORDER BY name

@@ -5,7 +5,7 @@
 
 # Those that variables.sql reads.
 # shellcheck disable=SC2034
-connection_variables=(OUTBOX_KAFKA OUTBOX_KAFKA_PROPERTIES OUTBOX_SOURCE OUTBOX_SOURCE_NAME OUTBOX_READ_TOPICS)
+connection_variables=(OUTBOX_KAFKA OUTBOX_KAFKA_PROPERTIES OUTBOX_SOURCE OUTBOX_SOURCE_NAME OUTBOX_SOURCE_IDENTITY OUTBOX_READ_TOPICS)
 
 # ---- Text
 
@@ -77,7 +77,7 @@ read_variables() { # NAME...
   local name
   warn_of_other_variables "$@"
   for name; do read_variable "$name"; done
-  for name in OUTBOX_SOURCE_NAME OUTBOX_READ_TOPICS; do
+  for name in OUTBOX_SOURCE_NAME OUTBOX_SOURCE_IDENTITY OUTBOX_READ_TOPICS; do
     [[ ! ${!name:-} || ${OUTBOX_SOURCE:-} ]] || say "$name is not used, because it applies only to OUTBOX_SOURCE"
   done
 }

@@ -7,6 +7,7 @@
 \set properties `printenv OUTBOX_KAFKA_PROPERTIES`
 \set source `printenv OUTBOX_SOURCE`
 \set source_name `printenv OUTBOX_SOURCE_NAME`
+\set source_identity `printenv OUTBOX_SOURCE_IDENTITY`
 \set read_topics `printenv OUTBOX_READ_TOPICS`
 
 -- The statements below hold passwords, so the server must not log them, even if they fail.
@@ -35,7 +36,8 @@ BEGIN;
 \if :has_source
   -- With an error psql shows the line of the call, so the password has a line of its own.
   SELECT FROM outbox.add_source(coalesce(nullif(:'source_name', ''), 'default'),
-                                :'source');
+                                :'source',
+                                :'source_identity');
   SELECT FROM outbox.allow_reading(coalesce(nullif(:'source_name', ''), 'default'),
                                    array_remove(regexp_split_to_array(:'read_topics', '[][:space:],;{}"''[]+'), ''));
 \endif

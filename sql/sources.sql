@@ -16,6 +16,15 @@ SELECT outbox.add_source('shop', 'host=127.0.0.1 port=1 dbname=other');
 SELECT outbox.add_source('uri');
 TABLE stored;
 
+-- An identity outlasts a new conninfo, and an empty one removes it.
+SELECT outbox.add_source('shop', identity => ' shop-production ');
+SELECT outbox.add_source('shop', 'host=127.0.0.1 port=1 dbname=shop');
+SELECT srvoptions FROM pg_foreign_server WHERE srvname = 'shop';
+SELECT outbox.add_source('shop', identity => 'password=secret');
+\echo :SQLSTATE
+SELECT outbox.add_source('shop', 'host=127.0.0.1 port=1 dbname=other', '');
+SELECT srvoptions FROM pg_foreign_server WHERE srvname = 'shop';
+
 SELECT outbox.add_source(NULL, 'host=127.0.0.1 port=1');
 \echo :SQLSTATE
 SELECT outbox.add_source('', 'host=127.0.0.1 port=1');

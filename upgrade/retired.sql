@@ -35,7 +35,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifi
     'set_topic(outbox._topic_name, integer, interval, interval, text, boolean, integer, name, text, text, jsonb, '
       'boolean)',
     'subscribe(text, text, regproc, anycompatible, integer, interval, interval, integer, interval, boolean)',
-    'subscribe_inbox(text, text, anycompatible, integer, interval, interval, integer, interval, boolean)')
+    'subscribe_inbox(text, text, anycompatible, integer, interval, interval, integer, interval, boolean)',
+    -- until 1.1
+    'add_source(text, text)')
     -- Only that of a source has got an argument.
     OR function = 'adopt' AND arguments = '' AND NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'outbox')
 $$;

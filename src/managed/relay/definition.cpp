@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include "base/pg/error.hpp"
+#include "base/pg/lookup.hpp"
 #include "base/pg/sql.hpp"
 #include "settings.hpp"
 #include "write/config/server_options.hpp"
@@ -24,14 +25,22 @@ char* name_of_relay(const char* source) {
                   place, ours.extension);
 }
 
+// Server code.
+const char* identity_of(const char* source) {
+  const ForeignServer* server = GetForeignServerByName(source, true);
+  const char* identity = server ? pg::option_value(server->options, identity_option) : nullptr;
+  return identity ? identity : "";
+}
+
 }  // namespace
 
 // The poolers of Supabase and Neon have one address for many projects, and tell them apart by the user or by an option.
 std::string Definition::address() const {
   Options all = options.value_or(Options{});
   const std::string& port = all.try_emplace("port", "5432").first->second;
-  return printable(all["user"] + "@" + all["host"] + all["hostaddr"] + ":" + port + "/" + all["dbname"] + " " +
-                   all["options"]);
+  const std::string server =
+      identity.empty() ? all["user"] + "@" + all["host"] + all["hostaddr"] + ":" + port : identity;
+  return printable(server + "/" + all["dbname"] + " " + all["options"]);
 }
 
 std::vector<Definition> read_definitions(std::int32_t generation) {
@@ -41,7 +50,8 @@ std::vector<Definition> read_definitions(std::int32_t generation) {
   for (const pg::Row& row : pg::call([generation] { return pg::sql(select, generation); })) {
     const char* name = pg::call([&row] { return row.text(1); });
     all.push_back({name, printable(pg::call([name] { return name_of_relay(name); })), read_options(name),
-                   settings::source_timeout, pg::call([&row] { return row.text(2); })});
+                   settings::source_timeout, pg::call([&row] { return row.text(2); }),
+                   pg::call([name] { return identity_of(name); })});
   }
   return all;
 }
@@ -61,6 +71,7 @@ std::optional<Options> read_options(const char* name) {
         return pg_server_to_any(value, static_cast<int>(strlen(value)), PG_UTF8);
       });
     }
+  options.erase(identity_option);
   return options;
 }
 

@@ -81,11 +81,12 @@ inline std::optional<Shortfall> bar_of(const Fitness& own) {
   const std::string adopt = "SELECT outbox.adopt(" + (literal.empty() ? "" : '\'' + literal + '\'') + ");";
   if (own.is_of_copy)
     return Shortfall{Code::copy,
-                     "the source may be a copy, since it has started anew and does not know this address. If it is for "
-                     "staging or tests, first drop all its waiting and scheduled messages there: SELECT "
-                     "outbox.allow_data_loss(true), "
-                     "outbox.reset_for_tests(), outbox.allow_data_loss(false); To let it publish, run there: " +
-                         adopt};
+                     "the source may be a copy, since it has started anew and does not know this address. If it is the "
+                     "original, run there: " +
+                         adopt +
+                         " If its address often changes, give it an identity. A copy for staging or tests must first "
+                         "drop all its messages: SELECT outbox.allow_data_loss(true), outbox.reset_for_tests(), "
+                         "outbox.allow_data_loss(false);"};
   return Shortfall{Code::other_cluster,
                    "this relay reaches another Kafka cluster than that of the source: correct its Kafka. If you have "
                    "recreated Kafka "

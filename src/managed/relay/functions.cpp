@@ -4,8 +4,10 @@
 #include <string_view>
 
 #include "base/kafka/words.hpp"
+#include "base/pg/lookup.hpp"
 #include "base/shared/shared.hpp"
 #include "base/shared/sources.hpp"
+#include "managed/relay/definition.hpp"
 #include "operate/status/rows.hpp"
 #include "write/config/define_server.hpp"
 #include "write/enqueue/message.hpp"
@@ -93,17 +95,19 @@ void check_path(std::string_view conninfo) {
   if (kafka::words::has(rest.substr(0, rest.find('?')), "@")) refuse_address("dbname");
 }
 
-List* drop_all(List* options) {
+List* drop_conninfo(List* options) {
   List* changes = NIL;
-  for (int i = 0; i < list_length(options); i++)
-    changes = config::append_change(changes, static_cast<DefElem*>(list_nth(options, i))->defname, nullptr);
+  for (int i = 0; i < list_length(options); i++) {
+    const char* name = static_cast<DefElem*>(list_nth(options, i))->defname;
+    if (strcmp(name, identity_option) != 0) changes = config::append_change(changes, name, nullptr);
+  }
   return changes;
 }
 
 void write_conninfo(char* name, const ForeignServer* server, std::string_view conninfo) {
   const config::Mapping mapping = server ? config::mapping_of(server) : config::Mapping{};
-  List* of_server = drop_all(server ? server->options : NIL);
-  List* of_mapping = drop_all(mapping.options);
+  List* of_server = drop_conninfo(server ? server->options : NIL);
+  List* of_mapping = drop_conninfo(mapping.options);
   PQconninfoOption* parsed = parse_conninfo(conninfo);
   PG_TRY();
   {
@@ -121,6 +125,21 @@ void write_conninfo(char* name, const ForeignServer* server, std::string_view co
   PG_END_TRY();
   config::write_server(name, "outbox_source", server != nullptr, of_server);
   if (of_mapping != NIL) config::write_mapping(name, mapping, of_mapping);
+}
+
+// An empty one removes it. It is not quoted, since it may be a misplaced conninfo.
+void write_identity(char* name, std::string_view typed) {
+  const std::string_view identity = kafka::words::trim(typed);
+  if (identity.size() > 200 || !std::all_of(identity.begin(), identity.end(), enqueue::legal_in_topic))
+    ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("illegal identity of source \"%s\"", name),
+                    errdetail("An identity has up to 200 of the characters a-z, A-Z, 0-9, \".\", \"_\" and \"-\"."),
+                    errhint("Pass a name that only the relays of this database get, such as shop-production.")));
+  List* changes = NIL;
+  if (pg::option_value(GetForeignServerByName(name, false)->options, identity_option))
+    changes = config::append_change(changes, identity_option, nullptr);
+  if (!identity.empty())
+    changes = config::append_change(changes, identity_option, pnstrdup(identity.data(), identity.size()));
+  if (changes != NIL) config::write_server(name, "outbox_source", true, changes);
 }
 
 // `visit` gets a copy of each entry that is in use, and runs without the lock.
@@ -159,6 +178,8 @@ Datum add_source_hidden(FunctionCallInfo fcinfo) {
                     errdetail("Only a source that exists can keep its conninfo."), errhint("%s", conninfo_hint)));
   if (!server) require_room(name);
   if (!PG_ARGISNULL(1)) write_conninfo(name, server, bare_conninfo(text_to_cstring(PG_GETARG_TEXT_PP(1))));
+  // The SQL of the last release lacks this argument.
+  if (PG_NARGS() > 2 && !PG_ARGISNULL(2)) write_identity(name, text_to_cstring(PG_GETARG_TEXT_PP(2)));
   pg::sql("SELECT outbox._note_source($1)", static_cast<const char*>(name));
   PG_RETURN_VOID();
 }

@@ -14,11 +14,12 @@ ALTER TABLE outbox._source ENABLE ALWAYS TRIGGER announce, ENABLE ALWAYS TRIGGER
 COMMENT ON TRIGGER announce ON outbox._source IS 'tells maintenance and the relay process about changes';
 COMMENT ON TRIGGER ignore_replicated ON outbox._source IS 'leaves out what a subscription brings from another server';
 
-CREATE FUNCTION outbox.add_source(name text, conninfo text DEFAULT NULL) RETURNS void
+CREATE FUNCTION outbox.add_source(name text, conninfo text DEFAULT NULL, identity text DEFAULT NULL) RETURNS void
 LANGUAGE c VOLATILE AS 'MODULE_PATHNAME', 'outbox_add_source';
-COMMENT ON FUNCTION outbox.add_source(text, text) IS
+COMMENT ON FUNCTION outbox.add_source IS
   'fetches and publishes the messages of a database that has outbox-events.sql or outbox-source.sql; '
-  'conninfo is a connection string or URI of libpq, NULL keeps that of an existing source';
+  'conninfo is a connection string or URI of libpq; identity takes the place of its host, port and user when the '
+  'database tells its relays from those of a clone; NULL keeps what an existing source has';
 
 -- The first segment gives the database its identity, by which a copy is told from it.
 CREATE FUNCTION outbox._note_source(name text) RETURNS void

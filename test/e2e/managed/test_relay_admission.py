@@ -124,6 +124,39 @@ def test_a_working_relay_that_gets_the_address_of_another_cluster_stops(source, 
     assert (numbers(kafka, orders), staging.read_all(orders)) == ([*range(6)], [])
 
 
+def test_a_dead_letter_that_is_resent_while_the_relay_reaches_another_cluster_waits(source, new_relay, staging, kafka, orders):
+    change = """ALTER SERVER kafka OPTIONS (SET "bootstrap.servers" '{}')"""
+    relay = new_relay().add(source, rules=f"SELECT outbox.set_topic('{orders}', max_message_bytes => 2000, backoff_cap => '10 s')")
+    enqueue(source, orders, 0)
+    enqueue(source, orders, 1, width=5000)
+    source.wait_backlog("(waiting, dead) = (0, 1)")
+    relay.sql(change.format(staging.bootstrap))
+    relay.wait_source("code = 'other_cluster'")
+    relay.sql("""SELECT outbox.resend(message_id, '{"payload": "1"}') FROM outbox.dead_letters""")
+    relay.wait("SELECT reason ~ 'waits until source \"shop\" has admitted' FROM outbox.parked_messages")
+    relay.sql(change.format(kafka.bootstrap))
+    source.wait_empty()
+    assert (numbers(kafka, orders), staging.read_all(orders)) == ([0, 1], [])
+
+
+def test_a_source_with_an_identity_knows_its_relay_by_that_after_a_restart_with_another_host_and_user(source, new_relay, kafka, orders):
+    source.cluster.sql("CREATE ROLE rotated LOGIN IN ROLE relay")
+    relay = new_relay()
+    relay.call("add_source('shop', %s, identity => 'shop-production')", source.conninfo)
+    enqueue(source, orders, 0)
+    source.wait_empty()
+    source.cluster.stop()
+    relay.call("add_source('shop', %s)", f"{source.conninfo} host=localhost hostaddr=127.0.0.1 user=rotated")
+    source.cluster.start()
+    enqueue(source, orders, 1)
+    source.wait_empty()
+    source.cluster.stop()
+    relay.call("add_source('shop', identity => '')")
+    source.cluster.start()
+    relay.wait_source("code = 'copy' AND reason ~ 'give it an identity'")
+    assert numbers(kafka, orders) == [0, 1]
+
+
 @pytest.mark.release
 def test_a_kafka_that_is_recreated_under_a_running_relay_gets_nothing(source, new_relay, make_real_kafka):
     first = make_real_kafka()
@@ -149,7 +182,7 @@ def test_a_clone_publishes_nothing_until_it_is_adopted(source, working, new_rela
     clone.sql("SELECT outbox.reschedule(%s, now())", [reminder])
     enqueue(clone, orders, 2)
     relay = new_relay().add(clone, rules=AT_ONCE)
-    drop, adopt = wait_barred(relay, clone, "copy")
+    adopt, drop = wait_barred(relay, clone, "copy")
     relay.wait_beyond_patience("code = 'copy'")
     assert numbers(kafka, orders) == [0]
     clone.sql(drop + adopt)
