@@ -13,6 +13,7 @@
 #include "base/process/transaction.hpp"
 #include "operate/alert/watch.hpp"
 #include "operate/maintain/demand.hpp"
+#include "settings.hpp"
 #include "table_hooks.hpp"
 #include "write/log/situation.hpp"
 
@@ -182,6 +183,14 @@ void Maintenance::show_state() {
     const bool at_rest =
         !log_.any(&Overview::is_rolled) && !log_.any(&Overview::is_quiet) && !log_.first_to_keep() && reason.empty();
     state = waits_for_.is_trouble() ? WorkerState::backing_off : at_rest ? WorkerState::idle : WorkerState::running;
+    // Alerts are raised by the SQL that the database still has, and that knows only the states of processes.
+    if (situation_.code == Code::update_needed && settings::auto_update && !waits_for_.is_trouble()) {
+      state = WorkerState::backing_off;
+      code = Code::update_needed;
+      reason =
+          "the automatic update of the extension has not succeeded, so the fixes in its new SQL are missing. Messages "
+          "are published as before, and the first worker in outbox.workers says what is in the way";
+    }
   }
   if (shown_state_ == state && shown_reason_ == reason) return;
   if (shown_state_ == WorkerState::backing_off && state != WorkerState::backing_off)

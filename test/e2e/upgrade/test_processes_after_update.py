@@ -115,11 +115,13 @@ def test_the_worker_says_why_the_last_release_is_not_updated_and_the_update_ends
     cluster = cluster_with_script(released.LAST)
     cluster.sql(f"CREATE EXTENSION outbox VERSION '{released.LAST}'")
     install_outbox(cluster, embedded)
+    cluster.sql("SELECT outbox.set_alert('worker_backing_off', after => '0')")
     with cluster.connect() as in_the_way:
         in_the_way.execute("COMMENT ON FUNCTION outbox.roll IS 'locked'")
         cluster.configure(**{"outbox.auto_update": "on"})
         cluster.reload()
         wait_until(lambda: cluster.value("SELECT reason ~ '^the update of the extension fails: ' FROM outbox.workers WHERE worker = 1"))
+        wait_until(lambda: cluster.value("SELECT count(told_at) FROM outbox.alerts WHERE text ~ 'automatic update'"))
         ours = wait_until(lambda: {"outbox worker", "outbox maintenance"} <= dict(found := cluster.sql(OURS)).keys() and set(found))
     update_by_hand(cluster)
     wait_until(lambda: not ours & set(cluster.sql(OURS)))
