@@ -58,7 +58,8 @@ file(GLOB_RECURSE unit_sources CONFIGURE_DEPENDS RELATIVE ${PROJECT_SOURCE_DIR} 
 add_library(without-server OBJECT src/send/claim/ranges.cpp src/send/message/receipts.cpp src/send/deliver/parking/dead_keys.cpp
                                   src/send/deliver/parking/parking.cpp src/table/compare/digest.cpp src/table/compare/mirror/history.cpp
                                   src/table/mirror/description.cpp src/operate/check/fit.cpp src/operate/check/placement.cpp
-                                  src/operate/check/shape.cpp src/receive/fetch/filter.cpp src/receive/fetch/merge.cpp)
+                                  src/operate/check/shape.cpp src/receive/fetch/filter.cpp src/receive/fetch/merge.cpp
+                                  src/managed/relay/blocked_keys.cpp)
 target_link_libraries(without-server PRIVATE publish-headers)
 set_target_properties(without-server PROPERTIES EXPORT_COMPILE_COMMANDS OFF)
 add_executable(unit ${unit_sources})

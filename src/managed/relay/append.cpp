@@ -5,8 +5,6 @@
 #include "base/process/transaction.hpp"
 #include "managed/relay/checks.hpp"
 #include "managed/relay/known.hpp"
-#include "send/retry/stored_in.hpp"
-#include "send/retry/write.hpp"
 #include "write/enqueue/batch.hpp"
 #include "write/topic/rule.hpp"
 
@@ -77,7 +75,7 @@ std::vector<Fresh> check_fresh(std::span<const SourceRow* const> rows, const cha
   fresh.reserve(rows.size());
   for (std::size_t i = 0; i < rows.size(); i++) {
     const SourceRow& row = *rows[i];
-    if (blocked.leaves(row)) continue;
+    if (!blocked.empty() && blocked.leaves({row.id, hash_of_key(row), row.enqueued_at})) continue;
     if (row.excessive_size != 0) checked[i].failed = pg::call([&] { return failure_of_excessive(row); });
     fresh.push_back({&row, &checked[i], blocks_key(row, checked[i])});
     if (fresh.back().blocks) blocked.add(hash_of_key(row), {row.id, row.message_id});
@@ -126,16 +124,6 @@ Sorted sort_out(std::vector<SourceRow>& rows, const Appending& how, BlockedKeys&
       sorted.known.push_back(&rows[i]);
   }
   return sorted;
-}
-
-// Server code. The worker would let parked messages lapse only when their topic takes messages again.
-void let_lapse(const std::vector<retry::Lapsed>& parked) {
-  retry::forget_lapsed(parked);  // waits for an open withdrawal
-  const pg::Value ids = pg::array(parked, &retry::Lapsed::id);
-  if (pg::sql("SELECT FROM outbox._parked p WHERE p.id = ANY ($1)", ids).count != parked.size())
-    ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-                    errmsg("a parked message was withdrawn or sent while it was fetched again")));
-  retry::delete_parked(ids);
 }
 
 }  // namespace

@@ -5,6 +5,7 @@
 #include <numeric>
 
 #include "base/pg/error.hpp"
+#include "send/retry/stored_in.hpp"
 #include "write/enqueue/message.hpp"
 
 namespace outbox::relay {
@@ -79,6 +80,15 @@ std::vector<Known> substitute_taken_ids(std::span<SourceRow> rows, const std::st
     has_changed = true;
   }
   return has_changed ? look_up_states(ids) : states;
+}
+
+void let_lapse(const std::vector<retry::Lapsed>& parked) {
+  retry::forget_lapsed(parked);  // waits for an open withdrawal
+  const pg::Value ids = pg::array(parked, &retry::Lapsed::id);
+  if (pg::sql("SELECT FROM outbox._parked p WHERE p.id = ANY ($1)", ids).count != parked.size())
+    ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                    errmsg("a parked message was withdrawn or sent while it was fetched again")));
+  retry::delete_parked(ids);
 }
 
 }  // namespace outbox::relay

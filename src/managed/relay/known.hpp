@@ -10,6 +10,7 @@
 
 #include "base/pg/sql.hpp"
 #include "managed/relay/protocol.hpp"
+#include "send/retry/write.hpp"
 
 namespace outbox::relay {
 
@@ -32,6 +33,9 @@ std::vector<Known> look_up_states(std::span<const MessageId> ids);
 // Producers can give ids, so a row may have that of a message of another source or topic. It must not be taken for that message. It gets
 // a substitute id, under which it becomes a dead letter and is resent or discarded. Returns the states of the rows' ids after that.
 std::vector<Known> substitute_taken_ids(std::span<SourceRow> rows, const std::string& source);
+
+// Server code. The worker would let parked messages lapse only when their topic takes messages again.
+void let_lapse(const std::vector<retry::Lapsed>& parked);
 
 inline pg::Value uuid_value(const MessageId& id) { return {UUIDOID, PointerGetDatum(id.data())}; }
 

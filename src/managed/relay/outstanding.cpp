@@ -16,14 +16,16 @@ constexpr std::size_t most_appended = 50'000;
 constexpr std::size_t bytes_of_a_row = 300;
 constexpr std::size_t rows_at_once = 10'000;
 
-// Those that a cursor has passed without publishing them. Mostly there is none in their range, and then they are not looked up.
-std::unordered_set<std::int64_t> failed_among(const std::vector<Appended>& rows) {
+// Those that a cursor has passed without publishing them, and whether each is a dead letter that blocks its key at the source.
+// Mostly there is none in their range, and then they are not looked up.
+std::unordered_map<std::int64_t, bool> failed_among(const std::vector<Appended>& rows) {
   static pg::Statement any{
       "SELECT FROM outbox._parked p WHERE p.id BETWEEN $1 AND $2 "
       "UNION ALL SELECT FROM outbox._dead_letter d WHERE d.message_id BETWEEN $3 AND $4 LIMIT 1"};
   static pg::Statement select{
-      "SELECT p.id FROM outbox._parked p WHERE p.id = ANY ($1) "
-      "UNION ALL SELECT d.first_id FROM outbox._dead_letter d WHERE d.message_id = ANY ($2)"};
+      "SELECT p.id, false FROM outbox._parked p WHERE p.id = ANY ($1) "
+      "UNION ALL SELECT d.first_id, d.blocks AND NOT outbox._is_topic_paused(d.topic) "
+      "FROM outbox._dead_letter d WHERE d.message_id = ANY ($2)"};
   const auto message_id = [](const Appended& row) { return uuid_value(row.message_id); };
   const auto range = std::ranges::minmax_element(rows, {}, &Appended::message_id);
   const pg::Result found = pg::call([&] {
@@ -31,8 +33,8 @@ std::unordered_set<std::int64_t> failed_among(const std::vector<Appended>& rows)
       return pg::Result{};
     return select(pg::array(rows, &Appended::id), pg::array(rows, message_id));
   });
-  std::unordered_set<std::int64_t> failed;
-  for (const pg::Row& row : found) failed.insert(row.int8(1));
+  std::unordered_map<std::int64_t, bool> failed;
+  for (const pg::Row& row : found) failed[row.int8(1)] |= row.boolean(2);
   return failed;
 }
 
@@ -71,7 +73,10 @@ void Outstanding::add(const Appended& row) {
 
 void Outstanding::add_slow(const OutstandingRow& row) {
   slow_.push_back(row);
-  room_.add(row.topic, {1, row.is_done ? 0 : row.bytes}, !row.is_noted_dead && !row.is_done);
+  // A row that waits for a letter of its key says nothing about its topic.
+  const bool is_behind_letter = blocked_.is_behind_letter(row.as_blocked());
+  may_give_back_ |= is_behind_letter;
+  room_.add(row.topic, {1, row.is_done ? 0 : row.bytes}, !row.is_noted_dead && !row.is_done && !is_behind_letter);
   if (row.key_in_order() != 0) slow_keys_[row.key]++;
   if (row.is_noted_dead)
     noted_dead_++;
@@ -114,10 +119,13 @@ void Outstanding::poll_appended(const message::Progress& progress, const std::un
   // Workers write their progress every 20 ms. A look that finds none among many rows means that Kafka is slow or away.
   poll_at_ = Clock::now() + (passed.empty() && !has_room({}) ? 100ms : 20ms);
   if (passed.empty()) return;
-  const std::unordered_set<std::int64_t> failed = failed_among(passed);
+  const std::unordered_map<std::int64_t, bool> failed = failed_among(passed);
   for (Appended& row : passed) {
     bytes_ -= row.bytes;
-    row.is_done = !failed.contains(row.id) && !withdrawn.contains(row.id);
+    const auto failure = failed.find(row.id);
+    if (failure != failed.end() && failure->second && row.key != 0)
+      blocked_.add(row.key, {row.source_id, row.message_id});
+    row.is_done = failure == failed.end() && !withdrawn.contains(row.id);
     if (row.is_done) room_.note_published(row.topic);
     if (!row.is_done || slow_keys_.contains(row.key))
       add_slow(row);
@@ -188,6 +196,7 @@ void Outstanding::end_round() {
   slow_.resize(round_.kept);
   oldest_slow_ = round_.oldest;
   blocked_.keep_only(round_.blocking);
+  may_give_back_ = !round_.blocking.empty();
   awaits_resent_ = round_.awaits_resent;
   rested_at_ = now + std::min<Clock::duration>(4 * round_.took, 1min);
   if (round_.read > 0) round_at_ = now + std::clamp<Clock::duration>(round_.took * (any_left ? 4 : 50), 200ms, 1min);

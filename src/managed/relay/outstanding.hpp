@@ -19,6 +19,12 @@
 
 namespace outbox::relay {
 
+inline std::uint64_t hash_of_topic(std::string_view topic) { return std::hash<std::string_view>{}(topic); }
+// Of topic and key; 0: it has no key.
+inline std::uint64_t hash_of_key(const SourceRow& row) {
+  return row.key ? (hash_of_topic(row.topic) * 31 + std::hash<std::string_view>{}(*row.key)) | 1U : 0;
+}
+
 struct OutstandingRow {
   std::int64_t source_id = 0;
   MessageId message_id{};
@@ -30,7 +36,11 @@ struct OutstandingRow {
   bool is_noted_dead = false;
   bool is_noted_blocking = false;
   bool is_done = false;  // it only waits for earlier rows of its key
+  // See give_back.cpp.
+  bool stays_parked = false;
+  bool is_given_back = false;
 
+  [[nodiscard]] BlockedKeys::Row as_blocked() const { return {source_id, key, enqueued_at}; }
   // The key among whose rows it leaves the source in order, or 0.
   [[nodiscard]] std::uint64_t key_in_order() const { return is_noted_dead ? 0 : key; }
 };
@@ -75,6 +85,10 @@ class Outstanding {
   BlockedKeys& blocked() { return blocked_; }
   [[nodiscard]] const BlockedKeys& blocked() const { return blocked_; }
   void before_fetching(const Limits& limits) { room_.forget_growth_unless_full(limits); }
+  // give_back.cpp. Each call is at most one transaction. The counts are stored between two windows, if they have changed.
+  void store_blocked(const std::string& source);
+  [[nodiscard]] bool should_give_back(const Limits& limits) const;
+  void give_back(const std::string& source);
   // The ids that they have at the source, in ascending order.
   [[nodiscard]] std::vector<std::int64_t> source_ids() const;
   [[nodiscard]] std::size_t slow() const { return slow_.size(); }
@@ -90,6 +104,7 @@ class Outstanding {
   void end_round();
   void note_dead(OutstandingRow& row, const Known& known);
   void release_key(const OutstandingRow& row);
+  std::vector<OutstandingRow*> last_behind_letters();
 
   std::vector<Appended> appended_;
   std::size_t bytes_ = 0;
@@ -99,6 +114,8 @@ class Outstanding {
   std::int64_t oldest_slow_ = 0;
   Room room_;
   BlockedKeys blocked_;
+  bool may_give_back_ = false;
+  Clock::time_point store_blocked_at_{};
   std::deque<Settlement> settled_;
   std::size_t taken_ = 0;      // of all settlements so far
   std::size_t confirmed_ = 0;  // of those

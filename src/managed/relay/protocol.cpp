@@ -169,6 +169,12 @@ Request measured_fetch_request(const std::string& relay, const Window& window, b
   return request;
 }
 
+Request fetch_by_ids_request(const std::string& relay, std::span<const std::int64_t> ids) {
+  ArrayWriter array(Type::bigint);
+  for (const std::int64_t id : ids) array.add_integer(id);
+  return {"SELECT * FROM outbox._fetch_by_ids($1, $2) LIMIT 10000", {{relay}, array.finish()}, AnswerLimit::messages};
+}
+
 Chunk read_chunk(const Answer& answer, const Window& window) {
   const bool is_measured = PQnfields(answer.get()) == 10;
   std::size_t bytes = 0;

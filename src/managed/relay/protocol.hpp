@@ -81,6 +81,8 @@ Request fetch_request(const std::string& relay, const Window& window, bool with_
 // The source limits an answer by the column `size` of its rows, which can be far too small, since the owner can write any
 // row. This request limits the answer by its real bytes, at some cost to the source.
 Request measured_fetch_request(const std::string& relay, const Window& window, bool with_dead);
+// Its answer is a chunk too. The ids are ascending.
+Request fetch_by_ids_request(const std::string& relay, std::span<const std::int64_t> ids);
 Chunk read_chunk(const Answer& answer, const Window& window);
 
 // A small window together with its rows. None if it has to be opened and fetched instead.

@@ -55,6 +55,10 @@ class Room {
   [[nodiscard]] bool is_still_taken_by(std::uint64_t topic, const Limits& limits) const {
     return takes(topic, limits, nearly);
   }
+  // Whether rows that can wait at the source as well should go back there.
+  [[nodiscard]] bool is_wanted(const Limits& limits) const {
+    return has_bytes_for(limits, 0.1) || has_rows_for(limits, 0.1);
+  }
   // Each further topic that fails brings some rows before it is held. This bounds them all: no topic is fetched then.
   [[nodiscard]] bool is_exhausted(const Limits& limits) const {
     constexpr std::size_t some_chunks = 32UL * 1024 * 1024;

@@ -69,6 +69,7 @@ void Source::work(Session& session) {
     session.outstanding.poll(message::Progress(GetActiveSnapshot()));
     transaction.commit();
   }
+  if (session.outstanding.should_give_back(limits_)) session.outstanding.give_back(definition.name);
   if (!leaving_) session.address.step(session.greeting.found().server);
   session.standbys.step(session.greeting.found().server);
   if (limits_.bytes > 0 && session.scanned_at && !leaving_)
@@ -82,6 +83,7 @@ Clock::time_point Source::next() const {
   if (!session_) return connect_.at();
   const Session& session = *session_;
   if (!session.greeting.is_done()) return session.greeting.next(session.link);
+  if (session.outstanding.should_give_back(limits_)) return {};
   Clock::time_point next = std::min(
       {session.link.next(), session.outstanding.next_poll(), session.address.next(), session.standbys.next_step()});
   if (!session.link.is_idle()) return next;
@@ -183,7 +185,7 @@ bool Source::tell_source(Session& session) {
 // A backlog is settled in large steps, and frequent polls share one, unless somebody waits for the end of a round.
 bool Source::gathers_settled(const Session& session, bool fetches) const {
   if (session.outstanding.has_unconfirmed_round()) return false;
-  if (session.window.is_open()) return fetches;
+  if (session.window.is_open() || session.outstanding.blocked().has_rows_to_release()) return fetches;
   return may_fetch(session) && round_interval(session) < poll_interval(session) &&
          Clock::now() < session.settled_at + 200ms;
 }
@@ -226,6 +228,7 @@ void Source::take(Session& session, Answer answer) {
     Chunk chunk = read_chunk(answer, session.window);
     return take_rows(session, std::move(chunk), std::move(answer));
   }
+  if (session.call == Call::fetch_released) return take_released(session, read_chunk(answer, {}));
   if (session.call == Call::standbys) {
     session.standbys.take(answer);
     return set_running(session);

@@ -9,6 +9,7 @@
 #include "base/process/retry.hpp"
 #include "base/shared/sources.hpp"
 #include "managed/relay/address_check.hpp"
+#include "managed/relay/append.hpp"
 #include "managed/relay/captures.hpp"
 #include "managed/relay/definition.hpp"
 #include "managed/relay/greeting.hpp"
@@ -65,6 +66,7 @@ class Source {
     poll,
     fetch,
     fetch_in_vain,
+    fetch_released,
     standbys,
     settle,
     tidy,
@@ -122,6 +124,7 @@ class Source {
     bool is_rescan = false;
     bool is_release = false;                      // the present or the next window brings rows that were held
     std::vector<std::int64_t> before_release;     // Outstanding::source_ids() when that window began
+    std::vector<BlockedKeys::Row> released;       // by the end of a block; they were asked for since the last window
     std::optional<Clock::time_point> scanned_at;  // when the first window has ended
     std::optional<OutstandingRow> awaited;        // see append.hpp
     std::int64_t clock_ahead = 0;                 // by how much the source's clock is, in microseconds
@@ -174,6 +177,10 @@ class Source {
   bool ask_for_standbys(Session& session);
   void take_window(Session& session, Window window);
   void take_chunk(Session& session, Chunk chunk);
+  bool ask_for_released(Session& session);
+  void take_released(Session& session, Chunk chunk);
+  bool must_fetch_again(Session& session, const Chunk& chunk);
+  Appending::Result append(Session& session, Chunk& chunk, std::function<bool(const SourceRow&)> is_outstanding);
   bool leaves_at_source(Session& session, const SourceRow& row, bool needs_room) const;
   void end_window(Session& session);
 

@@ -1,7 +1,6 @@
 // How a source is fetched from: window by window, and each window chunk by chunk.
 #include <algorithm>
 
-#include "managed/relay/append.hpp"
 #include "managed/relay/checks.hpp"
 #include "managed/relay/source.hpp"
 #include "settings.hpp"
@@ -28,7 +27,7 @@ void Source::fetch(Session& session) {
       if (session.guard.lacks_rule_for(topic) || rules_.is_awaited_by(topic)) return Lack::rule;
       return session.outstanding.room().is_still_taken_by(hash_of_topic(topic), limits_) ? Lack::room : Lack::nothing;
     });
-    if (!tell_source(session)) ask_for_window(session);
+    if (!tell_source(session) && !ask_for_released(session)) ask_for_window(session);
   }
 }
 
@@ -37,8 +36,8 @@ void Source::fetch(Session& session) {
 void Source::ask_for_window(Session& session) {
   const auto now = Clock::now();
   BlockedKeys& blocked = session.outstanding.blocked();
-  // Any release brings the rows behind dead letters again, which must be counted anew.
-  if (blocked.has_rows_to_release() || (session.is_release && blocked.has_left_rows())) {
+  session.released.clear();
+  if (blocked.needs_all_rows(session.is_release)) {
     blocked.clear();
     session.is_release = true;
     session.window.end.clear();
@@ -50,7 +49,7 @@ void Source::ask_for_window(Session& session) {
   if (may_poll(session)) return send(session, Call::poll, poll_request(definition.relay, session.window.end));
   const Clock::duration wait = longest_wait(session);
   const Clock::duration step = poll_interval(session);
-  if (!session.window.end.empty() && wait > step)
+  if (!session.window.end.empty() && wait > step && !blocked.has_rows_to_release())
     send(session, Call::await, await_request(definition.relay, session.window.end, wait, step));
   else
     send(session, Call::window, window_request(definition.relay, session.window.end));
@@ -132,26 +131,24 @@ void Source::take_window(Session& session, Window window) {
   set_running(session);
 }
 
+bool Source::must_fetch_again(Session& session, const Chunk& chunk) {
+  if (keeps_rules() && rules_.next() <= Clock::now()) return true;
+  if (!captures_.must_ask_before(chunk.rows)) return false;
+  session.ask_at = captures_.rested_at();
+  return true;
+}
+
 void Source::take_chunk(Session& session, Chunk chunk) {
-  // In both cases the rows are fetched again.
-  if (keeps_rules() && rules_.next() <= Clock::now()) return;
-  if (captures_.must_ask_before(chunk.rows)) {
-    session.ask_at = captures_.rested_at();
-    return;
-  }
+  if (must_fetch_again(session, chunk)) return;
   session.guard.note_topics(chunk.rows);
-  session.outstanding.before_fetching(limits_);
   const auto asked_at = session.asked_at;
   const std::int64_t before = std::exchange(session.window.after_id, chunk.reached_id);
   session.window.span = chunk.next_span;
   // The source works on the next request while this process appends.
   if (session.window.is_open()) ask(session);
-  const auto is_outstanding = [&session](const SourceRow& row) {
+  const Appending::Result result = append(session, chunk, [&session](const SourceRow& row) {
     return session.is_rescan || std::ranges::binary_search(session.before_release, row.id);
-  };
-  const auto leaves = [&](const SourceRow& row, bool needs_room) { return leaves_at_source(session, row, needs_room); };
-  const Appending::Result result =
-      append_chunk(chunk.rows, {definition.name, session.first_id, is_outstanding, leaves}, session.outstanding);
+  });
   if (result.awaited) {
     session.window.after_id = before;
     if (!session.link.is_idle() && session.call == Call::fetch) session.call = Call::fetch_in_vain;
@@ -160,16 +157,47 @@ void Source::take_chunk(Session& session, Chunk chunk) {
     return set_state(SourceState::running, Code::earlier_messages,
                      "messages that were fetched before the last connection wait for the worker: see outbox.workers");
   }
-  if (result.count > 0) {
-    session.fetched_at = Clock::now();
-    session.address.postpone();
-  }
-  status_.fetched += static_cast<std::int64_t>(result.count);
   if (!session.window.is_open() && session.window.few) session.ask_at = asked_at + round_interval(session);
   // A rescan reads past all dead rows, which takes long behind a long transaction.
   if (session.window.seen.empty()) session.rescan_at += (Clock::now() - asked_at) * 100;
   if (!session.window.is_open()) end_window(session);
   set_running(session);
+}
+
+// One chunk of the rows that a block has left takes turns with one window, so the other keys wait for no more than that.
+// The release of a held topic comes first, since it may bring earlier rows of the same keys.
+bool Source::ask_for_released(Session& session) {
+  const BlockedKeys& blocked = session.outstanding.blocked();
+  if (!blocked.has_rows_to_release() || !session.released.empty() || session.is_release ||
+      blocked.needs_all_rows(false))
+    return false;
+  session.released = blocked.next_to_release(2000);
+  std::vector<std::int64_t> ids(session.released.size());
+  std::ranges::transform(session.released, ids.begin(), &BlockedKeys::Row::id);
+  send(session, Call::fetch_released, fetch_by_ids_request(definition.relay, ids));
+  return true;
+}
+
+// The standbys had these rows when their window was taken.
+void Source::take_released(Session& session, Chunk chunk) {
+  if (must_fetch_again(session, chunk)) return;
+  const auto end = std::ranges::upper_bound(session.released, chunk.reached_id, {}, &BlockedKeys::Row::id);
+  session.outstanding.blocked().release({session.released.begin(), end});
+  if (append(session, chunk, [](const SourceRow&) { return true; }).awaited)
+    throw Trouble(Code::error, "a message that has waited at the source is in the relay already; it is fetched again");
+}
+
+Appending::Result Source::append(Session& session, Chunk& chunk, std::function<bool(const SourceRow&)> is_outstanding) {
+  session.outstanding.before_fetching(limits_);
+  const auto leaves = [&](const SourceRow& row, bool needs_room) { return leaves_at_source(session, row, needs_room); };
+  const Appending::Result result = append_chunk(
+      chunk.rows, {definition.name, session.first_id, std::move(is_outstanding), leaves}, session.outstanding);
+  if (result.count > 0) {
+    session.fetched_at = Clock::now();
+    session.address.postpone();
+  }
+  status_.fetched += static_cast<std::int64_t>(result.count);
+  return result;
 }
 
 // Once a row of a topic is left, so are all later ones, or they would overtake it. A row whose topic is illegal becomes a
@@ -187,7 +215,8 @@ bool Source::leaves_at_source(Session& session, const SourceRow& row, bool needs
 
 void Source::end_window(Session& session) {
   session.holds.store(definition.name);
-  session.outstanding.blocked().store(definition.name);
+  session.outstanding.store_blocked(definition.name);
+  if (session.outstanding.blocked().has_rows_to_release()) session.ask_at = {};
   session.is_release = false;
   session.before_release = std::vector<std::int64_t>();
   if (session.scanned_at) return;

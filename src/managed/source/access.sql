@@ -96,7 +96,7 @@ DECLARE
            _try_decode}'
     ELSE '{_take, _open_window, _fetch, _settle, _tidy, _await_window, _count_waiting, _captured_tables,
            _poll, _hold_topics, _swap_rules, _guard_topics, _give_up, _swap_alerts,
-           _admit, _look_at_standbys, _commit_on_standbys,
+           _admit, _look_at_standbys, _commit_on_standbys, _fetch_by_ids,
            _list_subscriptions, _list_with_filters, _tend_subscription, _store_batch, _inbox_figures, _tend_answers,
            _note_discarded}' END;
   rights text[] := CASE kind WHEN 'producer' THEN ARRAY['SELECT, INSERT ON outbox.messages']

@@ -210,6 +210,32 @@ BEGIN
 END
 $$;
 
+-- The first 4 MB of the rows that a dead letter has held back (relay/blocked_keys.hpp), in the form of outbox._fetch().
+CREATE FUNCTION outbox._fetch_by_ids(relay text, ids bigint[])
+RETURNS TABLE (id bigint, message_id uuid, enqueued_at timestamptz, is_text boolean, topic bytea, key bytea,
+               payload bytea, headers bytea, dead_reason bytea)
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' SET jit = off
+SET enable_seqscan = off SET plan_cache_mode = force_generic_plan  -- A plan for the empty table would scan it.
+AS $$
+DECLARE
+  mode text := outbox._begin_call(relay);
+  held_above constant jsonb := outbox._held_above();
+BEGIN
+  RETURN QUERY
+  SELECT wanted.id, wanted.message_id, wanted.enqueued_at, wanted.is_text, textsend(wanted.topic), wanted.key,
+         wanted.payload, textsend(wanted.headers::text), textsend(wanted.dead_reason)
+  FROM (SELECT message.*, sum(size) OVER (ORDER BY message.id ROWS UNBOUNDED PRECEDING) - size AS bytes_before
+        FROM outbox._outgoing AS message
+        WHERE message.id = ANY (ids) AND (message.id > (held_above -> message.topic)::bigint) IS NOT TRUE) AS wanted
+  WHERE bytes_before < 4000000
+  ORDER BY wanted.id;
+  IF NOT FOUND THEN
+    id := ids[cardinality(ids)];
+    RETURN NEXT;
+  END IF;
+END
+$$;
+
 -- The id only finds the row: after a failover it may be that of another message. Ids are ascending, so width_bucket() finds their place.
 -- It gets a plain copy, since it would copy an array of PL/pgSQL for each row.
 CREATE OR REPLACE FUNCTION outbox._settle(relay text, ids bigint[], message_ids uuid[], dead_ids bigint[], dead_message_ids uuid[],

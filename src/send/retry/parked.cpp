@@ -52,9 +52,13 @@ void each_key(const char* sql, std::initializer_list<pg::Value> values, const Ke
 
 }  // namespace
 
-void read_keys(int32 lane, const KeySink& take) {
-  each_key("SELECT DISTINCT p.topic, p.key, 0::bigint, 0::bigint FROM outbox._parked p WHERE p.lane = $1", {lane},
-           take);
+void read_keys(int32 lane, std::span<const std::string> topics, const KeySink& take) {
+#define OUTBOX_KEYS "SELECT DISTINCT p.topic, p.key, 0::bigint, 0::bigint FROM outbox._parked p WHERE p.lane = $1"
+  if (topics.empty()) each_key(OUTBOX_KEYS, {lane}, take);
+  for (const std::string& topic : topics)
+    each_key(OUTBOX_KEYS " AND p.topic = $2", {lane, pg::call([&] { return pg::Value(std::string_view(topic)); })},
+             take);
+#undef OUTBOX_KEYS
 }
 
 void read_dead_keys(const KeySink& take) {

@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
+#include <span>
 #include <string_view>
 #include <vector>
 
@@ -18,8 +19,8 @@ std::vector<Due> read_schedule(int32 lane);
 
 // `ids`: of the dead letter, where it is one.
 using KeySink = std::function<void(std::string_view topic, std::optional<std::string_view> key, LetterIds ids)>;
-// Of the parked messages of a lane.
-void read_keys(int32 lane, const KeySink& take);
+// Of the parked messages of a lane that have one of these topics, or without `topics` of all.
+void read_keys(int32 lane, std::span<const std::string> topics, const KeySink& take);
 // Of the dead letters that block their key, of all lanes.
 void read_dead_keys(const KeySink& take);
 

@@ -3,6 +3,7 @@
 import psycopg
 import pytest
 from harness import wait_until
+from harness.altered import altered
 
 SEND = "SELECT outbox.enqueue(%s, %s::text, %s::text)"
 MANY = "SELECT count(outbox.enqueue(%s, lpad(i::text, 900), 'k')) FROM generate_series(1, %s::integer) AS i"
@@ -110,3 +111,67 @@ def test_a_resume_is_refused_while_a_withdrawal_has_left_messages_at_the_source(
     relay.call("resume_topic(%s)", orders)
     source.sql(SEND, [orders, "right", "k"])
     assert [record.value for record in kafka.consume(orders, until=1)] == [b"right"]
+
+
+def block_with_backlog(source, topic, key, count):
+    """The first message is too large for the topic, and all are fetched before Kafka says so."""
+    payload = "lpad(i::text, CASE i WHEN 0 THEN 5000 ELSE 900 END)"
+    source.sql(f"SELECT count(outbox.enqueue(%s, {payload}, %s::text)) FROM generate_series(0, %s::integer) AS i", [topic, key, count])
+
+
+@pytest.mark.parametrize("limited", ["refused_by_kafka"], indirect=True)
+def test_blocked_keys_whose_messages_were_fetched_before_the_refusal_give_their_room_back(source, new_relay, kafka, limited):
+    topic, _ = limited
+    relay = new_relay({"outbox.source_parked_limit": "2MB"}).add(source)
+    tenants = [f"tenant {number}" for number in range(5)]
+    for count, tenant in enumerate(tenants, 1):
+        block_with_backlog(source, topic, tenant, 700)
+        relay.wait("SELECT count(*) = %s FROM outbox.dead_letters WHERE held_back = 700", [count])
+    source.sql(SEND, [topic, "free", "other"])
+    assert [record.value for record in kafka.consume(topic, until=1)] == [b"free"]
+    assert relay.value("SELECT count(*) FROM outbox.parked_messages") < 700
+    for (letter,) in relay.sql("SELECT message_id FROM outbox.dead_letters"):
+        relay.call("resend(%s, %s)", letter, '{"payload": "0"}')
+    source.wait_empty()
+    assert [values(kafka, topic, tenant.encode()) for tenant in tenants] == [[*map(str, range(701))]] * len(tenants)
+
+
+@pytest.mark.parametrize("limited", ["refused_by_kafka"], indirect=True)
+def test_beside_a_missing_topic_that_fills_the_relay_a_blocked_key_does_not_stop_its_topic(source, new_relay, kafka, limited):
+    topic, _ = limited
+    relay = new_relay({"outbox.source_parked_limit": "4MB"}).add(source)
+    source.sql(MANY, [f"{topic}.missing", 6000])
+    relay.wait("SELECT count(*) = 1 FROM outbox._held_at_source")
+    block_with_backlog(source, topic, "k", 100)
+    wait_held_back(relay, 100)
+    source.sql(SEND, [topic, "free", "other"])
+    assert [record.value for record in kafka.consume(topic, until=1)] == [b"free"]
+    assert relay.sql("SELECT topic FROM outbox._held_at_source") == [(f"{topic}.missing",)]
+
+
+def test_the_end_of_a_block_reads_only_the_messages_of_its_key(source, new_relay, kafka, orders, healthy):
+    relay = new_relay().add(source, rules="SELECT outbox.set_topic('*', max_message_bytes => 2000)")
+    block_with_backlog(source, orders, "k", 5000)
+    wait_held_back(relay, 5000)
+    # The relay's counts of waiting messages read them too, so the rows that it is sent are counted.
+    source.sql("CREATE SEQUENCE public.sent; GRANT USAGE ON SEQUENCE public.sent TO relay")
+    with altered(source, "_fetch", lambda column, type: column == "id" and ("real.id + 0 * nextval('public.sent')", type)):
+        block_with_backlog(source, healthy, "k", 3)
+        relay.wait("SELECT count(*) = 2 FROM outbox.dead_letters WHERE held_back > 0")
+        relay.call("discard_all(%s, 'wrong')", healthy)
+        kafka.consume(healthy, until=3)
+    assert values(kafka, healthy) == ["1", "2", "3"]
+    assert source.value("SELECT last_value FROM public.sent") < 100
+
+
+def test_a_message_between_two_dead_letters_of_its_key_is_not_given_back(source, new_relay, kafka, unique):
+    topic = kafka.create_topic(unique, 1, {"max.message.bytes": 2000})
+    # Kafka refuses the first message, and the relay itself the last one.
+    payload = "lpad(i::text, CASE i WHEN 0 THEN 5000 WHEN 201 THEN 50000 ELSE 900 END)"
+    source.sql(f"SELECT count(outbox.enqueue(%s, {payload}, 'k')) FROM generate_series(0, 201) AS i", [topic])
+    relay = new_relay({"outbox.source_parked_limit": "1MB"})
+    relay.add(source, rules=f"SELECT outbox.set_topic('{topic}', max_message_bytes => 20000)")
+    source.wait_backlog("dead = 2")
+    relay.sql("SELECT outbox.resend(message_id, jsonb_build_object('payload', btrim(payload))) FROM outbox.dead_letters")
+    source.wait_empty()
+    assert values(kafka, topic) == [*map(str, range(202))]

@@ -62,6 +62,13 @@ def discard_an_awaited_message(relay, source, topic):
     wait_until(lambda: source.sql("SELECT headers ->> 'outcome' FROM outbox.inbox WHERE subscription = 'shop'") == [("discarded",)], 60)
 
 
+def end_a_block(relay, source, topic):
+    relay.run(f"SELECT outbox.set_topic('{topic}', max_message_bytes => 2000)")
+    source.sql("SELECT outbox.enqueue(%s, repeat('x', size), 'k') FROM unnest('{5000, 1}'::integer[]) AS size", [topic])
+    wait_until(lambda: relay.value("SELECT count(outbox.discard(message_id, 'wrong')) FROM outbox.dead_letters WHERE held_back = 1"), 60)
+    source.wait_empty()
+
+
 def publish_with_a_synchronous_standby(source, topic):
     def name_standbys(names):
         source.cluster.configure(synchronous_standby_names=names)
@@ -95,6 +102,7 @@ def test_no_call_of_a_relay_finds_functions_or_operators_outside_of_pg_catalog(m
     topic = kafka.create_topic(f"inbox.{unique}", 1)
     fill_an_inbox(pair.relay, pair.original.source, topic)
     discard_an_awaited_message(pair.relay, pair.original.source, topic)
+    end_a_block(pair.relay, pair.original.source, topic)
     publish_with_a_synchronous_standby(pair.original.source, topic)
     save_hold_and_hand_over(pair.relay, pair.original.source)
 

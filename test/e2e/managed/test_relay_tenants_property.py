@@ -24,6 +24,7 @@ OF_TABLES = "_serve_follower _table_to_compare _last_unpublished _serve_relay".s
 # and _answer_follower only by _serve_follower.
 LEFT_OUT = "_hold_topics _note_discarded _give_up _swap_rules _swap_alerts _answer_follower".split()
 LEFT_OUT += "_look_at_standbys _commit_on_standbys".split()
+LEFT_OUT += ["_fetch_by_ids"]  # It is asked only after a block, and its answer is read like that of _fetch.
 LEFT_OUT += ["_list_subscriptions"]  # The bad answers are given to _list_with_filters, which calls it.
 
 

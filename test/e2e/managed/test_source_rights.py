@@ -67,7 +67,7 @@ SHOW_ONLY_NAMES |= {"_promise_for", "_exclusions", "_plan_schema", "_new_shape",
 SHOW_ONLY_NAMES |= {"_is_bound", "_restored_tables", "_role_id_prefix", "_former_schema_name", "_kept_exclusions"}
 OF_PRODUCERS |= SHOW_ONLY_NAMES | {"_give_way", "_bind_tables"}
 OF_RELAYS |= {"_serve_follower", "_answer_follower", "_poll", "_hold_topics", "_swap_rules", "_guard_topics", "_give_up"}
-OF_RELAYS |= {"_swap_alerts", "_admit", "_look_at_standbys", "_commit_on_standbys"}
+OF_RELAYS |= {"_swap_alerts", "_admit", "_look_at_standbys", "_commit_on_standbys", "_fetch_by_ids"}
 OF_MONITORS |= {"_problem_of_followed", *(f"SELECT on {name}" for name in ("followed_schemas", "left_out_tables", "captured_schemas"))}
 OF_PRODUCERS |= OF_MONITORS | {"reset_for_tests", "ack", "nack"}
 FILLING_INBOXES = {"_list_subscriptions", "_list_with_filters", "_tend_subscription", "_store_batch", "_inbox_figures"}
@@ -193,7 +193,7 @@ CALLS_OF_PRODUCERS |= {"_send_change", "_note_difference", "_look_at", "_has_dea
 CALLS_OF_RELAYS_IN_0_3 = {"_take", "_open_window", "_fetch", "_settle", "_tidy"}
 CALLS_OF_RELAYS = CALLS_OF_RELAYS_IN_0_3 | {"_count_waiting", "_captured_tables", "_table_to_compare", "_last_unpublished"}
 CALLS_OF_RELAYS |= {"_answer_follower", "_poll", "_hold_topics", "_swap_rules", "_guard_topics", "_give_up"} | FILLING_INBOXES
-CALLS_OF_RELAYS |= {"_swap_alerts", "_admit", "_look_at_standbys", "_commit_on_standbys"}
+CALLS_OF_RELAYS |= {"_swap_alerts", "_admit", "_look_at_standbys", "_commit_on_standbys", "_fetch_by_ids"}
 
 
 def restore_without_privileges(source):

@@ -144,6 +144,21 @@ def test_by_default_messages_wait_for_a_missing_topic_without_a_limit(cluster, e
     assert values(embedded.consume(topic, until=2), b"k") == ["placed", "cancelled"]
 
 
+def test_the_end_of_a_block_does_not_read_the_messages_that_another_topic_has_parked(make_cluster, kafka, unique):
+    cluster = make_cluster({"shared_preload_libraries": "outbox, pg_stat_statements", "pg_stat_statements.track": "all"})
+    busy, other = (kafka.create_topic(f"{unique}.{name}", 1, SMALL_LIMIT) for name in ("busy", "other"))
+    install_outbox(cluster, kafka, options=ONE_BATCH)
+    backlog = "SELECT count(outbox.enqueue(%s, repeat('x', CASE i WHEN 0 THEN 5000 ELSE 1 END), 'k')) FROM generate_series(0, %s::int) AS i"
+    for topic, behind in (busy, 10_000), (other, 1):
+        cluster.sql(backlog, [topic, behind])
+    wait_until(lambda: cluster.value("SELECT count(*) = 2 FROM outbox.dead_letters WHERE held_back IN (1, 10000)"))
+    cluster.sql("CREATE EXTENSION pg_stat_statements; SELECT pg_stat_statements_reset()")
+    cluster.sql("SELECT outbox.discard_all(%s, 'wrong')", [other])
+    kafka.consume(other, until=1)
+    buffers = "SELECT sum(shared_blks_hit + shared_blks_read) FROM pg_stat_statements WHERE query ~ 'FROM outbox._parked p WHERE p.lane'"
+    assert 0 < cluster.value(buffers) < 100
+
+
 def test_a_discard_frees_the_dedup_key_for_the_right_message(shared_cluster, database, kafka, unique):
     install_outbox(shared_cluster, kafka, database)
     topic = kafka.create_topic(unique, partitions=1, config=SMALL_LIMIT)

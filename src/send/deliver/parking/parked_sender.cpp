@@ -51,16 +51,19 @@ bool ParkedSender::take_over(std::int32_t layout) {
   elsewhere_ = !retry::relane(layout, [this](std::int32_t old) { return lanes_.borrow(old); });
   if (elsewhere_) return false;
   for (const auto& lane : lanes_)
-    if (lane->waits_for_parked) load(*lane);
+    if (lane->waits_for_parked) load(*lane, {});
   return true;
 }
 
-void ParkedSender::load(Lane& lane) {
-  retry::read_keys(lane.number, [&](std::string_view topic, std::optional<std::string_view> key, retry::LetterIds) {
-    lane.parking().load(topic, key ? retry::key_hash(*key) : 0);
-  });
+// Without `topics`, all of them.
+void ParkedSender::load(Lane& lane, std::span<const std::string> topics) {
+  retry::read_keys(lane.number, topics,
+                   [&](std::string_view topic, std::optional<std::string_view> key, retry::LetterIds) {
+                     lane.parking().load(topic, key ? retry::key_hash(*key) : 0);
+                   });
   for (const retry::Key& key : lane.progress().unwritten_behind())
-    lane.parking().load(key.topic, retry::key_hash(key.key));
+    if (topics.empty() || std::ranges::binary_search(topics, key.topic))
+      lane.parking().load(key.topic, retry::key_hash(key.key));
   schedule(lane, lane.quiet());
   lane.waits_for_parked = false;
 }
@@ -77,11 +80,13 @@ ParkedSender::Clock::time_point ParkedSender::reload_dead_keys() {
   next_dead_keys_ = began + std::max<Clock::duration>(at_most_every, 10 * (Clock::now() - began));
   for (const auto& lane : lanes_) lane->progress().add_unwritten_dead(now);
   if (now == dead_) return Clock::time_point::max();
-  for (const std::string& topic : dead_.topics_freed_by(now))
+  std::vector<std::string> freed = dead_.topics_freed_by(now);
+  std::ranges::sort(freed);
+  for (const std::string& topic : freed)
     for (const auto& lane : lanes_) lane->parking().begin_anew(topic);
   dead_ = std::move(now);
   for (const auto& lane : lanes_)
-    if (!lane->waits_for_parked) load(*lane);
+    if (!lane->waits_for_parked && !freed.empty()) load(*lane, freed);
   return Clock::time_point::max();
 }
 

@@ -4,6 +4,8 @@
 
 #include <chrono>
 #include <cstdint>
+#include <span>
+#include <string>
 
 #include "send/deliver/in_flight.hpp"
 #include "send/deliver/kafka_servers.hpp"
@@ -29,7 +31,7 @@ class ParkedSender {
 
  private:
   [[nodiscard]] bool take_over(std::int32_t layout);
-  void load(Lane& lane);
+  void load(Lane& lane, std::span<const std::string> topics);
   void read_schedules();
   void schedule(Lane& lane, bool written);
   [[nodiscard]] Clock::time_point reload_dead_keys();
