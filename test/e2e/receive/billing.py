@@ -252,7 +252,9 @@ class Billing:
         settings = {"CONCURRENCY": concurrency, "LEASE_SECONDS": lease, "LONGEST_WORK_SECONDS": longest_work}
         environment = self.cluster.environment() | {name: str(value) for name, value in settings.items()}
         environment |= {"DATABASE_URL": url_of(through or self.server), "PGUSER": "billing"} | variables
-        self.process = process = subprocess.Popen(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        # Linux divides the CPU among sessions, and each process of a server has its own. In ours, a JVM can take minutes to start.
+        options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, "start_new_session": True}
+        self.process = process = subprocess.Popen(command, cwd=folder, env=environment, **options)
         stack = self._closing(contextlib.ExitStack())
         stack.callback(process.wait)
         stack.callback(process.kill)
