@@ -2,7 +2,7 @@
 
 import psycopg
 import pytest
-from harness import wait_until
+from harness import seeded, size, wait_until
 from harness.altered import altered
 
 SEND = "SELECT outbox.enqueue(%s, %s::text, %s::text)"
@@ -175,3 +175,39 @@ def test_a_message_between_two_dead_letters_of_its_key_is_not_given_back(source,
     relay.sql("SELECT outbox.resend(message_id, jsonb_build_object('payload', btrim(payload))) FROM outbox.dead_letters")
     source.wait_empty()
     assert values(kafka, topic) == [*map(str, range(202))]
+
+
+@pytest.mark.long
+def test_a_healthy_key_goes_on_and_all_keep_their_order_in_a_story_of_blocks_a_missing_topic_and_new_relays(
+    source, new_relay, kafka, unique
+):
+    dice, topic = seeded("blocked keys"), kafka.create_topic(unique, 1, {"max.message.bytes": 2000})
+    small = {"outbox.source_parked_limit": "1MB"}
+    burst = """SELECT count(outbox.enqueue(%s, lpad(i::text, CASE WHEN i = ANY (%s::integer[]) THEN 5000 ELSE 500 END), %s::text))
+               FROM generate_series(%s::integer, %s::integer) AS i"""
+    # An odd number is discarded, also if a new relay shows its letter again.
+    settle = """SELECT CASE WHEN payload::integer %% 2 = 1 THEN outbox.discard(message_id, 'wrong')::text
+                            ELSE outbox.resend(message_id, jsonb_build_object('payload', btrim(payload)))::text END
+                FROM outbox.dead_letters WHERE key = ANY (%s)"""
+    sent, discarded = dict.fromkeys("abcdef", 0), set()
+    relay = new_relay(small).add(source)
+    source.sql(MANY, [f"{topic}.missing", 1500])
+    steps = size(12, 100)
+    with kafka.reader(topic) as reader:
+        for step in range(steps):
+            key, count = dice.choice([*sent]), dice.randint(100, 400)
+            large = dice.sample(range(sent[key], sent[key] + count), 2)
+            source.sql(burst, [topic, large, key, sent[key], sent[key] + count - 1])
+            sent[key] += count
+            discarded |= {(key, number) for number in large if number % 2}
+            if step % 12 == 6:
+                relay.throw_away()
+                relay = new_relay(small).add(source)
+            relay.sql(settle, [dice.sample([*sent], 2)])
+            source.sql(SEND, [topic, step, "healthy"])
+            reader.read(until=lambda records, step=step: any((one.key, one.value) == (b"healthy", b"%d" % step) for one in records))
+    left = "SELECT count(*) FROM outbox._outgoing WHERE topic = %s"
+    wait_until(lambda: relay.sql(settle, [[*sent]]) is not None and source.value(left, [topic]) == 0, 120, interval=0.1)
+    for key, count in sent.items():
+        first_arrivals = [*dict.fromkeys(map(int, values(kafka, topic, key.encode())))]
+        assert first_arrivals == [number for number in range(count) if (key, number) not in discarded], key

@@ -13,6 +13,7 @@ from harness.inbox import ServiceAtSource
 from harness.load import Load, check
 from harness.relay import Relay
 from harness.source import WITHOUT_LIBRARY, Source, TableSource, installed_script, released_script, source_script, wait_source
+from harness.standbys import Stall, standby_on_slot
 from psycopg import errors
 
 from upgrade.test_upgrade import FOLLOWED
@@ -373,6 +374,26 @@ def test_a_relay_of_the_last_release_serves_new_sources_with_both_scripts(manage
             assert sorted(record.value for record in kafka.read_all(topic)) == [b"due", b"now"]
             assert source.sql("SELECT count(due_at) FROM outbox.missing_acks") == [(2,)], "the time for their answers has begun"
         assert "does not exist" not in relay.log
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_a_relay_of_the_last_release_waits_for_a_standby_and_keeps_a_blocked_key_with_the_new_script(make_cluster, closing, kafka, unique):
+    source, topic = Source(make_cluster(WITHOUT_LIBRARY)), kafka.create_topic(unique, 1)
+    standby = closing(standby_on_slot(source.cluster, "replica"))
+    with released.installed(released.LAST) as pg_config, Cluster(pg_config=pg_config) as cluster:
+        relay = Relay(cluster, kafka).add(source, rules=f"SELECT outbox.set_topic('{topic}', max_message_bytes => 2000)")
+        wait_until(lambda: source.value("SELECT pids <> '{}' FROM outbox._last_standby"), 60)
+        stall = Stall(standby)
+        for payload, key in ("x" * 5000, "k"), ("behind", "k"), ("free", "other"):
+            source.sql("SELECT outbox.enqueue(%s, %s::text, %s::text)", [topic, payload, key])
+        relay.wait_source("code = 'waiting_for_standby'")
+        assert kafka.read_all(topic) == []
+        stall.end()
+        source.wait_backlog("(waiting, dead) = (1, 1)")
+        relay.sql("""SELECT outbox.resend(message_id, '{"payload": "mended"}') FROM outbox.dead_letters""")
+        source.wait_empty()
+    assert [record.value for record in kafka.read_all(topic)] == [b"free", b"mended", b"behind"]
 
 
 @pytest.mark.long
