@@ -267,9 +267,9 @@ def test_behind_nginx_an_operator_follows_the_link_of_an_alert_and_resends(own_s
     sign_in("stranger")
     browser.wait_text("#problems", "This role may not read the outbox")
     # Each refusal is an error in the server's log.
-    asked = "performance.getEntriesByType('resource').filter(({name}) => name.includes('api/overview')).length"
-    before = browser.evaluate(asked)
-    assert before > 0 and not poll(lambda: browser.evaluate(asked) > before + 1, 8)
+    asked = "performance.getEntriesByType('resource').filter(({name}) => name.includes('api/')).length"
+    before = wait_until(lambda: browser.evaluate(asked))
+    assert not poll(lambda: browser.evaluate(asked) > before + 1, 8)
     browser.click("header", "Sign out")
     browser.find(".signed-out")
     browser.open(event["url"])

@@ -80,4 +80,5 @@ def test_a_backlog_over_20_segments_drains_as_fast_as_in_one_with_bounded_memory
     measured("rate over many segments / in one", rates[SEGMENTS] / rates[1], at_least=0.75)
     for name, mb in peaks[SEGMENTS].items():
         assert mb < MEMORY_MB, peaks
-        assert mb < 1.25 * peaks[1][name] + 16, peaks
+        # How far the worker reads ahead, within its bound, depends on how quickly Kafka answers.
+        measured(f"MB of {name} over many segments", mb, below=1.25 * peaks[1][name] + 16)

@@ -53,7 +53,7 @@ def test_what_is_parked_of_an_archived_segment_goes_out_in_seconds(cluster, embe
 
 
 # As much of it as is read ahead. A new topic may wait for the lookups of the missing ones.
-@pytest.mark.parametrize("topics", size([1, 3000], [1, 100, 3000, 10_000]))
+@pytest.mark.parametrize("topics", size([1, pytest.param(3000, marks=pytest.mark.alone)], [1, 100, 3000, 10_000]))
 @pytest.mark.timed
 def test_a_good_message_behind_nothing_but_poison_arrives_in_seconds(topics, cluster, kafka, unique):
     install_outbox(cluster, kafka)

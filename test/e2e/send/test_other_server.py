@@ -188,7 +188,7 @@ def test_a_copy_that_gets_no_answer_for_a_minute_goes_on_but_leaves_the_group_to
     embedded.inject("OffsetFetch", "COORDINATOR_LOAD_IN_PROGRESS", count=10_000)
     test = promoted_beside(cluster, closing)
     enqueue(test, "orders", "test")
-    wait_until(lambda: "Kafka does not say whether another server" in test.log)
+    wait_until(lambda: test.value("SELECT reason ~ '^Kafka does not say whether another server' FROM outbox.workers WHERE worker = 1"))
     assert payloads(embedded, "orders") == ["first"]
     wait_until(lambda: len(payloads(embedded, "orders")) == 2, 120, interval=1)
     embedded.clear("OffsetFetch")

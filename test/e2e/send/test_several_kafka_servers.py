@@ -11,6 +11,7 @@ import pytest
 from harness import free_port, install_outbox, measured, wait_until
 from harness.load import drain
 from harness.segments import configure, roll, states
+from harness.waiting import TIMED
 
 
 def add_server(cluster, kafka, name="second"):
@@ -114,7 +115,7 @@ def test_one_cluster_that_is_away_does_not_delay_the_other(cluster, make_embedde
     for topic in ("here", "away"):
         enqueue_many(cluster, topic, 100)
     assert cluster.value("SELECT outbox.drain('2 min')")
-    number, waiting = 400_000, 100
+    number, waiting = 400_000 if TIMED else 10_000, 100  # Only a timed run judges the rate.
 
     def round_of_each():
         """Messages a second: with both clusters, and with one away."""
@@ -138,7 +139,7 @@ def test_one_cluster_that_is_away_does_not_delay_the_other(cluster, make_embedde
         mean = statistics.fmean(ratios)
         return math.exp(mean), math.exp(mean + 2 * statistics.stdev(ratios) / math.sqrt(len(ratios)))
 
-    while slower()[0] < 0.9 and len(rates) < 12:
+    while TIMED and slower()[0] < 0.9 and len(rates) < 12:
         rates.append(round_of_each())
     print("messages/s with both, with one away:", *(f"{normal:,.0f} {without:,.0f};" for normal, without in rates))
     print("one away / both: {:.2f}, at most {:.2f}".format(*slower()))

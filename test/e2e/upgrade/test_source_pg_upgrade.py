@@ -38,6 +38,7 @@ def test_a_followed_source_goes_on_after_pg_upgrade(make_cluster, kafka, unique,
             old.sql(WITHOUT_UNKNOWN_OPTION, dbname=dbname)
         old.stop()
         pg_upgrade(old, new)
+        new.port = old.port  # A provider keeps the address. With another one, the source would take itself for a copy.
         new.start().psql("SET ROLE app; INSERT INTO people VALUES (3, 'c', 'SECRET')", "original")
         pair.original.move_to(new)
         pair.wait_equal("t", "people", without=["number"])

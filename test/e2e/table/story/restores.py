@@ -37,8 +37,9 @@ def restore(story, script):
     story.original.disconnect()
     story.original.side.cluster.stop()
     cluster = stage.make_fresh_cluster()
-    print("\\! initdb; psql -1 -f dump.sql original\n/* relay */ SELECT outbox.add_source('original', …);")
+    print("\\! initdb; psql -1 -f dump.sql original\nSELECT outbox.adopt();\n/* relay */ SELECT outbox.add_source('original', …);")
     cluster.restore(f"BEGIN;\n{script}\nCOMMIT;", "original")
+    cluster.sql("SELECT outbox.adopt()", dbname="original")
     story.original.side.move_to(cluster)
     wait_source(story.pair.cluster, "state = 'running'", "relay")
 
