@@ -37,7 +37,7 @@ class Budget:
 BUDGETS = [
     Budget("make test", 200, [(selection.BASIC, 1)]),
     Budget(".ci/run", 1750, [(selection.BASIC, 1), (selection.MORE, 1), (selection.NEWEST, 1)]),
-    Budget("make release-check", 8500, [(step.cases, step.slowness) for step in RELEASE if step.cases]),
+    Budget("make release-check", 9500, [(step.cases, step.slowness) for step in RELEASE if step.cases]),
 ]
 
 
