@@ -64,4 +64,9 @@ class WakeFd {
   std::uint64_t generation_ = 0;
 };
 
+// The id of the Kafka cluster that its producer has reached; empty if there is no connection, or none is known yet.
+inline std::string cluster_of(const Connection* connection) {
+  return connection && connection->publisher ? connection->publisher->cluster() : "";
+}
+
 }  // namespace outbox::deliver

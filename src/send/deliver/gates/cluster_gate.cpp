@@ -35,13 +35,8 @@ void find_sources_of_letters(claim::Batch& batch) {
   transaction.commit();
 }
 
-std::string ClusterGate::cluster() const {
-  const Connection* connection = servers_.find({});
-  return connection && connection->publisher ? connection->publisher->cluster() : "";
-}
-
 bool ClusterGate::passes(const char* source) {
-  const bool is_open = shared::may_use_kafka(source, {cluster()});
+  const bool is_open = shared::may_use_kafka(source, {cluster_of(servers_.find({}))});
   source_ = is_open ? source : nullptr;
   is_closed_ |= !is_open;
   return is_open;
@@ -49,7 +44,7 @@ bool ClusterGate::passes(const char* source) {
 
 const std::string* ClusterGate::reason_to_withhold(const char* source_of_letter) {
   if (source_of_letter == source_) return nullptr;
-  const shared::ReachedKafka reached{cluster()};
+  const shared::ReachedKafka reached{cluster_of(servers_.find({}))};
   if (reached.cluster.empty() || shared::may_use_kafka(source_of_letter, reached)) return nullptr;
   reason_ = std::string("a resent dead letter waits until source \"") + source_of_letter +
             "\" has admitted this relay and its Kafka cluster: see outbox.sources";

@@ -43,7 +43,7 @@ class ClusterGate {
     if (!connection || !connection->publisher) return false;
     const Code code = connection->publisher->health().code;
     if (code == Code::brokers_down) return std::exchange(had_cluster_, false);
-    had_cluster_ = had_cluster_ || !connection->publisher->cluster().empty();
+    had_cluster_ = had_cluster_ || !cluster_of(connection).empty();
     return false;
   }
 
@@ -54,7 +54,6 @@ class ClusterGate {
 
  private:
   bool passes(const char* source);
-  [[nodiscard]] std::string cluster() const;
 
   const KafkaServers& servers_;
   std::string reason_;

@@ -34,10 +34,6 @@ std::string text_in(const pg::Row& row, int column) {
   return std::string(pg::call([&] { return row.bytes(column); }));
 }
 
-std::string cluster_of(const Connection* connection) {
-  return connection && connection->publisher ? connection->publisher->cluster() : "";
-}
-
 // In a transaction. All processes of the database read the catalogs again.
 void announce() {
   pg::call([] {
